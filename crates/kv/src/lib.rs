@@ -13,12 +13,16 @@
 //!                 and once: remove_expired
 //! ```
 //!
-//! - [`command`] has the table of commands and the way from a request to its reply;
-//! - [`work`] are reads that take long, in steps;
-//! - `script` runs scripts in Lua;
-//! - [`rights`] says what a user may do;
-//! - `events` says which keyspace notifications a command causes;
-//! - [`limits`] has every limit with its reason.
+//! A module imports only from the rows below it.
+//!
+//! | modules | job |
+//! |---|---|
+//! | `command` | the command table, dispatch, and all that needs them: transactions, scripts, rights |
+//! | `types` | one folder for each value type, with its commands |
+//! | `spec` | the description of a command |
+//! | `work`, `encode` | long reads in steps; commands as the log stores them |
+//! | `refusal`, `glob`, `decimal`, `trigonometry` | error replies, patterns, deterministic arithmetic |
+//! | `limits` | every limit with its reason |
 //!
 //! What makes apply deterministic: no clock but the entry's, no chance but what is drawn from the state,
 //! no order of a hash table, no allocator, and a level instead of a version of the binary. What apply
@@ -31,34 +35,41 @@
 
 pub mod command;
 mod decimal;
-mod events;
+mod encode;
 pub mod glob;
 pub mod limits;
-pub mod rights;
-mod script;
+mod refusal;
+pub mod spec;
 mod trigonometry;
+mod types;
 pub mod work;
 
-pub use command::catalog::{change_of_catalog, installing, is_of_manager, is_repeatable, putting};
+pub use command::admin::catalog::{
+    change_of_catalog, installing, is_of_manager, is_repeatable, putting,
+};
+pub use command::admin::fence::Fence;
+pub use command::admin::sweep::{
+    cursor_of, flushed_at_once, narrow_sweep, slot_of_cursor, swept_slots,
+};
+pub use command::admin::view::{NO_VIEW, named_view, read_view};
+pub use command::admin::{mark, page, ranges};
+pub use command::compound::burst;
+pub use command::compound::session::Session;
+pub use command::compound::transaction::{Part, Transaction};
+pub use command::compound::trial::run_trial;
 pub use command::cost::pace_of;
-pub use command::scan::{cursor_in, scan_within};
-pub use command::spec::{
-    AclCommand, Keys, LatencyCommand, ListenCommand, NodeCommand, Run, ScriptCommand, SlowCommand,
-    Spec, Spread, Waits,
-};
-pub use command::{Blocked, Demand, LOOK, Preview};
+pub use command::keys::everywhere::answer_question;
+pub use command::keys::object::{NO_LFU, asks_for_usage};
+pub use command::keys::scan::{cursor_in, scan_within};
+pub use command::naming::named;
+pub use command::operation::Operation;
+pub use command::reach::{REFUSAL, finds_keys, is_about_all, meets_all_locks, names_all_keys};
+pub use command::rights::carried::without_rights;
+pub use command::scripting::script::{REDIS_VERSION, check_script, digest};
 pub use command::{
-    Command, CrossSlot, Fence, NO_VIEW, NOT_DONE, Operation, Part, Refusal, Session,
-    TOO_MANY_CLIENTS, Transaction, apply, begin, begin_waiting, cursor_of, find, flushed_at_once,
-    go_on_waiting, keys_of, keys_of_encoded, named, named_view, narrow_sweep, printed, read,
-    read_view, resolve, slot_of_cursor, slot_of_keys, swept_slots, waits_across_slots, waits_ms,
-    wrong_subcommand,
+    Command, CrossSlot, apply, begin, find, keys_of, keys_of_encoded, read, resolve, rights,
+    slot_of_keys, waits_across_slots, waits_ms,
 };
-pub use command::{
-    NO_LFU, REFUSAL, answer_question, asks_for_usage, finds_keys, is_about_all, meets_all_locks,
-    names_all_keys, run_trial, wait_numbers, waits_by_key,
-};
-pub use command::{burst, mark, page, ranges};
 pub use kvorum_keyspace::catalog::{self, Catalog};
 pub use kvorum_keyspace::collection::{Collection, CollectionRef, Kind};
 pub use kvorum_keyspace::fences::Fences;
@@ -70,6 +81,12 @@ pub use kvorum_keyspace::{
     value, warm_bytes,
 };
 pub use limits::{KEYS_REPLY_BYTES_MAX, OUT_OF_MEMORY, TOO_MANY_KEYS, WORK_UNITS_PER_TURN};
-pub use rights::carried::without_rights;
-pub use script::{REDIS_VERSION, check_script, digest};
+pub use refusal::{NOT_DONE, Refusal, TOO_MANY_CLIENTS, printed, wrong_subcommand};
+pub use spec::{
+    AclCommand, Keys, LatencyCommand, ListenCommand, NodeCommand, Run, ScriptCommand, SlowCommand,
+    Spec, Spread, Waits,
+};
+pub use types::blocked::{Blocked, Demand, LOOK, Preview};
+pub use types::streams::{begin_waiting, go_on_waiting};
+pub use types::timeouts::{wait_numbers, waits_by_key};
 pub use work::Work;

@@ -17,8 +17,8 @@ use std::fmt::Debug;
 use kvorum_keyspace::Keyspace;
 use kvorum_resp::Replies;
 
-use crate::command::Refusal;
 use crate::limits::{COMMAND_UNITS, WORK_UNITS_AT_ONCE};
+use crate::refusal::Refusal;
 
 const TOO_LONG: &str = "ERR this takes too long for a transaction or a session, where everything else \
      waits for it: send it by itself";

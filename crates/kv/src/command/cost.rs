@@ -3,14 +3,15 @@
 //! A guard costs an undo log and a copy of the reply, so requests that are surely small have none. That is
 //! judged from the command and the state alone: all replicas must agree on it.
 
-use kvorum_keyspace::{Keyspace, Limit, Pace, Rule};
+use kvorum_keyspace::{Keyspace, Pace, Rule};
 use kvorum_resp::{Args, Replies};
 
-use crate::command::encode::number;
-use crate::command::refusal::Refusal;
-use crate::command::spec::{Flags, Group, Keys, Run, Spec};
-use crate::command::{Command, burst, finds_keys, keys_of_applied, session, transaction};
+use crate::command::compound::{burst, session, transaction};
+use crate::command::reach::finds_keys;
+use crate::command::{Command, keys_of_applied};
+use crate::encode::number;
 use crate::limits::{COMMAND_UNITS, UNGUARDED_BYTES_MAX, UNGUARDED_WORDS_MAX};
+use crate::spec::{Flags, Group, Keys, Run, Spec};
 
 /// A write at a larger offset may make much of few words.
 const GAP_BYTES_MAX: u64 = 4096;
@@ -186,16 +187,6 @@ pub(super) fn may_begin(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> boo
 pub(super) fn check_reply(keyspace: &Keyspace, replies: &Replies<'_>) {
     if keyspace.is_guarded() && keyspace.reply_room() < Some(replies.size()) {
         keyspace.lacks_reply_room();
-    }
-}
-
-impl Refusal {
-    /// Redis would have run the command, so a guarded step does not go on without it.
-    pub(crate) fn stopping(self, keyspace: &Keyspace) -> Self {
-        keyspace.exceeds(Limit::Fixed(
-            String::from_utf8_lossy(self.text()).into_owned(),
-        ));
-        self
     }
 }
 

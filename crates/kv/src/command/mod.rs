@@ -9,99 +9,43 @@
 //! 4. What is about the connection, the node or the cluster is the client layer's:
 //!    [`Run::Node`](spec::Run::Node).
 
-mod awaited;
-mod bitfield;
-mod bits;
-pub mod burst;
-pub(crate) mod catalog;
-mod collections;
-mod conditional;
-mod connection;
+pub(crate) mod admin;
+pub(crate) mod compound;
 pub(crate) mod cost;
-mod counting;
-mod dump;
-pub(crate) mod encode;
-mod everywhere;
-mod expiry;
-mod fence;
-mod flags;
-mod functions;
-mod geo;
-mod hashes;
-mod hyperloglog;
-mod introspect;
-mod keys;
-pub(crate) mod listing;
-mod lists;
-pub mod mark;
+mod events;
+pub(crate) mod keys;
 pub(crate) mod naming;
-mod node_commands;
-mod object;
-mod operation;
-pub mod page;
-mod pubsub;
-pub mod ranges;
+pub(crate) mod operation;
 pub(crate) mod reach;
-pub(crate) mod refusal;
 pub mod refused;
-mod remote;
-pub(crate) mod renaming;
-pub(crate) mod scan;
-pub(crate) mod scripts;
+pub mod rights;
+pub(crate) mod scripting;
 pub mod server;
-mod session;
-mod sets;
-mod sort;
-pub(crate) mod sorted;
-pub mod spec;
-mod streams;
-mod strings;
-mod subsequence;
-mod sweep;
 pub mod table;
-mod transaction;
-mod trial;
-mod view;
-mod waiting;
 
 use kvorum_base::name::key_of;
 use kvorum_base::slot::slot_of;
 use kvorum_base::{Slot, SlotSet};
 use kvorum_keyspace::Keyspace;
-use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
-use crate::command::encode::Decoded;
-use crate::command::refusal::OUT_OF_MEMORY;
-use crate::command::spec::{Keys, Run, Spec, Spread};
-use crate::command::transaction::takes_memory;
-use crate::events;
+use crate::command::compound::transaction::takes_memory;
+use crate::command::scripting::script::Access;
+use crate::encode::Decoded;
 use crate::limits::{BEGIN_UNITS, COMMAND_UNITS, KEY_BYTES_MAX, KEYLESS_UNITS};
-use crate::script::Access;
+use crate::refusal::{self, OUT_OF_MEMORY, Refusal};
+use crate::spec::keys::{range_of, told};
+use crate::spec::{Keys, Run, Spec, Spread};
+use crate::types::streams;
 use crate::work::{self, Work};
+use admin::sweep;
+use compound::{burst, remote, session, transaction};
+use keys::{listing, object};
 
-pub use crate::command::awaited::{Blocked, Demand, LOOK, Preview};
-pub use crate::command::dump::fuzz as fuzz_payload;
-pub use crate::command::encode::{Encoder, fuzz};
-pub use crate::command::everywhere::answer_question;
-pub use crate::command::fence::Fence;
-pub(crate) use crate::command::introspect::access_of;
-pub use crate::command::naming::named;
-pub use crate::command::object::{NO_LFU, asks_for_usage};
-pub use crate::command::operation::Operation;
-pub use crate::command::reach::{
-    REFUSAL, finds_keys, is_about_all, meets_all_locks, names_all_keys,
-};
-pub use crate::command::refusal::{NOT_DONE, Refusal, TOO_MANY_CLIENTS, printed, wrong_subcommand};
-pub use crate::command::session::Session;
-pub use crate::command::streams::{begin_waiting, go_on_waiting};
-pub use crate::command::sweep::{
-    cursor_of, flushed_at_once, narrow_sweep, slot_of_cursor, swept_slots,
-};
-pub use crate::command::transaction::{Part, Transaction};
-pub use crate::command::trial::run_trial;
-pub use crate::command::view::{NO_VIEW, named_view, read_view};
-pub use crate::command::waiting::{wait_numbers, waits_by_key};
+pub use crate::command::keys::dump::fuzz as fuzz_payload;
+pub(crate) use crate::command::server::introspect::access_of;
+pub use crate::encode::{Encoder, fuzz};
+pub use crate::spec;
 
 /// The command of a request: the subcommand, where it has one. Name, number of arguments and lengths
 /// of keys are right.
@@ -113,11 +57,11 @@ pub use crate::command::waiting::{wait_numbers, waits_by_key};
 /// If the request is empty, which the protocol's parser does not deliver.
 pub fn find(args: Args<'_>) -> Result<&'static Spec, Refusal> {
     let Some(mut spec) = table::lookup(args.get(0)) else {
-        return Err(refusal::unknown_command(args));
+        return Err(refusal::unknown_command(args, refused::reason(args.get(0))));
     };
     if !spec.subcommands.is_empty() && args.len() > 1 {
         let Some(subcommand) = table::lookup_subcommand(spec, args.get(1)) else {
-            return Err(refusal::unknown_subcommand(spec, args.get(1)));
+            return Err(refusal::unknown_subcommand(spec.name, args.get(1)));
         };
         spec = subcommand;
     }
@@ -458,83 +402,6 @@ pub fn keys_of_encoded(command: &[u8]) -> Vec<Vec<u8>> {
         .keys()
         .map(<[u8]>::to_vec)
         .collect()
-}
-
-/// The positions of the keys among so many arguments: the first, the one behind the last, and the distance.
-#[inline]
-fn range_of(keys: Keys, len: usize, name: i32) -> (usize, usize, usize) {
-    let (first, last, step) = match keys {
-        Keys::Range { first, last, step } => (first, last, step),
-        Keys::Storing { .. } => (1, 1, 1),
-        _ => return (0, 0, 1),
-    };
-    let len = len as i32;
-    let last = if last < 0 { len + last } else { last - name };
-    let end = (last + 1).clamp(0, len) as usize;
-    ((first - name) as usize, end, step as usize)
-}
-
-/// The positions of keys that the arguments themselves tell, among so many: none if they are wrong, which the
-/// command refuses; and the one that a result goes to.
-fn told<'a>(
-    keys: Keys,
-    len: usize,
-    name: i32,
-    word: impl Fn(usize) -> &'a [u8],
-) -> impl DoubleEndedIterator<Item = usize> {
-    let (mut target, mut rest, mut distance) = (0..0, 0..0, 1);
-    if let Keys::Streams { .. } = keys {
-        rest = streams::keys_at(1 - name as usize, len, &word);
-    }
-    if let Keys::Counted {
-        at,
-        has_target,
-        step,
-    } = keys
-    {
-        let at = at - name as usize;
-        let count = (at < len).then(|| parse_integer(word(at))).flatten();
-        let count = count.and_then(|count| usize::try_from(count).ok());
-        if let Some(count) = count.filter(|count| count.saturating_mul(step) < len - at) {
-            let first = 1 - name as usize;
-            target = first..first + usize::from(has_target);
-            (rest, distance) = (at + 1..at + 1 + count * step, step);
-        }
-    }
-    if let Some(at) = stored_at(keys, len, name, word) {
-        rest = at..at + 1;
-    }
-    target.chain(rest.step_by(distance))
-}
-
-/// The position of the key that an option names for the result. The last one counts.
-fn stored_at<'a>(
-    keys: Keys,
-    len: usize,
-    name: i32,
-    word: impl Fn(usize) -> &'a [u8],
-) -> Option<usize> {
-    let Keys::Storing { from, options } = keys else {
-        return None;
-    };
-    let (mut at, mut stored) = (from - name as usize, None);
-    while at < len {
-        let mut known = options.iter();
-        let option = known.find(|(name, _)| word(at).eq_ignore_ascii_case(name.as_bytes()));
-        at += 1;
-        if let Some((name, count)) = option {
-            if name.starts_with("store") && at < len {
-                stored = Some(at);
-            }
-            at += count;
-        }
-    }
-    stored
-}
-
-/// The key that a logged command is to keep its result under: the same that was found before it was logged.
-fn stored_key(keys: Keys, args: Args<'_>) -> Option<&[u8]> {
-    stored_at(keys, args.len(), 1, |at| args.get(at)).map(|at| args.get(at))
 }
 
 /// The keys among arguments.

@@ -10,10 +10,13 @@ use kvorum_base::name::{is_its_own_name, name_of, sign_of};
 use kvorum_keyspace::{LEVEL_MAX, Rule};
 use kvorum_resp::{Args, ArgsBuf};
 
-use crate::command::refusal::{Refusal, key_too_long};
-use crate::command::spec::{Group, Keys, NodeCommand, Run, Spec};
-use crate::command::{keys_of, range_of, scan, scripts, table, told, transaction};
+use crate::command::compound::transaction;
+use crate::command::keys::scan;
+use crate::command::scripting::scripts;
+use crate::command::{keys_of, table};
 use crate::limits::KEY_BYTES_MAX;
+use crate::refusal::{Refusal, key_too_long};
+use crate::spec::{Group, Keys, NodeCommand, Run, Spec};
 
 /// A request of a client that has chosen this database, with names in the places of its keys; `None` if it is
 /// that already.
@@ -53,7 +56,7 @@ pub(crate) fn named_at(
         return Ok(None);
     }
     let mut words: Vec<Vec<u8>> = args.iter().map(<[u8]>::to_vec).collect();
-    for at in positions(spec.keys, args) {
+    for at in spec.keys.positions(args) {
         words[at] = checked_name(database, args.get(at))?;
     }
     Ok(Some(words.iter().collect()))
@@ -75,15 +78,6 @@ pub(super) fn checked_name(database: u8, key: &[u8]) -> Result<Vec<u8>, Refusal>
         true => Err(key_too_long()),
         false => Ok(name_of(database, key).into_owned()),
     }
-}
-
-/// Where the keys of a request stand.
-fn positions(keys: Keys, args: Args<'_>) -> Vec<usize> {
-    let (next, end, step) = range_of(keys, args.len(), 0);
-    let ranged = (next..end).step_by(step);
-    ranged
-        .chain(told(keys, args.len(), 0, |at| args.get(at)))
-        .collect()
 }
 
 /// The same for a request about all keys of the database.

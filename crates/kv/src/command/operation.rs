@@ -6,15 +6,15 @@
 use kvorum_keyspace::{LEVEL_MAX, Rule};
 use kvorum_resp::Args;
 
-use crate::command::encode::Encoder;
-use crate::command::fence::Fence;
-use crate::command::refusal::Refusal;
-use crate::command::session::Session;
-use crate::command::spec::{Flags, Keys, Spec};
-use crate::command::transaction::Transaction;
-use crate::command::{KeysOf, burst, resolve_at, resolve_into, table};
-
+use crate::command::admin::fence::Fence;
+use crate::command::compound::burst;
+use crate::command::compound::session::Session;
+use crate::command::compound::transaction::Transaction;
+use crate::command::{KeysOf, resolve_at, resolve_into, table};
+use crate::encode::Encoder;
 use crate::limits::CUT_COMMANDS_MAX;
+use crate::refusal::Refusal;
+use crate::spec::{Flags, Keys, Spec};
 
 /// One step of a shard.
 #[derive(Clone, Debug)]

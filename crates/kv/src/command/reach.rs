@@ -4,12 +4,14 @@ use kvorum_keyspace::Keyspace;
 use kvorum_keyspace::loans::Wants;
 use kvorum_resp::Args;
 
-use crate::command::spec::{Group, Keys, ONE_KEY, Spec, Spread};
-use crate::command::{
-    Command, Operation, Transaction, burst, keys_of_applied, ranges, session, strings, sweep,
-    table, transaction,
-};
-use crate::without_rights;
+use crate::command::admin::{ranges, sweep};
+use crate::command::compound::transaction::{self, Transaction};
+use crate::command::compound::{burst, session};
+use crate::command::operation::Operation;
+use crate::command::rights::carried::without_rights;
+use crate::command::{Command, keys_of_applied, table};
+use crate::spec::{Group, Keys, ONE_KEY, Spec, Spread};
+use crate::types::strings;
 
 /// Stands among reads for a request that a shard without loans refuses. Its one word is the error.
 pub static REFUSAL: Spec = Spec::read(0, "refusal", 1, |_, words, replies| {
@@ -27,7 +29,7 @@ pub fn is_about_all(spec: &Spec) -> bool {
 /// Whether a command waits while any key of its shard is lent.
 #[must_use]
 pub fn meets_all_locks(spec: &Spec) -> bool {
-    is_about_all(spec) && !super::mark::passes_locks(spec)
+    is_about_all(spec) && !crate::command::admin::mark::passes_locks(spec)
 }
 
 /// Whether a command may use keys that it does not name.

@@ -3,7 +3,7 @@
 //!
 //! A command that is in the table needs no reason any more; the table is looked at first.
 
-use crate::command::spec::Group;
+use crate::spec::Group;
 
 /// Commands that are not here for one reason.
 #[derive(Clone, Copy, Debug)]

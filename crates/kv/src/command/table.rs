@@ -4,32 +4,33 @@
 
 use kvorum_resp::Args;
 
-use crate::command::spec::Spec;
-use crate::command::{
-    bitfield, bits, burst, catalog, conditional, connection, counting, dump, expiry, fence,
-    functions, geo, hashes, hyperloglog, introspect, keys, listing, lists, mark, object, pubsub,
-    ranges, renaming, scan, scripts, server, session, sets, sort, sorted, streams, strings,
-    subsequence, sweep, transaction, view,
-};
+use crate::command::admin::{catalog, fence, mark, ranges, sweep, view};
+use crate::command::compound::{burst, session, transaction};
+use crate::command::keys::{self, dump, expiry, listing, object, renaming, scan, sort};
+use crate::command::scripting::{functions, scripts};
+use crate::command::server::{self, connection, introspect, pubsub};
+use crate::spec::Spec;
+use crate::types::strings::{self, bitfield, bits, conditional, counters, lcs};
+use crate::types::{geo, hashes, hyperloglog, lists, sets, sorted_sets, streams};
 
 /// The families.
 const FAMILIES: &[&[Spec]] = &[
     strings::SPECS,
     conditional::SPECS,
-    counting::SPECS,
+    counters::SPECS,
     bits::SPECS,
     bitfield::SPECS,
-    subsequence::SPECS,
+    lcs::SPECS,
     hashes::SPECS,
     hashes::DEADLINES,
     lists::SPECS,
     lists::MOVING,
     lists::BLOCKING,
     sets::SPECS,
-    sorted::SPECS,
-    sorted::RANGES,
-    sorted::COMBINING,
-    sorted::BLOCKING,
+    sorted_sets::SPECS,
+    sorted_sets::RANGES,
+    sorted_sets::COMBINING,
+    sorted_sets::BLOCKING,
     streams::SPECS,
     streams::READING,
     streams::GROUPS,

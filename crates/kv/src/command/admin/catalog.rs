@@ -1,0 +1,188 @@
+//! KVORUM.CATALOG: how a change reaches the catalog ([`kvorum_keyspace::catalog`]) and its copies.
+//!
+//! ```text
+//! KVORUM.CATALOG CHANGE ONCE|AGAIN command ...          -> [reply of the command, catalog]
+//! KVORUM.CATALOG PUT [row before after ...]             -> [1 or 0, catalog]
+//! KVORUM.CATALOG INSTALL catalog first last [...]       -> [[[first, last], ...], OK]
+//! ```
+//!
+//! A front end sends CHANGE to the shard manager's group, and then INSTALL for the slots that are left until
+//! all are covered. It does so after a refused change too: so a request that is repeated ends what a front
+//! end that died has left half done. AGAIN says that the client sends the same change to every primary, as
+//! cluster clients do; one that is made already succeeds then.
+//!
+//! PUT changes the rows of users, settings and backups. It does so if each is as the sender knew it; an
+//! empty value stands for no row. INSTALL follows if apply goes by one of them.
+
+use bytes::Bytes;
+use kvorum_keyspace::catalog::{BACKUP_ROW, Catalog, is_of_front_ends};
+use kvorum_keyspace::{Keyspace, Rule};
+use kvorum_resp::{Args, ArgsBuf, Replies};
+
+use crate::command::admin::sweep::{self, Sweeping};
+use crate::command::find;
+use crate::command::scripting::functions;
+use crate::encode::Encoder;
+use crate::limits::CATALOG_AHEAD_MS_MAX;
+use crate::refusal::{Refusal, SYNTAX, fixed};
+use crate::spec::{Flags, Group, NodeCommand, Run, Spec};
+use crate::types::collections::as_it_is;
+
+const CHANGE: u16 = 325;
+const INSTALL: u16 = 326;
+const PUT: u16 = 327;
+
+const AGAIN: &[u8] = b"AGAIN";
+const TOO_LARGE: &str =
+    "ERR users, settings and libraries together have at most 2 MiB; nothing was changed";
+const NO_CATALOG: Refusal = fixed("ERR this is no catalog, or one of a time that is far ahead");
+
+/// INSTALL, as a command on some slots.
+pub(super) const INSTALLING: Sweeping = Sweeping {
+    operation: INSTALL,
+    runs_at: 3,
+    runs_max: usize::MAX,
+};
+
+/// The commands.
+pub(crate) const SPECS: &[Spec] = &[Spec::container("kvorum.catalog", CATALOG).docs(
+    Group::Kvorum,
+    "kvorum",
+    "Commands on what belongs to the whole cluster.",
+)];
+
+const CATALOG: &[Spec] = &[
+    Spec::write(
+        CHANGE,
+        "kvorum.catalog|change",
+        -5,
+        resolve_change,
+        apply_change,
+    )
+    .flags(Flags::ADMIN)
+    .needs(Rule::Functions)
+    .docs(
+        Group::Kvorum,
+        "kvorum",
+        "For front ends: changes the shard manager's libraries of functions.",
+    ),
+    Spec::write(
+        INSTALL,
+        "kvorum.catalog|install",
+        -5,
+        resolve_install,
+        apply_install,
+    )
+    .flags(Flags::ADMIN)
+    .needs(Rule::Functions)
+    .docs(
+        Group::Kvorum,
+        "kvorum",
+        "For front ends: gives the shards of some slots a copy of them.",
+    ),
+    Spec::write(PUT, "kvorum.catalog|put", -2, resolve_put, apply_put)
+        .flags(Flags::ADMIN)
+        .needs(Rule::Users)
+        .docs(
+            Group::Kvorum,
+            "kvorum",
+            "For front ends: changes the shard manager's users and settings.",
+        ),
+];
+
+/// Whether the shard manager's group runs a command.
+#[must_use]
+#[inline]
+pub fn is_of_manager(spec: &Spec) -> bool {
+    matches!(spec.operation, CHANGE | PUT)
+}
+
+/// Whether a write changes nothing when it comes a second time, however late.
+#[must_use]
+#[inline]
+pub fn is_repeatable(spec: &Spec) -> bool {
+    spec.operation == INSTALL
+}
+
+/// What the shard manager is sent for a client's request.
+#[must_use]
+pub fn change_of_catalog(args: Args<'_>, may_come_again: bool) -> ArgsBuf {
+    args.behind(&[
+        "KVORUM.CATALOG",
+        "CHANGE",
+        if may_come_again { "AGAIN" } else { "ONCE" },
+    ])
+}
+
+/// What the shard manager is sent to change rows: each one's name, its present value and its next.
+#[must_use]
+pub fn putting(rows: &[[Vec<u8>; 3]]) -> ArgsBuf {
+    let head = [&b"KVORUM.CATALOG"[..], b"PUT"].into_iter();
+    head.chain(rows.iter().flatten().map(Vec::as_slice))
+        .collect()
+}
+
+/// The words of INSTALL before its slots.
+#[must_use]
+pub fn installing(catalog: &[u8]) -> [&[u8]; 3] {
+    [b"KVORUM.CATALOG", b"INSTALL", catalog]
+}
+
+fn resolve_change(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    match find(args.skip(3))?.run {
+        Run::Node(NodeCommand::Function) => as_it_is::<CHANGE>(args.skip(1), out),
+        _ => Err(SYNTAX),
+    }
+}
+
+fn apply_change(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    replies.array(2);
+    functions::change(keyspace, args.skip(1), args.get(0) == AGAIN, replies);
+    replies.bulk(keyspace.catalog().encoded());
+}
+
+fn resolve_put(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    let rows = args.skip(2);
+    let mut names = rows.iter().step_by(3);
+    let may_be_put = |name: &[u8]| is_of_front_ends(name) || name.starts_with(&[BACKUP_ROW]);
+    if !rows.len().is_multiple_of(3) || !names.all(may_be_put) {
+        return Err(SYNTAX);
+    }
+    as_it_is::<PUT>(args.skip(1), out)
+}
+
+fn apply_put(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let mut rows = keyspace.catalog().rows().clone();
+    keyspace.meter().on_places((rows.len() + args.len()) as u64);
+    let mut was_known = true;
+    for at in (0..args.len()).step_by(3) {
+        let (name, after) = (Bytes::copy_from_slice(args.get(at)), args.get(at + 2));
+        let before = match after.is_empty() {
+            true => rows.remove(&name),
+            false => rows.insert(name, Bytes::copy_from_slice(after)),
+        };
+        was_known &= before.unwrap_or_default() == args.get(at + 1);
+    }
+    if was_known && rows != *keyspace.catalog().rows() && !keyspace.revise_catalog(&rows) {
+        return replies.error(TOO_LARGE);
+    }
+    replies.array(2);
+    replies.integer(was_known.into());
+    replies.bulk(keyspace.catalog().encoded());
+}
+
+fn resolve_install(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    let slots = sweep::encoded_slots(&INSTALLING, args)?;
+    out.begin(INSTALL, 2).argument(&slots).argument(args.get(2));
+    Ok(())
+}
+
+fn apply_install(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let version_max = keyspace.clock().get() + CATALOG_AHEAD_MS_MAX;
+    if Catalog::decode(args.get(1)).is_none_or(|catalog| catalog.version() > version_max) {
+        return NO_CATALOG.reply(replies);
+    }
+    keyspace.take_catalog(args.get(1));
+    sweep::covers(&sweep::logged_slots(args), replies);
+    replies.ok();
+}

@@ -1,0 +1,214 @@
+//! KVORUM.MARK: views of all shards that show one moment.
+//!
+//! ```text
+//! KVORUM.MARK CALM  ms first last [...]       -> [[[first, last], ...], OK]
+//! KVORUM.MARK BEGIN name ms first last [...]  -> [[[first, last], ...], clock]
+//! KVORUM.MARK FORCE name ms first last [...]  -> [[[first, last], ...], [[[first, last], ...], clock]]
+//! KVORUM.MARK CHECK name first last [...]     -> [[[first, last], ...], 1 or 0]
+//! KVORUM.MARK END   first last [...]          -> [[[first, last], ...], OK]
+//! ```
+//!
+//! A client sends each of them to all shards, and waits for all replies before it sends the next. They name
+//! slots as the commands of [`sweep`](super::sweep) do. CALM and BEGIN wait while any key of the shard is
+//! lent.
+//!
+//! BEGIN pins a [`view`](super::view). CHECK is a linearizable read: has the shard applied no command and no
+//! step of a move since? The mark counts if the views cover every slot and every CHECK says 1:
+//!
+//! 1. Take the moment at which the client had the last reply to BEGIN. Every view was committed before it.
+//! 2. Whatever else was committed before it, the shard has applied before its CHECK. So there is nothing
+//!    else, and each view shows its shard at that moment.
+//! 3. No key was lent at any BEGIN, so no transaction is half in the views.
+//!
+//! The rest only makes success likely. After CALM a primary neither lends nor borrows, after BEGIN it
+//! proposes no write; both last until END, or for so many milliseconds. Reads go on.
+//!
+//! Keys that are lent to a shard without a primary do not come back. FORCE is a BEGIN that does not wait for
+//! them, and names their slots: 3 holds for all other slots.
+
+use kvorum_base::SlotSet;
+use kvorum_keyspace::{Keyspace, Rule};
+use kvorum_resp::number::parse_integer;
+use kvorum_resp::{Args, Replies};
+
+use crate::command::admin::sweep::{self, Sweeping, of_slots};
+use crate::command::admin::view;
+use crate::encode::Encoder;
+use crate::limits::{MARK_LIFE_MS, MARK_MS_MAX};
+use crate::refusal::Refusal;
+use crate::spec::{Categories, Flags, Group, Spec};
+
+const CALM: u16 = 489;
+const BEGIN: u16 = 490;
+const CHECK: u16 = 491;
+const END: u16 = 492;
+const FORCE: u16 = 493;
+
+pub(super) const CALMING: Sweeping = of_slots(CALM, 3, usize::MAX);
+pub(super) const BEGINNING: Sweeping = of_slots(BEGIN, 4, usize::MAX);
+pub(super) const FORCING: Sweeping = of_slots(FORCE, 4, usize::MAX);
+pub(super) const CHECKING: Sweeping = of_slots(CHECK, 3, usize::MAX);
+pub(super) const ENDING: Sweeping = of_slots(END, 2, usize::MAX);
+
+/// The commands.
+pub(crate) const SPECS: &[Spec] = &[Spec::container("kvorum.mark", MARKS).docs(
+    Group::Kvorum,
+    "kvorum",
+    "Commands that take views of all shards at one moment.",
+)];
+
+const MARKS: &[Spec] = &[
+    mark(
+        Spec::read(CALM, "kvorum.mark|calm", -5, calm),
+        "For backups: holds requests over shards back for a moment.",
+    ),
+    mark(
+        Spec::write(
+            BEGIN,
+            "kvorum.mark|begin",
+            -6,
+            resolve::<BEGIN>,
+            apply::<BEGIN>,
+        ),
+        "For backups: takes a view, and holds writes back for a moment.",
+    ),
+    mark(
+        Spec::write(
+            FORCE,
+            "kvorum.mark|force",
+            -6,
+            resolve::<FORCE>,
+            apply::<FORCE>,
+        ),
+        "For backups: begins although keys are lent, and names their slots.",
+    ),
+    mark(
+        Spec::read(CHECK, "kvorum.mark|check", -5, check),
+        "For backups: tells whether nothing was written since the view.",
+    ),
+    mark(
+        Spec::read(END, "kvorum.mark|end", -4, end),
+        "For backups: lets all requests go on.",
+    ),
+];
+
+const fn mark(spec: Spec, summary: &'static str) -> Spec {
+    spec.flags(Flags::ADMIN)
+        .categories(Categories::KEYSPACE)
+        .needs(Rule::Marks)
+        .docs(Group::Kvorum, "kvorum", summary)
+}
+
+/// What a primary does for a mark when it has taken a request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Wish {
+    /// It neither lends nor borrows.
+    NoLoans {
+        /// For how long at most.
+        ms: u64,
+    },
+    /// It proposes no later command.
+    NoWrites {
+        /// For how long at most.
+        ms: u64,
+    },
+    /// It ends both.
+    GoOn,
+}
+
+/// Whether a command is one of these.
+#[must_use]
+pub fn is_of_marks(spec: &Spec) -> bool {
+    (CALM..=FORCE).contains(&spec.operation)
+}
+
+/// Whether it is one that does not wait for lent keys.
+pub(crate) fn passes_locks(spec: &Spec) -> bool {
+    matches!(spec.operation, CHECK | END | FORCE)
+}
+
+/// What a request asks of a primary, if anything.
+#[must_use]
+pub fn wish_of(spec: &Spec, args: Args<'_>) -> Option<Wish> {
+    match spec.operation {
+        CALM => ms_of(args.get(2)).ok().map(|ms| Wish::NoLoans { ms }),
+        BEGIN | FORCE => ms_of(args.get(3)).ok().map(|ms| Wish::NoWrites { ms }),
+        END => Some(Wish::GoOn),
+        _ => None,
+    }
+}
+
+fn ms_of(text: &[u8]) -> Result<u64, Refusal> {
+    let ms = parse_integer(text).and_then(|ms| u64::try_from(ms).ok());
+    ms.filter(|ms| *ms <= MARK_MS_MAX).ok_or_else(|| {
+        Refusal::new(format!(
+            "ERR a mark holds requests back for 0 to {MARK_MS_MAX} milliseconds"
+        ))
+    })
+}
+
+/// Answers for the slots of a request.
+fn cover(
+    (sweeping, args): (&Sweeping, Args<'_>),
+    replies: &mut Replies<'_>,
+    result: impl FnOnce(&mut Replies<'_>),
+) {
+    let Some(slots) = sweep::parse_runs(args.skip(sweeping.runs_at), usize::MAX) else {
+        return replies.error(sweep::WRONG_RUNS);
+    };
+    sweep::covers(&slots, replies);
+    result(replies);
+}
+
+fn calm(_: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    match ms_of(args.get(2)) {
+        Ok(_) => cover((&CALMING, args), replies, |replies| replies.ok()),
+        Err(refusal) => refusal.reply(replies),
+    }
+}
+
+fn resolve<const OPERATION: u16>(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    let name = view::name_of(args)?;
+    ms_of(args.get(3))?;
+    let slots = sweep::encoded_slots(&BEGINNING, args)?;
+    out.begin(OPERATION, 2).argument(&slots).argument(name);
+    Ok(())
+}
+
+fn apply<const OPERATION: u16>(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let (slots, name) = (sweep::logged_slots(args), args.get(1));
+    if let Err(why) = keyspace.pin(name, slots.clone(), MARK_LIFE_MS) {
+        return view::tell_not_pinned(why, replies);
+    }
+    keyspace.mark(name);
+    sweep::covers(&slots, replies);
+    if OPERATION == FORCE {
+        sweep::covers(&lent(keyspace).common(&slots), replies);
+    }
+    replies.integer(keyspace.clock().get() as i64);
+}
+
+/// The slots that have a lent key.
+fn lent(keyspace: &Keyspace) -> SlotSet {
+    let mut slots = SlotSet::none();
+    for lock in keyspace.loans().locks().values() {
+        if lock.wants.is_all() {
+            return SlotSet::all();
+        }
+        for name in lock.wants.keys.keys() {
+            slots.insert(keyspace.slot_of(name));
+        }
+    }
+    slots
+}
+
+fn check(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let stands = keyspace.stands_at(args.get(2));
+    cover((&CHECKING, args), replies, |replies| {
+        replies.integer(stands.into());
+    });
+}
+
+fn end(_: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    cover((&ENDING, args), replies, |replies| replies.ok());
+}

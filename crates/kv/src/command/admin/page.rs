@@ -1,0 +1,403 @@
+//! Pages of a pinned view: its keys with all that a backup needs, in replies of a bounded size.
+//!
+//! A page is a row of records. A key is a [`Head`] and the parts behind it, which may go on in the next page.
+//! The reply says where that one begins, and every replica of the view goes on from there alike.
+//!
+//! | record | its bytes: numbers are varints, texts are blocks, an optional number is 0 or one more |
+//! |---|---|
+//! | head | 1 to 6 for the kind, 7 for a hash with deadlines, 0 for a key that is gone; name; deadline |
+//! | part | 16 and up; its numbers, then its texts |
+//! | piece | 24; bytes of a long string, whose part has only the last ones |
+//!
+//! No page is stored, and only `ctl` reads them.
+
+use std::ops::ControlFlow;
+
+use kvorum_base::cursor::{put_block, put_varint};
+use kvorum_base::name::key_of;
+use kvorum_base::{Malformed, Reader, Slot, UnixMillis};
+use kvorum_keyspace::{Keyspace, Position, StoredKey, Text, ValueRef};
+use kvorum_rdb::{Counters, Id, Kind, Part};
+use kvorum_resp::{Args, Replies};
+
+use crate::command::admin::view::shown;
+use crate::command::keys::dump::parts::{self, Place};
+use crate::glob;
+use crate::limits::{PAGE_BYTES, PAGE_KEYS};
+
+/// What heads stand for, by their first bytes: the kind, and whether fields have deadlines.
+const HEADS: [(Option<Kind>, bool); 8] = [
+    (None, false),
+    (Some(Kind::String), false),
+    (Some(Kind::List), false),
+    (Some(Kind::Set), false),
+    (Some(Kind::Hash), false),
+    (Some(Kind::SortedSet), false),
+    (Some(Kind::Stream), false),
+    (Some(Kind::Hash), true),
+];
+
+const TEXT: u8 = 16;
+const FIELD: u8 = 17;
+const SCORED: u8 = 18;
+const ENTRY: u8 = 19;
+const COUNTERS: u8 = 20;
+const GROUP: u8 = 21;
+const CONSUMER: u8 = 22;
+const PENDING: u8 = 23;
+const PIECE: u8 = 24;
+
+/// A slot counts as so many keys, however few it has.
+const SLOT_KEYS: u64 = 16;
+
+/// The beginning of a key.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Head {
+    /// Its database and key.
+    pub name: Vec<u8>,
+    /// `None` if the earlier view has it and this one has not.
+    pub kind: Option<Kind>,
+    /// Whether fields of it have deadlines.
+    pub is_timed: bool,
+    /// Its deadline.
+    pub end: Option<i64>,
+}
+
+/// Where a page begins.
+#[derive(Clone, Copy, Default)]
+struct Beginning {
+    cursor: u64,
+    /// How many keys with this cursor are done.
+    passed: u64,
+    /// In the next key, if its head was told.
+    place: Option<Place>,
+}
+
+impl Beginning {
+    fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
+        let (mut reader, mut beginning) = (Reader::new(bytes), Self::default());
+        if !reader.is_empty() {
+            (beginning.cursor, beginning.passed) = pair(&mut reader)?;
+        }
+        if !reader.is_empty() {
+            let (step, within) = (reader.varint("step")?, pair(&mut reader)?);
+            beginning.place = Some(Place { step, within });
+        }
+        reader.end("place").map(|()| beginning)
+    }
+
+    fn encode(self) -> Vec<u8> {
+        let mut out = Vec::new();
+        put_numbers(&mut out, &[self.cursor, self.passed]);
+        if let Some(Place { step, within }) = self.place {
+            put_numbers(&mut out, &[step, within.0, within.1]);
+        }
+        out
+    }
+}
+
+/// A page that is being filled.
+struct Filling<'a> {
+    bytes: Vec<u8>,
+    pattern: &'a [u8],
+    clock: UnixMillis,
+    is_difference: bool,
+    from: Beginning,
+    /// The key that comes next.
+    at: Beginning,
+    /// Keys that were not passed.
+    met: u64,
+}
+
+impl Filling<'_> {
+    /// Breaks if the page is full before the key has ended.
+    fn add(&mut self, key: StoredKey<'_>, is_gone: bool) -> ControlFlow<()> {
+        let cursor = key.position().cursor();
+        if cursor != self.at.cursor {
+            (self.at.cursor, self.at.passed) = (cursor, 0);
+        }
+        let is_first_cursor = cursor == self.from.cursor;
+        if !is_first_cursor || self.at.passed >= self.from.passed {
+            if self.bytes.len() >= PAGE_BYTES || self.met >= PAGE_KEYS {
+                return ControlFlow::Break(());
+            }
+            self.met += 1;
+            let begun = self.from.place.take().filter(|_| is_first_cursor);
+            self.at.place = self.put(key, is_gone, begun).err();
+            if self.at.place.is_some() {
+                return ControlFlow::Break(());
+            }
+        }
+        self.at.passed += 1;
+        ControlFlow::Continue(())
+    }
+
+    /// `Err` is the place of the first part that found no room.
+    fn put(
+        &mut self,
+        key: StoredKey<'_>,
+        is_gone: bool,
+        begun: Option<Place>,
+    ) -> Result<(), Place> {
+        let is_gone = is_gone || key.is_expired_at(self.clock);
+        let is_named = self.pattern == b"*" || glob::matches(self.pattern, key_of(key.name()));
+        if !is_named || is_gone && !self.is_difference {
+            return Ok(());
+        }
+        if begun.is_none() {
+            let head = match key.value() {
+                _ if is_gone => (None, false),
+                ValueRef::String(_) => (Some(Kind::String), false),
+                ValueRef::Collection(all) => (
+                    Some(parts::kind_of(all.kind())),
+                    parts::is_timed(all, self.clock),
+                ),
+            };
+            let code = HEADS.iter().position(|known| *known == head);
+            self.bytes
+                .push(code.expect("only hashes have deadlines in them") as u8);
+            put_block(&mut self.bytes, key.name());
+            put_varint(
+                &mut self.bytes,
+                key.deadline().map_or(0, |end| end.get() + 1),
+            );
+        }
+        if is_gone {
+            return Ok(());
+        }
+        let (mut place, out) = (begun.unwrap_or_default(), &mut self.bytes);
+        if let ValueRef::String(text @ Text::Chunked(_)) = key.value() {
+            return put_pieces(out, text, place);
+        }
+        let told = parts::visit(key.value(), self.clock, &mut place, &mut |part| {
+            (out.len() < PAGE_BYTES)
+                .then(|| put_part(out, part))
+                .ok_or(())
+        });
+        told.map_err(|()| place)
+    }
+}
+
+/// Answers KVORUM.VIEW DUMP for these slots.
+pub(crate) fn dump(
+    keyspace: &Keyspace,
+    args: Args<'_>,
+    (first, last): (u16, u16),
+    replies: &mut Replies<'_>,
+) {
+    let earlier = args
+        .iter()
+        .nth(7)
+        .map(|name| shown(keyspace, name))
+        .transpose();
+    let ((view, keys), earlier) = match (shown(keyspace, args.get(2)), earlier) {
+        (Ok(view), Ok(earlier)) => (view, earlier),
+        (Err(text), _) | (_, Err(text)) => return replies.error(text),
+    };
+    let mut views = earlier.iter().map(|(view, _)| *view).chain([view]);
+    if !views.all(|view| view.slots.covers(first, last)) {
+        return replies.error("ERR the view does not have all of these slots");
+    }
+    let (Ok(from), ..=8) = (Beginning::decode(args.get(5)), args.len()) else {
+        return replies.error("ERR syntax error");
+    };
+    let mut page = Filling {
+        bytes: Vec::new(),
+        pattern: args.get(6),
+        clock: view.taken,
+        is_difference: earlier.is_some(),
+        from,
+        at: Beginning::default(),
+        met: 0,
+    };
+    let begin = Position::of_cursor(from.cursor).max(Position::first_of(Slot(first)));
+    let (mut next, mut looked_at) = (None, 0);
+    for slot in begin.slot().get()..=last {
+        let begin = begin.max(Position::first_of(Slot(slot)));
+        if looked_at >= PAGE_KEYS {
+            next = Some(Beginning {
+                cursor: begin.cursor(),
+                ..Beginning::default()
+            });
+            break;
+        }
+        let mut flow = ControlFlow::Continue(());
+        looked_at += SLOT_KEYS
+            + keys.changes(earlier.map(|(_, keys)| keys), begin, |key, is_gone| {
+                flow = page.add(key, is_gone);
+                flow
+            });
+        if flow.is_break() {
+            next = Some(page.at);
+            break;
+        }
+    }
+    replies.array(2);
+    replies.bulk_or_null(next.map(Beginning::encode).as_deref());
+    replies.bulk(&page.bytes);
+}
+
+/// Here a place counts bytes.
+fn put_pieces(out: &mut Vec<u8>, text: Text<'_>, mut place: Place) -> Result<(), Place> {
+    for piece in text.pieces(place.step as usize..text.len()) {
+        if out.len() >= PAGE_BYTES {
+            return Err(place);
+        }
+        place.step += piece.len() as u64;
+        out.push(if place.step == text.len() as u64 {
+            TEXT
+        } else {
+            PIECE
+        });
+        put_block(out, piece);
+    }
+    Ok(())
+}
+
+fn put_numbers(out: &mut Vec<u8>, numbers: &[u64]) {
+    numbers.iter().for_each(|number| put_varint(out, *number));
+}
+
+fn put_part(out: &mut Vec<u8>, part: Part<'_>) {
+    let mut put = |code: u8, numbers: &[u64], texts: &[&[u8]]| {
+        out.push(code);
+        put_numbers(out, numbers);
+        texts.iter().for_each(|text| put_block(out, text));
+    };
+    match part {
+        Part::Text(text) => put(TEXT, &[], &[text]),
+        Part::Field(field, value, end) => {
+            put(
+                FIELD,
+                &[end.map_or(0, |end| end as u64 + 1)],
+                &[field, value],
+            );
+        }
+        Part::Scored(member, score) => put(SCORED, &[score.to_bits()], &[member]),
+        Part::Entry(id, words) => put(ENTRY, &[id.0, id.1, words.len() as u64], words),
+        Part::Counters(Counters {
+            last,
+            deleted,
+            added,
+        }) => {
+            put(
+                COUNTERS,
+                &[last.0, last.1, deleted.0, deleted.1, added],
+                &[],
+            );
+        }
+        Part::Group(name, last, read) => {
+            put(
+                GROUP,
+                &[last.0, last.1, read.map_or(0, |read| read.wrapping_add(1))],
+                &[name],
+            );
+        }
+        Part::Consumer(name, seen_ms) => put(CONSUMER, &[seen_ms as u64], &[name]),
+        Part::Pending {
+            id,
+            consumer,
+            delivered_ms,
+            times,
+        } => {
+            put(
+                PENDING,
+                &[id.0, id.1, delivered_ms as u64, times],
+                &[consumer],
+            );
+        }
+        Part::Producers | Part::Foreign(_) | Part::TooLarge => {
+            unreachable!("no value has {part:?}")
+        }
+    }
+}
+
+fn pair(reader: &mut Reader<'_>) -> Result<(u64, u64), Malformed> {
+    Ok((reader.varint("number")?, reader.varint("number")?))
+}
+
+fn id(reader: &mut Reader<'_>) -> Result<Id, Malformed> {
+    pair(reader).map(|(ms, sequence)| Id(ms, sequence))
+}
+
+fn optional(reader: &mut Reader<'_>) -> Result<Option<u64>, Malformed> {
+    Ok(reader.varint("number")?.checked_sub(1))
+}
+
+/// Whether the next record of a page is a part.
+#[must_use]
+pub fn is_at_part(page: &[u8]) -> bool {
+    page.first().is_some_and(|code| *code >= TEXT)
+}
+
+/// Reads a piece, if one comes next.
+pub fn read_piece<'a>(reader: &mut Reader<'a>) -> Option<&'a [u8]> {
+    let mut behind = reader.clone();
+    let piece = (behind.u8("piece") == Ok(PIECE)).then(|| behind.block("piece").ok())??;
+    *reader = behind;
+    Some(piece)
+}
+
+/// Reads a head.
+///
+/// # Errors
+/// If the bytes are none.
+pub fn read_head(reader: &mut Reader<'_>) -> Result<Head, Malformed> {
+    let code = usize::from(reader.u8("head")?);
+    let (kind, is_timed) = *HEADS.get(code).ok_or_else(|| reader.malformed("head"))?;
+    Ok(Head {
+        name: reader.block("name")?.to_vec(),
+        kind,
+        is_timed,
+        end: optional(reader)?.map(|end| end as i64),
+    })
+}
+
+/// Reads a part, and gives what `take` makes of it.
+///
+/// # Errors
+/// If the bytes are none.
+pub fn read_part<T>(
+    reader: &mut Reader<'_>,
+    take: impl FnOnce(Part<'_>) -> T,
+) -> Result<T, Malformed> {
+    let mut words = Vec::new();
+    Ok(take(match reader.u8("part")? {
+        TEXT => Part::Text(reader.block("text")?),
+        FIELD => {
+            let end = optional(reader)?.map(|end| end as i64);
+            Part::Field(reader.block("field")?, reader.block("value")?, end)
+        }
+        SCORED => {
+            let score = f64::from_bits(reader.varint("score")?);
+            Part::Scored(reader.block("member")?, score)
+        }
+        ENTRY => {
+            let id = id(reader)?;
+            for _ in 0..reader.varint("words")? {
+                words.push(reader.block("word")?);
+            }
+            Part::Entry(id, &words)
+        }
+        COUNTERS => Part::Counters(Counters {
+            last: id(reader)?,
+            deleted: id(reader)?,
+            added: reader.varint("added")?,
+        }),
+        GROUP => {
+            let (last, read) = (id(reader)?, optional(reader)?);
+            Part::Group(reader.block("group")?, last, read)
+        }
+        CONSUMER => {
+            let seen_ms = reader.varint("seen")? as i64;
+            Part::Consumer(reader.block("consumer")?, seen_ms)
+        }
+        PENDING => Part::Pending {
+            id: id(reader)?,
+            delivered_ms: reader.varint("delivered")? as i64,
+            times: reader.varint("times")?,
+            consumer: reader.block("consumer")?,
+        },
+        _ => return Err(reader.malformed("part")),
+    }))
+}

@@ -1,0 +1,264 @@
+//! KVORUM.RANGES: makes a database ordered, and moves the boundaries of its ranges.
+//!
+//! ```text
+//! KVORUM.RANGES ORDER database      the database must be empty
+//! KVORUM.RANGES SPLIT database key  the key is to begin a range
+//! KVORUM.RANGES JOIN  database key  the two ranges that meet at the key are to be one
+//! KVORUM.RANGES WALK  database key  the end of the key's range takes one step towards its goal
+//! ```
+//!
+//! SPLIT and JOIN reply once the walk has begun; the shard's primary sends WALK until it is over. These
+//! commands name a *place* and no key: they go to the shard of that place, and no lock holds them up.
+//! [`reading`] has the commands that read in order.
+
+mod reading;
+
+use kvorum_base::SlotSet;
+use kvorum_base::name::DATABASES;
+use kvorum_keyspace::ranges::{NotOrdered, Unchanged};
+use kvorum_keyspace::{Keyspace, Reach, Rule};
+use kvorum_resp::{Args, Replies};
+
+use crate::command::keys::everywhere;
+use crate::command::keys::renaming::parse_database;
+use crate::encode::{Encoder, number};
+use crate::limits::KEY_BYTES_MAX;
+use crate::refusal::{Refusal, key_too_long};
+use crate::spec::{Categories, Flags, Group, NodeCommand, Spec};
+
+pub use kvorum_keyspace::ranges::{Bounds, Place, Range, is_among};
+pub(crate) use reading::{PAGING, scan_here};
+pub use reading::{Query, scan_of_ranges};
+
+const ORDER: u16 = 494;
+const SPLIT: u16 = 495;
+const JOIN: u16 = 496;
+const WALK: u16 = 497;
+const PART: u16 = 498;
+const PAGE: u16 = 499;
+
+/// Said by a shard that does not have the range of a request. Nothing was done.
+pub const NOT_IN_RANGES: &str =
+    "TRYAGAIN the range of this key is in another shard; nothing was done";
+
+/// The first word of what a client is told that looks for the keys of an ordered database by their slots.
+pub const ORDERED: &str = "ORDERED";
+
+/// The commands.
+pub(crate) const SPECS: &[Spec] = &[
+    Spec::node("kvorum.range", -3, NodeCommand::Range)
+        .flags(Flags::READONLY.with(Flags::NOSCRIPT))
+        .categories(Categories::KEYSPACE)
+        .docs(
+            Group::Kvorum,
+            "kvorum",
+            "Lists keys of an ordered database in order.",
+        )
+        .complexity("O(log(N) + M) for M of N keys"),
+    Spec::node("kvorum.routed", 1, NodeCommand::Routed)
+        .flags(Flags::FAST.with(Flags::NOSCRIPT))
+        .categories(Categories::CONNECTION)
+        .docs(
+            Group::Kvorum,
+            "kvorum",
+            "For tools: has a node route this connection's requests if a database is ordered; returns those as bits.",
+        ),
+    Spec::container("kvorum.ranges", RANGES).docs(
+        Group::Kvorum,
+        "kvorum",
+        "Commands on the ranges of ordered databases.",
+    ),
+];
+
+const RANGES: &[Spec] = &[
+    admin(
+        Spec::write(ORDER, "kvorum.ranges|order", 3, resolve_order, apply_order),
+        "Has an empty database keep its keys in order.",
+    ),
+    admin(
+        Spec::write(
+            SPLIT,
+            "kvorum.ranges|split",
+            4,
+            resolve::<SPLIT>,
+            apply::<SPLIT>,
+        ),
+        "Makes a key the beginning of a range.",
+    ),
+    admin(
+        Spec::write(
+            JOIN,
+            "kvorum.ranges|join",
+            4,
+            resolve::<JOIN>,
+            apply::<JOIN>,
+        ),
+        "Joins the two ranges that meet at a key.",
+    ),
+    admin(
+        Spec::write(
+            WALK,
+            "kvorum.ranges|walk",
+            4,
+            resolve::<WALK>,
+            apply::<WALK>,
+        ),
+        "For primaries: takes one step of a split or a join.",
+    ),
+    admin(
+        Spec::read(PART, "kvorum.ranges|part", -5, reading::part),
+        "For front ends: answers one shard's part of KVORUM.RANGE.",
+    ),
+    admin(
+        Spec::read(PAGE, "kvorum.ranges|page", -8, reading::page),
+        "For front ends: answers one shard's part of a page of SCAN.",
+    ),
+];
+
+const fn admin(spec: Spec, summary: &'static str) -> Spec {
+    spec.flags(Flags::ADMIN.with(Flags::NOSCRIPT))
+        .needs(Rule::Ranges)
+        .docs(Group::Kvorum, "kvorum", summary)
+}
+
+/// What a primary has a boundary do by itself.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Step {
+    /// Begin a range at the place.
+    Split,
+    /// Join the ranges that meet there.
+    Join,
+    /// Take so many keys out of its range.
+    Walk(u64),
+}
+
+impl Step {
+    /// Appends the command for it, as it stands in the log.
+    pub fn encode(self, place: Place<'_>, out: &mut Vec<u8>) {
+        let (operation, keys) = match self {
+            Self::Split => (SPLIT, 1),
+            Self::Join => (JOIN, 1),
+            Self::Walk(keys) => (WALK, keys),
+        };
+        encode(operation, place, (false, keys), &mut Encoder::new(out));
+    }
+}
+
+/// Whether a command orders a database. It needs all shards.
+#[inline]
+pub(crate) fn is_order(spec: &Spec) -> bool {
+    spec.operation == ORDER
+}
+
+/// Whether a command reads the keys of a range without naming them.
+#[inline]
+pub(crate) fn is_part(spec: &Spec) -> bool {
+    spec.operation == PART
+}
+
+/// Whether a command moves a boundary. [`Keyspace::set_leaving`] comes before it.
+#[inline]
+#[must_use]
+pub fn moves_boundary(spec: &Spec) -> bool {
+    (SPLIT..=WALK).contains(&spec.operation)
+}
+
+/// Whether the front end finds the shard for a command, whatever port it came to.
+#[inline]
+#[must_use]
+pub fn is_routed(spec: &Spec) -> bool {
+    (ORDER..=PART).contains(&spec.operation) || spec.name == "kvorum.range"
+}
+
+/// The place whose shard is to get a request, if it has one instead of keys.
+#[inline]
+#[must_use]
+pub fn place_of<'a>(spec: &Spec, args: Args<'a>) -> Option<Place<'a>> {
+    if !(SPLIT..=PART).contains(&spec.operation) {
+        return None;
+    }
+    let database = parse_database(args.get(2)).ok()?;
+    match spec.operation {
+        PART => Some(Query::parse(args.skip(3)).ok()?.beginning(database)),
+        _ => Some(Place::at(database, args.get(3))),
+    }
+}
+
+/// Said of a database that is not ordered.
+fn not_ordered(database: u8) -> String {
+    format!(
+        "ERR database {database} is not ordered: start with 'kvorum up --keys ordered', or run 'kvorum ctl \
+         ranges order --database {database}' while it is empty"
+    )
+}
+
+fn resolve_order(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    let database = parse_database(args.get(2))?;
+    out.begin(ORDER, 1).argument(&[database]);
+    Ok(())
+}
+
+fn apply_order(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let database = args.get(0)[0] % DATABASES;
+    if keyspace.reach() != Some(Reach::Cluster) && **keyspace.served() != SlotSet::all() {
+        return replies.error("TRYAGAIN this shard cannot ask the others yet; nothing was done");
+    }
+    match keyspace.order_database(database, &everywhere::asking_for_order(database)) {
+        Ok(()) => replies.ok(),
+        Err(NotOrdered::HasKeys(keys)) => replies.error(&format!(
+            "ERR only an empty database can become ordered, and database {database} has keys ({keys})"
+        )),
+        Err(NotOrdered::NoSlots) => replies.error("ERR no shard has two slots without a range"),
+    }
+}
+
+fn resolve<const OPERATION: u16>(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    let place = Place::at(parse_database(args.get(2))?, args.get(3));
+    if place.key.len() > KEY_BYTES_MAX {
+        return Err(key_too_long());
+    }
+    encode(OPERATION, place, (true, 1), out);
+    Ok(())
+}
+
+/// The place, whether an operator asks, and how many keys walk at most.
+fn encode(operation: u16, place: Place<'_>, (is_fixed, keys): (bool, u64), out: &mut Encoder<'_>) {
+    out.begin(operation, 3)
+        .argument(&[place.database, u8::from(is_fixed)])
+        .argument(place.key)
+        .argument(&keys.to_le_bytes());
+}
+
+fn apply<const OPERATION: u16>(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let (database, is_fixed) = (args.get(0)[0] % DATABASES, args.get(0)[1] == 1);
+    let (place, keys) = (
+        Place::at(database, args.get(1)),
+        number(args.get(2)) as usize,
+    );
+    if !keyspace.is_ordered(database) {
+        return replies.error(&not_ordered(database));
+    }
+    let changed = match (OPERATION, keyspace.range_at(place)) {
+        (_, None) => Err(Unchanged::NotHere),
+        (SPLIT, _) => keyspace.split_range(place, is_fixed, keys),
+        (JOIN, _) => keyspace.join_ranges(place, keys),
+        (_, Some((_, slot))) => {
+            keyspace.walk_range(slot, keys);
+            Ok(())
+        }
+    };
+    replies.error(match changed {
+        Ok(()) => return replies.ok(),
+        Err(Unchanged::NotHere) => NOT_IN_RANGES,
+        Err(Unchanged::Busy) => {
+            "TRYAGAIN the range is being moved, split or joined; nothing was done"
+        }
+        Err(Unchanged::NoBoundary) => {
+            "ERR no two ranges meet at this key: see 'kvorum ctl ranges list'"
+        }
+        Err(Unchanged::Apart) => {
+            "ERR the two ranges are in two shards: move one with 'kvorum ctl ranges move' first"
+        }
+        Err(Unchanged::NoSlot) => "ERR each slot of this shard has a range: join some ranges first",
+    });
+}

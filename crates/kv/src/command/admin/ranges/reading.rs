@@ -1,0 +1,364 @@
+//! What one shard adds to KVORUM.RANGE, and to a page of SCAN in an ordered database.
+//!
+//! ```text
+//! KVORUM.RANGES PART database from to [REV] [LIMIT count] [WITHVALUES]
+//!                       -> [where to go on or nil, [key, value if wanted, ...]]
+//! KVORUM.RANGES PAGE cursor count pattern type first last [first last ...]
+//!                       -> [[[first, last], ...], seam, [next cursor or 0, [cursor, key, ...]]]
+//! ```
+//!
+//! A part says itself how far it went: the front end's table may be older than the boundaries. A page has all
+//! matching keys of the covered slots from its cursor to the next one. The front end asks every shard, and
+//! keeps what lies before the lowest next cursor. The type is `-` for any, or stands behind `+`.
+
+use kvorum_base::name::{name_of, parts_of};
+use kvorum_base::{Bug, Slot, SlotSet};
+use kvorum_keyspace::ranges::{Bounds, Place};
+use kvorum_keyspace::{Keyspace, Position, StoredKey, ValueRef};
+use kvorum_resp::number::parse_integer;
+use kvorum_resp::{Args, ArgsBuf, Replies};
+
+use super::{NOT_IN_RANGES, PAGE, not_ordered};
+use crate::command::admin::sweep::{self, Sweeping, of_slots};
+use crate::command::keys::renaming::parse_database;
+use crate::command::keys::scan::Request;
+use crate::glob;
+use crate::limits::{
+    KEY_BYTES_MAX, PREFIX_KEYS_FEW, PREFIX_PAGE_KEYS, RANGE_KEYS_DEFAULT, RANGE_PART_BYTES,
+    RANGE_PART_KEYS, SCAN_COUNT_MAX,
+};
+use crate::refusal::{
+    INVALID_CURSOR, MUST_BE_POSITIVE, NOT_AN_INTEGER, Refusal, SLOW_PATTERN, SYNTAX, key_too_long,
+};
+
+/// PAGE, as a command on all keys of some slots.
+pub(crate) const PAGING: Sweeping = of_slots(PAGE, 6, usize::MAX);
+
+/// What KVORUM.RANGE is asked for.
+#[derive(Clone, Copy, Debug)]
+pub struct Query<'a> {
+    /// The first key.
+    pub from: &'a [u8],
+    /// The first key behind them; empty for the end.
+    pub to: &'a [u8],
+    /// Whether the last key comes first.
+    pub is_reversed: bool,
+    /// How many keys at most.
+    pub limit: u64,
+    /// Whether each key has its value behind it.
+    pub has_values: bool,
+}
+
+impl<'a> Query<'a> {
+    /// Reads both ends and the options behind them.
+    ///
+    /// # Errors
+    /// The reply to give instead.
+    pub fn parse(args: Args<'a>) -> Result<Self, Refusal> {
+        let mut query = Self {
+            from: args.get(0),
+            to: args.get(1),
+            is_reversed: false,
+            limit: RANGE_KEYS_DEFAULT,
+            has_values: false,
+        };
+        // One byte more names the place behind the longest key.
+        if query.from.len().max(query.to.len()) > KEY_BYTES_MAX + 1 {
+            return Err(key_too_long());
+        }
+        let mut options = args.iter().skip(2);
+        while let Some(word) = options.next() {
+            match &word.to_ascii_lowercase()[..] {
+                b"rev" => query.is_reversed = true,
+                b"withvalues" => query.has_values = true,
+                b"limit" => {
+                    let limit = parse_integer(options.next().ok_or(SYNTAX)?);
+                    let limit = u64::try_from(limit.ok_or(NOT_AN_INTEGER)?);
+                    query.limit = limit.map_err(|_| MUST_BE_POSITIVE)?;
+                }
+                _ => return Err(SYNTAX),
+            }
+        }
+        Ok(query)
+    }
+
+    /// Where it begins.
+    #[must_use]
+    pub fn beginning(&self, database: u8) -> Place<'a> {
+        match self.is_reversed {
+            true => Place::below(database, self.to),
+            false => Place::at(database, self.from),
+        }
+    }
+
+    /// What is left of it behind a part with so many keys that went so far.
+    #[must_use]
+    pub fn behind(self, keys: u64, reached: &'a [u8]) -> Self {
+        let (from, to) = match self.is_reversed {
+            true => (self.from, reached),
+            false => (reached, self.to),
+        };
+        let limit = self.limit.saturating_sub(keys);
+        Self {
+            from,
+            to,
+            limit,
+            ..self
+        }
+    }
+
+    /// The request for its first part.
+    #[must_use]
+    pub fn words(&self, database: u8) -> ArgsBuf {
+        let (database, limit) = (database.to_string(), self.limit.to_string());
+        let head = [b"KVORUM.RANGES", &b"PART"[..], database.as_bytes()];
+        let ends = [self.from, self.to, b"LIMIT", limit.as_bytes()];
+        let options = [
+            (self.is_reversed, &b"REV"[..]),
+            (self.has_values, b"WITHVALUES"),
+        ];
+        let options = options
+            .into_iter()
+            .filter_map(|(is_on, word)| is_on.then_some(word));
+        head.into_iter().chain(ends).chain(options).collect()
+    }
+}
+
+/// The keys that one part finds.
+#[derive(Default)]
+struct Part<'a> {
+    found: Vec<(&'a [u8], ValueRef<'a>)>,
+    looked_at: u64,
+    bytes: u64,
+}
+
+impl<'a> Part<'a> {
+    /// Takes keys of a range until it is full. Then it says where the next part goes on.
+    fn take(
+        &mut self,
+        (keyspace, slot): (&'a Keyspace, Slot),
+        query: &Query<'_>,
+        keys: impl Iterator<Item = &'a [u8]>,
+    ) -> Option<&'a [u8]> {
+        let mut keys = keys.peekable();
+        while let Some(key) = keys.next() {
+            let stored = keyspace.stored_in(slot, key);
+            self.looked_at += 1;
+            if !stored.is_expired_at(keyspace.expiry_clock()) {
+                let is_told = query.has_values && matches!(stored.value(), ValueRef::String(_));
+                self.bytes += if is_told {
+                    stored.logical_bytes()
+                } else {
+                    key.len() as u64
+                };
+                self.found.push((key, stored.value()));
+            }
+            if let Some(next) = keys.peek().filter(|_| self.is_full(query)) {
+                return Some(if query.is_reversed { key } else { next });
+            }
+        }
+        None
+    }
+
+    fn is_full(&self, query: &Query<'_>) -> bool {
+        self.found.len() as u64 >= query.limit
+            || self.looked_at >= RANGE_PART_KEYS
+            || self.bytes >= RANGE_PART_BYTES
+    }
+
+    /// Goes from range to range while this shard has the next one. Says where the next part goes on.
+    fn fill(
+        &mut self,
+        keyspace: &'a Keyspace,
+        (query, wanted): (&Query<'_>, &Bounds),
+        (mut bounds, mut slot): (&'a Bounds, Slot),
+    ) -> Option<&'a [u8]> {
+        loop {
+            let keys = keyspace.keys_of_range(slot, wanted);
+            let (stopped, edge, is_last) = match query.is_reversed {
+                true => (
+                    self.take((keyspace, slot), query, keys.rev()),
+                    Place::below(wanted.database, &bounds.from),
+                    bounds.from <= wanted.from,
+                ),
+                false => (
+                    self.take((keyspace, slot), query, keys),
+                    Place::at(wanted.database, &bounds.to),
+                    bounds.to.is_empty() || !wanted.ends_above(&bounds.to),
+                ),
+            };
+            if stopped.is_some() || is_last {
+                return stopped;
+            }
+            match keyspace.range_at(edge).filter(|_| !self.is_full(query)) {
+                Some(next) => (bounds, slot) = next,
+                None if keyspace.has_planted(Bug::PartClaimsTheRest) => return None,
+                None => return Some(edge.key),
+            }
+        }
+    }
+}
+
+pub(super) fn part(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let (database, query) = match (parse_database(args.get(2)), Query::parse(args.skip(3))) {
+        (Ok(database), Ok(query)) => (database, query),
+        (Err(refusal), _) | (_, Err(refusal)) => return refusal.reply(replies),
+    };
+    if !keyspace.is_ordered(database) {
+        return replies.error(&not_ordered(database));
+    }
+    let (mut part, mut reached) = (Part::default(), None);
+    if let Some(wanted) = Bounds::new(database, query.from, query.to).filter(|_| query.limit > 0) {
+        let Some(first) = keyspace.range_at(query.beginning(database)) else {
+            return replies.error(NOT_IN_RANGES);
+        };
+        reached = part.fill(keyspace, (&query, &wanted), first);
+    }
+    keyspace.meter().on_places(part.looked_at);
+    replies.array(2);
+    replies.bulk_or_null(reached);
+    replies.array(part.found.len() << usize::from(query.has_values));
+    for (key, value) in part.found {
+        replies.bulk(key);
+        match value {
+            _ if !query.has_values => {}
+            ValueRef::String(text) => crate::types::strings::reply_text(Some(text), replies),
+            ValueRef::Collection(_) => replies.null(),
+        }
+    }
+}
+
+/// The database of a request of SCAN, and the words of PAGE for it before the slots; `None` if it is wrong.
+#[must_use]
+pub fn scan_of_ranges(args: Args<'_>) -> Option<(u8, ArgsBuf)> {
+    let request = Request::parse(args.skip(1)).ok()?;
+    let (cursor, count) = (request.from.cursor().to_string(), request.count.to_string());
+    let pattern = name_of(request.database, request.pattern.unwrap_or(b"*"));
+    let kind = (request.type_name).map_or(b"-".to_vec(), |name| [b"+", name].concat());
+    let words = [
+        b"KVORUM.RANGES",
+        &b"PAGE"[..],
+        cursor.as_bytes(),
+        count.as_bytes(),
+        &pattern,
+        &kind,
+    ];
+    Some((request.database, words.iter().collect()))
+}
+
+/// The matching keys with their cursors, and the next cursor or 0.
+type Page<'a> = (Vec<(u64, &'a [u8])>, u64);
+
+/// Few keys with the pattern's beginning are found in order, and all come in one page. Many are found among
+/// the others of their ranges, in long pages.
+fn page_of<'a>(
+    keyspace: &'a Keyspace,
+    request: &Request<'_>,
+    slots: &SlotSet,
+) -> Result<Page<'a>, Refusal> {
+    let (database, from) = (request.database, request.from.cursor());
+    let fixed = Bounds::of_prefix(
+        database,
+        &glob::prefix_of(request.pattern.unwrap_or_default()),
+    );
+    let ranges = keyspace
+        .ranges()
+        .filter(|(slot, range)| slots.contains(*slot) && range.bounds.meets(&fixed));
+    let slots: Vec<Slot> = ranges.map(|(slot, _)| slot).collect();
+    let in_order =
+        |slot: &Slot| std::iter::repeat(*slot).zip(keyspace.keys_of_range(*slot, &fixed));
+    let first = || slots.iter().flat_map(in_order);
+    if fixed.from.is_empty() || first().nth(PREFIX_KEYS_FEW).is_some() {
+        let least = if fixed.from.is_empty() {
+            0
+        } else {
+            PREFIX_PAGE_KEYS
+        };
+        let keys = keyspace.keys_by_cursor(database, slots.iter().copied(), from);
+        return look_at(keyspace, request, keys, request.count.max(least));
+    }
+    let stored = first().map(|(slot, key)| keyspace.stored_in(slot, key));
+    let keys = stored.map(|stored| (keyspace.cursor_at(database, stored.position()), stored));
+    look_at(
+        keyspace,
+        request,
+        keys.filter(|(cursor, _)| *cursor >= from),
+        u64::MAX,
+    )
+}
+
+/// Looks at so many keys, and at those that share the cursor of the last.
+fn look_at<'a>(
+    keyspace: &Keyspace,
+    request: &Request<'_>,
+    keys: impl Iterator<Item = (u64, StoredKey<'a>)>,
+    count: u64,
+) -> Result<Page<'a>, Refusal> {
+    let (mut found, mut next, mut last) = (Vec::new(), 0, None);
+    let (mut looked_at, mut steps) = (0, glob::STEPS_AT_ONCE);
+    for (cursor, stored) in keys {
+        if looked_at >= count && last != Some(cursor) {
+            next = cursor;
+            break;
+        }
+        (looked_at, last) = (looked_at + 1, Some(cursor));
+        if let Some(key) = request
+            .shown(keyspace, stored, &mut steps)
+            .ok_or(SLOW_PATTERN)?
+        {
+            found.push((cursor, key));
+        }
+    }
+    keyspace.meter().on_places(looked_at);
+    Ok((found, next))
+}
+
+fn request_of(args: Args<'_>) -> Result<Request<'_>, Refusal> {
+    let number =
+        |at: usize| parse_integer(args.get(at)).and_then(|number| u64::try_from(number).ok());
+    let (database, pattern) = parts_of(args.get(4));
+    Ok(Request {
+        database,
+        pattern: (pattern != b"*").then_some(pattern),
+        count: number(3).ok_or(NOT_AN_INTEGER)?.clamp(1, SCAN_COUNT_MAX),
+        type_name: args.get(5).strip_prefix(b"+"),
+        ..Request::from(Position::of_cursor(number(2).ok_or(INVALID_CURSOR)?))
+    })
+}
+
+pub(super) fn page(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let Some(slots) = sweep::parse_runs(args.skip(PAGING.runs_at), usize::MAX) else {
+        return replies.error(sweep::WRONG_RUNS);
+    };
+    let page = request_of(args)
+        .and_then(|request| Ok((page_of(keyspace, &request, &slots)?, request.database)));
+    let ((keys, next), seam) = match page {
+        Ok((page, database)) => (page, keyspace.seam(Some(database), &slots)),
+        Err(refusal) => return refusal.reply(replies),
+    };
+    if seam.is_none() {
+        // The front end has heard of the order before this shard has applied it.
+        return replies.error(NOT_IN_RANGES);
+    }
+    sweep::covers_ranges(&slots, seam, replies);
+    replies.array(2);
+    replies.integer(next as i64);
+    replies.array(2 * keys.len());
+    for (cursor, key) in keys {
+        replies.integer(cursor as i64);
+        replies.bulk(key);
+    }
+}
+
+/// Answers SCAN in a shard that has all ranges.
+pub(crate) fn scan_here(keyspace: &Keyspace, request: &Request<'_>, replies: &mut Replies<'_>) {
+    match page_of(keyspace, request, keyspace.served()) {
+        Ok((keys, next)) => {
+            replies.array(2);
+            replies.bulk(next.to_string().as_bytes());
+            replies.array(keys.len());
+            keys.iter().for_each(|(_, key)| replies.bulk(key));
+        }
+        Err(refusal) => refusal.reply(replies),
+    }
+}

@@ -1,0 +1,407 @@
+//! KVORUM.SLOTS: commands on all keys of some slots, for those who go over the whole keyspace of many
+//! shards piece by piece.
+//!
+//! DBSIZE, FLUSHALL and SCAN of one shard are not enough for that. While slots move, a shard that is asked
+//! first may lose a slot to one that was asked before, or give one that is counted twice. So whoever goes
+//! over the keyspace names the slots that are still to be covered, and each reply says which of them it
+//! covers:
+//!
+//! ```text
+//! KVORUM.SLOTS COUNT [database] first last [...]        -> [[[first, last], ...], keys]
+//! KVORUM.SLOTS FLUSH [database] first last [...]        -> [[[first, last], ...], OK]
+//! KVORUM.SLOTS DATABASES first last [...]               -> [[[first, last], ...], [database, keys, ...]]
+//! KVORUM.SLOTS SCAN  first last cursor [MATCH pattern] [COUNT count] [TYPE type]
+//!                                                       -> [[[first, last]], [cursor, [key, ...]]]
+//! KVORUM.SLOTS KEYS pattern first last [...]            -> [[[first, last], ...], [key, ...]]
+//! KVORUM.SLOTS RANDOM chance [database] first last [...] -> [[[first, last], ...], [keys, some key or nil]]
+//! ```
+//!
+//! A database is given by its sign ([`kvorum_base::name`]); without one COUNT and FLUSH are about all. A
+//! pattern has that of its keys.
+//!
+//! A node narrows the request to what the shard of the first named slot owns, before anything else
+//! ([`narrow_sweep`]); here they are all covered. A cursor is that of SCAN; 0 says that the covered slots
+//! are at their end.
+//!
+//! The keys of an ordered database walk from slot to slot. So a reply about one has a *seam* between the runs
+//! and the result, and a sweep counts only if its seams add up to zero ([`Keyspace::seam`]).
+
+use kvorum_base::name::by_sign;
+use kvorum_base::slot::SLOT_COUNT;
+use kvorum_base::{Slot, SlotSet};
+use kvorum_keyspace::{Keyspace, Position};
+use kvorum_resp::number::parse_integer;
+use kvorum_resp::{Args, ArgsBuf, Replies};
+
+use crate::command::admin::{catalog, fence, mark, ranges, view};
+use crate::command::keys::listing::{Matching, chance_of};
+use crate::command::keys::scan;
+use crate::encode::Encoder;
+use crate::refusal::Refusal;
+use crate::spec::{Categories, Flags, Group, Spec};
+use crate::work::Work;
+
+const COUNT: u16 = 168;
+const FLUSH: u16 = 169;
+const SCAN: u16 = 170;
+const KEYS: u16 = 250;
+const RANDOM: u16 = 251;
+const DATABASES: u16 = 254;
+
+/// A command that names slots, and where they stand in its request. Those that go through the log have them
+/// as their first argument there.
+pub(crate) struct Sweeping {
+    pub(crate) operation: u16,
+    /// Where the runs begin, or the database before them.
+    pub(crate) runs_at: usize,
+    /// How many there are at most; more arguments are the command's own.
+    pub(crate) runs_max: usize,
+}
+
+pub(super) const fn of_slots(operation: u16, runs_at: usize, runs_max: usize) -> Sweeping {
+    Sweeping {
+        operation,
+        runs_at,
+        runs_max,
+    }
+}
+
+const FLUSHING: Sweeping = of_slots(FLUSH, RUNS_AT, usize::MAX);
+
+/// All of them.
+const SWEEPING: &[Sweeping] = &[
+    of_slots(COUNT, RUNS_AT, usize::MAX),
+    FLUSHING,
+    of_slots(DATABASES, RUNS_AT, usize::MAX),
+    of_slots(SCAN, RUNS_AT, 1),
+    of_slots(KEYS, RUNS_AT + 1, usize::MAX),
+    of_slots(RANDOM, RUNS_AT + 1, usize::MAX),
+    view::PINNING,
+    fence::RAISING,
+    catalog::INSTALLING,
+    mark::CALMING,
+    mark::BEGINNING,
+    mark::FORCING,
+    mark::CHECKING,
+    mark::ENDING,
+    ranges::PAGING,
+];
+
+/// Where the runs begin in a request of KVORUM.SLOTS; KEYS and RANDOM have an argument before them.
+const RUNS_AT: usize = 2;
+/// Where SCAN's own arguments begin, the cursor first.
+const SCAN_AT: usize = RUNS_AT + 2;
+
+pub(super) const WRONG_RUNS: &str =
+    "ERR runs of slots are pairs of numbers up to 16383 in ascending order";
+
+/// The commands.
+pub(crate) const SPECS: &[Spec] = &[Spec::container("kvorum.slots", SWEEPS).docs(
+    Group::Kvorum,
+    "kvorum",
+    "Commands on all keys of some slots.",
+)];
+
+const SWEEPS: &[Spec] = &[
+    sweep(Spec::read(COUNT, "kvorum.slots|count", -4, count))
+        .docs(Group::Kvorum, "kvorum", "Counts the keys of slots.")
+        .complexity("O(N) in the number of slots"),
+    sweep(Spec::read(
+        DATABASES,
+        "kvorum.slots|databases",
+        -4,
+        count_databases,
+    ))
+    .docs(
+        Group::Kvorum,
+        "kvorum",
+        "Counts the keys of slots by database.",
+    )
+    .complexity("O(N) in the number of slots"),
+    sweep(Spec::write(
+        FLUSH,
+        "kvorum.slots|flush",
+        -4,
+        resolve_flush,
+        apply_flush,
+    ))
+    .categories(Categories::DANGEROUS)
+    .docs(Group::Kvorum, "kvorum", "Removes all keys of slots.")
+    .complexity("O(N) in the number of keys; in that of slots where nothing else is held"),
+    sweep(Spec::long(KEYS, "kvorum.slots|keys", -5, keys))
+        .docs(
+            Group::Kvorum,
+            "kvorum",
+            "Lists the keys of slots that match a pattern.",
+        )
+        .complexity("O(N) in the number of all keys"),
+    sweep(Spec::read(RANDOM, "kvorum.slots|random", -5, random))
+        .docs(
+            Group::Kvorum,
+            "kvorum",
+            "Counts the keys of slots and tells some one of them.",
+        )
+        .complexity("O(N) in the number of slots"),
+    sweep(Spec::read(SCAN, "kvorum.slots|scan", -5, scan_slots))
+        .docs(
+            Group::Kvorum,
+            "kvorum",
+            "Walks over the keys of slots, some at a time.",
+        )
+        .complexity("O(COUNT) for a call"),
+];
+
+const fn sweep(spec: Spec) -> Spec {
+    spec.flags(Flags::ADMIN).categories(Categories::KEYSPACE)
+}
+
+/// The slots that a request names, if it is one of these commands.
+///
+/// # Errors
+/// The text of the reply, if they are not runs of slots.
+#[must_use]
+pub fn swept_slots(spec: &Spec, args: Args<'_>) -> Option<Result<SlotSet, &'static str>> {
+    let sweeping = sweeping(spec)?;
+    let (_, runs) = database_and_runs(args, sweeping.runs_at);
+    Some(parse_runs(runs, sweeping.runs_max).ok_or(WRONG_RUNS))
+}
+
+/// What stands where the runs of a request begin: the database, if one is named, and the runs.
+fn database_and_runs(args: Args<'_>, runs_at: usize) -> (Option<u8>, Args<'_>) {
+    let database = args.iter().nth(runs_at).and_then(by_sign);
+    (
+        database,
+        args.skip(runs_at + usize::from(database.is_some())),
+    )
+}
+
+fn sweeping(spec: &Spec) -> Option<&'static Sweeping> {
+    let is_it = |sweeping: &&Sweeping| sweeping.operation == spec.operation;
+    SWEEPING.iter().find(is_it)
+}
+
+/// The same request for those of its slots that are owned; `None` if none is.
+#[must_use]
+pub fn narrow_sweep(spec: &Spec, args: Args<'_>, owned: &SlotSet) -> Option<ArgsBuf> {
+    let named = swept_slots(spec, args)?.ok()?;
+    let runs_at = sweeping(spec)?.runs_at;
+    let covered = named.common(owned);
+    let first = covered.next_from(0)?;
+    let (database, _) = database_and_runs(args, runs_at);
+    let head = runs_at + usize::from(database.is_some());
+    let mut narrowed: ArgsBuf = args.iter().take(head).collect();
+    let mut push = |slot: u16| narrowed.push(slot.to_string().as_bytes());
+    if spec.operation == SCAN {
+        // A walk goes from slot to slot: it ends at the first gap.
+        push(first.get());
+        push(covered.end_of_run(first).get());
+        for argument in args.skip(SCAN_AT).iter() {
+            narrowed.push(argument);
+        }
+    } else {
+        for (first, last) in covered.runs() {
+            push(first);
+            push(last);
+        }
+    }
+    Some(narrowed)
+}
+
+/// Reads pairs of slots, at most so many.
+pub(super) fn parse_runs(args: Args<'_>, runs_max: usize) -> Option<SlotSet> {
+    let mut set = SlotSet::none();
+    let mut next = 0;
+    let pairs = (0..args.len()).step_by(2).take(runs_max);
+    for at in pairs {
+        if at + 1 == args.len() {
+            return None;
+        }
+        let (first, last) = (slot_number(args.get(at))?, slot_number(args.get(at + 1))?);
+        if first < next || last < first {
+            return None;
+        }
+        next = last + 1;
+        set.insert_run(first, last);
+    }
+    Some(set)
+}
+
+pub(crate) fn slot_number(text: &[u8]) -> Option<u16> {
+    let number = u16::try_from(parse_integer(text)?).ok()?;
+    (number < SLOT_COUNT).then_some(number)
+}
+
+/// Opens a reply: the runs that are covered. The result follows.
+pub(crate) fn covers(slots: &SlotSet, replies: &mut Replies<'_>) {
+    covers_ranges(slots, None, replies);
+}
+
+/// The same with a seam, if there is one.
+pub(crate) fn covers_ranges(slots: &SlotSet, seam: Option<u64>, replies: &mut Replies<'_>) {
+    replies.array(2 + usize::from(seam.is_some()));
+    replies.array(slots.runs().count());
+    for (first, last) in slots.runs() {
+        replies.array(2);
+        replies.integer(i64::from(first));
+        replies.integer(i64::from(last));
+    }
+    if let Some(seam) = seam {
+        replies.integer(seam as i64);
+    }
+}
+
+fn count(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let (database, runs) = database_and_runs(args, RUNS_AT);
+    let Some(slots) = parse_runs(runs, usize::MAX) else {
+        return replies.error(WRONG_RUNS);
+    };
+    let keys = match database {
+        Some(database) => keyspace.len_of(database, &slots),
+        None => keyspace.len_in(&slots),
+    };
+    covers_ranges(&slots, keyspace.seam(database, &slots), replies);
+    replies.integer(i64::try_from(keys).unwrap_or(i64::MAX));
+}
+
+fn count_databases(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let Some(slots) = parse_runs(args.skip(RUNS_AT), usize::MAX) else {
+        return replies.error(WRONG_RUNS);
+    };
+    let counted = keyspace.len_by_database(&slots);
+    covers_ranges(&slots, keyspace.seam(None, &slots), replies);
+    replies.array(2 * counted.len());
+    for (database, keys) in counted {
+        replies.integer(i64::from(database));
+        replies.integer(i64::try_from(keys).unwrap_or(i64::MAX));
+    }
+}
+
+/// Of these slots as many as one request can remove the keys from; `None` if the request does
+/// something else.
+#[must_use]
+pub fn flushed_at_once(
+    spec: &Spec,
+    args: Args<'_>,
+    keyspace: &Keyspace,
+    slots: &SlotSet,
+) -> Option<SlotSet> {
+    let (database, _) = database_and_runs(args, RUNS_AT);
+    (spec.operation == FLUSH)
+        .then(|| keyspace.removed_within(database, slots, crate::limits::FLUSH_STEP_KEYS))
+}
+
+fn resolve_flush(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    let slots = encoded_slots(&FLUSHING, args)?;
+    let (database, _) = database_and_runs(args, RUNS_AT);
+    out.begin(FLUSH, 1 + usize::from(database.is_some()));
+    out.argument(&slots);
+    if let Some(database) = database {
+        out.argument(&[database]);
+    }
+    Ok(())
+}
+
+/// The slots of a request as they are logged: pairs of slots as two bytes each, first and last.
+pub(super) fn encoded_slots(sweeping: &Sweeping, args: Args<'_>) -> Result<Vec<u8>, Refusal> {
+    let (_, runs) = database_and_runs(args, sweeping.runs_at);
+    let slots = parse_runs(runs, sweeping.runs_max);
+    let slots = slots.ok_or_else(|| Refusal::new(WRONG_RUNS))?;
+    let mut bytes = Vec::new();
+    for (first, last) in slots.runs() {
+        bytes.extend_from_slice(&first.to_le_bytes());
+        bytes.extend_from_slice(&last.to_le_bytes());
+    }
+    Ok(bytes)
+}
+
+/// Whether a command names slots.
+pub(crate) fn is_sweep(spec: &Spec) -> bool {
+    sweeping(spec).is_some()
+}
+
+/// Whether a command that goes through the log names slots.
+pub(crate) fn is_logged_sweep(spec: &Spec) -> bool {
+    spec.is_write() && sweeping(spec).is_some()
+}
+
+/// The slots of such a command.
+pub(crate) fn logged_slots(args: Args<'_>) -> SlotSet {
+    let number = |bytes: &[u8]| u16::from_le_bytes([bytes[0], bytes[1]]);
+    let runs = args.get(0).chunks_exact(4);
+    SlotSet::of_runs(runs.map(|run| (number(&run[..2]), number(&run[2..]))))
+}
+
+fn apply_flush(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let database = args.iter().nth(1).map(|database| database[0]);
+    // There may be other databases, and keys in other slots, since it was let in.
+    let slots = keyspace.removed_at_once(database, &logged_slots(args));
+    match database {
+        Some(database) => keyspace.clear_database(database, &slots),
+        None => keyspace.clear_in(&slots),
+    }
+    covers_ranges(&slots, keyspace.seam(database, &slots), replies);
+    replies.ok();
+}
+
+fn scan_slots(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let runs = parse_runs(args.skip(RUNS_AT), 1);
+    let Some((slots, last)) = runs.and_then(|slots| {
+        let (_, last) = slots.runs().last()?;
+        Some((slots, last))
+    }) else {
+        return replies.error(WRONG_RUNS);
+    };
+    match scan::Request::parse(args.skip(SCAN_AT)) {
+        Err(refusal) => refusal.reply(replies),
+        Ok(request) if keyspace.is_ordered(request.database) => replies.error(&format!(
+            "{} the keys of database {} walk from slot to slot: send SCAN to a one-Redis port",
+            ranges::ORDERED,
+            request.database
+        )),
+        Ok(mut request) => {
+            covers(&slots, replies);
+            request.last_slot = Slot(last);
+            scan::walk(keyspace, &request, replies);
+        }
+    }
+}
+
+fn keys(keyspace: &Keyspace, args: Args<'_>) -> Box<dyn Work> {
+    match parse_runs(args.skip(RUNS_AT + 1), usize::MAX) {
+        Some(slots) => Box::new(Matching::new(keyspace, args.get(RUNS_AT), Some(slots))),
+        None => Box::new(Refusal::new(WRONG_RUNS)),
+    }
+}
+
+fn random(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let (database, runs) = database_and_runs(args, RUNS_AT + 1);
+    let Some(slots) = parse_runs(runs, usize::MAX) else {
+        return replies.error(WRONG_RUNS);
+    };
+    let database = database.unwrap_or(0);
+    let chance = match chance_of(args.get(RUNS_AT)) {
+        Ok(chance) => chance,
+        Err(refusal) => return refusal.reply(replies),
+    };
+    let key = keyspace.some_key(database, &slots, chance);
+    let keys = keyspace.len_of(database, &slots);
+    covers_ranges(&slots, keyspace.seam(Some(database), &slots), replies);
+    replies.array(2);
+    replies.integer(i64::try_from(keys).unwrap_or(i64::MAX));
+    match key {
+        Some(key) => replies.bulk(key),
+        None => replies.null(),
+    }
+}
+
+/// The cursor at which a walk enters a slot.
+#[must_use]
+pub fn cursor_of(slot: Slot) -> u64 {
+    Position::first_of(slot).cursor()
+}
+
+/// The slot that a cursor stands in.
+#[must_use]
+pub fn slot_of_cursor(cursor: u64) -> Slot {
+    Position::of_cursor(cursor).slot()
+}

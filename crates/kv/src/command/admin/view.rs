@@ -1,0 +1,337 @@
+//! KVORUM.VIEW: the keys of many shards as they were, read by many at once and at leisure.
+//!
+//! ```text
+//! KVORUM.VIEW PIN  name seconds first last [first last ...]  -> [[[first, last], ...], OK]
+//! KVORUM.VIEW READ name first last cursor [MATCH pattern] [COUNT count] [TYPE type]
+//!                                                            -> [cursor, [key, type, value, ...]]
+//! KVORUM.VIEW DUMP name first last place pattern [earlier]   -> [next place or nil, page]
+//! KVORUM.VIEW KEEP name seconds                              -> OK
+//! KVORUM.VIEW DROP name                                      -> OK
+//! ```
+//!
+//! PIN names slots as the commands of [`sweep`](super::sweep) do: whoever owns the first of them takes a view
+//! of those that it owns, and says which they are. The rest is asked of others, under other names, until no
+//! slot is left. So every slot is in exactly one view, whatever moves meanwhile: it is never named again once
+//! it was covered, and one that is on its way is covered by whoever has it next. With an ordered
+//! database the replies have seams, and the views count only if these add up to zero.
+//!
+//! DUMP tells everything that a backup needs, as a [`page`](super::page).
+//!
+//! READ and DUMP are answered by any node that has a replica of the view's group and took the view, at once:
+//! a view never changes, so nobody has to be asked whether it is fresh. KEEP and DROP go where the view is,
+//! too, wherever its slots are by then; both may be repeated.
+//!
+//! A value is given behind its type, as the type has it: a string as a string, a collection as an array of
+//! what is in it. Who does not know a type leaves it out. A collection that is too large to be told at once
+//! has no value.
+
+use kvorum_base::{Slot, UnixMillis};
+use kvorum_keyspace::collection::{CollectionRef, Kind, score};
+use kvorum_keyspace::{Keyspace, NotPinned, PinnedItem, PinnedKeys, Position, Text, ValueRef};
+use kvorum_resp::number::parse_integer;
+use kvorum_resp::{Args, Replies};
+
+use crate::command::admin::page;
+use crate::command::admin::sweep::{self, Sweeping};
+use crate::command::keys::scan::Request;
+use crate::encode::{Encoder, number};
+use crate::glob;
+use crate::limits::{
+    VALUE_BYTES_MAX, VIEW_ELEMENTS_MAX, VIEW_LIFE_MS_MAX, VIEW_NAME_BYTES_MAX, VIEW_REPLY_BYTES,
+    VIEWS_MAX,
+};
+use crate::refusal::Refusal;
+use crate::spec::{Categories, Flags, Group, NodeCommand, Spec};
+use crate::types::collections::member_of;
+use crate::types::streams::tell_entries;
+
+const PIN: u16 = 480;
+const KEEP: u16 = 481;
+const DROP: u16 = 482;
+
+/// Where READ's first slot stands, and where the arguments begin that it shares with SCAN.
+const READ_SLOTS_AT: usize = 3;
+const READ_CURSOR_AT: usize = READ_SLOTS_AT + 2;
+
+/// PIN, as a command on all keys of some slots.
+pub(crate) const PINNING: Sweeping = Sweeping {
+    operation: PIN,
+    runs_at: 4,
+    runs_max: usize::MAX,
+};
+
+/// The commands.
+pub(crate) const SPECS: &[Spec] = &[Spec::container("kvorum.view", VIEWS).docs(
+    Group::Kvorum,
+    "kvorum",
+    "Commands on the keys of slots as they were at one moment.",
+)];
+
+const VIEWS: &[Spec] = &[
+    view(Spec::write(
+        PIN,
+        "kvorum.view|pin",
+        -6,
+        resolve_pin,
+        apply_pin,
+    ))
+    .flags(Flags::DENYOOM)
+    .docs(
+        Group::Kvorum,
+        "kvorum",
+        "Keeps the keys of slots as they are now, under a name.",
+    ),
+    view(Spec::node("kvorum.view|read", -6, NodeCommand::ViewRead))
+        .flags(Flags::READONLY)
+        .docs(
+            Group::Kvorum,
+            "kvorum",
+            "Walks over keys and values of a view, some at a time.",
+        )
+        .complexity("O(COUNT) for a call"),
+    view(Spec::node("kvorum.view|dump", -7, NodeCommand::ViewRead))
+        .flags(Flags::READONLY)
+        .docs(
+            Group::Kvorum,
+            "kvorum",
+            "For backups: tells the keys of a view, or what differs from an earlier view.",
+        ),
+    view(Spec::write(
+        KEEP,
+        "kvorum.view|keep",
+        4,
+        resolve_keep,
+        apply_keep,
+    ))
+    .docs(Group::Kvorum, "kvorum", "Has a view end later."),
+    view(Spec::write(
+        DROP,
+        "kvorum.view|drop",
+        3,
+        resolve_drop,
+        apply_drop,
+    ))
+    .docs(Group::Kvorum, "kvorum", "Lets a view go."),
+];
+
+const fn view(spec: Spec) -> Spec {
+    spec.flags(Flags::ADMIN).categories(Categories::KEYSPACE)
+}
+
+/// The view that a request names, if it must go where that view is.
+#[must_use]
+pub fn named_view<'a>(spec: &Spec, args: Args<'a>) -> Option<&'a [u8]> {
+    matches!(spec.operation, KEEP | DROP).then(|| args.get(2))
+}
+
+pub(crate) fn name_of(args: Args<'_>) -> Result<&[u8], Refusal> {
+    let name = args.get(2);
+    if (1..=VIEW_NAME_BYTES_MAX).contains(&name.len()) {
+        return Ok(name);
+    }
+    Err(Refusal::new(format!(
+        "ERR the name of a view has 1 to {VIEW_NAME_BYTES_MAX} bytes"
+    )))
+}
+
+fn life_ms(args: Args<'_>) -> Result<u64, Refusal> {
+    let seconds = parse_integer(args.get(3)).and_then(|seconds| u64::try_from(seconds).ok());
+    let ms = seconds.and_then(|seconds| seconds.checked_mul(1000));
+    ms.filter(|ms| (1..=VIEW_LIFE_MS_MAX).contains(ms))
+        .ok_or_else(|| {
+            let most = VIEW_LIFE_MS_MAX / 1000;
+            Refusal::new(format!("ERR a view is kept for 1 to {most} seconds"))
+        })
+}
+
+fn resolve_pin(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    let (name, life_ms) = (name_of(args)?, life_ms(args)?);
+    let slots = sweep::encoded_slots(&PINNING, args)?;
+    out.begin(PIN, 3)
+        .argument(&slots)
+        .argument(name)
+        .argument(&life_ms.to_le_bytes());
+    Ok(())
+}
+
+fn apply_pin(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let slots = sweep::logged_slots(args);
+    match keyspace.pin(args.get(1), slots.clone(), number(args.get(2))) {
+        Ok(()) => {
+            sweep::covers_ranges(&slots, keyspace.seam(None, &slots), replies);
+            replies.ok();
+        }
+        Err(why) => tell_not_pinned(why, replies),
+    }
+}
+
+pub(super) fn tell_not_pinned(why: NotPinned, replies: &mut Replies<'_>) {
+    match why {
+        NotPinned::Exists => replies.error("ERR there is a view of this name"),
+        NotPinned::TooMany => replies.error(&format!(
+            "VIEWLIMIT this shard has {VIEWS_MAX} views already: drop one, or wait until one ends"
+        )),
+    }
+}
+
+fn resolve_keep(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    let (name, life_ms) = (name_of(args)?, life_ms(args)?);
+    out.begin(KEEP, 2)
+        .argument(name)
+        .argument(&life_ms.to_le_bytes());
+    Ok(())
+}
+
+fn apply_keep(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    match keyspace.keep_pinned(args.get(0), number(args.get(1))) {
+        true => replies.ok(),
+        false => replies.error(NO_VIEW),
+    }
+}
+
+fn resolve_drop(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    out.begin(DROP, 1).argument(name_of(args)?);
+    Ok(())
+}
+
+fn apply_drop(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    keyspace.unpin(args.get(0));
+    replies.ok();
+}
+
+/// Said where nobody knows a view.
+pub const NO_VIEW: &str =
+    "NOVIEW there is no view of this name here: it has ended, or is at other nodes";
+
+/// Said where a view is known and cannot be shown.
+const NOT_SHOWN: &str =
+    "NOVIEW this replica began after the view was taken, and cannot show it: ask another node";
+
+/// A view and what it shows; `Err` is the reply if this replica cannot show it.
+pub(crate) fn shown<'a>(
+    keyspace: &'a Keyspace,
+    view: &[u8],
+) -> Result<(&'a PinnedItem, PinnedKeys<'a>), &'static str> {
+    let why = || keyspace.shows(view).map_or(NO_VIEW, |_| NOT_SHOWN);
+    keyspace.content_of(view).ok_or_else(why)
+}
+
+/// Answers KVORUM.VIEW READ and DUMP, if there is such a view here.
+pub fn read_view(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let slots = args.skip(READ_SLOTS_AT);
+    let Some((first, last)) = sweep::slot_number(slots.get(0))
+        .zip(sweep::slot_number(slots.get(1)))
+        .filter(|(first, last)| first <= last)
+    else {
+        return replies.error(sweep::WRONG_RUNS);
+    };
+    if args.get(1).eq_ignore_ascii_case(b"dump") {
+        return page::dump(keyspace, args, (first, last), replies);
+    }
+    let (pinned, content) = match shown(keyspace, args.get(2)) {
+        Ok(view) => view,
+        Err(text) => return replies.error(text),
+    };
+    let request = match Request::parse(args.skip(READ_CURSOR_AT)) {
+        Ok(request) => request,
+        Err(refusal) => return refusal.reply(replies),
+    };
+    let from = request.from.max(Position::first_of(Slot(first)));
+    let (mut shown, mut next): (Vec<(&[u8], ValueRef<'_>)>, u64) = (Vec::new(), 0);
+    let (mut looked_at, mut bytes, mut before) = (0, 0, from.cursor());
+    for stored in content.keys_from(from) {
+        let slot = stored.position().slot();
+        if slot > Slot(last) {
+            break;
+        }
+        let is_full = looked_at >= request.count || bytes >= VIEW_REPLY_BYTES;
+        let cursor = stored.position().cursor();
+        if is_full && cursor != before {
+            next = cursor;
+            break;
+        }
+        (looked_at, before) = (looked_at + 1, cursor);
+        let is_expired = stored.is_expired_at(pinned.taken);
+        let is_named = |key: &&[u8]| {
+            let pattern = request.pattern;
+            pattern.is_none_or(|pattern| glob::matches(pattern, key))
+        };
+        if pinned.slots.contains(slot)
+            && !is_expired
+            && request.is_of_type(stored.value())
+            && let Some(key) = request.key_of(stored.name()).filter(is_named)
+        {
+            bytes += stored.logical_bytes();
+            shown.push((key, stored.value()));
+        }
+    }
+    replies.array(2);
+    replies.bulk(next.to_string().as_bytes());
+    replies.array(3 * shown.len());
+    for (key, value) in shown {
+        replies.bulk(key);
+        replies.bulk(value.type_name().as_bytes());
+        put_value(keyspace, (value, pinned.taken), replies);
+    }
+}
+
+/// A value as its type has it, at the clock of its view.
+fn put_value(
+    keyspace: &Keyspace,
+    (value, clock): (ValueRef<'_>, UnixMillis),
+    replies: &mut Replies<'_>,
+) {
+    match value {
+        ValueRef::String(Text::Chunked(_)) => replies.null(),
+        ValueRef::String(text) => crate::types::strings::reply_text(Some(text), replies),
+        ValueRef::Collection(collection) if is_short(collection) => {
+            put_elements(keyspace, (collection, clock), replies);
+        }
+        ValueRef::Collection(_) => replies.null(),
+    }
+}
+
+/// Whether a collection can be told at once. A reply without end would cost its reader the connection, and
+/// the next one after that, since it asks again.
+fn is_short(collection: CollectionRef<'_>) -> bool {
+    collection.len() <= VIEW_ELEMENTS_MAX && collection.logical_bytes() <= VALUE_BYTES_MAX as u64
+}
+
+/// The elements of a list or a set; each field of a hash with its value, each member with its score; the
+/// entries of a stream as XRANGE tells them.
+fn put_elements(
+    keyspace: &Keyspace,
+    (collection, clock): (CollectionRef<'_>, UnixMillis),
+    replies: &mut Replies<'_>,
+) {
+    let (len, elements) = (collection.len() as usize, collection.row().iter());
+    match collection.kind() {
+        Kind::List => {
+            replies.array(len);
+            elements.for_each(|element| replies.bulk(element.value));
+        }
+        Kind::Set => {
+            replies.array(len);
+            elements.for_each(|element| replies.bulk(member_of(element)));
+        }
+        Kind::Hash => {
+            let fields = collection.fields(clock);
+            replies.array(2 * fields.len() as usize);
+            for element in fields.iter() {
+                replies.bulk(member_of(element));
+                replies.bulk(element.value);
+            }
+        }
+        Kind::SortedSet => {
+            replies.array(2 * len);
+            for element in elements {
+                replies.bulk(score::member_of(element));
+                replies.double(score::score_of(element));
+            }
+        }
+        Kind::Stream => {
+            let stream = collection.as_stream();
+            tell_entries(keyspace, stream, 0..stream.len(), replies);
+        }
+    }
+}

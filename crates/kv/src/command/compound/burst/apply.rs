@@ -1,0 +1,332 @@
+//! A burst in the log. Every replica runs every member, reads too, so all end the burst at the same one.
+//!
+//! ```text
+//! in the log: for each member one argument, as for the commands of a transaction; then the scripts
+//! ```
+//!
+//! A burst that rests on trials ([`super::plan`]) also has [`Marker`]s among its members. It runs whole or
+//! not at all, since its lenders will run their parts whole.
+
+use std::collections::VecDeque;
+
+use kvorum_base::Reader;
+use kvorum_base::cursor::put_block;
+use kvorum_keyspace::{Keyspace, WARM_KEYS_MAX};
+use kvorum_resp::answer::Elements;
+use kvorum_resp::{Args, Replies, replay};
+
+use super::{Budget, OPERATION, end_reply, has_text, members, with_text};
+use crate::command::compound::transaction::{Logged, put_answer, takes_memory};
+use crate::command::{Command, KeysOf, keys_of_applied, run};
+use crate::encode::Encoder;
+use crate::limits::{BURST_REPLY_BYTES, KEY_OVERHEAD_BYTES};
+use crate::refusal::Refusal;
+use crate::spec::{Keys, Spec};
+
+/// Stands where a known reply would: a byte with which no reply begins, and a number (4 bytes).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Marker {
+    /// The next reply of the trial with this number.
+    Tried = 1,
+    /// So many members follow, and their replies make a list.
+    List = 2,
+    /// The same for members that each reply a list of one element.
+    Elements = 3,
+    /// So many members follow, and their numbers are added.
+    Sum = 4,
+    /// So many members follow, and the reply is OK.
+    Ok = 5,
+    /// In a trial: it holds only until the first deadline of the next command's keys.
+    Deadlines = 6,
+}
+
+impl Marker {
+    pub(super) fn put(self, number: usize, out: &mut Vec<u8>) {
+        let mut bytes = [self as u8; 5];
+        bytes[1..].copy_from_slice(&(number as u32).to_le_bytes());
+        put_answer(&bytes, &[], out);
+    }
+
+    fn read(answer: &[u8]) -> Option<(Self, usize)> {
+        let (kind, number) = answer.split_first()?;
+        let all = [Self::Tried, Self::List, Self::Elements, Self::Sum, Self::Ok];
+        let marker = all.into_iter().find(|marker| *marker as u8 == *kind)?;
+        Some((marker, u32::from_le_bytes(number.try_into().ok()?) as usize))
+    }
+}
+
+#[expect(
+    clippy::unnecessary_wraps,
+    reason = "the table of commands asks for it"
+)]
+pub(super) fn resolve(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    out.begin(OPERATION, members(args).len() + 1);
+    let mut logged = Vec::new();
+    for member in members(args) {
+        logged.clear();
+        if let Err(refusal) = crate::command::resolve(member.spec, member.args(), &mut logged) {
+            let mut reply = Vec::new();
+            refusal.reply(&mut Replies::stored(&mut reply));
+            put_answer(&reply, &[], &mut logged);
+        }
+        out.argument(&logged);
+    }
+    out.argument(args.get(args.len() - 1));
+    Ok(())
+}
+
+pub(super) fn logged_members(args: Args<'_>) -> impl ExactSizeIterator<Item = &[u8]> {
+    args.iter().take(args.len() - 1)
+}
+
+/// Calls `each` for the commands of a logged burst.
+pub(crate) fn each_logged(args: Args<'_>, mut each: impl FnMut(&Spec, Args<'_>)) {
+    for member in logged_members(args) {
+        if let Logged::Command(spec, decoded) = Logged::of(member) {
+            each(spec, decoded.args());
+        }
+    }
+}
+
+/// The keys of a logged burst.
+pub(crate) fn keys_of_logged(args: Args<'_>) -> Vec<&[u8]> {
+    let mut keys = Vec::with_capacity(args.len());
+    for member in logged_members(args) {
+        if let Logged::Command(spec, decoded) = Logged::of(member) {
+            keys.extend(keys_of_applied(spec, decoded.args()).map(|key| decoded.lasting(key)));
+        }
+    }
+    keys
+}
+
+pub(super) fn keys_of_member<'a>(member: &'a Logged<'_>) -> KeysOf<'a> {
+    match member {
+        Logged::Command(spec, decoded) => keys_of_applied(spec, decoded.args()),
+        Logged::Answered(decoded) => KeysOf::new(&Keys::None, decoded.args(), 0),
+    }
+}
+
+/// Logged commands, decoded a group ahead so that their keys are fetched together.
+struct Ahead<'a, Rest> {
+    group: VecDeque<Logged<'a>>,
+    rest: Rest,
+}
+
+impl<'a, Rest: Iterator<Item = Logged<'a>>> Ahead<'a, Rest> {
+    fn new(rest: Rest) -> Self {
+        let group = VecDeque::new();
+        Self { group, rest }
+    }
+
+    fn next(&mut self, keyspace: &Keyspace) -> Option<Logged<'a>> {
+        if self.group.is_empty() {
+            self.group.extend(self.rest.by_ref().take(WARM_KEYS_MAX));
+            keyspace.warm(&self.group, keys_of_member);
+            keyspace.warm_slots();
+        }
+        self.group.pop_front()
+    }
+}
+
+pub(super) fn apply(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let (places, budget, mut ran) = (args.len() - 1, Budget::new(keyspace), 0);
+    let mut members = Ahead::new(logged_members(args).map(Logged::of));
+    replies.array(places + 2);
+    while !budget.is_spent(keyspace, replies.size())
+        && let Some(member) = members.next(keyspace)
+    {
+        match member {
+            Logged::Answered(decoded) => replay(decoded.args().get(0), replies),
+            Logged::Command(spec, decoded) if has_text(spec) => {
+                let words = with_text(args, decoded.args(), usize::from(spec.is_read()));
+                run(spec, keyspace, words.as_args(), replies);
+            }
+            Logged::Command(spec, decoded) => run(spec, keyspace, decoded.args(), replies),
+        }
+        ran += 1;
+    }
+    end_reply(replies, (ran, places), &[]);
+}
+
+/// Whether a command replies OK and replaces its keys, whatever they hold.
+pub(super) fn overwrites(command: &Logged<'_>) -> bool {
+    matches!(command, Logged::Command(spec, decoded) if spec.name == "mset"
+        || spec.name == "set" && decoded.args().len() == 3 && decoded.args().get(2).is_empty())
+}
+
+fn commands_in(trial: &[u8]) -> impl Iterator<Item = Logged<'_>> {
+    let mut reader = Reader::new(trial);
+    std::iter::from_fn(move || reader.block("command").ok().map(Logged::of))
+}
+
+/// Runs a lender's part of a burst. The first run gives the last moment at which it holds (8 bytes) and the
+/// replies, or nothing if the part is too much for one step. The run at the return has no limit: the home has
+/// answered by then.
+pub(crate) fn run_trial(keyspace: &mut Keyspace, trial: &[u8]) -> Vec<u8> {
+    if keyspace.is_undoable() {
+        return foresee(keyspace, trial)
+            .or_else(|| try_out(keyspace, trial))
+            .unwrap_or_default();
+    }
+    let mut commands = Ahead::new(commands_in(trial));
+    while let Some(command) = commands.next(keyspace) {
+        if let Logged::Command(spec, decoded) = command {
+            run(spec, keyspace, decoded.args(), &mut Replies::nobody());
+        }
+    }
+    Vec::new()
+}
+
+/// The result of a trial that needs no first run: its replies are known, and it surely has room.
+fn foresee(keyspace: &Keyspace, trial: &[u8]) -> Option<Vec<u8>> {
+    let (mut all, mut bytes) = (u64::MAX.to_le_bytes().to_vec(), trial.len() as u64);
+    for command in commands_in(trial) {
+        overwrites(&command).then(|| put_block(&mut all, b"+OK\r\n"))?;
+        bytes += KEY_OVERHEAD_BYTES;
+    }
+    (bytes < keyspace.room_for_trial()).then_some(all)
+}
+
+fn try_out(keyspace: &mut Keyspace, trial: &[u8]) -> Option<Vec<u8>> {
+    let (mut commands, budget) = (Ahead::new(commands_in(trial)), Budget::new(keyspace));
+    let (mut all, mut reply, mut until, mut is_marked) = (Vec::new(), Vec::new(), u64::MAX, false);
+    while let Some(command) = commands.next(keyspace) {
+        let Logged::Command(spec, decoded) = &command else {
+            is_marked = true;
+            continue;
+        };
+        if std::mem::take(&mut is_marked) {
+            let deadlines =
+                keys_of_member(&command).filter_map(|name| keyspace.next_deadline_of(name));
+            until = deadlines.fold(until, |until, deadline| until.min(deadline.get()));
+        }
+        reply.clear();
+        let mut replies = Replies::stored_within(&mut reply, BURST_REPLY_BYTES);
+        run(spec, keyspace, decoded.args(), &mut replies);
+        if replies.is_cut() || budget.is_spent(keyspace, all.len()) {
+            return None;
+        }
+        put_block(&mut all, &reply);
+    }
+    Some([&until.to_le_bytes(), &all[..]].concat())
+}
+
+/// The home's part of a burst that rests on trials.
+struct AtHome<'a, Rest> {
+    members: Ahead<'a, Rest>,
+    trials: Vec<Reader<'a>>,
+    budget: Budget,
+}
+
+impl<'a, Rest: Iterator<Item = Logged<'a>>> AtHome<'a, Rest> {
+    /// Writes one reply. `None`: the burst cannot run whole.
+    fn run_next(&mut self, keyspace: &mut Keyspace, replies: &mut Replies<'_>) -> Option<()> {
+        match self.members.next(keyspace)? {
+            _ if self.budget.is_spent(keyspace, replies.size()) => return None,
+            // Its error could leave half of an MSET.
+            Logged::Command(spec, decoded)
+                if keyspace.is_full() && takes_memory(keyspace, spec, decoded.args()) =>
+            {
+                return None;
+            }
+            Logged::Command(spec, decoded) => run(spec, keyspace, decoded.args(), replies),
+            Logged::Answered(decoded) => match Marker::read(decoded.args().get(0)) {
+                Some(marker) => self.follow(marker, keyspace, replies)?,
+                None => replay(decoded.args().get(0), replies),
+            },
+        }
+        Some(())
+    }
+
+    fn follow(
+        &mut self,
+        (marker, number): (Marker, usize),
+        keyspace: &mut Keyspace,
+        replies: &mut Replies<'_>,
+    ) -> Option<()> {
+        let mut part = Vec::new();
+        match marker {
+            Marker::Deadlines => return None,
+            Marker::Tried => replay(self.trials.get_mut(number)?.block("reply").ok()?, replies),
+            Marker::List => {
+                replies.array(number);
+                (0..number).try_for_each(|_| self.run_next(keyspace, replies))?;
+            }
+            Marker::Elements => {
+                replies.array(number);
+                for _ in 0..number {
+                    replay(
+                        self.run_part(keyspace, &mut part)?
+                            .strip_prefix(b"*1\r\n")?,
+                        replies,
+                    );
+                    (!self.budget.is_spent(keyspace, replies.size())).then_some(())?;
+                }
+            }
+            Marker::Sum => {
+                let counts = (0..number)
+                    .map(|_| Elements::new(self.run_part(keyspace, &mut part)?).integer());
+                replies.integer(counts.sum::<Option<i64>>()?);
+            }
+            Marker::Ok => {
+                (0..number).try_for_each(|_| self.run_next(keyspace, &mut Replies::nobody()))?;
+                replies.ok();
+            }
+        }
+        Some(())
+    }
+
+    fn run_part<'p>(&mut self, keyspace: &mut Keyspace, part: &'p mut Vec<u8>) -> Option<&'p [u8]> {
+        part.clear();
+        self.run_next(keyspace, &mut Replies::stored(part))?;
+        Some(part)
+    }
+}
+
+impl Command<'_> {
+    /// Whether it is a burst.
+    #[must_use]
+    #[inline]
+    pub fn is_burst(&self) -> bool {
+        self.decoded.operation == OPERATION
+    }
+
+    /// For how many commands it stands.
+    #[must_use]
+    #[inline]
+    pub fn count(&self) -> u64 {
+        match self.is_burst() {
+            true => self.decoded.args().len() as u64 - 1,
+            false => 1,
+        }
+    }
+
+    /// Calls `each` with the keys of every member of a burst.
+    pub fn each_member(&self, mut each: impl FnMut(KeysOf<'_>)) {
+        each_logged(self.decoded.args(), |spec, args| {
+            each(keys_of_applied(spec, args));
+        });
+    }
+
+    /// Applies [`super::Plan::at_home`] in a step, with the replies of its trials.
+    pub fn apply_with_trials(
+        &self,
+        keyspace: &mut Keyspace,
+        trials: &[Vec<u8>],
+        replies: &mut Replies<'_>,
+    ) {
+        let mut at_home = AtHome {
+            members: Ahead::new(logged_members(self.decoded.args()).map(Logged::of)),
+            trials: trials.iter().map(|replies| Reader::new(replies)).collect(),
+            budget: Budget::new(keyspace),
+        };
+        let now = keyspace.clock().get();
+        let holds = |trial: &mut Reader<'_>| trial.u64("end").is_ok_and(|until| now <= until);
+        match at_home.trials.iter_mut().all(holds) && at_home.run_next(keyspace, replies).is_some()
+        {
+            true => keyspace.note_carried_out(),
+            false if keyspace.is_stopped() => {}
+            false => keyspace.abandon_step(),
+        }
+    }
+}

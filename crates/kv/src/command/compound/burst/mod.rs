@@ -1,0 +1,423 @@
+//! Bursts: many commands of pipelines as one request to a shard.
+//!
+//! The *members* of a burst run in their order, at one moment. Unlike in a transaction, they owe each other
+//! nothing else: a burst ends early when it has done enough for one step, and the front end sends the rest
+//! again.
+//!
+//! ```text
+//! KVORUM.LINK BURST home member ... scripts     one place in the log
+//! KVORUM.LINK READS home member ... wish        one read
+//! reply: a place for each member, how many have run, the versions of their keys (8 bytes each, if wished)
+//! ```
+//!
+//! `home` is a key of the shard that runs the burst. A member has the words of its request, encoded like a
+//! logged command of operation 0. `scripts` has each script's text once, as a block, and a member has the
+//! offset of its block (8 bytes) in place of the text.
+//!
+//! - [`apply`]: the burst in the log;
+//! - [`plan`]: which members of a burst over several shards go to their keys.
+
+mod apply;
+mod plan;
+
+use std::ops::Range;
+
+use kvorum_base::Reader;
+use kvorum_base::cursor::put_block;
+use kvorum_keyspace::{Keyspace, Rule, WARM_KEYS_MAX};
+use kvorum_resp::answer::Elements;
+use kvorum_resp::{Args, ArgsBuf, Replies};
+
+use crate::command::admin::fence::Fence;
+use crate::command::compound::transaction::Transaction;
+use crate::command::keys::object::asks_for_usage;
+use crate::command::reach::{self, calls_only_named_keys, finds_keys};
+use crate::command::rights::carried::without_rights;
+use crate::command::{find, keys_of, table};
+use crate::encode::{Decoded, Encoder};
+use crate::limits::{BURST_REPLY_BYTES, BURST_UNITS, SCRIPT_TEXT_BYTES_MAX};
+use crate::spec::{Group, Keys, Run, Spec};
+
+pub(crate) use apply::{each_logged, keys_of_logged, run_trial};
+pub use plan::Plan;
+pub(crate) use plan::uses_clock;
+
+const OPERATION: u16 = 164;
+
+/// The position of the home among the words. The members follow it.
+const HOME: usize = 2;
+
+/// A script's text is compared with so many earlier ones of its burst.
+const SCRIPTS_COMPARED: usize = 16;
+
+/// Set beside the [`Wish`] of a burst with a read that may be long.
+const HAS_LONG_READS: u8 = 4;
+
+/// See [`Role::Transaction`].
+const COMMANDS_FEW: usize = 4;
+
+/// A burst that goes through the log. No client can name it.
+pub static LOGGED: Spec = Spec::write(OPERATION, "kvorum.burst", -5, apply::resolve, apply::apply)
+    .keys(Keys::Burst, &[])
+    .needs(Rule::Bursts);
+
+/// A burst of reads, all of one shard.
+pub static READS: Spec = Spec::read(0, "kvorum.reads", -5, read).keys(Keys::Burst, &[]);
+
+/// What a member does.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Role {
+    /// It reads the keys that it names.
+    Read,
+    /// It changes them.
+    Write,
+    /// It is a transaction of such commands.
+    Transaction {
+        /// Whether its commands had better go to their keys. A few strings had better travel: a home keeps
+        /// the loan of a hot counter, and then needs one commit.
+        splits: bool,
+    },
+    /// It may use keys that it does not name, as a script does.
+    Finding,
+}
+
+impl Role {
+    /// That of a request; `None` if it cannot be a member. Sessions and fences belong to the shard of their
+    /// key, and a long read needs more than one turn.
+    #[must_use]
+    pub fn of(spec: &Spec, args: Args<'_>) -> Option<Self> {
+        match (spec.keys, spec.run) {
+            (Keys::None | Keys::Wrapped { .. } | Keys::Burst, _) => None,
+            (Keys::Transaction, _) => Self::of_transaction(&Transaction::parse(args).ok()?),
+            _ if Fence::guards(spec) || asks_for_usage(spec) => None,
+            _ if finds_keys(spec) => {
+                (args.get(1).len() <= SCRIPT_TEXT_BYTES_MAX).then_some(Self::Finding)
+            }
+            (_, Run::Read(_)) => Some(Self::Read),
+            (_, Run::Write { .. }) => Some(Self::Write),
+            _ => None,
+        }
+    }
+
+    fn of_transaction(transaction: &Transaction<'_>) -> Option<Self> {
+        let (mut finds, mut is_large) = (false, transaction.parts.len() > COMMANDS_FEW);
+        for words in transaction.commands() {
+            let spec = find(words).ok().filter(|spec| spec.may_be_queued())?;
+            finds |= Self::of(spec, words)? == Self::Finding;
+            is_large |= !matches!(spec.group, Group::String | Group::Generic);
+        }
+        let splits = is_large && transaction.versions.is_empty();
+        Some(if finds {
+            Self::Finding
+        } else {
+            Self::Transaction { splits }
+        })
+    }
+}
+
+/// What a burst of reads is to tell.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Wish {
+    /// The replies of its members.
+    Replies = 1,
+    /// The versions of their keys. No member runs.
+    Versions = 2,
+    /// Both, of one moment.
+    Both = 3,
+}
+
+impl Wish {
+    fn is_in(self, args: Args<'_>) -> bool {
+        matches!(args.get(args.len() - 1), [bits] if bits & self as u8 != 0)
+    }
+}
+
+pub(crate) fn has_long_reads(args: Args<'_>) -> bool {
+    matches!(args.get(args.len() - 1), [bits] if bits & HAS_LONG_READS != 0)
+}
+
+/// Makes the request of a burst.
+#[derive(Clone, Debug)]
+pub struct Builder {
+    words: ArgsBuf,
+    scripts: Vec<u8>,
+    /// Where the block of each script begins, and where its text lies.
+    known: Vec<(u64, Range<usize>)>,
+    member: Vec<u8>,
+    flags: u8,
+}
+
+impl Builder {
+    /// Begins one of [`LOGGED`] or [`READS`].
+    #[must_use]
+    pub fn new(spec: &Spec, home: &[u8]) -> Self {
+        let kind = if spec.is_write() { b"BURST" } else { b"READS" };
+        Self {
+            words: [&b"KVORUM.LINK"[..], kind, home].into_iter().collect(),
+            scripts: Vec::new(),
+            known: Vec::new(),
+            member: Vec::new(),
+            flags: 0,
+        }
+    }
+
+    /// Adds a request that has a [`Role`].
+    pub fn push(&mut self, spec: &Spec, args: Args<'_>) {
+        let offset = has_text(spec).then(|| self.offset_of(args.get(1)));
+        self.member.clear();
+        let mut encoder = Encoder::new(&mut self.member);
+        encoder.begin(0, args.len()).argument(args.get(0));
+        match offset {
+            Some(offset) => encoder.argument(&offset.to_le_bytes()).arguments(args, 2),
+            None => encoder.arguments(args, 1),
+        }
+        self.words.push(&self.member);
+        if spec.is_read() && crate::command::cost::may_be_long(spec, args) {
+            self.flags = HAS_LONG_READS;
+        }
+    }
+
+    fn offset_of(&mut self, text: &[u8]) -> u64 {
+        let mut recent = self.known.iter().rev().take(SCRIPTS_COMPARED);
+        if let Some((offset, _)) = recent.find(|(_, range)| self.scripts[range.clone()] == *text) {
+            return *offset;
+        }
+        let offset = self.scripts.len() as u64;
+        put_block(&mut self.scripts, text);
+        self.known
+            .push((offset, self.scripts.len() - text.len()..self.scripts.len()));
+        offset
+    }
+
+    /// The words of a logged burst.
+    #[must_use]
+    pub fn into_logged(mut self) -> ArgsBuf {
+        self.words.push(&self.scripts);
+        self.words
+    }
+
+    /// The words of a burst of reads.
+    #[must_use]
+    pub fn into_reads(mut self, wish: Wish) -> ArgsBuf {
+        self.words.push(&[wish as u8 | self.flags]);
+        self.words
+    }
+}
+
+/// The reply to a burst, taken apart.
+#[derive(Default, Debug)]
+pub struct Answers<'a> {
+    /// Those of the members that have run, which are the first ones.
+    pub replies: Vec<&'a [u8]>,
+    /// The versions of the members' keys, in their order.
+    pub versions: &'a [u8],
+}
+
+impl<'a> Answers<'a> {
+    /// `None` if the reply is an error.
+    #[must_use]
+    pub fn parse(reply: &'a [u8]) -> Option<Self> {
+        let mut elements = Elements::new(reply);
+        let mut replies = Vec::new();
+        for _ in 2..elements.array()? {
+            replies.push(elements.raw()?);
+        }
+        replies.truncate(usize::try_from(elements.integer()?).ok()?);
+        let versions = elements.text()?;
+        Some(Self { replies, versions })
+    }
+}
+
+/// Ends a reply that has places for so many members.
+fn end_reply(replies: &mut Replies<'_>, (ran, places): (usize, usize), versions: &[u8]) {
+    (ran..places).for_each(|_| replies.null());
+    replies.integer(ran as i64);
+    replies.bulk(versions);
+}
+
+/// Whether the second word of a command is the text of a script.
+#[must_use]
+pub fn has_text(spec: &Spec) -> bool {
+    spec.group == Group::Scripting && matches!(spec.name, "eval" | "eval_ro")
+}
+
+/// Whether a command only removes its keys. In a burst of reads it counts them instead.
+#[must_use]
+pub fn only_removes(spec: &Spec) -> bool {
+    matches!(spec.name, "del" | "unlink")
+}
+
+/// The text that a member has this offset for.
+fn text_at<'a>(args: Args<'a>, offset: &[u8]) -> Option<&'a [u8]> {
+    let offset = usize::try_from(u64::from_le_bytes(offset.try_into().ok()?)).ok()?;
+    Reader::new(args.get(args.len() - 1).get(offset..)?)
+        .block("script")
+        .ok()
+}
+
+/// Which burst a link has sent; `None` if the words are not a valid one. All other functions trust them.
+#[must_use]
+pub fn checked(args: Args<'_>) -> Option<&'static Spec> {
+    let burst = match args.iter().nth(1).filter(|_| LOGGED.takes(args.len()))? {
+        b"BURST" => &LOGGED,
+        b"READS" => &READS,
+        _ => return None,
+    };
+    for member in encoded_members(args) {
+        let decoded = Decoded::new(member).ok()?;
+        let words = Some(decoded.args()).filter(|words| !words.is_empty())?;
+        let spec = find(words).ok()?;
+        Role::of(spec, words)
+            .filter(|role| burst.is_write() || *role == Role::Read || only_removes(spec))?;
+        if has_text(spec) {
+            text_at(args, words.get(1)).filter(|text| text.len() <= SCRIPT_TEXT_BYTES_MAX)?;
+        }
+    }
+    Some(burst)
+}
+
+fn encoded_members(args: Args<'_>) -> impl ExactSizeIterator<Item = &[u8]> {
+    args.skip(HOME + 1).iter().take(args.len() - HOME - 2)
+}
+
+/// One request in a burst.
+#[derive(Debug)]
+pub struct Member<'a> {
+    /// Its command.
+    pub spec: &'static Spec,
+    decoded: Decoded<'a>,
+}
+
+impl Member<'_> {
+    /// Its words; those of a script without its text.
+    #[must_use]
+    pub fn args(&self) -> Args<'_> {
+        self.decoded.args()
+    }
+
+    /// Its words as its client sent them.
+    #[must_use]
+    pub fn spelled_out(&self, burst: Args<'_>) -> ArgsBuf {
+        match has_text(self.spec) {
+            true => with_text(burst, self.args(), 1),
+            false => self.args().into(),
+        }
+    }
+}
+
+/// The words of a member, with the text in place of the offset at this position.
+fn with_text(burst: Args<'_>, member: Args<'_>, position: usize) -> ArgsBuf {
+    let text = text_at(burst, member.get(position)).expect("the text of a script");
+    let words = member.iter().enumerate();
+    words
+        .map(|(at, word)| if at == position { text } else { word })
+        .collect()
+}
+
+/// The members of a burst's request.
+///
+/// # Panics
+/// If the request is neither [`checked`] nor from a [`Builder`].
+pub fn members(args: Args<'_>) -> impl ExactSizeIterator<Item = Member<'_>> {
+    encoded_members(args).map(|bytes| {
+        let decoded = Decoded::new(bytes).expect("a checked member");
+        let spec = table::of_request(decoded.args()).expect("a checked command");
+        Member { spec, decoded }
+    })
+}
+
+/// Whether its members run, and so count as requests.
+#[must_use]
+pub fn runs_members(spec: &Spec, args: Args<'_>) -> bool {
+    spec.is_write() || Wish::Replies.is_in(args)
+}
+
+/// The home, then the keys of all members.
+pub(crate) fn keys_of_request(args: Args<'_>) -> Vec<&[u8]> {
+    let mut keys = Vec::with_capacity(args.len());
+    keys.push(args.get(HOME));
+    for Member { spec, decoded } in members(args) {
+        keys.extend(keys_of(spec, decoded.args()).map(|key| decoded.lasting(key)));
+    }
+    keys
+}
+
+/// See [`crate::command::reach::names_all_keys`].
+pub(crate) fn names_all_keys(args: Args<'_>) -> bool {
+    let mut scripts = Reader::new(args.get(args.len() - 1));
+    let mut texts = std::iter::from_fn(|| scripts.block("script").ok());
+    texts.all(|text| calls_only_named_keys(without_rights(text)))
+        && members(args).all(|member| {
+            has_text(member.spec) || reach::names_all_keys(member.spec, member.args())
+        })
+}
+
+/// Tells when a burst has done enough for one step. Every replica counts alike.
+struct Budget {
+    units_max: u64,
+}
+
+impl Budget {
+    fn new(keyspace: &Keyspace) -> Self {
+        let units_max = keyspace.meter().certain() + BURST_UNITS;
+        Self { units_max }
+    }
+
+    fn is_spent(&self, keyspace: &Keyspace, reply_bytes: usize) -> bool {
+        keyspace.meter().certain() > self.units_max
+            || reply_bytes > BURST_REPLY_BYTES
+            || keyspace.is_stopped()
+    }
+}
+
+/// The versions of keys, as a burst of reads tells them; `None` if the shard does not serve all.
+#[must_use]
+pub fn versions(keyspace: &Keyspace, names: &[&[u8]]) -> Option<Vec<u8>> {
+    let mut versions = Vec::with_capacity(names.len() * size_of::<u64>());
+    for group in names.chunks(WARM_KEYS_MAX) {
+        keyspace.warm(group, |name| [*name]);
+        for name in group {
+            versions.extend(
+                keyspace
+                    .serves(name)
+                    .then(|| keyspace.version_of(name))?
+                    .to_le_bytes(),
+            );
+        }
+    }
+    Some(versions)
+}
+
+fn read(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let (runs, tells_versions) = (Wish::Replies.is_in(args), Wish::Versions.is_in(args));
+    let members: Vec<Member<'_>> = members(args).collect();
+    let places = if runs { members.len() } else { 0 };
+    let (budget, mut ran, mut versions) = (Budget::new(keyspace), 0, Vec::new());
+    replies.array(places + 2);
+    for (at, member) in members.iter().enumerate() {
+        if at % WARM_KEYS_MAX == 0 {
+            keyspace.warm(&members[at..], |member| keys_of(member.spec, member.args()));
+        }
+        for key in keys_of(member.spec, member.args()).take_while(|_| tells_versions) {
+            versions.extend_from_slice(&keyspace.version_of(key).to_le_bytes());
+        }
+        if runs && (ran == 0 || !budget.is_spent(keyspace, replies.size())) {
+            read_member(keyspace, member, replies);
+            ran += 1;
+        }
+    }
+    end_reply(replies, (ran, places), &versions);
+}
+
+fn read_member(keyspace: &Keyspace, member: &Member<'_>, replies: &mut Replies<'_>) {
+    if member.spec.is_read() {
+        return crate::command::read(member.spec, member.args(), keyspace, replies);
+    }
+    let found = member
+        .args()
+        .iter()
+        .skip(1)
+        .filter_map(|name| keyspace.found(keyspace.locate(name)));
+    keyspace.meter().on_places(member.args().len() as u64);
+    replies.integer(found.count() as i64);
+}

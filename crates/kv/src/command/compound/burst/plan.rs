@@ -1,0 +1,205 @@
+//! The commands of a burst go to their keys: each lender gets those whose keys are all its own, as one trial.
+//! MSET, DEL and their like are split by key for that, and a transaction without WATCH by command.
+//!
+//! A key is tried or travels to the home, never both. Otherwise:
+//!
+//! 1. A burst has `SET b 1`, `COPY b a` and `INCR b`. The lender of `b` tries the first and the last.
+//! 2. The COPY runs at the home, and reads the `b` from before the burst.
+//!
+//! A trial runs at the lender's clock, a moment before the home's part. A member that is split must not show
+//! that. So its trials hold only until the first deadline of its keys, and a transaction that uses the clock
+//! for several keys is not split.
+
+use std::collections::BTreeSet;
+
+use kvorum_base::GroupId;
+use kvorum_base::cursor::put_block;
+use kvorum_keyspace::loans::Wants;
+use kvorum_resp::{Args, ArgsBuf};
+
+use super::OPERATION;
+use super::apply::{Marker, keys_of_member, logged_members, overwrites};
+use crate::command::Command;
+use crate::command::compound::transaction::{Logged, commands_of, put_answer};
+use crate::encode::{Encoder, number};
+use crate::spec::{Group, Keys, Spec};
+
+/// How a burst runs over several shards.
+#[derive(Debug)]
+pub struct Plan {
+    /// The burst for the home's log.
+    pub at_home: Vec<u8>,
+    /// What each lender is asked for, in the order in which the home's burst numbers the trials.
+    pub trials: Vec<(GroupId, Wants)>,
+}
+
+/// The commands and markers that stand for the members of a burst.
+#[derive(Default)]
+struct Parts {
+    all: ArgsBuf,
+    /// For each, whether it is a part of a member with several keys.
+    are_shared: Vec<bool>,
+    next: Vec<u8>,
+}
+
+impl Parts {
+    /// Together they make the whole reply of the burst.
+    fn of(burst: Args<'_>) -> Self {
+        let (mut parts, count) = (Self::default(), logged_members(burst).len());
+        parts.push(|out| Marker::List.put(count + 2, out));
+        parts.are_shared.push(false);
+        for member in logged_members(burst) {
+            parts.add(member);
+            let count = parts.all.as_args().len();
+            let is_split = count > parts.are_shared.len() + 1;
+            parts.are_shared.resize(
+                count,
+                is_split && are_several(keys_of_member(&Logged::of(member))),
+            );
+        }
+        parts.push(|out| put_answer(format!(":{count}\r\n").as_bytes(), &[], out));
+        parts.push(|out| put_answer(b"$0\r\n\r\n", &[], out));
+        parts
+    }
+
+    fn push(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
+        self.next.clear();
+        write(&mut self.next);
+        self.all.push(&self.next);
+    }
+
+    fn add(&mut self, member: &[u8]) {
+        let Logged::Command(spec, decoded) = Logged::of(member) else {
+            return self.all.push(member);
+        };
+        let args = decoded.args();
+        match spec.name {
+            _ if spec.keys == Keys::Transaction && may_split(args) => {
+                self.push(|out| Marker::List.put(commands_of(args).len(), out));
+                commands_of(args)
+                    .iter()
+                    .for_each(|command| self.add(command));
+            }
+            "mset" => self.split((spec, args), Marker::Ok, 2),
+            "del" | "exists" | "touch" => self.split((spec, args), Marker::Sum, 1),
+            "mget" => self.split((spec, args), Marker::Elements, 1),
+            _ => self.all.push(member),
+        }
+    }
+
+    /// Adds one command for each key, which has so many words.
+    fn split(&mut self, (spec, args): (&Spec, Args<'_>), marker: Marker, words: usize) {
+        let head = usize::from(spec.is_read());
+        self.push(|out| marker.put((args.len() - head) / words, out));
+        for first in (head..args.len()).step_by(words) {
+            self.push(|out| {
+                let mut encoder = Encoder::new(out);
+                encoder.begin(spec.operation, head + words);
+                for at in (0..head).chain(first..first + words) {
+                    encoder.argument(args.get(at));
+                }
+            });
+        }
+    }
+}
+
+fn are_several<'a>(mut keys: impl Iterator<Item = &'a [u8]>) -> bool {
+    let first = keys.next();
+    keys.any(|key| Some(key) != first)
+}
+
+/// Whether a logged command may store or tell a time that it takes from the clock.
+pub(crate) fn uses_clock(spec: &Spec, args: Args<'_>) -> bool {
+    match spec.name {
+        // Its flags take one byte, and a deadline follows them.
+        "set" => args.get(2).len() > 1,
+        "getex" | "hgetex" | "hsetex" | "msetex" | "restore" => true,
+        name => spec.group == Group::Stream || name.contains("expire") || name.ends_with("ttl"),
+    }
+}
+
+fn may_split(transaction: Args<'_>) -> bool {
+    let timed: Vec<_> = commands_of(transaction)
+        .iter()
+        .map(Logged::of)
+        .filter(|part| matches!(part, Logged::Command(spec, decoded) if uses_clock(spec, decoded.args())))
+        .collect();
+    number(transaction.get(0)) == 0 && !are_several(timed.iter().flat_map(keys_of_member))
+}
+
+/// The lender that tries each part; `None` for those that run at the home.
+fn lenders(
+    parts: &[Logged<'_>],
+    lender_of: &dyn Fn(&[u8]) -> Option<GroupId>,
+) -> Vec<Option<GroupId>> {
+    let (mut lenders, mut travelling) = (Vec::with_capacity(parts.len()), BTreeSet::new());
+    for part in parts {
+        let mut owners = keys_of_member(part).map(lender_of);
+        let first = owners.next().flatten();
+        // Versions do not stand still under a lock.
+        let is_plain = matches!(part, Logged::Command(spec, _) if spec.group != Group::Kvorum);
+        let has_one_owner = is_plain && owners.all(|owner| owner == first);
+        if !has_one_owner {
+            travelling.extend(keys_of_member(part));
+        }
+        lenders.push(first.filter(|_| has_one_owner));
+    }
+    if travelling.is_empty() {
+        return lenders;
+    }
+    // A part that joins a travelling key takes its other keys along. To follow such chains would take
+    // quadratic time, so then all parts with several keys run at the home.
+    let several = parts.iter().zip(&lenders);
+    let several =
+        several.filter(|(part, lender)| lender.is_some() && keys_of_member(part).nth(1).is_some());
+    let linked: Vec<&[u8]> = several.flat_map(|(part, _)| keys_of_member(part)).collect();
+    if linked.iter().any(|key| travelling.contains(key)) {
+        travelling.extend(linked);
+    }
+    for (part, lender) in parts.iter().zip(&mut lenders) {
+        lender.take_if(|_| keys_of_member(part).any(|key| travelling.contains(key)));
+    }
+    lenders
+}
+
+impl Command<'_> {
+    /// Plans a burst that names all of its keys; `None` if no lender has anything to try. `lender_of` gives
+    /// no lender for a key that the home has or will get.
+    #[must_use]
+    pub fn plan(&self, lender_of: &dyn Fn(&[u8]) -> Option<GroupId>) -> Option<Plan> {
+        let Parts {
+            all: encoded,
+            are_shared,
+            ..
+        } = Parts::of(self.decoded.args());
+        let parts: Vec<Logged<'_>> = encoded.as_args().iter().map(Logged::of).collect();
+        let (mut at_home, mut trials, mut marker) = (Vec::new(), Vec::new(), Vec::new());
+        let mut encoder = Encoder::new(&mut at_home);
+        encoder.begin(OPERATION, parts.len() + 1);
+        let all = encoded.as_args().iter().zip(&parts).enumerate();
+        for ((number, (bytes, part)), lender) in all.zip(lenders(&parts, lender_of)) {
+            let Some(lender) = lender else {
+                encoder.argument(bytes);
+                continue;
+            };
+            let known = trials.iter().position(|(group, _)| *group == lender);
+            let at = known.unwrap_or_else(|| {
+                trials.push((lender, Wants::for_burst()));
+                trials.len() - 1
+            });
+            let (_, wants) = &mut trials[at];
+            if are_shared[number] && !overwrites(part) {
+                marker.clear();
+                Marker::Deadlines.put(0, &mut marker);
+                put_block(&mut wants.trial, &marker);
+            }
+            put_block(&mut wants.trial, bytes);
+            keys_of_member(part).for_each(|name| wants.add(name, false));
+            marker.clear();
+            Marker::Tried.put(at, &mut marker);
+            encoder.argument(&marker);
+        }
+        encoder.argument(b"");
+        (!trials.is_empty()).then_some(Plan { at_home, trials })
+    }
+}

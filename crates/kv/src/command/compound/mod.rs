@@ -1,0 +1,7 @@
+//! Commands that contain other commands, and the parts of them that run at a lender.
+
+pub mod burst;
+pub(super) mod remote;
+pub(crate) mod session;
+pub(crate) mod transaction;
+pub(crate) mod trial;

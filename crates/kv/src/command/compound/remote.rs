@@ -1,0 +1,343 @@
+//! Commands on [remote keys](kvorum_keyspace::loans::RemoteTrial), whose values stay at their lenders.
+//!
+//! A lender tries only commands of one key. A command that touches little of several keys is split into such
+//! commands here. For any other, such as RENAME or ZUNIONSTORE, the values travel.
+
+use std::collections::BTreeMap;
+
+use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::loans::Name;
+use kvorum_resp::answer::Elements;
+use kvorum_resp::{Args, ArgsBuf, Replies, replay};
+
+use super::burst::uses_clock;
+use super::transaction::takes_memory;
+use crate::command::reach::{each_plain, finds_keys, reads_values};
+use crate::command::scripting::script::Access;
+use crate::command::{Command, cost, find, keys_of_applied, read, resolve, run};
+use crate::encode::Encoder;
+use crate::limits::{COMMAND_UNITS, VALUE_BYTES_MAX};
+use crate::refusal::OUT_OF_MEMORY;
+use crate::spec::{Group, Spec};
+use crate::types::streams;
+
+/// The stored reply of a pop or a read of streams that finds nothing.
+const NOTHING: &[u8] = b"*-1\r\n";
+
+/// How a command runs if a key of it is remote.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Split<'a> {
+    /// It has one key, and goes there as it is.
+    Whole,
+    /// It runs for each key, and the replies are added.
+    Sum,
+    /// It runs for one key after the other, until one has an element.
+    FirstFound,
+    /// It runs for each stream, with this consumer group, and the replies are joined.
+    Streams(Option<&'a [u8]>),
+    ListMove,
+    SetMove,
+}
+
+/// `None` for a command that runs only at the home.
+fn split_of<'a>(spec: &Spec, args: Args<'a>) -> Option<Split<'a>> {
+    // These consist of other commands, or use state that does not stand still under a lock.
+    if spec.group == Group::Kvorum || finds_keys(spec) {
+        return None;
+    }
+    let mut keys = keys_of_applied(spec, args);
+    let first = keys.next()?;
+    match spec.name {
+        _ if keys.all(|key| key == first) => Some(Split::Whole),
+        "del" | "exists" | "touch" => Some(Split::Sum),
+        "blpop" | "brpop" | "lmpop" | "bzpopmin" | "bzpopmax" | "zmpop" => Some(Split::FirstFound),
+        "xread" => streams::reads_apart(args.skip(1)).then_some(Split::Streams(None)),
+        "xreadgroup" => streams::group_reading_apart(args).map(|group| Split::Streams(Some(group))),
+        "lmove" => Some(Split::ListMove),
+        "smove" => Some(Split::SetMove),
+        _ => None,
+    }
+}
+
+/// The logged form of a command, from its arguments as they are applied.
+fn encoded(spec: &Spec, args: Args<'_>) -> Vec<u8> {
+    let mut out = Vec::with_capacity(4 + 2 * args.len() + args.payload_bytes());
+    (Encoder::new(&mut out).begin(spec.operation, args.len())).arguments(args, 0);
+    out
+}
+
+/// Each key of a command, with the arguments of the same command for that key alone.
+fn by_key<'a>(spec: &Spec, args: Args<'a>) -> impl Iterator<Item = (&'a [u8], ArgsBuf)> {
+    let keys = keys_of_applied(spec, args);
+    let (count, is_counted) = (keys.clone().count(), spec.name.ends_with("mpop"));
+    let has_ids = spec.group == Group::Stream;
+    let first = match has_ids {
+        true => args.len() - 2 * count,
+        false => usize::from(spec.is_read() || is_counted),
+    };
+    keys.enumerate().map(move |(at, key)| {
+        let head = (args.iter().take(first)).map(|word| if is_counted { &b"1"[..] } else { word });
+        let rest = match has_ids {
+            true => first + count + at..first + count + at + 1,
+            false => first + count..args.len(),
+        };
+        (
+            key,
+            head.chain([key])
+                .chain(rest.map(|at| args.get(at)))
+                .collect(),
+        )
+    })
+}
+
+/// Runs a command if it has a remote key and can do without the value. Returns whether it did.
+#[inline(never)]
+pub(crate) fn maybe_run(
+    mut access: Access<'_>,
+    spec: &Spec,
+    args: Args<'_>,
+    replies: &mut Replies<'_>,
+) -> bool {
+    let keyspace = access.keyspace();
+    let Some(split) = split_of(spec, args) else {
+        return false;
+    };
+    let Some(name) = keys_of_applied(spec, args).find(|name| keyspace.is_remote(name)) else {
+        return false;
+    };
+    keyspace.meter().add(COMMAND_UNITS);
+    if !keyspace.affords(0) {
+        cost::void(replies);
+    } else if keyspace.is_full() && takes_memory(keyspace, spec, args) {
+        OUT_OF_MEMORY.reply(replies);
+    } else {
+        let reply = run_split(&mut access, split, (spec, args), name);
+        access.keyspace().meter().on_bytes(reply.len());
+        replay(&reply, replies);
+        cost::check_reply(access.keyspace(), replies);
+    }
+    true
+}
+
+/// Returns the stored reply of a command with this remote key.
+fn run_split(
+    access: &mut Access<'_>,
+    split: Split<'_>,
+    (spec, args): (&Spec, Args<'_>),
+    name: &[u8],
+) -> Vec<u8> {
+    match (split, access) {
+        (Split::Whole, access) => {
+            let command = encoded(spec, args);
+            let tried = (access.keyspace()).remote_reply(name, command, spec.is_write());
+            tried.unwrap_or_else(|| {
+                access.keyspace().set_guessing(true);
+                let guess = stored_reply(access, spec, args);
+                access.keyspace().set_guessing(false);
+                guess
+            })
+        }
+        (Split::Sum, access) => {
+            let counts = by_key(spec, args).filter_map(|(_, part)| {
+                Elements::new(&stored_reply(access, spec, part.as_args())).integer()
+            });
+            format!(":{}\r\n", counts.sum::<i64>()).into_bytes()
+        }
+        (Split::FirstFound, access) => by_key(spec, args)
+            .map(|(_, part)| stored_reply(access, spec, part.as_args()))
+            .find(|reply| reply != NOTHING)
+            .unwrap_or_else(|| NOTHING.to_vec()),
+        (Split::Streams(group), access) => read_streams(access, (spec, args), group),
+        (Split::ListMove, Access::Everything(keyspace)) => move_element(keyspace, args),
+        (Split::SetMove, Access::Everything(keyspace)) => move_member(keyspace, args),
+        (_, Access::Reads(_)) => unreachable!("'{}' is no read", spec.name),
+    }
+}
+
+fn stored_reply(access: &mut Access<'_>, spec: &Spec, args: Args<'_>) -> Vec<u8> {
+    let mut reply = Vec::new();
+    let room = access.keyspace().reply_room().unwrap_or(usize::MAX);
+    let mut replies = Replies::draft(&mut reply, room);
+    match access {
+        Access::Everything(keyspace) => run(spec, keyspace, args, &mut replies),
+        Access::Reads(keyspace) => read(spec, args, keyspace, &mut replies),
+    }
+    if replies.is_cut() {
+        access.keyspace().lacks_reply_room();
+    }
+    if access.keyspace().is_stopped() {
+        reply.clear();
+        cost::void(&mut Replies::stored(&mut reply));
+    }
+    reply
+}
+
+/// The logged form of a part of a valid command.
+fn part_of(words: &[&[u8]]) -> Vec<u8> {
+    let (words, mut logged) = (ArgsBuf::from_iter(words), Vec::new());
+    find(words.as_args())
+        .and_then(|spec| resolve(spec, words.as_args(), &mut logged))
+        .expect("the arguments of a valid command");
+    logged
+}
+
+/// Runs a part of a command that has passed the check of memory, and returns its stored reply.
+fn run_part(keyspace: &mut Keyspace, logged: &[u8]) -> Vec<u8> {
+    let (part, mut reply) = (Command::decode(logged), Vec::new());
+    keyspace.as_one(|keyspace| {
+        keyspace.admit();
+        reply = stored_reply(
+            &mut Access::Everything(keyspace),
+            part.spec,
+            part.decoded.args(),
+        );
+    });
+    reply
+}
+
+fn is_error(reply: &[u8]) -> bool {
+    reply.starts_with(b"-")
+}
+
+/// The parts of LMOVE at its source: a look at the element, and the pop.
+fn parts_at_source(args: Args<'_>) -> [Vec<u8>; 2] {
+    let (index, pop) = [("0", "lpop"), ("-1", "rpop")][usize::from(args.get(2)[0])];
+    [
+        part_of(&[b"lindex", args.get(0), index.as_bytes()]),
+        part_of(&[pop.as_bytes(), args.get(0)]),
+    ]
+}
+
+/// LMOVE. The push comes first, since it fails for a target of another type.
+fn move_element(keyspace: &mut Keyspace, args: Args<'_>) -> Vec<u8> {
+    let [look, pop] = parts_at_source(args);
+    let push = ["lpush", "rpush"][usize::from(args.get(2)[1])];
+    let found = run_part(keyspace, &look);
+    let Some(element) = Elements::new(&found).text().filter(|_| !is_error(&found)) else {
+        return found;
+    };
+    match run_part(keyspace, &part_of(&[push.as_bytes(), args.get(1), element])) {
+        error if is_error(&error) => error,
+        _ => run_part(keyspace, &pop),
+    }
+}
+
+/// The parts of SMOVE, with their keys: a check of the target's type, the removal, and the addition.
+fn parts_of_smove(args: Args<'_>) -> [(&[u8], Vec<u8>); 3] {
+    [("sismember", 1), ("srem", 0), ("sadd", 1)].map(|(name, at)| {
+        (
+            args.get(at),
+            part_of(&[name.as_bytes(), args.get(at), args.get(2)]),
+        )
+    })
+}
+
+/// SMOVE. The type of the target matters only if the source exists.
+fn move_member(keyspace: &mut Keyspace, args: Args<'_>) -> Vec<u8> {
+    let [(_, check), (source, remove), (_, add)] = parts_of_smove(args);
+    let checked = run_part(keyspace, &check);
+    if is_error(&checked) {
+        let exists = run_part(keyspace, &part_of(&[b"exists", source]));
+        return if exists == b":0\r\n" { exists } else { checked };
+    }
+    let removed = run_part(keyspace, &remove);
+    if removed == b":1\r\n" {
+        run_part(keyspace, &add);
+    }
+    removed
+}
+
+/// A read that fails exactly if XREADGROUP fails for this stream and group.
+fn group_check(stream: &[u8], group: &[u8]) -> Vec<u8> {
+    part_of(&[b"xpending", stream, group, b"-", b"+", b"0"])
+}
+
+/// XREAD and XREADGROUP. The latter delivers nothing if any stream lacks the group.
+fn read_streams(
+    access: &mut Access<'_>,
+    (spec, args): (&Spec, Args<'_>),
+    group: Option<&[u8]>,
+) -> Vec<u8> {
+    let mut parts = Vec::from_iter(by_key(spec, args));
+    if let (Access::Everything(keyspace), Some(group)) = (&mut *access, group) {
+        let checks = Vec::from_iter(
+            parts
+                .iter()
+                .map(|(key, _)| run_part(keyspace, &group_check(key, group))),
+        );
+        if let Some(failing) = checks.iter().position(|reply| is_error(reply)) {
+            parts = vec![parts.swap_remove(failing)];
+        }
+    }
+    let (mut replies, mut bytes) = (Vec::new(), 0);
+    for (_, part) in &parts {
+        let reply = match access {
+            Access::Everything(keyspace) => run_part(keyspace, &encoded(spec, part.as_args())),
+            Access::Reads(_) => stored_reply(access, spec, part.as_args()),
+        };
+        bytes += reply.len();
+        replies.push(reply);
+        // As in one shard, the other entries wait for the next request.
+        if bytes >= VALUE_BYTES_MAX {
+            break;
+        }
+    }
+    if let Some(error) = replies.iter().find(|reply| is_error(reply)) {
+        return error.clone();
+    }
+    let header = |rows| {
+        let mut out = Vec::new();
+        Replies::stored(&mut out).table(rows);
+        out
+    };
+    let one = header(1);
+    let rows = Vec::from_iter(
+        replies
+            .iter()
+            .filter_map(|reply| reply.strip_prefix(&one[..])),
+    );
+    match rows.len() {
+        0 => NOTHING.to_vec(),
+        count => [header(count), rows.concat()].concat(),
+    }
+}
+
+impl Command<'_> {
+    /// The commands for the first trial on each of these keys, as far as its words show them. A key whose
+    /// value must travel is left out. So are commands that use the clock: the first run fixes the time.
+    pub fn first_trial(&self, names: impl Iterator<Item = Name>) -> BTreeMap<Name, Vec<Vec<u8>>> {
+        let mut trial: BTreeMap<Name, Vec<Vec<u8>>> =
+            names.map(|name| (name, Vec::new())).collect();
+        each_plain(self.spec, self.decoded.args(), &mut |spec, args, _| {
+            let mut add = |name: &[u8], command: Vec<u8>| {
+                if let Some(commands) = trial.get_mut(name) {
+                    commands.push(command);
+                }
+            };
+            let keys = keys_of_applied(spec, args);
+            match split_of(spec, args) {
+                Some(Split::Whole) if !uses_clock(spec, args) => {
+                    keys.take(1).for_each(|name| add(name, encoded(spec, args)));
+                }
+                Some(Split::Sum | Split::FirstFound | Split::Streams(None)) => {
+                    by_key(spec, args)
+                        .for_each(|(name, part)| add(name, encoded(spec, part.as_args())));
+                }
+                Some(Split::Streams(Some(group))) => {
+                    keys.for_each(|name| add(name, group_check(name, group)));
+                }
+                Some(Split::ListMove) => parts_at_source(args)
+                    .into_iter()
+                    .for_each(|part| add(args.get(0), part)),
+                Some(Split::SetMove) => parts_of_smove(args)
+                    .into_iter()
+                    .for_each(|(name, part)| add(name, part)),
+                None if spec.group != Group::Scripting && reads_values(spec, args) => {
+                    keys.for_each(|name| drop(trial.remove(name)));
+                }
+                _ => {}
+            }
+        });
+        trial
+    }
+}

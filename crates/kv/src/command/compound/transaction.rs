@@ -1,0 +1,517 @@
+//! Transactions: several commands in one step, if nobody has changed what they rest on.
+//!
+//! MULTI, WATCH and EXEC are about a connection, so the client layer gathers them. What it then sends through
+//! the log, once and whole, is one command:
+//!
+//! ```text
+//! KVORUM.EXEC <keys> [<key> <version> ...] <commands> [<words> <word> ...] ...
+//! ```
+//!
+//! The versions are what `KVORUM.VERSIONS` told of the watched keys. They are compared when the command is
+//! applied, in its place among all writes of the slot: if one differs nothing is done, and the reply is
+//! that of no list. Otherwise the commands are run one after the other, and the reply is the list of their
+//! replies. A command that fails has its error there, and the others are run all the same, as in Redis. Keys
+//! of other shards, watched ones too, are borrowed first ([`kvorum_keyspace::loans`]). A transaction whose
+//! commands name no key runs in the shard that gets it, as such a command does alone.
+//!
+//! All of it is one step on every replica. Memory is checked before the first command, and a step that passes
+//! a limit is taken back whole ([`crate::command::cost`]). Before [`Rule::WholeSteps`] the commands behind
+//! [`TRANSACTION_UNITS_MAX`] are answered with an error instead.
+//!
+//! SELECT chooses the database of the later commands of this one request. The log has only its reply, since
+//! the names of the keys carry their databases.
+//!
+//! A command of no words stands for one that is not about keys and was answered before (PING): its reply
+//! follows, in the stored form.
+//!
+//! ```text
+//! in the log: | watched keys, 8 | , for each | key | version, 8 | , then for each command one argument: the
+//! command as it would stand in the log alone, or operation 0 with a reply that is known already, and keys
+//! ```
+
+use kvorum_base::Bug;
+use kvorum_base::name::{DATABASES, by_sign, is_its_own_name};
+use kvorum_keyspace::{Keyspace, Rule};
+use kvorum_resp::number::parse_integer;
+use kvorum_resp::{Args, ArgsBuf, Replies, is_one_reply, replay};
+
+use crate::command::keys::renaming::is_copy;
+use crate::command::naming::{self, checked_name};
+use crate::command::reach::is_about_all;
+use crate::command::{KeysOf, find, name_of, resolve, run, table};
+use crate::encode::{Decoded, Encoder, number};
+use crate::limits::{KEPT_REPLY_BYTES_MAX, TRANSACTION_COMMANDS_MAX, TRANSACTION_UNITS_MAX};
+use crate::refusal::{NOT_AN_INTEGER, Refusal};
+use crate::spec::{ALL_KEYS, Categories, Flags, Group, Keys, NodeCommand, Run, Spec};
+use crate::types::streams::makes_consumer;
+
+const EXEC: u16 = 163;
+
+/// In place of an operation: the reply is known already.
+const ANSWERED: u16 = 0;
+
+/// Said of a command for which a transaction has no time left.
+const TOO_MUCH: &str = "ERR this was not run: the commands before it in the transaction took all the time \
+     that one may have";
+
+const NO_REPLY: &str = "ERR what stands for a command is no reply in the stored form";
+
+const ABOUT_A_CONNECTION: Flags = Flags::NOSCRIPT.with(Flags::LOADING).with(Flags::STALE);
+
+/// The commands.
+pub(crate) const SPECS: &[Spec] = &[
+    transaction(Spec::node("multi", 1, NodeCommand::Multi))
+        .flags(Flags::FAST.with(Flags::ALLOW_BUSY))
+        .docs(Group::Transactions, "1.2.0", "Begins a transaction."),
+    transaction(Spec::node("exec", 1, NodeCommand::Exec))
+        .flags(Flags::SKIP_SLOWLOG)
+        .docs(
+            Group::Transactions,
+            "1.2.0",
+            "Runs the commands since MULTI in one step.",
+        )
+        .complexity("That of the commands"),
+    transaction(Spec::node("discard", 1, NodeCommand::Discard))
+        .flags(Flags::FAST.with(Flags::ALLOW_BUSY))
+        .docs(
+            Group::Transactions,
+            "2.0.0",
+            "Forgets the commands since MULTI.",
+        )
+        .complexity("O(N) in the number of commands"),
+    transaction(Spec::node("watch", -2, NodeCommand::Watch))
+        .flags(Flags::FAST.with(Flags::ALLOW_BUSY))
+        .keys(ALL_KEYS, &["RO"])
+        .docs(
+            Group::Transactions,
+            "2.2.0",
+            "Has the next EXEC do nothing if one of the keys changes before.",
+        )
+        .complexity("O(N) in the number of keys"),
+    transaction(Spec::node("unwatch", 1, NodeCommand::Unwatch))
+        .flags(Flags::FAST.with(Flags::ALLOW_BUSY))
+        .docs(Group::Transactions, "2.2.0", "Forgets the watched keys."),
+    Spec::write(EXEC, "kvorum.exec", -3, resolve_exec, apply_exec)
+        .flags(Flags::DENYOOM.with(Flags::MOVABLEKEYS))
+        .categories(Categories::TRANSACTION)
+        .keys(Keys::Transaction, &["RW", "access", "update"])
+        .docs(
+            Group::Kvorum,
+            "kvorum",
+            "A whole transaction: runs commands in one step, if the watched keys have \
+             the versions that KVORUM.VERSIONS told. Arguments: how many keys are watched, each with its \
+             version; how many commands, each as the number of its words and the words.",
+        )
+        .complexity("That of the commands"),
+];
+
+const fn transaction(spec: Spec) -> Spec {
+    spec.flags(ABOUT_A_CONNECTION)
+        .categories(Categories::TRANSACTION)
+}
+
+/// What is in the place of a command.
+#[derive(Clone, Copy, Debug)]
+pub enum Part<'a> {
+    /// Its words.
+    Command(Args<'a>),
+    /// Its reply in the stored form.
+    Answered(&'a [u8]),
+}
+
+/// A request of KVORUM.EXEC, taken apart.
+#[derive(Clone, Debug)]
+pub struct Transaction<'a> {
+    /// The names of the watched keys, and the version that each must have.
+    pub versions: Vec<(&'a [u8], i64)>,
+    /// What is run then.
+    pub parts: Vec<Part<'a>>,
+}
+
+impl<'a> Transaction<'a> {
+    /// The command that runs one.
+    ///
+    /// # Panics
+    /// If it is not in the table, which any test would show.
+    #[must_use]
+    pub fn spec() -> &'static Spec {
+        table::by_operation(EXEC).expect("a command of the table")
+    }
+
+    /// The command of one part, whose keys have their names already.
+    ///
+    /// # Errors
+    /// The reply to give instead.
+    pub fn spec_of(words: Args<'_>) -> Result<&'static Spec, Refusal> {
+        // DBSIZE and RANDOMKEY have the sign of their database as one more word.
+        let is_signed = |spec: &&Spec| {
+            spec.arity == 1 && spec.is_read() && words.len() == 2 && by_sign(words.get(1)).is_some()
+        };
+        find(words).or_else(|refusal| table::of_request(words).filter(is_signed).ok_or(refusal))
+    }
+
+    /// Refuses commands about all keys: for a cluster client, and before [`Rule::Loans`].
+    ///
+    /// # Errors
+    /// The reply to give instead.
+    pub fn check_keyed(&self) -> Result<(), Refusal> {
+        let mut specs = self.commands().filter_map(table::of_request);
+        specs
+            .find(|spec| is_about_all(spec))
+            .map_or(Ok(()), |spec| Err(not_queued(spec)))
+    }
+
+    /// Takes a request apart.
+    ///
+    /// # Errors
+    /// The reply to give if the numbers do not fit the arguments.
+    pub fn parse(args: Args<'a>) -> Result<Self, Refusal> {
+        let mut at = 1;
+        let mut take = |len: usize| {
+            args.part(at, len)
+                .inspect(|_| at += len)
+                .ok_or_else(malformed)
+        };
+        let (mut versions, mut parts) = (Vec::new(), Vec::new());
+        let watched = count(take(1)?)?;
+        let watched = take(watched.saturating_mul(2))?;
+        for _ in 0..count(take(1)?)? {
+            parts.push(match count(take(1)?)? {
+                0 => match take(1)?.get(0) {
+                    reply if is_one_reply(reply) => Part::Answered(reply),
+                    _ => return Err(Refusal::new(NO_REPLY)),
+                },
+                words => Part::Command(take(words)?),
+            });
+        }
+        if at != args.len() {
+            return Err(malformed());
+        }
+        for at in (0..watched.len()).step_by(2) {
+            let version = parse_integer(watched.get(at + 1)).ok_or(NOT_AN_INTEGER)?;
+            versions.push((watched.get(at), version));
+        }
+        Ok(Self { versions, parts })
+    }
+
+    /// The request that says it.
+    #[must_use]
+    pub fn words(&self) -> ArgsBuf {
+        let mut words: ArgsBuf = [Self::spec().name, &self.versions.len().to_string()]
+            .iter()
+            .collect();
+        for (key, version) in &self.versions {
+            words.push(key);
+            words.push(version.to_string().as_bytes());
+        }
+        words.push(self.parts.len().to_string().as_bytes());
+        for part in &self.parts {
+            match part {
+                Part::Command(command) => {
+                    words.push(command.len().to_string().as_bytes());
+                    command.iter().for_each(|word| words.push(word));
+                }
+                Part::Answered(reply) => {
+                    words.push(b"0");
+                    words.push(reply);
+                }
+            }
+        }
+        words
+    }
+
+    /// The commands that are not answered yet.
+    pub fn commands(&self) -> impl Iterator<Item = Args<'a>> {
+        self.parts.iter().filter_map(|part| match part {
+            Part::Command(words) => Some(*words),
+            Part::Answered(_) => None,
+        })
+    }
+
+    /// Its replies, if it needs no shard: all of it is answered, and nothing is watched.
+    #[must_use]
+    pub fn answers(&self) -> Option<Vec<&'a [u8]>> {
+        let answers = self.parts.iter().map(|part| match part {
+            Part::Answered(reply) => Some(*reply),
+            Part::Command(_) => None,
+        });
+        self.versions.is_empty().then(|| answers.collect())?
+    }
+
+    pub(crate) fn encode(&self, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+        if self.versions.is_empty() && self.commands().next().is_none() {
+            return Err(Refusal::new("ERR a transaction has no slot without a key"));
+        }
+        if self.parts.len() > TRANSACTION_COMMANDS_MAX {
+            return Err(Refusal::new(format!(
+                "ERR a transaction has at most {TRANSACTION_COMMANDS_MAX} commands"
+            )));
+        }
+        out.begin(EXEC, 1 + 2 * self.versions.len() + self.parts.len());
+        out.argument(&(self.versions.len() as u64).to_le_bytes());
+        for (key, version) in &self.versions {
+            out.argument(key).argument(&version.to_le_bytes());
+        }
+        let mut command = Vec::new();
+        for part in &self.parts {
+            command.clear();
+            encode_part(*part, &mut command)?;
+            out.argument(&command);
+        }
+        Ok(())
+    }
+}
+
+fn count(word: Args<'_>) -> Result<usize, Refusal> {
+    let count = parse_integer(word.get(0)).and_then(|count| usize::try_from(count).ok());
+    count.ok_or_else(malformed)
+}
+
+/// The keys of a request, those that are watched first. None if it is malformed: then whoever resolves it
+/// refuses it.
+pub(crate) fn keys_of_request(args: Args<'_>) -> Vec<&[u8]> {
+    let Ok(parts) = Transaction::parse(args) else {
+        return Vec::new();
+    };
+    let mut keys: Vec<&[u8]> = parts.versions.iter().map(|(key, _)| *key).collect();
+    for words in parts.commands() {
+        if let Some(spec) = table::of_request(words).filter(|spec| is_keyed(spec)) {
+            keys.extend(KeysOf::new(&spec.keys, words, 0));
+        }
+    }
+    keys
+}
+
+/// The keys of a logged transaction, in the same order.
+pub(crate) fn keys_of_logged(args: Args<'_>) -> Vec<&[u8]> {
+    let watched = number(args.get(0)) as usize;
+    let mut keys: Vec<&[u8]> = (0..watched).map(|pair| args.get(1 + 2 * pair)).collect();
+    for command in commands_of(args).iter() {
+        match Logged::of(command) {
+            Logged::Command(spec, decoded) => {
+                keys.extend(decoded.keys(spec.keys, name_of(spec)));
+            }
+            // Behind the reply.
+            Logged::Answered(decoded) => keys.extend(decoded.keys(ALL_KEYS, 0)),
+        }
+    }
+    keys
+}
+
+/// Calls `each` for the commands of a logged transaction.
+pub(crate) fn each_logged(args: Args<'_>, mut each: impl FnMut(&Spec, Args<'_>)) {
+    for command in commands_of(args).iter() {
+        if let Logged::Command(spec, decoded) = Logged::of(command) {
+            each(spec, decoded.args());
+        }
+    }
+}
+
+/// Whether a shard runs a command in a transaction.
+fn is_keyed(spec: &Spec) -> bool {
+    spec.may_be_queued() && spec.is_of_shards()
+}
+
+fn is_select(spec: &Spec) -> bool {
+    matches!(spec.run, Run::Node(NodeCommand::Select))
+}
+
+fn not_queued(spec: &Spec) -> Refusal {
+    Refusal::new(format!("ERR '{}' cannot be in a transaction", spec.name))
+}
+
+/// Whether a logged command needs memory. One of a session is asked about once it is known to be new.
+pub(crate) fn takes_memory(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> bool {
+    let takes = |command| match Logged::of(command) {
+        Logged::Command(spec, decoded) => takes_memory(keyspace, spec, decoded.args()),
+        Logged::Answered(_) => false,
+    };
+    match spec.keys {
+        Keys::Wrapped { .. } => false,
+        Keys::Transaction => commands_of(args).iter().any(takes),
+        // COPY is logged as one that only gives another name.
+        _ => is_growing(spec) || is_copy(spec, args) || makes_consumer(keyspace, spec, args),
+    }
+}
+
+fn is_growing(spec: &Spec) -> bool {
+    spec.flags.has(Flags::DENYOOM)
+}
+
+/// The commands of a logged transaction.
+pub(super) fn commands_of(args: Args<'_>) -> Args<'_> {
+    args.skip(1 + 2 * number(args.get(0)) as usize)
+}
+
+/// The same request with the names of keys in their places; `None` if it is that already.
+///
+/// # Errors
+/// The reply to give instead, if one of them cannot be named.
+pub(crate) fn named(args: Args<'_>, database: u8) -> Result<Option<ArgsBuf>, Refusal> {
+    let transaction = Transaction::parse(args)?;
+    let mut selected = database;
+    let named = transaction.parts.iter().map(|part| match part {
+        // Not `spec_of`, which takes the sign of a database that a client has written itself.
+        Part::Command(words) => match find(*words)? {
+            spec if is_keyed(spec) => naming::named(spec, *words, selected),
+            // It stays in the request, where the user's right to it is checked.
+            spec if is_select(spec) => {
+                let number = parse_integer(words.get(1)).ok_or(NOT_AN_INTEGER)?;
+                let known = u8::try_from(number).ok().filter(|known| *known < DATABASES);
+                selected = known.ok_or_else(|| Refusal::new("ERR DB index is out of range"))?;
+                Ok(None)
+            }
+            _ => Ok(None),
+        },
+        Part::Answered(_) => Ok(None),
+    });
+    let named = named.collect::<Result<Vec<_>, _>>()?;
+    let watched = || transaction.versions.iter().map(|(key, _)| *key);
+    if named.iter().all(Option::is_none) && watched().all(|key| is_its_own_name(database, key)) {
+        return Ok(None);
+    }
+    let names = watched().map(|key| checked_name(database, key));
+    let names = names.collect::<Result<Vec<_>, _>>()?;
+    let versions = names
+        .iter()
+        .zip(&transaction.versions)
+        .map(|(name, (_, version))| (&name[..], *version));
+    let parts = named.iter().zip(&transaction.parts).map(|(named, part)| {
+        named
+            .as_ref()
+            .map_or(*part, |words| Part::Command(words.as_args()))
+    });
+    let (versions, parts) = (versions.collect(), parts.collect());
+    Ok(Some(Transaction { versions, parts }.words()))
+}
+
+fn malformed() -> Refusal {
+    Refusal::new("ERR the numbers of keys, commands and words do not fit the arguments")
+}
+
+fn resolve_exec(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    Transaction::parse(args)?.encode(out)
+}
+
+/// A command as it would stand in the log alone. One whose arguments are wrong does not fail the others: its
+/// error is a fact, and is logged as one, with the keys, which say in which slot all of this is.
+fn encode_part(part: Part<'_>, out: &mut Vec<u8>) -> Result<(), Refusal> {
+    let words = match part {
+        Part::Command(words) => words,
+        Part::Answered(reply) => {
+            put_answer(reply, &[], out);
+            return Ok(());
+        }
+    };
+    let spec = Transaction::spec_of(words)?;
+    if is_select(spec) {
+        let mut reply = Vec::new();
+        Replies::stored(&mut reply).ok();
+        put_answer(&reply, &[], out);
+        return Ok(());
+    }
+    if !is_keyed(spec) {
+        return Err(not_queued(spec));
+    }
+    if let Err(refusal) = resolve(spec, words, out) {
+        let mut reply = Vec::new();
+        refusal.reply(&mut Replies::stored(&mut reply));
+        let keys: Vec<&[u8]> = KeysOf::new(&spec.keys, words, 0).collect();
+        put_answer(&reply, &keys, out);
+    }
+    Ok(())
+}
+
+pub(super) fn put_answer(reply: &[u8], keys: &[&[u8]], out: &mut Vec<u8>) {
+    let mut encoder = Encoder::new(out);
+    encoder.begin(ANSWERED, 1 + keys.len()).argument(reply);
+    for key in keys {
+        encoder.argument(key);
+    }
+}
+
+/// A command in a logged transaction.
+pub(crate) enum Logged<'a> {
+    Command(&'static Spec, Decoded<'a>),
+    Answered(Decoded<'a>),
+}
+
+impl<'a> Logged<'a> {
+    pub(crate) fn of(bytes: &'a [u8]) -> Self {
+        let decoded = match Decoded::new(bytes) {
+            Ok(decoded) => decoded,
+            Err(error) => panic!("a logged transaction's command: {error}"),
+        };
+        if decoded.operation == ANSWERED {
+            return Self::Answered(decoded);
+        }
+        let Some(spec) = table::by_operation(decoded.operation) else {
+            panic!(
+                "a logged command of unknown operation {}",
+                decoded.operation
+            );
+        };
+        Self::Command(spec, decoded)
+    }
+}
+
+fn apply_exec(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let watched = number(args.get(0)) as usize;
+    let is_untouched = |pair: usize| {
+        let (key, version) = (args.get(1 + 2 * pair), args.get(2 + 2 * pair));
+        if keyspace.has_planted(Bug::WatchedKeyNotLent) && !keyspace.serves(key) {
+            return true;
+        }
+        keyspace.need(key, false);
+        keyspace.version_of(key) == number(version)
+    };
+    if !(0..watched).all(is_untouched) {
+        return replies.null_array();
+    }
+    keyspace.note_carried_out();
+    let commands = commands_of(args);
+    replies.array(commands.len());
+    let mut kept_bytes = 0;
+    let spent_max = match keyspace.follows(Rule::WholeSteps) {
+        true => u64::MAX,
+        false => keyspace.meter().certain() + TRANSACTION_UNITS_MAX,
+    };
+    if !keyspace.is_full() {
+        keyspace.admit();
+    }
+    for command in commands.iter() {
+        match Logged::of(command) {
+            Logged::Answered(decoded) => replay(decoded.args().get(0), replies),
+            Logged::Command(..) if keyspace.meter().certain() >= spent_max => {
+                replies.error(TOO_MUCH);
+            }
+            Logged::Command(spec, decoded) if replies.is_kept() => {
+                kept_bytes += run_to_keep(spec, keyspace, decoded.args(), kept_bytes, replies);
+            }
+            Logged::Command(spec, decoded) => run(spec, keyspace, decoded.args(), replies),
+        }
+    }
+}
+
+/// Runs a command whose reply a session will keep, and gives the length of it. What the replies before it
+/// leave no room for is done and not kept: reads of large values would fill the memory of every replica.
+fn run_to_keep(
+    spec: &'static Spec,
+    keyspace: &mut Keyspace,
+    args: Args<'_>,
+    kept_bytes: usize,
+    replies: &mut Replies<'_>,
+) -> usize {
+    let mut reply = Vec::new();
+    let room = KEPT_REPLY_BYTES_MAX - kept_bytes;
+    let mut keeping = Replies::stored_within(&mut reply, room);
+    run(spec, keyspace, args, &mut keeping);
+    if keeping.is_cut() {
+        replies.error(
+            "ERR it was done, and its reply is more than a session keeps of one transaction",
+        );
+        return 0;
+    }
+    replay(&reply, replies);
+    reply.len()
+}

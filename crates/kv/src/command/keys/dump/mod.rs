@@ -1,0 +1,245 @@
+//! DUMP and RESTORE: what a key holds as bytes to keep or to carry elsewhere.
+//!
+//! A payload has the format of Redis ([`redis`]); at the first level it has kvorum's own ([`first`]). The
+//! proposer checks only the checksum of a payload of Redis and logs it as it came. Apply reads it: there the
+//! work is counted, and a compressed value stays short in the log.
+
+mod first;
+pub(crate) mod parts;
+mod redis;
+
+use std::borrow::Cow;
+
+use kvorum_base::UnixMillis;
+use kvorum_base::cursor::Reader;
+use kvorum_keyspace::collection::Kind;
+use kvorum_keyspace::{Fresh, Keyspace, LEVEL_MAX, Lifetime, Located, Rule, ValueRef};
+use kvorum_resp::number::parse_integer;
+use kvorum_resp::{Args, Replies};
+
+use crate::encode::{Encoder, Ends, RELATIVE_MS_MAX};
+use crate::limits::{COMBINED_ELEMENTS_MAX, VALUE_BYTES_MAX};
+use crate::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX, fixed};
+use crate::spec::{Categories, Flags, Group, ONE_KEY, Spec};
+use crate::types::strings::lifetime;
+
+const DUMP: u16 = 74;
+const RESTORE: u16 = 75;
+
+/// Said of bytes that are no payload.
+pub(crate) const NO_PAYLOAD: Refusal = fixed("ERR DUMP payload version or checksum are wrong");
+const BAD_DATA: Refusal = fixed("ERR Bad data format");
+const TOO_LARGE: Refusal = fixed(
+    "ERR more than 32 MiB or 2000000 elements cannot be restored: read it by its own commands, part by part",
+);
+const _: () = assert!(
+    VALUE_BYTES_MAX == 32 << 20 && COMBINED_ELEMENTS_MAX == 2_000_000,
+    "the text says so"
+);
+
+/// The commands.
+pub(crate) const SPECS: &[Spec] = &[
+    Spec::read(DUMP, "dump", 2, dump)
+        .categories(Categories::KEYSPACE)
+        .keys(ONE_KEY, &["RO", "access"])
+        .tips(&["nondeterministic_output"])
+        .docs(
+            Group::Generic,
+            "2.6.0",
+            "Tells what a key holds as bytes for RESTORE.",
+        )
+        .complexity("O(N) in the size of what it holds"),
+    Spec::write(RESTORE, "restore", -4, resolve_restore, apply_restore)
+        .flags(Flags::DENYOOM)
+        .categories(Categories::KEYSPACE.with(Categories::DANGEROUS))
+        .keys(ONE_KEY, &["OW", "update"])
+        .docs(Group::Generic, "2.6.0", "Makes a key hold what DUMP told.")
+        .complexity("O(N) in the size of what it holds"),
+];
+
+/// What a payload holds.
+enum Restored<'a> {
+    String(Cow<'a, [u8]>),
+    /// With its elements as they lie in a leaf.
+    Collection(Kind, Vec<u8>),
+}
+
+fn dump(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let Some(found) = keyspace.get(args.get(1)) else {
+        return replies.null();
+    };
+    let is_of_redis = keyspace.follows(Rule::PayloadsOfRedis);
+    // The payload is an argument of RESTORE, which may be as long as the longest string.
+    let string_bytes_max = match is_of_redis {
+        true => VALUE_BYTES_MAX - redis::AROUND_STRING_BYTES,
+        false => VALUE_BYTES_MAX - first::AROUND_BYTES,
+    };
+    let payload = match found.value {
+        ValueRef::String(text) if text.len() > string_bytes_max => {
+            let text = format!(
+                "ERR a string of more than {string_bytes_max} bytes cannot be dumped: RESTORE would not \
+                 take it"
+            );
+            return Refusal::new(text).stopping(keyspace).reply(replies);
+        }
+        value if is_of_redis => redis::dumped(keyspace, value),
+        value => first::dumped(keyspace, value),
+    };
+    match payload {
+        Some(payload) => replies.bulk(&payload),
+        None => TOO_LARGE.stopping(keyspace).reply(replies),
+    }
+}
+
+/// What RESTORE does besides putting the value.
+mod restore {
+    /// Whatever the key holds is replaced.
+    pub(crate) const REPLACE: u8 = 1;
+    /// The request is wrong in a way that Redis only tells if the key is absent; the text is in the
+    /// place of the value.
+    pub(crate) const REFUSED: u8 = 2;
+    /// A whole payload of Redis is in the place of the value, and the type means nothing.
+    pub(super) const OF_REDIS: u8 = 4;
+}
+
+/// Key; flags, type and end; value.
+fn resolve_restore(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    let (replaces, is_absolute) = parse_options(args)?;
+    let flags = if replaces { restore::REPLACE } else { 0 };
+    let mut head = vec![flags, 0];
+    let (payload, takes_redis) = (args.get(3), out.follows(Rule::PayloadsOfRedis));
+    let checked = ends_of(args.get(2), is_absolute).and_then(|ends| {
+        if takes_redis && kvorum_rdb::is_payload(payload) {
+            head[0] |= restore::OF_REDIS;
+            return Ok((ends, (0, payload)));
+        }
+        Ok((ends, first::checked(payload, !takes_redis)?))
+    });
+    out.begin(RESTORE, 3).argument(args.get(1));
+    match &checked {
+        Ok((ends, (kind, value))) => {
+            head[1] = *kind;
+            ends.put(&mut head);
+            out.argument(&head).argument(value);
+        }
+        Err(refusal) => {
+            head[0] |= restore::REFUSED;
+            out.argument(&head).argument(refusal.text());
+        }
+    }
+    Ok(())
+}
+
+/// Whether it replaces, and whether its time is that of the clock. Ages are checked and not kept: nothing is
+/// evicted by them.
+fn parse_options(args: Args<'_>) -> Result<(bool, bool), Refusal> {
+    let (mut replaces, mut is_absolute, mut age) = (false, false, None);
+    let mut rest = args.iter().skip(4);
+    while let Some(word) = rest.next() {
+        let word = word.to_ascii_lowercase();
+        match word.as_slice() {
+            b"replace" => replaces = true,
+            b"absttl" => is_absolute = true,
+            b"idletime" | b"freq" if age.as_ref().is_none_or(|other| *other == word) => {
+                let value = parse_integer(rest.next().ok_or(SYNTAX)?).ok_or(NOT_AN_INTEGER)?;
+                if word == b"idletime" && value < 0 {
+                    return Err(Refusal::new("ERR Invalid IDLETIME value, must be >= 0"));
+                }
+                if word == b"freq" && !(0..=255).contains(&value) {
+                    return Err(Refusal::new(
+                        "ERR Invalid FREQ value, must be >= 0 and <= 255",
+                    ));
+                }
+                age = Some(word);
+            }
+            _ => return Err(SYNTAX),
+        }
+    }
+    Ok((replaces, is_absolute))
+}
+
+/// When the key ends: in so many milliseconds, or at that time; 0 is never.
+fn ends_of(text: &[u8], is_absolute: bool) -> Result<Ends, Refusal> {
+    match parse_integer(text).ok_or(NOT_AN_INTEGER)? {
+        ..0 => Err(Refusal::new("ERR Invalid TTL value, must be >= 0")),
+        0 => Ok(Ends::Never),
+        ms if is_absolute => Ok(Ends::At(ms)),
+        ms => Ok(Ends::After(ms.min(RELATIVE_MS_MAX))),
+    }
+}
+
+fn apply_restore(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let at = keyspace.locate(args.get(0));
+    let (flags, kind) = (args.get(1)[0], args.get(1)[1]);
+    let is_there = keyspace.settled(at).is_some();
+    if is_there && flags & restore::REPLACE == 0 {
+        return replies.error("BUSYKEY Target key name already exists.");
+    }
+    if flags & restore::REFUSED != 0 {
+        return replies.error_bytes(args.get(2));
+    }
+    // Bad data is refused even if the key would end at once.
+    let of_redis = (flags & restore::OF_REDIS != 0).then(|| redis::restored(keyspace, args.get(2)));
+    if matches!(of_redis, Some(None)) {
+        return BAD_DATA.reply(replies);
+    }
+    let ends = Ends::logged(&mut Reader::new(&args.get(1)[2..]));
+    let clock = keyspace.clock();
+    if ends
+        .deadline(clock)
+        .is_some_and(|deadline| deadline <= clock)
+    {
+        if is_there {
+            keyspace.remove(at);
+        }
+        return replies.ok();
+    }
+    let lifetime = lifetime(keyspace, ends);
+    let value =
+        (of_redis.flatten()).unwrap_or_else(|| first::restored(keyspace, kind, args.get(2)));
+    put(keyspace, at, value, lifetime);
+    replies.ok();
+}
+
+fn put(keyspace: &mut Keyspace, at: Located<'_>, value: Restored<'_>, lifetime: Lifetime) {
+    match value {
+        Restored::String(text) => {
+            keyspace.put(at, Fresh::Text(&text), lifetime);
+        }
+        Restored::Collection(kind, elements) => {
+            keyspace.put_elements(at, kind, &elements);
+            // They were sorted for it.
+            let len = keyspace.collection_len(at);
+            keyspace.meter().on_places(len);
+            if let Lifetime::Until(deadline) = lifetime {
+                keyspace.set_deadline(at, Some(deadline));
+            }
+        }
+    }
+}
+
+/// Any bytes either are refused or make a sound value, whose own payload makes the same value. For fuzzing;
+/// panics on a find.
+pub fn fuzz(data: &[u8]) {
+    first::fuzz(data);
+    // A fuzzer does not find a checksum, so the bytes get theirs here.
+    for version in [kvorum_rdb::Version::Redis74, kvorum_rdb::Version::Valkey9] {
+        if let Some(once) = restored_and_dumped(&kvorum_rdb::seal_payload(data.to_vec(), version)) {
+            assert_eq!(restored_and_dumped(&once).as_ref(), Some(&once));
+        }
+    }
+}
+
+/// What DUMP tells of the value in a payload of Redis, if there is one.
+fn restored_and_dumped(payload: &[u8]) -> Option<Vec<u8>> {
+    let mut keyspace = Keyspace::new([7; 16]);
+    keyspace.raise_level(LEVEL_MAX);
+    keyspace.advance_clock(UnixMillis(1000));
+    let (at, value) = (
+        keyspace.locate(b"key"),
+        redis::restored(&keyspace, payload)?,
+    );
+    put(&mut keyspace, at, value, Lifetime::Endless);
+    keyspace.check();
+    redis::dumped(&keyspace, keyspace.get(b"key")?.value)
+}

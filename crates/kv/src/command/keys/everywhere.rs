@@ -1,0 +1,354 @@
+//! DBSIZE, KEYS, SCAN, RANDOMKEY and FLUSHDB inside a transaction or script, where other shards have keys
+//! too.
+//!
+//! The step asks every other shard a question. Each locks all of its keys, and answers for those that it does
+//! not lend by name. The home adds its own keys and the borrowed ones, as the step has left them so far.
+//!
+//! | question | its bytes | the answer |
+//! |---|---|---|
+//! | count | 1, database | a varint |
+//! | flush | 2, database or 255 for all | 1 if one step can do it, else 0 |
+//! | list | 3, database, cursor, most keys, pattern | next cursor; per key: cursor, type block, key block |
+//! | order | 4, database | as in the `keyspace` crate's `ranges` |
+
+use kvorum_base::cursor::{put_block, put_varint};
+use kvorum_base::name::{database_of, key_of, parts_of};
+use kvorum_base::{Malformed, Reader, Slot};
+use kvorum_keyspace::loans::Wants;
+use kvorum_keyspace::{Keyspace, Position, Rule, StoredKey};
+use kvorum_resp::Replies;
+
+use crate::command::keys::scan::Request;
+use crate::glob;
+use crate::limits::{
+    ELEMENT_UNITS, KEYS_REPLY_BYTES_MAX, LISTED_BYTES_MAX, LISTED_KEYS_MAX, LISTED_PAGE_KEYS,
+    LISTING_UNITS_MAX, PLACE_UNITS, UNITS_PER_MS,
+};
+
+const COUNT: u8 = 1;
+const FLUSH: u8 = 2;
+const LIST: u8 = 3;
+const ORDER: u8 = 4;
+
+/// The cursor behind all keys.
+const END: u64 = u64::MAX;
+
+/// As the most keys of a list: all, within the limits of a long step.
+const ALL: u64 = u64::MAX;
+
+const TOO_MANY: &str =
+    "ERR KEYS meets too many keys for a transaction or a script: send it by itself, or use SCAN";
+
+/// Which keys a shard is to list.
+#[derive(Clone, Copy)]
+struct Listing<'a> {
+    database: u8,
+    from: u64,
+    most: u64,
+    pattern: &'a [u8],
+}
+
+/// A key's cursor, the key, and its type.
+type Listed<'a> = (u64, &'a [u8], &'a [u8]);
+
+/// All matching keys before a cursor.
+struct Page<'a> {
+    keys: Vec<Listed<'a>>,
+    next: u64,
+}
+
+impl Listing<'_> {
+    fn question(self) -> Vec<u8> {
+        let mut question = vec![LIST, self.database];
+        put_varint(&mut question, self.from);
+        put_varint(&mut question, self.most);
+        question.extend_from_slice(self.pattern);
+        question
+    }
+
+    /// How much work one shard does for it, and how many bytes of keys it lists.
+    fn bounds(self, keyspace: &Keyspace) -> (u64, usize) {
+        match self.most {
+            ALL => (
+                keyspace
+                    .catalog()
+                    .limits()
+                    .work_ms
+                    .saturating_mul(UNITS_PER_MS),
+                KEYS_REPLY_BYTES_MAX / 2,
+            ),
+            _ => (LISTING_UNITS_MAX, LISTED_BYTES_MAX),
+        }
+    }
+
+    /// The stored keys among which it looks, with their cursors.
+    fn stored<'k>(
+        self,
+        keyspace: &'k Keyspace,
+    ) -> Box<dyn Iterator<Item = (u64, StoredKey<'k>)> + 'k> {
+        let Self { database, from, .. } = self;
+        if !keyspace.is_ordered(database) {
+            let stored = keyspace.keys_from(Position::of_cursor(from));
+            return Box::new(stored.map(|stored| (stored.position().cursor(), stored)));
+        }
+        let ranges =
+            (keyspace.ranges()).filter(move |(_, range)| range.bounds.database == database);
+        Box::new(keyspace.keys_by_cursor(database, ranges.map(|(slot, _)| slot), from))
+    }
+
+    /// The keys of this shard, but for those that are lent by name.
+    fn here<'k>(self, keyspace: &'k Keyspace, lent: &Wants) -> Page<'k> {
+        let mut page = Page {
+            keys: Vec::new(),
+            next: END,
+        };
+        let (units_max, bytes_max) = self.bounds(keyspace);
+        let (mut units, mut bytes, mut last) = (units_max, 0, END);
+        for (cursor, stored) in self.stored(keyspace) {
+            let (database, key) = parts_of(stored.name());
+            let is_full = page.keys.len() as u64 >= self.most || bytes >= bytes_max;
+            units = units.saturating_sub(3 * ELEMENT_UNITS);
+            let is_match =
+                glob::matches_within(self.pattern, key, &mut units).filter(|_| units > 0);
+            if is_match.is_none() || is_full && cursor != last {
+                page.next = cursor;
+                break;
+            }
+            last = cursor;
+            if is_match == Some(true)
+                && database == self.database
+                && keyspace.served().contains(stored.position().slot())
+                && !stored.is_expired_at(keyspace.expiry_clock())
+                && !lent.keys.contains_key(stored.name())
+            {
+                bytes += key.len();
+                page.keys
+                    .push((cursor, key, stored.value().type_name().as_bytes()));
+            }
+        }
+        keyspace.meter().add(units_max - units);
+        page
+    }
+
+    /// The keys of the other shards, but for the borrowed ones.
+    fn elsewhere(self, keyspace: &Keyspace) -> Page<'_> {
+        let mut page = Page {
+            keys: Vec::new(),
+            next: END,
+        };
+        for answer in keyspace.ask_others(self.database, &self.question()) {
+            let mut reader = Reader::new(answer);
+            page.next = page.next.min(reader.varint("next cursor").unwrap_or(0));
+            while let (Ok(cursor), Ok(kind), Ok(key)) = (
+                reader.varint("cursor"),
+                reader.block("type"),
+                reader.block("key"),
+            ) {
+                page.keys.push((cursor, key, kind));
+            }
+        }
+        keyspace.meter().on_elements(page.keys.len() as u64);
+        page
+    }
+
+    /// Adds this shard's own and borrowed keys to those of the others, in the order of their cursors.
+    fn complete<'k>(
+        self,
+        keyspace: &'k Keyspace,
+        mut page: Page<'k>,
+        needs_types: bool,
+    ) -> Page<'k> {
+        let own = self.here(keyspace, &Wants::default());
+        page.keys.extend(own.keys);
+        page.next = page.next.min(own.next);
+        let (units_max, _) = self.bounds(keyspace);
+        let mut units = units_max;
+        let cursors = if keyspace.is_guarded() {
+            self.from..=page.next
+        } else {
+            0..=END
+        };
+        for (at, kind) in keyspace.borrowed_keys(self.database, |at| {
+            cursors.contains(&keyspace.cursor_at(self.database, at.position()))
+        }) {
+            let (cursor, key) = (
+                keyspace.cursor_at(self.database, at.position()),
+                key_of(at.key()),
+            );
+            match glob::matches_within(self.pattern, key, &mut units) {
+                None => page.next = self.from,
+                Some(true) => {
+                    if needs_types {
+                        keyspace.need(at.key(), true);
+                    }
+                    page.keys.push((cursor, key, kind.as_bytes()));
+                }
+                Some(false) => {}
+            }
+        }
+        keyspace.meter().add(units_max - units);
+        page.keys
+            .retain(|(cursor, ..)| (self.from..page.next).contains(cursor));
+        page.keys.sort();
+        page
+    }
+}
+
+/// A lender's answer to a question of the loan that wants `lent`.
+#[must_use]
+pub fn answer_question(keyspace: &Keyspace, lent: &Wants, question: &[u8]) -> Vec<u8> {
+    answer(keyspace, lent, &mut Reader::new(question)).unwrap_or_default()
+}
+
+fn answer(
+    keyspace: &Keyspace,
+    lent: &Wants,
+    question: &mut Reader<'_>,
+) -> Result<Vec<u8>, Malformed> {
+    let (mut out, served) = (Vec::new(), keyspace.served());
+    match (question.u8("question")?, question.u8("database")?) {
+        (COUNT, database) => {
+            // A lent key that has ended is counted by its shard until it comes back.
+            let is_counted =
+                |name: &[u8]| database_of(name) == database && keyspace.is_stored(name);
+            let lent = lent.keys.keys().filter(|name| is_counted(name)).count();
+            put_varint(&mut out, keyspace.len_of(database, served) - lent as u64);
+        }
+        (ORDER, database) => return Ok(keyspace.answer_for_order(database)),
+        (FLUSH, u8::MAX) => out.push(1),
+        (FLUSH, _) if keyspace.follows(Rule::WholeSteps) => out.push(1),
+        (FLUSH, database) => {
+            out.push((keyspace.removed_at_once(Some(database), served) == **served).into());
+        }
+        (_, database) => {
+            let (from, most) = (question.varint("cursor")?, question.varint("most keys")?);
+            let page = Listing {
+                database,
+                from,
+                most,
+                pattern: question.rest(),
+            }
+            .here(keyspace, lent);
+            put_varint(&mut out, page.next);
+            for (cursor, key, kind) in page.keys {
+                put_varint(&mut out, cursor);
+                put_block(&mut out, kind);
+                put_block(&mut out, key);
+            }
+        }
+    }
+    Ok(out)
+}
+
+/// The question of a step that orders a database.
+pub(crate) fn asking_for_order(database: u8) -> [u8; 2] {
+    [ORDER, database]
+}
+
+/// How many keys a database has in the other shards.
+pub(crate) fn count(keyspace: &Keyspace, database: u8) -> u64 {
+    let answers = keyspace
+        .ask_others(database, &[COUNT, database])
+        .into_iter();
+    let counts = answers.filter_map(|answer| Reader::new(answer).varint("count").ok());
+    counts.sum::<u64>() + keyspace.borrowed_keys(database, |_| true).len() as u64
+}
+
+/// Empties a database in the other shards, or all; false, and nothing done, if one step cannot.
+pub(crate) fn flush(keyspace: &mut Keyspace, database: Option<u8>) -> bool {
+    let answers = keyspace.ask_others(database.unwrap_or(0), &[FLUSH, database.unwrap_or(u8::MAX)]);
+    let can = answers.iter().all(|answer| *answer == [1]);
+    if can {
+        keyspace.flush_others(database);
+    }
+    can
+}
+
+fn tell(keys: &[Listed<'_>], replies: &mut Replies<'_>) {
+    replies.array(keys.len());
+    keys.iter().for_each(|(_, key, _)| replies.bulk(key));
+}
+
+pub(crate) fn keys(keyspace: &Keyspace, pattern: &[u8], replies: &mut Replies<'_>) {
+    let (database, pattern) = parts_of(pattern);
+    let listing = Listing {
+        database,
+        from: 0,
+        most: if keyspace.is_guarded() {
+            ALL
+        } else {
+            LISTED_KEYS_MAX
+        },
+        pattern,
+    };
+    let others = listing.elsewhere(keyspace);
+    if !keyspace.has_time_for(others.keys.len() as u64 * PLACE_UNITS) {
+        return crate::command::cost::void(replies);
+    }
+    match listing.complete(keyspace, others, false) {
+        Page { keys, next: END } => tell(&keys, replies),
+        _ => crate::refusal::Refusal::new(TOO_MANY)
+            .stopping(keyspace)
+            .reply(replies),
+    }
+}
+
+/// Scripts call SCAN in a loop, and each new question costs two commits. So a script asks for the long list
+/// of KEYS, and gets large pages out of it.
+pub(crate) fn scan(keyspace: &Keyspace, request: &Request<'_>, replies: &mut Replies<'_>) {
+    let (from, pattern) = (request.from.cursor(), request.pattern.unwrap_or(b"*"));
+    let least = if keyspace.is_in_script() {
+        LISTED_PAGE_KEYS
+    } else {
+        1
+    };
+    let listing = Listing {
+        database: request.database,
+        from,
+        most: request.count.max(least),
+        pattern,
+    };
+    let long = Listing {
+        from: 0,
+        most: LISTED_KEYS_MAX,
+        ..listing
+    };
+    let known = keyspace.is_in_script().then(|| long.elsewhere(keyspace));
+    let others = known
+        .filter(|page| from < page.next)
+        .unwrap_or_else(|| listing.elsewhere(keyspace));
+    let Page { mut keys, mut next } =
+        listing.complete(keyspace, others, request.type_name.is_some());
+    if next <= from {
+        return crate::refusal::SLOW_PATTERN
+            .stopping(keyspace)
+            .reply(replies);
+    }
+    if let Some((cursor, ..)) = keys.get(listing.most as usize) {
+        next = (from + 1).max(*cursor);
+    }
+    keys.retain(|(cursor, _, kind)| {
+        *cursor < next
+            && request
+                .type_name
+                .is_none_or(|name| name.eq_ignore_ascii_case(kind))
+    });
+    replies.array(2);
+    replies.bulk(if next == END { 0 } else { next }.to_string().as_bytes());
+    tell(&keys, replies);
+}
+
+/// One of the first keys of all shards.
+pub(crate) fn some_key(keyspace: &Keyspace, database: u8) -> Option<&[u8]> {
+    let listing = Listing {
+        database,
+        from: 0,
+        most: LISTED_PAGE_KEYS,
+        pattern: b"*",
+    };
+    let keys = listing
+        .complete(keyspace, listing.elsewhere(keyspace), false)
+        .keys;
+    let drawn = keyspace.chance(Slot::default()).index(keys.len().max(1));
+    keys.get(drawn).map(|(_, key, _)| *key)
+}

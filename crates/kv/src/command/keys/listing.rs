@@ -1,0 +1,279 @@
+//! KEYS and RANDOMKEY: requests about all keys that tell some of them.
+//!
+//! KEYS walks over the buckets as they are when it begins, and goes on in steps while writes go on. So it
+//! tells the keys of one moment, of one shard; over several shards each has its own.
+//!
+//! RANDOMKEY needs chance, and neither a keyspace nor a log has any of its own: whoever takes the request in
+//! puts a number behind its name.
+//!
+//! A pattern is the name of one, as keys have names: it is for the keys of its database.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use kvorum_base::name::{by_sign, name_of, parts_of};
+use kvorum_base::{Slot, SlotSet, UnixMillis};
+use kvorum_keyspace::{KeyBucket, KeyWalk, Keyspace, Position, StoredKey};
+use kvorum_resp::{Args, Replies};
+
+use crate::command::keys::everywhere;
+use crate::glob::{Trial, prefix_of};
+use crate::limits::{KEY_BYTES_MAX, KEYS_REPLY_BYTES_MAX, SCRIPT_UNITS_MAX, TOO_MANY_KEYS};
+use crate::refusal::Refusal;
+use crate::spec::{Categories, Group, Spec};
+use crate::work::Work;
+
+const KEYS: u16 = 252;
+const RANDOMKEY: u16 = 253;
+
+/// The commands.
+pub(crate) const SPECS: &[Spec] = &[
+    Spec::long(KEYS, "keys", 2, keys)
+        .categories(Categories::KEYSPACE.with(Categories::DANGEROUS))
+        .tips(&["request_policy:all_shards", "nondeterministic_output_order"])
+        .docs(
+            Group::Generic,
+            "1.0.0",
+            "Lists the keys that match a pattern.",
+        )
+        .complexity("O(N) in the number of all keys"),
+    Spec::read(RANDOMKEY, "randomkey", 1, randomkey)
+        .categories(Categories::KEYSPACE)
+        .tips(&[
+            "request_policy:all_shards",
+            "response_policy:special",
+            "nondeterministic_output",
+        ])
+        .docs(Group::Generic, "1.0.0", "Tells some key."),
+];
+
+fn keys(keyspace: &Keyspace, args: Args<'_>) -> Box<dyn Work> {
+    Box::new(Matching::new(keyspace, args.get(1), None))
+}
+
+/// The longest pattern: as long as a key. A piece of it is looked at in one go.
+const PATTERN_BYTES_MAX: usize = KEY_BYTES_MAX;
+
+const LONG_PATTERN: &str = "ERR the pattern is longer than 65536 bytes, the longest key";
+const _: () = assert!(PATTERN_BYTES_MAX == 65_536, "the text says so");
+
+/// Said to nobody: whoever asked is gone.
+const GIVEN_UP: &str = "ERR nobody waits for it";
+
+/// What a key takes to be looked at and copied, and a bucket to be found.
+const UNITS_PER_KEY: u64 = 60;
+
+/// The same for a key that is only let go.
+const UNITS_PER_KEY_PASSED: u64 = 15;
+
+/// The keys that match, as they are found.
+#[derive(Debug)]
+pub(crate) struct Matching {
+    walk: KeyWalk,
+    /// The bucket at hand, its keys that are left to look at, and how far the pattern is with the first.
+    bucket: Option<(KeyBucket, VecDeque<usize>)>,
+    trial: Trial,
+    /// The slots to look at; of those that were served when it began.
+    slots: Arc<SlotSet>,
+    /// Which were named, if some were: the reply says that it covers them, and with which seam.
+    named: Option<(SlotSet, Option<u64>)>,
+    /// What had ended by then is not there.
+    clock: UnixMillis,
+    database: u8,
+    pattern: Option<Vec<u8>>,
+    /// What all names begin with that match.
+    prefix: Vec<u8>,
+    /// The keys as they will be sent.
+    found: Vec<u8>,
+    count: usize,
+    /// Why it tells none, if so. What is left of the view is let go in steps: all that was written
+    /// meanwhile is there once more, and to free it at once would hold everybody up.
+    refusal: Option<&'static str>,
+    /// What it takes at most.
+    units: u64,
+    bytes: u64,
+}
+
+impl Matching {
+    /// Of these slots, or of all that are served.
+    pub(crate) fn new(keyspace: &Keyspace, pattern: &[u8], named: Option<SlotSet>) -> Self {
+        let slots = match &named {
+            Some(named) => Arc::new(named.clone()),
+            None => Arc::clone(keyspace.served()),
+        };
+        let (database, pattern) = parts_of(pattern);
+        let prefix = name_of(database, &prefix_of(pattern)).into_owned();
+        if !prefix.is_empty() {
+            keyspace.want_index();
+        }
+        let is_long = pattern.len() > PATTERN_BYTES_MAX;
+        let pattern = (pattern != b"*" && !is_long).then(|| pattern.to_vec());
+        // Each byte of a key may meet each of the pattern.
+        let steps = pattern.as_ref().map_or(0, |pattern| pattern.len() as u64);
+        let units = (keyspace.stored_len() + 1).saturating_mul(UNITS_PER_KEY);
+        Self {
+            walk: keyspace.walk(),
+            bucket: None,
+            trial: Trial::default(),
+            slots,
+            named: named.map(|named| {
+                let seam = keyspace.seam(Some(database), &named);
+                (named, seam)
+            }),
+            clock: keyspace.expiry_clock(),
+            database,
+            prefix,
+            pattern,
+            found: Vec::new(),
+            count: 0,
+            refusal: is_long.then_some(LONG_PATTERN),
+            units: units.saturating_add(steps.saturating_mul(keyspace.stored_bytes())),
+            bytes: keyspace.stored_bytes().min(KEYS_REPLY_BYTES_MAX as u64),
+        }
+    }
+
+    /// The next bucket, with its keys that may match.
+    fn next_bucket(&mut self, left: &mut u64) -> Option<(KeyBucket, VecDeque<usize>)> {
+        let bucket = self.walk.next_bucket()?;
+        let len = bucket.keys_len() as u64 + 1;
+        *left = left.saturating_sub(match () {
+            () if self.prefix.is_empty() => 0,
+            () if bucket.lacks_index() => len * UNITS_PER_KEY_PASSED,
+            () => u64::from(len.ilog2()) * UNITS_PER_KEY,
+        });
+        let places = bucket.with_prefix(&self.prefix);
+        Some((bucket, places.into()))
+    }
+
+    /// Looks at a key; false if the units were not enough, and it is to be gone on with.
+    fn look_at(&mut self, stored: StoredKey<'_>, left: &mut u64) -> bool {
+        let slot = stored.position().slot();
+        let has_ended = stored.is_expired_at(self.clock);
+        let (database, key) = parts_of(stored.name());
+        let is_there = self.slots.contains(slot) && !has_ended && database == self.database;
+        let is_match = match &self.pattern {
+            Some(pattern) if is_there => self.trial.go_on(pattern, key, left),
+            _ => Some(is_there),
+        };
+        *left = left.saturating_sub(UNITS_PER_KEY);
+        if is_match.is_some() {
+            self.trial = Trial::default();
+        }
+        if is_match == Some(true) {
+            Replies::stored(&mut self.found).bulk(key);
+            self.count += 1;
+        }
+        if self.found.len() > KEYS_REPLY_BYTES_MAX {
+            self.refuse(TOO_MANY_KEYS);
+        }
+        is_match.is_some()
+    }
+
+    fn refuse(&mut self, text: &'static str) {
+        self.refusal.get_or_insert(text);
+        self.found = Vec::new();
+    }
+}
+
+/// KEYS in a script or transaction. What it counts and where it ends is the same on every replica, however
+/// each has cut its directory.
+pub(crate) fn keys_at_once(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    keyspace.need_all_here();
+    if !keyspace.affords(keyspace.stored_len() * UNITS_PER_KEY) {
+        return crate::command::cost::void(replies);
+    }
+    if keyspace.reaches_others() {
+        return everywhere::keys(keyspace, args.get(1), replies);
+    }
+    let mut matching = Matching::new(keyspace, args.get(1), None);
+    // One more than the guard allows, so that it stops the step.
+    let units = keyspace
+        .units_left()
+        .map_or(SCRIPT_UNITS_MAX, |left| left + 1);
+    let mut left = units;
+    for stored in keyspace.keys_from(Position::first_of(Slot(0))) {
+        if left == 0 || matching.refusal.is_some() {
+            break;
+        }
+        matching.look_at(stored, &mut left);
+    }
+    if left == 0 {
+        matching.refuse("ERR to look at all keys takes longer than a script may");
+    }
+    keyspace.meter().add(units - left);
+    if let Some(text) = matching.refusal.filter(|_| keyspace.affords(0)) {
+        Refusal::new(text).stopping(keyspace);
+    }
+    matching.reply(replies);
+}
+
+impl Work for Matching {
+    fn step(&mut self, units: u64) -> bool {
+        let mut left = units.max(1);
+        while left > 0 {
+            let bucket = self.bucket.take();
+            let Some((bucket, mut places)) = bucket.or_else(|| self.next_bucket(&mut left)) else {
+                return true;
+            };
+            let len = bucket.keys_len();
+            while left > 0 && self.refusal.is_none() && !places.is_empty() {
+                places.pop_front_if(|place| self.look_at(bucket.key(*place), &mut left));
+            }
+            if self.refusal.is_some() {
+                left = left.saturating_sub((len as u64 + 1) * UNITS_PER_KEY_PASSED);
+            } else if !places.is_empty() {
+                self.bucket = Some((bucket, places));
+            } else {
+                left = left.saturating_sub(UNITS_PER_KEY);
+            }
+        }
+        false
+    }
+
+    fn reply(&self, replies: &mut Replies<'_>) {
+        if let Some(text) = self.refusal {
+            return replies.error(text);
+        }
+        if let Some((named, seam)) = &self.named {
+            crate::command::admin::sweep::covers_ranges(named, *seam, replies);
+        }
+        // A list of bulks is the same in every version of the protocol.
+        let head = format!("*{}\r\n", self.count);
+        replies.encoded(&[head.as_bytes(), &self.found].concat());
+    }
+
+    fn units(&self) -> u64 {
+        self.units
+    }
+
+    fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    fn give_up(&mut self) -> bool {
+        self.refuse(GIVEN_UP);
+        false
+    }
+}
+
+fn randomkey(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let database = crate::command::keys::database(args);
+    let chance = args.iter().skip(1).find(|word| by_sign(word).is_none());
+    match chance_of(chance.unwrap_or(b"0")) {
+        Err(refusal) => refusal.reply(replies),
+        Ok(_) if keyspace.reaches_others() => {
+            replies.bulk_or_null(everywhere::some_key(keyspace, database));
+        }
+        Ok(chance) => match keyspace.some_key(database, keyspace.served(), chance) {
+            Some(key) => replies.bulk(key),
+            None => replies.null(),
+        },
+    }
+}
+
+/// The number that a request was given to answer by.
+pub(crate) fn chance_of(text: &[u8]) -> Result<u64, Refusal> {
+    let digits = std::str::from_utf8(text).ok();
+    let chance = digits.and_then(|digits| digits.parse().ok());
+    chance.ok_or_else(|| Refusal::new("ERR the chance is not a number of 64 bits"))
+}

@@ -1,0 +1,241 @@
+//! OBJECT and MEMORY: how values are kept.
+//!
+//! Redis tells by OBJECT ENCODING in which of its forms a value is. kvorum has forms of its own; tools expect
+//! Redis's names, so they are told what Redis would choose for a value that was set as a whole.
+
+use kvorum_keyspace::collection::{CollectionRef, Element, Kind, score};
+use kvorum_keyspace::{Keyspace, Rule, ValueRef};
+use kvorum_resp::number::parse_integer;
+use kvorum_resp::{Args, Replies};
+
+use crate::command::server::introspect::help;
+use crate::refusal::{NOT_AN_INTEGER, SYNTAX};
+use crate::spec::{Categories, Flags, Group, NodeCommand, SECOND_KEY, Spec};
+use crate::types::collections::member_of;
+
+const ENCODING: u16 = 76;
+const FREQ: u16 = 77;
+const IDLETIME: u16 = 78;
+const REFCOUNT: u16 = 79;
+const USAGE: u16 = 80;
+
+/// The reply to OBJECT FREQ without an LFU policy, in the words of Redis.
+pub const NO_LFU: &str = "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please \
+    note that when switching between policies at runtime LRU and LFU data will take some time to adjust.";
+const ONLY_ALONE: &str =
+    "ERR each node knows the use of keys by itself: ask outside of MULTI and scripts";
+
+/// The longest string that Redis keeps beside its object, in bytes.
+const EMBEDDED_BYTES_MAX: usize = 44;
+/// The most elements that Redis keeps in one piece of memory, in a hash, set or sorted set.
+const PACKED_ELEMENTS_MAX: u64 = 128;
+/// The longest part of one of them, in bytes.
+const PACKED_ELEMENT_BYTES_MAX: usize = 64;
+/// The longest list in one piece of memory, in bytes.
+const PACKED_LIST_BYTES_MAX: u64 = 8 * 1024;
+/// The most integers that are kept as such in a set.
+const INTEGERS_MAX: u64 = 512;
+
+/// The commands.
+pub(crate) const SPECS: &[Spec] = &[
+    Spec::container("object", OBJECT).docs(
+        Group::Generic,
+        "2.2.3",
+        "Commands about how values are kept.",
+    ),
+    Spec::container("memory", MEMORY).docs(Group::Server, "4.0.0", "Commands about memory."),
+];
+
+const OBJECT: &[Spec] = &[
+    object(Spec::read(ENCODING, "object|encoding", 3, encoding)).docs(
+        Group::Generic,
+        "2.2.3",
+        "Tells the form in which Redis would keep a value.",
+    ),
+    object(Spec::read(FREQ, "object|freq", 3, freq)).docs(
+        Group::Generic,
+        "4.0.0",
+        "Tells how often a key is used, under an LFU policy.",
+    ),
+    Spec::pure("object|help", 2, help)
+        .flags(Flags::LOADING.with(Flags::STALE))
+        .categories(Categories::KEYSPACE)
+        .docs(Group::Generic, "6.2.0", "Lists the subcommands."),
+    object(Spec::read(IDLETIME, "object|idletime", 3, idletime)).docs(
+        Group::Generic,
+        "2.2.3",
+        "Tells for how many seconds a key was not used, unless the policy is LFU.",
+    ),
+    object(Spec::read(REFCOUNT, "object|refcount", 3, refcount)).docs(
+        Group::Generic,
+        "2.2.3",
+        "Tells how many share a value: always one.",
+    ),
+];
+
+const fn object(spec: Spec) -> Spec {
+    spec.categories(Categories::KEYSPACE)
+        .keys(SECOND_KEY, &["RO"])
+        .tips(&["nondeterministic_output"])
+}
+
+const MEMORY: &[Spec] = &[
+    Spec::pure("memory|doctor", 2, doctor)
+        .tips(&[
+            "nondeterministic_output",
+            "request_policy:all_shards",
+            "response_policy:special",
+        ])
+        .docs(Group::Server, "4.0.0", "Tells where to look."),
+    Spec::pure("memory|help", 2, help)
+        .flags(Flags::LOADING.with(Flags::STALE))
+        .docs(Group::Server, "4.0.0", "Lists the subcommands."),
+    Spec::pure("memory|malloc-stats", 2, malloc_stats)
+        .tips(&[
+            "nondeterministic_output",
+            "request_policy:all_shards",
+            "response_policy:special",
+        ])
+        .docs(
+            Group::Server,
+            "4.0.0",
+            "Says that the allocator has none to tell.",
+        ),
+    Spec::pure("memory|purge", 2, purge)
+        .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
+        .docs(
+            Group::Server,
+            "4.0.0",
+            "Does nothing: the allocator gives memory back by itself.",
+        ),
+    Spec::node("memory|stats", 2, NodeCommand::MemoryStats)
+        .tips(&[
+            "nondeterministic_output",
+            "request_policy:all_shards",
+            "response_policy:special",
+        ])
+        .docs(Group::Server, "4.0.0", "Tells what memory is used for."),
+    Spec::read(USAGE, "memory|usage", -3, usage)
+        .keys(SECOND_KEY, &["RO"])
+        .docs(
+            Group::Server,
+            "4.0.0",
+            "Tells the bytes that a key and its value count for.",
+        ),
+];
+
+fn encoding(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let Some(found) = keyspace.get(args.get(2)) else {
+        return replies.null();
+    };
+    let text = match found.value {
+        ValueRef::String(text) => text.piece_at(0),
+        ValueRef::Collection(collection) => return replies.bulk(form_of(collection)),
+    };
+    replies.bulk(if parse_integer(text).is_some() {
+        b"int"
+    } else if text.len() <= EMBEDDED_BYTES_MAX {
+        b"embstr"
+    } else {
+        b"raw"
+    });
+}
+
+fn form_of(collection: CollectionRef<'_>) -> &'static [u8] {
+    let (row, kind) = (collection.row(), collection.kind());
+    let is_packed = |part: fn(Element<'_>) -> &[u8]| {
+        let mut lengths = row
+            .iter()
+            .flat_map(|element| [part(element), element.value]);
+        row.len() <= PACKED_ELEMENTS_MAX
+            && lengths.all(|part| part.len() <= PACKED_ELEMENT_BYTES_MAX)
+    };
+    let are_integers = || {
+        let mut members = row.iter().map(member_of);
+        row.len() <= INTEGERS_MAX && members.all(|member| parse_integer(member).is_some())
+    };
+    match kind {
+        Kind::Stream => b"stream",
+        Kind::List if row.bytes() <= PACKED_LIST_BYTES_MAX => b"listpack",
+        Kind::List => b"quicklist",
+        Kind::SortedSet if is_packed(score::member_of) => b"listpack",
+        Kind::SortedSet => b"skiplist",
+        Kind::Set if are_integers() => b"intset",
+        Kind::Hash if collection.has_deadlines() && is_packed(member_of) => b"listpackex",
+        Kind::Hash | Kind::Set if is_packed(member_of) => b"listpack",
+        Kind::Hash | Kind::Set => b"hashtable",
+    }
+}
+
+fn refcount(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    match keyspace.get(args.get(2)) {
+        Some(_) => replies.integer(1),
+        None => replies.null(),
+    }
+}
+
+/// Whether a command asks about keys without using them, as far as eviction goes.
+pub(crate) fn only_peeks(spec: &Spec) -> bool {
+    (ENCODING..=USAGE).contains(&spec.operation)
+        || matches!(
+            spec.name,
+            "exists" | "type" | "ttl" | "pttl" | "expiretime" | "pexpiretime"
+        )
+}
+
+/// Whether it is OBJECT FREQ or IDLETIME. The use of keys is no part of the state, so the node answers these
+/// itself, and only outside the log.
+#[must_use]
+#[inline]
+pub fn asks_for_usage(spec: &Spec) -> bool {
+    matches!(spec.operation, FREQ | IDLETIME)
+}
+
+fn freq(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    match keyspace.get(args.get(2)) {
+        None => replies.null(),
+        Some(_) => replies.error(NO_LFU),
+    }
+}
+
+fn idletime(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let before_eviction =
+        "ERR idle times are not tracked: kvorum evicts no keys, and a read changes nothing";
+    match keyspace.get(args.get(2)) {
+        None => replies.null(),
+        Some(_) if keyspace.follows(Rule::Eviction) => replies.error(ONLY_ALONE),
+        Some(_) => replies.error(before_eviction),
+    }
+}
+
+fn usage(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    match args.len() {
+        3 => {}
+        5 if args.get(3).eq_ignore_ascii_case(b"samples") => match parse_integer(args.get(4)) {
+            None => return NOT_AN_INTEGER.reply(replies),
+            Some(..0) => return SYNTAX.reply(replies),
+            Some(_) => {}
+        },
+        _ => return SYNTAX.reply(replies),
+    }
+    match keyspace.bytes_of(args.get(2)) {
+        Some(bytes) => replies.integer(bytes as i64),
+        None => replies.null(),
+    }
+}
+
+fn doctor(_: Args<'_>, replies: &mut Replies<'_>) {
+    replies.verbatim(
+        "txt",
+        "kvorum counts logical bytes, the same on every replica: see MEMORY USAGE, MEMORY STATS and INFO \
+         memory. At the limit (maxmemory) maxmemory-policy refuses writes or evicts keys.",
+    );
+}
+
+fn malloc_stats(_: Args<'_>, replies: &mut Replies<'_>) {
+    replies.bulk(b"Stats not supported for the current allocator");
+}
+
+fn purge(_: Args<'_>, replies: &mut Replies<'_>) {
+    replies.ok();
+}

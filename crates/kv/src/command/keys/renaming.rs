@@ -1,0 +1,184 @@
+//! RENAME, RENAMENX and COPY: what one key holds, under another.
+//!
+//! All three are one operation in the log.
+
+use std::borrow::Cow;
+
+use kvorum_base::name::{DATABASES, key_of, name_of};
+use kvorum_keyspace::{Keyspace, ValueRef};
+use kvorum_resp::number::parse_integer;
+use kvorum_resp::{Args, Replies};
+
+use crate::encode::Encoder;
+use crate::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX};
+use crate::spec::{Categories, Flags, Group, ONE_KEY, Spec, TWO_KEYS};
+
+const RENAME: u16 = 72;
+
+/// The commands.
+pub(crate) const SPECS: &[Spec] = &[
+    pair(Spec::write(
+        RENAME,
+        "rename",
+        3,
+        resolve_rename,
+        apply_rename,
+    ))
+    .keys(TWO_KEYS, &["OW", "update"])
+    .first_key(&["RW", "access", "delete"])
+    .docs(Group::Generic, "1.0.0", "Gives a key another name."),
+    pair(Spec::write(
+        0,
+        "renamenx",
+        3,
+        resolve_renamenx,
+        apply_rename,
+    ))
+    .flags(Flags::FAST)
+    .keys(TWO_KEYS, &["OW", "insert"])
+    .first_key(&["RW", "access", "delete"])
+    .docs(
+        Group::Generic,
+        "1.0.0",
+        "Gives a key another name if no key has it.",
+    ),
+    pair(Spec::write(0, "copy", -3, resolve_copy, apply_rename))
+        .flags(Flags::DENYOOM)
+        .keys(TWO_KEYS, &["OW", "update"])
+        .first_key(&["RO", "access"])
+        .docs(Group::Generic, "6.2.0", "Makes another key hold the same.")
+        .complexity("O(N) in the size of what it holds"),
+    pair(Spec::write(0, "move", 3, resolve_move, apply_rename))
+        .flags(Flags::FAST)
+        .keys(ONE_KEY, &["RW", "access", "update"])
+        .docs(
+            Group::Generic,
+            "1.0.0",
+            "Gives a key to another database if no key there has its name.",
+        ),
+    Spec::pure("swapdb", 3, refuse_swapdb)
+        .flags(Flags::WRITE.with(Flags::FAST))
+        .categories(Categories::KEYSPACE.with(Categories::DANGEROUS))
+        .docs(Group::Server, "4.0.0", "Refused, as in a cluster."),
+];
+
+const fn pair(spec: Spec) -> Spec {
+    spec.categories(Categories::KEYSPACE)
+}
+
+fn refuse_swapdb(_: Args<'_>, replies: &mut Replies<'_>) {
+    replies.error("ERR SWAPDB is not allowed in cluster mode");
+}
+
+/// What is done, and how it is told.
+mod mode {
+    /// Only if the other key is absent; replies 1 or 0.
+    pub(crate) const IF_ABSENT: u8 = 1;
+    /// The first key stays as it is; replies 1 or 0.
+    pub(crate) const COPY: u8 = 2;
+    /// Replies 0 if there is no first key.
+    pub(crate) const IF_THERE: u8 = 4;
+}
+
+fn resolve_rename(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    encode((args.get(1), args.get(2)), 0, out)
+}
+
+fn resolve_renamenx(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    encode((args.get(1), args.get(2)), mode::IF_ABSENT, out)
+}
+
+fn resolve_copy(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    let (mut mode, mut target) = (mode::COPY | mode::IF_ABSENT, Cow::Borrowed(args.get(2)));
+    let mut rest = args.iter().skip(3);
+    while let Some(word) = rest.next() {
+        if word.eq_ignore_ascii_case(b"replace") {
+            mode = mode::COPY;
+        } else if word.eq_ignore_ascii_case(b"db")
+            && let Some(number) = rest.next()
+        {
+            target = name_of(parse_database(number)?, key_of(args.get(2)));
+        } else {
+            return Err(SYNTAX);
+        }
+    }
+    encode((args.get(1), &target), mode, out)
+}
+
+fn resolve_move(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    let target = name_of(parse_database(args.get(2))?, key_of(args.get(1)));
+    let mode = mode::IF_ABSENT | mode::IF_THERE;
+    encode((args.get(1), &target), mode, out)
+}
+
+/// The number of a database.
+pub(crate) fn parse_database(text: &[u8]) -> Result<u8, Refusal> {
+    let number = parse_integer(text).ok_or(NOT_AN_INTEGER)?;
+    let number = u8::try_from(number).ok();
+    let number = number.filter(|number| *number < DATABASES);
+    number.ok_or_else(|| Refusal::new("ERR DB index is out of range"))
+}
+
+/// The two keys, and how.
+fn encode((from, to): (&[u8], &[u8]), mode: u8, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    if from == to && mode & (mode::COPY | mode::IF_THERE) != 0 {
+        return Err(Refusal::new(
+            "ERR source and destination objects are the same",
+        ));
+    }
+    out.begin(RENAME, 3)
+        .argument(from)
+        .argument(to)
+        .argument(&[mode]);
+    Ok(())
+}
+
+/// What becomes of the key of this number, in Redis' word.
+pub(crate) fn word_for(args: Args<'_>, at: usize) -> &'static str {
+    let mode = args.get(2)[0];
+    match (mode & mode::COPY != 0, mode & mode::IF_THERE != 0, at) {
+        (true, ..) => "copy_to",
+        (_, true, 0) => "move_from",
+        (_, true, _) => "move_to",
+        (.., 0) => "rename_from",
+        _ => "rename_to",
+    }
+}
+
+/// Whether a logged command is COPY.
+pub(crate) fn is_copy(spec: &Spec, args: Args<'_>) -> bool {
+    spec.operation == RENAME && args.get(2)[0] & mode::COPY != 0
+}
+
+fn apply_rename(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let (from, to) = (keyspace.locate(args.get(0)), keyspace.locate(args.get(1)));
+    if keyspace.ordered() != 0 && keyspace.reach().is_none() && !keyspace.serves(to.key()) {
+        // Only a cluster client's script gets so far: its words do not show the key of another database.
+        return replies
+            .error("ERR the other key is in another shard: send this script to a one-Redis port");
+    }
+    let mode = args.get(2)[0];
+    let (is_copy, if_absent) = (mode & mode::COPY != 0, mode & mode::IF_ABSENT != 0);
+    let Some(found) = keyspace.settled(from) else {
+        return match is_copy || mode & mode::IF_THERE != 0 {
+            true => replies.integer(0),
+            false => replies.error("ERR no such key"),
+        };
+    };
+    if let (ValueRef::String(text), true) = (found.value, is_copy) {
+        // Both share it, and the first of them that is changed copies it.
+        let bytes = text.len();
+        keyspace.meter().on_bytes(bytes);
+    }
+    let is_met = keyspace.settled(to).is_none() || !if_absent;
+    if is_met && from.key() != to.key() {
+        keyspace.put_copy(from, to);
+        if !is_copy {
+            keyspace.remove(from);
+        }
+    }
+    match mode {
+        0 => replies.ok(),
+        _ => replies.integer(i64::from(is_met)),
+    }
+}

@@ -1,0 +1,264 @@
+//! SCAN: a walk over all keys in the order of their positions.
+//!
+//! The cursor names the position to go on from, the same on every replica and owner, so it outlives
+//! splits of buckets, failovers and moves. Keys that are there all the time come out exactly once;
+//! those of one cursor come out together, since none points between them.
+//!
+//! A node serves stretches of slots, of several shards: whoever sends a walk from one to the next inserts
+//! `KVORUM.WITHIN <last slot> <cursor>`: how far it may go here, and what it goes on with.
+
+use kvorum_base::Slot;
+use kvorum_base::name::{name_of, parts_of};
+use kvorum_base::slot::SLOT_COUNT;
+use kvorum_keyspace::{Keyspace, Position, Rule, StoredKey, ValueRef};
+use kvorum_resp::number::parse_integer;
+use kvorum_resp::{Args, ArgsBuf, Replies};
+
+use crate::command::admin::{ranges, sweep};
+use crate::command::keys::everywhere;
+use crate::glob;
+use crate::limits::{SCAN_COUNT_MAX, SCAN_SKIPPED_MAX, SKIPPED_KEY_UNITS};
+use crate::refusal::{INVALID_CURSOR, NOT_AN_INTEGER, Refusal, SLOW_PATTERN, SYNTAX};
+use crate::spec::{Categories, Group, Spec};
+
+const SCAN: u16 = 128;
+
+/// How many keys are looked at if the client does not say.
+const COUNT_DEFAULT: u64 = 10;
+
+/// The keys of the first stretch in which a call looks for the beginning of its pattern: about a bucket.
+const SKIPPED_FIRST: u64 = 256;
+
+/// A page may have one key above COUNT for so many keys that it passes over. With ten rare keys to a page,
+/// the round trips would take longer than the search.
+const SKIPPED_PER_EXTRA_KEY: u64 = 512;
+
+/// The commands.
+pub(crate) const SPECS: &[Spec] = &[Spec::read(SCAN, "scan", -2, scan)
+    .categories(Categories::KEYSPACE)
+    .tips(&[
+        "nondeterministic_output",
+        "request_policy:special",
+        "response_policy:special",
+    ])
+    .docs(
+        Group::Generic,
+        "2.8.0",
+        "Walks over the keys, some at a time.",
+    )
+    .complexity("O(COUNT) for a call")];
+
+/// What a walk is asked for.
+pub(crate) struct Request<'a> {
+    pub(crate) from: Position,
+    /// What the names of the keys are to match: a database and a pattern, as a name is a database and a key.
+    pub(crate) database: u8,
+    pub(crate) pattern: Option<&'a [u8]>,
+    pub(crate) count: u64,
+    pub(crate) type_name: Option<&'a [u8]>,
+    /// The last slot to look at.
+    pub(crate) last_slot: Slot,
+    /// The cursor for what comes after it.
+    pub(crate) beyond: u64,
+}
+
+impl From<Position> for Request<'_> {
+    /// All keys of database 0 from there on.
+    fn from(from: Position) -> Self {
+        Self {
+            from,
+            database: 0,
+            pattern: None,
+            count: COUNT_DEFAULT,
+            type_name: None,
+            last_slot: Slot(SLOT_COUNT - 1),
+            beyond: 0,
+        }
+    }
+}
+
+/// The name of the option that bounds a walk.
+pub(crate) const WITHIN: &[u8] = b"kvorum.within";
+
+/// The cursor of a walk and the slot that it points into; `None` if it is no cursor.
+#[must_use]
+pub fn cursor_in(args: Args<'_>) -> Option<(u64, Slot)> {
+    let digits = std::str::from_utf8(args.get(1)).ok()?;
+    let cursor = digits.parse().ok()?;
+    Some((cursor, Position::of_cursor(cursor).slot()))
+}
+
+/// The same walk from this cursor on, and up to the last position of a slot. After that comes `beyond`.
+#[must_use]
+pub fn scan_within(args: Args<'_>, cursor: u64, last: Slot, beyond: u64) -> ArgsBuf {
+    let is_bounded = args.len() >= 5 && args.get(2).eq_ignore_ascii_case(WITHIN);
+    let options = if is_bounded { 5 } else { 2 };
+    let (cursor, last, beyond) = (cursor.to_string(), last.to_string(), beyond.to_string());
+    // In front of the other options, so that an incomplete one stays what it is.
+    let bound = [WITHIN, last.as_bytes(), beyond.as_bytes()];
+    let mut bounded = vec![args.get(0), cursor.as_bytes()];
+    bounded.extend(bound.into_iter().chain(args.iter().skip(options)));
+    bounded.iter().collect()
+}
+
+impl<'a> Request<'a> {
+    /// Reads the cursor and the options behind it.
+    pub(crate) fn parse(args: Args<'a>) -> Result<Self, Refusal> {
+        let cursor = std::str::from_utf8(args.get(0)).ok();
+        let from = cursor
+            .and_then(|digits| digits.parse().ok())
+            .ok_or(INVALID_CURSOR)?;
+        let mut request = Self::from(Position::of_cursor(from));
+        let mut rest = args.iter().skip(1);
+        while let Some(word) = rest.next() {
+            let value = rest.next().ok_or(SYNTAX)?;
+            if word.eq_ignore_ascii_case(b"match") {
+                let (database, pattern) = parts_of(value);
+                request.database = database;
+                request.pattern = (pattern != b"*").then_some(pattern);
+            } else if word.eq_ignore_ascii_case(b"count") {
+                let count = parse_integer(value).ok_or(NOT_AN_INTEGER)?;
+                if count < 1 {
+                    return Err(SYNTAX);
+                }
+                request.count = (count as u64).min(SCAN_COUNT_MAX);
+            } else if word.eq_ignore_ascii_case(b"type") {
+                request.type_name = Some(value);
+            } else if word.eq_ignore_ascii_case(WITHIN) {
+                let slot = sweep::slot_number(value).ok_or(SYNTAX)?;
+                request.last_slot = Slot(slot);
+                let beyond = rest.next().and_then(|text| std::str::from_utf8(text).ok());
+                let beyond = beyond.and_then(|digits| digits.parse().ok());
+                request.beyond = beyond.ok_or(INVALID_CURSOR)?;
+            } else {
+                return Err(SYNTAX);
+            }
+        }
+        Ok(request)
+    }
+
+    /// The key of a name, if it is in the database that was asked for.
+    pub(crate) fn key_of<'n>(&self, name: &'n [u8]) -> Option<&'n [u8]> {
+        let (database, key) = parts_of(name);
+        (database == self.database).then_some(key)
+    }
+
+    /// The key, if the walk is to show it; `None` if the pattern has used up its steps.
+    pub(crate) fn shown<'k>(
+        &self,
+        keyspace: &Keyspace,
+        stored: StoredKey<'k>,
+        steps: &mut u64,
+    ) -> Option<Option<&'k [u8]>> {
+        let is_wanted = keyspace.served().contains(stored.position().slot())
+            && !stored.is_expired_at(keyspace.expiry_clock())
+            && self.is_of_type(stored.value());
+        let key = self.key_of(stored.name()).filter(|_| is_wanted);
+        match key.zip(self.pattern) {
+            Some((key, pattern)) => Some(glob::matches_within(pattern, key, steps)?.then_some(key)),
+            None => Some(key),
+        }
+    }
+
+    /// Whether a value is of the type that was asked for, if one was.
+    pub(crate) fn is_of_type(&self, value: ValueRef<'_>) -> bool {
+        let is_it = |name: &[u8]| value.type_name().as_bytes().eq_ignore_ascii_case(name);
+        self.type_name.is_none_or(is_it)
+    }
+}
+
+fn scan(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    match Request::parse(args.skip(1)) {
+        Ok(request) if keyspace.reaches_others() => everywhere::scan(keyspace, &request, replies),
+        Ok(request) if keyspace.is_ordered(request.database) => {
+            ranges::scan_here(keyspace, &request, replies);
+        }
+        Ok(request) => walk(keyspace, &request, replies),
+        Err(refusal) => refusal.reply(replies),
+    }
+}
+
+/// The keys that one call finds.
+struct Page<'a> {
+    keyspace: &'a Keyspace,
+    request: &'a Request<'a>,
+    keys: Vec<&'a [u8]>,
+    looked_at: u64,
+    /// What is left for the pattern.
+    steps: u64,
+}
+
+impl<'a> Page<'a> {
+    /// Looks at keys until it has looked at so many in all; gives the position of the first one that is left.
+    fn look_at(
+        &mut self,
+        keys: impl Iterator<Item = StoredKey<'a>>,
+        count: u64,
+    ) -> Result<Option<Position>, Refusal> {
+        let (keyspace, request, mut last) = (self.keyspace, self.request, None);
+        for stored in keys {
+            let cursor = Some(stored.position().cursor());
+            if self.looked_at >= count && cursor != last {
+                return Ok(Some(stored.position()));
+            }
+            (self.looked_at, last) = (self.looked_at + 1, cursor);
+            let shown = request.shown(keyspace, stored, &mut self.steps);
+            self.keys
+                .extend(shown.ok_or_else(|| SLOW_PATTERN.stopping(keyspace))?);
+        }
+        Ok(None)
+    }
+
+    /// Looks at COUNT keys. If too few match, it goes on among those that begin as the pattern does. Gives
+    /// where the next call begins.
+    fn fill(&mut self) -> Result<Option<Position>, Refusal> {
+        let (keyspace, request) = (self.keyspace, self.request);
+        let is_within = |at: &Position| at.slot() <= request.last_slot;
+        let all = keyspace
+            .keys_from(request.from)
+            .take_while(|stored| is_within(&stored.position()));
+        let mut next = self.look_at(all, request.count)?;
+        let count = self.looked_at + request.count.saturating_sub(self.keys.len() as u64);
+        let most = |skipped: u64| count + skipped / SKIPPED_PER_EXTRA_KEY;
+        let fixed = glob::prefix_of(request.pattern.unwrap_or_default());
+        let prefix = name_of(request.database, &fixed);
+        let skips = keyspace.follows(Rule::ScanSkips) && !prefix.is_empty();
+        // Stretches grow, so that a script pays for about what it passes.
+        let mut skipped = 0;
+        while skips
+            && skipped < SCAN_SKIPPED_MAX
+            && self.looked_at < most(skipped)
+            && let Some(from) = next
+        {
+            let (to, keys) =
+                keyspace.stretch_of(skipped.max(SKIPPED_FIRST), from, request.last_slot);
+            skipped += keys;
+            let left = self.look_at(keyspace.keys_with(&prefix, (from, to)), most(skipped))?;
+            next = left.or(to.next().filter(is_within));
+        }
+        keyspace.meter().add(skipped * SKIPPED_KEY_UNITS);
+        Ok(next)
+    }
+}
+
+/// Walks up to the end of the last slot and replies the next cursor, 0 at the end, and the keys.
+pub(crate) fn walk(keyspace: &Keyspace, request: &Request<'_>, replies: &mut Replies<'_>) {
+    let mut page = Page {
+        keyspace,
+        request,
+        keys: Vec::new(),
+        looked_at: 0,
+        steps: glob::STEPS_AT_ONCE,
+    };
+    let next = match page.fill() {
+        Ok(next) => next.map_or(request.beyond, Position::cursor),
+        Err(refusal) => return refusal.reply(replies),
+    };
+    keyspace.meter().on_elements(page.looked_at);
+    replies.array(2);
+    replies.bulk(next.to_string().as_bytes());
+    replies.array(page.keys.len());
+    for key in page.keys {
+        replies.bulk(key);
+    }
+}

@@ -1,0 +1,605 @@
+//! SORT and SORT_RO: the elements of a list, a set or a sorted set in another order, or what other keys hold
+//! of them.
+//!
+//! The other keys are named by patterns: BY says what to sort by, GET what to tell. For a cluster client all
+//! keys that a pattern can mean must lie in the slot of the sorted one, so there is a hash tag before the
+//! pattern's star; since 7.4 a Redis Cluster has the same rule.
+//!
+//! A result can be kept, so replicas must agree on its order. Numbers that are equal are followed by the
+//! bytes of the elements, as in Redis; texts that other keys hold, by the order that the elements have in
+//! their key. Texts go by their bytes, whatever language a server is set to.
+
+use std::ops::Range;
+
+use kvorum_base::Slot;
+use kvorum_base::name::{database_of, name_of};
+use kvorum_base::slot::{slot_of, slot_of_key};
+use kvorum_keyspace::collection::{CollectionRef, Element, Finder, Kind, put, score};
+use kvorum_keyspace::{Keyspace, Reach, Rule, Text, ValueRef};
+use kvorum_resp::{Args, Replies};
+
+use crate::encode::Encoder;
+use crate::limits::{COMBINED_ELEMENTS_MAX, KEY_BYTES_MAX, PLACE_UNITS, SORTED_BYTES_MAX};
+use crate::refusal::{Refusal, SYNTAX, WRONG_TYPE, fixed};
+use crate::spec::keys::stored_key;
+use crate::spec::{Categories, Flags, Group, KeyHint, Keys, ONE_KEY, Spec};
+use crate::types::collections::{as_it_is, find_member, integer, member_of};
+use crate::types::strings::reply_text;
+
+const SORT: u16 = 205;
+const SORT_RO: u16 = 206;
+
+const BY_ELSEWHERE: Refusal = fixed(
+    "ERR BY option of SORT denied in Cluster mode when keys formed by the pattern may be in different slots.",
+);
+const GET_ELSEWHERE: Refusal = fixed(
+    "ERR GET option of SORT denied in Cluster mode when keys formed by the pattern may be in different slots.",
+);
+const NOT_NUMBERS: Refusal = fixed("ERR One or more scores can't be converted into double");
+const TOO_MUCH_AT_ONCE: Refusal = fixed(
+    "ERR SORT would look at more than 2000000 elements and keys, or at more than 128 MiB of them",
+);
+const _: () = assert!(
+    COMBINED_ELEMENTS_MAX == 2_000_000 && SORTED_BYTES_MAX == 128 << 20,
+    "the text says so"
+);
+
+const TARGET: Keys = Keys::Storing {
+    from: 2,
+    options: &[("by", 1), ("get", 1), ("limit", 2), ("store", 1)],
+};
+const TELLS: &[&str] = &["RO", "access"];
+const PATTERNS: KeyHint = KeyHint {
+    access: TELLS,
+    notes: "For the optional BY/GET keyword. It is marked 'unknown' because the key names derive from the \
+            content of the key we sort",
+    behind: None,
+};
+const COST: &str = "O(N log N) in the number of elements, and a look at a key for each pattern";
+
+/// The commands.
+pub(crate) const SPECS: &[Spec] = &[
+    sorting(Spec::write(SORT, "sort", -2, resolve_sort, apply_sort))
+        .flags(Flags::DENYOOM)
+        .keys(TARGET, &["OW", "update"])
+        .first_key(TELLS)
+        .hints(&[
+            PATTERNS,
+            KeyHint {
+                access: &["OW", "update"],
+                notes: "For the optional STORE keyword. It is marked 'unknown' because the keyword can \
+                        appear anywhere in the argument array",
+                behind: None,
+            },
+        ])
+        .docs(
+            Group::Generic,
+            "1.0.0",
+            "Tells or keeps the elements of a key in another order.",
+        ),
+    sorting(Spec::read(SORT_RO, "sort_ro", -2, sort_ro))
+        .keys(ONE_KEY, TELLS)
+        .hints(&[PATTERNS])
+        .docs(
+            Group::Generic,
+            "7.0.0",
+            "Tells the elements of a key in another order.",
+        ),
+];
+
+const fn sorting(spec: Spec) -> Spec {
+    let sorted = Categories::SET
+        .with(Categories::SORTEDSET)
+        .with(Categories::LIST);
+    spec.flags(Flags::MOVABLEKEYS)
+        .categories(sorted.with(Categories::DANGEROUS))
+        .complexity(COST)
+}
+
+/// A key, or a field of one, that an element names: it takes the place of the star.
+#[derive(Clone, Copy, Debug)]
+struct Pattern<'a> {
+    before: &'a [u8],
+    after: &'a [u8],
+    field: Option<&'a [u8]>,
+}
+
+impl<'a> Pattern<'a> {
+    /// `None` without a star.
+    fn parse(text: &'a [u8]) -> Option<Self> {
+        let star = text.iter().position(|byte| *byte == b'*')?;
+        let (before, rest) = (&text[..star], &text[star + 1..]);
+        let arrow = rest.windows(2).position(|pair| pair == b"->");
+        let arrow = arrow.filter(|at| at + 2 < rest.len());
+        Some(Self {
+            before,
+            after: &rest[..arrow.unwrap_or(rest.len())],
+            field: arrow.map(|at| &rest[at + 2..]),
+        })
+    }
+
+    /// Whether all keys that it can name lie in a slot: they have its tag before the star.
+    fn is_in(self, slot: Slot) -> bool {
+        let mut tags = self.before.splitn(2, |byte| *byte == b'{').skip(1);
+        let tag_len = tags
+            .next()
+            .and_then(|rest| rest.iter().position(|byte| *byte == b'}'));
+        tag_len.is_some_and(|len| len > 0) && slot_of_key(self.before) == slot
+    }
+
+    fn len(self) -> usize {
+        self.before.len() + self.after.len() + self.field.map_or(0, <[u8]>::len)
+    }
+}
+
+/// What is told of each element.
+#[derive(Clone, Copy, Debug)]
+enum Get<'a> {
+    Itself,
+    /// What a key holds.
+    Of(Pattern<'a>),
+    /// A pattern without a star names nothing.
+    Nothing,
+}
+
+/// What SORT is asked for.
+#[derive(Debug)]
+struct Request<'a> {
+    by: Option<Pattern<'a>>,
+    /// Whether the order stays: BY names no other keys.
+    is_unsorted: bool,
+    gets: Vec<Get<'a>>,
+    is_text: bool,
+    is_falling: bool,
+    offset: i64,
+    /// Negative: all.
+    limit: i64,
+}
+
+impl<'a> Request<'a> {
+    /// Reads the key and what is behind it.
+    fn parse(args: Args<'a>, may_store: bool, any_slot: bool) -> Result<Self, Refusal> {
+        let slot = (!any_slot).then(|| slot_of(args.get(0)));
+        let mut request = Self {
+            by: None,
+            is_unsorted: false,
+            gets: Vec::new(),
+            is_text: false,
+            is_falling: false,
+            offset: 0,
+            limit: -1,
+        };
+        let mut at = 1;
+        while at < args.len() {
+            let left = args.len() - at - 1;
+            let word = args.get(at).to_ascii_lowercase();
+            at += match word.as_slice() {
+                b"asc" | b"desc" => {
+                    request.is_falling = word == b"desc";
+                    1
+                }
+                b"alpha" => {
+                    request.is_text = true;
+                    1
+                }
+                b"limit" if left >= 2 => {
+                    request.offset = integer(args.get(at + 1))?;
+                    request.limit = integer(args.get(at + 2))?;
+                    3
+                }
+                b"store" if left >= 1 && may_store => 2,
+                b"by" if left >= 1 => {
+                    request.sort_by(args.get(at + 1), slot)?;
+                    2
+                }
+                b"get" if left >= 1 => {
+                    request.gets.push(parse_get(args.get(at + 1), slot)?);
+                    2
+                }
+                _ => return Err(SYNTAX),
+            };
+        }
+        Ok(request)
+    }
+
+    fn sort_by(&mut self, pattern: &'a [u8], slot: Option<Slot>) -> Result<(), Refusal> {
+        match Pattern::parse(pattern) {
+            // Once said, it holds, as in Redis.
+            None => self.is_unsorted = true,
+            Some(pattern) if slot.is_none_or(|slot| pattern.is_in(slot)) => self.by = Some(pattern),
+            Some(_) => return Err(BY_ELSEWHERE),
+        }
+        Ok(())
+    }
+
+    /// The places among so many elements that are asked for.
+    fn places(&self, len: u64) -> Range<u64> {
+        let start = u64::try_from(self.offset).unwrap_or(0).min(len);
+        let limit = u64::try_from(self.limit).unwrap_or(u64::MAX);
+        start..start.saturating_add(limit).min(len)
+    }
+}
+
+fn parse_get(pattern: &[u8], slot: Option<Slot>) -> Result<Get<'_>, Refusal> {
+    match Pattern::parse(pattern) {
+        None if pattern == b"#" => Ok(Get::Itself),
+        None => Ok(Get::Nothing),
+        Some(pattern) if slot.is_none_or(|slot| pattern.is_in(slot)) => Ok(Get::Of(pattern)),
+        Some(_) => Err(GET_ELSEWHERE),
+    }
+}
+
+/// Looks at what elements name.
+struct Looker<'k> {
+    keyspace: &'k Keyspace,
+    /// How many elements and keys it has looked at, and their bytes.
+    looked: (u64, usize),
+    /// Of the sorted key: those that patterns name are in the same.
+    database: u8,
+    /// The last key, for its memory.
+    key: Vec<u8>,
+}
+
+impl<'k> Looker<'k> {
+    /// Counts what is to be looked at: some short words can ask for a lot.
+    fn spend(&mut self, looks: u64, bytes: usize) -> Result<(), Refusal> {
+        self.looked = (self.looked.0 + looks, self.looked.1 + bytes);
+        let is_small = self.looked.0 <= COMBINED_ELEMENTS_MAX && self.looked.1 <= SORTED_BYTES_MAX;
+        if !self
+            .keyspace
+            .permits(is_small, looks * PLACE_UNITS + bytes as u64)
+        {
+            return Err(TOO_MUCH_AT_ONCE);
+        }
+        self.keyspace.meter().on_places(looks);
+        self.keyspace.meter().on_bytes(bytes);
+        Ok(())
+    }
+
+    /// What the key holds that a pattern names for an element, if it is a string there.
+    fn look(&mut self, pattern: Pattern<'_>, element: &[u8]) -> Result<Option<Text<'k>>, Refusal> {
+        self.spend(1, pattern.len() + element.len())?;
+        if pattern.before.len() + element.len() + pattern.after.len() > KEY_BYTES_MAX {
+            return Ok(None);
+        }
+        self.key.clear();
+        for part in [pattern.before, element, pattern.after] {
+            self.key.extend_from_slice(part);
+        }
+        let name = name_of(self.database, &self.key);
+        self.keyspace.need(&name, true);
+        let value = self.keyspace.get(&name).map(|found| found.value);
+        let found = match (value, pattern.field) {
+            (Some(ValueRef::String(text)), None) => Some(text),
+            (Some(ValueRef::Collection(hash)), Some(field)) if hash.kind() == Kind::Hash => {
+                let element = find_member(self.keyspace, &Finder::default(), hash, field);
+                element.map(|element| Text::Inline(element.value))
+            }
+            _ => None,
+        };
+        if let Some(Text::Chunked(_)) = found {
+            return Err(
+                fixed("ERR SORT meets a string of more than 32 MiB").stopping(self.keyspace)
+            );
+        }
+        let len = found.map_or(0, Text::len);
+        self.spend(0, len)?;
+        Ok(found)
+    }
+
+    /// What is to be told of an element.
+    fn get(&mut self, get: Get<'_>, element: &'k [u8]) -> Result<Option<Text<'k>>, Refusal> {
+        match get {
+            Get::Of(pattern) => self.look(pattern, element),
+            Get::Itself => {
+                self.spend(1, element.len())?;
+                Ok(Some(Text::Inline(element)))
+            }
+            Get::Nothing => {
+                self.spend(1, 0)?;
+                Ok(None)
+            }
+        }
+    }
+}
+
+/// An element with what it is sorted by.
+#[derive(Clone, Copy)]
+struct Weighed<'a> {
+    /// A number of the order of what follows: that of the number, or the first bytes of the text.
+    rank: u64,
+    /// Nothing comes before everything.
+    text: Option<&'a [u8]>,
+    element: &'a [u8],
+}
+
+impl<'a> Weighed<'a> {
+    /// By a text.
+    fn by_text(text: Option<&'a [u8]>, element: &'a [u8]) -> Self {
+        let mut first = [0; 8];
+        let len = text.map_or(0, |text| text.len().min(first.len()));
+        first[..len].copy_from_slice(&text.unwrap_or_default()[..len]);
+        Self {
+            rank: u64::from_be_bytes(first),
+            text,
+            element,
+        }
+    }
+
+    /// By a number, then by the element.
+    fn by_number(number: f64, element: &'a [u8]) -> Self {
+        Self {
+            rank: score::rank(number),
+            text: Some(element),
+            element,
+        }
+    }
+
+    fn weight(&self) -> (u64, Option<&'a [u8]>) {
+        (self.rank, self.text)
+    }
+}
+
+/// A number as `strtod` reads it of a C string. Nothing is zero; what is too large or too small for all
+/// digits is none.
+fn parse_number(text: &[u8]) -> Option<f64> {
+    let text = text.split(|byte| *byte == 0).next().unwrap_or_default();
+    let text = std::str::from_utf8(text).ok()?;
+    if text.is_empty() {
+        return Some(0.0);
+    }
+    let is_space = |letter: char| matches!(letter, ' ' | '\t'..='\r');
+    let text = text.trim_start_matches(is_space);
+    let number: f64 = text.parse().ok()?;
+    let mantissa = text.split(['e', 'E']).next().unwrap_or_default();
+    let is_zero = number == 0.0 && !mantissa.contains(|digit| matches!(digit, '1'..='9'));
+    let is_named = number.is_infinite() && text.contains(['n', 'N']);
+    (number.is_normal() || is_zero || is_named).then_some(number)
+}
+
+/// What a client knows of an element.
+fn element_of(kind: Kind, element: Element<'_>) -> &[u8] {
+    match kind {
+        Kind::List => element.value,
+        Kind::SortedSet => score::member_of(element),
+        Kind::Set | Kind::Hash | Kind::Stream => member_of(element),
+    }
+}
+
+/// The elements that are asked for, in the order that they have in their key.
+fn unsorted<'k>(
+    request: &Request<'_>,
+    source: CollectionRef<'k>,
+    looker: &mut Looker<'k>,
+) -> Result<Vec<&'k [u8]>, Refusal> {
+    let (kind, row) = (source.kind(), source.row());
+    let Range { start, end } = request.places(row.len());
+    looker.spend(end - start, 0)?;
+    let is_falling = request.is_falling && kind != Kind::Set;
+    let range = match is_falling {
+        true => row.range(row.len() - end, row.len() - start),
+        false => row.range(start, end),
+    };
+    let mut elements: Vec<&[u8]> = range.map(|element| element_of(kind, element)).collect();
+    if is_falling {
+        elements.reverse();
+    }
+    let bytes = elements.iter().map(|element| element.len()).sum();
+    looker.spend(0, bytes)?;
+    Ok(elements)
+}
+
+/// The elements that are asked for, sorted.
+fn sorted<'k>(
+    request: &Request<'_>,
+    source: CollectionRef<'k>,
+    looker: &mut Looker<'k>,
+) -> Result<Vec<&'k [u8]>, Refusal> {
+    let (kind, row) = (source.kind(), source.row());
+    let len = row.len();
+    let bytes = usize::try_from(row.bytes()).unwrap_or(usize::MAX);
+    looker.spend(len, bytes)?;
+    let (mut weighed, mut are_numbers) = (Vec::with_capacity(len as usize), true);
+    for element in row.iter().map(|element| element_of(kind, element)) {
+        let text = match request.by {
+            None => Some(element),
+            Some(pattern) => looker.look(pattern, element)?.and_then(Text::flat),
+        };
+        weighed.push(if request.is_text {
+            Weighed::by_text(text, element)
+        } else {
+            let number = text.map_or(Some(0.0), parse_number);
+            are_numbers &= number.is_some();
+            Weighed::by_number(number.unwrap_or(0.0), element)
+        });
+    }
+    if !are_numbers {
+        return Err(NOT_NUMBERS);
+    }
+    if request.is_falling {
+        weighed.sort_by(|one, other| other.weight().cmp(&one.weight()));
+    } else {
+        weighed.sort_by(|one, other| one.weight().cmp(&other.weight()));
+    }
+    let Range { start, end } = request.places(len);
+    let asked = &weighed[start as usize..end as usize];
+    Ok(asked.iter().map(|one| one.element).collect())
+}
+
+/// The whole result: the elements, or what is to be told of each.
+fn results<'k>(
+    keyspace: &'k Keyspace,
+    key: &[u8],
+    mut request: Request<'_>,
+    stores: bool,
+) -> Result<Vec<Option<Text<'k>>>, Refusal> {
+    let source = match keyspace.get(key).map(|found| found.value) {
+        None => return Ok(Vec::new()),
+        Some(ValueRef::Collection(source))
+            if matches!(source.kind(), Kind::List | Kind::Set | Kind::SortedSet) =>
+        {
+            source
+        }
+        Some(_) => return Err(WRONG_TYPE),
+    };
+    let is_scripted = keyspace.is_in_script() && keyspace.follows(Rule::ScriptsOf72);
+    if request.is_unsorted && (stores || is_scripted) && source.kind() == Kind::Set {
+        // A set has no order that could be kept, so Redis gives it one.
+        (request.is_unsorted, request.is_text, request.by) = (false, true, None);
+    }
+    let mut looker = Looker {
+        keyspace,
+        looked: (0, 0),
+        database: database_of(key),
+        key: Vec::new(),
+    };
+    let elements = match request.is_unsorted {
+        true => unsorted(&request, source, &mut looker)?,
+        false => sorted(&request, source, &mut looker)?,
+    };
+    if request.gets.is_empty() {
+        let itself = |element| Some(Text::Inline(element));
+        return Ok(elements.into_iter().map(itself).collect());
+    }
+    let mut results = Vec::new();
+    for element in elements {
+        for get in &request.gets {
+            results.push(looker.get(*get, element)?);
+        }
+    }
+    Ok(results)
+}
+
+fn tell(results: &[Option<Text<'_>>], replies: &mut Replies<'_>) {
+    replies.array(results.len());
+    results.iter().for_each(|text| reply_text(*text, replies));
+}
+
+fn sort_ro(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let request = Request::parse(
+        args.skip(1),
+        false,
+        keyspace.reach() == Some(Reach::Cluster),
+    );
+    match request.and_then(|request| results(keyspace, args.get(1), request, false)) {
+        Ok(results) => tell(&results, replies),
+        Err(refusal) => refusal.reply(replies),
+    }
+}
+
+fn resolve_sort(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    // Only its step knows which keys it may use.
+    Request::parse(args.skip(1), true, out.follows(Rule::Loans))?;
+    as_it_is::<SORT>(args, out)
+}
+
+fn apply_sort(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let (key, target) = (args.get(0), stored_key(TARGET, args));
+    let request = Request::parse(args, true, keyspace.reach() == Some(Reach::Cluster));
+    let results = request.and_then(|request| results(keyspace, key, request, target.is_some()));
+    let results = match results {
+        Ok(results) => results,
+        Err(refusal) => return refusal.reply(replies),
+    };
+    let Some(target) = target else {
+        return tell(&results, replies);
+    };
+    let (mut elements, count) = (Vec::new(), results.len());
+    for text in results {
+        put(&mut elements, b"", &text.unwrap_or_default().whole());
+    }
+    let at = keyspace.locate(target);
+    keyspace.put_elements(at, Kind::List, &elements);
+    replies.integer(count as i64);
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_base::Prng;
+    use kvorum_resp::ArgsBuf;
+
+    use super::*;
+
+    #[test]
+    fn what_is_a_number() {
+        for (text, number) in [
+            ("", 0.0),
+            (" 7", 7.0),
+            ("1\0x", 1.0),
+            ("-0", 0.0),
+            ("0e999", 0.0),
+            ("-Inf", f64::NEG_INFINITY),
+            ("2.3e-308", 2.3e-308),
+        ] {
+            assert_eq!(parse_number(text.as_bytes()), Some(number), "{text:?}");
+        }
+        for text in [" ", "1 ", "x", "nan", "1e999", "1e-400", "5e-324", "1e"] {
+            assert_eq!(parse_number(text.as_bytes()), None, "{text:?}");
+        }
+    }
+
+    #[test]
+    fn patterns() {
+        let parts = |text: &'static str| {
+            let pattern = Pattern::parse(text.as_bytes())?;
+            let text = |part: &'static [u8]| std::str::from_utf8(part).expect("text");
+            Some((
+                text(pattern.before),
+                text(pattern.after),
+                pattern.field.map(text),
+            ))
+        };
+        assert_eq!(parts("none"), None);
+        assert_eq!(parts("a*b"), Some(("a", "b", None)));
+        assert_eq!(parts("a*b->f*->"), Some(("a", "b", Some("f*->"))));
+        assert_eq!(parts("a->*->"), Some(("a->", "->", None)));
+        for (pattern, is_in) in [
+            ("{t}*", true),
+            ("x{t}*", true),
+            ("{t}{u}*", true),
+            ("*{t}", false),
+            ("{u}*", false),
+            ("{}{t}*", false),
+            ("{t*}", false),
+            ("t*", false),
+        ] {
+            let pattern = Pattern::parse(pattern.as_bytes()).expect("a star");
+            assert_eq!(pattern.is_in(slot_of(b"t")), is_in, "{pattern:?}");
+        }
+    }
+
+    /// The slot that a command is let into is that of the key it will write.
+    #[test]
+    fn the_key_that_is_found_is_the_one_that_is_meant() {
+        let words = [
+            "store", "STORE", "by", "get", "limit", "1", "2", "asc", "alpha", "a", "#",
+        ];
+        let (mut prng, mut stored) = (Prng::new(1), 0);
+        for _ in 0..200_000 {
+            let mut request = ArgsBuf::new();
+            request.push(b"key");
+            for _ in 0..prng.below(7) {
+                request.push(words[prng.index(words.len())].as_bytes());
+            }
+            let args = request.as_args();
+            if Request::parse(args, true, false).is_err() {
+                continue;
+            }
+            let (mut at, mut meant) = (1, None);
+            while at < args.len() {
+                at += match args.get(at).to_ascii_lowercase().as_slice() {
+                    b"store" => {
+                        meant = Some(args.get(at + 1));
+                        2
+                    }
+                    b"by" | b"get" => 2,
+                    b"limit" => 3,
+                    _ => 1,
+                };
+            }
+            assert_eq!(stored_key(TARGET, args), meant, "{args:?}");
+            stored += u32::from(meant.is_some());
+        }
+        assert!(stored > 1000, "{stored} of them had a target");
+    }
+}

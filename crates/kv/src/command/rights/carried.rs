@@ -1,0 +1,183 @@
+//! How a script takes its caller's rights along: they stand in front of its text, its hash, or the name of
+//! its function. So they pass links, transactions, sessions and the log as a part of one word.
+//!
+//! ```text
+//! word      | 0 | "rights" | rights, block | the word itself |
+//! rights    | user, block | selectors, varint | for each: selector |
+//! selector  | commands, one bit each, block | first arguments | keys | channels |
+//! a list    | 0 for all, or 1 + how many, varint | for each: number, varint | text, block |
+//! ```
+//!
+//! Commands travel as numbers, since two versions may count different ones to a category. A front end always
+//! puts the rights in front of whatever the client sent, and only the first are read: a client that sends
+//! rights of its own gets an error of Lua, or has fewer.
+
+use kvorum_base::cursor::{Reader, put_block, put_varint};
+use kvorum_resp::{Args, ArgsBuf};
+
+use super::commands::{Commands, LASTING_BYTES};
+use super::{Rights, Selector, each_command, transaction_of, wrapped};
+use crate::command::compound::transaction::{Part, Transaction};
+use crate::limits::CARRIED_RIGHTS_BYTES_MAX;
+use crate::spec::{Group, Keys, Spec};
+
+const MARK: &[u8] = b"\0rights";
+
+const TOO_MANY: &str = "ERR this transaction has too many scripts for a user with so many rules: each script \
+    carries them; nothing was done";
+
+impl Rights {
+    /// Checks that the scripts of these requests can carry the rights.
+    ///
+    /// # Errors
+    /// The reply to give instead.
+    pub fn check_size<'a>(
+        &self,
+        requests: impl Iterator<Item = (&'static Spec, Args<'a>)>,
+    ) -> Result<(), &'static str> {
+        let mut scripts = 0;
+        for (spec, args) in requests {
+            each_command::<&str>(spec, args, &mut |spec, _| {
+                scripts += usize::from(spec.group == Group::Scripting);
+                Ok(())
+            })?;
+        }
+        match scripts > 1 && scripts * self.encode().len() > CARRIED_RIGHTS_BYTES_MAX {
+            true => Err(TOO_MANY),
+            false => Ok(()),
+        }
+    }
+
+    /// The request with these rights in front of each script; `None` if it has no script.
+    #[must_use]
+    pub fn carried_by(&self, spec: &'static Spec, args: Args<'_>) -> Option<ArgsBuf> {
+        match spec.keys {
+            Keys::Wrapped { at } => {
+                let (inner, words) = wrapped(spec, args)?;
+                let inner = self.carried_by(inner, words)?;
+                Some(args.iter().take(at).chain(inner.as_args().iter()).collect())
+            }
+            Keys::Transaction => {
+                let Transaction { versions, parts } = transaction_of(spec, args).ok()?;
+                let carry = |part: &Part<'_>| match part {
+                    Part::Command(words) => {
+                        self.before_script(Transaction::spec_of(*words).ok()?, *words)
+                    }
+                    Part::Answered(_) => None,
+                };
+                let carried: Vec<_> = parts.iter().map(carry).collect();
+                carried.iter().flatten().next()?;
+                let parts = parts.iter().zip(&carried).map(|(part, carried)| {
+                    (carried.as_ref()).map_or(*part, |words| Part::Command(words.as_args()))
+                });
+                let parts = parts.collect();
+                Some(Transaction { versions, parts }.words())
+            }
+            _ => self.before_script(spec, args),
+        }
+    }
+
+    fn before_script(&self, spec: &Spec, args: Args<'_>) -> Option<ArgsBuf> {
+        if spec.group != Group::Scripting || spec.keys == Keys::None {
+            return None;
+        }
+        let mut script = MARK.to_vec();
+        put_block(&mut script, &self.encode());
+        script.extend_from_slice(args.get(1));
+        let head = [args.get(0), &script].into_iter();
+        Some(head.chain(args.iter().skip(2)).collect())
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        put_block(&mut out, &self.user);
+        put_varint(&mut out, self.selectors.len() as u64);
+        for selector in &self.selectors {
+            put_block(&mut out, selector.commands.lasting());
+            let first_arguments = selector.first_arguments.iter();
+            put_list(
+                &mut out,
+                Some(first_arguments.map(|(number, word)| (*number, word))),
+            );
+            let keys = selector.keys.as_ref().map(|keys| keys.iter());
+            let keys = keys.map(|keys| keys.map(|(access, pattern)| (u16::from(*access), pattern)));
+            put_list(&mut out, keys);
+            let channels = selector.channels.as_ref();
+            put_list(
+                &mut out,
+                channels.map(|all| all.iter().map(|name| (0, name))),
+            );
+        }
+        out
+    }
+
+    /// The rights of bytes from outside. Malformed ones allow nothing.
+    pub(crate) fn decode(bytes: &[u8]) -> Self {
+        let mut reader = Reader::new(bytes);
+        let user = reader.block("user").unwrap_or_default().to_vec();
+        let count = reader.varint("selectors").unwrap_or(0);
+        let selectors: Option<_> = (0..count).map(|_| read_selector(&mut reader)).collect();
+        let selectors = selectors.unwrap_or_default();
+        Self { user, selectors }
+    }
+}
+
+/// The encoded rights in front of a word, if it has any, and the word itself.
+pub(crate) fn split(word: &[u8]) -> (Option<&[u8]>, &[u8]) {
+    let carried = word.strip_prefix(MARK).and_then(|rest| {
+        let mut reader = Reader::new(rest);
+        Some((Some(reader.block("rights").ok()?), reader.rest()))
+    });
+    carried.unwrap_or((None, word))
+}
+
+/// A word without the rights in front of it.
+#[must_use]
+#[inline]
+pub fn without_rights(word: &[u8]) -> &[u8] {
+    split(word).1
+}
+
+fn put_list<'a>(
+    out: &mut Vec<u8>,
+    list: Option<impl ExactSizeIterator<Item = (u16, &'a Vec<u8>)>>,
+) {
+    put_varint(out, list.as_ref().map_or(0, |list| list.len() as u64 + 1));
+    for (number, text) in list.into_iter().flatten() {
+        put_varint(out, number.into());
+        put_block(out, text);
+    }
+}
+
+/// A list; its inside is `None` if it stands for all.
+struct List(Option<Vec<(u16, Vec<u8>)>>);
+
+fn read_list(reader: &mut Reader<'_>) -> Option<List> {
+    let Some(count) = reader.varint("a list").ok()?.checked_sub(1) else {
+        return Some(List(None));
+    };
+    let items = (0..count).map(|_| {
+        let number = u16::try_from(reader.varint("a number").ok()?).ok()?;
+        Some((number, reader.block("a text").ok()?.to_vec()))
+    });
+    Some(List(Some(items.collect::<Option<_>>()?)))
+}
+
+fn read_selector(reader: &mut Reader<'_>) -> Option<Selector> {
+    let bits = reader.block("commands").ok();
+    let commands = Commands::of_lasting(bits.filter(|bits| bits.len() == LASTING_BYTES)?);
+    let first_arguments = read_list(reader)?.0?;
+    let keys = read_list(reader)?.0.map(|keys| {
+        let keys = keys.into_iter();
+        keys.map(|(access, pattern)| (access as u8, pattern))
+            .collect()
+    });
+    let channels = read_list(reader)?.0;
+    Some(Selector {
+        commands,
+        first_arguments,
+        command_rules: Vec::new(),
+        keys,
+        channels: channels.map(|all| all.into_iter().map(|(_, name)| name).collect()),
+    })
+}

@@ -1,0 +1,342 @@
+//! What a user may do: commands, keys and channels, as in Redis 7.
+//!
+//! A user has one *selector* or more, and a request is allowed if one of them allows all of it. A front end
+//! checks each request when it comes in. What a script calls is known only at apply, where nothing counts but
+//! the entry and the state, so the script takes its caller's rights along ([`carried`]).
+//!
+//! - [`rules`]: the words of `ACL SETUSER` that make a selector;
+//! - [`commands`]: sets of commands, and their numbers.
+
+pub(crate) mod carried;
+mod commands;
+mod rules;
+
+use kvorum_base::name::key_of;
+use kvorum_resp::{Args, ArgsBuf};
+
+use crate::command::compound::transaction::Transaction;
+use crate::command::{access_of, keys_of, table};
+use crate::glob;
+use crate::refusal::printed;
+use crate::spec::{Flags, Group, Keys, ListenCommand, NodeCommand, Run, Spec};
+use commands::Commands;
+
+pub use rules::{Selector, WrongRule};
+
+/// What a pattern lets a user do with a key.
+const READ: u8 = 1;
+const WRITE: u8 = 2;
+
+/// How many bytes of patterns one check looks at. A key that needs more counts as forbidden.
+const STEPS_MAX: u64 = 8 << 20;
+
+/// What stands before the sentence of a denial where a script was denied.
+pub const IN_SCRIPT: &[u8] = b"ERR ACL failure in script: ";
+
+/// The rights of one user.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Rights {
+    /// The user's name, for the texts of errors.
+    pub user: Vec<u8>,
+    /// There is one at least.
+    pub selectors: Vec<Selector>,
+}
+
+/// What was not allowed. Of several denials Redis tells the greatest.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Denial<'a> {
+    /// The command of this name.
+    Command(&'static str),
+    /// The key that is the request's first, second, and so on.
+    Key(usize, &'a [u8]),
+    /// The same for a channel.
+    Channel(usize, &'a [u8]),
+}
+
+impl Denial<'_> {
+    /// The sentence for a client. Only `ACL DRYRUN` names keys and channels.
+    #[must_use]
+    pub fn text(self, user: &[u8], names_it: bool) -> Vec<u8> {
+        let (verb, object, noun) = match self {
+            Self::Command(name) => ("run", name.as_bytes(), "command"),
+            Self::Key(_, key) => ("access", printed(key), "key"),
+            Self::Channel(_, channel) => ("access", printed(channel), "channel"),
+        };
+        if !names_it && !matches!(self, Self::Command(_)) {
+            return format!("No permissions to access a {noun}").into();
+        }
+        let (middle, end) = (
+            format!(" has no permissions to {verb} the '"),
+            format!("' {noun}"),
+        );
+        [b"User ", user, middle.as_bytes(), object, end.as_bytes()].concat()
+    }
+}
+
+impl Denial<'static> {
+    /// The denial with whose sentence a text begins. No sentence for a script names its key or channel.
+    #[must_use]
+    pub fn of_text(text: &[u8], user: &[u8]) -> Option<Self> {
+        let after_user = text.get(b"User ".len() + user.len()..).unwrap_or_default();
+        let name = after_user.split(|byte| *byte == b'\'').nth(1);
+        let words: ArgsBuf = (name.unwrap_or_default().split(|byte| *byte == b'|')).collect();
+        let command = table::of_request(words.as_args()).map(|spec| Self::Command(spec.name));
+        let mut all = command
+            .into_iter()
+            .chain([Self::Key(0, b""), Self::Channel(0, b"")]);
+        all.find(|denial| text.starts_with(&denial.text(user, false)))
+    }
+}
+
+impl Rights {
+    /// Whether the user may do everything.
+    #[must_use]
+    pub fn are_all(&self) -> bool {
+        self.selectors.iter().any(Selector::allows_all)
+    }
+
+    /// Checks a request that has names in the places of its keys. One that wraps others is checked by them.
+    ///
+    /// # Errors
+    /// What is not allowed.
+    pub fn check<'a>(&self, spec: &'static Spec, args: Args<'a>) -> Result<(), Denial<'a>> {
+        self.check_within(spec, args, &mut { STEPS_MAX })
+    }
+
+    /// The same, and how many bytes of patterns were looked at.
+    pub(crate) fn check_counted<'a>(
+        &self,
+        spec: &'static Spec,
+        args: Args<'a>,
+    ) -> (Result<(), Denial<'a>>, u64) {
+        let mut steps = STEPS_MAX;
+        let checked = self.check_within(spec, args, &mut steps);
+        (checked, STEPS_MAX - steps)
+    }
+
+    fn check_within<'a>(
+        &self,
+        spec: &'static Spec,
+        args: Args<'a>,
+        steps: &mut u64,
+    ) -> Result<(), Denial<'a>> {
+        if let (Keys::Transaction, Ok(transaction)) = (spec.keys, transaction_of(spec, args)) {
+            for (at, (name, _)) in transaction.versions.iter().enumerate() {
+                let mut selectors = self.selectors.iter();
+                if !selectors.any(|selector| selector.allows_key(key_of(name), 0, steps)) {
+                    return Err(Denial::Key(at, key_of(name)));
+                }
+            }
+        }
+        each_command(spec, args, &mut |spec, args| {
+            let mut greatest = Denial::Command(spec.name);
+            for selector in &self.selectors {
+                match selector.check(spec, args, steps) {
+                    Ok(()) => return Ok(()),
+                    Err(denial) => greatest = greatest.max(denial),
+                }
+            }
+            Err(greatest)
+        })
+    }
+
+    /// Checks the patterns of SORT, which make names of keys: they need the right to read every key.
+    ///
+    /// # Errors
+    /// The reply to give instead.
+    pub fn check_patterns(&self, spec: &'static Spec, args: Args<'_>) -> Result<(), &'static str> {
+        each_command(spec, args, &mut |spec, args| {
+            let reads_all = |selector: &Selector| {
+                selector.reads_all_keys() && selector.check(spec, args, &mut { STEPS_MAX }).is_ok()
+            };
+            if !matches!(spec.name, "sort" | "sort_ro") || self.selectors.iter().any(reads_all) {
+                return Ok(());
+            }
+            let mut words = args.iter().skip(2);
+            while let Some(word) = words.next() {
+                match &word.to_ascii_lowercase()[..] {
+                    b"by" if words.next().is_some_and(|pattern| pattern.contains(&b'*')) => {
+                        return Err(
+                            "ERR BY option of SORT denied due to insufficient ACL permissions.",
+                        );
+                    }
+                    b"get" if words.next().is_some() => {
+                        return Err(
+                            "ERR GET option of SORT denied due to insufficient ACL permissions.",
+                        );
+                    }
+                    b"store" => drop(words.next()),
+                    _ => {}
+                }
+            }
+            Ok(())
+        })
+    }
+
+    /// Whether the user may read a key.
+    #[must_use]
+    pub fn may_read(&self, key: &[u8]) -> bool {
+        self.selectors
+            .iter()
+            .any(|selector| selector.allows_key(key, READ, &mut { STEPS_MAX }))
+    }
+
+    /// Whether the user may send this subcommand of SENTINEL. Only a rule that names SENTINEL forbids it.
+    #[must_use]
+    pub fn may_ask_sentinel(&self, subcommand: &[u8]) -> bool {
+        let verdicts = || {
+            self.selectors
+                .iter()
+                .filter_map(|selector| selector.sentinel_verdict(subcommand))
+        };
+        verdicts().next().is_none() || verdicts().any(|allows| allows)
+    }
+
+    /// Whether the user may listen to a channel, or to a pattern of channels.
+    #[must_use]
+    pub fn may_listen(&self, name: &[u8], is_pattern: bool) -> bool {
+        let mut selectors = self.selectors.iter();
+        selectors.any(|selector| selector.allows_channel(name, is_pattern, &mut { STEPS_MAX }))
+    }
+}
+
+/// The transaction of a request of KVORUM.EXEC.
+fn transaction_of<'a>(spec: &Spec, args: Args<'a>) -> Result<Transaction<'a>, ()> {
+    match spec.keys {
+        Keys::Transaction => Transaction::parse(args).map_err(drop),
+        _ => Err(()),
+    }
+}
+
+/// The command that a request wraps. One that wraps another in turn is refused when it is taken apart.
+fn wrapped<'a>(spec: &Spec, args: Args<'a>) -> Option<(&'static Spec, Args<'a>)> {
+    let Keys::Wrapped { at } = spec.keys else {
+        return None;
+    };
+    let words = (args.len() > at).then(|| args.skip(at))?;
+    let inner = table::of_request(words).filter(|inner| inner.takes(words.len()))?;
+    (!matches!(inner.keys, Keys::Wrapped { .. })).then_some((inner, words))
+}
+
+/// Visits the plain commands of a request. A malformed part is left out: the request is refused for it later.
+fn each_command<'a, E>(
+    spec: &'static Spec,
+    args: Args<'a>,
+    visit: &mut dyn FnMut(&'static Spec, Args<'a>) -> Result<(), E>,
+) -> Result<(), E> {
+    match spec.keys {
+        Keys::Wrapped { .. } => {
+            wrapped(spec, args).map_or(Ok(()), |(spec, args)| each_command(spec, args, visit))
+        }
+        Keys::Transaction => {
+            let transaction = transaction_of(spec, args).ok();
+            let mut commands = transaction.iter().flat_map(Transaction::commands);
+            commands.try_for_each(|words| match Transaction::spec_of(words) {
+                Ok(spec) if spec.may_be_queued() || spec.name == "select" => visit(spec, words),
+                _ => Ok(()),
+            })
+        }
+        _ => visit(spec, args),
+    }
+}
+
+/// Whether a command reaches keys or users without naming them. It needs the right to all keys.
+fn reaches_all_keys(spec: &Spec) -> bool {
+    spec.group == Group::Kvorum
+        && spec.keys == Keys::None
+        && !matches!(spec.name, "kvorum.session" | "kvorum.routed")
+}
+
+/// Whether the front end removes the keys that the user may not read from a command's reply.
+fn is_filtered(spec: &Spec) -> bool {
+    matches!(spec.run, Run::Node(NodeCommand::HotKeys))
+}
+
+/// Whether it is one of those that only tools and front ends send. No category grants it.
+fn is_of_tools(spec: &Spec) -> bool {
+    reaches_all_keys(spec) && spec.name != "kvorum.range"
+}
+
+impl Selector {
+    fn allows_all(&self) -> bool {
+        self.commands == Commands::ALL && self.keys.is_none() && self.channels.is_none()
+    }
+
+    fn reads_all_keys(&self) -> bool {
+        let is_all = |(access, pattern): &(u8, Vec<u8>)| access & READ != 0 && pattern == b"*";
+        self.keys
+            .as_ref()
+            .is_none_or(|keys| keys.iter().any(is_all))
+    }
+
+    fn check<'a>(
+        &self,
+        spec: &'static Spec,
+        args: Args<'a>,
+        steps: &mut u64,
+    ) -> Result<(), Denial<'a>> {
+        if !self.allows_command(spec, args) {
+            return Err(Denial::Command(spec.name));
+        }
+        if self.keys.is_some() && spec.group != Group::PubSub {
+            for (at, key) in keys_of(spec, args).map(key_of).enumerate() {
+                if !self.allows_key(key, needed_for(access_of(spec, at, args)), steps) {
+                    return Err(Denial::Key(at, key));
+                }
+            }
+        }
+        let (count, is_pattern) = match spec.run {
+            Run::Node(NodeCommand::Listen(command)) => match command {
+                ListenCommand::Publish | ListenCommand::Spublish => (1, false),
+                ListenCommand::Subscribe | ListenCommand::Ssubscribe => (args.len(), false),
+                ListenCommand::Psubscribe => (args.len(), true),
+                _ => return Ok(()),
+            },
+            _ => return Ok(()),
+        };
+        let mut channels = args.iter().skip(1).take(count).enumerate();
+        let denied = channels.find(|(_, name)| !self.allows_channel(name, is_pattern, steps));
+        denied.map_or(Ok(()), |(at, name)| Err(Denial::Channel(at, name)))
+    }
+
+    fn allows_command(&self, spec: &'static Spec, args: Args<'_>) -> bool {
+        // Whoever opens a link or changes the catalog can give themselves every right.
+        if spec.name == "kvorum.link" || spec.name.starts_with("kvorum.catalog") {
+            return self.allows_all();
+        }
+        let number = commands::number_of(spec);
+        let is_named = |(command, word): &(u16, Vec<u8>)| {
+            *command == number && args.len() > 1 && word.eq_ignore_ascii_case(args.get(1))
+        };
+        (spec.flags.has(Flags::NO_AUTH)
+            || self.commands.has(number)
+            || self.first_arguments.iter().any(is_named))
+            && (self.keys.is_none() || !reaches_all_keys(spec) || is_filtered(spec))
+    }
+
+    fn allows_key(&self, key: &[u8], needed: u8, steps: &mut u64) -> bool {
+        self.keys.as_ref().is_none_or(|keys| {
+            let mut fitting = keys.iter().filter(|(access, _)| access & needed == needed);
+            fitting.any(|(_, pattern)| glob::matches_within(pattern, key, steps) == Some(true))
+        })
+    }
+
+    /// A pattern to listen to must be one of the user's own, letter by letter.
+    fn allows_channel(&self, name: &[u8], is_pattern: bool, steps: &mut u64) -> bool {
+        self.channels.as_ref().is_none_or(|channels| {
+            channels.iter().any(|pattern| match is_pattern {
+                true => pattern == name,
+                false => glob::matches_within(pattern, name, steps) == Some(true),
+            })
+        })
+    }
+}
+
+/// What a user needs for a key that a command uses in this way.
+fn needed_for(access: &[&str]) -> u8 {
+    access.iter().fold(0, |needed, word| match *word {
+        "access" => needed | READ,
+        "insert" | "update" | "delete" => needed | WRITE,
+        _ => needed,
+    })
+}

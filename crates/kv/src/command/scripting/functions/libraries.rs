@@ -1,0 +1,90 @@
+//! The libraries of functions as rows of the catalog.
+//!
+//! ```text
+//! `l` name of a library               its text
+//! `f` name of a function, lower case  library, block | name, block | flags 1 | description, block, if any
+//! ```
+
+use bytes::Bytes;
+use kvorum_base::cursor::{Reader, put_block};
+use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::catalog::{FUNCTION_ROW, LIBRARY_ROW, Rows, rows_of};
+
+use crate::command::scripting::script::library::{self, Function};
+
+fn row_name(kind: u8, name: &[u8]) -> Bytes {
+    [&[kind], name].concat().into()
+}
+
+/// The names and texts of all libraries.
+pub(super) fn all(rows: &Rows) -> impl Iterator<Item = (&[u8], &[u8])> {
+    rows_of(rows, LIBRARY_ROW)
+}
+
+/// The text of a library.
+pub(super) fn text<'a>(rows: &'a Rows, library: &[u8]) -> Option<&'a [u8]> {
+    rows.get(&row_name(LIBRARY_ROW, library))
+        .map(|text| &text[..])
+}
+
+/// All functions, each behind the name of its library.
+pub(super) fn functions(rows: &Rows) -> impl Iterator<Item = (&[u8], Function)> {
+    rows_of(rows, FUNCTION_ROW).filter_map(|(_, row)| read_function(row))
+}
+
+/// The function of a name in any case of letters, and the text of its library.
+pub(super) fn function<'a>(rows: &'a Rows, name: &[u8]) -> Option<(Function, &'a [u8])> {
+    let (library, function) =
+        read_function(rows.get(&row_name(FUNCTION_ROW, &name.to_ascii_lowercase()))?)?;
+    Some((function, text(rows, library)?))
+}
+
+fn read_function(row: &[u8]) -> Option<(&[u8], Function)> {
+    let mut reader = Reader::new(row);
+    let library = reader.block("library").ok()?;
+    let function = Function {
+        name: String::from_utf8(reader.block("name").ok()?.to_vec()).ok()?,
+        flags: reader.u8("flags").ok()?,
+        description: reader.block("description").ok().map(<[u8]>::to_vec),
+    };
+    Some((library, function))
+}
+
+/// Takes a library out with its functions; says whether it was there.
+pub(super) fn remove(rows: &mut Rows, library: &[u8]) -> bool {
+    if rows.remove(&row_name(LIBRARY_ROW, library)).is_none() {
+        return false;
+    }
+    let is_its = |row: &[u8]| Reader::new(row).block("library").ok() == Some(library);
+    rows.retain(|name, row| name.first() != Some(&FUNCTION_ROW) || !is_its(row));
+    true
+}
+
+pub(super) fn clear(rows: &mut Rows) {
+    rows.retain(|name, _| !matches!(name.first(), Some(&(LIBRARY_ROW | FUNCTION_ROW))));
+}
+
+/// Runs a library and puts it in with its functions. After an error the rows are of no use.
+pub(super) fn add(keyspace: &Keyspace, rows: &mut Rows, text: &[u8]) -> Result<(), Vec<u8>> {
+    let name = library::name_of(text)?;
+    if rows
+        .insert(row_name(LIBRARY_ROW, name.as_bytes()), text.to_vec().into())
+        .is_some()
+    {
+        return Err(format!("ERR Library '{name}' already exists").into());
+    }
+    for function in library::functions_of(keyspace, text)? {
+        let mut row = Vec::new();
+        put_block(&mut row, name.as_bytes());
+        put_block(&mut row, function.name.as_bytes());
+        row.push(function.flags);
+        if let Some(description) = &function.description {
+            put_block(&mut row, description);
+        }
+        let row_name = row_name(FUNCTION_ROW, function.name.to_ascii_lowercase().as_bytes());
+        if rows.insert(row_name, row.into()).is_some() {
+            return Err(format!("ERR Function {} already exists", function.name).into());
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,372 @@
+//! Functions: FUNCTION, FCALL and FCALL_RO.
+//!
+//! Libraries are rows of the catalog. The shard manager's group applies what changes them
+//! ([`catalog`](crate::command::admin::catalog)); a shard answers all else from its copy. FCALL is logged as EVAL is, with
+//! the name of a function in place of a text.
+
+mod libraries;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use kvorum_keyspace::catalog::Rows;
+use kvorum_keyspace::limits::CATALOG_BYTES_MAX;
+use kvorum_keyspace::{Keyspace, Rule};
+use kvorum_rdb::Error;
+use kvorum_resp::{Args, Replies};
+
+use crate::command::keys::dump::NO_PAYLOAD;
+use crate::command::scripting::script::library::{self, FLAGS, Function};
+use crate::command::scripting::script::{self, Access, Asked};
+use crate::command::scripting::scripts::{
+    self, KEYS, PERHAPS, READING_USE, RUNS_A_SCRIPT, UNKNOWN_USE, scripting,
+};
+use crate::command::server::introspect::help;
+use crate::encode::Encoder;
+use crate::glob;
+use crate::limits::{KEPT_SCRIPTS_BYTES_MAX, TRANSACTION_UNITS_MAX};
+use crate::refusal::{Refusal, SLOW_PATTERN, shown, wrong_subcommand};
+use crate::spec::{Flags, Group, NodeCommand, Spec};
+use crate::types::collections::as_it_is;
+
+const FCALL: u16 = 320;
+const FCALL_RO: u16 = 321;
+const LIST: u16 = 322;
+const STATS: u16 = 323;
+const DUMP: u16 = 324;
+
+const TOO_LARGE: &str = "ERR all libraries together have at most 2 MiB; nothing was changed";
+const _: () = assert!(CATALOG_BYTES_MAX == 2 << 20, "the text says so");
+const _: () = assert!(
+    CATALOG_BYTES_MAX <= KEPT_SCRIPTS_BYTES_MAX,
+    "calls of functions read no text twice"
+);
+const TOO_SLOW: &str = "ERR these libraries take too long to load at once: load them one by one";
+const NO_POLICY: &str =
+    "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.";
+
+/// The commands.
+pub(crate) const SPECS: &[Spec] = &[
+    of_functions(
+        Spec::write(FCALL, "fcall", -3, resolve_fcall, apply_fcall),
+        "Runs a function, in one step.",
+    )
+    .perhaps_writes()
+    .flags(RUNS_A_SCRIPT)
+    .keys(KEYS, &["RW", "access", "update"])
+    .access_notes(UNKNOWN_USE)
+    .complexity(PERHAPS),
+    of_functions(
+        Spec::read(FCALL_RO, "fcall_ro", -3, fcall_ro),
+        "Runs a function that changes nothing.",
+    )
+    .flags(RUNS_A_SCRIPT)
+    .keys(KEYS, &["RO", "access"])
+    .access_notes(READING_USE)
+    .complexity(PERHAPS),
+    Spec::container("function", FUNCTION).docs(
+        Group::Scripting,
+        "7.0.0",
+        "Commands about functions.",
+    ),
+];
+
+const FUNCTION: &[Spec] = &[
+    changing("function|delete", 3, "Removes a library."),
+    of_functions(
+        Spec::read(DUMP, "function|dump", 2, dump),
+        "Tells all libraries as bytes for FUNCTION RESTORE.",
+    )
+    .without(Flags::READONLY),
+    changing("function|flush", -2, "Removes all libraries."),
+    scripting(Spec::pure("function|help", 2, help))
+        .flags(Flags::LOADING.with(Flags::STALE))
+        .docs(Group::Scripting, "7.0.0", "Lists the subcommands."),
+    of_functions(
+        Spec::pure("function|kill", 2, kill),
+        "Ends a function that runs. None runs long enough for that.",
+    )
+    .flags(Flags::ALLOW_BUSY)
+    .tips(&["request_policy:all_shards", "response_policy:one_succeeded"]),
+    of_functions(
+        Spec::read(LIST, "function|list", -2, list),
+        "Lists the libraries with their functions.",
+    )
+    .without(Flags::READONLY)
+    .tips(&["nondeterministic_output_order"]),
+    changing("function|load", -3, "Gives the cluster a library.").flags(Flags::DENYOOM),
+    changing(
+        "function|restore",
+        -3,
+        "Gives the cluster what FUNCTION DUMP told.",
+    )
+    .flags(Flags::DENYOOM),
+    of_functions(
+        Spec::read(STATS, "function|stats", 2, stats),
+        "Counts libraries and functions.",
+    )
+    .without(Flags::READONLY)
+    .flags(Flags::ALLOW_BUSY)
+    .tips(&[
+        "nondeterministic_output",
+        "request_policy:all_shards",
+        "response_policy:special",
+    ]),
+];
+
+const fn of_functions(spec: Spec, summary: &'static str) -> Spec {
+    scripting(spec)
+        .flags(Flags::NOSCRIPT)
+        .needs(Rule::Functions)
+        .docs(Group::Scripting, "7.0.0", summary)
+}
+
+const fn changing(name: &'static str, arity: i32, summary: &'static str) -> Spec {
+    of_functions(Spec::node(name, arity, NodeCommand::Function), summary)
+        .flags(Flags::WRITE)
+        .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
+}
+
+/// Applies LOAD, DELETE, FLUSH or RESTORE to the original of the catalog: all of it or nothing.
+pub(crate) fn change(
+    keyspace: &mut Keyspace,
+    args: Args<'_>,
+    may_be_done: bool,
+    replies: &mut Replies<'_>,
+) {
+    let mut rows = keyspace.catalog().rows().clone();
+    keyspace.meter().on_places(rows.len() as u64);
+    let loaded = match &args.get(1).to_ascii_lowercase()[..] {
+        b"load" => load(keyspace, &mut rows, args, may_be_done).map(Some),
+        b"delete" if libraries::remove(&mut rows, args.get(2)) || may_be_done => Ok(None),
+        b"delete" => Err("ERR Library not found".into()),
+        b"flush" => flush(&mut rows, args).map(|()| None),
+        _ => restore(keyspace, &mut rows, args, may_be_done).map(|()| None),
+    };
+    match loaded {
+        Err(text) => replies.error_bytes(&text),
+        Ok(_) if !keyspace.revise_catalog(&rows) => replies.error(TOO_LARGE),
+        Ok(Some(name)) => replies.bulk(name.as_bytes()),
+        Ok(None) => replies.ok(),
+    }
+}
+
+fn load(
+    keyspace: &Keyspace,
+    rows: &mut Rows,
+    args: Args<'_>,
+    may_be_done: bool,
+) -> Result<String, Vec<u8>> {
+    let (text, mut options) = (
+        args.get(args.len() - 1),
+        args.iter().take(args.len() - 1).skip(2),
+    );
+    if let Some(option) = options.find(|option| !option.eq_ignore_ascii_case(b"replace")) {
+        return Err([b"ERR Unknown option given: ", shown(option)].concat());
+    }
+    add_all(keyspace, rows, &[text], (args.len() > 3, may_be_done))?;
+    Ok(library::name_of(text)?)
+}
+
+fn flush(rows: &mut Rows, args: Args<'_>) -> Result<(), Vec<u8>> {
+    match args.keyword(2).as_deref() {
+        _ if args.len() > 3 => return Err(wrong_subcommand(args).into()),
+        None | Some(b"sync" | b"async") => libraries::clear(rows),
+        Some(_) => return Err("ERR FUNCTION FLUSH only supports SYNC|ASYNC option".into()),
+    }
+    Ok(())
+}
+
+fn restore(
+    keyspace: &Keyspace,
+    rows: &mut Rows,
+    args: Args<'_>,
+    may_be_done: bool,
+) -> Result<(), Vec<u8>> {
+    let policy = args.keyword(3);
+    match policy.as_deref() {
+        _ if args.len() > 4 => return Err(wrong_subcommand(args).into()),
+        Some(b"flush") => libraries::clear(rows),
+        None | Some(b"append" | b"replace") => {}
+        Some(_) => return Err(NO_POLICY.into()),
+    }
+    if args.get(2).len() > CATALOG_BYTES_MAX {
+        return Err(TOO_LARGE.into());
+    }
+    let texts = texts_in(keyspace, args.get(2))?;
+    let texts: Vec<&[u8]> = texts.iter().map(Vec::as_slice).collect();
+    let replaces = matches!(policy.as_deref(), Some(b"replace"));
+    add_all(keyspace, rows, &texts, (replaces, may_be_done))
+}
+
+/// The texts of the libraries in a payload of Redis.
+fn texts_in(keyspace: &Keyspace, payload: &[u8]) -> Result<Vec<Vec<u8>>, Vec<u8>> {
+    // An empty text has two bytes, and compressed ones may fill the catalog.
+    keyspace.meter().on_elements(payload.len() as u64 / 2);
+    keyspace.meter().on_bytes(CATALOG_BYTES_MAX);
+    if !kvorum_rdb::is_payload(payload) {
+        return Err(NO_PAYLOAD.into());
+    }
+    kvorum_rdb::libraries_in(payload, CATALOG_BYTES_MAX as u64).map_err(|error| match error {
+        Error::TooLarge => TOO_LARGE.into(),
+        Error::UnknownType(..) => "ERR given type is not a function".into(),
+        _ => "ERR Failed loading library payload".into(),
+    })
+}
+
+fn add_all(
+    keyspace: &Keyspace,
+    rows: &mut Rows,
+    texts: &[&[u8]],
+    (replaces, may_be_done): (bool, bool),
+) -> Result<(), Vec<u8>> {
+    let spent_max = keyspace.meter().certain() + TRANSACTION_UNITS_MAX;
+    let in_time = || {
+        (keyspace.meter().certain() <= spent_max)
+            .then_some(())
+            .ok_or(TOO_SLOW)
+    };
+    // All go first: a function may have moved from one library to another.
+    for text in texts {
+        in_time()?;
+        let name = library::name_of(text)?;
+        if replaces || may_be_done && libraries::text(rows, name.as_bytes()) == Some(text) {
+            keyspace.meter().on_elements(rows.len() as u64);
+            libraries::remove(rows, name.as_bytes());
+        }
+    }
+    for text in texts {
+        in_time()?;
+        libraries::add(keyspace, rows, text)?;
+    }
+    Ok(())
+}
+
+fn resolve_fcall(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    scripts::check_named("fcall", args)?;
+    as_it_is::<FCALL>(args, out)
+}
+
+fn apply_fcall(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let catalog = Arc::clone(keyspace.catalog());
+    call(Access::Everything(keyspace), catalog.rows(), args, replies);
+}
+
+fn fcall_ro(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    match scripts::check_named("fcall_ro", args) {
+        Ok(()) => call(
+            Access::Reads(keyspace),
+            keyspace.catalog().rows(),
+            args.skip(1),
+            replies,
+        ),
+        Err(refusal) => refusal.reply(replies),
+    }
+}
+
+/// Runs a request, from the name of its function on.
+fn call(access: Access<'_>, rows: &Rows, args: Args<'_>, replies: &mut Replies<'_>) {
+    let asked = scripts::asked(access.keyspace(), args.iter());
+    let Some((function, text)) = libraries::function(rows, asked.text) else {
+        return replies.error("ERR Function not found");
+    };
+    if matches!(access, Access::Reads(_)) && !function.only_reads() {
+        return replies.error("ERR Can not execute a script with write flag using *_ro command.");
+    }
+    // The text is hashed and compared, though it is not in the request.
+    access.keyspace().meter().on_bytes(4 * text.len());
+    let function = Some(&function);
+    let asked = Asked {
+        text,
+        function,
+        ..asked
+    };
+    script::run(access, &asked, replies);
+}
+
+fn kill(_: Args<'_>, replies: &mut Replies<'_>) {
+    replies.error("NOTBUSY No scripts in execution right now.");
+}
+
+fn dump(keyspace: &Keyspace, _: Args<'_>, replies: &mut Replies<'_>) {
+    keyspace
+        .meter()
+        .on_bytes(keyspace.catalog().encoded().len());
+    let texts = libraries::all(keyspace.catalog().rows()).map(|(_, text)| text);
+    replies.bulk(&kvorum_rdb::payload_of_libraries(texts));
+}
+
+fn stats(keyspace: &Keyspace, _: Args<'_>, replies: &mut Replies<'_>) {
+    let rows = keyspace.catalog().rows();
+    keyspace.meter().on_places(rows.len() as u64);
+    replies.map(2);
+    replies.bulk(b"running_script");
+    replies.null();
+    replies.bulk(b"engines");
+    replies.map(1);
+    replies.bulk(b"LUA");
+    replies.map(2);
+    replies.bulk(b"libraries_count");
+    replies.integer(libraries::all(rows).count() as i64);
+    replies.bulk(b"functions_count");
+    replies.integer(libraries::functions(rows).count() as i64);
+}
+
+/// FUNCTION LIST [LIBRARYNAME pattern] [WITHCODE].
+fn list(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let (mut pattern, mut has_code, mut options) = (None, false, args.iter().skip(2));
+    while let Some(option) = options.next() {
+        if !has_code && option.eq_ignore_ascii_case(b"withcode") {
+            has_code = true;
+        } else if pattern.is_some() || !option.eq_ignore_ascii_case(b"libraryname") {
+            return replies.error_bytes(&[b"ERR Unknown argument ", shown(option)].concat());
+        } else if let Some(given) = options.next() {
+            pattern = Some(given.to_ascii_lowercase());
+        } else {
+            return replies.error("ERR library name argument was not given");
+        }
+    }
+    let (rows, mut steps) = (keyspace.catalog().rows(), glob::STEPS_AT_ONCE);
+    keyspace.meter().on_places(rows.len() as u64);
+    let mut listed: BTreeMap<&[u8], (&[u8], Vec<Function>)> = BTreeMap::new();
+    for (name, text) in libraries::all(rows) {
+        match glob::matches_within(
+            pattern.as_deref().unwrap_or(b"*"),
+            &name.to_ascii_lowercase(),
+            &mut steps,
+        ) {
+            Some(is_match) => listed.extend(is_match.then(|| (name, (text, Vec::new())))),
+            None => return SLOW_PATTERN.reply(replies),
+        }
+    }
+    for (library, function) in libraries::functions(rows) {
+        listed
+            .entry(library)
+            .and_modify(|(_, functions)| functions.push(function));
+    }
+    replies.array(listed.len());
+    for (name, (text, functions)) in listed {
+        replies.map(3 + usize::from(has_code));
+        for word in [b"library_name", name, b"engine", b"LUA", b"functions"] {
+            replies.bulk(word);
+        }
+        replies.array(functions.len());
+        functions
+            .iter()
+            .for_each(|function| describe(function, replies));
+        if has_code {
+            replies.bulk(b"library_code");
+            replies.bulk(text);
+        }
+    }
+}
+
+fn describe(function: &Function, replies: &mut Replies<'_>) {
+    replies.map(3);
+    replies.texts(&["name", &function.name, "description"]);
+    replies.bulk_or_null(function.description.as_deref());
+    replies.bulk(b"flags");
+    let flags = (0..FLAGS.len()).filter(|bit| function.flags >> bit & 1 == 1);
+    replies.set(flags.clone().count());
+    flags.for_each(|bit| replies.simple(FLAGS[bit]));
+}

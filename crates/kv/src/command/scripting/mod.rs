@@ -1,0 +1,5 @@
+//! Lua: `scripts` and `functions` have the commands, and `script` runs the code.
+
+pub(super) mod functions;
+pub(crate) mod script;
+pub(super) mod scripts;

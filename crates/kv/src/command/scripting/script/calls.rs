@@ -1,0 +1,557 @@
+//! What scripts find under the name `redis`.
+//!
+//! A script can run what a transaction could, on any key, since programs make names of keys in their scripts.
+//! A cluster client's script has only the keys of its shard: another key is refused as a cluster of Redis
+//! refuses it, and so is what is about all keys, unless one shard has them all.
+
+use std::collections::BTreeSet;
+
+use kvorum_base::name::{DATABASES, key_of};
+use kvorum_base::{Slot, SlotSet};
+use kvorum_keyspace::{Keyspace, Reach, Rule};
+use kvorum_lua::{Heap, HostCall, Native, Value, number};
+use kvorum_resp::number::{parse_integer, put_double};
+use kvorum_resp::{Args, ArgsBuf, Replies, Version};
+
+use crate::command::keys::listing;
+use crate::command::rights::{IN_SCRIPT, Rights};
+use crate::command::scripting::script::guesses::Guesses;
+use crate::command::scripting::script::{Access, Asked, REDIS_VERSION, digest, values};
+use crate::command::{self, keys_of, naming, table};
+use crate::limits::{
+    COMMAND_UNITS, KEY_BYTES_MAX, OUT_OF_MEMORY, SCRIPT_REPLY_BYTES_MAX, VALUE_BYTES_MAX,
+};
+use crate::refusal::Refusal;
+use crate::spec::{Flags, Group, Keys, NodeCommand, Run, Spec};
+use crate::types::timeouts::wait_numbers;
+
+/// The functions, by their numbers.
+pub(super) const FUNCTIONS: &[&str] = &[
+    "call",
+    "pcall",
+    "error_reply",
+    "status_reply",
+    "sha1hex",
+    "log",
+    "setresp",
+    "replicate_commands",
+    "set_repl",
+    "acl_check_cmd",
+    "breakpoint",
+    "debug",
+];
+
+const CONSTANTS: &[(&str, f64)] = &[
+    ("LOG_DEBUG", 0.0),
+    ("LOG_VERBOSE", 1.0),
+    ("LOG_NOTICE", 2.0),
+    ("LOG_WARNING", 3.0),
+    ("REPL_NONE", 0.0),
+    ("REPL_AOF", 1.0),
+    ("REPL_SLAVE", 2.0),
+    ("REPL_REPLICA", 2.0),
+    ("REPL_ALL", 3.0),
+];
+
+/// Commands that scripts may run only under [`Rule::ScriptsOf72`]. They do not wait there.
+const BLOCKING: &[&str] = &[
+    "blpop",
+    "brpop",
+    "blmove",
+    "brpoplpush",
+    "bzpopmin",
+    "bzpopmax",
+    "wait",
+];
+
+/// Work with which the interpreter ends a script at its next call or loop. No script can catch that.
+const BEYOND_ANY_LIMIT: u64 = 1 << 62;
+
+/// The library.
+pub(super) fn library(keyspace: &Keyspace) -> Vec<(&'static str, &'static str, Value)> {
+    let functions = FUNCTIONS.iter().enumerate();
+    let functions = functions.map(|(at, name)| (*name, Value::Native(Native::Host(at as u16))));
+    let constants = CONSTANTS
+        .iter()
+        .map(|(name, value)| (*name, (*value).into()));
+    let version = match keyspace.follows(Rule::ScriptsOf72) {
+        true => REDIS_VERSION,
+        false => "7.0.15",
+    };
+    let parts = version
+        .split('.')
+        .filter_map(|part| part.parse::<f64>().ok());
+    let number = parts.fold(0.0, |number, part| number * 256.0 + part);
+    let version = [
+        ("REDIS_VERSION_NUM", number.into()),
+        ("REDIS_VERSION", version.into()),
+    ];
+    let all = functions.chain(constants).chain(version);
+    all.map(|(name, value)| ("redis", name, value)).collect()
+}
+
+/// The global variables of one script.
+pub(super) fn lists(asked: &Asked<'_>) -> [(&'static str, Vec<Value>); 2] {
+    let keys = asked.names.iter().map(|name| Value::text(key_of(name)));
+    let arguments = asked.arguments.iter().map(|argument| Value::text(argument));
+    [("KEYS", keys.collect()), ("ARGV", arguments.collect())]
+}
+
+/// What a script does with the keyspace.
+pub(super) struct Calls<'a> {
+    access: Access<'a>,
+    database: u8,
+    only_reads: bool,
+    /// Of a caller who may not do everything.
+    rights: Option<Rights>,
+    version: Version,
+    /// The keys that its request names.
+    named: BTreeSet<&'a [u8]>,
+    /// What its commands have taken.
+    spent: u64,
+    /// Microseconds within the millisecond of the log's clock. They tell scripts on keys of one slot apart:
+    /// programs make names of the time.
+    us: u64,
+    /// Only for a request that was taken back several times, or has remote keys.
+    guesses: Option<Guesses>,
+}
+
+impl<'a> Calls<'a> {
+    /// For a script on keys of this slot.
+    pub(super) fn new(access: Access<'a>, asked: &Asked<'a>, only_reads: bool, slot: Slot) -> Self {
+        let fixed = access.keyspace().fixed();
+        let rights = asked.rights.map(|rights| {
+            access.keyspace().meter().on_bytes(8 * rights.len());
+            Rights::decode(rights)
+        });
+        let us = access
+            .keyspace()
+            .next_script_us()
+            .or(fixed.map(|fixed| fixed.seed));
+        Self {
+            rights,
+            us: us.unwrap_or(access.keyspace().slot_version(slot)) % 1000,
+            only_reads: only_reads || matches!(access, Access::Reads(_)),
+            access,
+            database: asked.database,
+            version: Version::Resp2,
+            named: asked.names.iter().copied().collect(),
+            spent: 0,
+            guesses: fixed.map(|_| Guesses::default()),
+        }
+    }
+
+    pub(super) fn keyspace(&self) -> &Keyspace {
+        self.access.keyspace()
+    }
+
+    pub(super) fn version(&self) -> Version {
+        self.version
+    }
+
+    pub(super) fn spent(&self) -> u64 {
+        self.spent
+    }
+
+    /// Runs one of the functions.
+    pub(super) fn call(&mut self, call: HostCall<'_>) -> Result<Value, Value> {
+        let HostCall {
+            function,
+            arguments,
+            heap,
+            spent,
+        } = call;
+        let text = |place: usize| arguments.get(place).and_then(Value::to_text);
+        let Some(name) = FUNCTIONS.get(usize::from(function)) else {
+            let text = "redis.register_function can only be called on FUNCTION LOAD command";
+            return Err(error(text, heap));
+        };
+        match (*name, arguments) {
+            (name @ ("call" | "pcall"), _) => match self.call_command(arguments, heap, spent) {
+                Err(error) if name == "pcall" => Ok(error),
+                result => result,
+            },
+            ("error_reply", [Value::Text(text)]) => {
+                heap.take(text.len());
+                *spent += text.len() as u64 / 4;
+                Ok(error_reply(text, heap))
+            }
+            ("status_reply", [Value::Text(_)]) => Ok(heap.new_record("ok", arguments[0].clone())),
+            ("error_reply" | "status_reply", _) => {
+                Ok(error_reply(b"wrong number or type of arguments", heap))
+            }
+            ("sha1hex", [_]) => match text(0) {
+                Some(text) => {
+                    *spent += 500 + 3 * text.len() as u64;
+                    Ok(digest(&text).into())
+                }
+                None => Err(error("wrong number of arguments", heap)),
+            },
+            ("sha1hex", _) => Err(error("wrong number of arguments", heap)),
+            ("log", [] | [_]) => Err(error("redis.log() requires two arguments or more.", heap)),
+            ("log", [level, ..]) => match level.to_number() {
+                None => Err(error("First argument must be a number (log level).", heap)),
+                Some(0.0..=3.0) => Ok(Value::Nil),
+                Some(_) => Err(error("Invalid debug level.", heap)),
+            },
+            ("setresp", [version]) => {
+                self.version = match version.to_number() {
+                    Some(2.0) => Version::Resp2,
+                    Some(3.0) => Version::Resp3,
+                    _ => return Err(error("RESP version must be 2 or 3.", heap)),
+                };
+                Ok(Value::Nil)
+            }
+            ("setresp", _) => Err(error("redis.setresp() requires one argument.", heap)),
+            ("acl_check_cmd", _) if self.keyspace().follows(Rule::Users) => {
+                let allowed = self.would_allow(arguments, spent);
+                allowed.map_err(|text| heap.new_record("err", Value::text(&text)))
+            }
+            ("replicate_commands" | "acl_check_cmd", _) => Ok(true.into()),
+            ("breakpoint", _) => Ok(false.into()),
+            _ => Ok(Value::Nil),
+        }
+    }
+
+    /// `redis.call`.
+    fn call_command(
+        &mut self,
+        arguments: &[Value],
+        heap: &mut Heap,
+        spent: &mut u64,
+    ) -> Result<Value, Value> {
+        let before = self.keyspace().meter().certain();
+        let reply = self.run(arguments, heap);
+        let mut by_command = self.keyspace().meter().certain() - before;
+        if self.keyspace().is_stopped() {
+            by_command = BEYOND_ANY_LIMIT;
+        }
+        self.spent += by_command;
+        *spent += by_command;
+        match &reply {
+            _ if self.keyspace().is_stopped() => Err(Value::Nil),
+            Ok(reply) if reply.starts_with(b"-") => Err(values::value(reply, self.version, heap)),
+            Ok(reply) => Ok(values::value(reply, self.version, heap)),
+            Err(text) => Err(heap.new_record("err", Value::text(text))),
+        }
+    }
+
+    /// Runs a command and gives its stored reply.
+    fn run(&mut self, arguments: &[Value], heap: &mut Heap) -> Result<Vec<u8>, Vec<u8>> {
+        let is_of_72 = self.keyspace().follows(Rule::ScriptsOf72);
+        let words = words_of(self.keyspace(), arguments, is_of_72)?;
+        heap.take(words.as_args().payload_bytes());
+        self.keyspace().meter().add(COMMAND_UNITS);
+        self.keyspace()
+            .meter()
+            .on_bytes(words.as_args().payload_bytes());
+        let spec = admitted(words.as_args(), self.keyspace())?;
+        self.check_rights(spec, words.as_args())?;
+        if self.only_reads && (spec.is_write() || spec.is_message()) {
+            let text = b"ERR Write commands are not allowed from read-only scripts.";
+            return Err(text.to_vec());
+        }
+        let reply = self.run_admitted(spec, &words, heap);
+        // Afterwards, since Redis shows SELECT with the database that it chose.
+        self.keyspace().note_call(self.database, words.as_args());
+        reply
+    }
+
+    /// Whether the caller may run a command.
+    fn check_rights(&self, spec: &'static Spec, words: Args<'_>) -> Result<(), Vec<u8>> {
+        let Some(rights) = &self.rights else {
+            return Ok(());
+        };
+        let named = naming::named(spec, words, self.database)?;
+        let words = named.as_ref().map_or(words, ArgsBuf::as_args);
+        let (checked, steps) = rights.check_counted(spec, words);
+        self.keyspace()
+            .meter()
+            .add(4 * steps + 50 * rights.selectors.len() as u64);
+        if let Err(denial) = checked {
+            let text = denial.text(&rights.user, false);
+            return Err([IN_SCRIPT, &text].concat());
+        }
+        Ok(rights.check_patterns(spec, words)?)
+    }
+
+    /// `redis.acl_check_cmd`.
+    fn would_allow(&self, arguments: &[Value], spent: &mut u64) -> Result<Value, Vec<u8>> {
+        let words = words_of(self.keyspace(), arguments, true)?;
+        let (words, level) = (words.as_args(), self.keyspace().level());
+        let spec = table::of_request(words).filter(|spec| spec.is_known_at(level));
+        let spec = spec.ok_or("ERR Invalid command passed to redis.acl_check_cmd()")?;
+        if !spec.takes(words.len()) {
+            return Err("ERR Wrong number of args for redis.acl_check_cmd()".into());
+        }
+        // Rights are carried only for what scripts can call.
+        let before = self.keyspace().meter().certain();
+        let is_allowed =
+            self.rights.is_none() || may_call(spec) && self.check_rights(spec, words).is_ok();
+        *spent += self.keyspace().meter().certain() - before + words.payload_bytes() as u64;
+        Ok(is_allowed.into())
+    }
+
+    /// Runs a command that this script may call, and gives its stored reply.
+    fn run_admitted(
+        &mut self,
+        spec: &'static Spec,
+        words: &ArgsBuf,
+        heap: &mut Heap,
+    ) -> Result<Vec<u8>, Vec<u8>> {
+        if wants_to_wait(spec, words.as_args()) {
+            let name = words.as_args().get(0);
+            let text = b" command is not allowed with BLOCK option from scripts";
+            return Err([b"ERR ", name, text].concat());
+        }
+        let (mut reply, lacks) = (Vec::new(), self.keyspace().lacks());
+        let mut replies = Replies::stored_within(
+            &mut reply,
+            self.keyspace()
+                .reply_room()
+                .unwrap_or(SCRIPT_REPLY_BYTES_MAX),
+        );
+        match spec.run {
+            Run::Node(command) => self.answer(command, words, &mut replies)?,
+            _ => self.run_command(spec, words, &mut replies)?,
+        }
+        if replies.is_cut() {
+            self.keyspace().lacks_reply_room();
+            let text =
+                b"ERR it was done, and its reply is longer than the 32 MiB that a script is told";
+            return Err(text.to_vec());
+        }
+        let lacks = self.keyspace().lacks() > lacks;
+        if let Some(guesses) = &mut self.guesses
+            && let Some(guess) = guesses.instead_of(spec.name, &reply, lacks)
+        {
+            reply = guess.to_vec();
+        }
+        self.keyspace().meter().on_bytes(reply.len());
+        heap.take(reply.len());
+        Ok(reply)
+    }
+
+    /// Runs a command of a shard.
+    fn run_command(
+        &mut self,
+        spec: &'static Spec,
+        words: &ArgsBuf,
+        replies: &mut Replies<'_>,
+    ) -> Result<(), Vec<u8>> {
+        let level = self.keyspace().level();
+        let named = naming::named_at(level, spec, words.as_args(), self.database);
+        let named = named.map_err(|refusal| refusal.text().to_vec())?;
+        let words = named.as_ref().unwrap_or(words).as_args();
+        self.check_keys(spec, words)?;
+        match (&mut self.access, spec.run) {
+            (_, Run::Pure(pure)) => pure(words, replies),
+            (access, Run::Long(_)) if spec.name == "keys" => {
+                listing::keys_at_once(access.keyspace(), words, replies);
+            }
+            (Access::Reads(keyspace), _) => command::read(spec, words, keyspace, replies),
+            (Access::Everything(keyspace), Run::Write { .. }) => {
+                let encoded = command::resolve_at(keyspace.level(), spec, words)
+                    .map_err(|refusal| refusal.text().to_vec())?;
+                let unnamed = keys_of(spec, words).filter(|key| !self.named.contains(key));
+                let unnamed: Vec<Vec<u8>> = unnamed.map(<[u8]>::to_vec).collect();
+                keyspace.aftermath_mut().touched.extend(unnamed);
+                // What is told of it goes by the command that it became.
+                let was_full = keyspace.is_full();
+                command::apply(keyspace, &encoded, replies);
+                // As in Redis, only the first write can be refused for memory.
+                if !was_full || replies.failure() != Some(OUT_OF_MEMORY.as_bytes()) {
+                    keyspace.admit();
+                }
+            }
+            (Access::Everything(keyspace), _) => command::run(spec, keyspace, words, replies),
+        }
+        Ok(())
+    }
+
+    /// Whether the keys of a command are here.
+    fn check_keys(&self, spec: &Spec, words: Args<'_>) -> Result<(), Vec<u8>> {
+        if self.keyspace().reach() == Some(Reach::Cluster) {
+            return Ok(());
+        }
+        let served = self.keyspace().served();
+        if spec.keys == Keys::None && spec.is_of_shards() && **served != SlotSet::all() {
+            let text = format!(
+                "ERR '{}' is about all keys, and the shard that runs this script has only some",
+                spec.name
+            );
+            return Err(text.into_bytes());
+        }
+        match keys_of(spec, words).all(|key| self.keyspace().serves(key)) {
+            true => Ok(()),
+            false => {
+                let text = b"ERR Script attempted to access a non local key in a cluster node";
+                Err(text.to_vec())
+            }
+        }
+    }
+
+    /// Answers what is about no key.
+    fn answer(
+        &mut self,
+        command: NodeCommand,
+        words: &ArgsBuf,
+        replies: &mut Replies<'_>,
+    ) -> Result<(), Vec<u8>> {
+        match command {
+            NodeCommand::Ping => match words.as_args().iter().nth(1) {
+                Some(text) => replies.bulk(text),
+                None => replies.simple("PONG"),
+            },
+            NodeCommand::Time => {
+                let keyspace = self.keyspace();
+                let ms = keyspace
+                    .fixed()
+                    .map_or(keyspace.clock(), |fixed| fixed.clock)
+                    .get();
+                replies.array(2);
+                replies.bulk((ms / 1000).to_string().as_bytes());
+                replies.bulk((ms % 1000 * 1000 + self.us).to_string().as_bytes());
+            }
+            NodeCommand::Wait => {
+                wait_numbers(words.as_args())?;
+                // Replicas would count differently.
+                replies.integer(0);
+            }
+            NodeCommand::Select => {
+                let database = parse_integer(words.as_args().get(1));
+                let database =
+                    database.ok_or(&b"ERR value is not an integer or out of range"[..])?;
+                let database = u8::try_from(database)
+                    .ok()
+                    .filter(|number| *number < DATABASES);
+                self.database = database.ok_or(&b"ERR DB index is out of range"[..])?;
+                replies.ok();
+            }
+            _ => {
+                if let Access::Everything(keyspace) = &mut self.access {
+                    keyspace.aftermath_mut().messages.push(words.clone());
+                }
+                // Who hears it is known when the script is done.
+                replies.integer(0);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The words of a command.
+fn words_of(keyspace: &Keyspace, arguments: &[Value], is_of_72: bool) -> Result<ArgsBuf, Vec<u8>> {
+    if arguments.is_empty() {
+        return Err(b"ERR Please specify at least one argument for this redis lib call".to_vec());
+    }
+    let len = |argument: &Value| match argument {
+        Value::Text(text) => text.len(),
+        _ => 0,
+    };
+    if arguments.iter().map(len).sum::<usize>() > VALUE_BYTES_MAX + KEY_BYTES_MAX
+        || keyspace.is_guarded()
+            && arguments
+                .iter()
+                .any(|argument| len(argument) > VALUE_BYTES_MAX)
+    {
+        return Err(Refusal::new("ERR the arguments are longer than 32 MiB")
+            .stopping(keyspace)
+            .into());
+    }
+    let mut words = ArgsBuf::new();
+    for argument in arguments {
+        match argument {
+            Value::Text(text) => words.push(text),
+            Value::Number(number) if is_of_72 => {
+                let mut digits = Vec::new();
+                // Plus zero, since minus zero is written as zero.
+                put_double(&mut digits, number + 0.0);
+                words.push(&digits);
+            }
+            Value::Number(number) => words.push(number::general(*number, 17, false).as_bytes()),
+            _ => {
+                let text = b"ERR Lua redis lib command arguments must be strings or integers";
+                return Err(text.to_vec());
+            }
+        }
+    }
+    Ok(words)
+}
+
+/// The command of a request, if scripts may run it.
+fn admitted(words: Args<'_>, keyspace: &Keyspace) -> Result<&'static Spec, Vec<u8>> {
+    let level = keyspace.level();
+    let refuse = |text: &str| Err(text.as_bytes().to_vec());
+    let is_of_72 = Rule::ScriptsOf72.holds_at(level);
+    // The first release answers these two by itself.
+    let is_known = |spec: &&Spec| {
+        spec.is_known_at(level) || matches!(spec.name, "function|list" | "function|stats")
+    };
+    let Some(spec) = table::of_request(words).filter(is_known) else {
+        return refuse("ERR Unknown Redis command called from script");
+    };
+    let wanted_more_in_70 = words.len() == 3 && spec.name.starts_with("command|getkeys");
+    if !spec.takes(words.len()) || !is_of_72 && wanted_more_in_70 {
+        return refuse("ERR Wrong number of args calling Redis command from script");
+    }
+    let is_too_new = !is_of_72 && BLOCKING.contains(&spec.name);
+    if is_too_new || !may_call(spec) {
+        return refuse("ERR This Redis command is not allowed from script");
+    }
+    // Only a key can still be wrong, by its length.
+    command::find(words).map_err(|refusal| refusal.stopping(keyspace).into())
+}
+
+/// Whether scripts may run a command.
+pub(crate) fn may_call(spec: &Spec) -> bool {
+    let is_known_here = match spec.run {
+        Run::Node(command) => {
+            spec.is_message()
+                || matches!(
+                    command,
+                    NodeCommand::Ping | NodeCommand::Time | NodeCommand::Select | NodeCommand::Wait
+                )
+        }
+        Run::Container => false,
+        // What else needs no keyspace tells of the program, and replicas may run two versions of it.
+        Run::Pure(_) => spec.name == "echo",
+        _ => spec.group != Group::Kvorum,
+    };
+    is_known_here && !spec.flags.has(Flags::NOSCRIPT)
+}
+
+/// Whether it reads streams and says how long to wait for them. Where an option before that one is wrong it
+/// is left to the command to say so.
+fn wants_to_wait(spec: &Spec, words: Args<'_>) -> bool {
+    if !matches!(spec.keys, Keys::Streams { .. }) {
+        return false;
+    }
+    let is_group = spec.name == "xreadgroup";
+    let mut at = 1;
+    while at + 1 < words.len() {
+        let word = words.get(at).to_ascii_lowercase();
+        at += match &word[..] {
+            b"block" => return true,
+            b"count" if parse_integer(words.get(at + 1)).is_some() => 2,
+            b"group" if is_group => 3,
+            b"noack" if is_group => 1,
+            _ => return false,
+        };
+    }
+    false
+}
+
+pub(super) fn error(text: &str, heap: &mut Heap) -> Value {
+    heap.new_record("err", format!("ERR {text}").into())
+}
+
+/// A table that stands for an error: with a word in capitals in front, as all of them have.
+fn error_reply(text: &[u8], heap: &mut Heap) -> Value {
+    let text = text.strip_prefix(b"-").unwrap_or(text);
+    let text = match text.contains(&b' ') {
+        true => text.to_vec(),
+        false => [b"ERR ", text].concat(),
+    };
+    heap.new_record("err", Value::text(&text))
+}

@@ -1,0 +1,370 @@
+//! Scripts in Lua (EVAL): several commands, and what is decided between them, in one step.
+//!
+//! A script is in the log as its client sent it, and every replica runs it when its turn comes. Nothing in it
+//! may hang on the machine, therefore, and nothing does: the language is that of [`kvorum_lua`], the time is
+//! that of the log, and chance is drawn from the state. What a script may do is bounded as a transaction is,
+//! since nothing else happens meanwhile.
+//!
+//! - here: how a script is read, kept, run and ended;
+//! - [`calls`]: what it finds under the name `redis`, and which commands it may run on which keys;
+//! - [`library`]: a text that registers functions, of which FCALL runs one;
+//! - [`guesses`]: what it is told of keys that are not here yet;
+//! - [`values`]: from replies to values of Lua, and from these to a reply.
+//!
+//! Scripts that were read are kept, for the next run of the same text. That, and everything else in
+//! [`Interpreter`], is no part of the state.
+//!
+//! The alternative is that the primary runs the script and logs its effects. Then all other writes to the
+//! script's keys would have to wait, and the values that it read would have to hold until its writes are
+//! committed. As an entry, a script needs no second kind of write, and its place in the log orders it.
+//!
+//! A script that reaches for a lent key, or for a key of another shard, is taken back and runs again when
+//! the key is there. A script that passes a limit is taken back too. One that fails by an error of its own
+//! keeps its earlier writes, as in Redis.
+
+mod calls;
+mod guesses;
+pub(crate) mod library;
+mod values;
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+
+use kvorum_base::Slot;
+use kvorum_keyspace::{Keyspace, Limit, Rule};
+use kvorum_lua::{Dialect, Ended, Failure, Heap, HostCall, Limits, Machine, Script, Value};
+use kvorum_resp::{Replies, replay_stored};
+use sha1::{Digest, Sha1};
+
+use crate::command::scripting::script::calls::Calls;
+use crate::command::scripting::script::library::{Function, Registry};
+use crate::command::scripting::script::values::Failed;
+use crate::command::scripting::scripts::TOO_LONG;
+use crate::limits::{
+    KEPT_SCRIPTS_BYTES_MAX, SCRIPT_BYTES_MAX, SCRIPT_CALL_VALUES_MAX, SCRIPT_LEVELS_MAX,
+    SCRIPT_REPLY_BYTES_MAX, SCRIPT_REPLY_ELEMENTS_MAX, SCRIPT_TEXT_BYTES_MAX, SCRIPT_UNITS_MAX,
+};
+
+#[cfg(test)]
+pub(crate) use crate::command::scripting::script::calls::may_call;
+
+/// The version of Redis that HELLO, INFO and scripts tell: the latest whose commands on data are all here,
+/// since clients decide by it what they send. Scripts can store it, so another one needs a level.
+pub const REDIS_VERSION: &str = "8.4.0";
+
+/// What it takes to find an element of a reply, to write it and to read it again.
+const REPLIED_ELEMENT_UNITS: u64 = 200;
+
+/// What a text is.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Form {
+    Script,
+    Library,
+}
+
+impl Form {
+    /// How it is called in errors.
+    fn chunk(self) -> &'static str {
+        match self {
+            Self::Script => "user_script",
+            Self::Library => "user_function",
+        }
+    }
+}
+
+/// What runs scripts.
+#[derive(Default, Debug)]
+struct Interpreter {
+    /// One for each form, with the level that it was made for: what it has under `redis` depends on both.
+    machines: [Option<(u32, Machine)>; 2],
+    /// For each form, the texts that were read. To compare a long text takes far less than to hash it.
+    read: [BTreeMap<Box<[u8]>, Kept>; 2],
+}
+
+#[derive(Clone, Debug)]
+struct Kept {
+    script: Script,
+    /// Whether it has said that it changes nothing.
+    only_reads: bool,
+}
+
+/// What a client wants to have run.
+pub(crate) struct Asked<'a> {
+    pub(crate) text: &'a [u8],
+    /// The encoded rights of a caller who may not do everything.
+    pub(crate) rights: Option<&'a [u8]>,
+    /// The function to call, if the text is a library.
+    pub(crate) function: Option<&'a Function>,
+    /// The names of its keys.
+    pub(crate) names: Vec<&'a [u8]>,
+    pub(crate) arguments: Vec<&'a [u8]>,
+    pub(crate) database: u8,
+}
+
+/// What a script may do with the keyspace.
+pub(crate) enum Access<'a> {
+    Everything(&'a mut Keyspace),
+    Reads(&'a Keyspace),
+}
+
+impl Access<'_> {
+    pub(crate) fn keyspace(&self) -> &Keyspace {
+        match self {
+            Self::Everything(keyspace) => keyspace,
+            Self::Reads(keyspace) => keyspace,
+        }
+    }
+}
+
+impl Interpreter {
+    /// The script of a text: read now, or before.
+    fn script_of(&mut self, keyspace: &Keyspace, form: Form, text: &[u8]) -> Result<Kept, String> {
+        let read = &mut self.read;
+        if let Some(kept) = read[form as usize].get(text) {
+            return Ok(kept.clone());
+        }
+        // Another replica may have read it before.
+        keyspace.meter().on_own_copy(text.len() * 100);
+        let (script, only_reads) = match form {
+            Form::Script => parse(text)?,
+            Form::Library => (library::parse(text)?, false),
+        };
+        let kept = Kept { script, only_reads };
+        let bytes: usize = read
+            .iter()
+            .flat_map(BTreeMap::keys)
+            .map(|text| text.len())
+            .sum();
+        if bytes + text.len() > KEPT_SCRIPTS_BYTES_MAX {
+            *read = Default::default();
+        }
+        read[form as usize].insert(text.into(), kept.clone());
+        Ok(kept)
+    }
+
+    fn machine(&mut self, keyspace: &Keyspace, form: Form) -> &mut Machine {
+        let machine = &mut self.machines[form as usize];
+        machine.take_if(|(level, _)| *level != keyspace.level());
+        let (_, machine) = machine.get_or_insert_with(|| {
+            let mut host = calls::library(keyspace);
+            host.extend((form == Form::Library).then_some(library::REGISTER));
+            let mut secret = [0; 16];
+            let drawn = keyspace.locator().draw(b"tables of scripts");
+            secret[..8].copy_from_slice(&drawn.to_le_bytes());
+            let dialect = match keyspace.follows(Rule::ScriptsOf72) {
+                true => Dialect::Full,
+                false => Dialect::Shallow,
+            };
+            (
+                keyspace.level(),
+                Machine::of_dialect(dialect, secret, &host),
+            )
+        });
+        machine
+    }
+}
+
+/// A script, and whether it says that it only reads.
+fn parse(text: &[u8]) -> Result<(Script, bool), String> {
+    let only_reads = says_it_only_reads(text)?;
+    let script = Script::parse(text, Form::Script.chunk())
+        .map_err(|error| format!("ERR Error compiling script (new function): {}", error.0))?;
+    Ok((script, only_reads))
+}
+
+/// Whether a text is a script.
+///
+/// # Errors
+/// The reply that says why it is none.
+pub fn check_script(text: &[u8]) -> Result<(), String> {
+    if text.len() > SCRIPT_TEXT_BYTES_MAX {
+        return Err(String::from_utf8_lossy(TOO_LONG.text()).into_owned());
+    }
+    parse(text).map(drop)
+}
+
+/// The hash by which clients name a script, in hexadecimal digits.
+#[must_use]
+pub fn digest(text: &[u8]) -> String {
+    let hash = Sha1::digest(text);
+    hash.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Reads the first line of a script, if it is one of `#!`. Of its flags one matters here.
+fn says_it_only_reads(text: &[u8]) -> Result<bool, String> {
+    let line = text.split(|byte| *byte == b'\n').next().unwrap_or_default();
+    let Some(line) = line.strip_prefix(b"#!") else {
+        return Ok(false);
+    };
+    let line = String::from_utf8_lossy(line);
+    let mut words = line.split_ascii_whitespace();
+    let engine = words.next().unwrap_or_default();
+    if engine != "lua" {
+        return Err(format!("ERR Unexpected engine in script shebang: {engine}"));
+    }
+    let mut only_reads = false;
+    for word in words {
+        let Some(flags) = word.strip_prefix("flags=") else {
+            return Err(format!("ERR Unknown lua shebang option: {word}"));
+        };
+        for flag in flags.split(',').filter(|flag| !flag.is_empty()) {
+            match flag {
+                "no-writes" => only_reads = true,
+                "allow-oom" | "allow-stale" | "no-cluster" | "allow-cross-slot-keys" => {}
+                _ => return Err(format!("ERR Unexpected flag in script shebang: {flag}")),
+            }
+        }
+    }
+    Ok(only_reads)
+}
+
+fn limits(keyspace: &Keyspace, seed: u64) -> Limits {
+    Limits {
+        units: keyspace.units_left().unwrap_or(SCRIPT_UNITS_MAX),
+        bytes: match keyspace.is_guarded() {
+            true => keyspace.catalog().limits().script_bytes as usize,
+            false => SCRIPT_BYTES_MAX,
+        },
+        collects: keyspace.is_guarded(),
+        levels: SCRIPT_LEVELS_MAX,
+        call_values: (keyspace.follows(Rule::ScriptsOf72)).then_some(SCRIPT_CALL_VALUES_MAX),
+        seed,
+    }
+}
+
+/// Runs a script or a function, and replies what it gives back.
+pub(crate) fn run(mut access: Access<'_>, asked: &Asked<'_>, replies: &mut Replies<'_>) {
+    let mut interpreter: Box<Interpreter> = access.keyspace().begin_script();
+    let form = asked.function.map_or(Form::Script, |_| Form::Library);
+    let kept = match interpreter.script_of(access.keyspace(), form, asked.text) {
+        Ok(kept) => kept,
+        Err(text) => {
+            access.keyspace().end_script(interpreter);
+            return replies.error(&text);
+        }
+    };
+    let machine = interpreter.machine(access.keyspace(), form);
+    let slot = asked
+        .names
+        .first()
+        .map_or(Slot::default(), |name| access.keyspace().slot_of(name));
+    let mut seed = match &mut access {
+        Access::Everything(keyspace) => keyspace.chance_of_script(slot),
+        Access::Reads(keyspace) => keyspace.chance(slot),
+    };
+    let limits = limits(access.keyspace(), seed.next_u64());
+    let only_reads = asked.function.map_or(kept.only_reads, Function::only_reads);
+    let mut calls = Calls::new(access, asked, only_reads, slot);
+    let (reply, spent) = execute(machine, (&kept.script, asked), limits, &mut calls);
+    let (keyspace, by_commands) = (calls.keyspace(), calls.spent());
+    // What commands did is counted already.
+    // What it asked for and was refused may be any number.
+    keyspace
+        .meter()
+        .add(spent.saturating_sub(by_commands).min(limits.units + 1));
+    keyspace.end_script(interpreter);
+    // Work first: whatever else stopped the script, a longer run may end otherwise.
+    if keyspace.affords(0) {
+        match reply {
+            Err(Failed::Limit(_)) => keyspace.exceeds(Limit::ScriptMemory),
+            Err(Failed::LongReply) => keyspace.lacks_reply_room(),
+            _ => {}
+        }
+    }
+    match reply {
+        Ok(reply) => {
+            if let Err(error) = replay_stored(&reply, replies) {
+                panic!("the reply of a script: {error}");
+            }
+        }
+        Err(failed) => replies.error_bytes(&values::as_own(&failed.text())),
+    }
+}
+
+/// Gives the stored reply or the text of the error, and the work. A library runs anew for each call of a
+/// function, so no variable outlives a call: replicas that began with a snapshot would not have it.
+fn execute(
+    machine: &mut Machine,
+    (script, asked): (&Script, &Asked<'_>),
+    limits: Limits,
+    calls: &mut Calls<'_>,
+) -> (Result<Vec<u8>, Failed>, u64) {
+    let reply_room = calls.keyspace().reply_room();
+    let (lists, version) = (calls::lists(asked), Cell::new(calls.version()));
+    let registry = RefCell::new(asked.function.map(|_| Registry::default()));
+    let mut host = |mut call: HostCall<'_>| {
+        if let Some(registry) = &mut *registry.borrow_mut() {
+            return registry.call(&mut call);
+        }
+        let done = calls.call(call);
+        version.set(calls.version());
+        done
+    };
+    let finish = |ended: Ended<'_>| {
+        let mut reply = Vec::new();
+        let affordable =
+            (limits.units.saturating_sub(ended.spent) / REPLIED_ELEMENT_UNITS) as usize;
+        let room = reply_room.map_or(
+            (SCRIPT_REPLY_BYTES_MAX, SCRIPT_REPLY_ELEMENTS_MAX),
+            |bytes| (bytes, affordable),
+        );
+        let done = match &ended.result {
+            Ok(value) => values::reply(value, ended.heap, (version.get(), room), &mut reply),
+            Err(failure) if failure.is_limit => {
+                Err(Failed::Limit(text_of(failure, ended.heap, asked)))
+            }
+            Err(failure) => Err(Failed::Error(text_of(failure, ended.heap, asked))),
+        };
+        let elements = match done {
+            Ok(elements) => elements,
+            Err(Failed::ManyElements) if reply_room.is_some() => affordable + 1,
+            Err(_) => 0,
+        } as u64;
+        (
+            done.map(|_| reply),
+            ended.spent + elements * REPLIED_ELEMENT_UNITS,
+        )
+    };
+    let Some(function) = asked.function else {
+        return machine.run(script, &lists, limits, &mut host, finish);
+    };
+    let call = |heap: &mut Heap| {
+        let callback = registry.take().unwrap_or_default().callback(function);
+        let lists = lists
+            .iter()
+            .map(|(_, list)| heap.new_list(list.iter().cloned()));
+        (callback, lists.collect())
+    };
+    machine.run_and_call((script, &call), limits, &mut host, finish)
+}
+
+/// What a script has thrown, as an error.
+fn thrown(failure: &Failure, heap: &Heap) -> Vec<u8> {
+    match &failure.value {
+        Value::Table(id) => match heap.table(*id).get_text(b"err").to_text() {
+            Some(text) => text.to_vec(),
+            None => b"ERR unknown error".to_vec(),
+        },
+        value => match value.to_text() {
+            Some(text) => [b"ERR ", &text[..]].concat(),
+            None => format!("ERR {}", value.type_name()).into_bytes(),
+        },
+    }
+}
+
+/// What a client is told of a script that failed: what it threw, which script, and where.
+fn text_of(failure: &Failure, heap: &Heap, asked: &Asked<'_>) -> Vec<u8> {
+    let mut told = thrown(failure, heap);
+    if failure.is_limit {
+        told.extend_from_slice(b"; what it had written before stays");
+    }
+    if let Some(line) = failure.line {
+        let (name, form) = match asked.function {
+            Some(function) => (function.name.clone(), Form::Library),
+            None => (digest(asked.text), Form::Script),
+        };
+        let place = format!(" script: {name}, on @{}:{line}.", form.chunk());
+        told.extend_from_slice(place.as_bytes());
+    }
+    told
+}

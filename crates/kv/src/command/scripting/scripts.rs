@@ -1,0 +1,233 @@
+//! Scripts: EVAL and its relatives.
+//!
+//! What runs them is in [`crate::command::scripting::script`]. A script is known by the hash of its text once somebody has sent
+//! it: whoever has the connections keeps the texts, and makes an EVAL of each EVALSHA before it gets here.
+//!
+//! ```text
+//! in the log: as in the request. In place of no key there may be a number below 0: the database.
+//! ```
+
+use kvorum_base::name::{DATABASES, database_of};
+use kvorum_keyspace::{Keyspace, Rule};
+use kvorum_resp::number::parse_integer;
+use kvorum_resp::{Args, Replies};
+
+use crate::command::rights::carried::{self, without_rights};
+use crate::command::scripting::script::{self, Access, Asked};
+use crate::command::server::introspect::help;
+use crate::encode::Encoder;
+use crate::limits::SCRIPT_TEXT_BYTES_MAX;
+use crate::refusal::{NOT_AN_INTEGER, Refusal, fixed};
+use crate::spec::{Categories, Flags, Group, Keys, NodeCommand, ON_ALL_NODES, ScriptCommand, Spec};
+
+const EVAL: u16 = 485;
+const EVALSHA: u16 = 486;
+const EVAL_RO: u16 = 487;
+const EVALSHA_RO: u16 = 488;
+
+/// Said of a hash that nobody has sent the script of. Clients send it then.
+pub(crate) const NO_SCRIPT: Refusal = fixed("NOSCRIPT No matching script. Please use EVAL.");
+pub(crate) const TOO_LONG: Refusal = fixed("ERR a script has at most 262144 bytes");
+const _: () = assert!(SCRIPT_TEXT_BYTES_MAX == 262_144, "the text says so");
+const NO_COUNT: Refusal = fixed("ERR Bad number of keys provided");
+const NEGATIVE: Refusal = fixed("ERR Number of keys can't be negative");
+const TOO_FEW: Refusal = fixed("ERR Number of keys can't be greater than number of args");
+
+pub(super) const RUNS_A_SCRIPT: Flags = Flags::NOSCRIPT
+    .with(Flags::STALE)
+    .with(Flags::SKIP_MONITOR)
+    .with(Flags::NO_MANDATORY_KEYS)
+    .with(Flags::MOVABLEKEYS);
+
+pub(crate) const KEYS: Keys = Keys::Counted {
+    at: 2,
+    has_target: false,
+    step: 1,
+};
+
+pub(super) const UNKNOWN_USE: &str =
+    "We cannot tell how the keys will be used so we assume the worst, RW and UPDATE";
+pub(super) const READING_USE: &str =
+    "We cannot tell how the keys will be used so we assume the worst, RO and ACCESS";
+pub(super) const PERHAPS: &str = "Depends on the script that is executed.";
+
+/// The commands.
+pub(crate) const SPECS: &[Spec] = &[
+    scripting(Spec::write(EVAL, "eval", -3, resolve_eval, apply_eval))
+        .perhaps_writes()
+        .flags(RUNS_A_SCRIPT)
+        .keys(KEYS, &["RW", "access", "update"])
+        .access_notes(UNKNOWN_USE)
+        .docs(
+            Group::Scripting,
+            "2.6.0",
+            "Runs a script in Lua, in one step.",
+        )
+        .complexity(PERHAPS),
+    scripting(Spec::write(
+        EVALSHA,
+        "evalsha",
+        -3,
+        |_, _| Err(NO_SCRIPT),
+        apply_eval,
+    ))
+    .perhaps_writes()
+    .flags(RUNS_A_SCRIPT)
+    .keys(KEYS, &["RW", "access", "update"])
+    .docs(
+        Group::Scripting,
+        "2.6.0",
+        "Runs a script that is known by the SHA1 of its text.",
+    )
+    .complexity(PERHAPS),
+    scripting(Spec::read(EVAL_RO, "eval_ro", -3, eval_to_read))
+        .flags(RUNS_A_SCRIPT)
+        .keys(KEYS, &["RO", "access"])
+        .access_notes(READING_USE)
+        .docs(
+            Group::Scripting,
+            "7.0.0",
+            "Runs a script that changes nothing.",
+        )
+        .complexity(PERHAPS),
+    scripting(Spec::read(EVALSHA_RO, "evalsha_ro", -3, |_, _, replies| {
+        NO_SCRIPT.reply(replies);
+    }))
+    .flags(RUNS_A_SCRIPT)
+    .keys(KEYS, &["RO", "access"])
+    .docs(
+        Group::Scripting,
+        "7.0.0",
+        "Runs a script that changes nothing and is known by the SHA1 of its text.",
+    )
+    .complexity(PERHAPS),
+    Spec::container("script", SCRIPT).docs(
+        Group::Scripting,
+        "2.6.0",
+        "Commands about the scripts that are known.",
+    ),
+];
+
+const SCRIPT: &[Spec] = &[
+    about("script|exists", -3, ScriptCommand::Exists)
+        .tips(&[
+            "request_policy:all_shards",
+            "response_policy:agg_logical_and",
+        ])
+        .docs(Group::Scripting, "2.6.0", "Says which scripts are known.")
+        .complexity("O(N) in the number of scripts asked for"),
+    about("script|flush", -2, ScriptCommand::Flush)
+        .tips(ON_ALL_NODES)
+        .docs(Group::Scripting, "2.6.0", "Forgets all scripts.")
+        .complexity("O(N) in the number of scripts"),
+    about("script|kill", 2, ScriptCommand::Kill)
+        .tips(&["request_policy:all_shards", "response_policy:one_succeeded"])
+        .flags(Flags::ALLOW_BUSY)
+        .docs(
+            Group::Scripting,
+            "2.6.0",
+            "Ends a script that runs. None runs long enough for that.",
+        ),
+    about("script|load", 3, ScriptCommand::Load)
+        .tips(ON_ALL_NODES)
+        .flags(Flags::STALE)
+        .docs(
+            Group::Scripting,
+            "2.6.0",
+            "Makes a script known, and tells its SHA1.",
+        )
+        .complexity("O(N) in the length of the script"),
+    scripting(Spec::pure("script|help", 2, help))
+        .flags(Flags::LOADING.with(Flags::STALE))
+        .docs(Group::Scripting, "5.0.0", "Lists the subcommands."),
+];
+
+const fn about(name: &'static str, arity: i32, command: ScriptCommand) -> Spec {
+    scripting(Spec::node(name, arity, NodeCommand::Script(command))).flags(Flags::NOSCRIPT)
+}
+
+pub(crate) const fn scripting(spec: Spec) -> Spec {
+    spec.categories(Categories::SCRIPTING)
+}
+
+/// How many keys a request has, as a client may say it.
+pub(crate) fn check_count(name: &str, args: Args<'_>) -> Result<usize, Refusal> {
+    let no_number = if name.starts_with("fcall") {
+        NO_COUNT
+    } else {
+        NOT_AN_INTEGER
+    };
+    let count = parse_integer(args.get(2)).ok_or(no_number)?;
+    let count = usize::try_from(count).map_err(|_| NEGATIVE)?;
+    match count > args.len() - 3 {
+        true => Err(TOO_FEW),
+        false => Ok(count),
+    }
+}
+
+/// The same for a request whose keys have their names.
+pub(super) fn check_named(name: &str, args: Args<'_>) -> Result<(), Refusal> {
+    match parse_integer(args.get(2)) {
+        Some(count @ ..0) if count > -i64::from(DATABASES) => Ok(()),
+        _ => check_count(name, args).map(drop),
+    }
+}
+
+fn resolve_eval(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    if without_rights(args.get(1)).len() > SCRIPT_TEXT_BYTES_MAX {
+        return Err(TOO_LONG);
+    }
+    check_named("eval", args)?;
+    out.begin(EVAL, args.len() - 1).arguments(args, 1);
+    Ok(())
+}
+
+/// Takes a request apart, from its script on.
+pub(crate) fn asked<'a>(
+    keyspace: &Keyspace,
+    mut args: impl Iterator<Item = &'a [u8]>,
+) -> Asked<'a> {
+    let word = args.next().unwrap_or_default();
+    let (rights, text) = match keyspace.follows(Rule::Users) {
+        true => carried::split(word),
+        false => (None, word),
+    };
+    let count = args.next().and_then(parse_integer).unwrap_or(0);
+    let names: Vec<&[u8]> = args
+        .by_ref()
+        .take(usize::try_from(count).unwrap_or(0))
+        .collect();
+    let database = match names.first() {
+        Some(name) => database_of(name),
+        None => count.min(0).unsigned_abs() as u8,
+    };
+    Asked {
+        text,
+        rights,
+        function: None,
+        names,
+        arguments: args.collect(),
+        database,
+    }
+}
+
+fn apply_eval(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let asked = asked(keyspace, args.iter());
+    script::run(Access::Everything(keyspace), &asked, replies);
+}
+
+fn eval_to_read(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let asked = asked(keyspace, args.iter().skip(1));
+    if asked.text.len() > SCRIPT_TEXT_BYTES_MAX {
+        return TOO_LONG.reply(replies);
+    }
+    match parse_integer(args.get(2)) {
+        Some(..0) => {}
+        _ => {
+            if let Err(refusal) = check_count("eval_ro", args) {
+                return refusal.reply(replies);
+            }
+        }
+    }
+    script::run(Access::Reads(keyspace), &asked, replies);
+}

@@ -1,0 +1,417 @@
+//! COMMAND: the table, told to clients. They place keys, choose replicas and print help by it.
+
+use kvorum_resp::{Args, Replies};
+
+use crate::command::{keys_of, table};
+use crate::glob;
+use crate::refusal::{Refusal, SYNTAX};
+use crate::spec::{Categories, Flags, Group, Keys, Spec};
+
+const ANY_ORDER: &[&str] = &["nondeterministic_output_order"];
+const LOADING_STALE: Flags = Flags::LOADING.with(Flags::STALE);
+
+/// The commands.
+pub(crate) const SPECS: &[Spec] = &[command("command", -1, all)
+    .tips(ANY_ORDER)
+    .docs(Group::Server, "2.8.13", "Tells of all commands.")
+    .complexity("O(N) in the number of commands")
+    .subcommands(COMMAND)];
+
+const COMMAND: &[Spec] = &[
+    command("command|count", 2, count).docs(Group::Server, "2.8.13", "Counts the commands."),
+    command("command|docs", -2, docs).tips(ANY_ORDER).docs(
+        Group::Server,
+        "7.0.0",
+        "Tells what commands are for.",
+    ),
+    command("command|getkeys", -3, getkeys).docs(
+        Group::Server,
+        "2.8.13",
+        "Finds the keys in a request.",
+    ),
+    command("command|getkeysandflags", -3, getkeysandflags).docs(
+        Group::Server,
+        "7.0.0",
+        "Finds the keys in a request, and what happens to them.",
+    ),
+    command("command|help", 2, help).docs(Group::Server, "5.0.0", "Lists the subcommands."),
+    command("command|info", -2, info).tips(ANY_ORDER).docs(
+        Group::Server,
+        "2.8.13",
+        "Tells of some commands.",
+    ),
+    command("command|list", -2, list).tips(ANY_ORDER).docs(
+        Group::Server,
+        "7.0.0",
+        "Lists the names of commands.",
+    ),
+];
+
+const fn command(name: &'static str, arity: i32, run: crate::spec::Pure) -> Spec {
+    Spec::pure(name, arity, run)
+        .flags(LOADING_STALE)
+        .categories(Categories::CONNECTION)
+}
+
+fn all(_: Args<'_>, replies: &mut Replies<'_>) {
+    replies.array(table::count());
+    for spec in table::all() {
+        describe(spec, replies);
+    }
+}
+
+fn count(_: Args<'_>, replies: &mut Replies<'_>) {
+    replies.integer(table::count() as i64);
+}
+
+fn info(args: Args<'_>, replies: &mut Replies<'_>) {
+    if args.len() == 2 {
+        return all(args, replies);
+    }
+    replies.array(args.len() - 2);
+    for name in args.iter().skip(2) {
+        match table::by_full_name(name) {
+            Some(spec) => describe(spec, replies),
+            None => replies.null(),
+        }
+    }
+}
+
+/// One command, in the ten parts of Redis 7.
+fn describe(spec: &Spec, replies: &mut Replies<'_>) {
+    let (first, last, step) = match spec.keys {
+        Keys::Range { first, last, step } => (first, last, step),
+        // Only one is at a fixed place.
+        Keys::Counted {
+            has_target: true, ..
+        }
+        | Keys::Storing { .. } => (1, 1, 1),
+        Keys::None
+        | Keys::Counted { .. }
+        | Keys::Wrapped { .. }
+        | Keys::Transaction
+        | Keys::Burst
+        | Keys::Streams { .. } => (0, 0, 0),
+    };
+    replies.array(10);
+    replies.bulk(spec.name.as_bytes());
+    replies.integer(i64::from(spec.arity));
+    names(spec.flags.names(), replies);
+    replies.integer(i64::from(first));
+    replies.integer(i64::from(last));
+    replies.integer(i64::from(step));
+    names(spec.all_categories().names(), replies);
+    replies.set(spec.tips.len());
+    for tip in spec.tips {
+        replies.bulk(tip.as_bytes());
+    }
+    describe_keys(spec, replies);
+    if spec.subcommands.is_empty() {
+        replies.set(0);
+    } else {
+        replies.array(spec.subcommands.len());
+        for subcommand in spec.subcommands {
+            describe(subcommand, replies);
+        }
+    }
+}
+
+fn names(names: impl Iterator<Item = &'static str> + Clone, replies: &mut Replies<'_>) {
+    replies.set(names.clone().count());
+    for name in names {
+        replies.simple(name);
+    }
+}
+
+/// Where some of a command's keys are, seen from their first one or from their number.
+#[derive(Clone, Copy)]
+enum Found {
+    /// The last one, and the distance of two; a negative last counts from the end.
+    Range {
+        last: i32,
+        step: i32,
+    },
+    /// The first of them is their number; they have this distance.
+    Counted(i32),
+    /// Half of what is behind a word that is looked for.
+    Halved,
+    /// Behind this word.
+    Behind(&'static str),
+    Unknown,
+}
+
+/// The key specifications. The first key has one of its own if something else is done with it.
+fn describe_keys(spec: &Spec, replies: &mut Replies<'_>) {
+    let one = Found::Range { last: 0, step: 1 };
+    let begin = match spec.keys {
+        Keys::Range { first, .. } => first,
+        _ => 1,
+    };
+    let rest = match spec.keys {
+        Keys::None => return replies.set(0),
+        Keys::Range { first, last, step } if spec.first_access.is_empty() => {
+            let last = if last < 0 { last } else { last - first };
+            (first, Found::Range { last, step })
+        }
+        Keys::Range { first, last, step } => {
+            let first = first + step;
+            let last = if last < 0 { last } else { last - first };
+            (first, Found::Range { last, step })
+        }
+        Keys::Counted { at, step, .. } => (at as i32, Found::Counted(step as i32)),
+        Keys::Streams { from } => (from, Found::Halved),
+        // Its second key is among the hints.
+        Keys::Storing { .. } => (1, one),
+        Keys::Wrapped { .. } | Keys::Transaction | Keys::Burst => (0, Found::Unknown),
+    };
+    let has_first = !spec.first_access.is_empty();
+    let has_rest = !matches!(spec.keys, Keys::Storing { .. });
+    replies.set(usize::from(has_first) + usize::from(has_rest) + spec.hints.len());
+    if has_first {
+        describe_part((spec.first_access, ""), (begin, one), replies);
+    }
+    if has_rest {
+        describe_part((spec.access, spec.access_notes), rest, replies);
+    }
+    for hint in spec.hints {
+        let found = hint.behind.map(|(word, from)| (from, Found::Behind(word)));
+        let found = found.unwrap_or((0, Found::Unknown));
+        describe_part((hint.access, hint.notes), found, replies);
+    }
+}
+
+fn describe_part(
+    (access, notes): (&[&'static str], &str),
+    (first, found): (i32, Found),
+    replies: &mut Replies<'_>,
+) {
+    let field = |replies: &mut Replies<'_>, name: &str, value: i32| {
+        replies.bulk(name.as_bytes());
+        replies.integer(i64::from(value));
+    };
+    let typed = |replies: &mut Replies<'_>, name: &str, fields: usize| {
+        replies.map(2);
+        replies.bulk(b"type");
+        replies.bulk(name.as_bytes());
+        replies.bulk(b"spec");
+        replies.map(fields);
+    };
+    replies.map(3 + usize::from(!notes.is_empty()));
+    if !notes.is_empty() {
+        replies.bulk(b"notes");
+        replies.bulk(notes.as_bytes());
+    }
+    replies.bulk(b"flags");
+    names(access.iter().copied(), replies);
+    replies.bulk(b"begin_search");
+    match found {
+        Found::Unknown => typed(replies, "unknown", 0),
+        Found::Halved | Found::Behind(_) => {
+            let word = match found {
+                Found::Behind(word) => word,
+                _ => "STREAMS",
+            };
+            typed(replies, "keyword", 2);
+            replies.bulk(b"keyword");
+            replies.bulk(word.as_bytes());
+            field(replies, "startfrom", first);
+        }
+        Found::Range { .. } | Found::Counted(_) => {
+            typed(replies, "index", 1);
+            field(replies, "index", first);
+        }
+    }
+    replies.bulk(b"find_keys");
+    match found {
+        Found::Unknown => typed(replies, "unknown", 0),
+        Found::Range { .. } | Found::Behind(_) => {
+            let (last, step) = match found {
+                Found::Range { last, step } => (last, step),
+                _ => (0, 1),
+            };
+            typed(replies, "range", 3);
+            field(replies, "lastkey", last);
+            field(replies, "keystep", step);
+            field(replies, "limit", 0);
+        }
+        Found::Halved => {
+            typed(replies, "range", 3);
+            field(replies, "lastkey", -1);
+            field(replies, "keystep", 1);
+            field(replies, "limit", 2);
+        }
+        Found::Counted(step) => {
+            typed(replies, "keynum", 3);
+            field(replies, "keynumidx", 0);
+            field(replies, "firstkey", 1);
+            field(replies, "keystep", step);
+        }
+    }
+}
+
+fn docs(args: Args<'_>, replies: &mut Replies<'_>) {
+    if args.len() == 2 {
+        replies.map(table::count());
+        for spec in table::all() {
+            document(spec, replies);
+        }
+        return;
+    }
+    let known: Vec<&Spec> = args
+        .iter()
+        .skip(2)
+        .filter_map(table::by_full_name)
+        .collect();
+    replies.map(known.len());
+    for spec in known {
+        document(spec, replies);
+    }
+}
+
+fn document(spec: &Spec, replies: &mut Replies<'_>) {
+    replies.bulk(spec.name.as_bytes());
+    let subcommands = usize::from(!spec.subcommands.is_empty());
+    let deprecated = if spec.deprecated.is_some() { 3 } else { 0 };
+    replies.map(4 + deprecated + subcommands);
+    for (title, text) in [
+        ("summary", spec.summary),
+        ("since", spec.since),
+        ("group", spec.group.name()),
+        ("complexity", spec.complexity),
+    ] {
+        replies.bulk(title.as_bytes());
+        replies.bulk(text.as_bytes());
+    }
+    if let Some((since, replaced_by)) = spec.deprecated {
+        replies.bulk(b"doc_flags");
+        names(std::iter::once("deprecated"), replies);
+        replies.bulk(b"deprecated_since");
+        replies.bulk(since.as_bytes());
+        replies.bulk(b"replaced_by");
+        replies.bulk(replaced_by.as_bytes());
+    }
+    if !spec.subcommands.is_empty() {
+        replies.bulk(b"subcommands");
+        replies.map(spec.subcommands.len());
+        for subcommand in spec.subcommands {
+            document(subcommand, replies);
+        }
+    }
+}
+
+/// COMMAND LIST [FILTERBY (MODULE name | ACLCAT category | PATTERN pattern)].
+fn list(args: Args<'_>, replies: &mut Replies<'_>) {
+    let wanted: Vec<&'static str> = match args.len() {
+        2 => table::with_subcommands().map(|spec| spec.name).collect(),
+        5 if args.get(2).eq_ignore_ascii_case(b"filterby") => {
+            match filtered(args.get(3), args.get(4)) {
+                Some(names) => names,
+                None => return SYNTAX.reply(replies),
+            }
+        }
+        _ => return SYNTAX.reply(replies),
+    };
+    replies.array(wanted.len());
+    for name in wanted {
+        replies.bulk(name.as_bytes());
+    }
+}
+
+/// The names, subcommands' among them, that a filter leaves; `None` if there is no such filter.
+fn filtered(filter: &[u8], value: &[u8]) -> Option<Vec<&'static str>> {
+    let is = |name: &[u8]| filter.eq_ignore_ascii_case(name);
+    let every = table::with_subcommands();
+    if is(b"module") {
+        Some(Vec::new())
+    } else if is(b"pattern") {
+        Some(
+            every
+                .filter(|spec| glob::matches_ignoring_case(value, spec.name.as_bytes()))
+                .map(|spec| spec.name)
+                .collect(),
+        )
+    } else if is(b"aclcat") {
+        let in_category = |spec: &&Spec| {
+            spec.all_categories()
+                .names()
+                .any(|name| name.as_bytes()[1..].eq_ignore_ascii_case(value))
+        };
+        Some(every.filter(in_category).map(|spec| spec.name).collect())
+    } else {
+        None
+    }
+}
+
+fn getkeys(args: Args<'_>, replies: &mut Replies<'_>) {
+    match keys_in(args) {
+        Err(refusal) => refusal.reply(replies),
+        Ok((_, keys)) => {
+            replies.array(keys.len());
+            for key in keys {
+                replies.bulk(key);
+            }
+        }
+    }
+}
+
+fn getkeysandflags(args: Args<'_>, replies: &mut Replies<'_>) {
+    match keys_in(args) {
+        Err(refusal) => refusal.reply(replies),
+        Ok((spec, keys)) => {
+            replies.array(keys.len());
+            for (at, key) in keys.into_iter().enumerate() {
+                replies.array(2);
+                replies.bulk(key);
+                let access = access_of(spec, at, args.skip(2));
+                names(access.iter().copied(), replies);
+            }
+        }
+    }
+}
+
+/// What this very request does with its key at this place. SET reads the old value only if it is asked to
+/// tell it, and BITFIELD may only read.
+pub(crate) fn access_of(spec: &Spec, at: usize, request: Args<'_>) -> &'static [&'static str] {
+    if at == 0 && !spec.first_access.is_empty() {
+        return spec.first_access;
+    }
+    if !spec.access.contains(&"variable_flags") {
+        return spec.access;
+    }
+    let has = |from: usize, word: &[u8]| {
+        let mut options = request.iter().skip(from);
+        options.any(|option| option.eq_ignore_ascii_case(word))
+    };
+    match spec.name {
+        "bitfield" if !has(2, b"set") && !has(2, b"incrby") => &["RO", "access"],
+        "set" if !has(3, b"get") => &["OW", "update"],
+        _ => &["RW", "access", "update"],
+    }
+}
+
+/// The keys of the request behind the first two arguments.
+fn keys_in(args: Args<'_>) -> Result<(&'static Spec, Vec<&[u8]>), Refusal> {
+    let request = args.skip(2);
+    let spec = table::of_request(request).ok_or(Refusal::new("ERR Invalid command specified"))?;
+    if spec.keys == Keys::None {
+        return Err(Refusal::new("ERR The command has no key arguments"));
+    }
+    if !spec.takes(request.len()) {
+        return Err(Refusal::new(
+            "ERR Invalid number of arguments specified for command",
+        ));
+    }
+    let keys: Vec<&[u8]> = keys_of(spec, request).collect();
+    if keys.is_empty() && !spec.flags.has(Flags::NO_MANDATORY_KEYS) {
+        return Err(Refusal::new("ERR Invalid arguments specified for command"));
+    }
+    Ok((spec, keys))
+}
+
+/// `<CONTAINER> HELP`.
+pub(crate) fn help(args: Args<'_>, replies: &mut Replies<'_>) {
+    match table::lookup(args.get(0)) {
+        Some(container) => container.help(replies),
+        None => SYNTAX.reply(replies),
+    }
+}

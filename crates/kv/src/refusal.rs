@@ -1,0 +1,173 @@
+//! The error replies of commands, in Redis's own words: clients compare them.
+
+use std::borrow::Cow;
+
+use kvorum_keyspace::{Keyspace, Limit};
+use kvorum_resp::{Args, Replies};
+
+use crate::limits::{self, KEY_BYTES_MAX};
+
+/// The first words of refusals of nodes after which a request may succeed elsewhere or later. They are sent
+/// only for what certainly did not happen, so no command and no script may begin an error like that.
+pub const NOT_DONE: [&[u8]; 8] = [
+    b"TRYAGAIN",
+    b"CLUSTERDOWN",
+    b"LOADING",
+    b"MASTERDOWN",
+    b"READONLY",
+    b"NOREPLICAS",
+    b"ASK",
+    b"NOAUTH",
+];
+
+/// Said to a connection that is one too many.
+pub const TOO_MANY_CLIENTS: &[u8] = b"ERR max number of clients reached";
+
+/// Whether an error is one by which a node tells what became of a request, or where to send it.
+pub(crate) fn is_of_nodes(text: &[u8]) -> bool {
+    let word = text.split(|byte| *byte == b' ').next().unwrap_or_default();
+    let is_word = NOT_DONE.contains(&word) || matches!(word, b"MOVED" | b"UNKNOWN");
+    is_word || text.starts_with(TOO_MANY_CLIENTS)
+}
+
+/// A request that is refused before it did anything: the full text of its error reply.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Refusal(Cow<'static, [u8]>);
+
+pub(crate) const SYNTAX: Refusal = fixed("ERR syntax error");
+pub(crate) const NOT_AN_INTEGER: Refusal = fixed("ERR value is not an integer or out of range");
+pub(crate) const NOT_A_FLOAT: Refusal = fixed("ERR value is not a valid float");
+pub(crate) const OVERFLOW: Refusal = fixed("ERR increment or decrement would overflow");
+pub(crate) const DECREMENT_OVERFLOW: Refusal = fixed("ERR decrement would overflow");
+pub(crate) const NAN_OR_INFINITY: Refusal = fixed("ERR increment would produce NaN or Infinity");
+pub(crate) const STRING_TOO_LONG: Refusal =
+    fixed("ERR string exceeds maximum allowed size (proto-max-bulk-len)");
+pub(crate) const OFFSET_OUT_OF_RANGE: Refusal = fixed("ERR offset is out of range");
+pub(crate) const MUST_BE_POSITIVE: Refusal = fixed("ERR value is out of range, must be positive");
+pub(crate) const NOT_A_LONG: Refusal = fixed(
+    "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
+);
+pub(crate) const OUT_OF_RANGE: Refusal = fixed("ERR value is out of range");
+pub(crate) const INVALID_CURSOR: Refusal = fixed("ERR invalid cursor");
+pub(crate) const SLOW_PATTERN: Refusal =
+    fixed("ERR this pattern takes too long: with a smaller COUNT or fewer stars it may do");
+pub(crate) const OUT_OF_MEMORY: Refusal = fixed(limits::OUT_OF_MEMORY);
+pub(crate) const WRONG_TYPE: Refusal =
+    fixed("WRONGTYPE Operation against a key holding the wrong kind of value");
+
+pub(crate) const fn fixed(text: &'static str) -> Refusal {
+    Refusal(Cow::Borrowed(text.as_bytes()))
+}
+
+impl From<Refusal> for Vec<u8> {
+    fn from(refusal: Refusal) -> Self {
+        refusal.0.into_owned()
+    }
+}
+
+impl Refusal {
+    pub(crate) fn new(text: impl Into<Vec<u8>>) -> Self {
+        Self(Cow::Owned(text.into()))
+    }
+
+    /// The text, prefix included, without line ends of the protocol; may quote the request's bytes.
+    #[must_use]
+    pub fn text(&self) -> &[u8] {
+        &self.0
+    }
+
+    /// Redis would have run the command, so a guarded step does not go on without it.
+    pub(crate) fn stopping(self, keyspace: &Keyspace) -> Self {
+        keyspace.exceeds(Limit::Fixed(
+            String::from_utf8_lossy(self.text()).into_owned(),
+        ));
+        self
+    }
+
+    /// Writes it as a reply.
+    pub fn reply(&self, replies: &mut Replies<'_>) {
+        replies.error_bytes(&self.0);
+    }
+}
+
+/// How much of a name, and of all arguments together, an error repeats.
+const SHOWN_BYTES_MAX: usize = 128;
+
+/// What Redis repeats of a request in an error: it prints C strings, so nothing from a zero byte on.
+#[must_use]
+pub fn printed(bytes: &[u8]) -> &[u8] {
+    bytes.split(|byte| *byte == 0).next().unwrap_or_default()
+}
+
+fn cut(bytes: &[u8], bytes_max: usize) -> &[u8] {
+    let bytes = printed(bytes);
+    &bytes[..bytes.len().min(bytes_max)]
+}
+
+/// What an error repeats of a name that a client sent, cut at 128 bytes.
+pub(crate) fn shown(name: &[u8]) -> &[u8] {
+    cut(name, SHOWN_BYTES_MAX)
+}
+
+/// The command is not in the table: its name and first arguments, each part cut at 128 bytes. Clients know
+/// what a server lacks by these words, so the reason for a command of Redis comes behind them.
+pub(crate) fn unknown_command(args: Args<'_>, reason: Option<&str>) -> Refusal {
+    let mut shown = Vec::new();
+    for argument in args.iter().skip(1) {
+        if shown.len() >= SHOWN_BYTES_MAX {
+            break;
+        }
+        let room = SHOWN_BYTES_MAX - shown.len();
+        shown.push(b'\'');
+        shown.extend(cut(argument, room));
+        shown.extend_from_slice(b"' ");
+    }
+    let mut text = b"ERR unknown command '".to_vec();
+    text.extend(cut(args.get(0), SHOWN_BYTES_MAX));
+    text.extend_from_slice(b"', with args beginning with: ");
+    text.extend(shown);
+    if let Some(reason) = reason {
+        text.extend_from_slice(b"(kvorum: ");
+        text.extend_from_slice(reason.as_bytes());
+        text.push(b')');
+    }
+    Refusal::new(text)
+}
+
+pub(crate) fn unknown_subcommand(container: &str, given: &[u8]) -> Refusal {
+    let mut text = b"ERR unknown subcommand '".to_vec();
+    text.extend_from_slice(cut(given, SHOWN_BYTES_MAX));
+    text.extend_from_slice(b"'. Try ");
+    text.extend(container.to_ascii_uppercase().bytes());
+    text.extend_from_slice(b" HELP.");
+    Refusal::new(text)
+}
+
+/// A subcommand with as many arguments as its arity allows, and more than it takes.
+#[must_use]
+pub fn wrong_subcommand(args: Args<'_>) -> Refusal {
+    wrong_subcommand_of(&printed(args.get(0)).to_ascii_uppercase(), args.get(1))
+}
+
+/// The same of a container that is known: in the log a request has no name.
+pub(crate) fn wrong_subcommand_of(container: &[u8], given: &[u8]) -> Refusal {
+    let begin = b"ERR unknown subcommand or wrong number of arguments for '";
+    let given = cut(given, SHOWN_BYTES_MAX);
+    Refusal::new([&begin[..], given, b"'. Try ", container, b" HELP."].concat())
+}
+
+pub(crate) fn wrong_arity(name: &str) -> Refusal {
+    Refusal::new(format!(
+        "ERR wrong number of arguments for '{name}' command"
+    ))
+}
+
+pub(crate) fn invalid_expire(name: &str) -> Refusal {
+    Refusal::new(format!("ERR invalid expire time in '{name}' command"))
+}
+
+pub(crate) fn key_too_long() -> Refusal {
+    Refusal::new(format!(
+        "ERR a key is longer than the allowed {KEY_BYTES_MAX} bytes"
+    ))
+}

@@ -1,0 +1,222 @@
+//! Key specifications: where the keys of a command stand among its arguments.
+//!
+//! Positions count from the command's name. A logged write has no name, so for it `name` is 1, else 0.
+
+use std::ops::Range;
+
+use kvorum_resp::Args;
+use kvorum_resp::number::parse_integer;
+
+use crate::encode::Decoded;
+
+/// Where a command's keys are among its arguments.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Keys {
+    /// Nowhere.
+    None,
+    /// From one position to another, every so many; a negative last counts from the end.
+    Range {
+        /// The first key's position; the name has 0.
+        first: i32,
+        /// The last key's position.
+        last: i32,
+        /// The distance between two keys.
+        step: i32,
+    },
+    /// Those of the command that it wraps, which begins at this position.
+    Wrapped {
+        /// The position of the wrapped command's name.
+        at: usize,
+    },
+    /// So many as the argument at this position says, behind it.
+    Counted {
+        /// The position of their number.
+        at: usize,
+        /// Whether argument 1 is a key too: where the result goes.
+        has_target: bool,
+        /// The distance between two of them.
+        step: usize,
+    },
+    /// Argument 1, and the one behind the last option that names where the result goes.
+    Storing {
+        /// The position from which on there are options.
+        from: usize,
+        /// The options that have arguments, in lower case, and how many; those that begin with `store` name
+        /// the key.
+        options: &'static [(&'static str, usize)],
+    },
+    /// Those that a transaction watches, and those of the commands in it.
+    Transaction,
+    /// Those of the members of a burst.
+    Burst,
+    /// The first half of what is behind the word STREAMS.
+    Streams {
+        /// From which argument on clients may look for the word.
+        from: i32,
+    },
+}
+
+/// The number of keys is argument 1, and they follow.
+pub(crate) const COUNTED_KEYS: Keys = Keys::Counted {
+    at: 1,
+    has_target: false,
+    step: 1,
+};
+/// The same behind a key that takes the result.
+pub(crate) const TARGET_AND_COUNTED_KEYS: Keys = Keys::Counted {
+    at: 2,
+    has_target: true,
+    step: 1,
+};
+/// The first two arguments are keys.
+pub(crate) const TWO_KEYS: Keys = Keys::Range {
+    first: 1,
+    last: 2,
+    step: 1,
+};
+/// The key is argument 1.
+pub(crate) const ONE_KEY: Keys = Keys::Range {
+    first: 1,
+    last: 1,
+    step: 1,
+};
+/// The key is argument 2, behind a subcommand.
+pub(crate) const SECOND_KEY: Keys = Keys::Range {
+    first: 2,
+    last: 2,
+    step: 1,
+};
+/// All arguments are keys.
+pub(crate) const ALL_KEYS: Keys = Keys::Range {
+    first: 1,
+    last: -1,
+    step: 1,
+};
+/// Keys and values take turns.
+pub(crate) const KEYS_AND_VALUES: Keys = Keys::Range {
+    first: 1,
+    last: -1,
+    step: 2,
+};
+
+impl Keys {
+    /// The positions of the keys in a request that contains no other command.
+    pub(crate) fn positions(self, args: Args<'_>) -> impl Iterator<Item = usize> {
+        let (next, end, step) = range_of(self, args.len(), 0);
+        let told = told(self, args.len(), 0, move |at| args.get(at));
+        (next..end).step_by(step).chain(told)
+    }
+}
+
+impl<'a> Decoded<'a> {
+    /// The keys among the arguments, for as long as the bytes live.
+    pub(crate) fn keys(&self, keys: Keys, name: i32) -> impl Iterator<Item = &'a [u8]> {
+        let (next, end, step) = range_of(keys, self.args().len(), name);
+        let told = told(keys, self.args().len(), name, |at| self.argument(at));
+        let positions = (next.min(end)..end).step_by(step).chain(told);
+        positions.map(|at| self.argument(at))
+    }
+}
+
+/// The positions of the keys among so many arguments: the first, the one behind the last, and the distance.
+#[inline]
+pub(crate) fn range_of(keys: Keys, len: usize, name: i32) -> (usize, usize, usize) {
+    let (first, last, step) = match keys {
+        Keys::Range { first, last, step } => (first, last, step),
+        Keys::Storing { .. } => (1, 1, 1),
+        _ => return (0, 0, 1),
+    };
+    let len = len as i32;
+    let last = if last < 0 { len + last } else { last - name };
+    let end = (last + 1).clamp(0, len) as usize;
+    ((first - name) as usize, end, step as usize)
+}
+
+/// The positions of keys that the arguments themselves tell, among so many: none if they are wrong, which the
+/// command refuses; and the one that a result goes to.
+pub(crate) fn told<'a>(
+    keys: Keys,
+    len: usize,
+    name: i32,
+    word: impl Fn(usize) -> &'a [u8],
+) -> impl DoubleEndedIterator<Item = usize> {
+    let (mut target, mut rest, mut distance) = (0..0, 0..0, 1);
+    if let Keys::Streams { .. } = keys {
+        rest = keys_at(1 - name as usize, len, &word);
+    }
+    if let Keys::Counted {
+        at,
+        has_target,
+        step,
+    } = keys
+    {
+        let at = at - name as usize;
+        let count = (at < len).then(|| parse_integer(word(at))).flatten();
+        let count = count.and_then(|count| usize::try_from(count).ok());
+        if let Some(count) = count.filter(|count| count.saturating_mul(step) < len - at) {
+            let first = 1 - name as usize;
+            target = first..first + usize::from(has_target);
+            (rest, distance) = (at + 1..at + 1 + count * step, step);
+        }
+    }
+    if let Some(at) = stored_at(keys, len, name, word) {
+        rest = at..at + 1;
+    }
+    target.chain(rest.step_by(distance))
+}
+
+/// The position of the key that an option names for the result. The last one counts.
+fn stored_at<'a>(
+    keys: Keys,
+    len: usize,
+    name: i32,
+    word: impl Fn(usize) -> &'a [u8],
+) -> Option<usize> {
+    let Keys::Storing { from, options } = keys else {
+        return None;
+    };
+    let (mut at, mut stored) = (from - name as usize, None);
+    while at < len {
+        let mut known = options.iter();
+        let option = known.find(|(name, _)| word(at).eq_ignore_ascii_case(name.as_bytes()));
+        at += 1;
+        if let Some((name, count)) = option {
+            if name.starts_with("store") && at < len {
+                stored = Some(at);
+            }
+            at += count;
+        }
+    }
+    stored
+}
+
+/// The key that a logged command is to keep its result under: the same that was found before it was logged.
+pub(crate) fn stored_key(keys: Keys, args: Args<'_>) -> Option<&[u8]> {
+    stored_at(keys, args.len(), 1, |at| args.get(at)).map(|at| args.get(at))
+}
+
+/// The positions of the keys among so many arguments, of which the first options are at `at`.
+pub(crate) fn keys_at<'a>(
+    mut at: usize,
+    len: usize,
+    word: &impl Fn(usize) -> &'a [u8],
+) -> Range<usize> {
+    while at < len {
+        let option = word(at);
+        at += words_of(option);
+        if option.eq_ignore_ascii_case(b"streams") {
+            return at..at + (len - at) / 2;
+        }
+    }
+    0..0
+}
+
+/// How many words an option has, itself included. CLAIM and its number pass as two options, so that the keys
+/// of a request are the same at every level.
+pub(crate) fn words_of(option: &[u8]) -> usize {
+    match option.to_ascii_lowercase().as_slice() {
+        b"group" => 3,
+        b"block" | b"kvorum.block" | b"count" => 2,
+        _ => 1,
+    }
+}

@@ -1,0 +1,217 @@
+//! What a blocking command waits for in each of its keys, and how it splits by key.
+//!
+//! The *place* of a key is its position among the keys that the command waits for.
+
+use kvorum_keyspace::collection::Kind;
+use kvorum_keyspace::collection::stream::Id;
+use kvorum_keyspace::{Keyspace, ValueRef};
+use kvorum_resp::{Args, ArgsBuf};
+
+use crate::spec::keys::keys_at;
+use crate::spec::{ALL_KEYS, Flags, Group, Keys, Spec};
+use crate::types::lists::taken_of;
+use crate::types::streams::waiting as streams;
+
+/// Stands among the reads of a shard for a blocked client's look at some keys. The front end answers it.
+pub static LOOK: Spec = Spec::read(0, "kvorum.look", -2, |_, _, replies| replies.null_array())
+    .keys(ALL_KEYS, &[])
+    .flags(Flags::FAST);
+
+/// What a client waits for in one key. Clients with equal demands compete for the same elements.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Demand {
+    /// An element of a list.
+    List,
+    /// A member of a sorted set.
+    SortedSet,
+    /// An entry of a stream that the consumer group of this name has not read.
+    UnreadBy(Vec<u8>),
+    /// An entry of a stream after this id; `None` while the id is `$` or `+`.
+    After(Option<Id>),
+}
+
+impl Demand {
+    /// How many elements a key has for this demand; `u64::MAX` if it can answer any number of clients.
+    /// `None` if it holds another type, for which no client is woken.
+    #[must_use]
+    pub fn supply(&self, keyspace: &Keyspace, key: &[u8]) -> Option<u64> {
+        let kind = match self {
+            Self::List => Kind::List,
+            Self::SortedSet => Kind::SortedSet,
+            Self::UnreadBy(group) => return Some(streams::unread(keyspace, key, group)),
+            Self::After(id) => return streams::supply_after(keyspace, key, *id),
+        };
+        match keyspace
+            .found(keyspace.locate(key))
+            .map(|found| found.value)
+        {
+            None => Some(0),
+            Some(ValueRef::Collection(found)) if found.kind() == kind => Some(found.len()),
+            Some(_) => None,
+        }
+    }
+}
+
+/// What a blocking command would find in its keys.
+#[derive(Default, Debug)]
+pub struct Preview {
+    /// The supply of each key, by place; `None` where the command would fail.
+    pub supplies: Vec<Option<u64>>,
+    /// Whether XREADGROUP has work even without new entries: pending entries, or a consumer to record.
+    pub must_run: bool,
+    /// The id that XREAD's `$` stands for, by place.
+    pub pins: Vec<(usize, String)>,
+}
+
+/// A blocking command whose arguments [`crate::waits_ms`] has accepted.
+#[derive(Clone, Copy, Debug)]
+pub struct Blocked<'a> {
+    /// The command.
+    pub spec: &'static Spec,
+    /// Its words.
+    pub args: Args<'a>,
+}
+
+impl<'a> Blocked<'a> {
+    /// Whether it answers from all of its keys, as readers of streams do. A pop uses the first with elements.
+    #[must_use]
+    pub fn reads_all_keys(self) -> bool {
+        self.spec.group == Group::Stream
+    }
+
+    fn has_destination(self) -> bool {
+        matches!(self.spec.name, "blmove" | "brpoplpush")
+    }
+
+    /// The keys that it waits for: all but a destination.
+    pub fn keys(self) -> impl Iterator<Item = &'a [u8]> {
+        let count = if self.has_destination() {
+            1
+        } else {
+            usize::MAX
+        };
+        let positions = self.spec.keys.positions(self.args);
+        positions.take(count).map(move |at| self.args.get(at))
+    }
+
+    /// Its demand on each key, by place.
+    #[must_use]
+    pub fn demands(self) -> Vec<Demand> {
+        match self.spec.group {
+            Group::Stream => streams::demands(self),
+            Group::List => vec![Demand::List; self.keys().count()],
+            _ => vec![Demand::SortedSet; self.keys().count()],
+        }
+    }
+
+    /// How many elements it takes from one key at most.
+    #[must_use]
+    pub fn count(self) -> u64 {
+        match self.spec.keys {
+            Keys::Streams { .. } => streams::count(self),
+            Keys::Counted { at, .. } => {
+                taken_of(self.args.skip(at), |_| Ok(true)).map_or(1, |(.., count)| count)
+            }
+            _ => 1,
+        }
+    }
+
+    /// The same command on the keys at these places only.
+    #[must_use]
+    pub fn narrowed(self, places: &[usize]) -> ArgsBuf {
+        let args = self.args;
+        let from = |first: usize| places.iter().map(move |place| args.get(first + place));
+        let head = |len| args.iter().take(len);
+        match self.spec.keys {
+            _ if self.has_destination() => args.into(),
+            Keys::Streams { .. } => {
+                let keys = keys_at(1, args.len(), &|at| args.get(at));
+                head(keys.start)
+                    .chain(from(keys.start))
+                    .chain(from(keys.end))
+                    .collect()
+            }
+            Keys::Counted { .. } => {
+                let mut words: ArgsBuf = head(2).collect();
+                words.push(places.len().to_string().as_bytes());
+                let options = args.iter().skip(3 + self.keys().count());
+                from(3).chain(options).for_each(|word| words.push(word));
+                words
+            }
+            _ => head(1)
+                .chain(from(1))
+                .chain(args.iter().next_back())
+                .collect(),
+        }
+    }
+
+    /// XREAD with the ids of [`Preview::pins`] in their places.
+    #[must_use]
+    pub fn pinned(self, pins: &[(usize, String)]) -> ArgsBuf {
+        let mut words: Vec<&[u8]> = self.args.iter().collect();
+        let first_id = words.len() - self.keys().count();
+        for (place, id) in pins {
+            words[first_id + place] = id.as_bytes();
+        }
+        words.into_iter().collect()
+    }
+
+    /// What it would find if it ran now.
+    #[must_use]
+    pub fn preview(self, keyspace: &Keyspace) -> Preview {
+        if self.reads_all_keys() {
+            return streams::preview(self, keyspace);
+        }
+        let demands = self.keys().zip(self.demands());
+        Preview {
+            supplies: demands
+                .map(|(key, demand)| demand.supply(keyspace, key))
+                .collect(),
+            ..Preview::default()
+        }
+    }
+
+    /// Whether it would find nothing now, fail at no key, and need no entry of the log.
+    #[must_use]
+    pub fn finds_nothing(self, keyspace: &Keyspace) -> bool {
+        let preview = self.preview(keyspace);
+        !preview.must_run && preview.supplies.iter().all(|supply| *supply == Some(0))
+    }
+
+    /// Notes for XINFO that the consumer of XREADGROUP has asked, although no entry of the log says so.
+    pub fn note_poll(self, keyspace: &Keyspace) {
+        if self.reads_all_keys() {
+            streams::note_poll(self, keyspace);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_narrowed_command_keeps_its_options() {
+        for (whole, narrow, count) in [
+            ("BRPOP a b c 2", "BRPOP a c 2", 1),
+            (
+                "BZMPOP 2 3 a b c MIN COUNT 5",
+                "BZMPOP 2 2 a c MIN COUNT 5",
+                5,
+            ),
+            (
+                "XREAD COUNT 7 BLOCK 0 STREAMS a b c 1 2 3",
+                "XREAD COUNT 7 BLOCK 0 STREAMS a c 1 3",
+                7,
+            ),
+            ("BLMOVE a b LEFT LEFT 0", "BLMOVE a b LEFT LEFT 0", 1),
+        ] {
+            let words: ArgsBuf = whole.split(' ').collect();
+            let args = words.as_args();
+            let spec = crate::find(args).expect("a command");
+            let blocked = Blocked { spec, args };
+            assert_eq!(blocked.narrowed(&[0, 2]), narrow.split(' ').collect());
+            assert_eq!(blocked.count(), count);
+        }
+    }
+}

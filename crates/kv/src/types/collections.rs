@@ -1,0 +1,470 @@
+//! What the commands on hashes, lists, sets and sorted sets share: finding the collection, random members,
+//! and walks.
+//!
+//! A walk's cursor is a member's hash, a place in an order that every replica has. So members that are there
+//! all the time come out exactly once, however the collection grows and shrinks meanwhile, and wherever it
+//! moves. Members of one hash come out together. A small collection comes out whole, as Redis does it, and
+//! so does what a listed one has behind the cursor.
+
+use std::collections::BTreeSet;
+
+use kvorum_base::Prng;
+use kvorum_keyspace::collection::order::hash_in;
+use kvorum_keyspace::collection::{
+    CollectionRef, Element, Finder, HASH_BYTES, Kind, SMALL_ELEMENTS_MAX, score,
+};
+use kvorum_keyspace::{Found, Keyspace, Located, Rule, ValueRef};
+use kvorum_resp::number::{parse_integer, put_double};
+use kvorum_resp::{Args, Replies};
+
+use crate::encode::Encoder;
+use crate::glob;
+use crate::limits::{
+    COMBINED_ELEMENTS_MAX, ELEMENT_UNITS, PASSED_UNITS, PLACE_UNITS, RANDOM_MEMBERS_MAX,
+    SCAN_COUNT_MAX, SORTED_BYTES_MAX,
+};
+use crate::refusal::{
+    INVALID_CURSOR, MUST_BE_POSITIVE, NOT_A_LONG, NOT_AN_INTEGER, OUT_OF_RANGE, Refusal,
+    SLOW_PATTERN, SYNTAX, WRONG_TYPE, fixed,
+};
+
+const TOO_MANY_DRAWS: Refusal = fixed("ERR one request is told at most 16384 random members");
+const _: () = assert!(RANDOM_MEMBERS_MAX == 16_384, "the text says so");
+pub(crate) const TOO_MUCH_AT_ONCE: Refusal = fixed(
+    "ERR these collections have more than 2000000 elements or 128 MiB together: combine fewer at a time",
+);
+pub(super) const TOO_MUCH_REMOVED: Refusal =
+    fixed("ERR more than 2000000 elements cannot be taken out at once: take out a part at a time");
+const _: () = assert!(COMBINED_ELEMENTS_MAX == 2_000_000, "the texts say so");
+const _: () = assert!(SORTED_BYTES_MAX == 128 << 20, "the text says so");
+
+/// The collection of a key that was looked up; without elements if the key is absent. Another type is
+/// answered here, and gives `None`.
+pub(crate) fn held<'a>(
+    found: Option<Found<'a>>,
+    kind: Kind,
+    replies: &mut Replies<'_>,
+) -> Option<CollectionRef<'a>> {
+    match found.map(|found| found.value) {
+        None => Some(CollectionRef::empty(kind)),
+        Some(ValueRef::Collection(collection)) if collection.kind() == kind => Some(collection),
+        Some(_) => {
+            WRONG_TYPE.reply(replies);
+            None
+        }
+    }
+}
+
+/// The same for a read.
+pub(crate) fn look<'a>(
+    keyspace: &'a Keyspace,
+    key: &[u8],
+    kind: Kind,
+    replies: &mut Replies<'_>,
+) -> Option<CollectionRef<'a>> {
+    held(keyspace.get(key), kind, replies)
+}
+
+/// The same for a command that may change it: the key, and how many elements there are.
+pub(super) fn settle<'a>(
+    keyspace: &mut Keyspace,
+    key: &'a [u8],
+    kind: Kind,
+    replies: &mut Replies<'_>,
+) -> Option<(Located<'a>, u64)> {
+    let at = keyspace.locate(key);
+    let len = held(keyspace.settled(at), kind, replies)?.len();
+    Some((at, len))
+}
+
+/// The element of a hash or set that has this member, unless it has ended.
+pub(crate) fn find_member<'a>(
+    keyspace: &Keyspace,
+    finder: &Finder,
+    within: CollectionRef<'a>,
+    member: &[u8],
+) -> Option<Element<'a>> {
+    if keyspace.follows(Rule::MembersInOrder) && within.is_listed() {
+        keyspace.meter().add(within.len() * PASSED_UNITS);
+    }
+    let found = finder.find(within, &keyspace.locator().member(member));
+    found.filter(|element| !element.has_ended(keyspace.expiry_clock()))
+}
+
+/// Encodes a write as it was requested: its arguments are facts already, or Redis looks at the key before
+/// it looks at them.
+pub(crate) fn as_it_is<const OPERATION: u16>(
+    args: Args<'_>,
+    out: &mut Encoder<'_>,
+) -> Result<(), Refusal> {
+    out.begin(OPERATION, args.len() - 1).arguments(args, 1);
+    Ok(())
+}
+
+pub(crate) fn integer(text: &[u8]) -> Result<i64, Refusal> {
+    parse_integer(text).ok_or(NOT_AN_INTEGER)
+}
+
+/// A number of things to be told.
+pub(super) fn amount(text: &[u8]) -> Result<u64, Refusal> {
+    at_least(text, 0, MUST_BE_POSITIVE)
+}
+
+/// A number that is not below another; whatever is wrong with it has one text.
+pub(super) fn at_least(text: &[u8], least: u64, refusal: Refusal) -> Result<u64, Refusal> {
+    let number = parse_integer(text).and_then(|number| u64::try_from(number).ok());
+    number.filter(|number| *number >= least).ok_or(refusal)
+}
+
+/// HDEL and SREM: takes out the named fields or members that are there, and says how many.
+pub(super) fn take_out(
+    keyspace: &mut Keyspace,
+    args: Args<'_>,
+    kind: Kind,
+    replies: &mut Replies<'_>,
+) {
+    let Some((at, len)) = settle(keyspace, args.get(0), kind, replies) else {
+        return;
+    };
+    let removed = if len == 0 {
+        0
+    } else {
+        keyspace.edit_collection(at, kind, |collection| {
+            let members = args.iter().skip(1);
+            members.filter(|member| collection.take_out(member)).count()
+        })
+    };
+    replies.integer(removed as i64);
+}
+
+/// Whether so many elements of so many may be taken out in one step. All of them go at once.
+pub(super) fn may_take_out(keyspace: &Keyspace, taken: u64, len: u64) -> bool {
+    keyspace.permits(taken <= COMBINED_ELEMENTS_MAX || taken == len, 0)
+        && keyspace.has_time_for(taken * PLACE_UNITS)
+}
+
+/// Whether these collections may be combined  in one step.
+pub(super) fn check_work<'a>(
+    keyspace: &Keyspace,
+    collections: impl ExactSizeIterator<Item = CollectionRef<'a>>,
+) -> Result<(), Refusal> {
+    let is_alone = collections.len() == 1;
+    let (elements, bytes) = collections.fold((0, 0), |(elements, bytes), collection| {
+        (
+            elements + collection.len(),
+            bytes + collection.row().bytes(),
+        )
+    });
+    // Long members are compared again and again.
+    let units = if is_alone {
+        elements * ELEMENT_UNITS
+    } else {
+        elements * PLACE_UNITS + bytes
+    };
+    let is_small = elements <= COMBINED_ELEMENTS_MAX && bytes <= SORTED_BYTES_MAX as u64;
+    if !keyspace.permits(is_small, units.max(elements * PLACE_UNITS)) {
+        return Err(TOO_MUCH_AT_ONCE);
+    }
+    keyspace.meter().add(units);
+    Ok(())
+}
+
+/// How a difference is found: by looking for each member of the first set in all others, or, if that takes
+/// longer than to go through the others, in what these have together. A key costs a few bytes of a request,
+/// so there may be very many others.
+pub(super) fn is_looked_for(first: u64, others: impl ExactSizeIterator<Item = u64>) -> bool {
+    first.saturating_mul(others.len() as u64) <= others.sum::<u64>()
+}
+
+/// A number that can change its sign.
+pub(crate) fn signed(text: &[u8]) -> Result<i64, Refusal> {
+    let number = integer(text)?;
+    number.checked_neg().ok_or(NOT_A_LONG)?;
+    Ok(number)
+}
+
+/// What a request for random members asks for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Draws {
+    /// One member, not in a list.
+    One,
+    /// So many different ones, or all.
+    Distinct(u64),
+    /// So many, perhaps repeated.
+    Any(u64),
+}
+
+impl Draws {
+    /// Reads the count behind the key and, where there can be one, the word that asks for what belongs to
+    /// each member; says whether it is there.
+    pub(crate) fn parse(args: Args<'_>, word: Option<&[u8]>) -> Result<(Self, bool), Refusal> {
+        if args.len() == 2 {
+            return Ok((Self::One, false));
+        }
+        if word.is_none() && args.len() > 3 {
+            return Err(SYNTAX);
+        }
+        let count = signed(args.get(2))?;
+        let has_word =
+            args.len() == 4 && word.is_some_and(|word| args.get(3).eq_ignore_ascii_case(word));
+        if args.len() > 3 && !has_word {
+            return Err(SYNTAX);
+        }
+        if has_word && count.unsigned_abs() > i64::MAX.unsigned_abs() / 2 {
+            return Err(OUT_OF_RANGE);
+        }
+        let draws = match count {
+            0.. => Self::Distinct(count.unsigned_abs()),
+            _ => Self::Any(count.unsigned_abs()),
+        };
+        Ok((draws, has_word))
+    }
+
+    /// Places among so many elements. Of an absent key there are none, however many are asked for; else too
+    /// many are answered here, and give `None`.
+    pub(crate) fn places(
+        self,
+        keyspace: &Keyspace,
+        len: u64,
+        prng: &mut Prng,
+        replies: &mut Replies<'_>,
+    ) -> Option<Vec<u64>> {
+        Some(match self {
+            _ if len == 0 => Vec::new(),
+            Self::One => vec![prng.below(len)],
+            Self::Distinct(count) if !keyspace.has_time_for(count.min(len) * PLACE_UNITS) => {
+                Vec::new()
+            }
+            Self::Any(count)
+                if !keyspace.permits(
+                    count <= RANDOM_MEMBERS_MAX,
+                    count.saturating_mul(PLACE_UNITS),
+                ) =>
+            {
+                TOO_MANY_DRAWS.reply(replies);
+                return None;
+            }
+            Self::Any(count) => (0..count).map(|_| prng.below(len)).collect(),
+            Self::Distinct(count) => distinct(len, count.min(len), prng),
+        })
+    }
+}
+
+/// So many different numbers below another, rising (Floyd's way, Bentley 1987).
+pub(super) fn distinct(len: u64, count: u64, prng: &mut Prng) -> Vec<u64> {
+    if count == len {
+        return (0..len).collect();
+    }
+    let mut chosen = BTreeSet::new();
+    for last in len - count..len {
+        let drawn = prng.range(0, last);
+        if !chosen.insert(drawn) {
+            chosen.insert(last);
+        }
+    }
+    chosen.into_iter().collect()
+}
+
+/// The member of an element of a set, or the field of one of a hash.
+pub(crate) fn member_of(element: Element<'_>) -> &[u8] {
+    &element.key[HASH_BYTES..]
+}
+
+/// HSCAN, SSCAN, ZSCAN: the cursor, the collection, then the options, in the order in which Redis looks
+/// at them.
+pub(crate) fn scan(keyspace: &Keyspace, args: Args<'_>, kind: Kind, replies: &mut Replies<'_>) {
+    let cursor = std::str::from_utf8(args.get(2)).ok();
+    let Some(cursor) = cursor.and_then(|digits| digits.parse().ok()) else {
+        return INVALID_CURSOR.reply(replies);
+    };
+    let Some(collection) = look(keyspace, args.get(1), kind, replies) else {
+        return;
+    };
+    let options = if collection.is_empty() {
+        Ok(Options::default())
+    } else {
+        Options::parse(
+            args.skip(3),
+            kind == Kind::Hash && keyspace.follows(Rule::NewerCommands),
+        )
+    };
+    match options {
+        Ok(options) => {
+            let is_listed = keyspace.follows(Rule::MembersInOrder) && collection.is_listed();
+            let looked_at = match is_listed {
+                true => collection.len(),
+                false => options.count.clamp(SMALL_ELEMENTS_MAX, SCAN_COUNT_MAX),
+            };
+            keyspace
+                .meter()
+                .on_elements(looked_at.min(collection.len()));
+            walk((keyspace, collection), is_listed, cursor, &options, replies);
+        }
+        Err(refusal) => refusal.reply(replies),
+    }
+}
+
+struct Options<'a> {
+    pattern: Option<&'a [u8]>,
+    count: u64,
+    /// Whether a field comes with its value.
+    has_values: bool,
+}
+
+impl Default for Options<'_> {
+    fn default() -> Self {
+        Self {
+            pattern: None,
+            count: 10,
+            has_values: true,
+        }
+    }
+}
+
+impl<'a> Options<'a> {
+    fn parse(args: Args<'a>, knows_novalues: bool) -> Result<Self, Refusal> {
+        let mut options = Self::default();
+        let mut rest = args.iter();
+        while let Some(word) = rest.next() {
+            if knows_novalues && word.eq_ignore_ascii_case(b"novalues") {
+                options.has_values = false;
+                continue;
+            }
+            let value = rest.next().ok_or(SYNTAX)?;
+            if word.eq_ignore_ascii_case(b"count") {
+                let count = integer(value)?;
+                options.count = u64::try_from(count)
+                    .ok()
+                    .filter(|count| *count > 0)
+                    .ok_or(SYNTAX)?;
+            } else if word.eq_ignore_ascii_case(b"match") {
+                options.pattern = Some(value);
+            } else {
+                return Err(SYNTAX);
+            }
+        }
+        Ok(options)
+    }
+}
+
+fn walk(
+    (keyspace, collection): (&Keyspace, CollectionRef<'_>),
+    is_listed: bool,
+    cursor: u64,
+    options: &Options<'_>,
+    replies: &mut Replies<'_>,
+) {
+    let is_small = collection.is_small();
+    let is_whole = is_listed || is_small;
+    let by_score = collection.kind() == Kind::SortedSet && is_whole;
+    let row = collection
+        .members()
+        .filter(|_| !by_score)
+        .unwrap_or(collection.row());
+    let from = match u32::try_from(cursor) {
+        _ if is_whole => 0,
+        Ok(hash) => row
+            .search(&hash.to_be_bytes())
+            .unwrap_or_else(|place| place),
+        Err(_) => row.len(),
+    };
+    let count = if is_whole {
+        u64::MAX
+    } else {
+        options.count.min(SCAN_COUNT_MAX)
+    };
+    let (mut next, mut last, mut looked_at) = (0, None, 0);
+    let mut found: Vec<(&[u8], Element<'_>)> = Vec::new();
+    let mut steps = glob::STEPS_AT_ONCE;
+    for element in row.range(from, row.len()) {
+        let hash = if by_score { 0 } else { hash_in(element.key) };
+        if is_listed && u64::from(hash) < cursor && !is_small {
+            // An earlier call told it, when the collection was larger.
+            continue;
+        }
+        if looked_at >= count && last != Some(hash) {
+            next = hash;
+            break;
+        }
+        (looked_at, last) = (looked_at + 1, Some(hash));
+        let member = if by_score {
+            score::member_of(element)
+        } else {
+            member_of(element)
+        };
+        let is_match = match options.pattern {
+            _ if element.has_ended(keyspace.expiry_clock()) => Some(false),
+            Some(pattern) => glob::matches_within(pattern, member, &mut steps),
+            None => Some(true),
+        };
+        match is_match {
+            Some(true) => found.push((member, element)),
+            Some(false) => {}
+            None => return SLOW_PATTERN.stopping(keyspace).reply(replies),
+        }
+    }
+    replies.array(2);
+    replies.bulk(next.to_string().as_bytes());
+    let told_as = if options.has_values {
+        collection.kind()
+    } else {
+        Kind::Set
+    };
+    tell_found(&found, told_as, by_score, replies);
+}
+
+/// The members of a walk with what belongs to each. In a small sorted set elements lie by their scores.
+fn tell_found(
+    found: &[(&[u8], Element<'_>)],
+    kind: Kind,
+    by_score: bool,
+    replies: &mut Replies<'_>,
+) {
+    replies.array(found.len() * if kind == Kind::Set { 1 } else { 2 });
+    let mut text = Vec::new();
+    for (member, element) in found {
+        replies.bulk(member);
+        match kind {
+            Kind::Hash => replies.bulk(element.value),
+            Kind::SortedSet => {
+                text.clear();
+                put_double(
+                    &mut text,
+                    if by_score {
+                        score::score_of(*element)
+                    } else {
+                        score::score_in(element.value)
+                    },
+                );
+                replies.bulk(&text);
+            }
+            Kind::Set | Kind::List | Kind::Stream => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn distinct_draws_are_distinct_and_all_alike_likely() {
+        let mut prng = Prng::new(1);
+        let mut times = [0u32; 10];
+        for _ in 0..10_000 {
+            let drawn = distinct(10, 3, &mut prng);
+            assert_eq!(drawn.len(), 3);
+            assert!(drawn.is_sorted_by(|one, next| one < next));
+            for place in drawn {
+                times[place as usize] += 1;
+            }
+        }
+        // 3000 each is expected; 250 is more than five times what chance moves it by.
+        assert!(
+            times.iter().all(|times| times.abs_diff(3000) < 250),
+            "{times:?}"
+        );
+        assert_eq!(distinct(4, 4, &mut prng), [0, 1, 2, 3]);
+        assert!(distinct(4, 0, &mut prng).is_empty());
+    }
+}

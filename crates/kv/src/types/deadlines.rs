@@ -1,0 +1,85 @@
+//! The options that set the deadline of a key or of a hash field.
+
+use kvorum_resp::number::parse_integer;
+
+use crate::encode::{Ends, RELATIVE_MS_MAX};
+use crate::refusal::{NOT_AN_INTEGER, Refusal, invalid_expire};
+
+pub(crate) const ABSENT: i64 = -2;
+
+pub(crate) const ENDLESS: i64 = -1;
+
+/// How a time is said.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Unit {
+    Seconds,
+    Milliseconds,
+    UnixSeconds,
+    UnixMilliseconds,
+}
+
+impl Unit {
+    /// The one that an option of SET or GETEX names.
+    pub(crate) fn of(option: &[u8]) -> Option<Self> {
+        [
+            (&b"ex"[..], Unit::Seconds),
+            (b"px", Unit::Milliseconds),
+            (b"exat", Unit::UnixSeconds),
+            (b"pxat", Unit::UnixMilliseconds),
+        ]
+        .into_iter()
+        .find(|(name, _)| option.eq_ignore_ascii_case(name))
+        .map(|(_, unit)| unit)
+    }
+
+    /// A time that must be positive, as SET's and GETEX's.
+    pub(crate) fn ends_of(self, value: &[u8], command: &str) -> Result<Ends, Refusal> {
+        let value = parse_integer(value).ok_or(NOT_AN_INTEGER)?;
+        if value <= 0 {
+            return Err(invalid_expire(command));
+        }
+        self.ends(value, command)
+    }
+
+    /// Any time that 64 bits can hold in milliseconds, with the clock added.
+    pub(crate) fn ends(self, value: i64, command: &str) -> Result<Ends, Refusal> {
+        let ms = match self {
+            Unit::Milliseconds | Unit::UnixMilliseconds => Some(value),
+            Unit::Seconds | Unit::UnixSeconds => value.checked_mul(1000),
+        };
+        match (self, ms) {
+            (Unit::UnixSeconds | Unit::UnixMilliseconds, Some(ms)) => Ok(Ends::At(ms)),
+            (_, Some(ms)) if ms <= RELATIVE_MS_MAX => Ok(Ends::After(ms)),
+            _ => Err(invalid_expire(command)),
+        }
+    }
+}
+
+/// Conditions on the deadline that a key or a field has.
+pub(crate) mod conditions {
+    use kvorum_base::UnixMillis;
+
+    /// It has none.
+    pub(crate) const NX: u8 = 1;
+    /// It has one.
+    pub(crate) const XX: u8 = 2;
+    /// The new one is later; none is later than any.
+    pub(crate) const GT: u8 = 4;
+    /// The new one is earlier.
+    pub(crate) const LT: u8 = 8;
+
+    /// The one that a word names.
+    pub(crate) fn of(word: &[u8]) -> Option<u8> {
+        let known = [(b"nx", NX), (b"xx", XX), (b"gt", GT), (b"lt", LT)];
+        let mut known = known.into_iter();
+        Some(known.find(|(name, _)| word.eq_ignore_ascii_case(*name))?.1)
+    }
+
+    /// Whether all of these let a new deadline replace the old one.
+    pub(crate) fn are_met(all: u8, old: Option<UnixMillis>, new: UnixMillis) -> bool {
+        (all & NX == 0 || old.is_none())
+            && (all & XX == 0 || old.is_some())
+            && (all & GT == 0 || old.is_some_and(|old| new > old))
+            && (all & LT == 0 || old.is_none_or(|old| new < old))
+    }
+}

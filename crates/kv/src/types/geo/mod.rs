@@ -1,0 +1,197 @@
+//! Places on the earth: members of sorted sets whose scores are cells of a map.
+//!
+//! So all that can be done with a sorted set can be done with them. A place is known to less than a meter,
+//! and distances are those on a ball.
+
+use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::collection::{CollectionRef, Kind};
+use kvorum_resp::{Args, Replies};
+
+use crate::encode::Encoder;
+use crate::refusal::{NOT_A_FLOAT, Refusal, SYNTAX, fixed};
+use crate::spec::{Categories, Family, Flags, Group, ONE_KEY, Spec};
+use crate::types::collections::look;
+use crate::types::sorted_sets::{ZADD, apply_zadd, how, parse_score};
+use cells::{CUTS_MAX, Cell, Coordinates, SQUARE, WHOLE, meters, place_of, score_of};
+
+mod cells;
+mod search;
+
+pub(crate) use search::SPECS as SEARCHES;
+
+const GEODIST: u16 = 210;
+const GEOHASH: u16 = 211;
+const GEOPOS: u16 = 212;
+
+const GEO: Family = Family(Categories::GEO);
+
+const UNKNOWN_UNIT: Refusal = fixed("ERR unsupported unit provided. please use M, KM, FT, MI");
+
+const TELLS: &[&str] = &["RO", "access"];
+const PER_MEMBER: &str = "O(N log M) for N members that are named, of M";
+
+/// The commands.
+pub(crate) const SPECS: &[Spec] = &[
+    GEO.write(0, "geoadd", -5, resolve_geoadd, apply_zadd)
+        .flags(Flags::DENYOOM)
+        .keys(ONE_KEY, &["RW", "update"])
+        .docs(
+            Group::Geo,
+            "3.2.0",
+            "Puts places into a sorted set, or moves them.",
+        )
+        .complexity(PER_MEMBER),
+    GEO.read(GEODIST, "geodist", -4, geodist)
+        .keys(ONE_KEY, TELLS)
+        .docs(Group::Geo, "3.2.0", "Tells how far two places are apart.")
+        .complexity("O(log N) in the number of members"),
+    GEO.read(GEOHASH, "geohash", -2, geohash)
+        .keys(ONE_KEY, TELLS)
+        .docs(Group::Geo, "3.2.0", "Tells places as geohashes.")
+        .complexity(PER_MEMBER),
+    GEO.read(GEOPOS, "geopos", -2, geopos)
+        .keys(ONE_KEY, TELLS)
+        .docs(
+            Group::Geo,
+            "3.2.0",
+            "Tells the longitudes and latitudes of places.",
+        )
+        .complexity(PER_MEMBER),
+];
+
+/// Longitude and latitude, as a client gives them.
+fn parse_place(longitude: &[u8], latitude: &[u8]) -> Result<Coordinates, Refusal> {
+    let place = Coordinates {
+        longitude: parse_score(longitude).ok_or(NOT_A_FLOAT)?,
+        latitude: parse_score(latitude).ok_or(NOT_A_FLOAT)?,
+    };
+    if SQUARE.has(place) {
+        return Ok(place);
+    }
+    let Coordinates {
+        longitude,
+        latitude,
+    } = place;
+    Err(Refusal::new(format!(
+        "ERR invalid longitude,latitude pair {longitude:.6},{latitude:.6}"
+    )))
+}
+
+/// How many meters a unit has.
+fn parse_unit(text: &[u8]) -> Result<f64, Refusal> {
+    match text.to_ascii_lowercase().as_slice() {
+        b"m" => Ok(1.0),
+        b"km" => Ok(1000.0),
+        b"ft" => Ok(0.3048),
+        b"mi" => Ok(1609.34),
+        _ => Err(UNKNOWN_UNIT),
+    }
+}
+
+/// A ZADD with the scores of the places.
+fn resolve_geoadd(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    let (mut flags, mut first) = (0, 2);
+    while first < args.len() {
+        flags |= match args.get(first).to_ascii_lowercase().as_slice() {
+            b"nx" => how::NX,
+            b"xx" => how::XX,
+            b"ch" => how::CH,
+            _ => break,
+        };
+        first += 1;
+    }
+    let places = args.skip(first);
+    let is_both = flags & how::NX != 0 && flags & how::XX != 0;
+    if places.is_empty() || !places.len().is_multiple_of(3) || is_both {
+        return Err(SYNTAX);
+    }
+    out.begin(ZADD, 2 + places.len() / 3 * 2)
+        .argument(args.get(1))
+        .argument(&[flags]);
+    for at in (0..places.len()).step_by(3) {
+        let place = parse_place(places.get(at), places.get(at + 1))?;
+        out.argument(&score_of(place).to_bits().to_le_bytes())
+            .argument(places.get(at + 2));
+    }
+    Ok(())
+}
+
+/// Where a member is, if it is there.
+fn find_place(keyspace: &Keyspace, set: CollectionRef<'_>, member: &[u8]) -> Option<Coordinates> {
+    set.score_of(keyspace.locator(), member).map(place_of)
+}
+
+/// A distance with four digits behind the point.
+fn tell_distance(distance: f64, replies: &mut Replies<'_>) {
+    let parts = (distance * 10_000.0).round_ties_even() as u64;
+    let text = format!("{}.{:04}", parts / 10_000, parts % 10_000);
+    replies.bulk(text.as_bytes());
+}
+
+/// Both numbers of a place, each to its last digit but zeros.
+fn tell_place(place: Coordinates, replies: &mut Replies<'_>) {
+    replies.array(2);
+    for number in [place.longitude, place.latitude] {
+        let text = format!("{number:.17}");
+        let text = text.trim_end_matches('0').trim_end_matches('.');
+        replies.decimal(if text == "-0" { "0" } else { text });
+    }
+}
+
+fn geodist(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let unit = match args.len() {
+        4 => Ok(1.0),
+        5 => parse_unit(args.get(4)),
+        _ => Err(SYNTAX),
+    };
+    let unit = match unit {
+        Ok(unit) => unit,
+        Err(refusal) => return refusal.reply(replies),
+    };
+    let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) else {
+        return;
+    };
+    let [one, other] = [2, 3].map(|at| find_place(keyspace, set, args.get(at)));
+    match (one, other) {
+        (Some(one), Some(other)) => tell_distance(meters(one, other) / unit, replies),
+        _ => replies.null(),
+    }
+}
+
+fn geohash(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    const LETTERS: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
+    /// Each letter stands for five bits; those that are missing at the end are zeros.
+    const LETTERS_TOLD: u32 = 11;
+    let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) else {
+        return;
+    };
+    keyspace.meter().on_places(args.len() as u64 - 2);
+    replies.array(args.len() - 2);
+    for member in args.iter().skip(2) {
+        let Some(place) = find_place(keyspace, set, member) else {
+            replies.null();
+            continue;
+        };
+        let bits = Cell::of(place, WHOLE, CUTS_MAX).bits;
+        let letter = |at: u32| match (2 * CUTS_MAX).checked_sub(5 * (at + 1)) {
+            Some(unused) => LETTERS[(bits >> unused) as usize % LETTERS.len()],
+            None => LETTERS[0],
+        };
+        let text: Vec<u8> = (0..LETTERS_TOLD).map(letter).collect();
+        replies.bulk(&text);
+    }
+}
+
+fn geopos(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) else {
+        return;
+    };
+    keyspace.meter().on_places(args.len() as u64 - 2);
+    replies.array(args.len() - 2);
+    for member in args.iter().skip(2) {
+        match find_place(keyspace, set, member) {
+            Some(place) => tell_place(place, replies),
+            None => replies.null_array(),
+        }
+    }
+}

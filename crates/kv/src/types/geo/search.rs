@@ -1,0 +1,595 @@
+//! Looking for places in an area: GEOSEARCH, and the GEORADIUS family before it.
+//!
+//! The area is covered by up to nine cells, and each cell is a run of the sorted set. What lies in them is
+//! looked at place by place. Redis looks at the key before it looks at the arguments, so these are read when
+//! a command is applied.
+
+use std::ops::Range;
+
+use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::collection::{CollectionRef, Kind, put, score};
+use kvorum_resp::{Args, Replies};
+
+use super::cells::{Coordinates, Shape, place_of};
+use super::{GEO, TELLS, find_place, parse_place, parse_unit, tell_distance, tell_place};
+use crate::encode::Encoder;
+use crate::limits::{COMBINED_ELEMENTS_MAX, PLACE_UNITS};
+use crate::refusal::{Refusal, SYNTAX, fixed, printed};
+use crate::spec::keys::stored_key;
+use crate::spec::{Flags, Group, KeyHint, Keys, ONE_KEY, Spec, TWO_KEYS};
+use crate::types::collections::{as_it_is, integer, look};
+use crate::types::sorted_sets::parse_score;
+
+const GEORADIUS: u16 = 213;
+const GEORADIUS_RO: u16 = 214;
+const GEORADIUSBYMEMBER: u16 = 215;
+const GEORADIUSBYMEMBER_RO: u16 = 216;
+const GEOSEARCH: u16 = 217;
+const GEOSEARCHSTORE: u16 = 218;
+
+const NO_SUCH_MEMBER: Refusal = fixed("ERR could not decode requested zset member");
+const NO_RADIUS: Refusal = fixed("ERR need numeric radius");
+const NO_WIDTH: Refusal = fixed("ERR need numeric width");
+const NO_HEIGHT: Refusal = fixed("ERR need numeric height");
+const RADIUS_NEGATIVE: Refusal = fixed("ERR radius cannot be negative");
+const BOX_NEGATIVE: Refusal = fixed("ERR height or width cannot be negative");
+const COUNT_TOO_LOW: Refusal = fixed("ERR COUNT must be > 0");
+const ANY_ALONE: Refusal = fixed("ERR the ANY argument requires COUNT argument");
+const TOO_MANY_PLACES: Refusal =
+    fixed("ERR more than 2000000 places lie around there: search a smaller area");
+const _: () = assert!(COMBINED_ELEMENTS_MAX == 2_000_000, "the text says so");
+
+/// Where a search begins, and what it may do with what it finds.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Form {
+    /// GEORADIUS: around a place that is named first.
+    Radius,
+    /// GEORADIUSBYMEMBER: around a member.
+    RadiusByMember,
+    /// GEOSEARCH: options say all.
+    Search,
+}
+
+const OLD_TARGET: Keys = Keys::Storing {
+    from: 5,
+    options: &[("store", 1), ("storedist", 1)],
+};
+const UPDATES: &[&str] = &["OW", "update"];
+const TARGETS_FROM_5: [KeyHint; 2] = [behind("STORE", 5), behind("STOREDIST", 5)];
+const TARGETS_FROM_6: [KeyHint; 2] = [behind("STORE", 6), behind("STOREDIST", 6)];
+
+const IN_AREA: &str = "O(N + log M) for N of M members in the area and around it";
+
+/// The commands.
+pub(crate) const SPECS: &[Spec] = &[
+    GEO.write(
+        GEORADIUS,
+        "georadius",
+        -6,
+        as_it_is::<GEORADIUS>,
+        apply_georadius,
+    )
+    .flags(Flags::DENYOOM.with(Flags::MOVABLEKEYS))
+    .keys(OLD_TARGET, UPDATES)
+    .first_key(TELLS)
+    .hints(&TARGETS_FROM_6)
+    .deprecated(
+        "6.2.0",
+        "`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` argument",
+    )
+    .docs(
+        Group::Geo,
+        "3.2.0",
+        "Tells or keeps the members around a place.",
+    )
+    .complexity(IN_AREA),
+    GEO.read(GEORADIUS_RO, "georadius_ro", -6, georadius_ro)
+        .keys(ONE_KEY, TELLS)
+        .deprecated("6.2.0", "`GEOSEARCH` with the `BYRADIUS` argument")
+        .docs(Group::Geo, "3.2.10", "Tells the members around a place.")
+        .complexity(IN_AREA),
+    GEO.write(
+        GEORADIUSBYMEMBER,
+        "georadiusbymember",
+        -5,
+        as_it_is::<GEORADIUSBYMEMBER>,
+        apply_georadiusbymember,
+    )
+    .flags(Flags::DENYOOM.with(Flags::MOVABLEKEYS))
+    .keys(OLD_TARGET, UPDATES)
+    .first_key(TELLS)
+    .hints(&TARGETS_FROM_5)
+    .deprecated(
+        "6.2.0",
+        "`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` and `FROMMEMBER` arguments",
+    )
+    .docs(
+        Group::Geo,
+        "3.2.0",
+        "Tells or keeps the members around one of them.",
+    )
+    .complexity(IN_AREA),
+    GEO.read(
+        GEORADIUSBYMEMBER_RO,
+        "georadiusbymember_ro",
+        -5,
+        georadiusbymember_ro,
+    )
+    .keys(ONE_KEY, TELLS)
+    .deprecated(
+        "6.2.0",
+        "`GEOSEARCH` with the `BYRADIUS` and `FROMMEMBER` arguments",
+    )
+    .docs(
+        Group::Geo,
+        "3.2.10",
+        "Tells the members around one of them.",
+    )
+    .complexity(IN_AREA),
+    GEO.read(GEOSEARCH, "geosearch", -7, geosearch)
+        .keys(ONE_KEY, TELLS)
+        .docs(
+            Group::Geo,
+            "6.2.0",
+            "Tells the members in a circle or a box.",
+        )
+        .complexity(IN_AREA),
+    GEO.write(
+        GEOSEARCHSTORE,
+        "geosearchstore",
+        -8,
+        resolve_geosearchstore,
+        apply_geosearchstore,
+    )
+    .flags(Flags::DENYOOM)
+    .keys(TWO_KEYS, TELLS)
+    .first_key(UPDATES)
+    .docs(
+        Group::Geo,
+        "6.2.0",
+        "Keeps the members in a circle or a box under another key.",
+    )
+    .complexity(IN_AREA),
+];
+
+const fn behind(word: &'static str, from: i32) -> KeyHint {
+    KeyHint {
+        access: UPDATES,
+        notes: "",
+        behind: Some((word, from)),
+    }
+}
+
+/// What is asked for. Nothing that an option leaves open is open once it is read.
+#[derive(Default)]
+struct Request {
+    middle: Option<Coordinates>,
+    /// Whether options have said where the middle is, by a member or by numbers.
+    has_member: bool,
+    has_place: bool,
+    shape: Option<Shape>,
+    /// How many meters the unit has that distances are told in.
+    unit: f64,
+    is_falling: Option<bool>,
+    /// How many members at most; zero: all.
+    count: u64,
+    /// Whether any of them will do, not only the nearest.
+    is_any: bool,
+    with_distance: bool,
+    with_score: bool,
+    with_place: bool,
+    /// Whether something is kept, and whether with its distance as the score.
+    stores: bool,
+    stores_distance: bool,
+}
+
+/// A member in the area.
+struct Found<'a> {
+    member: &'a [u8],
+    score: f64,
+    place: Coordinates,
+    meters: f64,
+}
+
+/// How a command searches.
+#[derive(Clone, Copy)]
+struct Way<'a> {
+    form: Form,
+    may_store: bool,
+    /// The command's name as the client wrote it, where an error repeats that.
+    name: &'a [u8],
+}
+
+/// What is searched, and the words behind its key that say how.
+#[derive(Clone, Copy)]
+struct Asked<'a, 'k> {
+    keyspace: &'k Keyspace,
+    set: CollectionRef<'k>,
+    args: Args<'a>,
+    way: Way<'a>,
+}
+
+impl Asked<'_, '_> {
+    /// The place of a member. Of no member, if there is no set: then nothing will be found.
+    fn place_of(&self, member: &[u8]) -> Result<Option<Coordinates>, Refusal> {
+        if self.set.is_empty() {
+            return Ok(None);
+        }
+        let place = find_place(self.keyspace, self.set, member);
+        place.map(Some).ok_or(NO_SUCH_MEMBER)
+    }
+}
+
+impl Request {
+    /// Reads a request in Redis's order of errors.
+    fn parse(asked: Asked<'_, '_>) -> Result<Self, Refusal> {
+        let mut request = Self::default();
+        let mut at = request.parse_beginning(asked)?;
+        while at < asked.args.len() {
+            at += 1 + request.parse_option(asked, at)?;
+        }
+        request.check(asked)?;
+        Ok(request)
+    }
+
+    /// What stands before the options, and how many arguments that are.
+    fn parse_beginning(&mut self, asked: Asked<'_, '_>) -> Result<usize, Refusal> {
+        let args = asked.args;
+        match asked.way.form {
+            Form::Radius => {
+                self.middle = Some(parse_place(args.get(0), args.get(1))?);
+                self.parse_circle(args.get(2), args.get(3))?;
+                Ok(4)
+            }
+            Form::RadiusByMember => {
+                self.middle = asked.place_of(args.get(0))?;
+                if self.middle.is_some() {
+                    self.parse_circle(args.get(1), args.get(2))?;
+                }
+                Ok(3)
+            }
+            Form::Search => {
+                self.stores = asked.way.may_store;
+                Ok(0)
+            }
+        }
+    }
+
+    fn parse_circle(&mut self, radius: &[u8], unit: &[u8]) -> Result<(), Refusal> {
+        let radius = parse_score(radius).ok_or(NO_RADIUS)?;
+        if radius < 0.0 {
+            return Err(RADIUS_NEGATIVE);
+        }
+        self.unit = parse_unit(unit)?;
+        let radius = radius * self.unit;
+        self.shape = Some(Shape::Circle { radius });
+        Ok(())
+    }
+
+    fn parse_box(&mut self, width: &[u8], height: &[u8], unit: &[u8]) -> Result<(), Refusal> {
+        let width = parse_score(width).ok_or(NO_WIDTH)?;
+        let height = parse_score(height).ok_or(NO_HEIGHT)?;
+        if width < 0.0 || height < 0.0 {
+            return Err(BOX_NEGATIVE);
+        }
+        self.unit = parse_unit(unit)?;
+        self.shape = Some(Shape::Box {
+            width: width * self.unit,
+            height: height * self.unit,
+        });
+        Ok(())
+    }
+
+    /// Reads the option at this place, and gives how many arguments belong to it.
+    fn parse_option(&mut self, asked: Asked<'_, '_>, at: usize) -> Result<usize, Refusal> {
+        let args = asked.args;
+        let left = args.len() - at - 1;
+        let word = args.get(at).to_ascii_lowercase();
+        let used = match word.as_slice() {
+            b"withdist" => {
+                self.with_distance = true;
+                0
+            }
+            b"withhash" => {
+                self.with_score = true;
+                0
+            }
+            b"withcoord" => {
+                self.with_place = true;
+                0
+            }
+            b"any" => {
+                self.is_any = true;
+                0
+            }
+            b"asc" | b"desc" => {
+                self.is_falling = Some(word == b"desc");
+                0
+            }
+            b"count" if left >= 1 => {
+                let count = integer(args.get(at + 1))?;
+                let count = u64::try_from(count).ok().filter(|count| *count > 0);
+                self.count = count.ok_or(COUNT_TOO_LOW)?;
+                1
+            }
+            _ if asked.way.form == Form::Search => return self.parse_area(asked, at, &word),
+            b"store" | b"storedist" if left >= 1 && asked.way.may_store => {
+                self.stores = true;
+                self.stores_distance = word == b"storedist";
+                1
+            }
+            _ => return Err(SYNTAX),
+        };
+        Ok(used)
+    }
+
+    /// The same for the options that only GEOSEARCH has.
+    fn parse_area(
+        &mut self,
+        asked: Asked<'_, '_>,
+        at: usize,
+        word: &[u8],
+    ) -> Result<usize, Refusal> {
+        let args = asked.args;
+        let left = args.len() - at - 1;
+        let is_circle = matches!(self.shape, Some(Shape::Circle { .. }));
+        let is_box = matches!(self.shape, Some(Shape::Box { .. }));
+        match word {
+            b"storedist" if asked.way.may_store => {
+                self.stores_distance = true;
+                Ok(0)
+            }
+            b"frommember" if left >= 1 && !self.has_place => {
+                self.middle = asked.place_of(args.get(at + 1))?;
+                self.has_member = true;
+                Ok(1)
+            }
+            b"fromlonlat" if left >= 2 && !self.has_member => {
+                self.middle = Some(parse_place(args.get(at + 1), args.get(at + 2))?);
+                self.has_place = true;
+                Ok(2)
+            }
+            b"byradius" if left >= 2 && !is_box => {
+                self.parse_circle(args.get(at + 1), args.get(at + 2))?;
+                Ok(2)
+            }
+            b"bybox" if left >= 3 && !is_circle => {
+                self.parse_box(args.get(at + 1), args.get(at + 2), args.get(at + 3))?;
+                Ok(3)
+            }
+            _ => Err(SYNTAX),
+        }
+    }
+
+    /// Whether the options go together.
+    fn check(&self, asked: Asked<'_, '_>) -> Result<(), Refusal> {
+        let is_search = asked.way.form == Form::Search;
+        if self.stores && (self.with_distance || self.with_score || self.with_place) {
+            let what = if is_search {
+                "GEOSEARCHSTORE"
+            } else {
+                "STORE option in GEORADIUS"
+            };
+            return Err(Refusal::new(format!(
+                "ERR {what} is not compatible with WITHDIST, WITHHASH and WITHCOORD options"
+            )));
+        }
+        let one_of = |what: &str| {
+            let text = format!("ERR exactly one of {what} can be specified for ");
+            Err(Refusal::new(
+                [text.as_bytes(), printed(asked.way.name)].concat(),
+            ))
+        };
+        if is_search && !self.has_member && !self.has_place {
+            return one_of("FROMMEMBER or FROMLONLAT");
+        }
+        if is_search && self.shape.is_none() {
+            return one_of("BYRADIUS and BYBOX");
+        }
+        if self.is_any && self.count == 0 {
+            return Err(ANY_ALONE);
+        }
+        Ok(())
+    }
+
+    /// The members in the area, as many and in the order as is asked for.
+    fn find<'a>(
+        &self,
+        keyspace: &Keyspace,
+        set: CollectionRef<'a>,
+    ) -> Result<Vec<Found<'a>>, Refusal> {
+        let (Some(middle), Some(shape)) = (self.middle, self.shape) else {
+            return Ok(Vec::new());
+        };
+        let row = set.row();
+        let place_in_row = |score: f64| {
+            let beginning = score::key(score, b"");
+            row.search(&beginning).unwrap_or_else(|place| place)
+        };
+        let runs: Vec<Range<u64>> = (shape.cells(middle).into_iter())
+            .map(|cell| cell.scores())
+            .map(|scores| place_in_row(scores.start)..place_in_row(scores.end))
+            .collect();
+        let around: u64 = runs.iter().map(|run| run.end - run.start).sum();
+        if !keyspace.permits(around <= COMBINED_ELEMENTS_MAX, around * PLACE_UNITS) {
+            return Err(TOO_MANY_PLACES);
+        }
+        let elements = runs.iter().flat_map(|run| row.range(run.start, run.end));
+        let mut looked_at = 0;
+        let within = elements.filter_map(|element| {
+            looked_at += 1;
+            let score = score::score_of(element);
+            let place = place_of(score);
+            let meters = shape.meters_within(middle, place)?;
+            Some(Found {
+                member: score::member_of(element),
+                score,
+                place,
+                meters,
+            })
+        });
+        let most = match self.count {
+            0 => usize::MAX,
+            count => usize::try_from(count).unwrap_or(usize::MAX),
+        };
+        let mut found: Vec<Found<'_>> = if self.is_any {
+            within.take(most).collect()
+        } else {
+            within.collect()
+        };
+        keyspace.meter().on_places(looked_at);
+        let is_falling = match self.is_falling {
+            None if self.count > 0 && !self.is_any => Some(false),
+            asked => asked,
+        };
+        match is_falling {
+            None => {}
+            Some(false) => found.sort_by(|one, other| one.meters.total_cmp(&other.meters)),
+            Some(true) => found.sort_by(|one, other| other.meters.total_cmp(&one.meters)),
+        }
+        found.truncate(most);
+        Ok(found)
+    }
+
+    fn tell(&self, found: &[Found<'_>], replies: &mut Replies<'_>) {
+        let options = [self.with_distance, self.with_score, self.with_place];
+        let options = options.into_iter().filter(|is_told| *is_told).count();
+        replies.array(found.len());
+        for one in found {
+            if options > 0 {
+                replies.array(1 + options);
+            }
+            replies.bulk(one.member);
+            if self.with_distance {
+                tell_distance(one.meters / self.unit, replies);
+            }
+            if self.with_score {
+                replies.integer(one.score as i64);
+            }
+            if self.with_place {
+                tell_place(one.place, replies);
+            }
+        }
+    }
+
+    /// What is kept of them, as it lies in a leaf.
+    fn elements(&self, found: &[Found<'_>]) -> Vec<u8> {
+        let mut keys: Vec<Vec<u8>> = (found.iter())
+            .map(|one| match self.stores_distance {
+                true => score::key(one.meters / self.unit, one.member),
+                false => score::key(one.score, one.member),
+            })
+            .collect();
+        keys.sort_unstable();
+        let mut elements = Vec::new();
+        keys.iter().for_each(|key| put(&mut elements, key, b""));
+        elements
+    }
+}
+
+/// What is asked for, and what is found of it; what is wrong is answered here.
+fn search<'k>(
+    keyspace: &'k Keyspace,
+    key: &[u8],
+    way: Way<'_>,
+    args: Args<'_>,
+    replies: &mut Replies<'_>,
+) -> Option<(Request, Vec<Found<'k>>)> {
+    let set = look(keyspace, key, Kind::SortedSet, replies)?;
+    let asked = Asked {
+        keyspace,
+        set,
+        args,
+        way,
+    };
+    let searched = Request::parse(asked).and_then(|request| {
+        let found = request.find(keyspace, set)?;
+        Ok((request, found))
+    });
+    searched.map_err(|refusal| refusal.reply(replies)).ok()
+}
+
+/// Tells what a search finds.
+fn read(keyspace: &Keyspace, args: Args<'_>, form: Form, name: &[u8], replies: &mut Replies<'_>) {
+    let way = Way {
+        form,
+        may_store: false,
+        name,
+    };
+    if let Some((request, found)) = search(keyspace, args.get(1), way, args.skip(2), replies) {
+        request.tell(&found, replies);
+    }
+}
+
+fn georadius_ro(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    read(keyspace, args, Form::Radius, b"", replies);
+}
+
+fn georadiusbymember_ro(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    read(keyspace, args, Form::RadiusByMember, b"", replies);
+}
+
+fn geosearch(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let name: &[u8] = match args.get(0) {
+        // In the log it has none.
+        b"" => b"geosearch",
+        name => name,
+    };
+    read(keyspace, args, Form::Search, name, replies);
+}
+
+/// The same for a command that may keep it, under another key.
+fn apply(
+    keyspace: &mut Keyspace,
+    key: &[u8],
+    target: Option<&[u8]>,
+    (form, name): (Form, &[u8]),
+    args: Args<'_>,
+    replies: &mut Replies<'_>,
+) {
+    let way = Way {
+        form,
+        may_store: true,
+        name,
+    };
+    let Some((request, found)) = search(keyspace, key, way, args, replies) else {
+        return;
+    };
+    let Some(target) = target else {
+        return request.tell(&found, replies);
+    };
+    let (elements, count) = (request.elements(&found), found.len());
+    let at = keyspace.locate(target);
+    keyspace.put_elements(at, Kind::SortedSet, &elements);
+    replies.integer(count as i64);
+}
+
+/// GEORADIUS and GEORADIUSBYMEMBER, which name the other key by an option.
+fn apply_old(keyspace: &mut Keyspace, form: Form, args: Args<'_>, replies: &mut Replies<'_>) {
+    let (key, target) = (args.get(0), stored_key(OLD_TARGET, args));
+    apply(keyspace, key, target, (form, b""), args.skip(1), replies);
+}
+
+fn apply_georadius(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    apply_old(keyspace, Form::Radius, args, replies);
+}
+
+fn apply_georadiusbymember(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    apply_old(keyspace, Form::RadiusByMember, args, replies);
+}
+
+/// As it is, with the name behind it: an error repeats how it was written.
+fn resolve_geosearchstore(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    out.begin(GEOSEARCHSTORE, args.len()).arguments(args, 1);
+    out.argument(args.get(0));
+    Ok(())
+}
+
+fn apply_geosearchstore(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let (target, key, name) = (args.get(0), args.get(1), args.len() - 1);
+    let Some(options) = args.part(2, name - 2) else {
+        panic!("a logged GEOSEARCHSTORE of {} arguments", args.len());
+    };
+    let way = (Form::Search, args.get(name));
+    apply(keyspace, key, Some(target), way, options, replies);
+}

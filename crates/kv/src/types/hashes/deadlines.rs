@@ -1,0 +1,333 @@
+//! When the fields of a hash end, and the commands that read or write fields together with that.
+//!
+//! Writes are logged as they were requested: Redis looks at the type of the key before it looks at the
+//! arguments.
+
+use kvorum_base::UnixMillis;
+use kvorum_keyspace::collection::{Edit, Finder, Kind};
+use kvorum_keyspace::{Keyspace, Located};
+use kvorum_resp::{Args, Replies};
+
+use super::request::{Change, Expire, only_fields};
+use super::{GROWS, HASHES, PER_FIELD, RANDOM, TELLS, tell};
+use crate::encode::{Encoder, Ends};
+use crate::refusal::Refusal;
+use crate::spec::{Flags, Group, ONE_KEY, Read, Spec};
+use crate::types::collections::{as_it_is, find_member, look, settle};
+use crate::types::deadlines::{ABSENT, ENDLESS, Unit, conditions};
+use crate::types::strings::{READ_WRITE, lifetime};
+
+const HEXPIRE: u16 = 300;
+const HPEXPIRE: u16 = 301;
+const HEXPIREAT: u16 = 302;
+const HPEXPIREAT: u16 = 303;
+const HTTL: u16 = 304;
+const HPTTL: u16 = 305;
+const HEXPIRETIME: u16 = 306;
+const HPEXPIRETIME: u16 = 307;
+const HPERSIST: u16 = 308;
+const HGETEX: u16 = 309;
+const HSETEX: u16 = 310;
+const HGETDEL: u16 = 311;
+
+const UPDATES: &[&str] = &["RW", "update"];
+
+/// The commands.
+pub(crate) const SPECS: &[Spec] = &[
+    expiring::<HEXPIRE>("Lets fields end so many seconds from now."),
+    expiring::<HPEXPIRE>("Lets fields end so many milliseconds from now."),
+    expiring::<HEXPIREAT>("Lets fields end at a Unix time in seconds."),
+    expiring::<HPEXPIREAT>("Lets fields end at a Unix time in milliseconds."),
+    telling(HTTL, "httl", httl, "Tells in how many seconds fields end.").tips(RANDOM),
+    telling(
+        HPTTL,
+        "hpttl",
+        hpttl,
+        "Tells in how many milliseconds fields end.",
+    )
+    .tips(RANDOM),
+    telling(
+        HEXPIRETIME,
+        "hexpiretime",
+        hexpiretime,
+        "Tells the Unix times in seconds at which fields end.",
+    ),
+    telling(
+        HPEXPIRETIME,
+        "hpexpiretime",
+        hpexpiretime,
+        "Tells the Unix times in milliseconds at which fields end.",
+    ),
+    on_fields(HASHES.write(
+        HPERSIST,
+        "hpersist",
+        -5,
+        as_it_is::<HPERSIST>,
+        apply_hpersist,
+    ))
+    .keys(ONE_KEY, UPDATES)
+    .docs(Group::Hash, "7.4.0", "Lets fields no longer end."),
+    on_fields(HASHES.write(HGETEX, "hgetex", -5, as_it_is::<HGETEX>, apply_hgetex))
+        .keys(ONE_KEY, READ_WRITE)
+        .access_notes("RW and UPDATE because it changes the TTL")
+        .docs(
+            Group::Hash,
+            "8.0.0",
+            "Tells the values of fields and changes when they end.",
+        ),
+    on_fields(HASHES.write(HSETEX, "hsetex", -6, resolve_hsetex, apply_hsetex))
+        .flags(GROWS)
+        .keys(ONE_KEY, UPDATES)
+        .docs(
+            Group::Hash,
+            "8.0.0",
+            "Gives fields their values and says when they end.",
+        ),
+    on_fields(HASHES.write(HGETDEL, "hgetdel", -5, as_it_is::<HGETDEL>, apply_hgetdel))
+        .keys(ONE_KEY, &["RW", "access", "delete"])
+        .docs(
+            Group::Hash,
+            "8.0.0",
+            "Tells the values of fields and removes the fields.",
+        ),
+];
+
+const fn on_fields(spec: Spec) -> Spec {
+    spec.flags(Flags::FAST).complexity(PER_FIELD).newer()
+}
+
+const fn expiring<const OPERATION: u16>(summary: &'static str) -> Spec {
+    let (name, resolve) = (named(OPERATION).0, as_it_is::<OPERATION>);
+    on_fields(HASHES.write(OPERATION, name, -6, resolve, apply_hexpire::<OPERATION>))
+        .keys(ONE_KEY, UPDATES)
+        .docs(Group::Hash, "7.4.0", summary)
+}
+
+const fn telling(operation: u16, name: &'static str, read: Read, summary: &'static str) -> Spec {
+    on_fields(HASHES.read(operation, name, -5, read))
+        .keys(ONE_KEY, TELLS)
+        .docs(Group::Hash, "7.4.0", summary)
+}
+
+/// The name of a command that sets deadlines, and how it says a time.
+const fn named(operation: u16) -> (&'static str, Unit) {
+    match operation {
+        HEXPIRE => ("hexpire", Unit::Seconds),
+        HPEXPIRE => ("hpexpire", Unit::Milliseconds),
+        HEXPIREAT => ("hexpireat", Unit::UnixSeconds),
+        _ => ("hpexpireat", Unit::UnixMilliseconds),
+    }
+}
+
+/// Settles the hash of a logged command, and reads what stands behind its key. What is wrong is answered
+/// here.
+fn begin<'a, R>(
+    keyspace: &mut Keyspace,
+    args: Args<'a>,
+    replies: &mut Replies<'_>,
+    parse: impl FnOnce(Args<'a>) -> Result<R, Refusal>,
+) -> Option<(Located<'a>, R)> {
+    let (at, _) = settle(keyspace, args.get(0), Kind::Hash, replies)?;
+    let request = parse(args.skip(1)).inspect_err(|refusal| refusal.reply(replies));
+    Some((at, request.ok()?))
+}
+
+/// Changes each field in turn. `change` replies for it, and gives its event if it has changed it.
+fn change_each(
+    keyspace: &mut Keyspace,
+    (at, fields): (Located<'_>, Args<'_>),
+    replies: &mut Replies<'_>,
+    mut change: impl FnMut(&mut Edit<'_>, &[u8], &mut Replies<'_>) -> Option<&'static str>,
+) {
+    replies.array(fields.len());
+    let event = keyspace.edit_collection(at, Kind::Hash, |hash| {
+        let events = fields.iter().map(|field| change(hash, field, replies));
+        events.fold(None, Option::or)
+    });
+    if let Some(event) = event {
+        note(keyspace, at, event);
+    }
+}
+
+/// Notes the last event of a command.
+fn note(keyspace: &mut Keyspace, at: Located<'_>, event: &str) {
+    keyspace.note_besides(event, at.key());
+    if keyspace.notes_events() && keyspace.found(at).is_none() {
+        keyspace.note_besides("del", at.key());
+    }
+}
+
+/// Gives a field that is there a deadline, or removes it if that is not to come. Gives the event.
+fn end_at(
+    hash: &mut Edit<'_>,
+    field: &[u8],
+    deadline: UnixMillis,
+    clock: UnixMillis,
+) -> &'static str {
+    if deadline <= clock {
+        hash.take_out(field);
+        return "hdel";
+    }
+    hash.set_deadline(field, Some(deadline));
+    "hexpire"
+}
+
+fn apply_hexpire<const OPERATION: u16>(
+    keyspace: &mut Keyspace,
+    args: Args<'_>,
+    replies: &mut Replies<'_>,
+) {
+    let (name, unit) = named(OPERATION);
+    let parse = |args| Expire::parse(args, unit, name);
+    let Some((at, request)) = begin(keyspace, args, replies, parse) else {
+        return;
+    };
+    let clock = keyspace.clock();
+    let deadline = request.ends.deadline(clock).expect("a time was read");
+    change_each(
+        keyspace,
+        (at, request.fields),
+        replies,
+        |hash, field, replies| {
+            let found = hash.field(field);
+            let is_met =
+                found.map(|old| conditions::are_met(request.conditions, old.deadline, deadline));
+            replies.integer(match is_met {
+                None => ABSENT,
+                Some(false) => 0,
+                Some(true) if deadline > clock => 1,
+                Some(true) => 2,
+            });
+            is_met?.then(|| end_at(hash, field, deadline, clock))
+        },
+    );
+}
+
+fn apply_hpersist(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let Some(request) = begin(keyspace, args, replies, only_fields) else {
+        return;
+    };
+    change_each(keyspace, request, replies, |hash, field, replies| {
+        let old = hash.field(field).map(|found| found.deadline);
+        replies.integer(old.map_or(ABSENT, |old| old.map_or(ENDLESS, |_| 1)));
+        old??;
+        hash.set_deadline(field, None);
+        Some("hpersist")
+    });
+}
+
+fn apply_hgetdel(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let Some(request) = begin(keyspace, args, replies, only_fields) else {
+        return;
+    };
+    change_each(keyspace, request, replies, |hash, field, replies| {
+        tell(hash.field(field).map(|found| found.value), replies);
+        hash.take_out(field).then_some("hdel")
+    });
+}
+
+fn apply_hgetex(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let parse = |args| Change::parse(args, false);
+    let Some((at, request)) = begin(keyspace, args, replies, parse) else {
+        return;
+    };
+    let clock = keyspace.clock();
+    change_each(
+        keyspace,
+        (at, request.fields),
+        replies,
+        |hash, field, replies| {
+            let found = hash.field(field);
+            tell(found.map(|found| found.value), replies);
+            let old = found?.deadline;
+            if let Some(deadline) = request.ends?.deadline(clock) {
+                return Some(end_at(hash, field, deadline, clock));
+            }
+            old?;
+            hash.set_deadline(field, None);
+            Some("hpersist")
+        },
+    );
+}
+
+fn resolve_hsetex(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    Change::parse(args.skip(2), true)?;
+    as_it_is::<HSETEX>(args, out)
+}
+
+fn apply_hsetex(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let parse = |args| Change::parse(args, true);
+    let Some((at, request)) = begin(keyspace, args, replies, parse) else {
+        return;
+    };
+    let (ends, clock) = (request.ends.unwrap_or(Ends::Never), keyspace.clock());
+    let (lifetime, deadline) = (lifetime(keyspace, ends), ends.deadline(clock));
+    let is_over = deadline.is_some_and(|deadline| deadline <= clock);
+    let fields = || request.fields.iter().step_by(2);
+    let is_met = keyspace.edit_collection(at, Kind::Hash, |hash| {
+        let is_there = !hash.view().is_empty();
+        let is_met = request.needs_key.is_none_or(|needed| needed == is_there)
+            && (request.needs_fields)
+                .is_none_or(|needed| fields().all(|field| hash.field(field).is_some() == needed));
+        let values = request.fields.iter().skip(1).step_by(2);
+        for (field, value) in fields().zip(values).filter(|_| is_met) {
+            match is_over {
+                true => hash.take_out(field),
+                false => hash.put_field(field, value, lifetime),
+            };
+        }
+        is_met
+    });
+    if is_met {
+        keyspace.note_besides("hset", at.key());
+    }
+    if is_met && deadline.is_some() {
+        note(keyspace, at, if is_over { "hdel" } else { "hexpire" });
+    }
+    replies.integer(is_met.into());
+}
+
+/// Tells something of the deadline of each field, or which of the two it lacks.
+fn tell_each(
+    keyspace: &Keyspace,
+    args: Args<'_>,
+    replies: &mut Replies<'_>,
+    what: impl Fn(UnixMillis) -> u64,
+) {
+    let Some(hash) = look(keyspace, args.get(1), Kind::Hash, replies) else {
+        return;
+    };
+    let fields = match only_fields(args.skip(2)) {
+        Ok(fields) => fields,
+        Err(refusal) => return refusal.reply(replies),
+    };
+    replies.array(fields.len());
+    let finder = Finder::default();
+    for field in fields.iter() {
+        let found = find_member(keyspace, &finder, hash, field);
+        let told = |deadline: Option<_>| deadline.map_or(ENDLESS, |deadline| what(deadline) as i64);
+        replies.integer(found.map_or(ABSENT, |found| told(found.deadline)));
+    }
+}
+
+fn httl(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let clock = keyspace.reading_clock();
+    tell_each(keyspace, args, replies, |deadline| {
+        (deadline - clock).div_ceil(1000)
+    });
+}
+
+fn hpttl(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let clock = keyspace.reading_clock();
+    tell_each(keyspace, args, replies, |deadline| deadline - clock);
+}
+
+fn hexpiretime(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    tell_each(keyspace, args, replies, |deadline| {
+        deadline.get().div_ceil(1000)
+    });
+}
+
+fn hpexpiretime(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    tell_each(keyspace, args, replies, UnixMillis::get);
+}

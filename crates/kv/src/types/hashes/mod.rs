@@ -1,0 +1,429 @@
+//! Hashes: fields with values under one key.
+
+mod deadlines;
+mod request;
+
+use kvorum_keyspace::collection::{CollectionRef, Element, Finder, Kind};
+use kvorum_keyspace::{Keyspace, Lifetime};
+use kvorum_resp::number::{parse_integer, put_integer};
+use kvorum_resp::{Args, Replies};
+
+use crate::decimal::Decimal;
+use crate::encode::{Encoder, number};
+use crate::refusal::{NAN_OR_INFINITY, NOT_A_FLOAT, OVERFLOW, Refusal, fixed, wrong_arity};
+use crate::spec::{Categories, Family, Flags, Group, ONE_KEY, Spec};
+use crate::types::collections::{
+    Draws, as_it_is, find_member, integer, look, member_of, scan, settle, take_out,
+};
+use crate::types::strings::READ_WRITE;
+
+pub(crate) use deadlines::SPECS as DEADLINES;
+
+const HSET: u16 = 102;
+const HMSET: u16 = 103;
+const HSETNX: u16 = 104;
+const HDEL: u16 = 105;
+const HINCRBY: u16 = 106;
+const HINCRBYFLOAT: u16 = 107;
+const HGET: u16 = 108;
+const HMGET: u16 = 109;
+const HEXISTS: u16 = 110;
+const HGETALL: u16 = 111;
+const HKEYS: u16 = 112;
+const HVALS: u16 = 113;
+const HLEN: u16 = 114;
+const HSTRLEN: u16 = 115;
+const HRANDFIELD: u16 = 116;
+const HSCAN: u16 = 117;
+
+const NOT_AN_INTEGER: Refusal = fixed("ERR hash value is not an integer");
+const VALUE_NOT_A_FLOAT: Refusal = fixed("ERR hash value is not a float");
+const NOT_FINITE: Refusal = fixed("ERR value is NaN or Infinity");
+
+const HASHES: Family = Family(Categories::HASH);
+
+const TELLS: &[&str] = &["RO", "access"];
+const GROWS: Flags = Flags::DENYOOM.with(Flags::FAST);
+const ANY_ORDER: &[&str] = &["nondeterministic_output_order"];
+const RANDOM: &[&str] = &["nondeterministic_output"];
+const PER_FIELD: &str = "O(N) in the number of fields that are named";
+const ALL_FIELDS: &str = "O(N) in the number of fields";
+
+/// The commands.
+pub(crate) const SPECS: &[Spec] = &[
+    HASHES
+        .write(HSET, "hset", -4, resolve_hset, apply_hset)
+        .flags(GROWS)
+        .keys(ONE_KEY, &["RW", "update"])
+        .docs(Group::Hash, "2.0.0", "Gives fields of a hash their values.")
+        .complexity(PER_FIELD),
+    HASHES
+        .write(HMSET, "hmset", -4, resolve_hmset, apply_hmset)
+        .flags(GROWS)
+        .keys(ONE_KEY, &["RW", "update"])
+        .deprecated("4.0.0", "`HSET` with multiple field-value pairs")
+        .docs(
+            Group::Hash,
+            "2.0.0",
+            "Gives fields of a hash their values: HSET's old twin.",
+        )
+        .complexity(PER_FIELD),
+    HASHES
+        .write(HSETNX, "hsetnx", 4, as_it_is::<HSETNX>, apply_hsetnx)
+        .flags(GROWS)
+        .keys(ONE_KEY, &["RW", "insert"])
+        .docs(
+            Group::Hash,
+            "2.0.0",
+            "Gives a field of a hash its value if it has none.",
+        ),
+    HASHES
+        .write(HDEL, "hdel", -3, as_it_is::<HDEL>, apply_hdel)
+        .flags(Flags::FAST)
+        .keys(ONE_KEY, &["RW", "delete"])
+        .docs(Group::Hash, "2.0.0", "Removes fields from a hash.")
+        .complexity(PER_FIELD),
+    HASHES
+        .write(HINCRBY, "hincrby", 4, resolve_hincrby, apply_hincrby)
+        .flags(GROWS)
+        .keys(ONE_KEY, READ_WRITE)
+        .docs(
+            Group::Hash,
+            "2.0.0",
+            "Adds to the integer in a field of a hash.",
+        ),
+    HASHES
+        .write(
+            HINCRBYFLOAT,
+            "hincrbyfloat",
+            4,
+            resolve_hincrbyfloat,
+            apply_hincrbyfloat,
+        )
+        .flags(GROWS)
+        .keys(ONE_KEY, READ_WRITE)
+        .docs(
+            Group::Hash,
+            "2.6.0",
+            "Adds to the decimal number in a field of a hash.",
+        ),
+    HASHES
+        .read(HGET, "hget", 3, hget)
+        .flags(Flags::FAST)
+        .keys(ONE_KEY, TELLS)
+        .docs(
+            Group::Hash,
+            "2.0.0",
+            "Tells the value of a field of a hash.",
+        ),
+    HASHES
+        .read(HMGET, "hmget", -3, hmget)
+        .flags(Flags::FAST)
+        .keys(ONE_KEY, TELLS)
+        .docs(
+            Group::Hash,
+            "2.0.0",
+            "Tells the values of fields of a hash.",
+        )
+        .complexity(PER_FIELD),
+    HASHES
+        .read(HEXISTS, "hexists", 3, hexists)
+        .flags(Flags::FAST)
+        .keys(ONE_KEY, &["RO"])
+        .docs(Group::Hash, "2.0.0", "Tells whether a hash has a field."),
+    HASHES
+        .read(HSTRLEN, "hstrlen", 3, hstrlen)
+        .flags(Flags::FAST)
+        .keys(ONE_KEY, &["RO"])
+        .docs(
+            Group::Hash,
+            "3.2.0",
+            "Tells how long the value of a field is.",
+        ),
+    HASHES
+        .read(HLEN, "hlen", 2, hlen)
+        .flags(Flags::FAST)
+        .keys(ONE_KEY, &["RO"])
+        .docs(Group::Hash, "2.0.0", "Counts the fields of a hash."),
+    HASHES
+        .read(HGETALL, "hgetall", 2, hgetall)
+        .keys(ONE_KEY, TELLS)
+        .tips(ANY_ORDER)
+        .docs(
+            Group::Hash,
+            "2.0.0",
+            "Tells all fields of a hash with their values.",
+        )
+        .complexity(ALL_FIELDS),
+    HASHES
+        .read(HKEYS, "hkeys", 2, hkeys)
+        .keys(ONE_KEY, TELLS)
+        .tips(ANY_ORDER)
+        .docs(Group::Hash, "2.0.0", "Tells all fields of a hash.")
+        .complexity(ALL_FIELDS),
+    HASHES
+        .read(HVALS, "hvals", 2, hvals)
+        .keys(ONE_KEY, TELLS)
+        .tips(ANY_ORDER)
+        .docs(Group::Hash, "2.0.0", "Tells all values of a hash.")
+        .complexity(ALL_FIELDS),
+    HASHES
+        .read(HRANDFIELD, "hrandfield", -2, hrandfield)
+        .keys(ONE_KEY, TELLS)
+        .tips(RANDOM)
+        .docs(Group::Hash, "6.2.0", "Tells random fields of a hash.")
+        .complexity("O(N log M) for N of M fields"),
+    HASHES
+        .read(HSCAN, "hscan", -3, hscan)
+        .keys(ONE_KEY, TELLS)
+        .tips(RANDOM)
+        .docs(
+            Group::Hash,
+            "2.8.0",
+            "Walks over the fields of a hash, some at a time.",
+        )
+        .complexity("O(COUNT) for a call"),
+];
+
+fn resolve_hset(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    match args.len() % 2 {
+        0 => as_it_is::<HSET>(args, out),
+        _ => Err(wrong_arity("hset")),
+    }
+}
+
+fn resolve_hmset(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    match args.len() % 2 {
+        0 => as_it_is::<HMSET>(args, out),
+        _ => Err(wrong_arity("hmset")),
+    }
+}
+
+/// Puts in all pairs behind the key; says how many fields are new.
+fn put_pairs(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -> Option<usize> {
+    let (at, _) = settle(keyspace, args.get(0), Kind::Hash, replies)?;
+    let new = keyspace.edit_collection(at, Kind::Hash, |hash| {
+        let pairs = (1..args.len()).step_by(2);
+        pairs
+            .filter(|&at| hash.put(args.get(at), args.get(at + 1)))
+            .count()
+    });
+    Some(new)
+}
+
+fn apply_hset(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    if let Some(new) = put_pairs(keyspace, args, replies) {
+        replies.integer(new as i64);
+    }
+}
+
+fn apply_hmset(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    if put_pairs(keyspace, args, replies).is_some() {
+        replies.ok();
+    }
+}
+
+fn apply_hsetnx(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let Some(old) = look(keyspace, args.get(0), Kind::Hash, replies) else {
+        return;
+    };
+    let is_new = value_of(keyspace, old, args.get(1)).is_none();
+    if is_new && put_pairs(keyspace, args, replies).is_none() {
+        return;
+    }
+    replies.integer(i64::from(is_new));
+}
+
+fn apply_hdel(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    take_out(keyspace, args, Kind::Hash, replies);
+}
+
+fn resolve_hincrby(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    let increment = integer(args.get(3))?;
+    out.begin(HINCRBY, 3)
+        .argument(args.get(1))
+        .argument(args.get(2))
+        .argument(&increment.to_le_bytes());
+    Ok(())
+}
+
+/// Gives a field the value that comes of its old one, and replies it; or refuses.
+fn change_field(
+    keyspace: &mut Keyspace,
+    args: Args<'_>,
+    replies: &mut Replies<'_>,
+    change: impl FnOnce(Option<&[u8]>) -> Result<Vec<u8>, Refusal>,
+) -> Option<Vec<u8>> {
+    let (key, field) = (args.get(0), args.get(1));
+    let (at, _) = settle(keyspace, key, Kind::Hash, replies)?;
+    let old = look(keyspace, key, Kind::Hash, replies)?;
+    match change(value_of(keyspace, old, field)) {
+        Ok(new) => {
+            keyspace.edit_collection(at, Kind::Hash, |hash| {
+                hash.put_field(field, &new, Lifetime::AsBefore)
+            });
+            Some(new)
+        }
+        Err(refusal) => {
+            refusal.reply(replies);
+            None
+        }
+    }
+}
+
+fn apply_hincrby(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let increment = number(args.get(2)) as i64;
+    let mut sum = 0;
+    let changed = change_field(keyspace, args, replies, |old| {
+        let old = old.map_or(Some(0), parse_integer).ok_or(NOT_AN_INTEGER)?;
+        sum = old.checked_add(increment).ok_or(OVERFLOW)?;
+        let mut digits = Vec::with_capacity(20);
+        put_integer(&mut digits, sum);
+        Ok(digits)
+    });
+    if changed.is_some() {
+        replies.integer(sum);
+    }
+}
+
+fn resolve_hincrbyfloat(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    let increment = Decimal::parse(args.get(3)).ok_or(NOT_A_FLOAT)?;
+    if increment.is_infinite() {
+        return Err(NOT_FINITE);
+    }
+    as_it_is::<HINCRBYFLOAT>(args, out)
+}
+
+fn apply_hincrbyfloat(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let changed = change_field(keyspace, args, replies, |old| {
+        let old = old.map_or(Some(Decimal::ZERO), Decimal::parse);
+        let old = old.ok_or(VALUE_NOT_A_FLOAT)?;
+        let increment = Decimal::parse(args.get(2)).ok_or(NOT_A_FLOAT)?;
+        let sum = old.plus(&increment).ok_or(NAN_OR_INFINITY)?;
+        Ok(sum.to_text())
+    });
+    if let Some(sum) = changed {
+        replies.bulk(&sum);
+    }
+}
+
+fn value_of<'a>(keyspace: &Keyspace, hash: CollectionRef<'a>, field: &[u8]) -> Option<&'a [u8]> {
+    let found = find_member(keyspace, &Finder::default(), hash, field);
+    found.map(|element| element.value)
+}
+
+fn tell(value: Option<&[u8]>, replies: &mut Replies<'_>) {
+    match value {
+        Some(value) => replies.bulk(value),
+        None => replies.null(),
+    }
+}
+
+fn hget(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    if let Some(hash) = look(keyspace, args.get(1), Kind::Hash, replies) {
+        tell(value_of(keyspace, hash, args.get(2)), replies);
+    }
+}
+
+fn hmget(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    if let Some(hash) = look(keyspace, args.get(1), Kind::Hash, replies) {
+        replies.array(args.len() - 2);
+        let finder = Finder::default();
+        for field in args.iter().skip(2) {
+            let found = find_member(keyspace, &finder, hash, field);
+            tell(found.map(|element| element.value), replies);
+        }
+    }
+}
+
+fn hexists(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    if let Some(hash) = look(keyspace, args.get(1), Kind::Hash, replies) {
+        let value = value_of(keyspace, hash, args.get(2));
+        replies.integer(i64::from(value.is_some()));
+    }
+}
+
+fn hstrlen(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    if let Some(hash) = look(keyspace, args.get(1), Kind::Hash, replies) {
+        let value = value_of(keyspace, hash, args.get(2));
+        replies.integer(value.map_or(0, |value| value.len() as i64));
+    }
+}
+
+fn hlen(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    if let Some(hash) = look(keyspace, args.get(1), Kind::Hash, replies) {
+        replies.integer(hash.fields(keyspace.expiry_clock()).len() as i64);
+    }
+}
+
+fn hgetall(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    if let Some(hash) = look(keyspace, args.get(1), Kind::Hash, replies) {
+        keyspace.meter().on_elements(hash.len());
+        let fields = hash.fields(keyspace.expiry_clock());
+        replies.map(fields.len() as usize);
+        for element in fields.iter() {
+            replies.bulk(member_of(element));
+            replies.bulk(element.value);
+        }
+    }
+}
+
+fn tell_all(
+    keyspace: &Keyspace,
+    args: Args<'_>,
+    replies: &mut Replies<'_>,
+    part: impl Fn(Element<'_>) -> &[u8],
+) {
+    if let Some(hash) = look(keyspace, args.get(1), Kind::Hash, replies) {
+        keyspace.meter().on_elements(hash.len());
+        let fields = hash.fields(keyspace.expiry_clock());
+        replies.array(fields.len() as usize);
+        for element in fields.iter() {
+            replies.bulk(part(element));
+        }
+    }
+}
+
+fn hkeys(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    tell_all(keyspace, args, replies, member_of);
+}
+
+fn hvals(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    tell_all(keyspace, args, replies, |element| element.value);
+}
+
+fn hrandfield(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let (draws, with_values) = match Draws::parse(args, Some(b"withvalues")) {
+        Ok(request) => request,
+        Err(refusal) => return refusal.reply(replies),
+    };
+    let Some(hash) = look(keyspace, args.get(1), Kind::Hash, replies) else {
+        return;
+    };
+    let mut chance = keyspace.chance(keyspace.locate(args.get(1)).slot());
+    let fields = hash.fields(keyspace.expiry_clock());
+    let Some(places) = draws.places(keyspace, fields.len(), &mut chance, replies) else {
+        return;
+    };
+    keyspace.meter().on_places(places.len() as u64);
+    keyspace.meter().add(fields.numbering_units());
+    let drawn = fields.numbered(&places);
+    if let Draws::One = draws {
+        return tell(drawn.map(member_of).next(), replies);
+    }
+    if with_values {
+        replies.pairs(places.len());
+        for element in drawn {
+            replies.pair();
+            replies.bulk(member_of(element));
+            replies.bulk(element.value);
+        }
+    } else {
+        replies.array(places.len());
+        drawn.for_each(|element| replies.bulk(member_of(element)));
+    }
+}
+
+fn hscan(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    scan(keyspace, args, Kind::Hash, replies);
+}

@@ -1,0 +1,177 @@
+//! What stands behind the key in commands with `FIELDS count ...`.
+//!
+//! A request that Redis or Valkey takes is taken. Any other is refused in the words of Redis.
+
+use kvorum_resp::Args;
+
+use crate::encode::Ends;
+use crate::refusal::{Refusal, fixed, shown, wrong_arity};
+use crate::types::collections::{at_least, integer};
+use crate::types::deadlines::Unit;
+use crate::types::deadlines::conditions::{self, GT, LT, NX};
+
+const NO_FIELDS_HERE: Refusal =
+    fixed("ERR Mandatory argument FIELDS is missing or not at the right position");
+const NOT_POSITIVE: Refusal = fixed("ERR Number of fields must be a positive integer");
+const OTHER_COUNT: Refusal =
+    fixed("ERR The `numfields` parameter must match the number of arguments");
+const FIELDS_TWICE: Refusal = fixed("ERR FIELDS keyword specified multiple times");
+const FIELDS_ALONE: Refusal =
+    fixed("ERR FIELDS requires at least numfields and one field argument");
+const COUNT_OF_EXPIRE: Refusal = fixed("ERR Parameter `numFields` should be greater than 0");
+const COUNT_OF_OTHERS: Refusal = fixed("ERR invalid number of fields");
+const TOO_FEW: Refusal = fixed("ERR wrong number of arguments");
+const NO_FIELDS: Refusal = fixed("ERR missing FIELDS argument");
+const NO_TIME: Refusal = fixed("ERR missing expire time");
+const NEGATIVE_TIME: Refusal = fixed("ERR invalid expire time, must be >= 0");
+const TWO_CONDITIONS: Refusal = fixed("ERR Multiple condition flags specified");
+const TWO_TIMES_OF_GET: Refusal =
+    fixed("ERR Only one of EX, PX, EXAT, PXAT or PERSIST arguments can be specified");
+const TWO_TIMES_OF_SET: Refusal =
+    fixed("ERR Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified");
+const TWO_OF_FIELDS: Refusal = fixed("ERR Only one of FXX or FNX arguments can be specified");
+const TWO_OF_KEY: Refusal = fixed("ERR Only one of NX or XX arguments can be specified");
+
+/// The fields of a command without options.
+pub(super) fn only_fields(args: Args<'_>) -> Result<Args<'_>, Refusal> {
+    if !args.get(0).eq_ignore_ascii_case(b"fields") {
+        return Err(NO_FIELDS_HERE);
+    }
+    match at_least(args.get(1), 1, NOT_POSITIVE)? == args.len() as u64 - 2 {
+        true => Ok(args.skip(2)),
+        false => Err(OTHER_COUNT),
+    }
+}
+
+/// What HEXPIRE and its relatives ask for.
+pub(super) struct Expire<'a> {
+    pub(super) ends: Ends,
+    pub(super) conditions: u8,
+    pub(super) fields: Args<'a>,
+}
+
+impl<'a> Expire<'a> {
+    pub(super) fn parse(args: Args<'a>, unit: Unit, name: &str) -> Result<Self, Refusal> {
+        let ends = time(args.get(0), unit, name)?;
+        let (mut conditions, mut fields, mut at) = (0, None, 1);
+        while at < args.len() {
+            let word = args.get(at);
+            at += 1;
+            if !word.eq_ignore_ascii_case(b"fields") {
+                conditions |= conditions::of(word).ok_or_else(|| unknown(word))?;
+            } else if fields.is_some() {
+                return Err(FIELDS_TWICE);
+            } else if at + 1 >= args.len() {
+                return Err(FIELDS_ALONE);
+            } else {
+                fields = Some(counted(args, &mut at, 1, COUNT_OF_EXPIRE)?);
+            }
+        }
+        let fields = fields.ok_or(NO_FIELDS)?;
+        if conditions & NX != 0 && conditions != NX || conditions & (GT | LT) == GT | LT {
+            return Err(TWO_CONDITIONS);
+        }
+        Ok(Self {
+            ends,
+            conditions,
+            fields,
+        })
+    }
+}
+
+/// What HGETEX or HSETEX asks for.
+pub(super) struct Change<'a> {
+    /// `None` if it does not say.
+    pub(super) ends: Option<Ends>,
+    /// Whether all fields must be there, or none.
+    pub(super) needs_fields: Option<bool>,
+    /// Whether the key must be there, or must not.
+    pub(super) needs_key: Option<bool>,
+    /// Of HSETEX each with its value.
+    pub(super) fields: Args<'a>,
+}
+
+impl<'a> Change<'a> {
+    pub(super) fn parse(args: Args<'a>, is_set: bool) -> Result<Self, Refusal> {
+        let (name, width, timeless, two_times) = match is_set {
+            true => (
+                "hsetex",
+                2,
+                (&b"keepttl"[..], Ends::AsBefore),
+                TWO_TIMES_OF_SET,
+            ),
+            false => (
+                "hgetex",
+                1,
+                (&b"persist"[..], Ends::Never),
+                TWO_TIMES_OF_GET,
+            ),
+        };
+        let (mut ends, mut needs_fields, mut needs_key) = (None, None, None);
+        let (mut unit, mut fields, mut at) = (None, None, 0);
+        while at < args.len() {
+            let word = args.get(at);
+            let is = |name: &[u8]| word.eq_ignore_ascii_case(name);
+            at += 1;
+            if is(b"fields") && fields.is_some() {
+                return Err(FIELDS_TWICE);
+            } else if is(b"fields") && at == args.len() {
+                return Err(wrong_arity(name));
+            } else if is(b"fields") {
+                fields = Some(counted(args, &mut at, width, COUNT_OF_OTHERS)?);
+            } else if let Some(said) = Unit::of(word) {
+                choose(&mut unit, Some(said), &two_times)?;
+                let text = args.part(at, 1).ok_or(NO_TIME)?.get(0);
+                (ends, at) = (Some(time(text, said, name)?), at + 1);
+            } else if is(timeless.0) {
+                choose(&mut unit, None, &two_times)?;
+                ends = Some(timeless.1);
+            } else if is_set && (is(b"fxx") || is(b"fnx")) {
+                choose(&mut needs_fields, is(b"fxx"), &TWO_OF_FIELDS)?;
+            } else if is_set && (is(b"xx") || is(b"nx")) {
+                choose(&mut needs_key, is(b"xx"), &TWO_OF_KEY)?;
+            } else {
+                return Err(unknown(word));
+            }
+        }
+        Ok(Self {
+            ends,
+            needs_fields,
+            needs_key,
+            fields: fields.ok_or(NO_FIELDS)?,
+        })
+    }
+}
+
+/// Notes one of some options that exclude each other. It may be said twice.
+fn choose<T: Copy + Eq>(chosen: &mut Option<T>, one: T, refusal: &Refusal) -> Result<(), Refusal> {
+    match chosen.replace(one) {
+        Some(other) if other != one => Err(refusal.clone()),
+        _ => Ok(()),
+    }
+}
+
+/// Takes a count and as many fields, of `width` words each.
+fn counted<'a>(
+    args: Args<'a>,
+    at: &mut usize,
+    width: usize,
+    no_count: Refusal,
+) -> Result<Args<'a>, Refusal> {
+    let count = at_least(args.get(*at), 1, no_count.clone())?;
+    let count = i32::try_from(count).map_err(|_| no_count)? as usize;
+    let fields = args.part(*at + 1, count * width).ok_or(TOO_FEW)?;
+    *at += 1 + fields.len();
+    Ok(fields)
+}
+
+fn time(text: &[u8], unit: Unit, name: &str) -> Result<Ends, Refusal> {
+    match integer(text)? {
+        ..0 => Err(NEGATIVE_TIME),
+        value => unit.ends(value, name),
+    }
+}
+
+fn unknown(word: &[u8]) -> Refusal {
+    Refusal::new([b"ERR unknown argument: ", shown(word)].concat())
+}

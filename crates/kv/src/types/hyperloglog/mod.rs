@@ -1,0 +1,288 @@
+//! HyperLogLog: how many different elements there were, of any number, in 12 KiB at most.
+//!
+//! An element's hash chooses one of 16384 registers and a count; a register holds the largest it was given.
+//! How large they are on the whole tells how many different elements came, to about a percent (Flajolet and
+//! others 2007; the estimate is Ertl's of 2017). What they hold is a string in Redis's format, so it can be
+//! taken from there with GET and SET. One thing differs: Redis keeps its last estimate in the string when it
+//! is asked for one, and here a question changes nothing.
+//!
+//! ```text
+//! in the log: key | for each element that can raise a register: register, 2 LE | count 1 |
+//! ```
+
+use kvorum_keyspace::{Fresh, Keyspace, Lifetime, Text};
+use kvorum_resp::{Args, Replies};
+
+use crate::encode::Encoder;
+use crate::limits::BITOP_BYTES_MAX;
+use crate::refusal::{Refusal, WRONG_TYPE, fixed};
+use crate::spec::{ALL_KEYS, Categories, Family, Flags, Group, ONE_KEY, Spec};
+use crate::types::collections::as_it_is;
+use crate::types::strings::{text, text_or_reply};
+use registers::{Corrupt, Counter, REGISTERS, Registers, estimate};
+
+mod registers;
+
+const PFADD: u16 = 207;
+const PFCOUNT: u16 = 208;
+const PFMERGE: u16 = 209;
+
+const COUNTERS: Family = Family(Categories::HYPERLOGLOG);
+
+const CORRUPT: Refusal = fixed("INVALIDOBJ Corrupted HLL object detected");
+const NO_COUNTER: Refusal = fixed("WRONGTYPE Key is not a valid HyperLogLog string value.");
+const TOO_MUCH_AT_ONCE: Refusal =
+    fixed("ERR these counters have more than 32 MiB together: merge fewer at a time");
+const _: () = assert!(BITOP_BYTES_MAX == 32 << 20, "the text says so");
+
+/// The commands.
+pub(crate) const SPECS: &[Spec] = &[
+    COUNTERS
+        .write(PFADD, "pfadd", -2, resolve_pfadd, apply_pfadd)
+        .flags(Flags::DENYOOM.with(Flags::FAST))
+        .keys(ONE_KEY, &["RW", "insert"])
+        .docs(
+            Group::Hyperloglog,
+            "2.8.9",
+            "Lets a counter of different elements see some.",
+        )
+        .complexity("O(N) in the number of elements"),
+    COUNTERS
+        .read(PFCOUNT, "pfcount", -2, pfcount)
+        .keys(ALL_KEYS, &["RW", "access"])
+        .access_notes(
+            "RW because it may change the internal representation of the key, and propagate to replicas",
+        )
+        .docs(
+            Group::Hyperloglog,
+            "2.8.9",
+            "Tells about how many different elements some counters have seen together.",
+        )
+        .complexity("O(N) in the number of counters"),
+    COUNTERS
+        .write(PFMERGE, "pfmerge", -2, as_it_is::<PFMERGE>, apply_pfmerge)
+        .flags(Flags::DENYOOM)
+        .keys(ALL_KEYS, &["RO", "access"])
+        .first_key(&["RW", "access", "insert"])
+        .docs(
+            Group::Hyperloglog,
+            "2.8.9",
+            "Lets a counter see what some others have seen.",
+        )
+        .complexity("O(N) in the number of counters"),
+];
+
+impl From<Corrupt> for Refusal {
+    fn from(_: Corrupt) -> Self {
+        CORRUPT
+    }
+}
+
+/// `MurmurHash64A` (Appleby), which Redis counts with; the seed is Redis's.
+fn hash(element: &[u8]) -> u64 {
+    const SEED: u64 = 0xadc8_3b19;
+    const FACTOR: u64 = 0xc6a4_a793_5bd1_e995;
+    const SHIFT: u32 = 47;
+    let mixed = |word: u64| {
+        let word = word.wrapping_mul(FACTOR);
+        (word ^ word >> SHIFT).wrapping_mul(FACTOR)
+    };
+    let (words, rest) = element.as_chunks::<8>();
+    let start = SEED ^ (element.len() as u64).wrapping_mul(FACTOR);
+    let mut hash = words.iter().fold(start, |hash, word| {
+        (hash ^ mixed(u64::from_le_bytes(*word))).wrapping_mul(FACTOR)
+    });
+    if !rest.is_empty() {
+        let mut last = [0; 8];
+        last[..rest.len()].copy_from_slice(rest);
+        hash = (hash ^ u64::from_le_bytes(last)).wrapping_mul(FACTOR);
+    }
+    hash = (hash ^ hash >> SHIFT).wrapping_mul(FACTOR);
+    hash ^ hash >> SHIFT
+}
+
+/// The register of an element, and its count: one more than there are zeros behind the register's bits.
+fn register_of(element: &[u8]) -> (u16, u8) {
+    let hash = hash(element);
+    let register = hash % REGISTERS as u64;
+    let rest = hash / REGISTERS as u64;
+    let zeros = rest.trailing_zeros().min(u64::BITS - REGISTERS.ilog2());
+    (register as u16, 1 + zeros as u8)
+}
+
+/// How many bytes a register and its count have in the log.
+const RAISE_BYTES: usize = 3;
+
+fn resolve_pfadd(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    let (mut raises, mut seen) = (Vec::new(), vec![0; REGISTERS]);
+    for element in args.iter().skip(2) {
+        let (register, count) = register_of(element);
+        let highest = &mut seen[usize::from(register)];
+        if *highest < count {
+            *highest = count;
+            raises.extend_from_slice(&register.to_le_bytes());
+            raises.push(count);
+        }
+    }
+    out.begin(PFADD, 2).argument(args.get(1)).argument(&raises);
+    Ok(())
+}
+
+fn apply_pfadd(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let at = keyspace.locate(args.get(0));
+    let Some(old) = text_or_reply(keyspace.settled(at), replies) else {
+        return;
+    };
+    let is_new = old.is_none();
+    let (counter, units) = match raised(old, args.get(1)) {
+        Ok(raised) => raised,
+        Err(refusal) => return refusal.reply(replies),
+    };
+    keyspace.meter().add(units);
+    let Some(counter) = counter else {
+        return replies.integer(0);
+    };
+    let lifetime = if is_new {
+        Lifetime::Endless
+    } else {
+        Lifetime::AsBefore
+    };
+    keyspace.put(at, Fresh::Text(&counter.into_text()), lifetime);
+    replies.integer(1);
+}
+
+/// The counter with some registers raised; `None` if it is there and all were as high. Then what it took, in
+/// units of about a nanosecond.
+fn raised(old: Option<Text<'_>>, raises: &[u8]) -> Result<(Option<Counter>, u64), Refusal> {
+    let raises = raises.chunks_exact(RAISE_BYTES).map(|raise| {
+        let register = u16::from_le_bytes([raise[0], raise[1]]);
+        (usize::from(register) % REGISTERS, raise[2])
+    });
+    let count = raises.len();
+    let (mut counter, mut is_changed) = match old {
+        None => (Counter::new(count), true),
+        Some(text) => {
+            let registers = text.flat().and_then(Registers::of).ok_or(NO_COUNTER)?;
+            // Of a counter that has seen much, most elements change nothing: then nothing is copied.
+            if registers.are_as_high(raises.clone()) {
+                return Ok((None, count as u64));
+            }
+            (Counter::of(registers, count)?, false)
+        }
+    };
+    for (register, count) in raises {
+        is_changed |= counter.raise(register, count)?;
+    }
+    let units = counter.units() + count as u64;
+    Ok((is_changed.then_some(counter), units))
+}
+
+/// The largest that each register is in some counters, and whether one of them is of the long form.
+fn merged<'a>(
+    keyspace: &Keyspace,
+    keys: impl Iterator<Item = &'a [u8]>,
+) -> Result<(Vec<u8>, bool), Refusal> {
+    let (mut highest, mut is_dense, mut bytes) = (vec![0; REGISTERS], false, 0);
+    keyspace.meter().add(REGISTERS as u64);
+    for key in keys {
+        let Some(text) = text(keyspace.get(key)).map_err(|_| WRONG_TYPE)? else {
+            continue;
+        };
+        let registers = text.flat().and_then(Registers::of).ok_or(NO_COUNTER)?;
+        bytes += text.len();
+        if !keyspace.permits(bytes <= BITOP_BYTES_MAX, 0) {
+            return Err(TOO_MUCH_AT_ONCE);
+        }
+        keyspace.meter().add(text.len() as u64);
+        registers.raise_all(&mut highest)?;
+        is_dense |= registers.is_dense();
+    }
+    Ok((highest, is_dense))
+}
+
+fn pfcount(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let result = if args.len() == 2 {
+        counted(keyspace, args.get(1))
+    } else {
+        let merged = merged(keyspace, args.iter().skip(1));
+        merged.map(|(registers, _)| estimate(&registers))
+    };
+    match result {
+        Ok(count) => replies.integer(count),
+        Err(refusal) => refusal.reply(replies),
+    }
+}
+
+fn counted(keyspace: &Keyspace, key: &[u8]) -> Result<i64, Refusal> {
+    let Some(text) = text(keyspace.get(key)).map_err(|_| WRONG_TYPE)? else {
+        return Ok(0);
+    };
+    let registers = text.flat().and_then(Registers::of).ok_or(NO_COUNTER)?;
+    if let Some(count) = registers.known_estimate() {
+        return Ok(count);
+    }
+    let mut highest = vec![0; REGISTERS];
+    keyspace.meter().add(2 * REGISTERS as u64);
+    registers.raise_all(&mut highest)?;
+    Ok(estimate(&highest))
+}
+
+fn apply_pfmerge(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let at = keyspace.locate(args.get(0));
+    let old = match text_or_reply(keyspace.settled(at), replies) {
+        None => return,
+        Some(old) => old.map(|text| text.piece_at(0).to_vec()),
+    };
+    let counter = merged(keyspace, args.iter()).and_then(|(highest, is_dense)| {
+        let raises = highest.iter().filter(|count| **count > 0).count();
+        let mut counter = match old.as_deref().and_then(Registers::of) {
+            Some(registers) => Counter::of(registers, raises)?,
+            None => Counter::new(raises),
+        };
+        if is_dense {
+            counter.lengthen()?;
+        }
+        for (register, count) in highest.into_iter().enumerate() {
+            if count > 0 {
+                counter.raise(register, count)?;
+            }
+        }
+        Ok(counter)
+    });
+    match counter {
+        Err(refusal) => refusal.reply(replies),
+        Ok(counter) => {
+            keyspace.meter().add(counter.units());
+            let lifetime = match old {
+                Some(_) => Lifetime::AsBefore,
+                None => Lifetime::Endless,
+            };
+            keyspace.put(at, Fresh::Text(&counter.into_text()), lifetime);
+            replies.ok();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn elements_have_the_hashes_that_redis_gives_them() {
+        // Read off what PFADD does there, by PFDEBUG GETREG.
+        for (element, register, count) in [
+            ("", 5938, 2),
+            ("a", 12711, 2),
+            ("1234567", 10327, 3),
+            ("12345678", 10579, 3),
+            ("123456789abcdef", 1977, 3),
+            ("a longer text of 30 bytes, or so", 7916, 1),
+        ] {
+            assert_eq!(
+                register_of(element.as_bytes()),
+                (register, count),
+                "{element}"
+            );
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! Elements of lists for those who wait for them: BLPOP and its relatives.
+//!
+//! In the log there is nothing of the waiting: a command that moves or counts is logged as its sibling that
+//! does not wait.
+
+use kvorum_base::name::key_of;
+use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::collection::Kind;
+use kvorum_resp::{Args, Replies};
+
+use super::moving::{self, encode_move, is_tail, resolve_lmpop};
+use super::{LISTS, TAIL, TAKES, pop};
+use crate::encode::Encoder;
+use crate::refusal::Refusal;
+use crate::spec::{Flags, Group, Keys, Spec, TWO_KEYS};
+use crate::types::collections::{as_it_is, settle};
+use crate::types::timeouts::{TIMEOUT_FIRST, TIMEOUT_LAST, check_timeout};
+
+const BLPOP: u16 = 240;
+const BRPOP: u16 = 241;
+
+/// All but the last argument are keys.
+pub(crate) const KEYS_AND_TIME: Keys = Keys::Range {
+    first: 1,
+    last: -2,
+    step: 1,
+};
+/// So many keys as argument 2 says, behind it.
+pub(crate) const TIME_AND_COUNTED_KEYS: Keys = Keys::Counted {
+    at: 2,
+    has_target: false,
+    step: 1,
+};
+
+/// The commands.
+pub(crate) const SPECS: &[Spec] = &[
+    LISTS
+        .write(BLPOP, "blpop", -3, resolve_pop::<BLPOP>, apply_pop::<false>)
+        .waits(TIMEOUT_LAST)
+        .keys(KEYS_AND_TIME, TAKES)
+        .docs(
+            Group::List,
+            "2.0.0",
+            "Takes the first element out of the first list that has any, or waits for one.",
+        )
+        .complexity("O(N) in the number of keys"),
+    LISTS
+        .write(BRPOP, "brpop", -3, resolve_pop::<BRPOP>, apply_pop::<TAIL>)
+        .waits(TIMEOUT_LAST)
+        .keys(KEYS_AND_TIME, TAKES)
+        .docs(
+            Group::List,
+            "2.0.0",
+            "Takes the last element out of the first list that has any, or waits for one.",
+        )
+        .complexity("O(N) in the number of keys"),
+    LISTS
+        .write(0, "blmove", 6, resolve_blmove, moving::apply_lmove)
+        .waits(TIMEOUT_LAST)
+        .flags(Flags::DENYOOM)
+        .keys(TWO_KEYS, &["RW", "insert"])
+        .first_key(TAKES)
+        .docs(
+            Group::List,
+            "6.2.0",
+            "Moves an element from an end of a list to that of another, or waits for one.",
+        ),
+    LISTS
+        .write(0, "brpoplpush", 4, resolve_brpoplpush, moving::apply_lmove)
+        .waits(TIMEOUT_LAST)
+        .flags(Flags::DENYOOM)
+        .keys(TWO_KEYS, &["RW", "insert"])
+        .first_key(TAKES)
+        .deprecated("6.2.0", "`BLMOVE` with the `RIGHT` and `LEFT` arguments")
+        .docs(
+            Group::List,
+            "2.2.0",
+            "Moves the last element of a list to the front of another, or waits for one.",
+        ),
+    LISTS
+        .write(0, "blmpop", -5, resolve_blmpop, moving::apply_lmpop)
+        .waits(TIMEOUT_FIRST)
+        .flags(Flags::MOVABLEKEYS)
+        .keys(TIME_AND_COUNTED_KEYS, TAKES)
+        .docs(
+            Group::List,
+            "7.0.0",
+            "Takes elements out of the first list that has any, or waits for one.",
+        )
+        .complexity("O(N) in the numbers of keys and of elements told"),
+];
+
+fn resolve_pop<const OPERATION: u16>(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    check_timeout(args.get(args.len() - 1), out)?;
+    as_it_is::<OPERATION>(args, out)
+}
+
+fn apply_pop<const IS_TAIL: bool>(
+    keyspace: &mut Keyspace,
+    args: Args<'_>,
+    replies: &mut Replies<'_>,
+) {
+    for key in args.iter().take(args.len() - 1) {
+        let Some((_, len)) = settle(keyspace, key, Kind::List, replies) else {
+            return;
+        };
+        if len > 0 {
+            replies.array(2);
+            replies.bulk(key_of(key));
+            return pop::<IS_TAIL>(keyspace, key, None, replies);
+        }
+    }
+    replies.null_array();
+}
+
+fn resolve_blmove(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    let ends = [is_tail(args.get(3))?, is_tail(args.get(4))?];
+    check_timeout(args.get(5), out)?;
+    encode_move(args, ends, out)
+}
+
+fn resolve_brpoplpush(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    check_timeout(args.get(3), out)?;
+    encode_move(args, [TAIL, !TAIL], out)
+}
+
+/// What is wrong with the rest is told before what is wrong with the time, as Redis does.
+fn resolve_blmpop(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    let checked = check_timeout(args.get(1), out);
+    resolve_lmpop(args.skip(1), out)?;
+    checked
+}

@@ -1,0 +1,597 @@
+//! Lists: elements in the order in which they were put, by their places.
+
+use std::ops::Range;
+
+use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::collection::{CollectionRef, Kind, LEAF_ELEMENTS_MAX};
+use kvorum_resp::number::parse_integer;
+use kvorum_resp::{Args, Replies};
+
+use crate::encode::Encoder;
+use crate::refusal::{Refusal, SYNTAX, fixed, wrong_arity};
+use crate::spec::{Categories, Family, Flags, Group, ONE_KEY, Spec};
+use crate::types::collections::{amount, as_it_is, integer, look, settle, signed};
+
+mod blocking;
+mod moving;
+pub(crate) use blocking::{KEYS_AND_TIME, SPECS as BLOCKING, TIME_AND_COUNTED_KEYS};
+pub(crate) use moving::{NUMKEYS, SPECS as MOVING, taken_of};
+
+const LPUSH: u16 = 129;
+const RPUSH: u16 = 130;
+const LPUSHX: u16 = 131;
+const RPUSHX: u16 = 132;
+const LPOP: u16 = 133;
+const RPOP: u16 = 134;
+const LSET: u16 = 135;
+const LTRIM: u16 = 136;
+const LREM: u16 = 137;
+const LINSERT: u16 = 138;
+// 139 and 140 are those of moving.
+const LLEN: u16 = 141;
+const LINDEX: u16 = 142;
+const LRANGE: u16 = 143;
+const LPOS: u16 = 144;
+
+pub(super) const NO_SUCH_KEY: Refusal = fixed("ERR no such key");
+const NO_SUCH_PLACE: Refusal = fixed("ERR index out of range");
+const RANK_ZERO: Refusal = fixed(
+    "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... \
+     or use negative to start from the end of the list",
+);
+const COUNT_NEGATIVE: Refusal = fixed("ERR COUNT can't be negative");
+const MAXLEN_NEGATIVE: Refusal = fixed("ERR MAXLEN can't be negative");
+
+/// At the end of a list, not at its beginning.
+const TAIL: bool = true;
+/// Only if there is a list.
+const IF_THERE: bool = true;
+
+const LISTS: Family = Family(Categories::LIST);
+
+const INSERTS: &[&str] = &["RW", "insert"];
+const GROWS: Flags = Flags::DENYOOM.with(Flags::FAST);
+const PER_ELEMENT: &str = "O(N) in the number of elements that are named";
+const LOOKS_AT_ALL: &str = "O(N) in the length of the list";
+
+/// The commands.
+pub(crate) const SPECS: &[Spec] = &[
+    LISTS
+        .write(
+            LPUSH,
+            "lpush",
+            -3,
+            as_it_is::<LPUSH>,
+            apply_push::<false, false>,
+        )
+        .flags(GROWS)
+        .keys(ONE_KEY, INSERTS)
+        .docs(
+            Group::List,
+            "1.0.0",
+            "Puts elements before the first of a list.",
+        )
+        .complexity(PER_ELEMENT),
+    LISTS
+        .write(
+            RPUSH,
+            "rpush",
+            -3,
+            as_it_is::<RPUSH>,
+            apply_push::<TAIL, false>,
+        )
+        .flags(GROWS)
+        .keys(ONE_KEY, INSERTS)
+        .docs(
+            Group::List,
+            "1.0.0",
+            "Puts elements behind the last of a list.",
+        )
+        .complexity(PER_ELEMENT),
+    LISTS
+        .write(
+            LPUSHX,
+            "lpushx",
+            -3,
+            as_it_is::<LPUSHX>,
+            apply_push::<false, IF_THERE>,
+        )
+        .flags(GROWS)
+        .keys(ONE_KEY, INSERTS)
+        .docs(
+            Group::List,
+            "2.2.0",
+            "Puts elements before the first of a list that is there.",
+        )
+        .complexity(PER_ELEMENT),
+    LISTS
+        .write(
+            RPUSHX,
+            "rpushx",
+            -3,
+            as_it_is::<RPUSHX>,
+            apply_push::<TAIL, IF_THERE>,
+        )
+        .flags(GROWS)
+        .keys(ONE_KEY, INSERTS)
+        .docs(
+            Group::List,
+            "2.2.0",
+            "Puts elements behind the last of a list that is there.",
+        )
+        .complexity(PER_ELEMENT),
+    LISTS
+        .write(LPOP, "lpop", -2, resolve_lpop, apply_pop::<false>)
+        .flags(Flags::FAST)
+        .keys(ONE_KEY, TAKES)
+        .docs(
+            Group::List,
+            "1.0.0",
+            "Takes the first elements out of a list and tells them.",
+        )
+        .complexity("O(N) in the number of elements told"),
+    LISTS
+        .write(RPOP, "rpop", -2, resolve_rpop, apply_pop::<TAIL>)
+        .flags(Flags::FAST)
+        .keys(ONE_KEY, TAKES)
+        .docs(
+            Group::List,
+            "1.0.0",
+            "Takes the last elements out of a list and tells them.",
+        )
+        .complexity("O(N) in the number of elements told"),
+    LISTS
+        .write(LSET, "lset", 4, as_it_is::<LSET>, apply_lset)
+        .flags(Flags::DENYOOM)
+        .keys(ONE_KEY, &["RW", "update"])
+        .docs(
+            Group::List,
+            "1.0.0",
+            "Puts another element in the place of one.",
+        )
+        .complexity("O(log N) in the length of the list"),
+    LISTS
+        .write(LTRIM, "ltrim", 4, resolve_ltrim, apply_ltrim)
+        .keys(ONE_KEY, &["RW", "delete"])
+        .docs(Group::List, "1.0.0", "Leaves only a part of a list.")
+        .complexity("O(log N) in the length of the list; memory is freed later"),
+    LISTS
+        .write(LREM, "lrem", 4, resolve_lrem, apply_lrem)
+        .keys(ONE_KEY, &["RW", "delete"])
+        .docs(Group::List, "1.0.0", "Takes equal elements out of a list.")
+        .complexity(LOOKS_AT_ALL),
+    LISTS
+        .write(LINSERT, "linsert", 5, resolve_linsert, apply_linsert)
+        .flags(Flags::DENYOOM)
+        .keys(ONE_KEY, INSERTS)
+        .docs(
+            Group::List,
+            "2.2.0",
+            "Puts an element before or behind another.",
+        )
+        .complexity(LOOKS_AT_ALL),
+    LISTS
+        .read(LLEN, "llen", 2, llen)
+        .flags(Flags::FAST)
+        .keys(ONE_KEY, &["RO"])
+        .docs(Group::List, "1.0.0", "Tells how long a list is."),
+    LISTS
+        .read(LINDEX, "lindex", 3, lindex)
+        .keys(ONE_KEY, TELLS)
+        .docs(
+            Group::List,
+            "1.0.0",
+            "Tells the element at a place of a list.",
+        )
+        .complexity("O(log N) in the length of the list"),
+    LISTS
+        .read(LRANGE, "lrange", 4, lrange)
+        .keys(ONE_KEY, TELLS)
+        .docs(Group::List, "1.0.0", "Tells a part of a list.")
+        .complexity("O(N) in the length of the part"),
+    LISTS
+        .read(LPOS, "lpos", -3, lpos)
+        .keys(ONE_KEY, TELLS)
+        .docs(Group::List, "6.0.6", "Tells where in a list an element is.")
+        .complexity(LOOKS_AT_ALL),
+];
+
+const TELLS: &[&str] = &["RO", "access"];
+const TAKES: &[&str] = &["RW", "access", "delete"];
+
+/// The place that an index means; a negative one counts from the end.
+fn place_of(index: i64, len: u64) -> Option<u64> {
+    let place = if index < 0 {
+        len.checked_add_signed(index)
+    } else {
+        Some(index.unsigned_abs())
+    };
+    place.filter(|place| *place < len)
+}
+
+/// The places between two indexes, both included; negative ones count from the end.
+pub(super) fn places_of(start: i64, end: i64, len: u64) -> Range<u64> {
+    let from_end = |index: i64| {
+        if index < 0 {
+            (len as i64).saturating_add(index)
+        } else {
+            index
+        }
+    };
+    let start = from_end(start).max(0).unsigned_abs();
+    let end = from_end(end)
+        .saturating_add(1)
+        .max(0)
+        .unsigned_abs()
+        .min(len);
+    if start < end { start..end } else { 0..0 }
+}
+
+fn apply_push<const IS_TAIL: bool, const IF_THERE: bool>(
+    keyspace: &mut Keyspace,
+    args: Args<'_>,
+    replies: &mut Replies<'_>,
+) {
+    let Some((at, len)) = settle(keyspace, args.get(0), Kind::List, replies) else {
+        return;
+    };
+    if IF_THERE && len == 0 {
+        return replies.integer(0);
+    }
+    let elements = args.iter().skip(1);
+    let added = elements.len() as u64;
+    keyspace.edit_collection(at, Kind::List, |list| {
+        if IS_TAIL {
+            list.insert(len, elements);
+        } else {
+            list.insert(0, elements.rev());
+        }
+    });
+    replies.integer((len + added) as i64);
+}
+
+fn resolve_lpop(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    check_pop(args, "lpop")?;
+    as_it_is::<LPOP>(args, out)
+}
+
+fn resolve_rpop(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    check_pop(args, "rpop")?;
+    as_it_is::<RPOP>(args, out)
+}
+
+fn check_pop(args: Args<'_>, name: &str) -> Result<(), Refusal> {
+    match args.len() {
+        2 => Ok(()),
+        3 => amount(args.get(2)).map(drop),
+        _ => Err(wrong_arity(name)),
+    }
+}
+
+fn apply_pop<const IS_TAIL: bool>(
+    keyspace: &mut Keyspace,
+    args: Args<'_>,
+    replies: &mut Replies<'_>,
+) {
+    let count = args.iter().nth(1).and_then(|count| amount(count).ok());
+    let Some((_, len)) = settle(keyspace, args.get(0), Kind::List, replies) else {
+        return;
+    };
+    match count {
+        None if len == 0 => replies.null(),
+        Some(_) if len == 0 => replies.null_array(),
+        _ => pop::<IS_TAIL>(keyspace, args.get(0), count, replies),
+    }
+}
+
+/// Takes elements off an end of a list that is there, and tells them: one, or a list of so many.
+pub(crate) fn pop<const IS_TAIL: bool>(
+    keyspace: &mut Keyspace,
+    key: &[u8],
+    count: Option<u64>,
+    replies: &mut Replies<'_>,
+) {
+    let Some(list) = look(keyspace, key, Kind::List, replies) else {
+        return;
+    };
+    let taken = count.unwrap_or(1).min(list.len());
+    let from = if IS_TAIL { list.len() - taken } else { 0 };
+    keyspace.meter().on_elements(taken);
+    let mut elements: Vec<&[u8]> = values(list, from..from + taken).collect();
+    if IS_TAIL {
+        elements.reverse();
+    }
+    if count.is_some() {
+        replies.array(elements.len());
+    }
+    for element in elements {
+        replies.bulk(element);
+    }
+    let at = keyspace.locate(key);
+    keyspace.edit_collection(at, Kind::List, |list| list.splice(from, taken, &[]));
+}
+
+/// Counts what it takes to compare so many elements of a list with a value: only those that are as long as it
+/// are looked at.
+fn count_search(keyspace: &Keyspace, list: CollectionRef<'_>, elements: u64, value: &[u8]) {
+    let bytes = elements.saturating_mul(value.len() as u64);
+    keyspace.meter().on_elements(elements);
+    keyspace
+        .meter()
+        .on_bytes(bytes.min(list.row().bytes()) as usize);
+}
+
+fn values<'a>(list: CollectionRef<'a>, places: Range<u64>) -> impl Iterator<Item = &'a [u8]> {
+    let elements = list.row().range(places.start, places.end);
+    elements.map(|element| element.value)
+}
+
+/// The places, of these, at which an element is, as they are found: from the first on, or from the last one
+/// back.
+fn places_with<'a>(
+    list: CollectionRef<'a>,
+    places: Range<u64>,
+    wanted: &'a [u8],
+    is_from_end: bool,
+) -> Box<dyn Iterator<Item = u64> + 'a> {
+    let within = move |places: Range<u64>| {
+        let found = values(list, places.clone()).zip(places);
+        found.filter_map(move |(value, place)| (value == wanted).then_some(place))
+    };
+    if !is_from_end {
+        return Box::new(within(places));
+    }
+    // Elements are read forwards only: so a few, and then those before them.
+    let ends = (places.start + 1..=places.end).rev();
+    Box::new(ends.step_by(LEAF_ELEMENTS_MAX).flat_map(move |end| {
+        let start = end.saturating_sub(LEAF_ELEMENTS_MAX as u64);
+        let found: Vec<u64> = within(start.max(places.start)..end).collect();
+        found.into_iter().rev()
+    }))
+}
+
+fn apply_lset(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let Some((at, len)) = settle(keyspace, args.get(0), Kind::List, replies) else {
+        return;
+    };
+    if len == 0 {
+        return NO_SUCH_KEY.reply(replies);
+    }
+    // Only now: Redis looks at the index of a list that is there.
+    let place = integer(args.get(1)).and_then(|index| place_of(index, len).ok_or(NO_SUCH_PLACE));
+    match place {
+        Ok(place) => {
+            keyspace.edit_collection(at, Kind::List, |list| {
+                list.replace(place, args.get(2));
+            });
+            replies.ok();
+        }
+        Err(refusal) => refusal.reply(replies),
+    }
+}
+
+fn resolve_ltrim(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    integer(args.get(2))?;
+    integer(args.get(3))?;
+    as_it_is::<LTRIM>(args, out)
+}
+
+fn apply_ltrim(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let Some((at, len)) = settle(keyspace, args.get(0), Kind::List, replies) else {
+        return;
+    };
+    let (Some(start), Some(end)) = (parse_integer(args.get(1)), parse_integer(args.get(2))) else {
+        panic!("checked before it was logged");
+    };
+    if len > 0 {
+        let kept = places_of(start, end, len);
+        keyspace.edit_collection(at, Kind::List, |list| {
+            // Whoever watches the list is told of it, even if all of it is kept.
+            list.touch();
+            list.splice(kept.end, len - kept.end, &[]);
+            list.splice(0, kept.start, &[]);
+        });
+    }
+    replies.ok();
+}
+
+/// How many are meant; zero is all.
+fn as_most(count: u64) -> usize {
+    match usize::try_from(count) {
+        Ok(0) | Err(_) => usize::MAX,
+        Ok(count) => count,
+    }
+}
+
+fn resolve_lrem(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    signed(args.get(2))?;
+    as_it_is::<LREM>(args, out)
+}
+
+/// So many from the beginning, from the end if the number is negative, or all if it is zero.
+fn apply_lrem(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let Some((at, len)) = settle(keyspace, args.get(0), Kind::List, replies) else {
+        return;
+    };
+    let Some(list) = look(keyspace, args.get(0), Kind::List, replies) else {
+        return;
+    };
+    let count = parse_integer(args.get(1)).unwrap_or(0);
+    count_search(keyspace, list, len, args.get(2));
+    let equal = places_with(list, 0..len, args.get(2), count < 0);
+    let mut equal: Vec<u64> = equal.take(as_most(count.unsigned_abs())).collect();
+    if count >= 0 {
+        equal.reverse();
+    }
+    if !equal.is_empty() {
+        // The last one first, so that the others stay where they are.
+        keyspace.edit_collection(at, Kind::List, |list| {
+            list.take_places(equal.iter().copied());
+        });
+    }
+    replies.integer(equal.len() as i64);
+}
+
+fn resolve_linsert(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    let is_side = |word: &[u8]| args.get(2).eq_ignore_ascii_case(word);
+    if !is_side(b"before") && !is_side(b"after") {
+        return Err(SYNTAX);
+    }
+    as_it_is::<LINSERT>(args, out)
+}
+
+fn apply_linsert(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let Some((at, len)) = settle(keyspace, args.get(0), Kind::List, replies) else {
+        return;
+    };
+    if len == 0 {
+        return replies.integer(0);
+    }
+    let Some(list) = look(keyspace, args.get(0), Kind::List, replies) else {
+        return;
+    };
+    count_search(keyspace, list, len, args.get(2));
+    let Some(pivot) = values(list, 0..len).position(|value| value == args.get(2)) else {
+        return replies.integer(-1);
+    };
+    let is_behind = args.get(1).eq_ignore_ascii_case(b"after");
+    let place = pivot as u64 + u64::from(is_behind);
+    keyspace.edit_collection(at, Kind::List, |list| list.insert(place, [args.get(3)]));
+    replies.integer(len as i64 + 1);
+}
+
+fn llen(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    if let Some(list) = look(keyspace, args.get(1), Kind::List, replies) {
+        replies.integer(list.len() as i64);
+    }
+}
+
+fn lindex(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let Some(list) = look(keyspace, args.get(1), Kind::List, replies) else {
+        return;
+    };
+    if list.is_empty() {
+        return replies.null();
+    }
+    match integer(args.get(2)) {
+        Err(refusal) => refusal.reply(replies),
+        Ok(index) => {
+            let place = place_of(index, list.len());
+            match place.and_then(|place| list.row().get(place)) {
+                Some(element) => replies.bulk(element.value),
+                None => replies.null(),
+            }
+        }
+    }
+}
+
+fn lrange(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let (start, end) = match (integer(args.get(2)), integer(args.get(3))) {
+        (Ok(start), Ok(end)) => (start, end),
+        (Err(refusal), _) | (_, Err(refusal)) => return refusal.reply(replies),
+    };
+    if let Some(list) = look(keyspace, args.get(1), Kind::List, replies) {
+        let places = places_of(start, end, list.len());
+        keyspace.meter().on_elements(places.end - places.start);
+        replies.array((places.end - places.start) as usize);
+        values(list, places).for_each(|value| replies.bulk(value));
+    }
+}
+
+/// What LPOS looks for.
+struct Wanted {
+    /// The first match that counts, from 1 on; negative: from the end.
+    rank: i64,
+    /// How many, zero for all; `None`: one, not in a list.
+    count: Option<u64>,
+    /// How many elements are looked at; zero: all.
+    most: u64,
+}
+
+impl Wanted {
+    fn parse(args: Args<'_>) -> Result<Self, Refusal> {
+        let mut wanted = Self {
+            rank: 1,
+            count: None,
+            most: 0,
+        };
+        let mut rest = args.iter().skip(3);
+        while let Some(word) = rest.next() {
+            let value = rest.next().ok_or(SYNTAX)?;
+            let positive = |refusal| super::collections::at_least(value, 0, refusal);
+            if word.eq_ignore_ascii_case(b"rank") {
+                wanted.rank = signed(value)?;
+                if wanted.rank == 0 {
+                    return Err(RANK_ZERO);
+                }
+            } else if word.eq_ignore_ascii_case(b"count") {
+                wanted.count = Some(positive(COUNT_NEGATIVE)?);
+            } else if word.eq_ignore_ascii_case(b"maxlen") {
+                wanted.most = positive(MAXLEN_NEGATIVE)?;
+            } else {
+                return Err(SYNTAX);
+            }
+        }
+        Ok(wanted)
+    }
+}
+
+fn lpos(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let wanted = match Wanted::parse(args) {
+        Ok(wanted) => wanted,
+        Err(refusal) => return refusal.reply(replies),
+    };
+    let Some(list) = look(keyspace, args.get(1), Kind::List, replies) else {
+        return;
+    };
+    let (len, most) = (list.len(), as_most(wanted.most) as u64);
+    let looked_at = if wanted.rank > 0 {
+        0..len.min(most)
+    } else {
+        len.saturating_sub(most)..len
+    };
+    count_search(keyspace, list, looked_at.end - looked_at.start, args.get(2));
+    let matches = places_with(list, looked_at, args.get(2), wanted.rank < 0);
+    let passed = usize::try_from(wanted.rank.unsigned_abs() - 1).unwrap_or(usize::MAX);
+    let mut found = matches.skip(passed);
+    match wanted.count {
+        None => match found.next() {
+            Some(place) => replies.integer(place as i64),
+            None => replies.null(),
+        },
+        Some(count) => {
+            let found: Vec<u64> = found.take(as_most(count)).collect();
+            replies.array(found.len());
+            found
+                .iter()
+                .for_each(|place| replies.integer(*place as i64));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn places_from_either_end() {
+        for (start, end, expected) in [
+            (0, -1, 0..5),
+            (1, 2, 1..3),
+            (-2, -1, 3..5),
+            (-100, 1, 0..2),
+            (3, 100, 3..5),
+            (3, 2, 0..0),
+            (5, 9, 0..0),
+            (0, -6, 0..0),
+            (i64::MIN, i64::MAX, 0..5),
+            (i64::MAX, i64::MIN, 0..0),
+        ] {
+            assert_eq!(places_of(start, end, 5), expected, "{start} to {end}");
+        }
+        assert_eq!(place_of(-5, 5), Some(0));
+        assert_eq!(place_of(-6, 5), None);
+        assert_eq!(place_of(5, 5), None);
+        assert_eq!(places_of(0, -1, 0), 0..0);
+    }
+}

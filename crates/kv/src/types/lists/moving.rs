@@ -1,0 +1,172 @@
+//! Elements of lists that go from one key to another, or off the first list that has any.
+
+use kvorum_base::name::key_of;
+use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::collection::Kind;
+use kvorum_resp::{Args, Replies};
+
+use super::{LISTS, TAIL, TAKES, pop};
+use crate::encode::Encoder;
+use crate::refusal::{Refusal, SYNTAX, fixed};
+use crate::spec::{COUNTED_KEYS, Flags, Group, Spec, TWO_KEYS};
+use crate::types::collections::{as_it_is, at_least, look, settle};
+
+const LMOVE: u16 = 139;
+const LMPOP: u16 = 140;
+
+pub(crate) const NUMKEYS: Refusal = fixed("ERR numkeys should be greater than 0");
+const COUNT: Refusal = fixed("ERR count should be greater than 0");
+
+/// The commands.
+pub(crate) const SPECS: &[Spec] = &[
+    LISTS
+        .write(LMOVE, "lmove", 5, resolve_lmove, apply_lmove)
+        .flags(Flags::DENYOOM)
+        .keys(TWO_KEYS, &["RW", "insert"])
+        .first_key(TAKES)
+        .docs(
+            Group::List,
+            "6.2.0",
+            "Moves an element from an end of a list to that of another.",
+        ),
+    LISTS
+        .write(0, "rpoplpush", 3, resolve_rpoplpush, apply_lmove)
+        .flags(Flags::DENYOOM)
+        .keys(TWO_KEYS, &["RW", "insert"])
+        .first_key(TAKES)
+        .deprecated("6.2.0", "`LMOVE` with the `RIGHT` and `LEFT` arguments")
+        .docs(
+            Group::List,
+            "1.2.0",
+            "Moves the last element of a list to the front of another.",
+        ),
+    LISTS
+        .write(LMPOP, "lmpop", -4, resolve_lmpop, apply_lmpop)
+        .flags(Flags::MOVABLEKEYS)
+        .keys(COUNTED_KEYS, TAKES)
+        .docs(
+            Group::List,
+            "7.0.0",
+            "Takes elements out of the first list that has any.",
+        )
+        .complexity("O(N) in the numbers of keys and of elements told"),
+];
+
+/// Whether a word means the end of a list.
+pub(super) fn is_tail(word: &[u8]) -> Result<bool, Refusal> {
+    if word.eq_ignore_ascii_case(b"right") {
+        Ok(TAIL)
+    } else if word.eq_ignore_ascii_case(b"left") {
+        Ok(!TAIL)
+    } else {
+        Err(SYNTAX)
+    }
+}
+
+fn resolve_lmove(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    let ends = [is_tail(args.get(3))?, is_tail(args.get(4))?];
+    encode_move(args, ends, out)
+}
+
+fn resolve_rpoplpush(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    encode_move(args, [TAIL, !TAIL], out)
+}
+
+/// Both keys, and for each whether it is about its end.
+pub(super) fn encode_move(
+    args: Args<'_>,
+    ends: [bool; 2],
+    out: &mut Encoder<'_>,
+) -> Result<(), Refusal> {
+    out.begin(LMOVE, 3)
+        .argument(args.get(1))
+        .argument(args.get(2))
+        .argument(&ends.map(u8::from));
+    Ok(())
+}
+
+pub(super) fn apply_lmove(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let (source, target) = (args.get(0), args.get(1));
+    let [from_tail, to_tail] = [args.get(2)[0] == 1, args.get(2)[1] == 1];
+    let Some((from, len)) = settle(keyspace, source, Kind::List, replies) else {
+        return;
+    };
+    if len == 0 {
+        return replies.null();
+    }
+    let Some((to, target_len)) = settle(keyspace, target, Kind::List, replies) else {
+        return;
+    };
+    let Some(list) = look(keyspace, source, Kind::List, replies) else {
+        return;
+    };
+    let place = if from_tail { len - 1 } else { 0 };
+    let element = list
+        .row()
+        .get(place)
+        .map_or(&b""[..], |element| element.value);
+    let element = element.to_vec();
+    if source == target {
+        keyspace.edit_collection(from, Kind::List, |list| {
+            list.splice(place, 1, &[]);
+            list.insert(if to_tail { len - 1 } else { 0 }, [&element[..]]);
+        });
+    } else {
+        keyspace.edit_collection(to, Kind::List, |list| {
+            list.insert(if to_tail { target_len } else { 0 }, [&element[..]]);
+        });
+        keyspace.edit_collection(from, Kind::List, |list| list.splice(place, 1, &[]));
+    }
+    replies.bulk(&element);
+}
+
+/// Counted keys, and what is behind them: a word that says what to take, and how many.
+pub(crate) fn taken_of<'a>(
+    args: Args<'a>,
+    check: impl Fn(&[u8]) -> Result<bool, Refusal>,
+) -> Result<(Args<'a>, &'a [u8], u64), Refusal> {
+    let keys = at_least(args.get(0), 1, NUMKEYS)?;
+    let keys = usize::try_from(keys)
+        .ok()
+        .and_then(|keys| args.part(1, keys));
+    let keys = keys
+        .filter(|keys| keys.len() + 1 < args.len())
+        .ok_or(SYNTAX)?;
+    let word = args.get(keys.len() + 1);
+    check(word)?;
+    let (mut count, mut rest) = (None, args.iter().skip(keys.len() + 2));
+    while let Some(option) = rest.next() {
+        let value = rest.next().ok_or(SYNTAX)?;
+        if count.is_some() || !option.eq_ignore_ascii_case(b"count") {
+            return Err(SYNTAX);
+        }
+        count = Some(at_least(value, 1, COUNT)?);
+    }
+    Ok((keys, word, count.unwrap_or(1)))
+}
+
+pub(super) fn resolve_lmpop(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    taken_of(args.skip(1), is_tail)?;
+    as_it_is::<LMPOP>(args, out)
+}
+
+pub(super) fn apply_lmpop(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let Ok((keys, word, count)) = taken_of(args, is_tail) else {
+        panic!("checked before it was logged");
+    };
+    for key in keys.iter() {
+        let Some((_, len)) = settle(keyspace, key, Kind::List, replies) else {
+            return;
+        };
+        if len == 0 {
+            continue;
+        }
+        replies.array(2);
+        replies.bulk(key_of(key));
+        return match is_tail(word) {
+            Ok(TAIL) => pop::<true>(keyspace, key, Some(count), replies),
+            _ => pop::<false>(keyspace, key, Some(count), replies),
+        };
+    }
+    replies.null_array();
+}

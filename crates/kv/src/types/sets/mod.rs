@@ -1,0 +1,488 @@
+//! Sets: members, each once. A small result of several has its members in the order that Redis gives it.
+
+use std::collections::BTreeSet;
+
+use kvorum_keyspace::collection::order::{arranged, integer_in};
+use kvorum_keyspace::collection::{CollectionRef, Element, Finder, HASH_BYTES, Kind};
+use kvorum_keyspace::{Keyspace, Rule};
+use kvorum_resp::{Args, Replies};
+
+use crate::encode::Encoder;
+use crate::limits::LISTED_MEMBERS_MAX;
+use crate::refusal::{Refusal, SYNTAX, fixed};
+use crate::spec::{
+    ALL_KEYS, Apply, COUNTED_KEYS, Categories, Family, Flags, Group, ONE_KEY, Read, Resolve, Spec,
+    TWO_KEYS,
+};
+use crate::types::collections::{
+    Draws, TOO_MUCH_REMOVED, amount, as_it_is, at_least, check_work, distinct, find_member,
+    is_looked_for, look, may_take_out, member_of, scan, settle, take_out,
+};
+use crate::types::lists::NUMKEYS;
+
+const SADD: u16 = 145;
+const SREM: u16 = 146;
+const SPOP: u16 = 147;
+const SMOVE: u16 = 148;
+const SINTERSTORE: u16 = 149;
+const SUNIONSTORE: u16 = 150;
+const SDIFFSTORE: u16 = 151;
+const SISMEMBER: u16 = 152;
+const SMISMEMBER: u16 = 153;
+const SMEMBERS: u16 = 154;
+const SCARD: u16 = 155;
+const SRANDMEMBER: u16 = 156;
+const SINTER: u16 = 157;
+const SUNION: u16 = 158;
+const SDIFF: u16 = 159;
+const SINTERCARD: u16 = 171;
+const SSCAN: u16 = 172;
+
+/// What becomes of several sets.
+const INTERSECTION: u8 = 0;
+const UNION: u8 = 1;
+const DIFFERENCE: u8 = 2;
+
+pub(super) const LIMIT_NEGATIVE: Refusal = fixed("ERR LIMIT can't be negative");
+const TOO_MANY_KEYS: Refusal = fixed("ERR Number of keys can't be greater than number of args");
+
+const SETS: Family = Family(Categories::SET);
+
+const TELLS: &[&str] = &["RO", "access"];
+const TARGET: &[&str] = &["OW", "update"];
+const ANY_ORDER: &[&str] = &["nondeterministic_output_order"];
+const RANDOM: &[&str] = &["nondeterministic_output"];
+const PER_MEMBER: &str = "O(N) in the number of members that are named";
+const ALL_MEMBERS: &str = "O(N) in the number of members of all sets";
+
+/// The commands.
+pub(crate) const SPECS: &[Spec] = &[
+    SETS.write(SADD, "sadd", -3, as_it_is::<SADD>, apply_sadd)
+        .flags(Flags::DENYOOM.with(Flags::FAST))
+        .keys(ONE_KEY, &["RW", "insert"])
+        .docs(Group::Set, "1.0.0", "Puts members into a set.")
+        .complexity(PER_MEMBER),
+    SETS.write(SREM, "srem", -3, as_it_is::<SREM>, apply_srem)
+        .flags(Flags::FAST)
+        .keys(ONE_KEY, &["RW", "delete"])
+        .docs(Group::Set, "1.0.0", "Takes members out of a set.")
+        .complexity(PER_MEMBER),
+    SETS.write(SPOP, "spop", -2, resolve_spop, apply_spop)
+        .flags(Flags::FAST)
+        .keys(ONE_KEY, &["RW", "access", "delete"])
+        .tips(RANDOM)
+        .docs(
+            Group::Set,
+            "1.0.0",
+            "Takes random members out of a set and tells them.",
+        )
+        .complexity("O(N) in the number of members told"),
+    SETS.write(SMOVE, "smove", 4, as_it_is::<SMOVE>, apply_smove)
+        .flags(Flags::FAST)
+        .keys(TWO_KEYS, &["RW", "insert"])
+        .first_key(&["RW", "access", "delete"])
+        .docs(
+            Group::Set,
+            "1.0.0",
+            "Moves a member from one set to another.",
+        ),
+    store(
+        SINTERSTORE,
+        "sinterstore",
+        as_it_is::<SINTERSTORE>,
+        apply_store::<INTERSECTION>,
+    )
+    .first_key(&["RW", "update"])
+    .docs(
+        Group::Set,
+        "1.0.0",
+        "Keeps the members that several sets have in common.",
+    )
+    .complexity(ALL_MEMBERS),
+    store(
+        SUNIONSTORE,
+        "sunionstore",
+        as_it_is::<SUNIONSTORE>,
+        apply_store::<UNION>,
+    )
+    .docs(
+        Group::Set,
+        "1.0.0",
+        "Keeps the members of several sets in one.",
+    )
+    .complexity(ALL_MEMBERS),
+    store(
+        SDIFFSTORE,
+        "sdiffstore",
+        as_it_is::<SDIFFSTORE>,
+        apply_store::<DIFFERENCE>,
+    )
+    .docs(
+        Group::Set,
+        "1.0.0",
+        "Keeps the members that only the first of several sets has.",
+    )
+    .complexity(ALL_MEMBERS),
+    SETS.read(SISMEMBER, "sismember", 3, sismember)
+        .flags(Flags::FAST)
+        .keys(ONE_KEY, &["RO"])
+        .docs(Group::Set, "1.0.0", "Tells whether a set has a member."),
+    SETS.read(SMISMEMBER, "smismember", -3, smismember)
+        .flags(Flags::FAST)
+        .keys(ONE_KEY, TELLS)
+        .docs(
+            Group::Set,
+            "6.2.0",
+            "Tells of some members whether a set has them.",
+        )
+        .complexity(PER_MEMBER),
+    SETS.read(SCARD, "scard", 2, scard)
+        .flags(Flags::FAST)
+        .keys(ONE_KEY, &["RO"])
+        .docs(Group::Set, "1.0.0", "Counts the members of a set."),
+    combine(SMEMBERS, "smembers", 2, tell::<UNION>)
+        .keys(ONE_KEY, TELLS)
+        .docs(Group::Set, "1.0.0", "Tells all members of a set.")
+        .complexity("O(N) in the number of members"),
+    combine(SINTER, "sinter", -2, tell::<INTERSECTION>)
+        .docs(
+            Group::Set,
+            "1.0.0",
+            "Tells the members that several sets have in common.",
+        )
+        .complexity(ALL_MEMBERS),
+    combine(SUNION, "sunion", -2, tell::<UNION>)
+        .docs(
+            Group::Set,
+            "1.0.0",
+            "Tells the members of several sets, each once.",
+        )
+        .complexity(ALL_MEMBERS),
+    combine(SDIFF, "sdiff", -2, tell::<DIFFERENCE>)
+        .docs(
+            Group::Set,
+            "1.0.0",
+            "Tells the members that only the first of several sets has.",
+        )
+        .complexity(ALL_MEMBERS),
+    SETS.read(SINTERCARD, "sintercard", -3, sintercard)
+        .flags(Flags::MOVABLEKEYS)
+        .keys(COUNTED_KEYS, TELLS)
+        .docs(
+            Group::Set,
+            "7.0.0",
+            "Counts the members that several sets have in common.",
+        )
+        .complexity(ALL_MEMBERS),
+    SETS.read(SRANDMEMBER, "srandmember", -2, srandmember)
+        .keys(ONE_KEY, TELLS)
+        .tips(RANDOM)
+        .docs(Group::Set, "1.0.0", "Tells random members of a set.")
+        .complexity("O(N log M) for N of M members"),
+    SETS.read(SSCAN, "sscan", -3, sscan)
+        .keys(ONE_KEY, TELLS)
+        .tips(RANDOM)
+        .docs(
+            Group::Set,
+            "2.8.0",
+            "Walks over the members of a set, some at a time.",
+        )
+        .complexity("O(COUNT) for a call"),
+];
+
+/// A command that tells what becomes of several sets.
+const fn combine(operation: u16, name: &'static str, arity: i32, run: Read) -> Spec {
+    SETS.read(operation, name, arity, run)
+        .keys(ALL_KEYS, TELLS)
+        .tips(ANY_ORDER)
+}
+
+/// The same, kept under the first key.
+const fn store(operation: u16, name: &'static str, resolve: Resolve, apply: Apply) -> Spec {
+    SETS.write(operation, name, -3, resolve, apply)
+        .flags(Flags::DENYOOM)
+        .keys(ALL_KEYS, TELLS)
+        .first_key(TARGET)
+}
+
+fn apply_sadd(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    if let Some((at, _)) = settle(keyspace, args.get(0), Kind::Set, replies) {
+        let added = keyspace.edit_collection(at, Kind::Set, |set| {
+            let members = args.iter().skip(1);
+            members.filter(|member| set.put(member, b"")).count()
+        });
+        replies.integer(added as i64);
+    }
+}
+
+fn apply_srem(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    take_out(keyspace, args, Kind::Set, replies);
+}
+
+fn resolve_spop(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    match args.len() {
+        2 => {}
+        3 => drop(amount(args.get(2))?),
+        _ => return Err(SYNTAX),
+    }
+    as_it_is::<SPOP>(args, out)
+}
+
+fn apply_spop(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let count = args.iter().nth(1).and_then(|count| amount(count).ok());
+    let Some((at, len)) = settle(keyspace, args.get(0), Kind::Set, replies) else {
+        return;
+    };
+    let Some(set) = look(keyspace, args.get(0), Kind::Set, replies) else {
+        return;
+    };
+    let mut chance = keyspace.chance_of_write(at.slot());
+    let taken = count.unwrap_or(1).min(len);
+    if !may_take_out(keyspace, taken, len) {
+        return TOO_MUCH_REMOVED.reply(replies);
+    }
+    let places = distinct(len, taken, &mut chance);
+    keyspace.meter().on_places(places.len() as u64);
+    match count {
+        Some(_) => replies.set(places.len()),
+        None if len == 0 => replies.null(),
+        None => {}
+    }
+    for element in places.iter().filter_map(|place| set.row().get(*place)) {
+        replies.bulk(member_of(element));
+    }
+    if places.is_empty() {
+        return;
+    }
+    keyspace.edit_collection(at, Kind::Set, |set| {
+        if places.len() as u64 == len {
+            return set.splice(0, len, &[]);
+        }
+        set.take_places(places.iter().rev().copied());
+    });
+}
+
+fn apply_smove(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let (source, target, member) = (args.get(0), args.get(1), args.get(2));
+    let Some((from, len)) = settle(keyspace, source, Kind::Set, replies) else {
+        return;
+    };
+    if len == 0 {
+        return replies.integer(0);
+    }
+    let Some((to, _)) = settle(keyspace, target, Kind::Set, replies) else {
+        return;
+    };
+    let Some(set) = look(keyspace, source, Kind::Set, replies) else {
+        return;
+    };
+    let is_there = has(keyspace, set, member);
+    if is_there && source != target {
+        keyspace.edit_collection(to, Kind::Set, |set| set.put(member, b""));
+        keyspace.edit_collection(from, Kind::Set, |set| set.take_out(member));
+    }
+    replies.integer(i64::from(is_there));
+}
+
+fn has(keyspace: &Keyspace, set: CollectionRef<'_>, member: &[u8]) -> bool {
+    find_member(keyspace, &Finder::default(), set, member).is_some()
+}
+
+fn sismember(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    if let Some(set) = look(keyspace, args.get(1), Kind::Set, replies) {
+        replies.integer(i64::from(has(keyspace, set, args.get(2))));
+    }
+}
+
+fn smismember(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    if let Some(set) = look(keyspace, args.get(1), Kind::Set, replies) {
+        replies.array(args.len() - 2);
+        let finder = Finder::default();
+        for member in args.iter().skip(2) {
+            let found = find_member(keyspace, &finder, set, member);
+            replies.integer(i64::from(found.is_some()));
+        }
+    }
+}
+
+fn scard(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    if let Some(set) = look(keyspace, args.get(1), Kind::Set, replies) {
+        replies.integer(set.len() as i64);
+    }
+}
+
+/// All of these sets, each once, however often it is named; of a difference, the others: a set without itself
+/// is empty. `None`, and the reply is written, if one key holds something else, or all are too much at
+/// once; a single one that is only told never is.
+fn sets<'a>(
+    keyspace: &'a Keyspace,
+    keys: Args<'_>,
+    (operation, is_told): (u8, bool),
+    replies: &mut Replies<'_>,
+) -> Option<Vec<CollectionRef<'a>>> {
+    let mut named = BTreeSet::new();
+    let keys = keys.iter().enumerate();
+    let keys = keys.filter(|(place, key)| {
+        let is_apart = *place == 0 && operation == DIFFERENCE;
+        is_apart || named.insert(*key)
+    });
+    let sets: Vec<CollectionRef<'_>> = keys
+        .map(|(_, key)| look(keyspace, key, Kind::Set, replies))
+        .collect::<Option<_>>()?;
+    match &sets[..] {
+        // Nothing is combined.
+        [alone] if is_told && operation != INTERSECTION => {
+            keyspace.meter().on_elements(alone.len());
+        }
+        _ => {
+            if let Err(refusal) = check_work(keyspace, sets.iter().copied()) {
+                refusal.reply(replies);
+                return None;
+            }
+        }
+    }
+    Some(sets)
+}
+
+/// The elements' keys of what becomes of several sets; of an intersection no more than so many.
+fn combined<'a>(
+    keyspace: &Keyspace,
+    sets: &[CollectionRef<'a>],
+    operation: u8,
+    most: usize,
+) -> Vec<&'a [u8]> {
+    let Some((first, others)) = sets.split_first() else {
+        return Vec::new();
+    };
+    let finders: Vec<Finder> = sets.iter().map(|_| Finder::default()).collect();
+    let has = |at: usize, key: &[u8]| finders[at].place(sets[at], key).is_some();
+    let keys = |set: &CollectionRef<'a>| set.row().iter().map(|element| element.key);
+    let keeps_order = |found: &[&[u8]]| {
+        keyspace.follows(Rule::MembersInOrder) && found.len() as u64 <= LISTED_MEMBERS_MAX
+    };
+    let mut found: Vec<&[u8]> = match operation {
+        UNION if others.is_empty() => return keys(first).collect(),
+        UNION => {
+            let mut all: Vec<&[u8]> = sets.iter().flat_map(keys).collect();
+            all.sort_unstable();
+            all.dedup();
+            if !keeps_order(&all) {
+                return all;
+            }
+            let mut seen = BTreeSet::new();
+            let new = sets.iter().flat_map(keys).filter(|key| seen.insert(*key));
+            new.take(all.len()).collect()
+        }
+        DIFFERENCE if is_looked_for(first.len(), others.iter().map(|set| set.len())) => keys(first)
+            .filter(|key| !(1..sets.len()).any(|at| has(at, key)))
+            .collect(),
+        DIFFERENCE => {
+            let mut taken: Vec<&[u8]> = others.iter().flat_map(keys).collect();
+            taken.sort_unstable();
+            let is_left = |key: &&[u8]| taken.binary_search(key).is_err();
+            keys(first).filter(is_left).collect()
+        }
+        _ => {
+            let smallest = sets.iter().min_by_key(|set| set.len()).unwrap_or(first);
+            let common = keys(smallest).filter(|key| (0..sets.len()).all(|at| has(at, key)));
+            return common.take(most).collect();
+        }
+    };
+    if keeps_order(&found) {
+        // As if they were added one by one: integers stand by their values until another member comes.
+        let integers = found.iter().map_while(|key| integer_in(key)).count();
+        found[..integers].sort_by_cached_key(|key| integer_in(key));
+    }
+    found
+}
+
+fn tell<const OPERATION: u8>(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    if let Some(sets) = sets(keyspace, args.skip(1), (OPERATION, true), replies) {
+        let found = combined(keyspace, &sets, OPERATION, usize::MAX);
+        replies.set(found.len());
+        for key in found {
+            replies.bulk(&key[HASH_BYTES..]);
+        }
+    }
+}
+
+fn apply_store<const OPERATION: u8>(
+    keyspace: &mut Keyspace,
+    args: Args<'_>,
+    replies: &mut Replies<'_>,
+) {
+    let Some(sets) = sets(keyspace, args.skip(1), (OPERATION, false), replies) else {
+        return;
+    };
+    let found = combined(keyspace, &sets, OPERATION, usize::MAX);
+    let count = found.len();
+    let elements = found.into_iter().map(|key| Element {
+        key,
+        value: b"",
+        deadline: None,
+    });
+    let keeps_order = keyspace.follows(Rule::MembersInOrder);
+    let elements = arranged(Kind::Set, elements.collect(), keeps_order);
+    let at = keyspace.locate(args.get(0));
+    keyspace.put_elements(at, Kind::Set, &elements);
+    replies.integer(count as i64);
+}
+
+fn sintercard(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    match keys_and_limit(args) {
+        Err(refusal) => refusal.reply(replies),
+        Ok((keys, limit)) => {
+            if let Some(sets) = sets(keyspace, keys, (INTERSECTION, true), replies) {
+                let found = combined(keyspace, &sets, INTERSECTION, limit);
+                replies.integer(found.len() as i64);
+            }
+        }
+    }
+}
+
+/// Counted keys, and how many common members are to be counted at most.
+fn keys_and_limit(args: Args<'_>) -> Result<(Args<'_>, usize), Refusal> {
+    let count = at_least(args.get(1), 1, NUMKEYS)?;
+    let keys = usize::try_from(count)
+        .ok()
+        .and_then(|count| args.part(2, count));
+    let keys = keys.ok_or(TOO_MANY_KEYS)?;
+    let mut limit = 0;
+    let mut rest = args.iter().skip(2 + keys.len());
+    while let Some(word) = rest.next() {
+        let value = rest.next().ok_or(SYNTAX)?;
+        if !word.eq_ignore_ascii_case(b"limit") {
+            return Err(SYNTAX);
+        }
+        limit = at_least(value, 0, LIMIT_NEGATIVE)?;
+    }
+    let limit = usize::try_from(limit).unwrap_or(usize::MAX);
+    Ok((keys, if limit == 0 { usize::MAX } else { limit }))
+}
+
+fn srandmember(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let draws = match Draws::parse(args, None) {
+        Ok((draws, _)) => draws,
+        Err(refusal) => return refusal.reply(replies),
+    };
+    let Some(set) = look(keyspace, args.get(1), Kind::Set, replies) else {
+        return;
+    };
+    let mut chance = keyspace.chance(keyspace.locate(args.get(1)).slot());
+    let Some(places) = draws.places(keyspace, set.len(), &mut chance, replies) else {
+        return;
+    };
+    keyspace.meter().on_places(places.len() as u64);
+    match draws {
+        Draws::One if places.is_empty() => return replies.null(),
+        Draws::One => {}
+        _ => replies.array(places.len()),
+    }
+    for element in places.iter().filter_map(|place| set.row().get(*place)) {
+        replies.bulk(member_of(element));
+    }
+}
+
+fn sscan(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    scan(keyspace, args, Kind::Set, replies);
+}

@@ -1,0 +1,385 @@
+//! What becomes of several sorted sets, or sets, whose members have the score one.
+//!
+//! Where scores are added, the order of the sets counts for the last digit: the smallest set comes first, as
+//! in Redis.
+
+use std::collections::BTreeMap;
+
+use kvorum_keyspace::collection::{CollectionRef, Finder, Kind, put, score};
+use kvorum_keyspace::{Keyspace, Locator, ValueRef};
+use kvorum_resp::{Args, Replies};
+
+use super::{SORTED_SETS, TELLS, parse_score, tell_pairs};
+use crate::encode::Encoder;
+use crate::refusal::{Refusal, SYNTAX, WRONG_TYPE, fixed};
+use crate::spec::{
+    Apply, COUNTED_KEYS, Flags, Group, Read, Resolve, Spec, TARGET_AND_COUNTED_KEYS,
+};
+use crate::types::collections::{
+    as_it_is, at_least, check_work, integer, is_looked_for, member_of,
+};
+use crate::types::sets::LIMIT_NEGATIVE;
+
+const ZUNIONSTORE: u16 = 183;
+const ZINTERSTORE: u16 = 184;
+const ZDIFFSTORE: u16 = 185;
+const ZUNION: u16 = 199;
+const ZINTER: u16 = 200;
+const ZDIFF: u16 = 201;
+const ZINTERCARD: u16 = 202;
+
+const WEIGHT_NO_FLOAT: Refusal = fixed("ERR weight value is not a float");
+
+const ALL_MEMBERS: &str = "O(N log N) in the number of members of all sets";
+
+/// The commands.
+pub(crate) const SPECS: &[Spec] = &[
+    store(
+        ZUNIONSTORE,
+        "zunionstore",
+        resolve::<ZUNIONSTORE>,
+        apply_store::<ZUNIONSTORE>,
+    )
+    .docs(
+        Group::SortedSet,
+        "2.0.0",
+        "Keeps the members of several sorted sets in one.",
+    ),
+    store(
+        ZINTERSTORE,
+        "zinterstore",
+        resolve::<ZINTERSTORE>,
+        apply_store::<ZINTERSTORE>,
+    )
+    .docs(
+        Group::SortedSet,
+        "2.0.0",
+        "Keeps the members that several sorted sets have in common.",
+    ),
+    store(
+        ZDIFFSTORE,
+        "zdiffstore",
+        resolve::<ZDIFFSTORE>,
+        apply_store::<ZDIFFSTORE>,
+    )
+    .docs(
+        Group::SortedSet,
+        "6.2.0",
+        "Keeps the members that only the first of several sorted sets has.",
+    ),
+    combine(ZUNION, "zunion", tell::<ZUNION>).docs(
+        Group::SortedSet,
+        "6.2.0",
+        "Tells the members of several sorted sets, each once.",
+    ),
+    combine(ZINTER, "zinter", tell::<ZINTER>).docs(
+        Group::SortedSet,
+        "6.2.0",
+        "Tells the members that several sorted sets have in common.",
+    ),
+    combine(ZDIFF, "zdiff", tell::<ZDIFF>).docs(
+        Group::SortedSet,
+        "6.2.0",
+        "Tells the members that only the first of several sorted sets has.",
+    ),
+    combine(ZINTERCARD, "zintercard", zintercard).docs(
+        Group::SortedSet,
+        "7.0.0",
+        "Counts the members that several sorted sets have in common.",
+    ),
+];
+
+const fn store(operation: u16, name: &'static str, resolve: Resolve, apply: Apply) -> Spec {
+    SORTED_SETS
+        .write(operation, name, -4, resolve, apply)
+        .flags(Flags::DENYOOM.with(Flags::MOVABLEKEYS))
+        .keys(TARGET_AND_COUNTED_KEYS, TELLS)
+        .first_key(&["OW", "update"])
+        .complexity(ALL_MEMBERS)
+}
+
+const fn combine(operation: u16, name: &'static str, run: Read) -> Spec {
+    SORTED_SETS
+        .read(operation, name, -3, run)
+        .flags(Flags::MOVABLEKEYS)
+        .keys(COUNTED_KEYS, TELLS)
+        .complexity(ALL_MEMBERS)
+}
+
+/// The name of a command in the one error text that has it.
+fn name_of(operation: u16) -> &'static str {
+    match operation {
+        ZUNIONSTORE => "zunionstore",
+        ZINTERSTORE => "zinterstore",
+        ZDIFFSTORE => "zdiffstore",
+        ZUNION => "zunion",
+        ZINTER => "zinter",
+        ZDIFF => "zdiff",
+        _ => "zintercard",
+    }
+}
+
+/// What happens to the scores of one member.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Aggregate {
+    Sum,
+    Least,
+    Most,
+}
+
+impl Aggregate {
+    fn of(self, one: f64, other: f64) -> f64 {
+        match self {
+            // An infinity and its opposite.
+            Self::Sum if (one + other).is_nan() => 0.0,
+            Self::Sum => one + other,
+            Self::Least => {
+                if other < one {
+                    other
+                } else {
+                    one
+                }
+            }
+            Self::Most => {
+                if other > one {
+                    other
+                } else {
+                    one
+                }
+            }
+        }
+    }
+}
+
+/// A set to be combined, in the place in which it was named.
+struct Source<'a> {
+    set: CollectionRef<'a>,
+    finder: Finder,
+    weight: f64,
+}
+
+impl<'a> Source<'a> {
+    fn members(&self) -> impl Iterator<Item = (&'a [u8], f64)> {
+        let is_scored = self.set.kind() == Kind::SortedSet;
+        let scored = self.set.row().iter().map(move |element| {
+            if is_scored {
+                (score::member_of(element), score::score_of(element))
+            } else {
+                (member_of(element), 1.0)
+            }
+        });
+        scored.map(move |(member, score)| {
+            let weighed = self.weighed(score);
+            (member, if weighed.is_nan() { 0.0 } else { weighed })
+        })
+    }
+
+    /// No number for an infinity of no weight: what becomes of it is up to whoever aggregates.
+    fn weighed(&self, score: f64) -> f64 {
+        // Plus zero, since minus zero is none.
+        self.weight * score + 0.0
+    }
+
+    fn score_of(&self, locator: &Locator, member: &[u8]) -> Option<f64> {
+        if self.set.kind() == Kind::SortedSet {
+            let score = self.set.score_of(locator, member);
+            return score.map(|score| self.weighed(score));
+        }
+        let found = self.finder.place(self.set, &locator.member(member));
+        found.map(|_| self.weighed(1.0))
+    }
+}
+
+/// What is asked for.
+struct Request<'a> {
+    sources: Vec<Source<'a>>,
+    aggregate: Aggregate,
+    with_scores: bool,
+    /// How many members at most; zero: all.
+    limit: u64,
+}
+
+/// The counted keys.
+fn keys_of<'a>(args: Args<'a>, operation: u16) -> Result<Args<'a>, Refusal> {
+    let count = integer(args.get(0))?;
+    if count < 1 {
+        return Err(Refusal::new(format!(
+            "ERR at least 1 input key is needed for '{}' command",
+            name_of(operation)
+        )));
+    }
+    let keys = usize::try_from(count)
+        .ok()
+        .and_then(|count| args.part(1, count));
+    keys.ok_or(SYNTAX)
+}
+
+impl<'a> Request<'a> {
+    /// Reads the keys, looks them up, then reads the options: errors come in this order.
+    fn parse(keyspace: &'a Keyspace, args: Args<'_>, operation: u16) -> Result<Self, Refusal> {
+        let keys = keys_of(args, operation)?;
+        let mut request = Self {
+            sources: Vec::new(),
+            aggregate: Aggregate::Sum,
+            with_scores: false,
+            limit: 0,
+        };
+        for key in keys.iter() {
+            let set = match keyspace.get(key).map(|found| found.value) {
+                None => CollectionRef::empty(Kind::Set),
+                Some(ValueRef::Collection(set))
+                    if matches!(set.kind(), Kind::Set | Kind::SortedSet) =>
+                {
+                    set
+                }
+                Some(_) => return Err(WRONG_TYPE),
+            };
+            request.sources.push(Source {
+                set,
+                finder: Finder::default(),
+                weight: 1.0,
+            });
+        }
+        request.parse_options(args.skip(1 + keys.len()), operation)?;
+        let sets = request.sources.iter().map(|source| source.set);
+        check_work(keyspace, sets)?;
+        Ok(request)
+    }
+
+    fn parse_options(&mut self, args: Args<'_>, operation: u16) -> Result<(), Refusal> {
+        let is_kept = matches!(operation, ZUNIONSTORE | ZINTERSTORE | ZDIFFSTORE);
+        let is_counted = operation == ZINTERCARD;
+        let is_weighed = !is_counted && !matches!(operation, ZDIFF | ZDIFFSTORE);
+        let mut at = 0;
+        while at < args.len() {
+            let is = |word: &[u8]| args.get(at).eq_ignore_ascii_case(word);
+            let left = args.len() - at;
+            if is_weighed && left > self.sources.len() && is(b"weights") {
+                for source in &mut self.sources {
+                    at += 1;
+                    source.weight = parse_score(args.get(at)).ok_or(WEIGHT_NO_FLOAT)?;
+                }
+            } else if is_weighed && left >= 2 && is(b"aggregate") {
+                at += 1;
+                self.aggregate = match args.get(at).to_ascii_lowercase().as_slice() {
+                    b"sum" => Aggregate::Sum,
+                    b"min" => Aggregate::Least,
+                    b"max" => Aggregate::Most,
+                    _ => return Err(SYNTAX),
+                };
+            } else if !is_kept && !is_counted && is(b"withscores") {
+                self.with_scores = true;
+            } else if is_counted && left >= 2 && is(b"limit") {
+                at += 1;
+                self.limit = at_least(args.get(at), 0, LIMIT_NEGATIVE)?;
+            } else {
+                return Err(SYNTAX);
+            }
+            at += 1;
+        }
+        Ok(())
+    }
+
+    /// The members that only the first set has.
+    fn difference(&self, locator: &Locator) -> Vec<(&'a [u8], f64)> {
+        let (first, others) = (&self.sources[0], &self.sources[1..]);
+        if is_looked_for(first.set.len(), others.iter().map(|other| other.set.len())) {
+            let has = |other: &Source<'_>, member: &[u8]| other.score_of(locator, member).is_some();
+            let is_left = |member: &[u8]| !others.iter().any(|other| has(other, member));
+            return (first.members())
+                .filter(|(member, _)| is_left(member))
+                .collect();
+        }
+        let others = others.iter().flat_map(|other| other.members());
+        let mut taken: Vec<&[u8]> = others.map(|(member, _)| member).collect();
+        taken.sort_unstable();
+        let is_left = |member: &&[u8]| taken.binary_search(member).is_err();
+        (first.members())
+            .filter(|(member, _)| is_left(member))
+            .collect()
+    }
+
+    /// The members with their scores, in the order of a sorted set.
+    fn combined(mut self, locator: &Locator, operation: u16) -> Vec<(&'a [u8], f64)> {
+        let mut found: Vec<(&[u8], f64)> = match operation {
+            ZUNION | ZUNIONSTORE => {
+                self.sources.sort_by_key(|source| source.set.len());
+                let mut all = BTreeMap::new();
+                for (member, score) in self.sources.iter().flat_map(|source| source.members()) {
+                    let sum = all.get(member).map(|old| self.aggregate.of(*old, score));
+                    all.insert(member, sum.unwrap_or(score));
+                }
+                all.into_iter().collect()
+            }
+            ZDIFF | ZDIFFSTORE => self.difference(locator),
+            _ => {
+                self.sources.sort_by_key(|source| source.set.len());
+                let (first, others) = (&self.sources[0], &self.sources[1..]);
+                let most = if self.limit == 0 {
+                    u64::MAX
+                } else {
+                    self.limit
+                };
+                let common = first.members().filter_map(|(member, score)| {
+                    let mut scores = others.iter().map(|source| source.score_of(locator, member));
+                    let sum =
+                        scores.try_fold(score, |sum, score| Some(self.aggregate.of(sum, score?)));
+                    Some((member, sum?))
+                });
+                common
+                    .take(usize::try_from(most).unwrap_or(usize::MAX))
+                    .collect()
+            }
+        };
+        found.sort_by_cached_key(|(member, score)| score::key(*score, member));
+        found
+    }
+}
+
+fn tell<const OPERATION: u16>(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let request = match Request::parse(keyspace, args.skip(1), OPERATION) {
+        Ok(request) => request,
+        Err(refusal) => return refusal.reply(replies),
+    };
+    let with_scores = request.with_scores;
+    let found = request.combined(keyspace.locator(), OPERATION);
+    if with_scores {
+        return tell_pairs(&found, replies);
+    }
+    replies.array(found.len());
+    found.iter().for_each(|(member, _)| replies.bulk(member));
+}
+
+fn zintercard(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    match Request::parse(keyspace, args.skip(1), ZINTERCARD) {
+        Ok(request) => {
+            let found = request.combined(keyspace.locator(), ZINTERCARD);
+            replies.integer(found.len() as i64);
+        }
+        Err(refusal) => refusal.reply(replies),
+    }
+}
+
+fn resolve<const OPERATION: u16>(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    keys_of(args.skip(2), OPERATION)?;
+    as_it_is::<OPERATION>(args, out)
+}
+
+fn apply_store<const OPERATION: u16>(
+    keyspace: &mut Keyspace,
+    args: Args<'_>,
+    replies: &mut Replies<'_>,
+) {
+    let request = match Request::parse(keyspace, args.skip(1), OPERATION) {
+        Ok(request) => request,
+        Err(refusal) => return refusal.reply(replies),
+    };
+    let found = request.combined(keyspace.locator(), OPERATION);
+    let (mut elements, count) = (Vec::new(), found.len());
+    for (member, score) in found {
+        put(&mut elements, &score::key(score, member), b"");
+    }
+    let at = keyspace.locate(args.get(0));
+    keyspace.put_elements(at, Kind::SortedSet, &elements);
+    replies.integer(count as i64);
+}

@@ -1,0 +1,127 @@
+//! Ranges of a sorted set by the bytes of its members (BYLEX).
+//!
+//! They are meant for members of one score. Programs also use them where members rise with their scores, and
+//! get the members between the ends. Where members do not rise, the range is one run of such members: in a
+//! small set the one that Redis finds.
+
+use kvorum_keyspace::collection::{Row, SMALL_ELEMENTS_MAX, score};
+
+use crate::refusal::{Refusal, fixed};
+
+const NO_BYTES: Refusal = fixed("ERR min or max not valid string range item");
+
+/// One end of a range.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Bytes<'a> {
+    First,
+    Last,
+    Member { member: &'a [u8], is_outside: bool },
+}
+
+impl<'a> Bytes<'a> {
+    pub(super) fn parse(text: &'a [u8]) -> Result<Self, Refusal> {
+        match text {
+            b"-" => Ok(Self::First),
+            b"+" => Ok(Self::Last),
+            [bracket @ (b'[' | b'('), member @ ..] => Ok(Self::Member {
+                member,
+                is_outside: *bracket == b'(',
+            }),
+            _ => Err(NO_BYTES),
+        }
+    }
+
+    /// Whether a member lies before the place at which the range begins, or ends.
+    fn is_behind(self, other: &[u8], is_end: bool) -> bool {
+        match self {
+            Self::First => false,
+            Self::Last => true,
+            Self::Member { member, is_outside } if is_outside != is_end => other <= member,
+            Self::Member { member, .. } => other < member,
+        }
+    }
+
+    /// Where the range begins among members of one score, or before which place it ends.
+    pub(super) fn place(self, row: Row<'_>, is_end: bool) -> u64 {
+        match self {
+            Self::First => 0,
+            Self::Last => row.len(),
+            Self::Member { member, is_outside } => {
+                let first = row
+                    .get(0)
+                    .map_or(&[][..], |first| &first.key[..score::SCORE_BYTES]);
+                let mut key = [first, member].concat();
+                if is_outside != is_end {
+                    // The next member that there can be.
+                    key.push(0);
+                }
+                row.search(&key).unwrap_or_else(|place| place)
+            }
+        }
+    }
+}
+
+/// Whether a sorted set has more than one score.
+pub(super) fn scores_differ(row: Row<'_>) -> bool {
+    let score_at = |place| Some(&row.get(place)?.key[..score::SCORE_BYTES]);
+    score_at(0) != score_at(row.len().saturating_sub(1))
+}
+
+/// The first place of a range and the one behind its last, in a set with several scores. The first `offset`
+/// members in the direction of the walk belong to it whatever they are.
+pub(super) fn over_scores(
+    row: Row<'_>,
+    (low, high): (Bytes<'_>, Bytes<'_>),
+    is_falling: bool,
+    offset: u64,
+) -> (u64, u64) {
+    let len = row.len();
+    let member = |place| row.get(place).map_or(&[][..], score::member_of);
+    let is_below = |place| low.is_behind(member(place), false);
+    let is_above = |place| !high.is_behind(member(place), true);
+    if is_below(len - 1) || is_above(0) {
+        return (0, 0);
+    }
+    if !is_falling {
+        return run(len, offset, is_below, is_above);
+    }
+    let back = |step| len - 1 - step;
+    let (start, end) = run(
+        len,
+        offset,
+        |step| is_above(back(step)),
+        |step| is_below(back(step)),
+    );
+    (len - end, len - start)
+}
+
+/// The steps of a walk from the first that is not early to the first that is late.
+fn run(
+    len: u64,
+    offset: u64,
+    is_early: impl Fn(u64) -> bool,
+    is_late: impl Fn(u64) -> bool,
+) -> (u64, u64) {
+    let start = first(0, len, |step| !is_early(step));
+    if start == len || is_late(start) {
+        return (0, 0);
+    }
+    (start, first((start + offset).min(len), len, is_late))
+}
+
+/// The first step from one on for which something holds: one by one in a small set, else by halving.
+fn first(mut from: u64, len: u64, holds: impl Fn(u64) -> bool) -> u64 {
+    let mut to = len;
+    while from < to {
+        let step = if len <= SMALL_ELEMENTS_MAX {
+            from
+        } else {
+            from.midpoint(to)
+        };
+        match holds(step) {
+            true => to = step,
+            false => from = step + 1,
+        }
+    }
+    from
+}

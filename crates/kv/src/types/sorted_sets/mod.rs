@@ -1,0 +1,591 @@
+//! Sorted sets: members in the order of their scores, and of their bytes where scores are equal.
+
+use kvorum_base::name::key_of;
+use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::collection::{CollectionRef, Element, Kind, score};
+use kvorum_resp::{Args, Replies};
+
+use crate::encode::{Encoder, number};
+use crate::refusal::{NOT_A_FLOAT, Refusal, SYNTAX, fixed, wrong_arity};
+use crate::spec::{COUNTED_KEYS, Categories, Family, Flags, Group, ONE_KEY, Spec};
+use crate::types::collections::{
+    Draws, TOO_MUCH_REMOVED, amount, as_it_is, look, may_take_out, scan, settle,
+};
+use crate::types::lists::taken_of;
+
+mod blocking;
+mod combining;
+mod lex;
+mod ranges;
+
+pub(crate) use blocking::SPECS as BLOCKING;
+pub(crate) use combining::SPECS as COMBINING;
+pub(crate) use ranges::SPECS as RANGES;
+
+pub(super) const ZADD: u16 = 173;
+const ZREM: u16 = 175;
+const ZPOPMIN: u16 = 179;
+const ZPOPMAX: u16 = 180;
+const ZMPOP: u16 = 181;
+const ZCARD: u16 = 186;
+const ZSCORE: u16 = 187;
+const ZMSCORE: u16 = 188;
+const ZRANK: u16 = 189;
+const ZREVRANK: u16 = 190;
+const ZRANDMEMBER: u16 = 203;
+const ZSCAN: u16 = 204;
+
+const NX_AND_XX: Refusal = fixed("ERR XX and NX options at the same time are not compatible");
+const GT_LT_NX: Refusal =
+    fixed("ERR GT, LT, and/or NX options at the same time are not compatible");
+const ONE_INCREMENT: Refusal = fixed("ERR INCR option supports a single increment-element pair");
+const NOT_A_NUMBER: Refusal = fixed("ERR resulting score is not a number (NaN)");
+
+/// The highest scores first.
+const MAX: bool = true;
+
+const SORTED_SETS: Family = Family(Categories::SORTEDSET);
+
+const TELLS: &[&str] = &["RO", "access"];
+const TAKES: &[&str] = &["RW", "access", "delete"];
+const GROWS: Flags = Flags::DENYOOM.with(Flags::FAST);
+const RANDOM: &[&str] = &["nondeterministic_output"];
+const PER_MEMBER: &str = "O(N log M) for N members that are named, of M";
+const LOGARITHMIC: &str = "O(log N) in the number of members";
+
+/// The commands.
+pub(crate) const SPECS: &[Spec] = &[
+    SORTED_SETS
+        .write(ZADD, "zadd", -4, resolve_zadd, apply_zadd)
+        .flags(GROWS)
+        .keys(ONE_KEY, &["RW", "update"])
+        .docs(
+            Group::SortedSet,
+            "1.2.0",
+            "Gives members of a sorted set their scores.",
+        )
+        .complexity(PER_MEMBER),
+    SORTED_SETS
+        .write(0, "zincrby", 4, resolve_zincrby, apply_zadd)
+        .flags(GROWS)
+        .keys(ONE_KEY, &["RW", "access", "update"])
+        .docs(Group::SortedSet, "1.2.0", "Adds to the score of a member.")
+        .complexity(LOGARITHMIC),
+    SORTED_SETS
+        .write(ZREM, "zrem", -3, as_it_is::<ZREM>, apply_zrem)
+        .flags(Flags::FAST)
+        .keys(ONE_KEY, &["RW", "delete"])
+        .docs(
+            Group::SortedSet,
+            "1.2.0",
+            "Takes members out of a sorted set.",
+        )
+        .complexity(PER_MEMBER),
+    SORTED_SETS
+        .write(
+            ZPOPMIN,
+            "zpopmin",
+            -2,
+            resolve_pop::<ZPOPMIN>,
+            apply_pop::<false>,
+        )
+        .flags(Flags::FAST)
+        .keys(ONE_KEY, TAKES)
+        .docs(
+            Group::SortedSet,
+            "5.0.0",
+            "Takes out the members of the lowest scores and tells them.",
+        )
+        .complexity("O(N log M) for N of M members"),
+    SORTED_SETS
+        .write(
+            ZPOPMAX,
+            "zpopmax",
+            -2,
+            resolve_pop::<ZPOPMAX>,
+            apply_pop::<MAX>,
+        )
+        .flags(Flags::FAST)
+        .keys(ONE_KEY, TAKES)
+        .docs(
+            Group::SortedSet,
+            "5.0.0",
+            "Takes out the members of the highest scores and tells them.",
+        )
+        .complexity("O(N log M) for N of M members"),
+    SORTED_SETS
+        .write(ZMPOP, "zmpop", -4, resolve_zmpop, apply_zmpop)
+        .flags(Flags::MOVABLEKEYS)
+        .keys(COUNTED_KEYS, TAKES)
+        .docs(
+            Group::SortedSet,
+            "7.0.0",
+            "Takes the first or last members out of the first sorted set that has any.",
+        )
+        .complexity("O(K) + O(N log M) for K keys and N of M members"),
+    SORTED_SETS
+        .read(ZCARD, "zcard", 2, zcard)
+        .flags(Flags::FAST)
+        .keys(ONE_KEY, &["RO"])
+        .docs(
+            Group::SortedSet,
+            "1.2.0",
+            "Counts the members of a sorted set.",
+        ),
+    SORTED_SETS
+        .read(ZSCORE, "zscore", 3, zscore)
+        .flags(Flags::FAST)
+        .keys(ONE_KEY, TELLS)
+        .docs(Group::SortedSet, "1.2.0", "Tells the score of a member.")
+        .complexity(LOGARITHMIC),
+    SORTED_SETS
+        .read(ZMSCORE, "zmscore", -3, zmscore)
+        .flags(Flags::FAST)
+        .keys(ONE_KEY, TELLS)
+        .docs(Group::SortedSet, "6.2.0", "Tells the scores of members.")
+        .complexity(PER_MEMBER),
+    SORTED_SETS
+        .read(ZRANK, "zrank", -3, rank::<false>)
+        .flags(Flags::FAST)
+        .keys(ONE_KEY, TELLS)
+        .docs(
+            Group::SortedSet,
+            "2.0.0",
+            "Tells the place of a member by rising scores.",
+        )
+        .complexity(LOGARITHMIC),
+    SORTED_SETS
+        .read(ZREVRANK, "zrevrank", -3, rank::<MAX>)
+        .flags(Flags::FAST)
+        .keys(ONE_KEY, TELLS)
+        .docs(
+            Group::SortedSet,
+            "2.0.0",
+            "Tells the place of a member by falling scores.",
+        )
+        .complexity(LOGARITHMIC),
+    SORTED_SETS
+        .read(ZRANDMEMBER, "zrandmember", -2, zrandmember)
+        .keys(ONE_KEY, TELLS)
+        .tips(RANDOM)
+        .docs(
+            Group::SortedSet,
+            "6.2.0",
+            "Tells random members of a sorted set.",
+        )
+        .complexity("O(N log M) for N of M members"),
+    SORTED_SETS
+        .read(ZSCAN, "zscan", -3, zscan)
+        .keys(ONE_KEY, TELLS)
+        .tips(RANDOM)
+        .docs(
+            Group::SortedSet,
+            "2.8.0",
+            "Walks over the members of a sorted set, some at a time.",
+        )
+        .complexity("O(COUNT) for a call"),
+];
+
+/// How ZADD goes about it.
+pub(crate) mod how {
+    /// Only members that are not there.
+    pub(crate) const NX: u8 = 1;
+    /// Only members that are there.
+    pub(crate) const XX: u8 = 2;
+    /// Only to a higher score.
+    pub(crate) const GT: u8 = 4;
+    /// Only to a lower score.
+    pub(crate) const LT: u8 = 8;
+    /// Count what changed, not what is new.
+    pub(crate) const CH: u8 = 16;
+    /// Add to the score, and tell it.
+    pub(crate) const INCR: u8 = 32;
+}
+
+/// A score as a client writes it: finite, or an infinity by name. No number of the sixteen's notation.
+pub(super) fn parse_score(text: &[u8]) -> Option<f64> {
+    let text = std::str::from_utf8(text).ok()?;
+    let score: f64 = text.parse().ok()?;
+    let mantissa = text.split(['e', 'E']).next().unwrap_or_default();
+    let is_named = text.contains(['n', 'N']);
+    let is_lost = score == 0.0 && mantissa.contains(|digit| matches!(digit, '1'..='9'));
+    let is_finite = score.is_finite() && !is_lost;
+    (is_finite || (is_named && !score.is_nan())).then_some(score)
+}
+
+fn resolve_zadd(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    encode_zadd(args, 0, out)
+}
+
+fn resolve_zincrby(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    encode_zadd(args, how::INCR, out)
+}
+
+/// Encodes what [`apply_zadd`] applies.
+fn encode_zadd(args: Args<'_>, mut flags: u8, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    let mut first = 2;
+    while first < args.len() {
+        flags |= match args.get(first).to_ascii_lowercase().as_slice() {
+            b"nx" => how::NX,
+            b"xx" => how::XX,
+            b"gt" => how::GT,
+            b"lt" => how::LT,
+            b"ch" => how::CH,
+            b"incr" => how::INCR,
+            _ => break,
+        };
+        first += 1;
+    }
+    let has = |flag: u8| flags & flag != 0;
+    let pairs = args.skip(first);
+    if pairs.is_empty() || pairs.len() % 2 == 1 {
+        return Err(SYNTAX);
+    }
+    if has(how::NX) && has(how::XX) {
+        return Err(NX_AND_XX);
+    }
+    if [how::GT, how::LT, how::NX]
+        .into_iter()
+        .filter(|flag| has(*flag))
+        .count()
+        > 1
+    {
+        return Err(GT_LT_NX);
+    }
+    if has(how::INCR) && pairs.len() > 2 {
+        return Err(ONE_INCREMENT);
+    }
+    out.begin(ZADD, 2 + pairs.len())
+        .argument(args.get(1))
+        .argument(&[flags]);
+    for at in (0..pairs.len()).step_by(2) {
+        let score = parse_score(pairs.get(at)).ok_or(NOT_A_FLOAT)?;
+        out.argument(&score.to_bits().to_le_bytes())
+            .argument(pairs.get(at + 1));
+    }
+    Ok(())
+}
+
+/// Whether a logged ZADD adds to a score.
+pub(crate) fn is_increment(args: Args<'_>) -> bool {
+    args.get(1)[0] & how::INCR != 0
+}
+
+/// What ZADD did.
+#[derive(Default)]
+struct Done {
+    added: i64,
+    updated: i64,
+    /// The score that a member has now, unless an option kept it as it was.
+    score: Option<f64>,
+    is_not_a_number: bool,
+}
+
+/// The key, how to go about it, then scores and members in turn.
+pub(super) fn apply_zadd(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let flags = args.get(1)[0];
+    let has = |flag: u8| flags & flag != 0;
+    let Some((at, _)) = settle(keyspace, args.get(0), Kind::SortedSet, replies) else {
+        return;
+    };
+    let mut done = Done::default();
+    keyspace.edit_collection(at, Kind::SortedSet, |set| {
+        for at in (2..args.len()).step_by(2) {
+            let (given, member) = (f64::from_bits(number(args.get(at))), args.get(at + 1));
+            let old = set.score_of(member);
+            if has(if old.is_some() { how::NX } else { how::XX }) {
+                continue;
+            }
+            let new = match old {
+                Some(old) if has(how::INCR) => old + given,
+                // Minus zero is kept as zero.
+                _ => given + 0.0,
+            };
+            if new.is_nan() {
+                done.is_not_a_number = true;
+                return;
+            }
+            let is_kept = |old| (has(how::GT) && new <= old) || (has(how::LT) && new >= old);
+            if old.is_some_and(is_kept) {
+                continue;
+            }
+            done.score = Some(new);
+            if old != Some(new) {
+                set.set_score(member, new);
+                done.added += i64::from(old.is_none());
+                done.updated += i64::from(old.is_some());
+            }
+        }
+    });
+    if done.is_not_a_number {
+        NOT_A_NUMBER.reply(replies);
+    } else if !has(how::INCR) {
+        replies.integer(done.added + if has(how::CH) { done.updated } else { 0 });
+    } else {
+        tell_score(done.score, replies);
+    }
+}
+
+fn tell_score(score: Option<f64>, replies: &mut Replies<'_>) {
+    match score {
+        Some(score) => replies.double(score),
+        None => replies.null(),
+    }
+}
+
+fn apply_zrem(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let Some((at, len)) = settle(keyspace, args.get(0), Kind::SortedSet, replies) else {
+        return;
+    };
+    let removed = if len == 0 {
+        0
+    } else {
+        keyspace.edit_collection(at, Kind::SortedSet, |set| {
+            let members = args.iter().skip(1);
+            members.filter(|member| set.take_scored(member)).count()
+        })
+    };
+    replies.integer(removed as i64);
+}
+
+fn resolve_pop<const OPERATION: u16>(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    match args.len() {
+        2 => {}
+        3 => drop(amount(args.get(2))?),
+        _ => return Err(SYNTAX),
+    }
+    as_it_is::<OPERATION>(args, out)
+}
+
+fn apply_pop<const IS_MAX: bool>(
+    keyspace: &mut Keyspace,
+    args: Args<'_>,
+    replies: &mut Replies<'_>,
+) {
+    let count = args.iter().nth(1).and_then(|count| amount(count).ok());
+    if settle(keyspace, args.get(0), Kind::SortedSet, replies).is_none() {
+        return;
+    }
+    let Some(popped) = pop(keyspace, args.get(0), IS_MAX, count.unwrap_or(1), replies) else {
+        return;
+    };
+    if count.is_some() {
+        tell_pairs(&popped, replies);
+    } else {
+        // One member is told flat in either version.
+        replies.array(popped.len() * 2);
+        for (member, score) in popped {
+            replies.bulk(&member);
+            replies.double(score);
+        }
+    }
+}
+
+/// Members with their scores, each pair in a list of its own where the protocol has such.
+fn tell_pairs<M: AsRef<[u8]>>(pairs: &[(M, f64)], replies: &mut Replies<'_>) {
+    replies.pairs(pairs.len());
+    for (member, score) in pairs {
+        replies.pair();
+        replies.bulk(member.as_ref());
+        replies.double(*score);
+    }
+}
+
+/// Takes out so many members from one end.
+fn pop(
+    keyspace: &mut Keyspace,
+    key: &[u8],
+    is_max: bool,
+    count: u64,
+    replies: &mut Replies<'_>,
+) -> Option<Vec<(Vec<u8>, f64)>> {
+    let set = look(keyspace, key, Kind::SortedSet, replies)?;
+    let taken = count.min(set.len());
+    if !may_take_out(keyspace, taken, set.len()) {
+        TOO_MUCH_REMOVED.reply(replies);
+        return None;
+    }
+    let from = if is_max { set.len() - taken } else { 0 };
+    keyspace.meter().on_elements(taken);
+    let elements = set.row().range(from, from + taken);
+    let mut popped: Vec<_> = elements
+        .map(|element| (score::member_of(element).to_vec(), score::score_of(element)))
+        .collect();
+    if is_max {
+        popped.reverse();
+    }
+    if taken > 0 {
+        let at = keyspace.locate(key);
+        keyspace.edit_collection(at, Kind::SortedSet, |set| set.splice(from, taken, &[]));
+    }
+    Some(popped)
+}
+
+fn is_max(word: &[u8]) -> Result<bool, Refusal> {
+    if word.eq_ignore_ascii_case(b"max") {
+        Ok(MAX)
+    } else if word.eq_ignore_ascii_case(b"min") {
+        Ok(!MAX)
+    } else {
+        Err(SYNTAX)
+    }
+}
+
+fn resolve_zmpop(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    taken_of(args.skip(1), is_max)?;
+    as_it_is::<ZMPOP>(args, out)
+}
+
+fn apply_zmpop(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let Ok((keys, word, count)) = taken_of(args, is_max) else {
+        panic!("checked before it was logged");
+    };
+    for key in keys.iter() {
+        let Some((_, len)) = settle(keyspace, key, Kind::SortedSet, replies) else {
+            return;
+        };
+        if len == 0 {
+            continue;
+        }
+        let is_max = is_max(word) == Ok(MAX);
+        let Some(popped) = pop(keyspace, key, is_max, count, replies) else {
+            return;
+        };
+        replies.array(2);
+        replies.bulk(key_of(key));
+        replies.array(popped.len());
+        for (member, score) in popped {
+            replies.array(2);
+            replies.bulk(&member);
+            replies.double(score);
+        }
+        return;
+    }
+    replies.null_array();
+}
+
+fn zcard(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    if let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) {
+        replies.integer(set.len() as i64);
+    }
+}
+
+fn zscore(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    if let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) {
+        tell_score(set.score_of(keyspace.locator(), args.get(2)), replies);
+    }
+}
+
+fn zmscore(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    if let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) {
+        replies.array(args.len() - 2);
+        for member in args.iter().skip(2) {
+            tell_score(set.score_of(keyspace.locator(), member), replies);
+        }
+    }
+}
+
+/// The place of a member by rising scores, and its score.
+fn place_of(keyspace: &Keyspace, set: CollectionRef<'_>, member: &[u8]) -> Option<(u64, f64)> {
+    let score = set.score_of(keyspace.locator(), member)?;
+    let place = set.row().search(&score::key(score, member)).ok()?;
+    Some((place, score))
+}
+
+fn rank<const IS_MAX: bool>(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let with_score = match args.len() {
+        3 => false,
+        4 if args.get(3).eq_ignore_ascii_case(b"withscore") => true,
+        4 => return SYNTAX.reply(replies),
+        _ => return wrong_arity(if IS_MAX { "zrevrank" } else { "zrank" }).reply(replies),
+    };
+    let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) else {
+        return;
+    };
+    match place_of(keyspace, set, args.get(2)) {
+        None if with_score => replies.null_array(),
+        None => replies.null(),
+        Some((place, score)) => {
+            let place = if IS_MAX { set.len() - 1 - place } else { place };
+            if with_score {
+                replies.array(2);
+            }
+            replies.integer(place as i64);
+            if with_score {
+                replies.double(score);
+            }
+        }
+    }
+}
+
+/// Elements as members, with their scores if they are asked for.
+fn tell_elements(elements: &[Element<'_>], with_scores: bool, replies: &mut Replies<'_>) {
+    if with_scores {
+        replies.pairs(elements.len());
+    } else {
+        replies.array(elements.len());
+    }
+    for element in elements {
+        if with_scores {
+            replies.pair();
+        }
+        replies.bulk(score::member_of(*element));
+        if with_scores {
+            replies.double(score::score_of(*element));
+        }
+    }
+}
+
+fn zrandmember(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let (draws, with_scores) = match Draws::parse(args, Some(b"withscores")) {
+        Ok(request) => request,
+        Err(refusal) => return refusal.reply(replies),
+    };
+    let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) else {
+        return;
+    };
+    let mut chance = keyspace.chance(keyspace.locate(args.get(1)).slot());
+    let Some(places) = draws.places(keyspace, set.len(), &mut chance, replies) else {
+        return;
+    };
+    keyspace.meter().on_places(places.len() as u64);
+    let drawn: Vec<_> = places
+        .iter()
+        .filter_map(|place| set.row().get(*place))
+        .collect();
+    match (draws, drawn.first()) {
+        (Draws::One, None) => replies.null(),
+        (Draws::One, Some(element)) => replies.bulk(score::member_of(*element)),
+        _ => tell_elements(&drawn, with_scores, replies),
+    }
+}
+
+fn zscan(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    scan(keyspace, args, Kind::SortedSet, replies);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_a_score() {
+        for (text, score) in [
+            ("1", 1.0),
+            ("+1.5e3", 1500.0),
+            (".5", 0.5),
+            ("5.", 5.0),
+            ("inf", f64::INFINITY),
+            ("-Infinity", f64::NEG_INFINITY),
+            ("0e999", 0.0),
+            ("5e-324", 5e-324),
+        ] {
+            assert_eq!(parse_score(text.as_bytes()), Some(score), "{text}");
+        }
+        for text in [
+            "", " 1", "1 ", "nan", "-nan", "1e400", "-1e400", "1e-400", "x", "1x", ".",
+        ] {
+            assert_eq!(parse_score(text.as_bytes()), None, "{text}");
+        }
+    }
+}

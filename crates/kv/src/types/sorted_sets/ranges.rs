@@ -1,0 +1,456 @@
+//! Parts of a sorted set: by places, by scores, or by the bytes of members ([`super::lex`]).
+//!
+//! Whatever is asked for is one run of places, which the tree finds by its two ends.
+
+use std::ops::Range;
+
+use kvorum_keyspace::collection::{Element, Kind, Row, SMALL_ELEMENTS_MAX, put, score};
+use kvorum_keyspace::{Keyspace, Rule};
+use kvorum_resp::{Args, Replies};
+
+use super::lex::{self, Bytes};
+use super::{SORTED_SETS, TELLS, tell_elements};
+use crate::encode::Encoder;
+use crate::limits::{COMBINED_ELEMENTS_MAX, PLACE_UNITS};
+use crate::refusal::{Refusal, SYNTAX, fixed};
+use crate::spec::{Flags, Group, ONE_KEY, Resolve, Spec, TWO_KEYS};
+use crate::types::collections::{
+    TOO_MUCH_AT_ONCE, TOO_MUCH_REMOVED, as_it_is, integer, look, may_take_out, settle,
+};
+use crate::types::lists::places_of;
+
+const ZREMRANGEBYRANK: u16 = 176;
+const ZREMRANGEBYSCORE: u16 = 177;
+const ZREMRANGEBYLEX: u16 = 178;
+const ZRANGESTORE: u16 = 182;
+const ZCOUNT: u16 = 191;
+const ZLEXCOUNT: u16 = 192;
+const ZRANGE: u16 = 193;
+const ZREVRANGE: u16 = 194;
+const ZRANGEBYSCORE: u16 = 195;
+const ZREVRANGEBYSCORE: u16 = 196;
+const ZRANGEBYLEX: u16 = 197;
+const ZREVRANGEBYLEX: u16 = 198;
+
+const NO_SCORES: Refusal = fixed("ERR min or max is not a float");
+const LIMIT_OF_PLACES: Refusal =
+    fixed("ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX");
+const SCORES_OF_BYTES: Refusal =
+    fixed("ERR syntax error, WITHSCORES not supported in combination with BYLEX");
+
+/// What the ends of a range are.
+const ANY: u8 = 0;
+const PLACES: u8 = 1;
+const SCORES: u8 = 2;
+const BYTES: u8 = 3;
+
+/// From the highest score to the lowest.
+const FALLING: bool = true;
+
+const OF_PART: &str = "O(log N + M) for M of N members";
+const REMOVED: &str = "O(M log N) for M of N members";
+
+/// The commands.
+pub(crate) const SPECS: &[Spec] = &[
+    SORTED_SETS
+        .read(ZRANGE, "zrange", -4, tell::<ANY, false>)
+        .keys(ONE_KEY, TELLS)
+        .docs(Group::SortedSet, "1.2.0", "Tells a part of a sorted set.")
+        .complexity(OF_PART),
+    SORTED_SETS
+        .read(ZREVRANGE, "zrevrange", -4, tell::<PLACES, FALLING>)
+        .keys(ONE_KEY, TELLS)
+        .deprecated("6.2.0", "`ZRANGE` with the `REV` argument")
+        .docs(
+            Group::SortedSet,
+            "1.2.0",
+            "Tells the members between two places by falling scores.",
+        )
+        .complexity(OF_PART),
+    SORTED_SETS
+        .read(ZRANGEBYSCORE, "zrangebyscore", -4, tell::<SCORES, false>)
+        .keys(ONE_KEY, TELLS)
+        .deprecated("6.2.0", "`ZRANGE` with the `BYSCORE` argument")
+        .docs(
+            Group::SortedSet,
+            "1.0.5",
+            "Tells the members between two scores.",
+        )
+        .complexity(OF_PART),
+    SORTED_SETS
+        .read(
+            ZREVRANGEBYSCORE,
+            "zrevrangebyscore",
+            -4,
+            tell::<SCORES, FALLING>,
+        )
+        .keys(ONE_KEY, TELLS)
+        .deprecated("6.2.0", "`ZRANGE` with the `REV` and `BYSCORE` arguments")
+        .docs(
+            Group::SortedSet,
+            "2.2.0",
+            "Tells the members between two scores by falling ones.",
+        )
+        .complexity(OF_PART),
+    SORTED_SETS
+        .read(ZRANGEBYLEX, "zrangebylex", -4, tell::<BYTES, false>)
+        .keys(ONE_KEY, TELLS)
+        .deprecated("6.2.0", "`ZRANGE` with the `BYLEX` argument")
+        .docs(
+            Group::SortedSet,
+            "2.8.9",
+            "Tells the members between two of one score.",
+        )
+        .complexity(OF_PART),
+    SORTED_SETS
+        .read(ZREVRANGEBYLEX, "zrevrangebylex", -4, tell::<BYTES, FALLING>)
+        .keys(ONE_KEY, TELLS)
+        .deprecated("6.2.0", "`ZRANGE` with the `REV` and `BYLEX` arguments")
+        .docs(
+            Group::SortedSet,
+            "2.8.9",
+            "Tells the members between two of one score, the last first.",
+        )
+        .complexity(OF_PART),
+    SORTED_SETS
+        .write(
+            ZRANGESTORE,
+            "zrangestore",
+            -5,
+            resolve_zrangestore,
+            apply_zrangestore,
+        )
+        .flags(Flags::DENYOOM)
+        .keys(TWO_KEYS, TELLS)
+        .first_key(&["OW", "update"])
+        .docs(
+            Group::SortedSet,
+            "6.2.0",
+            "Keeps a part of a sorted set under another key.",
+        )
+        .complexity(OF_PART),
+    SORTED_SETS
+        .read(ZCOUNT, "zcount", 4, count::<SCORES>)
+        .flags(Flags::FAST)
+        .keys(ONE_KEY, TELLS)
+        .docs(
+            Group::SortedSet,
+            "2.0.0",
+            "Counts the members between two scores.",
+        )
+        .complexity("O(log N) in the number of members"),
+    SORTED_SETS
+        .read(ZLEXCOUNT, "zlexcount", 4, count::<BYTES>)
+        .flags(Flags::FAST)
+        .keys(ONE_KEY, TELLS)
+        .docs(
+            Group::SortedSet,
+            "2.8.9",
+            "Counts the members between two of one score.",
+        )
+        .complexity("O(log N) in the number of members"),
+    removal(
+        ZREMRANGEBYRANK,
+        "zremrangebyrank",
+        resolve::<ZREMRANGEBYRANK, PLACES>,
+        PLACES,
+    )
+    .docs(
+        Group::SortedSet,
+        "2.0.0",
+        "Takes out the members between two places.",
+    ),
+    removal(
+        ZREMRANGEBYSCORE,
+        "zremrangebyscore",
+        resolve::<ZREMRANGEBYSCORE, SCORES>,
+        SCORES,
+    )
+    .docs(
+        Group::SortedSet,
+        "1.2.0",
+        "Takes out the members between two scores.",
+    ),
+    removal(
+        ZREMRANGEBYLEX,
+        "zremrangebylex",
+        resolve::<ZREMRANGEBYLEX, BYTES>,
+        BYTES,
+    )
+    .docs(
+        Group::SortedSet,
+        "2.8.9",
+        "Takes out the members between two of one score.",
+    ),
+];
+
+const fn removal(operation: u16, name: &'static str, resolve: Resolve, by: u8) -> Spec {
+    let apply = match by {
+        PLACES => apply_removal::<PLACES>,
+        SCORES => apply_removal::<SCORES>,
+        _ => apply_removal::<BYTES>,
+    };
+    SORTED_SETS
+        .write(operation, name, 4, resolve, apply)
+        .keys(ONE_KEY, &["RW", "delete"])
+        .complexity(REMOVED)
+}
+
+/// One end of a range of scores.
+#[derive(Clone, Copy, Debug)]
+struct Score {
+    rank: u64,
+    is_outside: bool,
+}
+
+/// The ends of a range, the lower one first.
+#[derive(Clone, Copy, Debug)]
+enum Ends<'a> {
+    /// Both included; negative ones count from the end, in the direction that is asked for.
+    Places(i64, i64),
+    Scores(Score, Score),
+    Bytes(Bytes<'a>, Bytes<'a>),
+}
+
+impl Score {
+    /// A number as `strtod` reads it, perhaps behind a bracket; nothing is zero.
+    fn parse(text: &[u8]) -> Result<Self, Refusal> {
+        let (is_outside, text) = match text {
+            [b'(', rest @ ..] => (true, rest),
+            _ => (false, text),
+        };
+        let text = std::str::from_utf8(text).map_err(|_| NO_SCORES)?;
+        let is_space = |letter: char| matches!(letter, ' ' | '\t'..='\r');
+        let score: f64 = match text {
+            "" => 0.0,
+            _ => (text.trim_start_matches(is_space).parse()).map_err(|_| NO_SCORES)?,
+        };
+        if score.is_nan() {
+            return Err(NO_SCORES);
+        }
+        Ok(Self {
+            rank: score::rank(score),
+            is_outside,
+        })
+    }
+
+    /// Where the range begins, or before which place it ends.
+    fn place(self, row: Row<'_>, is_end: bool) -> u64 {
+        let rank = self.rank + u64::from(self.is_outside != is_end);
+        row.search(&rank.to_be_bytes())
+            .unwrap_or_else(|place| place)
+    }
+}
+
+impl<'a> Ends<'a> {
+    fn parse(by: u8, low: &'a [u8], high: &'a [u8]) -> Result<Self, Refusal> {
+        Ok(match by {
+            SCORES => Self::Scores(Score::parse(low)?, Score::parse(high)?),
+            BYTES => Self::Bytes(Bytes::parse(low)?, Bytes::parse(high)?),
+            _ => Self::Places(integer(low)?, integer(high)?),
+        })
+    }
+
+    /// The places between the ends, by rising scores. The caller passes over the first `offset` of them.
+    fn places(
+        self,
+        keyspace: &Keyspace,
+        row: Row<'_>,
+        is_falling: bool,
+        offset: u64,
+    ) -> Range<u64> {
+        let (start, end) = match self {
+            Self::Places(start, end) => {
+                let Range { start, end } = places_of(start, end, row.len());
+                match is_falling {
+                    true => (row.len() - end, row.len() - start),
+                    false => (start, end),
+                }
+            }
+            Self::Scores(low, high) => (low.place(row, false), high.place(row, true)),
+            Self::Bytes(low, high)
+                if keyspace.follows(Rule::LexOverScores) && lex::scores_differ(row) =>
+            {
+                keyspace
+                    .meter()
+                    .on_elements(row.len().min(SMALL_ELEMENTS_MAX));
+                lex::over_scores(row, (low, high), is_falling, offset)
+            }
+            Self::Bytes(low, high) => (low.place(row, false), high.place(row, true)),
+        };
+        if start < end { start..end } else { 0..0 }
+    }
+}
+
+/// What ZRANGE and its relatives are asked for.
+struct Request<'a> {
+    ends: Ends<'a>,
+    is_falling: bool,
+    offset: i64,
+    /// Negative: all.
+    limit: i64,
+    with_scores: bool,
+}
+
+impl<'a> Request<'a> {
+    /// Reads what stands behind a key: two ends, then options.
+    fn parse(
+        args: Args<'a>,
+        mut by: u8,
+        mut is_falling: bool,
+        is_kept: bool,
+    ) -> Result<Self, Refusal> {
+        let is_open = by == ANY;
+        let (mut offset, mut limit, mut with_scores, mut at) = (0, -1, false, 2);
+        while at < args.len() {
+            let is = |word: &[u8]| args.get(at).eq_ignore_ascii_case(word);
+            if !is_kept && is(b"withscores") {
+                with_scores = true;
+            } else if is(b"limit") && at + 2 < args.len() {
+                offset = integer(args.get(at + 1))?;
+                limit = integer(args.get(at + 2))?;
+                at += 2;
+            } else if is_open && !is_falling && is(b"rev") {
+                is_falling = true;
+            } else if by == ANY && is(b"bylex") {
+                by = BYTES;
+            } else if by == ANY && is(b"byscore") {
+                by = SCORES;
+            } else {
+                return Err(SYNTAX);
+            }
+            at += 1;
+        }
+        if limit != -1 && matches!(by, ANY | PLACES) {
+            return Err(LIMIT_OF_PLACES);
+        }
+        if with_scores && by == BYTES {
+            return Err(SCORES_OF_BYTES);
+        }
+        let (mut low, mut high) = (args.get(0), args.get(1));
+        if is_falling && matches!(by, SCORES | BYTES) {
+            (low, high) = (high, low);
+        }
+        Ok(Self {
+            ends: Ends::parse(by, low, high)?,
+            is_falling,
+            offset,
+            limit,
+            with_scores,
+        })
+    }
+
+    /// The places that are asked for, by rising scores.
+    fn places(&self, keyspace: &Keyspace, row: Row<'_>) -> Range<u64> {
+        let Range { start, end } =
+            self.ends
+                .places(keyspace, row, self.is_falling, self.offset.max(0) as u64);
+        if let Ends::Places(..) = self.ends {
+            // As in Redis, which lets a limit of -1 pass here and takes no notice of the offset.
+            return start..end;
+        }
+        let len = end - start;
+        let Ok(offset) = u64::try_from(self.offset) else {
+            return 0..0;
+        };
+        let offset = offset.min(len);
+        let limit = u64::try_from(self.limit)
+            .unwrap_or(u64::MAX)
+            .min(len - offset);
+        if self.is_falling {
+            end - offset - limit..end - offset
+        } else {
+            start + offset..start + offset + limit
+        }
+    }
+}
+
+fn tell<const BY: u8, const IS_FALLING: bool>(
+    keyspace: &Keyspace,
+    args: Args<'_>,
+    replies: &mut Replies<'_>,
+) {
+    let request = match Request::parse(args.skip(2), BY, IS_FALLING, false) {
+        Ok(request) => request,
+        Err(refusal) => return refusal.reply(replies),
+    };
+    if let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) {
+        let Range { start, end } = request.places(keyspace, set.row());
+        keyspace.meter().on_elements(end - start);
+        let mut elements: Vec<Element<'_>> = set.row().range(start, end).collect();
+        if request.is_falling {
+            elements.reverse();
+        }
+        tell_elements(&elements, request.with_scores, replies);
+    }
+}
+
+fn resolve_zrangestore(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    Request::parse(args.skip(3), ANY, false, true)?;
+    as_it_is::<ZRANGESTORE>(args, out)
+}
+
+fn apply_zrangestore(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let Ok(request) = Request::parse(args.skip(2), ANY, false, true) else {
+        panic!("checked before it was logged");
+    };
+    let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) else {
+        return;
+    };
+    let Range { start, end } = request.places(keyspace, set.row());
+    if !keyspace.permits(
+        end - start <= COMBINED_ELEMENTS_MAX,
+        (end - start) * PLACE_UNITS,
+    ) {
+        return TOO_MUCH_AT_ONCE.reply(replies);
+    }
+    keyspace.meter().on_elements(end - start);
+    let mut kept = Vec::new();
+    for Element { key, value, .. } in set.row().range(start, end) {
+        put(&mut kept, key, value);
+    }
+    let at = keyspace.locate(args.get(0));
+    keyspace.put_elements(at, Kind::SortedSet, &kept);
+    replies.integer((end - start) as i64);
+}
+
+fn count<const BY: u8>(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let ends = match Ends::parse(BY, args.get(2), args.get(3)) {
+        Ok(ends) => ends,
+        Err(refusal) => return refusal.reply(replies),
+    };
+    if let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) {
+        let Range { start, end } = ends.places(keyspace, set.row(), false, 0);
+        replies.integer((end - start) as i64);
+    }
+}
+
+fn resolve<const OPERATION: u16, const BY: u8>(
+    args: Args<'_>,
+    out: &mut Encoder<'_>,
+) -> Result<(), Refusal> {
+    Ends::parse(BY, args.get(2), args.get(3))?;
+    as_it_is::<OPERATION>(args, out)
+}
+
+fn apply_removal<const BY: u8>(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let Ok(ends) = Ends::parse(BY, args.get(1), args.get(2)) else {
+        panic!("checked before it was logged");
+    };
+    let Some((at, _)) = settle(keyspace, args.get(0), Kind::SortedSet, replies) else {
+        return;
+    };
+    let Some(set) = look(keyspace, args.get(0), Kind::SortedSet, replies) else {
+        return;
+    };
+    let Range { start, end } = ends.places(keyspace, set.row(), false, 0);
+    if !may_take_out(keyspace, end - start, set.len()) {
+        return TOO_MUCH_REMOVED.reply(replies);
+    }
+    if start < end {
+        keyspace.edit_collection(at, Kind::SortedSet, |set| {
+            set.splice(start, end - start, &[]);
+        });
+    }
+    replies.integer((end - start) as i64);
+}

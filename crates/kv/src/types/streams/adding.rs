@@ -1,0 +1,214 @@
+//! What XADD and XTRIM are asked for: which id, and which entries may go.
+
+use kvorum_keyspace::collection::stream::{Id, StreamEdit, StreamRef};
+use kvorum_resp::Args;
+
+use super::deleting::References;
+use super::ids::{number, parse_id};
+use crate::refusal::{Refusal, SYNTAX, fixed};
+use crate::types::collections::integer;
+
+const TWO_WAYS: Refusal =
+    fixed("ERR syntax error, MAXLEN and MINID options at the same time are not compatible");
+const LENGTH_NEGATIVE: Refusal = fixed("ERR The MAXLEN argument must be >= 0.");
+const LIMIT_NEGATIVE: Refusal = fixed("ERR The LIMIT argument must be >= 0.");
+const LIMIT_OF_NOTHING: Refusal =
+    fixed("ERR syntax error, LIMIT cannot be used without specifying a trimming strategy");
+const LIMIT_OF_EXACT: Refusal =
+    fixed("ERR syntax error, LIMIT cannot be used without the special ~ option");
+const NO_WAY: Refusal = fixed("ERR syntax error, XTRIM must be called with a trimming strategy");
+
+/// How many entries go together where it need not be exact: as many as Redis has in a node.
+const TOGETHER: u64 = 100;
+/// How many go at most then, if nobody says.
+const LIMIT: u64 = 100 * TOGETHER;
+
+/// The id that an entry shall have.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Wanted {
+    /// That of the present.
+    Next,
+    /// Any in this millisecond.
+    Within(u64),
+    /// This one.
+    This(Id),
+}
+
+/// Which entries may stay.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Kept {
+    /// So many, the last ones.
+    Last(u64),
+    /// Those from an id on.
+    From(Id),
+}
+
+/// What stands before the fields of XADD, or behind the key of XTRIM.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Options {
+    pub(super) id: Option<Wanted>,
+    /// Whether the stream must be there.
+    pub(super) is_for_old: bool,
+    kept: Option<Kept>,
+    references: Option<References>,
+    is_rough: bool,
+    /// How many entries go at most where it is rough; zero: all.
+    limit: u64,
+    /// How many arguments these are, the id included.
+    pub(super) len: usize,
+}
+
+impl Wanted {
+    fn parse(text: &[u8]) -> Result<Self, Refusal> {
+        match text {
+            b"*" => Ok(Self::Next),
+            [ms @ .., b'-', b'*'] => number(ms).map(Self::Within),
+            _ => parse_id(text).map(Self::This),
+        }
+    }
+
+    /// The id, if it can be above the last one.
+    pub(super) fn behind(self, last: Id, now_ms: u64) -> Option<Id> {
+        let first = |ms| Id { ms, sequence: 0 };
+        let id = match self {
+            Self::Next if now_ms > last.ms => first(now_ms),
+            Self::Next => last.next()?,
+            Self::Within(ms) if ms == last.ms => last.next().filter(|next| next.ms == ms)?,
+            Self::Within(ms) => first(ms),
+            Self::This(id) => id,
+        };
+        (id > last).then_some(id)
+    }
+}
+
+impl Options {
+    pub(super) fn parse(
+        args: Args<'_>,
+        is_adding: bool,
+        knows_references: bool,
+    ) -> Result<Self, Refusal> {
+        let mut options = Self {
+            id: None,
+            is_for_old: false,
+            kept: None,
+            references: None,
+            is_rough: false,
+            limit: LIMIT,
+            len: 0,
+        };
+        let (mut at, mut has_limit) = (0, false);
+        while at < args.len() && options.id.is_none() {
+            let is = |word: &[u8]| args.get(at).eq_ignore_ascii_case(word);
+            let left = args.len() - at - 1;
+            if left > 0 && (is(b"maxlen") || is(b"minid")) {
+                if options.kept.is_some() {
+                    return Err(TWO_WAYS);
+                }
+                let sign = args.get(at + 1);
+                let has_sign = left > 1 && matches!(sign, b"~" | b"=");
+                options.is_rough = has_sign && sign == b"~";
+                let value = args.get(at + 1 + usize::from(has_sign));
+                options.kept = Some(match is(b"maxlen") {
+                    true => Kept::Last(not_negative(value, LENGTH_NEGATIVE)?),
+                    false => Kept::From(parse_id(value)?),
+                });
+                at += 1 + usize::from(has_sign);
+            } else if left > 0 && is(b"limit") {
+                at += 1;
+                options.limit = not_negative(args.get(at), LIMIT_NEGATIVE)?;
+                has_limit = true;
+            } else if let Some(references) = References::of(args.get(at))
+                && knows_references
+                && options.references.is_none()
+            {
+                options.references = Some(references);
+            } else if is_adding && is(b"nomkstream") {
+                options.is_for_old = true;
+            } else if is_adding {
+                options.id = Some(Wanted::parse(args.get(at))?);
+            } else {
+                return Err(SYNTAX);
+            }
+            at += 1;
+        }
+        options.len = at;
+        match options.kept {
+            None if has_limit && options.limit > 0 => Err(LIMIT_OF_NOTHING),
+            None if !is_adding => Err(NO_WAY),
+            _ if has_limit && !options.is_rough => Err(LIMIT_OF_EXACT),
+            _ => Ok(options),
+        }
+    }
+
+    /// Takes out the entries that need not stay; says how many.
+    pub(super) fn trim(&self, stream: &mut StreamEdit<'_, '_>) -> u64 {
+        let surplus = self.surplus(stream.view());
+        let Some(references) = self.minded_references().filter(|_| surplus > 0) else {
+            stream.cut(0, surplus);
+            return surplus;
+        };
+        let last = match self.kept {
+            Some(Kept::From(id)) => id.previous().unwrap_or(Id::MIN),
+            _ => Id::MAX,
+        };
+        references.trim(stream, surplus, last)
+    }
+
+    fn minded_references(&self) -> Option<References> {
+        self.references
+            .filter(|references| *references != References::Kept)
+    }
+
+    /// How many of the first entries go, if no group holds them.
+    pub(super) fn surplus(&self, stream: StreamRef<'_>) -> u64 {
+        let Some(kept) = self.kept else { return 0 };
+        let len = stream.len();
+        let surplus = match kept {
+            Kept::Last(most) => len.saturating_sub(most),
+            Kept::From(id) => stream.places(id, Id::MAX).start,
+        };
+        if !self.is_rough {
+            return surplus;
+        }
+        let most = match self.limit {
+            0 => surplus,
+            limit => surplus.min(limit),
+        };
+        if most == len || self.minded_references().is_some() {
+            most
+        } else {
+            most - most % TOGETHER
+        }
+    }
+}
+
+fn not_negative(text: &[u8], refusal: Refusal) -> Result<u64, Refusal> {
+    u64::try_from(integer(text)?).map_err(|_| refusal)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ids_never_step_back() {
+        let id = |ms, sequence| Id { ms, sequence };
+        let last = id(50, 7);
+        for (wanted, now, expected) in [
+            (Wanted::Next, 60, Some(id(60, 0))),
+            (Wanted::Next, 50, Some(id(50, 8))),
+            (Wanted::Next, 40, Some(id(50, 8))),
+            (Wanted::Within(50), 60, Some(id(50, 8))),
+            (Wanted::Within(51), 40, Some(id(51, 0))),
+            (Wanted::Within(49), 60, None),
+            (Wanted::This(id(50, 7)), 60, None),
+            (Wanted::This(id(50, 9)), 40, Some(id(50, 9))),
+        ] {
+            assert_eq!(wanted.behind(last, now), expected, "{wanted:?} at {now}");
+        }
+        let full = id(50, u64::MAX);
+        assert_eq!(Wanted::Next.behind(full, 50), Some(id(51, 0)));
+        assert_eq!(Wanted::Within(50).behind(full, 60), None);
+        assert_eq!(Wanted::Within(0).behind(Id::MIN, 60), Some(id(0, 1)));
+    }
+}

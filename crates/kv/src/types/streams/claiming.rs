@@ -1,0 +1,599 @@
+//! Entries that were delivered to a consumer and are pending: acknowledged, told, and claimed by others.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+
+use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::collection::Kind;
+use kvorum_keyspace::collection::stream::{Entry, Group, Id, Pending, StreamEdit, StreamRef};
+use kvorum_resp::{Args, Replies};
+
+use super::ids::{parse_end, parse_id, parse_start};
+use super::ranges::{look, tell_entry, tell_id};
+use super::{ANY_OUTPUT, PER_ID, Room, STREAMS, TELLS, edit, no_group, stream_of};
+use crate::encode::Encoder;
+use crate::limits::{ELEMENT_UNITS, PLACE_UNITS, STREAM_ENTRIES_AT_ONCE};
+use crate::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX, fixed, shown};
+use crate::spec::{Flags, Group as Page, ONE_KEY, Spec};
+use crate::types::collections::{as_it_is, integer, settle};
+
+const XACK: u16 = 265;
+pub(super) const XCLAIM: u16 = 266;
+pub(super) const XAUTOCLAIM: u16 = 267;
+const XPENDING: u16 = 284;
+
+const NO_IDLE: Refusal = fixed("ERR Invalid min-idle-time argument for XCLAIM");
+const NO_IDLE_AUTO: Refusal = fixed("ERR Invalid min-idle-time argument for XAUTOCLAIM");
+const NO_IDLE_GIVEN: Refusal = fixed("ERR Invalid IDLE option argument for XCLAIM");
+const NO_TIME: Refusal = fixed("ERR Invalid TIME option argument for XCLAIM");
+const NO_TIMES: Refusal = fixed("ERR Invalid RETRYCOUNT option argument for XCLAIM");
+const NO_COUNT: Refusal = fixed("ERR COUNT must be > 0");
+
+/// XAUTOCLAIM looks at so many entries for each that it may claim.
+const LOOKS_EACH: u64 = 10;
+/// Redis counts these looks in bytes of ids, and refuses what has no room in a number.
+const COUNT_MAX: i64 = i64::MAX / 16;
+
+/// The commands.
+pub(crate) const SPECS: &[Spec] = &[
+    STREAMS
+        .write(XACK, "xack", -4, as_it_is::<XACK>, apply_xack)
+        .flags(Flags::FAST)
+        .keys(ONE_KEY, &["RW", "update"])
+        .docs(
+            Page::Stream,
+            "5.0.0",
+            "Acknowledges entries: they are pending no more.",
+        )
+        .complexity(PER_ID),
+    STREAMS
+        .read(XPENDING, "xpending", -3, xpending)
+        .keys(ONE_KEY, TELLS)
+        .tips(ANY_OUTPUT)
+        .docs(Page::Stream, "5.0.0", "Tells what is pending in a group.")
+        .complexity("O(N) in the number of entries told, or looked at with IDLE"),
+    STREAMS
+        .write(XCLAIM, "xclaim", -6, as_it_is::<XCLAIM>, apply_xclaim)
+        .flags(Flags::FAST)
+        .keys(ONE_KEY, &["RW", "update"])
+        .tips(ANY_OUTPUT)
+        .docs(
+            Page::Stream,
+            "5.0.0",
+            "Takes pending entries over from other consumers.",
+        )
+        .complexity(PER_ID),
+    STREAMS
+        .write(
+            XAUTOCLAIM,
+            "xautoclaim",
+            -6,
+            resolve_xautoclaim,
+            apply_xautoclaim,
+        )
+        .flags(Flags::FAST)
+        .keys(ONE_KEY, &["RW", "delete"])
+        .tips(ANY_OUTPUT)
+        .docs(
+            Page::Stream,
+            "6.2.0",
+            "Takes over entries that are pending for long, some at a time.",
+        )
+        .complexity("O(COUNT) for a call"),
+];
+
+/// The group that is named behind the key; what is wrong is answered here.
+fn settled_group(
+    keyspace: &mut Keyspace,
+    args: Args<'_>,
+    replies: &mut Replies<'_>,
+) -> Option<Group> {
+    settle(keyspace, args.get(0), Kind::Stream, replies)?;
+    let group = stream_of(keyspace, args.get(0)).group(args.get(1));
+    if group.is_none() {
+        no_group(args.get(0), args.get(1), b"").reply(replies);
+    }
+    group
+}
+
+fn apply_xack(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let Some((at, _)) = settle(keyspace, args.get(0), Kind::Stream, replies) else {
+        return;
+    };
+    let Some(group) = stream_of(keyspace, args.get(0)).group(args.get(1)) else {
+        return replies.integer(0);
+    };
+    let ids: Result<Vec<Id>, Refusal> = args.iter().skip(2).map(parse_id).collect();
+    match ids {
+        Err(refusal) => refusal.reply(replies),
+        Ok(ids) => {
+            let acknowledged = edit(keyspace, at, |stream| {
+                let ids = ids.into_iter();
+                ids.filter(|id| stream.take_pending(group.number, *id))
+                    .count()
+            });
+            replies.integer(acknowledged as i64);
+        }
+    }
+}
+
+/// Which pending entries XPENDING is asked for.
+struct Range<'a> {
+    idle_ms: u64,
+    from: Id,
+    to: Id,
+    count: usize,
+    consumer: Option<&'a [u8]>,
+}
+
+impl<'a> Range<'a> {
+    /// Reads what stands behind the group.
+    fn parse(mut args: Args<'a>) -> Result<Self, Refusal> {
+        if !(3..=6).contains(&args.len()) {
+            return Err(SYNTAX);
+        }
+        let mut idle_ms = 0;
+        if args.get(0).eq_ignore_ascii_case(b"idle") {
+            idle_ms = not_below_zero(args.get(1), NOT_AN_INTEGER)?;
+            args = args.skip(2);
+        }
+        if args.len() < 3 {
+            return Err(SYNTAX);
+        }
+        let count = integer(args.get(2))?;
+        Ok(Self {
+            idle_ms,
+            from: parse_start(args.get(0))?,
+            to: parse_end(args.get(1))?,
+            count: usize::try_from(count).unwrap_or(0),
+            consumer: args.iter().nth(3),
+        })
+    }
+}
+
+impl Range<'_> {
+    /// Whether an entry is pending for as long as is asked for.
+    fn has_idle(&self, pending: &Pending, now_ms: u64) -> bool {
+        now_ms.saturating_sub(pending.delivered_ms) >= self.idle_ms
+    }
+}
+
+/// A number of which negative ones are zero.
+fn not_below_zero(text: &[u8], refusal: Refusal) -> Result<u64, Refusal> {
+    let number = integer(text).map_err(|_| refusal)?;
+    Ok(number.max(0).unsigned_abs())
+}
+
+fn xpending(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let range = match args.len() {
+        3 => None,
+        _ => match Range::parse(args.skip(3)) {
+            Ok(range) => Some(range),
+            Err(refusal) => return refusal.reply(replies),
+        },
+    };
+    let Some(stream) = look(keyspace, args.get(1), replies) else {
+        return;
+    };
+    let Some(group) = stream.group(args.get(2)) else {
+        return no_group(args.get(1), args.get(2), b"").reply(replies);
+    };
+    match range {
+        None => tell_summary(keyspace, stream, group.number, replies),
+        Some(range) => tell_range(keyspace, stream, group.number, &range, replies),
+    }
+}
+
+fn tell_summary(keyspace: &Keyspace, stream: StreamRef<'_>, group: u64, replies: &mut Replies<'_>) {
+    keyspace.meter().on_places(2 * stream.consumers_len(group));
+    let first = stream.pending(group, Id::MIN, Id::MAX).next();
+    replies.array(4);
+    replies.integer(stream.pending_len(group) as i64);
+    let (Some((first, _)), Some(last)) = (first, stream.last_pending(group)) else {
+        replies.null();
+        replies.null();
+        return replies.null_array();
+    };
+    tell_id(first, replies);
+    tell_id(last, replies);
+    let consumers = stream.consumers(group).map(|(name, consumer)| {
+        let held = stream.held_len(group, consumer.number);
+        (name, held)
+    });
+    let holders: Vec<(&[u8], u64)> = consumers.filter(|(_, held)| *held > 0).collect();
+    replies.array(holders.len());
+    for (name, held) in holders {
+        replies.array(2);
+        replies.bulk(name);
+        replies.bulk(held.to_string().as_bytes());
+    }
+}
+
+fn tell_range(
+    keyspace: &Keyspace,
+    stream: StreamRef<'_>,
+    group: u64,
+    range: &Range<'_>,
+    replies: &mut Replies<'_>,
+) {
+    let now_ms = keyspace.reading_clock().get();
+    let found = match range.consumer {
+        None => find_in_group(keyspace, stream, group, range, None),
+        Some(name) => match stream.consumer(group, name) {
+            None => Vec::new(),
+            Some(consumer) => find_of_consumer(keyspace, stream, group, range, consumer.number),
+        },
+    };
+    keyspace.meter().on_places(found.len() as u64);
+    replies.array(found.len());
+    let mut holder = (0, &[][..]);
+    for (id, pending) in found {
+        if holder.0 != pending.consumer {
+            let name = stream.consumer_name(group, pending.consumer);
+            holder = (pending.consumer, name);
+        }
+        replies.array(4);
+        tell_id(id, replies);
+        replies.bulk(holder.1);
+        replies.integer(now_ms.saturating_sub(pending.delivered_ms) as i64);
+        replies.integer(pending.times as i64);
+    }
+}
+
+/// What a range has of a group's pending entries, or of those that one consumer has: one after the other.
+fn find_in_group(
+    keyspace: &Keyspace,
+    stream: StreamRef<'_>,
+    group: u64,
+    range: &Range<'_>,
+    consumer: Option<u64>,
+) -> Vec<(Id, Pending)> {
+    let now_ms = keyspace.reading_clock().get();
+    let mut looked_at = 0;
+    let pending = stream.pending(group, range.from, range.to);
+    let found = pending
+        .inspect(|_| looked_at += 1)
+        .filter(|(_, pending)| consumer.is_none_or(|consumer| consumer == pending.consumer))
+        .filter(|(_, pending)| range.has_idle(pending, now_ms))
+        .take(range.count)
+        .collect();
+    keyspace.meter().on_elements(looked_at);
+    found
+}
+
+/// What a range has of a consumer's pending entries: each is looked for, unless it takes longer than to pass
+/// all of the group.
+fn find_of_consumer(
+    keyspace: &Keyspace,
+    stream: StreamRef<'_>,
+    group: u64,
+    range: &Range<'_>,
+    consumer: u64,
+) -> Vec<(Id, Pending)> {
+    let mut looks = stream.held_len(group, consumer);
+    if range.idle_ms == 0 {
+        looks = looks.min(range.count as u64);
+    }
+    if looks * PLACE_UNITS > stream.pending_len(group) * ELEMENT_UNITS {
+        return find_in_group(keyspace, stream, group, range, Some(consumer));
+    }
+    let now_ms = keyspace.reading_clock().get();
+    keyspace.meter().on_places(looks);
+    let held = stream.held(group, consumer, range.from, range.to);
+    held.filter_map(|id| Some((id, stream.pending_at(group, id)?)))
+        .filter(|(_, pending)| range.has_idle(pending, now_ms))
+        .take(range.count)
+        .collect()
+}
+
+/// The pending entries of a group that have been idle for so long and are still in the stream, the longest
+/// idle first: what XREADGROUP claims.
+///
+/// They lie in the order of their ids, so only the first ones are looked at: as many as by one XAUTOCLAIM,
+/// shared among the `streams` of the request. Those were as a rule delivered first.
+pub(super) fn longest_idle<'a>(
+    keyspace: &'a Keyspace,
+    stream: StreamRef<'a>,
+    group_name: &[u8],
+    idle_ms: u64,
+    streams: usize,
+) -> impl Iterator<Item = (Entry<'a>, Pending)> + use<'a> {
+    let group = stream
+        .group(group_name)
+        .expect("the caller has found it")
+        .number;
+    let looks = (STREAM_ENTRIES_AT_ONCE * LOOKS_EACH).div_ceil(streams as u64);
+    // Each is read, and finds its place in the heap.
+    keyspace
+        .meter()
+        .on_elements(2 * looks.min(stream.pending_len(group)));
+    let now_ms = keyspace.clock().get();
+    let mut idle: BinaryHeap<_> = (stream.pending(group, Id::MIN, Id::MAX))
+        .take(looks as usize)
+        .filter(|(_, pending)| now_ms.saturating_sub(pending.delivered_ms) >= idle_ms)
+        .map(|(id, pending)| Reverse((pending.delivered_ms, id)))
+        .collect();
+    std::iter::from_fn(move || idle.pop()).filter_map(move |Reverse((_, id))| {
+        keyspace.meter().on_places(3);
+        let entry = stream.entry(stream.place(id)?)?;
+        Some((entry, stream.pending_at(group, id)?))
+    })
+}
+
+/// What XCLAIM is asked for, behind the consumer.
+struct Claim {
+    idle_ms: u64,
+    ids: Vec<Id>,
+    delivered_ms: u64,
+    times: Option<u64>,
+    is_forced: bool,
+    is_only_ids: bool,
+    last: Id,
+}
+
+impl Claim {
+    fn parse(args: Args<'_>, now_ms: u64) -> Result<Self, Refusal> {
+        let now = i64::try_from(now_ms).unwrap_or(i64::MAX);
+        let idle_ms = not_below_zero(args.get(0), NO_IDLE)?;
+        // Up to the first that is none.
+        let ids: Vec<Id> = args
+            .iter()
+            .skip(1)
+            .map_while(|id| parse_id(id).ok())
+            .collect();
+        let mut rest = args.iter().skip(1 + ids.len());
+        let mut claim = Self {
+            idle_ms,
+            ids,
+            delivered_ms: now_ms,
+            times: None,
+            is_forced: false,
+            is_only_ids: false,
+            last: Id::MIN,
+        };
+        while let Some(word) = rest.next() {
+            let is = |option: &[u8]| word.eq_ignore_ascii_case(option);
+            if is(b"force") {
+                claim.is_forced = true;
+                continue;
+            }
+            if is(b"justid") {
+                claim.is_only_ids = true;
+                continue;
+            }
+            let value = rest.next().ok_or_else(|| unknown_option(word))?;
+            if is(b"idle") || is(b"time") {
+                let refusal = if is(b"idle") { NO_IDLE_GIVEN } else { NO_TIME };
+                let ms = integer(value).map_err(|_| refusal)?;
+                let delivered = if is(b"idle") {
+                    now.saturating_sub(ms)
+                } else {
+                    ms
+                };
+                // Whatever cannot be is the present: clients have clocks of their own.
+                let delivered = u64::try_from(delivered).ok();
+                claim.delivered_ms = delivered.filter(|ms| *ms <= now_ms).unwrap_or(now_ms);
+            } else if is(b"retrycount") {
+                let times = integer(value).map_err(|_| NO_TIMES)?;
+                claim.times = u64::try_from(times).ok();
+            } else if is(b"lastid") {
+                claim.last = parse_id(value)?;
+            } else {
+                return Err(unknown_option(word));
+            }
+        }
+        Ok(claim)
+    }
+
+    /// What becomes of a pending entry that is claimed; `None` if it is left alone.
+    fn claimed(&self, old: Option<Pending>, consumer: u64, now_ms: u64) -> Option<Pending> {
+        let times = match old {
+            Some(old) if now_ms.saturating_sub(old.delivered_ms) < self.idle_ms => return None,
+            Some(old) => old.times,
+            None if self.is_forced => 1,
+            None => return None,
+        };
+        let again = u64::from(!self.is_only_ids);
+        Some(Pending {
+            consumer,
+            delivered_ms: self.delivered_ms,
+            times: self.times.unwrap_or(times.saturating_add(again)),
+        })
+    }
+}
+
+fn unknown_option(word: &[u8]) -> Refusal {
+    Refusal::new([b"ERR Unrecognized XCLAIM option '", shown(word), b"'"].concat())
+}
+
+fn apply_xclaim(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let Some(mut group) = settled_group(keyspace, args, replies) else {
+        return;
+    };
+    let now_ms = keyspace.clock().get();
+    let claim = match Claim::parse(args.skip(3), now_ms) {
+        Ok(claim) => claim,
+        Err(refusal) => return refusal.reply(replies),
+    };
+    let (key, name) = (args.get(0), args.get(2));
+    let at = keyspace.locate(key);
+    let claimed = edit(keyspace, at, |stream| {
+        if claim.last > group.last {
+            group.last = claim.last;
+            stream.put_group(args.get(1), group);
+        }
+        claim_all(stream, group.number, name, &claim, now_ms)
+    });
+    tell_claimed(keyspace, key, &claimed, claim.is_only_ids, replies);
+}
+
+/// Claims what can be claimed, as long as there is room to tell it.
+fn claim_all(
+    stream: &mut StreamEdit<'_, '_>,
+    group: u64,
+    name: &[u8],
+    claim: &Claim,
+    now_ms: u64,
+) -> Vec<Id> {
+    let mut consumer = stream.consumer(group, name, now_ms);
+    consumer.seen_ms = now_ms;
+    let (mut claimed, mut room) = (Vec::new(), Room::ALL);
+    for id in &claim.ids {
+        stream.count_places(2);
+        let place = stream.view().place(*id);
+        let Some(entry) = place.and_then(|place| stream.view().entry(place)) else {
+            // Nobody can work on what is gone.
+            stream.take_pending(group, *id);
+            continue;
+        };
+        let bytes = entry.bytes();
+        let old = stream.view().pending_at(group, *id);
+        let Some(pending) = claim.claimed(old, consumer.number, now_ms) else {
+            continue;
+        };
+        if !claim.is_only_ids && !room.take(bytes) {
+            break;
+        }
+        stream.put_pending(group, *id, pending);
+        consumer.active_ms = Some(now_ms);
+        claimed.push(*id);
+    }
+    stream.put_consumer(group, name, consumer);
+    claimed
+}
+
+fn tell_claimed(
+    keyspace: &Keyspace,
+    key: &[u8],
+    claimed: &[Id],
+    is_only_ids: bool,
+    replies: &mut Replies<'_>,
+) {
+    let stream = stream_of(keyspace, key);
+    replies.array(claimed.len());
+    for id in claimed {
+        if is_only_ids {
+            tell_id(*id, replies);
+        } else {
+            let place = stream.place(*id);
+            let entry = place.and_then(|place| stream.entry(place));
+            tell_entry(keyspace, *id, entry, replies);
+        }
+    }
+}
+
+/// What XAUTOCLAIM is asked for, behind the consumer.
+struct AutoClaim {
+    claim: Claim,
+    from: Id,
+    count: u64,
+}
+
+impl AutoClaim {
+    fn parse(args: Args<'_>, now_ms: u64) -> Result<Self, Refusal> {
+        let mut request = Self {
+            claim: Claim {
+                idle_ms: not_below_zero(args.get(0), NO_IDLE_AUTO)?,
+                ids: Vec::new(),
+                delivered_ms: now_ms,
+                times: None,
+                is_forced: false,
+                is_only_ids: false,
+                last: Id::MIN,
+            },
+            from: parse_start(args.get(1))?,
+            count: 100,
+        };
+        let mut rest = args.iter().skip(2);
+        while let Some(word) = rest.next() {
+            if word.eq_ignore_ascii_case(b"justid") {
+                request.claim.is_only_ids = true;
+                continue;
+            }
+            let value = rest.next().ok_or(SYNTAX)?;
+            if !word.eq_ignore_ascii_case(b"count") {
+                return Err(SYNTAX);
+            }
+            let count = integer(value).ok().filter(|count| *count <= COUNT_MAX);
+            let count = count.filter(|count| *count > 0).ok_or(NO_COUNT)?;
+            request.count = count.unsigned_abs().min(STREAM_ENTRIES_AT_ONCE);
+        }
+        Ok(request)
+    }
+}
+
+fn resolve_xautoclaim(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    AutoClaim::parse(args.skip(4), 0)?;
+    as_it_is::<XAUTOCLAIM>(args, out)
+}
+
+/// What XAUTOCLAIM did: where to go on, what was claimed, and what was gone.
+struct Claimed {
+    next: Id,
+    ids: Vec<Id>,
+    gone: Vec<Id>,
+}
+
+fn apply_xautoclaim(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let now_ms = keyspace.clock().get();
+    let Ok(request) = AutoClaim::parse(args.skip(3), now_ms) else {
+        panic!("checked before it was logged");
+    };
+    let Some(group) = settled_group(keyspace, args, replies) else {
+        return;
+    };
+    let key = args.get(0);
+    let at = keyspace.locate(key);
+    let claimed = edit(keyspace, at, |stream| {
+        claim_in_order(stream, group.number, args.get(2), &request, now_ms)
+    });
+    let is_only_ids = request.claim.is_only_ids;
+    replies.array(3);
+    tell_id(claimed.next, replies);
+    tell_claimed(keyspace, key, &claimed.ids, is_only_ids, replies);
+    tell_claimed(keyspace, key, &claimed.gone, true, replies);
+}
+
+fn claim_in_order(
+    stream: &mut StreamEdit<'_, '_>,
+    group: u64,
+    name: &[u8],
+    request: &AutoClaim,
+    now_ms: u64,
+) -> Claimed {
+    let mut consumer = stream.consumer(group, name, now_ms);
+    consumer.seen_ms = now_ms;
+    let (mut ids, mut gone, mut room) = (Vec::new(), Vec::new(), Room::ALL);
+    let (mut from, mut looks) = (Some(request.from), request.count * LOOKS_EACH);
+    let next = loop {
+        let next = from.and_then(|from| stream.view().pending(group, from, Id::MAX).next());
+        let Some((id, old)) = next else {
+            break Id::MIN;
+        };
+        let is_done = looks == 0 || (ids.len() + gone.len()) as u64 == request.count;
+        if is_done || room.is_full() {
+            break id;
+        }
+        (looks, from) = (looks - 1, id.next());
+        stream.count_places(3);
+        let place = stream.view().place(id);
+        let Some(entry) = place.and_then(|place| stream.view().entry(place)) else {
+            stream.take_pending(group, id);
+            gone.push(id);
+            continue;
+        };
+        let bytes = entry.bytes();
+        let claimed = (request.claim).claimed(Some(old), consumer.number, now_ms);
+        let Some(pending) = claimed else {
+            continue;
+        };
+        if !request.claim.is_only_ids {
+            room.take(bytes);
+        }
+        stream.put_pending(group, id, pending);
+        consumer.active_ms = Some(now_ms);
+        ids.push(id);
+    };
+    stream.put_consumer(group, name, consumer);
+    Claimed { next, ids, gone }
+}

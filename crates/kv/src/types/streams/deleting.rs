@@ -1,0 +1,224 @@
+//! XDELEX and XACKDEL, and what becomes of groups' references to an entry that goes, in trimming too.
+//!
+//! A group *refers* to an entry that is pending in it, or that it has not read yet.
+
+use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::collection::Kind;
+use kvorum_keyspace::collection::stream::{Group, Id, StreamEdit, StreamRef};
+use kvorum_resp::{Args, Replies};
+
+use super::ids::parse_id;
+use super::{STREAMS, edit, stream_of};
+use crate::limits::{PLACE_UNITS, REFERENCES_AT_ONCE};
+use crate::refusal::{Refusal, SYNTAX, fixed};
+use crate::spec::{Flags, Group as Page, ONE_KEY, Spec};
+use crate::types::collections::{as_it_is, at_least, settle};
+
+const XDELEX: u16 = 316;
+const XACKDEL: u16 = 317;
+
+const NO_COUNT: Refusal = fixed("ERR Number of IDs must be a positive integer");
+const OTHER_COUNT: Refusal = fixed("ERR The `numids` parameter must match the number of arguments");
+const NO_IDS: Refusal = fixed("ERR IDS option is required");
+const TOO_MANY: Refusal = fixed(
+    "ERR the ids times the groups of the stream are more than 200000: name fewer ids at a time",
+);
+const _: () = assert!(REFERENCES_AT_ONCE == 200_000, "the text says so");
+
+/// What is told of an id.
+const NOT_FOUND: i64 = -1;
+const DELETED: i64 = 1;
+const STILL_REFERRED_TO: i64 = 2;
+
+const PER_ID: &str = "O(G log N) for each id, of N entries and G groups";
+
+/// The commands.
+pub(crate) const SPECS: &[Spec] = &[
+    STREAMS
+        .write(XDELEX, "xdelex", -5, as_it_is::<XDELEX>, apply::<false>)
+        .flags(Flags::FAST)
+        .keys(ONE_KEY, &["RW", "delete"])
+        .docs(
+            Page::Stream,
+            "8.2.0",
+            "Takes entries out of a stream, minding its groups.",
+        )
+        .complexity(PER_ID)
+        .newer(),
+    STREAMS
+        .write(XACKDEL, "xackdel", -6, as_it_is::<XACKDEL>, apply::<true>)
+        .flags(Flags::FAST)
+        .keys(ONE_KEY, &["RW", "update", "delete"])
+        .docs(
+            Page::Stream,
+            "8.2.0",
+            "Acknowledges entries for a group and takes them out of the stream.",
+        )
+        .complexity(PER_ID)
+        .newer(),
+];
+
+/// What the references to an entry mean for its removal.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum References {
+    /// Nothing: it stays pending (KEEPREF).
+    Kept,
+    /// They go with it (DELREF).
+    Deleted,
+    /// It stays as long as there is one (ACKED).
+    Awaited,
+}
+
+impl References {
+    /// What an option says.
+    pub(super) fn of(word: &[u8]) -> Option<Self> {
+        let all = [
+            (&b"keepref"[..], Self::Kept),
+            (b"delref", Self::Deleted),
+            (b"acked", Self::Awaited),
+        ];
+        let mut all = all.into_iter();
+        Some(all.find(|(name, _)| word.eq_ignore_ascii_case(name))?.1)
+    }
+
+    /// The groups that have to be looked at.
+    fn groups(self, stream: StreamRef<'_>) -> Vec<Group> {
+        let groups = stream.groups().take_while(|_| self != Self::Kept);
+        groups.map(|(_, group)| group).collect()
+    }
+
+    /// Clears the way for the removal of an entry; false if it has to stay.
+    fn release(self, stream: &mut StreamEdit<'_, '_>, groups: &[Group], id: Id) -> bool {
+        stream.count_places(groups.len() as u64);
+        if self == Self::Awaited {
+            let refers = |group: &Group| {
+                group.last < id || stream.view().pending_at(group.number, id).is_some()
+            };
+            return !groups.iter().any(refers);
+        }
+        for group in groups {
+            stream.take_pending(group.number, id);
+        }
+        true
+    }
+
+    /// Takes out at most so many of the first entries, none behind `last`; says how many. What lies between
+    /// two pending entries is one cut.
+    pub(super) fn trim(self, stream: &mut StreamEdit<'_, '_>, most: u64, mut last: Id) -> u64 {
+        let groups = self.groups(stream.view());
+        if self == Self::Awaited {
+            last = groups.iter().map(|group| group.last).fold(last, Id::min);
+        }
+        let (mut from, mut left) = (Id::MIN, most);
+        for _ in 0..=REFERENCES_AT_ONCE / groups.len().max(1) as u64 {
+            stream.count_places(1 + groups.len() as u64);
+            let view = stream.view();
+            // Entries that are gone and still pending are passed over.
+            let Some(first) = view.entries(view.places(from, last)).next() else {
+                break;
+            };
+            let next_of = |group: &Group| view.pending(group.number, first.id, last).next();
+            let pending = groups.iter().filter_map(next_of).map(|(id, _)| id).min();
+            let free = view.places(from, pending.map_or(last, |id| id.previous().unwrap_or(id)));
+            let count = left.min(free.end - free.start);
+            stream.cut(free.start, count);
+            left -= count;
+            let Some(id) = pending.filter(|_| left > 0) else {
+                break;
+            };
+            if self == Self::Deleted && stream.delete(id) {
+                self.release(stream, &groups, id);
+                left -= 1;
+            }
+            let Some(next) = id.next() else { break };
+            from = next;
+        }
+        most - left
+    }
+}
+
+/// Reads what stands behind the key, and the group.
+fn parse(args: Args<'_>) -> Result<(References, Args<'_>), Refusal> {
+    let (mut references, mut ids, mut at) = (None, None, 0);
+    while at < args.len() {
+        let word = args.get(at);
+        at += 1;
+        if let Some(said) = References::of(word).filter(|_| references.is_none()) {
+            references = Some(said);
+        } else if word.eq_ignore_ascii_case(b"ids") && at < args.len() {
+            let count = at_least(args.get(at), 1, NO_COUNT)?.min(args.len() as u64) as usize;
+            ids = Some(args.part(at + 1, count).ok_or(OTHER_COUNT)?);
+            at += 1 + count;
+        } else {
+            return Err(SYNTAX);
+        }
+    }
+    Ok((references.unwrap_or(References::Kept), ids.ok_or(NO_IDS)?))
+}
+
+fn apply<const ACKNOWLEDGES: bool>(
+    keyspace: &mut Keyspace,
+    args: Args<'_>,
+    replies: &mut Replies<'_>,
+) {
+    if settle(keyspace, args.get(0), Kind::Stream, replies).is_none() {
+        return;
+    }
+    let group = ACKNOWLEDGES.then(|| args.get(1));
+    let request = parse(args.skip(1 + usize::from(ACKNOWLEDGES)));
+    match request.and_then(|request| delete(keyspace, args.get(0), group, request)) {
+        Ok(told) => {
+            replies.array(told.len());
+            for number in told {
+                replies.integer(number);
+            }
+        }
+        Err(refusal) => refusal.reply(replies),
+    }
+}
+
+/// Deletes entries; with a group only those that it can acknowledge. Says what became of each.
+fn delete(
+    keyspace: &mut Keyspace,
+    key: &[u8],
+    group: Option<&[u8]>,
+    (references, ids): (References, Args<'_>),
+) -> Result<Vec<i64>, Refusal> {
+    let stream = stream_of(keyspace, key);
+    let group = group.map(|name| stream.group(name));
+    if !stream.has_head() || group == Some(None) {
+        return Ok(vec![NOT_FOUND; ids.len()]);
+    }
+    let ids = ids.iter().map(parse_id).collect::<Result<Vec<Id>, _>>()?;
+    let (groups, len) = (references.groups(stream), stream.len());
+    keyspace.meter().on_elements(groups.len() as u64);
+    let looks = (ids.len() * groups.len()) as u64;
+    if !keyspace.permits(
+        ids.len() <= 1 || looks <= REFERENCES_AT_ONCE,
+        looks * PLACE_UNITS,
+    ) {
+        return Err(TOO_MANY);
+    }
+    let told = edit(keyspace, keyspace.locate(key), |stream| {
+        let mut head = stream.view().head();
+        let delete_one = |id| {
+            if (group.flatten()).is_some_and(|group| !stream.take_pending(group.number, id)) {
+                NOT_FOUND
+            } else if !references.release(stream, &groups, id) {
+                STILL_REFERRED_TO
+            } else if stream.delete(id) {
+                head.deleted = head.deleted.max(id);
+                DELETED
+            } else {
+                group.map_or(NOT_FOUND, |_| DELETED)
+            }
+        };
+        let told = ids.into_iter().map(delete_one).collect();
+        stream.set_head(head);
+        told
+    });
+    if stream_of(keyspace, key).len() < len {
+        keyspace.note_besides("xdel", key);
+    }
+    Ok(told)
+}

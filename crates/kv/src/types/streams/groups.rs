@@ -1,0 +1,331 @@
+//! XGROUP: groups of consumers, made, set and taken away.
+
+use kvorum_base::name::key_of;
+use kvorum_keyspace::collection::Kind;
+use kvorum_keyspace::collection::stream::{Group, Id};
+use kvorum_keyspace::{Keyspace, Rule, ValueRef};
+use kvorum_resp::{Args, Replies};
+
+use super::claiming::{XAUTOCLAIM, XCLAIM};
+use super::ids::{parse_any, parse_id};
+use super::reading::{Request, XREADGROUP};
+use super::{STREAMS, edit, stream_of};
+use crate::encode::Encoder;
+use crate::limits::{PENDING_LET_GO_MAX, PLACE_UNITS};
+use crate::refusal::{Refusal, fixed, shown, wrong_subcommand};
+use crate::spec::{Apply, Categories, Flags, Group as Page, Resolve, SECOND_KEY, Spec};
+use crate::types::collections::{as_it_is, integer, settle};
+
+const CREATE: u16 = 268;
+const SETID: u16 = 269;
+const DESTROY: u16 = 270;
+const CREATECONSUMER: u16 = 271;
+const DELCONSUMER: u16 = 272;
+
+const NO_STREAM: Refusal = fixed(
+    "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the \
+     MKSTREAM option to create an empty stream automatically.",
+);
+const READ_NEGATIVE: Refusal = fixed("ERR value for ENTRIESREAD must be positive or -1");
+const NAME_IS_TAKEN: Refusal = fixed("BUSYGROUP Consumer Group name already exists");
+const TOO_MUCH_PENDING: Refusal = fixed(
+    "ERR more than 100000 entries are pending with this consumer: XACK or XAUTOCLAIM some of them before",
+);
+const _: () = assert!(PENDING_LET_GO_MAX == 100_000, "the text says so");
+
+/// The commands.
+pub(crate) const SPECS: &[Spec] = &[Spec::container("xgroup", XGROUP).docs(
+    Page::Stream,
+    "5.0.0",
+    "Commands about groups of consumers.",
+)];
+
+const XGROUP: &[Spec] = &[
+    group(
+        CREATE,
+        "xgroup|create",
+        -5,
+        resolve::<CREATE>,
+        apply_create,
+        &["RW", "insert"],
+    )
+    .flags(Flags::DENYOOM)
+    .docs(Page::Stream, "5.0.0", "Makes a group."),
+    group(
+        CREATECONSUMER,
+        "xgroup|createconsumer",
+        5,
+        as_it_is::<CREATECONSUMER>,
+        apply_createconsumer,
+        &["RW", "insert"],
+    )
+    .flags(Flags::DENYOOM)
+    .docs(Page::Stream, "6.2.0", "Makes a consumer."),
+    group(
+        DELCONSUMER,
+        "xgroup|delconsumer",
+        5,
+        as_it_is::<DELCONSUMER>,
+        apply_delconsumer,
+        &["RW", "delete"],
+    )
+    .docs(
+        Page::Stream,
+        "5.0.0",
+        "Takes away a consumer with what is pending.",
+    )
+    .complexity("O(M log N) for M pending entries"),
+    group(
+        DESTROY,
+        "xgroup|destroy",
+        4,
+        as_it_is::<DESTROY>,
+        apply_destroy,
+        &["RW", "delete"],
+    )
+    .docs(
+        Page::Stream,
+        "5.0.0",
+        "Takes away a group with what is pending.",
+    )
+    .complexity("O(log N) in the number of pending entries; memory is freed later"),
+    Spec::pure("xgroup|help", 2, |_, replies| SPECS[0].help(replies))
+        .flags(Flags::LOADING.with(Flags::STALE))
+        .categories(Categories::STREAM)
+        .docs(Page::Stream, "5.0.0", "Lists the subcommands."),
+    group(
+        SETID,
+        "xgroup|setid",
+        -5,
+        resolve::<SETID>,
+        apply_setid,
+        &["RW", "update"],
+    )
+    .docs(
+        Page::Stream,
+        "5.0.0",
+        "Sets what a group counts as delivered.",
+    ),
+];
+
+const fn group(
+    operation: u16,
+    name: &'static str,
+    arity: i32,
+    resolve: Resolve,
+    apply: Apply,
+    access: &'static [&'static str],
+) -> Spec {
+    STREAMS
+        .write(operation, name, arity, resolve, apply)
+        .keys(SECOND_KEY, access)
+}
+
+/// What CREATE and SETID have behind the id.
+#[derive(Clone, Copy, Default)]
+struct Options {
+    makes_stream: bool,
+    /// How many entries the group has read, if that is known.
+    read: Option<u64>,
+}
+
+impl Options {
+    /// `None` if there is something else.
+    fn parse(args: Args<'_>, is_create: bool) -> Result<Option<Self>, Refusal> {
+        let mut options = Self::default();
+        let mut rest = args.iter();
+        while let Some(word) = rest.next() {
+            if is_create && word.eq_ignore_ascii_case(b"mkstream") {
+                options.makes_stream = true;
+                continue;
+            }
+            let value = rest.next();
+            let Some(value) = value.filter(|_| word.eq_ignore_ascii_case(b"entriesread")) else {
+                return Ok(None);
+            };
+            options.read = match integer(value)? {
+                -1 => None,
+                read => Some(u64::try_from(read).map_err(|_| READ_NEGATIVE)?),
+            };
+        }
+        Ok(Some(options))
+    }
+
+    /// The counter for a group of this stream: it has read no more entries than there ever were.
+    fn read_of(self, keyspace: &Keyspace, key: &[u8]) -> Option<u64> {
+        self.read
+            .map(|read| match keyspace.follows(Rule::NewerCommands) {
+                true => read.min(stream_of(keyspace, key).head().added),
+                false => read,
+            })
+    }
+}
+
+fn resolve<const OPERATION: u16>(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    let is_create = OPERATION == CREATE;
+    let most = if is_create { 8 } else { 7 };
+    match Options::parse(args.skip(5), is_create)? {
+        Some(_) if args.len() <= most => as_it_is::<OPERATION>(args, out),
+        _ => Err(wrong_subcommand(args)),
+    }
+}
+
+fn options_of(args: Args<'_>, is_create: bool) -> Options {
+    match Options::parse(args.skip(4), is_create) {
+        Ok(Some(options)) => options,
+        _ => panic!("checked before it was logged"),
+    }
+}
+
+/// That there is no such group, of a key that is there.
+pub(super) fn no_such_group(key: &[u8], group: &[u8]) -> Refusal {
+    let (key, group) = (shown(key_of(key)), shown(group));
+    let text = [
+        b"NOGROUP No such consumer group '",
+        group,
+        b"' for key name '",
+        key,
+        b"'",
+    ];
+    Refusal::new(text.concat())
+}
+
+fn apply_create(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let options = options_of(args, true);
+    let (key, name) = (args.get(1), args.get(2));
+    let Some((at, len)) = settle(keyspace, key, Kind::Stream, replies) else {
+        return;
+    };
+    if len == 0 && !options.makes_stream {
+        return NO_STREAM.reply(replies);
+    }
+    let stream = stream_of(keyspace, key);
+    let id = match args.get(3) {
+        b"$" => Ok(stream.head().last),
+        id => parse_id(id),
+    };
+    match id {
+        Err(refusal) => refusal.reply(replies),
+        Ok(_) if stream.group(name).is_some() => NAME_IS_TAKEN.reply(replies),
+        Ok(id) => {
+            let read = options.read_of(keyspace, key);
+            edit(keyspace, at, |stream| stream.make_group(name, id, read));
+            replies.ok();
+        }
+    }
+}
+
+fn apply_setid(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let options = options_of(args, false);
+    let Some(mut group) = settled_group(keyspace, args, replies) else {
+        return;
+    };
+    let key = args.get(1);
+    let id: Result<Id, Refusal> = match args.get(3) {
+        b"$" => Ok(stream_of(keyspace, key).head().last),
+        id => parse_any(id, 0),
+    };
+    match id {
+        Err(refusal) => refusal.reply(replies),
+        Ok(id) => {
+            (group.last, group.read) = (id, options.read_of(keyspace, key));
+            let at = keyspace.locate(key);
+            edit(keyspace, at, |stream| stream.put_group(args.get(2), group));
+            replies.ok();
+        }
+    }
+}
+
+/// The group that a subcommand is about; what is wrong is answered here.
+fn settled_group(
+    keyspace: &mut Keyspace,
+    args: Args<'_>,
+    replies: &mut Replies<'_>,
+) -> Option<Group> {
+    let (key, name) = (args.get(1), args.get(2));
+    let (_, len) = settle(keyspace, key, Kind::Stream, replies)?;
+    if len == 0 {
+        NO_STREAM.reply(replies);
+        return None;
+    }
+    let group = stream_of(keyspace, key).group(name);
+    if group.is_none() {
+        no_such_group(key, name).reply(replies);
+    }
+    group
+}
+
+fn apply_destroy(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let (key, name) = (args.get(1), args.get(2));
+    let Some((at, len)) = settle(keyspace, key, Kind::Stream, replies) else {
+        return;
+    };
+    if len == 0 {
+        return NO_STREAM.reply(replies);
+    }
+    let group = stream_of(keyspace, key).group(name);
+    if let Some(group) = group {
+        edit(keyspace, at, |stream| stream.drop_group(name, group.number));
+    }
+    replies.integer(i64::from(group.is_some()));
+}
+
+/// Whether a logged command makes a consumer by the way, which needs memory as XGROUP CREATECONSUMER does.
+/// Those that are there may read on where there is none, or nobody could empty a stream.
+pub(crate) fn makes_consumer(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> bool {
+    let is_new = |key: &[u8], group: &[u8], name: &[u8]| {
+        let found = keyspace.found(keyspace.locate(key));
+        let Some(ValueRef::Collection(found)) = found.map(|found| found.value) else {
+            return false;
+        };
+        let stream = (found.kind() == Kind::Stream).then(|| found.as_stream());
+        let group = stream.and_then(|stream| Some((stream, stream.group(group)?)));
+        group.is_some_and(|(stream, group)| stream.consumer(group.number, name).is_none())
+    };
+    match spec.operation {
+        XCLAIM | XAUTOCLAIM => is_new(args.get(0), args.get(1), args.get(2)),
+        XREADGROUP => Request::parse(args, true).is_ok_and(|request| {
+            let mut keys = request.keys.iter();
+            let reader = request.reader;
+            reader.is_some_and(|(group, name)| keys.any(|key| is_new(key, group, name)))
+        }),
+        _ => false,
+    }
+}
+
+fn apply_createconsumer(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let Some(group) = settled_group(keyspace, args, replies) else {
+        return;
+    };
+    let (key, name, now) = (args.get(1), args.get(3), keyspace.clock().get());
+    let is_new = stream_of(keyspace, key)
+        .consumer(group.number, name)
+        .is_none();
+    if is_new {
+        let at = keyspace.locate(key);
+        edit(keyspace, at, |stream| {
+            stream.consumer(group.number, name, now);
+        });
+    }
+    replies.integer(i64::from(is_new));
+}
+
+fn apply_delconsumer(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let Some(group) = settled_group(keyspace, args, replies) else {
+        return;
+    };
+    let (key, name) = (args.get(1), args.get(3));
+    let stream = stream_of(keyspace, key);
+    let Some(consumer) = stream.consumer(group.number, name) else {
+        return replies.integer(0);
+    };
+    let pending = stream.held_len(group.number, consumer.number);
+    if !keyspace.permits(pending <= PENDING_LET_GO_MAX, pending * PLACE_UNITS) {
+        return TOO_MUCH_PENDING.reply(replies);
+    }
+    let at = keyspace.locate(key);
+    edit(keyspace, at, |stream| {
+        stream.drop_consumer(group.number, name, consumer.number);
+    });
+    replies.integer(pending as i64);
+}

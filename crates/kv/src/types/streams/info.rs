@@ -1,0 +1,272 @@
+//! XINFO: what a stream is, its groups and their consumers.
+
+use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::collection::stream::{Consumer, Group, Id, StreamRef};
+use kvorum_resp::{Args, Replies};
+
+use super::progress::Progress;
+use super::ranges::{look, tell_entries, tell_entry, tell_id};
+use super::{ANY_OUTPUT, STREAMS, TELLS, groups};
+use crate::limits::STREAM_ENTRIES_AT_ONCE;
+use crate::refusal::{Refusal, wrong_subcommand_of};
+use crate::spec::{Categories, Flags, Group as Page, Read, SECOND_KEY, Spec};
+use crate::types::collections::integer;
+use crate::types::lists::NO_SUCH_KEY;
+
+const STREAM: u16 = 285;
+const GROUPS: u16 = 286;
+const CONSUMERS: u16 = 287;
+
+/// How many entries FULL tells, of the stream and of what is pending, if nobody says.
+const COUNT: u64 = 10;
+
+/// How many entries Redis has in a node of its tree.
+const NODE_ENTRIES: u64 = 100;
+
+/// The commands.
+pub(crate) const SPECS: &[Spec] = &[Spec::container("xinfo", XINFO).docs(
+    Page::Stream,
+    "5.0.0",
+    "Commands that tell about streams.",
+)];
+
+const XINFO: &[Spec] = &[
+    info(CONSUMERS, "xinfo|consumers", 4, consumers)
+        .tips(ANY_OUTPUT)
+        .docs(Page::Stream, "5.0.0", "Tells the consumers of a group.")
+        .complexity("O(N) in the number of consumers"),
+    info(GROUPS, "xinfo|groups", 3, groups_of)
+        .docs(Page::Stream, "5.0.0", "Tells the groups of a stream.")
+        .complexity("O(N) in the number of groups"),
+    Spec::pure("xinfo|help", 2, |_, replies| SPECS[0].help(replies))
+        .flags(Flags::LOADING.with(Flags::STALE))
+        .categories(Categories::STREAM)
+        .docs(Page::Stream, "5.0.0", "Lists the subcommands."),
+    info(STREAM, "xinfo|stream", -3, stream).docs(
+        Page::Stream,
+        "5.0.0",
+        "Tells about a stream, with FULL its groups too.",
+    ),
+];
+
+const fn info(operation: u16, name: &'static str, arity: i32, run: Read) -> Spec {
+    STREAMS
+        .read(operation, name, arity, run)
+        .keys(SECOND_KEY, TELLS)
+}
+
+/// The stream that a subcommand is about; what is wrong is answered here.
+fn look_up<'a>(
+    keyspace: &'a Keyspace,
+    key: &[u8],
+    replies: &mut Replies<'_>,
+) -> Option<StreamRef<'a>> {
+    let stream = look(keyspace, key, replies)?;
+    if !stream.has_head() {
+        NO_SUCH_KEY.reply(replies);
+        return None;
+    }
+    Some(stream)
+}
+
+fn number(title: &str, value: u64, replies: &mut Replies<'_>) {
+    replies.bulk(title.as_bytes());
+    replies.integer(value as i64);
+}
+
+/// A number, or nothing if it cannot be told.
+fn known(title: &str, value: Option<i64>, replies: &mut Replies<'_>) {
+    replies.bulk(title.as_bytes());
+    match value {
+        Some(value) => replies.integer(value),
+        None => replies.null(),
+    }
+}
+
+fn id(title: &str, id: Id, replies: &mut Replies<'_>) {
+    replies.bulk(title.as_bytes());
+    tell_id(id, replies);
+}
+
+/// `None`: not in full. Otherwise how many entries; zero: all.
+fn parse_stream(args: Args<'_>) -> Result<Option<u64>, Refusal> {
+    let is = |at: usize, word: &[u8]| args.get(at).eq_ignore_ascii_case(word);
+    match args.len() {
+        3 => Ok(None),
+        4 if is(3, b"full") => Ok(Some(COUNT)),
+        6 if is(3, b"full") && is(4, b"count") => {
+            let count = integer(args.get(5))?;
+            Ok(Some(u64::try_from(count).unwrap_or(COUNT)))
+        }
+        _ => Err(wrong_subcommand_of(b"XINFO", args.get(1))),
+    }
+}
+
+fn stream(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let Some(stream) = look_up(keyspace, args.get(2), replies) else {
+        return;
+    };
+    let count = match parse_stream(args) {
+        Ok(count) => count,
+        Err(refusal) => return refusal.reply(replies),
+    };
+    let (len, head) = (stream.len(), stream.head());
+    let nodes = len.div_ceil(NODE_ENTRIES);
+    replies.map(if count.is_some() { 9 } else { 10 });
+    number("length", len, replies);
+    number("radix-tree-keys", nodes, replies);
+    number("radix-tree-nodes", nodes + 1, replies);
+    id("last-generated-id", head.last, replies);
+    id("max-deleted-entry-id", head.deleted, replies);
+    number("entries-added", head.added, replies);
+    id("recorded-first-entry-id", stream.first_id(), replies);
+    let Some(count) = count else {
+        number("groups", stream.groups_len(), replies);
+        for (title, place) in [("first-entry", Some(0)), ("last-entry", len.checked_sub(1))] {
+            replies.bulk(title.as_bytes());
+            match place.and_then(|place| stream.entry(place)) {
+                Some(entry) => tell_entry(keyspace, entry.id, Some(entry), replies),
+                None => replies.null(),
+            }
+        }
+        return;
+    };
+    let count = match count {
+        0 => STREAM_ENTRIES_AT_ONCE,
+        count => count.min(STREAM_ENTRIES_AT_ONCE),
+    };
+    replies.bulk(b"entries");
+    tell_entries(keyspace, stream, 0..len.min(count), replies);
+    replies.bulk(b"groups");
+    replies.array(stream.groups_len() as usize);
+    for (name, group) in stream.groups() {
+        tell_group(
+            keyspace,
+            (args.get(2), stream),
+            (name, group),
+            count,
+            replies,
+        );
+    }
+}
+
+fn tell_group(
+    keyspace: &Keyspace,
+    (key, stream): (&[u8], StreamRef<'_>),
+    (name, group): (&[u8], Group),
+    count: u64,
+    replies: &mut Replies<'_>,
+) {
+    replies.map(7);
+    replies.bulk(b"name");
+    replies.bulk(name);
+    id("last-delivered-id", group.last, replies);
+    known("entries-read", group.read.map(|read| read as i64), replies);
+    known(
+        "lag",
+        Progress::of(stream, keyspace.level()).lag(&group),
+        replies,
+    );
+    let pending = stream.pending_len(group.number);
+    number("pel-count", pending, replies);
+    replies.bulk(b"pending");
+    replies.array(pending.min(count) as usize);
+    keyspace.meter().on_places(2 * pending.min(count));
+    let all = stream.pending(group.number, Id::MIN, Id::MAX);
+    for (id, pending) in all.take(pending.min(count) as usize) {
+        replies.array(4);
+        tell_id(id, replies);
+        replies.bulk(stream.consumer_name(group.number, pending.consumer));
+        replies.integer(pending.delivered_ms as i64);
+        replies.integer(pending.times as i64);
+    }
+    replies.bulk(b"consumers");
+    replies.array(stream.consumers_len(group.number) as usize);
+    for (name, mut consumer) in stream.consumers(group.number) {
+        consumer.seen_ms = keyspace.last_poll_ms(key, group.number, &consumer);
+        tell_consumer(
+            keyspace,
+            stream,
+            group.number,
+            (name, consumer),
+            count,
+            replies,
+        );
+    }
+}
+
+fn tell_consumer(
+    keyspace: &Keyspace,
+    stream: StreamRef<'_>,
+    group: u64,
+    (name, consumer): (&[u8], Consumer),
+    count: u64,
+    replies: &mut Replies<'_>,
+) {
+    replies.map(5);
+    replies.bulk(b"name");
+    replies.bulk(name);
+    number("seen-time", consumer.seen_ms, replies);
+    let active = consumer.active_ms.map_or(-1, |active| active as i64);
+    known("active-time", Some(active), replies);
+    let held = stream.held_len(group, consumer.number);
+    number("pel-count", held, replies);
+    keyspace.meter().on_places(2 * (held.min(count) + 1));
+    replies.bulk(b"pending");
+    let ids = stream.held(group, consumer.number, Id::MIN, Id::MAX);
+    let ids = ids.take(held.min(count) as usize);
+    let pending: Vec<_> = ids
+        .filter_map(|id| Some((id, stream.pending_at(group, id)?)))
+        .collect();
+    replies.array(pending.len());
+    for (id, pending) in pending {
+        replies.array(3);
+        tell_id(id, replies);
+        replies.integer(pending.delivered_ms as i64);
+        replies.integer(pending.times as i64);
+    }
+}
+
+fn groups_of(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let Some(stream) = look_up(keyspace, args.get(2), replies) else {
+        return;
+    };
+    let progress = Progress::of(stream, keyspace.level());
+    keyspace.meter().on_places(4 * stream.groups_len());
+    replies.array(stream.groups_len() as usize);
+    for (name, group) in stream.groups() {
+        replies.map(6);
+        replies.bulk(b"name");
+        replies.bulk(name);
+        number("consumers", stream.consumers_len(group.number), replies);
+        number("pending", stream.pending_len(group.number), replies);
+        id("last-delivered-id", group.last, replies);
+        known("entries-read", group.read.map(|read| read as i64), replies);
+        known("lag", progress.lag(&group), replies);
+    }
+}
+
+fn consumers(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let Some(stream) = look_up(keyspace, args.get(2), replies) else {
+        return;
+    };
+    let Some(group) = stream.group(args.get(3)) else {
+        return groups::no_such_group(args.get(2), args.get(3)).reply(replies);
+    };
+    let now_ms = keyspace.reading_clock().get();
+    let consumers = stream.consumers_len(group.number);
+    keyspace.meter().on_places(2 * consumers);
+    replies.array(consumers as usize);
+    for (name, consumer) in stream.consumers(group.number) {
+        replies.map(4);
+        replies.bulk(b"name");
+        replies.bulk(name);
+        let held = stream.held_len(group.number, consumer.number);
+        number("pending", held, replies);
+        let since = |ms: u64| now_ms.saturating_sub(ms);
+        let seen_ms = keyspace.last_poll_ms(args.get(2), group.number, &consumer);
+        number("idle", since(seen_ms), replies);
+        let inactive = consumer.active_ms.map_or(-1, |ms| since(ms) as i64);
+        known("inactive", Some(inactive), replies);
+    }
+}

@@ -1,0 +1,373 @@
+//! Streams: entries that are put behind the last one, under ids that rise.
+//!
+//! `*` stands for the clock of the log, which every replica reads alike; where the last entry is not before
+//! it, the next id follows that one. So ids never step back, wherever a stream moves.
+//!
+//! What one request tells of streams is bounded ([`Room`]): whoever reads on asks again from where it was
+//! left. Trimming is one cut, however many entries go.
+
+use kvorum_base::name::key_of;
+use kvorum_keyspace::collection::Kind;
+use kvorum_keyspace::collection::stream::{Id, StreamEdit, StreamRef};
+use kvorum_keyspace::{Keyspace, Located, Rule, ValueRef};
+use kvorum_resp::{Args, Replies};
+
+use crate::encode::Encoder;
+use crate::limits::{STREAM_BYTES_AT_ONCE, STREAM_ENTRIES_AT_ONCE};
+use crate::refusal::{Refusal, SYNTAX, fixed, shown, wrong_arity};
+use crate::spec::{Categories, Family, Flags, Group, ONE_KEY, Spec};
+use crate::types::collections::{as_it_is, integer, settle};
+use crate::types::lists::NO_SUCH_KEY;
+use adding::{Options, Wanted};
+use ids::parse_id;
+use ranges::tell_id;
+
+mod adding;
+mod claiming;
+mod deleting;
+mod groups;
+mod ids;
+mod info;
+mod progress;
+mod ranges;
+mod reading;
+pub(crate) mod waiting;
+
+pub(crate) use claiming::SPECS as CLAIMING;
+pub(crate) use deleting::SPECS as DELETING;
+pub(crate) use groups::{SPECS as GROUPS, makes_consumer};
+pub(crate) use info::SPECS as INFO;
+pub(crate) use ranges::tell_entries;
+pub(crate) use reading::{SPECS as READING, group_reading_apart, is_well_formed, reads_apart};
+pub use waiting::{begin_waiting, go_on_waiting};
+
+const XADD: u16 = 260;
+const XDEL: u16 = 261;
+const XTRIM: u16 = 262;
+const XSETID: u16 = 263;
+const XLEN: u16 = 280;
+const XRANGE: u16 = 281;
+const XREVRANGE: u16 = 282;
+
+const ID_OF_ZEROS: Refusal = fixed("ERR The ID specified in XADD must be greater than 0-0");
+const NO_MORE_IDS: Refusal =
+    fixed("ERR The stream has exhausted the last possible ID, unable to add more items");
+const ID_TOO_SMALL: Refusal =
+    fixed("ERR The ID specified in XADD is equal or smaller than the target stream top item");
+const ADDED_NEGATIVE: Refusal = fixed("ERR entries_added must be positive");
+const BELOW_GIVEN: Refusal =
+    fixed("ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id");
+const BELOW_DELETED: Refusal =
+    fixed("ERR The ID specified in XSETID is smaller than current max_deleted_entry_id");
+const BELOW_LAST: Refusal =
+    fixed("ERR The ID specified in XSETID is smaller than the target stream top item");
+const ADDED_TOO_FEW: Refusal =
+    fixed("ERR The entries_added specified in XSETID is smaller than the target stream length");
+
+const STREAMS: Family = Family(Categories::STREAM);
+
+const TELLS: &[&str] = &["RO", "access"];
+const ANY_OUTPUT: &[&str] = &["nondeterministic_output"];
+const PER_ID: &str = "O(log N) for each id, of N entries";
+const OF_PART: &str = "O(log N + M) for M of N entries";
+
+/// The commands.
+pub(crate) const SPECS: &[Spec] = &[
+    STREAMS
+        .write(XADD, "xadd", -5, resolve_xadd, apply_xadd)
+        .flags(Flags::DENYOOM.with(Flags::FAST))
+        .keys(ONE_KEY, &["RW", "update"])
+        .access_notes("UPDATE instead of INSERT because of the optional trimming feature")
+        .tips(ANY_OUTPUT)
+        .docs(Group::Stream, "5.0.0", "Puts an entry behind the last one.")
+        .complexity("O(log N) in the number of entries; memory is freed later"),
+    STREAMS
+        .write(XDEL, "xdel", -3, as_it_is::<XDEL>, apply_xdel)
+        .flags(Flags::FAST)
+        .keys(ONE_KEY, &["RW", "delete"])
+        .docs(Group::Stream, "5.0.0", "Takes entries out of a stream.")
+        .complexity(PER_ID),
+    STREAMS
+        .write(XTRIM, "xtrim", -4, resolve_xtrim, apply_xtrim)
+        .keys(ONE_KEY, &["RW", "delete"])
+        .tips(ANY_OUTPUT)
+        .docs(
+            Group::Stream,
+            "5.0.0",
+            "Takes out the first entries of a stream.",
+        )
+        .complexity("O(log N) in the number of entries; memory is freed later"),
+    STREAMS
+        .write(XSETID, "xsetid", -3, resolve_xsetid, apply_xsetid)
+        .flags(Flags::DENYOOM.with(Flags::FAST))
+        .keys(ONE_KEY, &["RW", "update"])
+        .docs(
+            Group::Stream,
+            "5.0.0",
+            "Sets the id that the next entry's must be above.",
+        ),
+    STREAMS
+        .read(XLEN, "xlen", 2, xlen)
+        .flags(Flags::FAST)
+        .keys(ONE_KEY, &["RO"])
+        .docs(Group::Stream, "5.0.0", "Counts the entries of a stream."),
+    STREAMS
+        .read(XRANGE, "xrange", -4, ranges::tell::<false>)
+        .keys(ONE_KEY, TELLS)
+        .docs(Group::Stream, "5.0.0", "Tells the entries between two ids.")
+        .complexity(OF_PART),
+    STREAMS
+        .read(XREVRANGE, "xrevrange", -4, ranges::tell::<true>)
+        .keys(ONE_KEY, TELLS)
+        .docs(
+            Group::Stream,
+            "5.0.0",
+            "Tells the entries between two ids, the last one first.",
+        )
+        .complexity(OF_PART),
+];
+
+/// How much of streams one request is still told. The first entry has room, however long it is.
+#[derive(Clone, Copy, Debug)]
+struct Room {
+    entries: u64,
+    bytes: u64,
+}
+
+impl Room {
+    const ALL: Self = Self {
+        entries: STREAM_ENTRIES_AT_ONCE,
+        bytes: STREAM_BYTES_AT_ONCE,
+    };
+
+    fn is_full(self) -> bool {
+        self.entries == 0 || self.bytes == 0
+    }
+
+    /// Takes the room for an entry of so many bytes; says whether there was any.
+    fn take(&mut self, bytes: u64) -> bool {
+        let is_full = self.is_full();
+        self.entries = self.entries.saturating_sub(1);
+        self.bytes = self.bytes.saturating_sub(bytes);
+        !is_full
+    }
+}
+
+/// The stream of a key whose type was looked at; one without anything if the key is absent.
+fn stream_of<'a>(keyspace: &'a Keyspace, key: &[u8]) -> StreamRef<'a> {
+    match keyspace
+        .found(keyspace.locate(key))
+        .map(|found| found.value)
+    {
+        Some(ValueRef::Collection(stream)) => stream.as_stream(),
+        _ => StreamRef::EMPTY,
+    }
+}
+
+/// That there is no such key or no such group; some commands say more behind it.
+fn no_group(key: &[u8], group: &[u8], more: &[u8]) -> Refusal {
+    let (key, group) = (shown(key_of(key)), shown(group));
+    let text = [
+        b"NOGROUP No such key '",
+        key,
+        b"' or consumer group '",
+        group,
+        b"'",
+        more,
+    ];
+    Refusal::new(text.concat())
+}
+
+/// Changes the stream of a key that was settled, and makes one if there is none.
+fn edit<R>(
+    keyspace: &mut Keyspace,
+    at: Located<'_>,
+    change: impl FnOnce(&mut StreamEdit<'_, '_>) -> R,
+) -> R {
+    let (result, made_consumer) = keyspace.edit_collection(at, Kind::Stream, |edit| {
+        let mut stream = StreamEdit::new(edit);
+        (change(&mut stream), stream.made_consumer())
+    });
+    if made_consumer {
+        keyspace.note_besides("xgroup-createconsumer", at.key());
+    }
+    result
+}
+
+fn resolve_xadd(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    let options = Options::parse(args.skip(2), true, out.follows(Rule::NewerCommands))?;
+    let fields = args.len().saturating_sub(2 + options.len);
+    if fields == 0 || fields % 2 == 1 {
+        return Err(wrong_arity("xadd"));
+    }
+    if options.id == Some(Wanted::This(Id::MIN)) {
+        return Err(ID_OF_ZEROS);
+    }
+    as_it_is::<XADD>(args, out)
+}
+
+fn apply_xadd(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let options = Options::parse(args.skip(1), true, true).ok();
+    let Some((options, wanted)) = options.and_then(|options| Some((options, options.id?))) else {
+        panic!("checked before it was logged");
+    };
+    let Some((at, len)) = settle(keyspace, args.get(0), Kind::Stream, replies) else {
+        return;
+    };
+    if len == 0 && options.is_for_old {
+        return replies.null();
+    }
+    let (now, fields) = (keyspace.clock().get(), args.skip(1 + options.len));
+    let pairs = (0..fields.len()).step_by(2);
+    let pairs = pairs.map(|at| (fields.get(at), fields.get(at + 1)));
+    let added = edit(keyspace, at, |stream| {
+        let last = stream.view().head().last;
+        if last == Id::MAX {
+            return Err(NO_MORE_IDS);
+        }
+        let id = wanted.behind(last, now).ok_or(ID_TOO_SMALL)?;
+        stream.add(id, pairs);
+        Ok((id, options.trim(stream)))
+    });
+    match added {
+        Ok((id, trimmed)) => {
+            if trimmed > 0 {
+                keyspace.note_besides("xtrim", at.key());
+            }
+            tell_id(id, replies);
+        }
+        Err(refusal) => refusal.reply(replies),
+    }
+}
+
+fn apply_xdel(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let Some((at, len)) = settle(keyspace, args.get(0), Kind::Stream, replies) else {
+        return;
+    };
+    if len == 0 {
+        return replies.integer(0);
+    }
+    // All or nothing, and only now: Redis looks at the ids for a stream that is there.
+    let ids: Result<Vec<Id>, Refusal> = args.iter().skip(1).map(parse_id).collect();
+    let ids = match ids {
+        Ok(ids) => ids,
+        Err(refusal) => return refusal.reply(replies),
+    };
+    let deleted = edit(keyspace, at, |stream| {
+        let mut head = stream.view().head();
+        let mut deleted = 0;
+        for id in ids {
+            if stream.delete(id) {
+                deleted += 1;
+                head.deleted = head.deleted.max(id);
+            }
+        }
+        stream.set_head(head);
+        deleted
+    });
+    replies.integer(deleted);
+}
+
+fn resolve_xtrim(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    Options::parse(args.skip(2), false, out.follows(Rule::NewerCommands))?;
+    as_it_is::<XTRIM>(args, out)
+}
+
+fn apply_xtrim(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let Ok(options) = Options::parse(args.skip(1), false, true) else {
+        panic!("checked before it was logged");
+    };
+    let Some((at, len)) = settle(keyspace, args.get(0), Kind::Stream, replies) else {
+        return;
+    };
+    let surplus = options.surplus(stream_of(keyspace, args.get(0)));
+    let trimmed = match len > 0 && surplus > 0 {
+        true => edit(keyspace, at, |stream| options.trim(stream)),
+        false => 0,
+    };
+    replies.integer(trimmed as i64);
+}
+
+/// What XSETID sets.
+struct Marks {
+    last: Id,
+    added: Option<u64>,
+    deleted: Id,
+}
+
+impl Marks {
+    /// Reads what stands behind the key.
+    fn parse(args: Args<'_>) -> Result<Self, Refusal> {
+        let mut marks = Self {
+            last: parse_id(args.get(0))?,
+            added: None,
+            deleted: Id::MIN,
+        };
+        let mut rest = args.iter().skip(1);
+        while let Some(word) = rest.next() {
+            let value = rest.next().ok_or(SYNTAX)?;
+            if word.eq_ignore_ascii_case(b"entriesadded") {
+                let added = u64::try_from(integer(value)?);
+                marks.added = Some(added.map_err(|_| ADDED_NEGATIVE)?);
+            } else if word.eq_ignore_ascii_case(b"maxdeletedid") {
+                marks.deleted = parse_id(value)?;
+                if marks.last < marks.deleted {
+                    return Err(BELOW_GIVEN);
+                }
+            } else {
+                return Err(SYNTAX);
+            }
+        }
+        Ok(marks)
+    }
+
+    fn check(&self, stream: StreamRef<'_>) -> Result<(), Refusal> {
+        if self.last < stream.head().deleted {
+            return Err(BELOW_DELETED);
+        }
+        if self.last < stream.last_id() {
+            return Err(BELOW_LAST);
+        }
+        match self.added {
+            Some(added) if added < stream.len() => Err(ADDED_TOO_FEW),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn resolve_xsetid(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    Marks::parse(args.skip(2))?;
+    as_it_is::<XSETID>(args, out)
+}
+
+fn apply_xsetid(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let Ok(marks) = Marks::parse(args.skip(1)) else {
+        panic!("checked before it was logged");
+    };
+    let Some((at, len)) = settle(keyspace, args.get(0), Kind::Stream, replies) else {
+        return;
+    };
+    if len == 0 {
+        return NO_SUCH_KEY.reply(replies);
+    }
+    if let Err(refusal) = marks.check(stream_of(keyspace, args.get(0))) {
+        return refusal.reply(replies);
+    }
+    edit(keyspace, at, |stream| {
+        let mut head = stream.view().head();
+        head.last = marks.last;
+        head.added = marks.added.unwrap_or(head.added);
+        if marks.deleted > Id::MIN {
+            head.deleted = marks.deleted;
+        }
+        stream.set_head(head);
+    });
+    keyspace.note_besides("xsetid", at.key());
+    replies.ok();
+}
+
+fn xlen(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    if let Some(stream) = ranges::look(keyspace, args.get(1), replies) {
+        replies.integer(stream.len() as i64);
+    }
+}

@@ -1,0 +1,139 @@
+//! Telling entries: XRANGE and XREVRANGE, and what all others tell of one.
+
+use std::ops::Range;
+
+use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::collection::Kind;
+use kvorum_keyspace::collection::stream::{Entry, Id, StreamRef};
+use kvorum_resp::number::put_unsigned;
+use kvorum_resp::{Args, Replies};
+
+use super::ids::{parse_end, parse_start};
+use crate::refusal::{Refusal, SYNTAX};
+use crate::types::collections::{self, integer};
+
+/// The stream of a key, without anything if the key is absent; another type is answered here.
+pub(super) fn look<'a>(
+    keyspace: &'a Keyspace,
+    key: &[u8],
+    replies: &mut Replies<'_>,
+) -> Option<StreamRef<'a>> {
+    let stream = collections::look(keyspace, key, Kind::Stream, replies)?;
+    Some(stream.as_stream())
+}
+
+pub(super) fn tell_id(id: Id, replies: &mut Replies<'_>) {
+    let mut text = Vec::with_capacity(41);
+    put_unsigned(&mut text, id.ms);
+    text.push(b'-');
+    put_unsigned(&mut text, id.sequence);
+    replies.bulk(&text);
+}
+
+/// An entry, or that there is none of this id any more.
+pub(super) fn tell_entry(
+    keyspace: &Keyspace,
+    id: Id,
+    entry: Option<Entry<'_>>,
+    replies: &mut Replies<'_>,
+) {
+    replies.array(2);
+    tell_id_and_fields(keyspace, id, entry, replies);
+}
+
+/// The same as two elements of an array that may have more.
+pub(super) fn tell_id_and_fields(
+    keyspace: &Keyspace,
+    id: Id,
+    entry: Option<Entry<'_>>,
+    replies: &mut Replies<'_>,
+) {
+    keyspace.meter().on_places(1);
+    tell_id(id, replies);
+    let Some(entry) = entry else {
+        return replies.null_array();
+    };
+    let words = 2 * entry.fields().count();
+    keyspace.meter().on_elements(words as u64);
+    replies.array(words);
+    for field in entry.fields() {
+        replies.bulk(field.key);
+        replies.bulk(field.value);
+    }
+}
+
+/// The entries at these places.
+pub(crate) fn tell_entries(
+    keyspace: &Keyspace,
+    stream: StreamRef<'_>,
+    places: Range<u64>,
+    replies: &mut Replies<'_>,
+) {
+    replies.array((places.end - places.start) as usize);
+    for entry in stream.entries(places) {
+        tell_entry(keyspace, entry.id, Some(entry), replies);
+    }
+}
+
+/// The ends of a range, the first id first, and how many entries of it; `None` for all.
+struct Request {
+    from: Id,
+    to: Id,
+    count: Option<u64>,
+}
+
+impl Request {
+    /// Reads what stands behind the key.
+    fn parse(args: Args<'_>, is_reverse: bool) -> Result<Self, Refusal> {
+        let (first, second) = (args.get(0), args.get(1));
+        let (from, to) = if is_reverse {
+            (second, first)
+        } else {
+            (first, second)
+        };
+        let mut request = Self {
+            from: parse_start(from)?,
+            to: parse_end(to)?,
+            count: None,
+        };
+        let mut rest = args.iter().skip(2);
+        while let Some(word) = rest.next() {
+            let value = rest.next().ok_or(SYNTAX)?;
+            if !word.eq_ignore_ascii_case(b"count") {
+                return Err(SYNTAX);
+            }
+            request.count = Some(integer(value)?.max(0).unsigned_abs());
+        }
+        Ok(request)
+    }
+}
+
+pub(super) fn tell<const IS_REVERSE: bool>(
+    keyspace: &Keyspace,
+    args: Args<'_>,
+    replies: &mut Replies<'_>,
+) {
+    let request = match Request::parse(args.skip(2), IS_REVERSE) {
+        Ok(request) => request,
+        Err(refusal) => return refusal.reply(replies),
+    };
+    let Some(stream) = look(keyspace, args.get(1), replies) else {
+        return;
+    };
+    if !stream.has_head() {
+        return replies.array(0);
+    }
+    if request.count == Some(0) {
+        return replies.null_array();
+    }
+    let Range { start, end } = stream.places(request.from, request.to);
+    let count = request.count.unwrap_or(u64::MAX).min(end - start);
+    if !IS_REVERSE {
+        return tell_entries(keyspace, stream, start..start + count, replies);
+    }
+    let entries: Vec<Entry<'_>> = stream.entries(end - count..end).collect();
+    replies.array(entries.len());
+    for entry in entries.iter().rev() {
+        tell_entry(keyspace, entry.id, Some(*entry), replies);
+    }
+}

@@ -1,0 +1,539 @@
+//! XREAD and XREADGROUP: what is behind the entries that a client, or a group of consumers, knows.
+//!
+//! XREAD changes nothing. XREADGROUP hands each entry to one consumer of the group, so it goes through the
+//! log: the group moves on, and the entries are pending until they are acknowledged. What changes there are
+//! groups and never entries, so first all streams are changed in their order, and then all is told.
+
+use std::ops::Range;
+
+use kvorum_base::name::key_of;
+use kvorum_keyspace::collection::Kind;
+use kvorum_keyspace::collection::stream::{Consumer, Group, Id, Pending, StreamEdit, StreamRef};
+use kvorum_keyspace::{Keyspace, Rule};
+use kvorum_resp::{Args, Replies};
+
+use super::claiming::longest_idle;
+use super::ids::parse_id;
+use super::progress::Progress;
+use super::ranges::{look, tell_entries, tell_entry, tell_id_and_fields};
+use super::waiting::{FOR_ENTRIES, FOR_NEW_ENTRIES};
+use super::{Room, STREAMS, TELLS, edit, no_group, stream_of};
+use crate::encode::{Encoder, RELATIVE_MS_MAX};
+use crate::refusal::{Refusal, SYNTAX, fixed};
+use crate::spec::keys::{keys_at, words_of};
+use crate::spec::{Flags, Group as Page, Keys, Spec};
+use crate::types::collections::{as_it_is, integer, settle};
+
+pub(super) const XREADGROUP: u16 = 264;
+const XREAD: u16 = 283;
+
+const NO_TIMEOUT: Refusal = fixed("ERR timeout is not an integer or out of range");
+const TIMEOUT_NEGATIVE: Refusal = fixed("ERR timeout is negative");
+const TIMEOUT_TOO_LONG: Refusal = fixed("ERR timeout is out of range");
+const UNBALANCED: Refusal = fixed(
+    "ERR Unbalanced 'xread' list of streams: for each stream key an ID or '$' must be specified.",
+);
+const UNBALANCED_GROUP: Refusal = fixed(
+    "ERR Unbalanced 'xreadgroup' list of streams: for each stream key an ID or '>' must be specified.",
+);
+const GROUP_OF_NONE: Refusal =
+    fixed("ERR The GROUP option is only supported by XREADGROUP. You called XREAD instead.");
+const NOACK_OF_NONE: Refusal =
+    fixed("ERR The NOACK option is only supported by XREADGROUP. You called XREAD instead.");
+const CLAIM_OF_NONE: Refusal =
+    fixed("ERR The CLAIM option is only supported by XREADGROUP. You called XREAD instead.");
+const NO_IDLE: Refusal = fixed("ERR min-idle-time is not an integer or out of range");
+const IDLE_NEGATIVE: Refusal = fixed("ERR min-idle-time must be a positive integer");
+const NO_GROUP_GIVEN: Refusal = fixed("ERR Missing GROUP option for XREADGROUP");
+const NEW_OF_NONE: Refusal = fixed(
+    "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",
+);
+const LAST_OF_GROUP: Refusal = fixed(
+    "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer \
+     by specifying a proper ID, or use the > ID to get new messages. The $ ID would just return an empty \
+     result set.",
+);
+
+/// BLOCK of one who waits already, and has to know behind which entries it stands.
+pub(super) const PINNING: &[u8] = b"KVORUM.BLOCK";
+
+const PER_ENTRY: &str = "O(log N + M) for each stream, of whose N entries M are told";
+
+/// The commands.
+pub(crate) const SPECS: &[Spec] = &[
+    STREAMS
+        .read(XREAD, "xread", -4, xread)
+        .flags(Flags::MOVABLEKEYS)
+        .waits(FOR_ENTRIES)
+        .keys(Keys::Streams { from: 1 }, TELLS)
+        .docs(
+            Page::Stream,
+            "5.0.0",
+            "Tells the entries of streams behind the ones that are known, or waits for one.",
+        )
+        .complexity(PER_ENTRY),
+    STREAMS
+        .write(
+            XREADGROUP,
+            "xreadgroup",
+            -7,
+            resolve_xreadgroup,
+            apply_xreadgroup,
+        )
+        .flags(Flags::MOVABLEKEYS)
+        .waits(FOR_NEW_ENTRIES)
+        .keys(Keys::Streams { from: 4 }, TELLS)
+        .docs(
+            Page::Stream,
+            "5.0.0",
+            "Hands entries to a consumer of a group, each to one, or waits for one; or tells those it has again.",
+        )
+        .complexity(PER_ENTRY),
+];
+
+/// Whether a request has only known options before its keys, and an id for each key.
+pub(crate) fn is_well_formed(args: Args<'_>) -> bool {
+    let (keys, mut at) = (keys_at(1, args.len(), &|at| args.get(at)), 1);
+    while at + 1 < keys.start {
+        at += match args.keyword(at).as_deref() {
+            Some(b"claim") => 2,
+            Some(option @ (b"group" | b"block" | b"count" | b"noack")) => words_of(option),
+            _ => return false,
+        };
+    }
+    keys.end + keys.len() == args.len()
+}
+
+/// What is asked for.
+#[derive(Clone, Copy)]
+pub(super) struct Request<'a> {
+    /// The names of the group and the consumer; of XREAD there are none.
+    pub(super) reader: Option<(&'a [u8], &'a [u8])>,
+    /// For how many milliseconds it waits if there is nothing, 0 for ever.
+    pub(super) wait_ms: Option<u64>,
+    /// Whether it is to be told behind which entries it stands if there is nothing.
+    is_pinning: bool,
+    /// How many entries of each stream at most.
+    pub(super) count: u64,
+    /// Whether what is delivered counts as acknowledged.
+    is_forgotten: bool,
+    /// With CLAIM: pending entries that have been idle for so long come before the new ones.
+    pub(super) idle_ms: Option<u64>,
+    pub(super) keys: Args<'a>,
+    ids: Args<'a>,
+}
+
+impl<'a> Request<'a> {
+    /// Reads what stands behind the name.
+    pub(super) fn parse(args: Args<'a>, is_group: bool) -> Result<Self, Refusal> {
+        Self::parse_with(args, is_group, true)
+    }
+
+    /// The same where the level may not know CLAIM.
+    fn parse_with(args: Args<'a>, is_group: bool, knows_claim: bool) -> Result<Self, Refusal> {
+        let (mut reader, mut count, mut is_forgotten, mut at) = (None, u64::MAX, false, 0);
+        let (mut wait_ms, mut is_pinning, mut idle_ms) = (None, false, None);
+        while at < args.len() {
+            let is = |word: &[u8]| args.get(at).eq_ignore_ascii_case(word);
+            let left = args.len() - at - 1;
+            if (is(b"block") || !is_group && is(PINNING)) && left > 0 {
+                is_pinning = is(PINNING);
+                wait_ms = Some(timeout(args.get(at + 1))?);
+            } else if is(b"count") && left > 0 {
+                count = match integer(args.get(at + 1))? {
+                    ..=0 => u64::MAX,
+                    count => count.unsigned_abs(),
+                };
+            } else if knows_claim && is(b"claim") && left > 0 {
+                if !is_group {
+                    return Err(CLAIM_OF_NONE);
+                }
+                at += 1;
+                let ms = integer(args.get(at)).map_err(|_| NO_IDLE)?;
+                idle_ms = Some(u64::try_from(ms).map_err(|_| IDLE_NEGATIVE)?);
+            } else if is(b"streams") && left > 0 {
+                if left % 2 == 1 {
+                    return Err(if is_group {
+                        UNBALANCED_GROUP
+                    } else {
+                        UNBALANCED
+                    });
+                }
+                if is_group && reader.is_none() {
+                    return Err(NO_GROUP_GIVEN);
+                }
+                let keys = args.part(at + 1, left / 2).ok_or(SYNTAX)?;
+                return Ok(Self {
+                    reader,
+                    wait_ms,
+                    is_pinning,
+                    count,
+                    is_forgotten,
+                    idle_ms,
+                    keys,
+                    ids: args.skip(at + 1 + left / 2),
+                });
+            } else if is(b"group") && left > 1 {
+                if !is_group {
+                    return Err(GROUP_OF_NONE);
+                }
+                reader = Some((args.get(at + 1), args.get(at + 2)));
+            } else if is(b"noack") {
+                if !is_group {
+                    return Err(NOACK_OF_NONE);
+                }
+                is_forgotten = true;
+            } else {
+                return Err(SYNTAX);
+            }
+            at += words_of(args.get(at));
+        }
+        Err(SYNTAX)
+    }
+
+    pub(super) fn streams(&self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + use<'a> {
+        self.keys.iter().zip(self.ids.iter())
+    }
+}
+
+/// For how long a client waits for an entry.
+fn timeout(text: &[u8]) -> Result<u64, Refusal> {
+    match integer(text).map_err(|_| NO_TIMEOUT)? {
+        ..0 => Err(TIMEOUT_NEGATIVE),
+        ms @ 0..=RELATIVE_MS_MAX => Ok(ms.unsigned_abs()),
+        _ => Err(TIMEOUT_TOO_LONG),
+    }
+}
+
+/// The first of these places, as many as are asked for and have room.
+fn fitting(stream: StreamRef<'_>, places: Range<u64>, count: u64, room: &mut Room) -> Range<u64> {
+    let most = places.end.min(places.start.saturating_add(count));
+    let entries = stream.entries(places.start..most);
+    let told = entries.take_while(|entry| room.take(entry.bytes())).count();
+    places.start..places.start + told as u64
+}
+
+fn xread(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let is_newer = keyspace.follows(Rule::NewerCommands);
+    let request = match Request::parse_with(args.skip(1), false, is_newer) {
+        Ok(request) => request,
+        Err(refusal) => return refusal.reply(replies),
+    };
+    let mut streams = Vec::new();
+    for (key, id) in request.streams() {
+        let Some(stream) = look(keyspace, key, replies) else {
+            return;
+        };
+        let known = match id {
+            b"$" => Ok(stream.head().last),
+            b"+" if is_newer => Ok(stream.last_id().previous().unwrap_or(stream.head().last)),
+            b">" => Err(NEW_OF_NONE),
+            _ => parse_id(id),
+        };
+        match known {
+            Ok(known) => streams.push((key, stream, known)),
+            Err(refusal) => return refusal.reply(replies),
+        }
+    }
+    let pins: Vec<String> = (streams.iter().filter(|_| request.is_pinning))
+        .map(|(_, _, known)| format!("{}-{}", known.ms, known.sequence))
+        .collect();
+    let mut room = Room::ALL;
+    let told = streams.into_iter().map(|(key, stream, known)| {
+        let places = stream.places_behind(known);
+        let places = fitting(stream, places, request.count, &mut room);
+        (key, stream, places)
+    });
+    let told: Vec<_> = told.filter(|(_, _, places)| !places.is_empty()).collect();
+    if told.is_empty() {
+        return match request.is_pinning {
+            true => replies.simple(&pins.join(" ")),
+            false => replies.null_array(),
+        };
+    }
+    replies.table(told.len());
+    for (key, stream, places) in told {
+        replies.row();
+        replies.bulk(key_of(key));
+        tell_entries(keyspace, stream, places, replies);
+    }
+}
+
+fn resolve_xreadgroup(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    Request::parse_with(args.skip(1), true, out.follows(Rule::NewerCommands))?;
+    as_it_is::<XREADGROUP>(args, out)
+}
+
+/// What a consumer wants of a stream.
+#[derive(Clone, Copy)]
+enum Wanted {
+    /// What nobody of its group had yet.
+    New,
+    /// What is pending with it, behind an id.
+    Own(Id),
+}
+
+impl Wanted {
+    fn parse(text: &[u8]) -> Result<Self, Refusal> {
+        match text {
+            b">" => Ok(Self::New),
+            b"$" => Err(LAST_OF_GROUP),
+            _ => parse_id(text).map(Self::Own),
+        }
+    }
+}
+
+/// Whether XREAD with these arguments behind its name can run stream by stream.
+pub(crate) fn reads_apart(args: Args<'_>) -> bool {
+    Request::parse(args, false).is_ok_and(|request| !request.is_pinning)
+}
+
+/// The group of a logged XREADGROUP that can run stream by stream: no wrong id fails it halfway.
+pub(crate) fn group_reading_apart(args: Args<'_>) -> Option<&[u8]> {
+    let request = Request::parse(args, true).ok()?;
+    let has_right_ids = request.ids.iter().all(|id| Wanted::parse(id).is_ok());
+    request
+        .reader
+        .filter(|_| has_right_ids)
+        .map(|(group, _)| group)
+}
+
+/// The entries that are told of one stream: each id, and its place if it is still there.
+type Told = Vec<(Id, Option<u64>)>;
+
+/// What a consumer gets of one stream.
+struct Share<'a> {
+    key: &'a [u8],
+    /// What it has taken over, as it was pending before; `None` unless it asked with CLAIM for what is new.
+    claimed: Option<Vec<(Id, Pending)>>,
+    told: Told,
+}
+
+fn apply_xreadgroup(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let request = Request::parse(args, true).ok();
+    let Some((request, reader)) = request.and_then(|request| {
+        let reader = request.reader?;
+        Some((request, reader))
+    }) else {
+        panic!("checked before it was logged");
+    };
+    let mut wanted = Vec::new();
+    for (key, id) in request.streams() {
+        if settle(keyspace, key, Kind::Stream, replies).is_none() {
+            return;
+        }
+        if stream_of(keyspace, key).group(reader.0).is_none() {
+            let text = b" in XREADGROUP with GROUP option";
+            return no_group(key, reader.0, text).reply(replies);
+        }
+        match Wanted::parse(id) {
+            Ok(id) => wanted.push((key, id)),
+            Err(refusal) => return refusal.reply(replies),
+        }
+    }
+    let mut room = Room::ALL;
+    let mut shares = Vec::new();
+    for (key, wanted) in wanted {
+        let (now, level) = (keyspace.clock().get(), keyspace.level());
+        let idle_ms = request.idle_ms.filter(|_| matches!(wanted, Wanted::New));
+        let claimed = idle_ms.map(|idle_ms| {
+            let (stream, streams) = (stream_of(keyspace, key), request.keys.len());
+            let idle = longest_idle(keyspace, stream, reader.0, idle_ms, streams);
+            let count = usize::try_from(request.count).unwrap_or(usize::MAX);
+            let fitting = idle
+                .take(count)
+                .take_while(|(entry, _)| room.take(entry.bytes()));
+            fitting
+                .map(|(entry, old)| (entry.id, old))
+                .collect::<Vec<_>>()
+        });
+        let taken = claimed.as_deref().unwrap_or_default();
+        let rest = Request {
+            count: request.count - taken.len() as u64,
+            ..request
+        };
+        let at = keyspace.locate(key);
+        let told = edit(keyspace, at, |stream| {
+            take_over(stream, reader, taken, now);
+            deliver(stream, &rest, reader, wanted, &mut room, now, level)
+        });
+        if told.is_some() || !taken.is_empty() {
+            let told = told.unwrap_or_default();
+            shares.push(Share { key, claimed, told });
+        }
+    }
+    if shares.is_empty() {
+        return replies.null_array();
+    }
+    replies.table(shares.len());
+    for share in shares {
+        tell_share(keyspace, &share, replies);
+    }
+}
+
+/// With CLAIM each entry also says for how long it was idle, and how often it was delivered before.
+fn tell_share(keyspace: &Keyspace, share: &Share<'_>, replies: &mut Replies<'_>) {
+    let (stream, now_ms) = (stream_of(keyspace, share.key), keyspace.clock().get());
+    replies.row();
+    replies.bulk(key_of(share.key));
+    replies.array(share.claimed.as_ref().map_or(0, Vec::len) + share.told.len());
+    let claimed = share.claimed.iter().flatten().map(|(id, old)| {
+        let past = [now_ms.saturating_sub(old.delivered_ms), old.times];
+        (*id, stream.place(*id), past)
+    });
+    let others = share.told.iter().map(|(id, place)| (*id, *place, [0, 0]));
+    for (id, place, past) in claimed.chain(others) {
+        let entry = place.and_then(|place| stream.entry(place));
+        if share.claimed.is_none() {
+            tell_entry(keyspace, id, entry, replies);
+            continue;
+        }
+        replies.array(4);
+        tell_id_and_fields(keyspace, id, entry, replies);
+        for number in past {
+            replies.integer(number as i64);
+        }
+    }
+}
+
+/// Makes entries pending with this consumer, also under NOACK: that is only about new ones.
+fn take_over(
+    stream: &mut StreamEdit<'_, '_>,
+    (group_name, name): (&[u8], &[u8]),
+    claimed: &[(Id, Pending)],
+    now_ms: u64,
+) {
+    if claimed.is_empty() {
+        return;
+    }
+    let group = stream
+        .view()
+        .group(group_name)
+        .expect("it has pending entries");
+    let mut consumer = stream.consumer(group.number, name, now_ms);
+    consumer.active_ms = Some(now_ms);
+    stream.put_consumer(group.number, name, consumer);
+    for (id, old) in claimed {
+        let pending = Pending {
+            consumer: consumer.number,
+            delivered_ms: now_ms,
+            times: old.times.saturating_add(1),
+        };
+        stream.put_pending(group.number, *id, pending);
+    }
+}
+
+/// Hands a consumer what it wants of one stream; `None` if the stream is not told of.
+fn deliver(
+    stream: &mut StreamEdit<'_, '_>,
+    request: &Request<'_>,
+    (group_name, name): (&[u8], &[u8]),
+    wanted: Wanted,
+    room: &mut Room,
+    now_ms: u64,
+    level: u32,
+) -> Option<Told> {
+    let mut group = stream.view().group(group_name)?;
+    let mut consumer = stream.consumer(group.number, name, now_ms);
+    consumer.seen_ms = now_ms;
+    // An empty list would mean that the consumer has nothing pending.
+    let told = match wanted {
+        _ if room.is_full() => None,
+        Wanted::Own(id) => {
+            let ids = own(stream.view(), &group, &consumer, id, request.count, room);
+            Some(tell_again(stream, group.number, ids, now_ms))
+        }
+        Wanted::New => {
+            let places = stream.view().places_behind(group.last);
+            let places = fitting(stream.view(), places, request.count, room);
+            (!places.is_empty()).then(|| {
+                let ids = move_on(stream.view(), &mut group, places.clone(), level);
+                if !request.is_forgotten {
+                    consumer.active_ms = Some(now_ms);
+                    let pending = Pending {
+                        consumer: consumer.number,
+                        delivered_ms: now_ms,
+                        times: 1,
+                    };
+                    stream.deliver(group.number, &ids, pending);
+                }
+                ids.into_iter().zip(places.map(Some)).collect()
+            })
+        }
+    };
+    stream.put_group(group_name, group);
+    stream.put_consumer(group.number, name, consumer);
+    told
+}
+
+/// Notes that a group has read the entries at these places, and gives their ids.
+fn move_on(stream: StreamRef<'_>, group: &mut Group, places: Range<u64>, level: u32) -> Vec<Id> {
+    let progress = Progress::of(stream, level);
+    let ids: Vec<Id> = stream.entries(places).map(|entry| entry.id).collect();
+    for id in &ids {
+        group.read = progress.read_next(group, *id);
+        group.last = *id;
+    }
+    ids
+}
+
+/// What is pending with a consumer behind an id.
+fn own(
+    stream: StreamRef<'_>,
+    group: &Group,
+    consumer: &Consumer,
+    id: Id,
+    count: u64,
+    room: &mut Room,
+) -> Told {
+    let Some(next) = id.next() else {
+        return Vec::new();
+    };
+    let count = usize::try_from(count).unwrap_or(usize::MAX);
+    let held = stream.held(group.number, consumer.number, next, Id::MAX);
+    let entries = held.take(count).map(|id| (id, stream.place(id)));
+    entries
+        .take_while(|(_, place)| {
+            let entry = place.and_then(|place| stream.entry(place));
+            room.take(entry.map_or(0, |entry| entry.bytes()))
+        })
+        .collect()
+}
+
+/// Notes that entries that are still there were delivered once more.
+fn tell_again(stream: &mut StreamEdit<'_, '_>, group: u64, told: Told, now_ms: u64) -> Told {
+    for (id, place) in &told {
+        let pending = stream.view().pending_at(group, *id);
+        if let Some(pending) = pending.filter(|_| place.is_some()) {
+            let again = Pending {
+                delivered_ms: now_ms,
+                times: pending.times.saturating_add(1),
+                ..pending
+            };
+            stream.put_pending(group, *id, again);
+        }
+    }
+    told
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_are_where_the_request_has_them() {
+        for (text, expected) in [
+            ("STREAMS a b 0 0", &["a", "b"][..]),
+            ("COUNT 1 BLOCK 0 streams a 0", &["a"]),
+            ("GROUP streams streams NOACK STREAMS a >", &["a"]),
+            ("STREAMS", &[]),
+            ("COUNT 1", &[]),
+            ("COUNT", &[]),
+        ] {
+            let words: Vec<&[u8]> = text.split(' ').map(str::as_bytes).collect();
+            let keys = keys_at(0, words.len(), &|at| words[at]);
+            let expected: Vec<&[u8]> = expected.iter().map(|key| key.as_bytes()).collect();
+            assert_eq!(words[keys], expected, "{text}");
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! BLOCK: who reads streams and finds nothing new waits for the next entry.
+//!
+//! `$` stands for the last entry as it was when the client began to wait, not when it is tried again, perhaps
+//! by another primary. So what is tried for one who waits behind `$` says `KVORUM.BLOCK` instead of `BLOCK`
+//! ([`begin_waiting`]). Where that finds nothing its reply is the ids that it stands behind, in one simple
+//! string, and they take the places of those in the request ([`go_on_waiting`]). `+` is as `$` if the stream
+//! is empty.
+
+use kvorum_keyspace::collection::Kind;
+use kvorum_keyspace::collection::stream::{Consumer, Id, StreamRef};
+use kvorum_keyspace::{Keyspace, ValueRef};
+use kvorum_resp::{Args, ArgsBuf};
+
+use super::ids::parse_id;
+use super::reading::{PINNING, Request};
+use crate::limits::{POLL_UNLOGGED_MS_MAX, STREAM_ENTRIES_AT_ONCE};
+use crate::refusal::Refusal;
+use crate::spec::Waits;
+use crate::spec::keys::keys_at;
+use crate::types::blocked::{Blocked, Demand, Preview};
+
+const BLOCK: &[u8] = b"BLOCK";
+const NAME: &[u8] = b"xread";
+
+/// For an entry behind those that the client knows: XREAD.
+pub(super) const FOR_ENTRIES: Waits = Waits {
+    for_ms: |args| for_ms(args, false),
+};
+
+/// For an entry that no consumer of the group had: XREADGROUP.
+pub(super) const FOR_NEW_ENTRIES: Waits = Waits {
+    for_ms: |args| for_ms(args, true),
+};
+
+fn for_ms(args: Args<'_>, is_group: bool) -> Result<Option<u64>, Refusal> {
+    Ok(Request::parse(args.skip(1), is_group)?.wait_ms)
+}
+
+/// The stream of a key; an empty one if the key is absent, none if it holds something else.
+fn stream_at<'a>(keyspace: &'a Keyspace, key: &[u8]) -> Option<StreamRef<'a>> {
+    match keyspace.found(keyspace.locate(key)) {
+        None => Some(StreamRef::EMPTY),
+        Some(found) => match found.value {
+            ValueRef::Collection(stream) if stream.kind() == Kind::Stream => {
+                Some(stream.as_stream())
+            }
+            _ => None,
+        },
+    }
+}
+
+fn request_of(blocked: Blocked<'_>) -> Request<'_> {
+    Request::parse(blocked.args.skip(1), blocked.spec.is_write()).expect("checked before it waited")
+}
+
+/// See [`Blocked::demands`].
+pub(crate) fn demands(blocked: Blocked<'_>) -> Vec<Demand> {
+    let request = request_of(blocked);
+    let demand = |(_, id)| match request.reader {
+        Some((group, _)) => Demand::UnreadBy(group.to_vec()),
+        None => Demand::After(parse_id(id).ok()),
+    };
+    request.streams().map(demand).collect()
+}
+
+/// See [`Blocked::count`].
+pub(crate) fn count(blocked: Blocked<'_>) -> u64 {
+    request_of(blocked).count.min(STREAM_ENTRIES_AT_ONCE)
+}
+
+/// The supply for [`Demand::After`]. All readers get the same entries.
+pub(crate) fn supply_after(keyspace: &Keyspace, key: &[u8], id: Option<Id>) -> Option<u64> {
+    let stream = stream_at(keyspace, key)?;
+    let has_more = id.is_some_and(|id| !stream.places_behind(id).is_empty());
+    Some(if has_more { u64::MAX } else { 0 })
+}
+
+/// The supply for [`Demand::UnreadBy`]. If the group or its stream is gone, all consumers get an error.
+pub(crate) fn unread(keyspace: &Keyspace, key: &[u8], group: &[u8]) -> u64 {
+    let places = stream_at(keyspace, key)
+        .and_then(|stream| Some(stream.places_behind(stream.group(group)?.last)));
+    places.map_or(u64::MAX, |places| places.end - places.start)
+}
+
+/// The number of a group, and its consumer of this name.
+fn consumer_at(
+    keyspace: &Keyspace,
+    key: &[u8],
+    (group, name): (&[u8], &[u8]),
+) -> Option<(u64, Consumer)> {
+    let stream = stream_at(keyspace, key)?;
+    let group = stream.group(group)?.number;
+    Some((group, stream.consumer(group, name)?))
+}
+
+/// See [`Blocked::preview`].
+pub(crate) fn preview(blocked: Blocked<'_>, keyspace: &Keyspace) -> Preview {
+    let (request, mut preview) = (request_of(blocked), Preview::default());
+    let recent_ms = keyspace
+        .reading_clock()
+        .get()
+        .saturating_sub(POLL_UNLOGGED_MS_MAX);
+    for (place, (key, id)) in request.streams().enumerate() {
+        let supply = stream_at(keyspace, key).and_then(|stream| match (request.reader, id) {
+            (Some((group, name)), b">") => {
+                let group = stream.group(group)?;
+                let consumer = stream.consumer(group.number, name);
+                preview.must_run |= consumer.is_none_or(|consumer| consumer.seen_ms < recent_ms)
+                    || request.idle_ms.is_some() && stream.pending_len(group.number) > 0;
+                let places = stream.places_behind(group.last);
+                Some(places.end - places.start)
+            }
+            // A consumer that asks for its pending entries never waits.
+            (Some((group, _)), _) => stream.group(group).and(parse_id(id).ok()).map(|_| u64::MAX),
+            (None, b"+") if !stream.is_empty() => Some(u64::MAX),
+            (None, b"$" | b"+") => {
+                let Id { ms, sequence } = stream.head().last;
+                preview.pins.push((place, format!("{ms}-{sequence}")));
+                Some(0)
+            }
+            (None, _) => supply_after(keyspace, key, Some(parse_id(id).ok()?)),
+        });
+        preview.supplies.push(supply);
+    }
+    preview
+}
+
+/// See [`Blocked::note_poll`].
+pub(crate) fn note_poll(blocked: Blocked<'_>, keyspace: &Keyspace) {
+    let request = request_of(blocked);
+    for key in request.keys.iter() {
+        if let Some((group, consumer)) = request
+            .reader
+            .and_then(|reader| consumer_at(keyspace, key, reader))
+        {
+            keyspace.note_poll(key, group, &consumer);
+        }
+    }
+}
+
+/// A request as it is first tried for one who waits, if that is not the request itself.
+#[must_use]
+pub fn begin_waiting(args: Args<'_>) -> Option<ArgsBuf> {
+    let ids = ids_at(args)?;
+    let is_open = args.iter().skip(ids).any(|id| matches!(id, b"$" | b"+"));
+    is_open.then(|| renamed(args, BLOCK, PINNING).collect())
+}
+
+/// A request as it is to be tried again, if the reply to it says behind which entries it stands.
+#[must_use]
+pub fn go_on_waiting(args: Args<'_>, stored_reply: &[u8]) -> Option<ArgsBuf> {
+    let ids = ids_at(args)?;
+    let told = stored_reply.strip_prefix(b"+")?.strip_suffix(b"\r\n")?;
+    let told = told.split(|byte| *byte == b' ');
+    let words = renamed(args, PINNING, BLOCK).take(ids);
+    Some(words.chain(told).collect())
+}
+
+/// The position of the first id in a request of XREAD.
+fn ids_at(args: Args<'_>) -> Option<usize> {
+    let is_xread = args.get(0).eq_ignore_ascii_case(NAME);
+    is_xread.then(|| keys_at(1, args.len(), &|at| args.get(at)).end)
+}
+
+/// The words of a request with one option in place of another.
+fn renamed<'a>(
+    args: Args<'a>,
+    option: &'static [u8],
+    new: &'static [u8],
+) -> impl Iterator<Item = &'a [u8]> {
+    // Behind STREAMS there are keys, which may have any name.
+    let options = keys_at(1, args.len(), &|at| args.get(at)).start;
+    let words = args.iter().enumerate();
+    words.map(move |(at, word)| match at < options {
+        true if word.eq_ignore_ascii_case(option) => new,
+        _ => word,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn words(text: &str) -> ArgsBuf {
+        text.split(' ').collect()
+    }
+
+    #[test]
+    fn who_waits_behind_the_last_entry_stands_behind_that_one() {
+        let asked = words("XREAD COUNT 2 block 0 STREAMS block b $ 5");
+        let tried = words("XREAD COUNT 2 KVORUM.BLOCK 0 STREAMS block b $ 5");
+        assert_eq!(begin_waiting(asked.as_args()), Some(tried.clone()));
+        let on = words("XREAD COUNT 2 BLOCK 0 STREAMS block b 7-1 5-0");
+        let told = go_on_waiting(tried.as_args(), b"+7-1 5-0\r\n");
+        assert_eq!(told, Some(on.clone()));
+        assert_eq!(begin_waiting(on.as_args()), None);
+        assert_eq!(go_on_waiting(tried.as_args(), b"*-1\r\n"), None);
+        let popped = words("BLPOP a $");
+        assert_eq!(begin_waiting(popped.as_args()), None);
+        assert_eq!(go_on_waiting(popped.as_args(), b"+OK\r\n"), None);
+    }
+}

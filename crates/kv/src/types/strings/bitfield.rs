@@ -1,0 +1,399 @@
+//! BITFIELD: integers of any width, anywhere in a string.
+//!
+//! A request is a list of steps that see each other's effect. They are parsed before the log, and stand there
+//! as sixteen bytes each:
+//!
+//! ```text
+//! | verb 1 | overflow 1 | sign 1 | bits 1 | offset in bits 4 | operand 8 |
+//! ```
+
+use std::ops::Range;
+
+use kvorum_keyspace::{Keyspace, Located, Rule, Text};
+use kvorum_resp::number::parse_integer;
+use kvorum_resp::{Args, Replies};
+
+use crate::encode::{Encoder, number};
+use crate::limits::VALUE_BYTES_MAX;
+use crate::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX};
+use crate::spec::{Flags, Group, ONE_KEY, Spec};
+use crate::types::strings::bits::{WRONG_OFFSET, bits, parse_offset};
+use crate::types::strings::{string_bytes_max, text, text_or_reply};
+
+const BITFIELD: u16 = 25;
+const BITFIELD_RO: u16 = 26;
+
+/// The commands.
+pub(crate) const SPECS: &[Spec] = &[
+    bits(Spec::write(
+        BITFIELD,
+        "bitfield",
+        -2,
+        resolve_bitfield,
+        apply_bitfield,
+    ))
+    .flags(Flags::DENYOOM)
+    .keys(ONE_KEY, &["RW", "access", "update", "variable_flags"])
+    .access_notes("This command allows both access and modification of the key")
+    .docs(
+        Group::Bitmap,
+        "3.2.0",
+        "Reads, sets and counts up integers of any width in a string.",
+    )
+    .complexity("O(N) in the number of steps"),
+    bits(Spec::read(BITFIELD_RO, "bitfield_ro", -2, bitfield_ro))
+        .flags(Flags::FAST)
+        .keys(ONE_KEY, &["RO", "access"])
+        .docs(
+            Group::Bitmap,
+            "6.0.0",
+            "Reads integers of any width in a string.",
+        )
+        .complexity("O(N) in the number of steps"),
+];
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Verb {
+    Get = 0,
+    Set = 1,
+    Add = 2,
+}
+
+/// What becomes of a number that does not fit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Overflow {
+    /// Its lowest bits are kept.
+    Wrap = 0,
+    /// It becomes the nearest one that fits.
+    Saturate = 1,
+    /// Nothing is written.
+    Fail = 2,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Step {
+    verb: Verb,
+    overflow: Overflow,
+    is_signed: bool,
+    /// 1 to 64; of an unsigned one to 63.
+    width: u8,
+    /// The first bit.
+    offset: u32,
+    operand: i64,
+}
+
+const STEP_BYTES: usize = 16;
+
+impl Step {
+    fn put(self, out: &mut Vec<u8>) {
+        let kind = [self.verb as u8, self.overflow as u8];
+        out.extend_from_slice(&kind);
+        out.extend_from_slice(&[u8::from(self.is_signed), self.width]);
+        out.extend_from_slice(&self.offset.to_le_bytes());
+        out.extend_from_slice(&self.operand.to_le_bytes());
+    }
+
+    fn take(bytes: &[u8]) -> Self {
+        Self {
+            verb: match bytes[0] {
+                0 => Verb::Get,
+                1 => Verb::Set,
+                _ => Verb::Add,
+            },
+            overflow: match bytes[1] {
+                0 => Overflow::Wrap,
+                1 => Overflow::Saturate,
+                _ => Overflow::Fail,
+            },
+            is_signed: bytes[2] != 0,
+            width: bytes[3],
+            offset: u32::from_le_bytes([bytes[4], bytes[5], bytes[6], bytes[7]]),
+            operand: number(&bytes[8..STEP_BYTES]) as i64,
+        }
+    }
+
+    /// The bytes that it touches: the first, and the one behind the last.
+    fn bytes(self) -> (usize, usize) {
+        let last = self.offset as usize + usize::from(self.width) - 1;
+        (self.offset as usize / 8, last / 8 + 1)
+    }
+
+    /// Runs it on bytes that begin at this one; what lies behind them is zeros. The reply is a number, or
+    /// nothing if it did not fit and was to fail.
+    fn run(self, text: &mut [u8], begin: usize) -> Option<i64> {
+        let offset = self.offset as usize - begin * 8;
+        let old = self.signed(read(text, offset, self.width));
+        let wanted = match self.verb {
+            Verb::Get => return Some(old),
+            Verb::Add => i128::from(old) + i128::from(self.operand),
+            Verb::Set if self.is_signed => i128::from(self.operand),
+            // A negative operand is a large one here.
+            Verb::Set => i128::from(self.operand as u64),
+        };
+        let new = self.fit(wanted)?;
+        write(text, offset, self.width, new as u64);
+        Some(if self.verb == Verb::Set { old } else { new })
+    }
+
+    /// What the lowest bits say as a number of this kind.
+    fn signed(self, bits: u64) -> i64 {
+        let unused = 64 - u32::from(self.width);
+        match self.is_signed {
+            true => (bits << unused) as i64 >> unused,
+            false => bits as i64,
+        }
+    }
+
+    fn fit(self, wanted: i128) -> Option<i64> {
+        let (low, high) = match self.is_signed {
+            true => (-1i128 << (self.width - 1), (1i128 << (self.width - 1)) - 1),
+            false => (0, (1i128 << self.width) - 1),
+        };
+        if (low..=high).contains(&wanted) {
+            return Some(wanted as i64);
+        }
+        match self.overflow {
+            Overflow::Wrap => Some(self.signed(wanted as u64 & u64::MAX >> (64 - self.width))),
+            Overflow::Saturate => Some(wanted.clamp(low, high) as i64),
+            Overflow::Fail => None,
+        }
+    }
+}
+
+/// The most bytes that a number lies in: 64 bits that do not begin with a byte.
+const SPAN_BYTES: usize = 9;
+
+/// The bytes around a number, from its first on, as one large number.
+fn span(text: &[u8], offset: usize) -> u128 {
+    let mut span = [0; 16];
+    let from = text.get(offset / 8..).unwrap_or_default();
+    let len = from.len().min(SPAN_BYTES);
+    span[..len].copy_from_slice(&from[..len]);
+    u128::from_be_bytes(span)
+}
+
+/// How far a number of this width is from the low end of its span.
+fn shift(offset: usize, width: u8) -> usize {
+    128 - offset % 8 - usize::from(width)
+}
+
+fn read(text: &[u8], offset: usize, width: u8) -> u64 {
+    let low = span(text, offset) >> shift(offset, width);
+    low as u64 & u64::MAX >> (64 - width)
+}
+
+fn write(text: &mut [u8], offset: usize, width: u8, bits: u64) {
+    let (shift, mask) = (shift(offset, width), u64::MAX >> (64 - width));
+    let others = span(text, offset) & !(u128::from(mask) << shift);
+    let span = (others | u128::from(bits & mask) << shift).to_be_bytes();
+    let place = &mut text[offset / 8..];
+    let len = place.len().min(SPAN_BYTES);
+    place[..len].copy_from_slice(&span[..len]);
+}
+
+/// The steps of a request, in Redis's order of errors.
+fn parse(args: Args<'_>, has_long_strings: bool) -> Result<Vec<Step>, Refusal> {
+    let (mut steps, mut overflow, mut at) = (Vec::new(), Overflow::Wrap, 2);
+    while at < args.len() {
+        let left = args.len() - at - 1;
+        let verb = match args.get(at).to_ascii_lowercase().as_slice() {
+            b"get" if left >= 2 => Verb::Get,
+            b"set" if left >= 3 => Verb::Set,
+            b"incrby" if left >= 3 => Verb::Add,
+            b"overflow" if left >= 1 => {
+                overflow = match args.get(at + 1).to_ascii_lowercase().as_slice() {
+                    b"wrap" => Overflow::Wrap,
+                    b"sat" => Overflow::Saturate,
+                    b"fail" => Overflow::Fail,
+                    _ => return Err(Refusal::new("ERR Invalid OVERFLOW type specified")),
+                };
+                at += 2;
+                continue;
+            }
+            _ => return Err(SYNTAX),
+        };
+        let (is_signed, width) = parse_type(args.get(at + 1))?;
+        let offset = parse_offset(args.get(at + 2), Some(width), has_long_strings)?;
+        let last_byte = (offset + u64::from(width) - 1) / 8;
+        if verb != Verb::Get && last_byte >= string_bytes_max(has_long_strings) as u64 {
+            return Err(Refusal::new(WRONG_OFFSET));
+        }
+        let operand = match verb {
+            Verb::Get => 0,
+            _ => parse_integer(args.get(at + 3)).ok_or(NOT_AN_INTEGER)?,
+        };
+        at += if verb == Verb::Get { 3 } else { 4 };
+        steps.push(Step {
+            verb,
+            overflow,
+            is_signed,
+            width,
+            offset: offset as u32,
+            operand,
+        });
+    }
+    Ok(steps)
+}
+
+fn parse_type(text: &[u8]) -> Result<(bool, u8), Refusal> {
+    let parsed = match text.split_first() {
+        Some((b'i', width)) => Some((true, width, 64)),
+        Some((b'u', width)) => Some((false, width, 63)),
+        _ => None,
+    };
+    let width = parsed.and_then(|(is_signed, width, width_max)| {
+        let width = parse_integer(width).filter(|width| (1..=width_max).contains(width))?;
+        Some((is_signed, width as u8))
+    });
+    width.ok_or_else(|| {
+        Refusal::new(
+            "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is.",
+        )
+    })
+}
+
+fn resolve_bitfield(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    let mut steps = Vec::new();
+    for step in parse(args, out.follows(Rule::LongStrings))? {
+        step.put(&mut steps);
+    }
+    out.begin(BITFIELD, 2)
+        .argument(args.get(1))
+        .argument(&steps);
+    Ok(())
+}
+
+fn apply_bitfield(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let steps: Vec<Step> = (args.get(1).chunks_exact(STEP_BYTES))
+        .map(Step::take)
+        .collect();
+    let at = keyspace.locate(args.get(0));
+    // What lies between two numbers of a long string is not to be copied.
+    let is_long = reach(&steps).end > VALUE_BYTES_MAX && keyspace.follows(Rule::LongStrings);
+    let runs = steps.chunks(if is_long { 1 } else { usize::MAX });
+    runs.clone()
+        .for_each(|steps| keyspace.meter().on_bytes(reach(steps).len()));
+    if text_or_reply(keyspace.settled(at), replies).is_some() {
+        tell(
+            &runs
+                .flat_map(|steps| run_together(keyspace, at, steps))
+                .collect::<Vec<_>>(),
+            replies,
+        );
+    }
+}
+
+/// Runs steps as one change of a string.
+fn run_together(keyspace: &mut Keyspace, at: Located<'_>, steps: &[Step]) -> Vec<Option<i64>> {
+    let (reach, old) = (
+        reach(steps),
+        text(keyspace.found(at)).ok().flatten().unwrap_or_default(),
+    );
+    let writes = steps.iter().filter(|step| step.verb != Verb::Get);
+    // The string reaches as far as anything is to be written, also if then nothing is.
+    let len = writes.map(|step| step.bytes().1).max();
+    let (mut window, begin) = (window(&reach, old), reach.start);
+    let results: Vec<_> = (steps.iter())
+        .map(|step| step.run(&mut window, begin))
+        .collect();
+    if let Some(len) = len {
+        let end = len.max(old.len()).min(begin + window.len());
+        let new = &window[..end - begin];
+        if *old.part(begin..end) != *new {
+            keyspace.write(at, begin, new);
+        }
+    }
+    results
+}
+
+/// The bytes from the first to the last that any step touches.
+fn reach(steps: &[Step]) -> Range<usize> {
+    let begin = steps.iter().map(|step| step.bytes().0).min().unwrap_or(0);
+    let end = steps.iter().map(|step| step.bytes().1).max().unwrap_or(0);
+    begin..end
+}
+
+/// Those bytes of a string, with zeros behind its end.
+fn window(reach: &Range<usize>, text: Text<'_>) -> Vec<u8> {
+    let mut window = text.part(reach.clone()).into_owned();
+    window.resize(reach.len(), 0);
+    window
+}
+
+fn tell(results: &[Option<i64>], replies: &mut Replies<'_>) {
+    replies.array(results.len());
+    for result in results {
+        match result {
+            Some(number) => replies.integer(*number),
+            None => replies.null(),
+        }
+    }
+}
+
+fn bitfield_ro(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let steps = match parse(args, keyspace.follows(Rule::LongStrings)) {
+        Ok(steps) => steps,
+        Err(refusal) => return refusal.reply(replies),
+    };
+    if steps.iter().any(|step| step.verb != Verb::Get) {
+        return replies.error("ERR BITFIELD_RO only supports the GET subcommand");
+    }
+    let Some(text) = text_or_reply(keyspace.get(args.get(1)), replies) else {
+        return;
+    };
+    let bytes_of = |step: &Step| {
+        text.unwrap_or_default()
+            .part(step.bytes().0..step.bytes().1)
+    };
+    let results: Vec<_> = (steps.iter())
+        .map(|step| Some(step.signed(read(&bytes_of(step), step.offset as usize % 8, step.width))))
+        .collect();
+    tell(&results, replies);
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_base::Prng;
+
+    use super::*;
+
+    /// A number against its bits, one by one.
+    #[test]
+    fn what_is_written_is_read_and_nothing_else_changes() {
+        let mut prng = Prng::new(1);
+        for _ in 0..20_000 {
+            let mut text: Vec<u8> = (0..20).map(|_| prng.below(256) as u8).collect();
+            let before = text.clone();
+            let width = prng.range(1, 64) as u8;
+            let offset = prng.below(160 - u64::from(width) + 1) as usize;
+            let bits = prng.next_u64() & u64::MAX >> (64 - width);
+            write(&mut text, offset, width, bits);
+            assert_eq!(read(&text, offset, width), bits);
+            for at in 0..160 {
+                let bit = |text: &[u8]| text[at / 8] >> (7 - at % 8) & 1;
+                let expected = if (offset..offset + usize::from(width)).contains(&at) {
+                    (bits >> (offset + usize::from(width) - 1 - at)) as u8 & 1
+                } else {
+                    bit(&before)
+                };
+                assert_eq!(bit(&text), expected, "bit {at}, {width} bits at {offset}");
+            }
+        }
+    }
+
+    #[test]
+    fn steps_come_back() {
+        let step = Step {
+            verb: Verb::Add,
+            overflow: Overflow::Fail,
+            is_signed: true,
+            width: 64,
+            offset: 268_435_455,
+            operand: -5,
+        };
+        let mut bytes = Vec::new();
+        step.put(&mut bytes);
+        assert_eq!(bytes.len(), STEP_BYTES);
+        assert_eq!(Step::take(&bytes), step);
+    }
+}

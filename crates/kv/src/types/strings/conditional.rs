@@ -1,0 +1,222 @@
+//! Writes of strings that depend on what keys hold: comparisons, DELEX, DELIFEQ, DIGEST and MSETEX.
+
+use kvorum_keyspace::{Fresh, Keyspace, Text};
+use kvorum_resp::{Args, Replies};
+use xxhash_rust::xxh3::Xxh3Default;
+
+use crate::encode::{Encoder, Ends};
+use crate::refusal::{Refusal, WRONG_TYPE, fixed, wrong_arity};
+use crate::spec::{Categories, Family, Flags, Group, Keys, ONE_KEY, Spec};
+use crate::types::collections::{as_it_is, at_least};
+use crate::types::strings::{Options, Taker, check_len, put_until, text, text_or_reply};
+
+const DELEX: u16 = 312;
+const DELIFEQ: u16 = 313;
+const DIGEST: u16 = 314;
+const MSETEX: u16 = 315;
+
+const DIGEST_DIGITS: usize = 16;
+
+const NO_DIGEST: Refusal = fixed("ERR must be exactly 16 hexadecimal characters");
+const NO_COMPARISON: Refusal = fixed("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE");
+const NO_STRING: Refusal = fixed("ERR Key should be of string type if conditions are specified");
+const NO_COUNT: Refusal = fixed("ERR invalid numkeys value");
+const TOO_FEW_PAIRS: Refusal = fixed("ERR wrong number of key-value pairs");
+
+const STRINGS: Family = Family(Categories::STRING);
+const COUNTED_PAIRS: Keys = Keys::Counted {
+    at: 1,
+    has_target: false,
+    step: 2,
+};
+const OF_STRING: &str = "O(N) in the length of the string";
+
+/// The commands.
+pub(crate) const SPECS: &[Spec] = &[
+    STRINGS
+        .write(DELEX, "delex", -2, resolve_delex, apply_delex)
+        .flags(Flags::FAST)
+        .keys(ONE_KEY, &["RW", "delete", "variable_flags"])
+        .docs(
+            Group::String,
+            "8.4.0",
+            "Removes a key if its string, or the digest of that, compares so.",
+        )
+        .complexity(OF_STRING)
+        .newer(),
+    STRINGS
+        .write(DELIFEQ, "delifeq", 3, as_it_is::<DELIFEQ>, apply_delifeq)
+        .flags(Flags::FAST)
+        .keys(ONE_KEY, &["RM", "delete"])
+        .docs(
+            Group::String,
+            "9.0.0",
+            "Removes a key if it holds this string.",
+        )
+        .complexity(OF_STRING)
+        .newer(),
+    STRINGS
+        .read(DIGEST, "digest", 2, digest)
+        .flags(Flags::FAST)
+        .keys(ONE_KEY, &["RO", "access"])
+        .docs(
+            Group::String,
+            "8.4.0",
+            "Tells the XXH3 hash of a key's string.",
+        )
+        .complexity(OF_STRING)
+        .newer(),
+    STRINGS
+        .write(MSETEX, "msetex", -4, resolve_msetex, apply_msetex)
+        .flags(Flags::DENYOOM.with(Flags::MOVABLEKEYS))
+        .keys(COUNTED_PAIRS, &["OW", "update"])
+        .tips(&[
+            "request_policy:multi_shard",
+            "response_policy:all_succeeded",
+        ])
+        .docs(
+            Group::String,
+            "8.4.0",
+            "Makes some keys hold strings and says when they end, all at once.",
+        )
+        .complexity("O(N) in the number of keys")
+        .newer(),
+];
+
+/// How a key's string is compared with an operand.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Comparison {
+    Equal,
+    Unequal,
+    EqualDigest,
+    UnequalDigest,
+}
+
+impl Comparison {
+    /// The one that an option names.
+    pub(crate) fn of(word: &[u8]) -> Option<Self> {
+        let all = [
+            Self::Equal,
+            Self::Unequal,
+            Self::EqualDigest,
+            Self::UnequalDigest,
+        ];
+        all.into_iter()
+            .find(|one| word.eq_ignore_ascii_case(one.word()))
+    }
+
+    pub(crate) fn word(self) -> &'static [u8] {
+        match self {
+            Self::Equal => b"ifeq",
+            Self::Unequal => b"ifne",
+            Self::EqualDigest => b"ifdeq",
+            Self::UnequalDigest => b"ifdne",
+        }
+    }
+
+    /// Whether it holds for what a key has. An absent key is equal to nothing.
+    pub(crate) fn holds(
+        self,
+        keyspace: &Keyspace,
+        old: Option<Text<'_>>,
+        operand: &[u8],
+    ) -> Result<bool, Refusal> {
+        let is_equal = match (old, self) {
+            (None, _) => false,
+            (Some(old), Self::Equal | Self::Unequal) => {
+                keyspace.meter().on_bytes(operand.len());
+                old.flat() == Some(operand)
+            }
+            _ if operand.len() != DIGEST_DIGITS => return Err(NO_DIGEST),
+            (Some(old), _) => operand.eq_ignore_ascii_case(digest_of(keyspace, old).as_bytes()),
+        };
+        Ok(is_equal == matches!(self, Self::Equal | Self::EqualDigest))
+    }
+}
+
+fn digest_of(keyspace: &Keyspace, text: Text<'_>) -> String {
+    keyspace.meter().on_bytes(text.len());
+    let mut hasher = Xxh3Default::new();
+    text.pieces(0..text.len())
+        .for_each(|piece| hasher.update(piece));
+    format!("{:0DIGEST_DIGITS$x}", hasher.digest())
+}
+
+fn digest(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    match text_or_reply(keyspace.get(args.get(1)), replies) {
+        Some(Some(text)) => replies.bulk(digest_of(keyspace, text).as_bytes()),
+        Some(None) => replies.null(),
+        None => {}
+    }
+}
+
+fn resolve_delex(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    match args.len() {
+        2 | 4 => as_it_is::<DELEX>(args, out),
+        _ => Err(wrong_arity("delex")),
+    }
+}
+
+/// Removes a key if it is there and `is_meant` says so; that gets its string, if it has one.
+fn remove_if(
+    keyspace: &mut Keyspace,
+    key: &[u8],
+    replies: &mut Replies<'_>,
+    is_meant: impl FnOnce(&Keyspace, Option<Text<'_>>) -> Result<bool, Refusal>,
+) {
+    let at = keyspace.locate(key);
+    if keyspace.settled(at).is_none() {
+        return replies.integer(0);
+    }
+    match is_meant(keyspace, text(keyspace.found(at)).unwrap_or(None)) {
+        Ok(is_meant) => replies.integer((is_meant && keyspace.remove(at)).into()),
+        Err(refusal) => refusal.reply(replies),
+    }
+}
+
+fn apply_delex(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    remove_if(keyspace, args.get(0), replies, |keyspace, old| {
+        if args.len() == 1 {
+            return Ok(true);
+        }
+        old.ok_or(NO_STRING)?;
+        let comparison = Comparison::of(args.get(1)).ok_or(NO_COMPARISON)?;
+        comparison.holds(keyspace, old, args.get(2))
+    });
+}
+
+fn apply_delifeq(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    remove_if(keyspace, args.get(0), replies, |keyspace, old| {
+        old.ok_or(WRONG_TYPE)?;
+        Comparison::Equal.holds(keyspace, old, args.get(1))
+    });
+}
+
+/// Reads what stands behind the name of MSETEX: the pairs, whether their keys must be there, and when they
+/// end.
+fn parse_msetex(args: Args<'_>) -> Result<(Args<'_>, Option<bool>, Ends), Refusal> {
+    let count = i32::try_from(at_least(args.get(0), 1, NO_COUNT)?).map_err(|_| NO_COUNT)?;
+    let pairs = args.part(1, 2 * count as usize).ok_or(TOO_FEW_PAIRS)?;
+    let options = Options::parse(args, 1 + pairs.len(), Taker::Msetex)?;
+    Ok((pairs, options.needs_keys(), options.ends("msetex")?))
+}
+
+fn resolve_msetex(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
+    let (pairs, ..) = parse_msetex(args.skip(1))?;
+    pairs.iter().try_for_each(|word| check_len(word.len()))?;
+    as_it_is::<MSETEX>(args, out)
+}
+
+fn apply_msetex(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    let (pairs, needs_keys, ends) = parse_msetex(args).expect("checked before it was logged");
+    let is_met = pairs.iter().step_by(2).all(|key| {
+        let is_there = keyspace.settled(keyspace.locate(key)).is_some();
+        needs_keys.is_none_or(|needed| needed == is_there)
+    });
+    for at in (0..pairs.len()).step_by(2).filter(|_| is_met) {
+        let key = keyspace.locate(pairs.get(at));
+        keyspace.note_besides("set", key.key());
+        put_until(keyspace, key, Fresh::Text(pairs.get(at + 1)), ends);
+    }
+    replies.integer(is_met.into());
+}

@@ -1,0 +1,266 @@
+//! LCS: the longest common subsequence of two strings, by the table of all their beginnings.
+//!
+//! `length[i][j]` is the longest for the first i and j bytes. One row follows from the one before it, so two
+//! are kept, and of the others a bit each: which way back it is from a place. From the last place the way
+//! back passes all bytes that both have in common. Where several subsequences are as long, this finds the one
+//! that Redis finds.
+
+use bytes::Bytes;
+use kvorum_keyspace::Keyspace;
+use kvorum_resp::number::parse_integer;
+use kvorum_resp::{Args, Replies};
+
+use crate::limits::LCS_TABLE_BYTES_MAX;
+use crate::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX};
+use crate::spec::{Categories, Group, Spec, TWO_KEYS};
+use crate::types::strings::text;
+use crate::work::Work;
+
+const LCS: u16 = 27;
+
+/// The commands.
+pub(crate) const SPECS: &[Spec] = &[Spec::long(LCS, "lcs", -3, lcs)
+    .categories(Categories::STRING)
+    .keys(TWO_KEYS, &["RO", "access"])
+    .docs(
+        Group::String,
+        "7.0.0",
+        "Finds the longest bytes that two strings have in common, in order, with gaps.",
+    )
+    .complexity("O(N*M) in the lengths of the strings")];
+
+/// What is to be told.
+#[derive(Clone, Copy, Default, Debug)]
+struct Options {
+    /// Only the length.
+    length: bool,
+    /// Where the runs are that both have.
+    places: bool,
+    with_lengths: bool,
+    /// Shorter runs are left out.
+    length_min: i64,
+}
+
+impl Options {
+    fn parse(args: Args<'_>) -> Result<Self, Refusal> {
+        let mut options = Self::default();
+        let mut rest = args.iter().skip(3);
+        while let Some(word) = rest.next() {
+            match word.to_ascii_lowercase().as_slice() {
+                b"idx" => options.places = true,
+                b"len" => options.length = true,
+                b"withmatchlen" => options.with_lengths = true,
+                b"minmatchlen" => {
+                    let length = parse_integer(rest.next().ok_or(SYNTAX)?);
+                    options.length_min = length.ok_or(NOT_AN_INTEGER)?;
+                }
+                _ => return Err(SYNTAX),
+            }
+        }
+        if options.length && options.places {
+            return Err(Refusal::new(
+                "ERR If you want both the length and indexes, please just use IDX.",
+            ));
+        }
+        Ok(options)
+    }
+}
+
+fn lcs(keyspace: &Keyspace, args: Args<'_>) -> Box<dyn Work> {
+    match Table::new(keyspace, args) {
+        Ok(table) => Box::new(table),
+        Err(refusal) => Box::new(refusal),
+    }
+}
+
+#[derive(Debug)]
+struct Table {
+    texts: [Bytes; 2],
+    options: Options,
+    /// The next pair of bytes: a place in the first string, and one in the second.
+    next: [usize; 2],
+    /// Lengths for each beginning of the second string: those of this row up to the next pair, behind it
+    /// those of the row before. Made with the first step: one that is only begun costs nothing.
+    lengths: Vec<u32>,
+    /// What the last place before the next pair had in the row before.
+    corner: u32,
+    /// For each pair of bytes that differ whether the way back leaves the first string's out.
+    leaves_first: Vec<bool>,
+    /// How far the way back is, and the common bytes on it so far.
+    back: [usize; 2],
+    run_len: usize,
+    /// What was passed of them, the last one first.
+    runs: Vec<Run>,
+}
+
+/// Bytes that both strings have in a row: where they begin in each, and how many.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Run {
+    starts: [usize; 2],
+    len: usize,
+}
+
+/// Below this level a table that is too large takes the whole request back.
+const LEVEL_LCS_ERROR: u32 = 4;
+
+/// What a pair of bytes takes, and a step on the way back.
+const UNITS_PER_PAIR: u64 = 2;
+
+impl Table {
+    fn new(keyspace: &Keyspace, args: Args<'_>) -> Result<Self, Refusal> {
+        let string = |at: usize| match text(keyspace.get(args.get(at))) {
+            Ok(text) => Ok(text.unwrap_or_default()),
+            Err(_) => Err(Refusal::new(
+                "ERR The specified keys must contain string values",
+            )),
+        };
+        let texts = [string(1)?, string(2)?];
+        let options = Options::parse(args)?;
+        let cells = (texts[0].len() as u64 + 1) * (texts[1].len() as u64 + 1);
+        if cells * 4 > LCS_TABLE_BYTES_MAX {
+            let refusal = Refusal::new(
+                "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len",
+            );
+            // Redis refuses it too, and goes on with the script or transaction.
+            return Err(match keyspace.level() >= LEVEL_LCS_ERROR {
+                true => refusal,
+                false => refusal.stopping(keyspace),
+            });
+        }
+        let texts = texts.map(|text| Bytes::copy_from_slice(&text.whole()));
+        Ok(Self {
+            options,
+            next: [0, 0],
+            lengths: Vec::new(),
+            corner: 0,
+            leaves_first: Vec::new(),
+            back: [texts[0].len(), texts[1].len()],
+            run_len: 0,
+            runs: Vec::new(),
+            texts,
+        })
+    }
+
+    /// How many pairs of bytes there are.
+    fn pairs(&self) -> usize {
+        self.texts[0].len() * self.texts[1].len()
+    }
+
+    /// Fills the table on from the next pair, at most so many; says how many they were. A row may have
+    /// millions, so a step ends anywhere in one.
+    fn fill(&mut self, most: usize) -> usize {
+        let [row, start] = self.next;
+        let [first, second] = &self.texts;
+        if row == first.len() || second.is_empty() {
+            return 0;
+        }
+        let end = second.len().min(start.saturating_add(most));
+        let (byte, mut corner) = (first[row], self.corner);
+        for at in start..end {
+            let (above, left) = (self.lengths[at + 1], self.lengths[at]);
+            self.lengths[at + 1] = if byte == second[at] {
+                corner + 1
+            } else {
+                above.max(left)
+            };
+            corner = above;
+            if !self.options.length {
+                self.leaves_first.push(above > left);
+            }
+        }
+        (self.next, self.corner) = match end == second.len() {
+            true => ([row + 1, 0], 0),
+            false => ([row, end], corner),
+        };
+        end - start
+    }
+
+    /// Goes so many steps back from the last place; says whether it has come to a beginning.
+    fn go_back(&mut self, most: usize) -> bool {
+        let [first, second] = &self.texts;
+        let [mut i, mut j] = self.back;
+        for _ in 0..most {
+            let is_at_end = i == 0 || j == 0;
+            let is_common = !is_at_end && first[i - 1] == second[j - 1];
+            if !is_common && self.run_len > 0 {
+                let (starts, len) = ([i, j], self.run_len);
+                self.runs.push(Run { starts, len });
+                self.run_len = 0;
+            }
+            if is_at_end {
+                self.back = [i, j];
+                return true;
+            }
+            if is_common {
+                (i, j, self.run_len) = (i - 1, j - 1, self.run_len + 1);
+            } else if self.leaves_first[(i - 1) * second.len() + j - 1] {
+                i -= 1;
+            } else {
+                j -= 1;
+            }
+        }
+        self.back = [i, j];
+        false
+    }
+}
+
+impl Work for Table {
+    fn step(&mut self, units: u64) -> bool {
+        let mut left = usize::try_from(units / UNITS_PER_PAIR).unwrap_or(usize::MAX);
+        left = left.max(1);
+        if self.lengths.is_empty() {
+            self.lengths = vec![0; self.texts[1].len() + 1];
+            let kept = if self.options.length { 0 } else { self.pairs() };
+            self.leaves_first = Vec::with_capacity(kept);
+        }
+        while left > 0 {
+            match self.fill(left) {
+                0 if self.options.length => return true,
+                0 => return self.go_back(left),
+                filled => left -= filled,
+            }
+        }
+        false
+    }
+
+    fn reply(&self, replies: &mut Replies<'_>) {
+        let length = self.lengths.last().map_or(0, |length| i64::from(*length));
+        if self.options.length {
+            return replies.integer(length);
+        }
+        if !self.options.places {
+            let common = self.runs.iter().rev();
+            let common = common.map(|run| &self.texts[0][run.starts[0]..run.starts[0] + run.len]);
+            return replies.bulk(&common.collect::<Vec<_>>().concat());
+        }
+        let is_wanted = |run: &&Run| run.len as i64 >= self.options.length_min;
+        replies.map(2);
+        replies.bulk(b"matches");
+        replies.array(self.runs.iter().filter(is_wanted).count());
+        for run in self.runs.iter().filter(is_wanted) {
+            replies.array(2 + usize::from(self.options.with_lengths));
+            for start in run.starts {
+                replies.array(2);
+                replies.integer(start as i64);
+                replies.integer((start + run.len - 1) as i64);
+            }
+            if self.options.with_lengths {
+                replies.integer(run.len as i64);
+            }
+        }
+        replies.bulk(b"len");
+        replies.integer(length);
+    }
+
+    fn units(&self) -> u64 {
+        let [first, second] = &self.texts;
+        (self.pairs() + first.len() + second.len() + 2) as u64 * UNITS_PER_PAIR
+    }
+
+    fn bytes(&self) -> u64 {
+        let [first, second] = &self.texts;
+        let lengths = size_of::<u32>() * second.len();
+        let pairs = if self.options.length { 0 } else { self.pairs() };
+        (first.len() + second.len() + lengths + pairs) as u64
+    }
+}

@@ -1,0 +1,141 @@
+//! For how long a blocking command waits. [`crate::types::blocked`] says for what.
+//!
+//! A command that waits is a write or a read like any other here: run at once, it says that there is
+//! nothing. That is what it does in a transaction and in a session, too. To run it again later is the
+//! client layer's affair, which is told how by [`Waits`].
+
+use kvorum_keyspace::Rule;
+use kvorum_resp::number::parse_integer;
+use kvorum_resp::{Args, ArgsBuf};
+
+use crate::encode::{Encoder, RELATIVE_MS_MAX};
+use crate::refusal::{Refusal, fixed};
+use crate::spec::{Group, Waits};
+use crate::types::blocked::Blocked;
+
+const NOT_A_TIMEOUT: Refusal = fixed("ERR timeout is not a float or out of range");
+const NEGATIVE: Refusal = fixed("ERR timeout is negative");
+const OUT_OF_RANGE: Refusal = fixed("ERR timeout is out of range");
+
+/// The arguments of WAIT: how many replicas, and for how many milliseconds.
+///
+/// # Errors
+/// The reply to give instead.
+pub fn wait_numbers(args: Args<'_>) -> Result<(u64, u64), &'static str> {
+    /// With any clock of the next hundred years added, Redis's end of the wait is still an `i64`.
+    const TIMEOUT_MS_MAX: i64 = i64::MAX - (1 << 42);
+    let wanted = parse_integer(args.get(1)).ok_or("ERR value is not an integer or out of range")?;
+    let timeout =
+        parse_integer(args.get(2)).ok_or("ERR timeout is not an integer or out of range")?;
+    match timeout {
+        ..0 => Err("ERR timeout is negative"),
+        0..=TIMEOUT_MS_MAX => Ok((wanted.max(0) as u64, timeout as u64)),
+        _ => Err("ERR timeout is out of range"),
+    }
+}
+
+/// For each key that a request waits for, a short request that waits for the same in that key alone.
+#[must_use]
+pub fn waits_by_key(blocked: Blocked<'_>) -> Vec<ArgsBuf> {
+    let of_key = |(place, key)| match blocked.spec.group {
+        Group::Stream => blocked.narrowed(&[place]),
+        Group::List => [&b"BLPOP"[..], key, b"0"].iter().collect(),
+        _ => [&b"BZPOPMIN"[..], key, b"0"].iter().collect(),
+    };
+    blocked.keys().enumerate().map(of_key).collect()
+}
+
+/// Whether the timeout of a write is one.
+pub(super) fn check_timeout(text: &[u8], out: &Encoder<'_>) -> Result<(), Refusal> {
+    let is_hexadecimal = text.iter().any(|byte| byte.eq_ignore_ascii_case(&b'x'));
+    if is_hexadecimal && !out.follows(Rule::HexTimeouts) {
+        return Err(NOT_A_TIMEOUT);
+    }
+    milliseconds(text).map(drop)
+}
+
+/// A number such as `0x1.8p3`, which C reads wherever it reads a decimal one.
+fn hexadecimal(text: &str) -> Option<f64> {
+    let sign = if text.starts_with('-') { -1.0 } else { 1.0 };
+    let text = text.strip_prefix(['+', '-']).unwrap_or(text);
+    let text = text.strip_prefix('0')?.strip_prefix(['x', 'X'])?;
+    let (digits, power) = text.split_once(['p', 'P']).unwrap_or((text, "0"));
+    let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+    let digits = [whole, fraction].concat();
+    let number = u128::from_str_radix(&digits, 16)
+        .ok()
+        .filter(|_| !digits.starts_with('+'))?;
+    let power = i64::from(power.parse::<i32>().ok()?) - 4 * fraction.len() as i64;
+    // The power of two is made of its bits, so it is the same on every machine.
+    let scale = f64::from_bits(((power.clamp(-1022, 1023) + 1023) as u64) << 52);
+    Some(sign * number as f64 * scale)
+}
+
+/// A time in seconds, with fractions, as whole milliseconds: never less than was asked for.
+fn milliseconds(text: &[u8]) -> Result<u64, Refusal> {
+    let text = std::str::from_utf8(text).ok();
+    let seconds = text.and_then(|text| text.parse().ok().or_else(|| hexadecimal(text)));
+    let seconds = seconds.filter(|seconds| !seconds.is_nan());
+    let ms = (seconds.ok_or(NOT_A_TIMEOUT)? * 1000.0).ceil();
+    if ms < 0.0 {
+        Err(NEGATIVE)
+    } else if ms > RELATIVE_MS_MAX as f64 {
+        Err(OUT_OF_RANGE)
+    } else {
+        Ok(ms as u64)
+    }
+}
+
+/// The last argument says for how long.
+fn last(args: Args<'_>) -> Result<Option<u64>, Refusal> {
+    milliseconds(args.get(args.len() - 1)).map(Some)
+}
+
+/// The first argument says for how long.
+fn first(args: Args<'_>) -> Result<Option<u64>, Refusal> {
+    milliseconds(args.get(1)).map(Some)
+}
+
+/// The timeout is the last argument: BLPOP, BLMOVE, BZPOPMIN and their like.
+pub(super) const TIMEOUT_LAST: Waits = Waits { for_ms: last };
+
+/// The timeout is the first argument: BLMPOP, BZMPOP.
+pub(super) const TIMEOUT_FIRST: Waits = Waits { for_ms: first };
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_whole_milliseconds_and_never_too_short() {
+        for (text, ms) in [
+            ("0", 0),
+            ("-0", 0),
+            ("1", 1000),
+            ("0.05", 50),
+            (".5", 500),
+            ("1e-9", 1),
+            ("+2.", 2000),
+            ("0x10", 16_000),
+            ("0X1.8p-1", 750),
+            ("1e15", 1_000_000_000_000_000_000),
+        ] {
+            assert_eq!(milliseconds(text.as_bytes()), Ok(ms), "{text}");
+        }
+        for text in ["", "x", "0x", "0x+1", "0x1p", "nan", " 1", "1 "] {
+            assert_eq!(milliseconds(text.as_bytes()), Err(NOT_A_TIMEOUT), "{text}");
+        }
+        for text in ["-1", "-inf", "-0.001"] {
+            assert_eq!(milliseconds(text.as_bytes()), Err(NEGATIVE), "{text}");
+        }
+        for text in [
+            "inf",
+            "1e400",
+            "0x7FFFFFFFFFFFFF",
+            "99999999999999999999",
+            "9223372036854775",
+        ] {
+            assert_eq!(milliseconds(text.as_bytes()), Err(OUT_OF_RANGE), "{text}");
+        }
+    }
+}
