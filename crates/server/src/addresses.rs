@@ -3,7 +3,7 @@
 //!
 //! The shard manager records addresses, but it works only if its replicas find each other. So `kvorum ctl
 //! readdress` writes the new addresses beside the log, and changes no log or snapshot. A node uses them in
-//! place of the recorded ones. Each node then announces itself as after any move (`control/announce.rs`), and
+//! place of the recorded ones. Each node then announces itself as after any move (`announce.rs`), and
 //! an entry leaves the file once the remembered state of the shard manager agrees with it.
 
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ use kvorum_base::NodeId;
 use kvorum_cluster::{Addresses, State};
 
 use crate::config::Advertised;
-use crate::control::remembered::recall;
+use crate::control::membership::remembered::recall;
 use crate::disk::replace_file;
 use crate::identity::Manifest;
 

@@ -16,7 +16,7 @@ use base64::engine::general_purpose::STANDARD;
 pub use kvorum_client::credentials::set_login;
 use kvorum_front::Users;
 
-use crate::control::admin::{self, PROOF_HEADER};
+use crate::control::http::auth::{self, PROOF_HEADER};
 use crate::control::lock;
 use crate::secrets::Secrets;
 use crate::web::HEALTH_CHECKS;
@@ -103,7 +103,7 @@ pub(crate) fn proves_secret(headers: &HeaderMap, path: &str) -> bool {
     let proof = headers
         .get(PROOF_HEADER)
         .and_then(|value| value.to_str().ok());
-    secrets().is_some_and(|secrets| admin::check(Some(&secrets), proof, path, b"").is_ok())
+    secrets().is_some_and(|secrets| auth::check(Some(&secrets), proof, path, b"").is_ok())
 }
 
 /// The user and the password that a request names.

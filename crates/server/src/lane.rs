@@ -546,7 +546,7 @@ impl Core {
         self.sockets.tell_process();
         let secrets = self.mesh.identity.secrets.clone();
         let outdated = secrets.other.as_ref().map(|_| self.links_of_other_secret());
-        crate::control::secret::publish(secrets, outdated.unwrap_or_default());
+        crate::control::cluster::secret::publish(secrets, outdated.unwrap_or_default());
         (self.publish_to)(&self.sockets.host);
     }
 }

@@ -23,7 +23,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, value_parser};
-use kvorum_server::control::ports::client_address;
+use kvorum_server::control::discovery::ports::client_address;
 
 use self::keys::Distribution;
 use crate::login::LoginFlags;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use kvorum_server::control::client::get_soon;
-use kvorum_server::control::ports::{STATUS_PATH, http_address};
+use kvorum_server::control::discovery::ports::{STATUS_PATH, http_address};
 use kvorum_server::control::status::ProcessStatus;
 
 use super::cluster::print_json;

@@ -14,7 +14,7 @@ use std::net::ToSocketAddrs;
 
 use kvorum_secret::Secret;
 use kvorum_server::control::client::{Error, get, post};
-use kvorum_server::control::init::{Commit, DrawnSecret, InitState, Prepare};
+use kvorum_server::control::membership::init::{Commit, DrawnSecret, InitState, Prepare};
 use kvorum_server::identity::{Plan, Shape};
 
 /// What came of it.

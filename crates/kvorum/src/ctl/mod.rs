@@ -27,8 +27,8 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use kvorum_secret::Secret;
-use kvorum_server::control::ports::http_address;
-pub(crate) use kvorum_server::control::survey::{self, MANAGER};
+use kvorum_server::control::discovery::ports::http_address;
+pub(crate) use kvorum_server::control::discovery::survey::{self, MANAGER};
 use kvorum_server::credentials;
 
 use kvorum_server::secrets::Secrets;

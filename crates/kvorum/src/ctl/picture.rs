@@ -1,8 +1,8 @@
 //! The cluster on one screen: the shard manager, the shards, the nodes.
 
-use kvorum_server::control::catch_up::progress;
 use kvorum_server::control::cluster::{NodePicture, Picture};
 use kvorum_server::control::health::SILENT_MS;
+use kvorum_server::control::status::catch_up::progress;
 use kvorum_server::control::status::{FollowerStatus, GroupStatus, ProcessStatus};
 pub(super) use kvorum_transfer::units::{amount, time};
 

@@ -10,7 +10,7 @@ use kvorum_base::name::DATABASES;
 use kvorum_client::Runtime;
 use kvorum_secret::to_hex;
 use kvorum_server::control::cluster::Order;
-use kvorum_server::control::ranges::{RangePicture, text_of};
+use kvorum_server::control::status::ranges::{RangePicture, text_of};
 use kvorum_transfer::Nodes;
 
 use super::cluster::{Access, give, print_json};

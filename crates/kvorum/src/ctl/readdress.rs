@@ -10,7 +10,7 @@ use clap::Args;
 use kvorum_server::addresses::{Moved, known_nodes};
 use kvorum_server::config::Advertised;
 use kvorum_server::control::client;
-use kvorum_server::control::ports::STATUS_PATH;
+use kvorum_server::control::discovery::ports::STATUS_PATH;
 use kvorum_server::control::status::ProcessStatus;
 use kvorum_server::credentials;
 use kvorum_server::identity::{Manifest, State, split_address};

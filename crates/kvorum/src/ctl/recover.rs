@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use kvorum_secret::Secret;
 use kvorum_server::control::client;
+use kvorum_server::control::cluster::recover::{PATH, RecoverManager};
 use kvorum_server::control::cluster::{Carried, Given, Order, Picture};
-use kvorum_server::control::recover::{PATH, RecoverManager};
 use kvorum_server::control::status::{GroupStatus, ProcessStatus};
 use serde::Serialize;
 

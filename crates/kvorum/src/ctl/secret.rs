@@ -13,7 +13,7 @@ use std::time::Duration;
 use clap::Subcommand;
 use kvorum_secret::Secret;
 use kvorum_server::control::client;
-use kvorum_server::control::secret::{Order, PATH, Taken};
+use kvorum_server::control::cluster::secret::{Order, PATH, Taken};
 use kvorum_server::credentials;
 use kvorum_server::secrets::{Secrets, Step, fingerprint};
 

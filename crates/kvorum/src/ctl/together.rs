@@ -1,8 +1,8 @@
 //! `kvorum ctl together`: the slots that the shard manager keeps on one shard, since they are used together.
 
 use clap::Subcommand;
+use kvorum_server::control::cluster::together::BundlePicture;
 use kvorum_server::control::cluster::{Order, Picture};
-use kvorum_server::control::together::BundlePicture;
 
 use super::cluster::{Access, give, picture, print_json, runs_text};
 

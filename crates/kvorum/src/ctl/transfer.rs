@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kvorum_client::ports::client_address;
 use kvorum_client::printable;
-use kvorum_server::control::survey::{Survey, connector};
+use kvorum_server::control::discovery::survey::{Survey, connector};
 use kvorum_transfer::Connector;
 use kvorum_transfer::progress::{self, Event};
 

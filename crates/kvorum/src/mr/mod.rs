@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use kvorum_mapreduce::{Jobs, Result, command};
 use kvorum_server::config::Settings;
-use kvorum_server::control::jobs::ReadJobs;
+use kvorum_server::control::http::jobs::ReadJobs;
 
 /// The commands.
 pub(crate) use kvorum_mapreduce::command::Options;

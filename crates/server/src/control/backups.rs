@@ -16,10 +16,10 @@ pub use kvorum_transfer::backup::record::{Failure, Good, Record, is_late};
 use kvorum_transfer::backup::{self, Order, Retention};
 use serde::{Deserialize, Serialize};
 
-use super::admin::unix_ms;
-use super::survey::connector;
 use super::{Shared, lock};
 use crate::config::Settings;
+use crate::control::discovery::survey::connector;
+use crate::control::http::auth::unix_ms;
 
 /// How often a node looks whether a backup is due.
 const LOOK: Duration = Duration::from_millis(250);

@@ -3,46 +3,29 @@
 //! It has a runtime of its own, so that a scrape of the metrics never stands in a lane's queue. What it
 //! knows of the lane is what the lane published, at most a second ago; what it wants from it goes through
 //! the lane's mailbox.
+//!
+//! | module | subject |
+//! |---|---|
+//! | `http`, `data` | routes, authentication and the dashboard; the pages that show keys |
+//! | `status` | this node's report on itself |
+//! | `overview`, `health` | the reports of all processes, joined and judged |
+//! | `cluster` | the shard manager's state, and operators' orders |
+//! | `membership`, `discovery` | this node's place in the cluster; finding other processes |
+//! | `backups` | scheduled backups |
 
-pub mod admin;
-pub mod announce;
-pub mod api;
-mod ask;
 pub mod backups;
-pub mod benchmarks;
-mod blocking;
-pub mod catch_up;
 pub mod cluster;
-pub(crate) mod copies;
-pub mod dashboard;
 pub mod data;
+pub mod discovery;
 pub mod health;
 pub mod http;
-pub mod init;
-pub mod jobs;
-pub mod join;
-mod lookout;
+pub mod membership;
 pub mod overview;
-pub mod ports;
-pub mod ranges;
-pub mod recover;
-pub mod remembered;
-mod routers;
-pub mod routing;
-#[cfg(test)]
-mod samples;
-pub mod secret;
-mod shares;
-mod standing;
-pub mod statistics;
 pub mod status;
-pub mod survey;
-mod timeline;
-pub mod together;
-pub mod traffic;
-mod vitals;
 
 pub use kvorum_client::api as client;
+pub use membership::{init, remembered};
+pub use status::ranges;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -60,11 +43,13 @@ use crate::identity::{Manifest, State};
 use crate::mail::{Mail, Mailbox};
 use crate::metrics::Metrics;
 use crate::secrets::Secrets;
-use blocking::Places;
-use lookout::Lookout;
-use remembered::Memory;
-use status::NodeStatus;
-use traffic::{History, LastTraffic};
+use http::api;
+use http::blocking::Places;
+use membership::remembered::Memory;
+use overview::poller::Poller;
+use overview::timeline;
+use overview::traffic::{History, LastTraffic};
+use status::{NodeStatus, vitals};
 
 /// A status that is not older than this is passed on; so however many ask, the lane is asked this often.
 const STATUS_AGE: Duration = Duration::from_millis(50);
@@ -97,7 +82,7 @@ pub struct Shared {
     history: Mutex<History>,
     /// What went through the cluster, as it was last asked for.
     traffic: LastTraffic,
-    lookout: Lookout,
+    poller: Poller,
     vitals: Mutex<vitals::Vitals>,
     timeline: Mutex<timeline::Notes>,
     last_timeline: timeline::LastTimeline,
@@ -163,7 +148,7 @@ impl Shared {
             backup_failure: Mutex::default(),
             history: Mutex::default(),
             traffic: LastTraffic::default(),
-            lookout: Lookout::default(),
+            poller: Poller::default(),
             vitals: Mutex::default(),
             timeline: Mutex::default(),
             last_timeline: timeline::LastTimeline::default(),

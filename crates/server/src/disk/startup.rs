@@ -31,7 +31,7 @@ use super::late::LateLoad;
 use super::segments::SegmentFiles;
 use crate::addresses::{Moved, known_nodes};
 use crate::config::Settings;
-use crate::control::remembered::recall;
+use crate::control::membership::remembered::recall;
 use crate::identity::Manifest;
 use crate::secrets::Secrets;
 use crate::sockets::{TICK, link_keys};

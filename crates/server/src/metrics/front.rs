@@ -1,7 +1,7 @@
 //! What a front end counts, for Prometheus. A node and a router put different prefixes before these names.
 
 use super::{Counter, Figure, Kind, Page};
-use crate::control::routing::{NodeReport, Routing};
+use crate::control::status::routing::{NodeReport, Routing};
 
 /// What is counted at the sockets.
 #[derive(Default, Debug)]

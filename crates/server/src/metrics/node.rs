@@ -1,7 +1,7 @@
 //! What a node says of itself, for Prometheus: the same facts as `/api/v1/status`, with units and names by
 //! its conventions.
 
-use crate::control::catch_up::CatchUp;
+use crate::control::status::catch_up::CatchUp;
 use crate::control::status::{FollowerStatus, GroupStatus, MoveStatus, NodeStatus};
 use crate::metrics::{Figure, Kind, Page};
 

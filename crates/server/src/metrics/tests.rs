@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::control::catch_up::CatchUp;
+use crate::control::status::catch_up::CatchUp;
 use crate::control::status::{FollowerStatus, GroupStatus, MoveStatus, NodeStatus};
 use crate::router::http::Shared;
 

@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use crate::control::lock;
-use crate::control::routing::Routing;
-use crate::control::statistics::Statistics;
+use crate::control::status::routing::Routing;
+use crate::control::status::statistics::Statistics;
 use crate::logs::Logs;
 use crate::metrics::front::SocketMetrics;
 use crate::metrics::{self, Kind, Page};

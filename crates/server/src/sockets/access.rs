@@ -12,7 +12,7 @@ use kvorum_kv::Catalog;
 use kvorum_secret::random;
 
 use super::{Host, Keeper, Sockets};
-use crate::control::remembered::recall_catalog;
+use crate::control::membership::remembered::recall_catalog;
 use crate::credentials;
 use crate::disk::replace_file;
 use crate::secrets::Secrets;

@@ -12,7 +12,7 @@ use kvorum_front::Event;
 use tokio::time::MissedTickBehavior;
 
 use super::{Host, Keeper, Sockets};
-use crate::control::admin::unix_ms;
+use crate::control::http::auth::unix_ms;
 
 /// Length of a tick.
 pub const TICK: Duration = Duration::from_millis(10);

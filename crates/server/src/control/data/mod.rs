@@ -18,7 +18,7 @@ use axum::response::Response;
 use axum::routing::get;
 
 use super::Shared;
-use super::ranges::text_of;
+use crate::control::status::ranges::text_of;
 
 /// Most bytes that are shown of a key, or of an element of a collection.
 const SHOWN_BYTES_MAX: usize = 1024;

@@ -24,7 +24,7 @@ use super::top::{COUNT_MAX, LargeKey, Prefix, Top};
 use super::viewer::{NOT_RUNNING, Rights};
 use super::{Refusal, shown, unavailable};
 use crate::control::Shared;
-use crate::control::blocking::BUSY;
+use crate::control::http::blocking::BUSY;
 use crate::credentials::{self, CHALLENGE};
 use crate::mail::{Inspection, Mail};
 

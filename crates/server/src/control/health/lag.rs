@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use super::service::leader;
 use super::{Facts, Fault, Kind, group_name};
-use crate::control::catch_up::CatchUp;
+use crate::control::status::catch_up::CatchUp;
 use crate::control::status::{GroupStatus, NodeStatus};
 
 /// A voter is behind if it needs longer than this to reach a milestone.

@@ -170,7 +170,7 @@ pub(crate) fn write_metrics(faults: &[Fault], page: &mut Page) {
 /// "shard 1", or "the shard manager".
 fn group_name(id: u64) -> String {
     match id {
-        super::survey::MANAGER => "the shard manager".to_owned(),
+        crate::control::discovery::survey::MANAGER => "the shard manager".to_owned(),
         shard => named("shard", &[shard]),
     }
 }

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::tests::process;
 use super::*;
-use crate::control::catch_up::CatchUp;
+use crate::control::status::catch_up::CatchUp;
 use crate::control::status::{FollowerStatus, GroupStatus};
 
 /// A cluster in which node 1 leads the shard manager and the only shard.

@@ -1,0 +1,101 @@
+//! An operator's order to take a step in changing the cluster's secret ([`crate::secrets`]).
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use kvorum_secret::Secret;
+use serde::{Deserialize, Serialize};
+
+use crate::control::cluster::Failure;
+use crate::control::{Shared, lock};
+use crate::credentials;
+use crate::secrets::{Secrets, Step, fingerprint};
+
+/// Where the order is taken.
+pub const PATH: &str = "/api/v1/admin/secret";
+
+/// How often and how long the lane is waited for.
+const LOOK: Duration = Duration::from_millis(20);
+const LOOKS: u32 = 250;
+
+/// The secrets that the lane uses, and who has a link to it by another one than the current.
+static AT_LANE: Mutex<Option<(Secrets, Vec<String>)>> = Mutex::new(None);
+
+/// The order. It may be given twice.
+#[derive(Serialize, Deserialize, Debug)]
+pub struct Order {
+    /// What to do.
+    pub step: Step,
+    /// Names the new secret.
+    pub fingerprint: String,
+    /// Whether it gives up a change to another secret that is under way.
+    pub overrides: bool,
+    /// Its digits, where they can travel safely. Otherwise the node reads a file.
+    pub secret: Option<String>,
+}
+
+/// The answer: the step is on the node's disk, and in force.
+#[derive(Serialize, Deserialize, Debug)]
+pub struct Taken {
+    /// Who has a link to this node that has proved another secret than the node does.
+    pub outdated: Vec<String>,
+}
+
+pub(crate) fn publish(secrets: Secrets, outdated: Vec<String>) {
+    *lock(&AT_LANE) = Some((secrets, outdated));
+}
+
+impl Shared {
+    pub(crate) async fn change_secret(&self, order: &Order) -> Result<Taken, Failure> {
+        let present = credentials::secrets().filter(|_| self.published().is_some());
+        let early = || Failure::Unanswered("this node does not belong to a cluster yet".to_owned());
+        let present = present.ok_or_else(early)?;
+        let new = self.new_secret(order, &present)?;
+        if !order.overrides && present.is_changing_to_other_than(&new) {
+            let text = "a change to another secret is under way: finish that change, or abandon it \
+                 with --now";
+            return Err(Failure::Refused(text.to_owned()));
+        }
+        let next = present.after(order.step, &new)?;
+        if next != *present {
+            next.store(&self.dir)?;
+            credentials::set_secrets(next.clone());
+            tracing::info!(
+                "the cluster's secret changes to {}: {:?}",
+                order.fingerprint,
+                order.step
+            );
+        }
+        for _ in 0..LOOKS {
+            self.status_from_now().await;
+            let at_lane = lock(&AT_LANE).clone();
+            if let Some((_, outdated)) = at_lane.filter(|(secrets, _)| *secrets == next) {
+                return Ok(Taken { outdated });
+            }
+            tokio::time::sleep(LOOK).await;
+        }
+        Err(Failure::Unanswered(
+            "this node is too busy: run the command again".to_owned(),
+        ))
+    }
+
+    fn new_secret(&self, order: &Order, present: &Secrets) -> Result<Secret, String> {
+        let path = self.dir.join("secret.new");
+        let files = self
+            .settings
+            .secret_file
+            .iter()
+            .flat_map(|file| [file.with_added_extension("new"), file.clone()]);
+        let files: Vec<_> = files.chain([path]).collect();
+        let sent = order.secret.as_deref().and_then(Secret::from_hex);
+        let read = files.iter().filter_map(|file| Secret::read(file).ok());
+        let mut known = present.accepted().cloned().chain(sent).chain(read);
+        known.find(|secret| fingerprint(secret) == order.fingerprint).ok_or_else(|| {
+            format!(
+                "ctl does not send a secret without TLS: copy the new secret to {} on this node's \
+                 machine",
+                files[0].display()
+            )
+        })
+    }
+}

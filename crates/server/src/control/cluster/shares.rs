@@ -1,0 +1,52 @@
+//! What shards and nodes have by the shard manager's state, counted in one walk: there may be a thousand
+//! shards, and to go over all slots for each of them would hold the control thread up.
+
+use std::collections::BTreeMap;
+
+use kvorum_base::{GroupId, NodeId};
+use kvorum_cluster::{self as cluster, MANAGER, State};
+
+/// What all of them have.
+#[derive(Debug, Default)]
+pub(crate) struct Shares {
+    /// The runs of slots that each shard has.
+    pub(crate) runs: BTreeMap<GroupId, Vec<(u16, u16)>>,
+    /// How many slots it should have.
+    pub(crate) wanted: BTreeMap<GroupId, u32>,
+    /// How many replicas each node has, those of the shard manager not counted.
+    pub(crate) replicas: BTreeMap<NodeId, usize>,
+}
+
+impl Shares {
+    /// Counts them.
+    pub(crate) fn of(state: &State) -> Self {
+        let mut shares = Self::default();
+        for (first, last, owner) in state.owners() {
+            if let Some(group) = owner {
+                shares.runs.entry(group).or_default().push((first, last));
+            }
+        }
+        for (first, last, shard) in state.newest().slots.runs() {
+            if let Some(group) = shard {
+                *shares.wanted.entry(*group).or_default() += length((first, last));
+            }
+        }
+        for (_, shard) in shards_of(state) {
+            for replica in shard.replicas.values() {
+                *shares.replicas.entry(replica.node).or_default() += 1;
+            }
+        }
+        shares
+    }
+}
+
+/// How many slots a run has.
+pub(crate) fn length((first, last): (u16, u16)) -> u32 {
+    u32::from(last - first) + 1
+}
+
+/// All shards, the manager's own group not among them.
+pub(super) fn shards_of(state: &State) -> impl Iterator<Item = (GroupId, &cluster::Shard)> {
+    let all = state.shards().iter().map(|(group, shard)| (*group, shard));
+    all.filter(|(group, _)| *group != MANAGER)
+}

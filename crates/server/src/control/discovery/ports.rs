@@ -1,0 +1,94 @@
+//! From one port of a process to another.
+//!
+//! A node or a router has a port for clients and a port for HTTP. Every tool accepts both, and finds the one
+//! that it needs here. The HTTP interface names the port for clients in its status. A node's port for clients
+//! names the HTTP port in its reply to an HTTP request; for routers and older nodes the default is tried.
+
+use kvorum_client::ports::with_port;
+use serde::Deserialize;
+
+use crate::config::HTTP_PORT_OFFSET;
+use crate::control::client::{self, Error};
+use crate::control::status::ProcessStatus;
+use crate::identity::split_address;
+use crate::router::http::RouterReport;
+
+pub use kvorum_client::ports::{STATUS_PATH, client_address};
+
+/// How far the default HTTP port is from the port for clients: a node's, a router's.
+const HTTP_OFFSETS: [u16; 2] = [HTTP_PORT_OFFSET, 1];
+
+/// What answers on that page.
+#[derive(Deserialize)]
+#[serde(untagged, expecting = "the server is not a kvorum node or router")]
+enum Process {
+    Node(Box<ProcessStatus>),
+    Router(Box<RouterReport>),
+}
+
+impl Process {
+    /// Its address for clients, given its HTTP address.
+    fn client_address(&self, http: &str) -> String {
+        match self {
+            Self::Node(node) => node.addresses.client.clone(),
+            Self::Router(router) => with_port(http, router.port),
+        }
+    }
+}
+
+/// The HTTP address and the status of the node at an address of either kind. A router leads to one of its
+/// nodes.
+///
+/// # Errors
+/// If no node answers there.
+pub fn find_node(address: &str) -> Result<(String, ProcessStatus), Error> {
+    let as_node = |address: &str| match find_process(address).ok()? {
+        (http, Process::Node(status)) => Some((http, *status)),
+        (_, Process::Router(_)) => None,
+    };
+    match find_process(address)? {
+        (http, Process::Node(status)) => Ok((http, *status)),
+        (_, Process::Router(router)) => {
+            let mut linked = router.routing.nodes.iter().filter(|node| node.links > 0);
+            let found = linked.find_map(|node| as_node(&node.address));
+            found.ok_or_else(|| format!("the router at {address} reaches no node").into())
+        }
+    }
+}
+
+/// The HTTP address of a node that may belong to no cluster yet: its port for clients is closed until then.
+/// An address at which nothing answers stays as it is.
+#[must_use]
+pub fn http_address(address: &str) -> String {
+    let found = find_process(address).ok();
+    let found = found.or_else(|| at_default_port(address, HTTP_PORT_OFFSET));
+    found.map_or_else(|| address.to_owned(), |(http, _)| http)
+}
+
+fn find_process(address: &str) -> Result<(String, Process), Error> {
+    let error = match client::get_soon(address, STATUS_PATH) {
+        Ok(process) => return Ok((address.to_owned(), process)),
+        Err(error) => error,
+    };
+    let Error::RedisPort(_, reply) = &error else {
+        return Err(error);
+    };
+    let named = reply.rsplit_once("HTTP is on port ");
+    if let Some(port) = named.and_then(|(_, port)| port.parse().ok()) {
+        let http = with_port(address, port);
+        return client::get_soon(&http, STATUS_PATH).map(|process| (http, process));
+    }
+    let mut offsets = HTTP_OFFSETS.into_iter();
+    offsets
+        .find_map(|offset| at_default_port(address, offset))
+        .ok_or(error)
+}
+
+/// The process at a default HTTP port, if it confirms that the given port is its port for clients.
+fn at_default_port(client: &str, offset: u16) -> Option<(String, Process)> {
+    let (_, port) = split_address(client).ok()?;
+    let http = with_port(client, port.checked_add(offset)?);
+    let process: Process = client::get_soon(&http, STATUS_PATH).ok()?;
+    let confirmed = split_address(&process.client_address(&http)).ok()?.1;
+    (confirmed == port).then_some((http, process))
+}

@@ -1,0 +1,460 @@
+//! Finding a cluster's nodes from the addresses that the operator has named.
+//!
+//! An address does not say which node answers there: a new node may have the address of a dead one, and a
+//! removed node still answers with the cluster as it last knew it. So all nodes are asked, the newest state
+//! of the shard manager says who the members are, and a process is matched to a member by cluster and id.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kvorum_base::SlotSet;
+use kvorum_client::Login;
+use kvorum_transfer::Connector;
+use kvorum_transfer::topology::{Node, Shard, Topology};
+use serde::Serialize;
+
+use super::ports::{STATUS_PATH, find_node};
+use crate::control::client::{Error, get_soon};
+use crate::control::cluster::{NodePicture, Picture};
+use crate::control::overview::address_taken;
+use crate::control::status::ranges::RangePicture;
+use crate::control::status::{GroupStatus, ProcessStatus, last_heard};
+
+/// The group of the shard manager.
+pub const MANAGER: u64 = 0;
+
+/// The nodes of `kvorum up`, which are asked if the operator names none.
+const DEFAULT_NODES: [&str; 3] = ["127.0.0.1:7201", "127.0.0.1:7202", "127.0.0.1:7203"];
+/// Most nodes that are asked at a time, each on a thread.
+const ASKED_MAX: usize = 64;
+
+/// One node's answer, or why there is none.
+#[derive(Clone, Serialize)]
+pub struct Answer {
+    /// The HTTP address that was asked.
+    pub http: String,
+    /// The node's id, if it is known.
+    pub node: Option<u64>,
+    /// What the process says of itself.
+    #[serde(flatten)]
+    pub status: Option<ProcessStatus>,
+    /// Why there is no status.
+    pub error: Option<String>,
+}
+
+/// What all nodes of a cluster say.
+#[derive(Default)]
+pub struct Survey {
+    /// The cluster of the first named node that has one.
+    pub cluster: Option<String>,
+    /// The newest state of its shard manager that any node knows.
+    pub picture: Option<Picture>,
+    /// Its nodes, by id.
+    pub members: BTreeMap<u64, Answer>,
+    /// The named addresses at which no member is.
+    pub outsiders: Vec<Answer>,
+    /// The HTTP addresses that the named ones stand for.
+    pub named: Vec<String>,
+}
+
+/// A shard or the shard manager, as its replicas describe it.
+#[derive(Default)]
+pub struct Group<'a> {
+    replicas: Vec<&'a GroupStatus>,
+}
+
+impl<'a> Group<'a> {
+    /// The primary. A deposed one may not know it yet: the highest term counts.
+    pub fn primary(&self) -> Option<&'a GroupStatus> {
+        let leading = self.replicas.iter().filter(|one| one.role == "leader");
+        leading.max_by_key(|one| one.term).copied()
+    }
+
+    /// The replica that knows most.
+    pub fn newest(&self) -> Option<&'a GroupStatus> {
+        let furthest = self.replicas.iter().max_by_key(|one| one.applied);
+        self.primary().or(furthest.copied())
+    }
+}
+
+impl Answer {
+    fn new(asked: &str, found: Result<(String, ProcessStatus), Error>) -> Self {
+        let (http, status, error) = match found {
+            Ok((http, status)) => (http, Some(status), None),
+            Err(error) => (asked.to_owned(), None, Some(error.into())),
+        };
+        let node = status.as_ref().and_then(ProcessStatus::node);
+        Self {
+            http,
+            node,
+            status,
+            error,
+        }
+    }
+
+    /// The id of the cluster that the process belongs to.
+    pub fn cluster(&self) -> Option<&String> {
+        self.status.as_ref()?.cluster.as_ref()
+    }
+
+    /// Whether this is the answer of that HTTP address, under any of its names.
+    fn is_at(&self, http: &str) -> bool {
+        self.http == http || self.advertised() == http
+    }
+
+    fn advertised(&self) -> &str {
+        self.status
+            .as_ref()
+            .map_or(&self.http, |status| &status.addresses.http)
+    }
+}
+
+/// HTTP addresses of members through which the shard manager can be asked and ordered.
+pub fn entrances(named: &[String]) -> Result<Vec<String>, String> {
+    let answers = ask_named(named);
+    let cluster = answers.iter().find_map(Answer::cluster);
+    // A node that serves shards is a member. The others need not be asked then, and one of them may hang.
+    let serving = answers.iter().filter(|answer| {
+        answer.cluster() == cluster && answer.status.as_ref().is_some_and(|status| status.ready)
+    });
+    let serving: Vec<String> = serving.map(|answer| answer.http.clone()).collect();
+    match serving.is_empty() {
+        true => Survey::from_named(answers).entrances(),
+        false => Ok(serving),
+    }
+}
+
+impl Survey {
+    /// Asks the named nodes, or the default ones, and all nodes that they know of.
+    pub fn take(named: &[String]) -> Self {
+        Self::from_named(ask_named(named))
+    }
+
+    fn from_named(named: Vec<Answer>) -> Self {
+        let mut survey = Self {
+            cluster: named.iter().find_map(Answer::cluster).cloned(),
+            named: named.iter().map(|answer| answer.http.clone()).collect(),
+            ..Self::default()
+        };
+        let mut answers = named.clone();
+        loop {
+            let listed = survey.listed_by(&answers).map(|(_, http)| http);
+            let unasked = listed.filter(|http| !answers.iter().any(|answer| answer.is_at(http)));
+            let unasked: BTreeSet<String> = unasked.cloned().collect();
+            if unasked.is_empty() {
+                break;
+            }
+            answers.extend(at_once(&Vec::from_iter(unasked), |http| {
+                Answer::new(
+                    http,
+                    get_soon(http, STATUS_PATH).map(|status| (http.clone(), status)),
+                )
+            }));
+        }
+        let own: Vec<&Answer> = answers
+            .iter()
+            .filter(|answer| survey.is_own(answer))
+            .collect();
+        let pictures = at_once(&own, |answer| {
+            get_soon(&answer.http, "/api/v1/cluster").ok()
+        });
+        survey.picture = pictures.into_iter().flatten().max_by_key(Picture::newness);
+        survey.members = survey.members_among(&answers);
+        let is_outsider = |answer: &Answer| {
+            let mut members = survey.members.values();
+            match answer.status {
+                Some(_) => !members
+                    .any(|member| member.status.is_some() && member.is_at(answer.advertised())),
+                None => {
+                    !members.any(|member| member.is_at(&answer.http))
+                        && !survey.serves_clients_at(&answer.http)
+                }
+            }
+        };
+        survey.outsiders = named.into_iter().filter(is_outsider).collect();
+        survey
+    }
+
+    /// Whether a process of this cluster has answered.
+    pub fn is_own(&self, answer: &Answer) -> bool {
+        self.cluster.is_some() && answer.cluster() == self.cluster.as_ref()
+    }
+
+    fn serves_clients_at(&self, address: &str) -> bool {
+        let mut nodes = self.picture.iter().flat_map(|picture| &picture.nodes);
+        nodes.any(|node| node.client == address)
+    }
+
+    /// The ids and HTTP addresses of the nodes that the processes of this cluster know of.
+    fn listed_by<'a>(&self, answers: &'a [Answer]) -> impl Iterator<Item = (u64, &'a String)> {
+        let own = answers.iter().filter(|answer| self.is_own(answer));
+        let members = own
+            .flat_map(|answer| &answer.status)
+            .flat_map(|status| &status.members);
+        members.map(|member| (member.node, &member.addresses.http))
+    }
+
+    /// The answer of each member, or why there is none.
+    fn members_among(&self, answers: &[Answer]) -> BTreeMap<u64, Answer> {
+        let mut listed: BTreeMap<u64, &String> = match &self.picture {
+            Some(picture) => picture
+                .nodes
+                .iter()
+                .map(|node| (node.node, &node.http))
+                .collect(),
+            None => self.listed_by(answers).collect(),
+        };
+        let own = || answers.iter().filter(|answer| self.is_own(answer));
+        let removed = own()
+            .flat_map(|answer| &answer.status)
+            .filter(|status| status.removed);
+        for node in removed.filter_map(ProcessStatus::node) {
+            listed.remove(&node);
+        }
+        let members = listed.into_iter().map(|(node, http)| {
+            let processes = own().filter(|answer| answer.node == Some(node));
+            if let Some(answer) = processes.min_by_key(|answer| !answer.is_at(http)) {
+                return (node, answer.clone());
+            }
+            let error = match answers.iter().find(|answer| answer.is_at(http)) {
+                Some(Answer {
+                    status: Some(other),
+                    ..
+                }) => Some(address_taken(other, self.cluster.as_deref())),
+                Some(silent) => silent.error.clone(),
+                None => Some("the node has just joined and was not asked yet".to_owned()),
+            };
+            (
+                node,
+                Answer {
+                    http: http.clone(),
+                    node: Some(node),
+                    status: None,
+                    error,
+                },
+            )
+        });
+        members.collect()
+    }
+
+    /// HTTP addresses of the members that answer, the named ones first.
+    pub fn entrances(&self) -> Result<Vec<String>, String> {
+        let running = self
+            .members
+            .values()
+            .filter(|member| member.status.is_some());
+        let mut entrances: Vec<String> = running.map(|member| member.http.clone()).collect();
+        entrances.sort_by_key(|http| !self.named.contains(http));
+        if !entrances.is_empty() {
+            return Ok(entrances);
+        }
+        let reasons = self.all().filter_map(|answer| match &answer.status {
+            Some(status) => Some(format!("{}: {}", answer.http, status.reason.as_ref()?)),
+            None => answer.error.clone(),
+        });
+        Err(format!(
+            "no node of a cluster answers ({}). Start the cluster, or name its nodes with --cluster",
+            reasons.collect::<Vec<_>>().join("; ")
+        ))
+    }
+
+    /// The members, then the outsiders.
+    pub fn all(&self) -> impl Iterator<Item = &Answer> {
+        self.members.values().chain(&self.outsiders)
+    }
+
+    /// What the members that answer say.
+    pub fn running(&self) -> impl Iterator<Item = &ProcessStatus> {
+        self.members.values().flat_map(|member| &member.status)
+    }
+
+    /// The answer of the member with this id.
+    pub fn member(&self, node: u64) -> Option<&Answer> {
+        self.members.get(&node)
+    }
+
+    /// Whether the member with this id has answered.
+    pub fn answers(&self, node: u64) -> bool {
+        self.member(node)
+            .is_some_and(|member| member.status.is_some())
+    }
+
+    /// A node as the shard manager knows it.
+    pub fn known(&self, node: u64) -> Option<&NodePicture> {
+        self.picture.as_ref()?.node(node)
+    }
+
+    /// Whether the operator has drained a node, and it has given all shards away.
+    pub fn is_drained(&self, node: u64) -> bool {
+        self.known(node)
+            .is_some_and(|known| known.state == "draining" && known.replicas == 0)
+    }
+
+    /// Whether a node works, and is meant to hold no data.
+    pub fn is_spare(&self, node: u64) -> bool {
+        let status = self.member(node).and_then(|member| member.status.as_ref());
+        status.is_some_and(ProcessStatus::holds_no_data)
+            && self.known(node).is_some_and(|known| known.replicas == 0)
+    }
+
+    /// For how long no other node has heard this one, in seconds, if they tell.
+    pub fn silent_s(&self, node: u64) -> Option<u64> {
+        last_heard(node, self.running()).map(|peer| peer.silent_ms / 1000)
+    }
+
+    /// Since when and why a member is down, if it is.
+    pub fn down(&self, member: &Answer) -> Option<String> {
+        let why = member.error.as_ref()?;
+        Some(match member.node.and_then(|node| self.silent_s(node)) {
+            None | Some(0) => format!("DOWN: {why}"),
+            Some(seconds @ ..120) => format!("DOWN for {seconds} s: {why}"),
+            Some(seconds @ ..7200) => format!("DOWN for {} min: {why}", seconds / 60),
+            Some(seconds) => format!("DOWN for {} h: {why}", seconds / 3600),
+        })
+    }
+
+    /// The shard manager and the shards by number, also those of which no replica answers.
+    pub fn groups(&self) -> BTreeMap<u64, Group<'_>> {
+        let mut groups: BTreeMap<u64, Group<'_>> = BTreeMap::new();
+        for node in self.running().flat_map(|process| &process.status) {
+            for replica in node.manager.iter().chain(&node.groups) {
+                groups
+                    .entry(replica.group)
+                    .or_default()
+                    .replicas
+                    .push(replica);
+            }
+        }
+        let Some(picture) = &self.picture else {
+            return groups;
+        };
+        let wanted = picture
+            .shards
+            .iter()
+            .map(|shard| shard.shard)
+            .chain([MANAGER]);
+        wanted
+            .map(|id| (id, groups.remove(&id).unwrap_or_default()))
+            .collect()
+    }
+
+    /// The groups that have to work: a shard without slots is being founded or deleted.
+    pub fn needed_groups(&self) -> BTreeMap<u64, Group<'_>> {
+        let mut groups = self.groups();
+        let shards = self.picture.iter().flat_map(|picture| &picture.shards);
+        for shard in shards.filter(|shard| shard.slots == 0 && shard.state != "serving") {
+            groups.remove(&shard.shard);
+        }
+        groups
+    }
+
+    /// The ranges that the best informed node knows of.
+    pub fn ranges(&self) -> &[RangePicture] {
+        let statuses = self
+            .running()
+            .filter(|process| process.ready)
+            .chain(self.running());
+        let mut tables = statuses.filter_map(|process| Some(&process.status.as_ref()?.ranges[..]));
+        tables.find(|table| !table.is_empty()).unwrap_or_default()
+    }
+
+    fn topology(&self) -> Topology {
+        let node = |process: &ProcessStatus| {
+            let groups = process.status.iter().flat_map(|status| &status.groups);
+            Node {
+                id: process.node().unwrap_or_default(),
+                client: process.addresses.client.clone(),
+                one_redis: process.redis.clone(),
+                slots: SlotSet::of_runs(groups.flat_map(|group| &group.slots).copied()),
+                memory_max_bytes: process
+                    .status
+                    .as_ref()
+                    .map_or(0, |status| status.memory_max_bytes),
+            }
+        };
+        let shard = |group: &Group<'_>| {
+            let primary = group
+                .primary()
+                .filter(|primary| !primary.slots.is_empty())?;
+            let process = self.member(primary.primary?)?.status.as_ref()?;
+            Some(Shard {
+                slots: SlotSet::of_runs(primary.slots.iter().copied()),
+                primary: process.addresses.client.clone(),
+                keys: primary.keys,
+            })
+        };
+        let groups = self.groups();
+        let ordered = BTreeSet::from_iter(self.ranges().iter().map(|range| range.database));
+        Topology {
+            cluster: self.cluster.clone(),
+            nodes: self.running().map(node).collect(),
+            shards: groups.values().filter_map(shard).collect(),
+            lacks_primary: self
+                .needed_groups()
+                .values()
+                .any(|group| group.primary().is_none()),
+            memory_bytes: groups
+                .values()
+                .filter_map(|group| Some(group.newest()?.logical_bytes))
+                .sum(),
+            ordered: ordered.into_iter().collect(),
+        }
+    }
+}
+
+/// The way of a backup, a restore or an export to the cluster that has these nodes or routers.
+pub fn connector(named: &[String], login: Login) -> Connector {
+    let named = named.to_vec();
+    Connector::new(login, move || {
+        let survey = Survey::take(&named);
+        survey.entrances()?;
+        Ok(survey.topology())
+    })
+}
+
+fn ask_named(named: &[String]) -> Vec<Answer> {
+    match named {
+        [] => ask_until_found(&DEFAULT_NODES),
+        named => at_once(named, |address| Answer::new(address, find_node(address))),
+    }
+}
+
+/// The answer of the first of these addresses that is a member of a cluster; else all answers.
+fn ask_until_found(addresses: &[&str]) -> Vec<Answer> {
+    let mut answers: Vec<Answer> = Vec::new();
+    for address in addresses {
+        let answer = Answer::new(address, find_node(address));
+        let is_member = |status: &ProcessStatus| status.cluster.is_some() && !status.removed;
+        let is_found = answer.status.as_ref().is_some_and(is_member);
+        answers.push(answer);
+        if is_found {
+            break;
+        }
+    }
+    // The operator has not named them, so an address without a process is no news.
+    if answers.iter().any(|answer| answer.status.is_some()) {
+        answers.retain(|answer| answer.status.is_some());
+    }
+    answers
+}
+
+/// Asks many at a time, so that nodes that hang cost their timeout once.
+pub fn at_once<T: Sync, A: Send>(all: &[T], ask: impl Fn(&T) -> A + Sync) -> Vec<A> {
+    let mut answers = Vec::new();
+    for some in all.chunks(ASKED_MAX) {
+        std::thread::scope(|scope| {
+            let ask = &ask;
+            let start = |one| {
+                std::thread::Builder::new()
+                    .spawn_scoped(scope, move || ask(one))
+                    .map_err(|_| one)
+            };
+            let threads: Vec<_> = some.iter().map(start).collect();
+            // A node makes backups too, and must not end where the system has no further thread.
+            answers.extend(threads.into_iter().map(|thread| match thread {
+                Ok(thread) => thread.join().expect("asking does not panic"),
+                Err(one) => ask(one),
+            }));
+        });
+    }
+    answers
+}

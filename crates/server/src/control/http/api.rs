@@ -1,0 +1,118 @@
+//! What anybody may read of the cluster over HTTP, through any of its nodes.
+//! `docs/reference/http-api.md` describes it.
+//!
+//! Nothing here changes anything, and an anonymous caller sees no key, value or secret: so a login is asked
+//! for only with `--http-login`. Browsers keep it from pages of other origins, since no answer allows that;
+//! but not from a page whose own name leads here. Nobody can tell such a name from those that operators and
+//! proxies have for a node.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::{Query, State};
+use axum::http::{StatusCode, header};
+use axum::response::sse::{Event, Sse};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::{Json, Router};
+use futures_util::stream;
+use tokio::time::MissedTickBehavior;
+
+use super::blocking::BUSY;
+use crate::control::overview::traffic::{self, Ages, Sample, Since, Traffic};
+use crate::control::overview::{MoveView, NodeView, ShardView, SlotsView, timeline};
+use crate::control::{Shared, lock};
+use crate::credentials::Caller;
+
+/// Most event streams at a time: each has half a second's work done for it, and a connection.
+pub(crate) const WATCHERS_MAX: usize = 64;
+/// Most readings of benchmarks, or of the sizes of keys, at a time.
+pub(crate) const READERS_MAX: usize = 4;
+/// Between two events.
+const PACE: Duration = Duration::from_millis(500);
+
+type App = State<Arc<Shared>>;
+
+/// All of them.
+pub(crate) fn routes() -> Router<Arc<Shared>> {
+    Router::new()
+        .route("/api/v1/overview", get(overview))
+        .route("/api/v1/nodes", get(nodes))
+        .route("/api/v1/shards", get(shards))
+        .route("/api/v1/slots", get(slots))
+        .route("/api/v1/moves", get(moves))
+        .route("/api/v1/events", get(events))
+        .route("/api/v1/traffic", get(traffic_of_all))
+        .route(traffic::SAMPLES_PATH, get(samples))
+        .route("/api/v1/timeline", get(timeline_of_all))
+        .route(timeline::NOTES_PATH, get(notes))
+        .route("/api/v1/benchmarks", get(benchmarks))
+}
+
+async fn overview(State(shared): App, caller: Caller) -> Response {
+    let kind = [(header::CONTENT_TYPE, "application/json")];
+    (kind, shared.look().await.json(caller).to_owned()).into_response()
+}
+
+async fn nodes(State(shared): App) -> Json<Vec<NodeView>> {
+    Json(shared.look().await.overview.nodes.clone())
+}
+
+async fn shards(State(shared): App) -> Json<Vec<ShardView>> {
+    Json(shared.look().await.overview.shards.clone())
+}
+
+async fn slots(State(shared): App) -> Json<Vec<SlotsView>> {
+    Json(shared.look().await.overview.slots.clone())
+}
+
+async fn moves(State(shared): App) -> Json<Vec<MoveView>> {
+    Json(shared.look().await.overview.moves.clone())
+}
+
+async fn traffic_of_all(State(shared): App, Query(since): Query<Since>) -> Json<Traffic> {
+    Json(shared.traffic(since).await)
+}
+
+async fn samples(State(shared): App, Query(wanted): Query<Ages>) -> Json<Vec<Sample>> {
+    Json(shared.samples(wanted))
+}
+
+async fn timeline_of_all(State(shared): App) -> Json<Vec<timeline::Event>> {
+    Json(shared.merged_timeline().await)
+}
+
+async fn notes(State(shared): App) -> Json<timeline::Notes> {
+    Json(lock(&shared.timeline).clone())
+}
+
+async fn benchmarks(State(shared): App) -> Response {
+    let dir = super::benchmarks::directory(&shared.dir);
+    // Files, and this thread answers health checks.
+    let results = shared.readers.run(move || super::benchmarks::results(&dir));
+    match results.await {
+        Some(results) => Json(results).into_response(),
+        None => (StatusCode::SERVICE_UNAVAILABLE, BUSY).into_response(),
+    }
+}
+
+/// The overview again and again, until whoever watches goes.
+async fn events(State(shared): App, caller: Caller) -> Response {
+    let Ok(place) = shared.watchers.clone().try_acquire_owned() else {
+        let reason = "too many watch this node: try another\n";
+        return (StatusCode::SERVICE_UNAVAILABLE, reason).into_response();
+    };
+    let mut pace = tokio::time::interval(PACE);
+    pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let events = stream::unfold(
+        (shared, pace, place),
+        move |(shared, mut pace, place)| async move {
+            pace.tick().await;
+            let look = shared.look().await;
+            let event = Event::default().event("overview").data(look.json(caller));
+            Some((Ok::<_, Infallible>(event), (shared, pace, place)))
+        },
+    );
+    Sse::new(events).into_response()
+}

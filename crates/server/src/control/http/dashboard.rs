@@ -1,0 +1,79 @@
+//! The dashboard: files that are part of the program.
+//!
+//! They are built from `dashboard/` and kept in its `dist`, so that building the program needs nothing but a
+//! Rust compiler; CI builds them again and compares. The page talks to the node that it comes from and to
+//! nobody else, and the browser is told so: whatever got into the page could send nothing anywhere.
+//!
+//! The sources are React and TypeScript. `npm run dev` shows a cluster that `kvorum up` has started. The
+//! server's tests make the samples in `docs/api`, and the dashboard's tests read them.
+//! `crates/kvorum/tests/it/operations/dashboard.rs` looks at every page with a real browser.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use kvorum_base::crc::crc32c;
+
+use crate::control::Shared;
+
+/// What the page may do: run and load what this server has, and ask it.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
+                      connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+
+/// A file: where it is found, its type, and what it holds.
+struct Embedded {
+    path: &'static str,
+    kind: &'static str,
+    bytes: &'static [u8],
+}
+
+macro_rules! embedded {
+    ($($path:literal = $file:literal, $kind:literal;)*) => {
+        &[$(Embedded {
+            path: $path,
+            kind: $kind,
+            bytes: include_bytes!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../dashboard/dist/", $file)),
+        },)*]
+    };
+}
+
+static FILES: &[Embedded] = embedded! {
+    "/" = "index.html", "text/html; charset=utf-8";
+    "/dashboard.js" = "dashboard.js", "text/javascript; charset=utf-8";
+    "/charts.js" = "charts.js", "text/javascript; charset=utf-8";
+    "/dashboard.css" = "dashboard.css", "text/css; charset=utf-8";
+    "/icon.svg" = "icon.svg", "image/svg+xml";
+    "/licences.md" = "licences.md", "text/plain; charset=utf-8";
+};
+
+/// All of them.
+pub(crate) fn routes() -> Router<Arc<Shared>> {
+    FILES.iter().fold(Router::new(), |routes, file| {
+        let answer = move |headers: HeaderMap| async move { file.answer(&headers) };
+        routes.route(file.path, get(answer))
+    })
+}
+
+impl Embedded {
+    /// The file, unless the browser has it: it asks every time, since another version may run here by now.
+    fn answer(&self, headers: &HeaderMap) -> Response {
+        let tag = format!("\"{:08x}\"", crc32c(self.bytes));
+        let known = headers.get(header::IF_NONE_MATCH);
+        let is_known = known.is_some_and(|known| known.as_bytes() == tag.as_bytes());
+        let about = [
+            (header::CONTENT_TYPE, self.kind),
+            (header::CACHE_CONTROL, "no-cache"),
+            (header::ETAG, &tag),
+            (header::CONTENT_SECURITY_POLICY, POLICY),
+            (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+            (header::REFERRER_POLICY, "no-referrer"),
+        ]
+        .map(|(name, value)| (name, value.to_owned()));
+        match is_known {
+            true => (StatusCode::NOT_MODIFIED, about).into_response(),
+            false => (about, self.bytes).into_response(),
+        }
+    }
+}

@@ -1,0 +1,513 @@
+//! The HTTP interface, and the signals that end a process.
+
+pub mod api;
+pub mod auth;
+pub mod benchmarks;
+pub(super) mod blocking;
+pub mod dashboard;
+pub mod jobs;
+#[cfg(test)]
+mod samples;
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Bytes;
+use axum::extract::{ConnectInfo, FromRequest, FromRequestParts, Query, Request, State};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, StatusCode, Uri, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::cluster::{ConfigPicture, ConfigQuery, Failure, Given, Picture};
+use super::status::{Member, ProcessStatus};
+use super::{Asked, Phase, Shared, data, health};
+use crate::config::Advertised;
+use crate::control::cluster::recover::{self, RecoverManager};
+use crate::control::cluster::secret;
+use crate::control::membership::announce::{self, Announcement};
+use crate::control::membership::init::{Commit, Prepare};
+use crate::control::membership::join::Join;
+use crate::control::status::vitals;
+use crate::credentials::{CHALLENGE, Caller, login_page};
+use crate::identity::{Plan, split_address};
+use crate::logs::Logs;
+use crate::metrics::{self, Kind, Page};
+use crate::signals::Signals;
+use crate::sockets::accept::Bound;
+use crate::web;
+use auth::{PROOF_HEADER, authorise};
+use jobs::ReadJobs;
+
+/// A lane that has published nothing for so long is stuck.
+const LANE_SILENCE_MAX: Duration = Duration::from_secs(5);
+/// How long handing over and flushing may take before the process ends anyway.
+const STOP_PATIENCE: Duration = Duration::from_secs(20);
+/// What proxies add to what they pass on, if they say at all that they do.
+const ADDED_BY_PROXIES: [&str; 4] = ["forwarded", "via", "x-forwarded-for", "x-real-ip"];
+
+type App = State<Arc<Shared>>;
+
+/// Starts the control thread.
+///
+/// # Errors
+/// If the thread or its runtime cannot be started.
+pub fn start(
+    shared: Arc<Shared>,
+    bound: Bound,
+    logs: Logs,
+    jobs: Arc<ReadJobs>,
+) -> std::io::Result<()> {
+    vitals::start(shared.clone())?;
+    let signals = watch_signals(shared.clone(), logs.clone());
+    let needs_login = shared.settings.http_login;
+    let pages = web::guarded(router(shared).merge(jobs::pages(jobs)), needs_login);
+    web::start(bound, pages, logs, signals)
+}
+
+fn router(shared: Arc<Shared>) -> Router {
+    Router::new()
+        .route("/healthz", get(healthz))
+        .route("/readyz", get(readyz))
+        .route("/login", get(login_page))
+        .route("/metrics", get(metrics))
+        .route("/api/v1/status", get(status))
+        .route("/api/v1/cluster", get(cluster))
+        .route("/api/v1/config", get(config))
+        .route("/api/v1/admin/cluster", post(cluster_order))
+        .route("/api/v1/admin/issuer", post(issuer))
+        .route("/api/v1/admin/join", post(join))
+        .route(recover::PATH, post(recover_manager))
+        .route(announce::PATH, post(announce))
+        .route(secret::PATH, post(change_secret))
+        .route("/api/v1/init", get(init_state))
+        .route("/api/v1/admin/init/prepare", post(prepare))
+        .route("/api/v1/admin/init/secret", post(secret))
+        .route("/api/v1/admin/init/commit", post(commit))
+        .merge(api::routes())
+        .merge(data::routes())
+        .merge(dashboard::routes())
+        .with_state(shared)
+}
+
+/// Whether the process does its work, whatever that is at present.
+async fn healthz(State(shared): App) -> Response {
+    match shared.published() {
+        Some((when, _)) if when.elapsed() > LANE_SILENCE_MAX => {
+            let silence = when.elapsed().as_secs();
+            text(
+                StatusCode::SERVICE_UNAVAILABLE,
+                format!("the node's event loop has not responded for {silence} s\n"),
+            )
+        }
+        _ => text(StatusCode::OK, "ok\n".to_owned()),
+    }
+}
+
+/// Whether this node works and has no replica of a shard. One that stands at the addresses of another member
+/// is no spare: that member is gone, and its shards may lack a replica.
+fn is_spare(shared: &Shared) -> bool {
+    let (Some((_, status)), Some(cluster)) = (shared.published(), shared.cluster()) else {
+        return false;
+    };
+    let peer = &shared.settings.advertised.peer;
+    let here = cluster
+        .nodes()
+        .iter()
+        .filter(|(_, node)| node.addresses.peer.to_string() == *peer);
+    let works = status.lost.is_none() && !status.stopping;
+    works && status.groups.is_empty() && here.map(|(id, _)| id.get()).eq([status.node])
+}
+
+/// Whether clients get answers here. With `?allow=spare` a spare node passes too: a rolling update waits for
+/// each node, and would wait for that one for ever.
+async fn readyz(State(shared): App, uri: Uri) -> Response {
+    shared.status_now().await;
+    if uri.query() == Some("allow=spare") && is_spare(&shared) {
+        return text(StatusCode::OK, "spare\n".to_owned());
+    }
+    match readiness(&shared) {
+        Ok(()) => text(StatusCode::OK, "ready\n".to_owned()),
+        Err(reason) => text(StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
+    }
+}
+
+fn readiness(shared: &Shared) -> Result<(), String> {
+    shared.check_member()?;
+    match (shared.phase(), shared.published()) {
+        (Phase::Uninitialised, _) => {
+            Err("this node is new: create a cluster with `kvorum ctl init`".to_owned())
+        }
+        (Phase::Prepared(_), _) => {
+            Err("this node is half initialised: run the same `kvorum ctl init` again".to_owned())
+        }
+        (Phase::Started(_), None) => Err("loading".to_owned()),
+        (Phase::Started(_), Some((when, _))) if when.elapsed() > LANE_SILENCE_MAX => {
+            Err("the node's event loop does not respond".to_owned())
+        }
+        (Phase::Started(_), Some((_, status))) => status.ready(),
+    }
+}
+
+async fn metrics(State(shared): App) -> Response {
+    let look = shared.look().await;
+    shared.status_now().await;
+    let mut page = Page::default();
+    page.family(
+        "kvorum_ready",
+        "1 if clients get answers here.",
+        Kind::Gauge,
+    );
+    page.sample("kvorum_ready", &[], u8::from(readiness(&shared).is_ok()));
+    health::write_metrics(&look.overview.faults, &mut page);
+    shared.metrics.write(&mut page);
+    if let Some((_, status)) = shared.published() {
+        status.write_metrics(&mut page);
+    }
+    metrics::process::write(&mut page);
+    page.into_response()
+}
+
+async fn status(State(shared): App, caller: Caller) -> Response {
+    let mut process = process_status(&shared).await;
+    let mut challenge = None;
+    if caller == Caller::Anonymous {
+        for range in process
+            .status
+            .iter_mut()
+            .flat_map(|status| &mut status.ranges)
+        {
+            range.redact();
+            challenge = Some(CHALLENGE);
+        }
+    }
+    (challenge, axum::Json(process)).into_response()
+}
+
+/// What this process says of itself.
+pub(super) async fn process_status(shared: &Shared) -> ProcessStatus {
+    let published = shared
+        .status_now()
+        .await
+        .map(|(_, status)| (*status).clone());
+    let (state, plan) = match shared.phase() {
+        Phase::Uninitialised => ("uninitialised", None),
+        Phase::Prepared(manifest) => ("prepared", Some(manifest.plan)),
+        Phase::Started(manifest) if published.is_none() => ("starting", Some(manifest.plan)),
+        Phase::Started(manifest) => ("started", Some(manifest.plan)),
+    };
+    let readiness = readiness(shared);
+    ProcessStatus {
+        state: state.to_owned(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        pid: std::process::id(),
+        cluster: plan.as_ref().map(Plan::cluster_name),
+        members: members(shared.cluster().as_ref(), plan),
+        addresses: shared.settings.advertised.clone(),
+        redis: shared.redis.get().cloned(),
+        ready: readiness.is_ok(),
+        reason: readiness.err(),
+        removed: shared.check_member().is_err(),
+        status: published,
+    }
+}
+
+/// The nodes of the cluster: those that the shard manager has, or, before anything is heard of it, those that
+/// there were when this node came.
+pub(crate) fn members(
+    state: Option<&Arc<kvorum_cluster::State>>,
+    plan: Option<Plan>,
+) -> Vec<Member> {
+    if let Some(state) = state {
+        let nodes = state.nodes().iter();
+        let members = nodes.map(|(id, node)| Member {
+            node: id.get(),
+            addresses: Advertised::from_cluster(&node.addresses),
+        });
+        return members.collect();
+    }
+    let planned = plan.map(|plan| plan.members).unwrap_or_default();
+    let members = planned.into_iter().map(|member| Member {
+        node: member.node,
+        addresses: member.addresses,
+    });
+    members.collect()
+}
+
+/// The cluster as the shard manager knows it.
+async fn cluster(State(shared): App) -> Response {
+    match current_state(&shared).await {
+        Ok(state) => axum::Json(Picture::from(&*state)).into_response(),
+        Err(reason) => text(StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
+    }
+}
+
+/// A config by its number, the newest without one.
+async fn config(State(shared): App, Query(wanted): Query<ConfigQuery>) -> Response {
+    let state = match current_state(&shared).await {
+        Ok(state) => state,
+        Err(reason) => return text(StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
+    };
+    match ConfigPicture::of(&state, wanted.number) {
+        Ok(config) => axum::Json(config).into_response(),
+        Err(reason) => text(StatusCode::NOT_FOUND, format!("{reason}\n")),
+    }
+}
+
+/// The shard manager's state. A removed node has only an outdated one.
+async fn current_state(shared: &Shared) -> Result<Arc<kvorum_cluster::State>, String> {
+    shared.check_member()?;
+    shared.status_from_now().await;
+    let unheard = || "this node has not heard from the shard manager yet".to_owned();
+    shared.cluster().ok_or_else(unheard)
+}
+
+async fn cluster_order(State(shared): App, Admitted { what, .. }: Admitted<Given>) -> Response {
+    shared.status_now().await;
+    answer(shared.carry_out(&what).await)
+}
+
+async fn issuer(State(shared): App, _: Admitted<Nothing>) -> Response {
+    shared.status_now().await;
+    answer(shared.open_issuer().await)
+}
+
+async fn join(State(shared): App, Admitted { from, what }: Admitted<Join>) -> Response {
+    answer(shared.take_in(from, &what).await)
+}
+
+async fn recover_manager(
+    State(shared): App,
+    Admitted { what, .. }: Admitted<RecoverManager>,
+) -> Response {
+    answer(shared.recover_manager(&what).await)
+}
+
+async fn announce(State(shared): App, Admitted { what, .. }: Admitted<Announcement>) -> Response {
+    answer(shared.note_announced(&what).await)
+}
+
+async fn change_secret(
+    State(shared): App,
+    Admitted { what, .. }: Admitted<secret::Order>,
+) -> Response {
+    answer(shared.change_secret(&what).await)
+}
+
+async fn init_state(State(shared): App) -> Response {
+    axum::Json(shared.init_state()).into_response()
+}
+
+async fn prepare(State(shared): App, Admitted { what, .. }: Admitted<Prepare>) -> Response {
+    answer(shared.prepare(what).map(|()| Done {}))
+}
+
+async fn commit(State(shared): App, Admitted { what, .. }: Admitted<Commit>) -> Response {
+    answer(shared.commit(&what).map(|()| Done {}))
+}
+
+async fn secret(
+    State(shared): App,
+    _: ThisMachine,
+    Admitted { what, .. }: Admitted<Commit>,
+) -> Response {
+    answer(shared.drawn_secret(&what))
+}
+
+/// The answer to an order that was carried out.
+#[derive(Serialize)]
+struct Done {}
+
+/// An order that needs no more said.
+#[derive(Deserialize)]
+struct Nothing {}
+
+fn answer<A: Serialize>(outcome: Result<A, impl Into<Failure>>) -> Response {
+    match outcome.map_err(Into::into) {
+        Ok(answer) => axum::Json(answer).into_response(),
+        Err(Failure::Refused(reason)) => text(StatusCode::CONFLICT, format!("{reason}\n")),
+        Err(Failure::Unanswered(reason)) => {
+            text(StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n"))
+        }
+    }
+}
+
+/// An order that may be given: who gives it has shown that he may.
+struct Admitted<T> {
+    from: IpAddr,
+    what: T,
+}
+
+impl<T: DeserializeOwned> FromRequest<Arc<Shared>> for Admitted<T> {
+    type Rejection = Response;
+
+    async fn from_request(request: Request, shared: &Arc<Shared>) -> Result<Self, Response> {
+        let (mut parts, body) = request.into_parts();
+        let ConnectInfo(from) = ConnectInfo::<SocketAddr>::from_request_parts(&mut parts, shared)
+            .await
+            .map_err(IntoResponse::into_response)?;
+        let (uri, headers) = (parts.uri.clone(), parts.headers.clone());
+        let body = Bytes::from_request(Request::from_parts(parts, body), shared)
+            .await
+            .map_err(IntoResponse::into_response)?;
+        let what = admit(shared, from.ip(), &uri, &headers, &body)
+            .map_err(|(status, reason)| text(status, reason))?;
+        Ok(Self {
+            from: from.ip(),
+            what,
+        })
+    }
+}
+
+/// A request that comes from this machine.
+struct ThisMachine;
+
+impl FromRequestParts<Arc<Shared>> for ThisMachine {
+    type Rejection = Response;
+
+    async fn from_request_parts(parts: &mut Parts, shared: &Arc<Shared>) -> Result<Self, Response> {
+        let ConnectInfo(from) = ConnectInfo::<SocketAddr>::from_request_parts(parts, shared)
+            .await
+            .map_err(IntoResponse::into_response)?;
+        if !from.ip().to_canonical().is_loopback() {
+            return Err(text(
+                StatusCode::FORBIDDEN,
+                "the secret never leaves this machine\n".to_owned(),
+            ));
+        }
+        Ok(Self)
+    }
+}
+
+/// The order that a request is, if it may be given.
+fn admit<T: DeserializeOwned>(
+    shared: &Shared,
+    from: IpAddr,
+    uri: &Uri,
+    headers: &HeaderMap,
+    body: &[u8],
+) -> Result<T, (StatusCode, String)> {
+    // A page in an operator's browser can make it send a form to this machine, but not this type.
+    let json = headers
+        .get(header::CONTENT_TYPE)
+        .is_some_and(|kind| kind == "application/json");
+    if !json {
+        let reason = "send application/json\n".to_owned();
+        return Err((StatusCode::UNSUPPORTED_MEDIA_TYPE, reason));
+    }
+    let secrets = shared.secrets();
+    let proof = headers
+        .get(PROOF_HEADER)
+        .and_then(|value| value.to_str().ok());
+    let is_direct = is_direct(uri, headers);
+    if let Err(reason) = authorise(from, is_direct, secrets.as_deref(), proof, uri.path(), body) {
+        return Err((StatusCode::FORBIDDEN, format!("{reason}\n")));
+    }
+    serde_json::from_slice(body).map_err(|error| {
+        let reason = format!("the request is not understood: {error}\n");
+        (StatusCode::BAD_REQUEST, reason)
+    })
+}
+
+/// Whether a request was sent to an address, not to a name, by no web page and through no proxy. A page whose
+/// name leads to this machine, for as long as its owner likes, would be allowed to send whatever it wants
+/// here; and a proxy on this machine makes everybody come from it.
+pub(super) fn is_direct(uri: &Uri, headers: &HeaderMap) -> bool {
+    let named = headers.get(header::HOST).map(|host| host.to_str());
+    let host = match (named, uri.host()) {
+        (Some(Ok(host)), _) | (None, Some(host)) => host,
+        _ => return false,
+    };
+    let name = split_address(host).map_or(host, |(name, _)| name);
+    let is_number = name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
+    let is_proxied = ADDED_BY_PROXIES
+        .iter()
+        .any(|name| headers.contains_key(*name));
+    (is_number || name == "localhost") && !headers.contains_key(header::ORIGIN) && !is_proxied
+}
+
+fn text(status: StatusCode, body: String) -> Response {
+    (status, body).into_response()
+}
+
+/// Ends the process in good order at the first SIGTERM or SIGINT (or the end of standard input, where that
+/// was asked for), at once at the second.
+async fn watch_signals(shared: Arc<Shared>, logs: Logs) {
+    let Some(mut signals) = Signals::listen(shared.settings.stop_with_stdin) else {
+        return;
+    };
+    loop {
+        let again_means_now = signals.next().await;
+        match shared.ask_to_stop() {
+            Asked::Passed => {
+                tracing::info!("stopping: handing over this node's primaries");
+                let logs = logs.clone();
+                tokio::spawn(async move {
+                    tokio::time::sleep(STOP_PATIENCE).await;
+                    tracing::error!("handing over the primaries took too long: stopping now");
+                    logs.flush();
+                    std::process::exit(1);
+                });
+            }
+            Asked::NothingRuns => {
+                logs.flush();
+                std::process::exit(0);
+            }
+            Asked::Again if again_means_now => {
+                logs.flush();
+                std::process::exit(1);
+            }
+            Asked::Again => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn is_direct_with(host: &str, more: Option<(&'static str, &str)>) -> bool {
+        let mut headers = HeaderMap::new();
+        headers.insert(header::HOST, host.parse().expect("a value"));
+        if let Some((name, value)) = more {
+            headers.insert(name, value.parse().expect("a value"));
+        }
+        is_direct(&Uri::from_static("/api/v1/admin/join"), &headers)
+    }
+
+    #[test]
+    fn a_page_that_goes_by_a_name_of_its_own_gives_no_orders() {
+        for host in [
+            "127.0.0.1:8001",
+            "127.0.0.1",
+            "[::1]:8001",
+            "localhost:8001",
+        ] {
+            assert!(is_direct_with(host, None), "{host}");
+            let origin = Some(("origin", "http://127.0.0.1:8001"));
+            assert!(!is_direct_with(host, origin), "{host}");
+        }
+        for host in [
+            "evil.example:8001",
+            "evil.example",
+            "127.0.0.1.evil.example:80",
+            "",
+        ] {
+            assert!(!is_direct_with(host, None), "{host}");
+        }
+    }
+
+    #[test]
+    fn what_a_proxy_passes_on_comes_from_anywhere() {
+        for name in ADDED_BY_PROXIES {
+            assert!(
+                !is_direct_with("127.0.0.1:8001", Some((name, "10.0.0.9"))),
+                "{name}"
+            );
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! What keeps a copy of a data directory away from a cluster that runs from the original.
+//!
+//! Two processes with one id could vote twice in a term, and an older copy lacks entries that the node has
+//! acknowledged. So a node asks over HTTP before it speaks to any peer. It starts at a new address only as
+//! the one node that has moved: the original is silent, the cluster answers, and no node knows a later state.
+//! To move all nodes, the operator gives each directory the [new addresses](crate::addresses).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use kvorum_cluster::State;
+
+use super::remembered::recall;
+use super::standing::process_at;
+use crate::addresses::Moved;
+use crate::config::Advertised;
+use crate::control::status::ProcessStatus;
+use crate::control::{Shared, lock};
+use crate::identity::Manifest;
+
+/// How long a node at a new address waits for another node to answer: all may be starting.
+const CLUSTER_PATIENCE: Duration = Duration::from_secs(10);
+const LOOK: Duration = Duration::from_secs(1);
+
+const READDRESS: &str =
+    "To move all nodes, or to run a copy as a cluster of its own, use `kvorum ctl readdress`";
+
+pub(super) fn already_runs(manifest: &Manifest, other: &ProcessStatus) -> String {
+    format!(
+        "node {} already runs at {} (pid {}): one of the two directories is a copy. Run only the \
+         original. To add a node, start it with an empty directory and --join. {READDRESS}",
+        manifest.node, other.addresses.client, other.pid
+    )
+}
+
+impl Shared {
+    /// Checks that this process may be the node, which its directory takes to be among `nodes`. If it has
+    /// moved, gives what the other nodes say.
+    pub(crate) fn check_place(
+        &self,
+        manifest: &Manifest,
+        nodes: &BTreeMap<u64, Advertised>,
+    ) -> Result<Vec<ProcessStatus>, String> {
+        let (own, known) = (&self.settings.advertised, &nodes[&manifest.node]);
+        if own.all() != known.all() && self.is_unrecorded(manifest.node) {
+            return Err(format!(
+                "`kvorum ctl readdress` has put node {} at {}, but its settings say {}. Correct --listen \
+                 or --advertise, or run that command again on all directories",
+                manifest.node,
+                known.all().join("/"),
+                own.all().join("/")
+            ));
+        }
+        let refuse_twin = || match process_at(&known.http, manifest) {
+            // An address may lead to this process, which has no status yet.
+            Some(other)
+                if other.node() == Some(manifest.node)
+                    && (other.addresses != *own || other.status.is_some()) =>
+            {
+                Err(already_runs(manifest, &other))
+            }
+            _ => Ok(()),
+        };
+        if manifest.log_begun || own.http != known.http {
+            refuse_twin()?;
+        }
+        if own.peer == known.peer || nodes.len() == 1 {
+            return Ok(Vec::new());
+        }
+        let (begin, others) = (
+            Instant::now(),
+            nodes.iter().filter(|(node, _)| **node != manifest.node),
+        );
+        let ask = || {
+            others
+                .clone()
+                .filter_map(|(_, other)| process_at(&other.http, manifest))
+        };
+        while ask().next().is_none() {
+            if begin.elapsed() > CLUSTER_PATIENCE {
+                return Err(format!(
+                    "node {} was at {}, and no other node of its cluster answers. To move this one node, \
+                     start the others first. {READDRESS}",
+                    manifest.node, known.client
+                ));
+            }
+            std::thread::sleep(LOOK);
+        }
+        if begin.elapsed() > LOOK {
+            // The original may be starting along with the others.
+            std::thread::sleep(2 * LOOK);
+        }
+        refuse_twin().map(|()| ask().collect())
+    }
+
+    pub(crate) fn load_moved(&self) -> Result<(), String> {
+        *lock(&self.moved) = Moved::load(&self.dir)?;
+        Ok(())
+    }
+
+    /// Whether the shard manager has yet to record the addresses that the operator gave a node.
+    pub(super) fn is_unrecorded(&self, node: u64) -> bool {
+        lock(&self.moved).0.contains_key(&node)
+    }
+
+    /// A state with those addresses, so that tools and this node never turn to the old ones.
+    pub(crate) fn with_moved(&self, state: &Arc<State>) -> Arc<State> {
+        let moved = lock(&self.moved);
+        match moved.0.is_empty() {
+            true => Arc::clone(state),
+            false => Arc::new(state.with_addresses(moved.addresses())),
+        }
+    }
+
+    /// Forgets those that the remembered state has.
+    pub(super) fn forget_recorded(&self, manifest: &Manifest) -> Result<(), String> {
+        let moved = lock(&self.moved).clone();
+        if !moved.0.is_empty()
+            && let Some(left) =
+                recall(&self.dir, manifest.cluster()).map(|state| moved.left_by(&state))
+            && left != moved
+        {
+            left.store(&self.dir)?;
+            *lock(&self.moved) = left;
+        }
+        Ok(())
+    }
+}
+
+/// Refuses a directory that lacks a start of its node, or entries that a primary knows the node to have.
+pub(crate) fn check_not_stale(
+    own: &kvorum_node::Status,
+    others: &[ProcessStatus],
+) -> Result<(), String> {
+    let others = || others.iter().flat_map(|other| &other.status);
+    let lacks_start = others()
+        .flat_map(|other| &other.peers)
+        .any(|peer| peer.node == own.node.get() && peer.incarnation >= own.incarnation);
+    let groups = others().flat_map(|other| other.groups.iter().chain(&other.manager));
+    let lacks_entries = groups.flat_map(|group| &group.followers).any(|follower| {
+        let mut replicas = own.groups.iter().chain(&own.manager);
+        replicas.any(|replica| {
+            replica.replica.get() == follower.replica && replica.last < follower.matched
+        })
+    });
+    match own.lost.is_none() && (lacks_start || lacks_entries) {
+        false => Ok(()),
+        true => Err(format!(
+            "this directory is an old copy: node {} has run on since it was made. Start the node from its \
+             current directory, or replace it. {READDRESS}",
+            own.node
+        )),
+    }
+}

@@ -1,0 +1,313 @@
+//! A new node joins a running cluster: `kvorum node --join ADDR,...`.
+//!
+//! ```text
+//! new node: draws a number for its directory, keeps it in a file
+//!   ── join ──► any node ── RegisterNode ──► shard manager: an id, the same for the same directory
+//!   ◄── id, plan ──
+//! new node: writes its manifest, and takes part
+//! ```
+//!
+//! The number is durable before anybody hears of it. So a node that dies on the way asks again under the
+//! same number and gets the same id; and an empty directory is always another node, whatever flags it is
+//! started with. Once there is a manifest, `--join` only checks that the directory is of the cluster named.
+//!
+//! All nodes may have the same flags, as the pods of a StatefulSet do. The first ones then ask each other in
+//! vain, until `kvorum ctl init` makes a cluster of them.
+
+use std::io;
+use std::net::{IpAddr, ToSocketAddrs};
+use std::path::Path;
+use std::sync::mpsc::channel;
+use std::time::{Duration, Instant};
+
+use kvorum_base::NodeId;
+use kvorum_cluster::{Command, Reply};
+use kvorum_secret::random_id;
+use serde::{Deserialize, Serialize};
+
+use super::announce::capacity;
+use super::init::{Commit, InitState, Prepare};
+use crate::config::{Advertised, Settings};
+use crate::control::cluster::{Failure, unexpected};
+use crate::control::discovery::ports;
+use crate::control::{Phase, Shared, client};
+use crate::disk::replace_file;
+use crate::identity::{Manifest, Plan, PlannedNode};
+
+/// Name of the file with the directory's number, until there is a manifest.
+pub(crate) const NUMBER_FILE: &str = "JOINING";
+/// Between two tries.
+const RETRY: Duration = Duration::from_secs(1);
+/// How long a restart waits to hear of which cluster the nodes of `--join` are. All of them may be down.
+const CHECK_PATIENCE: Duration = Duration::from_secs(3);
+
+/// A new node asks to be taken in.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Join {
+    /// The number of its directory.
+    pub directory: u64,
+    /// Where it is reached.
+    pub addresses: Advertised,
+    /// The most bytes of data that it takes; 0 for no limit.
+    pub memory: u64,
+    /// Whether it has no secret of its own.
+    pub needs_secret: bool,
+    /// The highest level that its program can apply.
+    #[serde(default = "crate::identity::level_first")]
+    pub level_max: u32,
+}
+
+/// It is taken in.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Joined {
+    /// Its id.
+    pub node: u64,
+    /// The cluster as it was made, with the nodes that it has now.
+    pub plan: Plan,
+    /// The cluster's secret, for a node of the same machine that has none.
+    pub secret: Option<String>,
+}
+
+impl Shared {
+    /// Takes a new node in.
+    ///
+    /// # Errors
+    /// With the reason why not, or why that is not known.
+    pub async fn take_in(&self, from: IpAddr, join: &Join) -> Result<Joined, Failure> {
+        let Phase::Started(manifest) = self.phase() else {
+            let reason = "this node belongs to no cluster yet".to_owned();
+            return Err(reason.into());
+        };
+        if join.needs_secret && !from.to_canonical().is_loopback() {
+            let reason =
+                "the secret never leaves this machine: start the new node with --secret-file";
+            return Err(reason.to_owned().into());
+        }
+        let is_too_old = self.published().is_some_and(|(_, status)| {
+            let mut groups = status.groups.iter().chain(&status.manager);
+            groups.any(|group| group.level > join.level_max)
+        });
+        if is_too_old {
+            let reason =
+                "the new node cannot read this cluster's data: start it with the cluster's version";
+            return Err(reason.to_owned().into());
+        }
+        let command = Command::RegisterNode {
+            cluster: manifest.cluster(),
+            directory: join.directory,
+            addresses: join.addresses.to_cluster()?,
+            capacity: capacity(join.memory),
+        };
+        let node = match self.manage(command).await? {
+            Reply::Node(node) => node,
+            Reply::Refused(refusal) => return Err(format!("refused: {refusal}").into()),
+            other => return Err(unexpected(&other)),
+        };
+        let mut plan = manifest.plan.clone();
+        if let Some(state) = self.cluster() {
+            for (id, known) in state.nodes() {
+                let addresses = Advertised::from_cluster(&known.addresses);
+                add(&mut plan, *id, known.directory, addresses);
+            }
+        }
+        add(&mut plan, node, join.directory, join.addresses.clone());
+        Ok(Joined {
+            node: node.get(),
+            plan,
+            secret: self
+                .secrets()
+                .filter(|_| join.needs_secret)
+                .map(|secrets| secrets.current.to_hex()),
+        })
+    }
+
+    /// Asks nodes of a cluster to be taken in, until one does, and takes part. Stops asking when `kvorum ctl
+    /// init` makes this node part of a new cluster.
+    ///
+    /// # Errors
+    /// If the directory cannot be written, or what was said cannot be believed.
+    pub fn join(&self, nodes: &[String]) -> Result<(), String> {
+        let directory = directory_number(&self.dir)
+            .map_err(|error| format!("cannot write to {}: {error}", self.dir.display()))?;
+        let join = Join {
+            directory,
+            addresses: self.settings.advertised.clone(),
+            memory: self.settings.max_memory.unwrap_or(0),
+            needs_secret: self.settings.secret.is_none(),
+            level_max: kvorum_node::LEVEL_MAX.into(),
+        };
+        let mut said = String::new();
+        let joined = loop {
+            match client::ask_any(&each_address(nodes), |node| self.ask_to_join(node, &join)) {
+                Ok(Some(joined)) => break joined,
+                Ok(None) => {
+                    self.forget_number();
+                    return Ok(());
+                }
+                Err(errors) if errors != said => {
+                    tracing::warn!("cannot join yet, retrying: {errors}");
+                    said = errors;
+                }
+                Err(_) => {}
+            }
+            std::thread::sleep(RETRY);
+        };
+        let cluster = joined.plan.cluster;
+        self.prepare(Prepare {
+            node: joined.node,
+            plan: joined.plan,
+            secret: joined.secret,
+        })?;
+        self.finish_joining(cluster)
+    }
+
+    /// Asks one node; `None` if this node has become a founder of a cluster.
+    ///
+    /// A founder that joined as well would be in its cluster twice. The order prevents that:
+    /// 1. The other node says that it has started.
+    /// 2. No node starts before all founders are prepared.
+    /// 3. So a node that is still new after that answer is no founder.
+    fn ask_to_join(&self, node: &str, join: &Join) -> Result<Option<Joined>, client::Error> {
+        let cluster = cluster_of(node);
+        if !matches!(self.phase(), Phase::Uninitialised) {
+            return Ok(None);
+        }
+        cluster?;
+        let secret = self.settings.secret.as_ref();
+        client::post(
+            &ports::find_node(node)?.0,
+            "/api/v1/admin/join",
+            join,
+            secret,
+        )
+        .map(Some)
+    }
+
+    /// Whether this manifest was written by a join that was interrupted before its last step.
+    #[must_use]
+    pub fn was_taken_in(&self, manifest: &Manifest) -> bool {
+        let number = drawn_number(&self.dir).ok().flatten();
+        let member = manifest.plan.member(manifest.node);
+        member.is_some_and(|member| Some(member.directory) == number)
+    }
+
+    /// Takes part in the cluster that has taken this node in.
+    ///
+    /// # Errors
+    /// If the directory cannot be written.
+    pub fn finish_joining(&self, cluster: u64) -> Result<(), String> {
+        self.commit(&Commit { cluster })?;
+        self.forget_number();
+        Ok(())
+    }
+
+    /// The manifest has the directory's number from here on.
+    fn forget_number(&self) {
+        let _ = std::fs::remove_file(self.dir.join(NUMBER_FILE));
+    }
+}
+
+/// Refuses a directory if the nodes of `--join` that answer are all of other clusters: the node would serve
+/// its old data and join nothing.
+pub(crate) fn check_cluster(settings: &Settings, manifest: &Manifest) -> Result<(), String> {
+    let (answer, answers) = channel();
+    for node in settings.join.iter().cloned() {
+        let answer = answer.clone();
+        let ask = move || cluster_of(&node).map(|cluster| answer.send((node, cluster)));
+        std::thread::Builder::new()
+            .spawn(ask)
+            .map_err(|error| format!("cannot start a thread: {error}"))?;
+    }
+    drop(answer);
+    let (own, begin) = (manifest.plan.cluster_name(), Instant::now());
+    let mut verdict = Ok(());
+    while let Ok((node, cluster)) =
+        answers.recv_timeout(CHECK_PATIENCE.saturating_sub(begin.elapsed()))
+    {
+        if cluster == own {
+            return Ok(());
+        }
+        verdict = Err(format!(
+            "{} is node {} of cluster {own}, but --join {node} belongs to another cluster, \
+             {cluster}. To join that cluster, give an empty --dir. To stay in the directory's \
+             cluster, leave out --join",
+            settings.dir.display(),
+            manifest.node
+        ));
+    }
+    verdict
+}
+
+/// The name of the cluster in which the node at this HTTP address takes part.
+fn cluster_of(node: &str) -> Result<String, client::Error> {
+    let answer: InitState = client::get(&ports::find_node(node)?.0, "/api/v1/init")?;
+    match answer.plan {
+        Some(plan) if answer.state == "started" => Ok(plan.cluster_name()),
+        _ => Err(format!("{node} belongs to no cluster yet (`kvorum ctl init` makes one)").into()),
+    }
+}
+
+/// These nodes, and each address of a name that has several. The name alone leads to the first address that
+/// accepts a connection, which may be this node's own every time.
+fn each_address(nodes: &[String]) -> Vec<String> {
+    let mut all = nodes.to_vec();
+    for found in nodes.iter().filter_map(|node| node.to_socket_addrs().ok()) {
+        if found.len() > 1 {
+            all.extend(found.map(|address| address.to_string()));
+        }
+    }
+    // Name servers shuffle their answers, and the same failures in another order would be logged again.
+    all[nodes.len()..].sort();
+    all
+}
+
+fn add(plan: &mut Plan, node: NodeId, directory: u64, addresses: Advertised) {
+    match plan
+        .members
+        .iter_mut()
+        .find(|member| member.node == node.get())
+    {
+        Some(member) => member.addresses = addresses,
+        None => plan.members.push(PlannedNode {
+            node: node.get(),
+            directory,
+            addresses,
+        }),
+    }
+}
+
+/// The directory's number, if one was drawn.
+fn drawn_number(dir: &Path) -> io::Result<Option<u64>> {
+    match std::fs::read_to_string(dir.join(NUMBER_FILE)) {
+        Ok(text) => Ok(u64::from_str_radix(text.trim(), 16).ok()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// The directory's number: drawn once.
+fn directory_number(dir: &Path) -> io::Result<u64> {
+    if let Some(number) = drawn_number(dir)?.filter(|number| *number != 0) {
+        return Ok(number);
+    }
+    let number = random_id();
+    replace_file(
+        &dir.join(NUMBER_FILE),
+        format!("{number:016x}\n").as_bytes(),
+    )?;
+    Ok(number)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::TempDir;
+
+    #[test]
+    fn a_directory_draws_its_number_once() {
+        let (dir, other) = (TempDir::new("join"), TempDir::new("join"));
+        let number = directory_number(dir.path()).expect("written");
+        assert_eq!(directory_number(dir.path()).expect("read"), number);
+        assert_ne!(directory_number(other.path()).expect("written"), number);
+    }
+}

@@ -1,0 +1,8 @@
+//! How a node becomes a member of a cluster, and checks after a restart that it still is one.
+
+pub mod announce;
+pub(crate) mod copies;
+pub mod init;
+pub mod join;
+pub mod remembered;
+pub(super) mod standing;

@@ -1,0 +1,129 @@
+//! Whether this process still is the node that its directory says.
+//!
+//! It is not if the operator has removed the node, or if another process runs from a copy of the directory.
+//! The links bring neither news: the other nodes close their links to a removed node, and dial only one
+//! address for each id. So a node that lacks most of its links asks the others over HTTP. Their answers
+//! decide what this node tells the operator, never what a replica does.
+
+use kvorum_base::NodeId;
+use kvorum_cluster::{NodeState, State};
+
+use super::copies::already_runs;
+use crate::control::cluster::Picture;
+use crate::control::discovery::ports::STATUS_PATH;
+use crate::control::status::ProcessStatus;
+use crate::control::{Shared, client};
+use crate::identity::Manifest;
+
+/// What this process is to its cluster.
+pub(crate) enum Standing {
+    /// The node, as far as is known.
+    Member,
+    /// The node was removed.
+    Removed,
+    /// Another process runs as the same node; the text is for the operator.
+    Duplicate(String),
+}
+
+impl Shared {
+    /// Fails, with the addresses of the other nodes, once this node has learned that it was removed.
+    pub(crate) fn check_member(&self) -> Result<(), String> {
+        self.removal.get().cloned().map_or(Ok(()), Err)
+    }
+
+    /// Finds out what this process is to the cluster; `state` is the newest that the links have brought.
+    pub(crate) fn standing(&self, state: Option<&State>, manifest: &Manifest) -> Standing {
+        let Some(state) = state else {
+            return self.standing_of_newcomer(manifest);
+        };
+        let known_at = match state.node_state(NodeId(manifest.node)) {
+            None => return self.standing_of_newcomer(manifest),
+            Some(NodeState::Gone) => return self.removed(&Picture::from(state), manifest),
+            Some(_) => match self.maybe_ask_others(state, manifest) {
+                None => http_of(state, manifest),
+                Some(newer) => match newer.node(manifest.node) {
+                    Some(own) => Some(own.http.clone()),
+                    None => return self.removed(&newer, manifest),
+                },
+            },
+        };
+        let duplicate = known_at.and_then(|http| self.duplicate_at(&http, manifest));
+        duplicate.map_or(Standing::Member, Standing::Duplicate)
+    }
+
+    /// The same for a node that has seen no state with itself in it. It cannot tell a state before its
+    /// joining from one after its removal, so it believes only a primary that has applied its whole log.
+    fn standing_of_newcomer(&self, manifest: &Manifest) -> Standing {
+        if self.metrics.peer_links.get() > 0 {
+            return Standing::Member;
+        }
+        let current = manifest.plan.members.iter().find_map(|member| {
+            let http = &member.addresses.http;
+            let manager = process_at(http, manifest)?.status?.manager?;
+            let is_current = manager.role == "leader" && manager.applied == manager.last;
+            is_current.then(|| picture_at(http))?
+        });
+        match current {
+            Some(picture) if picture.node(manifest.node).is_none() => {
+                self.removed(&picture, manifest)
+            }
+            _ => Standing::Member,
+        }
+    }
+
+    /// A newer state from another node, if this one has links to fewer than half of them.
+    fn maybe_ask_others(&self, state: &State, manifest: &Manifest) -> Option<Picture> {
+        let nodes = state.nodes().iter();
+        let mut others = nodes.filter(|(node, _)| node.get() != manifest.node);
+        // There are two links to each.
+        if self.metrics.peer_links.get() >= others.clone().count() as u64 {
+            return None;
+        }
+        let own = Picture::from(state).newness();
+        others.find_map(|(_, node)| {
+            let http = node.addresses.http.to_string();
+            let picture = picture_at(&http)?;
+            (picture.newness() > own && process_at(&http, manifest).is_some()).then_some(picture)
+        })
+    }
+
+    fn removed(&self, picture: &Picture, manifest: &Manifest) -> Standing {
+        let others: Vec<&str> = picture.nodes.iter().map(|node| &*node.http).collect();
+        let text = self.removal.get_or_init(|| {
+            format!(
+                "node {} was removed from its cluster. Stop it, and use the other nodes: {}",
+                manifest.node,
+                others.join(",")
+            )
+        });
+        tracing::error!("{text}");
+        Standing::Removed
+    }
+
+    /// What to tell the operator if another process answers as this node at an address.
+    fn duplicate_at(&self, http: &str, manifest: &Manifest) -> Option<String> {
+        let own = &self.settings.advertised;
+        if http == own.http {
+            return None;
+        }
+        let other = process_at(http, manifest)?;
+        // An old address may still lead to this process.
+        (other.node() == Some(manifest.node) && other.addresses != *own)
+            .then(|| already_runs(manifest, &other))
+    }
+}
+
+fn http_of(state: &State, manifest: &Manifest) -> Option<String> {
+    let own = state.nodes().get(&NodeId(manifest.node))?;
+    Some(own.addresses.http.to_string())
+}
+
+fn picture_at(http: &str) -> Option<Picture> {
+    client::get_soon(http, "/api/v1/cluster").ok()
+}
+
+/// The process at an address, if it belongs to this cluster.
+pub(super) fn process_at(http: &str, manifest: &Manifest) -> Option<ProcessStatus> {
+    let status: ProcessStatus = client::get_soon(http, STATUS_PATH).ok()?;
+    (status.cluster == Some(manifest.plan.cluster_name())).then_some(status)
+}

@@ -1,0 +1,587 @@
+//! The whole cluster at one moment: the JSON of `/api/v1/overview`, and what the dashboard draws.
+//!
+//! Two sources are put together. The shard manager's state says what there should be: nodes, shards, who has
+//! which slot. What nodes and routers say of themselves says how it is: who leads, who is behind, who is
+//! silent. Neither is enough: a node that is dead says nothing, and the shard manager calls it dead only
+//! after minutes.
+
+pub(super) mod poller;
+mod routers;
+pub(super) mod timeline;
+pub mod traffic;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kvorum_base::GroupId;
+use kvorum_cluster::{self as cluster, MANAGER, MoveId, State};
+use kvorum_resp::Reason;
+use serde::{Deserialize, Serialize};
+
+use super::cluster::{Picture, ShardPicture};
+use super::health::{Facts, Fault, Milestones};
+use super::status::{GroupStatus, MoveStatus, NodeStatus, ProcessStatus, last_heard};
+use crate::control::cluster::together::TogetherPicture;
+use crate::control::status::catch_up::CatchUp;
+use crate::control::status::ranges::RangePicture;
+use crate::router::http::RouterReport;
+
+/// Most characters of a reason that a router gives. It may be anybody's.
+const REASON_CHARS_MAX: usize = 200;
+
+/// The cluster.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Overview {
+    /// When it was put together, in milliseconds since 1970, by the clock of the node that was asked.
+    pub at_ms: u64,
+    /// How far that node has come: `uninitialised`, `prepared`, `starting` or `started`.
+    pub state: String,
+    /// Its version.
+    pub version: String,
+    /// The cluster's id.
+    pub cluster: Option<String>,
+    /// The node that was asked.
+    pub node: Option<u64>,
+    /// The number of the newest config.
+    pub config: u64,
+    /// Whether every slot is where it should be and every shard has its replicas.
+    pub settled: bool,
+    /// Everything that needs the operator, the worst first.
+    pub faults: Vec<Fault>,
+    /// The routers that have links to nodes.
+    pub routers: Vec<RouterView>,
+    /// The shard manager's own group.
+    pub manager: GroupView,
+    /// The shards.
+    pub shards: Vec<ShardView>,
+    /// The nodes.
+    pub nodes: Vec<NodeView>,
+    /// All slots in order, by runs that are alike.
+    pub slots: Vec<SlotsView>,
+    /// The ranges of all ordered databases, in order.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ranges: Vec<RangePicture>,
+    /// Moves of slots that are open.
+    pub moves: Vec<MoveView>,
+    /// The slots that are kept together.
+    pub together: TogetherPicture,
+    /// Orders that are outstanding, in words.
+    pub orders: Vec<String>,
+}
+
+/// A router.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RouterView {
+    /// Its HTTP interface.
+    pub http: String,
+    /// The port that clients reach it on; 0 if it does not answer.
+    pub port: u16,
+    /// Whether requests get to nodes through it.
+    pub ready: bool,
+    /// Why not.
+    pub reason: Option<String>,
+    /// Clients connected to it.
+    pub clients: u64,
+    /// Requests without an answer yet.
+    pub requests_waiting: u64,
+    /// Error replies since its start, by their first word.
+    pub errors: BTreeMap<String, u64>,
+    /// When its TLS certificate expires, in Unix seconds.
+    pub certificate_expiry_s: Option<u64>,
+}
+
+/// A node.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeView {
+    /// Its id.
+    pub node: u64,
+    /// What it is to the shard manager: `in`, `draining`, `dead` or `damaged`.
+    pub state: String,
+    /// Whether it answers the node that was asked.
+    pub answers: bool,
+    /// For how long it has not, in milliseconds.
+    pub silent_ms: u64,
+    /// Whether clients get answers there; a node that is meant to hold no data redirects them.
+    pub ready: bool,
+    /// Why it does not answer, or clients get no answers.
+    pub reason: Option<String>,
+    /// Where clients reach it.
+    pub client: String,
+    /// Its HTTP interface, with a dashboard of the same cluster.
+    pub http: String,
+    /// Its process.
+    pub pid: u32,
+    /// Milliseconds since its start.
+    pub uptime_ms: u64,
+    /// Clients connected to it, the links of routers and nodes not counted.
+    pub clients: u64,
+    /// Commands in its last full second.
+    pub commands_per_second: u64,
+    /// Its memory, disk and processor, if it answers.
+    pub resources: Option<Resources>,
+    /// Error replies since its start, by their first word.
+    pub errors: BTreeMap<String, u64>,
+}
+
+/// What a node uses, and its limits. A limit is 0 if there is none, or if it is not known.
+#[allow(missing_docs, reason = "the fields are those of the node's status")]
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Resources {
+    pub data_bytes: u64,
+    pub memory_max_bytes: u64,
+    pub resident_bytes: u64,
+    pub disk_free_bytes: u64,
+    pub disk_total_bytes: u64,
+    pub disk_reserve_bytes: u64,
+    pub cpu_percent: u64,
+    pub cores: u64,
+}
+
+impl From<&NodeStatus> for Resources {
+    fn from(node: &NodeStatus) -> Self {
+        Self {
+            data_bytes: node.data_bytes(),
+            memory_max_bytes: node.memory_max_bytes,
+            resident_bytes: node.process.memory_bytes,
+            disk_free_bytes: node.disk_free_bytes,
+            disk_total_bytes: node.disk_total_bytes,
+            disk_reserve_bytes: node.disk_reserve_bytes,
+            cpu_percent: node.process.cpu_percent,
+            cores: node.process.cores,
+        }
+    }
+}
+
+/// A group: the replicas of one log.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct GroupView {
+    /// The node of its primary, if one is known.
+    pub primary: Option<u64>,
+    /// The level by which it applies entries, if a replica answers.
+    pub level: Option<u32>,
+    /// The term.
+    pub term: u64,
+    /// The last entry that is committed.
+    pub commit: u64,
+    /// Whether it once went on with one replica, since its majority was lost.
+    pub recovered: bool,
+    /// Its replicas, in the order of their making.
+    pub replicas: Vec<ReplicaView>,
+}
+
+/// A replica.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ReplicaView {
+    /// Its node.
+    pub node: u64,
+    /// `primary`, `replica`, or `joining`.
+    pub role: String,
+    /// Whether its node answers.
+    pub answers: bool,
+    /// How many entries it is behind its primary, if that is known.
+    pub behind: Option<u64>,
+    /// How long ago the primary last heard of it, in milliseconds, if that is known.
+    pub silent_ms: Option<u64>,
+    /// Its progress, while it is behind and its node answers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub catch_up: Option<CatchUp>,
+}
+
+/// A shard.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ShardView {
+    /// Its number.
+    pub shard: u64,
+    /// Its name.
+    pub name: String,
+    /// `founding`, `serving`, `leaving` or `retired`.
+    pub state: String,
+    /// How many slots it has.
+    pub slots: u32,
+    /// How many it should have.
+    pub slots_wanted: u32,
+    /// Keys.
+    pub keys: u64,
+    /// Bytes of keys and values.
+    pub bytes: u64,
+    /// Its replicas.
+    #[serde(flatten)]
+    pub group: GroupView,
+}
+
+/// A run of slots.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SlotsView {
+    /// The first.
+    pub first: u16,
+    /// The last.
+    pub last: u16,
+    /// The shard that has them.
+    pub shard: Option<u64>,
+    /// The shard that they are moving to.
+    pub moving_to: Option<u64>,
+}
+
+/// An open move of slots.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MoveView {
+    /// Its number.
+    pub id: u64,
+    /// From this shard.
+    pub from: Option<u64>,
+    /// To this one.
+    pub to: u64,
+    /// So many slots.
+    pub slots: u32,
+    /// `waiting`, `sending` or `sealed`.
+    pub phase: String,
+    /// Whether it was asked to end.
+    pub cancelled: bool,
+    /// Bytes sent.
+    pub sent_bytes: u64,
+    /// Bytes of the slots.
+    pub bytes: u64,
+    /// Bytes sent in a second, as a mean since the stream began.
+    pub bytes_per_second: u64,
+    /// Seconds until all is sent once, if that can be told.
+    pub left_s: Option<u64>,
+}
+
+/// What came of asking a process.
+#[derive(Clone, Debug)]
+pub struct Heard<T> {
+    /// Its HTTP interface.
+    pub http: String,
+    /// What it said, or why there is no answer.
+    pub answer: Result<T, String>,
+    /// For how long it has not answered, as far as anybody has looked, in milliseconds.
+    pub silent_ms: u64,
+}
+
+/// What an overview is made of.
+#[derive(Clone, Debug)]
+pub struct Sources<'a> {
+    /// The time, in milliseconds since 1970.
+    pub at_ms: u64,
+    /// What the node that was asked says of itself.
+    pub own: &'a ProcessStatus,
+    /// What it knows of the shard manager's state.
+    pub manager: Option<&'a State>,
+    /// What came of asking the nodes, its own word among them.
+    pub nodes: &'a [Heard<ProcessStatus>],
+    /// What came of asking the routers.
+    pub routers: &'a [Heard<RouterReport>],
+}
+
+impl Sources<'_> {
+    /// Puts it together, and gives the milestones for a later overview. `due` are those of an earlier one.
+    #[must_use]
+    pub fn overview(&self, due: Milestones) -> (Overview, Milestones) {
+        let own = self.own;
+        let blank = Overview {
+            at_ms: self.at_ms,
+            state: own.state.clone(),
+            version: own.version.clone(),
+            cluster: own.cluster.clone(),
+            node: own.status.as_ref().map(|status| status.node),
+            routers: self.routers(),
+            ..Overview::default()
+        };
+        let Some(state) = self.manager else {
+            return (blank, Milestones::default());
+        };
+        let (picture, said) = (Picture::from(state), Said::by(self.nodes, own));
+        let shards = picture.shards.iter().map(|shard| said.shard(state, shard));
+        let moves = state.moves().iter();
+        let nodes = self.nodes(&picture, &said);
+        let members = nodes.iter().map(|view| {
+            let reason = view.reason.as_deref().unwrap_or_default();
+            (view.node, said.nodes.get(&view.node).copied().ok_or(reason))
+        });
+        let facts = Facts {
+            now_ms: self.at_ms,
+            picture: Some(&picture),
+            members: members.collect(),
+            running_twice: said.twice.clone(),
+            routers: &blank.routers,
+            due,
+        };
+        let milestones = facts.milestones();
+        let overview = Overview {
+            faults: facts.faults(),
+            config: picture.config,
+            settled: picture.settled,
+            manager: said.group(state, MANAGER).0,
+            shards: shards.collect(),
+            nodes,
+            slots: slots(state),
+            ranges: own
+                .status
+                .iter()
+                .flat_map(|status| status.ranges.clone())
+                .collect(),
+            moves: moves.map(|(id, open)| said.moving(*id, open)).collect(),
+            together: picture.together,
+            orders: picture.orders,
+            ..blank
+        };
+        (overview, milestones)
+    }
+
+    /// The routers, each once. One beside a node that goes by a name is met twice: under that name by who
+    /// heard of it there, and under its address by all others.
+    fn routers(&self) -> Vec<RouterView> {
+        let mut seen = BTreeSet::new();
+        let routers = self.routers.iter().filter(|router| match &router.answer {
+            Ok(said) if !said.run_id.is_empty() => seen.insert(&said.run_id),
+            _ => true,
+        });
+        routers.map(RouterView::from).collect()
+    }
+
+    fn nodes(&self, picture: &Picture, all_said: &Said<'_>) -> Vec<NodeView> {
+        let nodes = picture.nodes.iter().map(|known| {
+            let heard = self.nodes.iter().find(|heard| heard.http == known.http);
+            let said = all_said.nodes.get(&known.node);
+            let status = said.and_then(|said| said.status.as_ref());
+            let is_spare = known.replicas == 0 && said.is_some_and(|said| said.holds_no_data());
+            let silent_ms = || {
+                let by_peers = last_heard(known.node, all_said.nodes.values().copied());
+                let by_looks = heard.map_or(0, |heard| heard.silent_ms);
+                by_peers.map_or(0, |peer| peer.silent_ms).max(by_looks)
+            };
+            let reason = match (said, heard.map(|heard| &heard.answer)) {
+                (Some(said), _) => said.reason.clone().filter(|_| !is_spare),
+                (None, Some(Err(reason))) => Some(reason.clone()),
+                (None, Some(Ok(other))) => Some(address_taken(other, self.own.cluster.as_deref())),
+                (None, None) => Some("the node was not asked yet".to_owned()),
+            };
+            let links = status.map_or(0, |status| {
+                status.routers.iter().map(|(_, links)| links).sum::<u64>() + status.node_links
+            });
+            NodeView {
+                node: known.node,
+                state: known.state.clone(),
+                answers: said.is_some(),
+                silent_ms: said.map_or_else(silent_ms, |_| 0),
+                ready: is_spare || said.is_some_and(|said| said.ready),
+                reason,
+                client: known.client.clone(),
+                http: known.http.clone(),
+                pid: said.map_or(0, |said| said.pid),
+                uptime_ms: status.map_or(0, |status| status.uptime_ms),
+                clients: status.map_or(0, |status| status.connections.saturating_sub(links)),
+                commands_per_second: status.map_or(0, |status| status.commands_per_second),
+                resources: status.map(Resources::from),
+                errors: status
+                    .map(|status| status.statistics.refusals.clone())
+                    .unwrap_or_default(),
+            }
+        });
+        nodes.collect()
+    }
+}
+
+/// Why a node of this cluster counts as down although a process answers at its address.
+#[must_use]
+pub fn address_taken(by: &ProcessStatus, cluster: Option<&str>) -> String {
+    match by.node() {
+        Some(node) if by.cluster.as_deref() == cluster => {
+            format!("node {node} has its address now")
+        }
+        _ if by.cluster.is_none() => {
+            "a node with an empty directory has its address now".to_owned()
+        }
+        _ => "another process answers at its address".to_owned(),
+    }
+}
+
+/// What the nodes that answer say, by what it is about: there may be a thousand shards.
+#[derive(Debug, Default)]
+struct Said<'a> {
+    /// What each node says of itself. Another process at its old address is another node.
+    nodes: BTreeMap<u64, &'a ProcessStatus>,
+    /// The nodes of which two processes answer.
+    twice: Vec<u64>,
+    /// Of each group, what its replicas say, with their nodes.
+    replicas: BTreeMap<u64, Vec<(u64, &'a GroupStatus)>>,
+    /// Of each move the newest stream: a primary that was deposed may still show the one that it had.
+    moves: BTreeMap<u64, &'a MoveStatus>,
+}
+
+impl<'a> Said<'a> {
+    fn by(nodes: &'a [Heard<ProcessStatus>], own: &ProcessStatus) -> Self {
+        let mut all = Self::default();
+        for said in nodes.iter().filter_map(|heard| heard.answer.as_ref().ok()) {
+            let Some(node) = said.node().filter(|_| said.cluster == own.cluster) else {
+                continue;
+            };
+            if all.nodes.entry(node).or_insert(said).addresses != said.addresses {
+                all.twice.push(node);
+            }
+            let Some(status) = &said.status else { continue };
+            for group in status.manager.iter().chain(&status.groups) {
+                let replicas = all.replicas.entry(group.group).or_default();
+                replicas.push((status.node, group));
+            }
+            for stream in &status.moves {
+                let newest = all.moves.entry(stream.id).or_insert(stream);
+                if newest.attempt < stream.attempt {
+                    *newest = stream;
+                }
+            }
+        }
+        all
+    }
+
+    fn shard(&self, state: &State, known: &ShardPicture) -> ShardView {
+        let (group, newest) = self.group(state, GroupId(known.shard));
+        ShardView {
+            shard: known.shard,
+            name: known.name.clone(),
+            state: known.state.clone(),
+            slots: known.slots,
+            slots_wanted: known.slots_wanted,
+            keys: newest.map_or(0, |newest| newest.keys),
+            bytes: newest.map_or(0, |newest| newest.logical_bytes),
+            group,
+        }
+    }
+
+    /// A group, and the replica of it that knows most.
+    fn group(&self, state: &State, id: GroupId) -> (GroupView, Option<&'a GroupStatus>) {
+        let reports = self.replicas.get(&id.get()).map_or(&[][..], Vec::as_slice);
+        // A deposed primary may not know it yet: the one with the highest term is.
+        let leading = reports.iter().filter(|(_, group)| group.role == "leader");
+        let leader = leading.max_by_key(|(_, group)| group.term).copied();
+        // One that does not answer here may well serve clients: those that follow it know.
+        let followed = || {
+            let last = reports
+                .iter()
+                .max_by_key(|(_, group)| (group.term, group.primary));
+            last.and_then(|(_, group)| group.primary)
+        };
+        // One that is loading leads only to hand over.
+        let serves = |node: &u64| {
+            !reports
+                .iter()
+                .any(|(at, group)| at == node && group.loading)
+        };
+        let primary = leader
+            .map(|(node, _)| node)
+            .or_else(|| followed().filter(serves));
+        let newest = leader.or_else(|| {
+            reports
+                .iter()
+                .max_by_key(|(_, group)| group.applied)
+                .copied()
+        });
+        let newest = newest.map(|(_, group)| group);
+        let replicas = state.shards().get(&id).map(|shard| shard.replicas.values());
+        let view = GroupView {
+            primary,
+            level: newest.map(|newest| newest.level),
+            term: newest.map_or(0, |newest| newest.term),
+            commit: newest.map_or(0, |newest| newest.commit),
+            recovered: newest.is_some_and(|newest| newest.recovered),
+            replicas: replicas
+                .into_iter()
+                .flatten()
+                .map(|replica| self.replica(replica, primary, leader.map(|(_, group)| group)))
+                .collect(),
+        };
+        (view, newest)
+    }
+
+    fn replica(
+        &self,
+        replica: &cluster::Replica,
+        primary: Option<u64>,
+        leader: Option<&GroupStatus>,
+    ) -> ReplicaView {
+        let node = replica.node.get();
+        let role = match replica.role {
+            _ if primary == Some(node) => "primary",
+            cluster::Role::Voter => "replica",
+            cluster::Role::Joining => "joining",
+        };
+        let follower = leader.and_then(|group| group.follower(node));
+        let answers = self.nodes.contains_key(&node);
+        ReplicaView {
+            node,
+            role: role.to_owned(),
+            answers,
+            behind: leader
+                .zip(follower)
+                .map(|(group, follower)| group.last.saturating_sub(follower.matched)),
+            silent_ms: follower.map(|follower| follower.silent_ms),
+            catch_up: follower
+                .and_then(|follower| follower.catch_up)
+                .filter(|_| answers),
+        }
+    }
+
+    fn moving(&self, id: MoveId, open: &cluster::Move) -> MoveView {
+        let stream = self.moves.get(&id.get()).copied();
+        MoveView {
+            id: id.get(),
+            from: open.from.map(GroupId::get),
+            to: open.to.get(),
+            slots: open.slots.len(),
+            phase: stream.map_or("waiting", |stream| &stream.phase).to_owned(),
+            cancelled: open.cancel_requested,
+            sent_bytes: stream.map_or(0, |stream| stream.sent_bytes),
+            bytes: stream.map_or(0, |stream| stream.bytes),
+            bytes_per_second: stream.map_or(0, MoveStatus::rate),
+            left_s: stream.and_then(MoveStatus::left_s),
+        }
+    }
+}
+
+fn slots(state: &State) -> Vec<SlotsView> {
+    let runs = state
+        .slots()
+        .runs_by(|a, b| (a.owner, a.open) == (b.owner, b.open));
+    runs.map(|(first, last, owned)| SlotsView {
+        first,
+        last,
+        shard: owned.owner.map(GroupId::get),
+        moving_to: state.moves().get(&owned.open).map(|open| open.to.get()),
+    })
+    .collect()
+}
+
+impl From<&Heard<RouterReport>> for RouterView {
+    fn from(heard: &Heard<RouterReport>) -> Self {
+        let http = heard.http.clone();
+        match &heard.answer {
+            Ok(said) => Self {
+                http,
+                port: said.port,
+                ready: said.ready,
+                reason: (said.reason.as_ref())
+                    .map(|reason| reason.chars().take(REASON_CHARS_MAX).collect()),
+                clients: said.clients,
+                requests_waiting: said.routing.requests_waiting as u64,
+                errors: (Reason::ALL.iter())
+                    .filter_map(|reason| said.statistics.refusals.get_key_value(reason.word()))
+                    .map(|(word, count)| (word.clone(), *count))
+                    .collect(),
+                certificate_expiry_s: said.certificate_expiry_s,
+            },
+            Err(reason) => Self {
+                http,
+                reason: Some(reason.clone()),
+                ..Self::default()
+            },
+        }
+    }
+}

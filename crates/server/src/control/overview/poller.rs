@@ -1,0 +1,240 @@
+//! Looking at the whole cluster from one node.
+//!
+//! Any node can show all of them: it knows their addresses from the shard manager's state and asks each over
+//! HTTP, and the routers that have links to them. It does so only while somebody looks, and then at most
+//! twice a second, however many look: whoever comes between gets what the last look has seen.
+//!
+//! `overview.rs` joins the answers with the shard manager's state, which says what there should be. A router
+//! tells its HTTP address when it opens a link (`routers.rs`). Each node keeps samples of its own counters,
+//! which are added up on request (`traffic.rs`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::sync::Mutex;
+
+use super::routers::Routers;
+use crate::control::discovery::ask::{Answer, Question, ask_all};
+use crate::control::discovery::ports::STATUS_PATH;
+use crate::control::health::MilestoneHistory;
+use crate::control::http::auth::unix_ms;
+use crate::control::overview::{Heard, Overview, Sources};
+use crate::control::status::ProcessStatus;
+use crate::control::status::ranges::RangePicture;
+use crate::control::{Shared, http};
+use crate::credentials::Caller;
+use crate::router::http::RouterReport;
+
+/// What is not older is passed on.
+const AGE: Duration = Duration::from_millis(450);
+/// After a longer time in which nobody has looked, nobody knows who was silent meanwhile.
+const GAP_MAX: Duration = Duration::from_secs(10);
+
+const OF_NODES: Question<'static> = Question {
+    path: STATUS_PATH,
+    bytes_max: 16 << 20,
+    takes_any_name: false,
+};
+/// A router says less: a few hundred bytes of each command that it has seen.
+const OF_ROUTERS: Question<'static> = Question {
+    path: STATUS_PATH,
+    bytes_max: 512 << 10,
+    // A node knows only the address that its link comes from.
+    takes_any_name: true,
+};
+
+/// The cluster as it was seen, and the same as JSON: written once, for all who look.
+#[derive(Debug)]
+pub(crate) struct Look {
+    /// With redacted ranges.
+    pub(crate) overview: Overview,
+    json: String,
+    /// The JSON without the bounds of ranges, if there are ranges.
+    redacted_json: Option<String>,
+}
+
+impl Look {
+    fn new(mut overview: Overview) -> Self {
+        // An overview is always JSON.
+        let json_of = |overview: &Overview| serde_json::to_string(overview).unwrap_or_default();
+        let json = json_of(&overview);
+        overview.ranges.iter_mut().for_each(RangePicture::redact);
+        let redacted_json = (!overview.ranges.is_empty()).then(|| json_of(&overview));
+        Self {
+            overview,
+            json,
+            redacted_json,
+        }
+    }
+
+    pub(crate) fn json(&self, caller: Caller) -> &str {
+        match (caller, &self.redacted_json) {
+            (Caller::Anonymous, Some(redacted)) => redacted,
+            _ => &self.json,
+        }
+    }
+}
+
+/// What was seen last.
+#[derive(Debug, Default)]
+pub(crate) struct Poller(Mutex<Seen>);
+
+#[derive(Debug, Default)]
+struct Seen {
+    /// The last look, and when it ended.
+    last: Option<(Instant, Arc<Look>)>,
+    silent: Silent,
+    routers: Routers,
+    milestones: MilestoneHistory,
+}
+
+/// Who does not answer, and since when.
+#[derive(Debug, Default)]
+struct Silent(BTreeMap<String, Instant>);
+
+impl Shared {
+    /// The cluster as it is now, or was by a look that ended at most half a second ago.
+    pub(crate) async fn look(self: &Arc<Self>) -> Arc<Look> {
+        let mut seen = self.poller.0.lock().await;
+        if let Some(look) = seen.begin(Instant::now()) {
+            return look;
+        }
+        let due = seen.milestones.due(Instant::now());
+        let own = http::process_status(self).await;
+        let manager = self.cluster();
+        let (nodes, routers) = seen.ask(self.http_of_others(&own), &own).await;
+        let sources = Sources {
+            at_ms: unix_ms(),
+            own: &own,
+            manager: manager.as_deref(),
+            nodes: &nodes,
+            routers: &routers,
+        };
+        let (overview, milestones) = sources.overview(due);
+        seen.milestones.push(Instant::now(), milestones);
+        let look = Arc::new(Look::new(overview));
+        // As of the end: while somebody does not answer a look takes longer than it is good for, and all who
+        // wait would look again, one after the other.
+        seen.last = Some((Instant::now(), look.clone()));
+        look
+    }
+
+    /// The HTTP interfaces of all other nodes, each once: a new node may have the address of a dead one.
+    pub(super) fn http_of_others(&self, own: &ProcessStatus) -> Vec<String> {
+        let Some(state) = self.cluster() else {
+            return Vec::new();
+        };
+        let id = own.status.as_ref().map(|status| status.node);
+        let others = state
+            .nodes()
+            .iter()
+            .filter(|(node, _)| Some(node.get()) != id);
+        let mut addresses: BTreeSet<String> = others
+            .map(|(_, node)| node.addresses.http.to_string())
+            .collect();
+        addresses.remove(&own.addresses.http);
+        addresses.into_iter().collect()
+    }
+}
+
+impl Seen {
+    /// Somebody looks: the last look, if it is good enough for him.
+    fn begin(&mut self, now: Instant) -> Option<Arc<Look>> {
+        let (when, look) = self.last.as_ref()?;
+        let age = now.saturating_duration_since(*when);
+        let look = (age < AGE).then(|| look.clone());
+        if age > GAP_MAX {
+            self.silent = Silent::default();
+        }
+        look
+    }
+
+    /// Asks the nodes and the routers that are known, all at once.
+    async fn ask(
+        &mut self,
+        others: Vec<String>,
+        own: &ProcessStatus,
+    ) -> (Vec<Heard<ProcessStatus>>, Vec<Heard<RouterReport>>) {
+        let (began, known) = (Instant::now(), self.routers.addresses());
+        let is_first = known.is_empty();
+        let (nodes, routers) = tokio::join!(ask_all(others, OF_NODES), ask_all(known, OF_ROUTERS));
+        let now = Instant::now();
+        let mut nodes = self.silent.hear(nodes, began, now);
+        nodes.push(Heard {
+            http: own.addresses.http.clone(),
+            answer: Ok(own.clone()),
+            silent_ms: 0,
+        });
+        self.routers.meet(&nodes, now);
+        // Those that nodes have just told of are asked with the next look; only who looks for the first time
+        // waits for them.
+        let routers = match is_first {
+            true => ask_all(self.routers.addresses(), OF_ROUTERS).await,
+            false => routers,
+        };
+        let mut routers = self.silent.hear(routers, began, now);
+        routers.retain(|router| self.routers.has(&router.http));
+        let is_asked = |address: &String| {
+            nodes.iter().any(|node| node.http == *address) || self.routers.has(address)
+        };
+        self.silent.0.retain(|address, _| is_asked(address));
+        (nodes, routers)
+    }
+}
+
+impl Silent {
+    /// Says of each how long it has not answered, now that it was asked once more.
+    fn hear<T>(&mut self, answers: Vec<Answer<T>>, asked: Instant, now: Instant) -> Vec<Heard<T>> {
+        let heard = answers.into_iter().map(|(http, answer)| {
+            let since = match answer {
+                Ok(_) => {
+                    self.0.remove(&http);
+                    now
+                }
+                Err(_) => *self.0.entry(http.clone()).or_insert(asked),
+            };
+            let silent = now.saturating_duration_since(since);
+            Heard {
+                silent_ms: u64::try_from(silent.as_millis()).unwrap_or(u64::MAX),
+                http,
+                answer,
+            }
+        });
+        heard.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What a look says of a node that does not answer it, in seconds.
+    fn silence(seen: &mut Seen, now: Instant) -> u64 {
+        assert!(seen.begin(now).is_none(), "the last look is too old");
+        let answers = vec![("a:1".to_owned(), Err::<(), _>("silent".to_owned()))];
+        let heard = seen.silent.hear(answers, now, now);
+        let look = Look::new(Overview::default());
+        seen.last = Some((now, Arc::new(look)));
+        heard[0].silent_ms / 1000
+    }
+
+    #[test]
+    fn a_node_is_silent_for_as_long_as_somebody_has_seen_it() {
+        let begin = Instant::now();
+        let at = |second: u64| begin + Duration::from_secs(second);
+        let mut seen = Seen::default();
+        assert_eq!(silence(&mut seen, at(0)), 0);
+        assert_eq!(silence(&mut seen, at(5)), 5);
+        assert!(seen.begin(at(5)).is_some(), "it was just looked at");
+        // Nobody looks for nine hours, in which it answers whoever else asks.
+        assert_eq!(silence(&mut seen, at(32_400)), 0);
+        assert_eq!(silence(&mut seen, at(32_403)), 3);
+        let answers = vec![("a:1".to_owned(), Ok(()))];
+        assert_eq!(
+            seen.silent.hear(answers, at(32_404), at(32_404))[0].silent_ms,
+            0
+        );
+        assert_eq!(silence(&mut seen, at(32_405)), 0);
+    }
+}

@@ -1,0 +1,157 @@
+//! The routers that have links to nodes, and where they are asked.
+//!
+//! A router says on its link at which port it can be asked, and so can anybody who may send commands. Nodes
+//! then ask that port of the machine that he comes from, as often as somebody looks. So there are few of each
+//! machine, and few in all: who comes with many makes room first, and what was known before stays.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use crate::control::overview::Heard;
+use crate::control::status::ProcessStatus;
+use crate::identity::split_address;
+
+/// A router that nobody has a link of any more is shown for so long, as one that does not answer.
+const FAREWELL: Duration = Duration::from_secs(60);
+/// Most routers that are asked.
+const ROUTERS_MAX: usize = 32;
+/// Most of them on one machine.
+const OF_HOST_MAX: usize = 8;
+
+/// By their addresses.
+#[derive(Debug, Default)]
+pub(crate) struct Routers(BTreeMap<String, Met>);
+
+/// When a node said that it has a link of a router.
+#[derive(Clone, Copy, Debug)]
+struct Met {
+    first: Instant,
+    last: Instant,
+}
+
+impl Routers {
+    /// Where they are asked.
+    pub(crate) fn addresses(&self) -> Vec<String> {
+        self.0.keys().cloned().collect()
+    }
+
+    /// Whether one is asked there.
+    pub(crate) fn has(&self, address: &str) -> bool {
+        self.0.contains_key(address)
+    }
+
+    /// Learns them from what nodes say of their links, and forgets those that have had none for a while.
+    pub(crate) fn meet(&mut self, nodes: &[Heard<ProcessStatus>], now: Instant) {
+        let is_known = |met: &Met| now.saturating_duration_since(met.last) < FAREWELL;
+        self.0.retain(|_, met| is_known(met));
+        for heard in nodes {
+            let said = heard.answer.as_ref().ok();
+            let status = said.and_then(|said| said.status.as_ref());
+            for (router, _) in status.iter().flat_map(|status| &status.routers) {
+                if let Some(address) = as_seen_from_here(router, &heard.http) {
+                    self.note(address, now);
+                }
+            }
+        }
+    }
+
+    fn note(&mut self, address: String, now: Instant) {
+        if let Some(met) = self.0.get_mut(&address) {
+            met.last = now;
+            return;
+        }
+        if self.beside(&address) == OF_HOST_MAX {
+            return;
+        }
+        let (first, last) = (now, now);
+        self.0.insert(address, Met { first, last });
+        if self.0.len() > ROUTERS_MAX {
+            let all = self.0.iter();
+            let by_company = all.map(|(address, met)| (self.beside(address), met.first, address));
+            if let Some(address) = by_company.max().map(|(.., address)| address.clone()) {
+                self.0.remove(&address);
+            }
+        }
+    }
+
+    /// How many are on the machine of this address.
+    fn beside(&self, address: &str) -> usize {
+        let host = host_of(address);
+        let all = self.0.keys();
+        all.filter(|known| host_of(known) == host).count()
+    }
+}
+
+fn host_of(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _)| host)
+}
+
+/// A router that shares a machine with a node comes from that machine's own address, which means another one
+/// here.
+fn as_seen_from_here(router: &str, node_http: &str) -> Option<String> {
+    let (host, port) = split_address(router).ok()?;
+    let is_local = host.parse::<IpAddr>().ok()?.to_canonical().is_loopback();
+    let host = match is_local {
+        true => split_address(node_http).ok()?.0,
+        false => host,
+    };
+    Some(match host.contains(':') {
+        true => format!("[{host}]:{port}"),
+        false => format!("{host}:{port}"),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_router_beside_a_node_is_asked_at_that_node() {
+        let seen = |router, node| as_seen_from_here(router, node);
+        let at = |text: &str| Some(text.to_owned());
+        assert_eq!(seen("127.0.0.1:7380", "10.0.0.2:7201"), at("10.0.0.2:7380"));
+        assert_eq!(seen("10.0.0.9:7380", "10.0.0.2:7201"), at("10.0.0.9:7380"));
+        assert_eq!(seen("[::1]:7380", "[fd00::2]:7201"), at("[fd00::2]:7380"));
+        assert_eq!(seen("nonsense", "10.0.0.2:7201"), None);
+    }
+
+    #[test]
+    fn who_pretends_to_be_many_routers_displaces_none() {
+        let begin = Instant::now();
+        let at = |second: u64| begin + Duration::from_secs(second);
+        let mut routers = Routers::default();
+        routers.note("10.0.0.1:7380".to_owned(), at(0));
+        for port in 1..=100 {
+            routers.note(format!("10.0.0.66:{port}"), at(1));
+        }
+        assert_eq!(routers.0.len(), 1 + OF_HOST_MAX);
+        // Real ones, each on a machine of its own, come behind him.
+        for host in 2..=ROUTERS_MAX {
+            routers.note(format!("10.0.0.{host}:7380"), at(2));
+        }
+        assert_eq!(routers.0.len(), ROUTERS_MAX);
+        let real = (1..=ROUTERS_MAX).filter(|host| routers.has(&format!("10.0.0.{host}:7380")));
+        assert_eq!(
+            real.count(),
+            ROUTERS_MAX - 1,
+            "he has one left: {routers:?}"
+        );
+        // One machine more for each of his ports: what was known before stays.
+        for host in 1..=100 {
+            routers.note(format!("10.6.6.{host}:1"), at(3));
+        }
+        assert!(routers.has("10.0.0.1:7380") && routers.0.len() == ROUTERS_MAX);
+    }
+
+    #[test]
+    fn a_router_without_links_is_forgotten_after_a_while() {
+        let begin = Instant::now();
+        let mut routers = Routers::default();
+        routers.note("10.0.0.1:7380".to_owned(), begin);
+        routers.meet(&[], begin + FAREWELL / 2);
+        assert!(routers.has("10.0.0.1:7380"));
+        routers.meet(&[], begin + FAREWELL);
+        assert!(!routers.has("10.0.0.1:7380"));
+    }
+}

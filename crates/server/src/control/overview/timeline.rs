@@ -1,0 +1,239 @@
+//! Starts, elections, moves and backups in the order of time: the JSON of `/api/v1/timeline`.
+//!
+//! Each node notes in memory what changes between its statuses. The node that is asked merges the notes of
+//! all, so an event stays known while one node runs that has seen it.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+
+use crate::control::backups::Record;
+use crate::control::cluster::{Picture, ShardPicture};
+use crate::control::discovery::ask::{Question, ask_all};
+use crate::control::health::named;
+use crate::control::status::NodeStatus;
+use crate::control::{Shared, http, lock};
+
+/// The path of a node's own notes.
+pub(crate) const NOTES_PATH: &str = "/api/v1/timeline/notes";
+/// Events that a node keeps, and that an answer has.
+const EVENTS_MAX: usize = 200;
+/// Moves between two shards are one event, unless so much time lies between them.
+const MOVES_APART_MS: u64 = 300_000;
+/// However many callers ask, the other nodes are asked once in this time.
+const AGE: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Kind {
+    Start,
+    Election,
+    Move,
+    Backup,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Event {
+    at_ms: u64,
+    kind: Kind,
+    text: String,
+    /// Of moved slots: their source and target, and their number.
+    #[serde(skip)]
+    moved: Option<((u64, u64), u32)>,
+}
+
+/// One node's notes.
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+pub(crate) struct Notes {
+    since_ms: Option<u64>,
+    events: VecDeque<Event>,
+    /// The last term in which each group here had a primary.
+    #[serde(skip)]
+    terms: BTreeMap<u64, u64>,
+    #[serde(skip)]
+    backups: Record,
+}
+
+/// The last merged timeline, and when it was made.
+pub(crate) type LastTimeline = tokio::sync::Mutex<Option<(Instant, Vec<Event>)>>;
+
+impl Notes {
+    fn note(&mut self, at_ms: u64, kind: Kind, text: String) {
+        self.events.push_front(Event {
+            at_ms,
+            kind,
+            text,
+            moved: None,
+        });
+        self.events.truncate(EVENTS_MAX);
+    }
+
+    /// A new shard gets its slots in hundreds of moves, which would push all other events out.
+    fn note_slots(&mut self, now_ms: u64, (from, to): (u64, u64), count: u32) {
+        let continued = self.events.iter().position(|event| {
+            event.moved.is_some_and(|(shards, _)| shards == (from, to))
+                && now_ms < event.at_ms + MOVES_APART_MS
+        });
+        let earlier = continued.and_then(|at| self.events.remove(at)?.moved);
+        let count = count + earlier.map_or(0, |(_, count)| count);
+        let slots = if count == 1 { "slot" } else { "slots" };
+        self.note(
+            now_ms,
+            Kind::Move,
+            format!("{count} {slots} moved from shard {from} to shard {to}."),
+        );
+        self.events[0].moved = Some(((from, to), count));
+    }
+
+    pub(crate) fn follow_node(&mut self, now_ms: u64, status: &NodeStatus) {
+        if self.since_ms.is_none() {
+            self.since_ms = Some(now_ms);
+            self.note(
+                now_ms.saturating_sub(status.uptime_ms),
+                Kind::Start,
+                format!("Node {} started.", status.node),
+            );
+        }
+        let mut terms = BTreeMap::new();
+        for group in status.manager.iter().chain(&status.groups) {
+            let (known, term) = (self.terms.get(&group.group).copied(), group.term);
+            terms.extend(
+                group
+                    .primary
+                    .map(|_| term)
+                    .or(known)
+                    .map(|term| (group.group, term)),
+            );
+            // The first primary that a replica hears of may have been elected long ago.
+            let is_new =
+                |primary: &u64| known.map_or(*primary == status.node, |known| known < term);
+            if let Some(primary) = group.primary.filter(is_new) {
+                let name = match group.group {
+                    0 => "the shard manager".to_owned(),
+                    shard => format!("shard {shard}"),
+                };
+                self.note(
+                    now_ms,
+                    Kind::Election,
+                    format!("Node {primary} became primary of {name} (term {term})."),
+                );
+            }
+        }
+        self.terms = terms;
+        let Some(record) = status.backups.as_ref().map(|backups| &backups.record) else {
+            return;
+        };
+        if let Some(good) = record
+            .last
+            .as_ref()
+            .filter(|_| record.last != self.backups.last)
+        {
+            self.note(
+                good.moment_ms,
+                Kind::Backup,
+                format!("Backup {} was written to {}.", good.name, good.place),
+            );
+        }
+        if let Some(failure) = record
+            .failure
+            .as_ref()
+            .filter(|_| record.failure != self.backups.failure)
+        {
+            self.note(
+                failure.at_ms,
+                Kind::Backup,
+                format!("A backup failed: {}", failure.why),
+            );
+        }
+        self.backups = record.clone();
+    }
+
+    pub(crate) fn follow_cluster(&mut self, now_ms: u64, before: &Picture, picture: &Picture) {
+        let mut moved = BTreeMap::<_, u32>::new();
+        for pair in owners(before).into_iter().zip(owners(picture)) {
+            if let (Some(from), Some(to)) = pair
+                && from != to
+            {
+                *moved.entry((from, to)).or_default() += 1;
+            }
+        }
+        for (shards, count) in moved {
+            self.note_slots(now_ms, shards, count);
+        }
+        let placed: BTreeMap<_, _> = before
+            .shards
+            .iter()
+            .map(|shard| (shard.shard, &shard.nodes))
+            .collect();
+        for ShardPicture { shard, nodes, .. } in &picture.shards {
+            if !nodes.is_empty() && placed.get(shard) != Some(&nodes) {
+                self.note(
+                    now_ms,
+                    Kind::Move,
+                    format!("Shard {shard} is now on {}.", named("node", nodes)),
+                );
+            }
+        }
+    }
+}
+
+/// The shard of each slot.
+fn owners(picture: &Picture) -> Vec<Option<u64>> {
+    let mut owners = vec![None; kvorum_base::slot::SLOT_COUNT.into()];
+    for shard in &picture.shards {
+        for (first, last) in &shard.runs {
+            owners[usize::from(*first)..=usize::from(*last)].fill(Some(shard.shard));
+        }
+    }
+    owners
+}
+
+impl Shared {
+    /// The events that the nodes know, the newest first.
+    pub(crate) async fn merged_timeline(self: &Arc<Self>) -> Vec<Event> {
+        let mut last = self.last_timeline.lock().await;
+        if let Some((_, events)) = last.as_ref().filter(|(when, _)| when.elapsed() < AGE) {
+            return events.clone();
+        }
+        let question = Question {
+            path: NOTES_PATH,
+            bytes_max: 1 << 20,
+            takes_any_name: false,
+        };
+        let others = self.http_of_others(&http::process_status(self).await);
+        let answers = ask_all::<Notes>(others, question).await;
+        let own = lock(&self.timeline).clone();
+        let events = merge(
+            answers
+                .into_iter()
+                .flat_map(|(_, notes)| notes)
+                .chain([own])
+                .collect(),
+        );
+        last.insert((Instant::now(), events)).1.clone()
+    }
+}
+
+fn merge(mut all: Vec<Notes>) -> Vec<Event> {
+    // Every node sees all moves, but in other portions. So only those of the oldest notes count.
+    all.sort_by_key(|notes| notes.since_ms.unwrap_or(u64::MAX));
+    for notes in all.iter_mut().skip(1) {
+        notes.events.retain(|event| event.kind != Kind::Move);
+    }
+    let mut events: Vec<Event> = all.into_iter().flat_map(|notes| notes.events).collect();
+    events.sort_by_key(|event| event.at_ms);
+    // Replicas notice an election at different times, and its text has the term.
+    let mut seen = BTreeSet::new();
+    events.retain(|event| {
+        seen.insert((
+            event.text.clone(),
+            (event.kind != Kind::Election).then_some(event.at_ms),
+        ))
+    });
+    events.sort_by_key(|event| Reverse(event.at_ms));
+    events.truncate(EVENTS_MAX);
+    events
+}

@@ -1,0 +1,478 @@
+//! What went through the cluster in the last ten minutes: the JSON of `/api/v1/traffic`.
+//!
+//! Each node keeps what its own counters said, a sample every two seconds, whether anybody looks or not: so a
+//! page that was just opened has a past to show. Whoever is asked for the cluster's traffic asks all nodes
+//! for their samples and adds them up.
+//!
+//! The nodes take their samples at different moments, and by different clocks. So a sample is sent with its
+//! age, and what a counter said between two of them is taken to lie on the line between them. That way every
+//! command is counted once, whatever the moments are.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+
+use crate::control::discovery::ask::{Question, ask_all};
+use crate::control::http::auth::unix_ms;
+use crate::control::status::NodeStatus;
+use crate::control::{Shared, http, lock};
+
+/// The path of a node's own samples.
+pub(crate) const SAMPLES_PATH: &str = "/api/v1/traffic/samples";
+/// Between two samples, and between two points.
+const STEP: Duration = Duration::from_secs(2);
+/// A lane publishes every second, give or take a tick: this makes every second time one.
+const STEP_LEAST: Duration = Duration::from_millis(1500);
+/// How many samples are kept: ten minutes.
+const SAMPLES_MAX: usize = 300;
+/// What is told of the past, whatever others say that they know.
+const PAST_MS: u64 = SAMPLES_MAX as u64 * STEP.as_millis() as u64;
+/// All samples of a node, and no more.
+const ANSWER_BYTES_MAX: u64 = 1 << 20;
+/// What is not older is passed on: however many ask, nodes are asked for their samples twice in this time.
+const AGE: Duration = Duration::from_secs(1);
+/// A node whose newest sample is older has a lane that is stuck; the others are not held up for it.
+const LATE_MAX_MS: u64 = 6000;
+
+/// What only ever grows: reads, writes, replicated commands, latencies, and error replies.
+type Totals = Vec<u64>;
+
+/// Places in it.
+const READS: usize = 0;
+const WRITES: usize = 1;
+const REPLICATED: usize = 2;
+const READ_LATENCY: usize = 3;
+const WRITE_LATENCY: usize = READ_LATENCY + LATENCY_BUCKETS;
+const ERRORS: usize = WRITE_LATENCY + LATENCY_BUCKETS;
+/// Bucket *i* has what took less than 2^i microseconds and not less than half of that.
+const LATENCY_BUCKETS: usize = 25;
+
+/// What a node's counters said at one moment.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Sample {
+    /// How long ago that was, in milliseconds.
+    pub age_ms: u64,
+    /// The counters, in an order that only nodes of one version need to agree on.
+    pub totals: Totals,
+}
+
+/// Which points are wanted.
+#[derive(Clone, Copy, Default, Debug, Deserialize)]
+pub struct Since {
+    /// Only those behind this time, in milliseconds since 1970.
+    pub after_ms: Option<u64>,
+}
+
+/// Which samples are wanted.
+#[derive(Clone, Copy, Default, Debug, Deserialize)]
+pub struct Ages {
+    /// Only those that are not older, and the one before them.
+    pub age_ms: Option<u64>,
+}
+
+/// The traffic of the whole cluster.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Traffic {
+    /// Milliseconds from one point to the next.
+    pub step_ms: u64,
+    /// How many nodes it is added up from: those that answer.
+    pub nodes: usize,
+    /// The oldest first.
+    pub points: Vec<Point>,
+}
+
+/// The traffic of one step.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Point {
+    /// Its end, in milliseconds since 1970.
+    pub at_ms: u64,
+    /// Reads a second.
+    pub reads: u64,
+    /// Writes a second.
+    pub writes: u64,
+    /// Commands a second that were applied by replicas; each copy counts.
+    pub replicated: u64,
+    /// Error replies of nodes in this step, without redirects.
+    #[serde(default)]
+    pub errors: u64,
+    /// How long reads took.
+    pub read_latency: Option<Percentiles>,
+    /// How long writes took.
+    pub write_latency: Option<Percentiles>,
+}
+
+/// How long something took, in microseconds; told from buckets, so about that.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Percentiles {
+    /// Half of them took no longer.
+    pub p50_us: u64,
+    /// 99 in 100 took no longer.
+    pub p99_us: u64,
+}
+
+/// What a node's counters said in the last ten minutes. The lane waits for whoever looks at it: so that is
+/// done when the pointers are copied.
+#[derive(Debug, Default)]
+pub(crate) struct History {
+    samples: VecDeque<(Instant, Arc<Totals>)>,
+}
+
+/// The traffic of the cluster, as it was last added up.
+#[derive(Debug, Default)]
+pub(crate) struct LastTraffic(tokio::sync::Mutex<Option<AddedUp>>);
+
+#[derive(Debug)]
+struct AddedUp {
+    when: Instant,
+    /// It has all points behind this time.
+    after_ms: u64,
+    traffic: Traffic,
+}
+
+impl History {
+    /// Keeps a sample, if it is time for one.
+    pub(crate) fn keep(&mut self, now: Instant, status: &NodeStatus) {
+        let due = |(when, _): &(Instant, Arc<Totals>)| now.duration_since(*when) >= STEP_LEAST;
+        if self.samples.back().is_none_or(due) {
+            if self.samples.len() == SAMPLES_MAX {
+                self.samples.pop_front();
+            }
+            self.samples.push_back((now, Arc::new(totals(status))));
+        }
+    }
+
+    /// The ages of those that are wanted, in milliseconds, and what was counted.
+    fn samples(&self, now: Instant, wanted: Ages) -> Vec<(u64, Arc<Totals>)> {
+        let age_of = |when: Instant| now.saturating_duration_since(when).as_millis() as u64;
+        let is_old = |(when, _): &(Instant, Arc<Totals>)| Some(age_of(*when)) > wanted.age_ms;
+        let old = match wanted.age_ms {
+            Some(_) => self
+                .samples
+                .iter()
+                .take_while(|sample| is_old(sample))
+                .count(),
+            None => 0,
+        };
+        let samples = self.samples.iter().skip(old.saturating_sub(1));
+        samples
+            .map(|(when, totals)| (age_of(*when), totals.clone()))
+            .collect()
+    }
+}
+
+fn totals(status: &NodeStatus) -> Totals {
+    let counter = |name: &str| status.counters.get(name).copied().unwrap_or(0);
+    let mut totals = vec![0; ERRORS + 1];
+    totals[READS] = counter("reads");
+    totals[WRITES] = counter("writes");
+    totals[REPLICATED] = counter("replicated");
+    let errors = status
+        .statistics
+        .refusals
+        .iter()
+        .filter(|(word, _)| *word != "MOVED");
+    totals[ERRORS] = errors.map(|(_, count)| count).sum();
+    for (place, class) in [(READ_LATENCY, "read"), (WRITE_LATENCY, "write")] {
+        let known = status.statistics.latency_us.get(class);
+        let buckets = known.iter().flat_map(|latency| &latency.buckets);
+        for (total, count) in totals[place..place + LATENCY_BUCKETS]
+            .iter_mut()
+            .zip(buckets)
+        {
+            *total = *count;
+        }
+    }
+    totals
+}
+
+impl Shared {
+    /// This node's own samples.
+    #[must_use]
+    pub fn samples(&self, wanted: Ages) -> Vec<Sample> {
+        let samples = lock(&self.history).samples(Instant::now(), wanted);
+        let samples = samples.into_iter().map(|(age_ms, totals)| Sample {
+            age_ms,
+            totals: (*totals).clone(),
+        });
+        samples.collect()
+    }
+
+    /// The traffic of the whole cluster, as far as its nodes answer.
+    pub async fn traffic(self: &Arc<Self>, wanted: Since) -> Traffic {
+        let after_ms = wanted.after_ms.unwrap_or(0);
+        let mut last = self.traffic.0.lock().await;
+        let known = last
+            .as_ref()
+            .map(|last| last.behind(after_ms, Instant::now()));
+        let from_ms = match known.unwrap_or(Err(after_ms)) {
+            Ok(traffic) => return traffic,
+            Err(from_ms) => from_ms,
+        };
+        let traffic = self.add_up(from_ms).await;
+        let added_up = last.insert(AddedUp {
+            when: Instant::now(),
+            after_ms: from_ms,
+            traffic,
+        });
+        added_up.traffic.behind(after_ms)
+    }
+
+    async fn add_up(self: &Arc<Self>, after_ms: u64) -> Traffic {
+        let own = http::process_status(self).await;
+        let now_ms = unix_ms();
+        let age_ms = now_ms.saturating_sub(after_ms).min(PAST_MS);
+        let question = Question {
+            path: &format!("{SAMPLES_PATH}?age_ms={age_ms}"),
+            bytes_max: ANSWER_BYTES_MAX,
+            takes_any_name: false,
+        };
+        let others = ask_all::<Vec<Sample>>(self.http_of_others(&own), question).await;
+        let others = others.into_iter().filter_map(|(_, answer)| answer.ok());
+        let own = self.samples(Ages {
+            age_ms: Some(age_ms),
+        });
+        let series: Vec<Vec<Sample>> = others.chain([own]).collect();
+        Traffic {
+            step_ms: STEP.as_millis() as u64,
+            nodes: series.len(),
+            points: points(&series, now_ms, after_ms),
+        }
+    }
+}
+
+impl AddedUp {
+    /// What is newer than this; or, if that cannot be told from here, from when on to add up anew.
+    fn behind(&self, after_ms: u64, now: Instant) -> Result<Traffic, u64> {
+        if now.saturating_duration_since(self.when) >= AGE {
+            Err(after_ms)
+        } else if after_ms < self.after_ms {
+            // Everything: then it can be told whoever comes next.
+            Err(0)
+        } else {
+            Ok(self.traffic.behind(after_ms))
+        }
+    }
+}
+
+impl Traffic {
+    /// What is newer.
+    fn behind(&self, after_ms: u64) -> Self {
+        let points = self.points.iter().filter(|point| point.at_ms > after_ms);
+        Self {
+            points: points.cloned().collect(),
+            ..*self
+        }
+    }
+}
+
+/// The steps that all nodes have samples of, added up.
+fn points(series: &[Vec<Sample>], now_ms: u64, after_ms: u64) -> Vec<Point> {
+    let step_ms = STEP.as_millis() as u64;
+    let newest = series.iter().filter_map(|samples| samples.last());
+    let ages = newest
+        .map(|sample| sample.age_ms)
+        .filter(|age| *age <= LATE_MAX_MS);
+    let oldest = series.iter().filter_map(|samples| samples.first());
+    let (Some(youngest), Some(oldest)) = (ages.max(), oldest.map(|sample| sample.age_ms).max())
+    else {
+        return Vec::new();
+    };
+    let oldest = oldest.min(PAST_MS);
+    let first = (now_ms - oldest.min(now_ms)).div_ceil(step_ms);
+    let first = first.max(after_ms / step_ms);
+    let last = (now_ms - youngest.min(now_ms)) / step_ms;
+    let sum_at = |step: u64| {
+        let age_ms = now_ms - step * step_ms;
+        let mut sum = vec![0.0; ERRORS + 1];
+        for samples in series {
+            add_at(&mut sum, samples, age_ms);
+        }
+        sum
+    };
+    let sums: Vec<Vec<f64>> = (first..=last).map(sum_at).collect();
+    let steps = (first + 1..).zip(sums.windows(2));
+    steps
+        .map(|(step, pair)| point(step * step_ms, &pair[0], &pair[1]))
+        .collect()
+}
+
+/// Adds what a node's counters said so long ago.
+fn add_at(sum: &mut [f64], samples: &[Sample], age_ms: u64) {
+    let next = samples.partition_point(|sample| sample.age_ms > age_ms);
+    let (before, after) = match (next.checked_sub(1), samples.get(next)) {
+        (Some(before), Some(after)) => (&samples[before], after),
+        // Before the first sample the node was not there, and behind the last nothing is known.
+        (Some(last), None) => (&samples[last], &samples[last]),
+        (None, Some(first)) => (first, first),
+        (None, None) => return,
+    };
+    // Another node may say anything: also that it got older meanwhile.
+    let span = before.age_ms.saturating_sub(after.age_ms).max(1) as f64;
+    let part = before.age_ms.saturating_sub(age_ms) as f64 / span;
+    let values = before.totals.iter().zip(&after.totals);
+    for (sum, (before, after)) in sum.iter_mut().zip(values) {
+        *sum += *before as f64 + part * after.saturating_sub(*before) as f64;
+    }
+}
+
+fn point(at_ms: u64, before: &[f64], after: &[f64]) -> Point {
+    let grown: Vec<f64> = after
+        .iter()
+        .zip(before)
+        .map(|(after, before)| after - before)
+        .collect();
+    let rate = |place: usize| (grown[place] / STEP.as_secs_f64()).round() as u64;
+    let latency = |place: usize| percentiles(&grown[place..place + LATENCY_BUCKETS]);
+    Point {
+        at_ms,
+        reads: rate(READS),
+        writes: rate(WRITES),
+        replicated: rate(REPLICATED),
+        errors: (after[ERRORS].round() - before[ERRORS].round()) as u64,
+        read_latency: latency(READ_LATENCY),
+        write_latency: latency(WRITE_LATENCY),
+    }
+}
+
+fn percentiles(buckets: &[f64]) -> Option<Percentiles> {
+    let count: f64 = buckets.iter().sum();
+    // What is left of a command between two steps is none.
+    (count >= 0.5).then(|| Percentiles {
+        p50_us: percentile(buckets, 0.5 * count),
+        p99_us: percentile(buckets, 0.99 * count),
+    })
+}
+
+/// The time within which so many were done, if those of a bucket are spread evenly over it.
+fn percentile(buckets: &[f64], wanted: f64) -> u64 {
+    let mut below = 0.0;
+    for (bucket, count) in buckets.iter().enumerate() {
+        if *count > 0.0 && below + count >= wanted {
+            let to = (1u64 << bucket) as f64;
+            let from = if bucket == 0 { 0.0 } else { to / 2.0 };
+            return (from + (to - from) * (wanted - below) / count).round() as u64;
+        }
+        below += count;
+    }
+    1 << (buckets.len() - 1)
+}
+
+/// Some seconds of two nodes, for the samples.
+#[cfg(test)]
+pub(crate) fn sample(now_ms: u64) -> Traffic {
+    let of = |node: u64| {
+        let sample = |step: u64| {
+            let mut totals = vec![0; WRITE_LATENCY + LATENCY_BUCKETS];
+            (totals[READS], totals[WRITES]) = (step * 2400 * node, step * 800 * node);
+            totals[REPLICATED] = step * 1600 * node;
+            totals[READ_LATENCY + 9] = step * 2350 * node;
+            totals[READ_LATENCY + 12] = step * 50 * node;
+            totals[WRITE_LATENCY + 10] = step * 800 * node;
+            let age_ms = 10_000 - step * 2000;
+            Sample { age_ms, totals }
+        };
+        (0..=5).map(sample).collect::<Vec<_>>()
+    };
+    let series = [of(1), of(2)];
+    Traffic {
+        step_ms: STEP.as_millis() as u64,
+        nodes: series.len(),
+        points: points(&series, now_ms, 0),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sample(age_ms: u64, reads: u64) -> Sample {
+        let mut totals = vec![0; WRITE_LATENCY + LATENCY_BUCKETS];
+        totals[READS] = reads;
+        totals[READ_LATENCY + 7] = reads;
+        Sample { age_ms, totals }
+    }
+
+    #[test]
+    fn every_command_is_counted_once_whenever_the_samples_were_taken() {
+        let now_ms = 1_000_000;
+        // 100 reads a second at one node; at the other 300, all of them in one sample.
+        let even = (0..=10)
+            .map(|n| sample(20_300 - n * 2000, n * 200))
+            .collect();
+        let burst = (0..=10)
+            .map(|n| sample(21_100 - n * 2000, u64::from(n > 5) * 600))
+            .collect();
+        let points = points(&[even, burst], now_ms, 0);
+        assert_eq!(points.last().map(|point| point.at_ms), Some(now_ms - 2000));
+        assert_eq!(points.len(), 9);
+        let reads: u64 = points.iter().map(|point| point.reads * 2).sum();
+        assert_eq!(reads, 9 * 200 + 600, "{points:?}");
+    }
+
+    #[test]
+    fn who_has_seen_the_past_is_told_what_is_new() {
+        let samples: Vec<Sample> = (0..=10)
+            .map(|n| sample(20_000 - n * 2000, n * 200))
+            .collect();
+        let all = points(std::slice::from_ref(&samples), 1_000_000, 0);
+        let new = points(&[samples], 1_000_000, all[6].at_ms);
+        assert_eq!(new, all[7..]);
+        assert_eq!(points(&[], 1_000_000, 0), []);
+    }
+
+    #[test]
+    fn no_node_can_make_the_past_longer_or_disorder_it() {
+        let now_ms = 10 * PAST_MS;
+        let endless = vec![sample(u64::MAX, 0), sample(1000, 10)];
+        let disorderly = vec![
+            sample(1000, 10),
+            sample(5000, 0),
+            sample(u64::MAX, 7),
+            sample(3, 1),
+        ];
+        assert!(points(&[endless, disorderly], now_ms, 0).len() <= SAMPLES_MAX);
+    }
+
+    #[test]
+    fn what_was_added_up_serves_all_who_ask_soon() {
+        let now = Instant::now();
+        let traffic = super::sample(1_000_000);
+        let points = traffic.points.clone();
+        let (after_ms, when) = (points[0].at_ms, now);
+        let last = AddedUp {
+            when,
+            after_ms,
+            traffic: traffic.behind(after_ms),
+        };
+        let newer = last.behind(points[2].at_ms, now).expect("it has them");
+        assert_eq!(newer.points, points[3..]);
+        assert_eq!(last.behind(after_ms - 1, now), Err(0));
+        assert_eq!(last.behind(after_ms, now + AGE), Err(after_ms));
+    }
+
+    #[test]
+    fn percentiles_lie_in_their_bucket() {
+        let mut buckets = [0.0; LATENCY_BUCKETS];
+        assert_eq!(percentiles(&buckets), None);
+        buckets[7] = 98.0;
+        buckets[10] = 2.0;
+        let found = percentiles(&buckets).expect("some");
+        assert!((64..128).contains(&found.p50_us), "{found:?}");
+        assert!((512..1024).contains(&found.p99_us), "{found:?}");
+    }
+
+    #[test]
+    fn ten_minutes_are_kept() {
+        let (mut history, begin) = (History::default(), Instant::now());
+        for second in 0..2000 {
+            history.keep(begin + Duration::from_secs(second), &NodeStatus::default());
+        }
+        let now = begin + Duration::from_secs(2000);
+        let all = history.samples(now, Ages::default());
+        assert_eq!(all.len(), SAMPLES_MAX);
+        let some = history.samples(now, Ages { age_ms: Some(7000) });
+        assert!(some[0].0 > 7000 && some[1].0 <= 7000, "{some:?}");
+    }
+}

@@ -1,0 +1,603 @@
+//! What a node says of itself over HTTP: the JSON of `/api/v1/status`.
+
+pub mod catch_up;
+pub mod ranges;
+pub mod routing;
+pub mod statistics;
+pub(super) mod vitals;
+
+use std::collections::BTreeMap;
+
+use kvorum_node::status::{Counters, Status};
+use serde::{Deserialize, Serialize};
+
+use crate::config::Advertised;
+use crate::control::backups::Backups;
+use crate::identity::level_first;
+use crate::sockets::TICK;
+use catch_up::CatchUp;
+use ranges::RangePicture;
+use routing::Routing;
+use statistics::{Spread, Statistics};
+
+/// Why a node without a replica of any shard is not ready. It is no fault.
+const HOLDS_NO_DATA: &str = "this node holds no data: it is drained or has just joined";
+
+/// One node.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeStatus {
+    /// Its id.
+    pub node: u64,
+    /// How often it was started.
+    pub incarnation: u64,
+    /// Milliseconds since its start.
+    pub uptime_ms: u64,
+    /// Why it is out of service for good, if it is.
+    pub lost: Option<String>,
+    /// Whether it is handing over in order to end.
+    pub stopping: bool,
+    /// Whether writes that add data are refused for lack of disk space.
+    pub disk_full: bool,
+    /// This node's share of the free space on the file system of the data directory.
+    pub disk_free_bytes: u64,
+    /// The size of that file system; 0 if it is not known.
+    pub disk_total_bytes: u64,
+    /// With less free space the node refuses growth, and keeps reads and deletions working.
+    pub disk_reserve_bytes: u64,
+    /// At the shard manager's primary: why moves wait because nothing fits.
+    pub waits_for_room: Option<String>,
+    /// For how long slots have been due to move without any progress that this node has seen.
+    pub moves_stalled_ms: u64,
+    /// Whether its process is so near the end of the system's memory that it takes no more data.
+    pub memory_exhausted: bool,
+    /// About how many bytes of its data a policy may evict.
+    pub evictable_bytes: u64,
+    /// Whether it has answered a request with OOM in the last seconds.
+    pub refuses_for_memory: bool,
+    /// When its TLS certificate expires, in Unix seconds.
+    pub certificate_expiry_s: Option<u64>,
+    /// For how long the oldest sync has been outstanding, in milliseconds.
+    pub sync_outstanding_ms: u64,
+    /// Open client connections.
+    pub connections: u64,
+    /// Routers with links here: the address of each one's HTTP interface, and how many links.
+    pub routers: Vec<(String, u64)>,
+    /// Connections that are links of other nodes.
+    pub node_links: u64,
+    /// Commands in the last full second.
+    pub commands_per_second: u64,
+    /// What was counted of commands.
+    #[serde(flatten)]
+    pub statistics: Statistics,
+    /// What its one-Redis port passes on.
+    pub routing: Routing,
+    /// How large the batches of writes were that this node proposed.
+    pub batches: BatchSizes,
+    /// What waits.
+    pub queues: Queues,
+    /// What the process uses.
+    pub process: ProcessUsage,
+    /// Most bytes of keys and values; 0 for no limit.
+    pub memory_max_bytes: u64,
+    /// When the last snapshot was stored in this life, in Unix milliseconds; 0 for never.
+    pub last_snapshot_ms: u64,
+    /// Backups, if there is a schedule or one was tried.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backups: Option<Backups>,
+    /// The highest level that its program can apply.
+    #[serde(default = "level_first")]
+    pub level_max: u32,
+    /// What it has heard from the other nodes.
+    pub peers: Vec<PeerStatus>,
+    /// Moves from shards that this node leads.
+    pub moves: Vec<MoveStatus>,
+    /// The replica of the shard manager, if one is here.
+    pub manager: Option<GroupStatus>,
+    /// The shards that have a replica here.
+    pub groups: Vec<GroupStatus>,
+    /// The ranges of all ordered databases in order, as far as it has heard of them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ranges: Vec<RangePicture>,
+    /// What only ever grows, by name.
+    pub counters: BTreeMap<String, u64>,
+}
+
+/// What a node has heard from another node.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PeerStatus {
+    /// The other node.
+    pub node: u64,
+    /// Milliseconds since it was last heard; if never, since it is known here.
+    pub silent_ms: u64,
+    /// The highest level that its program can apply; `None` if it was never heard.
+    pub level_max: Option<u32>,
+    /// How often it has started, as far as was heard.
+    #[serde(default)]
+    pub incarnation: u64,
+}
+
+/// The latest news that these processes have of another node.
+///
+/// A process that started after the node fell silent knows only a part of the silence. So it counts only if
+/// no process has heard the node, and then the longest part is the best.
+pub fn last_heard<'a>(
+    node: u64,
+    processes: impl Iterator<Item = &'a ProcessStatus>,
+) -> Option<&'a PeerStatus> {
+    let statuses = processes.filter_map(|process| process.status.as_ref());
+    let (heard, unheard): (Vec<_>, Vec<_>) = statuses
+        .flat_map(|status| &status.peers)
+        .filter(|peer| peer.node == node)
+        .partition(|peer| peer.level_max.is_some());
+    let latest = heard.into_iter().min_by_key(|peer| peer.silent_ms);
+    latest.or_else(|| unheard.into_iter().max_by_key(|peer| peer.silent_ms))
+}
+
+/// How large batches of writes were; each is an entry of a log.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BatchSizes {
+    /// Writes in each.
+    pub commands: Spread,
+    /// Bytes of each.
+    pub bytes: Spread,
+}
+
+/// What waits in a node.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Queues {
+    /// Requests that wait for a primary, or for a slot that is being moved.
+    pub held_requests: u64,
+    /// Requests that wait for keys (BLPOP and the like); those behind routers, too.
+    pub blocked_requests: u64,
+    /// Reads that wait for a majority.
+    pub waiting_reads: u64,
+    /// Bytes of writes that a majority does not have yet.
+    pub uncommitted_bytes: u64,
+    /// Bytes that wait for the next batch of the log.
+    pub unsynced_bytes: u64,
+    /// Bytes of the log's files in use.
+    pub log_bytes: u64,
+}
+
+/// What a process uses.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ProcessUsage {
+    /// Resident memory.
+    pub memory_bytes: u64,
+    /// Processor time in user mode, in microseconds.
+    pub cpu_user_us: u64,
+    /// Processor time in the kernel, in microseconds.
+    pub cpu_system_us: u64,
+    /// The load of the last seconds; 100 is one core.
+    pub cpu_percent: u64,
+    /// The cores that it may use; 0 if that is not known.
+    pub cores: u64,
+}
+
+/// A move of slots, as the node knows it that sends them.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MoveStatus {
+    /// Its number.
+    pub id: u64,
+    /// From this shard.
+    pub from: u64,
+    /// To this one.
+    pub to: u64,
+    /// So many slots.
+    pub slots: u32,
+    /// The number of the stream: each primary begins one.
+    pub attempt: u32,
+    /// `sending` or `sealed`.
+    pub phase: String,
+    /// Bytes sent in this stream.
+    pub sent_bytes: u64,
+    /// Bytes of the slots now.
+    pub bytes: u64,
+    /// For how long it has been sending, in milliseconds.
+    pub since_ms: u64,
+}
+
+impl From<&kvorum_node::status::MoveStatus> for MoveStatus {
+    fn from(moving: &kvorum_node::status::MoveStatus) -> Self {
+        Self {
+            id: moving.id.get(),
+            from: moving.from.get(),
+            to: moving.to.get(),
+            slots: moving.slots,
+            attempt: moving.attempt,
+            phase: if moving.is_sealed {
+                "sealed"
+            } else {
+                "sending"
+            }
+            .to_owned(),
+            sent_bytes: moving.sent_bytes,
+            bytes: moving.bytes,
+            since_ms: moving.since_ms,
+        }
+    }
+}
+
+impl MoveStatus {
+    /// Bytes a second, since it began.
+    #[must_use]
+    pub fn rate(&self) -> u64 {
+        self.sent_bytes * 1000 / self.since_ms.max(1)
+    }
+
+    /// Seconds until all is sent once, at that rate; nothing while there is none.
+    #[must_use]
+    pub fn left_s(&self) -> Option<u64> {
+        let left = self.bytes.saturating_sub(self.sent_bytes);
+        left.checked_div(self.rate())
+    }
+}
+
+/// One replica.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct GroupStatus {
+    /// The group.
+    pub group: u64,
+    /// This replica.
+    pub replica: u64,
+    /// Its role.
+    pub role: String,
+    /// Whether the node still loads this replica's state from its disk.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub loading: bool,
+    /// The node of the primary, as far as known here.
+    pub primary: Option<u64>,
+    /// The slots that it serves: first and last of each run.
+    pub slots: Vec<(u16, u16)>,
+    /// The level by which it applies entries.
+    #[serde(default = "level_first")]
+    pub level: u32,
+    /// The term.
+    pub term: u64,
+    /// The commit index.
+    pub commit: u64,
+    /// The applied index.
+    pub applied: u64,
+    /// The last index of the log.
+    pub last: u64,
+    /// The term of the entry there.
+    pub last_term: u64,
+    /// The nodes of its voters, as its log has them.
+    pub voters: Vec<u64>,
+    /// Whether it once went on with one replica, since its majority was lost.
+    pub recovered: bool,
+    /// Keys.
+    pub keys: u64,
+    /// Keys with a time to live.
+    pub expiring_keys: u64,
+    /// Bytes of keys and values.
+    pub logical_bytes: u64,
+    /// Sessions that have a record here.
+    pub sessions: u64,
+    /// Reads that wait for a majority.
+    pub waiting_reads: u64,
+    /// Requests that wait for the keys of other shards, or for lent ones.
+    pub waiting_requests: u64,
+    /// The shards that have keys of this one, each with the number of its loans.
+    pub lent: Vec<(u64, u64)>,
+    /// Those of them whose primary is not heard here.
+    pub stuck_at: Vec<u64>,
+    /// The shards of which this one has keys, each with the number of loans.
+    pub borrowed: Vec<(u64, u64)>,
+    /// Bytes of writes that are not in the log yet.
+    pub unproposed_bytes: u64,
+    /// Bytes of entries that are not committed, if it leads.
+    pub uncommitted_bytes: u64,
+    /// Bytes of log since the last snapshot.
+    pub log_bytes: u64,
+    /// Whether a snapshot is being written.
+    pub snapshot_running: bool,
+    /// The hash of the whole state, in hexadecimal digits.
+    pub state_hash: String,
+    /// The last entry that the newest durable snapshot covers.
+    pub snapshot_index: u64,
+    /// If it leads: the others.
+    pub followers: Vec<FollowerStatus>,
+}
+
+/// What a primary knows of another replica.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FollowerStatus {
+    /// The replica.
+    pub replica: u64,
+    /// Its node.
+    pub node: u64,
+    /// The last entry known to be on its disk.
+    pub matched: u64,
+    /// Milliseconds since it was last heard from.
+    pub silent_ms: u64,
+    /// Its progress, while it is behind.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub catch_up: Option<CatchUp>,
+}
+
+impl From<&Status> for NodeStatus {
+    fn from(status: &Status) -> Self {
+        let tick_ms = TICK.as_millis() as u64;
+        let peers = status.peers.iter().map(|peer| PeerStatus {
+            node: peer.node.get(),
+            silent_ms: peer.silent_ticks * tick_ms,
+            level_max: peer.level_max.map(u32::from),
+            incarnation: peer.incarnation,
+        });
+        Self {
+            node: status.node.get(),
+            incarnation: status.incarnation,
+            uptime_ms: status.uptime_ms,
+            lost: status.lost.clone(),
+            stopping: status.stopping,
+            disk_full: status.disk_full,
+            disk_free_bytes: status.disk_free_bytes.unwrap_or(0),
+            disk_reserve_bytes: status.disk_reserve_bytes,
+            waits_for_room: status.waits_for_room.clone(),
+            memory_exhausted: status.is_memory_exhausted,
+            evictable_bytes: status.evictable_bytes,
+            sync_outstanding_ms: status.sync_outstanding_ticks * tick_ms,
+            connections: status.front.clients,
+            routers: status.front.routers.clone(),
+            node_links: status.front.node_links,
+            commands_per_second: status.front.commands_per_second,
+            statistics: Statistics::from(&status.front),
+            routing: Routing::from(&status.front),
+            batches: BatchSizes {
+                commands: Spread::from(&status.batches.commands),
+                bytes: Spread::from(&status.batches.bytes),
+            },
+            queues: queues(status),
+            process: ProcessUsage {
+                memory_bytes: status.front.process.memory_bytes,
+                cpu_user_us: status.front.process.cpu_user_us,
+                cpu_system_us: status.front.process.cpu_system_us,
+                ..ProcessUsage::default()
+            },
+            memory_max_bytes: status.memory_bytes_max.unwrap_or(0),
+            last_snapshot_ms: status.last_snapshot_ms,
+            backups: None,
+            level_max: status.level_max.into(),
+            peers: peers.collect(),
+            moves: status.moves.iter().map(MoveStatus::from).collect(),
+            manager: status.manager.as_ref().map(GroupStatus::from),
+            groups: status.groups.iter().map(GroupStatus::from).collect(),
+            ranges: status.ranges.iter().map(RangePicture::from).collect(),
+            counters: counters(&status.counters),
+            // `vitals` has the other fields.
+            ..Self::default()
+        }
+    }
+}
+
+fn queues(status: &Status) -> Queues {
+    let groups = || status.manager.iter().chain(&status.groups);
+    let uncommitted = groups().map(|group| group.unproposed_bytes + group.uncommitted_bytes);
+    Queues {
+        held_requests: status.front.held,
+        blocked_requests: status.front.waiters,
+        waiting_reads: groups().map(|group| group.waiting_reads).sum(),
+        uncommitted_bytes: uncommitted.sum(),
+        unsynced_bytes: status.unsynced_bytes,
+        log_bytes: status.log_bytes,
+    }
+}
+
+fn counters(counters: &Counters) -> BTreeMap<String, u64> {
+    [
+        ("connections", counters.connections_opened),
+        ("commands", counters.commands),
+        ("reads", counters.reads),
+        ("writes", counters.writes),
+        ("errors", counters.errors),
+        ("redirects", counters.redirects),
+        ("unknown", counters.unknown),
+        ("expired_keys", counters.expired_keys),
+        ("evicted_keys", counters.evicted_keys),
+        ("entries_applied", counters.entries_applied),
+        ("commands_applied", counters.commands_applied),
+        ("replicated", counters.replicated),
+        ("log_batches", counters.log_batches),
+        ("log_bytes", counters.log_bytes),
+        ("heartbeats_sent", counters.heartbeats_sent),
+        ("heartbeats_received", counters.heartbeats_received),
+        ("elections", counters.elections),
+        ("elected", counters.elected),
+        ("frames_malformed", counters.frames_malformed),
+        ("snapshots_stored", counters.snapshots_stored),
+        ("snapshots_installed", counters.snapshots_installed),
+        ("move_bytes", counters.move_bytes),
+        ("loans", counters.loans),
+        ("loan_bytes", counters.loan_bytes),
+        ("long_steps", counters.long_steps),
+        ("parallel_steps", counters.parallel_steps),
+        ("taken_back", counters.taken_back),
+        ("moves_broken", counters.moves_broken),
+        ("truncations", counters.truncations),
+        ("divergences", counters.divergences),
+        ("published", counters.published),
+        ("deaf", counters.deaf),
+    ]
+    .into_iter()
+    .map(|(name, value)| (name.to_owned(), value))
+    .collect()
+}
+
+impl From<&kvorum_node::status::GroupStatus> for GroupStatus {
+    fn from(group: &kvorum_node::status::GroupStatus) -> Self {
+        let loans = |(other, count): (&kvorum_base::GroupId, &u64)| (other.get(), *count);
+        let follower = |follower: &kvorum_node::status::FollowerStatus| FollowerStatus {
+            replica: follower.replica.get(),
+            node: follower.node.get(),
+            matched: follower.matched,
+            silent_ms: follower.silent_ticks * TICK.as_millis() as u64,
+            catch_up: follower.catch_up.map(CatchUp::from),
+        };
+        Self {
+            group: group.group.get(),
+            replica: group.replica.get(),
+            role: group.role.to_owned(),
+            loading: group.is_loading,
+            primary: group.primary.map(kvorum_base::NodeId::get),
+            slots: group.slots.clone(),
+            level: group.level,
+            term: group.term,
+            commit: group.commit,
+            applied: group.applied,
+            last: group.last,
+            last_term: group.last_term,
+            voters: group.voters.iter().map(|node| node.get()).collect(),
+            recovered: group.is_recovered,
+            keys: group.keys,
+            expiring_keys: group.expiring_keys,
+            logical_bytes: group.logical_bytes,
+            sessions: group.sessions,
+            waiting_reads: group.waiting_reads,
+            waiting_requests: group.waiting_requests,
+            lent: group.lent.iter().map(loans).collect(),
+            stuck_at: group.stuck_at.iter().map(|home| home.get()).collect(),
+            borrowed: group.borrowed.iter().map(loans).collect(),
+            unproposed_bytes: group.unproposed_bytes,
+            uncommitted_bytes: group.uncommitted_bytes,
+            log_bytes: group.log_bytes,
+            snapshot_running: group.snapshot_running,
+            state_hash: format!("{:016x}", group.state_hash),
+            snapshot_index: group.snapshot_index,
+            followers: group.followers.iter().map(follower).collect(),
+        }
+    }
+}
+
+impl GroupStatus {
+    /// What this primary knows of the replica on a node.
+    #[must_use]
+    pub fn follower(&self, node: u64) -> Option<&FollowerStatus> {
+        self.followers.iter().find(|follower| follower.node == node)
+    }
+}
+
+impl NodeStatus {
+    /// The replicas here: of the shard manager, and of shards.
+    pub fn replicas(&self) -> impl Iterator<Item = &GroupStatus> {
+        self.manager.iter().chain(&self.groups)
+    }
+
+    /// The bytes that count against `memory_max_bytes`.
+    #[must_use]
+    pub fn data_bytes(&self) -> u64 {
+        self.replicas().map(|group| group.logical_bytes).sum()
+    }
+
+    /// Whether it serves, and has loaded all its replicas.
+    ///
+    /// # Errors
+    /// With the reason why not.
+    pub fn ready(&self) -> Result<(), String> {
+        self.serves()?;
+        match self.groups.iter().find(|group| group.loading) {
+            Some(group) => Err(format!("shard {} is still loading", group.group)),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether clients get answers here: directly, or a redirect to a primary.
+    ///
+    /// # Errors
+    /// With the reason why not.
+    pub fn serves(&self) -> Result<(), String> {
+        if let Some(reason) = &self.lost {
+            return Err(format!("out of service: {reason}"));
+        }
+        if self.stopping {
+            return Err("stopping".to_owned());
+        }
+        if self.groups.is_empty() {
+            return Err(HOLDS_NO_DATA.to_owned());
+        }
+        let is_unled = |group: &&GroupStatus| {
+            group
+                .primary
+                .is_none_or(|primary| group.loading && primary == self.node)
+        };
+        match self.groups.iter().find(is_unled) {
+            // A start writes what it found once more before it promises anything.
+            Some(_) if self.disk_full => Err("the disk is full".to_owned()),
+            Some(group) => Err(format!("shard {} has no primary", group.group)),
+            None => Ok(()),
+        }
+    }
+}
+
+/// One process: the answer of `/api/v1/status`.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ProcessStatus {
+    /// `uninitialised`, `prepared`, `starting` or `started`.
+    pub state: String,
+    /// The version of the program.
+    pub version: String,
+    /// The process id.
+    pub pid: u32,
+    /// The cluster's id, if it belongs to one.
+    pub cluster: Option<String>,
+    /// All nodes of the cluster.
+    pub members: Vec<Member>,
+    /// Where this one is reached.
+    pub addresses: Advertised,
+    /// The address of its one-Redis port, if it has one.
+    #[serde(default)]
+    pub redis: Option<String>,
+    /// Whether clients get answers here, and all its replicas are loaded.
+    pub ready: bool,
+    /// If not, why.
+    pub reason: Option<String>,
+    /// Whether it has learned that it was removed from the cluster.
+    #[serde(default)]
+    pub removed: bool,
+    /// What the lane last said of itself.
+    pub status: Option<NodeStatus>,
+}
+
+impl ProcessStatus {
+    /// The release that the process runs. 0.2.0 calls itself 0.1.0, and differs by its level.
+    #[must_use]
+    pub fn release(&self) -> &str {
+        match (self.version.as_str(), &self.status) {
+            ("0.1.0", Some(status)) if status.level_max == 2 => "0.2.0",
+            (version, _) => version,
+        }
+    }
+
+    /// Which node this process is. While it loads its data, that is the newest member at its addresses.
+    #[must_use]
+    pub fn node(&self) -> Option<u64> {
+        let members = self.members.iter();
+        let here = members.filter(|member| member.addresses == self.addresses);
+        let running = self.status.as_ref().map(|status| status.node);
+        running.or_else(|| here.map(|member| member.node).max())
+    }
+
+    /// Whether it is a working member without a replica of any shard.
+    #[must_use]
+    pub fn holds_no_data(&self) -> bool {
+        let reason = self.status.as_ref().and_then(|status| status.ready().err());
+        !self.removed && reason.as_deref() == Some(HOLDS_NO_DATA)
+    }
+}
+
+/// One node of the cluster.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Member {
+    /// Its id.
+    pub node: u64,
+    /// Where it is reached.
+    pub addresses: Advertised,
+}

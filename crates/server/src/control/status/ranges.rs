@@ -1,0 +1,142 @@
+//! The ranges of ordered databases, as the HTTP interface shows them.
+
+use kvorum_kv::ranges::Bounds;
+use kvorum_node::status::RangeNote;
+use kvorum_secret::to_hex;
+use serde::{Deserialize, Serialize};
+
+/// How many characters of a bound a label has at most.
+const LABEL_CHARS_MAX: usize = 24;
+
+/// A range, as its primary last told it.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RangePicture {
+    /// Its database.
+    pub database: u8,
+    /// A short name for readers: `i-p`, or `user:1..user:5`.
+    pub label: String,
+    /// Its first key, with escapes for what is no text.
+    pub from: String,
+    /// The first key behind it, likewise; empty if there is none.
+    pub to: String,
+    /// The first key in hexadecimal digits, which compare as keys do.
+    pub from_hex: String,
+    /// The slot that holds its keys.
+    pub slot: u16,
+    /// The shard that has the slot.
+    pub shard: u64,
+    /// Keys.
+    pub keys: u64,
+    /// Bytes of keys and values.
+    pub bytes: u64,
+    /// Requests in the last second.
+    pub requests_per_second: u64,
+    /// Whether only an operator joins it with the range below.
+    pub fixed: bool,
+    /// Whether it is being split or joined.
+    pub walks: bool,
+    /// Whether the bounds are withheld, since the caller has not logged in.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub redacted: bool,
+}
+
+impl RangePicture {
+    /// Withholds the bounds, which are prefixes of keys.
+    pub(crate) fn redact(&mut self) {
+        // It sorts after all hexadecimal digits, so a program that looks a key up finds no range instead of
+        // a wrong one.
+        const PLACEHOLDER: &str = "redacted";
+        self.from_hex = PLACEHOLDER.to_owned();
+        for bound in [&mut self.from, &mut self.to] {
+            if !bound.is_empty() {
+                *bound = PLACEHOLDER.to_owned();
+            }
+        }
+        (self.label, self.redacted) = (format!("slot {}", self.slot), true);
+    }
+}
+
+impl From<&RangeNote> for RangePicture {
+    fn from(note: &RangeNote) -> Self {
+        Self {
+            database: note.bounds.database,
+            label: label_of(&note.bounds),
+            from: text_of(&note.bounds.from),
+            to: text_of(&note.bounds.to),
+            from_hex: to_hex(&note.bounds.from),
+            slot: note.slot.get(),
+            shard: note.group.get(),
+            keys: note.keys,
+            bytes: note.bytes,
+            requests_per_second: note.load,
+            fixed: note.is_fixed,
+            walks: note.walks,
+            redacted: false,
+        }
+    }
+}
+
+/// A key for a terminal or a page. Clients choose keys, so no control character is passed on.
+#[must_use]
+pub fn text_of(key: &[u8]) -> String {
+    let chunks = key.utf8_chunks();
+    chunks
+        .map(|chunk| {
+            format!(
+                "{}{}",
+                chunk.valid().escape_debug(),
+                chunk.invalid().escape_ascii()
+            )
+        })
+        .collect()
+}
+
+/// Bounds that are letters of one case give the first and the last letter; the ends of the alphabet stand for
+/// what lies beyond them.
+fn label_of(bounds: &Bounds) -> String {
+    let letters = match (&bounds.from[..], &bounds.to[..]) {
+        ([], []) => return "all keys".to_owned(),
+        ([], [to @ b'B'..=b'Z']) => Some((b'A', to - 1)),
+        ([from @ b'A'..=b'Z'], b"a") => Some((*from, b'Z')),
+        ([from @ b'a'..=b'z'], []) => Some((*from, b'z')),
+        ([from @ b'A'..=b'Z'], [to @ b'A'..=b'Z']) | ([from @ b'a'..=b'z'], [to @ b'a'..=b'z']) => {
+            Some((*from, to - 1))
+        }
+        _ => None,
+    };
+    let short = |key: &[u8]| match text_of(key) {
+        text if text.chars().count() <= LABEL_CHARS_MAX => text,
+        text => text.chars().take(LABEL_CHARS_MAX).chain(['…']).collect(),
+    };
+    match letters {
+        Some((first, last)) => format!("{}-{}", char::from(first), char::from(last)),
+        None => format!("{}..{}", short(&bounds.from), short(&bounds.to)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn label(from: &[u8], to: &[u8]) -> String {
+        label_of(&Bounds::new(0, from, to).expect("keys"))
+    }
+
+    #[test]
+    fn the_first_ranges_are_named_by_letters() {
+        let ends: [&[u8]; 7] = [b"", b"I", b"Q", b"a", b"i", b"q", b""];
+        let labels: Vec<String> = ends
+            .windows(2)
+            .map(|pair| label(pair[0], pair[1]))
+            .collect();
+        assert_eq!(labels, ["A-H", "I-P", "Q-Z", "a-h", "i-p", "q-z"]);
+    }
+
+    #[test]
+    fn other_bounds_are_shown_as_text() {
+        assert_eq!(label(b"user:1", b""), "user:1..");
+        assert_eq!(label(b"\x1b[2J", b"\xff"), "\\u{1b}[2J..\\xff");
+        assert_eq!(label(&[b'k'; 99], b"l"), format!("{}…..l", "k".repeat(24)));
+    }
+}

@@ -1,0 +1,151 @@
+//! The parts of a node's status that need the operating system, or a memory of earlier statuses.
+//!
+//! A thread of its own measures them and keeps the timeline: a file system that hangs
+//! must stop neither the event loop nor the health checks.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crate::control::cluster::Picture;
+use crate::control::http::auth::unix_ms;
+use crate::control::status::NodeStatus;
+use crate::control::{Shared, lock};
+
+const INTERVAL: Duration = Duration::from_millis(500);
+/// The processor's load is an average over at least so long.
+const LOAD_MS: u64 = 1500;
+/// For so long after an OOM reply a node says that it refuses writes.
+const REFUSAL_MS: u64 = 10_000;
+
+/// Times are the node's uptime.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct Vitals {
+    disk_total_bytes: u64,
+    cores: u64,
+    cpu_percent: u64,
+    oom_replies: u64,
+    refuses_until_ms: u64,
+    /// The most that this node's moves have sent since a slot last arrived. A move that fails and starts
+    /// again does not pass it.
+    sent_bytes_peak: u64,
+    progress_ms: u64,
+    moves_stalled_ms: u64,
+}
+
+impl Vitals {
+    pub(crate) fn add_to(self, status: &mut NodeStatus) {
+        // A node that has not measured its free space yet must not look full.
+        if status.disk_free_bytes > 0 || status.disk_full {
+            status.disk_total_bytes = self.disk_total_bytes;
+        }
+        status.process.cores = self.cores;
+        status.process.cpu_percent = self.cpu_percent;
+        status.refuses_for_memory = status.uptime_ms < self.refuses_until_ms;
+        status.moves_stalled_ms = self.moves_stalled_ms;
+        status.certificate_expiry_s = kvorum_tls::of_process().figures().expiry_seconds;
+    }
+
+    fn follow(&mut self, status: &NodeStatus, before: &Picture, picture: &Picture) {
+        let now_ms = status.uptime_ms;
+        let oom_replies = status.statistics.refusals.get("OOM").copied().unwrap_or(0);
+        if oom_replies > self.oom_replies {
+            (self.oom_replies, self.refuses_until_ms) = (oom_replies, now_ms + REFUSAL_MS);
+        }
+        let shards = || picture.shards.iter();
+        let is_in_place =
+            picture.moves.is_empty() && shards().all(|shard| shard.slots == shard.slots_wanted);
+        let has_moved = shards()
+            .map(|shard| &shard.runs)
+            .ne(before.shards.iter().map(|shard| &shard.runs));
+        let sent_bytes = status.moves.iter().map(|moving| moving.sent_bytes).sum();
+        if is_in_place || has_moved {
+            (self.progress_ms, self.sent_bytes_peak) = (now_ms, 0);
+        } else if sent_bytes > self.sent_bytes_peak {
+            (self.progress_ms, self.sent_bytes_peak) = (now_ms, sent_bytes);
+        }
+        self.moves_stalled_ms = now_ms.saturating_sub(self.progress_ms);
+    }
+}
+
+/// Starts the thread.
+pub(crate) fn start(shared: Arc<Shared>) -> std::io::Result<()> {
+    let thread = std::thread::Builder::new().name("kvorum-vitals".to_owned());
+    thread.spawn(move || watch(&shared)).map(drop)
+}
+
+fn watch(shared: &Shared) {
+    let cores = std::thread::available_parallelism().map_or(0, |cores| cores.get() as u64);
+    let (mut vitals, mut before) = (
+        Vitals {
+            cores,
+            ..Vitals::default()
+        },
+        None,
+    );
+    let cpu_us = || {
+        let usage = crate::usage::now();
+        usage.cpu_user_us + usage.cpu_system_us
+    };
+    let (mut since, mut since_us) = (Instant::now(), cpu_us());
+    loop {
+        if let passed_ms @ LOAD_MS.. = since.elapsed().as_millis() as u64 {
+            let now_us = cpu_us();
+            vitals.cpu_percent = now_us.saturating_sub(since_us) / (10 * passed_ms);
+            (since, since_us) = (Instant::now(), now_us);
+        }
+        if let Ok(disk) = rustix::fs::statvfs(&shared.dir) {
+            vitals.disk_total_bytes = disk.f_blocks.saturating_mul(disk.f_frsize);
+        }
+        if let (Some((_, status)), Some(state)) = (shared.published(), shared.cluster()) {
+            let (known, before) =
+                before.get_or_insert_with(|| (state.clone(), Picture::from(&*state)));
+            let changed = (!Arc::ptr_eq(known, &state)).then(|| Picture::from(&*state));
+            vitals.follow(&status, before, changed.as_ref().unwrap_or(before));
+            lock(&shared.timeline).follow_node(unix_ms(), &status);
+            if let Some(picture) = changed {
+                lock(&shared.timeline).follow_cluster(unix_ms(), before, &picture);
+                (*known, *before) = (state, picture);
+            }
+        }
+        *lock(&shared.vitals) = vitals;
+        std::thread::sleep(INTERVAL);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::control::cluster::MovePicture;
+    use crate::control::status::MoveStatus;
+
+    #[test]
+    fn a_move_that_starts_again_and_again_makes_no_progress() {
+        let moving = Picture {
+            moves: vec![MovePicture::default()],
+            ..Picture::default()
+        };
+        let mut vitals = Vitals::default();
+        let mut stalled_ms = |uptime_ms, sent_bytes, picture| {
+            let moves = vec![MoveStatus {
+                sent_bytes,
+                ..MoveStatus::default()
+            }];
+            vitals.follow(
+                &NodeStatus {
+                    uptime_ms,
+                    moves,
+                    ..NodeStatus::default()
+                },
+                picture,
+                picture,
+            );
+            vitals.moves_stalled_ms
+        };
+        let steps = [(1000, 50), (2000, 10), (3000, 50), (4000, 60), (5000, 60)];
+        assert_eq!(
+            steps.map(|(ms, bytes)| stalled_ms(ms, bytes, &moving)),
+            [0, 1000, 2000, 0, 1000]
+        );
+        assert_eq!(stalled_ms(6000, 0, &Picture::default()), 0);
+    }
+}
