@@ -43,6 +43,7 @@ macro_rules! bits {
         }
     };
     (@consts $name:ident, $number:expr; $(#[$one:meta])* $bit:ident, $($rest:tt)*) => {
+        #[allow(missing_docs, reason = "most names are those of Redis")]
         impl $name {
             $(#[$one])*
             pub const $bit: Self = Self(1 << ($number));
@@ -97,23 +98,15 @@ bits! {
     Categories {
         /// Any key.
         KEYSPACE = "@keyspace",
-        /// Reads.
         READ = "@read",
-        /// Writes.
         WRITE = "@write",
-        /// Sets.
         SET = "@set",
-        /// Sorted sets.
         SORTEDSET = "@sortedset",
-        /// Lists.
         LIST = "@list",
-        /// Hashes.
         HASH = "@hash",
-        /// Strings.
         STRING = "@string",
         /// Strings as rows of bits.
         BITMAP = "@bitmap",
-        /// Streams.
         STREAM = "@stream",
         /// Strings that count different elements.
         HYPERLOGLOG = "@hyperloglog",
@@ -123,7 +116,6 @@ bits! {
         PUBSUB = "@pubsub",
         /// For operators.
         ADMIN = "@admin",
-        /// Fast commands.
         FAST = "@fast",
         /// All others.
         SLOW = "@slow",
@@ -131,9 +123,7 @@ bits! {
         BLOCKING = "@blocking",
         /// Thought should be given.
         DANGEROUS = "@dangerous",
-        /// The connection.
         CONNECTION = "@connection",
-        /// Transactions.
         TRANSACTION = "@transaction",
         /// Scripts and functions.
         SCRIPTING = "@scripting",

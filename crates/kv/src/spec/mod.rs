@@ -140,40 +140,25 @@ pub enum Spread {
 
 /// Which page of the manual.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[allow(missing_docs, reason = "the names are those of Redis's manual")]
 pub enum Group {
-    /// Any key.
     Generic,
-    /// Strings.
     String,
-    /// Strings as rows of bits.
     Bitmap,
-    /// Hashes.
     Hash,
-    /// Lists.
     List,
-    /// Sets.
     Set,
-    /// Sorted sets.
     SortedSet,
-    /// Streams.
     Stream,
-    /// Strings that count different elements.
     Hyperloglog,
-    /// Sorted sets of places on the earth.
     Geo,
-    /// Messages to whoever listens.
     PubSub,
-    /// The connection.
     Connection,
-    /// The server.
     Server,
-    /// The cluster.
     Cluster,
-    /// Scripts and functions.
     Scripting,
-    /// Several commands in one step.
     Transactions,
-    /// What only kvorum has.
+    /// The commands that only kvorum has.
     Kvorum,
 }
 
@@ -392,14 +377,13 @@ impl Spec {
         self
     }
 
-    pub(crate) const fn docs(
-        mut self,
-        group: Group,
-        since: &'static str,
-        summary: &'static str,
-    ) -> Self {
+    pub(crate) const fn docs(mut self, group: Group, since: &'static str) -> Self {
         self.group = group;
         self.since = since;
+        self
+    }
+
+    pub(crate) const fn summary(mut self, summary: &'static str) -> Self {
         self.summary = summary;
         self
     }

@@ -44,12 +44,9 @@ pub(super) const INSTALLING: Sweeping = Sweeping {
     runs_max: usize::MAX,
 };
 
-/// The commands.
-pub(crate) const SPECS: &[Spec] = &[Spec::container("kvorum.catalog", CATALOG).docs(
-    Group::Kvorum,
-    "kvorum",
-    "Commands on what belongs to the whole cluster.",
-)];
+pub(crate) const SPECS: &[Spec] = &[Spec::container("kvorum.catalog", CATALOG)
+    .docs(Group::Kvorum, "kvorum")
+    .summary("Commands on what belongs to the whole cluster.")];
 
 const CATALOG: &[Spec] = &[
     Spec::write(
@@ -61,11 +58,8 @@ const CATALOG: &[Spec] = &[
     )
     .flags(Flags::ADMIN)
     .needs(Rule::Functions)
-    .docs(
-        Group::Kvorum,
-        "kvorum",
-        "For front ends: changes the shard manager's libraries of functions.",
-    ),
+    .docs(Group::Kvorum, "kvorum")
+    .summary("For front ends: changes the shard manager's libraries of functions."),
     Spec::write(
         INSTALL,
         "kvorum.catalog|install",
@@ -75,19 +69,13 @@ const CATALOG: &[Spec] = &[
     )
     .flags(Flags::ADMIN)
     .needs(Rule::Functions)
-    .docs(
-        Group::Kvorum,
-        "kvorum",
-        "For front ends: gives the shards of some slots a copy of them.",
-    ),
+    .docs(Group::Kvorum, "kvorum")
+    .summary("For front ends: gives the shards of some slots a copy of them."),
     Spec::write(PUT, "kvorum.catalog|put", -2, resolve_put, apply_put)
         .flags(Flags::ADMIN)
         .needs(Rule::Users)
-        .docs(
-            Group::Kvorum,
-            "kvorum",
-            "For front ends: changes the shard manager's users and settings.",
-        ),
+        .docs(Group::Kvorum, "kvorum")
+        .summary("For front ends: changes the shard manager's users and settings."),
 ];
 
 /// Whether the shard manager's group runs a command.

@@ -32,33 +32,24 @@ pub(super) const RAISING: Sweeping = Sweeping {
     runs_max: usize::MAX,
 };
 
-/// The commands.
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::container("kvorum.fence", FENCE).docs(
-        Group::Kvorum,
-        "kvorum",
-        "Commands on fences, which keep out writers that were replaced.",
-    ),
+    Spec::container("kvorum.fence", FENCE)
+        .docs(Group::Kvorum, "kvorum")
+        .summary("Commands on fences, which keep out writers that were replaced."),
     Spec::write(SET, "kvorum.fencedset", 6, resolve_set, apply_set)
         .flags(Flags::DENYOOM)
         .categories(Categories::STRING)
         .keys(ONE_KEY, &["OW", "update"])
-        .docs(
-            Group::Kvorum,
-            "kvorum",
-            "Sets a string, if the fence stands at the writer's number.",
-        ),
+        .docs(Group::Kvorum, "kvorum")
+        .summary("Sets a string, if the fence stands at the writer's number."),
 ];
 
 const FENCE: &[Spec] = &[
     Spec::write(RAISE, "kvorum.fence|raise", -7, resolve_raise, apply_raise)
         .flags(Flags::ADMIN)
         .categories(Categories::KEYSPACE)
-        .docs(
-            Group::Kvorum,
-            "kvorum",
-            "Keeps out the writers of lower numbers.",
-        ),
+        .docs(Group::Kvorum, "kvorum")
+        .summary("Keeps out the writers of lower numbers."),
 ];
 
 /// A fence, and the number at which a writer expects it.

@@ -50,12 +50,9 @@ pub(super) const FORCING: Sweeping = of_slots(FORCE, 4, usize::MAX);
 pub(super) const CHECKING: Sweeping = of_slots(CHECK, 3, usize::MAX);
 pub(super) const ENDING: Sweeping = of_slots(END, 2, usize::MAX);
 
-/// The commands.
-pub(crate) const SPECS: &[Spec] = &[Spec::container("kvorum.mark", MARKS).docs(
-    Group::Kvorum,
-    "kvorum",
-    "Commands that take views of all shards at one moment.",
-)];
+pub(crate) const SPECS: &[Spec] = &[Spec::container("kvorum.mark", MARKS)
+    .docs(Group::Kvorum, "kvorum")
+    .summary("Commands that take views of all shards at one moment.")];
 
 const MARKS: &[Spec] = &[
     mark(
@@ -96,7 +93,8 @@ const fn mark(spec: Spec, summary: &'static str) -> Spec {
     spec.flags(Flags::ADMIN)
         .categories(Categories::KEYSPACE)
         .needs(Rule::Marks)
-        .docs(Group::Kvorum, "kvorum", summary)
+        .docs(Group::Kvorum, "kvorum")
+        .summary(summary)
 }
 
 /// What a primary does for a mark when it has taken a request.

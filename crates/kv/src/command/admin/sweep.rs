@@ -95,16 +95,14 @@ const SCAN_AT: usize = RUNS_AT + 2;
 pub(super) const WRONG_RUNS: &str =
     "ERR runs of slots are pairs of numbers up to 16383 in ascending order";
 
-/// The commands.
-pub(crate) const SPECS: &[Spec] = &[Spec::container("kvorum.slots", SWEEPS).docs(
-    Group::Kvorum,
-    "kvorum",
-    "Commands on all keys of some slots.",
-)];
+pub(crate) const SPECS: &[Spec] = &[Spec::container("kvorum.slots", SWEEPS)
+    .docs(Group::Kvorum, "kvorum")
+    .summary("Commands on all keys of some slots.")];
 
 const SWEEPS: &[Spec] = &[
     sweep(Spec::read(COUNT, "kvorum.slots|count", -4, count))
-        .docs(Group::Kvorum, "kvorum", "Counts the keys of slots.")
+        .docs(Group::Kvorum, "kvorum")
+        .summary("Counts the keys of slots.")
         .complexity("O(N) in the number of slots"),
     sweep(Spec::read(
         DATABASES,
@@ -112,11 +110,8 @@ const SWEEPS: &[Spec] = &[
         -4,
         count_databases,
     ))
-    .docs(
-        Group::Kvorum,
-        "kvorum",
-        "Counts the keys of slots by database.",
-    )
+    .docs(Group::Kvorum, "kvorum")
+    .summary("Counts the keys of slots by database.")
     .complexity("O(N) in the number of slots"),
     sweep(Spec::write(
         FLUSH,
@@ -126,28 +121,20 @@ const SWEEPS: &[Spec] = &[
         apply_flush,
     ))
     .categories(Categories::DANGEROUS)
-    .docs(Group::Kvorum, "kvorum", "Removes all keys of slots.")
+    .docs(Group::Kvorum, "kvorum")
+    .summary("Removes all keys of slots.")
     .complexity("O(N) in the number of keys; in that of slots where nothing else is held"),
     sweep(Spec::long(KEYS, "kvorum.slots|keys", -5, keys))
-        .docs(
-            Group::Kvorum,
-            "kvorum",
-            "Lists the keys of slots that match a pattern.",
-        )
+        .docs(Group::Kvorum, "kvorum")
+        .summary("Lists the keys of slots that match a pattern.")
         .complexity("O(N) in the number of all keys"),
     sweep(Spec::read(RANDOM, "kvorum.slots|random", -5, random))
-        .docs(
-            Group::Kvorum,
-            "kvorum",
-            "Counts the keys of slots and tells some one of them.",
-        )
+        .docs(Group::Kvorum, "kvorum")
+        .summary("Counts the keys of slots and tells some one of them.")
         .complexity("O(N) in the number of slots"),
     sweep(Spec::read(SCAN, "kvorum.slots|scan", -5, scan_slots))
-        .docs(
-            Group::Kvorum,
-            "kvorum",
-            "Walks over the keys of slots, some at a time.",
-        )
+        .docs(Group::Kvorum, "kvorum")
+        .summary("Walks over the keys of slots, some at a time.")
         .complexity("O(COUNT) for a call"),
 ];
 

@@ -60,12 +60,9 @@ pub(crate) const PINNING: Sweeping = Sweeping {
     runs_max: usize::MAX,
 };
 
-/// The commands.
-pub(crate) const SPECS: &[Spec] = &[Spec::container("kvorum.view", VIEWS).docs(
-    Group::Kvorum,
-    "kvorum",
-    "Commands on the keys of slots as they were at one moment.",
-)];
+pub(crate) const SPECS: &[Spec] = &[Spec::container("kvorum.view", VIEWS)
+    .docs(Group::Kvorum, "kvorum")
+    .summary("Commands on the keys of slots as they were at one moment.")];
 
 const VIEWS: &[Spec] = &[
     view(Spec::write(
@@ -76,26 +73,17 @@ const VIEWS: &[Spec] = &[
         apply_pin,
     ))
     .flags(Flags::DENYOOM)
-    .docs(
-        Group::Kvorum,
-        "kvorum",
-        "Keeps the keys of slots as they are now, under a name.",
-    ),
+    .docs(Group::Kvorum, "kvorum")
+    .summary("Keeps the keys of slots as they are now, under a name."),
     view(Spec::node("kvorum.view|read", -6, NodeCommand::ViewRead))
         .flags(Flags::READONLY)
-        .docs(
-            Group::Kvorum,
-            "kvorum",
-            "Walks over keys and values of a view, some at a time.",
-        )
+        .docs(Group::Kvorum, "kvorum")
+        .summary("Walks over keys and values of a view, some at a time.")
         .complexity("O(COUNT) for a call"),
     view(Spec::node("kvorum.view|dump", -7, NodeCommand::ViewRead))
         .flags(Flags::READONLY)
-        .docs(
-            Group::Kvorum,
-            "kvorum",
-            "For backups: tells the keys of a view, or what differs from an earlier view.",
-        ),
+        .docs(Group::Kvorum, "kvorum")
+        .summary("For backups: tells the keys of a view, or what differs from an earlier view."),
     view(Spec::write(
         KEEP,
         "kvorum.view|keep",
@@ -103,7 +91,8 @@ const VIEWS: &[Spec] = &[
         resolve_keep,
         apply_keep,
     ))
-    .docs(Group::Kvorum, "kvorum", "Has a view end later."),
+    .docs(Group::Kvorum, "kvorum")
+    .summary("Has a view end later."),
     view(Spec::write(
         DROP,
         "kvorum.view|drop",
@@ -111,7 +100,8 @@ const VIEWS: &[Spec] = &[
         resolve_drop,
         apply_drop,
     ))
-    .docs(Group::Kvorum, "kvorum", "Lets a view go."),
+    .docs(Group::Kvorum, "kvorum")
+    .summary("Lets a view go."),
 ];
 
 const fn view(spec: Spec) -> Spec {

@@ -36,7 +36,6 @@ const VERSIONS: u16 = 162;
 /// The position of the wrapped command in a request.
 const WRAPPED_AT: usize = 3;
 
-/// The commands.
 pub(crate) const SPECS: &[Spec] = &[
     Spec::write(
         SESSION,
@@ -46,32 +45,23 @@ pub(crate) const SPECS: &[Spec] = &[
         apply_session,
     )
     .flags(Flags::FAST.with(Flags::DENYOOM))
-    .docs(
-        Group::Kvorum,
-        "kvorum",
-        "Opens a session for KVORUM.ONCE and replies its token.",
-    ),
+    .docs(Group::Kvorum, "kvorum")
+    .summary("Opens a session for KVORUM.ONCE and replies its token."),
     Spec::write(ONCE, "kvorum.once", -4, resolve_once, apply_once)
         .flags(Flags::DENYOOM.with(Flags::MOVABLEKEYS))
         .keys(
             Keys::Wrapped { at: WRAPPED_AT },
             &["RW", "access", "update"],
         )
-        .docs(
-            Group::Kvorum,
-            "kvorum",
-            "Runs a command at most once in a session, and repeats its reply.",
-        )
+        .docs(Group::Kvorum, "kvorum")
+        .summary("Runs a command at most once in a session, and repeats its reply.")
         .complexity("That of the command"),
     Spec::read(VERSIONS, "kvorum.versions", -2, versions)
         .flags(Flags::FAST)
         .categories(Categories::KEYSPACE)
         .keys(ALL_KEYS, &["RO"])
-        .docs(
-            Group::Kvorum,
-            "kvorum",
-            "Tells the versions of keys, present or absent.",
-        )
+        .docs(Group::Kvorum, "kvorum")
+        .summary("Tells the versions of keys, present or absent.")
         .complexity("O(N) in the number of keys"),
 ];
 

@@ -58,50 +58,39 @@ const NO_REPLY: &str = "ERR what stands for a command is no reply in the stored 
 
 const ABOUT_A_CONNECTION: Flags = Flags::NOSCRIPT.with(Flags::LOADING).with(Flags::STALE);
 
-/// The commands.
 pub(crate) const SPECS: &[Spec] = &[
     transaction(Spec::node("multi", 1, NodeCommand::Multi))
         .flags(Flags::FAST.with(Flags::ALLOW_BUSY))
-        .docs(Group::Transactions, "1.2.0", "Begins a transaction."),
+        .docs(Group::Transactions, "1.2.0")
+        .summary("Begins a transaction."),
     transaction(Spec::node("exec", 1, NodeCommand::Exec))
         .flags(Flags::SKIP_SLOWLOG)
-        .docs(
-            Group::Transactions,
-            "1.2.0",
-            "Runs the commands since MULTI in one step.",
-        )
+        .docs(Group::Transactions, "1.2.0")
+        .summary("Runs the commands since MULTI in one step.")
         .complexity("That of the commands"),
     transaction(Spec::node("discard", 1, NodeCommand::Discard))
         .flags(Flags::FAST.with(Flags::ALLOW_BUSY))
-        .docs(
-            Group::Transactions,
-            "2.0.0",
-            "Forgets the commands since MULTI.",
-        )
+        .docs(Group::Transactions, "2.0.0")
+        .summary("Forgets the commands since MULTI.")
         .complexity("O(N) in the number of commands"),
     transaction(Spec::node("watch", -2, NodeCommand::Watch))
         .flags(Flags::FAST.with(Flags::ALLOW_BUSY))
         .keys(ALL_KEYS, &["RO"])
-        .docs(
-            Group::Transactions,
-            "2.2.0",
-            "Has the next EXEC do nothing if one of the keys changes before.",
-        )
+        .docs(Group::Transactions, "2.2.0")
+        .summary("Has the next EXEC do nothing if one of the keys changes before.")
         .complexity("O(N) in the number of keys"),
     transaction(Spec::node("unwatch", 1, NodeCommand::Unwatch))
         .flags(Flags::FAST.with(Flags::ALLOW_BUSY))
-        .docs(Group::Transactions, "2.2.0", "Forgets the watched keys."),
+        .docs(Group::Transactions, "2.2.0")
+        .summary("Forgets the watched keys."),
     Spec::write(EXEC, "kvorum.exec", -3, resolve_exec, apply_exec)
         .flags(Flags::DENYOOM.with(Flags::MOVABLEKEYS))
         .categories(Categories::TRANSACTION)
         .keys(Keys::Transaction, &["RW", "access", "update"])
-        .docs(
-            Group::Kvorum,
-            "kvorum",
-            "A whole transaction: runs commands in one step, if the watched keys have \
+        .docs(Group::Kvorum, "kvorum")
+        .summary("A whole transaction: runs commands in one step, if the watched keys have \
              the versions that KVORUM.VERSIONS told. Arguments: how many keys are watched, each with its \
-             version; how many commands, each as the number of its words and the words.",
-        )
+             version; how many commands, each as the number of its words and the words.")
         .complexity("That of the commands"),
 ];
 

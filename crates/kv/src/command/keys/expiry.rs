@@ -19,28 +19,19 @@ const PTTL: u16 = 67;
 const EXPIRETIME: u16 = 68;
 const PEXPIRETIME: u16 = 69;
 
-/// The commands.
 pub(crate) const SPECS: &[Spec] = &[
-    expire(EXPIRE, "expire", resolve_expire).docs(
-        Group::Generic,
-        "1.0.0",
-        "Lets a key end so many seconds from now.",
-    ),
-    expire(0, "pexpire", resolve_pexpire).docs(
-        Group::Generic,
-        "2.6.0",
-        "Lets a key end so many milliseconds from now.",
-    ),
-    expire(0, "expireat", resolve_expireat).docs(
-        Group::Generic,
-        "1.2.0",
-        "Lets a key end at a Unix time in seconds.",
-    ),
-    expire(0, "pexpireat", resolve_pexpireat).docs(
-        Group::Generic,
-        "2.6.0",
-        "Lets a key end at a Unix time in milliseconds.",
-    ),
+    expire(EXPIRE, "expire", resolve_expire)
+        .docs(Group::Generic, "1.0.0")
+        .summary("Lets a key end so many seconds from now."),
+    expire(0, "pexpire", resolve_pexpire)
+        .docs(Group::Generic, "2.6.0")
+        .summary("Lets a key end so many milliseconds from now."),
+    expire(0, "expireat", resolve_expireat)
+        .docs(Group::Generic, "1.2.0")
+        .summary("Lets a key end at a Unix time in seconds."),
+    expire(0, "pexpireat", resolve_pexpireat)
+        .docs(Group::Generic, "2.6.0")
+        .summary("Lets a key end at a Unix time in milliseconds."),
     keyspace(Spec::write(
         PERSIST,
         "persist",
@@ -49,37 +40,26 @@ pub(crate) const SPECS: &[Spec] = &[
         apply_persist,
     ))
     .keys(ONE_KEY, &["RW", "update"])
-    .docs(Group::Generic, "2.2.0", "Lets a key no longer end."),
+    .docs(Group::Generic, "2.2.0")
+    .summary("Lets a key no longer end."),
     keyspace(Spec::read(TTL, "ttl", 2, ttl))
         .keys(ONE_KEY, &["RO", "access"])
         .tips(&["nondeterministic_output"])
-        .docs(
-            Group::Generic,
-            "1.0.0",
-            "Tells in how many seconds a key ends.",
-        ),
+        .docs(Group::Generic, "1.0.0")
+        .summary("Tells in how many seconds a key ends."),
     keyspace(Spec::read(PTTL, "pttl", 2, pttl))
         .keys(ONE_KEY, &["RO", "access"])
         .tips(&["nondeterministic_output"])
-        .docs(
-            Group::Generic,
-            "2.6.0",
-            "Tells in how many milliseconds a key ends.",
-        ),
+        .docs(Group::Generic, "2.6.0")
+        .summary("Tells in how many milliseconds a key ends."),
     keyspace(Spec::read(EXPIRETIME, "expiretime", 2, expiretime))
         .keys(ONE_KEY, &["RO", "access"])
-        .docs(
-            Group::Generic,
-            "7.0.0",
-            "Tells the Unix time in seconds at which a key ends.",
-        ),
+        .docs(Group::Generic, "7.0.0")
+        .summary("Tells the Unix time in seconds at which a key ends."),
     keyspace(Spec::read(PEXPIRETIME, "pexpiretime", 2, pexpiretime))
         .keys(ONE_KEY, &["RO", "access"])
-        .docs(
-            Group::Generic,
-            "7.0.0",
-            "Tells the Unix time in milliseconds at which a key ends.",
-        ),
+        .docs(Group::Generic, "7.0.0")
+        .summary("Tells the Unix time in milliseconds at which a key ends."),
 ];
 
 const fn keyspace(spec: Spec) -> Spec {

@@ -26,16 +26,12 @@ use crate::work::Work;
 const KEYS: u16 = 252;
 const RANDOMKEY: u16 = 253;
 
-/// The commands.
 pub(crate) const SPECS: &[Spec] = &[
     Spec::long(KEYS, "keys", 2, keys)
         .categories(Categories::KEYSPACE.with(Categories::DANGEROUS))
         .tips(&["request_policy:all_shards", "nondeterministic_output_order"])
-        .docs(
-            Group::Generic,
-            "1.0.0",
-            "Lists the keys that match a pattern.",
-        )
+        .docs(Group::Generic, "1.0.0")
+        .summary("Lists the keys that match a pattern.")
         .complexity("O(N) in the number of all keys"),
     Spec::read(RANDOMKEY, "randomkey", 1, randomkey)
         .categories(Categories::KEYSPACE)
@@ -44,7 +40,8 @@ pub(crate) const SPECS: &[Spec] = &[
             "response_policy:special",
             "nondeterministic_output",
         ])
-        .docs(Group::Generic, "1.0.0", "Tells some key."),
+        .docs(Group::Generic, "1.0.0")
+        .summary("Tells some key."),
 ];
 
 fn keys(keyspace: &Keyspace, args: Args<'_>) -> Box<dyn Work> {

@@ -16,7 +16,7 @@ use kvorum_resp::{Args, Replies};
 use crate::encode::Encoder;
 use crate::limits::{PLACE_UNITS, REMOVED_AT_ONCE};
 use crate::refusal::{Refusal, SYNTAX};
-use crate::spec::{ALL_KEYS, Categories, Flags, Group, ONE_KEY, Spec};
+use crate::spec::{ALL_KEYS, Categories, Family, Flags, Group, ONE_KEY, Spec};
 
 const DEL: u16 = 96;
 const EXISTS: u16 = 97;
@@ -28,51 +28,52 @@ const FLUSHALL: u16 = 101;
 const SUM: &[&str] = &["request_policy:multi_shard", "response_policy:agg_sum"];
 const EVERYWHERE: &[&str] = &["request_policy:all_shards", "response_policy:all_succeeded"];
 
-/// The commands.
+const ANY_KEY: Family = Family(Categories::KEYSPACE);
+
 pub(super) const SPECS: &[Spec] = &[
-    keyspace(Spec::write(DEL, "del", -2, resolve_del, apply_del))
+    ANY_KEY
+        .write(DEL, "del", -2, resolve_del, apply_del)
         .keys(ALL_KEYS, &["RM", "delete"])
         .tips(SUM)
-        .docs(Group::Generic, "1.0.0", "Removes keys.")
+        .docs(Group::Generic, "1.0.0")
+        .summary("Removes keys.")
         .complexity("O(N) in the number of keys"),
-    keyspace(Spec::write(0, "unlink", -2, resolve_del, apply_del))
+    ANY_KEY
+        .write(0, "unlink", -2, resolve_del, apply_del)
         .flags(Flags::FAST)
         .keys(ALL_KEYS, &["RM", "delete"])
         .tips(SUM)
-        .docs(Group::Generic, "4.0.0", "Removes keys, as DEL does.")
+        .docs(Group::Generic, "4.0.0")
+        .summary("Removes keys, as DEL does.")
         .complexity("O(N) in the number of keys"),
-    keyspace(Spec::read(EXISTS, "exists", -2, exists))
+    ANY_KEY
+        .read(EXISTS, "exists", -2, exists)
         .flags(Flags::FAST)
         .keys(ALL_KEYS, &["RO"])
         .tips(SUM)
-        .docs(
-            Group::Generic,
-            "1.0.0",
-            "Counts how many of the keys are there.",
-        )
+        .docs(Group::Generic, "1.0.0")
+        .summary("Counts how many of the keys are there.")
         .complexity("O(N) in the number of keys"),
-    keyspace(Spec::read(TOUCH, "touch", -2, exists))
+    ANY_KEY
+        .read(TOUCH, "touch", -2, exists)
         .flags(Flags::FAST)
         .keys(ALL_KEYS, &["RO"])
         .tips(SUM)
-        .docs(
-            Group::Generic,
-            "3.2.1",
-            "Counts how many of the keys are there.",
-        )
+        .docs(Group::Generic, "3.2.1")
+        .summary("Counts how many of the keys are there.")
         .complexity("O(N) in the number of keys"),
-    keyspace(Spec::read(TYPE, "type", 2, type_of))
+    ANY_KEY
+        .read(TYPE, "type", 2, type_of)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
-        .docs(
-            Group::Generic,
-            "1.0.0",
-            "Tells the type of what a key holds.",
-        ),
-    keyspace(Spec::read(DBSIZE, "dbsize", 1, dbsize))
+        .docs(Group::Generic, "1.0.0")
+        .summary("Tells the type of what a key holds."),
+    ANY_KEY
+        .read(DBSIZE, "dbsize", 1, dbsize)
         .flags(Flags::FAST)
         .tips(&["request_policy:all_shards", "response_policy:agg_sum"])
-        .docs(Group::Server, "1.0.0", "Counts the keys of the database."),
+        .docs(Group::Server, "1.0.0")
+        .summary("Counts the keys of the database."),
     flush(Spec::write(
         FLUSHALL,
         "flushall",
@@ -80,7 +81,8 @@ pub(super) const SPECS: &[Spec] = &[
         resolve_flushall,
         apply_flushall,
     ))
-    .docs(Group::Server, "1.0.0", "Removes all keys of all databases."),
+    .docs(Group::Server, "1.0.0")
+    .summary("Removes all keys of all databases."),
     flush(Spec::write(
         0,
         "flushdb",
@@ -88,15 +90,12 @@ pub(super) const SPECS: &[Spec] = &[
         resolve_flushdb,
         apply_flushall,
     ))
-    .docs(Group::Server, "1.0.0", "Removes all keys of the database."),
+    .docs(Group::Server, "1.0.0")
+    .summary("Removes all keys of the database."),
 ];
 
-const fn keyspace(spec: Spec) -> Spec {
-    spec.categories(Categories::KEYSPACE)
-}
-
 const fn flush(spec: Spec) -> Spec {
-    keyspace(spec)
+    spec.categories(Categories::KEYSPACE)
         .categories(Categories::DANGEROUS)
         .tips(EVERYWHERE)
         .complexity("O(N) in the number of slots; memory is freed later")

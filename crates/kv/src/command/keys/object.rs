@@ -36,41 +36,33 @@ const PACKED_LIST_BYTES_MAX: u64 = 8 * 1024;
 /// The most integers that are kept as such in a set.
 const INTEGERS_MAX: u64 = 512;
 
-/// The commands.
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::container("object", OBJECT).docs(
-        Group::Generic,
-        "2.2.3",
-        "Commands about how values are kept.",
-    ),
-    Spec::container("memory", MEMORY).docs(Group::Server, "4.0.0", "Commands about memory."),
+    Spec::container("object", OBJECT)
+        .docs(Group::Generic, "2.2.3")
+        .summary("Commands about how values are kept."),
+    Spec::container("memory", MEMORY)
+        .docs(Group::Server, "4.0.0")
+        .summary("Commands about memory."),
 ];
 
 const OBJECT: &[Spec] = &[
-    object(Spec::read(ENCODING, "object|encoding", 3, encoding)).docs(
-        Group::Generic,
-        "2.2.3",
-        "Tells the form in which Redis would keep a value.",
-    ),
-    object(Spec::read(FREQ, "object|freq", 3, freq)).docs(
-        Group::Generic,
-        "4.0.0",
-        "Tells how often a key is used, under an LFU policy.",
-    ),
+    object(Spec::read(ENCODING, "object|encoding", 3, encoding))
+        .docs(Group::Generic, "2.2.3")
+        .summary("Tells the form in which Redis would keep a value."),
+    object(Spec::read(FREQ, "object|freq", 3, freq))
+        .docs(Group::Generic, "4.0.0")
+        .summary("Tells how often a key is used, under an LFU policy."),
     Spec::pure("object|help", 2, help)
         .flags(Flags::LOADING.with(Flags::STALE))
         .categories(Categories::KEYSPACE)
-        .docs(Group::Generic, "6.2.0", "Lists the subcommands."),
-    object(Spec::read(IDLETIME, "object|idletime", 3, idletime)).docs(
-        Group::Generic,
-        "2.2.3",
-        "Tells for how many seconds a key was not used, unless the policy is LFU.",
-    ),
-    object(Spec::read(REFCOUNT, "object|refcount", 3, refcount)).docs(
-        Group::Generic,
-        "2.2.3",
-        "Tells how many share a value: always one.",
-    ),
+        .docs(Group::Generic, "6.2.0")
+        .summary("Lists the subcommands."),
+    object(Spec::read(IDLETIME, "object|idletime", 3, idletime))
+        .docs(Group::Generic, "2.2.3")
+        .summary("Tells for how many seconds a key was not used, unless the policy is LFU."),
+    object(Spec::read(REFCOUNT, "object|refcount", 3, refcount))
+        .docs(Group::Generic, "2.2.3")
+        .summary("Tells how many share a value: always one."),
 ];
 
 const fn object(spec: Spec) -> Spec {
@@ -86,42 +78,36 @@ const MEMORY: &[Spec] = &[
             "request_policy:all_shards",
             "response_policy:special",
         ])
-        .docs(Group::Server, "4.0.0", "Tells where to look."),
+        .docs(Group::Server, "4.0.0")
+        .summary("Tells where to look."),
     Spec::pure("memory|help", 2, help)
         .flags(Flags::LOADING.with(Flags::STALE))
-        .docs(Group::Server, "4.0.0", "Lists the subcommands."),
+        .docs(Group::Server, "4.0.0")
+        .summary("Lists the subcommands."),
     Spec::pure("memory|malloc-stats", 2, malloc_stats)
         .tips(&[
             "nondeterministic_output",
             "request_policy:all_shards",
             "response_policy:special",
         ])
-        .docs(
-            Group::Server,
-            "4.0.0",
-            "Says that the allocator has none to tell.",
-        ),
+        .docs(Group::Server, "4.0.0")
+        .summary("Says that the allocator has none to tell."),
     Spec::pure("memory|purge", 2, purge)
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
-        .docs(
-            Group::Server,
-            "4.0.0",
-            "Does nothing: the allocator gives memory back by itself.",
-        ),
+        .docs(Group::Server, "4.0.0")
+        .summary("Does nothing: the allocator gives memory back by itself."),
     Spec::node("memory|stats", 2, NodeCommand::MemoryStats)
         .tips(&[
             "nondeterministic_output",
             "request_policy:all_shards",
             "response_policy:special",
         ])
-        .docs(Group::Server, "4.0.0", "Tells what memory is used for."),
+        .docs(Group::Server, "4.0.0")
+        .summary("Tells what memory is used for."),
     Spec::read(USAGE, "memory|usage", -3, usage)
         .keys(SECOND_KEY, &["RO"])
-        .docs(
-            Group::Server,
-            "4.0.0",
-            "Tells the bytes that a key and its value count for.",
-        ),
+        .docs(Group::Server, "4.0.0")
+        .summary("Tells the bytes that a key and its value count for."),
 ];
 
 fn encoding(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {

@@ -9,62 +9,47 @@ use kvorum_keyspace::{Keyspace, ValueRef};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
+use super::ANY_KEY;
 use crate::encode::Encoder;
 use crate::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX};
 use crate::spec::{Categories, Flags, Group, ONE_KEY, Spec, TWO_KEYS};
 
 const RENAME: u16 = 72;
 
-/// The commands.
 pub(crate) const SPECS: &[Spec] = &[
-    pair(Spec::write(
-        RENAME,
-        "rename",
-        3,
-        resolve_rename,
-        apply_rename,
-    ))
-    .keys(TWO_KEYS, &["OW", "update"])
-    .first_key(&["RW", "access", "delete"])
-    .docs(Group::Generic, "1.0.0", "Gives a key another name."),
-    pair(Spec::write(
-        0,
-        "renamenx",
-        3,
-        resolve_renamenx,
-        apply_rename,
-    ))
-    .flags(Flags::FAST)
-    .keys(TWO_KEYS, &["OW", "insert"])
-    .first_key(&["RW", "access", "delete"])
-    .docs(
-        Group::Generic,
-        "1.0.0",
-        "Gives a key another name if no key has it.",
-    ),
-    pair(Spec::write(0, "copy", -3, resolve_copy, apply_rename))
+    ANY_KEY
+        .write(RENAME, "rename", 3, resolve_rename, apply_rename)
+        .keys(TWO_KEYS, &["OW", "update"])
+        .first_key(&["RW", "access", "delete"])
+        .docs(Group::Generic, "1.0.0")
+        .summary("Gives a key another name."),
+    ANY_KEY
+        .write(0, "renamenx", 3, resolve_renamenx, apply_rename)
+        .flags(Flags::FAST)
+        .keys(TWO_KEYS, &["OW", "insert"])
+        .first_key(&["RW", "access", "delete"])
+        .docs(Group::Generic, "1.0.0")
+        .summary("Gives a key another name if no key has it."),
+    ANY_KEY
+        .write(0, "copy", -3, resolve_copy, apply_rename)
         .flags(Flags::DENYOOM)
         .keys(TWO_KEYS, &["OW", "update"])
         .first_key(&["RO", "access"])
-        .docs(Group::Generic, "6.2.0", "Makes another key hold the same.")
+        .docs(Group::Generic, "6.2.0")
+        .summary("Makes another key hold the same.")
         .complexity("O(N) in the size of what it holds"),
-    pair(Spec::write(0, "move", 3, resolve_move, apply_rename))
+    ANY_KEY
+        .write(0, "move", 3, resolve_move, apply_rename)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "access", "update"])
-        .docs(
-            Group::Generic,
-            "1.0.0",
-            "Gives a key to another database if no key there has its name.",
-        ),
+        .docs(Group::Generic, "1.0.0")
+        .summary("Gives a key to another database if no key there has its name."),
     Spec::pure("swapdb", 3, refuse_swapdb)
         .flags(Flags::WRITE.with(Flags::FAST))
         .categories(Categories::KEYSPACE.with(Categories::DANGEROUS))
-        .docs(Group::Server, "4.0.0", "Refused, as in a cluster."),
+        .docs(Group::Server, "4.0.0")
+        .summary("Refused, as in a cluster."),
 ];
-
-const fn pair(spec: Spec) -> Spec {
-    spec.categories(Categories::KEYSPACE)
-}
 
 fn refuse_swapdb(_: Args<'_>, replies: &mut Replies<'_>) {
     replies.error("ERR SWAPDB is not allowed in cluster mode");

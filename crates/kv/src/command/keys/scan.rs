@@ -33,7 +33,6 @@ const SKIPPED_FIRST: u64 = 256;
 /// the round trips would take longer than the search.
 const SKIPPED_PER_EXTRA_KEY: u64 = 512;
 
-/// The commands.
 pub(crate) const SPECS: &[Spec] = &[Spec::read(SCAN, "scan", -2, scan)
     .categories(Categories::KEYSPACE)
     .tips(&[
@@ -41,11 +40,8 @@ pub(crate) const SPECS: &[Spec] = &[Spec::read(SCAN, "scan", -2, scan)
         "request_policy:special",
         "response_policy:special",
     ])
-    .docs(
-        Group::Generic,
-        "2.8.0",
-        "Walks over the keys, some at a time.",
-    )
+    .docs(Group::Generic, "2.8.0")
+    .summary("Walks over the keys, some at a time.")
     .complexity("O(COUNT) for a call")];
 
 /// What a walk is asked for.

@@ -57,7 +57,6 @@ const PATTERNS: KeyHint = KeyHint {
 };
 const COST: &str = "O(N log N) in the number of elements, and a look at a key for each pattern";
 
-/// The commands.
 pub(crate) const SPECS: &[Spec] = &[
     sorting(Spec::write(SORT, "sort", -2, resolve_sort, apply_sort))
         .flags(Flags::DENYOOM)
@@ -72,19 +71,13 @@ pub(crate) const SPECS: &[Spec] = &[
                 behind: None,
             },
         ])
-        .docs(
-            Group::Generic,
-            "1.0.0",
-            "Tells or keeps the elements of a key in another order.",
-        ),
+        .docs(Group::Generic, "1.0.0")
+        .summary("Tells or keeps the elements of a key in another order."),
     sorting(Spec::read(SORT_RO, "sort_ro", -2, sort_ro))
         .keys(ONE_KEY, TELLS)
         .hints(&[PATTERNS])
-        .docs(
-            Group::Generic,
-            "7.0.0",
-            "Tells the elements of a key in another order.",
-        ),
+        .docs(Group::Generic, "7.0.0")
+        .summary("Tells the elements of a key in another order."),
 ];
 
 const fn sorting(spec: Spec) -> Spec {

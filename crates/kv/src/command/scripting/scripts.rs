@@ -51,18 +51,14 @@ pub(super) const READING_USE: &str =
     "We cannot tell how the keys will be used so we assume the worst, RO and ACCESS";
 pub(super) const PERHAPS: &str = "Depends on the script that is executed.";
 
-/// The commands.
 pub(crate) const SPECS: &[Spec] = &[
     scripting(Spec::write(EVAL, "eval", -3, resolve_eval, apply_eval))
         .perhaps_writes()
         .flags(RUNS_A_SCRIPT)
         .keys(KEYS, &["RW", "access", "update"])
         .access_notes(UNKNOWN_USE)
-        .docs(
-            Group::Scripting,
-            "2.6.0",
-            "Runs a script in Lua, in one step.",
-        )
+        .docs(Group::Scripting, "2.6.0")
+        .summary("Runs a script in Lua, in one step.")
         .complexity(PERHAPS),
     scripting(Spec::write(
         EVALSHA,
@@ -74,38 +70,27 @@ pub(crate) const SPECS: &[Spec] = &[
     .perhaps_writes()
     .flags(RUNS_A_SCRIPT)
     .keys(KEYS, &["RW", "access", "update"])
-    .docs(
-        Group::Scripting,
-        "2.6.0",
-        "Runs a script that is known by the SHA1 of its text.",
-    )
+    .docs(Group::Scripting, "2.6.0")
+    .summary("Runs a script that is known by the SHA1 of its text.")
     .complexity(PERHAPS),
     scripting(Spec::read(EVAL_RO, "eval_ro", -3, eval_to_read))
         .flags(RUNS_A_SCRIPT)
         .keys(KEYS, &["RO", "access"])
         .access_notes(READING_USE)
-        .docs(
-            Group::Scripting,
-            "7.0.0",
-            "Runs a script that changes nothing.",
-        )
+        .docs(Group::Scripting, "7.0.0")
+        .summary("Runs a script that changes nothing.")
         .complexity(PERHAPS),
     scripting(Spec::read(EVALSHA_RO, "evalsha_ro", -3, |_, _, replies| {
         NO_SCRIPT.reply(replies);
     }))
     .flags(RUNS_A_SCRIPT)
     .keys(KEYS, &["RO", "access"])
-    .docs(
-        Group::Scripting,
-        "7.0.0",
-        "Runs a script that changes nothing and is known by the SHA1 of its text.",
-    )
+    .docs(Group::Scripting, "7.0.0")
+    .summary("Runs a script that changes nothing and is known by the SHA1 of its text.")
     .complexity(PERHAPS),
-    Spec::container("script", SCRIPT).docs(
-        Group::Scripting,
-        "2.6.0",
-        "Commands about the scripts that are known.",
-    ),
+    Spec::container("script", SCRIPT)
+        .docs(Group::Scripting, "2.6.0")
+        .summary("Commands about the scripts that are known."),
 ];
 
 const SCRIPT: &[Spec] = &[
@@ -114,32 +99,29 @@ const SCRIPT: &[Spec] = &[
             "request_policy:all_shards",
             "response_policy:agg_logical_and",
         ])
-        .docs(Group::Scripting, "2.6.0", "Says which scripts are known.")
+        .docs(Group::Scripting, "2.6.0")
+        .summary("Says which scripts are known.")
         .complexity("O(N) in the number of scripts asked for"),
     about("script|flush", -2, ScriptCommand::Flush)
         .tips(ON_ALL_NODES)
-        .docs(Group::Scripting, "2.6.0", "Forgets all scripts.")
+        .docs(Group::Scripting, "2.6.0")
+        .summary("Forgets all scripts.")
         .complexity("O(N) in the number of scripts"),
     about("script|kill", 2, ScriptCommand::Kill)
         .tips(&["request_policy:all_shards", "response_policy:one_succeeded"])
         .flags(Flags::ALLOW_BUSY)
-        .docs(
-            Group::Scripting,
-            "2.6.0",
-            "Ends a script that runs. None runs long enough for that.",
-        ),
+        .docs(Group::Scripting, "2.6.0")
+        .summary("Ends a script that runs. None runs long enough for that."),
     about("script|load", 3, ScriptCommand::Load)
         .tips(ON_ALL_NODES)
         .flags(Flags::STALE)
-        .docs(
-            Group::Scripting,
-            "2.6.0",
-            "Makes a script known, and tells its SHA1.",
-        )
+        .docs(Group::Scripting, "2.6.0")
+        .summary("Makes a script known, and tells its SHA1.")
         .complexity("O(N) in the length of the script"),
     scripting(Spec::pure("script|help", 2, help))
         .flags(Flags::LOADING.with(Flags::STALE))
-        .docs(Group::Scripting, "5.0.0", "Lists the subcommands."),
+        .docs(Group::Scripting, "5.0.0")
+        .summary("Lists the subcommands."),
 ];
 
 const fn about(name: &'static str, arity: i32, command: ScriptCommand) -> Spec {

@@ -18,52 +18,44 @@ const BEFORE_AUTH: Flags = ANYTIME
 const LOADING_STALE: Flags = Flags::LOADING.with(Flags::STALE);
 const NONDETERMINISTIC: &[&str] = &["nondeterministic_output"];
 
-/// The commands.
 pub(crate) const SPECS: &[Spec] = &[
     Spec::node("kvorum.order", -1, NodeCommand::Order).needs(Rule::Bursts)
         .flags(Flags::FAST.with(Flags::NOSCRIPT))
         .categories(Categories::CONNECTION)
-        .docs(
-            Group::Kvorum,
-            "kvorum",
-            "Tells or sets what keeps its order in this connection's pipelines: CONNECTION or KEY.",
-        ),
+        .docs(Group::Kvorum, "kvorum")
+        .summary("Tells or sets what keeps its order in this connection's pipelines: CONNECTION or KEY."),
     connection(Spec::node("ping", -1, NodeCommand::Ping))
         .flags(Flags::FAST)
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
-        .docs(Group::Connection, "1.0.0", "Replies PONG, or the message."),
+        .docs(Group::Connection, "1.0.0")
+        .summary("Replies PONG, or the message."),
     connection(Spec::pure("echo", 2, echo))
         .flags(LOADING_STALE.with(Flags::FAST))
-        .docs(Group::Connection, "1.0.0", "Replies the message."),
+        .docs(Group::Connection, "1.0.0")
+        .summary("Replies the message."),
     connection(Spec::node("hello", -1, NodeCommand::Hello))
         .flags(BEFORE_AUTH)
-        .docs(
-            Group::Connection,
-            "6.0.0",
-            "Chooses the protocol, and tells of the server.",
-        ),
+        .docs(Group::Connection, "6.0.0")
+        .summary("Chooses the protocol, and tells of the server."),
     connection(Spec::node("auth", -2, NodeCommand::Auth))
         .flags(BEFORE_AUTH)
-        .docs(Group::Connection, "1.0.0", "Proves who the client is."),
+        .docs(Group::Connection, "1.0.0")
+        .summary("Proves who the client is."),
     connection(Spec::node("select", 2, NodeCommand::Select))
         .flags(LOADING_STALE.with(Flags::FAST))
-        .docs(
-            Group::Connection,
-            "1.0.0",
-            "Chooses one of 16 databases.",
-        ),
+        .docs(Group::Connection, "1.0.0")
+        .summary("Chooses one of 16 databases."),
     connection(Spec::node("quit", -1, NodeCommand::Quit))
         .flags(BEFORE_AUTH)
         .deprecated("7.2.0", "just closing the connection")
-        .docs(Group::Connection, "1.0.0", "Closes the connection."),
+        .docs(Group::Connection, "1.0.0")
+        .summary("Closes the connection."),
     connection(Spec::node("reset", 1, NodeCommand::Reset))
         .flags(BEFORE_AUTH)
-        .docs(Group::Connection, "6.2.0", "Makes the connection as new."),
-    Spec::container("client", CLIENT).docs(
-        Group::Connection,
-        "2.4.0",
-        "Commands about connections.",
-    ),
+        .docs(Group::Connection, "6.2.0")
+        .summary("Makes the connection as new."),
+    Spec::container("client", CLIENT).docs(Group::Connection, "2.4.0")
+        .summary("Commands about connections."),
     Spec::node("info", -1, NodeCommand::Info)
         .flags(LOADING_STALE)
         .categories(Categories::DANGEROUS)
@@ -72,263 +64,199 @@ pub(crate) const SPECS: &[Spec] = &[
             "request_policy:all_shards",
             "response_policy:special",
         ])
-        .docs(Group::Server, "1.0.0", "Tells of the server, in sections."),
-    Spec::container("config", CONFIG).docs(Group::Server, "2.0.0", "Commands about settings."),
-    Spec::container("slowlog", SLOWLOG).docs(
-        Group::Server,
-        "2.2.12",
-        "Commands about what took long.",
-    ),
-    Spec::container("latency", LATENCY).docs(
-        Group::Server,
-        "2.8.13",
-        "Commands about how long things take.",
-    ),
+        .docs(Group::Server, "1.0.0")
+        .summary("Tells of the server, in sections."),
+    Spec::container("config", CONFIG).docs(Group::Server, "2.0.0")
+        .summary("Commands about settings."),
+    Spec::container("slowlog", SLOWLOG).docs(Group::Server, "2.2.12")
+        .summary("Commands about what took long."),
+    Spec::container("latency", LATENCY).docs(Group::Server, "2.8.13")
+        .summary("Commands about how long things take."),
     Spec::node("time", 1, NodeCommand::Time)
         .flags(LOADING_STALE.with(Flags::FAST))
         .tips(NONDETERMINISTIC)
-        .docs(Group::Server, "2.6.0", "Tells the server's time."),
+        .docs(Group::Server, "2.6.0")
+        .summary("Tells the server's time."),
     Spec::node("role", 1, NodeCommand::Role)
         .flags(ANYTIME.with(Flags::FAST))
         .categories(Categories::ADMIN.with(Categories::DANGEROUS))
-        .docs(
-            Group::Server,
-            "2.8.12",
-            "Tells whether the node is a primary.",
-        ),
+        .docs(Group::Server, "2.8.12")
+        .summary("Tells whether the node is a primary."),
     connection(Spec::node("wait", 3, NodeCommand::Wait))
         .tips(&["request_policy:all_shards", "response_policy:agg_min"])
-        .docs(
-            Group::Generic,
-            "3.0.0",
-            "Counts the replicas that hold this connection's writes.",
-        ),
+        .docs(Group::Generic, "3.0.0")
+        .summary("Counts the replicas that hold this connection's writes."),
     connection(Spec::node("waitaof", 4, NodeCommand::Waitaof)).needs(Rule::Receipts).flags(Flags::NOSCRIPT)
 .tips(&["request_policy:all_shards", "response_policy:agg_min"])
-.docs(Group::Generic, "7.2.0", "Counts the disks that hold this connection's writes."),
-Spec::container("cluster", CLUSTER).docs(
-        Group::Cluster,
-        "3.0.0",
-        "Commands about the cluster.",
-    ),
+.docs(Group::Generic, "7.2.0")
+        .summary("Counts the disks that hold this connection's writes."),
+Spec::container("cluster", CLUSTER).docs(Group::Cluster, "3.0.0")
+        .summary("Commands about the cluster."),
     Spec::node("kvorum.hotkeys", 1, NodeCommand::HotKeys)
         .needs(Rule::Bursts)
         .flags(ANYTIME.with(Flags::ADMIN))
-        .docs(
-            Group::Kvorum,
-            "kvorum",
-            "Lists the most used keys of the last minute: database, key and estimated requests.",
-        ),
+        .docs(Group::Kvorum, "kvorum")
+        .summary("Lists the most used keys of the last minute: database, key and estimated requests."),
     connection(Spec::node("kvorum.link", -2, NodeCommand::Link))
         .flags(ANYTIME.with(Flags::ADMIN))
-        .docs(
-            Group::Kvorum,
-            "kvorum",
-            "Makes the connection a link of a router or of another node, which proves the cluster's secret.",
-        ),
+        .docs(Group::Kvorum, "kvorum")
+        .summary("Makes the connection a link of a router or of another node, which proves the cluster's secret."),
     connection(Spec::node("kvorum.await", -2, NodeCommand::Await))
         .flags(ANYTIME.with(Flags::MOVABLEKEYS))
         .keys(Keys::Wrapped { at: 2 }, &["RW", "access", "update"])
-        .docs(
-            Group::Kvorum,
-            "kvorum",
-            "Of a router: a command that waits, under a number. Without a value for it the reply is no list, \
+        .docs(Group::Kvorum, "kvorum")
+        .summary("Of a router: a command that waits, under a number. Without a value for it the reply is no list, \
              and a push says when it is to be sent again. With STILL in place of the command the reply says \
-             whether the number is in line. The number alone takes it back.",
-        )
+             whether the number is in line. The number alone takes it back.")
         .complexity("That of the command"),
     connection(Spec::node("readonly", 1, NodeCommand::Readonly))
         .flags(LOADING_STALE.with(Flags::FAST))
-        .docs(
-            Group::Cluster,
-            "3.0.0",
-            "Lets replicas answer this connection's reads.",
-        ),
+        .docs(Group::Cluster, "3.0.0")
+        .summary("Lets replicas answer this connection's reads."),
     connection(Spec::node("readwrite", 1, NodeCommand::Readwrite))
         .flags(LOADING_STALE.with(Flags::FAST))
-        .docs(Group::Cluster, "3.0.0", "Takes READONLY back."),
+        .docs(Group::Cluster, "3.0.0")
+        .summary("Takes READONLY back."),
 ];
 
 const CLIENT: &[Spec] = &[
-    client("client|caching", 3, NodeCommand::ClientCaching).docs(
-        Group::Connection,
-        "6.0.0",
-        "Says whether the keys of the next command are tracked.",
-    ),
-    client("client|getname", 2, NodeCommand::ClientGetname).docs(
-        Group::Connection,
-        "2.6.9",
-        "Tells the connection's name.",
-    ),
-    client("client|getredir", 2, NodeCommand::ClientGetredir).docs(
-        Group::Connection,
-        "6.0.0",
-        "Tells which connection is told of changes.",
-    ),
+    client("client|caching", 3, NodeCommand::ClientCaching)
+        .docs(Group::Connection, "6.0.0")
+        .summary("Says whether the keys of the next command are tracked."),
+    client("client|getname", 2, NodeCommand::ClientGetname)
+        .docs(Group::Connection, "2.6.9")
+        .summary("Tells the connection's name."),
+    client("client|getredir", 2, NodeCommand::ClientGetredir)
+        .docs(Group::Connection, "6.0.0")
+        .summary("Tells which connection is told of changes."),
     connection(Spec::pure("client|help", 2, help))
         .flags(LOADING_STALE)
-        .docs(Group::Connection, "5.0.0", "Lists the subcommands."),
-    client("client|id", 2, NodeCommand::ClientId).docs(
-        Group::Connection,
-        "5.0.0",
-        "Tells the connection's number.",
-    ),
+        .docs(Group::Connection, "5.0.0")
+        .summary("Lists the subcommands."),
+    client("client|id", 2, NodeCommand::ClientId)
+        .docs(Group::Connection, "5.0.0")
+        .summary("Tells the connection's number."),
     client("client|info", 2, NodeCommand::ClientInfo)
         .tips(NONDETERMINISTIC)
-        .docs(
-            Group::Connection,
-            "6.2.0",
-            "Tells all about this connection.",
-        ),
+        .docs(Group::Connection, "6.2.0")
+        .summary("Tells all about this connection."),
     client("client|kill", -3, NodeCommand::ClientKill)
         .flags(Flags::ADMIN)
-        .docs(Group::Connection, "2.4.0", "Closes connections."),
+        .docs(Group::Connection, "2.4.0")
+        .summary("Closes connections."),
     client("client|list", -2, NodeCommand::ClientList)
         .flags(Flags::ADMIN)
         .tips(NONDETERMINISTIC)
-        .docs(
-            Group::Connection,
-            "2.4.0",
-            "Tells all about all connections.",
-        ),
+        .docs(Group::Connection, "2.4.0")
+        .summary("Tells all about all connections."),
     client("client|no-evict", 3, NodeCommand::ClientNoEvict)
         .flags(Flags::ADMIN)
-        .docs(
-            Group::Connection,
-            "7.0.0",
-            "Keeps the connection when memory is short.",
-        ),
-    client("client|no-touch", 3, NodeCommand::ClientNoTouch).docs(
-        Group::Connection,
-        "7.2.0",
-        "Lets commands leave the access times of keys alone.",
-    ),
+        .docs(Group::Connection, "7.0.0")
+        .summary("Keeps the connection when memory is short."),
+    client("client|no-touch", 3, NodeCommand::ClientNoTouch)
+        .docs(Group::Connection, "7.2.0")
+        .summary("Lets commands leave the access times of keys alone."),
     client("client|pause", -3, NodeCommand::ClientPause)
         .flags(Flags::ADMIN)
-        .docs(
-            Group::Connection,
-            "3.0.0",
-            "Lets the clients of this node wait for a time, all or those that write.",
-        ),
-    client("client|reply", 3, NodeCommand::ClientReply).docs(
-        Group::Connection,
-        "3.2.0",
-        "Turns replies on or off.",
-    ),
+        .docs(Group::Connection, "3.0.0")
+        .summary("Lets the clients of this node wait for a time, all or those that write."),
+    client("client|reply", 3, NodeCommand::ClientReply)
+        .docs(Group::Connection, "3.2.0")
+        .summary("Turns replies on or off."),
     client("client|setinfo", 4, NodeCommand::ClientSetinfo)
         .tips(ON_ALL_NODES)
-        .docs(
-            Group::Connection,
-            "7.2.0",
-            "Notes the client library's name or version.",
-        ),
+        .docs(Group::Connection, "7.2.0")
+        .summary("Notes the client library's name or version."),
     client("client|setname", 3, NodeCommand::ClientSetname)
         .tips(ON_ALL_NODES)
-        .docs(Group::Connection, "2.6.9", "Names the connection."),
-    client("client|tracking", -3, NodeCommand::ClientTracking).docs(
-        Group::Connection,
-        "6.0.0",
-        "Has the client told when keys change that it may have cached.",
-    ),
-    client("client|trackinginfo", 2, NodeCommand::ClientTrackinginfo).docs(
-        Group::Connection,
-        "6.2.0",
-        "Tells the connection's options of tracking.",
-    ),
+        .docs(Group::Connection, "2.6.9")
+        .summary("Names the connection."),
+    client("client|tracking", -3, NodeCommand::ClientTracking)
+        .docs(Group::Connection, "6.0.0")
+        .summary("Has the client told when keys change that it may have cached."),
+    client("client|trackinginfo", 2, NodeCommand::ClientTrackinginfo)
+        .docs(Group::Connection, "6.2.0")
+        .summary("Tells the connection's options of tracking."),
     client("client|unblock", -3, NodeCommand::ClientUnblock)
         .flags(Flags::ADMIN)
-        .docs(
-            Group::Connection,
-            "5.0.0",
-            "Has a client wait no more for its keys.",
-        )
+        .docs(Group::Connection, "5.0.0")
+        .summary("Has a client wait no more for its keys.")
         .complexity("O(log N) in the number of connections"),
     client("client|unpause", 2, NodeCommand::ClientUnpause)
         .flags(Flags::ADMIN)
-        .docs(Group::Connection, "6.2.0", "Ends CLIENT PAUSE."),
+        .docs(Group::Connection, "6.2.0")
+        .summary("Ends CLIENT PAUSE."),
 ];
 
 const CONFIG: &[Spec] = &[
-    config("config|get", -3, NodeCommand::ConfigGet).docs(
-        Group::Server,
-        "2.0.0",
-        "Tells the settings that patterns match.",
-    ),
+    config("config|get", -3, NodeCommand::ConfigGet)
+        .docs(Group::Server, "2.0.0")
+        .summary("Tells the settings that patterns match."),
     Spec::pure("config|help", 2, help)
         .flags(LOADING_STALE)
-        .docs(Group::Server, "5.0.0", "Lists the subcommands."),
+        .docs(Group::Server, "5.0.0")
+        .summary("Lists the subcommands."),
     config("config|resetstat", 2, NodeCommand::ConfigResetstat)
         .tips(ON_ALL_NODES)
-        .docs(Group::Server, "2.0.0", "Sets counters back to zero."),
+        .docs(Group::Server, "2.0.0")
+        .summary("Sets counters back to zero."),
     Spec::pure("config|rewrite", 2, no_rewrite)
         .tips(ON_ALL_NODES)
         .flags(ANYTIME.with(Flags::ADMIN))
-        .docs(
-            Group::Server,
-            "2.8.0",
-            "Refused: the cluster keeps what CONFIG SET has set.",
-        ),
+        .docs(Group::Server, "2.8.0")
+        .summary("Refused: the cluster keeps what CONFIG SET has set."),
     config("config|set", -4, NodeCommand::ConfigSet)
         .tips(ON_ALL_NODES)
-        .docs(
-            Group::Server,
-            "2.0.0",
-            "Changes settings of the whole cluster.",
-        ),
+        .docs(Group::Server, "2.0.0")
+        .summary("Changes settings of the whole cluster."),
 ];
 
 const SLOWLOG: &[Spec] = &[
     slowlog("slowlog|get", -2, SlowCommand::Get)
         .tips(&["request_policy:all_nodes", "nondeterministic_output"])
         .complexity("O(N) with the number of entries given")
-        .docs(
-            Group::Server,
-            "2.2.12",
-            "Lists the newest requests that took long.",
-        ),
+        .docs(Group::Server, "2.2.12")
+        .summary("Lists the newest requests that took long."),
     Spec::pure("slowlog|help", 2, help)
         .flags(LOADING_STALE)
-        .docs(Group::Server, "6.2.0", "Lists the subcommands."),
+        .docs(Group::Server, "6.2.0")
+        .summary("Lists the subcommands."),
     slowlog("slowlog|len", 2, SlowCommand::Len)
         .tips(&[
             "request_policy:all_nodes",
             "response_policy:agg_sum",
             "nondeterministic_output",
         ])
-        .docs(Group::Server, "2.2.12", "Counts the entries of that list."),
+        .docs(Group::Server, "2.2.12")
+        .summary("Counts the entries of that list."),
     slowlog("slowlog|reset", 2, SlowCommand::Reset)
         .tips(ON_ALL_NODES)
         .complexity("O(N) with the number of entries")
-        .docs(Group::Server, "2.2.12", "Empties it."),
+        .docs(Group::Server, "2.2.12")
+        .summary("Empties it."),
 ];
 
 const LATENCY: &[Spec] = &[
-    latency("latency|doctor", 2, LatencyCommand::Doctor).docs(
-        Group::Server,
-        "2.8.13",
-        "Says where to look.",
-    ),
-    latency("latency|graph", 3, LatencyCommand::Graph).docs(
-        Group::Server,
-        "2.8.13",
-        "Draws an event: there is none.",
-    ),
+    latency("latency|doctor", 2, LatencyCommand::Doctor)
+        .docs(Group::Server, "2.8.13")
+        .summary("Says where to look."),
+    latency("latency|graph", 3, LatencyCommand::Graph)
+        .docs(Group::Server, "2.8.13")
+        .summary("Draws an event: there is none."),
     Spec::pure("latency|help", 2, help)
         .flags(LOADING_STALE)
-        .docs(Group::Server, "2.8.13", "Lists the subcommands."),
+        .docs(Group::Server, "2.8.13")
+        .summary("Lists the subcommands."),
     latency("latency|histogram", -2, LatencyCommand::Histogram)
         .complexity("O(N) with the number of commands")
-        .docs(Group::Server, "7.0.0", "Tells how long commands took."),
-    latency("latency|history", 3, LatencyCommand::History).docs(
-        Group::Server,
-        "2.8.13",
-        "Lists what is known of an event: nothing.",
-    ),
-    latency("latency|latest", 2, LatencyCommand::Latest).docs(
-        Group::Server,
-        "2.8.13",
-        "Lists the newest events: there is none.",
-    ),
+        .docs(Group::Server, "7.0.0")
+        .summary("Tells how long commands took."),
+    latency("latency|history", 3, LatencyCommand::History)
+        .docs(Group::Server, "2.8.13")
+        .summary("Lists what is known of an event: nothing."),
+    latency("latency|latest", 2, LatencyCommand::Latest)
+        .docs(Group::Server, "2.8.13")
+        .summary("Lists the newest events: there is none."),
     Spec::node(
         "latency|reset",
         -2,
@@ -336,28 +264,31 @@ const LATENCY: &[Spec] = &[
     )
     .flags(ANYTIME.with(Flags::ADMIN))
     .tips(&["request_policy:all_nodes", "response_policy:agg_sum"])
-    .docs(Group::Server, "2.8.13", "Forgets events: there is none."),
+    .docs(Group::Server, "2.8.13")
+    .summary("Forgets events: there is none."),
 ];
 
 const CLUSTER: &[Spec] = &[
     not_by_clients("cluster|addslots", -3),
-    not_by_clients("cluster|addslotsrange", -4).docs(Group::Cluster, "7.0.0", BY_CTL),
+    not_by_clients("cluster|addslotsrange", -4)
+        .docs(Group::Cluster, "7.0.0")
+        .summary(BY_CTL),
     not_by_clients("cluster|bumpepoch", 2).tips(NONDETERMINISTIC),
     cluster(
         "cluster|countkeysinslot",
         3,
         NodeCommand::ClusterCountkeysinslot,
     )
-    .docs(Group::Cluster, "3.0.0", "Counts the keys of a slot."),
+    .docs(Group::Cluster, "3.0.0")
+    .summary("Counts the keys of a slot."),
     not_by_clients("cluster|delslots", -3),
-    not_by_clients("cluster|delslotsrange", -4).docs(Group::Cluster, "7.0.0", BY_CTL),
+    not_by_clients("cluster|delslotsrange", -4)
+        .docs(Group::Cluster, "7.0.0")
+        .summary(BY_CTL),
     cluster("cluster|failover", -2, NodeCommand::ClusterFailover)
         .flags(Flags::ADMIN.with(Flags::NO_ASYNC_LOADING))
-        .docs(
-            Group::Cluster,
-            "3.0.0",
-            "Has the replicas of this node become primaries.",
-        ),
+        .docs(Group::Cluster, "3.0.0")
+        .summary("Has the replicas of this node become primaries."),
     not_by_clients("cluster|flushslots", 2),
     not_by_clients("cluster|forget", 3),
     cluster(
@@ -366,37 +297,40 @@ const CLUSTER: &[Spec] = &[
         NodeCommand::ClusterGetkeysinslot,
     )
     .tips(NONDETERMINISTIC)
-    .docs(Group::Cluster, "3.0.0", "Lists keys of a slot."),
+    .docs(Group::Cluster, "3.0.0")
+    .summary("Lists keys of a slot."),
     Spec::pure("cluster|help", 2, help)
         .flags(LOADING_STALE)
-        .docs(Group::Cluster, "5.0.0", "Lists the subcommands."),
+        .docs(Group::Cluster, "5.0.0")
+        .summary("Lists the subcommands."),
     cluster("cluster|info", 2, NodeCommand::ClusterInfo)
         .tips(NONDETERMINISTIC)
-        .docs(Group::Cluster, "3.0.0", "Tells how the cluster is."),
-    cluster("cluster|keyslot", 3, NodeCommand::ClusterKeyslot).docs(
-        Group::Cluster,
-        "3.0.0",
-        "Tells the slot of a key.",
-    ),
+        .docs(Group::Cluster, "3.0.0")
+        .summary("Tells how the cluster is."),
+    cluster("cluster|keyslot", 3, NodeCommand::ClusterKeyslot)
+        .docs(Group::Cluster, "3.0.0")
+        .summary("Tells the slot of a key."),
     cluster("cluster|links", 2, NodeCommand::ClusterLinks)
         .tips(NONDETERMINISTIC)
-        .docs(Group::Cluster, "7.0.0", "Lists the links to other nodes."),
+        .docs(Group::Cluster, "7.0.0")
+        .summary("Lists the links to other nodes."),
     not_by_clients("cluster|meet", -4),
-    cluster("cluster|myid", 2, NodeCommand::ClusterMyid).docs(
-        Group::Cluster,
-        "3.0.0",
-        "Tells the node's id.",
-    ),
+    cluster("cluster|myid", 2, NodeCommand::ClusterMyid)
+        .docs(Group::Cluster, "3.0.0")
+        .summary("Tells the node's id."),
     cluster("cluster|myshardid", 2, NodeCommand::ClusterMyshardid)
         .tips(NONDETERMINISTIC)
-        .docs(Group::Cluster, "7.2.0", "Tells the id of the node's shard."),
+        .docs(Group::Cluster, "7.2.0")
+        .summary("Tells the id of the node's shard."),
     cluster("cluster|nodes", 2, NodeCommand::ClusterNodes)
         .tips(NONDETERMINISTIC)
-        .docs(Group::Cluster, "3.0.0", "Lists the nodes, a line each."),
+        .docs(Group::Cluster, "3.0.0")
+        .summary("Lists the nodes, a line each."),
     cluster("cluster|replicas", 3, NodeCommand::ClusterReplicas)
         .flags(Flags::ADMIN)
         .tips(NONDETERMINISTIC)
-        .docs(Group::Cluster, "5.0.0", "Lists the replicas of a primary."),
+        .docs(Group::Cluster, "5.0.0")
+        .summary("Lists the replicas of a primary."),
     not_by_clients("cluster|replicate", 3),
     by_hand("cluster|reset", -2).flags(Flags::NOSCRIPT),
     not_by_clients("cluster|set-config-epoch", 3),
@@ -404,21 +338,20 @@ const CLUSTER: &[Spec] = &[
     cluster("cluster|shards", 2, NodeCommand::ClusterShards)
         .flags(Flags::LOADING)
         .tips(NONDETERMINISTIC)
-        .docs(Group::Cluster, "7.0.0", "Lists the shards and their nodes."),
+        .docs(Group::Cluster, "7.0.0")
+        .summary("Lists the shards and their nodes."),
     cluster("cluster|slot-stats", -4, NodeCommand::ClusterSlotStats)
         .flags(Flags::LOADING)
         .tips(&["nondeterministic_output", "request_policy:all_shards"])
-        .docs(
-            Group::Cluster,
-            "8.2.0",
-            "Counts the keys of each of some slots.",
-        )
+        .docs(Group::Cluster, "8.2.0")
+        .summary("Counts the keys of each of some slots.")
         .newer(),
     cluster("cluster|slots", 2, NodeCommand::ClusterSlots)
         .flags(Flags::LOADING)
         .tips(NONDETERMINISTIC)
         .deprecated("7.0.0", "`CLUSTER SHARDS`")
-        .docs(Group::Cluster, "3.0.0", "Lists which slots are where."),
+        .docs(Group::Cluster, "3.0.0")
+        .summary("Lists which slots are where."),
 ];
 
 const fn connection(spec: Spec) -> Spec {
@@ -461,7 +394,8 @@ const fn not_by_clients(name: &'static str, arity: i32) -> Spec {
 const fn by_hand(name: &'static str, arity: i32) -> Spec {
     Spec::pure(name, arity, see_ctl)
         .flags(Flags::ADMIN.with(Flags::STALE))
-        .docs(Group::Cluster, "3.0.0", BY_CTL)
+        .docs(Group::Cluster, "3.0.0")
+        .summary(BY_CTL)
 }
 
 fn see_ctl(args: Args<'_>, replies: &mut Replies<'_>) {

@@ -10,41 +10,38 @@ use crate::spec::{Categories, Flags, Group, Keys, Spec};
 const ANY_ORDER: &[&str] = &["nondeterministic_output_order"];
 const LOADING_STALE: Flags = Flags::LOADING.with(Flags::STALE);
 
-/// The commands.
 pub(crate) const SPECS: &[Spec] = &[command("command", -1, all)
     .tips(ANY_ORDER)
-    .docs(Group::Server, "2.8.13", "Tells of all commands.")
+    .docs(Group::Server, "2.8.13")
+    .summary("Tells of all commands.")
     .complexity("O(N) in the number of commands")
     .subcommands(COMMAND)];
 
 const COMMAND: &[Spec] = &[
-    command("command|count", 2, count).docs(Group::Server, "2.8.13", "Counts the commands."),
-    command("command|docs", -2, docs).tips(ANY_ORDER).docs(
-        Group::Server,
-        "7.0.0",
-        "Tells what commands are for.",
-    ),
-    command("command|getkeys", -3, getkeys).docs(
-        Group::Server,
-        "2.8.13",
-        "Finds the keys in a request.",
-    ),
-    command("command|getkeysandflags", -3, getkeysandflags).docs(
-        Group::Server,
-        "7.0.0",
-        "Finds the keys in a request, and what happens to them.",
-    ),
-    command("command|help", 2, help).docs(Group::Server, "5.0.0", "Lists the subcommands."),
-    command("command|info", -2, info).tips(ANY_ORDER).docs(
-        Group::Server,
-        "2.8.13",
-        "Tells of some commands.",
-    ),
-    command("command|list", -2, list).tips(ANY_ORDER).docs(
-        Group::Server,
-        "7.0.0",
-        "Lists the names of commands.",
-    ),
+    command("command|count", 2, count)
+        .docs(Group::Server, "2.8.13")
+        .summary("Counts the commands."),
+    command("command|docs", -2, docs)
+        .tips(ANY_ORDER)
+        .docs(Group::Server, "7.0.0")
+        .summary("Tells what commands are for."),
+    command("command|getkeys", -3, getkeys)
+        .docs(Group::Server, "2.8.13")
+        .summary("Finds the keys in a request."),
+    command("command|getkeysandflags", -3, getkeysandflags)
+        .docs(Group::Server, "7.0.0")
+        .summary("Finds the keys in a request, and what happens to them."),
+    command("command|help", 2, help)
+        .docs(Group::Server, "5.0.0")
+        .summary("Lists the subcommands."),
+    command("command|info", -2, info)
+        .tips(ANY_ORDER)
+        .docs(Group::Server, "2.8.13")
+        .summary("Tells of some commands."),
+    command("command|list", -2, list)
+        .tips(ANY_ORDER)
+        .docs(Group::Server, "7.0.0")
+        .summary("Lists the names of commands."),
 ];
 
 const fn command(name: &'static str, arity: i32, run: crate::spec::Pure) -> Spec {

@@ -14,100 +14,77 @@ use crate::spec::{AclCommand, Categories, Flags, Group, NodeCommand, ON_ALL_NODE
 const LOADING_STALE: Flags = Flags::LOADING.with(Flags::STALE);
 const ANYTIME: Flags = Flags::NOSCRIPT.with(LOADING_STALE);
 
-/// The commands.
 pub(super) const SPECS: &[Spec] = &[
-    Spec::container("acl", ACL).docs(Group::Server, "6.0.0", "Commands about users."),
-    Spec::container("module", MODULE).docs(Group::Server, "4.0.0", "Commands about modules."),
+    Spec::container("acl", ACL)
+        .docs(Group::Server, "6.0.0")
+        .summary("Commands about users."),
+    Spec::container("module", MODULE)
+        .docs(Group::Server, "4.0.0")
+        .summary("Commands about modules."),
     Spec::node("lastsave", 1, NodeCommand::Lastsave)
         .flags(LOADING_STALE.with(Flags::FAST))
         .categories(Categories::ADMIN.with(Categories::DANGEROUS))
         .tips(&["nondeterministic_output"])
-        .docs(
-            Group::Server,
-            "1.0.0",
-            "Tells when the node last wrote a snapshot.",
-        ),
+        .docs(Group::Server, "1.0.0")
+        .summary("Tells when the node last wrote a snapshot."),
     Spec::node("monitor", 1, NodeCommand::Monitor)
         .flags(ANYTIME.with(Flags::ADMIN))
-        .docs(
-            Group::Server,
-            "1.0.0",
-            "Shows all requests of all clients as they come.",
-        ),
+        .docs(Group::Server, "1.0.0")
+        .summary("Shows all requests of all clients as they come."),
     Spec::pure("asking", 1, asking)
         .flags(Flags::FAST)
         .categories(Categories::CONNECTION)
-        .docs(
-            Group::Cluster,
-            "3.0.0",
-            "Does nothing: a slot that moves is never asked for at two nodes.",
-        ),
+        .docs(Group::Cluster, "3.0.0")
+        .summary("Does nothing: a slot that moves is never asked for at two nodes."),
 ];
 
 const ACL: &[Spec] = &[
-    Spec::pure("acl|cat", -2, categories).flags(ANYTIME).docs(
-        Group::Server,
-        "6.0.0",
-        "Lists the categories of commands, or the commands of one.",
-    ),
+    Spec::pure("acl|cat", -2, categories)
+        .flags(ANYTIME)
+        .docs(Group::Server, "6.0.0")
+        .summary("Lists the categories of commands, or the commands of one."),
     acl("acl|deluser", -3, AclCommand::Deluser)
         .tips(ON_ALL_NODES)
-        .docs(
-            Group::Server,
-            "6.0.0",
-            "Removes users from the cluster, and closes their connections.",
-        ),
-    acl("acl|dryrun", -4, AclCommand::Dryrun).docs(
-        Group::Server,
-        "7.0.0",
-        "Tells whether a user may send a request.",
-    ),
+        .docs(Group::Server, "6.0.0")
+        .summary("Removes users from the cluster, and closes their connections."),
+    acl("acl|dryrun", -4, AclCommand::Dryrun)
+        .docs(Group::Server, "7.0.0")
+        .summary("Tells whether a user may send a request."),
     Spec::node("acl|genpass", -2, NodeCommand::Acl(AclCommand::Genpass))
         .flags(ANYTIME)
-        .docs(Group::Server, "6.0.0", "Draws a password."),
-    acl("acl|getuser", 3, AclCommand::Getuser).docs(
-        Group::Server,
-        "6.0.0",
-        "Tells what a user may do.",
-    ),
-    Spec::pure("acl|help", 2, help).flags(LOADING_STALE).docs(
-        Group::Server,
-        "6.0.0",
-        "Lists the subcommands.",
-    ),
-    acl("acl|list", 2, AclCommand::List).docs(
-        Group::Server,
-        "6.0.0",
-        "Tells what all users may do.",
-    ),
-    acl("acl|load", 2, AclCommand::Load).docs(
-        Group::Server,
-        "6.0.0",
-        "Replaces the cluster's users by those in this process's `--aclfile`.",
-    ),
-    acl("acl|log", -2, AclCommand::Log).docs(
-        Group::Server,
-        "6.0.0",
-        "Lists what this process has refused to users.",
-    ),
+        .docs(Group::Server, "6.0.0")
+        .summary("Draws a password."),
+    acl("acl|getuser", 3, AclCommand::Getuser)
+        .docs(Group::Server, "6.0.0")
+        .summary("Tells what a user may do."),
+    Spec::pure("acl|help", 2, help)
+        .flags(LOADING_STALE)
+        .docs(Group::Server, "6.0.0")
+        .summary("Lists the subcommands."),
+    acl("acl|list", 2, AclCommand::List)
+        .docs(Group::Server, "6.0.0")
+        .summary("Tells what all users may do."),
+    acl("acl|load", 2, AclCommand::Load)
+        .docs(Group::Server, "6.0.0")
+        .summary("Replaces the cluster's users by those in this process's `--aclfile`."),
+    acl("acl|log", -2, AclCommand::Log)
+        .docs(Group::Server, "6.0.0")
+        .summary("Lists what this process has refused to users."),
     acl("acl|save", 2, AclCommand::Save)
         .tips(ON_ALL_NODES)
-        .docs(
-            Group::Server,
-            "6.0.0",
-            "Writes the cluster's users into this process's `--aclfile`.",
-        ),
+        .docs(Group::Server, "6.0.0")
+        .summary("Writes the cluster's users into this process's `--aclfile`."),
     acl("acl|setuser", -3, AclCommand::Setuser)
         .tips(ON_ALL_NODES)
-        .docs(
-            Group::Server,
-            "6.0.0",
-            "Makes or changes a user of the cluster.",
-        ),
-    acl("acl|users", 2, AclCommand::Users).docs(Group::Server, "6.0.0", "Lists the users."),
+        .docs(Group::Server, "6.0.0")
+        .summary("Makes or changes a user of the cluster."),
+    acl("acl|users", 2, AclCommand::Users)
+        .docs(Group::Server, "6.0.0")
+        .summary("Lists the users."),
     Spec::node("acl|whoami", 2, NodeCommand::Acl(AclCommand::Whoami))
         .flags(ANYTIME)
-        .docs(Group::Server, "6.0.0", "Tells the connection's user."),
+        .docs(Group::Server, "6.0.0")
+        .summary("Tells the connection's user."),
 ];
 
 const fn acl(name: &'static str, arity: i32, command: AclCommand) -> Spec {
@@ -117,11 +94,13 @@ const fn acl(name: &'static str, arity: i32, command: AclCommand) -> Spec {
 const MODULE: &[Spec] = &[
     Spec::pure("module|help", 2, help)
         .flags(LOADING_STALE)
-        .docs(Group::Server, "5.0.0", "Lists the subcommands."),
+        .docs(Group::Server, "5.0.0")
+        .summary("Lists the subcommands."),
     Spec::pure("module|list", 2, nothing)
         .flags(Flags::ADMIN.with(Flags::NOSCRIPT))
         .tips(&["nondeterministic_output_order"])
-        .docs(Group::Server, "4.0.0", "Lists the modules: there is none."),
+        .docs(Group::Server, "4.0.0")
+        .summary("Lists the modules: there is none."),
 ];
 
 fn asking(_: Args<'_>, replies: &mut Replies<'_>) {

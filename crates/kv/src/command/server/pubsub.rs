@@ -13,106 +13,78 @@ const NOT_KEYS: &[&str] = &["not_key"];
 const PER_CHANNEL: &str = "O(N) in the number of channels";
 const PER_LISTENER: &str = "O(N) in the numbers of listeners and of patterns";
 
-/// The commands.
 pub(crate) const SPECS: &[Spec] = &[
     message("publish", 3, ListenCommand::Publish)
         .flags(LOADING_STALE.with(Flags::FAST))
-        .docs(
-            Group::PubSub,
-            "2.0.0",
-            "Sends a message to all who listen to a channel.",
-        )
+        .docs(Group::PubSub, "2.0.0")
+        .summary("Sends a message to all who listen to a channel.")
         .complexity(PER_LISTENER),
     message("spublish", 3, ListenCommand::Spublish)
         .flags(LOADING_STALE.with(Flags::FAST))
         .keys(ONE_KEY, NOT_KEYS)
-        .docs(
-            Group::PubSub,
-            "7.0.0",
-            "Sends a message to all who listen to a channel of a shard.",
-        )
+        .docs(Group::PubSub, "7.0.0")
+        .summary("Sends a message to all who listen to a channel of a shard.")
         .complexity("O(N) in the number of listeners"),
     message("subscribe", -2, ListenCommand::Subscribe)
         .flags(LISTENS)
-        .docs(Group::PubSub, "2.0.0", "Listens to channels.")
+        .docs(Group::PubSub, "2.0.0")
+        .summary("Listens to channels.")
         .complexity(PER_CHANNEL),
     message("unsubscribe", -1, ListenCommand::Unsubscribe)
         .flags(LISTENS)
-        .docs(
-            Group::PubSub,
-            "2.0.0",
-            "Listens to channels no more, or to none of them.",
-        )
+        .docs(Group::PubSub, "2.0.0")
+        .summary("Listens to channels no more, or to none of them.")
         .complexity(PER_CHANNEL),
     message("psubscribe", -2, ListenCommand::Psubscribe)
         .flags(LISTENS)
-        .docs(
-            Group::PubSub,
-            "2.0.0",
-            "Listens to all channels that patterns match.",
-        )
+        .docs(Group::PubSub, "2.0.0")
+        .summary("Listens to all channels that patterns match.")
         .complexity("O(N) in the number of patterns"),
     message("punsubscribe", -1, ListenCommand::Punsubscribe)
         .flags(LISTENS)
-        .docs(
-            Group::PubSub,
-            "2.0.0",
-            "Listens to what patterns match no more, or to none of them.",
-        )
+        .docs(Group::PubSub, "2.0.0")
+        .summary("Listens to what patterns match no more, or to none of them.")
         .complexity("O(N) in the number of patterns"),
     message("ssubscribe", -2, ListenCommand::Ssubscribe)
         .flags(LISTENS)
         .keys(ALL_KEYS, NOT_KEYS)
-        .docs(Group::PubSub, "7.0.0", "Listens to channels of a shard.")
+        .docs(Group::PubSub, "7.0.0")
+        .summary("Listens to channels of a shard.")
         .complexity(PER_CHANNEL),
     message("sunsubscribe", -1, ListenCommand::Sunsubscribe)
         .flags(LISTENS)
         .keys(ALL_KEYS, NOT_KEYS)
-        .docs(
-            Group::PubSub,
-            "7.0.0",
-            "Listens to channels of a shard no more, or to none of them.",
-        )
+        .docs(Group::PubSub, "7.0.0")
+        .summary("Listens to channels of a shard no more, or to none of them.")
         .complexity(PER_CHANNEL),
-    Spec::container("pubsub", PUBSUB).docs(
-        Group::PubSub,
-        "2.8.0",
-        "Commands about who listens to what.",
-    ),
+    Spec::container("pubsub", PUBSUB)
+        .docs(Group::PubSub, "2.8.0")
+        .summary("Commands about who listens to what."),
 ];
 
 const PUBSUB: &[Spec] = &[
     about("pubsub|channels", -2, ListenCommand::Channels)
-        .docs(
-            Group::PubSub,
-            "2.8.0",
-            "Lists the channels that have listeners.",
-        )
+        .docs(Group::PubSub, "2.8.0")
+        .summary("Lists the channels that have listeners.")
         .complexity("O(N) in the number of channels"),
     Spec::pure("pubsub|help", 2, help)
         .flags(LOADING_STALE)
-        .docs(Group::PubSub, "6.2.0", "Lists the subcommands."),
-    about("pubsub|numpat", 2, ListenCommand::Numpat).docs(
-        Group::PubSub,
-        "2.8.0",
-        "Counts the patterns that are listened to.",
-    ),
+        .docs(Group::PubSub, "6.2.0")
+        .summary("Lists the subcommands."),
+    about("pubsub|numpat", 2, ListenCommand::Numpat)
+        .docs(Group::PubSub, "2.8.0")
+        .summary("Counts the patterns that are listened to."),
     about("pubsub|numsub", -2, ListenCommand::Numsub)
-        .docs(Group::PubSub, "2.8.0", "Counts the listeners of channels.")
+        .docs(Group::PubSub, "2.8.0")
+        .summary("Counts the listeners of channels.")
         .complexity(PER_CHANNEL),
     about("pubsub|shardchannels", -2, ListenCommand::Shardchannels)
-        .docs(
-            Group::PubSub,
-            "7.0.0",
-            "Lists the channels of shards that have listeners.",
-        )
+        .docs(Group::PubSub, "7.0.0")
+        .summary("Lists the channels of shards that have listeners.")
         .complexity("O(N) in the number of channels"),
     about("pubsub|shardnumsub", -2, ListenCommand::Shardnumsub)
-        .docs(
-            Group::PubSub,
-            "7.0.0",
-            "Counts the listeners of channels of shards.",
-        )
+        .docs(Group::PubSub, "7.0.0")
+        .summary("Counts the listeners of channels of shards.")
         .complexity(PER_CHANNEL),
 ];
 

@@ -30,32 +30,27 @@ const UNKNOWN_UNIT: Refusal = fixed("ERR unsupported unit provided. please use M
 const TELLS: &[&str] = &["RO", "access"];
 const PER_MEMBER: &str = "O(N log M) for N members that are named, of M";
 
-/// The commands.
 pub(crate) const SPECS: &[Spec] = &[
     GEO.write(0, "geoadd", -5, resolve_geoadd, apply_zadd)
         .flags(Flags::DENYOOM)
         .keys(ONE_KEY, &["RW", "update"])
-        .docs(
-            Group::Geo,
-            "3.2.0",
-            "Puts places into a sorted set, or moves them.",
-        )
+        .docs(Group::Geo, "3.2.0")
+        .summary("Puts places into a sorted set, or moves them.")
         .complexity(PER_MEMBER),
     GEO.read(GEODIST, "geodist", -4, geodist)
         .keys(ONE_KEY, TELLS)
-        .docs(Group::Geo, "3.2.0", "Tells how far two places are apart.")
+        .docs(Group::Geo, "3.2.0")
+        .summary("Tells how far two places are apart.")
         .complexity("O(log N) in the number of members"),
     GEO.read(GEOHASH, "geohash", -2, geohash)
         .keys(ONE_KEY, TELLS)
-        .docs(Group::Geo, "3.2.0", "Tells places as geohashes.")
+        .docs(Group::Geo, "3.2.0")
+        .summary("Tells places as geohashes.")
         .complexity(PER_MEMBER),
     GEO.read(GEOPOS, "geopos", -2, geopos)
         .keys(ONE_KEY, TELLS)
-        .docs(
-            Group::Geo,
-            "3.2.0",
-            "Tells the longitudes and latitudes of places.",
-        )
+        .docs(Group::Geo, "3.2.0")
+        .summary("Tells the longitudes and latitudes of places.")
         .complexity(PER_MEMBER),
 ];
 

@@ -60,7 +60,6 @@ const TARGETS_FROM_6: [KeyHint; 2] = [behind("STORE", 6), behind("STOREDIST", 6)
 
 const IN_AREA: &str = "O(N + log M) for N of M members in the area and around it";
 
-/// The commands.
 pub(crate) const SPECS: &[Spec] = &[
     GEO.write(
         GEORADIUS,
@@ -77,16 +76,14 @@ pub(crate) const SPECS: &[Spec] = &[
         "6.2.0",
         "`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` argument",
     )
-    .docs(
-        Group::Geo,
-        "3.2.0",
-        "Tells or keeps the members around a place.",
-    )
+    .docs(Group::Geo, "3.2.0")
+    .summary("Tells or keeps the members around a place.")
     .complexity(IN_AREA),
     GEO.read(GEORADIUS_RO, "georadius_ro", -6, georadius_ro)
         .keys(ONE_KEY, TELLS)
         .deprecated("6.2.0", "`GEOSEARCH` with the `BYRADIUS` argument")
-        .docs(Group::Geo, "3.2.10", "Tells the members around a place.")
+        .docs(Group::Geo, "3.2.10")
+        .summary("Tells the members around a place.")
         .complexity(IN_AREA),
     GEO.write(
         GEORADIUSBYMEMBER,
@@ -103,11 +100,8 @@ pub(crate) const SPECS: &[Spec] = &[
         "6.2.0",
         "`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` and `FROMMEMBER` arguments",
     )
-    .docs(
-        Group::Geo,
-        "3.2.0",
-        "Tells or keeps the members around one of them.",
-    )
+    .docs(Group::Geo, "3.2.0")
+    .summary("Tells or keeps the members around one of them.")
     .complexity(IN_AREA),
     GEO.read(
         GEORADIUSBYMEMBER_RO,
@@ -120,19 +114,13 @@ pub(crate) const SPECS: &[Spec] = &[
         "6.2.0",
         "`GEOSEARCH` with the `BYRADIUS` and `FROMMEMBER` arguments",
     )
-    .docs(
-        Group::Geo,
-        "3.2.10",
-        "Tells the members around one of them.",
-    )
+    .docs(Group::Geo, "3.2.10")
+    .summary("Tells the members around one of them.")
     .complexity(IN_AREA),
     GEO.read(GEOSEARCH, "geosearch", -7, geosearch)
         .keys(ONE_KEY, TELLS)
-        .docs(
-            Group::Geo,
-            "6.2.0",
-            "Tells the members in a circle or a box.",
-        )
+        .docs(Group::Geo, "6.2.0")
+        .summary("Tells the members in a circle or a box.")
         .complexity(IN_AREA),
     GEO.write(
         GEOSEARCHSTORE,
@@ -144,11 +132,8 @@ pub(crate) const SPECS: &[Spec] = &[
     .flags(Flags::DENYOOM)
     .keys(TWO_KEYS, TELLS)
     .first_key(UPDATES)
-    .docs(
-        Group::Geo,
-        "6.2.0",
-        "Keeps the members in a circle or a box under another key.",
-    )
+    .docs(Group::Geo, "6.2.0")
+    .summary("Keeps the members in a circle or a box under another key.")
     .complexity(IN_AREA),
 ];
 

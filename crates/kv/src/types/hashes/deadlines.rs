@@ -32,7 +32,6 @@ const HGETDEL: u16 = 311;
 
 const UPDATES: &[&str] = &["RW", "update"];
 
-/// The commands.
 pub(crate) const SPECS: &[Spec] = &[
     expiring::<HEXPIRE>("Lets fields end so many seconds from now."),
     expiring::<HPEXPIRE>("Lets fields end so many milliseconds from now."),
@@ -66,30 +65,22 @@ pub(crate) const SPECS: &[Spec] = &[
         apply_hpersist,
     ))
     .keys(ONE_KEY, UPDATES)
-    .docs(Group::Hash, "7.4.0", "Lets fields no longer end."),
+    .docs(Group::Hash, "7.4.0")
+    .summary("Lets fields no longer end."),
     on_fields(HASHES.write(HGETEX, "hgetex", -5, as_it_is::<HGETEX>, apply_hgetex))
         .keys(ONE_KEY, READ_WRITE)
         .access_notes("RW and UPDATE because it changes the TTL")
-        .docs(
-            Group::Hash,
-            "8.0.0",
-            "Tells the values of fields and changes when they end.",
-        ),
+        .docs(Group::Hash, "8.0.0")
+        .summary("Tells the values of fields and changes when they end."),
     on_fields(HASHES.write(HSETEX, "hsetex", -6, resolve_hsetex, apply_hsetex))
         .flags(GROWS)
         .keys(ONE_KEY, UPDATES)
-        .docs(
-            Group::Hash,
-            "8.0.0",
-            "Gives fields their values and says when they end.",
-        ),
+        .docs(Group::Hash, "8.0.0")
+        .summary("Gives fields their values and says when they end."),
     on_fields(HASHES.write(HGETDEL, "hgetdel", -5, as_it_is::<HGETDEL>, apply_hgetdel))
         .keys(ONE_KEY, &["RW", "access", "delete"])
-        .docs(
-            Group::Hash,
-            "8.0.0",
-            "Tells the values of fields and removes the fields.",
-        ),
+        .docs(Group::Hash, "8.0.0")
+        .summary("Tells the values of fields and removes the fields."),
 ];
 
 const fn on_fields(spec: Spec) -> Spec {
@@ -100,13 +91,15 @@ const fn expiring<const OPERATION: u16>(summary: &'static str) -> Spec {
     let (name, resolve) = (named(OPERATION).0, as_it_is::<OPERATION>);
     on_fields(HASHES.write(OPERATION, name, -6, resolve, apply_hexpire::<OPERATION>))
         .keys(ONE_KEY, UPDATES)
-        .docs(Group::Hash, "7.4.0", summary)
+        .docs(Group::Hash, "7.4.0")
+        .summary(summary)
 }
 
 const fn telling(operation: u16, name: &'static str, read: Read, summary: &'static str) -> Spec {
     on_fields(HASHES.read(operation, name, -5, read))
         .keys(ONE_KEY, TELLS)
-        .docs(Group::Hash, "7.4.0", summary)
+        .docs(Group::Hash, "7.4.0")
+        .summary(summary)
 }
 
 /// The name of a command that sets deadlines, and how it says a time.

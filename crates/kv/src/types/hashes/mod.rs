@@ -49,49 +49,41 @@ const RANDOM: &[&str] = &["nondeterministic_output"];
 const PER_FIELD: &str = "O(N) in the number of fields that are named";
 const ALL_FIELDS: &str = "O(N) in the number of fields";
 
-/// The commands.
 pub(crate) const SPECS: &[Spec] = &[
     HASHES
         .write(HSET, "hset", -4, resolve_hset, apply_hset)
         .flags(GROWS)
         .keys(ONE_KEY, &["RW", "update"])
-        .docs(Group::Hash, "2.0.0", "Gives fields of a hash their values.")
+        .docs(Group::Hash, "2.0.0")
+        .summary("Gives fields of a hash their values.")
         .complexity(PER_FIELD),
     HASHES
         .write(HMSET, "hmset", -4, resolve_hmset, apply_hmset)
         .flags(GROWS)
         .keys(ONE_KEY, &["RW", "update"])
         .deprecated("4.0.0", "`HSET` with multiple field-value pairs")
-        .docs(
-            Group::Hash,
-            "2.0.0",
-            "Gives fields of a hash their values: HSET's old twin.",
-        )
+        .docs(Group::Hash, "2.0.0")
+        .summary("Gives fields of a hash their values: HSET's old twin.")
         .complexity(PER_FIELD),
     HASHES
         .write(HSETNX, "hsetnx", 4, as_it_is::<HSETNX>, apply_hsetnx)
         .flags(GROWS)
         .keys(ONE_KEY, &["RW", "insert"])
-        .docs(
-            Group::Hash,
-            "2.0.0",
-            "Gives a field of a hash its value if it has none.",
-        ),
+        .docs(Group::Hash, "2.0.0")
+        .summary("Gives a field of a hash its value if it has none."),
     HASHES
         .write(HDEL, "hdel", -3, as_it_is::<HDEL>, apply_hdel)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "delete"])
-        .docs(Group::Hash, "2.0.0", "Removes fields from a hash.")
+        .docs(Group::Hash, "2.0.0")
+        .summary("Removes fields from a hash.")
         .complexity(PER_FIELD),
     HASHES
         .write(HINCRBY, "hincrby", 4, resolve_hincrby, apply_hincrby)
         .flags(GROWS)
         .keys(ONE_KEY, READ_WRITE)
-        .docs(
-            Group::Hash,
-            "2.0.0",
-            "Adds to the integer in a field of a hash.",
-        ),
+        .docs(Group::Hash, "2.0.0")
+        .summary("Adds to the integer in a field of a hash."),
     HASHES
         .write(
             HINCRBYFLOAT,
@@ -102,86 +94,73 @@ pub(crate) const SPECS: &[Spec] = &[
         )
         .flags(GROWS)
         .keys(ONE_KEY, READ_WRITE)
-        .docs(
-            Group::Hash,
-            "2.6.0",
-            "Adds to the decimal number in a field of a hash.",
-        ),
+        .docs(Group::Hash, "2.6.0")
+        .summary("Adds to the decimal number in a field of a hash."),
     HASHES
         .read(HGET, "hget", 3, hget)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TELLS)
-        .docs(
-            Group::Hash,
-            "2.0.0",
-            "Tells the value of a field of a hash.",
-        ),
+        .docs(Group::Hash, "2.0.0")
+        .summary("Tells the value of a field of a hash."),
     HASHES
         .read(HMGET, "hmget", -3, hmget)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TELLS)
-        .docs(
-            Group::Hash,
-            "2.0.0",
-            "Tells the values of fields of a hash.",
-        )
+        .docs(Group::Hash, "2.0.0")
+        .summary("Tells the values of fields of a hash.")
         .complexity(PER_FIELD),
     HASHES
         .read(HEXISTS, "hexists", 3, hexists)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
-        .docs(Group::Hash, "2.0.0", "Tells whether a hash has a field."),
+        .docs(Group::Hash, "2.0.0")
+        .summary("Tells whether a hash has a field."),
     HASHES
         .read(HSTRLEN, "hstrlen", 3, hstrlen)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
-        .docs(
-            Group::Hash,
-            "3.2.0",
-            "Tells how long the value of a field is.",
-        ),
+        .docs(Group::Hash, "3.2.0")
+        .summary("Tells how long the value of a field is."),
     HASHES
         .read(HLEN, "hlen", 2, hlen)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
-        .docs(Group::Hash, "2.0.0", "Counts the fields of a hash."),
+        .docs(Group::Hash, "2.0.0")
+        .summary("Counts the fields of a hash."),
     HASHES
         .read(HGETALL, "hgetall", 2, hgetall)
         .keys(ONE_KEY, TELLS)
         .tips(ANY_ORDER)
-        .docs(
-            Group::Hash,
-            "2.0.0",
-            "Tells all fields of a hash with their values.",
-        )
+        .docs(Group::Hash, "2.0.0")
+        .summary("Tells all fields of a hash with their values.")
         .complexity(ALL_FIELDS),
     HASHES
         .read(HKEYS, "hkeys", 2, hkeys)
         .keys(ONE_KEY, TELLS)
         .tips(ANY_ORDER)
-        .docs(Group::Hash, "2.0.0", "Tells all fields of a hash.")
+        .docs(Group::Hash, "2.0.0")
+        .summary("Tells all fields of a hash.")
         .complexity(ALL_FIELDS),
     HASHES
         .read(HVALS, "hvals", 2, hvals)
         .keys(ONE_KEY, TELLS)
         .tips(ANY_ORDER)
-        .docs(Group::Hash, "2.0.0", "Tells all values of a hash.")
+        .docs(Group::Hash, "2.0.0")
+        .summary("Tells all values of a hash.")
         .complexity(ALL_FIELDS),
     HASHES
         .read(HRANDFIELD, "hrandfield", -2, hrandfield)
         .keys(ONE_KEY, TELLS)
         .tips(RANDOM)
-        .docs(Group::Hash, "6.2.0", "Tells random fields of a hash.")
+        .docs(Group::Hash, "6.2.0")
+        .summary("Tells random fields of a hash.")
         .complexity("O(N log M) for N of M fields"),
     HASHES
         .read(HSCAN, "hscan", -3, hscan)
         .keys(ONE_KEY, TELLS)
         .tips(RANDOM)
-        .docs(
-            Group::Hash,
-            "2.8.0",
-            "Walks over the fields of a hash, some at a time.",
-        )
+        .docs(Group::Hash, "2.8.0")
+        .summary("Walks over the fields of a hash, some at a time.")
         .complexity("O(COUNT) for a call"),
 ];
 

@@ -35,17 +35,13 @@ const TOO_MUCH_AT_ONCE: Refusal =
     fixed("ERR these counters have more than 32 MiB together: merge fewer at a time");
 const _: () = assert!(BITOP_BYTES_MAX == 32 << 20, "the text says so");
 
-/// The commands.
 pub(crate) const SPECS: &[Spec] = &[
     COUNTERS
         .write(PFADD, "pfadd", -2, resolve_pfadd, apply_pfadd)
         .flags(Flags::DENYOOM.with(Flags::FAST))
         .keys(ONE_KEY, &["RW", "insert"])
-        .docs(
-            Group::Hyperloglog,
-            "2.8.9",
-            "Lets a counter of different elements see some.",
-        )
+        .docs(Group::Hyperloglog, "2.8.9")
+        .summary("Lets a counter of different elements see some.")
         .complexity("O(N) in the number of elements"),
     COUNTERS
         .read(PFCOUNT, "pfcount", -2, pfcount)
@@ -53,22 +49,16 @@ pub(crate) const SPECS: &[Spec] = &[
         .access_notes(
             "RW because it may change the internal representation of the key, and propagate to replicas",
         )
-        .docs(
-            Group::Hyperloglog,
-            "2.8.9",
-            "Tells about how many different elements some counters have seen together.",
-        )
+        .docs(Group::Hyperloglog, "2.8.9")
+        .summary("Tells about how many different elements some counters have seen together.")
         .complexity("O(N) in the number of counters"),
     COUNTERS
         .write(PFMERGE, "pfmerge", -2, as_it_is::<PFMERGE>, apply_pfmerge)
         .flags(Flags::DENYOOM)
         .keys(ALL_KEYS, &["RO", "access"])
         .first_key(&["RW", "access", "insert"])
-        .docs(
-            Group::Hyperloglog,
-            "2.8.9",
-            "Lets a counter see what some others have seen.",
-        )
+        .docs(Group::Hyperloglog, "2.8.9")
+        .summary("Lets a counter see what some others have seen.")
         .complexity("O(N) in the number of counters"),
 ];
 

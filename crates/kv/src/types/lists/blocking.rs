@@ -32,27 +32,20 @@ pub(crate) const TIME_AND_COUNTED_KEYS: Keys = Keys::Counted {
     step: 1,
 };
 
-/// The commands.
 pub(crate) const SPECS: &[Spec] = &[
     LISTS
         .write(BLPOP, "blpop", -3, resolve_pop::<BLPOP>, apply_pop::<false>)
         .waits(TIMEOUT_LAST)
         .keys(KEYS_AND_TIME, TAKES)
-        .docs(
-            Group::List,
-            "2.0.0",
-            "Takes the first element out of the first list that has any, or waits for one.",
-        )
+        .docs(Group::List, "2.0.0")
+        .summary("Takes the first element out of the first list that has any, or waits for one.")
         .complexity("O(N) in the number of keys"),
     LISTS
         .write(BRPOP, "brpop", -3, resolve_pop::<BRPOP>, apply_pop::<TAIL>)
         .waits(TIMEOUT_LAST)
         .keys(KEYS_AND_TIME, TAKES)
-        .docs(
-            Group::List,
-            "2.0.0",
-            "Takes the last element out of the first list that has any, or waits for one.",
-        )
+        .docs(Group::List, "2.0.0")
+        .summary("Takes the last element out of the first list that has any, or waits for one.")
         .complexity("O(N) in the number of keys"),
     LISTS
         .write(0, "blmove", 6, resolve_blmove, moving::apply_lmove)
@@ -60,11 +53,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(Flags::DENYOOM)
         .keys(TWO_KEYS, &["RW", "insert"])
         .first_key(TAKES)
-        .docs(
-            Group::List,
-            "6.2.0",
-            "Moves an element from an end of a list to that of another, or waits for one.",
-        ),
+        .docs(Group::List, "6.2.0")
+        .summary("Moves an element from an end of a list to that of another, or waits for one."),
     LISTS
         .write(0, "brpoplpush", 4, resolve_brpoplpush, moving::apply_lmove)
         .waits(TIMEOUT_LAST)
@@ -72,21 +62,15 @@ pub(crate) const SPECS: &[Spec] = &[
         .keys(TWO_KEYS, &["RW", "insert"])
         .first_key(TAKES)
         .deprecated("6.2.0", "`BLMOVE` with the `RIGHT` and `LEFT` arguments")
-        .docs(
-            Group::List,
-            "2.2.0",
-            "Moves the last element of a list to the front of another, or waits for one.",
-        ),
+        .docs(Group::List, "2.2.0")
+        .summary("Moves the last element of a list to the front of another, or waits for one."),
     LISTS
         .write(0, "blmpop", -5, resolve_blmpop, moving::apply_lmpop)
         .waits(TIMEOUT_FIRST)
         .flags(Flags::MOVABLEKEYS)
         .keys(TIME_AND_COUNTED_KEYS, TAKES)
-        .docs(
-            Group::List,
-            "7.0.0",
-            "Takes elements out of the first list that has any, or waits for one.",
-        )
+        .docs(Group::List, "7.0.0")
+        .summary("Takes elements out of the first list that has any, or waits for one.")
         .complexity("O(N) in the numbers of keys and of elements told"),
 ];
 

@@ -54,7 +54,6 @@ const GROWS: Flags = Flags::DENYOOM.with(Flags::FAST);
 const PER_ELEMENT: &str = "O(N) in the number of elements that are named";
 const LOOKS_AT_ALL: &str = "O(N) in the length of the list";
 
-/// The commands.
 pub(crate) const SPECS: &[Spec] = &[
     LISTS
         .write(
@@ -66,11 +65,8 @@ pub(crate) const SPECS: &[Spec] = &[
         )
         .flags(GROWS)
         .keys(ONE_KEY, INSERTS)
-        .docs(
-            Group::List,
-            "1.0.0",
-            "Puts elements before the first of a list.",
-        )
+        .docs(Group::List, "1.0.0")
+        .summary("Puts elements before the first of a list.")
         .complexity(PER_ELEMENT),
     LISTS
         .write(
@@ -82,11 +78,8 @@ pub(crate) const SPECS: &[Spec] = &[
         )
         .flags(GROWS)
         .keys(ONE_KEY, INSERTS)
-        .docs(
-            Group::List,
-            "1.0.0",
-            "Puts elements behind the last of a list.",
-        )
+        .docs(Group::List, "1.0.0")
+        .summary("Puts elements behind the last of a list.")
         .complexity(PER_ELEMENT),
     LISTS
         .write(
@@ -98,11 +91,8 @@ pub(crate) const SPECS: &[Spec] = &[
         )
         .flags(GROWS)
         .keys(ONE_KEY, INSERTS)
-        .docs(
-            Group::List,
-            "2.2.0",
-            "Puts elements before the first of a list that is there.",
-        )
+        .docs(Group::List, "2.2.0")
+        .summary("Puts elements before the first of a list that is there.")
         .complexity(PER_ELEMENT),
     LISTS
         .write(
@@ -114,85 +104,72 @@ pub(crate) const SPECS: &[Spec] = &[
         )
         .flags(GROWS)
         .keys(ONE_KEY, INSERTS)
-        .docs(
-            Group::List,
-            "2.2.0",
-            "Puts elements behind the last of a list that is there.",
-        )
+        .docs(Group::List, "2.2.0")
+        .summary("Puts elements behind the last of a list that is there.")
         .complexity(PER_ELEMENT),
     LISTS
         .write(LPOP, "lpop", -2, resolve_lpop, apply_pop::<false>)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TAKES)
-        .docs(
-            Group::List,
-            "1.0.0",
-            "Takes the first elements out of a list and tells them.",
-        )
+        .docs(Group::List, "1.0.0")
+        .summary("Takes the first elements out of a list and tells them.")
         .complexity("O(N) in the number of elements told"),
     LISTS
         .write(RPOP, "rpop", -2, resolve_rpop, apply_pop::<TAIL>)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TAKES)
-        .docs(
-            Group::List,
-            "1.0.0",
-            "Takes the last elements out of a list and tells them.",
-        )
+        .docs(Group::List, "1.0.0")
+        .summary("Takes the last elements out of a list and tells them.")
         .complexity("O(N) in the number of elements told"),
     LISTS
         .write(LSET, "lset", 4, as_it_is::<LSET>, apply_lset)
         .flags(Flags::DENYOOM)
         .keys(ONE_KEY, &["RW", "update"])
-        .docs(
-            Group::List,
-            "1.0.0",
-            "Puts another element in the place of one.",
-        )
+        .docs(Group::List, "1.0.0")
+        .summary("Puts another element in the place of one.")
         .complexity("O(log N) in the length of the list"),
     LISTS
         .write(LTRIM, "ltrim", 4, resolve_ltrim, apply_ltrim)
         .keys(ONE_KEY, &["RW", "delete"])
-        .docs(Group::List, "1.0.0", "Leaves only a part of a list.")
+        .docs(Group::List, "1.0.0")
+        .summary("Leaves only a part of a list.")
         .complexity("O(log N) in the length of the list; memory is freed later"),
     LISTS
         .write(LREM, "lrem", 4, resolve_lrem, apply_lrem)
         .keys(ONE_KEY, &["RW", "delete"])
-        .docs(Group::List, "1.0.0", "Takes equal elements out of a list.")
+        .docs(Group::List, "1.0.0")
+        .summary("Takes equal elements out of a list.")
         .complexity(LOOKS_AT_ALL),
     LISTS
         .write(LINSERT, "linsert", 5, resolve_linsert, apply_linsert)
         .flags(Flags::DENYOOM)
         .keys(ONE_KEY, INSERTS)
-        .docs(
-            Group::List,
-            "2.2.0",
-            "Puts an element before or behind another.",
-        )
+        .docs(Group::List, "2.2.0")
+        .summary("Puts an element before or behind another.")
         .complexity(LOOKS_AT_ALL),
     LISTS
         .read(LLEN, "llen", 2, llen)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
-        .docs(Group::List, "1.0.0", "Tells how long a list is."),
+        .docs(Group::List, "1.0.0")
+        .summary("Tells how long a list is."),
     LISTS
         .read(LINDEX, "lindex", 3, lindex)
         .keys(ONE_KEY, TELLS)
-        .docs(
-            Group::List,
-            "1.0.0",
-            "Tells the element at a place of a list.",
-        )
+        .docs(Group::List, "1.0.0")
+        .summary("Tells the element at a place of a list.")
         .complexity("O(log N) in the length of the list"),
     LISTS
         .read(LRANGE, "lrange", 4, lrange)
         .keys(ONE_KEY, TELLS)
-        .docs(Group::List, "1.0.0", "Tells a part of a list.")
+        .docs(Group::List, "1.0.0")
+        .summary("Tells a part of a list.")
         .complexity("O(N) in the length of the part"),
     LISTS
         .read(LPOS, "lpos", -3, lpos)
         .keys(ONE_KEY, TELLS)
-        .docs(Group::List, "6.0.6", "Tells where in a list an element is.")
+        .docs(Group::List, "6.0.6")
+        .summary("Tells where in a list an element is.")
         .complexity(LOOKS_AT_ALL),
 ];
 

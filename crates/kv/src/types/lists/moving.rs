@@ -17,38 +17,28 @@ const LMPOP: u16 = 140;
 pub(crate) const NUMKEYS: Refusal = fixed("ERR numkeys should be greater than 0");
 const COUNT: Refusal = fixed("ERR count should be greater than 0");
 
-/// The commands.
 pub(crate) const SPECS: &[Spec] = &[
     LISTS
         .write(LMOVE, "lmove", 5, resolve_lmove, apply_lmove)
         .flags(Flags::DENYOOM)
         .keys(TWO_KEYS, &["RW", "insert"])
         .first_key(TAKES)
-        .docs(
-            Group::List,
-            "6.2.0",
-            "Moves an element from an end of a list to that of another.",
-        ),
+        .docs(Group::List, "6.2.0")
+        .summary("Moves an element from an end of a list to that of another."),
     LISTS
         .write(0, "rpoplpush", 3, resolve_rpoplpush, apply_lmove)
         .flags(Flags::DENYOOM)
         .keys(TWO_KEYS, &["RW", "insert"])
         .first_key(TAKES)
         .deprecated("6.2.0", "`LMOVE` with the `RIGHT` and `LEFT` arguments")
-        .docs(
-            Group::List,
-            "1.2.0",
-            "Moves the last element of a list to the front of another.",
-        ),
+        .docs(Group::List, "1.2.0")
+        .summary("Moves the last element of a list to the front of another."),
     LISTS
         .write(LMPOP, "lmpop", -4, resolve_lmpop, apply_lmpop)
         .flags(Flags::MOVABLEKEYS)
         .keys(COUNTED_KEYS, TAKES)
-        .docs(
-            Group::List,
-            "7.0.0",
-            "Takes elements out of the first list that has any.",
-        )
+        .docs(Group::List, "7.0.0")
+        .summary("Takes elements out of the first list that has any.")
         .complexity("O(N) in the numbers of keys and of elements told"),
 ];
 

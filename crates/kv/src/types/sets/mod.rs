@@ -55,37 +55,32 @@ const RANDOM: &[&str] = &["nondeterministic_output"];
 const PER_MEMBER: &str = "O(N) in the number of members that are named";
 const ALL_MEMBERS: &str = "O(N) in the number of members of all sets";
 
-/// The commands.
 pub(crate) const SPECS: &[Spec] = &[
     SETS.write(SADD, "sadd", -3, as_it_is::<SADD>, apply_sadd)
         .flags(Flags::DENYOOM.with(Flags::FAST))
         .keys(ONE_KEY, &["RW", "insert"])
-        .docs(Group::Set, "1.0.0", "Puts members into a set.")
+        .docs(Group::Set, "1.0.0")
+        .summary("Puts members into a set.")
         .complexity(PER_MEMBER),
     SETS.write(SREM, "srem", -3, as_it_is::<SREM>, apply_srem)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "delete"])
-        .docs(Group::Set, "1.0.0", "Takes members out of a set.")
+        .docs(Group::Set, "1.0.0")
+        .summary("Takes members out of a set.")
         .complexity(PER_MEMBER),
     SETS.write(SPOP, "spop", -2, resolve_spop, apply_spop)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "access", "delete"])
         .tips(RANDOM)
-        .docs(
-            Group::Set,
-            "1.0.0",
-            "Takes random members out of a set and tells them.",
-        )
+        .docs(Group::Set, "1.0.0")
+        .summary("Takes random members out of a set and tells them.")
         .complexity("O(N) in the number of members told"),
     SETS.write(SMOVE, "smove", 4, as_it_is::<SMOVE>, apply_smove)
         .flags(Flags::FAST)
         .keys(TWO_KEYS, &["RW", "insert"])
         .first_key(&["RW", "access", "delete"])
-        .docs(
-            Group::Set,
-            "1.0.0",
-            "Moves a member from one set to another.",
-        ),
+        .docs(Group::Set, "1.0.0")
+        .summary("Moves a member from one set to another."),
     store(
         SINTERSTORE,
         "sinterstore",
@@ -93,11 +88,8 @@ pub(crate) const SPECS: &[Spec] = &[
         apply_store::<INTERSECTION>,
     )
     .first_key(&["RW", "update"])
-    .docs(
-        Group::Set,
-        "1.0.0",
-        "Keeps the members that several sets have in common.",
-    )
+    .docs(Group::Set, "1.0.0")
+    .summary("Keeps the members that several sets have in common.")
     .complexity(ALL_MEMBERS),
     store(
         SUNIONSTORE,
@@ -105,11 +97,8 @@ pub(crate) const SPECS: &[Spec] = &[
         as_it_is::<SUNIONSTORE>,
         apply_store::<UNION>,
     )
-    .docs(
-        Group::Set,
-        "1.0.0",
-        "Keeps the members of several sets in one.",
-    )
+    .docs(Group::Set, "1.0.0")
+    .summary("Keeps the members of several sets in one.")
     .complexity(ALL_MEMBERS),
     store(
         SDIFFSTORE,
@@ -117,76 +106,59 @@ pub(crate) const SPECS: &[Spec] = &[
         as_it_is::<SDIFFSTORE>,
         apply_store::<DIFFERENCE>,
     )
-    .docs(
-        Group::Set,
-        "1.0.0",
-        "Keeps the members that only the first of several sets has.",
-    )
+    .docs(Group::Set, "1.0.0")
+    .summary("Keeps the members that only the first of several sets has.")
     .complexity(ALL_MEMBERS),
     SETS.read(SISMEMBER, "sismember", 3, sismember)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
-        .docs(Group::Set, "1.0.0", "Tells whether a set has a member."),
+        .docs(Group::Set, "1.0.0")
+        .summary("Tells whether a set has a member."),
     SETS.read(SMISMEMBER, "smismember", -3, smismember)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TELLS)
-        .docs(
-            Group::Set,
-            "6.2.0",
-            "Tells of some members whether a set has them.",
-        )
+        .docs(Group::Set, "6.2.0")
+        .summary("Tells of some members whether a set has them.")
         .complexity(PER_MEMBER),
     SETS.read(SCARD, "scard", 2, scard)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
-        .docs(Group::Set, "1.0.0", "Counts the members of a set."),
+        .docs(Group::Set, "1.0.0")
+        .summary("Counts the members of a set."),
     combine(SMEMBERS, "smembers", 2, tell::<UNION>)
         .keys(ONE_KEY, TELLS)
-        .docs(Group::Set, "1.0.0", "Tells all members of a set.")
+        .docs(Group::Set, "1.0.0")
+        .summary("Tells all members of a set.")
         .complexity("O(N) in the number of members"),
     combine(SINTER, "sinter", -2, tell::<INTERSECTION>)
-        .docs(
-            Group::Set,
-            "1.0.0",
-            "Tells the members that several sets have in common.",
-        )
+        .docs(Group::Set, "1.0.0")
+        .summary("Tells the members that several sets have in common.")
         .complexity(ALL_MEMBERS),
     combine(SUNION, "sunion", -2, tell::<UNION>)
-        .docs(
-            Group::Set,
-            "1.0.0",
-            "Tells the members of several sets, each once.",
-        )
+        .docs(Group::Set, "1.0.0")
+        .summary("Tells the members of several sets, each once.")
         .complexity(ALL_MEMBERS),
     combine(SDIFF, "sdiff", -2, tell::<DIFFERENCE>)
-        .docs(
-            Group::Set,
-            "1.0.0",
-            "Tells the members that only the first of several sets has.",
-        )
+        .docs(Group::Set, "1.0.0")
+        .summary("Tells the members that only the first of several sets has.")
         .complexity(ALL_MEMBERS),
     SETS.read(SINTERCARD, "sintercard", -3, sintercard)
         .flags(Flags::MOVABLEKEYS)
         .keys(COUNTED_KEYS, TELLS)
-        .docs(
-            Group::Set,
-            "7.0.0",
-            "Counts the members that several sets have in common.",
-        )
+        .docs(Group::Set, "7.0.0")
+        .summary("Counts the members that several sets have in common.")
         .complexity(ALL_MEMBERS),
     SETS.read(SRANDMEMBER, "srandmember", -2, srandmember)
         .keys(ONE_KEY, TELLS)
         .tips(RANDOM)
-        .docs(Group::Set, "1.0.0", "Tells random members of a set.")
+        .docs(Group::Set, "1.0.0")
+        .summary("Tells random members of a set.")
         .complexity("O(N log M) for N of M members"),
     SETS.read(SSCAN, "sscan", -3, sscan)
         .keys(ONE_KEY, TELLS)
         .tips(RANDOM)
-        .docs(
-            Group::Set,
-            "2.8.0",
-            "Walks over the members of a set, some at a time.",
-        )
+        .docs(Group::Set, "2.8.0")
+        .summary("Walks over the members of a set, some at a time.")
         .complexity("O(COUNT) for a call"),
 ];
 

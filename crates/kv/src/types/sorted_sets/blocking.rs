@@ -16,7 +16,6 @@ use crate::types::timeouts::{TIMEOUT_FIRST, TIMEOUT_LAST, check_timeout};
 const BZPOPMIN: u16 = 242;
 const BZPOPMAX: u16 = 243;
 
-/// The commands.
 pub(crate) const SPECS: &[Spec] = &[
     SORTED_SETS.write(
         BZPOPMIN,
@@ -28,11 +27,8 @@ pub(crate) const SPECS: &[Spec] = &[
     .waits(TIMEOUT_LAST)
     .flags(Flags::FAST)
     .keys(KEYS_AND_TIME, TAKES)
-    .docs(
-        Group::SortedSet,
-        "5.0.0",
-        "Takes the member of the lowest score out of the first sorted set that has any, or waits for one.",
-    )
+    .docs(Group::SortedSet, "5.0.0")
+        .summary("Takes the member of the lowest score out of the first sorted set that has any, or waits for one.")
     .complexity("O(log N) in the number of members"),
     SORTED_SETS.write(
         BZPOPMAX,
@@ -44,21 +40,15 @@ pub(crate) const SPECS: &[Spec] = &[
     .waits(TIMEOUT_LAST)
     .flags(Flags::FAST)
     .keys(KEYS_AND_TIME, TAKES)
-    .docs(
-        Group::SortedSet,
-        "5.0.0",
-        "Takes the member of the highest score out of the first sorted set that has any, or waits for one.",
-    )
+    .docs(Group::SortedSet, "5.0.0")
+        .summary("Takes the member of the highest score out of the first sorted set that has any, or waits for one.")
     .complexity("O(log N) in the number of members"),
     SORTED_SETS.write(0, "bzmpop", -5, resolve_bzmpop, apply_zmpop)
         .waits(TIMEOUT_FIRST)
         .flags(Flags::MOVABLEKEYS)
         .keys(TIME_AND_COUNTED_KEYS, TAKES)
-        .docs(
-            Group::SortedSet,
-            "7.0.0",
-            "Takes the first or last members out of the first sorted set that has any, or waits for one.",
-        )
+        .docs(Group::SortedSet, "7.0.0")
+        .summary("Takes the first or last members out of the first sorted set that has any, or waits for one.")
         .complexity("O(K) + O(N log M) for K keys and N of M members"),
 ];
 

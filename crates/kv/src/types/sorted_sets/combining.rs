@@ -32,7 +32,6 @@ const WEIGHT_NO_FLOAT: Refusal = fixed("ERR weight value is not a float");
 
 const ALL_MEMBERS: &str = "O(N log N) in the number of members of all sets";
 
-/// The commands.
 pub(crate) const SPECS: &[Spec] = &[
     store(
         ZUNIONSTORE,
@@ -40,53 +39,36 @@ pub(crate) const SPECS: &[Spec] = &[
         resolve::<ZUNIONSTORE>,
         apply_store::<ZUNIONSTORE>,
     )
-    .docs(
-        Group::SortedSet,
-        "2.0.0",
-        "Keeps the members of several sorted sets in one.",
-    ),
+    .docs(Group::SortedSet, "2.0.0")
+    .summary("Keeps the members of several sorted sets in one."),
     store(
         ZINTERSTORE,
         "zinterstore",
         resolve::<ZINTERSTORE>,
         apply_store::<ZINTERSTORE>,
     )
-    .docs(
-        Group::SortedSet,
-        "2.0.0",
-        "Keeps the members that several sorted sets have in common.",
-    ),
+    .docs(Group::SortedSet, "2.0.0")
+    .summary("Keeps the members that several sorted sets have in common."),
     store(
         ZDIFFSTORE,
         "zdiffstore",
         resolve::<ZDIFFSTORE>,
         apply_store::<ZDIFFSTORE>,
     )
-    .docs(
-        Group::SortedSet,
-        "6.2.0",
-        "Keeps the members that only the first of several sorted sets has.",
-    ),
-    combine(ZUNION, "zunion", tell::<ZUNION>).docs(
-        Group::SortedSet,
-        "6.2.0",
-        "Tells the members of several sorted sets, each once.",
-    ),
-    combine(ZINTER, "zinter", tell::<ZINTER>).docs(
-        Group::SortedSet,
-        "6.2.0",
-        "Tells the members that several sorted sets have in common.",
-    ),
-    combine(ZDIFF, "zdiff", tell::<ZDIFF>).docs(
-        Group::SortedSet,
-        "6.2.0",
-        "Tells the members that only the first of several sorted sets has.",
-    ),
-    combine(ZINTERCARD, "zintercard", zintercard).docs(
-        Group::SortedSet,
-        "7.0.0",
-        "Counts the members that several sorted sets have in common.",
-    ),
+    .docs(Group::SortedSet, "6.2.0")
+    .summary("Keeps the members that only the first of several sorted sets has."),
+    combine(ZUNION, "zunion", tell::<ZUNION>)
+        .docs(Group::SortedSet, "6.2.0")
+        .summary("Tells the members of several sorted sets, each once."),
+    combine(ZINTER, "zinter", tell::<ZINTER>)
+        .docs(Group::SortedSet, "6.2.0")
+        .summary("Tells the members that several sorted sets have in common."),
+    combine(ZDIFF, "zdiff", tell::<ZDIFF>)
+        .docs(Group::SortedSet, "6.2.0")
+        .summary("Tells the members that only the first of several sorted sets has."),
+    combine(ZINTERCARD, "zintercard", zintercard)
+        .docs(Group::SortedSet, "7.0.0")
+        .summary("Counts the members that several sorted sets have in common."),
 ];
 
 const fn store(operation: u16, name: &'static str, resolve: Resolve, apply: Apply) -> Spec {

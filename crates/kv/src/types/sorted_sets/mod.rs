@@ -53,33 +53,27 @@ const RANDOM: &[&str] = &["nondeterministic_output"];
 const PER_MEMBER: &str = "O(N log M) for N members that are named, of M";
 const LOGARITHMIC: &str = "O(log N) in the number of members";
 
-/// The commands.
 pub(crate) const SPECS: &[Spec] = &[
     SORTED_SETS
         .write(ZADD, "zadd", -4, resolve_zadd, apply_zadd)
         .flags(GROWS)
         .keys(ONE_KEY, &["RW", "update"])
-        .docs(
-            Group::SortedSet,
-            "1.2.0",
-            "Gives members of a sorted set their scores.",
-        )
+        .docs(Group::SortedSet, "1.2.0")
+        .summary("Gives members of a sorted set their scores.")
         .complexity(PER_MEMBER),
     SORTED_SETS
         .write(0, "zincrby", 4, resolve_zincrby, apply_zadd)
         .flags(GROWS)
         .keys(ONE_KEY, &["RW", "access", "update"])
-        .docs(Group::SortedSet, "1.2.0", "Adds to the score of a member.")
+        .docs(Group::SortedSet, "1.2.0")
+        .summary("Adds to the score of a member.")
         .complexity(LOGARITHMIC),
     SORTED_SETS
         .write(ZREM, "zrem", -3, as_it_is::<ZREM>, apply_zrem)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "delete"])
-        .docs(
-            Group::SortedSet,
-            "1.2.0",
-            "Takes members out of a sorted set.",
-        )
+        .docs(Group::SortedSet, "1.2.0")
+        .summary("Takes members out of a sorted set.")
         .complexity(PER_MEMBER),
     SORTED_SETS
         .write(
@@ -91,11 +85,8 @@ pub(crate) const SPECS: &[Spec] = &[
         )
         .flags(Flags::FAST)
         .keys(ONE_KEY, TAKES)
-        .docs(
-            Group::SortedSet,
-            "5.0.0",
-            "Takes out the members of the lowest scores and tells them.",
-        )
+        .docs(Group::SortedSet, "5.0.0")
+        .summary("Takes out the members of the lowest scores and tells them.")
         .complexity("O(N log M) for N of M members"),
     SORTED_SETS
         .write(
@@ -107,82 +98,63 @@ pub(crate) const SPECS: &[Spec] = &[
         )
         .flags(Flags::FAST)
         .keys(ONE_KEY, TAKES)
-        .docs(
-            Group::SortedSet,
-            "5.0.0",
-            "Takes out the members of the highest scores and tells them.",
-        )
+        .docs(Group::SortedSet, "5.0.0")
+        .summary("Takes out the members of the highest scores and tells them.")
         .complexity("O(N log M) for N of M members"),
     SORTED_SETS
         .write(ZMPOP, "zmpop", -4, resolve_zmpop, apply_zmpop)
         .flags(Flags::MOVABLEKEYS)
         .keys(COUNTED_KEYS, TAKES)
-        .docs(
-            Group::SortedSet,
-            "7.0.0",
-            "Takes the first or last members out of the first sorted set that has any.",
-        )
+        .docs(Group::SortedSet, "7.0.0")
+        .summary("Takes the first or last members out of the first sorted set that has any.")
         .complexity("O(K) + O(N log M) for K keys and N of M members"),
     SORTED_SETS
         .read(ZCARD, "zcard", 2, zcard)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
-        .docs(
-            Group::SortedSet,
-            "1.2.0",
-            "Counts the members of a sorted set.",
-        ),
+        .docs(Group::SortedSet, "1.2.0")
+        .summary("Counts the members of a sorted set."),
     SORTED_SETS
         .read(ZSCORE, "zscore", 3, zscore)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TELLS)
-        .docs(Group::SortedSet, "1.2.0", "Tells the score of a member.")
+        .docs(Group::SortedSet, "1.2.0")
+        .summary("Tells the score of a member.")
         .complexity(LOGARITHMIC),
     SORTED_SETS
         .read(ZMSCORE, "zmscore", -3, zmscore)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TELLS)
-        .docs(Group::SortedSet, "6.2.0", "Tells the scores of members.")
+        .docs(Group::SortedSet, "6.2.0")
+        .summary("Tells the scores of members.")
         .complexity(PER_MEMBER),
     SORTED_SETS
         .read(ZRANK, "zrank", -3, rank::<false>)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TELLS)
-        .docs(
-            Group::SortedSet,
-            "2.0.0",
-            "Tells the place of a member by rising scores.",
-        )
+        .docs(Group::SortedSet, "2.0.0")
+        .summary("Tells the place of a member by rising scores.")
         .complexity(LOGARITHMIC),
     SORTED_SETS
         .read(ZREVRANK, "zrevrank", -3, rank::<MAX>)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TELLS)
-        .docs(
-            Group::SortedSet,
-            "2.0.0",
-            "Tells the place of a member by falling scores.",
-        )
+        .docs(Group::SortedSet, "2.0.0")
+        .summary("Tells the place of a member by falling scores.")
         .complexity(LOGARITHMIC),
     SORTED_SETS
         .read(ZRANDMEMBER, "zrandmember", -2, zrandmember)
         .keys(ONE_KEY, TELLS)
         .tips(RANDOM)
-        .docs(
-            Group::SortedSet,
-            "6.2.0",
-            "Tells random members of a sorted set.",
-        )
+        .docs(Group::SortedSet, "6.2.0")
+        .summary("Tells random members of a sorted set.")
         .complexity("O(N log M) for N of M members"),
     SORTED_SETS
         .read(ZSCAN, "zscan", -3, zscan)
         .keys(ONE_KEY, TELLS)
         .tips(RANDOM)
-        .docs(
-            Group::SortedSet,
-            "2.8.0",
-            "Walks over the members of a sorted set, some at a time.",
-        )
+        .docs(Group::SortedSet, "2.8.0")
+        .summary("Walks over the members of a sorted set, some at a time.")
         .complexity("O(COUNT) for a call"),
 ];
 

@@ -50,32 +50,26 @@ const FALLING: bool = true;
 const OF_PART: &str = "O(log N + M) for M of N members";
 const REMOVED: &str = "O(M log N) for M of N members";
 
-/// The commands.
 pub(crate) const SPECS: &[Spec] = &[
     SORTED_SETS
         .read(ZRANGE, "zrange", -4, tell::<ANY, false>)
         .keys(ONE_KEY, TELLS)
-        .docs(Group::SortedSet, "1.2.0", "Tells a part of a sorted set.")
+        .docs(Group::SortedSet, "1.2.0")
+        .summary("Tells a part of a sorted set.")
         .complexity(OF_PART),
     SORTED_SETS
         .read(ZREVRANGE, "zrevrange", -4, tell::<PLACES, FALLING>)
         .keys(ONE_KEY, TELLS)
         .deprecated("6.2.0", "`ZRANGE` with the `REV` argument")
-        .docs(
-            Group::SortedSet,
-            "1.2.0",
-            "Tells the members between two places by falling scores.",
-        )
+        .docs(Group::SortedSet, "1.2.0")
+        .summary("Tells the members between two places by falling scores.")
         .complexity(OF_PART),
     SORTED_SETS
         .read(ZRANGEBYSCORE, "zrangebyscore", -4, tell::<SCORES, false>)
         .keys(ONE_KEY, TELLS)
         .deprecated("6.2.0", "`ZRANGE` with the `BYSCORE` argument")
-        .docs(
-            Group::SortedSet,
-            "1.0.5",
-            "Tells the members between two scores.",
-        )
+        .docs(Group::SortedSet, "1.0.5")
+        .summary("Tells the members between two scores.")
         .complexity(OF_PART),
     SORTED_SETS
         .read(
@@ -86,31 +80,22 @@ pub(crate) const SPECS: &[Spec] = &[
         )
         .keys(ONE_KEY, TELLS)
         .deprecated("6.2.0", "`ZRANGE` with the `REV` and `BYSCORE` arguments")
-        .docs(
-            Group::SortedSet,
-            "2.2.0",
-            "Tells the members between two scores by falling ones.",
-        )
+        .docs(Group::SortedSet, "2.2.0")
+        .summary("Tells the members between two scores by falling ones.")
         .complexity(OF_PART),
     SORTED_SETS
         .read(ZRANGEBYLEX, "zrangebylex", -4, tell::<BYTES, false>)
         .keys(ONE_KEY, TELLS)
         .deprecated("6.2.0", "`ZRANGE` with the `BYLEX` argument")
-        .docs(
-            Group::SortedSet,
-            "2.8.9",
-            "Tells the members between two of one score.",
-        )
+        .docs(Group::SortedSet, "2.8.9")
+        .summary("Tells the members between two of one score.")
         .complexity(OF_PART),
     SORTED_SETS
         .read(ZREVRANGEBYLEX, "zrevrangebylex", -4, tell::<BYTES, FALLING>)
         .keys(ONE_KEY, TELLS)
         .deprecated("6.2.0", "`ZRANGE` with the `REV` and `BYLEX` arguments")
-        .docs(
-            Group::SortedSet,
-            "2.8.9",
-            "Tells the members between two of one score, the last first.",
-        )
+        .docs(Group::SortedSet, "2.8.9")
+        .summary("Tells the members between two of one score, the last first.")
         .complexity(OF_PART),
     SORTED_SETS
         .write(
@@ -123,31 +108,22 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(Flags::DENYOOM)
         .keys(TWO_KEYS, TELLS)
         .first_key(&["OW", "update"])
-        .docs(
-            Group::SortedSet,
-            "6.2.0",
-            "Keeps a part of a sorted set under another key.",
-        )
+        .docs(Group::SortedSet, "6.2.0")
+        .summary("Keeps a part of a sorted set under another key.")
         .complexity(OF_PART),
     SORTED_SETS
         .read(ZCOUNT, "zcount", 4, count::<SCORES>)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TELLS)
-        .docs(
-            Group::SortedSet,
-            "2.0.0",
-            "Counts the members between two scores.",
-        )
+        .docs(Group::SortedSet, "2.0.0")
+        .summary("Counts the members between two scores.")
         .complexity("O(log N) in the number of members"),
     SORTED_SETS
         .read(ZLEXCOUNT, "zlexcount", 4, count::<BYTES>)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TELLS)
-        .docs(
-            Group::SortedSet,
-            "2.8.9",
-            "Counts the members between two of one score.",
-        )
+        .docs(Group::SortedSet, "2.8.9")
+        .summary("Counts the members between two of one score.")
         .complexity("O(log N) in the number of members"),
     removal(
         ZREMRANGEBYRANK,
@@ -155,33 +131,24 @@ pub(crate) const SPECS: &[Spec] = &[
         resolve::<ZREMRANGEBYRANK, PLACES>,
         PLACES,
     )
-    .docs(
-        Group::SortedSet,
-        "2.0.0",
-        "Takes out the members between two places.",
-    ),
+    .docs(Group::SortedSet, "2.0.0")
+    .summary("Takes out the members between two places."),
     removal(
         ZREMRANGEBYSCORE,
         "zremrangebyscore",
         resolve::<ZREMRANGEBYSCORE, SCORES>,
         SCORES,
     )
-    .docs(
-        Group::SortedSet,
-        "1.2.0",
-        "Takes out the members between two scores.",
-    ),
+    .docs(Group::SortedSet, "1.2.0")
+    .summary("Takes out the members between two scores."),
     removal(
         ZREMRANGEBYLEX,
         "zremrangebylex",
         resolve::<ZREMRANGEBYLEX, BYTES>,
         BYTES,
     )
-    .docs(
-        Group::SortedSet,
-        "2.8.9",
-        "Takes out the members between two of one score.",
-    ),
+    .docs(Group::SortedSet, "2.8.9")
+    .summary("Takes out the members between two of one score."),
 ];
 
 const fn removal(operation: u16, name: &'static str, resolve: Resolve, by: u8) -> Spec {

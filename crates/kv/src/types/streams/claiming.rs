@@ -34,34 +34,28 @@ const LOOKS_EACH: u64 = 10;
 /// Redis counts these looks in bytes of ids, and refuses what has no room in a number.
 const COUNT_MAX: i64 = i64::MAX / 16;
 
-/// The commands.
 pub(crate) const SPECS: &[Spec] = &[
     STREAMS
         .write(XACK, "xack", -4, as_it_is::<XACK>, apply_xack)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "update"])
-        .docs(
-            Page::Stream,
-            "5.0.0",
-            "Acknowledges entries: they are pending no more.",
-        )
+        .docs(Page::Stream, "5.0.0")
+        .summary("Acknowledges entries: they are pending no more.")
         .complexity(PER_ID),
     STREAMS
         .read(XPENDING, "xpending", -3, xpending)
         .keys(ONE_KEY, TELLS)
         .tips(ANY_OUTPUT)
-        .docs(Page::Stream, "5.0.0", "Tells what is pending in a group.")
+        .docs(Page::Stream, "5.0.0")
+        .summary("Tells what is pending in a group.")
         .complexity("O(N) in the number of entries told, or looked at with IDLE"),
     STREAMS
         .write(XCLAIM, "xclaim", -6, as_it_is::<XCLAIM>, apply_xclaim)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "update"])
         .tips(ANY_OUTPUT)
-        .docs(
-            Page::Stream,
-            "5.0.0",
-            "Takes pending entries over from other consumers.",
-        )
+        .docs(Page::Stream, "5.0.0")
+        .summary("Takes pending entries over from other consumers.")
         .complexity(PER_ID),
     STREAMS
         .write(
@@ -74,11 +68,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "delete"])
         .tips(ANY_OUTPUT)
-        .docs(
-            Page::Stream,
-            "6.2.0",
-            "Takes over entries that are pending for long, some at a time.",
-        )
+        .docs(Page::Stream, "6.2.0")
+        .summary("Takes over entries that are pending for long, some at a time.")
         .complexity("O(COUNT) for a call"),
 ];
 

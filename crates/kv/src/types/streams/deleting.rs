@@ -32,28 +32,21 @@ const STILL_REFERRED_TO: i64 = 2;
 
 const PER_ID: &str = "O(G log N) for each id, of N entries and G groups";
 
-/// The commands.
 pub(crate) const SPECS: &[Spec] = &[
     STREAMS
         .write(XDELEX, "xdelex", -5, as_it_is::<XDELEX>, apply::<false>)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "delete"])
-        .docs(
-            Page::Stream,
-            "8.2.0",
-            "Takes entries out of a stream, minding its groups.",
-        )
+        .docs(Page::Stream, "8.2.0")
+        .summary("Takes entries out of a stream, minding its groups.")
         .complexity(PER_ID)
         .newer(),
     STREAMS
         .write(XACKDEL, "xackdel", -6, as_it_is::<XACKDEL>, apply::<true>)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "update", "delete"])
-        .docs(
-            Page::Stream,
-            "8.2.0",
-            "Acknowledges entries for a group and takes them out of the stream.",
-        )
+        .docs(Page::Stream, "8.2.0")
+        .summary("Acknowledges entries for a group and takes them out of the stream.")
         .complexity(PER_ID)
         .newer(),
 ];

@@ -33,12 +33,9 @@ const TOO_MUCH_PENDING: Refusal = fixed(
 );
 const _: () = assert!(PENDING_LET_GO_MAX == 100_000, "the text says so");
 
-/// The commands.
-pub(crate) const SPECS: &[Spec] = &[Spec::container("xgroup", XGROUP).docs(
-    Page::Stream,
-    "5.0.0",
-    "Commands about groups of consumers.",
-)];
+pub(crate) const SPECS: &[Spec] = &[Spec::container("xgroup", XGROUP)
+    .docs(Page::Stream, "5.0.0")
+    .summary("Commands about groups of consumers.")];
 
 const XGROUP: &[Spec] = &[
     group(
@@ -50,7 +47,8 @@ const XGROUP: &[Spec] = &[
         &["RW", "insert"],
     )
     .flags(Flags::DENYOOM)
-    .docs(Page::Stream, "5.0.0", "Makes a group."),
+    .docs(Page::Stream, "5.0.0")
+    .summary("Makes a group."),
     group(
         CREATECONSUMER,
         "xgroup|createconsumer",
@@ -60,7 +58,8 @@ const XGROUP: &[Spec] = &[
         &["RW", "insert"],
     )
     .flags(Flags::DENYOOM)
-    .docs(Page::Stream, "6.2.0", "Makes a consumer."),
+    .docs(Page::Stream, "6.2.0")
+    .summary("Makes a consumer."),
     group(
         DELCONSUMER,
         "xgroup|delconsumer",
@@ -69,11 +68,8 @@ const XGROUP: &[Spec] = &[
         apply_delconsumer,
         &["RW", "delete"],
     )
-    .docs(
-        Page::Stream,
-        "5.0.0",
-        "Takes away a consumer with what is pending.",
-    )
+    .docs(Page::Stream, "5.0.0")
+    .summary("Takes away a consumer with what is pending.")
     .complexity("O(M log N) for M pending entries"),
     group(
         DESTROY,
@@ -83,16 +79,14 @@ const XGROUP: &[Spec] = &[
         apply_destroy,
         &["RW", "delete"],
     )
-    .docs(
-        Page::Stream,
-        "5.0.0",
-        "Takes away a group with what is pending.",
-    )
+    .docs(Page::Stream, "5.0.0")
+    .summary("Takes away a group with what is pending.")
     .complexity("O(log N) in the number of pending entries; memory is freed later"),
     Spec::pure("xgroup|help", 2, |_, replies| SPECS[0].help(replies))
         .flags(Flags::LOADING.with(Flags::STALE))
         .categories(Categories::STREAM)
-        .docs(Page::Stream, "5.0.0", "Lists the subcommands."),
+        .docs(Page::Stream, "5.0.0")
+        .summary("Lists the subcommands."),
     group(
         SETID,
         "xgroup|setid",
@@ -101,11 +95,8 @@ const XGROUP: &[Spec] = &[
         apply_setid,
         &["RW", "update"],
     )
-    .docs(
-        Page::Stream,
-        "5.0.0",
-        "Sets what a group counts as delivered.",
-    ),
+    .docs(Page::Stream, "5.0.0")
+    .summary("Sets what a group counts as delivered."),
 ];
 
 const fn group(

@@ -23,30 +23,28 @@ const COUNT: u64 = 10;
 /// How many entries Redis has in a node of its tree.
 const NODE_ENTRIES: u64 = 100;
 
-/// The commands.
-pub(crate) const SPECS: &[Spec] = &[Spec::container("xinfo", XINFO).docs(
-    Page::Stream,
-    "5.0.0",
-    "Commands that tell about streams.",
-)];
+pub(crate) const SPECS: &[Spec] = &[Spec::container("xinfo", XINFO)
+    .docs(Page::Stream, "5.0.0")
+    .summary("Commands that tell about streams.")];
 
 const XINFO: &[Spec] = &[
     info(CONSUMERS, "xinfo|consumers", 4, consumers)
         .tips(ANY_OUTPUT)
-        .docs(Page::Stream, "5.0.0", "Tells the consumers of a group.")
+        .docs(Page::Stream, "5.0.0")
+        .summary("Tells the consumers of a group.")
         .complexity("O(N) in the number of consumers"),
     info(GROUPS, "xinfo|groups", 3, groups_of)
-        .docs(Page::Stream, "5.0.0", "Tells the groups of a stream.")
+        .docs(Page::Stream, "5.0.0")
+        .summary("Tells the groups of a stream.")
         .complexity("O(N) in the number of groups"),
     Spec::pure("xinfo|help", 2, |_, replies| SPECS[0].help(replies))
         .flags(Flags::LOADING.with(Flags::STALE))
         .categories(Categories::STREAM)
-        .docs(Page::Stream, "5.0.0", "Lists the subcommands."),
-    info(STREAM, "xinfo|stream", -3, stream).docs(
-        Page::Stream,
-        "5.0.0",
-        "Tells about a stream, with FULL its groups too.",
-    ),
+        .docs(Page::Stream, "5.0.0")
+        .summary("Lists the subcommands."),
+    info(STREAM, "xinfo|stream", -3, stream)
+        .docs(Page::Stream, "5.0.0")
+        .summary("Tells about a stream, with FULL its groups too."),
 ];
 
 const fn info(operation: u16, name: &'static str, arity: i32, run: Read) -> Spec {

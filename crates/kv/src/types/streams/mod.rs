@@ -71,7 +71,6 @@ const ANY_OUTPUT: &[&str] = &["nondeterministic_output"];
 const PER_ID: &str = "O(log N) for each id, of N entries";
 const OF_PART: &str = "O(log N + M) for M of N entries";
 
-/// The commands.
 pub(crate) const SPECS: &[Spec] = &[
     STREAMS
         .write(XADD, "xadd", -5, resolve_xadd, apply_xadd)
@@ -79,51 +78,46 @@ pub(crate) const SPECS: &[Spec] = &[
         .keys(ONE_KEY, &["RW", "update"])
         .access_notes("UPDATE instead of INSERT because of the optional trimming feature")
         .tips(ANY_OUTPUT)
-        .docs(Group::Stream, "5.0.0", "Puts an entry behind the last one.")
+        .docs(Group::Stream, "5.0.0")
+        .summary("Puts an entry behind the last one.")
         .complexity("O(log N) in the number of entries; memory is freed later"),
     STREAMS
         .write(XDEL, "xdel", -3, as_it_is::<XDEL>, apply_xdel)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "delete"])
-        .docs(Group::Stream, "5.0.0", "Takes entries out of a stream.")
+        .docs(Group::Stream, "5.0.0")
+        .summary("Takes entries out of a stream.")
         .complexity(PER_ID),
     STREAMS
         .write(XTRIM, "xtrim", -4, resolve_xtrim, apply_xtrim)
         .keys(ONE_KEY, &["RW", "delete"])
         .tips(ANY_OUTPUT)
-        .docs(
-            Group::Stream,
-            "5.0.0",
-            "Takes out the first entries of a stream.",
-        )
+        .docs(Group::Stream, "5.0.0")
+        .summary("Takes out the first entries of a stream.")
         .complexity("O(log N) in the number of entries; memory is freed later"),
     STREAMS
         .write(XSETID, "xsetid", -3, resolve_xsetid, apply_xsetid)
         .flags(Flags::DENYOOM.with(Flags::FAST))
         .keys(ONE_KEY, &["RW", "update"])
-        .docs(
-            Group::Stream,
-            "5.0.0",
-            "Sets the id that the next entry's must be above.",
-        ),
+        .docs(Group::Stream, "5.0.0")
+        .summary("Sets the id that the next entry's must be above."),
     STREAMS
         .read(XLEN, "xlen", 2, xlen)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
-        .docs(Group::Stream, "5.0.0", "Counts the entries of a stream."),
+        .docs(Group::Stream, "5.0.0")
+        .summary("Counts the entries of a stream."),
     STREAMS
         .read(XRANGE, "xrange", -4, ranges::tell::<false>)
         .keys(ONE_KEY, TELLS)
-        .docs(Group::Stream, "5.0.0", "Tells the entries between two ids.")
+        .docs(Group::Stream, "5.0.0")
+        .summary("Tells the entries between two ids.")
         .complexity(OF_PART),
     STREAMS
         .read(XREVRANGE, "xrevrange", -4, ranges::tell::<true>)
         .keys(ONE_KEY, TELLS)
-        .docs(
-            Group::Stream,
-            "5.0.0",
-            "Tells the entries between two ids, the last one first.",
-        )
+        .docs(Group::Stream, "5.0.0")
+        .summary("Tells the entries between two ids, the last one first.")
         .complexity(OF_PART),
 ];
 

@@ -59,18 +59,14 @@ pub(super) const PINNING: &[u8] = b"KVORUM.BLOCK";
 
 const PER_ENTRY: &str = "O(log N + M) for each stream, of whose N entries M are told";
 
-/// The commands.
 pub(crate) const SPECS: &[Spec] = &[
     STREAMS
         .read(XREAD, "xread", -4, xread)
         .flags(Flags::MOVABLEKEYS)
         .waits(FOR_ENTRIES)
         .keys(Keys::Streams { from: 1 }, TELLS)
-        .docs(
-            Page::Stream,
-            "5.0.0",
-            "Tells the entries of streams behind the ones that are known, or waits for one.",
-        )
+        .docs(Page::Stream, "5.0.0")
+        .summary("Tells the entries of streams behind the ones that are known, or waits for one.")
         .complexity(PER_ENTRY),
     STREAMS
         .write(
@@ -83,11 +79,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(Flags::MOVABLEKEYS)
         .waits(FOR_NEW_ENTRIES)
         .keys(Keys::Streams { from: 4 }, TELLS)
-        .docs(
-            Page::Stream,
-            "5.0.0",
-            "Hands entries to a consumer of a group, each to one, or waits for one; or tells those it has again.",
-        )
+        .docs(Page::Stream, "5.0.0")
+        .summary("Hands entries to a consumer of a group, each to one, or waits for one; or tells those it has again.")
         .complexity(PER_ENTRY),
 ];
 

@@ -17,38 +17,25 @@ use crate::encode::{Encoder, number};
 use crate::limits::VALUE_BYTES_MAX;
 use crate::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX};
 use crate::spec::{Flags, Group, ONE_KEY, Spec};
-use crate::types::strings::bits::{WRONG_OFFSET, bits, parse_offset};
+use crate::types::strings::bits::{BITS, WRONG_OFFSET, parse_offset};
 use crate::types::strings::{string_bytes_max, text, text_or_reply};
 
 const BITFIELD: u16 = 25;
 const BITFIELD_RO: u16 = 26;
 
-/// The commands.
 pub(crate) const SPECS: &[Spec] = &[
-    bits(Spec::write(
-        BITFIELD,
-        "bitfield",
-        -2,
-        resolve_bitfield,
-        apply_bitfield,
-    ))
-    .flags(Flags::DENYOOM)
-    .keys(ONE_KEY, &["RW", "access", "update", "variable_flags"])
-    .access_notes("This command allows both access and modification of the key")
-    .docs(
-        Group::Bitmap,
-        "3.2.0",
-        "Reads, sets and counts up integers of any width in a string.",
-    )
-    .complexity("O(N) in the number of steps"),
-    bits(Spec::read(BITFIELD_RO, "bitfield_ro", -2, bitfield_ro))
+    BITS.write(BITFIELD, "bitfield", -2, resolve_bitfield, apply_bitfield)
+        .flags(Flags::DENYOOM)
+        .keys(ONE_KEY, &["RW", "access", "update", "variable_flags"])
+        .access_notes("This command allows both access and modification of the key")
+        .docs(Group::Bitmap, "3.2.0")
+        .summary("Reads, sets and counts up integers of any width in a string.")
+        .complexity("O(N) in the number of steps"),
+    BITS.read(BITFIELD_RO, "bitfield_ro", -2, bitfield_ro)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO", "access"])
-        .docs(
-            Group::Bitmap,
-            "6.0.0",
-            "Reads integers of any width in a string.",
-        )
+        .docs(Group::Bitmap, "6.0.0")
+        .summary("Reads integers of any width in a string.")
         .complexity("O(N) in the number of steps"),
 ];
 

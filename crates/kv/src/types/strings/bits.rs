@@ -10,7 +10,7 @@ use kvorum_resp::{Args, Replies};
 use crate::encode::{Encoder, number};
 use crate::limits::{BITOP_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX, WRONG_TYPE};
-use crate::spec::{Categories, Flags, Group, Keys, ONE_KEY, Spec};
+use crate::spec::{Categories, Family, Flags, Group, Keys, ONE_KEY, Spec};
 use crate::types::strings::{put_made, string_bytes_max, text, text_or_reply};
 use crate::work::Work;
 
@@ -20,51 +20,37 @@ const BITCOUNT: u16 = 22;
 const BITPOS: u16 = 23;
 const BITOP: u16 = 24;
 
-/// The commands.
+pub(super) const BITS: Family = Family(Categories::BITMAP);
+
 pub(crate) const SPECS: &[Spec] = &[
-    bits(Spec::write(
-        SETBIT,
-        "setbit",
-        4,
-        resolve_setbit,
-        apply_setbit,
-    ))
-    .flags(Flags::DENYOOM)
-    .keys(ONE_KEY, &["RW", "access", "update"])
-    .docs(
-        Group::Bitmap,
-        "2.2.0",
-        "Sets a bit of a string, and tells what it was.",
-    ),
-    bits(Spec::read(GETBIT, "getbit", 3, getbit))
+    BITS.write(SETBIT, "setbit", 4, resolve_setbit, apply_setbit)
+        .flags(Flags::DENYOOM)
+        .keys(ONE_KEY, &["RW", "access", "update"])
+        .docs(Group::Bitmap, "2.2.0")
+        .summary("Sets a bit of a string, and tells what it was."),
+    BITS.read(GETBIT, "getbit", 3, getbit)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO", "access"])
-        .docs(Group::Bitmap, "2.2.0", "Tells a bit of a string."),
-    bits(Spec::long(BITCOUNT, "bitcount", -2, bitcount))
+        .docs(Group::Bitmap, "2.2.0")
+        .summary("Tells a bit of a string."),
+    Spec::long(BITCOUNT, "bitcount", -2, bitcount)
+        .categories(Categories::BITMAP)
         .keys(ONE_KEY, &["RO", "access"])
-        .docs(
-            Group::Bitmap,
-            "2.6.0",
-            "Counts the bits that are set in a string.",
-        )
+        .docs(Group::Bitmap, "2.6.0")
+        .summary("Counts the bits that are set in a string.")
         .complexity("O(N) in the length of the string"),
-    bits(Spec::long(BITPOS, "bitpos", -3, bitpos))
+    Spec::long(BITPOS, "bitpos", -3, bitpos)
+        .categories(Categories::BITMAP)
         .keys(ONE_KEY, &["RO", "access"])
-        .docs(
-            Group::Bitmap,
-            "2.8.7",
-            "Finds the first bit of a kind in a string.",
-        )
+        .docs(Group::Bitmap, "2.8.7")
+        .summary("Finds the first bit of a kind in a string.")
         .complexity("O(N) in the length of the string"),
-    bits(Spec::write(BITOP, "bitop", -4, resolve_bitop, apply_bitop))
+    BITS.write(BITOP, "bitop", -4, resolve_bitop, apply_bitop)
         .flags(Flags::DENYOOM)
         .keys(TARGET_AND_SOURCES, &["RO", "access"])
         .first_key(&["OW", "update"])
-        .docs(
-            Group::Bitmap,
-            "2.6.0",
-            "Combines strings bit by bit into another one.",
-        )
+        .docs(Group::Bitmap, "2.6.0")
+        .summary("Combines strings bit by bit into another one.")
         .complexity("O(N) in the length of the strings"),
 ];
 
@@ -73,10 +59,6 @@ const TARGET_AND_SOURCES: Keys = Keys::Range {
     last: -1,
     step: 1,
 };
-
-pub(crate) const fn bits(spec: Spec) -> Spec {
-    spec.categories(Categories::BITMAP)
-}
 
 pub(super) const WRONG_OFFSET: &str = "ERR bit offset is not an integer or out of range";
 

@@ -6,9 +6,9 @@ use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::encode::{Encoder, Ends};
 use crate::refusal::{Refusal, WRONG_TYPE, fixed, wrong_arity};
-use crate::spec::{Categories, Family, Flags, Group, Keys, ONE_KEY, Spec};
+use crate::spec::{Flags, Group, Keys, ONE_KEY, Spec};
 use crate::types::collections::{as_it_is, at_least};
-use crate::types::strings::{Options, Taker, check_len, put_until, text, text_or_reply};
+use crate::types::strings::{Options, STRINGS, Taker, check_len, put_until, text, text_or_reply};
 
 const DELEX: u16 = 312;
 const DELIFEQ: u16 = 313;
@@ -23,7 +23,6 @@ const NO_STRING: Refusal = fixed("ERR Key should be of string type if conditions
 const NO_COUNT: Refusal = fixed("ERR invalid numkeys value");
 const TOO_FEW_PAIRS: Refusal = fixed("ERR wrong number of key-value pairs");
 
-const STRINGS: Family = Family(Categories::STRING);
 const COUNTED_PAIRS: Keys = Keys::Counted {
     at: 1,
     has_target: false,
@@ -31,39 +30,29 @@ const COUNTED_PAIRS: Keys = Keys::Counted {
 };
 const OF_STRING: &str = "O(N) in the length of the string";
 
-/// The commands.
 pub(crate) const SPECS: &[Spec] = &[
     STRINGS
         .write(DELEX, "delex", -2, resolve_delex, apply_delex)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "delete", "variable_flags"])
-        .docs(
-            Group::String,
-            "8.4.0",
-            "Removes a key if its string, or the digest of that, compares so.",
-        )
+        .docs(Group::String, "8.4.0")
+        .summary("Removes a key if its string, or the digest of that, compares so.")
         .complexity(OF_STRING)
         .newer(),
     STRINGS
         .write(DELIFEQ, "delifeq", 3, as_it_is::<DELIFEQ>, apply_delifeq)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RM", "delete"])
-        .docs(
-            Group::String,
-            "9.0.0",
-            "Removes a key if it holds this string.",
-        )
+        .docs(Group::String, "9.0.0")
+        .summary("Removes a key if it holds this string.")
         .complexity(OF_STRING)
         .newer(),
     STRINGS
         .read(DIGEST, "digest", 2, digest)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO", "access"])
-        .docs(
-            Group::String,
-            "8.4.0",
-            "Tells the XXH3 hash of a key's string.",
-        )
+        .docs(Group::String, "8.4.0")
+        .summary("Tells the XXH3 hash of a key's string.")
         .complexity(OF_STRING)
         .newer(),
     STRINGS
@@ -74,11 +63,8 @@ pub(crate) const SPECS: &[Spec] = &[
             "request_policy:multi_shard",
             "response_policy:all_succeeded",
         ])
-        .docs(
-            Group::String,
-            "8.4.0",
-            "Makes some keys hold strings and says when they end, all at once.",
-        )
+        .docs(Group::String, "8.4.0")
+        .summary("Makes some keys hold strings and says when they end, all at once.")
         .complexity("O(N) in the number of keys")
         .newer(),
 ];

@@ -18,18 +18,13 @@ use crate::types::strings::{READ_WRITE, text_or_reply};
 const INCRBY: u16 = 10;
 const INCRBYFLOAT: u16 = 11;
 
-/// The commands.
 pub(crate) const SPECS: &[Spec] = &[
-    counting(alias("incr", 2, resolve_incr)).docs(
-        Group::String,
-        "1.0.0",
-        "Adds one to the integer that a key holds.",
-    ),
-    counting(alias("decr", 2, resolve_decr)).docs(
-        Group::String,
-        "1.0.0",
-        "Takes one from the integer that a key holds.",
-    ),
+    counting(alias("incr", 2, resolve_incr))
+        .docs(Group::String, "1.0.0")
+        .summary("Adds one to the integer that a key holds."),
+    counting(alias("decr", 2, resolve_decr))
+        .docs(Group::String, "1.0.0")
+        .summary("Takes one from the integer that a key holds."),
     counting(Spec::write(
         INCRBY,
         "incrby",
@@ -37,16 +32,11 @@ pub(crate) const SPECS: &[Spec] = &[
         resolve_incrby,
         apply_incrby,
     ))
-    .docs(
-        Group::String,
-        "1.0.0",
-        "Adds to the integer that a key holds.",
-    ),
-    counting(alias("decrby", 3, resolve_decrby)).docs(
-        Group::String,
-        "1.0.0",
-        "Takes from the integer that a key holds.",
-    ),
+    .docs(Group::String, "1.0.0")
+    .summary("Adds to the integer that a key holds."),
+    counting(alias("decrby", 3, resolve_decrby))
+        .docs(Group::String, "1.0.0")
+        .summary("Takes from the integer that a key holds."),
     counting(Spec::write(
         INCRBYFLOAT,
         "incrbyfloat",
@@ -54,11 +44,8 @@ pub(crate) const SPECS: &[Spec] = &[
         resolve_incrbyfloat,
         apply_incrbyfloat,
     ))
-    .docs(
-        Group::String,
-        "2.6.0",
-        "Adds to the decimal number that a key holds.",
-    ),
+    .docs(Group::String, "2.6.0")
+    .summary("Adds to the decimal number that a key holds."),
 ];
 
 const fn counting(spec: Spec) -> Spec {

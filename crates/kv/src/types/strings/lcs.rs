@@ -18,15 +18,11 @@ use crate::work::Work;
 
 const LCS: u16 = 27;
 
-/// The commands.
 pub(crate) const SPECS: &[Spec] = &[Spec::long(LCS, "lcs", -3, lcs)
     .categories(Categories::STRING)
     .keys(TWO_KEYS, &["RO", "access"])
-    .docs(
-        Group::String,
-        "7.0.0",
-        "Finds the longest bytes that two strings have in common, in order, with gaps.",
-    )
+    .docs(Group::String, "7.0.0")
+    .summary("Finds the longest bytes that two strings have in common, in order, with gaps.")
     .complexity("O(N*M) in the lengths of the strings")];
 
 /// What is to be told.

@@ -17,7 +17,7 @@ use crate::refusal::{
     NOT_AN_INTEGER, OFFSET_OUT_OF_RANGE, Refusal, STRING_TOO_LONG, SYNTAX, invalid_expire,
     wrong_arity,
 };
-use crate::spec::{ALL_KEYS, Categories, Flags, Group, KEYS_AND_VALUES, ONE_KEY, Spec};
+use crate::spec::{ALL_KEYS, Categories, Family, Flags, Group, KEYS_AND_VALUES, ONE_KEY, Spec};
 use crate::types::deadlines::Unit;
 use crate::types::strings::conditional::Comparison;
 use set_flags::{IF_ABSENT, IF_PRESENT, TELL_NUMBER, TELL_OLD};
@@ -38,170 +38,123 @@ const SUBSTR: u16 = 14;
 
 pub(super) const READ_WRITE: &[&str] = &["RW", "access", "update"];
 
-/// The commands.
+const STRINGS: Family = Family(Categories::STRING);
+
 pub(crate) const SPECS: &[Spec] = &[
-    string(Spec::read(GET, "get", 2, get))
+    STRINGS
+        .read(GET, "get", 2, get)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO", "access"])
-        .docs(Group::String, "1.0.0", "Tells the string that a key holds."),
-    string(Spec::write(SET, "set", -3, resolve_set, apply_set))
+        .docs(Group::String, "1.0.0")
+        .summary("Tells the string that a key holds."),
+    STRINGS
+        .write(SET, "set", -3, resolve_set, apply_set)
         .flags(Flags::DENYOOM)
         .keys(ONE_KEY, &["RW", "access", "update", "variable_flags"])
         .access_notes("RW and ACCESS due to the optional `GET` argument")
-        .docs(
-            Group::String,
-            "1.0.0",
-            "Makes a key hold a string, whatever it held.",
-        ),
-    string(alias("setnx", 3, resolve_setnx))
+        .docs(Group::String, "1.0.0")
+        .summary("Makes a key hold a string, whatever it held."),
+    alias("setnx", 3, resolve_setnx)
         .flags(Flags::DENYOOM.with(Flags::FAST))
         .keys(ONE_KEY, &["OW", "insert"])
         .deprecated("2.6.12", "`SET` with the `NX` argument")
-        .docs(
-            Group::String,
-            "1.0.0",
-            "Makes a key hold a string if it is absent.",
-        ),
-    string(alias("setex", 4, resolve_setex))
+        .docs(Group::String, "1.0.0")
+        .summary("Makes a key hold a string if it is absent."),
+    alias("setex", 4, resolve_setex)
         .flags(Flags::DENYOOM)
         .keys(ONE_KEY, &["OW", "update"])
         .deprecated("2.6.12", "`SET` with the `EX` argument")
-        .docs(
-            Group::String,
-            "2.0.0",
-            "Makes a key hold a string for so many seconds.",
-        ),
-    string(alias("psetex", 4, resolve_psetex))
+        .docs(Group::String, "2.0.0")
+        .summary("Makes a key hold a string for so many seconds."),
+    alias("psetex", 4, resolve_psetex)
         .flags(Flags::DENYOOM)
         .keys(ONE_KEY, &["OW", "update"])
         .deprecated("2.6.12", "`SET` with the `PX` argument")
-        .docs(
-            Group::String,
-            "2.6.0",
-            "Makes a key hold a string for so many milliseconds.",
-        ),
-    string(alias("getset", 3, resolve_getset))
+        .docs(Group::String, "2.6.0")
+        .summary("Makes a key hold a string for so many milliseconds."),
+    alias("getset", 3, resolve_getset)
         .flags(Flags::DENYOOM.with(Flags::FAST))
         .keys(ONE_KEY, READ_WRITE)
         .deprecated("6.2.0", "`SET` with the `!GET` argument")
-        .docs(
-            Group::String,
-            "1.0.0",
-            "Makes a key hold a string and tells the old one.",
-        ),
-    string(Spec::write(GETEX, "getex", -2, resolve_getex, apply_getex))
+        .docs(Group::String, "1.0.0")
+        .summary("Makes a key hold a string and tells the old one."),
+    STRINGS
+        .write(GETEX, "getex", -2, resolve_getex, apply_getex)
         .flags(Flags::FAST)
         .keys(ONE_KEY, READ_WRITE)
         .access_notes("RW and UPDATE because it changes the TTL")
-        .docs(
-            Group::String,
-            "6.2.0",
-            "Tells a key's string and changes when the key ends.",
-        ),
-    string(Spec::write(
-        GETDEL,
-        "getdel",
-        2,
-        resolve_getdel,
-        apply_getdel,
-    ))
-    .flags(Flags::FAST)
-    .keys(ONE_KEY, &["RW", "access", "delete"])
-    .docs(
-        Group::String,
-        "6.2.0",
-        "Tells a key's string and removes the key.",
-    ),
-    string(Spec::read(MGET, "mget", -2, mget))
+        .docs(Group::String, "6.2.0")
+        .summary("Tells a key's string and changes when the key ends."),
+    STRINGS
+        .write(GETDEL, "getdel", 2, resolve_getdel, apply_getdel)
+        .flags(Flags::FAST)
+        .keys(ONE_KEY, &["RW", "access", "delete"])
+        .docs(Group::String, "6.2.0")
+        .summary("Tells a key's string and removes the key."),
+    STRINGS
+        .read(MGET, "mget", -2, mget)
         .flags(Flags::FAST)
         .keys(ALL_KEYS, &["RO", "access"])
         .tips(&["request_policy:multi_shard"])
-        .docs(
-            Group::String,
-            "1.0.0",
-            "Tells the strings that some keys hold.",
-        )
+        .docs(Group::String, "1.0.0")
+        .summary("Tells the strings that some keys hold.")
         .complexity("O(N) in the number of keys"),
-    string(Spec::write(MSET, "mset", -3, resolve_mset, apply_mset))
+    STRINGS
+        .write(MSET, "mset", -3, resolve_mset, apply_mset)
         .flags(Flags::DENYOOM)
         .keys(KEYS_AND_VALUES, &["OW", "update"])
         .tips(&[
             "request_policy:multi_shard",
             "response_policy:all_succeeded",
         ])
-        .docs(
-            Group::String,
-            "1.0.1",
-            "Makes some keys hold strings, all at once.",
-        )
+        .docs(Group::String, "1.0.1")
+        .summary("Makes some keys hold strings, all at once.")
         .complexity("O(N) in the number of keys"),
-    string(Spec::write(
-        MSETNX,
-        "msetnx",
-        -3,
-        resolve_msetnx,
-        apply_msetnx,
-    ))
-    .flags(Flags::DENYOOM)
-    .keys(KEYS_AND_VALUES, &["OW", "insert"])
-    .docs(
-        Group::String,
-        "1.0.1",
-        "Makes some keys hold strings if all are absent.",
-    )
-    .complexity("O(N) in the number of keys"),
-    string(Spec::write(
-        APPEND,
-        "append",
-        3,
-        resolve_append,
-        apply_append,
-    ))
-    .flags(Flags::DENYOOM.with(Flags::FAST))
-    .keys(ONE_KEY, &["RW", "insert"])
-    .docs(Group::String, "2.0.0", "Puts more behind a key's string.")
-    .complexity("O(N) in the length of the result"),
-    string(Spec::read(STRLEN, "strlen", 2, strlen))
+    STRINGS
+        .write(MSETNX, "msetnx", -3, resolve_msetnx, apply_msetnx)
+        .flags(Flags::DENYOOM)
+        .keys(KEYS_AND_VALUES, &["OW", "insert"])
+        .docs(Group::String, "1.0.1")
+        .summary("Makes some keys hold strings if all are absent.")
+        .complexity("O(N) in the number of keys"),
+    STRINGS
+        .write(APPEND, "append", 3, resolve_append, apply_append)
+        .flags(Flags::DENYOOM.with(Flags::FAST))
+        .keys(ONE_KEY, &["RW", "insert"])
+        .docs(Group::String, "2.0.0")
+        .summary("Puts more behind a key's string.")
+        .complexity("O(N) in the length of the result"),
+    STRINGS
+        .read(STRLEN, "strlen", 2, strlen)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
-        .docs(Group::String, "2.2.0", "Tells how long a key's string is."),
-    string(Spec::read(GETRANGE, "getrange", 4, getrange))
+        .docs(Group::String, "2.2.0")
+        .summary("Tells how long a key's string is."),
+    STRINGS
+        .read(GETRANGE, "getrange", 4, getrange)
         .keys(ONE_KEY, &["RO", "access"])
-        .docs(Group::String, "2.4.0", "Tells a part of a key's string.")
+        .docs(Group::String, "2.4.0")
+        .summary("Tells a part of a key's string.")
         .complexity("O(N) in the length of the part"),
-    string(Spec::read(SUBSTR, "substr", 4, getrange))
+    STRINGS
+        .read(SUBSTR, "substr", 4, getrange)
         .keys(ONE_KEY, &["RO", "access"])
         .deprecated("2.0.0", "`GETRANGE`")
-        .docs(
-            Group::String,
-            "1.0.0",
-            "Tells a part of a key's string: GETRANGE's old name.",
-        )
+        .docs(Group::String, "1.0.0")
+        .summary("Tells a part of a key's string: GETRANGE's old name.")
         .complexity("O(N) in the length of the part"),
-    string(Spec::write(
-        SETRANGE,
-        "setrange",
-        4,
-        resolve_setrange,
-        apply_setrange,
-    ))
-    .flags(Flags::DENYOOM)
-    .keys(ONE_KEY, &["RW", "update"])
-    .docs(
-        Group::String,
-        "2.2.0",
-        "Writes over a part of a key's string.",
-    )
-    .complexity("O(N) in the length of the result"),
+    STRINGS
+        .write(SETRANGE, "setrange", 4, resolve_setrange, apply_setrange)
+        .flags(Flags::DENYOOM)
+        .keys(ONE_KEY, &["RW", "update"])
+        .docs(Group::String, "2.2.0")
+        .summary("Writes over a part of a key's string.")
+        .complexity("O(N) in the length of the result"),
 ];
-
-const fn string(spec: Spec) -> Spec {
-    spec.categories(Categories::STRING)
-}
 
 /// Another way to say SET; it is encoded as one.
 const fn alias(name: &'static str, arity: i32, resolve: crate::spec::Resolve) -> Spec {
-    Spec::write(0, name, arity, resolve, apply_set)
+    STRINGS.write(0, name, arity, resolve, apply_set)
 }
 
 /// The key holds something that is no string.

@@ -44,30 +44,20 @@ pub const NOT_IN_RANGES: &str =
 /// The first word of what a client is told that looks for the keys of an ordered database by their slots.
 pub const ORDERED: &str = "ORDERED";
 
-/// The commands.
 pub(crate) const SPECS: &[Spec] = &[
     Spec::node("kvorum.range", -3, NodeCommand::Range)
         .flags(Flags::READONLY.with(Flags::NOSCRIPT))
         .categories(Categories::KEYSPACE)
-        .docs(
-            Group::Kvorum,
-            "kvorum",
-            "Lists keys of an ordered database in order.",
-        )
+        .docs(Group::Kvorum, "kvorum")
+        .summary("Lists keys of an ordered database in order.")
         .complexity("O(log(N) + M) for M of N keys"),
     Spec::node("kvorum.routed", 1, NodeCommand::Routed)
         .flags(Flags::FAST.with(Flags::NOSCRIPT))
         .categories(Categories::CONNECTION)
-        .docs(
-            Group::Kvorum,
-            "kvorum",
-            "For tools: has a node route this connection's requests if a database is ordered; returns those as bits.",
-        ),
-    Spec::container("kvorum.ranges", RANGES).docs(
-        Group::Kvorum,
-        "kvorum",
-        "Commands on the ranges of ordered databases.",
-    ),
+        .docs(Group::Kvorum, "kvorum")
+        .summary("For tools: has a node route this connection's requests if a database is ordered; returns those as bits."),
+    Spec::container("kvorum.ranges", RANGES).docs(Group::Kvorum, "kvorum")
+        .summary("Commands on the ranges of ordered databases."),
 ];
 
 const RANGES: &[Spec] = &[
@@ -118,7 +108,8 @@ const RANGES: &[Spec] = &[
 const fn admin(spec: Spec, summary: &'static str) -> Spec {
     spec.flags(Flags::ADMIN.with(Flags::NOSCRIPT))
         .needs(Rule::Ranges)
-        .docs(Group::Kvorum, "kvorum", summary)
+        .docs(Group::Kvorum, "kvorum")
+        .summary(summary)
 }
 
 /// What a primary has a boundary do by itself.

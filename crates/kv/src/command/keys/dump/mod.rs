@@ -37,23 +37,20 @@ const _: () = assert!(
     "the text says so"
 );
 
-/// The commands.
 pub(crate) const SPECS: &[Spec] = &[
     Spec::read(DUMP, "dump", 2, dump)
         .categories(Categories::KEYSPACE)
         .keys(ONE_KEY, &["RO", "access"])
         .tips(&["nondeterministic_output"])
-        .docs(
-            Group::Generic,
-            "2.6.0",
-            "Tells what a key holds as bytes for RESTORE.",
-        )
+        .docs(Group::Generic, "2.6.0")
+        .summary("Tells what a key holds as bytes for RESTORE.")
         .complexity("O(N) in the size of what it holds"),
     Spec::write(RESTORE, "restore", -4, resolve_restore, apply_restore)
         .flags(Flags::DENYOOM)
         .categories(Categories::KEYSPACE.with(Categories::DANGEROUS))
         .keys(ONE_KEY, &["OW", "update"])
-        .docs(Group::Generic, "2.6.0", "Makes a key hold what DUMP told.")
+        .docs(Group::Generic, "2.6.0")
+        .summary("Makes a key hold what DUMP told.")
         .complexity("O(N) in the size of what it holds"),
 ];
 

@@ -45,7 +45,6 @@ const TOO_SLOW: &str = "ERR these libraries take too long to load at once: load 
 const NO_POLICY: &str =
     "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.";
 
-/// The commands.
 pub(crate) const SPECS: &[Spec] = &[
     of_functions(
         Spec::write(FCALL, "fcall", -3, resolve_fcall, apply_fcall),
@@ -64,11 +63,9 @@ pub(crate) const SPECS: &[Spec] = &[
     .keys(KEYS, &["RO", "access"])
     .access_notes(READING_USE)
     .complexity(PERHAPS),
-    Spec::container("function", FUNCTION).docs(
-        Group::Scripting,
-        "7.0.0",
-        "Commands about functions.",
-    ),
+    Spec::container("function", FUNCTION)
+        .docs(Group::Scripting, "7.0.0")
+        .summary("Commands about functions."),
 ];
 
 const FUNCTION: &[Spec] = &[
@@ -81,7 +78,8 @@ const FUNCTION: &[Spec] = &[
     changing("function|flush", -2, "Removes all libraries."),
     scripting(Spec::pure("function|help", 2, help))
         .flags(Flags::LOADING.with(Flags::STALE))
-        .docs(Group::Scripting, "7.0.0", "Lists the subcommands."),
+        .docs(Group::Scripting, "7.0.0")
+        .summary("Lists the subcommands."),
     of_functions(
         Spec::pure("function|kill", 2, kill),
         "Ends a function that runs. None runs long enough for that.",
@@ -118,7 +116,8 @@ const fn of_functions(spec: Spec, summary: &'static str) -> Spec {
     scripting(spec)
         .flags(Flags::NOSCRIPT)
         .needs(Rule::Functions)
-        .docs(Group::Scripting, "7.0.0", summary)
+        .docs(Group::Scripting, "7.0.0")
+        .summary(summary)
 }
 
 const fn changing(name: &'static str, arity: i32, summary: &'static str) -> Spec {
