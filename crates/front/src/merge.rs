@@ -1,26 +1,14 @@
 //! Commands that can be split by key, and how the replies to their parts become one.
 
 use kvorum_kv::Spec;
+use kvorum_kv::spec::{Merge, Split};
 use kvorum_resp::Replies;
 use kvorum_resp::answer::Elements;
 
-/// How the parts' replies become one.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Merge {
-    /// A list of values in the order of the keys.
-    Values,
-    /// OK.
-    Ok,
-    /// The sum of counts.
-    Sum,
-}
-
 /// How a request can be split, if it can.
 pub(crate) fn merge_of(spec: &Spec) -> Option<Merge> {
-    match spec.name {
-        "mget" | "kvorum.versions" => Some(Merge::Values),
-        "mset" => Some(Merge::Ok),
-        "del" | "unlink" | "exists" | "touch" => Some(Merge::Sum),
+    match spec.split? {
+        Split::Each(how) => Some(how),
         _ => None,
     }
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use kvorum_base::{ConnId, UnixMillis};
-use kvorum_kv::command::spec::Flags;
+use kvorum_kv::spec::Flags;
 use kvorum_kv::{ScriptCall, Spec};
 use kvorum_resp::Args;
 

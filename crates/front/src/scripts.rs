@@ -9,9 +9,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kvorum_kv::command::spec::Group;
 use kvorum_kv::command::table;
 use kvorum_kv::limits::SCRIPT_TEXT_BYTES_MAX;
+use kvorum_kv::spec::{Group, Script};
 use kvorum_kv::{
     Keys, ScriptCommand, Spec, check_script, digest, without_rights, wrong_subcommand,
 };
@@ -95,8 +95,8 @@ impl Scripts {
         if spec.group != Group::Scripting || !spec.takes(args.len()) {
             return None;
         }
-        let name: &[u8] = match spec.name {
-            "eval" | "eval_ro" => {
+        let name: &[u8] = match spec.script? {
+            Script::Text => {
                 // A longer one is refused.
                 let text = without_rights(args.get(1));
                 if text.len() <= SCRIPT_TEXT_BYTES_MAX {
@@ -104,9 +104,9 @@ impl Scripts {
                 }
                 return None;
             }
-            "evalsha" => b"EVAL",
-            "evalsha_ro" => b"EVAL_RO",
-            _ => return None,
+            Script::Digest if spec.is_write() => b"EVAL",
+            Script::Digest => b"EVAL_RO",
+            Script::Function => return None,
         };
         let text = self.find(args.get(1))?;
         let words = [name, &text].into_iter().chain(args.iter().skip(2));

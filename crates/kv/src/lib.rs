@@ -45,7 +45,7 @@ mod types;
 pub mod work;
 
 pub use command::admin::catalog::{
-    change_of_catalog, installing, is_of_manager, is_repeatable, putting,
+    change_of_catalog, installing, is_of_manager, is_put, is_repeatable, putting,
 };
 pub use command::admin::fence::Fence;
 pub use command::admin::sweep::{
@@ -59,7 +59,7 @@ pub use command::compound::transaction::{Part, Transaction};
 pub use command::compound::trial::run_trial;
 pub use command::cost::pace_of;
 pub use command::keys::everywhere::answer_question;
-pub use command::keys::object::{NO_LFU, asks_for_usage};
+pub use command::keys::object::{NO_LFU, asks_for_frequency, asks_for_usage};
 pub use command::keys::scan::{cursor_in, scan_within};
 pub use command::naming::named;
 pub use command::operation::Operation;

@@ -13,8 +13,8 @@ pub(crate) mod first;
 use std::sync::Arc;
 
 use kvorum_base::ConnId;
-use kvorum_kv::Spec;
 use kvorum_kv::rights::Denial;
+use kvorum_kv::{NodeCommand, Run, Spec};
 use kvorum_resp::Args;
 
 use crate::config::Config;
@@ -128,11 +128,13 @@ impl Acl {
     /// first users are on their way.
     pub(crate) fn is_too_early(&self, cx: &Context, call: &Call<'_>) -> bool {
         let args = call.args;
-        let credentials = match (call.spec.name, args.len()) {
+        let credentials = match (call.spec.run, args.len()) {
             _ if self.known_users(cx).is_some() && self.first_users.is_none() => None,
-            ("auth", 2) => Some((DEFAULT, args.get(1))),
-            ("auth", 3) => Some((args.get(1), args.get(2))),
-            ("hello", _) => Hello::parse(args).ok().and_then(|hello| hello.credentials),
+            (Run::Node(NodeCommand::Auth), 2) => Some((DEFAULT, args.get(1))),
+            (Run::Node(NodeCommand::Auth), 3) => Some((args.get(1), args.get(2))),
+            (Run::Node(NodeCommand::Hello), _) => {
+                Hello::parse(args).ok().and_then(|hello| hello.credentials)
+            }
             _ => None,
         };
         let is_known = |(name, password): (&[u8], &[u8])| {

@@ -89,7 +89,7 @@ pub(crate) struct Blocking {
 ///
 /// A try may be a write, so they come a tenth of that time apart: at most ten in a second, and at least one.
 fn claimed_idle_ms(spec: &Spec, args: Args<'_>) -> Option<u64> {
-    if spec.name != "xreadgroup" {
+    if !spec.reads_as_group() {
         return None;
     }
     let pairs = args.iter().zip(args.iter().skip(1));

@@ -4,7 +4,7 @@
 //! pause and a redirect, and not as an error. Everything that its connection sends later waits unparsed: a
 //! read must not overtake a write.
 
-use kvorum_kv::command::spec::Flags;
+use kvorum_kv::spec::Flags;
 use kvorum_kv::{NodeCommand, Run, Spec};
 use kvorum_resp::{ArgsBuf, is_before};
 

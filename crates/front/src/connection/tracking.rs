@@ -204,7 +204,7 @@ impl Clients {
         let is_compound = matches!(spec.keys, Keys::Transaction | Keys::Wrapped { .. });
         request.writes |= spec.is_write();
         request.blocks |= spec.waits.is_some();
-        request.flushes |= matches!(spec.name, "flushall" | "flushdb");
+        request.flushes |= spec.all_keys.is_some() && spec.is_write();
         if spec.is_write() && !options.has_no_loop {
             let tracked = keys().filter(|key| {
                 is_compound && !options.is_broadcast

@@ -129,7 +129,7 @@ impl Front {
                 .cx
                 .clients
                 .reply(asked, |replies| replay(&change.reply, replies)),
-            None if catalog.is_empty() || sub_request.spec.name.ends_with("put") => {
+            None if catalog.is_empty() || kvorum_kv::is_put(sub_request.spec) => {
                 self.cx
                     .clients
                     .reply(asked, |replies| Outcome::Done(reply).tell(replies));

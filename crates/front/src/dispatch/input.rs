@@ -1,15 +1,14 @@
 //! From bytes to requests: is the command known, may this client send it, and can it go on now?
 
 use kvorum_base::ConnId;
-use kvorum_kv::command::spec::{Flags, Group};
-use kvorum_kv::ranges::is_among;
-use kvorum_kv::{Keys, NodeCommand, Run, Spec, ranges};
+use kvorum_kv::ranges::{self, is_among};
+use kvorum_kv::spec::{AllKeys, Flags, Group};
+use kvorum_kv::{Keys, NodeCommand, Run, Spec};
 use kvorum_resp::{Args, ArgsBuf, Request, is_before};
 
 use crate::backend::local::Groups;
 use crate::connection::held::Held;
 use crate::event::PortMode;
-use crate::fanout::sweeps::is_sweep;
 use crate::front::Front;
 use crate::limits::{INPUT_LIMITS, LARGE_REQUEST_BYTES};
 use crate::outcome::Rejection;
@@ -37,7 +36,7 @@ fn asks_for_api(args: Args<'_>) -> bool {
 
 /// Whether a request is a step of proving the secret, which any connection may try.
 fn proves_secret(spec: &Spec, args: Args<'_>) -> bool {
-    spec.name == "kvorum.link"
+    spec.is(NodeCommand::Link)
         && matches!(
             args.keyword(1).as_deref(),
             Some(b"challenge" | b"ordered" | b"numbered" | b"tool")
@@ -256,7 +255,7 @@ impl Front {
         let is_of_keys = || {
             let is_of_transactions =
                 matches!(spec.run, Run::Node(command) if command.is_of_transactions());
-            spec.keys != Keys::None || is_sweep(spec) || is_of_transactions
+            spec.keys != Keys::None || spec.all_keys.is_some() || is_of_transactions
         };
         match client.profile.mode {
             mode if client.is_link() => mode,
@@ -275,7 +274,8 @@ impl Front {
     fn refusal_by_order(&self, conn: ConnId, spec: &Spec) -> Option<String> {
         let client = &self.cx.clients[conn];
         let database = client.database();
-        let goes_by_slots = spec.is_of_shards() && (spec.keys != Keys::None || spec.name == "scan")
+        let goes_by_slots = spec.is_of_shards()
+            && (spec.keys != Keys::None || spec.all_keys == Some(AllKeys::Scan))
             || matches!(spec.run, Run::Node(NodeCommand::Watch));
         (goes_by_slots && !client.is_link() && is_among(self.cx.env.ranges.ordered(), database))
             .then(|| not_for_cluster_clients(database, self.cx.env.config.port))

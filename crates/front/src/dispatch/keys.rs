@@ -11,7 +11,6 @@ use kvorum_resp::Args;
 use crate::backend::local::{Admission, Groups};
 use crate::event::PortMode;
 use crate::fanout::gather::Goal;
-use crate::fanout::sweeps::is_sweep;
 use crate::front::Front;
 use crate::limits::REQUEST_BYTES_MAX;
 use crate::merge::merge_of;
@@ -60,7 +59,7 @@ impl Front {
             asked, spec, args, ..
         } = *call;
         if keys_of(spec, args).next().is_none() {
-            if is_sweep(spec) {
+            if spec.all_keys.is_some() {
                 return self.fanout.sweep(&mut self.cx, call, SlotSet::all());
             }
             if let Err(text) = check_keyless(spec, args) {

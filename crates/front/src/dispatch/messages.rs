@@ -2,7 +2,9 @@
 
 use kvorum_base::Bug;
 use kvorum_base::name::name_of;
-use kvorum_kv::{CrossSlot, Part, Run, Spec, Transaction, keys_of, slot_of_keys};
+use kvorum_kv::{
+    CrossSlot, ListenCommand, NodeCommand, Part, Run, Spec, Transaction, keys_of, slot_of_keys,
+};
 use kvorum_resp::Args;
 
 use crate::backend::local::Groups;
@@ -61,7 +63,8 @@ impl Front {
     /// Channels of shards have a slot, and cluster clients look for the redirect there.
     fn refusal_of_channels(&self, call: &Call<'_>, groups: &mut dyn Groups) -> Option<Rejection> {
         let is_link = self.cx.clients.is_link(call.asked.conn);
-        if call.mode == PortMode::Redis || is_link || call.spec.name == "sunsubscribe" {
+        let leaves = NodeCommand::Listen(ListenCommand::Sunsubscribe);
+        if call.mode == PortMode::Redis || is_link || call.spec.is(leaves) {
             return None;
         }
         let channels = keys_of(call.spec, call.args);

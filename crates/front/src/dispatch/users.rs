@@ -1,7 +1,7 @@
 //! Commands that change users, and what a change of users or of the secret means for open connections.
 
 use kvorum_base::ConnId;
-use kvorum_kv::command::spec::Flags;
+use kvorum_kv::spec::Flags;
 use kvorum_kv::{AclCommand, Spec};
 use kvorum_resp::Args;
 

@@ -11,9 +11,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_base::Slot;
-use kvorum_kv::command::spec::Group;
 use kvorum_kv::command::table;
-use kvorum_kv::{Keys, NodeCommand, Run, Spec};
+use kvorum_kv::spec::{Group, Script};
+use kvorum_kv::{Keys, NodeCommand, Run, ScriptCommand, Spec};
 use kvorum_resp::answer::{Element, Elements};
 use kvorum_resp::{Args, ArgsBuf};
 
@@ -100,14 +100,14 @@ struct Needs {
 
 impl Needs {
     fn add(&mut self, spec: &Spec, args: Args<'_>, is_known: &dyn Fn(&[u8]) -> bool) {
-        let hashes = match spec.name {
-            "info" => {
+        let hashes = match spec.run {
+            Run::Node(NodeCommand::Info) => {
                 self.keys |= sections(args).any(|section| section == "Keyspace");
                 self.totals |= sections(args)
                     .any(|section| matches!(section, "Memory" | "Persistence" | "Stats"));
                 return;
             }
-            "config|get" => {
+            Run::Node(NodeCommand::ConfigGet) => {
                 let mut patterns = args.iter().skip(2).map(<[u8]>::to_ascii_lowercase);
                 self.totals |= patterns.any(|pattern| {
                     OF_NODES
@@ -116,16 +116,18 @@ impl Needs {
                 });
                 return;
             }
-            "config|resetstat" => {
+            Run::Node(NodeCommand::ConfigResetstat) => {
                 self.totals = true;
                 return;
             }
-            "script|flush" => {
+            Run::Node(NodeCommand::Script(ScriptCommand::Flush)) => {
                 self.forgetting |= crate::scripts::check_flush(args).is_ok();
                 return;
             }
-            "script|exists" => args.iter().skip(2).take(usize::MAX),
-            "evalsha" | "evalsha_ro" => args.iter().skip(1).take(1),
+            Run::Node(NodeCommand::Script(ScriptCommand::Exists)) => {
+                args.iter().skip(2).take(usize::MAX)
+            }
+            _ if spec.script == Some(Script::Digest) => args.iter().skip(1).take(1),
             _ => {
                 return self
                     .rows
@@ -262,7 +264,7 @@ impl Fanout {
                 rows.into_iter()
                     .for_each(|rows| findings.add_rows(args.skip(3), rows));
             });
-        } else if sub_request.spec.name == "info" {
+        } else if sub_request.spec.is(NodeCommand::Info) {
             let text = String::from_utf8_lossy(elements.text().unwrap_or_default());
             if let Some(name) = field(&text, "run_id").filter(|name| *name != cx.env.config.run_id)
             {
@@ -319,7 +321,7 @@ fn needs_of(client: &mut Client, call: &Call<'_>, scripts: &Scripts) -> Needs {
     };
     let queue = client.connection.transaction();
     match (queue, call.spec.keys) {
-        (Some(queue), _) if call.spec.name == "exec" => {
+        (Some(queue), _) if call.spec.is(NodeCommand::Exec) => {
             queue.queued().iter().map(ArgsBuf::as_args).for_each(add);
         }
         (Some(_), Keys::None) => {}

@@ -21,6 +21,7 @@ use kvorum_base::name::{by_sign, sign_of};
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{Prng, Slot, SlotSet};
 use kvorum_kv::ranges::{is_among, scan_of_ranges};
+use kvorum_kv::spec::AllKeys;
 use kvorum_kv::{KEYS_REPLY_BYTES_MAX, Spec, TOO_MANY_KEYS, cursor_of, slot_of_cursor};
 use kvorum_resp::answer::Elements;
 use kvorum_resp::number::parse_integer;
@@ -86,14 +87,6 @@ pub(crate) struct Sweep {
     tries: u32,
 }
 
-/// Whether a command is one of these.
-pub(crate) fn is_sweep(spec: &Spec) -> bool {
-    matches!(
-        spec.name,
-        "dbsize" | "flushall" | "flushdb" | "scan" | "keys" | "randomkey"
-    )
-}
-
 fn parse_cursor(text: &[u8]) -> Option<u64> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
@@ -101,11 +94,11 @@ fn parse_cursor(text: &[u8]) -> Option<u64> {
 impl Kind {
     /// What a request wants; `Err` is the reply to a wrong one. The shards look at the options of SCAN.
     fn of(spec: &Spec, args: Args<'_>, ordered: u16) -> Result<Self, Vec<u8>> {
-        Ok(match spec.name {
-            "dbsize" => Self::Count,
-            "keys" => Self::Keys,
-            "randomkey" => Self::Random { drawn: None },
-            "scan"
+        Ok(match spec.all_keys.expect("a command about all keys") {
+            AllKeys::Count => Self::Count,
+            AllKeys::List => Self::Keys,
+            AllKeys::Random => Self::Random { drawn: None },
+            AllKeys::Scan
                 if ordered != 0
                     && let Some((database, words)) = scan_of_ranges(args)
                     && is_among(ordered, database) =>
@@ -116,14 +109,13 @@ impl Kind {
                     next: None,
                 }
             }
-            "scan" => Self::Scan {
+            AllKeys::Scan => Self::Scan {
                 cursor: parse_cursor(args.get(1)).ok_or("ERR invalid cursor")?,
             },
-            "flushall" | "flushdb" => {
+            AllKeys::FlushAll | AllKeys::FlushDatabase => {
                 kvorum_kv::resolve(spec, args, &mut Vec::new())?;
                 Self::Flush { is_begun: false }
             }
-            other => unreachable!("{other} is not about all keys"),
         })
     }
 }
@@ -138,7 +130,9 @@ impl Sweep {
             Kind::Install { catalog, .. } => &kvorum_kv::installing(catalog),
             Kind::Count => &[b"COUNT", &database],
             Kind::Databases(_) => &[b"DATABASES"],
-            Kind::Flush { .. } if self.spec.name == "flushdb" => &[b"FLUSH", &database],
+            Kind::Flush { .. } if self.spec.all_keys == Some(AllKeys::FlushDatabase) => {
+                &[b"FLUSH", &database]
+            }
             Kind::Flush { .. } => &[b"FLUSH"],
             Kind::Keys => &[b"KEYS", args.get(1)],
             Kind::Random { .. } => &[b"RANDOM", chance.as_bytes(), &database],

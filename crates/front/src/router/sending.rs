@@ -271,11 +271,6 @@ impl Router {
 fn may_tell_time(spec: &Spec, args: Args<'_>) -> bool {
     match spec.keys {
         Keys::Burst => burst::members(args).any(|member| may_tell_time(member.spec, member.args())),
-        _ => {
-            matches!(
-                spec.name,
-                "ttl" | "pttl" | "httl" | "hpttl" | "xpending" | "xinfo|consumers"
-            ) || kvorum_kv::finds_keys(spec)
-        }
+        _ => spec.tells_time() || kvorum_kv::finds_keys(spec),
     }
 }

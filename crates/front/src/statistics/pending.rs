@@ -8,7 +8,8 @@
 //! arguments: their number in the request, then for each kept one its whole length and its first bytes
 //! ```
 
-use kvorum_kv::{Keys, Spec};
+use kvorum_kv::spec::Traits;
+use kvorum_kv::{AclCommand, Keys, NodeCommand, Run, Spec};
 use kvorum_resp::Args;
 
 use crate::limits::{SLOW_ARGUMENT_BYTES_MAX, SLOW_ARGUMENTS_MAX};
@@ -111,13 +112,15 @@ fn is_secret(spec: &Spec, args: Args<'_>, at: usize) -> bool {
             .and_then(|at| args.keyword(at))
             .unwrap_or_default()
     };
-    match spec.name {
-        "auth" => at > 0,
-        "hello" => before(1) == b"auth" || before(2) == b"auth",
+    match spec.run {
+        Run::Node(NodeCommand::Auth) => at > 0,
+        Run::Node(NodeCommand::Hello) => before(1) == b"auth" || before(2) == b"auth",
         // Also the settings of Redis that kvorum refuses, such as `masterauth`.
-        "config|set" => before(1).ends_with(b"pass") || before(1).ends_with(b"auth"),
-        "acl|setuser" | "kvorum.link" => at > 1,
-        name => name.starts_with("kvorum.catalog") && at > 1,
+        Run::Node(NodeCommand::ConfigSet) => {
+            before(1).ends_with(b"pass") || before(1).ends_with(b"auth")
+        }
+        Run::Node(NodeCommand::Acl(AclCommand::Setuser)) => at > 1,
+        _ => spec.has(Traits::GRANTS_RIGHTS) && at > 1,
     }
 }
 

@@ -9,64 +9,31 @@ use kvorum_resp::{Args, Replies};
 use crate::command::compound::{burst, session, transaction};
 use crate::command::reach::finds_keys;
 use crate::command::{Command, keys_of_applied};
-use crate::encode::number;
 use crate::limits::{COMMAND_UNITS, UNGUARDED_BYTES_MAX, UNGUARDED_WORDS_MAX};
-use crate::spec::{Flags, Group, Keys, Run, Spec};
-
-/// A write at a larger offset may make much of few words.
-const GAP_BYTES_MAX: u64 = 4096;
+use crate::spec::{Cost, Flags, Group, Keys, Run, Spec};
+use Group::{Bitmap, Generic, Geo, Hyperloglog, Kvorum, Scripting, Server, String};
 
 /// To copy a value into a reply is so many times quicker than to work on it.
 const COPIED_BYTES_PER_BYTE: u64 = 16;
 
-/// What the work of a command grows with, beside its words.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Cost {
-    Nothing,
-    /// Its reply, which is a part of its values.
-    Reply,
-    /// Its values; it asks the guard when it knows how much.
-    Values,
-    /// Its values, through which it may search from end to end.
-    Search,
-    Anything,
-}
-
 fn cost_of(spec: &Spec, args: Args<'_>) -> Cost {
-    match spec.name {
-        "set" | "mset" | "del" | "exists" => Cost::Nothing,
-        "spop" | "zpopmin" | "zpopmax" | "lpop" | "rpop" if args.len() > 1 => Cost::Values,
-        "srandmember" | "hrandfield" | "zrandmember" if args.len() > 2 => Cost::Anything,
-        "lrem" | "linsert" | "lpos" => Cost::Search,
-        "setbit" if number(args.get(1)) / 8 > GAP_BYTES_MAX => Cost::Anything,
-        "setrange" if number(args.get(1)) > GAP_BYTES_MAX => Cost::Anything,
-        "bitfield" | "xdelex" | "xackdel" | "restore" => Cost::Anything,
-        "sinter"
-        | "sunion"
-        | "sdiff"
-        | "sintercard"
-        | "zinter"
-        | "zunion"
-        | "zdiff"
-        | "zintercard"
-        | "pfcount"
-        | "geosearch"
-        | "georadius_ro"
-        | "georadiusbymember_ro" => Cost::Values,
-        _ if spec.group == Group::Kvorum => Cost::Nothing,
-        _ if finds_keys(spec) => Cost::Anything,
-        _ if spec.is_read() => Cost::Reply,
-        _ if spec.flags.has(Flags::FAST) => Cost::Nothing,
-        _ => Cost::Values,
+    let is_fast = spec.flags.has(Flags::FAST);
+    match spec.cost {
+        Some(cost) => cost(args),
+        None if spec.group == Group::Kvorum => Cost::Nothing,
+        None if finds_keys(spec) => Cost::Anything,
+        None if spec.is_read() && (is_fast || spec.keys == Keys::None) => Cost::Reply,
+        None if is_fast => Cost::Nothing,
+        None => Cost::Values,
     }
 }
 
-/// Whether a read may copy a whole collection into its reply.
+/// Whether a read may copy a whole collection into its reply. The reads of a new group are assumed to.
 fn copies_elements(spec: &Spec) -> bool {
     !spec.flags.has(Flags::FAST)
-        && matches!(
+        && !matches!(
             spec.group,
-            Group::Hash | Group::List | Group::Set | Group::SortedSet | Group::Stream
+            Generic | String | Bitmap | Hyperloglog | Geo | Server | Scripting | Kvorum
         )
 }
 

@@ -35,12 +35,12 @@ use crate::encode::Decoded;
 use crate::limits::{BEGIN_UNITS, COMMAND_UNITS, KEY_BYTES_MAX, KEYLESS_UNITS};
 use crate::refusal::{self, OUT_OF_MEMORY, Refusal};
 use crate::spec::keys::{range_of, told};
-use crate::spec::{Keys, Run, Spec, Spread};
+use crate::spec::{AllKeys, Keys, Run, Spec, Spread, Traits};
 use crate::types::streams;
 use crate::work::{self, Work};
 use admin::sweep;
 use compound::{burst, remote, session, transaction};
-use keys::{listing, object};
+use keys::listing;
 
 pub use crate::command::keys::dump::fuzz as fuzz_payload;
 pub(crate) use crate::command::server::introspect::access_of;
@@ -217,7 +217,7 @@ pub fn begin(spec: &Spec, args: Args<'_>, keyspace: &Keyspace) -> Option<Box<dyn
 #[inline]
 fn prepare(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> bool {
     keyspace.meter().add(units_of(spec));
-    keyspace.set_peeking(|| object::only_peeks(spec));
+    keyspace.set_peeking(|| spec.has(Traits::NO_TOUCH));
     let goes_on = !keyspace.is_guarded() || cost::may_begin(keyspace, spec, args);
     if goes_on {
         reach::announce(keyspace, spec, args);
@@ -365,7 +365,9 @@ pub(crate) fn run(spec: &Spec, keyspace: &mut Keyspace, args: Args<'_>, replies:
             read(keyspace, args, replies);
             keyspace.set_reading_in_log(false);
         }
-        Run::Long(_) if spec.name == "keys" => listing::keys_at_once(keyspace, args, replies),
+        Run::Long(_) if spec.all_keys == Some(AllKeys::List) => {
+            listing::keys_at_once(keyspace, args, replies)
+        }
         Run::Long(begin) => work::finish(keyspace, begin(keyspace, args), replies),
         Run::Pure(_) | Run::Node(_) | Run::Container => {
             panic!("'{}' is in the log", spec.name);

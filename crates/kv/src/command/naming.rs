@@ -16,7 +16,7 @@ use crate::command::scripting::scripts;
 use crate::command::{keys_of, table};
 use crate::limits::KEY_BYTES_MAX;
 use crate::refusal::{Refusal, key_too_long};
-use crate::spec::{Group, Keys, NodeCommand, Run, Spec};
+use crate::spec::{AllKeys, Keys, NodeCommand, Run, Spec};
 
 /// A request of a client that has chosen this database, with names in the places of its keys; `None` if it is
 /// that already.
@@ -40,9 +40,9 @@ pub(crate) fn named_at(
         Keys::Wrapped { at } => return named_inside(args, at, database),
         _ => {}
     }
-    if spec.group == Group::Scripting
+    if let Some(script) = spec.script
         && spec.takes(args.len())
-        && scripts::check_count(spec.name, args)? == 0
+        && scripts::check_count(script, args)? == 0
     {
         // Nothing else tells the database.
         let said = |at| at == 2 && database != 0;
@@ -82,11 +82,11 @@ pub(super) fn checked_name(database: u8, key: &[u8]) -> Result<Vec<u8>, Refusal>
 
 /// The same for a request about all keys of the database.
 fn about_all(level: u32, spec: &Spec, args: Args<'_>, database: u8) -> Option<ArgsBuf> {
-    let sign = sign_of(database);
+    let (job, sign) = (spec.all_keys?, sign_of(database));
     let mut words: Vec<Vec<u8>> = args.iter().map(<[u8]>::to_vec).collect();
-    match spec.name {
-        "keys" => words[1] = name_of(database, &words[1]).into_owned(),
-        "scan" => {
+    match job {
+        AllKeys::List => words[1] = name_of(database, &words[1]).into_owned(),
+        AllKeys::Scan => {
             let is_match = |at: &usize| words[*at].eq_ignore_ascii_case(b"match");
             let mut options = Vec::new();
             let mut at = 2;
@@ -110,10 +110,10 @@ fn about_all(level: u32, spec: &Spec, args: Args<'_>, database: u8) -> Option<Ar
                 words.splice(2..2, all);
             }
         }
-        "dbsize" | "randomkey" if database != 0 => words.push(sign.to_vec()),
+        AllKeys::Count | AllKeys::Random if database != 0 => words.push(sign.to_vec()),
         // Always: nobody else's last word is taken for it.
-        "flushdb" => words.push(sign.to_vec()),
-        _ => return None,
+        AllKeys::FlushDatabase => words.push(sign.to_vec()),
+        AllKeys::Count | AllKeys::Random | AllKeys::FlushAll => return None,
     }
     Some(words.iter().collect())
 }

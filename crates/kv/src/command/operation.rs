@@ -10,7 +10,7 @@ use crate::command::admin::fence::Fence;
 use crate::command::compound::burst;
 use crate::command::compound::session::Session;
 use crate::command::compound::transaction::Transaction;
-use crate::command::{KeysOf, resolve_at, resolve_into, table};
+use crate::command::{KeysOf, resolve_into, table};
 use crate::encode::Encoder;
 use crate::limits::CUT_COMMANDS_MAX;
 use crate::refusal::Refusal;
@@ -152,12 +152,8 @@ impl<'a> Operation<'a> {
 
 /// The options of reads are not looked at: a read asks for the level when it runs.
 fn is_known_at(level: u32, spec: &Spec, args: Args<'_>) -> bool {
-    match spec.name {
-        "set" if args.len() == 3 => true,
-        "set" | "setbit" | "bitfield" | "bitop" | "xadd" | "xtrim" | "xreadgroup" => {
-            resolve_at(level, spec, args).is_ok() || resolve_at(LEVEL_MAX, spec, args).is_err()
-        }
-        "restore" => Rule::PayloadsOfRedis.holds_at(level) || !kvorum_rdb::is_payload(args.get(3)),
-        _ => spec.is_known_at(level),
+    match spec.options_known {
+        Some(are_known) => are_known(spec, level, args),
+        None => spec.is_known_at(level),
     }
 }

@@ -10,8 +10,7 @@ use crate::command::compound::{burst, session};
 use crate::command::operation::Operation;
 use crate::command::rights::carried::without_rights;
 use crate::command::{Command, keys_of_applied, table};
-use crate::spec::{Group, Keys, ONE_KEY, Spec, Spread};
-use crate::types::strings;
+use crate::spec::{Group, Keys, ONE_KEY, Script, Spec, Spread, Traits};
 
 /// Stands among reads for a request that a shard without loans refuses. Its one word is the error.
 pub static REFUSAL: Spec = Spec::read(0, "refusal", 1, |_, words, replies| {
@@ -36,23 +35,11 @@ pub fn meets_all_locks(spec: &Spec) -> bool {
 #[must_use]
 #[inline]
 pub fn finds_keys(spec: &Spec) -> bool {
-    spec.group == Group::Scripting && spec.keys != Keys::None
-        || spec.group == Group::Generic && spec.name.starts_with("sort")
-        || ranges::is_order(spec)
+    spec.script.is_some() || spec.has(Traits::KEY_PATTERNS) || ranges::is_order(spec)
 }
 
 fn finds_keys_in_transaction(spec: &Spec) -> bool {
     finds_keys(spec) || is_about_all(spec)
-}
-
-/// Whether a logged command looks at the values of its keys.
-pub(super) fn reads_values(spec: &Spec, args: Args<'_>) -> bool {
-    match spec.name {
-        "del" | "exists" | "touch" | "mset" | "msetnx" | "msetex" | "kvorum.versions" => false,
-        "delex" => args.len() > 1,
-        "set" => strings::reads_old(args),
-        _ => true,
-    }
 }
 
 /// Tells the running step which keys a command is about to use. One that consists of others leaves it to
@@ -71,7 +58,7 @@ fn announce_in_step(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) {
         Keys::Wrapped { .. } | Keys::Transaction | Keys::Burst => {}
         _ if spec.group == Group::Scripting => {}
         _ => {
-            let needs_value = reads_values(spec, args);
+            let needs_value = (spec.reads_values)(args);
             keys_of_applied(spec, args).for_each(|name| keyspace.need(name, needs_value));
         }
     }
@@ -99,7 +86,7 @@ impl Command<'_> {
         each_plain(self.spec, self.decoded.args(), &mut |spec, args, _| {
             keys.extend(
                 keys_of_applied(spec, args)
-                    .filter(|_| reads_values(spec, args))
+                    .filter(|_| (spec.reads_values)(args))
                     .map(|name| (self.decoded.lasting(name), true)),
             );
         });
@@ -152,7 +139,9 @@ pub fn names_all_keys(spec: &'static Spec, args: Args<'_>) -> bool {
     match spec.keys {
         Keys::Wrapped { .. } | Keys::Transaction => parts_name_all_keys(spec, args),
         Keys::Burst => burst::names_all_keys(args),
-        _ if spec.name.starts_with("eval") => calls_only_named_keys(without_rights(args.get(1))),
+        _ if matches!(spec.script, Some(Script::Text | Script::Digest)) => {
+            calls_only_named_keys(without_rights(args.get(1)))
+        }
         _ => !finds_keys(spec),
     }
 }

@@ -243,6 +243,8 @@ const fn with_operation(
     mut places: [Option<&'static Spec>; OPERATIONS],
     spec: &'static Spec,
 ) -> [Option<&'static Spec>; OPERATIONS] {
+    // The message is the name of a command that must state its `clock`, `all_keys` or `script`.
+    assert!(!spec.is_incomplete(), "{}", spec.name);
     let operation = spec.operation as usize;
     if operation != 0 {
         assert!(

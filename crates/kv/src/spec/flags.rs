@@ -1,7 +1,7 @@
-//! What a command is said to be in a word: flags, and categories of access control.
+//! The yes-or-no properties of a command: Redis's flags and ACL categories, and kvorum's own traits.
 
 macro_rules! bits {
-    ($(#[$doc:meta])* $name:ident { $($(#[$one:meta])* $bit:ident = $text:literal,)* }) => {
+    ($(#[$doc:meta])* $name:ident { $($(#[$one:meta])* $bit:ident $(= $text:literal)?,)* }) => {
         $(#[$doc])*
         #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
         pub struct $name(u32);
@@ -10,7 +10,7 @@ macro_rules! bits {
 
         impl $name {
             /// The names of all, in the order in which Redis lists them.
-            pub const NAMES: &'static [(Self, &'static str)] = &[$((Self::$bit, $text),)*];
+            pub const NAMES: &'static [(Self, &'static str)] = &[$($((Self::$bit, $text),)?)*];
 
             /// None of them.
             pub const NONE: Self = Self(0);
@@ -127,5 +127,29 @@ bits! {
         TRANSACTION = "@transaction",
         /// Scripts and functions.
         SCRIPTING = "@scripting",
+    }
+}
+
+bits! {
+    /// Properties that COMMAND does not report.
+    Traits {
+        /// The options BY and GET are patterns that name further keys.
+        KEY_PATTERNS,
+        /// Eviction does not count the command as a use of its keys.
+        NO_TOUCH,
+        /// The command only removes its keys, and replies how many existed.
+        ONLY_REMOVES,
+        /// A pure command that scripts may call: replicas of different releases reply alike.
+        SAME_IN_ALL_RELEASES,
+        /// A keyless command of kvorum's own that reaches no key and no user.
+        UNPRIVILEGED,
+        /// The caller can gain every right, so must have them all. The arguments are secret.
+        GRANTS_RIGHTS,
+        /// A key that is named twice gets two events.
+        EVENT_PER_MENTION,
+        /// A key that the command removes gets `del`, and not the command's event before it.
+        ONLY_DEL_EVENT,
+        /// A key that the command removes gets the command's event, and no `del` after it.
+        NO_DEL_EVENT,
     }
 }

@@ -6,14 +6,16 @@
 mod flags;
 pub(crate) mod keys;
 mod node_commands;
+mod properties;
 
-use kvorum_keyspace::{Keyspace, Rule};
+use kvorum_keyspace::{Keyspace, LEVEL_MAX, Rule};
 use kvorum_resp::{Args, Replies};
 
+use crate::encode::Encoder;
 use crate::refusal::Refusal;
 use crate::work::Work;
 
-pub use flags::{Categories, Flags};
+pub use flags::{Categories, Flags, Traits};
 pub use keys::Keys;
 pub(crate) use keys::{
     ALL_KEYS, COUNTED_KEYS, KEYS_AND_VALUES, ONE_KEY, SECOND_KEY, TARGET_AND_COUNTED_KEYS, TWO_KEYS,
@@ -21,6 +23,8 @@ pub(crate) use keys::{
 pub use node_commands::{
     AclCommand, LatencyCommand, ListenCommand, NodeCommand, ScriptCommand, SlowCommand,
 };
+pub use properties::{AllKeys, Merge, Script, Split};
+pub(crate) use properties::{Clock, Cost, Event};
 
 /// One command, or one subcommand of a container.
 #[derive(Clone, Copy, Debug)]
@@ -65,6 +69,25 @@ pub struct Spec {
     pub waits: Option<Waits>,
     /// Of a container: its subcommands.
     pub subcommands: &'static [Spec],
+    /// How the command splits by key. Without this, all its keys must come to one shard.
+    pub split: Option<Split>,
+    /// Set for a client's command that covers all keys.
+    pub all_keys: Option<AllKeys>,
+    /// Set for a command that runs Lua code.
+    pub script: Option<Script>,
+    traits: Traits,
+    clock: Option<Clock>,
+    pub(crate) event: Event,
+    /// The cost by the logged arguments. By default a command without the flag `FAST` costs its whole values.
+    pub(crate) cost: Option<fn(Args<'_>) -> Cost>,
+    /// Whether the logged command looks at the values of its keys. If not, a loan leaves them at the lender.
+    pub(crate) reads_values: fn(Args<'_>) -> bool,
+    /// Whether the logged command replies OK and replaces its keys, whatever they hold.
+    pub(crate) overwrites: fn(Args<'_>) -> bool,
+    /// Whether a level knows a request. A write needs this once it has options that are newer than itself.
+    pub(crate) options_known: Option<fn(&Spec, u32, Args<'_>) -> bool>,
+    /// With `variable_flags` in `access`: the access of a request that does not both read and update.
+    pub(crate) less_access: fn(Args<'_>) -> Option<&'static [&'static str]>,
 }
 
 /// What clients are told of keys that are not at fixed places.
@@ -81,7 +104,7 @@ pub struct KeyHint {
 /// Answers from the keyspace.
 pub type Read = fn(&Keyspace, Args<'_>, &mut Replies<'_>);
 /// Checks a request and appends the arguments of its encoded form.
-pub type Resolve = fn(Args<'_>, &mut super::encode::Encoder<'_>) -> Result<(), Refusal>;
+pub type Resolve = fn(Args<'_>, &mut Encoder<'_>) -> Result<(), Refusal>;
 /// Applies encoded arguments. Cannot fail; a refusal is a reply.
 pub type Apply = fn(&mut Keyspace, Args<'_>, &mut Replies<'_>);
 /// Begins a read that may take long: see [`crate::work`].
@@ -221,6 +244,16 @@ impl Family {
 pub(crate) const ON_ALL_NODES: &[&str] =
     &["request_policy:all_nodes", "response_policy:all_succeeded"];
 
+/// Defines builder methods that each set the field of their name.
+macro_rules! setters {
+    ($($field:ident: $value:ty $(=> $wrap:ident)?,)*) => {$(
+        pub(crate) const fn $field(mut self, value: $value) -> Self {
+            self.$field = $($wrap)?(value);
+            self
+        }
+    )*};
+}
+
 impl Spec {
     /// How it concerns several shards if it has no keys: what its tips tell proxies.
     #[must_use]
@@ -265,6 +298,17 @@ impl Spec {
             run,
             waits: None,
             subcommands: &[],
+            split: None,
+            all_keys: None,
+            script: None,
+            traits: Traits::NONE,
+            clock: None,
+            event: Event::CommandName,
+            cost: None,
+            reads_values: |_| true,
+            overwrites: |_| false,
+            options_known: None,
+            less_access: |_| None,
         }
     }
 
@@ -311,6 +355,30 @@ impl Spec {
         Self::new(name, -2, Flags::NONE, Run::Container).subcommands(subcommands)
     }
 
+    setters! {
+        access_notes: &'static str,
+        hints: &'static [KeyHint],
+        tips: &'static [&'static str],
+        subcommands: &'static [Spec],
+        summary: &'static str,
+        complexity: &'static str,
+        split: Split => Some,
+        all_keys: AllKeys => Some,
+        script: Script => Some,
+        clock: Clock => Some,
+        event: Event,
+        cost: fn(Args<'_>) -> Cost => Some,
+        reads_values: fn(Args<'_>) -> bool,
+        overwrites: fn(Args<'_>) -> bool,
+        options_known: fn(&Spec, u32, Args<'_>) -> bool => Some,
+        less_access: fn(Args<'_>) -> Option<&'static [&'static str]>,
+    }
+
+    pub(crate) const fn traits(mut self, traits: Traits) -> Self {
+        self.traits = self.traits.with(traits);
+        self
+    }
+
     pub(crate) const fn flags(mut self, flags: Flags) -> Self {
         self.flags = self.flags.with(flags);
         self
@@ -348,16 +416,6 @@ impl Spec {
         self
     }
 
-    pub(crate) const fn access_notes(mut self, notes: &'static str) -> Self {
-        self.access_notes = notes;
-        self
-    }
-
-    pub(crate) const fn hints(mut self, hints: &'static [KeyHint]) -> Self {
-        self.hints = hints;
-        self
-    }
-
     pub(crate) const fn deprecated(
         mut self,
         since: &'static str,
@@ -367,24 +425,9 @@ impl Spec {
         self
     }
 
-    pub(crate) const fn tips(mut self, tips: &'static [&'static str]) -> Self {
-        self.tips = tips;
-        self
-    }
-
-    pub(crate) const fn subcommands(mut self, subcommands: &'static [Spec]) -> Self {
-        self.subcommands = subcommands;
-        self
-    }
-
     pub(crate) const fn docs(mut self, group: Group, since: &'static str) -> Self {
         self.group = group;
         self.since = since;
-        self
-    }
-
-    pub(crate) const fn summary(mut self, summary: &'static str) -> Self {
-        self.summary = summary;
         self
     }
 
@@ -404,9 +447,32 @@ impl Spec {
         self.rule.is_none_or(|rule| rule.holds_at(level))
     }
 
-    pub(crate) const fn complexity(mut self, complexity: &'static str) -> Self {
-        self.complexity = complexity;
-        self
+    /// Whether a write resolves at this level, or is wrong at every level.
+    pub(crate) fn resolves_at(&self, level: u32, args: Args<'_>) -> bool {
+        let Run::Write { resolve, .. } = self.run else {
+            return true;
+        };
+        let at = |level| resolve(args, &mut Encoder::new(&mut Vec::new()).at_level(level));
+        at(level).is_ok() || at(LEVEL_MAX).is_err()
+    }
+
+    /// Whether the command has all of these traits.
+    #[must_use]
+    pub const fn has(&self, traits: Traits) -> bool {
+        self.traits.has(traits)
+    }
+
+    /// Whether this is the given command of the front end.
+    #[must_use]
+    #[inline]
+    pub fn is(&self, command: NodeCommand) -> bool {
+        matches!(self.run, Run::Node(own) if own == command)
+    }
+
+    /// Whether the command reads streams for a consumer group.
+    #[must_use]
+    pub const fn reads_as_group(&self) -> bool {
+        matches!(self.keys, Keys::Streams { .. }) && self.is_write()
     }
 
     /// Whether it goes through the log.

@@ -8,7 +8,7 @@ use kvorum_keyspace::{Keyspace, ValueRef};
 use kvorum_resp::{Args, ArgsBuf};
 
 use crate::spec::keys::keys_at;
-use crate::spec::{ALL_KEYS, Flags, Group, Keys, Spec};
+use crate::spec::{ALL_KEYS, Flags, Group, Keys, Spec, Split};
 use crate::types::lists::taken_of;
 use crate::types::streams::waiting as streams;
 
@@ -80,7 +80,7 @@ impl<'a> Blocked<'a> {
     }
 
     fn has_destination(self) -> bool {
-        matches!(self.spec.name, "blmove" | "brpoplpush")
+        self.spec.split == Some(Split::ListMove)
     }
 
     /// The keys that it waits for: all but a destination.

@@ -443,6 +443,12 @@ fn tell_found(
     }
 }
 
+/// Whether a logged LMPOP or ZMPOP names this end behind its keys.
+pub(super) fn pops_from(args: Args<'_>, end: &[u8]) -> bool {
+    let keys = parse_integer(args.get(0)).and_then(|keys| usize::try_from(keys).ok());
+    let word = keys.and_then(|keys| args.iter().nth(keys + 1));
+    word.is_some_and(|word| word.eq_ignore_ascii_case(end))
+}
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -25,7 +25,7 @@ use crate::command::scripting::functions;
 use crate::encode::Encoder;
 use crate::limits::CATALOG_AHEAD_MS_MAX;
 use crate::refusal::{Refusal, SYNTAX, fixed};
-use crate::spec::{Flags, Group, NodeCommand, Run, Spec};
+use crate::spec::{Flags, Group, NodeCommand, Run, Spec, Traits};
 use crate::types::collections::as_it_is;
 
 const CHANGE: u16 = 325;
@@ -45,6 +45,7 @@ pub(super) const INSTALLING: Sweeping = Sweeping {
 };
 
 pub(crate) const SPECS: &[Spec] = &[Spec::container("kvorum.catalog", CATALOG)
+    .traits(Traits::GRANTS_RIGHTS)
     .docs(Group::Kvorum, "kvorum")
     .summary("Commands on what belongs to the whole cluster.")];
 
@@ -58,6 +59,7 @@ const CATALOG: &[Spec] = &[
     )
     .flags(Flags::ADMIN)
     .needs(Rule::Functions)
+    .traits(Traits::GRANTS_RIGHTS)
     .docs(Group::Kvorum, "kvorum")
     .summary("For front ends: changes the shard manager's libraries of functions."),
     Spec::write(
@@ -69,11 +71,13 @@ const CATALOG: &[Spec] = &[
     )
     .flags(Flags::ADMIN)
     .needs(Rule::Functions)
+    .traits(Traits::GRANTS_RIGHTS)
     .docs(Group::Kvorum, "kvorum")
     .summary("For front ends: gives the shards of some slots a copy of them."),
     Spec::write(PUT, "kvorum.catalog|put", -2, resolve_put, apply_put)
         .flags(Flags::ADMIN)
         .needs(Rule::Users)
+        .traits(Traits::GRANTS_RIGHTS)
         .docs(Group::Kvorum, "kvorum")
         .summary("For front ends: changes the shard manager's users and settings."),
 ];
@@ -83,6 +87,12 @@ const CATALOG: &[Spec] = &[
 #[inline]
 pub fn is_of_manager(spec: &Spec) -> bool {
     matches!(spec.operation, CHANGE | PUT)
+}
+
+/// Whether the command is KVORUM.CATALOG PUT.
+#[must_use]
+pub fn is_put(spec: &Spec) -> bool {
+    spec.operation == PUT
 }
 
 /// Whether a write changes nothing when it comes a second time, however late.

@@ -10,15 +10,14 @@ use kvorum_keyspace::loans::Name;
 use kvorum_resp::answer::Elements;
 use kvorum_resp::{Args, ArgsBuf, Replies, replay};
 
-use super::burst::uses_clock;
 use super::transaction::takes_memory;
-use crate::command::reach::{each_plain, finds_keys, reads_values};
+use crate::command::reach::{each_plain, finds_keys};
 use crate::command::scripting::script::Access;
 use crate::command::{Command, cost, find, keys_of_applied, read, resolve, run};
 use crate::encode::Encoder;
 use crate::limits::{COMMAND_UNITS, VALUE_BYTES_MAX};
 use crate::refusal::OUT_OF_MEMORY;
-use crate::spec::{Group, Spec};
+use crate::spec::{Group, Keys, Merge, Spec, Split};
 use crate::types::streams;
 
 /// The stored reply of a pop or a read of streams that finds nothing.
@@ -26,7 +25,7 @@ const NOTHING: &[u8] = b"*-1\r\n";
 
 /// How a command runs if a key of it is remote.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Split<'a> {
+enum Plan<'a> {
     /// It has one key, and goes there as it is.
     Whole,
     /// It runs for each key, and the replies are added.
@@ -40,22 +39,24 @@ enum Split<'a> {
 }
 
 /// `None` for a command that runs only at the home.
-fn split_of<'a>(spec: &Spec, args: Args<'a>) -> Option<Split<'a>> {
+fn plan_of<'a>(spec: &Spec, args: Args<'a>) -> Option<Plan<'a>> {
     // These consist of other commands, or use state that does not stand still under a lock.
     if spec.group == Group::Kvorum || finds_keys(spec) {
         return None;
     }
     let mut keys = keys_of_applied(spec, args);
     let first = keys.next()?;
-    match spec.name {
-        _ if keys.all(|key| key == first) => Some(Split::Whole),
-        "del" | "exists" | "touch" => Some(Split::Sum),
-        "blpop" | "brpop" | "lmpop" | "bzpopmin" | "bzpopmax" | "zmpop" => Some(Split::FirstFound),
-        "xread" => streams::reads_apart(args.skip(1)).then_some(Split::Streams(None)),
-        "xreadgroup" => streams::group_reading_apart(args).map(|group| Split::Streams(Some(group))),
-        "lmove" => Some(Split::ListMove),
-        "smove" => Some(Split::SetMove),
-        _ => None,
+    match spec.split {
+        _ if keys.all(|key| key == first) => Some(Plan::Whole),
+        Some(Split::Each(Merge::Sum)) => Some(Plan::Sum),
+        Some(Split::FirstFound) => Some(Plan::FirstFound),
+        Some(Split::Streams) if spec.reads_as_group() => {
+            streams::group_reading_apart(args).map(|group| Plan::Streams(Some(group)))
+        }
+        Some(Split::Streams) => streams::reads_apart(args.skip(1)).then_some(Plan::Streams(None)),
+        Some(Split::ListMove) => Some(Plan::ListMove),
+        Some(Split::SetMove) => Some(Plan::SetMove),
+        Some(Split::Each(_)) | None => None,
     }
 }
 
@@ -69,7 +70,8 @@ fn encoded(spec: &Spec, args: Args<'_>) -> Vec<u8> {
 /// Each key of a command, with the arguments of the same command for that key alone.
 fn by_key<'a>(spec: &Spec, args: Args<'a>) -> impl Iterator<Item = (&'a [u8], ArgsBuf)> {
     let keys = keys_of_applied(spec, args);
-    let (count, is_counted) = (keys.clone().count(), spec.name.ends_with("mpop"));
+    let count = keys.clone().count();
+    let is_counted = matches!(spec.keys, Keys::Counted { .. });
     let has_ids = spec.group == Group::Stream;
     let first = match has_ids {
         true => args.len() - 2 * count,
@@ -99,7 +101,7 @@ pub(crate) fn maybe_run(
     replies: &mut Replies<'_>,
 ) -> bool {
     let keyspace = access.keyspace();
-    let Some(split) = split_of(spec, args) else {
+    let Some(plan) = plan_of(spec, args) else {
         return false;
     };
     let Some(name) = keys_of_applied(spec, args).find(|name| keyspace.is_remote(name)) else {
@@ -111,7 +113,7 @@ pub(crate) fn maybe_run(
     } else if keyspace.is_full() && takes_memory(keyspace, spec, args) {
         OUT_OF_MEMORY.reply(replies);
     } else {
-        let reply = run_split(&mut access, split, (spec, args), name);
+        let reply = run_plan(&mut access, plan, (spec, args), name);
         access.keyspace().meter().on_bytes(reply.len());
         replay(&reply, replies);
         cost::check_reply(access.keyspace(), replies);
@@ -120,14 +122,14 @@ pub(crate) fn maybe_run(
 }
 
 /// Returns the stored reply of a command with this remote key.
-fn run_split(
+fn run_plan(
     access: &mut Access<'_>,
-    split: Split<'_>,
+    plan: Plan<'_>,
     (spec, args): (&Spec, Args<'_>),
     name: &[u8],
 ) -> Vec<u8> {
-    match (split, access) {
-        (Split::Whole, access) => {
+    match (plan, access) {
+        (Plan::Whole, access) => {
             let command = encoded(spec, args);
             let tried = (access.keyspace()).remote_reply(name, command, spec.is_write());
             tried.unwrap_or_else(|| {
@@ -137,19 +139,19 @@ fn run_split(
                 guess
             })
         }
-        (Split::Sum, access) => {
+        (Plan::Sum, access) => {
             let counts = by_key(spec, args).filter_map(|(_, part)| {
                 Elements::new(&stored_reply(access, spec, part.as_args())).integer()
             });
             format!(":{}\r\n", counts.sum::<i64>()).into_bytes()
         }
-        (Split::FirstFound, access) => by_key(spec, args)
+        (Plan::FirstFound, access) => by_key(spec, args)
             .map(|(_, part)| stored_reply(access, spec, part.as_args()))
             .find(|reply| reply != NOTHING)
             .unwrap_or_else(|| NOTHING.to_vec()),
-        (Split::Streams(group), access) => read_streams(access, (spec, args), group),
-        (Split::ListMove, Access::Everything(keyspace)) => move_element(keyspace, args),
-        (Split::SetMove, Access::Everything(keyspace)) => move_member(keyspace, args),
+        (Plan::Streams(group), access) => read_streams(access, (spec, args), group),
+        (Plan::ListMove, Access::Everything(keyspace)) => move_element(keyspace, args),
+        (Plan::SetMove, Access::Everything(keyspace)) => move_member(keyspace, args),
         (_, Access::Reads(_)) => unreachable!("'{}' is no read", spec.name),
     }
 }
@@ -315,24 +317,24 @@ impl Command<'_> {
                 }
             };
             let keys = keys_of_applied(spec, args);
-            match split_of(spec, args) {
-                Some(Split::Whole) if !uses_clock(spec, args) => {
+            match plan_of(spec, args) {
+                Some(Plan::Whole) if !spec.uses_clock(args) => {
                     keys.take(1).for_each(|name| add(name, encoded(spec, args)));
                 }
-                Some(Split::Sum | Split::FirstFound | Split::Streams(None)) => {
+                Some(Plan::Sum | Plan::FirstFound | Plan::Streams(None)) => {
                     by_key(spec, args)
                         .for_each(|(name, part)| add(name, encoded(spec, part.as_args())));
                 }
-                Some(Split::Streams(Some(group))) => {
+                Some(Plan::Streams(Some(group))) => {
                     keys.for_each(|name| add(name, group_check(name, group)));
                 }
-                Some(Split::ListMove) => parts_at_source(args)
+                Some(Plan::ListMove) => parts_at_source(args)
                     .into_iter()
                     .for_each(|part| add(args.get(0), part)),
-                Some(Split::SetMove) => parts_of_smove(args)
+                Some(Plan::SetMove) => parts_of_smove(args)
                     .into_iter()
                     .for_each(|(name, part)| add(name, part)),
-                None if spec.group != Group::Scripting && reads_values(spec, args) => {
+                None if spec.group != Group::Scripting && (spec.reads_values)(args) => {
                     keys.for_each(|name| drop(trial.remove(name)));
                 }
                 _ => {}

@@ -27,7 +27,7 @@ use crate::limits::{
     KEPT_REPLY_BYTES_MAX, SESSION_LIFE_MS_DEFAULT, SESSION_LIFE_MS_MAX, SESSIONS_MAX,
 };
 use crate::refusal::{NOT_AN_INTEGER, OUT_OF_MEMORY, Refusal};
-use crate::spec::{ALL_KEYS, Categories, Flags, Group, Keys, Spec};
+use crate::spec::{ALL_KEYS, Categories, Flags, Group, Keys, Merge, Spec, Split, Traits};
 
 const SESSION: u16 = 160;
 const ONCE: u16 = 161;
@@ -45,6 +45,7 @@ pub(crate) const SPECS: &[Spec] = &[
         apply_session,
     )
     .flags(Flags::FAST.with(Flags::DENYOOM))
+    .traits(Traits::UNPRIVILEGED)
     .docs(Group::Kvorum, "kvorum")
     .summary("Opens a session for KVORUM.ONCE and replies its token."),
     Spec::write(ONCE, "kvorum.once", -4, resolve_once, apply_once)
@@ -60,6 +61,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(Flags::FAST)
         .categories(Categories::KEYSPACE)
         .keys(ALL_KEYS, &["RO"])
+        .reads_values(|_| false)
+        .split(Split::Each(Merge::Values))
         .docs(Group::Kvorum, "kvorum")
         .summary("Tells the versions of keys, present or absent.")
         .complexity("O(N) in the number of keys"),

@@ -8,7 +8,7 @@ use kvorum_resp::{Args, Replies};
 
 use crate::encode::{Encoder, Ends};
 use crate::refusal::{NOT_AN_INTEGER, Refusal, printed};
-use crate::spec::{Categories, Flags, Group, ONE_KEY, Resolve, Spec};
+use crate::spec::{Categories, Clock, Event, Flags, Group, ONE_KEY, Resolve, Spec, Traits};
 use crate::types::deadlines::conditions::{self, GT, LT, NX};
 use crate::types::deadlines::{ABSENT, ENDLESS, Unit};
 
@@ -21,6 +21,8 @@ const PEXPIRETIME: u16 = 69;
 
 pub(crate) const SPECS: &[Spec] = &[
     expire(EXPIRE, "expire", resolve_expire)
+        .clock(Clock::Used)
+        .event(Event::Deadline)
         .docs(Group::Generic, "1.0.0")
         .summary("Lets a key end so many seconds from now."),
     expire(0, "pexpire", resolve_pexpire)
@@ -40,24 +42,33 @@ pub(crate) const SPECS: &[Spec] = &[
         apply_persist,
     ))
     .keys(ONE_KEY, &["RW", "update"])
+    .clock(Clock::Unused)
     .docs(Group::Generic, "2.2.0")
     .summary("Lets a key no longer end."),
     keyspace(Spec::read(TTL, "ttl", 2, ttl))
         .keys(ONE_KEY, &["RO", "access"])
         .tips(&["nondeterministic_output"])
+        .clock(Clock::Told)
+        .traits(Traits::NO_TOUCH)
         .docs(Group::Generic, "1.0.0")
         .summary("Tells in how many seconds a key ends."),
     keyspace(Spec::read(PTTL, "pttl", 2, pttl))
         .keys(ONE_KEY, &["RO", "access"])
         .tips(&["nondeterministic_output"])
+        .clock(Clock::Told)
+        .traits(Traits::NO_TOUCH)
         .docs(Group::Generic, "2.6.0")
         .summary("Tells in how many milliseconds a key ends."),
     keyspace(Spec::read(EXPIRETIME, "expiretime", 2, expiretime))
         .keys(ONE_KEY, &["RO", "access"])
+        .clock(Clock::Used)
+        .traits(Traits::NO_TOUCH)
         .docs(Group::Generic, "7.0.0")
         .summary("Tells the Unix time in seconds at which a key ends."),
     keyspace(Spec::read(PEXPIRETIME, "pexpiretime", 2, pexpiretime))
         .keys(ONE_KEY, &["RO", "access"])
+        .clock(Clock::Used)
+        .traits(Traits::NO_TOUCH)
         .docs(Group::Generic, "7.0.0")
         .summary("Tells the Unix time in milliseconds at which a key ends."),
 ];

@@ -20,7 +20,7 @@ use crate::command::keys::everywhere;
 use crate::glob::{Trial, prefix_of};
 use crate::limits::{KEY_BYTES_MAX, KEYS_REPLY_BYTES_MAX, SCRIPT_UNITS_MAX, TOO_MANY_KEYS};
 use crate::refusal::Refusal;
-use crate::spec::{Categories, Group, Spec};
+use crate::spec::{AllKeys, Categories, Clock, Group, Spec};
 use crate::work::Work;
 
 const KEYS: u16 = 252;
@@ -30,6 +30,8 @@ pub(crate) const SPECS: &[Spec] = &[
     Spec::long(KEYS, "keys", 2, keys)
         .categories(Categories::KEYSPACE.with(Categories::DANGEROUS))
         .tips(&["request_policy:all_shards", "nondeterministic_output_order"])
+        .clock(Clock::Unused)
+        .all_keys(AllKeys::List)
         .docs(Group::Generic, "1.0.0")
         .summary("Lists the keys that match a pattern.")
         .complexity("O(N) in the number of all keys"),
@@ -40,6 +42,8 @@ pub(crate) const SPECS: &[Spec] = &[
             "response_policy:special",
             "nondeterministic_output",
         ])
+        .clock(Clock::Unused)
+        .all_keys(AllKeys::Random)
         .docs(Group::Generic, "1.0.0")
         .summary("Tells some key."),
 ];

@@ -16,7 +16,10 @@ use kvorum_resp::{Args, Replies};
 use crate::encode::Encoder;
 use crate::limits::{PLACE_UNITS, REMOVED_AT_ONCE};
 use crate::refusal::{Refusal, SYNTAX};
-use crate::spec::{ALL_KEYS, Categories, Family, Flags, Group, ONE_KEY, Spec};
+use crate::spec::{
+    ALL_KEYS, AllKeys, Categories, Clock, Cost, Family, Flags, Group, Merge, ONE_KEY, Spec, Split,
+    Traits,
+};
 
 const DEL: u16 = 96;
 const EXISTS: u16 = 97;
@@ -35,6 +38,12 @@ pub(super) const SPECS: &[Spec] = &[
         .write(DEL, "del", -2, resolve_del, apply_del)
         .keys(ALL_KEYS, &["RM", "delete"])
         .tips(SUM)
+        .clock(Clock::Unused)
+        .cost(|_| Cost::Nothing)
+        .reads_values(|_| false)
+        .split(Split::Each(Merge::Sum))
+        .traits(Traits::ONLY_DEL_EVENT)
+        .traits(Traits::ONLY_REMOVES)
         .docs(Group::Generic, "1.0.0")
         .summary("Removes keys.")
         .complexity("O(N) in the number of keys"),
@@ -43,6 +52,8 @@ pub(super) const SPECS: &[Spec] = &[
         .flags(Flags::FAST)
         .keys(ALL_KEYS, &["RM", "delete"])
         .tips(SUM)
+        .split(Split::Each(Merge::Sum))
+        .traits(Traits::ONLY_REMOVES)
         .docs(Group::Generic, "4.0.0")
         .summary("Removes keys, as DEL does.")
         .complexity("O(N) in the number of keys"),
@@ -51,6 +62,11 @@ pub(super) const SPECS: &[Spec] = &[
         .flags(Flags::FAST)
         .keys(ALL_KEYS, &["RO"])
         .tips(SUM)
+        .clock(Clock::Unused)
+        .cost(|_| Cost::Nothing)
+        .reads_values(|_| false)
+        .split(Split::Each(Merge::Sum))
+        .traits(Traits::NO_TOUCH)
         .docs(Group::Generic, "1.0.0")
         .summary("Counts how many of the keys are there.")
         .complexity("O(N) in the number of keys"),
@@ -59,6 +75,9 @@ pub(super) const SPECS: &[Spec] = &[
         .flags(Flags::FAST)
         .keys(ALL_KEYS, &["RO"])
         .tips(SUM)
+        .clock(Clock::Unused)
+        .reads_values(|_| false)
+        .split(Split::Each(Merge::Sum))
         .docs(Group::Generic, "3.2.1")
         .summary("Counts how many of the keys are there.")
         .complexity("O(N) in the number of keys"),
@@ -66,12 +85,16 @@ pub(super) const SPECS: &[Spec] = &[
         .read(TYPE, "type", 2, type_of)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
+        .clock(Clock::Unused)
+        .traits(Traits::NO_TOUCH)
         .docs(Group::Generic, "1.0.0")
         .summary("Tells the type of what a key holds."),
     ANY_KEY
         .read(DBSIZE, "dbsize", 1, dbsize)
         .flags(Flags::FAST)
         .tips(&["request_policy:all_shards", "response_policy:agg_sum"])
+        .clock(Clock::Unused)
+        .all_keys(AllKeys::Count)
         .docs(Group::Server, "1.0.0")
         .summary("Counts the keys of the database."),
     flush(Spec::write(
@@ -81,6 +104,8 @@ pub(super) const SPECS: &[Spec] = &[
         resolve_flushall,
         apply_flushall,
     ))
+    .clock(Clock::Unused)
+    .all_keys(AllKeys::FlushAll)
     .docs(Group::Server, "1.0.0")
     .summary("Removes all keys of all databases."),
     flush(Spec::write(
@@ -90,6 +115,7 @@ pub(super) const SPECS: &[Spec] = &[
         resolve_flushdb,
         apply_flushall,
     ))
+    .all_keys(AllKeys::FlushDatabase)
     .docs(Group::Server, "1.0.0")
     .summary("Removes all keys of the database."),
 ];

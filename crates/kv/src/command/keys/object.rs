@@ -10,7 +10,7 @@ use kvorum_resp::{Args, Replies};
 
 use crate::command::server::introspect::help;
 use crate::refusal::{NOT_AN_INTEGER, SYNTAX};
-use crate::spec::{Categories, Flags, Group, NodeCommand, SECOND_KEY, Spec};
+use crate::spec::{Categories, Clock, Cost, Flags, Group, NodeCommand, SECOND_KEY, Spec, Traits};
 use crate::types::collections::member_of;
 
 const ENCODING: u16 = 76;
@@ -47,9 +47,13 @@ pub(crate) const SPECS: &[Spec] = &[
 
 const OBJECT: &[Spec] = &[
     object(Spec::read(ENCODING, "object|encoding", 3, encoding))
+        .clock(Clock::Unused)
+        .cost(|_| Cost::Reply)
         .docs(Group::Generic, "2.2.3")
         .summary("Tells the form in which Redis would keep a value."),
     object(Spec::read(FREQ, "object|freq", 3, freq))
+        .clock(Clock::Unused)
+        .cost(|_| Cost::Reply)
         .docs(Group::Generic, "4.0.0")
         .summary("Tells how often a key is used, under an LFU policy."),
     Spec::pure("object|help", 2, help)
@@ -58,9 +62,13 @@ const OBJECT: &[Spec] = &[
         .docs(Group::Generic, "6.2.0")
         .summary("Lists the subcommands."),
     object(Spec::read(IDLETIME, "object|idletime", 3, idletime))
+        .clock(Clock::Unused)
+        .cost(|_| Cost::Reply)
         .docs(Group::Generic, "2.2.3")
         .summary("Tells for how many seconds a key was not used, unless the policy is LFU."),
     object(Spec::read(REFCOUNT, "object|refcount", 3, refcount))
+        .clock(Clock::Unused)
+        .cost(|_| Cost::Reply)
         .docs(Group::Generic, "2.2.3")
         .summary("Tells how many share a value: always one."),
 ];
@@ -69,6 +77,7 @@ const fn object(spec: Spec) -> Spec {
     spec.categories(Categories::KEYSPACE)
         .keys(SECOND_KEY, &["RO"])
         .tips(&["nondeterministic_output"])
+        .traits(Traits::NO_TOUCH)
 }
 
 const MEMORY: &[Spec] = &[
@@ -106,6 +115,9 @@ const MEMORY: &[Spec] = &[
         .summary("Tells what memory is used for."),
     Spec::read(USAGE, "memory|usage", -3, usage)
         .keys(SECOND_KEY, &["RO"])
+        .clock(Clock::Unused)
+        .cost(|_| Cost::Reply)
+        .traits(Traits::NO_TOUCH)
         .docs(Group::Server, "4.0.0")
         .summary("Tells the bytes that a key and its value count for."),
 ];
@@ -160,13 +172,10 @@ fn refcount(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     }
 }
 
-/// Whether a command asks about keys without using them, as far as eviction goes.
-pub(crate) fn only_peeks(spec: &Spec) -> bool {
-    (ENCODING..=USAGE).contains(&spec.operation)
-        || matches!(
-            spec.name,
-            "exists" | "type" | "ttl" | "pttl" | "expiretime" | "pexpiretime"
-        )
+/// Whether the command is OBJECT FREQ.
+#[must_use]
+pub fn asks_for_frequency(spec: &Spec) -> bool {
+    spec.operation == FREQ
 }
 
 /// Whether it is OBJECT FREQ or IDLETIME. The use of keys is no part of the state, so the node answers these

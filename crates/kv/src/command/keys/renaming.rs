@@ -12,7 +12,7 @@ use kvorum_resp::{Args, Replies};
 use super::ANY_KEY;
 use crate::encode::Encoder;
 use crate::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX};
-use crate::spec::{Categories, Flags, Group, ONE_KEY, Spec, TWO_KEYS};
+use crate::spec::{Categories, Clock, Event, Flags, Group, ONE_KEY, Spec, TWO_KEYS, Traits};
 
 const RENAME: u16 = 72;
 
@@ -21,6 +21,9 @@ pub(crate) const SPECS: &[Spec] = &[
         .write(RENAME, "rename", 3, resolve_rename, apply_rename)
         .keys(TWO_KEYS, &["OW", "update"])
         .first_key(&["RW", "access", "delete"])
+        .clock(Clock::Unused)
+        .event(Event::Chosen(word_for))
+        .traits(Traits::NO_DEL_EVENT)
         .docs(Group::Generic, "1.0.0")
         .summary("Gives a key another name."),
     ANY_KEY
@@ -119,7 +122,7 @@ fn encode((from, to): (&[u8], &[u8]), mode: u8, out: &mut Encoder<'_>) -> Result
 }
 
 /// What becomes of the key of this number, in Redis' word.
-pub(crate) fn word_for(args: Args<'_>, at: usize) -> &'static str {
+fn word_for(args: Args<'_>, at: usize) -> &'static str {
     let mode = args.get(2)[0];
     match (mode & mode::COPY != 0, mode & mode::IF_THERE != 0, at) {
         (true, ..) => "copy_to",

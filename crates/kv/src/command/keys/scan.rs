@@ -19,7 +19,7 @@ use crate::command::keys::everywhere;
 use crate::glob;
 use crate::limits::{SCAN_COUNT_MAX, SCAN_SKIPPED_MAX, SKIPPED_KEY_UNITS};
 use crate::refusal::{INVALID_CURSOR, NOT_AN_INTEGER, Refusal, SLOW_PATTERN, SYNTAX};
-use crate::spec::{Categories, Group, Spec};
+use crate::spec::{AllKeys, Categories, Clock, Group, Spec};
 
 const SCAN: u16 = 128;
 
@@ -40,6 +40,8 @@ pub(crate) const SPECS: &[Spec] = &[Spec::read(SCAN, "scan", -2, scan)
         "request_policy:special",
         "response_policy:special",
     ])
+    .clock(Clock::Unused)
+    .all_keys(AllKeys::Scan)
     .docs(Group::Generic, "2.8.0")
     .summary("Walks over the keys, some at a time.")
     .complexity("O(COUNT) for a call")];

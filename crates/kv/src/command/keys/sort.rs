@@ -22,7 +22,7 @@ use crate::encode::Encoder;
 use crate::limits::{COMBINED_ELEMENTS_MAX, KEY_BYTES_MAX, PLACE_UNITS, SORTED_BYTES_MAX};
 use crate::refusal::{Refusal, SYNTAX, WRONG_TYPE, fixed};
 use crate::spec::keys::stored_key;
-use crate::spec::{Categories, Flags, Group, KeyHint, Keys, ONE_KEY, Spec};
+use crate::spec::{Categories, Event, Flags, Group, KeyHint, Keys, ONE_KEY, Spec, Traits};
 use crate::types::collections::{as_it_is, find_member, integer, member_of};
 use crate::types::strings::reply_text;
 
@@ -71,6 +71,8 @@ pub(crate) const SPECS: &[Spec] = &[
                 behind: None,
             },
         ])
+        .event(Event::Named("sortstore"))
+        .traits(Traits::ONLY_DEL_EVENT)
         .docs(Group::Generic, "1.0.0")
         .summary("Tells or keeps the elements of a key in another order."),
     sorting(Spec::read(SORT_RO, "sort_ro", -2, sort_ro))
@@ -87,6 +89,7 @@ const fn sorting(spec: Spec) -> Spec {
     spec.flags(Flags::MOVABLEKEYS)
         .categories(sorted.with(Categories::DANGEROUS))
         .complexity(COST)
+        .traits(Traits::KEY_PATTERNS)
 }
 
 /// A key, or a field of one, that an element names: it takes the place of the star.

@@ -18,7 +18,7 @@ use crate::command::compound::transaction::Transaction;
 use crate::command::{access_of, keys_of, table};
 use crate::glob;
 use crate::refusal::printed;
-use crate::spec::{Flags, Group, Keys, ListenCommand, NodeCommand, Run, Spec};
+use crate::spec::{Flags, Group, Keys, ListenCommand, NodeCommand, Run, Spec, Traits};
 use commands::Commands;
 
 pub use rules::{Selector, WrongRule};
@@ -149,7 +149,7 @@ impl Rights {
             let reads_all = |selector: &Selector| {
                 selector.reads_all_keys() && selector.check(spec, args, &mut { STEPS_MAX }).is_ok()
             };
-            if !matches!(spec.name, "sort" | "sort_ro") || self.selectors.iter().any(reads_all) {
+            if !spec.has(Traits::KEY_PATTERNS) || self.selectors.iter().any(reads_all) {
                 return Ok(());
             }
             let mut words = args.iter().skip(2);
@@ -232,7 +232,9 @@ fn each_command<'a, E>(
             let transaction = transaction_of(spec, args).ok();
             let mut commands = transaction.iter().flat_map(Transaction::commands);
             commands.try_for_each(|words| match Transaction::spec_of(words) {
-                Ok(spec) if spec.may_be_queued() || spec.name == "select" => visit(spec, words),
+                Ok(spec) if spec.may_be_queued() || spec.is(NodeCommand::Select) => {
+                    visit(spec, words)
+                }
                 _ => Ok(()),
             })
         }
@@ -242,9 +244,7 @@ fn each_command<'a, E>(
 
 /// Whether a command reaches keys or users without naming them. It needs the right to all keys.
 fn reaches_all_keys(spec: &Spec) -> bool {
-    spec.group == Group::Kvorum
-        && spec.keys == Keys::None
-        && !matches!(spec.name, "kvorum.session" | "kvorum.routed")
+    spec.group == Group::Kvorum && spec.keys == Keys::None && !spec.has(Traits::UNPRIVILEGED)
 }
 
 /// Whether the front end removes the keys that the user may not read from a command's reply.
@@ -254,7 +254,7 @@ fn is_filtered(spec: &Spec) -> bool {
 
 /// Whether it is one of those that only tools and front ends send. No category grants it.
 fn is_of_tools(spec: &Spec) -> bool {
-    reaches_all_keys(spec) && spec.name != "kvorum.range"
+    reaches_all_keys(spec) && !spec.is(NodeCommand::Range)
 }
 
 impl Selector {
@@ -300,8 +300,7 @@ impl Selector {
     }
 
     fn allows_command(&self, spec: &'static Spec, args: Args<'_>) -> bool {
-        // Whoever opens a link or changes the catalog can give themselves every right.
-        if spec.name == "kvorum.link" || spec.name.starts_with("kvorum.catalog") {
+        if spec.has(Traits::GRANTS_RIGHTS) {
             return self.allows_all();
         }
         let number = commands::number_of(spec);

@@ -18,7 +18,9 @@ use crate::command::server::introspect::help;
 use crate::encode::Encoder;
 use crate::limits::SCRIPT_TEXT_BYTES_MAX;
 use crate::refusal::{NOT_AN_INTEGER, Refusal, fixed};
-use crate::spec::{Categories, Flags, Group, Keys, NodeCommand, ON_ALL_NODES, ScriptCommand, Spec};
+use crate::spec::{
+    Categories, Flags, Group, Keys, NodeCommand, ON_ALL_NODES, Script, ScriptCommand, Spec,
+};
 
 const EVAL: u16 = 485;
 const EVALSHA: u16 = 486;
@@ -57,6 +59,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(RUNS_A_SCRIPT)
         .keys(KEYS, &["RW", "access", "update"])
         .access_notes(UNKNOWN_USE)
+        .script(Script::Text)
         .docs(Group::Scripting, "2.6.0")
         .summary("Runs a script in Lua, in one step.")
         .complexity(PERHAPS),
@@ -70,6 +73,7 @@ pub(crate) const SPECS: &[Spec] = &[
     .perhaps_writes()
     .flags(RUNS_A_SCRIPT)
     .keys(KEYS, &["RW", "access", "update"])
+    .script(Script::Digest)
     .docs(Group::Scripting, "2.6.0")
     .summary("Runs a script that is known by the SHA1 of its text.")
     .complexity(PERHAPS),
@@ -77,6 +81,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(RUNS_A_SCRIPT)
         .keys(KEYS, &["RO", "access"])
         .access_notes(READING_USE)
+        .script(Script::Text)
         .docs(Group::Scripting, "7.0.0")
         .summary("Runs a script that changes nothing.")
         .complexity(PERHAPS),
@@ -85,6 +90,7 @@ pub(crate) const SPECS: &[Spec] = &[
     }))
     .flags(RUNS_A_SCRIPT)
     .keys(KEYS, &["RO", "access"])
+    .script(Script::Digest)
     .docs(Group::Scripting, "7.0.0")
     .summary("Runs a script that changes nothing and is known by the SHA1 of its text.")
     .complexity(PERHAPS),
@@ -133,8 +139,8 @@ pub(crate) const fn scripting(spec: Spec) -> Spec {
 }
 
 /// How many keys a request has, as a client may say it.
-pub(crate) fn check_count(name: &str, args: Args<'_>) -> Result<usize, Refusal> {
-    let no_number = if name.starts_with("fcall") {
+pub(crate) fn check_count(script: Script, args: Args<'_>) -> Result<usize, Refusal> {
+    let no_number = if script == Script::Function {
         NO_COUNT
     } else {
         NOT_AN_INTEGER
@@ -148,10 +154,10 @@ pub(crate) fn check_count(name: &str, args: Args<'_>) -> Result<usize, Refusal> 
 }
 
 /// The same for a request whose keys have their names.
-pub(super) fn check_named(name: &str, args: Args<'_>) -> Result<(), Refusal> {
+pub(super) fn check_named(script: Script, args: Args<'_>) -> Result<(), Refusal> {
     match parse_integer(args.get(2)) {
         Some(count @ ..0) if count > -i64::from(DATABASES) => Ok(()),
-        _ => check_count(name, args).map(drop),
+        _ => check_count(script, args).map(drop),
     }
 }
 
@@ -159,7 +165,7 @@ fn resolve_eval(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     if without_rights(args.get(1)).len() > SCRIPT_TEXT_BYTES_MAX {
         return Err(TOO_LONG);
     }
-    check_named("eval", args)?;
+    check_named(Script::Text, args)?;
     out.begin(EVAL, args.len() - 1).arguments(args, 1);
     Ok(())
 }
@@ -206,7 +212,7 @@ fn eval_to_read(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) 
     match parse_integer(args.get(2)) {
         Some(..0) => {}
         _ => {
-            if let Err(refusal) = check_count("eval_ro", args) {
+            if let Err(refusal) = check_count(Script::Text, args) {
                 return refusal.reply(replies);
             }
         }

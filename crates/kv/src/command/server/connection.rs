@@ -8,6 +8,7 @@ use crate::command::server::introspect::help;
 use crate::refusal::printed;
 use crate::spec::{
     Categories, Flags, Group, Keys, LatencyCommand, NodeCommand, ON_ALL_NODES, SlowCommand, Spec,
+    Traits,
 };
 
 const ANYTIME: Flags = Flags::NOSCRIPT.with(Flags::LOADING).with(Flags::STALE);
@@ -31,6 +32,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .summary("Replies PONG, or the message."),
     connection(Spec::pure("echo", 2, echo))
         .flags(LOADING_STALE.with(Flags::FAST))
+        .traits(Traits::SAME_IN_ALL_RELEASES)
         .docs(Group::Connection, "1.0.0")
         .summary("Replies the message."),
     connection(Spec::node("hello", -1, NodeCommand::Hello))
@@ -99,6 +101,7 @@ Spec::container("cluster", CLUSTER).docs(Group::Cluster, "3.0.0")
         .summary("Lists the most used keys of the last minute: database, key and estimated requests."),
     connection(Spec::node("kvorum.link", -2, NodeCommand::Link))
         .flags(ANYTIME.with(Flags::ADMIN))
+        .traits(Traits::GRANTS_RIGHTS)
         .docs(Group::Kvorum, "kvorum")
         .summary("Makes the connection a link of a router or of another node, which proves the cluster's secret."),
     connection(Spec::node("kvorum.await", -2, NodeCommand::Await))

@@ -375,15 +375,7 @@ pub(crate) fn access_of(spec: &Spec, at: usize, request: Args<'_>) -> &'static [
     if !spec.access.contains(&"variable_flags") {
         return spec.access;
     }
-    let has = |from: usize, word: &[u8]| {
-        let mut options = request.iter().skip(from);
-        options.any(|option| option.eq_ignore_ascii_case(word))
-    };
-    match spec.name {
-        "bitfield" if !has(2, b"set") && !has(2, b"incrby") => &["RO", "access"],
-        "set" if !has(3, b"get") => &["OW", "update"],
-        _ => &["RW", "access", "update"],
-    }
+    (spec.less_access)(request).unwrap_or(&["RW", "access", "update"])
 }
 
 /// The keys of the request behind the first two arguments.

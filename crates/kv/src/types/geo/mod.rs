@@ -9,7 +9,7 @@ use kvorum_resp::{Args, Replies};
 
 use crate::encode::Encoder;
 use crate::refusal::{NOT_A_FLOAT, Refusal, SYNTAX, fixed};
-use crate::spec::{Categories, Family, Flags, Group, ONE_KEY, Spec};
+use crate::spec::{Categories, Clock, Cost, Family, Flags, Group, ONE_KEY, Spec};
 use crate::types::collections::look;
 use crate::types::sorted_sets::{ZADD, apply_zadd, how, parse_score};
 use cells::{CUTS_MAX, Cell, Coordinates, SQUARE, WHOLE, meters, place_of, score_of};
@@ -39,16 +39,22 @@ pub(crate) const SPECS: &[Spec] = &[
         .complexity(PER_MEMBER),
     GEO.read(GEODIST, "geodist", -4, geodist)
         .keys(ONE_KEY, TELLS)
+        .clock(Clock::Unused)
+        .cost(|_| Cost::Reply)
         .docs(Group::Geo, "3.2.0")
         .summary("Tells how far two places are apart.")
         .complexity("O(log N) in the number of members"),
     GEO.read(GEOHASH, "geohash", -2, geohash)
         .keys(ONE_KEY, TELLS)
+        .clock(Clock::Unused)
+        .cost(|_| Cost::Reply)
         .docs(Group::Geo, "3.2.0")
         .summary("Tells places as geohashes.")
         .complexity(PER_MEMBER),
     GEO.read(GEOPOS, "geopos", -2, geopos)
         .keys(ONE_KEY, TELLS)
+        .clock(Clock::Unused)
+        .cost(|_| Cost::Reply)
         .docs(Group::Geo, "3.2.0")
         .summary("Tells the longitudes and latitudes of places.")
         .complexity(PER_MEMBER),

@@ -16,7 +16,7 @@ use crate::encode::Encoder;
 use crate::limits::{COMBINED_ELEMENTS_MAX, PLACE_UNITS};
 use crate::refusal::{Refusal, SYNTAX, fixed, printed};
 use crate::spec::keys::stored_key;
-use crate::spec::{Flags, Group, KeyHint, Keys, ONE_KEY, Spec, TWO_KEYS};
+use crate::spec::{Clock, Event, Flags, Group, KeyHint, Keys, ONE_KEY, Spec, TWO_KEYS, Traits};
 use crate::types::collections::{as_it_is, integer, look};
 use crate::types::sorted_sets::parse_score;
 
@@ -76,12 +76,16 @@ pub(crate) const SPECS: &[Spec] = &[
         "6.2.0",
         "`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` argument",
     )
+    .clock(Clock::Unused)
+    .event(Event::Named("georadiusstore"))
+    .traits(Traits::ONLY_DEL_EVENT)
     .docs(Group::Geo, "3.2.0")
     .summary("Tells or keeps the members around a place.")
     .complexity(IN_AREA),
     GEO.read(GEORADIUS_RO, "georadius_ro", -6, georadius_ro)
         .keys(ONE_KEY, TELLS)
         .deprecated("6.2.0", "`GEOSEARCH` with the `BYRADIUS` argument")
+        .clock(Clock::Unused)
         .docs(Group::Geo, "3.2.10")
         .summary("Tells the members around a place.")
         .complexity(IN_AREA),
@@ -100,6 +104,9 @@ pub(crate) const SPECS: &[Spec] = &[
         "6.2.0",
         "`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` and `FROMMEMBER` arguments",
     )
+    .clock(Clock::Unused)
+    .event(Event::Named("georadiusstore"))
+    .traits(Traits::ONLY_DEL_EVENT)
     .docs(Group::Geo, "3.2.0")
     .summary("Tells or keeps the members around one of them.")
     .complexity(IN_AREA),
@@ -114,11 +121,13 @@ pub(crate) const SPECS: &[Spec] = &[
         "6.2.0",
         "`GEOSEARCH` with the `BYRADIUS` and `FROMMEMBER` arguments",
     )
+    .clock(Clock::Unused)
     .docs(Group::Geo, "3.2.10")
     .summary("Tells the members around one of them.")
     .complexity(IN_AREA),
     GEO.read(GEOSEARCH, "geosearch", -7, geosearch)
         .keys(ONE_KEY, TELLS)
+        .clock(Clock::Unused)
         .docs(Group::Geo, "6.2.0")
         .summary("Tells the members in a circle or a box.")
         .complexity(IN_AREA),
@@ -132,6 +141,8 @@ pub(crate) const SPECS: &[Spec] = &[
     .flags(Flags::DENYOOM)
     .keys(TWO_KEYS, TELLS)
     .first_key(UPDATES)
+    .clock(Clock::Unused)
+    .traits(Traits::ONLY_DEL_EVENT)
     .docs(Group::Geo, "6.2.0")
     .summary("Keeps the members in a circle or a box under another key.")
     .complexity(IN_AREA),

@@ -12,7 +12,7 @@ use super::request::{Change, Expire, only_fields};
 use super::{GROWS, HASHES, PER_FIELD, RANDOM, TELLS, tell};
 use crate::encode::{Encoder, Ends};
 use crate::refusal::Refusal;
-use crate::spec::{Flags, Group, ONE_KEY, Read, Spec};
+use crate::spec::{Clock, Event, Flags, Group, ONE_KEY, Read, Spec};
 use crate::types::collections::{as_it_is, find_member, look, settle};
 use crate::types::deadlines::{ABSENT, ENDLESS, Unit, conditions};
 use crate::types::strings::{READ_WRITE, lifetime};
@@ -37,26 +37,31 @@ pub(crate) const SPECS: &[Spec] = &[
     expiring::<HPEXPIRE>("Lets fields end so many milliseconds from now."),
     expiring::<HEXPIREAT>("Lets fields end at a Unix time in seconds."),
     expiring::<HPEXPIREAT>("Lets fields end at a Unix time in milliseconds."),
-    telling(HTTL, "httl", httl, "Tells in how many seconds fields end.").tips(RANDOM),
+    telling(HTTL, "httl", httl, "Tells in how many seconds fields end.")
+        .tips(RANDOM)
+        .clock(Clock::Told),
     telling(
         HPTTL,
         "hpttl",
         hpttl,
         "Tells in how many milliseconds fields end.",
     )
-    .tips(RANDOM),
+    .tips(RANDOM)
+    .clock(Clock::Told),
     telling(
         HEXPIRETIME,
         "hexpiretime",
         hexpiretime,
         "Tells the Unix times in seconds at which fields end.",
-    ),
+    )
+    .clock(Clock::Used),
     telling(
         HPEXPIRETIME,
         "hpexpiretime",
         hpexpiretime,
         "Tells the Unix times in milliseconds at which fields end.",
-    ),
+    )
+    .clock(Clock::Used),
     on_fields(HASHES.write(
         HPERSIST,
         "hpersist",
@@ -65,20 +70,28 @@ pub(crate) const SPECS: &[Spec] = &[
         apply_hpersist,
     ))
     .keys(ONE_KEY, UPDATES)
+    .clock(Clock::Unused)
+    .event(Event::Own)
     .docs(Group::Hash, "7.4.0")
     .summary("Lets fields no longer end."),
     on_fields(HASHES.write(HGETEX, "hgetex", -5, as_it_is::<HGETEX>, apply_hgetex))
         .keys(ONE_KEY, READ_WRITE)
         .access_notes("RW and UPDATE because it changes the TTL")
+        .clock(Clock::Used)
+        .event(Event::Own)
         .docs(Group::Hash, "8.0.0")
         .summary("Tells the values of fields and changes when they end."),
     on_fields(HASHES.write(HSETEX, "hsetex", -6, resolve_hsetex, apply_hsetex))
         .flags(GROWS)
         .keys(ONE_KEY, UPDATES)
+        .clock(Clock::Used)
+        .event(Event::Own)
         .docs(Group::Hash, "8.0.0")
         .summary("Gives fields their values and says when they end."),
     on_fields(HASHES.write(HGETDEL, "hgetdel", -5, as_it_is::<HGETDEL>, apply_hgetdel))
         .keys(ONE_KEY, &["RW", "access", "delete"])
+        .clock(Clock::Unused)
+        .event(Event::Own)
         .docs(Group::Hash, "8.0.0")
         .summary("Tells the values of fields and removes the fields."),
 ];
@@ -93,6 +106,8 @@ const fn expiring<const OPERATION: u16>(summary: &'static str) -> Spec {
         .keys(ONE_KEY, UPDATES)
         .docs(Group::Hash, "7.4.0")
         .summary(summary)
+        .clock(Clock::Used)
+        .event(Event::Own)
 }
 
 const fn telling(operation: u16, name: &'static str, read: Read, summary: &'static str) -> Spec {

@@ -11,7 +11,7 @@ use kvorum_resp::{Args, Replies};
 use crate::decimal::Decimal;
 use crate::encode::{Encoder, number};
 use crate::refusal::{NAN_OR_INFINITY, NOT_A_FLOAT, OVERFLOW, Refusal, fixed, wrong_arity};
-use crate::spec::{Categories, Family, Flags, Group, ONE_KEY, Spec};
+use crate::spec::{Categories, Clock, Cost, Event, Family, Flags, Group, ONE_KEY, Spec};
 use crate::types::collections::{
     Draws, as_it_is, find_member, integer, look, member_of, scan, settle, take_out,
 };
@@ -54,6 +54,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .write(HSET, "hset", -4, resolve_hset, apply_hset)
         .flags(GROWS)
         .keys(ONE_KEY, &["RW", "update"])
+        .clock(Clock::Unused)
         .docs(Group::Hash, "2.0.0")
         .summary("Gives fields of a hash their values.")
         .complexity(PER_FIELD),
@@ -62,6 +63,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(GROWS)
         .keys(ONE_KEY, &["RW", "update"])
         .deprecated("4.0.0", "`HSET` with multiple field-value pairs")
+        .clock(Clock::Unused)
+        .event(Event::Named("hset"))
         .docs(Group::Hash, "2.0.0")
         .summary("Gives fields of a hash their values: HSET's old twin.")
         .complexity(PER_FIELD),
@@ -69,12 +72,15 @@ pub(crate) const SPECS: &[Spec] = &[
         .write(HSETNX, "hsetnx", 4, as_it_is::<HSETNX>, apply_hsetnx)
         .flags(GROWS)
         .keys(ONE_KEY, &["RW", "insert"])
+        .clock(Clock::Unused)
+        .event(Event::Named("hset"))
         .docs(Group::Hash, "2.0.0")
         .summary("Gives a field of a hash its value if it has none."),
     HASHES
         .write(HDEL, "hdel", -3, as_it_is::<HDEL>, apply_hdel)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "delete"])
+        .clock(Clock::Unused)
         .docs(Group::Hash, "2.0.0")
         .summary("Removes fields from a hash.")
         .complexity(PER_FIELD),
@@ -82,6 +88,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .write(HINCRBY, "hincrby", 4, resolve_hincrby, apply_hincrby)
         .flags(GROWS)
         .keys(ONE_KEY, READ_WRITE)
+        .clock(Clock::Unused)
         .docs(Group::Hash, "2.0.0")
         .summary("Adds to the integer in a field of a hash."),
     HASHES
@@ -94,18 +101,21 @@ pub(crate) const SPECS: &[Spec] = &[
         )
         .flags(GROWS)
         .keys(ONE_KEY, READ_WRITE)
+        .clock(Clock::Unused)
         .docs(Group::Hash, "2.6.0")
         .summary("Adds to the decimal number in a field of a hash."),
     HASHES
         .read(HGET, "hget", 3, hget)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TELLS)
+        .clock(Clock::Unused)
         .docs(Group::Hash, "2.0.0")
         .summary("Tells the value of a field of a hash."),
     HASHES
         .read(HMGET, "hmget", -3, hmget)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TELLS)
+        .clock(Clock::Unused)
         .docs(Group::Hash, "2.0.0")
         .summary("Tells the values of fields of a hash.")
         .complexity(PER_FIELD),
@@ -113,24 +123,29 @@ pub(crate) const SPECS: &[Spec] = &[
         .read(HEXISTS, "hexists", 3, hexists)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
+        .clock(Clock::Unused)
         .docs(Group::Hash, "2.0.0")
         .summary("Tells whether a hash has a field."),
     HASHES
         .read(HSTRLEN, "hstrlen", 3, hstrlen)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
+        .clock(Clock::Unused)
         .docs(Group::Hash, "3.2.0")
         .summary("Tells how long the value of a field is."),
     HASHES
         .read(HLEN, "hlen", 2, hlen)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
+        .clock(Clock::Unused)
         .docs(Group::Hash, "2.0.0")
         .summary("Counts the fields of a hash."),
     HASHES
         .read(HGETALL, "hgetall", 2, hgetall)
         .keys(ONE_KEY, TELLS)
         .tips(ANY_ORDER)
+        .clock(Clock::Unused)
+        .cost(|_| Cost::Reply)
         .docs(Group::Hash, "2.0.0")
         .summary("Tells all fields of a hash with their values.")
         .complexity(ALL_FIELDS),
@@ -138,6 +153,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .read(HKEYS, "hkeys", 2, hkeys)
         .keys(ONE_KEY, TELLS)
         .tips(ANY_ORDER)
+        .clock(Clock::Unused)
+        .cost(|_| Cost::Reply)
         .docs(Group::Hash, "2.0.0")
         .summary("Tells all fields of a hash.")
         .complexity(ALL_FIELDS),
@@ -145,6 +162,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .read(HVALS, "hvals", 2, hvals)
         .keys(ONE_KEY, TELLS)
         .tips(ANY_ORDER)
+        .clock(Clock::Unused)
+        .cost(|_| Cost::Reply)
         .docs(Group::Hash, "2.0.0")
         .summary("Tells all values of a hash.")
         .complexity(ALL_FIELDS),
@@ -152,6 +171,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .read(HRANDFIELD, "hrandfield", -2, hrandfield)
         .keys(ONE_KEY, TELLS)
         .tips(RANDOM)
+        .clock(Clock::Unused)
+        .cost(Cost::of_draw)
         .docs(Group::Hash, "6.2.0")
         .summary("Tells random fields of a hash.")
         .complexity("O(N log M) for N of M fields"),
@@ -159,6 +180,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .read(HSCAN, "hscan", -3, hscan)
         .keys(ONE_KEY, TELLS)
         .tips(RANDOM)
+        .clock(Clock::Unused)
+        .cost(|_| Cost::Reply)
         .docs(Group::Hash, "2.8.0")
         .summary("Walks over the fields of a hash, some at a time.")
         .complexity("O(COUNT) for a call"),

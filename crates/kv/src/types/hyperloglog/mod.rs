@@ -16,7 +16,7 @@ use kvorum_resp::{Args, Replies};
 use crate::encode::Encoder;
 use crate::limits::BITOP_BYTES_MAX;
 use crate::refusal::{Refusal, WRONG_TYPE, fixed};
-use crate::spec::{ALL_KEYS, Categories, Family, Flags, Group, ONE_KEY, Spec};
+use crate::spec::{ALL_KEYS, Categories, Clock, Event, Family, Flags, Group, ONE_KEY, Spec};
 use crate::types::collections::as_it_is;
 use crate::types::strings::{text, text_or_reply};
 use registers::{Corrupt, Counter, REGISTERS, Registers, estimate};
@@ -40,6 +40,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .write(PFADD, "pfadd", -2, resolve_pfadd, apply_pfadd)
         .flags(Flags::DENYOOM.with(Flags::FAST))
         .keys(ONE_KEY, &["RW", "insert"])
+        .clock(Clock::Unused)
         .docs(Group::Hyperloglog, "2.8.9")
         .summary("Lets a counter of different elements see some.")
         .complexity("O(N) in the number of elements"),
@@ -49,6 +50,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .access_notes(
             "RW because it may change the internal representation of the key, and propagate to replicas",
         )
+        .clock(Clock::Unused)
         .docs(Group::Hyperloglog, "2.8.9")
         .summary("Tells about how many different elements some counters have seen together.")
         .complexity("O(N) in the number of counters"),
@@ -57,6 +59,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(Flags::DENYOOM)
         .keys(ALL_KEYS, &["RO", "access"])
         .first_key(&["RW", "access", "insert"])
+        .clock(Clock::Unused)
+        .event(Event::Named("pfadd"))
         .docs(Group::Hyperloglog, "2.8.9")
         .summary("Lets a counter see what some others have seen.")
         .complexity("O(N) in the number of counters"),

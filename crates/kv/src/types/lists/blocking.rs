@@ -12,7 +12,7 @@ use super::moving::{self, encode_move, is_tail, resolve_lmpop};
 use super::{LISTS, TAIL, TAKES, pop};
 use crate::encode::Encoder;
 use crate::refusal::Refusal;
-use crate::spec::{Flags, Group, Keys, Spec, TWO_KEYS};
+use crate::spec::{Clock, Event, Flags, Group, Keys, Spec, Split, TWO_KEYS};
 use crate::types::collections::{as_it_is, settle};
 use crate::types::timeouts::{TIMEOUT_FIRST, TIMEOUT_LAST, check_timeout};
 
@@ -37,6 +37,9 @@ pub(crate) const SPECS: &[Spec] = &[
         .write(BLPOP, "blpop", -3, resolve_pop::<BLPOP>, apply_pop::<false>)
         .waits(TIMEOUT_LAST)
         .keys(KEYS_AND_TIME, TAKES)
+        .clock(Clock::Unused)
+        .split(Split::FirstFound)
+        .event(Event::Named("lpop"))
         .docs(Group::List, "2.0.0")
         .summary("Takes the first element out of the first list that has any, or waits for one.")
         .complexity("O(N) in the number of keys"),
@@ -44,6 +47,9 @@ pub(crate) const SPECS: &[Spec] = &[
         .write(BRPOP, "brpop", -3, resolve_pop::<BRPOP>, apply_pop::<TAIL>)
         .waits(TIMEOUT_LAST)
         .keys(KEYS_AND_TIME, TAKES)
+        .clock(Clock::Unused)
+        .split(Split::FirstFound)
+        .event(Event::Named("rpop"))
         .docs(Group::List, "2.0.0")
         .summary("Takes the last element out of the first list that has any, or waits for one.")
         .complexity("O(N) in the number of keys"),
@@ -53,6 +59,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(Flags::DENYOOM)
         .keys(TWO_KEYS, &["RW", "insert"])
         .first_key(TAKES)
+        .split(Split::ListMove)
         .docs(Group::List, "6.2.0")
         .summary("Moves an element from an end of a list to that of another, or waits for one."),
     LISTS
@@ -62,6 +69,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .keys(TWO_KEYS, &["RW", "insert"])
         .first_key(TAKES)
         .deprecated("6.2.0", "`BLMOVE` with the `RIGHT` and `LEFT` arguments")
+        .split(Split::ListMove)
         .docs(Group::List, "2.2.0")
         .summary("Moves the last element of a list to the front of another, or waits for one."),
     LISTS

@@ -9,7 +9,7 @@ use kvorum_resp::{Args, Replies};
 
 use crate::encode::Encoder;
 use crate::refusal::{Refusal, SYNTAX, fixed, wrong_arity};
-use crate::spec::{Categories, Family, Flags, Group, ONE_KEY, Spec};
+use crate::spec::{Categories, Clock, Cost, Event, Family, Flags, Group, ONE_KEY, Spec};
 use crate::types::collections::{amount, as_it_is, integer, look, settle, signed};
 
 mod blocking;
@@ -65,6 +65,7 @@ pub(crate) const SPECS: &[Spec] = &[
         )
         .flags(GROWS)
         .keys(ONE_KEY, INSERTS)
+        .clock(Clock::Unused)
         .docs(Group::List, "1.0.0")
         .summary("Puts elements before the first of a list.")
         .complexity(PER_ELEMENT),
@@ -78,6 +79,7 @@ pub(crate) const SPECS: &[Spec] = &[
         )
         .flags(GROWS)
         .keys(ONE_KEY, INSERTS)
+        .clock(Clock::Unused)
         .docs(Group::List, "1.0.0")
         .summary("Puts elements behind the last of a list.")
         .complexity(PER_ELEMENT),
@@ -91,6 +93,8 @@ pub(crate) const SPECS: &[Spec] = &[
         )
         .flags(GROWS)
         .keys(ONE_KEY, INSERTS)
+        .clock(Clock::Unused)
+        .event(Event::Named("lpush"))
         .docs(Group::List, "2.2.0")
         .summary("Puts elements before the first of a list that is there.")
         .complexity(PER_ELEMENT),
@@ -104,6 +108,8 @@ pub(crate) const SPECS: &[Spec] = &[
         )
         .flags(GROWS)
         .keys(ONE_KEY, INSERTS)
+        .clock(Clock::Unused)
+        .event(Event::Named("rpush"))
         .docs(Group::List, "2.2.0")
         .summary("Puts elements behind the last of a list that is there.")
         .complexity(PER_ELEMENT),
@@ -111,6 +117,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .write(LPOP, "lpop", -2, resolve_lpop, apply_pop::<false>)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TAKES)
+        .clock(Clock::Unused)
+        .cost(Cost::of_pop)
         .docs(Group::List, "1.0.0")
         .summary("Takes the first elements out of a list and tells them.")
         .complexity("O(N) in the number of elements told"),
@@ -118,6 +126,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .write(RPOP, "rpop", -2, resolve_rpop, apply_pop::<TAIL>)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TAKES)
+        .clock(Clock::Unused)
+        .cost(Cost::of_pop)
         .docs(Group::List, "1.0.0")
         .summary("Takes the last elements out of a list and tells them.")
         .complexity("O(N) in the number of elements told"),
@@ -125,18 +135,22 @@ pub(crate) const SPECS: &[Spec] = &[
         .write(LSET, "lset", 4, as_it_is::<LSET>, apply_lset)
         .flags(Flags::DENYOOM)
         .keys(ONE_KEY, &["RW", "update"])
+        .clock(Clock::Unused)
         .docs(Group::List, "1.0.0")
         .summary("Puts another element in the place of one.")
         .complexity("O(log N) in the length of the list"),
     LISTS
         .write(LTRIM, "ltrim", 4, resolve_ltrim, apply_ltrim)
         .keys(ONE_KEY, &["RW", "delete"])
+        .clock(Clock::Unused)
         .docs(Group::List, "1.0.0")
         .summary("Leaves only a part of a list.")
         .complexity("O(log N) in the length of the list; memory is freed later"),
     LISTS
         .write(LREM, "lrem", 4, resolve_lrem, apply_lrem)
         .keys(ONE_KEY, &["RW", "delete"])
+        .clock(Clock::Unused)
+        .cost(|_| Cost::Search)
         .docs(Group::List, "1.0.0")
         .summary("Takes equal elements out of a list.")
         .complexity(LOOKS_AT_ALL),
@@ -144,6 +158,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .write(LINSERT, "linsert", 5, resolve_linsert, apply_linsert)
         .flags(Flags::DENYOOM)
         .keys(ONE_KEY, INSERTS)
+        .clock(Clock::Unused)
+        .cost(|_| Cost::Search)
         .docs(Group::List, "2.2.0")
         .summary("Puts an element before or behind another.")
         .complexity(LOOKS_AT_ALL),
@@ -151,23 +167,30 @@ pub(crate) const SPECS: &[Spec] = &[
         .read(LLEN, "llen", 2, llen)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
+        .clock(Clock::Unused)
         .docs(Group::List, "1.0.0")
         .summary("Tells how long a list is."),
     LISTS
         .read(LINDEX, "lindex", 3, lindex)
         .keys(ONE_KEY, TELLS)
+        .clock(Clock::Unused)
+        .cost(|_| Cost::Reply)
         .docs(Group::List, "1.0.0")
         .summary("Tells the element at a place of a list.")
         .complexity("O(log N) in the length of the list"),
     LISTS
         .read(LRANGE, "lrange", 4, lrange)
         .keys(ONE_KEY, TELLS)
+        .clock(Clock::Unused)
+        .cost(|_| Cost::Reply)
         .docs(Group::List, "1.0.0")
         .summary("Tells a part of a list.")
         .complexity("O(N) in the length of the part"),
     LISTS
         .read(LPOS, "lpos", -3, lpos)
         .keys(ONE_KEY, TELLS)
+        .clock(Clock::Unused)
+        .cost(|_| Cost::Search)
         .docs(Group::List, "6.0.6")
         .summary("Tells where in a list an element is.")
         .complexity(LOOKS_AT_ALL),

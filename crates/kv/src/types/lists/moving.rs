@@ -8,8 +8,8 @@ use kvorum_resp::{Args, Replies};
 use super::{LISTS, TAIL, TAKES, pop};
 use crate::encode::Encoder;
 use crate::refusal::{Refusal, SYNTAX, fixed};
-use crate::spec::{COUNTED_KEYS, Flags, Group, Spec, TWO_KEYS};
-use crate::types::collections::{as_it_is, at_least, look, settle};
+use crate::spec::{COUNTED_KEYS, Clock, Event, Flags, Group, Spec, Split, TWO_KEYS, Traits};
+use crate::types::collections::{as_it_is, at_least, look, pops_from, settle};
 
 const LMOVE: u16 = 139;
 const LMPOP: u16 = 140;
@@ -23,6 +23,10 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(Flags::DENYOOM)
         .keys(TWO_KEYS, &["RW", "insert"])
         .first_key(TAKES)
+        .clock(Clock::Unused)
+        .split(Split::ListMove)
+        .event(Event::Chosen(lmove_event))
+        .traits(Traits::EVENT_PER_MENTION)
         .docs(Group::List, "6.2.0")
         .summary("Moves an element from an end of a list to that of another."),
     LISTS
@@ -37,6 +41,9 @@ pub(crate) const SPECS: &[Spec] = &[
         .write(LMPOP, "lmpop", -4, resolve_lmpop, apply_lmpop)
         .flags(Flags::MOVABLEKEYS)
         .keys(COUNTED_KEYS, TAKES)
+        .clock(Clock::Unused)
+        .split(Split::FirstFound)
+        .event(Event::Chosen(lmpop_event))
         .docs(Group::List, "7.0.0")
         .summary("Takes elements out of the first list that has any.")
         .complexity("O(N) in the numbers of keys and of elements told"),
@@ -159,4 +166,12 @@ pub(super) fn apply_lmpop(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut
         };
     }
     replies.null_array();
+}
+
+fn lmove_event(args: Args<'_>, key: usize) -> &'static str {
+    [["lpop", "rpop"], ["lpush", "rpush"]][key][usize::from(args.get(2)[key] == 1)]
+}
+
+fn lmpop_event(args: Args<'_>, _: usize) -> &'static str {
+    ["lpop", "rpop"][usize::from(pops_from(args, b"right"))]
 }

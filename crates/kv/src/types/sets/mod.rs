@@ -11,8 +11,8 @@ use crate::encode::Encoder;
 use crate::limits::LISTED_MEMBERS_MAX;
 use crate::refusal::{Refusal, SYNTAX, fixed};
 use crate::spec::{
-    ALL_KEYS, Apply, COUNTED_KEYS, Categories, Family, Flags, Group, ONE_KEY, Read, Resolve, Spec,
-    TWO_KEYS,
+    ALL_KEYS, Apply, COUNTED_KEYS, Categories, Clock, Cost, Event, Family, Flags, Group, ONE_KEY,
+    Read, Resolve, Spec, Split, TWO_KEYS, Traits,
 };
 use crate::types::collections::{
     Draws, TOO_MUCH_REMOVED, amount, as_it_is, at_least, check_work, distinct, find_member,
@@ -59,12 +59,14 @@ pub(crate) const SPECS: &[Spec] = &[
     SETS.write(SADD, "sadd", -3, as_it_is::<SADD>, apply_sadd)
         .flags(Flags::DENYOOM.with(Flags::FAST))
         .keys(ONE_KEY, &["RW", "insert"])
+        .clock(Clock::Unused)
         .docs(Group::Set, "1.0.0")
         .summary("Puts members into a set.")
         .complexity(PER_MEMBER),
     SETS.write(SREM, "srem", -3, as_it_is::<SREM>, apply_srem)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "delete"])
+        .clock(Clock::Unused)
         .docs(Group::Set, "1.0.0")
         .summary("Takes members out of a set.")
         .complexity(PER_MEMBER),
@@ -72,6 +74,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "access", "delete"])
         .tips(RANDOM)
+        .clock(Clock::Unused)
+        .cost(Cost::of_pop)
         .docs(Group::Set, "1.0.0")
         .summary("Takes random members out of a set and tells them.")
         .complexity("O(N) in the number of members told"),
@@ -79,6 +83,9 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(Flags::FAST)
         .keys(TWO_KEYS, &["RW", "insert"])
         .first_key(&["RW", "access", "delete"])
+        .clock(Clock::Unused)
+        .split(Split::SetMove)
+        .event(Event::Chosen(|_, key| ["srem", "sadd"][key]))
         .docs(Group::Set, "1.0.0")
         .summary("Moves a member from one set to another."),
     store(
@@ -112,21 +119,25 @@ pub(crate) const SPECS: &[Spec] = &[
     SETS.read(SISMEMBER, "sismember", 3, sismember)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
+        .clock(Clock::Unused)
         .docs(Group::Set, "1.0.0")
         .summary("Tells whether a set has a member."),
     SETS.read(SMISMEMBER, "smismember", -3, smismember)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TELLS)
+        .clock(Clock::Unused)
         .docs(Group::Set, "6.2.0")
         .summary("Tells of some members whether a set has them.")
         .complexity(PER_MEMBER),
     SETS.read(SCARD, "scard", 2, scard)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
+        .clock(Clock::Unused)
         .docs(Group::Set, "1.0.0")
         .summary("Counts the members of a set."),
     combine(SMEMBERS, "smembers", 2, tell::<UNION>)
         .keys(ONE_KEY, TELLS)
+        .cost(|_| Cost::Reply)
         .docs(Group::Set, "1.0.0")
         .summary("Tells all members of a set.")
         .complexity("O(N) in the number of members"),
@@ -145,18 +156,23 @@ pub(crate) const SPECS: &[Spec] = &[
     SETS.read(SINTERCARD, "sintercard", -3, sintercard)
         .flags(Flags::MOVABLEKEYS)
         .keys(COUNTED_KEYS, TELLS)
+        .clock(Clock::Unused)
         .docs(Group::Set, "7.0.0")
         .summary("Counts the members that several sets have in common.")
         .complexity(ALL_MEMBERS),
     SETS.read(SRANDMEMBER, "srandmember", -2, srandmember)
         .keys(ONE_KEY, TELLS)
         .tips(RANDOM)
+        .clock(Clock::Unused)
+        .cost(Cost::of_draw)
         .docs(Group::Set, "1.0.0")
         .summary("Tells random members of a set.")
         .complexity("O(N log M) for N of M members"),
     SETS.read(SSCAN, "sscan", -3, sscan)
         .keys(ONE_KEY, TELLS)
         .tips(RANDOM)
+        .clock(Clock::Unused)
+        .cost(|_| Cost::Reply)
         .docs(Group::Set, "2.8.0")
         .summary("Walks over the members of a set, some at a time.")
         .complexity("O(COUNT) for a call"),
@@ -167,6 +183,7 @@ const fn combine(operation: u16, name: &'static str, arity: i32, run: Read) -> S
     SETS.read(operation, name, arity, run)
         .keys(ALL_KEYS, TELLS)
         .tips(ANY_ORDER)
+        .clock(Clock::Unused)
 }
 
 /// The same, kept under the first key.
@@ -175,6 +192,8 @@ const fn store(operation: u16, name: &'static str, resolve: Resolve, apply: Appl
         .flags(Flags::DENYOOM)
         .keys(ALL_KEYS, TELLS)
         .first_key(TARGET)
+        .clock(Clock::Unused)
+        .traits(Traits::ONLY_DEL_EVENT)
 }
 
 fn apply_sadd(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {

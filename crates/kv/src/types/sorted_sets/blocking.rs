@@ -8,7 +8,7 @@ use kvorum_resp::{Args, Replies};
 use super::{MAX, SORTED_SETS, TAKES, apply_zmpop, pop, resolve_zmpop};
 use crate::encode::Encoder;
 use crate::refusal::Refusal;
-use crate::spec::{Flags, Group, Spec};
+use crate::spec::{Clock, Event, Flags, Group, Spec, Split};
 use crate::types::collections::{as_it_is, settle};
 use crate::types::lists::{KEYS_AND_TIME, TIME_AND_COUNTED_KEYS};
 use crate::types::timeouts::{TIMEOUT_FIRST, TIMEOUT_LAST, check_timeout};
@@ -27,7 +27,10 @@ pub(crate) const SPECS: &[Spec] = &[
     .waits(TIMEOUT_LAST)
     .flags(Flags::FAST)
     .keys(KEYS_AND_TIME, TAKES)
-    .docs(Group::SortedSet, "5.0.0")
+    .clock(Clock::Unused)
+        .split(Split::FirstFound)
+        .event(Event::Named("zpopmin"))
+        .docs(Group::SortedSet, "5.0.0")
         .summary("Takes the member of the lowest score out of the first sorted set that has any, or waits for one.")
     .complexity("O(log N) in the number of members"),
     SORTED_SETS.write(
@@ -40,7 +43,10 @@ pub(crate) const SPECS: &[Spec] = &[
     .waits(TIMEOUT_LAST)
     .flags(Flags::FAST)
     .keys(KEYS_AND_TIME, TAKES)
-    .docs(Group::SortedSet, "5.0.0")
+    .clock(Clock::Unused)
+        .split(Split::FirstFound)
+        .event(Event::Named("zpopmax"))
+        .docs(Group::SortedSet, "5.0.0")
         .summary("Takes the member of the highest score out of the first sorted set that has any, or waits for one.")
     .complexity("O(log N) in the number of members"),
     SORTED_SETS.write(0, "bzmpop", -5, resolve_bzmpop, apply_zmpop)

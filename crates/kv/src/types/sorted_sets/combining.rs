@@ -13,7 +13,7 @@ use super::{SORTED_SETS, TELLS, parse_score, tell_pairs};
 use crate::encode::Encoder;
 use crate::refusal::{Refusal, SYNTAX, WRONG_TYPE, fixed};
 use crate::spec::{
-    Apply, COUNTED_KEYS, Flags, Group, Read, Resolve, Spec, TARGET_AND_COUNTED_KEYS,
+    Apply, COUNTED_KEYS, Clock, Flags, Group, Read, Resolve, Spec, TARGET_AND_COUNTED_KEYS, Traits,
 };
 use crate::types::collections::{
     as_it_is, at_least, check_work, integer, is_looked_for, member_of,
@@ -78,6 +78,8 @@ const fn store(operation: u16, name: &'static str, resolve: Resolve, apply: Appl
         .keys(TARGET_AND_COUNTED_KEYS, TELLS)
         .first_key(&["OW", "update"])
         .complexity(ALL_MEMBERS)
+        .clock(Clock::Unused)
+        .traits(Traits::ONLY_DEL_EVENT)
 }
 
 const fn combine(operation: u16, name: &'static str, run: Read) -> Spec {
@@ -86,6 +88,7 @@ const fn combine(operation: u16, name: &'static str, run: Read) -> Spec {
         .flags(Flags::MOVABLEKEYS)
         .keys(COUNTED_KEYS, TELLS)
         .complexity(ALL_MEMBERS)
+        .clock(Clock::Unused)
 }
 
 /// The name of a command in the one error text that has it.

@@ -7,9 +7,11 @@ use kvorum_resp::{Args, Replies};
 
 use crate::encode::{Encoder, number};
 use crate::refusal::{NOT_A_FLOAT, Refusal, SYNTAX, fixed, wrong_arity};
-use crate::spec::{COUNTED_KEYS, Categories, Family, Flags, Group, ONE_KEY, Spec};
+use crate::spec::{
+    COUNTED_KEYS, Categories, Clock, Cost, Event, Family, Flags, Group, ONE_KEY, Spec, Split,
+};
 use crate::types::collections::{
-    Draws, TOO_MUCH_REMOVED, amount, as_it_is, look, may_take_out, scan, settle,
+    Draws, TOO_MUCH_REMOVED, amount, as_it_is, look, may_take_out, pops_from, scan, settle,
 };
 use crate::types::lists::taken_of;
 
@@ -58,6 +60,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .write(ZADD, "zadd", -4, resolve_zadd, apply_zadd)
         .flags(GROWS)
         .keys(ONE_KEY, &["RW", "update"])
+        .clock(Clock::Unused)
+        .event(Event::Chosen(zadd_event))
         .docs(Group::SortedSet, "1.2.0")
         .summary("Gives members of a sorted set their scores.")
         .complexity(PER_MEMBER),
@@ -72,6 +76,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .write(ZREM, "zrem", -3, as_it_is::<ZREM>, apply_zrem)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "delete"])
+        .clock(Clock::Unused)
         .docs(Group::SortedSet, "1.2.0")
         .summary("Takes members out of a sorted set.")
         .complexity(PER_MEMBER),
@@ -85,6 +90,8 @@ pub(crate) const SPECS: &[Spec] = &[
         )
         .flags(Flags::FAST)
         .keys(ONE_KEY, TAKES)
+        .clock(Clock::Unused)
+        .cost(Cost::of_pop)
         .docs(Group::SortedSet, "5.0.0")
         .summary("Takes out the members of the lowest scores and tells them.")
         .complexity("O(N log M) for N of M members"),
@@ -98,6 +105,8 @@ pub(crate) const SPECS: &[Spec] = &[
         )
         .flags(Flags::FAST)
         .keys(ONE_KEY, TAKES)
+        .clock(Clock::Unused)
+        .cost(Cost::of_pop)
         .docs(Group::SortedSet, "5.0.0")
         .summary("Takes out the members of the highest scores and tells them.")
         .complexity("O(N log M) for N of M members"),
@@ -105,6 +114,9 @@ pub(crate) const SPECS: &[Spec] = &[
         .write(ZMPOP, "zmpop", -4, resolve_zmpop, apply_zmpop)
         .flags(Flags::MOVABLEKEYS)
         .keys(COUNTED_KEYS, TAKES)
+        .clock(Clock::Unused)
+        .split(Split::FirstFound)
+        .event(Event::Chosen(zmpop_event))
         .docs(Group::SortedSet, "7.0.0")
         .summary("Takes the first or last members out of the first sorted set that has any.")
         .complexity("O(K) + O(N log M) for K keys and N of M members"),
@@ -112,12 +124,14 @@ pub(crate) const SPECS: &[Spec] = &[
         .read(ZCARD, "zcard", 2, zcard)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
+        .clock(Clock::Unused)
         .docs(Group::SortedSet, "1.2.0")
         .summary("Counts the members of a sorted set."),
     SORTED_SETS
         .read(ZSCORE, "zscore", 3, zscore)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TELLS)
+        .clock(Clock::Unused)
         .docs(Group::SortedSet, "1.2.0")
         .summary("Tells the score of a member.")
         .complexity(LOGARITHMIC),
@@ -125,6 +139,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .read(ZMSCORE, "zmscore", -3, zmscore)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TELLS)
+        .clock(Clock::Unused)
         .docs(Group::SortedSet, "6.2.0")
         .summary("Tells the scores of members.")
         .complexity(PER_MEMBER),
@@ -132,6 +147,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .read(ZRANK, "zrank", -3, rank::<false>)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TELLS)
+        .clock(Clock::Unused)
         .docs(Group::SortedSet, "2.0.0")
         .summary("Tells the place of a member by rising scores.")
         .complexity(LOGARITHMIC),
@@ -139,6 +155,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .read(ZREVRANK, "zrevrank", -3, rank::<MAX>)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TELLS)
+        .clock(Clock::Unused)
         .docs(Group::SortedSet, "2.0.0")
         .summary("Tells the place of a member by falling scores.")
         .complexity(LOGARITHMIC),
@@ -146,6 +163,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .read(ZRANDMEMBER, "zrandmember", -2, zrandmember)
         .keys(ONE_KEY, TELLS)
         .tips(RANDOM)
+        .clock(Clock::Unused)
+        .cost(Cost::of_draw)
         .docs(Group::SortedSet, "6.2.0")
         .summary("Tells random members of a sorted set.")
         .complexity("O(N log M) for N of M members"),
@@ -153,6 +172,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .read(ZSCAN, "zscan", -3, zscan)
         .keys(ONE_KEY, TELLS)
         .tips(RANDOM)
+        .clock(Clock::Unused)
+        .cost(|_| Cost::Reply)
         .docs(Group::SortedSet, "2.8.0")
         .summary("Walks over the members of a sorted set, some at a time.")
         .complexity("O(COUNT) for a call"),
@@ -239,7 +260,7 @@ fn encode_zadd(args: Args<'_>, mut flags: u8, out: &mut Encoder<'_>) -> Result<(
 }
 
 /// Whether a logged ZADD adds to a score.
-pub(crate) fn is_increment(args: Args<'_>) -> bool {
+fn is_increment(args: Args<'_>) -> bool {
     args.get(1)[0] & how::INCR != 0
 }
 
@@ -536,6 +557,13 @@ fn zscan(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     scan(keyspace, args, Kind::SortedSet, replies);
 }
 
+fn zadd_event(args: Args<'_>, _: usize) -> &'static str {
+    if is_increment(args) { "zincr" } else { "zadd" }
+}
+
+fn zmpop_event(args: Args<'_>, _: usize) -> &'static str {
+    ["zpopmin", "zpopmax"][usize::from(pops_from(args, b"max"))]
+}
 #[cfg(test)]
 mod tests {
     use super::*;

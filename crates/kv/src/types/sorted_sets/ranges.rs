@@ -13,7 +13,7 @@ use super::{SORTED_SETS, TELLS, tell_elements};
 use crate::encode::Encoder;
 use crate::limits::{COMBINED_ELEMENTS_MAX, PLACE_UNITS};
 use crate::refusal::{Refusal, SYNTAX, fixed};
-use crate::spec::{Flags, Group, ONE_KEY, Resolve, Spec, TWO_KEYS};
+use crate::spec::{Clock, Cost, Flags, Group, ONE_KEY, Resolve, Spec, TWO_KEYS, Traits};
 use crate::types::collections::{
     TOO_MUCH_AT_ONCE, TOO_MUCH_REMOVED, as_it_is, integer, look, may_take_out, settle,
 };
@@ -54,6 +54,8 @@ pub(crate) const SPECS: &[Spec] = &[
     SORTED_SETS
         .read(ZRANGE, "zrange", -4, tell::<ANY, false>)
         .keys(ONE_KEY, TELLS)
+        .clock(Clock::Unused)
+        .cost(|_| Cost::Reply)
         .docs(Group::SortedSet, "1.2.0")
         .summary("Tells a part of a sorted set.")
         .complexity(OF_PART),
@@ -61,6 +63,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .read(ZREVRANGE, "zrevrange", -4, tell::<PLACES, FALLING>)
         .keys(ONE_KEY, TELLS)
         .deprecated("6.2.0", "`ZRANGE` with the `REV` argument")
+        .clock(Clock::Unused)
+        .cost(|_| Cost::Reply)
         .docs(Group::SortedSet, "1.2.0")
         .summary("Tells the members between two places by falling scores.")
         .complexity(OF_PART),
@@ -68,6 +72,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .read(ZRANGEBYSCORE, "zrangebyscore", -4, tell::<SCORES, false>)
         .keys(ONE_KEY, TELLS)
         .deprecated("6.2.0", "`ZRANGE` with the `BYSCORE` argument")
+        .clock(Clock::Unused)
+        .cost(|_| Cost::Reply)
         .docs(Group::SortedSet, "1.0.5")
         .summary("Tells the members between two scores.")
         .complexity(OF_PART),
@@ -80,6 +86,8 @@ pub(crate) const SPECS: &[Spec] = &[
         )
         .keys(ONE_KEY, TELLS)
         .deprecated("6.2.0", "`ZRANGE` with the `REV` and `BYSCORE` arguments")
+        .clock(Clock::Unused)
+        .cost(|_| Cost::Reply)
         .docs(Group::SortedSet, "2.2.0")
         .summary("Tells the members between two scores by falling ones.")
         .complexity(OF_PART),
@@ -87,6 +95,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .read(ZRANGEBYLEX, "zrangebylex", -4, tell::<BYTES, false>)
         .keys(ONE_KEY, TELLS)
         .deprecated("6.2.0", "`ZRANGE` with the `BYLEX` argument")
+        .clock(Clock::Unused)
+        .cost(|_| Cost::Reply)
         .docs(Group::SortedSet, "2.8.9")
         .summary("Tells the members between two of one score.")
         .complexity(OF_PART),
@@ -94,6 +104,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .read(ZREVRANGEBYLEX, "zrevrangebylex", -4, tell::<BYTES, FALLING>)
         .keys(ONE_KEY, TELLS)
         .deprecated("6.2.0", "`ZRANGE` with the `REV` and `BYLEX` arguments")
+        .clock(Clock::Unused)
+        .cost(|_| Cost::Reply)
         .docs(Group::SortedSet, "2.8.9")
         .summary("Tells the members between two of one score, the last first.")
         .complexity(OF_PART),
@@ -108,6 +120,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(Flags::DENYOOM)
         .keys(TWO_KEYS, TELLS)
         .first_key(&["OW", "update"])
+        .clock(Clock::Unused)
+        .traits(Traits::ONLY_DEL_EVENT)
         .docs(Group::SortedSet, "6.2.0")
         .summary("Keeps a part of a sorted set under another key.")
         .complexity(OF_PART),
@@ -115,6 +129,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .read(ZCOUNT, "zcount", 4, count::<SCORES>)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TELLS)
+        .clock(Clock::Unused)
         .docs(Group::SortedSet, "2.0.0")
         .summary("Counts the members between two scores.")
         .complexity("O(log N) in the number of members"),
@@ -122,6 +137,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .read(ZLEXCOUNT, "zlexcount", 4, count::<BYTES>)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TELLS)
+        .clock(Clock::Unused)
         .docs(Group::SortedSet, "2.8.9")
         .summary("Counts the members between two of one score.")
         .complexity("O(log N) in the number of members"),
@@ -161,6 +177,7 @@ const fn removal(operation: u16, name: &'static str, resolve: Resolve, by: u8) -
         .write(operation, name, 4, resolve, apply)
         .keys(ONE_KEY, &["RW", "delete"])
         .complexity(REMOVED)
+        .clock(Clock::Unused)
 }
 
 /// One end of a range of scores.

@@ -14,7 +14,7 @@ use super::{ANY_OUTPUT, PER_ID, Room, STREAMS, TELLS, edit, no_group, stream_of}
 use crate::encode::Encoder;
 use crate::limits::{ELEMENT_UNITS, PLACE_UNITS, STREAM_ENTRIES_AT_ONCE};
 use crate::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX, fixed, shown};
-use crate::spec::{Flags, Group as Page, ONE_KEY, Spec};
+use crate::spec::{Clock, Cost, Event, Flags, Group as Page, ONE_KEY, Spec};
 use crate::types::collections::{as_it_is, integer, settle};
 
 const XACK: u16 = 265;
@@ -39,6 +39,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .write(XACK, "xack", -4, as_it_is::<XACK>, apply_xack)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "update"])
+        .clock(Clock::Used)
+        .event(Event::Own)
         .docs(Page::Stream, "5.0.0")
         .summary("Acknowledges entries: they are pending no more.")
         .complexity(PER_ID),
@@ -46,6 +48,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .read(XPENDING, "xpending", -3, xpending)
         .keys(ONE_KEY, TELLS)
         .tips(ANY_OUTPUT)
+        .clock(Clock::Told)
+        .cost(|_| Cost::Reply)
         .docs(Page::Stream, "5.0.0")
         .summary("Tells what is pending in a group.")
         .complexity("O(N) in the number of entries told, or looked at with IDLE"),
@@ -54,6 +58,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "update"])
         .tips(ANY_OUTPUT)
+        .clock(Clock::Used)
+        .event(Event::Own)
         .docs(Page::Stream, "5.0.0")
         .summary("Takes pending entries over from other consumers.")
         .complexity(PER_ID),
@@ -68,6 +74,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "delete"])
         .tips(ANY_OUTPUT)
+        .clock(Clock::Used)
+        .event(Event::Own)
         .docs(Page::Stream, "6.2.0")
         .summary("Takes over entries that are pending for long, some at a time.")
         .complexity("O(COUNT) for a call"),

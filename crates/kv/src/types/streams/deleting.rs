@@ -11,7 +11,7 @@ use super::ids::parse_id;
 use super::{STREAMS, edit, stream_of};
 use crate::limits::{PLACE_UNITS, REFERENCES_AT_ONCE};
 use crate::refusal::{Refusal, SYNTAX, fixed};
-use crate::spec::{Flags, Group as Page, ONE_KEY, Spec};
+use crate::spec::{Clock, Cost, Event, Flags, Group as Page, ONE_KEY, Spec};
 use crate::types::collections::{as_it_is, at_least, settle};
 
 const XDELEX: u16 = 316;
@@ -37,6 +37,9 @@ pub(crate) const SPECS: &[Spec] = &[
         .write(XDELEX, "xdelex", -5, as_it_is::<XDELEX>, apply::<false>)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "delete"])
+        .clock(Clock::Used)
+        .cost(|_| Cost::Anything)
+        .event(Event::Own)
         .docs(Page::Stream, "8.2.0")
         .summary("Takes entries out of a stream, minding its groups.")
         .complexity(PER_ID)
@@ -45,6 +48,9 @@ pub(crate) const SPECS: &[Spec] = &[
         .write(XACKDEL, "xackdel", -6, as_it_is::<XACKDEL>, apply::<true>)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "update", "delete"])
+        .clock(Clock::Used)
+        .cost(|_| Cost::Anything)
+        .event(Event::Own)
         .docs(Page::Stream, "8.2.0")
         .summary("Acknowledges entries for a group and takes them out of the stream.")
         .complexity(PER_ID)

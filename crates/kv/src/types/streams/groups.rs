@@ -13,7 +13,9 @@ use super::{STREAMS, edit, stream_of};
 use crate::encode::Encoder;
 use crate::limits::{PENDING_LET_GO_MAX, PLACE_UNITS};
 use crate::refusal::{Refusal, fixed, shown, wrong_subcommand};
-use crate::spec::{Apply, Categories, Flags, Group as Page, Resolve, SECOND_KEY, Spec};
+use crate::spec::{
+    Apply, Categories, Clock, Event, Flags, Group as Page, Resolve, SECOND_KEY, Spec,
+};
 use crate::types::collections::{as_it_is, integer, settle};
 
 const CREATE: u16 = 268;
@@ -58,6 +60,7 @@ const XGROUP: &[Spec] = &[
         &["RW", "insert"],
     )
     .flags(Flags::DENYOOM)
+    .event(Event::Own)
     .docs(Page::Stream, "6.2.0")
     .summary("Makes a consumer."),
     group(
@@ -110,6 +113,7 @@ const fn group(
     STREAMS
         .write(operation, name, arity, resolve, apply)
         .keys(SECOND_KEY, access)
+        .clock(Clock::Used)
 }
 
 /// What CREATE and SETID have behind the id.

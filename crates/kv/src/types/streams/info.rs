@@ -9,7 +9,7 @@ use super::ranges::{look, tell_entries, tell_entry, tell_id};
 use super::{ANY_OUTPUT, STREAMS, TELLS, groups};
 use crate::limits::STREAM_ENTRIES_AT_ONCE;
 use crate::refusal::{Refusal, wrong_subcommand_of};
-use crate::spec::{Categories, Flags, Group as Page, Read, SECOND_KEY, Spec};
+use crate::spec::{Categories, Clock, Cost, Flags, Group as Page, Read, SECOND_KEY, Spec};
 use crate::types::collections::integer;
 use crate::types::lists::NO_SUCH_KEY;
 
@@ -30,10 +30,14 @@ pub(crate) const SPECS: &[Spec] = &[Spec::container("xinfo", XINFO)
 const XINFO: &[Spec] = &[
     info(CONSUMERS, "xinfo|consumers", 4, consumers)
         .tips(ANY_OUTPUT)
+        .clock(Clock::Told)
+        .cost(|_| Cost::Reply)
         .docs(Page::Stream, "5.0.0")
         .summary("Tells the consumers of a group.")
         .complexity("O(N) in the number of consumers"),
     info(GROUPS, "xinfo|groups", 3, groups_of)
+        .clock(Clock::Used)
+        .cost(|_| Cost::Reply)
         .docs(Page::Stream, "5.0.0")
         .summary("Tells the groups of a stream.")
         .complexity("O(N) in the number of groups"),
@@ -43,6 +47,8 @@ const XINFO: &[Spec] = &[
         .docs(Page::Stream, "5.0.0")
         .summary("Lists the subcommands."),
     info(STREAM, "xinfo|stream", -3, stream)
+        .clock(Clock::Used)
+        .cost(|_| Cost::Reply)
         .docs(Page::Stream, "5.0.0")
         .summary("Tells about a stream, with FULL its groups too."),
 ];

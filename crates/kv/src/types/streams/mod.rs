@@ -15,7 +15,7 @@ use kvorum_resp::{Args, Replies};
 use crate::encode::Encoder;
 use crate::limits::{STREAM_BYTES_AT_ONCE, STREAM_ENTRIES_AT_ONCE};
 use crate::refusal::{Refusal, SYNTAX, fixed, shown, wrong_arity};
-use crate::spec::{Categories, Family, Flags, Group, ONE_KEY, Spec};
+use crate::spec::{Categories, Clock, Cost, Event, Family, Flags, Group, ONE_KEY, Spec};
 use crate::types::collections::{as_it_is, integer, settle};
 use crate::types::lists::NO_SUCH_KEY;
 use adding::{Options, Wanted};
@@ -78,6 +78,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .keys(ONE_KEY, &["RW", "update"])
         .access_notes("UPDATE instead of INSERT because of the optional trimming feature")
         .tips(ANY_OUTPUT)
+        .clock(Clock::Used)
+        .options_known(Spec::resolves_at)
         .docs(Group::Stream, "5.0.0")
         .summary("Puts an entry behind the last one.")
         .complexity("O(log N) in the number of entries; memory is freed later"),
@@ -85,6 +87,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .write(XDEL, "xdel", -3, as_it_is::<XDEL>, apply_xdel)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "delete"])
+        .clock(Clock::Used)
         .docs(Group::Stream, "5.0.0")
         .summary("Takes entries out of a stream.")
         .complexity(PER_ID),
@@ -92,6 +95,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .write(XTRIM, "xtrim", -4, resolve_xtrim, apply_xtrim)
         .keys(ONE_KEY, &["RW", "delete"])
         .tips(ANY_OUTPUT)
+        .clock(Clock::Used)
+        .options_known(Spec::resolves_at)
         .docs(Group::Stream, "5.0.0")
         .summary("Takes out the first entries of a stream.")
         .complexity("O(log N) in the number of entries; memory is freed later"),
@@ -99,23 +104,30 @@ pub(crate) const SPECS: &[Spec] = &[
         .write(XSETID, "xsetid", -3, resolve_xsetid, apply_xsetid)
         .flags(Flags::DENYOOM.with(Flags::FAST))
         .keys(ONE_KEY, &["RW", "update"])
+        .clock(Clock::Used)
+        .event(Event::Own)
         .docs(Group::Stream, "5.0.0")
         .summary("Sets the id that the next entry's must be above."),
     STREAMS
         .read(XLEN, "xlen", 2, xlen)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
+        .clock(Clock::Used)
         .docs(Group::Stream, "5.0.0")
         .summary("Counts the entries of a stream."),
     STREAMS
         .read(XRANGE, "xrange", -4, ranges::tell::<false>)
         .keys(ONE_KEY, TELLS)
+        .clock(Clock::Used)
+        .cost(|_| Cost::Reply)
         .docs(Group::Stream, "5.0.0")
         .summary("Tells the entries between two ids.")
         .complexity(OF_PART),
     STREAMS
         .read(XREVRANGE, "xrevrange", -4, ranges::tell::<true>)
         .keys(ONE_KEY, TELLS)
+        .clock(Clock::Used)
+        .cost(|_| Cost::Reply)
         .docs(Group::Stream, "5.0.0")
         .summary("Tells the entries between two ids, the last one first.")
         .complexity(OF_PART),

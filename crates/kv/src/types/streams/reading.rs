@@ -21,7 +21,7 @@ use super::{Room, STREAMS, TELLS, edit, no_group, stream_of};
 use crate::encode::{Encoder, RELATIVE_MS_MAX};
 use crate::refusal::{Refusal, SYNTAX, fixed};
 use crate::spec::keys::{keys_at, words_of};
-use crate::spec::{Flags, Group as Page, Keys, Spec};
+use crate::spec::{Clock, Cost, Event, Flags, Group as Page, Keys, Spec, Split};
 use crate::types::collections::{as_it_is, integer, settle};
 
 pub(super) const XREADGROUP: u16 = 264;
@@ -65,6 +65,9 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(Flags::MOVABLEKEYS)
         .waits(FOR_ENTRIES)
         .keys(Keys::Streams { from: 1 }, TELLS)
+        .clock(Clock::Used)
+        .cost(|_| Cost::Reply)
+        .split(Split::Streams)
         .docs(Page::Stream, "5.0.0")
         .summary("Tells the entries of streams behind the ones that are known, or waits for one.")
         .complexity(PER_ENTRY),
@@ -79,6 +82,10 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(Flags::MOVABLEKEYS)
         .waits(FOR_NEW_ENTRIES)
         .keys(Keys::Streams { from: 4 }, TELLS)
+        .clock(Clock::Used)
+        .split(Split::Streams)
+        .options_known(Spec::resolves_at)
+        .event(Event::Own)
         .docs(Page::Stream, "5.0.0")
         .summary("Hands entries to a consumer of a group, each to one, or waits for one; or tells those it has again.")
         .complexity(PER_ENTRY),

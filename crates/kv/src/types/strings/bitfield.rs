@@ -16,9 +16,9 @@ use kvorum_resp::{Args, Replies};
 use crate::encode::{Encoder, number};
 use crate::limits::VALUE_BYTES_MAX;
 use crate::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX};
-use crate::spec::{Flags, Group, ONE_KEY, Spec};
+use crate::spec::{Clock, Cost, Event, Flags, Group, ONE_KEY, Spec};
 use crate::types::strings::bits::{BITS, WRONG_OFFSET, parse_offset};
-use crate::types::strings::{string_bytes_max, text, text_or_reply};
+use crate::types::strings::{has_word, string_bytes_max, text, text_or_reply};
 
 const BITFIELD: u16 = 25;
 const BITFIELD_RO: u16 = 26;
@@ -28,12 +28,18 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(Flags::DENYOOM)
         .keys(ONE_KEY, &["RW", "access", "update", "variable_flags"])
         .access_notes("This command allows both access and modification of the key")
+        .clock(Clock::Unused)
+        .cost(|_| Cost::Anything)
+        .options_known(Spec::resolves_at)
+        .less_access(|args| only_gets(args).then_some(&["RO", "access"]))
+        .event(Event::Named("setbit"))
         .docs(Group::Bitmap, "3.2.0")
         .summary("Reads, sets and counts up integers of any width in a string.")
         .complexity("O(N) in the number of steps"),
     BITS.read(BITFIELD_RO, "bitfield_ro", -2, bitfield_ro)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO", "access"])
+        .clock(Clock::Unused)
         .docs(Group::Bitmap, "6.0.0")
         .summary("Reads integers of any width in a string.")
         .complexity("O(N) in the number of steps"),
@@ -338,6 +344,9 @@ fn bitfield_ro(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     tell(&results, replies);
 }
 
+fn only_gets(request: Args<'_>) -> bool {
+    !has_word(request, 2, b"set") && !has_word(request, 2, b"incrby")
+}
 #[cfg(test)]
 mod tests {
     use kvorum_base::Prng;

@@ -10,7 +10,9 @@ use kvorum_resp::{Args, Replies};
 use crate::encode::{Encoder, number};
 use crate::limits::{BITOP_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX, WRONG_TYPE};
-use crate::spec::{Categories, Family, Flags, Group, Keys, ONE_KEY, Spec};
+use crate::spec::{
+    Categories, Clock, Cost, Event, Family, Flags, Group, Keys, ONE_KEY, Spec, Traits,
+};
 use crate::types::strings::{put_made, string_bytes_max, text, text_or_reply};
 use crate::work::Work;
 
@@ -26,22 +28,30 @@ pub(crate) const SPECS: &[Spec] = &[
     BITS.write(SETBIT, "setbit", 4, resolve_setbit, apply_setbit)
         .flags(Flags::DENYOOM)
         .keys(ONE_KEY, &["RW", "access", "update"])
+        .clock(Clock::Unused)
+        .cost(|args| Cost::of_offset(number(args.get(1)) / 8))
+        .options_known(Spec::resolves_at)
         .docs(Group::Bitmap, "2.2.0")
         .summary("Sets a bit of a string, and tells what it was."),
     BITS.read(GETBIT, "getbit", 3, getbit)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO", "access"])
+        .clock(Clock::Unused)
         .docs(Group::Bitmap, "2.2.0")
         .summary("Tells a bit of a string."),
     Spec::long(BITCOUNT, "bitcount", -2, bitcount)
         .categories(Categories::BITMAP)
         .keys(ONE_KEY, &["RO", "access"])
+        .clock(Clock::Unused)
+        .cost(|_| Cost::Reply)
         .docs(Group::Bitmap, "2.6.0")
         .summary("Counts the bits that are set in a string.")
         .complexity("O(N) in the length of the string"),
     Spec::long(BITPOS, "bitpos", -3, bitpos)
         .categories(Categories::BITMAP)
         .keys(ONE_KEY, &["RO", "access"])
+        .clock(Clock::Unused)
+        .cost(|_| Cost::Reply)
         .docs(Group::Bitmap, "2.8.7")
         .summary("Finds the first bit of a kind in a string.")
         .complexity("O(N) in the length of the string"),
@@ -49,6 +59,10 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(Flags::DENYOOM)
         .keys(TARGET_AND_SOURCES, &["RO", "access"])
         .first_key(&["OW", "update"])
+        .clock(Clock::Unused)
+        .options_known(Spec::resolves_at)
+        .event(Event::Named("set"))
+        .traits(Traits::ONLY_DEL_EVENT)
         .docs(Group::Bitmap, "2.6.0")
         .summary("Combines strings bit by bit into another one.")
         .complexity("O(N) in the length of the strings"),

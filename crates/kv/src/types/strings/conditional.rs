@@ -6,7 +6,7 @@ use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::encode::{Encoder, Ends};
 use crate::refusal::{Refusal, WRONG_TYPE, fixed, wrong_arity};
-use crate::spec::{Flags, Group, Keys, ONE_KEY, Spec};
+use crate::spec::{Clock, Event, Flags, Group, Keys, ONE_KEY, Spec, Traits};
 use crate::types::collections::{as_it_is, at_least};
 use crate::types::strings::{Options, STRINGS, Taker, check_len, put_until, text, text_or_reply};
 
@@ -35,6 +35,9 @@ pub(crate) const SPECS: &[Spec] = &[
         .write(DELEX, "delex", -2, resolve_delex, apply_delex)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "delete", "variable_flags"])
+        .clock(Clock::Unused)
+        .reads_values(|args| args.len() > 1)
+        .traits(Traits::ONLY_DEL_EVENT)
         .docs(Group::String, "8.4.0")
         .summary("Removes a key if its string, or the digest of that, compares so.")
         .complexity(OF_STRING)
@@ -43,6 +46,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .write(DELIFEQ, "delifeq", 3, as_it_is::<DELIFEQ>, apply_delifeq)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RM", "delete"])
+        .clock(Clock::Unused)
+        .traits(Traits::ONLY_DEL_EVENT)
         .docs(Group::String, "9.0.0")
         .summary("Removes a key if it holds this string.")
         .complexity(OF_STRING)
@@ -51,6 +56,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .read(DIGEST, "digest", 2, digest)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO", "access"])
+        .clock(Clock::Unused)
         .docs(Group::String, "8.4.0")
         .summary("Tells the XXH3 hash of a key's string.")
         .complexity(OF_STRING)
@@ -63,6 +69,9 @@ pub(crate) const SPECS: &[Spec] = &[
             "request_policy:multi_shard",
             "response_policy:all_succeeded",
         ])
+        .clock(Clock::Used)
+        .reads_values(|_| false)
+        .event(Event::Own)
         .docs(Group::String, "8.4.0")
         .summary("Makes some keys hold strings and says when they end, all at once.")
         .complexity("O(N) in the number of keys")

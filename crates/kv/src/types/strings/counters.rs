@@ -12,7 +12,7 @@ use crate::encode::{Encoder, number};
 use crate::refusal::{
     DECREMENT_OVERFLOW, NAN_OR_INFINITY, NOT_A_FLOAT, NOT_AN_INTEGER, OVERFLOW, Refusal,
 };
-use crate::spec::{Categories, Flags, Group, ONE_KEY, Resolve, Spec};
+use crate::spec::{Categories, Clock, Flags, Group, ONE_KEY, Resolve, Spec};
 use crate::types::strings::{READ_WRITE, text_or_reply};
 
 const INCRBY: u16 = 10;
@@ -32,6 +32,7 @@ pub(crate) const SPECS: &[Spec] = &[
         resolve_incrby,
         apply_incrby,
     ))
+    .clock(Clock::Unused)
     .docs(Group::String, "1.0.0")
     .summary("Adds to the integer that a key holds."),
     counting(alias("decrby", 3, resolve_decrby))
@@ -44,6 +45,7 @@ pub(crate) const SPECS: &[Spec] = &[
         resolve_incrbyfloat,
         apply_incrbyfloat,
     ))
+    .clock(Clock::Unused)
     .docs(Group::String, "2.6.0")
     .summary("Adds to the decimal number that a key holds."),
 ];

@@ -12,7 +12,7 @@ use kvorum_resp::{Args, Replies};
 
 use crate::limits::LCS_TABLE_BYTES_MAX;
 use crate::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX};
-use crate::spec::{Categories, Group, Spec, TWO_KEYS};
+use crate::spec::{Categories, Clock, Cost, Group, Spec, TWO_KEYS};
 use crate::types::strings::text;
 use crate::work::Work;
 
@@ -21,6 +21,8 @@ const LCS: u16 = 27;
 pub(crate) const SPECS: &[Spec] = &[Spec::long(LCS, "lcs", -3, lcs)
     .categories(Categories::STRING)
     .keys(TWO_KEYS, &["RO", "access"])
+    .clock(Clock::Unused)
+    .cost(|_| Cost::Reply)
     .docs(Group::String, "7.0.0")
     .summary("Finds the longest bytes that two strings have in common, in order, with gaps.")
     .complexity("O(N*M) in the lengths of the strings")];

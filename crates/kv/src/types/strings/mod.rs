@@ -17,7 +17,10 @@ use crate::refusal::{
     NOT_AN_INTEGER, OFFSET_OUT_OF_RANGE, Refusal, STRING_TOO_LONG, SYNTAX, invalid_expire,
     wrong_arity,
 };
-use crate::spec::{ALL_KEYS, Categories, Family, Flags, Group, KEYS_AND_VALUES, ONE_KEY, Spec};
+use crate::spec::{
+    ALL_KEYS, Categories, Clock, Cost, Event, Family, Flags, Group, KEYS_AND_VALUES, Merge,
+    ONE_KEY, Spec, Split, Traits,
+};
 use crate::types::deadlines::Unit;
 use crate::types::strings::conditional::Comparison;
 use set_flags::{IF_ABSENT, IF_PRESENT, TELL_NUMBER, TELL_OLD};
@@ -45,6 +48,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .read(GET, "get", 2, get)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO", "access"])
+        .clock(Clock::Unused)
         .docs(Group::String, "1.0.0")
         .summary("Tells the string that a key holds."),
     STRINGS
@@ -52,6 +56,12 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(Flags::DENYOOM)
         .keys(ONE_KEY, &["RW", "access", "update", "variable_flags"])
         .access_notes("RW and ACCESS due to the optional `GET` argument")
+        .clock(Clock::UsedIf(has_deadline))
+        .cost(|_| Cost::Nothing)
+        .reads_values(reads_old)
+        .overwrites(|args| args.len() == 3 && args.get(2).is_empty())
+        .options_known(|spec, level, args| args.len() == 3 || spec.resolves_at(level, args))
+        .less_access(|args| (!has_word(args, 3, b"get")).then_some(&["OW", "update"]))
         .docs(Group::String, "1.0.0")
         .summary("Makes a key hold a string, whatever it held."),
     alias("setnx", 3, resolve_setnx)
@@ -83,12 +93,16 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(Flags::FAST)
         .keys(ONE_KEY, READ_WRITE)
         .access_notes("RW and UPDATE because it changes the TTL")
+        .clock(Clock::Used)
+        .event(Event::Deadline)
         .docs(Group::String, "6.2.0")
         .summary("Tells a key's string and changes when the key ends."),
     STRINGS
         .write(GETDEL, "getdel", 2, resolve_getdel, apply_getdel)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "access", "delete"])
+        .clock(Clock::Unused)
+        .traits(Traits::ONLY_DEL_EVENT)
         .docs(Group::String, "6.2.0")
         .summary("Tells a key's string and removes the key."),
     STRINGS
@@ -96,6 +110,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(Flags::FAST)
         .keys(ALL_KEYS, &["RO", "access"])
         .tips(&["request_policy:multi_shard"])
+        .clock(Clock::Unused)
+        .split(Split::Each(Merge::Values))
         .docs(Group::String, "1.0.0")
         .summary("Tells the strings that some keys hold.")
         .complexity("O(N) in the number of keys"),
@@ -107,6 +123,13 @@ pub(crate) const SPECS: &[Spec] = &[
             "request_policy:multi_shard",
             "response_policy:all_succeeded",
         ])
+        .clock(Clock::Unused)
+        .cost(|_| Cost::Nothing)
+        .reads_values(|_| false)
+        .overwrites(|_| true)
+        .split(Split::Each(Merge::Ok))
+        .event(Event::Named("set"))
+        .traits(Traits::EVENT_PER_MENTION)
         .docs(Group::String, "1.0.1")
         .summary("Makes some keys hold strings, all at once.")
         .complexity("O(N) in the number of keys"),
@@ -114,6 +137,10 @@ pub(crate) const SPECS: &[Spec] = &[
         .write(MSETNX, "msetnx", -3, resolve_msetnx, apply_msetnx)
         .flags(Flags::DENYOOM)
         .keys(KEYS_AND_VALUES, &["OW", "insert"])
+        .clock(Clock::Unused)
+        .reads_values(|_| false)
+        .event(Event::Named("set"))
+        .traits(Traits::EVENT_PER_MENTION)
         .docs(Group::String, "1.0.1")
         .summary("Makes some keys hold strings if all are absent.")
         .complexity("O(N) in the number of keys"),
@@ -121,6 +148,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .write(APPEND, "append", 3, resolve_append, apply_append)
         .flags(Flags::DENYOOM.with(Flags::FAST))
         .keys(ONE_KEY, &["RW", "insert"])
+        .clock(Clock::Unused)
         .docs(Group::String, "2.0.0")
         .summary("Puts more behind a key's string.")
         .complexity("O(N) in the length of the result"),
@@ -128,11 +156,14 @@ pub(crate) const SPECS: &[Spec] = &[
         .read(STRLEN, "strlen", 2, strlen)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
+        .clock(Clock::Unused)
         .docs(Group::String, "2.2.0")
         .summary("Tells how long a key's string is."),
     STRINGS
         .read(GETRANGE, "getrange", 4, getrange)
         .keys(ONE_KEY, &["RO", "access"])
+        .clock(Clock::Unused)
+        .cost(|_| Cost::Reply)
         .docs(Group::String, "2.4.0")
         .summary("Tells a part of a key's string.")
         .complexity("O(N) in the length of the part"),
@@ -140,6 +171,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .read(SUBSTR, "substr", 4, getrange)
         .keys(ONE_KEY, &["RO", "access"])
         .deprecated("2.0.0", "`GETRANGE`")
+        .clock(Clock::Unused)
+        .cost(|_| Cost::Reply)
         .docs(Group::String, "1.0.0")
         .summary("Tells a part of a key's string: GETRANGE's old name.")
         .complexity("O(N) in the length of the part"),
@@ -147,6 +180,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .write(SETRANGE, "setrange", 4, resolve_setrange, apply_setrange)
         .flags(Flags::DENYOOM)
         .keys(ONE_KEY, &["RW", "update"])
+        .clock(Clock::Unused)
+        .cost(|args| Cost::of_offset(number(args.get(1))))
         .docs(Group::String, "2.2.0")
         .summary("Writes over a part of a key's string.")
         .complexity("O(N) in the length of the result"),
@@ -408,8 +443,18 @@ fn resolve_getset(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> 
 }
 
 /// Whether a logged SET replies or compares the old value.
-pub(crate) fn reads_old(args: Args<'_>) -> bool {
+fn reads_old(args: Args<'_>) -> bool {
     args.len() > 3 || (args.get(2).first()).is_some_and(|flags| flags & TELL_OLD != 0)
+}
+
+/// Whether a logged SET has a deadline, which follows its one byte of flags.
+fn has_deadline(args: Args<'_>) -> bool {
+    args.get(2).len() > 1
+}
+
+fn has_word(request: Args<'_>, from: usize, word: &[u8]) -> bool {
+    let mut options = request.iter().skip(from);
+    options.any(|option| option.eq_ignore_ascii_case(word))
 }
 
 fn apply_set(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {

@@ -24,7 +24,7 @@ use crate::command::keys::renaming::parse_database;
 use crate::encode::{Encoder, number};
 use crate::limits::KEY_BYTES_MAX;
 use crate::refusal::{Refusal, key_too_long};
-use crate::spec::{Categories, Flags, Group, NodeCommand, Spec};
+use crate::spec::{Categories, Flags, Group, NodeCommand, Spec, Traits};
 
 pub use kvorum_keyspace::ranges::{Bounds, Place, Range, is_among};
 pub(crate) use reading::{PAGING, scan_here};
@@ -54,6 +54,7 @@ pub(crate) const SPECS: &[Spec] = &[
     Spec::node("kvorum.routed", 1, NodeCommand::Routed)
         .flags(Flags::FAST.with(Flags::NOSCRIPT))
         .categories(Categories::CONNECTION)
+        .traits(Traits::UNPRIVILEGED)
         .docs(Group::Kvorum, "kvorum")
         .summary("For tools: has a node route this connection's requests if a database is ordered; returns those as bits."),
     Spec::container("kvorum.ranges", RANGES).docs(Group::Kvorum, "kvorum")
@@ -158,7 +159,7 @@ pub fn moves_boundary(spec: &Spec) -> bool {
 #[inline]
 #[must_use]
 pub fn is_routed(spec: &Spec) -> bool {
-    (ORDER..=PART).contains(&spec.operation) || spec.name == "kvorum.range"
+    (ORDER..=PART).contains(&spec.operation) || spec.is(NodeCommand::Range)
 }
 
 /// The place whose shard is to get a request, if it has one instead of keys.

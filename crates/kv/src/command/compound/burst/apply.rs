@@ -150,8 +150,7 @@ pub(super) fn apply(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Repli
 
 /// Whether a command replies OK and replaces its keys, whatever they hold.
 pub(super) fn overwrites(command: &Logged<'_>) -> bool {
-    matches!(command, Logged::Command(spec, decoded) if spec.name == "mset"
-        || spec.name == "set" && decoded.args().len() == 3 && decoded.args().get(2).is_empty())
+    matches!(command, Logged::Command(spec, decoded) if (spec.overwrites)(decoded.args()))
 }
 
 fn commands_in(trial: &[u8]) -> impl Iterator<Item = Logged<'_>> {

@@ -36,11 +36,10 @@ use crate::command::rights::carried::without_rights;
 use crate::command::{find, keys_of, table};
 use crate::encode::{Decoded, Encoder};
 use crate::limits::{BURST_REPLY_BYTES, BURST_UNITS, SCRIPT_TEXT_BYTES_MAX};
-use crate::spec::{Group, Keys, Run, Spec};
+use crate::spec::{Clock, Cost, Group, Keys, Run, Script, Spec, Traits};
 
 pub(crate) use apply::{each_logged, keys_of_logged, run_trial};
 pub use plan::Plan;
-pub(crate) use plan::uses_clock;
 
 const OPERATION: u16 = 164;
 
@@ -59,10 +58,13 @@ const COMMANDS_FEW: usize = 4;
 /// A burst that goes through the log. No client can name it.
 pub static LOGGED: Spec = Spec::write(OPERATION, "kvorum.burst", -5, apply::resolve, apply::apply)
     .keys(Keys::Burst, &[])
+    .clock(Clock::Unused)
     .needs(Rule::Bursts);
 
 /// A burst of reads, all of one shard.
-pub static READS: Spec = Spec::read(0, "kvorum.reads", -5, read).keys(Keys::Burst, &[]);
+pub static READS: Spec = Spec::read(0, "kvorum.reads", -5, read)
+    .keys(Keys::Burst, &[])
+    .cost(|_| Cost::Reply);
 
 /// What a member does.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -238,13 +240,13 @@ fn end_reply(replies: &mut Replies<'_>, (ran, places): (usize, usize), versions:
 /// Whether the second word of a command is the text of a script.
 #[must_use]
 pub fn has_text(spec: &Spec) -> bool {
-    spec.group == Group::Scripting && matches!(spec.name, "eval" | "eval_ro")
+    spec.script == Some(Script::Text)
 }
 
 /// Whether a command only removes its keys. In a burst of reads it counts them instead.
 #[must_use]
 pub fn only_removes(spec: &Spec) -> bool {
-    matches!(spec.name, "del" | "unlink")
+    spec.has(Traits::ONLY_REMOVES)
 }
 
 /// The text that a member has this offset for.

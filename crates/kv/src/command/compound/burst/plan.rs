@@ -22,7 +22,7 @@ use super::apply::{Marker, keys_of_member, logged_members, overwrites};
 use crate::command::Command;
 use crate::command::compound::transaction::{Logged, commands_of, put_answer};
 use crate::encode::{Encoder, number};
-use crate::spec::{Group, Keys, Spec};
+use crate::spec::{Group, Keys, Merge, Spec, Split};
 
 /// How a burst runs over several shards.
 #[derive(Debug)]
@@ -73,16 +73,18 @@ impl Parts {
             return self.all.push(member);
         };
         let args = decoded.args();
-        match spec.name {
+        match spec.split {
             _ if spec.keys == Keys::Transaction && may_split(args) => {
                 self.push(|out| Marker::List.put(commands_of(args).len(), out));
                 commands_of(args)
                     .iter()
                     .for_each(|command| self.add(command));
             }
-            "mset" => self.split((spec, args), Marker::Ok, 2),
-            "del" | "exists" | "touch" => self.split((spec, args), Marker::Sum, 1),
-            "mget" => self.split((spec, args), Marker::Elements, 1),
+            // Versions do not stand still under a lock, so no lender tries them.
+            _ if spec.group == Group::Kvorum => self.all.push(member),
+            Some(Split::Each(Merge::Ok)) => self.split((spec, args), Marker::Ok, 2),
+            Some(Split::Each(Merge::Sum)) => self.split((spec, args), Marker::Sum, 1),
+            Some(Split::Each(Merge::Values)) => self.split((spec, args), Marker::Elements, 1),
             _ => self.all.push(member),
         }
     }
@@ -108,21 +110,11 @@ fn are_several<'a>(mut keys: impl Iterator<Item = &'a [u8]>) -> bool {
     keys.any(|key| Some(key) != first)
 }
 
-/// Whether a logged command may store or tell a time that it takes from the clock.
-pub(crate) fn uses_clock(spec: &Spec, args: Args<'_>) -> bool {
-    match spec.name {
-        // Its flags take one byte, and a deadline follows them.
-        "set" => args.get(2).len() > 1,
-        "getex" | "hgetex" | "hsetex" | "msetex" | "restore" => true,
-        name => spec.group == Group::Stream || name.contains("expire") || name.ends_with("ttl"),
-    }
-}
-
 fn may_split(transaction: Args<'_>) -> bool {
     let timed: Vec<_> = commands_of(transaction)
         .iter()
         .map(Logged::of)
-        .filter(|part| matches!(part, Logged::Command(spec, decoded) if uses_clock(spec, decoded.args())))
+        .filter(|part| matches!(part, Logged::Command(spec, decoded) if spec.uses_clock(decoded.args())))
         .collect();
     number(transaction.get(0)) == 0 && !are_several(timed.iter().flat_map(keys_of_member))
 }

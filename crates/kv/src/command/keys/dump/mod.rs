@@ -20,7 +20,7 @@ use kvorum_resp::{Args, Replies};
 use crate::encode::{Encoder, Ends, RELATIVE_MS_MAX};
 use crate::limits::{COMBINED_ELEMENTS_MAX, VALUE_BYTES_MAX};
 use crate::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX, fixed};
-use crate::spec::{Categories, Flags, Group, ONE_KEY, Spec};
+use crate::spec::{Categories, Clock, Cost, Flags, Group, ONE_KEY, Spec, Traits};
 use crate::types::strings::lifetime;
 
 const DUMP: u16 = 74;
@@ -42,6 +42,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .categories(Categories::KEYSPACE)
         .keys(ONE_KEY, &["RO", "access"])
         .tips(&["nondeterministic_output"])
+        .clock(Clock::Unused)
+        .cost(|_| Cost::Reply)
         .docs(Group::Generic, "2.6.0")
         .summary("Tells what a key holds as bytes for RESTORE.")
         .complexity("O(N) in the size of what it holds"),
@@ -49,6 +51,10 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(Flags::DENYOOM)
         .categories(Categories::KEYSPACE.with(Categories::DANGEROUS))
         .keys(ONE_KEY, &["OW", "update"])
+        .clock(Clock::Used)
+        .cost(|_| Cost::Anything)
+        .options_known(is_payload_known)
+        .traits(Traits::ONLY_DEL_EVENT)
         .docs(Group::Generic, "2.6.0")
         .summary("Makes a key hold what DUMP told.")
         .complexity("O(N) in the size of what it holds"),
@@ -97,6 +103,10 @@ mod restore {
     pub(crate) const REFUSED: u8 = 2;
     /// A whole payload of Redis is in the place of the value, and the type means nothing.
     pub(super) const OF_REDIS: u8 = 4;
+}
+
+fn is_payload_known(_: &Spec, level: u32, args: Args<'_>) -> bool {
+    Rule::PayloadsOfRedis.holds_at(level) || !kvorum_rdb::is_payload(args.get(3))
 }
 
 /// Key; flags, type and end; value.

@@ -26,7 +26,7 @@ use crate::encode::Encoder;
 use crate::glob;
 use crate::limits::{KEPT_SCRIPTS_BYTES_MAX, TRANSACTION_UNITS_MAX};
 use crate::refusal::{Refusal, SLOW_PATTERN, shown, wrong_subcommand};
-use crate::spec::{Flags, Group, NodeCommand, Spec};
+use crate::spec::{Flags, Group, NodeCommand, Script, Spec};
 use crate::types::collections::as_it_is;
 
 const FCALL: u16 = 320;
@@ -54,7 +54,8 @@ pub(crate) const SPECS: &[Spec] = &[
     .flags(RUNS_A_SCRIPT)
     .keys(KEYS, &["RW", "access", "update"])
     .access_notes(UNKNOWN_USE)
-    .complexity(PERHAPS),
+    .complexity(PERHAPS)
+    .script(Script::Function),
     of_functions(
         Spec::read(FCALL_RO, "fcall_ro", -3, fcall_ro),
         "Runs a function that changes nothing.",
@@ -62,7 +63,8 @@ pub(crate) const SPECS: &[Spec] = &[
     .flags(RUNS_A_SCRIPT)
     .keys(KEYS, &["RO", "access"])
     .access_notes(READING_USE)
-    .complexity(PERHAPS),
+    .complexity(PERHAPS)
+    .script(Script::Function),
     Spec::container("function", FUNCTION)
         .docs(Group::Scripting, "7.0.0")
         .summary("Commands about functions."),
@@ -242,7 +244,7 @@ fn add_all(
 }
 
 fn resolve_fcall(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    scripts::check_named("fcall", args)?;
+    scripts::check_named(Script::Function, args)?;
     as_it_is::<FCALL>(args, out)
 }
 
@@ -252,7 +254,7 @@ fn apply_fcall(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_
 }
 
 fn fcall_ro(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    match scripts::check_named("fcall_ro", args) {
+    match scripts::check_named(Script::Function, args) {
         Ok(()) => call(
             Access::Reads(keyspace),
             keyspace.catalog().rows(),

@@ -22,7 +22,7 @@ use crate::limits::{
     COMMAND_UNITS, KEY_BYTES_MAX, OUT_OF_MEMORY, SCRIPT_REPLY_BYTES_MAX, VALUE_BYTES_MAX,
 };
 use crate::refusal::Refusal;
-use crate::spec::{Flags, Group, Keys, NodeCommand, Run, Spec};
+use crate::spec::{AllKeys, Flags, Group, Keys, NodeCommand, Run, Spec, Traits};
 use crate::types::timeouts::wait_numbers;
 
 /// The functions, by their numbers.
@@ -346,7 +346,7 @@ impl<'a> Calls<'a> {
         self.check_keys(spec, words)?;
         match (&mut self.access, spec.run) {
             (_, Run::Pure(pure)) => pure(words, replies),
-            (access, Run::Long(_)) if spec.name == "keys" => {
+            (access, Run::Long(_)) if spec.all_keys == Some(AllKeys::List) => {
                 listing::keys_at_once(access.keyspace(), words, replies);
             }
             (Access::Reads(keyspace), _) => command::read(spec, words, keyspace, replies),
@@ -515,7 +515,7 @@ pub(crate) fn may_call(spec: &Spec) -> bool {
         }
         Run::Container => false,
         // What else needs no keyspace tells of the program, and replicas may run two versions of it.
-        Run::Pure(_) => spec.name == "echo",
+        Run::Pure(_) => spec.has(Traits::SAME_IN_ALL_RELEASES),
         _ => spec.group != Group::Kvorum,
     };
     is_known_here && !spec.flags.has(Flags::NOSCRIPT)
@@ -527,7 +527,7 @@ fn wants_to_wait(spec: &Spec, words: Args<'_>) -> bool {
     if !matches!(spec.keys, Keys::Streams { .. }) {
         return false;
     }
-    let is_group = spec.name == "xreadgroup";
+    let is_group = spec.reads_as_group();
     let mut at = 1;
     while at + 1 < words.len() {
         let word = words.get(at).to_ascii_lowercase();

@@ -1,0 +1,153 @@
+//! The properties by which routing, loans, guards and notifications tell commands apart.
+//!
+//! Most have a default that is correct for any command, if slower. [`Clock`], [`AllKeys`] and [`Script`] have
+//! none: the command table does not compile while a command lacks one that it needs.
+
+use kvorum_resp::Args;
+
+use super::{Group, Keys, Spec, Traits};
+
+/// A write at a larger offset may make a large value from a short request.
+const GAP_BYTES_MAX: u64 = 4096;
+
+/// How a command depends on the shard's clock, apart from the expiry of its keys.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Clock {
+    Unused,
+    /// The command may store or report a time. A transaction with several of these runs on one shard's clock.
+    Used,
+    /// `Used`, if this holds for the logged arguments.
+    UsedIf(fn(Args<'_>) -> bool),
+    /// `Used`, and the reply counts from now: a time to live, or an idle time. Only a primary may answer.
+    Told,
+}
+
+/// What the work of a command grows with, beside its arguments.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Cost {
+    Nothing,
+    /// Its reply, which is a part of its values.
+    Reply,
+    /// Its values; it asks the guard when it knows how much.
+    Values,
+    /// Its values, through which it may search from end to end.
+    Search,
+    Anything,
+}
+
+impl Cost {
+    /// The cost of a pop, which may have a count behind its key.
+    pub(crate) fn of_pop(args: Args<'_>) -> Self {
+        match args.len() {
+            ..=1 => Self::Nothing,
+            _ => Self::Values,
+        }
+    }
+
+    /// The cost of drawing random members. With a count, members may repeat.
+    pub(crate) fn of_draw(args: Args<'_>) -> Self {
+        match args.len() {
+            ..=2 => Self::Reply,
+            _ => Self::Anything,
+        }
+    }
+
+    /// The cost of a write at this byte of a string.
+    pub(crate) fn of_offset(offset: u64) -> Self {
+        match offset {
+            ..=GAP_BYTES_MAX => Self::Values,
+            _ => Self::Anything,
+        }
+    }
+}
+
+/// How a command with several keys splits into commands of one key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Split {
+    /// The command runs for each key independently.
+    Each(Merge),
+    /// The command runs for one key after the other, until one has an element.
+    FirstFound,
+    /// The command runs for each stream with its id, and the replies are joined.
+    Streams,
+    /// A pop from the first key, and a push to the second.
+    ListMove,
+    /// A removal from the first key, and an addition to the second.
+    SetMove,
+}
+
+/// How the replies to the parts of a split command become one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Merge {
+    /// A list of values in the order of the keys.
+    Values,
+    /// OK.
+    Ok,
+    /// The sum of counts.
+    Sum,
+}
+
+/// The job of a client's command that covers all keys. A front end must ask every shard.
+#[allow(missing_docs, reason = "the names say it all")]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum AllKeys {
+    Count,
+    List,
+    Random,
+    Scan,
+    FlushDatabase,
+    FlushAll,
+}
+
+/// How the first argument of a command names the Lua code to run.
+#[allow(missing_docs, reason = "the names say it all")]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Script {
+    Text,
+    Digest,
+    Function,
+}
+
+/// The keyspace notification for a key that a write has changed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Event {
+    CommandName,
+    Named(&'static str),
+    /// Named by the logged arguments and the number of the key.
+    Chosen(fn(Args<'_>, usize) -> &'static str),
+    /// `expire`, `persist` or `del`, by the key's new state.
+    Deadline,
+    /// The command notes its events itself, because in Redis they do not follow from a change of the key.
+    Own,
+}
+
+impl Spec {
+    /// Whether a command of shards lacks a property that has no safe default. Front ends have code for each
+    /// of kvorum's own commands, and one that finds its keys runs whole at a primary anyway.
+    pub(crate) const fn is_incomplete(&self) -> bool {
+        let has_keys = !matches!(self.keys, Keys::None);
+        match self.group {
+            _ if !self.is_of_shards() || self.has(Traits::KEY_PATTERNS) => false,
+            Group::Kvorum => false,
+            Group::Scripting => has_keys && self.script.is_none(),
+            _ if !has_keys && self.all_keys.is_none() => true,
+            // A write without an operation is logged as another command.
+            _ => self.clock.is_none() && (self.operation != 0 || self.is_read()),
+        }
+    }
+
+    /// Whether the reply may have a time to live or an idle time.
+    #[must_use]
+    pub const fn tells_time(&self) -> bool {
+        matches!(self.clock, Some(Clock::Told))
+    }
+
+    /// Whether a logged command may store or report a time that it takes from the clock.
+    pub(crate) fn uses_clock(&self, args: Args<'_>) -> bool {
+        self.clock.is_some_and(|clock| match clock {
+            Clock::Unused => false,
+            Clock::UsedIf(holds) => holds(args),
+            Clock::Used | Clock::Told => true,
+        })
+    }
+}
