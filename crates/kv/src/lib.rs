@@ -41,7 +41,7 @@ pub mod limits;
 mod refusal;
 pub mod spec;
 mod trigonometry;
-mod types;
+pub mod types;
 pub mod work;
 
 pub use command::admin::catalog::{

@@ -11,8 +11,8 @@ use kvorum_rdb::{Dialect, Part, ValueWriter, Version, Writer};
 use kvorum_resp::answer::Elements;
 
 use crate::error::{Error, Result, failed};
-use crate::kind::{Kind, words_of};
 use crate::moment::pages::Pages;
+use crate::plain::{PlainType, words_of};
 use crate::progress::Progress;
 use crate::report::{Named, name_in};
 use crate::source::{NO_END, NO_KEY};
@@ -192,8 +192,8 @@ impl<'a> Dump<'a> {
                 .text()
                 .ok_or_else(|| Error::of_reply(&look[0]))?;
             let bytes = number(&look[1]).unwrap_or(0);
-            match (Kind::of(name), name) {
-                (Some(kind), _) if kind == Kind::String || bytes <= WHOLE_BYTES => {
+            match (PlainType::of(name), name) {
+                (Some(kind), _) if kind.is_string() || bytes <= WHOLE_BYTES => {
                     group.push((&key[..], kind));
                     group_bytes += bytes;
                 }
@@ -217,7 +217,7 @@ impl<'a> Dump<'a> {
         self.small(store, &group)
     }
 
-    fn small(&mut self, store: &mut impl Store, group: &[(&[u8], Kind)]) -> Result<()> {
+    fn small(&mut self, store: &mut impl Store, group: &[(&[u8], PlainType)]) -> Result<()> {
         let reads = group.iter().flat_map(|&(key, kind)| {
             [
                 ask_end(key),
@@ -233,12 +233,12 @@ impl<'a> Dump<'a> {
             let value = end_in(store, &replies[0])?.zip(words_of(&replies[1]));
             values.extend(value.map(|(end, words)| (key, kind, end, words)));
         }
-        let hashes = values.iter().filter(|(_, kind, ..)| *kind == Kind::Hash);
+        let hashes = values.iter().filter(|(_, kind, ..)| kind.has_deadlines());
         let asks = hashes
             .map(|(key, .., words)| Request::with(key, |out| fields::put_ask(key, words, out)));
         let mut told = store.exchange(&asks.collect::<Vec<_>>())?.into_iter();
         for (key, kind, end, words) in values {
-            let told = (kind == Kind::Hash).then(|| told.next()).flatten();
+            let told = (kind.has_deadlines()).then(|| told.next()).flatten();
             let ends = told.map_or(Ok(Vec::new()), |reply| store.field_ends_in(&reply))?;
             if !ends.is_empty() && ends.iter().all(|end| *end == NO_KEY) {
                 self.again.push(key.to_vec());

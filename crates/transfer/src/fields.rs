@@ -7,7 +7,7 @@ use kvorum_resp::answer::Elements;
 use kvorum_resp::request::put_words;
 
 use crate::error::{Error, Result};
-use crate::kind::Kind;
+use crate::plain::PlainType;
 use crate::source::{NO_END, NO_KEY};
 use crate::streams::{Words, words};
 use crate::target::END_TOLERANCE_MS;
@@ -48,7 +48,7 @@ pub(crate) fn are_same(found: &[i64], wanted: &[i64]) -> bool {
 
 /// The commands that add words to a collection: one, or one for each run of fields with the same end. Fields
 /// that are gone are left out.
-pub(crate) fn adding(name: &[u8], kind: Kind, all: &[&[u8]], ends: &[i64]) -> Vec<Words> {
+pub(crate) fn adding(name: &[u8], kind: PlainType, all: &[&[u8]], ends: &[i64]) -> Vec<Words> {
     if ends.is_empty() {
         return vec![words(&kind.add(name, all))];
     }
@@ -80,7 +80,8 @@ mod tests {
     #[test]
     fn fields_are_added_in_their_order() {
         let all: Vec<&[u8]> = "a 1 b 2 c 3 d 4".split(' ').map(str::as_bytes).collect();
-        let commands = adding(b"h", Kind::Hash, &all, &[7, 7, NO_KEY, NO_END]);
+        let hash = PlainType::of(b"hash").unwrap();
+        let commands = adding(b"h", hash, &all, &[7, 7, NO_KEY, NO_END]);
         let lines: Vec<Vec<u8>> = commands.iter().map(|words| words.join(&b' ')).collect();
         assert_eq!(
             lines,

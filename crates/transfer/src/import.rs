@@ -15,7 +15,7 @@ use kvorum_client::Login;
 use tokio::time::sleep;
 
 use crate::error::{Error, Result, failed};
-use crate::kind::words_of;
+use crate::plain::words_of;
 use crate::progress::Progress;
 use crate::report::{Report, name_in};
 use crate::source::{Head, Load, NO_KEY, Reader, Record, Source};

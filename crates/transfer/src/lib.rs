@@ -7,7 +7,7 @@
 //! | [`import`], `extra`, `logged` | the steps that imports share |
 //! | [`export`], [`backup`] | write RDB files of one moment; keep and restore backups |
 //! | `source`, `target`, `store`, `moment` | read a Redis; write and read a cluster's keys; read its views |
-//! | `kind`, `fields`, `streams`, `parts`, `libraries`, `dump` | read, write and compare each type of value |
+//! | `plain`, `fields`, `streams`, `parts`, `libraries`, `dump` | read, write and compare each type of value |
 //! | [`topology`], [`progress`], [`units`], `report`, `error` | what the caller hands in and gets back |
 
 mod address;
@@ -20,12 +20,12 @@ mod fields;
 pub mod file;
 pub mod follow;
 pub mod import;
-mod kind;
 mod libraries;
 pub mod live;
 mod logged;
 mod moment;
 mod parts;
+mod plain;
 mod pool;
 pub mod progress;
 mod report;

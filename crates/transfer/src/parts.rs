@@ -9,7 +9,7 @@ use kvorum_resp::answer::Elements;
 
 use crate::error::{Error, Result};
 use crate::fields;
-use crate::kind::{Kind, words_of};
+use crate::plain::{PlainType, words_of};
 use crate::source::{NO_END, NO_KEY, PART_BYTES, PART_ELEMENTS_MAX, walked};
 use crate::store::{Store, number, parsed};
 use crate::streams::{lists, text_in, texts};
@@ -33,8 +33,8 @@ pub(crate) fn read(
         version: Vec::new(),
     };
     reading.version = reading.ask(&[b"KVORUM.VERSIONS", key])?;
-    match Kind::of_file(kind) {
-        Some(Kind::String) => visit(Part::Text(&reading.string()?))?,
+    match PlainType::of_file(kind) {
+        Some(kind) if kind.is_string() => visit(Part::Text(&reading.string()?))?,
         Some(kind) => reading.collection(kind, visit)?,
         None => reading.stream(visit)?,
     }
@@ -44,7 +44,7 @@ pub(crate) fn read(
 /// Hands the words of a reply over as parts, those of a hash with their ends. Fields that are gone are left
 /// out.
 pub(crate) fn visit_words(
-    kind: Kind,
+    kind: PlainType,
     words: &[&[u8]],
     ends: &[i64],
     visit: Visit<'_>,
@@ -54,11 +54,8 @@ pub(crate) fn visit_words(
     elements
         .filter(|(_, end)| *end != NO_KEY)
         .try_for_each(|(words, end)| {
-            visit(match kind {
-                Kind::Hash => Part::Field(words[0], words[1], (end != NO_END).then_some(end)),
-                Kind::SortedSet => Part::Scored(words[0], parsed(words[1]).ok_or(Error::Protocol)?),
-                Kind::String | Kind::List | Kind::Set => Part::Text(words[0]),
-            })
+            let part = kind.part(words, (end != NO_END).then_some(end));
+            visit(part.ok_or(Error::Protocol)?)
         })
 }
 
@@ -97,7 +94,7 @@ impl<S: Store> Reading<'_, S> {
         (PART_BYTES * len / self.bytes.max(1)).clamp(1, PART_ELEMENTS_MAX) as usize
     }
 
-    fn collection(&mut self, kind: Kind, visit: Visit<'_>) -> Result<()> {
+    fn collection(&mut self, kind: PlainType, visit: Visit<'_>) -> Result<()> {
         let key = self.key;
         let ask_len = || Request::with(key, |out| kind.put_len(key, out));
         let len = number(&self.store.ask(ask_len())?)?;
@@ -106,19 +103,19 @@ impl<S: Store> Reading<'_, S> {
             let ask_part =
                 || Request::with(key, |out| kind.put_walk(key, (&at, index), count, out));
             let mut reply = self.store.ask(ask_part())?;
-            let is_last = kind != Kind::List && matches!(walked(&reply), Some((None, _)));
+            let is_last = !kind.is_indexed() && matches!(walked(&reply), Some((None, _)));
             if is_last && index > 0 && self.has_changed()? {
                 reply = self.last_part(kind, &[ask_len(), ask_part()])?;
             }
-            let (next, part) = match kind {
-                Kind::List => ((index + count < len as usize).then_some(at), &reply[..]),
-                _ => walked(&reply).ok_or(Error::Protocol)?,
+            let (next, part) = match kind.is_indexed() {
+                true => ((index + count < len as usize).then_some(at), &reply[..]),
+                false => walked(&reply).ok_or(Error::Protocol)?,
             };
             let words = words_of(part).unwrap_or_default();
             let ends = self.field_ends(kind, &words)?;
             visit_words(kind, &words, &ends, visit)?;
             index += words.len();
-            cursor = next.filter(|_| kind != Kind::List || !words.is_empty());
+            cursor = next.filter(|_| !kind.is_indexed() || !words.is_empty());
         }
         if index == 0 {
             Err(Error::Replaced)
@@ -127,8 +124,8 @@ impl<S: Store> Reading<'_, S> {
         }
     }
 
-    fn field_ends(&mut self, kind: Kind, words: &[&[u8]]) -> Result<Vec<i64>> {
-        if kind != Kind::Hash || words.is_empty() {
+    fn field_ends(&mut self, kind: PlainType, words: &[&[u8]]) -> Result<Vec<i64>> {
+        if !kind.has_deadlines() || words.is_empty() {
             return Ok(Vec::new());
         }
         let request = Request::with(self.key, |out| fields::put_ask(self.key, words, out));
@@ -142,7 +139,7 @@ impl<S: Store> Reading<'_, S> {
 
     /// A collection that has become small is told whole, whatever the cursor is. Only its length in the same
     /// step shows that members have come twice.
-    fn last_part(&mut self, kind: Kind, requests: &[Request; 2]) -> Result<Vec<u8>> {
+    fn last_part(&mut self, kind: PlainType, requests: &[Request; 2]) -> Result<Vec<u8>> {
         let commands = requests.each_ref().map(Request::words);
         let both = lists(&self.store.ask(Request::step(self.key, &[], &commands))?);
         let [len, reply]: [Vec<u8>; 2] = both.try_into().map_err(|_| Error::Protocol)?;

@@ -12,8 +12,8 @@ use kvorum_tls::Tls;
 use crate::address::Address;
 use crate::error::{Error, Result};
 use crate::fields;
-use crate::kind::{Kind, words_of};
 use crate::libraries::{self, Libraries};
+use crate::plain::{PlainType, words_of};
 use crate::report::Report;
 use crate::store::number;
 use crate::target::{longest_word, said};
@@ -45,7 +45,7 @@ pub(crate) const NO_KEY: i64 = -2;
 #[derive(Clone, Debug)]
 pub(crate) struct Head {
     pub(crate) key: Vec<u8>,
-    pub(crate) kind: Kind,
+    pub(crate) kind: PlainType,
     /// What it takes at the source, about.
     bytes: u64,
     /// It is copied in parts.
@@ -56,7 +56,7 @@ pub(crate) struct Head {
 #[derive(Clone, Debug)]
 pub(crate) struct Record {
     pub(crate) key: Vec<u8>,
-    pub(crate) kind: Kind,
+    pub(crate) kind: PlainType,
     /// When it ends, in ms since 1970, or [`NO_END`].
     pub(crate) end: i64,
     /// When the fields of a hash end: see [`fields`].
@@ -66,7 +66,7 @@ pub(crate) struct Record {
 }
 
 impl Record {
-    pub(crate) fn new(key: &[u8], kind: Kind, end: i64, words: &[Vec<u8>]) -> Self {
+    pub(crate) fn new(key: &[u8], kind: PlainType, end: i64, words: &[Vec<u8>]) -> Self {
         let mut reply = Vec::new();
         put_words(
             &mut reply,
@@ -288,10 +288,10 @@ impl Source {
     async fn guess_sizes(&mut self, keys: &[Vec<u8>], looks: &mut [(String, u64)]) -> Result<()> {
         let (mut requests, mut unknown) = (Vec::new(), Vec::new());
         for (key, (name, bytes)) in keys.iter().zip(looks) {
-            if let (Some(kind), 0) = (Kind::of(name.as_bytes()), *bytes) {
+            if let (Some(kind), 0) = (PlainType::of(name.as_bytes()), *bytes) {
                 kind.put_len(key, &mut requests);
                 unknown.push((
-                    if kind == Kind::String {
+                    if kind.is_string() {
                         1
                     } else {
                         GUESSED_ELEMENT_BYTES
@@ -352,7 +352,7 @@ impl Source {
     }
 
     async fn add_field_ends(&mut self, records: &mut [Record]) -> Result<()> {
-        let is_asked = |record: &&mut Record| self.has_field_ends && record.kind == Kind::Hash;
+        let is_asked = |record: &&mut Record| self.has_field_ends && record.kind.has_deadlines();
         let (hashes, mut requests): (Vec<_>, _) =
             (records.iter_mut().filter(is_asked).collect(), Vec::new());
         for hash in &hashes {
@@ -367,7 +367,7 @@ impl Source {
 
     /// When the fields among these words of a large collection end.
     pub(crate) async fn field_ends(&mut self, head: &Head, words: &[&[u8]]) -> Result<Vec<i64>> {
-        if !self.has_field_ends || head.kind != Kind::Hash {
+        if !self.has_field_ends || !head.kind.has_deadlines() {
             return Ok(Vec::new());
         }
         let mut request = Vec::new();
@@ -434,12 +434,12 @@ impl Source {
             let reply = self.exchange(&request, 1).await?.pop();
             let reply = self.answer(b"a read", reply)?;
             walk.is_broken = reply.starts_with(b"-");
-            let part = match head.kind {
-                Kind::List => {
+            let part = match head.kind.is_indexed() {
+                true => {
                     walk.cursor = Some(cursor);
                     reply
                 }
-                _ => {
+                false => {
                     let Some((next, part)) = walked(&reply) else {
                         return Ok(None);
                     };
@@ -452,7 +452,7 @@ impl Source {
             if len > 0 {
                 return Ok(Some(part));
             }
-            if head.kind == Kind::List {
+            if head.kind.is_indexed() {
                 return Ok(None);
             }
         }
@@ -557,9 +557,9 @@ impl<'a> Reader<'a> {
     pub(crate) async fn next(&mut self) -> Result<Option<Load>> {
         loop {
             if let Some(head) = self.heads.pop_front_if(|head| head.is_large) {
-                return Ok(Some(match head.kind {
-                    Kind::String => Load::TooLong(head.key),
-                    _ => Load::Large(head),
+                return Ok(Some(match head.kind.is_string() {
+                    true => Load::TooLong(head.key),
+                    false => Load::Large(head),
                 }));
             }
             if !self.heads.is_empty() {
@@ -582,15 +582,15 @@ impl<'a> Reader<'a> {
         let keys = std::mem::replace(&mut self.keys, rest);
         let looks = self.source.look(&keys).await?;
         for (key, (name, bytes)) in keys.into_iter().zip(looks) {
-            match Kind::of(name.as_bytes()) {
+            match PlainType::of(name.as_bytes()) {
                 Some(kind) => self.heads.push_back(Head {
                     key,
                     kind,
                     bytes,
-                    is_large: match kind {
+                    is_large: match kind.is_string() {
                         // Room for more, which servers keep with strings, is no more than that.
-                        Kind::String => bytes > 2 * longest_word(),
-                        _ => bytes > PART_BYTES,
+                        true => bytes > 2 * longest_word(),
+                        false => bytes > PART_BYTES,
                     },
                 }),
                 None if name == "none" => self.gone.push(key),
@@ -613,7 +613,7 @@ impl<'a> Reader<'a> {
         self.changed.extend(changed);
         // The size was an estimate from some elements.
         let is_large = |record: &mut Record| {
-            record.kind != Kind::String
+            !record.kind.is_string()
                 && (record.bytes() > 4 * PART_BYTES || record.words().len() > WORDS_MAX)
         };
         for Record {

@@ -9,7 +9,7 @@ use kvorum_resp::answer::Elements;
 
 use crate::error::{Error, Result};
 use crate::fields;
-use crate::kind::words_of;
+use crate::plain::words_of;
 use crate::source::walked;
 use crate::streams::{Words, lists};
 use crate::target::Target;

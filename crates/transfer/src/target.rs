@@ -20,7 +20,7 @@ use kvorum_resp::answer::{Element, Elements};
 
 use crate::error::{Error, Result, failed};
 use crate::fields;
-use crate::kind::Kind;
+use crate::plain::PlainType;
 use crate::source::{NO_END, Record};
 use crate::store::number;
 
@@ -185,10 +185,10 @@ impl Target {
             requests.push(Request::with(key, |out| {
                 kind.put_look(key, &record.words(), 0, out);
             }));
-            if kind != Kind::String {
+            if !kind.is_string() {
                 requests.push(Request::with(key, |out| kind.put_len(key, out)));
             }
-            if kind == Kind::Hash {
+            if kind.has_deadlines() {
                 requests.push(Request::with(key, |out| {
                     fields::put_ask(key, &record.words(), out);
                 }));
@@ -201,8 +201,8 @@ impl Target {
             let (kind, words) = (record.kind, record.words());
             let is_same = is_same_end(next(), record.end) & kind.is_same(&words, next());
             is_same
-                & (kind == Kind::String || is_len(next(), words.len() / kind.width()))
-                & (kind != Kind::Hash || are_same_ends(next(), &record.field_ends))
+                & (kind.is_string() || is_len(next(), words.len() / kind.width()))
+                & (!kind.has_deadlines() || are_same_ends(next(), &record.field_ends))
         });
         Ok(same.collect())
     }
@@ -210,7 +210,7 @@ impl Target {
     /// Whether a collection has this length and ends then, here too.
     pub(crate) async fn is_like(
         &mut self,
-        (key, kind): (&[u8], Kind),
+        (key, kind): (&[u8], PlainType),
         end: i64,
         len: usize,
     ) -> Result<bool> {
@@ -225,14 +225,14 @@ impl Target {
     /// Whether a collection has these words, a hash with these ends; a list has them from `index` on.
     pub(crate) async fn has(
         &mut self,
-        (key, kind): (&[u8], Kind),
+        (key, kind): (&[u8], PlainType),
         (words, ends): (&[&[u8]], &[i64]),
         index: usize,
     ) -> Result<bool> {
         let mut requests = vec![Request::with(key, |out| {
             kind.put_look(key, words, index, out);
         })];
-        if kind == Kind::Hash {
+        if kind.has_deadlines() {
             requests.push(Request::with(key, |out| fields::put_ask(key, words, out)));
         }
         let replies = self.ask(&requests).await?;
@@ -247,7 +247,7 @@ impl Target {
         let requests = records.iter().map(|record| {
             let (key, end) = (&record.key[..], text_of(record.end));
             let words = record.words();
-            if record.kind == Kind::String {
+            if record.kind.is_string() {
                 let value = words.first().copied().unwrap_or_default();
                 let mut request = command(&[b"SET", key, value]);
                 if let Some(end) = &end {
@@ -302,7 +302,7 @@ impl Target {
     pub(crate) async fn add(
         &mut self,
         name: &[u8],
-        kind: Kind,
+        kind: PlainType,
         words: &[&[u8]],
         ends: &[i64],
     ) -> Result<Put> {

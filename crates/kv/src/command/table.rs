@@ -1,6 +1,7 @@
 //! The table of all commands, and looking them up.
 //!
-//! A family of commands is one file with one constant list; adding a family is one line here.
+//! A family of commands is one file with one constant list; adding a family is one line here, or in the
+//! description of its value type.
 
 use kvorum_resp::Args;
 
@@ -10,33 +11,10 @@ use crate::command::keys::{self, dump, expiry, listing, object, renaming, scan, 
 use crate::command::scripting::{functions, scripts};
 use crate::command::server::{self, connection, introspect, pubsub};
 use crate::spec::Spec;
-use crate::types::strings::{self, bitfield, bits, conditional, counters, lcs};
-use crate::types::{geo, hashes, hyperloglog, lists, sets, sorted_sets, streams};
+use crate::types::{TYPES, geo, hyperloglog};
 
-/// The families.
-const FAMILIES: &[&[Spec]] = &[
-    strings::SPECS,
-    conditional::SPECS,
-    counters::SPECS,
-    bits::SPECS,
-    bitfield::SPECS,
-    lcs::SPECS,
-    hashes::SPECS,
-    hashes::DEADLINES,
-    lists::SPECS,
-    lists::MOVING,
-    lists::BLOCKING,
-    sets::SPECS,
-    sorted_sets::SPECS,
-    sorted_sets::RANGES,
-    sorted_sets::COMBINING,
-    sorted_sets::BLOCKING,
-    streams::SPECS,
-    streams::READING,
-    streams::GROUPS,
-    streams::CLAIMING,
-    streams::DELETING,
-    streams::INFO,
+/// The families that belong to no value type.
+const OTHER_FAMILIES: &[&[Spec]] = &[
     geo::SPECS,
     geo::SEARCHES,
     hyperloglog::SPECS,
@@ -73,24 +51,39 @@ pub(crate) const OPERATIONS: usize = 512;
 /// Longer names are not in the table.
 const NAME_BYTES_MAX: usize = 24;
 
+static ALL: &[&Spec] = &list_all();
 static NAMES: [Option<&'static Spec>; NAME_PLACES] = index_names();
 static BY_OPERATION: [Option<&'static Spec>; OPERATIONS] = index_operations();
 
 const COUNT: usize = {
-    let mut count = 0;
-    let mut family = 0;
-    while family < FAMILIES.len() {
-        count += FAMILIES[family].len();
-        family += 1;
+    let (mut count, mut number) = (0, 0);
+    while let Some(specs) = family(number) {
+        count += specs.len();
+        number += 1;
     }
     count
 };
 
 const _: () = assert!(COUNT * 4 <= NAME_PLACES, "the name index is too small");
 
+/// The family of this number: first those of the value types, then the others.
+const fn family(mut number: usize) -> Option<&'static [Spec]> {
+    let mut types = TYPES;
+    while let [first, rest @ ..] = types {
+        if number < first.commands.len() {
+            return Some(first.commands[number]);
+        }
+        (number, types) = (number - first.commands.len(), rest);
+    }
+    match number < OTHER_FAMILIES.len() {
+        true => Some(OTHER_FAMILIES[number]),
+        false => None,
+    }
+}
+
 /// All commands, in the order of the families; subcommands are within their containers.
 pub fn all() -> impl Iterator<Item = &'static Spec> + Clone {
-    FAMILIES.iter().flat_map(|family| family.iter())
+    ALL.iter().copied()
 }
 
 /// All commands, each with its subcommands behind it.
@@ -199,50 +192,44 @@ const fn hash_name(name: &[u8]) -> usize {
     (hash ^ hash >> 15) as usize
 }
 
-const fn index_names() -> [Option<&'static Spec>; NAME_PLACES] {
-    let mut places: [Option<&'static Spec>; NAME_PLACES] = [None; NAME_PLACES];
-    let mut family = 0;
-    while family < FAMILIES.len() {
-        let mut number = 0;
-        while number < FAMILIES[family].len() {
-            let spec = &FAMILIES[family][number];
-            assert!(spec.name.len() <= NAME_BYTES_MAX, "a name is too long");
-            let mut place = hash_name(spec.name.as_bytes()) % NAME_PLACES;
-            while places[place].is_some() {
-                place = (place + 1) % NAME_PLACES;
-            }
-            places[place] = Some(spec);
-            number += 1;
+const fn list_all() -> [&'static Spec; COUNT] {
+    // Every place is overwritten.
+    let (mut all, mut at, mut number) = ([&burst::LOGGED; COUNT], 0, 0);
+    while let Some(mut specs) = family(number) {
+        while let [spec, rest @ ..] = specs {
+            all[at] = spec;
+            (at, specs) = (at + 1, rest);
         }
-        family += 1;
+        number += 1;
+    }
+    all
+}
+
+const fn index_names() -> [Option<&'static Spec>; NAME_PLACES] {
+    let (mut places, mut specs) = ([None; NAME_PLACES], ALL);
+    while let [spec, rest @ ..] = specs {
+        assert!(spec.name.len() <= NAME_BYTES_MAX, "a name is too long");
+        let mut place = hash_name(spec.name.as_bytes()) % NAME_PLACES;
+        while places[place].is_some() {
+            place = (place + 1) % NAME_PLACES;
+        }
+        places[place] = Some(*spec);
+        specs = rest;
     }
     places
 }
 
 const fn index_operations() -> [Option<&'static Spec>; OPERATIONS] {
-    let mut places = with_operation([None; OPERATIONS], &burst::LOGGED);
-    let mut family = 0;
-    while family < FAMILIES.len() {
-        let mut number = 0;
-        while number < FAMILIES[family].len() {
-            let spec = &FAMILIES[family][number];
-            places = with_operation(places, spec);
-            let mut subcommand = 0;
-            while subcommand < spec.subcommands.len() {
-                places = with_operation(places, &spec.subcommands[subcommand]);
-                subcommand += 1;
-            }
-            number += 1;
-        }
-        family += 1;
+    let (mut places, mut specs) = ([None; OPERATIONS], ALL);
+    add_operations(&mut places, &burst::LOGGED);
+    while let [spec, rest @ ..] = specs {
+        add_operations(&mut places, spec);
+        specs = rest;
     }
     places
 }
 
-const fn with_operation(
-    mut places: [Option<&'static Spec>; OPERATIONS],
-    spec: &'static Spec,
-) -> [Option<&'static Spec>; OPERATIONS] {
+const fn add_operations(places: &mut [Option<&'static Spec>], spec: &'static Spec) {
     // The message is the name of a command that must state its `clock`, `all_keys` or `script`.
     assert!(!spec.is_incomplete(), "{}", spec.name);
     let operation = spec.operation as usize;
@@ -253,7 +240,11 @@ const fn with_operation(
         );
         places[operation] = Some(spec);
     }
-    places
+    let mut subcommands = spec.subcommands;
+    while let [subcommand, rest @ ..] = subcommands {
+        add_operations(places, subcommand);
+        subcommands = rest;
+    }
 }
 
 #[cfg(test)]

@@ -28,6 +28,11 @@ use crate::refusal::{
     SLOW_PATTERN, SYNTAX, WRONG_TYPE, fixed,
 };
 
+/// The most elements that Redis keeps in one piece of memory, in a hash, set or sorted set.
+const PACKED_ELEMENTS_MAX: u64 = 128;
+/// The longest part of one of them, in bytes.
+const PACKED_ELEMENT_BYTES_MAX: usize = 64;
+
 const TOO_MANY_DRAWS: Refusal = fixed("ERR one request is told at most 16384 random members");
 const _: () = assert!(RANDOM_MEMBERS_MAX == 16_384, "the text says so");
 pub(crate) const TOO_MUCH_AT_ONCE: Refusal = fixed(
@@ -448,6 +453,13 @@ pub(super) fn pops_from(args: Args<'_>, end: &[u8]) -> bool {
     let keys = parse_integer(args.get(0)).and_then(|keys| usize::try_from(keys).ok());
     let word = keys.and_then(|keys| args.iter().nth(keys + 1));
     word.is_some_and(|word| word.eq_ignore_ascii_case(end))
+}
+
+/// Whether Redis would keep a hash, set or sorted set as a listpack.
+pub(super) fn is_packed(collection: CollectionRef<'_>, member: fn(Element<'_>) -> &[u8]) -> bool {
+    let row = collection.row();
+    let mut parts = row.iter().flat_map(|one| [member(one), one.value]);
+    row.len() <= PACKED_ELEMENTS_MAX && parts.all(|part| part.len() <= PACKED_ELEMENT_BYTES_MAX)
 }
 #[cfg(test)]
 mod tests {

@@ -10,7 +10,7 @@ use kvorum_rdb::{Counters, Id, Part};
 use super::outline::score_text;
 use crate::error::Result;
 use crate::fields;
-use crate::kind::Kind;
+use crate::plain::PlainType;
 use crate::source::{NO_END, PART_BYTES, PART_ELEMENTS_MAX};
 use crate::streams::{Words, claim, empty_stream, words};
 
@@ -19,7 +19,7 @@ type Run<'a> = &'a mut dyn FnMut(Words) -> Result<()>;
 pub(crate) struct Builder<'a> {
     name: &'a [u8],
     /// `None` for a stream.
-    kind: Option<Kind>,
+    kind: Option<PlainType>,
     run: Run<'a>,
     /// Words for the next command.
     held: Words,
@@ -44,7 +44,7 @@ impl<'a> Builder<'a> {
         pending: BTreeSet<Id>,
         run: Run<'a>,
     ) -> Result<Self> {
-        let kind = Kind::of_file(kind);
+        let kind = PlainType::of_file(kind);
         if kind.is_none() {
             empty_stream(name).into_iter().try_for_each(&mut *run)?;
         }
@@ -67,7 +67,7 @@ impl<'a> Builder<'a> {
     pub(crate) fn put(&mut self, part: Part<'_>) -> Result<()> {
         let name = self.name;
         let command = match part {
-            Part::Text(text) if self.kind == Some(Kind::String) => {
+            Part::Text(text) if self.kind.is_some_and(PlainType::is_string) => {
                 return text
                     .chunks(PART_BYTES as usize)
                     .try_for_each(|piece| self.hold(&[piece]));

@@ -15,8 +15,8 @@ use super::outline::{Outline, has_ended};
 use super::{Contents, Loss, NOTES, PRODUCERS, known_database};
 use crate::error::Result;
 use crate::import::Import;
-use crate::kind::Kind;
 use crate::parts;
+use crate::plain::PlainType;
 use crate::report::name_in;
 use crate::source::{GROUP_BYTES, KEYS_AT_ONCE, NO_END, Record};
 use crate::store::Cluster;
@@ -156,7 +156,7 @@ impl<'a> Loader<'a> {
             self.flush_selected()?;
         }
         let end = key.end.unwrap_or(NO_END);
-        let Some((kind, words)) = Kind::of_file(kind).zip(outline.words.take()) else {
+        let Some((kind, words)) = PlainType::of_file(kind).zip(outline.words.take()) else {
             return self.copy_large(Large {
                 name,
                 kind,

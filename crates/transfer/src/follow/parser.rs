@@ -3,7 +3,7 @@
 use kvorum_resp::answer::Scanner;
 
 use crate::error::{Error, Result};
-use crate::kind::words_of;
+use crate::plain::words_of;
 use crate::store::parsed;
 use crate::streams::{Words, words};
 

@@ -5,7 +5,7 @@
 //!
 //! | record | its bytes: numbers are varints, texts are blocks, an optional number is 0 or one more |
 //! |---|---|
-//! | head | 1 to 6 for the kind, 7 for a hash with deadlines, 0 for a key that is gone; name; deadline |
+//! | head | the type's code, 7 for a hash with deadlines, 0 for a key that is gone; name; deadline |
 //! | part | 16 and up; its numbers, then its texts |
 //! | piece | 24; bytes of a long string, whose part has only the last ones |
 //!
@@ -21,22 +21,13 @@ use kvorum_rdb::{Counters, Id, Kind, Part};
 use kvorum_resp::{Args, Replies};
 
 use crate::command::admin::view::shown;
-use crate::command::keys::dump::parts::{self, Place};
 use crate::glob;
 use crate::limits::{PAGE_BYTES, PAGE_KEYS};
+use crate::types::ValueType;
+use crate::types::rdb::{self, Place};
 
-/// What heads stand for, by their first bytes: the kind, and whether fields have deadlines.
-const HEADS: [(Option<Kind>, bool); 8] = [
-    (None, false),
-    (Some(Kind::String), false),
-    (Some(Kind::List), false),
-    (Some(Kind::Set), false),
-    (Some(Kind::Hash), false),
-    (Some(Kind::SortedSet), false),
-    (Some(Kind::Stream), false),
-    (Some(Kind::Hash), true),
-];
-
+const GONE: u8 = 0;
+const TIMED_HASH: u8 = 7;
 const TEXT: u8 = 16;
 const FIELD: u8 = 17;
 const SCORED: u8 = 18;
@@ -145,17 +136,11 @@ impl Filling<'_> {
             return Ok(());
         }
         if begun.is_none() {
-            let head = match key.value() {
-                _ if is_gone => (None, false),
-                ValueRef::String(_) => (Some(Kind::String), false),
-                ValueRef::Collection(all) => (
-                    Some(parts::kind_of(all.kind())),
-                    parts::is_timed(all, self.clock),
-                ),
-            };
-            let code = HEADS.iter().position(|known| *known == head);
-            self.bytes
-                .push(code.expect("only hashes have deadlines in them") as u8);
+            self.bytes.push(match key.value() {
+                _ if is_gone => GONE,
+                value if rdb::is_timed(value, self.clock) => TIMED_HASH,
+                value => ValueType::of(value).page_code,
+            });
             put_block(&mut self.bytes, key.name());
             put_varint(
                 &mut self.bytes,
@@ -169,12 +154,10 @@ impl Filling<'_> {
         if let ValueRef::String(text @ Text::Chunked(_)) = key.value() {
             return put_pieces(out, text, place);
         }
-        let told = parts::visit(key.value(), self.clock, &mut place, &mut |part| {
-            (out.len() < PAGE_BYTES)
-                .then(|| put_part(out, part))
-                .ok_or(())
+        let told = rdb::save(key.value(), self.clock, &mut place, &mut |part| {
+            (out.len() < PAGE_BYTES).then(|| put_part(out, part))
         });
-        told.map_err(|()| place)
+        told.ok_or(place)
     }
 }
 
@@ -343,8 +326,14 @@ pub fn read_piece<'a>(reader: &mut Reader<'a>) -> Option<&'a [u8]> {
 /// # Errors
 /// If the bytes are none.
 pub fn read_head(reader: &mut Reader<'_>) -> Result<Head, Malformed> {
-    let code = usize::from(reader.u8("head")?);
-    let (kind, is_timed) = *HEADS.get(code).ok_or_else(|| reader.malformed("head"))?;
+    let (kind, is_timed) = match reader.u8("head")? {
+        GONE => (None, false),
+        TIMED_HASH => (Some(Kind::Hash), true),
+        code => match ValueType::find(|one| one.page_code == code) {
+            Some(found) => (Some(found.rdb), false),
+            None => return Err(reader.malformed("head")),
+        },
+    };
     Ok(Head {
         name: reader.block("name")?.to_vec(),
         kind,

@@ -26,7 +26,7 @@
 //! has no value.
 
 use kvorum_base::{Slot, UnixMillis};
-use kvorum_keyspace::collection::{CollectionRef, Kind, score};
+use kvorum_keyspace::collection::CollectionRef;
 use kvorum_keyspace::{Keyspace, NotPinned, PinnedItem, PinnedKeys, Position, Text, ValueRef};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
@@ -42,8 +42,7 @@ use crate::limits::{
 };
 use crate::refusal::Refusal;
 use crate::spec::{Categories, Flags, Group, NodeCommand, Spec};
-use crate::types::collections::member_of;
-use crate::types::streams::tell_entries;
+use crate::types::CollectionType;
 
 const PIN: u16 = 480;
 const KEEP: u16 = 481;
@@ -275,7 +274,7 @@ fn put_value(
         ValueRef::String(Text::Chunked(_)) => replies.null(),
         ValueRef::String(text) => crate::types::strings::reply_text(Some(text), replies),
         ValueRef::Collection(collection) if is_short(collection) => {
-            put_elements(keyspace, (collection, clock), replies);
+            (CollectionType::of(collection).reply)(keyspace, collection, clock, replies);
         }
         ValueRef::Collection(_) => replies.null(),
     }
@@ -285,43 +284,4 @@ fn put_value(
 /// the next one after that, since it asks again.
 fn is_short(collection: CollectionRef<'_>) -> bool {
     collection.len() <= VIEW_ELEMENTS_MAX && collection.logical_bytes() <= VALUE_BYTES_MAX as u64
-}
-
-/// The elements of a list or a set; each field of a hash with its value, each member with its score; the
-/// entries of a stream as XRANGE tells them.
-fn put_elements(
-    keyspace: &Keyspace,
-    (collection, clock): (CollectionRef<'_>, UnixMillis),
-    replies: &mut Replies<'_>,
-) {
-    let (len, elements) = (collection.len() as usize, collection.row().iter());
-    match collection.kind() {
-        Kind::List => {
-            replies.array(len);
-            elements.for_each(|element| replies.bulk(element.value));
-        }
-        Kind::Set => {
-            replies.array(len);
-            elements.for_each(|element| replies.bulk(member_of(element)));
-        }
-        Kind::Hash => {
-            let fields = collection.fields(clock);
-            replies.array(2 * fields.len() as usize);
-            for element in fields.iter() {
-                replies.bulk(member_of(element));
-                replies.bulk(element.value);
-            }
-        }
-        Kind::SortedSet => {
-            replies.array(2 * len);
-            for element in elements {
-                replies.bulk(score::member_of(element));
-                replies.double(score::score_of(element));
-            }
-        }
-        Kind::Stream => {
-            let stream = collection.as_stream();
-            tell_entries(keyspace, stream, 0..stream.len(), replies);
-        }
-    }
 }

@@ -3,7 +3,6 @@
 //! Redis tells by OBJECT ENCODING in which of its forms a value is. kvorum has forms of its own; tools expect
 //! Redis's names, so they are told what Redis would choose for a value that was set as a whole.
 
-use kvorum_keyspace::collection::{CollectionRef, Element, Kind, score};
 use kvorum_keyspace::{Keyspace, Rule, ValueRef};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
@@ -11,7 +10,7 @@ use kvorum_resp::{Args, Replies};
 use crate::command::server::introspect::help;
 use crate::refusal::{NOT_AN_INTEGER, SYNTAX};
 use crate::spec::{Categories, Clock, Cost, Flags, Group, NodeCommand, SECOND_KEY, Spec, Traits};
-use crate::types::collections::member_of;
+use crate::types::CollectionType;
 
 const ENCODING: u16 = 76;
 const FREQ: u16 = 77;
@@ -27,14 +26,6 @@ const ONLY_ALONE: &str =
 
 /// The longest string that Redis keeps beside its object, in bytes.
 const EMBEDDED_BYTES_MAX: usize = 44;
-/// The most elements that Redis keeps in one piece of memory, in a hash, set or sorted set.
-const PACKED_ELEMENTS_MAX: u64 = 128;
-/// The longest part of one of them, in bytes.
-const PACKED_ELEMENT_BYTES_MAX: usize = 64;
-/// The longest list in one piece of memory, in bytes.
-const PACKED_LIST_BYTES_MAX: u64 = 8 * 1024;
-/// The most integers that are kept as such in a set.
-const INTEGERS_MAX: u64 = 512;
 
 pub(crate) const SPECS: &[Spec] = &[
     Spec::container("object", OBJECT)
@@ -128,7 +119,10 @@ fn encoding(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     };
     let text = match found.value {
         ValueRef::String(text) => text.piece_at(0),
-        ValueRef::Collection(collection) => return replies.bulk(form_of(collection)),
+        ValueRef::Collection(collection) => {
+            let encoding = CollectionType::of(collection).encoding;
+            return replies.bulk(encoding(collection).as_bytes());
+        }
     };
     replies.bulk(if parse_integer(text).is_some() {
         b"int"
@@ -137,32 +131,6 @@ fn encoding(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     } else {
         b"raw"
     });
-}
-
-fn form_of(collection: CollectionRef<'_>) -> &'static [u8] {
-    let (row, kind) = (collection.row(), collection.kind());
-    let is_packed = |part: fn(Element<'_>) -> &[u8]| {
-        let mut lengths = row
-            .iter()
-            .flat_map(|element| [part(element), element.value]);
-        row.len() <= PACKED_ELEMENTS_MAX
-            && lengths.all(|part| part.len() <= PACKED_ELEMENT_BYTES_MAX)
-    };
-    let are_integers = || {
-        let mut members = row.iter().map(member_of);
-        row.len() <= INTEGERS_MAX && members.all(|member| parse_integer(member).is_some())
-    };
-    match kind {
-        Kind::Stream => b"stream",
-        Kind::List if row.bytes() <= PACKED_LIST_BYTES_MAX => b"listpack",
-        Kind::List => b"quicklist",
-        Kind::SortedSet if is_packed(score::member_of) => b"listpack",
-        Kind::SortedSet => b"skiplist",
-        Kind::Set if are_integers() => b"intset",
-        Kind::Hash if collection.has_deadlines() && is_packed(member_of) => b"listpackex",
-        Kind::Hash | Kind::Set if is_packed(member_of) => b"listpack",
-        Kind::Hash | Kind::Set => b"hashtable",
-    }
 }
 
 fn refcount(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {

@@ -32,7 +32,7 @@ const HGETDEL: u16 = 311;
 
 const UPDATES: &[&str] = &["RW", "update"];
 
-pub(crate) const SPECS: &[Spec] = &[
+pub(super) const SPECS: &[Spec] = &[
     expiring::<HEXPIRE>("Lets fields end so many seconds from now."),
     expiring::<HPEXPIRE>("Lets fields end so many milliseconds from now."),
     expiring::<HEXPIREAT>("Lets fields end at a Unix time in seconds."),

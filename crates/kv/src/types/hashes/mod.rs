@@ -1,6 +1,7 @@
 //! Hashes: fields with values under one key.
 
 mod deadlines;
+mod description;
 mod request;
 
 use kvorum_keyspace::collection::{CollectionRef, Element, Finder, Kind};
@@ -17,7 +18,7 @@ use crate::types::collections::{
 };
 use crate::types::strings::READ_WRITE;
 
-pub(crate) use deadlines::SPECS as DEADLINES;
+pub(super) use description::TYPE;
 
 const HSET: u16 = 102;
 const HMSET: u16 = 103;
@@ -49,7 +50,7 @@ const RANDOM: &[&str] = &["nondeterministic_output"];
 const PER_FIELD: &str = "O(N) in the number of fields that are named";
 const ALL_FIELDS: &str = "O(N) in the number of fields";
 
-pub(crate) const SPECS: &[Spec] = &[
+const SPECS: &[Spec] = &[
     HASHES
         .write(HSET, "hset", -4, resolve_hset, apply_hset)
         .flags(GROWS)

@@ -32,7 +32,7 @@ pub(crate) const TIME_AND_COUNTED_KEYS: Keys = Keys::Counted {
     step: 1,
 };
 
-pub(crate) const SPECS: &[Spec] = &[
+pub(super) const SPECS: &[Spec] = &[
     LISTS
         .write(BLPOP, "blpop", -3, resolve_pop::<BLPOP>, apply_pop::<false>)
         .waits(TIMEOUT_LAST)

@@ -12,10 +12,14 @@ use crate::refusal::{Refusal, SYNTAX, fixed, wrong_arity};
 use crate::spec::{Categories, Clock, Cost, Event, Family, Flags, Group, ONE_KEY, Spec};
 use crate::types::collections::{amount, as_it_is, integer, look, settle, signed};
 
+pub(super) use description::TYPE;
+
 mod blocking;
+mod description;
 mod moving;
-pub(crate) use blocking::{KEYS_AND_TIME, SPECS as BLOCKING, TIME_AND_COUNTED_KEYS};
-pub(crate) use moving::{NUMKEYS, SPECS as MOVING, taken_of};
+
+pub(crate) use blocking::{KEYS_AND_TIME, TIME_AND_COUNTED_KEYS};
+pub(crate) use moving::{NUMKEYS, taken_of};
 
 const LPUSH: u16 = 129;
 const RPUSH: u16 = 130;
@@ -54,7 +58,7 @@ const GROWS: Flags = Flags::DENYOOM.with(Flags::FAST);
 const PER_ELEMENT: &str = "O(N) in the number of elements that are named";
 const LOOKS_AT_ALL: &str = "O(N) in the length of the list";
 
-pub(crate) const SPECS: &[Spec] = &[
+const SPECS: &[Spec] = &[
     LISTS
         .write(
             LPUSH,

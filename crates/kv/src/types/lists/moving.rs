@@ -17,7 +17,7 @@ const LMPOP: u16 = 140;
 pub(crate) const NUMKEYS: Refusal = fixed("ERR numkeys should be greater than 0");
 const COUNT: Refusal = fixed("ERR count should be greater than 0");
 
-pub(crate) const SPECS: &[Spec] = &[
+pub(super) const SPECS: &[Spec] = &[
     LISTS
         .write(LMOVE, "lmove", 5, resolve_lmove, apply_lmove)
         .flags(Flags::DENYOOM)

@@ -1,5 +1,7 @@
 //! Sets: members, each once. A small result of several has its members in the order that Redis gives it.
 
+mod description;
+
 use std::collections::BTreeSet;
 
 use kvorum_keyspace::collection::order::{arranged, integer_in};
@@ -19,6 +21,8 @@ use crate::types::collections::{
     is_looked_for, look, may_take_out, member_of, scan, settle, take_out,
 };
 use crate::types::lists::NUMKEYS;
+
+pub(super) use description::TYPE;
 
 const SADD: u16 = 145;
 const SREM: u16 = 146;
@@ -55,7 +59,7 @@ const RANDOM: &[&str] = &["nondeterministic_output"];
 const PER_MEMBER: &str = "O(N) in the number of members that are named";
 const ALL_MEMBERS: &str = "O(N) in the number of members of all sets";
 
-pub(crate) const SPECS: &[Spec] = &[
+const SPECS: &[Spec] = &[
     SETS.write(SADD, "sadd", -3, as_it_is::<SADD>, apply_sadd)
         .flags(Flags::DENYOOM.with(Flags::FAST))
         .keys(ONE_KEY, &["RW", "insert"])

@@ -16,7 +16,7 @@ use crate::types::timeouts::{TIMEOUT_FIRST, TIMEOUT_LAST, check_timeout};
 const BZPOPMIN: u16 = 242;
 const BZPOPMAX: u16 = 243;
 
-pub(crate) const SPECS: &[Spec] = &[
+pub(super) const SPECS: &[Spec] = &[
     SORTED_SETS.write(
         BZPOPMIN,
         "bzpopmin",

@@ -32,7 +32,7 @@ const WEIGHT_NO_FLOAT: Refusal = fixed("ERR weight value is not a float");
 
 const ALL_MEMBERS: &str = "O(N log N) in the number of members of all sets";
 
-pub(crate) const SPECS: &[Spec] = &[
+pub(super) const SPECS: &[Spec] = &[
     store(
         ZUNIONSTORE,
         "zunionstore",

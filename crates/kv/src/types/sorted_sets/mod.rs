@@ -15,14 +15,13 @@ use crate::types::collections::{
 };
 use crate::types::lists::taken_of;
 
+pub(super) use description::TYPE;
+
 mod blocking;
 mod combining;
+mod description;
 mod lex;
 mod ranges;
-
-pub(crate) use blocking::SPECS as BLOCKING;
-pub(crate) use combining::SPECS as COMBINING;
-pub(crate) use ranges::SPECS as RANGES;
 
 pub(super) const ZADD: u16 = 173;
 const ZREM: u16 = 175;
@@ -55,7 +54,7 @@ const RANDOM: &[&str] = &["nondeterministic_output"];
 const PER_MEMBER: &str = "O(N log M) for N members that are named, of M";
 const LOGARITHMIC: &str = "O(log N) in the number of members";
 
-pub(crate) const SPECS: &[Spec] = &[
+const SPECS: &[Spec] = &[
     SORTED_SETS
         .write(ZADD, "zadd", -4, resolve_zadd, apply_zadd)
         .flags(GROWS)

@@ -50,7 +50,7 @@ const FALLING: bool = true;
 const OF_PART: &str = "O(log N + M) for M of N members";
 const REMOVED: &str = "O(M log N) for M of N members";
 
-pub(crate) const SPECS: &[Spec] = &[
+pub(super) const SPECS: &[Spec] = &[
     SORTED_SETS
         .read(ZRANGE, "zrange", -4, tell::<ANY, false>)
         .keys(ONE_KEY, TELLS)

@@ -34,7 +34,7 @@ const LOOKS_EACH: u64 = 10;
 /// Redis counts these looks in bytes of ids, and refuses what has no room in a number.
 const COUNT_MAX: i64 = i64::MAX / 16;
 
-pub(crate) const SPECS: &[Spec] = &[
+pub(super) const SPECS: &[Spec] = &[
     STREAMS
         .write(XACK, "xack", -4, as_it_is::<XACK>, apply_xack)
         .flags(Flags::FAST)

@@ -32,7 +32,7 @@ const STILL_REFERRED_TO: i64 = 2;
 
 const PER_ID: &str = "O(G log N) for each id, of N entries and G groups";
 
-pub(crate) const SPECS: &[Spec] = &[
+pub(super) const SPECS: &[Spec] = &[
     STREAMS
         .write(XDELEX, "xdelex", -5, as_it_is::<XDELEX>, apply::<false>)
         .flags(Flags::FAST)

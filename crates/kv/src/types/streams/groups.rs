@@ -35,7 +35,7 @@ const TOO_MUCH_PENDING: Refusal = fixed(
 );
 const _: () = assert!(PENDING_LET_GO_MAX == 100_000, "the text says so");
 
-pub(crate) const SPECS: &[Spec] = &[Spec::container("xgroup", XGROUP)
+pub(super) const SPECS: &[Spec] = &[Spec::container("xgroup", XGROUP)
     .docs(Page::Stream, "5.0.0")
     .summary("Commands about groups of consumers.")];
 

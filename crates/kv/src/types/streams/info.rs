@@ -23,7 +23,7 @@ const COUNT: u64 = 10;
 /// How many entries Redis has in a node of its tree.
 const NODE_ENTRIES: u64 = 100;
 
-pub(crate) const SPECS: &[Spec] = &[Spec::container("xinfo", XINFO)
+pub(super) const SPECS: &[Spec] = &[Spec::container("xinfo", XINFO)
     .docs(Page::Stream, "5.0.0")
     .summary("Commands that tell about streams.")];
 

@@ -22,9 +22,12 @@ use adding::{Options, Wanted};
 use ids::parse_id;
 use ranges::tell_id;
 
+pub(super) use description::TYPE;
+
 mod adding;
 mod claiming;
 mod deleting;
+mod description;
 mod groups;
 mod ids;
 mod info;
@@ -33,12 +36,8 @@ mod ranges;
 mod reading;
 pub(crate) mod waiting;
 
-pub(crate) use claiming::SPECS as CLAIMING;
-pub(crate) use deleting::SPECS as DELETING;
-pub(crate) use groups::{SPECS as GROUPS, makes_consumer};
-pub(crate) use info::SPECS as INFO;
-pub(crate) use ranges::tell_entries;
-pub(crate) use reading::{SPECS as READING, group_reading_apart, is_well_formed, reads_apart};
+pub(crate) use groups::makes_consumer;
+pub(crate) use reading::{group_reading_apart, is_well_formed, reads_apart};
 pub use waiting::{begin_waiting, go_on_waiting};
 
 const XADD: u16 = 260;
@@ -71,7 +70,7 @@ const ANY_OUTPUT: &[&str] = &["nondeterministic_output"];
 const PER_ID: &str = "O(log N) for each id, of N entries";
 const OF_PART: &str = "O(log N + M) for M of N entries";
 
-pub(crate) const SPECS: &[Spec] = &[
+const SPECS: &[Spec] = &[
     STREAMS
         .write(XADD, "xadd", -5, resolve_xadd, apply_xadd)
         .flags(Flags::DENYOOM.with(Flags::FAST))

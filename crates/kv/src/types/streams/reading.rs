@@ -59,7 +59,7 @@ pub(super) const PINNING: &[u8] = b"KVORUM.BLOCK";
 
 const PER_ENTRY: &str = "O(log N + M) for each stream, of whose N entries M are told";
 
-pub(crate) const SPECS: &[Spec] = &[
+pub(super) const SPECS: &[Spec] = &[
     STREAMS
         .read(XREAD, "xread", -4, xread)
         .flags(Flags::MOVABLEKEYS)

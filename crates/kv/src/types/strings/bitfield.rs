@@ -23,7 +23,7 @@ use crate::types::strings::{has_word, string_bytes_max, text, text_or_reply};
 const BITFIELD: u16 = 25;
 const BITFIELD_RO: u16 = 26;
 
-pub(crate) const SPECS: &[Spec] = &[
+pub(super) const SPECS: &[Spec] = &[
     BITS.write(BITFIELD, "bitfield", -2, resolve_bitfield, apply_bitfield)
         .flags(Flags::DENYOOM)
         .keys(ONE_KEY, &["RW", "access", "update", "variable_flags"])

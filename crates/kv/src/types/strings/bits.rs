@@ -24,7 +24,7 @@ const BITOP: u16 = 24;
 
 pub(super) const BITS: Family = Family(Categories::BITMAP);
 
-pub(crate) const SPECS: &[Spec] = &[
+pub(super) const SPECS: &[Spec] = &[
     BITS.write(SETBIT, "setbit", 4, resolve_setbit, apply_setbit)
         .flags(Flags::DENYOOM)
         .keys(ONE_KEY, &["RW", "access", "update"])

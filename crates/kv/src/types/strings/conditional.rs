@@ -30,7 +30,7 @@ const COUNTED_PAIRS: Keys = Keys::Counted {
 };
 const OF_STRING: &str = "O(N) in the length of the string";
 
-pub(crate) const SPECS: &[Spec] = &[
+pub(super) const SPECS: &[Spec] = &[
     STRINGS
         .write(DELEX, "delex", -2, resolve_delex, apply_delex)
         .flags(Flags::FAST)

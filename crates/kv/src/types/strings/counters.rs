@@ -18,7 +18,7 @@ use crate::types::strings::{READ_WRITE, text_or_reply};
 const INCRBY: u16 = 10;
 const INCRBYFLOAT: u16 = 11;
 
-pub(crate) const SPECS: &[Spec] = &[
+pub(super) const SPECS: &[Spec] = &[
     counting(alias("incr", 2, resolve_incr))
         .docs(Group::String, "1.0.0")
         .summary("Adds one to the integer that a key holds."),

@@ -18,7 +18,7 @@ use crate::work::Work;
 
 const LCS: u16 = 27;
 
-pub(crate) const SPECS: &[Spec] = &[Spec::long(LCS, "lcs", -3, lcs)
+pub(super) const SPECS: &[Spec] = &[Spec::long(LCS, "lcs", -3, lcs)
     .categories(Categories::STRING)
     .keys(TWO_KEYS, &["RO", "access"])
     .clock(Clock::Unused)

@@ -1,10 +1,11 @@
 //! Strings.
 
-pub(crate) mod bitfield;
-pub(crate) mod bits;
-pub(crate) mod conditional;
-pub(crate) mod counters;
-pub(crate) mod lcs;
+mod bitfield;
+mod bits;
+mod conditional;
+mod counters;
+mod description;
+mod lcs;
 
 use kvorum_base::cursor::Reader;
 use kvorum_keyspace::{Found, Fresh, Keyspace, Lifetime, Located, Rule, Text, Value, ValueRef};
@@ -25,6 +26,8 @@ use crate::types::deadlines::Unit;
 use crate::types::strings::conditional::Comparison;
 use set_flags::{IF_ABSENT, IF_PRESENT, TELL_NUMBER, TELL_OLD};
 
+pub(super) use description::TYPE;
+
 const GET: u16 = 1;
 const SET: u16 = 2;
 const GETEX: u16 = 3;
@@ -43,7 +46,7 @@ pub(super) const READ_WRITE: &[&str] = &["RW", "access", "update"];
 
 const STRINGS: Family = Family(Categories::STRING);
 
-pub(crate) const SPECS: &[Spec] = &[
+const SPECS: &[Spec] = &[
     STRINGS
         .read(GET, "get", 2, get)
         .flags(Flags::FAST)

@@ -4,12 +4,13 @@ use axum::Json;
 use axum::extract::Query;
 use axum::http::StatusCode;
 use kvorum_base::name::{DATABASES, name_of};
+use kvorum_kv::types::{Page, ValueType};
 use kvorum_resp::answer::Elements;
 use kvorum_secret::{from_hex, to_hex};
 use serde::{Deserialize, Serialize};
 
 use super::viewer::{Viewer, each, value};
-use super::{Refusal, escaped, shown};
+use super::{Refusal, escaped, shown, unavailable};
 
 /// A page of keys ends when it has so many, or after so many calls of SCAN.
 const PAGE_KEYS: usize = 50;
@@ -163,92 +164,41 @@ pub(super) async fn one(
         .await?
         .pop();
     let key = key.ok_or((StatusCode::NOT_FOUND, "There is no such key.\n".to_owned()))?;
-    let kind = key.kind.as_str();
-    let [measure, read] = match kind {
-        "string" => ["STRLEN", "GETRANGE"],
-        "list" => ["LLEN", "LRANGE"],
-        "zset" => ["ZCARD", "ZRANGE"],
-        "hash" => ["HLEN", "HSCAN"],
-        "set" => ["SCARD", "SSCAN"],
-        _ => ["XLEN", "XRANGE"],
-    }
-    .map(str::as_bytes);
+    let ValueType {
+        len_command,
+        preview,
+        ..
+    } = ValueType::named(key.kind.as_bytes())
+        .ok_or_else(|| unavailable("This node does not know the key's type.\n"))?;
+    let [measure, read] = [*len_command, preview.command].map(str::as_bytes);
     let length = viewer
         .read(database, &[measure, &name], |reply| reply.integer())
         .await?;
-    let count = match kind {
-        "string" => STRING_BYTES,
-        _ => (PAGE_BYTES * length / key.bytes.unwrap_or(0).max(1)).clamp(1, PAGE_ELEMENTS),
+    let count = match preview.counts_bytes {
+        true => STRING_BYTES,
+        false => (PAGE_BYTES * length / key.bytes.unwrap_or(0).max(1)).clamp(1, PAGE_ELEMENTS),
     };
     let cursor = wanted.cursor.as_deref().unwrap_or("0");
     let start = i64::from(cursor.parse::<u32>().unwrap_or(0));
-    let [first, last, most] = [start, start + count - 1, count].map(|number| number.to_string());
-    let options: Vec<&str> = match kind {
-        "string" | "list" => vec![&first, &last],
-        "zset" => vec![&first, &last, "WITHSCORES"],
-        "hash" | "set" => vec![cursor, "COUNT", &most],
-        _ => vec![cursor, "+", "COUNT", &most],
+    let end = start + count;
+    let mut page = Page {
+        cursor,
+        positions: start..end,
+        next: (end < length).then(|| end.to_string()),
+        escape: escaped,
+        abridge: shown,
     };
-    let command = Vec::from_iter(
-        [read, &name]
-            .into_iter()
-            .chain(options.into_iter().map(str::as_bytes)),
-    );
-    let (rows, next) = viewer
-        .read(database, &command, |reply| {
-            page(kind, reply, start..start + count, length)
-        })
+    let (options, mut command) = ((preview.options)(&page), vec![read, &name]);
+    command.extend(options.iter().map(String::as_bytes));
+    let rows = viewer
+        .read(database, &command, |reply| (preview.rows)(&mut page, reply))
         .await?;
     Ok(Json(Value {
         key,
         length,
         rows,
-        next,
+        next: page.next,
     }))
-}
-
-/// The rows in the reply for these positions of a value, and the cursor of the next page.
-fn page(
-    kind: &str,
-    reply: &mut Elements<'_>,
-    asked: std::ops::Range<i64>,
-    length: i64,
-) -> Option<(Vec<Vec<String>>, Option<String>)> {
-    let mut next = (asked.end < length).then(|| asked.end.to_string());
-    if matches!(kind, "hash" | "set") {
-        reply.array()?;
-        next = text(reply).filter(|cursor| cursor != "0");
-    }
-    let rows = match kind {
-        "string" => {
-            let lines = reply.text()?.split(|byte| *byte == b'\n').map(escaped);
-            vec![vec![Vec::from_iter(lines).join("\n")]]
-        }
-        "list" => asked
-            .zip(each(reply, text)?)
-            .map(|(at, element)| vec![at.to_string(), element])
-            .collect(),
-        "set" => each(reply, |reply| Some(vec![text(reply)?]))?,
-        "hash" | "zset" => each(reply, text)?
-            .chunks(2)
-            .map(<[String]>::to_vec)
-            .collect(),
-        _ => {
-            let entries = each(reply, |reply| {
-                reply.array()?;
-                let (id, fields) = (text(reply)?, each(reply, text)?);
-                Some(vec![
-                    id,
-                    Vec::from_iter(fields.chunks(2).map(|pair| pair.join(": "))).join("\n"),
-                ])
-            })?;
-            next = next
-                .and(entries.get(asked.count() - 1))
-                .map(|last| format!("({}", last[0]));
-            entries
-        }
-    };
-    Some((rows, next))
 }
 
 impl Wanted {

@@ -24,6 +24,7 @@ use super::{BAD_DATA, NO_PAYLOAD, Restored};
 use crate::encode::number;
 use crate::limits::{COMBINED_ELEMENTS_MAX, VALUE_BYTES_MAX};
 use crate::refusal::{Refusal, fixed};
+use crate::types::ValueType;
 use crate::types::collections::member_of;
 
 const MARK: &[u8] = b"kvorum";
@@ -71,7 +72,7 @@ fn bytes_of(collection: CollectionRef<'_>, bytes_max: usize) -> Option<Vec<u8>> 
             Kind::List => (element.value, element),
             Kind::Set | Kind::Hash => (member_of(element), element),
             Kind::SortedSet => (score::member_of(element), element),
-            Kind::Stream => (element.key, element),
+            _ => (element.key, element),
         })
         .collect();
     if kind != Kind::List {
@@ -82,10 +83,10 @@ fn bytes_of(collection: CollectionRef<'_>, bytes_max: usize) -> Option<Vec<u8>> 
         put_block(&mut bytes, member);
         match kind {
             Kind::List | Kind::Set => {}
-            Kind::Hash | Kind::Stream => put_block(&mut bytes, element.value),
             Kind::SortedSet => {
                 bytes.extend_from_slice(&score::score_of(element).to_bits().to_le_bytes());
             }
+            _ => put_block(&mut bytes, element.value),
         }
         if bytes.len() > bytes_max {
             return None;
@@ -94,9 +95,9 @@ fn bytes_of(collection: CollectionRef<'_>, bytes_max: usize) -> Option<Vec<u8>> 
     Some(bytes)
 }
 
-/// What kind of collection a type is; `None` for a string, and for what is no type.
+/// What kind of collection a type is; `None` for a string, and for a type that the first level lacks.
 fn collection_of(kind: u8) -> Option<Kind> {
-    Kind::of_number(kind.checked_sub(1)?)
+    Kind::of_number(kind.checked_sub(1)?).filter(|kind| ValueType::stored_as(*kind).rule.is_none())
 }
 
 /// What a payload holds: its type and the bytes of the value. A level that takes no payloads of Redis tells
@@ -143,7 +144,6 @@ fn read<'a>(kind: Kind, reader: &mut Reader<'a>) -> Result<(&'a [u8], &'a [u8]),
     let member = reader.block("element")?;
     let more: &[u8] = match kind {
         Kind::List | Kind::Set => &[],
-        Kind::Hash | Kind::Stream => reader.block("value")?,
         Kind::SortedSet => {
             let bytes = reader.take(SCORE_BYTES, "score")?;
             let score = f64::from_bits(number(bytes));
@@ -152,6 +152,7 @@ fn read<'a>(kind: Kind, reader: &mut Reader<'a>) -> Result<(&'a [u8], &'a [u8]),
             }
             bytes
         }
+        _ => reader.block("value")?,
     };
     Ok((member, more))
 }
@@ -190,7 +191,7 @@ fn elements(kind: Kind, bytes: &[u8], locator: &Locator, keeps_order: bool) -> V
             Kind::List => (Vec::new(), member),
             Kind::Set | Kind::Hash => (locator.member(member), more),
             Kind::SortedSet => (score::key(f64::from_bits(number(more)), member), &[]),
-            Kind::Stream => (member.to_vec(), more),
+            _ => (member.to_vec(), more),
         });
     }
     if matches!(kind, Kind::Hash | Kind::Set) {

@@ -5,7 +5,6 @@
 //! work is counted, and a compressed value stays short in the log.
 
 mod first;
-pub(crate) mod parts;
 mod redis;
 
 use std::borrow::Cow;

@@ -1,0 +1,92 @@
+//! How tools read and write a value with ordinary commands, in kvorum or in Redis.
+
+use std::ops::Range;
+
+use kvorum_rdb::Part;
+use kvorum_resp::answer::Elements;
+
+/// The commands that copy a value. Each takes the key as its first argument.
+#[derive(Debug)]
+pub struct Copying {
+    /// The command that reads the whole value, and its arguments behind the key.
+    pub read: (&'static str, &'static [&'static str]),
+    /// Number of words that one element takes in that reply.
+    pub width: usize,
+    /// The command that iterates with a cursor; `None` if `look` takes a range of indexes instead.
+    pub scan: Option<&'static str>,
+    /// The command that looks up elements by their first words.
+    pub look: &'static str,
+    /// Whether the next item in the reply to `look` confirms an element.
+    pub confirms: fn(&mut Elements<'_>, &[&[u8]]) -> bool,
+    /// The command that adds elements, and the order in which it takes the words of each.
+    pub add: (&'static str, &'static [usize]),
+    /// Whether elements have deadlines, as the fields of a hash do.
+    pub has_deadlines: bool,
+    /// Turns an element and its deadline into an RDB part.
+    pub part: ToPart,
+}
+
+type ToPart = for<'a> fn(&[&'a [u8]], Option<i64>) -> Option<Part<'a>>;
+
+pub(super) fn is_last_word(reply: &mut Elements<'_>, element: &[&[u8]]) -> bool {
+    reply.text() == element.last().copied()
+}
+
+/// The request and the reply for one page of a value in the key browser.
+#[derive(Debug)]
+pub struct Browsing {
+    /// A command that only reads, and takes the key first.
+    pub command: &'static str,
+    /// Whether lengths and positions count bytes instead of elements.
+    pub counts_bytes: bool,
+    /// The arguments behind the key.
+    pub options: fn(&Page<'_>) -> Vec<String>,
+    /// Turns the reply into the rows of a table, and may correct [`Page::next`].
+    pub rows: fn(&mut Page<'_>, &mut Elements<'_>) -> Option<Rows>,
+}
+
+pub(super) type Rows = Vec<Vec<String>>;
+
+/// One page of a value in the key browser.
+#[derive(Debug)]
+pub struct Page<'a> {
+    /// The `next` of the page before, or "0".
+    pub cursor: &'a str,
+    /// The wanted positions. For a type with cursors of its own, only their number counts.
+    pub positions: Range<i64>,
+    /// The cursor of the following page, if there is one.
+    pub next: Option<String>,
+    /// Makes bytes printable.
+    pub escape: fn(&[u8]) -> String,
+    /// Makes an element printable, and shortens a long one.
+    pub abridge: fn(&[u8]) -> String,
+}
+
+impl Page<'_> {
+    pub(super) fn count(&self) -> i64 {
+        self.positions.end - self.positions.start
+    }
+
+    pub(super) fn range_options(&self) -> Vec<String> {
+        let Range { start, end } = self.positions;
+        vec![start.to_string(), (end - 1).to_string()]
+    }
+
+    pub(super) fn scan_options(&self) -> Vec<String> {
+        vec![self.cursor.into(), "COUNT".into(), self.count().to_string()]
+    }
+
+    /// Reads an array of strings as rows of `width` cells.
+    pub(super) fn rows(&self, reply: &mut Elements<'_>, width: usize) -> Option<Rows> {
+        let cells = (0..reply.array()?).map(|_| reply.text().map(self.abridge));
+        let cells: Vec<String> = cells.collect::<Option<_>>()?;
+        Some(cells.chunks(width).map(<[String]>::to_vec).collect())
+    }
+
+    /// Reads the cursor and the rows in the reply to a scan.
+    pub(super) fn scanned_rows(&mut self, reply: &mut Elements<'_>, width: usize) -> Option<Rows> {
+        reply.array()?;
+        self.next = reply.text().map(self.abridge).filter(|next| next != "0");
+        self.rows(reply, width)
+    }
+}

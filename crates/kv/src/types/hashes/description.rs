@@ -1,0 +1,83 @@
+//! The description of hashes.
+
+use kvorum_base::UnixMillis;
+use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::collection::{CollectionRef, Kind};
+use kvorum_rdb::Part;
+use kvorum_resp::Replies;
+
+use super::deadlines;
+use crate::types::client::{Browsing, Copying, is_last_word};
+use crate::types::collections::{is_packed, member_of};
+use crate::types::rdb::{Place, Sink, Source, load_members, save_each};
+use crate::types::{CollectionType, ValueType};
+
+pub(crate) static TYPE: ValueType = ValueType {
+    name: "hash",
+    rule: None,
+    commands: &[super::SPECS, deadlines::SPECS],
+    collection: Some(CollectionType {
+        kind: Kind::Hash,
+        encoding: |hash| match is_packed(hash, member_of) {
+            true if hash.has_deadlines() => "listpackex",
+            true => "listpack",
+            false => "hashtable",
+        },
+        reply,
+        save,
+        load,
+    }),
+    rdb: kvorum_rdb::Kind::Hash,
+    page_code: 4,
+    len_command: "HLEN",
+    preview: Browsing {
+        command: "HSCAN",
+        counts_bytes: false,
+        options: |page| page.scan_options(),
+        rows: |page, reply| page.scanned_rows(reply, 2),
+    },
+    copying: Some(Copying {
+        read: ("HGETALL", &[]),
+        width: 2,
+        scan: Some("HSCAN"),
+        look: "HMGET",
+        confirms: is_last_word,
+        add: ("HSET", &[0, 1]),
+        has_deadlines: true,
+        part: |words, deadline| Some(Part::Field(words[0], words[1], deadline)),
+    }),
+};
+
+fn reply(_: &Keyspace, hash: CollectionRef<'_>, clock: UnixMillis, replies: &mut Replies<'_>) {
+    let fields = hash.fields(clock);
+    replies.array(2 * fields.len() as usize);
+    for field in fields.iter() {
+        replies.bulk(member_of(field));
+        replies.bulk(field.value);
+    }
+}
+
+fn save(
+    hash: CollectionRef<'_>,
+    clock: UnixMillis,
+    place: &mut Place,
+    sink: Sink<'_>,
+) -> Option<()> {
+    save_each(hash, place, |field| {
+        if field.has_ended(clock) {
+            return Some(());
+        }
+        let deadline = field.deadline.map(|ms| ms.get() as i64);
+        sink(Part::Field(member_of(field), field.value, deadline))
+    })
+}
+
+fn load(keyspace: &Keyspace, source: Source<'_>) -> Option<Vec<u8>> {
+    load_members(Kind::Hash, source, |part| {
+        let Part::Field(field, value, deadline) = part else {
+            return None;
+        };
+        let deadline = deadline.map(|ms| UnixMillis(ms.max(0) as u64));
+        Some((keyspace.locator().member(field), value.to_vec(), deadline))
+    })
+}

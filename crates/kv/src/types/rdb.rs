@@ -1,0 +1,83 @@
+//! Values as the parts of [`kvorum_rdb`]: the code that the types' `save` and `load` share.
+
+use kvorum_base::UnixMillis;
+use kvorum_keyspace::ValueRef;
+use kvorum_keyspace::collection::{CollectionRef, Element, Fields, Kind, order, score};
+use kvorum_rdb::Part;
+
+use super::CollectionType;
+
+/// Where a part stands in its value. The first one has all zero.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub(crate) struct Place {
+    /// The number of an element. In a stream the entries are followed by one number for the counters, and by
+    /// three for each group: itself, its consumers, its pending entries.
+    pub(crate) step: u64,
+    /// The number of a consumer, or the id of a pending entry.
+    pub(crate) within: (u64, u64),
+}
+
+/// Takes one part, or returns `None` to stop.
+pub(crate) type Sink<'a> = &'a mut dyn FnMut(Part<'_>) -> Option<()>;
+/// Feeds all parts of a value to a sink. Returns `None` if the sink stops or the bytes are invalid.
+pub(crate) type Source<'a> = &'a mut dyn FnMut(Sink<'_>) -> Option<()>;
+
+/// Whether a value has a field with a deadline that has not passed.
+pub(crate) fn is_timed(value: ValueRef<'_>, clock: UnixMillis) -> bool {
+    let has_one = |fields: Fields<'_>| {
+        fields.ended_len() == 0 || fields.iter().any(|field| field.deadline.is_some())
+    };
+    matches!(value, ValueRef::Collection(all) if all.has_deadlines() && has_one(all.fields(clock)))
+}
+
+/// Emits the parts of a value from `place` on. If the sink stops, `place` is that of the refused part.
+pub(crate) fn save(
+    value: ValueRef<'_>,
+    clock: UnixMillis,
+    place: &mut Place,
+    sink: Sink<'_>,
+) -> Option<()> {
+    match value {
+        ValueRef::String(text) => sink(Part::Text(&text.whole())),
+        ValueRef::Collection(all) => (CollectionType::of(all).save)(all, clock, place, sink),
+    }
+}
+
+/// Saves a collection whose places are its elements.
+pub(super) fn save_each(
+    collection: CollectionRef<'_>,
+    place: &mut Place,
+    mut save: impl FnMut(Element<'_>) -> Option<()>,
+) -> Option<()> {
+    for element in collection.row().range(place.step, u64::MAX) {
+        save(element)?;
+        place.step += 1;
+    }
+    Some(())
+}
+
+/// The key, value and deadline of an element.
+type Member = (Vec<u8>, Vec<u8>, Option<UnixMillis>);
+
+/// Loads a collection with one member for each part; `None` if a member comes twice.
+pub(super) fn load_members(
+    kind: Kind,
+    source: Source<'_>,
+    member_of: impl Fn(Part<'_>) -> Option<Member>,
+) -> Option<Vec<u8>> {
+    let mut members = Vec::new();
+    source(&mut |part| member_of(part).map(|member| members.push(member)))?;
+    let elements = members.iter().map(|(key, value, deadline)| Element {
+        key,
+        value,
+        deadline: *deadline,
+    });
+    let is_scored = kind == Kind::SortedSet;
+    let mut names = Vec::from_iter(elements.clone().map(|one| match is_scored {
+        true => score::member_of(one),
+        false => one.key,
+    }));
+    names.sort_unstable();
+    let are_distinct = names.is_sorted_by(|one, next| one < next);
+    are_distinct.then(|| order::arranged(kind, elements.collect(), !is_scored))
+}

@@ -1,0 +1,77 @@
+//! The description of sets.
+
+use kvorum_base::UnixMillis;
+use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::collection::{CollectionRef, Kind};
+use kvorum_rdb::Part;
+use kvorum_resp::Replies;
+use kvorum_resp::number::parse_integer;
+
+use crate::types::client::{Browsing, Copying};
+use crate::types::collections::{is_packed, member_of};
+use crate::types::rdb::{Place, Sink, Source, load_members, save_each};
+use crate::types::{CollectionType, ValueType};
+
+/// The most integers that Redis keeps as an intset.
+const INTEGERS_MAX: u64 = 512;
+
+pub(crate) static TYPE: ValueType = ValueType {
+    name: "set",
+    rule: None,
+    commands: &[super::SPECS],
+    collection: Some(CollectionType {
+        kind: Kind::Set,
+        encoding,
+        reply,
+        save,
+        load,
+    }),
+    rdb: kvorum_rdb::Kind::Set,
+    page_code: 3,
+    len_command: "SCARD",
+    preview: Browsing {
+        command: "SSCAN",
+        counts_bytes: false,
+        options: |page| page.scan_options(),
+        rows: |page, reply| page.scanned_rows(reply, 1),
+    },
+    copying: Some(Copying {
+        read: ("SMEMBERS", &[]),
+        width: 1,
+        scan: Some("SSCAN"),
+        look: "SMISMEMBER",
+        confirms: |reply, _| reply.integer() == Some(1),
+        add: ("SADD", &[0]),
+        has_deadlines: false,
+        part: |words, _| Some(Part::Text(words[0])),
+    }),
+};
+
+fn encoding(set: CollectionRef<'_>) -> &'static str {
+    let mut members = set.row().iter().map(member_of);
+    if set.row().len() <= INTEGERS_MAX && members.all(|member| parse_integer(member).is_some()) {
+        "intset"
+    } else if is_packed(set, member_of) {
+        "listpack"
+    } else {
+        "hashtable"
+    }
+}
+
+fn reply(_: &Keyspace, set: CollectionRef<'_>, _: UnixMillis, replies: &mut Replies<'_>) {
+    replies.array(set.len() as usize);
+    for one in set.row().iter() {
+        replies.bulk(member_of(one));
+    }
+}
+
+fn save(set: CollectionRef<'_>, _: UnixMillis, place: &mut Place, sink: Sink<'_>) -> Option<()> {
+    save_each(set, place, |one| sink(Part::Text(member_of(one))))
+}
+
+fn load(keyspace: &Keyspace, source: Source<'_>) -> Option<Vec<u8>> {
+    load_members(Kind::Set, source, |part| match part {
+        Part::Text(member) => Some((keyspace.locator().member(member), Vec::new(), None)),
+        _ => None,
+    })
+}

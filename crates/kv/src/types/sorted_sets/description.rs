@@ -1,0 +1,98 @@
+//! The description of sorted sets.
+
+use kvorum_base::UnixMillis;
+use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::collection::{CollectionRef, Kind, score};
+use kvorum_rdb::Part;
+use kvorum_resp::Replies;
+
+use super::{blocking, combining, ranges};
+use crate::types::client::{Browsing, Copying};
+use crate::types::collections::is_packed;
+use crate::types::rdb::{Place, Sink, Source, load_members, save_each};
+use crate::types::{CollectionType, ValueType};
+
+pub(crate) static TYPE: ValueType = ValueType {
+    name: "zset",
+    rule: None,
+    commands: &[
+        super::SPECS,
+        ranges::SPECS,
+        combining::SPECS,
+        blocking::SPECS,
+    ],
+    collection: Some(CollectionType {
+        kind: Kind::SortedSet,
+        encoding: |set| match is_packed(set, score::member_of) {
+            true => "listpack",
+            false => "skiplist",
+        },
+        reply,
+        save,
+        load,
+    }),
+    rdb: kvorum_rdb::Kind::SortedSet,
+    page_code: 5,
+    len_command: "ZCARD",
+    preview: Browsing {
+        command: "ZRANGE",
+        counts_bytes: false,
+        options: |page| [page.range_options(), vec!["WITHSCORES".into()]].concat(),
+        rows: |page, reply| page.rows(reply, 2),
+    },
+    copying: Some(Copying {
+        read: ("ZRANGE", &["0", "-1", "WITHSCORES"]),
+        width: 2,
+        scan: Some("ZSCAN"),
+        look: "ZMSCORE",
+        confirms: |reply, words| is_same_score(reply.text(), words[1]),
+        add: ("ZADD", &[1, 0]),
+        has_deadlines: false,
+        part: |words, _| Some(Part::Scored(words[0], number(words[1])?)),
+    }),
+};
+
+fn reply(_: &Keyspace, set: CollectionRef<'_>, _: UnixMillis, replies: &mut Replies<'_>) {
+    replies.array(2 * set.len() as usize);
+    for one in set.row().iter() {
+        replies.bulk(score::member_of(one));
+        replies.double(score::score_of(one));
+    }
+}
+
+fn save(set: CollectionRef<'_>, _: UnixMillis, place: &mut Place, sink: Sink<'_>) -> Option<()> {
+    save_each(set, place, |one| {
+        sink(Part::Scored(score::member_of(one), score::score_of(one)))
+    })
+}
+
+fn load(_: &Keyspace, source: Source<'_>) -> Option<Vec<u8>> {
+    load_members(Kind::SortedSet, source, |part| match part {
+        Part::Scored(member, score) => Some((score::key(score, member), Vec::new(), None)),
+        _ => None,
+    })
+}
+
+fn number(text: &[u8]) -> Option<f64> {
+    str::from_utf8(text).ok()?.parse().ok()
+}
+
+/// Servers write one number in several ways: 0.1, or 0.10000000000000001.
+fn is_same_score(found: Option<&[u8]>, wanted: &[u8]) -> bool {
+    let found = found.and_then(number);
+    found.is_some() && found == number(wanted)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn scores_are_numbers() {
+        assert!(is_same_score(Some(b"0.1"), b"0.10000000000000001"));
+        assert!(is_same_score(Some(b"inf"), b"inf"));
+        assert!(is_same_score(Some(b"-1e+300"), b"-1e300"));
+        assert!(!is_same_score(Some(b"0.1"), b"0.2"));
+        assert!(!is_same_score(None, b"0.2"));
+    }
+}

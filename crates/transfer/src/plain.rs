@@ -1,0 +1,176 @@
+//! The requests that read, write and compare a value, made from the description of its type.
+//!
+//! The *words* of a value are what its read command replies: of a hash fields and values in turn, of a sorted
+//! set members and scores. A part of a value is as good as the whole: so one that is large goes in pieces.
+
+use kvorum_kv::types::{Copying, ValueType};
+use kvorum_rdb::{Kind, Part};
+use kvorum_resp::answer::Elements;
+use kvorum_resp::request::put_words;
+
+/// A value type that is copied element by element. Streams are not.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PlainType {
+    of: &'static ValueType,
+    copying: &'static Copying,
+}
+
+impl PlainType {
+    fn new(of: &'static ValueType) -> Option<Self> {
+        of.copying.as_ref().map(|copying| Self { of, copying })
+    }
+
+    /// The type that TYPE calls by this name.
+    pub(crate) fn of(name: &[u8]) -> Option<Self> {
+        Self::new(ValueType::named(name)?)
+    }
+
+    pub(crate) fn of_file(kind: Kind) -> Option<Self> {
+        Self::new(ValueType::of_rdb(kind)?)
+    }
+
+    pub(crate) fn in_file(self) -> Kind {
+        self.of.rdb
+    }
+
+    pub(crate) fn is_string(self) -> bool {
+        self.of.rdb == Kind::String
+    }
+
+    /// Whether a collection is read by indexes, like a list, instead of by a cursor.
+    pub(crate) fn is_indexed(self) -> bool {
+        self.copying.scan.is_none()
+    }
+
+    pub(crate) fn has_deadlines(self) -> bool {
+        self.copying.has_deadlines
+    }
+
+    /// Number of words in one element.
+    pub(crate) fn width(self) -> usize {
+        self.copying.width
+    }
+
+    pub(crate) fn part<'a>(self, element: &[&'a [u8]], deadline: Option<i64>) -> Option<Part<'a>> {
+        (self.copying.part)(element, deadline)
+    }
+
+    /// Asks for the whole value.
+    pub(crate) fn put_read(self, key: &[u8], out: &mut Vec<u8>) {
+        let (command, options) = self.copying.read;
+        let options = options.iter().map(|option| option.as_bytes());
+        put_words(out, &request(command, key, options));
+    }
+
+    /// Asks how many elements there are.
+    pub(crate) fn put_len(self, key: &[u8], out: &mut Vec<u8>) {
+        put_words(out, &[self.of.len_command.as_bytes(), key]);
+    }
+
+    /// Asks for the next part of a collection, of about `count` elements: of a list those from `index` on, of
+    /// the others those behind `cursor`.
+    pub(crate) fn put_walk(
+        self,
+        key: &[u8],
+        (cursor, index): (&[u8], usize),
+        count: usize,
+        out: &mut Vec<u8>,
+    ) {
+        let Some(scan) = self.copying.scan.map(str::as_bytes) else {
+            return self.put_range(key, index, count, out);
+        };
+        let count = count.to_string();
+        put_words(out, &[scan, key, cursor, b"COUNT", count.as_bytes()]);
+    }
+
+    fn put_range(self, key: &[u8], first: usize, count: usize, out: &mut Vec<u8>) {
+        let ends = [first.to_string(), ((first + count) as i64 - 1).to_string()];
+        let ends = ends.iter().map(String::as_bytes);
+        put_words(out, &request(self.copying.look, key, ends));
+    }
+
+    /// The command that adds words to a value.
+    pub(crate) fn add<'a>(self, key: &'a [u8], words: &[&'a [u8]]) -> Vec<&'a [u8]> {
+        let (command, order) = self.copying.add;
+if order.is_sorted() { return request(command, key, words.iter().copied()); }
+        let elements = words.chunks_exact(self.width());
+        let words = elements.flat_map(|element| order.iter().map(|at| element[*at]));
+        request(command, key, words)
+    }
+
+    /// Asks the other side for the same words: of a list those from `index` on.
+    pub(crate) fn put_look(self, key: &[u8], words: &[&[u8]], index: usize, out: &mut Vec<u8>) {
+        if self.is_string() {
+            put_words(out, &[self.copying.look.as_bytes(), key]);
+        } else if self.is_indexed() {
+            self.put_range(key, index, words.len(), out);
+        } else {
+            let names = words.iter().step_by(self.width()).copied();
+            put_words(out, &request(self.copying.look, key, names));
+        }
+    }
+
+    /// Whether the reply to [`Self::put_look`] confirms the words.
+    pub(crate) fn is_same(self, words: &[&[u8]], reply: &[u8]) -> bool {
+        let (mut reply, confirms) = (Elements::new(reply), self.copying.confirms);
+        if self.is_string() {
+            return confirms(&mut reply, words);
+        }
+        let mut elements = words.chunks(self.width());
+        reply.array() == Some(words.len() / self.width())
+            && elements.all(|element| confirms(&mut reply, element))
+    }
+}
+
+fn request<'a>(
+    name: &'a str,
+    key: &'a [u8],
+    rest: impl Iterator<Item = &'a [u8]>,
+) -> Vec<&'a [u8]> {
+    [name.as_bytes(), key].into_iter().chain(rest).collect()
+}
+
+/// The words of a reply: a string, or a list of them. `None` if there is no value.
+pub(crate) fn words_of(reply: &[u8]) -> Option<Vec<&[u8]>> {
+    let mut elements = Elements::new(reply);
+    if reply.first() != Some(&b'*') {
+        return elements.text().map(|text| vec![text]);
+    }
+    let count = elements.array().filter(|count| *count > 0)?;
+    (0..count).map(|_| elements.text()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of(name: &str) -> PlainType {
+        PlainType::of(name.as_bytes()).unwrap()
+    }
+
+    #[test]
+    fn what_another_server_says_is_compared_with_the_words() {
+        let hash: &[&[u8]] = &[b"f", b"1", b"g", b"2"];
+        assert!(of("hash").is_same(hash, b"*2\r\n$1\r\n1\r\n$1\r\n2\r\n"));
+        assert!(!of("hash").is_same(hash, b"*2\r\n$1\r\n1\r\n$-1\r\n"));
+        assert!(!of("hash").is_same(hash, b"-WRONGTYPE no\r\n"));
+        assert!(of("set").is_same(&[b"a", b"b"], b"*2\r\n:1\r\n:1\r\n"));
+        assert!(!of("set").is_same(&[b"a", b"b"], b"*2\r\n:1\r\n:0\r\n"));
+        assert!(of("list").is_same(&[b"a"], b"*1\r\n$1\r\na\r\n"));
+        assert!(!of("list").is_same(&[b"a", b"b"], b"*1\r\n$1\r\na\r\n"));
+        assert!(of("zset").is_same(&[b"m", b"1.0"], b"*1\r\n$1\r\n1\r\n"));
+        assert!(of("string").is_same(&[b""], b"$0\r\n\r\n"));
+        assert!(!of("string").is_same(&[b""], b"$-1\r\n"));
+    }
+
+    #[test]
+    fn words_are_those_of_the_reply() {
+        assert_eq!(words_of(b"$1\r\na\r\n"), Some(vec![&b"a"[..]]));
+        assert_eq!(words_of(b"$-1\r\n"), None);
+        assert_eq!(words_of(b"*0\r\n"), None);
+        let pair = vec![&b"a"[..], b""];
+        assert_eq!(words_of(b"*2\r\n$1\r\na\r\n$0\r\n\r\n"), Some(pair));
+        let added = of("zset").add(b"z", &[b"m", b"1"]);
+        assert_eq!(added, [&b"ZADD"[..], b"z", b"1", b"m"]);
+    }
+}
