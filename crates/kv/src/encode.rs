@@ -22,7 +22,7 @@ const FEW: usize = 8;
 #[derive(Debug)]
 pub struct Encoder<'a> {
     out: &'a mut Vec<u8>,
-    /// What to put around the command: an operation and the head of its first argument.
+    /// The wrapper of the command: an operation and the head of its first argument.
     wrapping: Option<(u16, &'a [u8])>,
     level: u32,
 }
@@ -113,7 +113,7 @@ impl<'a> Decoded<'a> {
         decoded.read(bytes).map(|()| decoded)
     }
 
-    /// The same in place of what it was.
+    /// Decodes another command in place.
     #[inline]
     pub(crate) fn read(&mut self, bytes: &'a [u8]) -> Result<(), Malformed> {
         let mut reader = Reader::new(bytes);
@@ -185,7 +185,7 @@ pub(crate) enum Ends {
     Never,
     /// As it was.
     AsBefore,
-    /// So many milliseconds after the entry's clock; below zero: before it.
+    /// Milliseconds after the entry's clock; negative: before it.
     After(i64),
     /// At this time in milliseconds; below zero: long ago.
     At(i64),
@@ -226,7 +226,7 @@ impl Ends {
         })
     }
 
-    /// The one in a logged argument.
+    /// Reads a deadline from a logged argument.
     ///
     /// # Panics
     /// If it is malformed: the argument was encoded here.

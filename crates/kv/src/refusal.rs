@@ -93,7 +93,7 @@ impl Refusal {
 /// How much of a name, and of all arguments together, an error repeats.
 const SHOWN_BYTES_MAX: usize = 128;
 
-/// What Redis repeats of a request in an error: it prints C strings, so nothing from a zero byte on.
+/// An argument as Redis quotes it in an error: as a C string, which ends at a zero byte.
 #[must_use]
 pub fn printed(bytes: &[u8]) -> &[u8] {
     bytes.split(|byte| *byte == 0).next().unwrap_or_default()
@@ -104,7 +104,7 @@ fn cut(bytes: &[u8], bytes_max: usize) -> &[u8] {
     &bytes[..bytes.len().min(bytes_max)]
 }
 
-/// What an error repeats of a name that a client sent, cut at 128 bytes.
+/// A name as an error quotes it, cut at 128 bytes.
 pub(crate) fn shown(name: &[u8]) -> &[u8] {
     cut(name, SHOWN_BYTES_MAX)
 }
@@ -149,7 +149,7 @@ pub fn wrong_subcommand(args: Args<'_>) -> Refusal {
     wrong_subcommand_of(&printed(args.get(0)).to_ascii_uppercase(), args.get(1))
 }
 
-/// The same of a container that is known: in the log a request has no name.
+/// [`wrong_subcommand`] for a logged request, which lacks its container's name.
 pub(crate) fn wrong_subcommand_of(container: &[u8], given: &[u8]) -> Refusal {
     let begin = b"ERR unknown subcommand or wrong number of arguments for '";
     let given = cut(given, SHOWN_BYTES_MAX);

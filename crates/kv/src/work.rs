@@ -48,7 +48,7 @@ pub trait Work: Debug + Send {
     }
 }
 
-/// What was refused at its begin is done.
+/// A read that was refused at its start is complete.
 impl Work for Refusal {
     fn step(&mut self, _: u64) -> bool {
         true

@@ -133,9 +133,6 @@ impl<'a, W: Write + Seek> ValueWriter<'a, W> {
     }
 
     /// Ends the value.
-    ///
-    /// # Errors
-    /// If writing fails.
     pub fn finish(mut self) -> io::Result<()> {
         self.close_group();
         self.close_count()

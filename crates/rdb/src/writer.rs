@@ -97,9 +97,6 @@ impl<W: Read + Write + Seek> Writer<W> {
 
     /// Ends the file, and reads it once for its checksum. The caller cuts it to the length that this gives:
     /// a key that was taken back may have reached further.
-    ///
-    /// # Errors
-    /// If writing or reading fails.
     pub fn finish(mut self) -> io::Result<u64> {
         self.out.bytes(&[code::LAST]);
         let len = self.offset();

@@ -228,9 +228,6 @@ impl Plan {
     }
 
     /// Checks what came from outside.
-    ///
-    /// # Errors
-    /// With what is wrong.
     pub fn check(&self) -> Result<(), String> {
         if self.cluster == 0 || from_hex::<16>(&self.hash_key).is_none() {
             return Err("the plan has no valid cluster id or hash key".to_owned());
@@ -416,9 +413,6 @@ impl KeptManifest {
     }
 
     /// There is a log from now on: durable before anything is promised on it.
-    ///
-    /// # Errors
-    /// If the file cannot be written.
     pub fn log_has_begun(&mut self) -> io::Result<()> {
         if self.manifest.log_begun {
             return Ok(());
@@ -427,9 +421,6 @@ impl KeptManifest {
     }
 
     /// There is data of this level from now on: durable before the data is.
-    ///
-    /// # Errors
-    /// If the file cannot be written.
     pub fn level_is_raised(&mut self, level: u32) -> io::Result<()> {
         if self.manifest.level >= level {
             return Ok(());
@@ -493,9 +484,6 @@ impl Manifest {
     }
 
     /// Makes it durable.
-    ///
-    /// # Errors
-    /// As the system says.
     pub fn store(&self, dir: &Path) -> io::Result<()> {
         replace_file(&dir.join(MANIFEST_FILE), &self.encode())
     }

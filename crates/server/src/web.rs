@@ -76,9 +76,6 @@ pub(crate) fn guarded(pages: Router, needs_login: bool) -> Router {
 }
 
 /// Starts the control thread: it serves these pages, and runs `beside`.
-///
-/// # Errors
-/// If the thread or its runtime cannot be started.
 pub(crate) fn start(
     bound: Bound,
     pages: Router,

@@ -12,7 +12,7 @@ use kvorum_resp::Args;
 use crate::command::keys_of_applied;
 use crate::spec::{Event, Group, Keys, Spec, Split, Traits};
 
-/// What a key is before or after a command: its version and when it ends.
+/// The version and deadline of a key, if it exists.
 type Look = Option<(u64, Option<UnixMillis>)>;
 
 fn look_at(keyspace: &Keyspace, name: &[u8]) -> Look {

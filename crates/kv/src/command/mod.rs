@@ -50,9 +50,6 @@ pub use crate::spec;
 /// The command of a request: the subcommand, where it has one. Name, number of arguments and lengths
 /// of keys are right.
 ///
-/// # Errors
-/// The reply to give instead.
-///
 /// # Panics
 /// If the request is empty, which the protocol's parser does not deliver.
 pub fn find(args: Args<'_>) -> Result<&'static Spec, Refusal> {
@@ -225,7 +222,7 @@ fn prepare(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> bool {
     goes_on
 }
 
-/// What a command takes at least.
+/// The least work that a command counts for.
 fn units_of(spec: &Spec) -> u64 {
     match spec.keys {
         Keys::None => KEYLESS_UNITS,
@@ -265,7 +262,7 @@ impl<'a> Command<'a> {
         self.spec = read_logged(bytes, &mut self.decoded);
     }
 
-    /// What it is.
+    /// The spec of the logged operation.
     #[must_use]
     pub fn spec(&self) -> &'static Spec {
         self.spec
@@ -413,7 +410,7 @@ pub struct KeysOf<'a> {
     next: usize,
     end: usize,
     step: usize,
-    /// Those of a transaction, or that arguments tell of, the last one first.
+    /// The keys that are not at fixed positions, in reverse order.
     listed: Vec<&'a [u8]>,
 }
 

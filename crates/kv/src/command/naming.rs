@@ -27,7 +27,7 @@ pub fn named(spec: &Spec, args: Args<'_>, database: u8) -> Result<Option<ArgsBuf
     named_at(LEVEL_MAX, spec, args, database)
 }
 
-/// The same for what a script calls at a level.
+/// [`named`] for a script's call at a level.
 pub(crate) fn named_at(
     level: u32,
     spec: &Spec,
@@ -62,7 +62,7 @@ pub(crate) fn named_at(
     Ok(Some(words.iter().collect()))
 }
 
-/// The same for a request that wraps another from this position on. What cannot be wrapped is refused later.
+/// Names the keys of the request wrapped at this position. One that cannot be wrapped is refused later.
 fn named_inside(args: Args<'_>, at: usize, database: u8) -> Result<Option<ArgsBuf>, Refusal> {
     let wrapped = args.skip(at);
     let inner = table::of_request(wrapped)
@@ -80,7 +80,7 @@ pub(super) fn checked_name(database: u8, key: &[u8]) -> Result<Vec<u8>, Refusal>
     }
 }
 
-/// The same for a request about all keys of the database.
+/// Adds the database to a request about all keys.
 fn about_all(level: u32, spec: &Spec, args: Args<'_>, database: u8) -> Option<ArgsBuf> {
     let (job, sign) = (spec.all_keys?, sign_of(database));
     let mut words: Vec<Vec<u8>> = args.iter().map(<[u8]>::to_vec).collect();

@@ -46,9 +46,6 @@ impl<'a> Operation<'a> {
     }
 
     /// Takes a request apart.
-    ///
-    /// # Errors
-    /// The reply to give instead.
     #[inline]
     pub fn parse(spec: &'static Spec, args: Args<'a>) -> Result<Self, Refusal> {
         let mut operation = Self::plain(spec, args);

@@ -75,7 +75,7 @@ pub(super) fn each_plain(spec: &Spec, args: Args<'_>, each: &mut dyn FnMut(&Spec
 }
 
 impl Command<'_> {
-    /// What it needs, as far as its words tell.
+    /// The keys and values that the command needs, as far as its arguments show.
     #[must_use]
     pub fn wants(&self) -> Wants {
         let mut wants = Wants {

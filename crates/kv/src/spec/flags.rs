@@ -21,7 +21,7 @@ macro_rules! bits {
                 Self(self.0 | other.0)
             }
 
-            /// Those that are not among the other.
+            /// The difference of two sets.
             #[must_use]
             pub const fn without(self, other: Self) -> Self {
                 Self(self.0 & !other.0)
@@ -54,7 +54,7 @@ macro_rules! bits {
 }
 
 bits! {
-    /// What COMMAND says of a command.
+    /// The flags that COMMAND reports.
     Flags {
         /// Changes the keyspace.
         WRITE = "write",

@@ -23,12 +23,12 @@ pub enum Keys {
         /// The distance between two keys.
         step: i32,
     },
-    /// Those of the command that it wraps, which begins at this position.
+    /// The keys of the wrapped command.
     Wrapped {
         /// The position of the wrapped command's name.
         at: usize,
     },
-    /// So many as the argument at this position says, behind it.
+    /// A count of keys, followed by the keys.
     Counted {
         /// The position of their number.
         at: usize,
@@ -45,9 +45,9 @@ pub enum Keys {
         /// the key.
         options: &'static [(&'static str, usize)],
     },
-    /// Those that a transaction watches, and those of the commands in it.
+    /// The watched keys of a transaction, and the keys of its commands.
     Transaction,
-    /// Those of the members of a burst.
+    /// The keys of the members of a burst.
     Burst,
     /// The first half of what is behind the word STREAMS.
     Streams {
@@ -62,7 +62,7 @@ pub(crate) const COUNTED_KEYS: Keys = Keys::Counted {
     has_target: false,
     step: 1,
 };
-/// The same behind a key that takes the result.
+/// A key that takes the result, then a count of keys and the keys.
 pub(crate) const TARGET_AND_COUNTED_KEYS: Keys = Keys::Counted {
     at: 2,
     has_target: true,

@@ -1,4 +1,4 @@
-//! What is known of a command: one [`Spec`], a constant beside the code that it names.
+//! The description of a command: one [`Spec`], a constant beside the code that it names.
 //!
 //! COMMAND and its subcommands, routing, the split into reads and writes, and the checks of arity
 //! are all derived from it. Whoever adds a command writes its spec and nothing else.
@@ -35,17 +35,17 @@ pub struct Spec {
     pub operation: u16,
     /// How many arguments, the name included; negative: at least so many.
     pub arity: i32,
-    /// What Redis says of it in COMMAND.
+    /// The flags that COMMAND reports.
     pub flags: Flags,
     /// Categories of access control, besides those that flags imply.
     pub categories: Categories,
     /// Where its keys are.
     pub keys: Keys,
-    /// What it does with the keys, in the words of key specifications.
+    /// The access flags of its key specification.
     pub access: &'static [&'static str],
-    /// What it does with the first key, where that is another thing than with those behind it.
+    /// The access flags of the first key, if they differ from those of the others.
     pub first_access: &'static [&'static str],
-    /// What else there is to say of that.
+    /// The notes of its key specification.
     pub access_notes: &'static str,
     /// Where else clients are told that there may be keys.
     pub hints: &'static [KeyHint],
@@ -59,13 +59,13 @@ pub struct Spec {
     pub rule: Option<Rule>,
     /// If there is something better: since which version of Redis, and what.
     pub deprecated: Option<(&'static str, &'static str)>,
-    /// What it does, in a sentence.
+    /// One sentence for COMMAND DOCS and HELP.
     pub summary: &'static str,
     /// How its cost grows.
     pub complexity: &'static str,
-    /// How it runs.
+    /// The code that runs the command.
     pub run: Run,
-    /// How it waits, if it does where there is nothing for it yet.
+    /// Set for a blocking command.
     pub waits: Option<Waits>,
     /// Of a container: its subcommands.
     pub subcommands: &'static [Spec],
@@ -90,12 +90,12 @@ pub struct Spec {
     pub(crate) less_access: fn(Args<'_>) -> Option<&'static [&'static str]>,
 }
 
-/// What clients are told of keys that are not at fixed places.
+/// A key specification for keys that are not at fixed positions.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyHint {
-    /// What is done with them, in the words of key specifications.
+    /// The access flags.
     pub access: &'static [&'static str],
-    /// What else there is to say.
+    /// The notes for COMMAND INFO.
     pub notes: &'static str,
     /// The word before the key, and from which position on it may be; `None`: they are not to be found.
     pub behind: Option<(&'static str, i32)>,
@@ -127,7 +127,7 @@ pub struct Waits {
 pub enum Run {
     /// From the keyspace, which it does not change.
     Read(Read),
-    /// The same, in steps.
+    /// A read that runs in steps.
     Long(Begin),
     /// Through the log: resolved by the proposer, applied by every replica.
     Write {
@@ -255,7 +255,7 @@ macro_rules! setters {
 }
 
 impl Spec {
-    /// How it concerns several shards if it has no keys: what its tips tell proxies.
+    /// How a keyless command spreads over shards, as its tips tell proxies.
     #[must_use]
     pub fn spread(&self) -> Spread {
         let says = |tip: &str| self.tips.contains(&tip);

@@ -1,6 +1,6 @@
 //! Commands that the keyspace knows nothing of: whoever has the connections answers them.
 
-/// What the client layer answers: everything about connections, the node and the cluster.
+/// The commands that the front end answers: those about connections, the node and the cluster.
 #[allow(missing_docs, reason = "the names are those of the commands")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum NodeCommand {
@@ -59,7 +59,7 @@ pub enum NodeCommand {
     ClusterLinks,
     ClusterSlotStats,
     ClusterFailover,
-    /// What changes the libraries of functions.
+    /// The subcommands of FUNCTION that change libraries.
     Function,
     Link,
     ViewRead,

@@ -52,7 +52,7 @@ impl Demand {
     }
 }
 
-/// What a blocking command would find in its keys.
+/// The state of a blocking command's keys.
 #[derive(Default, Debug)]
 pub struct Preview {
     /// The supply of each key, by place; `None` where the command would fail.
@@ -116,7 +116,7 @@ impl<'a> Blocked<'a> {
         }
     }
 
-    /// The same command on the keys at these places only.
+    /// Restricts the command to the keys at these places.
     #[must_use]
     pub fn narrowed(self, places: &[usize]) -> ArgsBuf {
         let args = self.args;
@@ -156,7 +156,7 @@ impl<'a> Blocked<'a> {
         words.into_iter().collect()
     }
 
-    /// What it would find if it ran now.
+    /// Looks at the keys without running the command.
     #[must_use]
     pub fn preview(self, keyspace: &Keyspace) -> Preview {
         if self.reads_all_keys() {

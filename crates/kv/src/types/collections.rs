@@ -60,7 +60,7 @@ pub(crate) fn held<'a>(
     }
 }
 
-/// The same for a read.
+/// Looks up a collection for a read, as [`held`] does.
 pub(crate) fn look<'a>(
     keyspace: &'a Keyspace,
     key: &[u8],
@@ -70,7 +70,7 @@ pub(crate) fn look<'a>(
     held(keyspace.get(key), kind, replies)
 }
 
-/// The same for a command that may change it: the key, and how many elements there are.
+/// Looks up a collection for a write, as [`held`] does. Returns its location and its length.
 pub(super) fn settle<'a>(
     keyspace: &mut Keyspace,
     key: &'a [u8],
@@ -188,14 +188,14 @@ pub(crate) fn signed(text: &[u8]) -> Result<i64, Refusal> {
     Ok(number)
 }
 
-/// What a request for random members asks for.
+/// The count in a request for random members.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Draws {
     /// One member, not in a list.
     One,
-    /// So many different ones, or all.
+    /// Up to this many distinct members.
     Distinct(u64),
-    /// So many, perhaps repeated.
+    /// Exactly this many members, which may repeat.
     Any(u64),
 }
 
@@ -255,7 +255,7 @@ impl Draws {
     }
 }
 
-/// So many different numbers below another, rising (Floyd's way, Bentley 1987).
+/// Draws `count` distinct numbers below `len`, in rising order (Floyd's algorithm, Bentley 1987).
 pub(super) fn distinct(len: u64, count: u64, prng: &mut Prng) -> Vec<u64> {
     if count == len {
         return (0..len).collect();

@@ -19,7 +19,7 @@ pub(crate) enum Unit {
 }
 
 impl Unit {
-    /// The one that an option of SET or GETEX names.
+    /// Parses an option of SET or GETEX.
     pub(crate) fn of(option: &[u8]) -> Option<Self> {
         [
             (&b"ex"[..], Unit::Seconds),
@@ -68,7 +68,6 @@ pub(crate) mod conditions {
     /// The new one is earlier.
     pub(crate) const LT: u8 = 8;
 
-    /// The one that a word names.
     pub(crate) fn of(word: &[u8]) -> Option<u8> {
         let known = [(b"nx", NX), (b"xx", XX), (b"gt", GT), (b"lt", LT)];
         let mut known = known.into_iter();

@@ -1,4 +1,4 @@
-//! For how long a blocking command waits. [`crate::types::blocked`] says for what.
+//! For how long a blocking command waits. `blocked` says for what.
 //!
 //! A command that waits is a write or a read like any other here: run at once, it says that there is
 //! nothing. That is what it does in a transaction and in a session, too. To run it again later is the
@@ -18,9 +18,6 @@ const NEGATIVE: Refusal = fixed("ERR timeout is negative");
 const OUT_OF_RANGE: Refusal = fixed("ERR timeout is out of range");
 
 /// The arguments of WAIT: how many replicas, and for how many milliseconds.
-///
-/// # Errors
-/// The reply to give instead.
 pub fn wait_numbers(args: Args<'_>) -> Result<(u64, u64), &'static str> {
     /// With any clock of the next hundred years added, Redis's end of the wait is still an `i64`.
     const TIMEOUT_MS_MAX: i64 = i64::MAX - (1 << 42);

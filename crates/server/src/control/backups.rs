@@ -99,9 +99,6 @@ impl Schedule {
 }
 
 /// Follows the node's schedule, if it has one, on a thread of its own.
-///
-/// # Errors
-/// If there can be no thread.
 pub fn start(shared: &Arc<Shared>) -> Result<(), String> {
     let (shared, Some(schedule)) = (Arc::clone(shared), shared.settings.backups.clone()) else {
         return Ok(());

@@ -199,9 +199,6 @@ pub fn path_of(dir: &Path, group: GroupId, number: u64) -> PathBuf {
 }
 
 /// The snapshots in the directory.
-///
-/// # Errors
-/// As the system says.
 pub fn list(dir: &Path) -> io::Result<Vec<(GroupId, u64)>> {
     make_dir(dir)?;
     let mut found = Vec::new();

@@ -67,9 +67,6 @@ impl LateLoad {
     }
 
     /// Loads on a thread of its own, and reports each state.
-    ///
-    /// # Errors
-    /// If the thread cannot be started.
     pub fn start(self, mailbox: Mailbox) -> io::Result<()> {
         spawn("kvorum-load", move || {
             // Elsewhere it would lower the whole process.

@@ -95,9 +95,6 @@ pub struct Disk {
 
 impl Disk {
     /// Starts the threads.
-    ///
-    /// # Errors
-    /// If a thread cannot be started.
     pub fn start(
         files: SegmentFiles,
         manifest: KeptManifest,
@@ -239,9 +236,6 @@ impl Disk {
     }
 
     /// Adds a piece to a snapshot file that arrives; a report follows.
-    ///
-    /// # Errors
-    /// If a thread cannot be started.
     pub fn store_piece(
         &mut self,
         file: (GroupId, u64),
@@ -262,9 +256,6 @@ impl Disk {
     }
 
     /// Loads a state again; a report follows.
-    ///
-    /// # Errors
-    /// If a thread cannot be started.
     pub fn load_state(&self, reload: Reload) -> io::Result<()> {
         let (files, dir) = (self.files.clone(), self.snapshot_dir.clone());
         let mailbox = self.mailbox.clone();
@@ -337,9 +328,6 @@ fn run_segments(files: &SegmentFiles, jobs: &Receiver<SegmentJob>, mailbox: &Mai
 }
 
 /// Makes the names in this directory durable.
-///
-/// # Errors
-/// As the system says.
 pub fn sync_dir(dir: &Path) -> io::Result<()> {
     std::fs::File::open(dir)?.sync_all()
 }
@@ -347,9 +335,6 @@ pub fn sync_dir(dir: &Path) -> io::Result<()> {
 /// Makes a directory, and those above it that are missing, so that a power cut does not take it away with
 /// everything that is synced inside: that is durable in the directory, and the directory itself is a name in
 /// the one above. Only the owner may enter a new directory.
-///
-/// # Errors
-/// As the system says.
 pub fn make_dir(dir: &Path) -> io::Result<()> {
     if dir.is_dir() {
         return Ok(());

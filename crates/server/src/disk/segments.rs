@@ -58,9 +58,6 @@ struct State {
 
 impl SegmentFiles {
     /// Opens the lane's directory below `dir`, making it if needed, and lists what is there.
-    ///
-    /// # Errors
-    /// As the system says.
     pub fn open(dir: &Path, lane: u32, segment_bytes: u64, faults: Faults) -> io::Result<Self> {
         let dir = lane_dir(dir, lane);
         make_dir(&dir)?;
@@ -193,9 +190,6 @@ impl SegmentFiles {
     }
 
     /// Takes a segment's file back, for another use or for good. Waits where even that needs room.
-    ///
-    /// # Errors
-    /// As the system says.
     pub fn free(&self, segment: SegmentId) -> io::Result<()> {
         while let Err(error) = self.keep_or_remove(segment) {
             if !is_full(&error) {
@@ -253,9 +247,6 @@ fn fill(file: &Arc<File>, path: &Path, bytes: u64) -> io::Result<()> {
 }
 
 /// The segments in use in a lane's directory below `dir`, oldest first, without opening them.
-///
-/// # Errors
-/// As the system says.
 pub fn list(dir: &Path, lane: u32) -> io::Result<Vec<SegmentId>> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(lane_dir(dir, lane))? {

@@ -119,9 +119,6 @@ pub struct RouterReport {
 }
 
 /// Starts the control thread.
-///
-/// # Errors
-/// If the thread or its runtime cannot be started.
 pub(crate) fn start(
     shared: Arc<Shared>,
     bound: Bound,

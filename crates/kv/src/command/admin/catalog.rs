@@ -102,7 +102,7 @@ pub fn is_repeatable(spec: &Spec) -> bool {
     spec.operation == INSTALL
 }
 
-/// What the shard manager is sent for a client's request.
+/// The request to the shard manager for a client's change of the catalog.
 #[must_use]
 pub fn change_of_catalog(args: Args<'_>, may_come_again: bool) -> ArgsBuf {
     args.behind(&[
@@ -112,7 +112,7 @@ pub fn change_of_catalog(args: Args<'_>, may_come_again: bool) -> ArgsBuf {
     ])
 }
 
-/// What the shard manager is sent to change rows: each one's name, its present value and its next.
+/// The request to the shard manager that changes rows, each given as name, old value and new value.
 #[must_use]
 pub fn putting(rows: &[[Vec<u8>; 3]]) -> ArgsBuf {
     let head = [&b"KVORUM.CATALOG"[..], b"PUT"].into_iter();

@@ -97,7 +97,7 @@ const fn mark(spec: Spec, summary: &'static str) -> Spec {
         .summary(summary)
 }
 
-/// What a primary does for a mark when it has taken a request.
+/// The primary's action on a request about a mark.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Wish {
     /// It neither lends nor borrows.
@@ -125,7 +125,7 @@ pub(crate) fn passes_locks(spec: &Spec) -> bool {
     matches!(spec.operation, CHECK | END | FORCE)
 }
 
-/// What a request asks of a primary, if anything.
+/// The action that a request asks of the primary, if any.
 #[must_use]
 pub fn wish_of(spec: &Spec, args: Args<'_>) -> Option<Wish> {
     match spec.operation {

@@ -322,9 +322,6 @@ pub fn read_piece<'a>(reader: &mut Reader<'a>) -> Option<&'a [u8]> {
 }
 
 /// Reads a head.
-///
-/// # Errors
-/// If the bytes are none.
 pub fn read_head(reader: &mut Reader<'_>) -> Result<Head, Malformed> {
     let (kind, is_timed) = match reader.u8("head")? {
         GONE => (None, false),
@@ -343,9 +340,6 @@ pub fn read_head(reader: &mut Reader<'_>) -> Result<Head, Malformed> {
 }
 
 /// Reads a part, and gives what `take` makes of it.
-///
-/// # Errors
-/// If the bytes are none.
 pub fn read_part<T>(
     reader: &mut Reader<'_>,
     take: impl FnOnce(Part<'_>) -> T,

@@ -153,7 +153,7 @@ pub fn swept_slots(spec: &Spec, args: Args<'_>) -> Option<Result<SlotSet, &'stat
     Some(parse_runs(runs, sweeping.runs_max).ok_or(WRONG_RUNS))
 }
 
-/// What stands where the runs of a request begin: the database, if one is named, and the runs.
+/// Splits the arguments into the optional database and the runs of slots.
 fn database_and_runs(args: Args<'_>, runs_at: usize) -> (Option<u8>, Args<'_>) {
     let database = args.iter().nth(runs_at).and_then(by_sign);
     (
@@ -167,7 +167,7 @@ fn sweeping(spec: &Spec) -> Option<&'static Sweeping> {
     SWEEPING.iter().find(is_it)
 }
 
-/// The same request for those of its slots that are owned; `None` if none is.
+/// Restricts a sweep to the owned slots; `None` if it has none of them.
 #[must_use]
 pub fn narrow_sweep(spec: &Spec, args: Args<'_>, owned: &SlotSet) -> Option<ArgsBuf> {
     let named = swept_slots(spec, args)?.ok()?;
@@ -223,7 +223,7 @@ pub(crate) fn covers(slots: &SlotSet, replies: &mut Replies<'_>) {
     covers_ranges(slots, None, replies);
 }
 
-/// The same with a seam, if there is one.
+/// Replies the covered slots, with the seam if there is one.
 pub(crate) fn covers_ranges(slots: &SlotSet, seam: Option<u64>, replies: &mut Replies<'_>) {
     replies.array(2 + usize::from(seam.is_some()));
     replies.array(slots.runs().count());

@@ -97,7 +97,7 @@ fn resolve_once(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     Session::unwrap(args)?.encode(out)
 }
 
-/// What makes a command happen at most once.
+/// Identifies a command within a session, so that it runs at most once.
 #[derive(Clone, Copy, Debug)]
 pub struct Session {
     /// The session.
@@ -168,7 +168,7 @@ fn wrong_token() -> Refusal {
     Refusal::new("ERR that is no session token")
 }
 
-/// What a logged ONCE is about, and the command in it.
+/// Splits a logged ONCE into its header and the wrapped command.
 pub(crate) fn wrapped(args: Args<'_>) -> (Head, &'static Spec) {
     let head = match Head::read(&mut Reader::new(args.get(0))) {
         Ok(head) => head,

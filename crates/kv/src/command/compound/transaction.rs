@@ -15,7 +15,7 @@
 //! commands name no key runs in the shard that gets it, as such a command does alone.
 //!
 //! All of it is one step on every replica. Memory is checked before the first command, and a step that passes
-//! a limit is taken back whole ([`crate::command::cost`]). Before [`Rule::WholeSteps`] the commands behind
+//! a limit is taken back whole (`cost`). Before [`Rule::WholeSteps`] the commands behind
 //! [`TRANSACTION_UNITS_MAX`] are answered with an error instead.
 //!
 //! SELECT chooses the database of the later commands of this one request. The log has only its reply, since
@@ -99,7 +99,7 @@ const fn transaction(spec: Spec) -> Spec {
         .categories(Categories::TRANSACTION)
 }
 
-/// What is in the place of a command.
+/// One item of a transaction.
 #[derive(Clone, Copy, Debug)]
 pub enum Part<'a> {
     /// Its words.
@@ -113,7 +113,7 @@ pub enum Part<'a> {
 pub struct Transaction<'a> {
     /// The names of the watched keys, and the version that each must have.
     pub versions: Vec<(&'a [u8], i64)>,
-    /// What is run then.
+    /// The queued items, in order.
     pub parts: Vec<Part<'a>>,
 }
 
@@ -128,9 +128,6 @@ impl<'a> Transaction<'a> {
     }
 
     /// The command of one part, whose keys have their names already.
-    ///
-    /// # Errors
-    /// The reply to give instead.
     pub fn spec_of(words: Args<'_>) -> Result<&'static Spec, Refusal> {
         // DBSIZE and RANDOMKEY have the sign of their database as one more word.
         let is_signed = |spec: &&Spec| {
@@ -140,9 +137,6 @@ impl<'a> Transaction<'a> {
     }
 
     /// Refuses commands about all keys: for a cluster client, and before [`Rule::Loans`].
-    ///
-    /// # Errors
-    /// The reply to give instead.
     pub fn check_keyed(&self) -> Result<(), Refusal> {
         let mut specs = self.commands().filter_map(table::of_request);
         specs
@@ -332,7 +326,7 @@ pub(super) fn commands_of(args: Args<'_>) -> Args<'_> {
     args.skip(1 + 2 * number(args.get(0)) as usize)
 }
 
-/// The same request with the names of keys in their places; `None` if it is that already.
+/// The request with names in place of its keys; `None` if that changes nothing.
 ///
 /// # Errors
 /// The reply to give instead, if one of them cannot be named.

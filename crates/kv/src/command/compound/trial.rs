@@ -67,7 +67,7 @@ impl Command<'_> {
         (!trial.is_empty()).then_some(trial)
     }
 
-    /// The same transaction with the replies of trials, by key, in the places of their commands.
+    /// Replaces the tried commands of a transaction by their replies, given by key.
     #[must_use]
     pub fn with_replies(&self, mut replies: Vec<(&[u8], Reader<'_>)>) -> Option<Vec<u8>> {
         let (args, parts, mut out) = (self.decoded.args(), self.parts()?, Vec::new());

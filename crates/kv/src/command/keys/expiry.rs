@@ -1,4 +1,4 @@
-//! When keys end.
+//! EXPIRE, TTL and their relatives.
 
 use kvorum_base::UnixMillis;
 use kvorum_base::cursor::Reader;

@@ -61,10 +61,10 @@ const _: () = assert!(PATTERN_BYTES_MAX == 65_536, "the text says so");
 /// Said to nobody: whoever asked is gone.
 const GIVEN_UP: &str = "ERR nobody waits for it";
 
-/// What a key takes to be looked at and copied, and a bucket to be found.
+/// The cost of matching and copying a key, or of finding a bucket.
 const UNITS_PER_KEY: u64 = 60;
 
-/// The same for a key that is only let go.
+/// The cost of a key that is only released.
 const UNITS_PER_KEY_PASSED: u64 = 15;
 
 /// The keys that match, as they are found.
@@ -78,11 +78,11 @@ pub(crate) struct Matching {
     slots: Arc<SlotSet>,
     /// Which were named, if some were: the reply says that it covers them, and with which seam.
     named: Option<(SlotSet, Option<u64>)>,
-    /// What had ended by then is not there.
+    /// Keys that had expired at this time are left out.
     clock: UnixMillis,
     database: u8,
     pattern: Option<Vec<u8>>,
-    /// What all names begin with that match.
+    /// The common prefix of all matching names.
     prefix: Vec<u8>,
     /// The keys as they will be sent.
     found: Vec<u8>,
@@ -90,7 +90,7 @@ pub(crate) struct Matching {
     /// Why it tells none, if so. What is left of the view is let go in steps: all that was written
     /// meanwhile is there once more, and to free it at once would hold everybody up.
     refusal: Option<&'static str>,
-    /// What it takes at most.
+    /// Upper bound of the work.
     units: u64,
     bytes: u64,
 }

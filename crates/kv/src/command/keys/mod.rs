@@ -1,4 +1,4 @@
-//! Keys, whatever they hold.
+//! The commands that work on keys of any type.
 
 pub(super) mod dump;
 pub(crate) mod everywhere;

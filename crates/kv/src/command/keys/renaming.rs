@@ -58,7 +58,7 @@ fn refuse_swapdb(_: Args<'_>, replies: &mut Replies<'_>) {
     replies.error("ERR SWAPDB is not allowed in cluster mode");
 }
 
-/// What is done, and how it is told.
+/// The flags of a logged RENAME, which choose its action and its reply.
 mod mode {
     /// Only if the other key is absent; replies 1 or 0.
     pub(crate) const IF_ABSENT: u8 = 1;
@@ -121,7 +121,7 @@ fn encode((from, to): (&[u8], &[u8]), mode: u8, out: &mut Encoder<'_>) -> Result
     Ok(())
 }
 
-/// What becomes of the key of this number, in Redis' word.
+/// The keyspace event for the key of this number.
 fn word_for(args: Args<'_>, at: usize) -> &'static str {
     let mode = args.get(2)[0];
     match (mode & mode::COPY != 0, mode & mode::IF_THERE != 0, at) {

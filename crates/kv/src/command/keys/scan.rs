@@ -46,10 +46,10 @@ pub(crate) const SPECS: &[Spec] = &[Spec::read(SCAN, "scan", -2, scan)
     .summary("Walks over the keys, some at a time.")
     .complexity("O(COUNT) for a call")];
 
-/// What a walk is asked for.
+/// The arguments of SCAN.
 pub(crate) struct Request<'a> {
     pub(crate) from: Position,
-    /// What the names of the keys are to match: a database and a pattern, as a name is a database and a key.
+    /// The database whose keys are to match the pattern.
     pub(crate) database: u8,
     pub(crate) pattern: Option<&'a [u8]>,
     pub(crate) count: u64,
@@ -86,7 +86,7 @@ pub fn cursor_in(args: Args<'_>) -> Option<(u64, Slot)> {
     Some((cursor, Position::of_cursor(cursor).slot()))
 }
 
-/// The same walk from this cursor on, and up to the last position of a slot. After that comes `beyond`.
+/// Restricts a SCAN to go from this cursor to the end of a slot. The cursor after that is `beyond`.
 #[must_use]
 pub fn scan_within(args: Args<'_>, cursor: u64, last: Slot, beyond: u64) -> ArgsBuf {
     let is_bounded = args.len() >= 5 && args.get(2).eq_ignore_ascii_case(WITHIN);
@@ -182,7 +182,7 @@ struct Page<'a> {
     request: &'a Request<'a>,
     keys: Vec<&'a [u8]>,
     looked_at: u64,
-    /// What is left for the pattern.
+    /// The remaining budget for matching the pattern.
     steps: u64,
 }
 

@@ -128,17 +128,16 @@ impl<'a> Pattern<'a> {
     }
 }
 
-/// What is told of each element.
+/// A GET option of SORT.
 #[derive(Clone, Copy, Debug)]
 enum Get<'a> {
     Itself,
-    /// What a key holds.
+    /// The value of the key that a pattern names.
     Of(Pattern<'a>),
     /// A pattern without a star names nothing.
     Nothing,
 }
 
-/// What SORT is asked for.
 #[derive(Debug)]
 struct Request<'a> {
     by: Option<Pattern<'a>>,
@@ -252,7 +251,7 @@ impl<'k> Looker<'k> {
         Ok(())
     }
 
-    /// What the key holds that a pattern names for an element, if it is a string there.
+    /// The string at the key that a pattern names for an element.
     fn look(&mut self, pattern: Pattern<'_>, element: &[u8]) -> Result<Option<Text<'k>>, Refusal> {
         self.spend(1, pattern.len() + element.len())?;
         if pattern.before.len() + element.len() + pattern.after.len() > KEY_BYTES_MAX {
@@ -283,7 +282,7 @@ impl<'k> Looker<'k> {
         Ok(found)
     }
 
-    /// What is to be told of an element.
+    /// The result of a GET option for an element.
     fn get(&mut self, get: Get<'_>, element: &'k [u8]) -> Result<Option<Text<'k>>, Refusal> {
         match get {
             Get::Of(pattern) => self.look(pattern, element),
@@ -353,7 +352,7 @@ fn parse_number(text: &[u8]) -> Option<f64> {
     (number.is_normal() || is_zero || is_named).then_some(number)
 }
 
-/// What a client knows of an element.
+/// The bytes of an element as a client sees them.
 fn element_of(kind: Kind, element: Element<'_>) -> &[u8] {
     match kind {
         Kind::List => element.value,

@@ -28,9 +28,6 @@ const TOO_MANY: &str = "ERR this transaction has too many scripts for a user wit
 
 impl Rights {
     /// Checks that the scripts of these requests can carry the rights.
-    ///
-    /// # Errors
-    /// The reply to give instead.
     pub fn check_size<'a>(
         &self,
         requests: impl Iterator<Item = (&'static Spec, Args<'a>)>,

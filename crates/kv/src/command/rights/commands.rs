@@ -6,7 +6,7 @@
 use crate::command::table;
 use crate::spec::Spec;
 
-/// What scripts can call, and has no operation of its own. New names go to the end.
+/// The commands without an operation of their own that scripts can call. New names go to the end.
 const UNLOGGED: &[&str] = &[
     "ping",
     "echo",

@@ -23,14 +23,14 @@ use commands::Commands;
 
 pub use rules::{Selector, WrongRule};
 
-/// What a pattern lets a user do with a key.
+/// The kinds of access that a key pattern grants.
 const READ: u8 = 1;
 const WRITE: u8 = 2;
 
 /// How many bytes of patterns one check looks at. A key that needs more counts as forbidden.
 const STEPS_MAX: u64 = 8 << 20;
 
-/// What stands before the sentence of a denial where a script was denied.
+/// The prefix of a denial's text inside a script.
 pub const IN_SCRIPT: &[u8] = b"ERR ACL failure in script: ";
 
 /// The rights of one user.
@@ -42,14 +42,14 @@ pub struct Rights {
     pub selectors: Vec<Selector>,
 }
 
-/// What was not allowed. Of several denials Redis tells the greatest.
+/// The reason for refusing a request. Of several denials Redis reports the greatest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Denial<'a> {
     /// The command of this name.
     Command(&'static str),
     /// The key that is the request's first, second, and so on.
     Key(usize, &'a [u8]),
-    /// The same for a channel.
+    /// A channel, with its position.
     Channel(usize, &'a [u8]),
 }
 
@@ -96,14 +96,11 @@ impl Rights {
     }
 
     /// Checks a request that has names in the places of its keys. One that wraps others is checked by them.
-    ///
-    /// # Errors
-    /// What is not allowed.
     pub fn check<'a>(&self, spec: &'static Spec, args: Args<'a>) -> Result<(), Denial<'a>> {
         self.check_within(spec, args, &mut { STEPS_MAX })
     }
 
-    /// The same, and how many bytes of patterns were looked at.
+    /// [`Self::check`], which also returns how many bytes of patterns it looked at.
     pub(crate) fn check_counted<'a>(
         &self,
         spec: &'static Spec,
@@ -141,9 +138,6 @@ impl Rights {
     }
 
     /// Checks the patterns of SORT, which make names of keys: they need the right to read every key.
-    ///
-    /// # Errors
-    /// The reply to give instead.
     pub fn check_patterns(&self, spec: &'static Spec, args: Args<'_>) -> Result<(), &'static str> {
         each_command(spec, args, &mut |spec, args| {
             let reads_all = |selector: &Selector| {
@@ -331,7 +325,7 @@ impl Selector {
     }
 }
 
-/// What a user needs for a key that a command uses in this way.
+/// The rights that a user needs for a key with these access flags.
 fn needed_for(access: &[&str]) -> u8 {
     access.iter().fold(0, |needed, word| match *word {
         "access" => needed | READ,

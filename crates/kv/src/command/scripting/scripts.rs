@@ -1,6 +1,6 @@
 //! Scripts: EVAL and its relatives.
 //!
-//! What runs them is in [`crate::command::scripting::script`]. A script is known by the hash of its text once somebody has sent
+//! What runs them is in `script`. A script is known by the hash of its text once somebody has sent
 //! it: whoever has the connections keeps the texts, and makes an EVAL of each EVALSHA before it gets here.
 //!
 //! ```text
@@ -153,7 +153,7 @@ pub(crate) fn check_count(script: Script, args: Args<'_>) -> Result<usize, Refus
     }
 }
 
-/// The same for a request whose keys have their names.
+/// [`check_count`] for a request whose keys have their names.
 pub(super) fn check_named(script: Script, args: Args<'_>) -> Result<(), Refusal> {
     match parse_integer(args.get(2)) {
         Some(count @ ..0) if count > -i64::from(DATABASES) => Ok(()),

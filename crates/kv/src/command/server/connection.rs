@@ -389,7 +389,7 @@ const fn cluster(name: &'static str, arity: i32, command: NodeCommand) -> Spec {
 
 const BY_CTL: &str = "Refused: nodes and slots are looked after with `kvorum ctl`.";
 
-/// What Redis Cluster has for putting a cluster together by hand.
+/// A command with which operators assemble a Redis Cluster by hand.
 const fn not_by_clients(name: &'static str, arity: i32) -> Spec {
     by_hand(name, arity).flags(Flags::NO_ASYNC_LOADING)
 }

@@ -1,4 +1,4 @@
-//! What tools ask a server about itself: its users, its modules, its requests.
+//! The commands about connections and the server. This file has ACL, MODULE and MONITOR.
 
 pub(super) mod connection;
 pub(super) mod introspect;

@@ -72,7 +72,7 @@ pub(super) struct Map {
     pub(super) latitudes: Span,
 }
 
-/// What scores are of: the square map that ends where the poles would be too far away.
+/// The map of scores: the square Mercator map, which leaves out the poles.
 pub(super) const SQUARE: Map = Map {
     longitudes: Span {
         least: -180.0,
@@ -84,7 +84,7 @@ pub(super) const SQUARE: Map = Map {
     },
 };
 
-/// What the texts of geohashes are of.
+/// The map of geohash strings.
 pub(super) const WHOLE: Map = Map {
     longitudes: SQUARE.longitudes,
     latitudes: Span {
@@ -231,7 +231,7 @@ pub(super) fn meters(one: Coordinates, other: Coordinates) -> f64 {
     2.0 * RADIUS_METERS * arcsine(part.sqrt())
 }
 
-/// What is searched around a place, in meters.
+/// The searched area around a place, in meters.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) enum Shape {
     Circle { radius: f64 },
@@ -419,7 +419,7 @@ mod tests {
         }
     }
 
-    /// What is kept of a search has every member once.
+    /// Otherwise a stored search would have a member twice.
     #[test]
     fn no_score_is_in_two_cells() {
         let mut prng = Prng::new(2);

@@ -156,7 +156,7 @@ const fn behind(word: &'static str, from: i32) -> KeyHint {
     }
 }
 
-/// What is asked for. Nothing that an option leaves open is open once it is read.
+/// The arguments of a search, with all defaults filled in.
 #[derive(Default)]
 struct Request {
     middle: Option<Coordinates>,
@@ -196,7 +196,7 @@ struct Way<'a> {
     name: &'a [u8],
 }
 
-/// What is searched, and the words behind its key that say how.
+/// The searched set, and the arguments behind its key.
 #[derive(Clone, Copy)]
 struct Asked<'a, 'k> {
     keyspace: &'k Keyspace,
@@ -228,7 +228,7 @@ impl Request {
         Ok(request)
     }
 
-    /// What stands before the options, and how many arguments that are.
+    /// Parses the arguments before the options, and returns their number.
     fn parse_beginning(&mut self, asked: Asked<'_, '_>) -> Result<usize, Refusal> {
         let args = asked.args;
         match asked.way.form {
@@ -319,7 +319,7 @@ impl Request {
         Ok(used)
     }
 
-    /// The same for the options that only GEOSEARCH has.
+    /// Parses the options that only GEOSEARCH has.
     fn parse_area(
         &mut self,
         asked: Asked<'_, '_>,
@@ -468,7 +468,7 @@ impl Request {
         }
     }
 
-    /// What is kept of them, as it lies in a leaf.
+    /// The found members as a leaf to store.
     fn elements(&self, found: &[Found<'_>]) -> Vec<u8> {
         let mut keys: Vec<Vec<u8>> = (found.iter())
             .map(|one| match self.stores_distance {
@@ -483,7 +483,7 @@ impl Request {
     }
 }
 
-/// What is asked for, and what is found of it; what is wrong is answered here.
+/// Parses and runs a search. An error is answered here.
 fn search<'k>(
     keyspace: &'k Keyspace,
     key: &[u8],
@@ -534,7 +534,7 @@ fn geosearch(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     read(keyspace, args, Form::Search, name, replies);
 }
 
-/// The same for a command that may keep it, under another key.
+/// Runs a search that may store its result under another key.
 fn apply(
     keyspace: &mut Keyspace,
     key: &[u8],

@@ -1,4 +1,4 @@
-//! What stands behind the key in commands with `FIELDS count ...`.
+//! Parses the arguments of commands with `FIELDS count ...`.
 //!
 //! A request that Redis or Valkey takes is taken. Any other is refused in the words of Redis.
 
@@ -43,7 +43,7 @@ pub(super) fn only_fields(args: Args<'_>) -> Result<Args<'_>, Refusal> {
     }
 }
 
-/// What HEXPIRE and its relatives ask for.
+/// The arguments of HEXPIRE and its relatives.
 pub(super) struct Expire<'a> {
     pub(super) ends: Ends,
     pub(super) conditions: u8,
@@ -79,7 +79,7 @@ impl<'a> Expire<'a> {
     }
 }
 
-/// What HGETEX or HSETEX asks for.
+/// The arguments of HGETEX or HSETEX.
 pub(super) struct Change<'a> {
     /// `None` if it does not say.
     pub(super) ends: Option<Ends>,

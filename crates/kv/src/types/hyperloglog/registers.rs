@@ -205,7 +205,7 @@ impl Counter {
         Ok(counter)
     }
 
-    /// What it took to raise registers, in units of about a nanosecond.
+    /// The work of raising registers so far, in units of about a nanosecond.
     pub(super) fn units(&self) -> u64 {
         self.passed
     }
@@ -234,7 +234,7 @@ impl Counter {
         Ok(is_lower)
     }
 
-    /// The same in the short form; `None`, and nothing done, if that gets too long for it.
+    /// Raises a register in the sparse form; `None`, and nothing done, if that form would get too long.
     fn raise_sparse(&mut self, register: usize, count: u8) -> Result<Option<bool>, Corrupt> {
         let (mut before, mut at, mut first) = (HEADER_BYTES, HEADER_BYTES, 0);
         let run = loop {
@@ -331,7 +331,7 @@ pub(super) fn estimate(registers: &[u8]) -> i64 {
     }
 }
 
-/// What registers that are zero add.
+/// The estimator's correction for registers that are zero.
 fn sigma(mut part: f64) -> f64 {
     if part == 1.0 {
         return f64::INFINITY;
@@ -348,7 +348,7 @@ fn sigma(mut part: f64) -> f64 {
     }
 }
 
-/// What registers that are as high as can be take away.
+/// The estimator's correction for saturated registers.
 fn tau(mut part: f64) -> f64 {
     if part == 0.0 || part == 1.0 {
         return 0.0;

@@ -1,4 +1,4 @@
-//! Elements of lists for those who wait for them: BLPOP and its relatives.
+//! BLPOP and the other blocking commands on lists.
 //!
 //! In the log there is nothing of the waiting: a command that moves or counts is logged as its sibling that
 //! does not wait.
@@ -25,7 +25,7 @@ pub(crate) const KEYS_AND_TIME: Keys = Keys::Range {
     last: -2,
     step: 1,
 };
-/// So many keys as argument 2 says, behind it.
+/// A timeout, then a count of keys and the keys.
 pub(crate) const TIME_AND_COUNTED_KEYS: Keys = Keys::Counted {
     at: 2,
     has_target: false,
@@ -116,7 +116,7 @@ fn resolve_brpoplpush(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refus
     encode_move(args, [TAIL, !TAIL], out)
 }
 
-/// What is wrong with the rest is told before what is wrong with the time, as Redis does.
+/// As in Redis, an error in the other arguments comes before one in the timeout.
 fn resolve_blmpop(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     let checked = check_timeout(args.get(1), out);
     resolve_lmpop(args.skip(1), out)?;

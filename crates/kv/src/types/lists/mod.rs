@@ -412,7 +412,7 @@ fn resolve_lrem(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     as_it_is::<LREM>(args, out)
 }
 
-/// So many from the beginning, from the end if the number is negative, or all if it is zero.
+/// A positive count removes from the head, a negative one from the tail, and zero removes all matches.
 fn apply_lrem(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let Some((at, len)) = settle(keyspace, args.get(0), Kind::List, replies) else {
         return;
@@ -502,7 +502,7 @@ fn lrange(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     }
 }
 
-/// What LPOS looks for.
+/// The options of LPOS.
 struct Wanted {
     /// The first match that counts, from 1 on; negative: from the end.
     rank: i64,

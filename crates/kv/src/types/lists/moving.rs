@@ -1,4 +1,4 @@
-//! Elements of lists that go from one key to another, or off the first list that has any.
+//! LMOVE, RPOPLPUSH and LMPOP: the list commands with several keys.
 
 use kvorum_base::name::key_of;
 use kvorum_keyspace::Keyspace;

@@ -42,7 +42,6 @@ const SDIFF: u16 = 159;
 const SINTERCARD: u16 = 171;
 const SSCAN: u16 = 172;
 
-/// What becomes of several sets.
 const INTERSECTION: u8 = 0;
 const UNION: u8 = 1;
 const DIFFERENCE: u8 = 2;
@@ -190,7 +189,7 @@ const fn combine(operation: u16, name: &'static str, arity: i32, run: Read) -> S
         .clock(Clock::Unused)
 }
 
-/// The same, kept under the first key.
+/// A command that stores a combination of sets under its first key.
 const fn store(operation: u16, name: &'static str, resolve: Resolve, apply: Apply) -> Spec {
     SETS.write(operation, name, -3, resolve, apply)
         .flags(Flags::DENYOOM)

@@ -1,4 +1,4 @@
-//! Members of sorted sets for those who wait for them: BZPOPMIN and its relatives.
+//! BZPOPMIN and the other blocking commands on sorted sets.
 
 use kvorum_base::name::key_of;
 use kvorum_keyspace::Keyspace;
@@ -85,7 +85,7 @@ fn apply_pop<const IS_MAX: bool>(
     replies.null_array();
 }
 
-/// What is wrong with the rest is told before what is wrong with the time, as Redis does.
+/// As in Redis, an error in the other arguments comes before one in the timeout.
 fn resolve_bzmpop(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     let checked = check_timeout(args.get(1), out);
     resolve_zmpop(args.skip(1), out)?;

@@ -1,4 +1,4 @@
-//! What becomes of several sorted sets, or sets, whose members have the score one.
+//! ZUNION, ZINTER, ZDIFF and their relatives. The members of a plain set have the score one.
 //!
 //! Where scores are added, the order of the sets counts for the last digit: the smallest set comes first, as
 //! in Redis.
@@ -104,7 +104,7 @@ fn name_of(operation: u16) -> &'static str {
     }
 }
 
-/// What happens to the scores of one member.
+/// How the scores of one member are combined.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Aggregate {
     Sum,
@@ -175,7 +175,6 @@ impl<'a> Source<'a> {
     }
 }
 
-/// What is asked for.
 struct Request<'a> {
     sources: Vec<Source<'a>>,
     aggregate: Aggregate,

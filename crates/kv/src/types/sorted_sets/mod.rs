@@ -263,7 +263,7 @@ fn is_increment(args: Args<'_>) -> bool {
     args.get(1)[0] & how::INCR != 0
 }
 
-/// What ZADD did.
+/// The outcome of a ZADD.
 #[derive(Default)]
 struct Done {
     added: i64,

@@ -38,7 +38,7 @@ const LIMIT_OF_PLACES: Refusal =
 const SCORES_OF_BYTES: Refusal =
     fixed("ERR syntax error, WITHSCORES not supported in combination with BYLEX");
 
-/// What the ends of a range are.
+/// The kinds of bounds that a range may have.
 const ANY: u8 = 0;
 const PLACES: u8 = 1;
 const SCORES: u8 = 2;
@@ -266,7 +266,7 @@ impl<'a> Ends<'a> {
     }
 }
 
-/// What ZRANGE and its relatives are asked for.
+/// The arguments of ZRANGE and its relatives.
 struct Request<'a> {
     ends: Ends<'a>,
     is_falling: bool,

@@ -1,4 +1,4 @@
-//! What XADD and XTRIM are asked for: which id, and which entries may go.
+//! Parses the arguments of XADD and XTRIM: the new id, and the entries to trim.
 
 use kvorum_keyspace::collection::stream::{Id, StreamEdit, StreamRef};
 use kvorum_resp::Args;
@@ -26,7 +26,7 @@ const LIMIT: u64 = 100 * TOGETHER;
 /// The id that an entry shall have.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Wanted {
-    /// That of the present.
+    /// An id from the clock.
     Next,
     /// Any in this millisecond.
     Within(u64),
@@ -37,13 +37,13 @@ pub(super) enum Wanted {
 /// Which entries may stay.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Kept {
-    /// So many, the last ones.
+    /// MAXLEN: this many of the newest entries.
     Last(u64),
-    /// Those from an id on.
+    /// MINID: the entries from this id on.
     From(Id),
 }
 
-/// What stands before the fields of XADD, or behind the key of XTRIM.
+/// The options of XADD and XTRIM.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Options {
     pub(super) id: Option<Wanted>,

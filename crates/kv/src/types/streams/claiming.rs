@@ -239,7 +239,7 @@ fn tell_range(
     }
 }
 
-/// What a range has of a group's pending entries, or of those that one consumer has: one after the other.
+/// Finds the pending entries in a range, of a group or of one consumer, in order.
 fn find_in_group(
     keyspace: &Keyspace,
     stream: StreamRef<'_>,
@@ -319,7 +319,7 @@ pub(super) fn longest_idle<'a>(
     })
 }
 
-/// What XCLAIM is asked for, behind the consumer.
+/// The arguments of XCLAIM behind the consumer.
 struct Claim {
     idle_ms: u64,
     ids: Vec<Id>,
@@ -384,7 +384,7 @@ impl Claim {
         Ok(claim)
     }
 
-    /// What becomes of a pending entry that is claimed; `None` if it is left alone.
+    /// The new state of a claimed entry; `None` if it is left alone.
     fn claimed(&self, old: Option<Pending>, consumer: u64, now_ms: u64) -> Option<Pending> {
         let times = match old {
             Some(old) if now_ms.saturating_sub(old.delivered_ms) < self.idle_ms => return None,
@@ -481,7 +481,7 @@ fn tell_claimed(
     }
 }
 
-/// What XAUTOCLAIM is asked for, behind the consumer.
+/// The arguments of XAUTOCLAIM behind the consumer.
 struct AutoClaim {
     claim: Claim,
     from: Id,
@@ -526,7 +526,7 @@ fn resolve_xautoclaim(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refus
     as_it_is::<XAUTOCLAIM>(args, out)
 }
 
-/// What XAUTOCLAIM did: where to go on, what was claimed, and what was gone.
+/// The outcome of XAUTOCLAIM: the next cursor, the claimed ids, and the deleted ones.
 struct Claimed {
     next: Id,
     ids: Vec<Id>,

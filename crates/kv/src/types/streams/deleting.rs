@@ -25,7 +25,7 @@ const TOO_MANY: Refusal = fixed(
 );
 const _: () = assert!(REFERENCES_AT_ONCE == 200_000, "the text says so");
 
-/// What is told of an id.
+/// The replies for one id.
 const NOT_FOUND: i64 = -1;
 const DELETED: i64 = 1;
 const STILL_REFERRED_TO: i64 = 2;
@@ -57,7 +57,7 @@ pub(super) const SPECS: &[Spec] = &[
         .newer(),
 ];
 
-/// What the references to an entry mean for its removal.
+/// How the groups' references to an entry affect its removal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum References {
     /// Nothing: it stays pending (KEEPREF).
@@ -69,7 +69,6 @@ pub(super) enum References {
 }
 
 impl References {
-    /// What an option says.
     pub(super) fn of(word: &[u8]) -> Option<Self> {
         let all = [
             (&b"keepref"[..], Self::Kept),

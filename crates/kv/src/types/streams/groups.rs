@@ -116,7 +116,7 @@ const fn group(
         .clock(Clock::Used)
 }
 
-/// What CREATE and SETID have behind the id.
+/// The options of XGROUP CREATE and SETID.
 #[derive(Clone, Copy, Default)]
 struct Options {
     makes_stream: bool,
@@ -172,7 +172,7 @@ fn options_of(args: Args<'_>, is_create: bool) -> Options {
     }
 }
 
-/// That there is no such group, of a key that is there.
+/// The error for a stream that exists and lacks the group.
 pub(super) fn no_such_group(key: &[u8], group: &[u8]) -> Refusal {
     let (key, group) = (shown(key_of(key)), shown(group));
     let text = [

@@ -169,7 +169,7 @@ fn stream_of<'a>(keyspace: &'a Keyspace, key: &[u8]) -> StreamRef<'a> {
     }
 }
 
-/// That there is no such key or no such group; some commands say more behind it.
+/// The error for a missing key or group. Some commands add to its text.
 fn no_group(key: &[u8], group: &[u8], more: &[u8]) -> Refusal {
     let (key, group) = (shown(key_of(key)), shown(group));
     let text = [
@@ -293,7 +293,7 @@ fn apply_xtrim(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_
     replies.integer(trimmed as i64);
 }
 
-/// What XSETID sets.
+/// The arguments of XSETID.
 struct Marks {
     last: Id,
     added: Option<u64>,

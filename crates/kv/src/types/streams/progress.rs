@@ -8,7 +8,7 @@
 use kvorum_keyspace::Rule;
 use kvorum_keyspace::collection::stream::{Group, Head, Id, StreamRef};
 
-/// What is to be known of a stream for it.
+/// The facts of a stream from which a group's lag follows.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Progress {
     head: Head,

@@ -1,4 +1,4 @@
-//! Telling entries: XRANGE and XREVRANGE, and what all others tell of one.
+//! XRANGE and XREVRANGE, and the form of an entry in all replies.
 
 use std::ops::Range;
 
@@ -41,7 +41,7 @@ pub(super) fn tell_entry(
     tell_id_and_fields(keyspace, id, entry, replies);
 }
 
-/// The same as two elements of an array that may have more.
+/// Writes the id and the fields of an entry as two elements of an open array.
 pub(super) fn tell_id_and_fields(
     keyspace: &Keyspace,
     id: Id,

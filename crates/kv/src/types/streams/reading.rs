@@ -104,7 +104,6 @@ pub(crate) fn is_well_formed(args: Args<'_>) -> bool {
     keys.end + keys.len() == args.len()
 }
 
-/// What is asked for.
 #[derive(Clone, Copy)]
 pub(super) struct Request<'a> {
     /// The names of the group and the consumer; of XREAD there are none.
@@ -129,7 +128,7 @@ impl<'a> Request<'a> {
         Self::parse_with(args, is_group, true)
     }
 
-    /// The same where the level may not know CLAIM.
+    /// Parses a request at a level that may not know CLAIM.
     fn parse_with(args: Args<'a>, is_group: bool, knows_claim: bool) -> Result<Self, Refusal> {
         let (mut reader, mut count, mut is_forgotten, mut at) = (None, u64::MAX, false, 0);
         let (mut wait_ms, mut is_pinning, mut idle_ms) = (None, false, None);
@@ -264,12 +263,12 @@ fn resolve_xreadgroup(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refus
     as_it_is::<XREADGROUP>(args, out)
 }
 
-/// What a consumer wants of a stream.
+/// The entries that a consumer asks for.
 #[derive(Clone, Copy)]
 enum Wanted {
-    /// What nobody of its group had yet.
+    /// Entries that no consumer of the group has received.
     New,
-    /// What is pending with it, behind an id.
+    /// The consumer's own pending entries behind an id.
     Own(Id),
 }
 
@@ -301,10 +300,10 @@ pub(crate) fn group_reading_apart(args: Args<'_>) -> Option<&[u8]> {
 /// The entries that are told of one stream: each id, and its place if it is still there.
 type Told = Vec<(Id, Option<u64>)>;
 
-/// What a consumer gets of one stream.
+/// The entries of one stream that a consumer gets.
 struct Share<'a> {
     key: &'a [u8],
-    /// What it has taken over, as it was pending before; `None` unless it asked with CLAIM for what is new.
+    /// The claimed entries in their old state; `None` unless the consumer asked for new entries with CLAIM.
     claimed: Option<Vec<(Id, Pending)>>,
     told: Told,
 }
@@ -477,7 +476,7 @@ fn move_on(stream: StreamRef<'_>, group: &mut Group, places: Range<u64>, level: 
     ids
 }
 
-/// What is pending with a consumer behind an id.
+/// The pending entries of a consumer behind an id.
 fn own(
     stream: StreamRef<'_>,
     group: &Group,

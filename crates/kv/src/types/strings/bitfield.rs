@@ -52,7 +52,6 @@ enum Verb {
     Add = 2,
 }
 
-/// What becomes of a number that does not fit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Overflow {
     /// Its lowest bits are kept.
@@ -128,7 +127,7 @@ impl Step {
         Some(if self.verb == Verb::Set { old } else { new })
     }
 
-    /// What the lowest bits say as a number of this kind.
+    /// Reads the lowest bits as a number of this kind.
     fn signed(self, bits: u64) -> i64 {
         let unused = 64 - u32::from(self.width);
         match self.is_signed {
@@ -306,7 +305,7 @@ fn reach(steps: &[Step]) -> Range<usize> {
     begin..end
 }
 
-/// Those bytes of a string, with zeros behind its end.
+/// A range of a string's bytes, padded with zeros behind its end.
 fn window(reach: &Range<usize>, text: Text<'_>) -> Vec<u8> {
     let mut window = text.part(reach.clone()).into_owned();
     window.resize(reach.len(), 0);

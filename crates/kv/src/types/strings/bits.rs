@@ -200,7 +200,6 @@ impl Part {
     }
 }
 
-/// What is looked for in a row of bits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Wanted {
     /// How many are set.

@@ -88,7 +88,6 @@ pub(crate) enum Comparison {
 }
 
 impl Comparison {
-    /// The one that an option names.
     pub(crate) fn of(word: &[u8]) -> Option<Self> {
         let all = [
             Self::Equal,

@@ -1,4 +1,4 @@
-//! Counting: strings that are numbers.
+//! INCR and its relatives.
 //!
 //! A counter's increment is in the log, not its result: the proposer of pipelined entries does not
 //! know the value. So what can go wrong with the value is a reply of apply.

@@ -27,7 +27,6 @@ pub(super) const SPECS: &[Spec] = &[Spec::long(LCS, "lcs", -3, lcs)
     .summary("Finds the longest bytes that two strings have in common, in order, with gaps.")
     .complexity("O(N*M) in the lengths of the strings")];
 
-/// What is to be told.
 #[derive(Clone, Copy, Default, Debug)]
 struct Options {
     /// Only the length.
@@ -80,14 +79,14 @@ struct Table {
     /// Lengths for each beginning of the second string: those of this row up to the next pair, behind it
     /// those of the row before. Made with the first step: one that is only begun costs nothing.
     lengths: Vec<u32>,
-    /// What the last place before the next pair had in the row before.
+    /// The cell of the table that lies diagonally before the next pair.
     corner: u32,
     /// For each pair of bytes that differ whether the way back leaves the first string's out.
     leaves_first: Vec<bool>,
     /// How far the way back is, and the common bytes on it so far.
     back: [usize; 2],
     run_len: usize,
-    /// What was passed of them, the last one first.
+    /// The matching runs found so far, the last one first.
     runs: Vec<Run>,
 }
 
@@ -101,7 +100,7 @@ struct Run {
 /// Below this level a table that is too large takes the whole request back.
 const LEVEL_LCS_ERROR: u32 = 4;
 
-/// What a pair of bytes takes, and a step on the way back.
+/// The cost of a pair of bytes, and of a step of backtracking.
 const UNITS_PER_PAIR: u64 = 2;
 
 impl Table {

@@ -208,7 +208,7 @@ pub(crate) fn text(found: Option<Found<'_>>) -> Result<Option<Text<'_>>, WrongTy
     }
 }
 
-/// The same; a wrong type is answered here, and gives `None`.
+/// Looks up a string. A wrong type is answered here, and gives `None`.
 pub(super) fn text_or_reply<'a>(
     found: Option<Found<'a>>,
     replies: &mut Replies<'_>,
@@ -348,7 +348,7 @@ pub(crate) enum Taker {
     Set(bool),
 }
 
-/// What may follow keys and values, or GETEX's key.
+/// The options of SET, MSETEX and GETEX.
 #[derive(Default)]
 pub(crate) struct Options<'a> {
     flags: u8,
@@ -520,7 +520,7 @@ pub(crate) fn lifetime(keyspace: &Keyspace, ends: Ends) -> Lifetime {
     }
 }
 
-/// What GETEX does besides telling the value.
+/// The actions of a logged GETEX on the deadline.
 mod getex {
     /// The key ends at another time from now on, which follows.
     pub(crate) const CHANGE: u8 = 1;

@@ -29,9 +29,6 @@ const PROOF_AGE_MS: u64 = 300_000;
 
 /// Whether this request may give orders. `is_direct` says that it was sent to an address, by no web page and
 /// through no proxy.
-///
-/// # Errors
-/// With the reason why not.
 pub fn authorise(
     from: IpAddr,
     is_direct: bool,

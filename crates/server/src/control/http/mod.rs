@@ -53,9 +53,6 @@ const ADDED_BY_PROXIES: [&str; 4] = ["forwarded", "via", "x-forwarded-for", "x-r
 type App = State<Arc<Shared>>;
 
 /// Starts the control thread.
-///
-/// # Errors
-/// If the thread or its runtime cannot be started.
 pub fn start(
     shared: Arc<Shared>,
     bound: Bound,

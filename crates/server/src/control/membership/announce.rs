@@ -73,9 +73,6 @@ impl Shared {
     }
 
     /// Watches that the cluster knows where this node is, on a thread of its own, until the process ends.
-    ///
-    /// # Errors
-    /// If there can be no thread.
     pub fn announce_itself(self: &Arc<Self>, manifest: &Manifest) -> Result<(), String> {
         let Some(member) = manifest.plan.member(manifest.node) else {
             return Ok(());

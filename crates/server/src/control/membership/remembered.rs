@@ -95,9 +95,6 @@ enum News {
 
 impl Memory {
     /// For this directory.
-    ///
-    /// # Errors
-    /// If there can be no thread.
     pub(crate) fn start(dir: &Path) -> io::Result<Self> {
         let (news, next) = channel();
         let dir = dir.to_owned();

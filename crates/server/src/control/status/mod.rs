@@ -498,9 +498,6 @@ impl NodeStatus {
     }
 
     /// Whether it serves, and has loaded all its replicas.
-    ///
-    /// # Errors
-    /// With the reason why not.
     pub fn ready(&self) -> Result<(), String> {
         self.serves()?;
         match self.groups.iter().find(|group| group.loading) {
@@ -510,9 +507,6 @@ impl NodeStatus {
     }
 
     /// Whether clients get answers here: directly, or a redirect to a primary.
-    ///
-    /// # Errors
-    /// With the reason why not.
     pub fn serves(&self) -> Result<(), String> {
         if let Some(reason) = &self.lost {
             return Err(format!("out of service: {reason}"));

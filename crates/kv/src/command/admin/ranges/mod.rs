@@ -113,7 +113,7 @@ const fn admin(spec: Spec, summary: &'static str) -> Spec {
         .summary(summary)
 }
 
-/// What a primary has a boundary do by itself.
+/// A move of a boundary that a primary proposes by itself.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Step {
     /// Begin a range at the place.

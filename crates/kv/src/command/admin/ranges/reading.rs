@@ -34,7 +34,7 @@ use crate::refusal::{
 /// PAGE, as a command on all keys of some slots.
 pub(crate) const PAGING: Sweeping = of_slots(PAGE, 6, usize::MAX);
 
-/// What KVORUM.RANGE is asked for.
+/// The arguments of KVORUM.RANGE.
 #[derive(Clone, Copy, Debug)]
 pub struct Query<'a> {
     /// The first key.
@@ -51,9 +51,6 @@ pub struct Query<'a> {
 
 impl<'a> Query<'a> {
     /// Reads both ends and the options behind them.
-    ///
-    /// # Errors
-    /// The reply to give instead.
     pub fn parse(args: Args<'a>) -> Result<Self, Refusal> {
         let mut query = Self {
             from: args.get(0),
@@ -91,7 +88,7 @@ impl<'a> Query<'a> {
         }
     }
 
-    /// What is left of it behind a part with so many keys that went so far.
+    /// The rest of the query, after a part that returned `keys` keys up to `reached`.
     #[must_use]
     pub fn behind(self, keys: u64, reached: &'a [u8]) -> Self {
         let (from, to) = match self.is_reversed {

@@ -28,13 +28,13 @@ use crate::spec::{Keys, Spec};
 pub(super) enum Marker {
     /// The next reply of the trial with this number.
     Tried = 1,
-    /// So many members follow, and their replies make a list.
+    /// The replies of the next `count` members make a list.
     List = 2,
-    /// The same for members that each reply a list of one element.
+    /// The next `count` members each reply a list of one element, and these are joined.
     Elements = 3,
-    /// So many members follow, and their numbers are added.
+    /// The numbers that the next `count` members reply are added.
     Sum = 4,
-    /// So many members follow, and the reply is OK.
+    /// The next `count` members have one reply, OK.
     Ok = 5,
     /// In a trial: it holds only until the first deadline of the next command's keys.
     Deadlines = 6,

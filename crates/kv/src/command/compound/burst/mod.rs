@@ -66,7 +66,7 @@ pub static READS: Spec = Spec::read(0, "kvorum.reads", -5, read)
     .keys(Keys::Burst, &[])
     .cost(|_| Cost::Reply);
 
-/// What a member does.
+/// How a member of a burst uses its keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Role {
     /// It reads the keys that it names.
@@ -117,7 +117,7 @@ impl Role {
     }
 }
 
-/// What a burst of reads is to tell.
+/// The content of the reply to a burst of reads.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Wish {
     /// The replies of its members.
@@ -209,7 +209,7 @@ impl Builder {
 /// The reply to a burst, taken apart.
 #[derive(Default, Debug)]
 pub struct Answers<'a> {
-    /// Those of the members that have run, which are the first ones.
+    /// The replies of the members that have run, which are the first ones.
     pub replies: Vec<&'a [u8]>,
     /// The versions of the members' keys, in their order.
     pub versions: &'a [u8],
@@ -344,7 +344,7 @@ pub(crate) fn keys_of_request(args: Args<'_>) -> Vec<&[u8]> {
     keys
 }
 
-/// See [`crate::command::reach::names_all_keys`].
+/// See `names_all_keys`.
 pub(crate) fn names_all_keys(args: Args<'_>) -> bool {
     let mut scripts = Reader::new(args.get(args.len() - 1));
     let mut texts = std::iter::from_fn(|| scripts.block("script").ok());

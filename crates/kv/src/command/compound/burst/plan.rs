@@ -29,7 +29,7 @@ use crate::spec::{Group, Keys, Merge, Spec, Split};
 pub struct Plan {
     /// The burst for the home's log.
     pub at_home: Vec<u8>,
-    /// What each lender is asked for, in the order in which the home's burst numbers the trials.
+    /// The request to each lender, in the order in which the home's burst numbers the trials.
     pub trials: Vec<(GroupId, Wants)>,
 }
 

@@ -32,7 +32,7 @@ const VERSION: u8 = 1;
 const CRC_BYTES: usize = 4;
 const SCORE_BYTES: usize = 8;
 
-/// What a payload has besides its value.
+/// Bytes of a payload besides its value.
 pub(super) const AROUND_BYTES: usize = MARK.len() + 2 + CRC_BYTES;
 
 const OF_REDIS: Refusal = fixed(
@@ -95,7 +95,7 @@ fn bytes_of(collection: CollectionRef<'_>, bytes_max: usize) -> Option<Vec<u8>> 
     Some(bytes)
 }
 
-/// What kind of collection a type is; `None` for a string, and for a type that the first level lacks.
+/// The collection of a type number; `None` for a string, and for a type that the first level lacks.
 fn collection_of(kind: u8) -> Option<Kind> {
     Kind::of_number(kind.checked_sub(1)?).filter(|kind| ValueType::stored_as(*kind).rule.is_none())
 }

@@ -59,7 +59,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .complexity("O(N) in the size of what it holds"),
 ];
 
-/// What a payload holds.
+/// The value in a payload.
 enum Restored<'a> {
     String(Cow<'a, [u8]>),
     /// With its elements as they lie in a leaf.
@@ -93,7 +93,7 @@ fn dump(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     }
 }
 
-/// What RESTORE does besides putting the value.
+/// The flags of a logged RESTORE.
 mod restore {
     /// Whatever the key holds is replaced.
     pub(crate) const REPLACE: u8 = 1;
@@ -236,7 +236,7 @@ pub fn fuzz(data: &[u8]) {
     }
 }
 
-/// What DUMP tells of the value in a payload of Redis, if there is one.
+/// Restores a payload of Redis and dumps the value again; `None` if it is refused.
 fn restored_and_dumped(payload: &[u8]) -> Option<Vec<u8>> {
     let mut keyspace = Keyspace::new([7; 16]);
     keyspace.raise_level(LEVEL_MAX);

@@ -15,7 +15,7 @@ use crate::limits::{COMBINED_ELEMENTS_MAX, EXPANDED_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::types::ValueType;
 use crate::types::rdb::{Place, Source, is_timed, save};
 
-/// What a payload has besides a long string: code, length, version and checksum.
+/// Bytes of a payload around a long string: code, length, version and checksum.
 pub(super) const AROUND_STRING_BYTES: usize = 16;
 
 /// DUMP searches a stream so often for each of its groups.
@@ -84,7 +84,7 @@ impl From<rdb::Error> for Unsound {
     }
 }
 
-/// What a payload holds; `None` if that is no sound value within the limits.
+/// Decodes a payload; `None` if it is invalid or beyond the limits.
 pub(super) fn restored(keyspace: &Keyspace, payload: &[u8]) -> Option<Restored<'static>> {
     let meter = keyspace.meter();
     meter.on_bytes(4 * payload.len());

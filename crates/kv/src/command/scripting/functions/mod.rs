@@ -1,7 +1,7 @@
 //! Functions: FUNCTION, FCALL and FCALL_RO.
 //!
 //! Libraries are rows of the catalog. The shard manager's group applies what changes them
-//! ([`catalog`](crate::command::admin::catalog)); a shard answers all else from its copy. FCALL is logged as EVAL is, with
+//! (`catalog`); a shard answers all else from its copy. FCALL is logged as EVAL is, with
 //! the name of a function in place of a text.
 
 mod libraries;

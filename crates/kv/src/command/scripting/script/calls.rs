@@ -97,7 +97,7 @@ pub(super) fn lists(asked: &Asked<'_>) -> [(&'static str, Vec<Value>); 2] {
     [("KEYS", keys.collect()), ("ARGV", arguments.collect())]
 }
 
-/// What a script does with the keyspace.
+/// Runs the commands that a script calls.
 pub(super) struct Calls<'a> {
     access: Access<'a>,
     database: u8,
@@ -107,7 +107,7 @@ pub(super) struct Calls<'a> {
     version: Version,
     /// The keys that its request names.
     named: BTreeSet<&'a [u8]>,
-    /// What its commands have taken.
+    /// The work of the script's commands so far.
     spent: u64,
     /// Microseconds within the millisecond of the log's clock. They tell scripts on keys of one slot apart:
     /// programs make names of the time.

@@ -12,7 +12,7 @@ use super::{Form, Interpreter, limits, thrown};
 use crate::command::scripting::scripts::TOO_LONG;
 use crate::limits::SCRIPT_TEXT_BYTES_MAX;
 
-/// What only a library finds under `redis`.
+/// The entry of the table `redis` that only libraries have.
 pub(super) const REGISTER: (&str, &str, Value) = (
     "redis",
     "register_function",
@@ -31,7 +31,7 @@ pub(crate) const FLAGS: [&str; 5] = [
 const WRONG_NAME: &str = "Library names can only contain letters, numbers, or underscores(_) and \
     must be at least one character long";
 
-/// What a library says of a function.
+/// A function as its library registers it.
 #[derive(Clone, Debug)]
 pub(crate) struct Function {
     pub(crate) name: String,
@@ -76,7 +76,7 @@ impl Registry {
             .map_err(|text| error(&text, call.heap))
     }
 
-    /// What was registered for a function.
+    /// The Lua callback that was registered for a function.
     pub(super) fn callback(mut self, function: &Function) -> Value {
         let found = self.0.remove(&function.name.to_ascii_lowercase());
         found.map_or(Value::Nil, |(_, callback)| callback)

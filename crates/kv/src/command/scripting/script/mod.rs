@@ -52,10 +52,9 @@ pub(crate) use crate::command::scripting::script::calls::may_call;
 /// since clients decide by it what they send. Scripts can store it, so another one needs a level.
 pub const REDIS_VERSION: &str = "8.4.0";
 
-/// What it takes to find an element of a reply, to write it and to read it again.
+/// The cost of finding an element of a reply, writing it and reading it again.
 const REPLIED_ELEMENT_UNITS: u64 = 200;
 
-/// What a text is.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Form {
     Script,
@@ -63,7 +62,7 @@ enum Form {
 }
 
 impl Form {
-    /// How it is called in errors.
+    /// The chunk's name in error messages.
     fn chunk(self) -> &'static str {
         match self {
             Self::Script => "user_script",
@@ -72,7 +71,6 @@ impl Form {
     }
 }
 
-/// What runs scripts.
 #[derive(Default, Debug)]
 struct Interpreter {
     /// One for each form, with the level that it was made for: what it has under `redis` depends on both.
@@ -88,7 +86,7 @@ struct Kept {
     only_reads: bool,
 }
 
-/// What a client wants to have run.
+/// A client's request to run a script.
 pub(crate) struct Asked<'a> {
     pub(crate) text: &'a [u8],
     /// The encoded rights of a caller who may not do everything.
@@ -101,7 +99,7 @@ pub(crate) struct Asked<'a> {
     pub(crate) database: u8,
 }
 
-/// What a script may do with the keyspace.
+/// A script's access to the keyspace.
 pub(crate) enum Access<'a> {
     Everything(&'a mut Keyspace),
     Reads(&'a Keyspace),
@@ -173,9 +171,6 @@ fn parse(text: &[u8]) -> Result<(Script, bool), String> {
 }
 
 /// Whether a text is a script.
-///
-/// # Errors
-/// The reply that says why it is none.
 pub fn check_script(text: &[u8]) -> Result<(), String> {
     if text.len() > SCRIPT_TEXT_BYTES_MAX {
         return Err(String::from_utf8_lossy(TOO_LONG.text()).into_owned());
@@ -338,7 +333,7 @@ fn execute(
     machine.run_and_call((script, &call), limits, &mut host, finish)
 }
 
-/// What a script has thrown, as an error.
+/// The error text for the value that a script has thrown.
 fn thrown(failure: &Failure, heap: &Heap) -> Vec<u8> {
     match &failure.value {
         Value::Table(id) => match heap.table(*id).get_text(b"err").to_text() {
@@ -352,7 +347,7 @@ fn thrown(failure: &Failure, heap: &Heap) -> Vec<u8> {
     }
 }
 
-/// What a client is told of a script that failed: what it threw, which script, and where.
+/// The error reply of a failed script: the thrown value, the script, and the line.
 fn text_of(failure: &Failure, heap: &Heap, asked: &Asked<'_>) -> Vec<u8> {
     let mut told = thrown(failure, heap);
     if failure.is_limit {

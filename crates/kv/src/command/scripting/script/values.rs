@@ -157,7 +157,7 @@ pub(super) enum Failed {
 }
 
 impl Failed {
-    /// What its client is told, unless the step is taken back.
+    /// The error reply, unless the step is taken back.
     pub(super) fn text(self) -> Vec<u8> {
         match self {
             Self::Error(text) | Self::Limit(text) => text,
@@ -299,7 +299,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// What stands under 1, 2, 3 up to the first nil.
+    /// Converts the items 1, 2, 3 and so on of a table, up to the first nil.
     fn list(
         &mut self,
         table: &Table,
