@@ -15,6 +15,8 @@ use kvorum_base::{Malformed, UnixMillis};
 use kvorum_keyspace::{LEVEL_MAX, Rule};
 use kvorum_resp::Args;
 
+use crate::refusal::Refusal;
+
 /// How many arguments are found without allocating.
 const FEW: usize = 8;
 
@@ -255,6 +257,16 @@ pub(crate) fn number(bytes: &[u8]) -> u64 {
     let mut number = [0; 8];
     number.copy_from_slice(bytes);
     u64::from_le_bytes(number)
+}
+
+/// Encodes a write as it was requested: its arguments are facts already, or Redis looks at the key before
+/// it looks at them.
+pub(crate) fn as_it_is<const OPERATION: u16>(
+    args: Args<'_>,
+    out: &mut Encoder<'_>,
+) -> Result<(), Refusal> {
+    out.begin(OPERATION, args.len() - 1).arguments(args, 1);
+    Ok(())
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@
 //! | [`import`], `extra`, `logged` | the steps that imports share |
 //! | [`export`], [`backup`] | write RDB files of one moment; keep and restore backups |
 //! | `source`, `target`, `store`, `moment` | read a Redis; write and read a cluster's keys; read its views |
-//! | `plain`, `fields`, `streams`, `parts`, `libraries`, `dump` | read, write and compare each type of value |
+//! | `plain`, `fields`, `streams`, `parts`, `libraries`, `dump` | read, write and compare values |
 //! | [`topology`], [`progress`], [`units`], `report`, `error` | what the caller hands in and gets back |
 
 mod address;

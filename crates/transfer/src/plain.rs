@@ -92,7 +92,9 @@ impl PlainType {
     /// The command that adds words to a value.
     pub(crate) fn add<'a>(self, key: &'a [u8], words: &[&'a [u8]]) -> Vec<&'a [u8]> {
         let (command, order) = self.copying.add;
-if order.is_sorted() { return request(command, key, words.iter().copied()); }
+        if order.is_sorted() {
+            return request(command, key, words.iter().copied());
+        }
         let elements = words.chunks_exact(self.width());
         let words = elements.flat_map(|element| order.iter().map(|at| element[*at]));
         request(command, key, words)

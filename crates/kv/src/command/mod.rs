@@ -7,7 +7,7 @@
 //!    goes through the log; every replica decodes it ([`Command::decode`]) and applies it
 //!    ([`Command::apply`]). Apply cannot fail: what is refused there is a reply, the same everywhere.
 //! 4. What is about the connection, the node or the cluster is the client layer's:
-//!    [`Run::Node`](spec::Run::Node).
+//!    [`Run::Node`].
 
 pub(crate) mod admin;
 pub(crate) mod compound;
@@ -35,7 +35,7 @@ use crate::encode::Decoded;
 use crate::limits::{BEGIN_UNITS, COMMAND_UNITS, KEY_BYTES_MAX, KEYLESS_UNITS};
 use crate::refusal::{self, OUT_OF_MEMORY, Refusal};
 use crate::spec::keys::{range_of, told};
-use crate::spec::{AllKeys, Keys, Run, Spec, Spread, Traits};
+use crate::spec::{AllKeys, Group, Keys, Run, Spec, Spread, Traits};
 use crate::types::streams;
 use crate::work::{self, Work};
 use admin::sweep;
@@ -173,7 +173,7 @@ pub fn waits_ms(spec: &Spec, args: Args<'_>) -> Result<Option<u64>, Refusal> {
 #[must_use]
 pub fn waits_across_slots(spec: &Spec, args: Args<'_>) -> bool {
     slot_of_keys(keys_of(spec, args)).is_err()
-        && (spec.group != spec::Group::Stream || streams::is_well_formed(args))
+        && (spec.group != Group::Stream || streams::is_well_formed(args))
 }
 
 /// Answers a read. Anything else is answered with an error.
@@ -363,7 +363,7 @@ pub(crate) fn run(spec: &Spec, keyspace: &mut Keyspace, args: Args<'_>, replies:
             keyspace.set_reading_in_log(false);
         }
         Run::Long(_) if spec.all_keys == Some(AllKeys::List) => {
-            listing::keys_at_once(keyspace, args, replies)
+            listing::keys_at_once(keyspace, args, replies);
         }
         Run::Long(begin) => work::finish(keyspace, begin(keyspace, args), replies),
         Run::Pure(_) | Run::Node(_) | Run::Container => {

@@ -69,37 +69,21 @@ pub(crate) const TARGET_AND_COUNTED_KEYS: Keys = Keys::Counted {
     step: 1,
 };
 /// The first two arguments are keys.
-pub(crate) const TWO_KEYS: Keys = Keys::Range {
-    first: 1,
-    last: 2,
-    step: 1,
-};
+pub(crate) const TWO_KEYS: Keys = Keys::range(1, 2, 1);
 /// The key is argument 1.
-pub(crate) const ONE_KEY: Keys = Keys::Range {
-    first: 1,
-    last: 1,
-    step: 1,
-};
+pub(crate) const ONE_KEY: Keys = Keys::range(1, 1, 1);
 /// The key is argument 2, behind a subcommand.
-pub(crate) const SECOND_KEY: Keys = Keys::Range {
-    first: 2,
-    last: 2,
-    step: 1,
-};
+pub(crate) const SECOND_KEY: Keys = Keys::range(2, 2, 1);
 /// All arguments are keys.
-pub(crate) const ALL_KEYS: Keys = Keys::Range {
-    first: 1,
-    last: -1,
-    step: 1,
-};
+pub(crate) const ALL_KEYS: Keys = Keys::range(1, -1, 1);
 /// Keys and values take turns.
-pub(crate) const KEYS_AND_VALUES: Keys = Keys::Range {
-    first: 1,
-    last: -1,
-    step: 2,
-};
+pub(crate) const KEYS_AND_VALUES: Keys = Keys::range(1, -1, 2);
 
 impl Keys {
+    pub(crate) const fn range(first: i32, last: i32, step: i32) -> Self {
+        Self::Range { first, last, step }
+    }
+
     /// The positions of the keys in a request that contains no other command.
     pub(crate) fn positions(self, args: Args<'_>) -> impl Iterator<Item = usize> {
         let (next, end, step) = range_of(self, args.len(), 0);

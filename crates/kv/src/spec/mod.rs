@@ -11,7 +11,7 @@ mod properties;
 use kvorum_keyspace::{Keyspace, LEVEL_MAX, Rule};
 use kvorum_resp::{Args, Replies};
 
-use crate::encode::Encoder;
+use crate::encode::{Encoder, as_it_is};
 use crate::refusal::Refusal;
 use crate::work::Work;
 
@@ -37,7 +37,7 @@ pub struct Spec {
     pub arity: i32,
     /// The flags that COMMAND reports.
     pub flags: Flags,
-    /// Categories of access control, besides those that flags imply.
+    /// Categories of access control, besides those that flags and group imply.
     pub categories: Categories,
     /// Where its keys are.
     pub keys: Keys,
@@ -186,6 +186,22 @@ pub enum Group {
 }
 
 impl Group {
+    /// The ACL category that the commands of the group share.
+    const fn category(self) -> Categories {
+        match self {
+            Group::String => Categories::STRING,
+            Group::Bitmap => Categories::BITMAP,
+            Group::Hash => Categories::HASH,
+            Group::List => Categories::LIST,
+            Group::Set => Categories::SET,
+            Group::SortedSet => Categories::SORTEDSET,
+            Group::Stream => Categories::STREAM,
+            Group::Hyperloglog => Categories::HYPERLOGLOG,
+            Group::Geo => Categories::GEO,
+            _ => Categories::NONE,
+        }
+    }
+
     /// Its name in COMMAND DOCS.
     #[must_use]
     pub const fn name(self) -> &'static str {
@@ -211,35 +227,12 @@ impl Group {
     }
 }
 
-/// The commands on one type of value, which share a category of access control.
-#[derive(Clone, Copy)]
-pub(crate) struct Family(pub(crate) Categories);
-
-impl Family {
-    /// A command that reads the keyspace.
-    pub(crate) const fn read(
-        self,
-        operation: u16,
-        name: &'static str,
-        arity: i32,
-        read: Read,
-    ) -> Spec {
-        Spec::read(operation, name, arity, read).categories(self.0)
-    }
-
-    /// A command that goes through the log.
-    pub(crate) const fn write(
-        self,
-        operation: u16,
-        name: &'static str,
-        arity: i32,
-        resolve: Resolve,
-        apply: Apply,
-    ) -> Spec {
-        Spec::write(operation, name, arity, resolve, apply).categories(self.0)
-    }
-}
-
+/// The tips of a command that each shard answers for itself.
+pub(crate) const PER_SHARD: &[&str] = &[
+    "nondeterministic_output",
+    "request_policy:all_shards",
+    "response_policy:special",
+];
 /// The tips of a command that a cluster client sends to every node.
 pub(crate) const ON_ALL_NODES: &[&str] =
     &["request_policy:all_nodes", "response_policy:all_succeeded"];
@@ -338,6 +331,15 @@ impl Spec {
         let mut spec = Self::new(name, arity, Flags::WRITE, run);
         spec.operation = operation;
         spec
+    }
+
+    /// A write whose arguments are logged unchanged.
+    pub(crate) const fn verbatim<const OPERATION: u16>(
+        name: &'static str,
+        arity: i32,
+        apply: Apply,
+    ) -> Self {
+        Self::write(OPERATION, name, arity, as_it_is::<OPERATION>, apply)
     }
 
     /// A command that needs its request only.
@@ -552,10 +554,13 @@ impl Spec {
         }
     }
 
-    /// All its categories, those that follow from flags included.
+    /// All its categories, those that follow from flags and group included.
     #[must_use]
     pub const fn all_categories(&self) -> Categories {
         let mut all = self.categories;
+        if !matches!(self.run, Run::Container) {
+            all = all.with(self.group.category());
+        }
         if self.flags.has(Flags::WRITE) {
             all = all.with(Categories::WRITE);
         }

@@ -17,7 +17,6 @@ use kvorum_keyspace::{Found, Keyspace, Located, Rule, ValueRef};
 use kvorum_resp::number::{parse_integer, put_double};
 use kvorum_resp::{Args, Replies};
 
-use crate::encode::Encoder;
 use crate::glob;
 use crate::limits::{
     COMBINED_ELEMENTS_MAX, ELEMENT_UNITS, PASSED_UNITS, PLACE_UNITS, RANDOM_MEMBERS_MAX,
@@ -94,16 +93,6 @@ pub(crate) fn find_member<'a>(
     }
     let found = finder.find(within, &keyspace.locator().member(member));
     found.filter(|element| !element.has_ended(keyspace.expiry_clock()))
-}
-
-/// Encodes a write as it was requested: its arguments are facts already, or Redis looks at the key before
-/// it looks at them.
-pub(crate) fn as_it_is<const OPERATION: u16>(
-    args: Args<'_>,
-    out: &mut Encoder<'_>,
-) -> Result<(), Refusal> {
-    out.begin(OPERATION, args.len() - 1).arguments(args, 1);
-    Ok(())
 }
 
 pub(crate) fn integer(text: &[u8]) -> Result<i64, Refusal> {

@@ -8,7 +8,7 @@ use kvorum_keyspace::Rule;
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, ArgsBuf};
 
-use crate::encode::{Encoder, RELATIVE_MS_MAX};
+use crate::encode::{Encoder, RELATIVE_MS_MAX, as_it_is};
 use crate::refusal::{Refusal, fixed};
 use crate::spec::{Group, Waits};
 use crate::types::blocked::Blocked;
@@ -98,6 +98,15 @@ pub(super) const TIMEOUT_LAST: Waits = Waits { for_ms: last };
 
 /// The timeout is the first argument: BLMPOP, BZMPOP.
 pub(super) const TIMEOUT_FIRST: Waits = Waits { for_ms: first };
+
+/// Resolves a pop whose last argument is its timeout.
+pub(super) fn resolve_pop<const OPERATION: u16>(
+    args: Args<'_>,
+    out: &mut Encoder<'_>,
+) -> Result<(), Refusal> {
+    check_timeout(args.get(args.len() - 1), out)?;
+    as_it_is::<OPERATION>(args, out)
+}
 
 #[cfg(test)]
 mod tests {

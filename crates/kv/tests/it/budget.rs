@@ -1,7 +1,7 @@
 //! What commands may take: memory up to a ceiling that the log tells, and in a transaction so much time.
 
-use kvorum_kv::command::spec::Flags;
 use kvorum_kv::command::table;
+use kvorum_kv::spec::Flags;
 use kvorum_kv::{Command, Keyspace, OUT_OF_MEMORY, find, resolve};
 use kvorum_resp::{ArgsBuf, Replies};
 

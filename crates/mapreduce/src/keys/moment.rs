@@ -1,6 +1,6 @@
 //! Views of all shards that show one moment, so that a report never sees half of a transaction.
 //!
-//! This is a client of `KVORUM.MARK`; `crates/kv/src/command/mark.rs` has the proof. A failover, a move or a
+//! A client of `KVORUM.MARK`; `crates/kv/src/command/admin/mark.rs` has the proof. A failover, a move or a
 //! slow reply spoils a mark, and the next try asks the shards to hold writes back for longer.
 
 use std::time::Instant;

@@ -22,11 +22,10 @@ use kvorum_resp::{Args, ArgsBuf, Replies};
 use crate::command::admin::sweep::{self, Sweeping};
 use crate::command::find;
 use crate::command::scripting::functions;
-use crate::encode::Encoder;
+use crate::encode::{Encoder, as_it_is};
 use crate::limits::CATALOG_AHEAD_MS_MAX;
 use crate::refusal::{Refusal, SYNTAX, fixed};
 use crate::spec::{Flags, Group, NodeCommand, Run, Spec, Traits};
-use crate::types::collections::as_it_is;
 
 const CHANGE: u16 = 325;
 const INSTALL: u16 = 326;

@@ -55,46 +55,35 @@ pub(crate) const SPECS: &[Spec] = &[Spec::container("kvorum.mark", MARKS)
     .summary("Commands that take views of all shards at one moment.")];
 
 const MARKS: &[Spec] = &[
-    mark(
-        Spec::read(CALM, "kvorum.mark|calm", -5, calm),
-        "For backups: holds requests over shards back for a moment.",
-    ),
-    mark(
-        Spec::write(
-            BEGIN,
-            "kvorum.mark|begin",
-            -6,
-            resolve::<BEGIN>,
-            apply::<BEGIN>,
-        ),
-        "For backups: takes a view, and holds writes back for a moment.",
-    ),
-    mark(
-        Spec::write(
-            FORCE,
-            "kvorum.mark|force",
-            -6,
-            resolve::<FORCE>,
-            apply::<FORCE>,
-        ),
-        "For backups: begins although keys are lent, and names their slots.",
-    ),
-    mark(
-        Spec::read(CHECK, "kvorum.mark|check", -5, check),
-        "For backups: tells whether nothing was written since the view.",
-    ),
-    mark(
-        Spec::read(END, "kvorum.mark|end", -4, end),
-        "For backups: lets all requests go on.",
-    ),
+    mark(Spec::read(CALM, "kvorum.mark|calm", -5, calm))
+        .summary("For backups: holds requests over shards back for a moment."),
+    mark(Spec::write(
+        BEGIN,
+        "kvorum.mark|begin",
+        -6,
+        resolve::<BEGIN>,
+        apply::<BEGIN>,
+    ))
+    .summary("For backups: takes a view, and holds writes back for a moment."),
+    mark(Spec::write(
+        FORCE,
+        "kvorum.mark|force",
+        -6,
+        resolve::<FORCE>,
+        apply::<FORCE>,
+    ))
+    .summary("For backups: begins although keys are lent, and names their slots."),
+    mark(Spec::read(CHECK, "kvorum.mark|check", -5, check))
+        .summary("For backups: tells whether nothing was written since the view."),
+    mark(Spec::read(END, "kvorum.mark|end", -4, end))
+        .summary("For backups: lets all requests go on."),
 ];
 
-const fn mark(spec: Spec, summary: &'static str) -> Spec {
+const fn mark(spec: Spec) -> Spec {
     spec.flags(Flags::ADMIN)
         .categories(Categories::KEYSPACE)
         .needs(Rule::Marks)
         .docs(Group::Kvorum, "kvorum")
-        .summary(summary)
 }
 
 /// The primary's action on a request about a mark.

@@ -88,9 +88,11 @@ pub(crate) const SPECS: &[Spec] = &[
         .categories(Categories::TRANSACTION)
         .keys(Keys::Transaction, &["RW", "access", "update"])
         .docs(Group::Kvorum, "kvorum")
-        .summary("A whole transaction: runs commands in one step, if the watched keys have \
-             the versions that KVORUM.VERSIONS told. Arguments: how many keys are watched, each with its \
-             version; how many commands, each as the number of its words and the words.")
+        .summary(
+            "A whole transaction: runs commands in one step, if the watched keys have the \
+             versions that KVORUM.VERSIONS told. Arguments: how many keys are watched, each with \
+             its version; how many commands, each as the number of its words and the words.",
+        )
         .complexity("That of the commands"),
 ];
 

@@ -34,17 +34,11 @@ pub(crate) const SPECS: &[Spec] = &[
     expire(0, "pexpireat", resolve_pexpireat)
         .docs(Group::Generic, "2.6.0")
         .summary("Lets a key end at a Unix time in milliseconds."),
-    keyspace(Spec::write(
-        PERSIST,
-        "persist",
-        2,
-        resolve_persist,
-        apply_persist,
-    ))
-    .keys(ONE_KEY, &["RW", "update"])
-    .clock(Clock::Unused)
-    .docs(Group::Generic, "2.2.0")
-    .summary("Lets a key no longer end."),
+    keyspace(Spec::verbatim::<PERSIST>("persist", 2, apply_persist))
+        .keys(ONE_KEY, &["RW", "update"])
+        .clock(Clock::Unused)
+        .docs(Group::Generic, "2.2.0")
+        .summary("Lets a key no longer end."),
     keyspace(Spec::read(TTL, "ttl", 2, ttl))
         .keys(ONE_KEY, &["RO", "access"])
         .tips(&["nondeterministic_output"])
@@ -155,11 +149,6 @@ fn apply_expire(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'
         keyspace.set_deadline(at, Some(deadline));
     }
     replies.integer(i64::from(is_met));
-}
-
-fn resolve_persist(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    out.begin(PERSIST, 1).argument(args.get(1));
-    Ok(())
 }
 
 fn apply_persist(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {

@@ -13,12 +13,11 @@ use kvorum_base::name::by_sign;
 use kvorum_keyspace::Keyspace;
 use kvorum_resp::{Args, Replies};
 
-use crate::encode::Encoder;
+use crate::encode::{Encoder, as_it_is};
 use crate::limits::{PLACE_UNITS, REMOVED_AT_ONCE};
 use crate::refusal::{Refusal, SYNTAX};
 use crate::spec::{
-    ALL_KEYS, AllKeys, Categories, Clock, Cost, Family, Flags, Group, Merge, ONE_KEY, Spec, Split,
-    Traits,
+    ALL_KEYS, AllKeys, Categories, Clock, Cost, Flags, Group, Merge, ONE_KEY, Spec, Split, Traits,
 };
 
 const DEL: u16 = 96;
@@ -31,11 +30,9 @@ const FLUSHALL: u16 = 101;
 const SUM: &[&str] = &["request_policy:multi_shard", "response_policy:agg_sum"];
 const EVERYWHERE: &[&str] = &["request_policy:all_shards", "response_policy:all_succeeded"];
 
-const ANY_KEY: Family = Family(Categories::KEYSPACE);
-
 pub(super) const SPECS: &[Spec] = &[
-    ANY_KEY
-        .write(DEL, "del", -2, resolve_del, apply_del)
+    Spec::verbatim::<DEL>("del", -2, apply_del)
+        .categories(Categories::KEYSPACE)
         .keys(ALL_KEYS, &["RM", "delete"])
         .tips(SUM)
         .clock(Clock::Unused)
@@ -47,8 +44,8 @@ pub(super) const SPECS: &[Spec] = &[
         .docs(Group::Generic, "1.0.0")
         .summary("Removes keys.")
         .complexity("O(N) in the number of keys"),
-    ANY_KEY
-        .write(0, "unlink", -2, resolve_del, apply_del)
+    Spec::write(0, "unlink", -2, as_it_is::<DEL>, apply_del)
+        .categories(Categories::KEYSPACE)
         .flags(Flags::FAST)
         .keys(ALL_KEYS, &["RM", "delete"])
         .tips(SUM)
@@ -57,8 +54,8 @@ pub(super) const SPECS: &[Spec] = &[
         .docs(Group::Generic, "4.0.0")
         .summary("Removes keys, as DEL does.")
         .complexity("O(N) in the number of keys"),
-    ANY_KEY
-        .read(EXISTS, "exists", -2, exists)
+    Spec::read(EXISTS, "exists", -2, exists)
+        .categories(Categories::KEYSPACE)
         .flags(Flags::FAST)
         .keys(ALL_KEYS, &["RO"])
         .tips(SUM)
@@ -70,8 +67,8 @@ pub(super) const SPECS: &[Spec] = &[
         .docs(Group::Generic, "1.0.0")
         .summary("Counts how many of the keys are there.")
         .complexity("O(N) in the number of keys"),
-    ANY_KEY
-        .read(TOUCH, "touch", -2, exists)
+    Spec::read(TOUCH, "touch", -2, exists)
+        .categories(Categories::KEYSPACE)
         .flags(Flags::FAST)
         .keys(ALL_KEYS, &["RO"])
         .tips(SUM)
@@ -81,16 +78,16 @@ pub(super) const SPECS: &[Spec] = &[
         .docs(Group::Generic, "3.2.1")
         .summary("Counts how many of the keys are there.")
         .complexity("O(N) in the number of keys"),
-    ANY_KEY
-        .read(TYPE, "type", 2, type_of)
+    Spec::read(TYPE, "type", 2, type_of)
+        .categories(Categories::KEYSPACE)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
         .clock(Clock::Unused)
         .traits(Traits::NO_TOUCH)
         .docs(Group::Generic, "1.0.0")
         .summary("Tells the type of what a key holds."),
-    ANY_KEY
-        .read(DBSIZE, "dbsize", 1, dbsize)
+    Spec::read(DBSIZE, "dbsize", 1, dbsize)
+        .categories(Categories::KEYSPACE)
         .flags(Flags::FAST)
         .tips(&["request_policy:all_shards", "response_policy:agg_sum"])
         .clock(Clock::Unused)
@@ -125,12 +122,6 @@ const fn flush(spec: Spec) -> Spec {
         .categories(Categories::DANGEROUS)
         .tips(EVERYWHERE)
         .complexity("O(N) in the number of slots; memory is freed later")
-}
-
-fn resolve_del(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    out.begin(DEL, args.len() - 1);
-    out.arguments(args, 1);
-    Ok(())
 }
 
 fn apply_del(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {

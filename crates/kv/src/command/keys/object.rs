@@ -9,7 +9,9 @@ use kvorum_resp::{Args, Replies};
 
 use crate::command::server::introspect::help;
 use crate::refusal::{NOT_AN_INTEGER, SYNTAX};
-use crate::spec::{Categories, Clock, Cost, Flags, Group, NodeCommand, SECOND_KEY, Spec, Traits};
+use crate::spec::{
+    Categories, Clock, Cost, Flags, Group, NodeCommand, PER_SHARD, SECOND_KEY, Spec, Traits,
+};
 use crate::types::CollectionType;
 
 const ENCODING: u16 = 76;
@@ -73,11 +75,7 @@ const fn object(spec: Spec) -> Spec {
 
 const MEMORY: &[Spec] = &[
     Spec::pure("memory|doctor", 2, doctor)
-        .tips(&[
-            "nondeterministic_output",
-            "request_policy:all_shards",
-            "response_policy:special",
-        ])
+        .tips(PER_SHARD)
         .docs(Group::Server, "4.0.0")
         .summary("Tells where to look."),
     Spec::pure("memory|help", 2, help)
@@ -85,11 +83,7 @@ const MEMORY: &[Spec] = &[
         .docs(Group::Server, "4.0.0")
         .summary("Lists the subcommands."),
     Spec::pure("memory|malloc-stats", 2, malloc_stats)
-        .tips(&[
-            "nondeterministic_output",
-            "request_policy:all_shards",
-            "response_policy:special",
-        ])
+        .tips(PER_SHARD)
         .docs(Group::Server, "4.0.0")
         .summary("Says that the allocator has none to tell."),
     Spec::pure("memory|purge", 2, purge)
@@ -97,11 +91,7 @@ const MEMORY: &[Spec] = &[
         .docs(Group::Server, "4.0.0")
         .summary("Does nothing: the allocator gives memory back by itself."),
     Spec::node("memory|stats", 2, NodeCommand::MemoryStats)
-        .tips(&[
-            "nondeterministic_output",
-            "request_policy:all_shards",
-            "response_policy:special",
-        ])
+        .tips(PER_SHARD)
         .docs(Group::Server, "4.0.0")
         .summary("Tells what memory is used for."),
     Spec::read(USAGE, "memory|usage", -3, usage)

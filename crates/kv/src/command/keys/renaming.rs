@@ -9,7 +9,6 @@ use kvorum_keyspace::{Keyspace, ValueRef};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
-use super::ANY_KEY;
 use crate::encode::Encoder;
 use crate::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX};
 use crate::spec::{Categories, Clock, Event, Flags, Group, ONE_KEY, Spec, TWO_KEYS, Traits};
@@ -17,8 +16,8 @@ use crate::spec::{Categories, Clock, Event, Flags, Group, ONE_KEY, Spec, TWO_KEY
 const RENAME: u16 = 72;
 
 pub(crate) const SPECS: &[Spec] = &[
-    ANY_KEY
-        .write(RENAME, "rename", 3, resolve_rename, apply_rename)
+    Spec::write(RENAME, "rename", 3, resolve_rename, apply_rename)
+        .categories(Categories::KEYSPACE)
         .keys(TWO_KEYS, &["OW", "update"])
         .first_key(&["RW", "access", "delete"])
         .clock(Clock::Unused)
@@ -26,23 +25,23 @@ pub(crate) const SPECS: &[Spec] = &[
         .traits(Traits::NO_DEL_EVENT)
         .docs(Group::Generic, "1.0.0")
         .summary("Gives a key another name."),
-    ANY_KEY
-        .write(0, "renamenx", 3, resolve_renamenx, apply_rename)
+    Spec::write(0, "renamenx", 3, resolve_renamenx, apply_rename)
+        .categories(Categories::KEYSPACE)
         .flags(Flags::FAST)
         .keys(TWO_KEYS, &["OW", "insert"])
         .first_key(&["RW", "access", "delete"])
         .docs(Group::Generic, "1.0.0")
         .summary("Gives a key another name if no key has it."),
-    ANY_KEY
-        .write(0, "copy", -3, resolve_copy, apply_rename)
+    Spec::write(0, "copy", -3, resolve_copy, apply_rename)
+        .categories(Categories::KEYSPACE)
         .flags(Flags::DENYOOM)
         .keys(TWO_KEYS, &["OW", "update"])
         .first_key(&["RO", "access"])
         .docs(Group::Generic, "6.2.0")
         .summary("Makes another key hold the same.")
         .complexity("O(N) in the size of what it holds"),
-    ANY_KEY
-        .write(0, "move", 3, resolve_move, apply_rename)
+    Spec::write(0, "move", 3, resolve_move, apply_rename)
+        .categories(Categories::KEYSPACE)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "access", "update"])
         .docs(Group::Generic, "1.0.0")

@@ -18,12 +18,12 @@ use kvorum_keyspace::collection::{CollectionRef, Element, Finder, Kind, put, sco
 use kvorum_keyspace::{Keyspace, Reach, Rule, Text, ValueRef};
 use kvorum_resp::{Args, Replies};
 
-use crate::encode::Encoder;
+use crate::encode::{Encoder, as_it_is};
 use crate::limits::{COMBINED_ELEMENTS_MAX, KEY_BYTES_MAX, PLACE_UNITS, SORTED_BYTES_MAX};
 use crate::refusal::{Refusal, SYNTAX, WRONG_TYPE, fixed};
 use crate::spec::keys::stored_key;
 use crate::spec::{Categories, Event, Flags, Group, KeyHint, Keys, ONE_KEY, Spec, Traits};
-use crate::types::collections::{as_it_is, find_member, integer, member_of};
+use crate::types::collections::{find_member, integer, member_of};
 use crate::types::strings::reply_text;
 
 const SORT: u16 = 205;

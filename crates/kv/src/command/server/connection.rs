@@ -7,8 +7,8 @@ use kvorum_resp::{Args, Replies};
 use crate::command::server::introspect::help;
 use crate::refusal::printed;
 use crate::spec::{
-    Categories, Flags, Group, Keys, LatencyCommand, NodeCommand, ON_ALL_NODES, SlowCommand, Spec,
-    Traits,
+    Categories, Flags, Group, Keys, LatencyCommand, NodeCommand, ON_ALL_NODES, PER_SHARD,
+    SlowCommand, Spec, Traits,
 };
 
 const ANYTIME: Flags = Flags::NOSCRIPT.with(Flags::LOADING).with(Flags::STALE);
@@ -20,11 +20,14 @@ const LOADING_STALE: Flags = Flags::LOADING.with(Flags::STALE);
 const NONDETERMINISTIC: &[&str] = &["nondeterministic_output"];
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::node("kvorum.order", -1, NodeCommand::Order).needs(Rule::Bursts)
+    Spec::node("kvorum.order", -1, NodeCommand::Order)
+        .needs(Rule::Bursts)
         .flags(Flags::FAST.with(Flags::NOSCRIPT))
         .categories(Categories::CONNECTION)
         .docs(Group::Kvorum, "kvorum")
-        .summary("Tells or sets what keeps its order in this connection's pipelines: CONNECTION or KEY."),
+        .summary(
+            "Tells or sets what keeps its order in this connection's pipelines: CONNECTION or KEY.",
+        ),
     connection(Spec::node("ping", -1, NodeCommand::Ping))
         .flags(Flags::FAST)
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
@@ -56,23 +59,23 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(BEFORE_AUTH)
         .docs(Group::Connection, "6.2.0")
         .summary("Makes the connection as new."),
-    Spec::container("client", CLIENT).docs(Group::Connection, "2.4.0")
+    Spec::container("client", CLIENT)
+        .docs(Group::Connection, "2.4.0")
         .summary("Commands about connections."),
     Spec::node("info", -1, NodeCommand::Info)
         .flags(LOADING_STALE)
         .categories(Categories::DANGEROUS)
-        .tips(&[
-            "nondeterministic_output",
-            "request_policy:all_shards",
-            "response_policy:special",
-        ])
+        .tips(PER_SHARD)
         .docs(Group::Server, "1.0.0")
         .summary("Tells of the server, in sections."),
-    Spec::container("config", CONFIG).docs(Group::Server, "2.0.0")
+    Spec::container("config", CONFIG)
+        .docs(Group::Server, "2.0.0")
         .summary("Commands about settings."),
-    Spec::container("slowlog", SLOWLOG).docs(Group::Server, "2.2.12")
+    Spec::container("slowlog", SLOWLOG)
+        .docs(Group::Server, "2.2.12")
         .summary("Commands about what took long."),
-    Spec::container("latency", LATENCY).docs(Group::Server, "2.8.13")
+    Spec::container("latency", LATENCY)
+        .docs(Group::Server, "2.8.13")
         .summary("Commands about how long things take."),
     Spec::node("time", 1, NodeCommand::Time)
         .flags(LOADING_STALE.with(Flags::FAST))
@@ -88,29 +91,40 @@ pub(crate) const SPECS: &[Spec] = &[
         .tips(&["request_policy:all_shards", "response_policy:agg_min"])
         .docs(Group::Generic, "3.0.0")
         .summary("Counts the replicas that hold this connection's writes."),
-    connection(Spec::node("waitaof", 4, NodeCommand::Waitaof)).needs(Rule::Receipts).flags(Flags::NOSCRIPT)
-.tips(&["request_policy:all_shards", "response_policy:agg_min"])
-.docs(Group::Generic, "7.2.0")
+    connection(Spec::node("waitaof", 4, NodeCommand::Waitaof))
+        .needs(Rule::Receipts)
+        .flags(Flags::NOSCRIPT)
+        .tips(&["request_policy:all_shards", "response_policy:agg_min"])
+        .docs(Group::Generic, "7.2.0")
         .summary("Counts the disks that hold this connection's writes."),
-Spec::container("cluster", CLUSTER).docs(Group::Cluster, "3.0.0")
+    Spec::container("cluster", CLUSTER)
+        .docs(Group::Cluster, "3.0.0")
         .summary("Commands about the cluster."),
     Spec::node("kvorum.hotkeys", 1, NodeCommand::HotKeys)
         .needs(Rule::Bursts)
         .flags(ANYTIME.with(Flags::ADMIN))
         .docs(Group::Kvorum, "kvorum")
-        .summary("Lists the most used keys of the last minute: database, key and estimated requests."),
+        .summary(
+            "Lists the most used keys of the last minute: database, key and estimated requests.",
+        ),
     connection(Spec::node("kvorum.link", -2, NodeCommand::Link))
         .flags(ANYTIME.with(Flags::ADMIN))
         .traits(Traits::GRANTS_RIGHTS)
         .docs(Group::Kvorum, "kvorum")
-        .summary("Makes the connection a link of a router or of another node, which proves the cluster's secret."),
+        .summary(
+            "Makes the connection a link of a router or of another node, which proves the \
+             cluster's secret.",
+        ),
     connection(Spec::node("kvorum.await", -2, NodeCommand::Await))
         .flags(ANYTIME.with(Flags::MOVABLEKEYS))
         .keys(Keys::Wrapped { at: 2 }, &["RW", "access", "update"])
         .docs(Group::Kvorum, "kvorum")
-        .summary("Of a router: a command that waits, under a number. Without a value for it the reply is no list, \
-             and a push says when it is to be sent again. With STILL in place of the command the reply says \
-             whether the number is in line. The number alone takes it back.")
+        .summary(
+            "Of a router: a command that waits, under a number. Without a value for it the reply \
+             is no list, and a push says when it is to be sent again. With STILL in place of the \
+             command the reply says whether the number is in line. The number alone takes it \
+             back.",
+        )
         .complexity("That of the command"),
     connection(Spec::node("readonly", 1, NodeCommand::Readonly))
         .flags(LOADING_STALE.with(Flags::FAST))

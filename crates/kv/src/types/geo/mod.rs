@@ -9,7 +9,7 @@ use kvorum_resp::{Args, Replies};
 
 use crate::encode::Encoder;
 use crate::refusal::{NOT_A_FLOAT, Refusal, SYNTAX, fixed};
-use crate::spec::{Categories, Clock, Cost, Family, Flags, Group, ONE_KEY, Spec};
+use crate::spec::{Clock, Cost, Flags, Group, ONE_KEY, Spec};
 use crate::types::collections::look;
 use crate::types::sorted_sets::{ZADD, apply_zadd, how, parse_score};
 use cells::{CUTS_MAX, Cell, Coordinates, SQUARE, WHOLE, meters, place_of, score_of};
@@ -23,35 +23,33 @@ const GEODIST: u16 = 210;
 const GEOHASH: u16 = 211;
 const GEOPOS: u16 = 212;
 
-const GEO: Family = Family(Categories::GEO);
-
 const UNKNOWN_UNIT: Refusal = fixed("ERR unsupported unit provided. please use M, KM, FT, MI");
 
 const TELLS: &[&str] = &["RO", "access"];
 const PER_MEMBER: &str = "O(N log M) for N members that are named, of M";
 
 pub(crate) const SPECS: &[Spec] = &[
-    GEO.write(0, "geoadd", -5, resolve_geoadd, apply_zadd)
+    Spec::write(0, "geoadd", -5, resolve_geoadd, apply_zadd)
         .flags(Flags::DENYOOM)
         .keys(ONE_KEY, &["RW", "update"])
         .docs(Group::Geo, "3.2.0")
         .summary("Puts places into a sorted set, or moves them.")
         .complexity(PER_MEMBER),
-    GEO.read(GEODIST, "geodist", -4, geodist)
+    Spec::read(GEODIST, "geodist", -4, geodist)
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Unused)
         .cost(|_| Cost::Reply)
         .docs(Group::Geo, "3.2.0")
         .summary("Tells how far two places are apart.")
         .complexity("O(log N) in the number of members"),
-    GEO.read(GEOHASH, "geohash", -2, geohash)
+    Spec::read(GEOHASH, "geohash", -2, geohash)
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Unused)
         .cost(|_| Cost::Reply)
         .docs(Group::Geo, "3.2.0")
         .summary("Tells places as geohashes.")
         .complexity(PER_MEMBER),
-    GEO.read(GEOPOS, "geopos", -2, geopos)
+    Spec::read(GEOPOS, "geopos", -2, geopos)
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Unused)
         .cost(|_| Cost::Reply)

@@ -11,13 +11,13 @@ use kvorum_keyspace::collection::{CollectionRef, Kind, put, score};
 use kvorum_resp::{Args, Replies};
 
 use super::cells::{Coordinates, Shape, place_of};
-use super::{GEO, TELLS, find_place, parse_place, parse_unit, tell_distance, tell_place};
+use super::{TELLS, find_place, parse_place, parse_unit, tell_distance, tell_place};
 use crate::encode::Encoder;
 use crate::limits::{COMBINED_ELEMENTS_MAX, PLACE_UNITS};
 use crate::refusal::{Refusal, SYNTAX, fixed, printed};
 use crate::spec::keys::stored_key;
 use crate::spec::{Clock, Event, Flags, Group, KeyHint, Keys, ONE_KEY, Spec, TWO_KEYS, Traits};
-use crate::types::collections::{as_it_is, integer, look};
+use crate::types::collections::{integer, look};
 use crate::types::sorted_sets::parse_score;
 
 const GEORADIUS: u16 = 213;
@@ -61,56 +61,44 @@ const TARGETS_FROM_6: [KeyHint; 2] = [behind("STORE", 6), behind("STOREDIST", 6)
 const IN_AREA: &str = "O(N + log M) for N of M members in the area and around it";
 
 pub(crate) const SPECS: &[Spec] = &[
-    GEO.write(
-        GEORADIUS,
-        "georadius",
-        -6,
-        as_it_is::<GEORADIUS>,
-        apply_georadius,
-    )
-    .flags(Flags::DENYOOM.with(Flags::MOVABLEKEYS))
-    .keys(OLD_TARGET, UPDATES)
-    .first_key(TELLS)
-    .hints(&TARGETS_FROM_6)
-    .deprecated(
-        "6.2.0",
-        "`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` argument",
-    )
-    .clock(Clock::Unused)
-    .event(Event::Named("georadiusstore"))
-    .traits(Traits::ONLY_DEL_EVENT)
-    .docs(Group::Geo, "3.2.0")
-    .summary("Tells or keeps the members around a place.")
-    .complexity(IN_AREA),
-    GEO.read(GEORADIUS_RO, "georadius_ro", -6, georadius_ro)
+    Spec::verbatim::<GEORADIUS>("georadius", -6, apply_georadius)
+        .flags(Flags::DENYOOM.with(Flags::MOVABLEKEYS))
+        .keys(OLD_TARGET, UPDATES)
+        .first_key(TELLS)
+        .hints(&TARGETS_FROM_6)
+        .deprecated(
+            "6.2.0",
+            "`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` argument",
+        )
+        .clock(Clock::Unused)
+        .event(Event::Named("georadiusstore"))
+        .traits(Traits::ONLY_DEL_EVENT)
+        .docs(Group::Geo, "3.2.0")
+        .summary("Tells or keeps the members around a place.")
+        .complexity(IN_AREA),
+    Spec::read(GEORADIUS_RO, "georadius_ro", -6, georadius_ro)
         .keys(ONE_KEY, TELLS)
         .deprecated("6.2.0", "`GEOSEARCH` with the `BYRADIUS` argument")
         .clock(Clock::Unused)
         .docs(Group::Geo, "3.2.10")
         .summary("Tells the members around a place.")
         .complexity(IN_AREA),
-    GEO.write(
-        GEORADIUSBYMEMBER,
-        "georadiusbymember",
-        -5,
-        as_it_is::<GEORADIUSBYMEMBER>,
-        apply_georadiusbymember,
-    )
-    .flags(Flags::DENYOOM.with(Flags::MOVABLEKEYS))
-    .keys(OLD_TARGET, UPDATES)
-    .first_key(TELLS)
-    .hints(&TARGETS_FROM_5)
-    .deprecated(
-        "6.2.0",
-        "`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` and `FROMMEMBER` arguments",
-    )
-    .clock(Clock::Unused)
-    .event(Event::Named("georadiusstore"))
-    .traits(Traits::ONLY_DEL_EVENT)
-    .docs(Group::Geo, "3.2.0")
-    .summary("Tells or keeps the members around one of them.")
-    .complexity(IN_AREA),
-    GEO.read(
+    Spec::verbatim::<GEORADIUSBYMEMBER>("georadiusbymember", -5, apply_georadiusbymember)
+        .flags(Flags::DENYOOM.with(Flags::MOVABLEKEYS))
+        .keys(OLD_TARGET, UPDATES)
+        .first_key(TELLS)
+        .hints(&TARGETS_FROM_5)
+        .deprecated(
+            "6.2.0",
+            "`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` and `FROMMEMBER` arguments",
+        )
+        .clock(Clock::Unused)
+        .event(Event::Named("georadiusstore"))
+        .traits(Traits::ONLY_DEL_EVENT)
+        .docs(Group::Geo, "3.2.0")
+        .summary("Tells or keeps the members around one of them.")
+        .complexity(IN_AREA),
+    Spec::read(
         GEORADIUSBYMEMBER_RO,
         "georadiusbymember_ro",
         -5,
@@ -125,13 +113,13 @@ pub(crate) const SPECS: &[Spec] = &[
     .docs(Group::Geo, "3.2.10")
     .summary("Tells the members around one of them.")
     .complexity(IN_AREA),
-    GEO.read(GEOSEARCH, "geosearch", -7, geosearch)
+    Spec::read(GEOSEARCH, "geosearch", -7, geosearch)
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Unused)
         .docs(Group::Geo, "6.2.0")
         .summary("Tells the members in a circle or a box.")
         .complexity(IN_AREA),
-    GEO.write(
+    Spec::write(
         GEOSEARCHSTORE,
         "geosearchstore",
         -8,

@@ -9,11 +9,11 @@ use kvorum_keyspace::{Keyspace, Located};
 use kvorum_resp::{Args, Replies};
 
 use super::request::{Change, Expire, only_fields};
-use super::{GROWS, HASHES, PER_FIELD, RANDOM, TELLS, tell};
-use crate::encode::{Encoder, Ends};
+use super::{GROWS, PER_FIELD, RANDOM, TELLS, tell};
+use crate::encode::{Encoder, Ends, as_it_is};
 use crate::refusal::Refusal;
 use crate::spec::{Clock, Event, Flags, Group, ONE_KEY, Read, Spec};
-use crate::types::collections::{as_it_is, find_member, look, settle};
+use crate::types::collections::{find_member, look, settle};
 use crate::types::deadlines::{ABSENT, ENDLESS, Unit, conditions};
 use crate::types::strings::{READ_WRITE, lifetime};
 
@@ -37,58 +37,47 @@ pub(super) const SPECS: &[Spec] = &[
     expiring::<HPEXPIRE>("Lets fields end so many milliseconds from now."),
     expiring::<HEXPIREAT>("Lets fields end at a Unix time in seconds."),
     expiring::<HPEXPIREAT>("Lets fields end at a Unix time in milliseconds."),
-    telling(HTTL, "httl", httl, "Tells in how many seconds fields end.")
+    telling(HTTL, "httl", httl)
+        .summary("Tells in how many seconds fields end.")
         .tips(RANDOM)
         .clock(Clock::Told),
-    telling(
-        HPTTL,
-        "hpttl",
-        hpttl,
-        "Tells in how many milliseconds fields end.",
-    )
-    .tips(RANDOM)
-    .clock(Clock::Told),
-    telling(
-        HEXPIRETIME,
-        "hexpiretime",
-        hexpiretime,
-        "Tells the Unix times in seconds at which fields end.",
-    )
-    .clock(Clock::Used),
-    telling(
-        HPEXPIRETIME,
-        "hpexpiretime",
-        hpexpiretime,
-        "Tells the Unix times in milliseconds at which fields end.",
-    )
-    .clock(Clock::Used),
-    on_fields(HASHES.write(
-        HPERSIST,
-        "hpersist",
-        -5,
-        as_it_is::<HPERSIST>,
-        apply_hpersist,
-    ))
-    .keys(ONE_KEY, UPDATES)
-    .clock(Clock::Unused)
-    .event(Event::Own)
-    .docs(Group::Hash, "7.4.0")
-    .summary("Lets fields no longer end."),
-    on_fields(HASHES.write(HGETEX, "hgetex", -5, as_it_is::<HGETEX>, apply_hgetex))
+    telling(HPTTL, "hpttl", hpttl)
+        .summary("Tells in how many milliseconds fields end.")
+        .tips(RANDOM)
+        .clock(Clock::Told),
+    telling(HEXPIRETIME, "hexpiretime", hexpiretime)
+        .summary("Tells the Unix times in seconds at which fields end.")
+        .clock(Clock::Used),
+    telling(HPEXPIRETIME, "hpexpiretime", hpexpiretime)
+        .summary("Tells the Unix times in milliseconds at which fields end.")
+        .clock(Clock::Used),
+    on_fields(Spec::verbatim::<HPERSIST>("hpersist", -5, apply_hpersist))
+        .keys(ONE_KEY, UPDATES)
+        .clock(Clock::Unused)
+        .event(Event::Own)
+        .docs(Group::Hash, "7.4.0")
+        .summary("Lets fields no longer end."),
+    on_fields(Spec::verbatim::<HGETEX>("hgetex", -5, apply_hgetex))
         .keys(ONE_KEY, READ_WRITE)
         .access_notes("RW and UPDATE because it changes the TTL")
         .clock(Clock::Used)
         .event(Event::Own)
         .docs(Group::Hash, "8.0.0")
         .summary("Tells the values of fields and changes when they end."),
-    on_fields(HASHES.write(HSETEX, "hsetex", -6, resolve_hsetex, apply_hsetex))
-        .flags(GROWS)
-        .keys(ONE_KEY, UPDATES)
-        .clock(Clock::Used)
-        .event(Event::Own)
-        .docs(Group::Hash, "8.0.0")
-        .summary("Gives fields their values and says when they end."),
-    on_fields(HASHES.write(HGETDEL, "hgetdel", -5, as_it_is::<HGETDEL>, apply_hgetdel))
+    on_fields(Spec::write(
+        HSETEX,
+        "hsetex",
+        -6,
+        resolve_hsetex,
+        apply_hsetex,
+    ))
+    .flags(GROWS)
+    .keys(ONE_KEY, UPDATES)
+    .clock(Clock::Used)
+    .event(Event::Own)
+    .docs(Group::Hash, "8.0.0")
+    .summary("Gives fields their values and says when they end."),
+    on_fields(Spec::verbatim::<HGETDEL>("hgetdel", -5, apply_hgetdel))
         .keys(ONE_KEY, &["RW", "access", "delete"])
         .clock(Clock::Unused)
         .event(Event::Own)
@@ -102,19 +91,24 @@ const fn on_fields(spec: Spec) -> Spec {
 
 const fn expiring<const OPERATION: u16>(summary: &'static str) -> Spec {
     let (name, resolve) = (named(OPERATION).0, as_it_is::<OPERATION>);
-    on_fields(HASHES.write(OPERATION, name, -6, resolve, apply_hexpire::<OPERATION>))
-        .keys(ONE_KEY, UPDATES)
-        .docs(Group::Hash, "7.4.0")
-        .summary(summary)
-        .clock(Clock::Used)
-        .event(Event::Own)
+    on_fields(Spec::write(
+        OPERATION,
+        name,
+        -6,
+        resolve,
+        apply_hexpire::<OPERATION>,
+    ))
+    .keys(ONE_KEY, UPDATES)
+    .docs(Group::Hash, "7.4.0")
+    .summary(summary)
+    .clock(Clock::Used)
+    .event(Event::Own)
 }
 
-const fn telling(operation: u16, name: &'static str, read: Read, summary: &'static str) -> Spec {
-    on_fields(HASHES.read(operation, name, -5, read))
+const fn telling(operation: u16, name: &'static str, read: Read) -> Spec {
+    on_fields(Spec::read(operation, name, -5, read))
         .keys(ONE_KEY, TELLS)
         .docs(Group::Hash, "7.4.0")
-        .summary(summary)
 }
 
 /// The name of a command that sets deadlines, and how it says a time.

@@ -10,11 +10,11 @@ use kvorum_resp::number::{parse_integer, put_integer};
 use kvorum_resp::{Args, Replies};
 
 use crate::decimal::Decimal;
-use crate::encode::{Encoder, number};
+use crate::encode::{Encoder, as_it_is, number};
 use crate::refusal::{NAN_OR_INFINITY, NOT_A_FLOAT, OVERFLOW, Refusal, fixed, wrong_arity};
-use crate::spec::{Categories, Clock, Cost, Event, Family, Flags, Group, ONE_KEY, Spec};
+use crate::spec::{Clock, Cost, Event, Flags, Group, ONE_KEY, Read, Spec};
 use crate::types::collections::{
-    Draws, as_it_is, find_member, integer, look, member_of, scan, settle, take_out,
+    Draws, find_member, integer, look, member_of, scan, settle, take_out,
 };
 use crate::types::strings::READ_WRITE;
 
@@ -41,8 +41,6 @@ const NOT_AN_INTEGER: Refusal = fixed("ERR hash value is not an integer");
 const VALUE_NOT_A_FLOAT: Refusal = fixed("ERR hash value is not a float");
 const NOT_FINITE: Refusal = fixed("ERR value is NaN or Infinity");
 
-const HASHES: Family = Family(Categories::HASH);
-
 const TELLS: &[&str] = &["RO", "access"];
 const GROWS: Flags = Flags::DENYOOM.with(Flags::FAST);
 const ANY_ORDER: &[&str] = &["nondeterministic_output_order"];
@@ -51,16 +49,14 @@ const PER_FIELD: &str = "O(N) in the number of fields that are named";
 const ALL_FIELDS: &str = "O(N) in the number of fields";
 
 const SPECS: &[Spec] = &[
-    HASHES
-        .write(HSET, "hset", -4, resolve_hset, apply_hset)
+    Spec::write(HSET, "hset", -4, resolve_hset, apply_hset)
         .flags(GROWS)
         .keys(ONE_KEY, &["RW", "update"])
         .clock(Clock::Unused)
         .docs(Group::Hash, "2.0.0")
         .summary("Gives fields of a hash their values.")
         .complexity(PER_FIELD),
-    HASHES
-        .write(HMSET, "hmset", -4, resolve_hmset, apply_hmset)
+    Spec::write(HMSET, "hmset", -4, resolve_hmset, apply_hmset)
         .flags(GROWS)
         .keys(ONE_KEY, &["RW", "update"])
         .deprecated("4.0.0", "`HSET` with multiple field-value pairs")
@@ -69,107 +65,74 @@ const SPECS: &[Spec] = &[
         .docs(Group::Hash, "2.0.0")
         .summary("Gives fields of a hash their values: HSET's old twin.")
         .complexity(PER_FIELD),
-    HASHES
-        .write(HSETNX, "hsetnx", 4, as_it_is::<HSETNX>, apply_hsetnx)
+    Spec::verbatim::<HSETNX>("hsetnx", 4, apply_hsetnx)
         .flags(GROWS)
         .keys(ONE_KEY, &["RW", "insert"])
         .clock(Clock::Unused)
         .event(Event::Named("hset"))
         .docs(Group::Hash, "2.0.0")
         .summary("Gives a field of a hash its value if it has none."),
-    HASHES
-        .write(HDEL, "hdel", -3, as_it_is::<HDEL>, apply_hdel)
+    Spec::verbatim::<HDEL>("hdel", -3, apply_hdel)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "delete"])
         .clock(Clock::Unused)
         .docs(Group::Hash, "2.0.0")
         .summary("Removes fields from a hash.")
         .complexity(PER_FIELD),
-    HASHES
-        .write(HINCRBY, "hincrby", 4, resolve_hincrby, apply_hincrby)
+    Spec::write(HINCRBY, "hincrby", 4, resolve_hincrby, apply_hincrby)
         .flags(GROWS)
         .keys(ONE_KEY, READ_WRITE)
         .clock(Clock::Unused)
         .docs(Group::Hash, "2.0.0")
         .summary("Adds to the integer in a field of a hash."),
-    HASHES
-        .write(
-            HINCRBYFLOAT,
-            "hincrbyfloat",
-            4,
-            resolve_hincrbyfloat,
-            apply_hincrbyfloat,
-        )
-        .flags(GROWS)
-        .keys(ONE_KEY, READ_WRITE)
-        .clock(Clock::Unused)
-        .docs(Group::Hash, "2.6.0")
-        .summary("Adds to the decimal number in a field of a hash."),
-    HASHES
-        .read(HGET, "hget", 3, hget)
+    Spec::write(
+        HINCRBYFLOAT,
+        "hincrbyfloat",
+        4,
+        resolve_hincrbyfloat,
+        apply_hincrbyfloat,
+    )
+    .flags(GROWS)
+    .keys(ONE_KEY, READ_WRITE)
+    .clock(Clock::Unused)
+    .docs(Group::Hash, "2.6.0")
+    .summary("Adds to the decimal number in a field of a hash."),
+    Spec::read(HGET, "hget", 3, hget)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Unused)
         .docs(Group::Hash, "2.0.0")
         .summary("Tells the value of a field of a hash."),
-    HASHES
-        .read(HMGET, "hmget", -3, hmget)
+    Spec::read(HMGET, "hmget", -3, hmget)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Unused)
         .docs(Group::Hash, "2.0.0")
         .summary("Tells the values of fields of a hash.")
         .complexity(PER_FIELD),
-    HASHES
-        .read(HEXISTS, "hexists", 3, hexists)
+    Spec::read(HEXISTS, "hexists", 3, hexists)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
         .clock(Clock::Unused)
         .docs(Group::Hash, "2.0.0")
         .summary("Tells whether a hash has a field."),
-    HASHES
-        .read(HSTRLEN, "hstrlen", 3, hstrlen)
+    Spec::read(HSTRLEN, "hstrlen", 3, hstrlen)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
         .clock(Clock::Unused)
         .docs(Group::Hash, "3.2.0")
         .summary("Tells how long the value of a field is."),
-    HASHES
-        .read(HLEN, "hlen", 2, hlen)
+    Spec::read(HLEN, "hlen", 2, hlen)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
         .clock(Clock::Unused)
         .docs(Group::Hash, "2.0.0")
         .summary("Counts the fields of a hash."),
-    HASHES
-        .read(HGETALL, "hgetall", 2, hgetall)
-        .keys(ONE_KEY, TELLS)
-        .tips(ANY_ORDER)
-        .clock(Clock::Unused)
-        .cost(|_| Cost::Reply)
-        .docs(Group::Hash, "2.0.0")
-        .summary("Tells all fields of a hash with their values.")
-        .complexity(ALL_FIELDS),
-    HASHES
-        .read(HKEYS, "hkeys", 2, hkeys)
-        .keys(ONE_KEY, TELLS)
-        .tips(ANY_ORDER)
-        .clock(Clock::Unused)
-        .cost(|_| Cost::Reply)
-        .docs(Group::Hash, "2.0.0")
-        .summary("Tells all fields of a hash.")
-        .complexity(ALL_FIELDS),
-    HASHES
-        .read(HVALS, "hvals", 2, hvals)
-        .keys(ONE_KEY, TELLS)
-        .tips(ANY_ORDER)
-        .clock(Clock::Unused)
-        .cost(|_| Cost::Reply)
-        .docs(Group::Hash, "2.0.0")
-        .summary("Tells all values of a hash.")
-        .complexity(ALL_FIELDS),
-    HASHES
-        .read(HRANDFIELD, "hrandfield", -2, hrandfield)
+    whole_read(HGETALL, "hgetall", hgetall)
+        .summary("Tells all fields of a hash with their values."),
+    whole_read(HKEYS, "hkeys", hkeys).summary("Tells all fields of a hash."),
+    whole_read(HVALS, "hvals", hvals).summary("Tells all values of a hash."),
+    Spec::read(HRANDFIELD, "hrandfield", -2, hrandfield)
         .keys(ONE_KEY, TELLS)
         .tips(RANDOM)
         .clock(Clock::Unused)
@@ -177,8 +140,7 @@ const SPECS: &[Spec] = &[
         .docs(Group::Hash, "6.2.0")
         .summary("Tells random fields of a hash.")
         .complexity("O(N log M) for N of M fields"),
-    HASHES
-        .read(HSCAN, "hscan", -3, hscan)
+    Spec::read(HSCAN, "hscan", -3, hscan)
         .keys(ONE_KEY, TELLS)
         .tips(RANDOM)
         .clock(Clock::Unused)
@@ -187,6 +149,16 @@ const SPECS: &[Spec] = &[
         .summary("Walks over the fields of a hash, some at a time.")
         .complexity("O(COUNT) for a call"),
 ];
+
+const fn whole_read(operation: u16, name: &'static str, read: Read) -> Spec {
+    Spec::read(operation, name, 2, read)
+        .keys(ONE_KEY, TELLS)
+        .tips(ANY_ORDER)
+        .clock(Clock::Unused)
+        .cost(|_| Cost::Reply)
+        .docs(Group::Hash, "2.0.0")
+        .complexity(ALL_FIELDS)
+}
 
 fn resolve_hset(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     match args.len() % 2 {

@@ -16,8 +16,7 @@ use kvorum_resp::{Args, Replies};
 use crate::encode::Encoder;
 use crate::limits::BITOP_BYTES_MAX;
 use crate::refusal::{Refusal, WRONG_TYPE, fixed};
-use crate::spec::{ALL_KEYS, Categories, Clock, Event, Family, Flags, Group, ONE_KEY, Spec};
-use crate::types::collections::as_it_is;
+use crate::spec::{ALL_KEYS, Clock, Event, Flags, Group, ONE_KEY, Spec};
 use crate::types::strings::{text, text_or_reply};
 use registers::{Corrupt, Counter, REGISTERS, Registers, estimate};
 
@@ -27,8 +26,6 @@ const PFADD: u16 = 207;
 const PFCOUNT: u16 = 208;
 const PFMERGE: u16 = 209;
 
-const COUNTERS: Family = Family(Categories::HYPERLOGLOG);
-
 const CORRUPT: Refusal = fixed("INVALIDOBJ Corrupted HLL object detected");
 const NO_COUNTER: Refusal = fixed("WRONGTYPE Key is not a valid HyperLogLog string value.");
 const TOO_MUCH_AT_ONCE: Refusal =
@@ -36,16 +33,14 @@ const TOO_MUCH_AT_ONCE: Refusal =
 const _: () = assert!(BITOP_BYTES_MAX == 32 << 20, "the text says so");
 
 pub(crate) const SPECS: &[Spec] = &[
-    COUNTERS
-        .write(PFADD, "pfadd", -2, resolve_pfadd, apply_pfadd)
+    Spec::write(PFADD, "pfadd", -2, resolve_pfadd, apply_pfadd)
         .flags(Flags::DENYOOM.with(Flags::FAST))
         .keys(ONE_KEY, &["RW", "insert"])
         .clock(Clock::Unused)
         .docs(Group::Hyperloglog, "2.8.9")
         .summary("Lets a counter of different elements see some.")
         .complexity("O(N) in the number of elements"),
-    COUNTERS
-        .read(PFCOUNT, "pfcount", -2, pfcount)
+    Spec::read(PFCOUNT, "pfcount", -2, pfcount)
         .keys(ALL_KEYS, &["RW", "access"])
         .access_notes(
             "RW because it may change the internal representation of the key, and propagate to replicas",
@@ -54,8 +49,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .docs(Group::Hyperloglog, "2.8.9")
         .summary("Tells about how many different elements some counters have seen together.")
         .complexity("O(N) in the number of counters"),
-    COUNTERS
-        .write(PFMERGE, "pfmerge", -2, as_it_is::<PFMERGE>, apply_pfmerge)
+    Spec::verbatim::<PFMERGE>("pfmerge", -2, apply_pfmerge)
         .flags(Flags::DENYOOM)
         .keys(ALL_KEYS, &["RO", "access"])
         .first_key(&["RW", "access", "insert"])

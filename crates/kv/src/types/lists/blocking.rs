@@ -9,22 +9,18 @@ use kvorum_keyspace::collection::Kind;
 use kvorum_resp::{Args, Replies};
 
 use super::moving::{self, encode_move, is_tail, resolve_lmpop};
-use super::{LISTS, TAIL, TAKES, pop};
+use super::{TAIL, TAKES, pop};
 use crate::encode::Encoder;
 use crate::refusal::Refusal;
-use crate::spec::{Clock, Event, Flags, Group, Keys, Spec, Split, TWO_KEYS};
-use crate::types::collections::{as_it_is, settle};
-use crate::types::timeouts::{TIMEOUT_FIRST, TIMEOUT_LAST, check_timeout};
+use crate::spec::{Apply, Clock, Event, Flags, Group, Keys, Spec, Split, TWO_KEYS};
+use crate::types::collections::settle;
+use crate::types::timeouts::{TIMEOUT_FIRST, TIMEOUT_LAST, check_timeout, resolve_pop};
 
 const BLPOP: u16 = 240;
 const BRPOP: u16 = 241;
 
 /// All but the last argument are keys.
-pub(crate) const KEYS_AND_TIME: Keys = Keys::Range {
-    first: 1,
-    last: -2,
-    step: 1,
-};
+pub(crate) const KEYS_AND_TIME: Keys = Keys::range(1, -2, 1);
 /// A timeout, then a count of keys and the keys.
 pub(crate) const TIME_AND_COUNTED_KEYS: Keys = Keys::Counted {
     at: 2,
@@ -33,28 +29,13 @@ pub(crate) const TIME_AND_COUNTED_KEYS: Keys = Keys::Counted {
 };
 
 pub(super) const SPECS: &[Spec] = &[
-    LISTS
-        .write(BLPOP, "blpop", -3, resolve_pop::<BLPOP>, apply_pop::<false>)
-        .waits(TIMEOUT_LAST)
-        .keys(KEYS_AND_TIME, TAKES)
-        .clock(Clock::Unused)
-        .split(Split::FirstFound)
+    popping::<BLPOP>("blpop", apply_pop::<false>)
         .event(Event::Named("lpop"))
-        .docs(Group::List, "2.0.0")
-        .summary("Takes the first element out of the first list that has any, or waits for one.")
-        .complexity("O(N) in the number of keys"),
-    LISTS
-        .write(BRPOP, "brpop", -3, resolve_pop::<BRPOP>, apply_pop::<TAIL>)
-        .waits(TIMEOUT_LAST)
-        .keys(KEYS_AND_TIME, TAKES)
-        .clock(Clock::Unused)
-        .split(Split::FirstFound)
+        .summary("Takes the first element out of the first list that has any, or waits for one."),
+    popping::<BRPOP>("brpop", apply_pop::<TAIL>)
         .event(Event::Named("rpop"))
-        .docs(Group::List, "2.0.0")
-        .summary("Takes the last element out of the first list that has any, or waits for one.")
-        .complexity("O(N) in the number of keys"),
-    LISTS
-        .write(0, "blmove", 6, resolve_blmove, moving::apply_lmove)
+        .summary("Takes the last element out of the first list that has any, or waits for one."),
+    Spec::write(0, "blmove", 6, resolve_blmove, moving::apply_lmove)
         .waits(TIMEOUT_LAST)
         .flags(Flags::DENYOOM)
         .keys(TWO_KEYS, &["RW", "insert"])
@@ -62,8 +43,7 @@ pub(super) const SPECS: &[Spec] = &[
         .split(Split::ListMove)
         .docs(Group::List, "6.2.0")
         .summary("Moves an element from an end of a list to that of another, or waits for one."),
-    LISTS
-        .write(0, "brpoplpush", 4, resolve_brpoplpush, moving::apply_lmove)
+    Spec::write(0, "brpoplpush", 4, resolve_brpoplpush, moving::apply_lmove)
         .waits(TIMEOUT_LAST)
         .flags(Flags::DENYOOM)
         .keys(TWO_KEYS, &["RW", "insert"])
@@ -72,8 +52,7 @@ pub(super) const SPECS: &[Spec] = &[
         .split(Split::ListMove)
         .docs(Group::List, "2.2.0")
         .summary("Moves the last element of a list to the front of another, or waits for one."),
-    LISTS
-        .write(0, "blmpop", -5, resolve_blmpop, moving::apply_lmpop)
+    Spec::write(0, "blmpop", -5, resolve_blmpop, moving::apply_lmpop)
         .waits(TIMEOUT_FIRST)
         .flags(Flags::MOVABLEKEYS)
         .keys(TIME_AND_COUNTED_KEYS, TAKES)
@@ -82,9 +61,14 @@ pub(super) const SPECS: &[Spec] = &[
         .complexity("O(N) in the numbers of keys and of elements told"),
 ];
 
-fn resolve_pop<const OPERATION: u16>(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    check_timeout(args.get(args.len() - 1), out)?;
-    as_it_is::<OPERATION>(args, out)
+const fn popping<const OPERATION: u16>(name: &'static str, apply: Apply) -> Spec {
+    Spec::write(OPERATION, name, -3, resolve_pop::<OPERATION>, apply)
+        .waits(TIMEOUT_LAST)
+        .keys(KEYS_AND_TIME, TAKES)
+        .clock(Clock::Unused)
+        .split(Split::FirstFound)
+        .docs(Group::List, "2.0.0")
+        .complexity("O(N) in the number of keys")
 }
 
 fn apply_pop<const IS_TAIL: bool>(

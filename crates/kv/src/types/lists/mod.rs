@@ -7,10 +7,10 @@ use kvorum_keyspace::collection::{CollectionRef, Kind, LEAF_ELEMENTS_MAX};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
-use crate::encode::Encoder;
+use crate::encode::{Encoder, as_it_is};
 use crate::refusal::{Refusal, SYNTAX, fixed, wrong_arity};
-use crate::spec::{Categories, Clock, Cost, Event, Family, Flags, Group, ONE_KEY, Spec};
-use crate::types::collections::{amount, as_it_is, integer, look, settle, signed};
+use crate::spec::{Apply, Clock, Cost, Event, Flags, Group, ONE_KEY, Spec};
+use crate::types::collections::{amount, integer, look, settle, signed};
 
 pub(super) use description::TYPE;
 
@@ -51,74 +51,27 @@ const TAIL: bool = true;
 /// Only if there is a list.
 const IF_THERE: bool = true;
 
-const LISTS: Family = Family(Categories::LIST);
-
 const INSERTS: &[&str] = &["RW", "insert"];
 const GROWS: Flags = Flags::DENYOOM.with(Flags::FAST);
 const PER_ELEMENT: &str = "O(N) in the number of elements that are named";
 const LOOKS_AT_ALL: &str = "O(N) in the length of the list";
 
 const SPECS: &[Spec] = &[
-    LISTS
-        .write(
-            LPUSH,
-            "lpush",
-            -3,
-            as_it_is::<LPUSH>,
-            apply_push::<false, false>,
-        )
-        .flags(GROWS)
-        .keys(ONE_KEY, INSERTS)
-        .clock(Clock::Unused)
+    pushing::<LPUSH>("lpush", apply_push::<false, false>)
         .docs(Group::List, "1.0.0")
-        .summary("Puts elements before the first of a list.")
-        .complexity(PER_ELEMENT),
-    LISTS
-        .write(
-            RPUSH,
-            "rpush",
-            -3,
-            as_it_is::<RPUSH>,
-            apply_push::<TAIL, false>,
-        )
-        .flags(GROWS)
-        .keys(ONE_KEY, INSERTS)
-        .clock(Clock::Unused)
+        .summary("Puts elements before the first of a list."),
+    pushing::<RPUSH>("rpush", apply_push::<TAIL, false>)
         .docs(Group::List, "1.0.0")
-        .summary("Puts elements behind the last of a list.")
-        .complexity(PER_ELEMENT),
-    LISTS
-        .write(
-            LPUSHX,
-            "lpushx",
-            -3,
-            as_it_is::<LPUSHX>,
-            apply_push::<false, IF_THERE>,
-        )
-        .flags(GROWS)
-        .keys(ONE_KEY, INSERTS)
-        .clock(Clock::Unused)
+        .summary("Puts elements behind the last of a list."),
+    pushing::<LPUSHX>("lpushx", apply_push::<false, IF_THERE>)
         .event(Event::Named("lpush"))
         .docs(Group::List, "2.2.0")
-        .summary("Puts elements before the first of a list that is there.")
-        .complexity(PER_ELEMENT),
-    LISTS
-        .write(
-            RPUSHX,
-            "rpushx",
-            -3,
-            as_it_is::<RPUSHX>,
-            apply_push::<TAIL, IF_THERE>,
-        )
-        .flags(GROWS)
-        .keys(ONE_KEY, INSERTS)
-        .clock(Clock::Unused)
+        .summary("Puts elements before the first of a list that is there."),
+    pushing::<RPUSHX>("rpushx", apply_push::<TAIL, IF_THERE>)
         .event(Event::Named("rpush"))
         .docs(Group::List, "2.2.0")
-        .summary("Puts elements behind the last of a list that is there.")
-        .complexity(PER_ELEMENT),
-    LISTS
-        .write(LPOP, "lpop", -2, resolve_lpop, apply_pop::<false>)
+        .summary("Puts elements behind the last of a list that is there."),
+    Spec::write(LPOP, "lpop", -2, resolve_lpop, apply_pop::<false>)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TAKES)
         .clock(Clock::Unused)
@@ -126,8 +79,7 @@ const SPECS: &[Spec] = &[
         .docs(Group::List, "1.0.0")
         .summary("Takes the first elements out of a list and tells them.")
         .complexity("O(N) in the number of elements told"),
-    LISTS
-        .write(RPOP, "rpop", -2, resolve_rpop, apply_pop::<TAIL>)
+    Spec::write(RPOP, "rpop", -2, resolve_rpop, apply_pop::<TAIL>)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TAKES)
         .clock(Clock::Unused)
@@ -135,31 +87,27 @@ const SPECS: &[Spec] = &[
         .docs(Group::List, "1.0.0")
         .summary("Takes the last elements out of a list and tells them.")
         .complexity("O(N) in the number of elements told"),
-    LISTS
-        .write(LSET, "lset", 4, as_it_is::<LSET>, apply_lset)
+    Spec::verbatim::<LSET>("lset", 4, apply_lset)
         .flags(Flags::DENYOOM)
         .keys(ONE_KEY, &["RW", "update"])
         .clock(Clock::Unused)
         .docs(Group::List, "1.0.0")
         .summary("Puts another element in the place of one.")
         .complexity("O(log N) in the length of the list"),
-    LISTS
-        .write(LTRIM, "ltrim", 4, resolve_ltrim, apply_ltrim)
+    Spec::write(LTRIM, "ltrim", 4, resolve_ltrim, apply_ltrim)
         .keys(ONE_KEY, &["RW", "delete"])
         .clock(Clock::Unused)
         .docs(Group::List, "1.0.0")
         .summary("Leaves only a part of a list.")
         .complexity("O(log N) in the length of the list; memory is freed later"),
-    LISTS
-        .write(LREM, "lrem", 4, resolve_lrem, apply_lrem)
+    Spec::write(LREM, "lrem", 4, resolve_lrem, apply_lrem)
         .keys(ONE_KEY, &["RW", "delete"])
         .clock(Clock::Unused)
         .cost(|_| Cost::Search)
         .docs(Group::List, "1.0.0")
         .summary("Takes equal elements out of a list.")
         .complexity(LOOKS_AT_ALL),
-    LISTS
-        .write(LINSERT, "linsert", 5, resolve_linsert, apply_linsert)
+    Spec::write(LINSERT, "linsert", 5, resolve_linsert, apply_linsert)
         .flags(Flags::DENYOOM)
         .keys(ONE_KEY, INSERTS)
         .clock(Clock::Unused)
@@ -167,31 +115,27 @@ const SPECS: &[Spec] = &[
         .docs(Group::List, "2.2.0")
         .summary("Puts an element before or behind another.")
         .complexity(LOOKS_AT_ALL),
-    LISTS
-        .read(LLEN, "llen", 2, llen)
+    Spec::read(LLEN, "llen", 2, llen)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
         .clock(Clock::Unused)
         .docs(Group::List, "1.0.0")
         .summary("Tells how long a list is."),
-    LISTS
-        .read(LINDEX, "lindex", 3, lindex)
+    Spec::read(LINDEX, "lindex", 3, lindex)
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Unused)
         .cost(|_| Cost::Reply)
         .docs(Group::List, "1.0.0")
         .summary("Tells the element at a place of a list.")
         .complexity("O(log N) in the length of the list"),
-    LISTS
-        .read(LRANGE, "lrange", 4, lrange)
+    Spec::read(LRANGE, "lrange", 4, lrange)
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Unused)
         .cost(|_| Cost::Reply)
         .docs(Group::List, "1.0.0")
         .summary("Tells a part of a list.")
         .complexity("O(N) in the length of the part"),
-    LISTS
-        .read(LPOS, "lpos", -3, lpos)
+    Spec::read(LPOS, "lpos", -3, lpos)
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Unused)
         .cost(|_| Cost::Search)
@@ -199,6 +143,14 @@ const SPECS: &[Spec] = &[
         .summary("Tells where in a list an element is.")
         .complexity(LOOKS_AT_ALL),
 ];
+
+const fn pushing<const OPERATION: u16>(name: &'static str, apply: Apply) -> Spec {
+    Spec::verbatim::<OPERATION>(name, -3, apply)
+        .flags(GROWS)
+        .keys(ONE_KEY, INSERTS)
+        .clock(Clock::Unused)
+        .complexity(PER_ELEMENT)
+}
 
 const TELLS: &[&str] = &["RO", "access"];
 const TAKES: &[&str] = &["RW", "access", "delete"];

@@ -5,11 +5,11 @@ use kvorum_keyspace::Keyspace;
 use kvorum_keyspace::collection::Kind;
 use kvorum_resp::{Args, Replies};
 
-use super::{LISTS, TAIL, TAKES, pop};
-use crate::encode::Encoder;
+use super::{TAIL, TAKES, pop};
+use crate::encode::{Encoder, as_it_is};
 use crate::refusal::{Refusal, SYNTAX, fixed};
 use crate::spec::{COUNTED_KEYS, Clock, Event, Flags, Group, Spec, Split, TWO_KEYS, Traits};
-use crate::types::collections::{as_it_is, at_least, look, pops_from, settle};
+use crate::types::collections::{at_least, look, pops_from, settle};
 
 const LMOVE: u16 = 139;
 const LMPOP: u16 = 140;
@@ -18,8 +18,7 @@ pub(crate) const NUMKEYS: Refusal = fixed("ERR numkeys should be greater than 0"
 const COUNT: Refusal = fixed("ERR count should be greater than 0");
 
 pub(super) const SPECS: &[Spec] = &[
-    LISTS
-        .write(LMOVE, "lmove", 5, resolve_lmove, apply_lmove)
+    Spec::write(LMOVE, "lmove", 5, resolve_lmove, apply_lmove)
         .flags(Flags::DENYOOM)
         .keys(TWO_KEYS, &["RW", "insert"])
         .first_key(TAKES)
@@ -29,16 +28,14 @@ pub(super) const SPECS: &[Spec] = &[
         .traits(Traits::EVENT_PER_MENTION)
         .docs(Group::List, "6.2.0")
         .summary("Moves an element from an end of a list to that of another."),
-    LISTS
-        .write(0, "rpoplpush", 3, resolve_rpoplpush, apply_lmove)
+    Spec::write(0, "rpoplpush", 3, resolve_rpoplpush, apply_lmove)
         .flags(Flags::DENYOOM)
         .keys(TWO_KEYS, &["RW", "insert"])
         .first_key(TAKES)
         .deprecated("6.2.0", "`LMOVE` with the `RIGHT` and `LEFT` arguments")
         .docs(Group::List, "1.2.0")
         .summary("Moves the last element of a list to the front of another."),
-    LISTS
-        .write(LMPOP, "lmpop", -4, resolve_lmpop, apply_lmpop)
+    Spec::write(LMPOP, "lmpop", -4, resolve_lmpop, apply_lmpop)
         .flags(Flags::MOVABLEKEYS)
         .keys(COUNTED_KEYS, TAKES)
         .clock(Clock::Unused)

@@ -9,16 +9,16 @@ use kvorum_keyspace::collection::{CollectionRef, Element, Finder, HASH_BYTES, Ki
 use kvorum_keyspace::{Keyspace, Rule};
 use kvorum_resp::{Args, Replies};
 
-use crate::encode::Encoder;
+use crate::encode::{Encoder, as_it_is};
 use crate::limits::LISTED_MEMBERS_MAX;
 use crate::refusal::{Refusal, SYNTAX, fixed};
 use crate::spec::{
-    ALL_KEYS, Apply, COUNTED_KEYS, Categories, Clock, Cost, Event, Family, Flags, Group, ONE_KEY,
-    Read, Resolve, Spec, Split, TWO_KEYS, Traits,
+    ALL_KEYS, Apply, COUNTED_KEYS, Clock, Cost, Event, Flags, Group, ONE_KEY, Read, Resolve, Spec,
+    Split, TWO_KEYS, Traits,
 };
 use crate::types::collections::{
-    Draws, TOO_MUCH_REMOVED, amount, as_it_is, at_least, check_work, distinct, find_member,
-    is_looked_for, look, may_take_out, member_of, scan, settle, take_out,
+    Draws, TOO_MUCH_REMOVED, amount, at_least, check_work, distinct, find_member, is_looked_for,
+    look, may_take_out, member_of, scan, settle, take_out,
 };
 use crate::types::lists::NUMKEYS;
 
@@ -49,8 +49,6 @@ const DIFFERENCE: u8 = 2;
 pub(super) const LIMIT_NEGATIVE: Refusal = fixed("ERR LIMIT can't be negative");
 const TOO_MANY_KEYS: Refusal = fixed("ERR Number of keys can't be greater than number of args");
 
-const SETS: Family = Family(Categories::SET);
-
 const TELLS: &[&str] = &["RO", "access"];
 const TARGET: &[&str] = &["OW", "update"];
 const ANY_ORDER: &[&str] = &["nondeterministic_output_order"];
@@ -59,21 +57,21 @@ const PER_MEMBER: &str = "O(N) in the number of members that are named";
 const ALL_MEMBERS: &str = "O(N) in the number of members of all sets";
 
 const SPECS: &[Spec] = &[
-    SETS.write(SADD, "sadd", -3, as_it_is::<SADD>, apply_sadd)
+    Spec::verbatim::<SADD>("sadd", -3, apply_sadd)
         .flags(Flags::DENYOOM.with(Flags::FAST))
         .keys(ONE_KEY, &["RW", "insert"])
         .clock(Clock::Unused)
         .docs(Group::Set, "1.0.0")
         .summary("Puts members into a set.")
         .complexity(PER_MEMBER),
-    SETS.write(SREM, "srem", -3, as_it_is::<SREM>, apply_srem)
+    Spec::verbatim::<SREM>("srem", -3, apply_srem)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "delete"])
         .clock(Clock::Unused)
         .docs(Group::Set, "1.0.0")
         .summary("Takes members out of a set.")
         .complexity(PER_MEMBER),
-    SETS.write(SPOP, "spop", -2, resolve_spop, apply_spop)
+    Spec::write(SPOP, "spop", -2, resolve_spop, apply_spop)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "access", "delete"])
         .tips(RANDOM)
@@ -82,7 +80,7 @@ const SPECS: &[Spec] = &[
         .docs(Group::Set, "1.0.0")
         .summary("Takes random members out of a set and tells them.")
         .complexity("O(N) in the number of members told"),
-    SETS.write(SMOVE, "smove", 4, as_it_is::<SMOVE>, apply_smove)
+    Spec::verbatim::<SMOVE>("smove", 4, apply_smove)
         .flags(Flags::FAST)
         .keys(TWO_KEYS, &["RW", "insert"])
         .first_key(&["RW", "access", "delete"])
@@ -119,20 +117,20 @@ const SPECS: &[Spec] = &[
     .docs(Group::Set, "1.0.0")
     .summary("Keeps the members that only the first of several sets has.")
     .complexity(ALL_MEMBERS),
-    SETS.read(SISMEMBER, "sismember", 3, sismember)
+    Spec::read(SISMEMBER, "sismember", 3, sismember)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
         .clock(Clock::Unused)
         .docs(Group::Set, "1.0.0")
         .summary("Tells whether a set has a member."),
-    SETS.read(SMISMEMBER, "smismember", -3, smismember)
+    Spec::read(SMISMEMBER, "smismember", -3, smismember)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Unused)
         .docs(Group::Set, "6.2.0")
         .summary("Tells of some members whether a set has them.")
         .complexity(PER_MEMBER),
-    SETS.read(SCARD, "scard", 2, scard)
+    Spec::read(SCARD, "scard", 2, scard)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
         .clock(Clock::Unused)
@@ -156,14 +154,14 @@ const SPECS: &[Spec] = &[
         .docs(Group::Set, "1.0.0")
         .summary("Tells the members that only the first of several sets has.")
         .complexity(ALL_MEMBERS),
-    SETS.read(SINTERCARD, "sintercard", -3, sintercard)
+    Spec::read(SINTERCARD, "sintercard", -3, sintercard)
         .flags(Flags::MOVABLEKEYS)
         .keys(COUNTED_KEYS, TELLS)
         .clock(Clock::Unused)
         .docs(Group::Set, "7.0.0")
         .summary("Counts the members that several sets have in common.")
         .complexity(ALL_MEMBERS),
-    SETS.read(SRANDMEMBER, "srandmember", -2, srandmember)
+    Spec::read(SRANDMEMBER, "srandmember", -2, srandmember)
         .keys(ONE_KEY, TELLS)
         .tips(RANDOM)
         .clock(Clock::Unused)
@@ -171,7 +169,7 @@ const SPECS: &[Spec] = &[
         .docs(Group::Set, "1.0.0")
         .summary("Tells random members of a set.")
         .complexity("O(N log M) for N of M members"),
-    SETS.read(SSCAN, "sscan", -3, sscan)
+    Spec::read(SSCAN, "sscan", -3, sscan)
         .keys(ONE_KEY, TELLS)
         .tips(RANDOM)
         .clock(Clock::Unused)
@@ -183,7 +181,7 @@ const SPECS: &[Spec] = &[
 
 /// A command that tells what becomes of several sets.
 const fn combine(operation: u16, name: &'static str, arity: i32, run: Read) -> Spec {
-    SETS.read(operation, name, arity, run)
+    Spec::read(operation, name, arity, run)
         .keys(ALL_KEYS, TELLS)
         .tips(ANY_ORDER)
         .clock(Clock::Unused)
@@ -191,7 +189,7 @@ const fn combine(operation: u16, name: &'static str, arity: i32, run: Read) -> S
 
 /// A command that stores a combination of sets under its first key.
 const fn store(operation: u16, name: &'static str, resolve: Resolve, apply: Apply) -> Spec {
-    SETS.write(operation, name, -3, resolve, apply)
+    Spec::write(operation, name, -3, resolve, apply)
         .flags(Flags::DENYOOM)
         .keys(ALL_KEYS, TELLS)
         .first_key(TARGET)

@@ -5,62 +5,51 @@ use kvorum_keyspace::Keyspace;
 use kvorum_keyspace::collection::Kind;
 use kvorum_resp::{Args, Replies};
 
-use super::{MAX, SORTED_SETS, TAKES, apply_zmpop, pop, resolve_zmpop};
+use super::{MAX, TAKES, apply_zmpop, pop, resolve_zmpop};
 use crate::encode::Encoder;
 use crate::refusal::Refusal;
-use crate::spec::{Clock, Event, Flags, Group, Spec, Split};
-use crate::types::collections::{as_it_is, settle};
+use crate::spec::{Apply, Clock, Event, Flags, Group, Spec, Split};
+use crate::types::collections::settle;
 use crate::types::lists::{KEYS_AND_TIME, TIME_AND_COUNTED_KEYS};
-use crate::types::timeouts::{TIMEOUT_FIRST, TIMEOUT_LAST, check_timeout};
+use crate::types::timeouts::{TIMEOUT_FIRST, TIMEOUT_LAST, check_timeout, resolve_pop};
 
 const BZPOPMIN: u16 = 242;
 const BZPOPMAX: u16 = 243;
 
 pub(super) const SPECS: &[Spec] = &[
-    SORTED_SETS.write(
-        BZPOPMIN,
-        "bzpopmin",
-        -3,
-        resolve_pop::<BZPOPMIN>,
-        apply_pop::<false>,
-    )
-    .waits(TIMEOUT_LAST)
-    .flags(Flags::FAST)
-    .keys(KEYS_AND_TIME, TAKES)
-    .clock(Clock::Unused)
-        .split(Split::FirstFound)
+    popping::<BZPOPMIN>("bzpopmin", apply_pop::<false>)
         .event(Event::Named("zpopmin"))
-        .docs(Group::SortedSet, "5.0.0")
-        .summary("Takes the member of the lowest score out of the first sorted set that has any, or waits for one.")
-    .complexity("O(log N) in the number of members"),
-    SORTED_SETS.write(
-        BZPOPMAX,
-        "bzpopmax",
-        -3,
-        resolve_pop::<BZPOPMAX>,
-        apply_pop::<MAX>,
-    )
-    .waits(TIMEOUT_LAST)
-    .flags(Flags::FAST)
-    .keys(KEYS_AND_TIME, TAKES)
-    .clock(Clock::Unused)
-        .split(Split::FirstFound)
+        .summary(
+            "Takes the member of the lowest score out of the first sorted set that has any, or \
+             waits for one.",
+        ),
+    popping::<BZPOPMAX>("bzpopmax", apply_pop::<MAX>)
         .event(Event::Named("zpopmax"))
-        .docs(Group::SortedSet, "5.0.0")
-        .summary("Takes the member of the highest score out of the first sorted set that has any, or waits for one.")
-    .complexity("O(log N) in the number of members"),
-    SORTED_SETS.write(0, "bzmpop", -5, resolve_bzmpop, apply_zmpop)
+        .summary(
+            "Takes the member of the highest score out of the first sorted set that has any, or \
+             waits for one.",
+        ),
+    Spec::write(0, "bzmpop", -5, resolve_bzmpop, apply_zmpop)
         .waits(TIMEOUT_FIRST)
         .flags(Flags::MOVABLEKEYS)
         .keys(TIME_AND_COUNTED_KEYS, TAKES)
         .docs(Group::SortedSet, "7.0.0")
-        .summary("Takes the first or last members out of the first sorted set that has any, or waits for one.")
+        .summary(
+            "Takes the first or last members out of the first sorted set that has any, or waits \
+             for one.",
+        )
         .complexity("O(K) + O(N log M) for K keys and N of M members"),
 ];
 
-fn resolve_pop<const OPERATION: u16>(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    check_timeout(args.get(args.len() - 1), out)?;
-    as_it_is::<OPERATION>(args, out)
+const fn popping<const OPERATION: u16>(name: &'static str, apply: Apply) -> Spec {
+    Spec::write(OPERATION, name, -3, resolve_pop::<OPERATION>, apply)
+        .waits(TIMEOUT_LAST)
+        .flags(Flags::FAST)
+        .keys(KEYS_AND_TIME, TAKES)
+        .clock(Clock::Unused)
+        .split(Split::FirstFound)
+        .docs(Group::SortedSet, "5.0.0")
+        .complexity("O(log N) in the number of members")
 }
 
 fn apply_pop<const IS_MAX: bool>(

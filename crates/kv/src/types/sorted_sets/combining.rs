@@ -9,15 +9,13 @@ use kvorum_keyspace::collection::{CollectionRef, Finder, Kind, put, score};
 use kvorum_keyspace::{Keyspace, Locator, ValueRef};
 use kvorum_resp::{Args, Replies};
 
-use super::{SORTED_SETS, TELLS, parse_score, tell_pairs};
-use crate::encode::Encoder;
+use super::{TELLS, parse_score, tell_pairs};
+use crate::encode::{Encoder, as_it_is};
 use crate::refusal::{Refusal, SYNTAX, WRONG_TYPE, fixed};
 use crate::spec::{
     Apply, COUNTED_KEYS, Clock, Flags, Group, Read, Resolve, Spec, TARGET_AND_COUNTED_KEYS, Traits,
 };
-use crate::types::collections::{
-    as_it_is, at_least, check_work, integer, is_looked_for, member_of,
-};
+use crate::types::collections::{at_least, check_work, integer, is_looked_for, member_of};
 use crate::types::sets::LIMIT_NEGATIVE;
 
 const ZUNIONSTORE: u16 = 183;
@@ -72,8 +70,7 @@ pub(super) const SPECS: &[Spec] = &[
 ];
 
 const fn store(operation: u16, name: &'static str, resolve: Resolve, apply: Apply) -> Spec {
-    SORTED_SETS
-        .write(operation, name, -4, resolve, apply)
+    Spec::write(operation, name, -4, resolve, apply)
         .flags(Flags::DENYOOM.with(Flags::MOVABLEKEYS))
         .keys(TARGET_AND_COUNTED_KEYS, TELLS)
         .first_key(&["OW", "update"])
@@ -83,8 +80,7 @@ const fn store(operation: u16, name: &'static str, resolve: Resolve, apply: Appl
 }
 
 const fn combine(operation: u16, name: &'static str, run: Read) -> Spec {
-    SORTED_SETS
-        .read(operation, name, -3, run)
+    Spec::read(operation, name, -3, run)
         .flags(Flags::MOVABLEKEYS)
         .keys(COUNTED_KEYS, TELLS)
         .complexity(ALL_MEMBERS)

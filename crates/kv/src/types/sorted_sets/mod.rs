@@ -5,13 +5,11 @@ use kvorum_keyspace::Keyspace;
 use kvorum_keyspace::collection::{CollectionRef, Element, Kind, score};
 use kvorum_resp::{Args, Replies};
 
-use crate::encode::{Encoder, number};
+use crate::encode::{Encoder, as_it_is, number};
 use crate::refusal::{NOT_A_FLOAT, Refusal, SYNTAX, fixed, wrong_arity};
-use crate::spec::{
-    COUNTED_KEYS, Categories, Clock, Cost, Event, Family, Flags, Group, ONE_KEY, Spec, Split,
-};
+use crate::spec::{Apply, COUNTED_KEYS, Clock, Cost, Event, Flags, Group, ONE_KEY, Spec, Split};
 use crate::types::collections::{
-    Draws, TOO_MUCH_REMOVED, amount, as_it_is, look, may_take_out, pops_from, scan, settle,
+    Draws, TOO_MUCH_REMOVED, amount, look, may_take_out, pops_from, scan, settle,
 };
 use crate::types::lists::taken_of;
 
@@ -45,8 +43,6 @@ const NOT_A_NUMBER: Refusal = fixed("ERR resulting score is not a number (NaN)")
 /// The highest scores first.
 const MAX: bool = true;
 
-const SORTED_SETS: Family = Family(Categories::SORTEDSET);
-
 const TELLS: &[&str] = &["RO", "access"];
 const TAKES: &[&str] = &["RW", "access", "delete"];
 const GROWS: Flags = Flags::DENYOOM.with(Flags::FAST);
@@ -55,8 +51,7 @@ const PER_MEMBER: &str = "O(N log M) for N members that are named, of M";
 const LOGARITHMIC: &str = "O(log N) in the number of members";
 
 const SPECS: &[Spec] = &[
-    SORTED_SETS
-        .write(ZADD, "zadd", -4, resolve_zadd, apply_zadd)
+    Spec::write(ZADD, "zadd", -4, resolve_zadd, apply_zadd)
         .flags(GROWS)
         .keys(ONE_KEY, &["RW", "update"])
         .clock(Clock::Unused)
@@ -64,53 +59,24 @@ const SPECS: &[Spec] = &[
         .docs(Group::SortedSet, "1.2.0")
         .summary("Gives members of a sorted set their scores.")
         .complexity(PER_MEMBER),
-    SORTED_SETS
-        .write(0, "zincrby", 4, resolve_zincrby, apply_zadd)
+    Spec::write(0, "zincrby", 4, resolve_zincrby, apply_zadd)
         .flags(GROWS)
         .keys(ONE_KEY, &["RW", "access", "update"])
         .docs(Group::SortedSet, "1.2.0")
         .summary("Adds to the score of a member.")
         .complexity(LOGARITHMIC),
-    SORTED_SETS
-        .write(ZREM, "zrem", -3, as_it_is::<ZREM>, apply_zrem)
+    Spec::verbatim::<ZREM>("zrem", -3, apply_zrem)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "delete"])
         .clock(Clock::Unused)
         .docs(Group::SortedSet, "1.2.0")
         .summary("Takes members out of a sorted set.")
         .complexity(PER_MEMBER),
-    SORTED_SETS
-        .write(
-            ZPOPMIN,
-            "zpopmin",
-            -2,
-            resolve_pop::<ZPOPMIN>,
-            apply_pop::<false>,
-        )
-        .flags(Flags::FAST)
-        .keys(ONE_KEY, TAKES)
-        .clock(Clock::Unused)
-        .cost(Cost::of_pop)
-        .docs(Group::SortedSet, "5.0.0")
-        .summary("Takes out the members of the lowest scores and tells them.")
-        .complexity("O(N log M) for N of M members"),
-    SORTED_SETS
-        .write(
-            ZPOPMAX,
-            "zpopmax",
-            -2,
-            resolve_pop::<ZPOPMAX>,
-            apply_pop::<MAX>,
-        )
-        .flags(Flags::FAST)
-        .keys(ONE_KEY, TAKES)
-        .clock(Clock::Unused)
-        .cost(Cost::of_pop)
-        .docs(Group::SortedSet, "5.0.0")
-        .summary("Takes out the members of the highest scores and tells them.")
-        .complexity("O(N log M) for N of M members"),
-    SORTED_SETS
-        .write(ZMPOP, "zmpop", -4, resolve_zmpop, apply_zmpop)
+    popping::<ZPOPMIN>("zpopmin", apply_pop::<false>)
+        .summary("Takes out the members of the lowest scores and tells them."),
+    popping::<ZPOPMAX>("zpopmax", apply_pop::<MAX>)
+        .summary("Takes out the members of the highest scores and tells them."),
+    Spec::write(ZMPOP, "zmpop", -4, resolve_zmpop, apply_zmpop)
         .flags(Flags::MOVABLEKEYS)
         .keys(COUNTED_KEYS, TAKES)
         .clock(Clock::Unused)
@@ -119,47 +85,41 @@ const SPECS: &[Spec] = &[
         .docs(Group::SortedSet, "7.0.0")
         .summary("Takes the first or last members out of the first sorted set that has any.")
         .complexity("O(K) + O(N log M) for K keys and N of M members"),
-    SORTED_SETS
-        .read(ZCARD, "zcard", 2, zcard)
+    Spec::read(ZCARD, "zcard", 2, zcard)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
         .clock(Clock::Unused)
         .docs(Group::SortedSet, "1.2.0")
         .summary("Counts the members of a sorted set."),
-    SORTED_SETS
-        .read(ZSCORE, "zscore", 3, zscore)
+    Spec::read(ZSCORE, "zscore", 3, zscore)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Unused)
         .docs(Group::SortedSet, "1.2.0")
         .summary("Tells the score of a member.")
         .complexity(LOGARITHMIC),
-    SORTED_SETS
-        .read(ZMSCORE, "zmscore", -3, zmscore)
+    Spec::read(ZMSCORE, "zmscore", -3, zmscore)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Unused)
         .docs(Group::SortedSet, "6.2.0")
         .summary("Tells the scores of members.")
         .complexity(PER_MEMBER),
-    SORTED_SETS
-        .read(ZRANK, "zrank", -3, rank::<false>)
+    Spec::read(ZRANK, "zrank", -3, rank::<false>)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Unused)
         .docs(Group::SortedSet, "2.0.0")
         .summary("Tells the place of a member by rising scores.")
         .complexity(LOGARITHMIC),
-    SORTED_SETS
-        .read(ZREVRANK, "zrevrank", -3, rank::<MAX>)
+    Spec::read(ZREVRANK, "zrevrank", -3, rank::<MAX>)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Unused)
         .docs(Group::SortedSet, "2.0.0")
         .summary("Tells the place of a member by falling scores.")
         .complexity(LOGARITHMIC),
-    SORTED_SETS
-        .read(ZRANDMEMBER, "zrandmember", -2, zrandmember)
+    Spec::read(ZRANDMEMBER, "zrandmember", -2, zrandmember)
         .keys(ONE_KEY, TELLS)
         .tips(RANDOM)
         .clock(Clock::Unused)
@@ -167,8 +127,7 @@ const SPECS: &[Spec] = &[
         .docs(Group::SortedSet, "6.2.0")
         .summary("Tells random members of a sorted set.")
         .complexity("O(N log M) for N of M members"),
-    SORTED_SETS
-        .read(ZSCAN, "zscan", -3, zscan)
+    Spec::read(ZSCAN, "zscan", -3, zscan)
         .keys(ONE_KEY, TELLS)
         .tips(RANDOM)
         .clock(Clock::Unused)
@@ -177,6 +136,16 @@ const SPECS: &[Spec] = &[
         .summary("Walks over the members of a sorted set, some at a time.")
         .complexity("O(COUNT) for a call"),
 ];
+
+const fn popping<const OPERATION: u16>(name: &'static str, apply: Apply) -> Spec {
+    Spec::write(OPERATION, name, -2, resolve_pop::<OPERATION>, apply)
+        .flags(Flags::FAST)
+        .keys(ONE_KEY, TAKES)
+        .clock(Clock::Unused)
+        .cost(Cost::of_pop)
+        .docs(Group::SortedSet, "5.0.0")
+        .complexity("O(N log M) for N of M members")
+}
 
 /// How ZADD goes about it.
 pub(crate) mod how {

@@ -9,13 +9,13 @@ use kvorum_keyspace::{Keyspace, Rule};
 use kvorum_resp::{Args, Replies};
 
 use super::lex::{self, Bytes};
-use super::{SORTED_SETS, TELLS, tell_elements};
-use crate::encode::Encoder;
+use super::{TELLS, tell_elements};
+use crate::encode::{Encoder, as_it_is};
 use crate::limits::{COMBINED_ELEMENTS_MAX, PLACE_UNITS};
 use crate::refusal::{Refusal, SYNTAX, fixed};
-use crate::spec::{Clock, Cost, Flags, Group, ONE_KEY, Resolve, Spec, TWO_KEYS, Traits};
+use crate::spec::{Clock, Cost, Flags, Group, ONE_KEY, Read, Resolve, Spec, TWO_KEYS, Traits};
 use crate::types::collections::{
-    TOO_MUCH_AT_ONCE, TOO_MUCH_REMOVED, as_it_is, integer, look, may_take_out, settle,
+    TOO_MUCH_AT_ONCE, TOO_MUCH_REMOVED, integer, look, may_take_out, settle,
 };
 use crate::types::lists::places_of;
 
@@ -51,90 +51,56 @@ const OF_PART: &str = "O(log N + M) for M of N members";
 const REMOVED: &str = "O(M log N) for M of N members";
 
 pub(super) const SPECS: &[Spec] = &[
-    SORTED_SETS
-        .read(ZRANGE, "zrange", -4, tell::<ANY, false>)
-        .keys(ONE_KEY, TELLS)
-        .clock(Clock::Unused)
-        .cost(|_| Cost::Reply)
+    range_read(ZRANGE, "zrange", tell::<ANY, false>)
         .docs(Group::SortedSet, "1.2.0")
-        .summary("Tells a part of a sorted set.")
-        .complexity(OF_PART),
-    SORTED_SETS
-        .read(ZREVRANGE, "zrevrange", -4, tell::<PLACES, FALLING>)
-        .keys(ONE_KEY, TELLS)
+        .summary("Tells a part of a sorted set."),
+    range_read(ZREVRANGE, "zrevrange", tell::<PLACES, FALLING>)
         .deprecated("6.2.0", "`ZRANGE` with the `REV` argument")
-        .clock(Clock::Unused)
-        .cost(|_| Cost::Reply)
         .docs(Group::SortedSet, "1.2.0")
-        .summary("Tells the members between two places by falling scores.")
-        .complexity(OF_PART),
-    SORTED_SETS
-        .read(ZRANGEBYSCORE, "zrangebyscore", -4, tell::<SCORES, false>)
-        .keys(ONE_KEY, TELLS)
+        .summary("Tells the members between two places by falling scores."),
+    range_read(ZRANGEBYSCORE, "zrangebyscore", tell::<SCORES, false>)
         .deprecated("6.2.0", "`ZRANGE` with the `BYSCORE` argument")
-        .clock(Clock::Unused)
-        .cost(|_| Cost::Reply)
         .docs(Group::SortedSet, "1.0.5")
-        .summary("Tells the members between two scores.")
-        .complexity(OF_PART),
-    SORTED_SETS
-        .read(
-            ZREVRANGEBYSCORE,
-            "zrevrangebyscore",
-            -4,
-            tell::<SCORES, FALLING>,
-        )
-        .keys(ONE_KEY, TELLS)
-        .deprecated("6.2.0", "`ZRANGE` with the `REV` and `BYSCORE` arguments")
-        .clock(Clock::Unused)
-        .cost(|_| Cost::Reply)
-        .docs(Group::SortedSet, "2.2.0")
-        .summary("Tells the members between two scores by falling ones.")
-        .complexity(OF_PART),
-    SORTED_SETS
-        .read(ZRANGEBYLEX, "zrangebylex", -4, tell::<BYTES, false>)
-        .keys(ONE_KEY, TELLS)
+        .summary("Tells the members between two scores."),
+    range_read(
+        ZREVRANGEBYSCORE,
+        "zrevrangebyscore",
+        tell::<SCORES, FALLING>,
+    )
+    .deprecated("6.2.0", "`ZRANGE` with the `REV` and `BYSCORE` arguments")
+    .docs(Group::SortedSet, "2.2.0")
+    .summary("Tells the members between two scores by falling ones."),
+    range_read(ZRANGEBYLEX, "zrangebylex", tell::<BYTES, false>)
         .deprecated("6.2.0", "`ZRANGE` with the `BYLEX` argument")
-        .clock(Clock::Unused)
-        .cost(|_| Cost::Reply)
         .docs(Group::SortedSet, "2.8.9")
-        .summary("Tells the members between two of one score.")
-        .complexity(OF_PART),
-    SORTED_SETS
-        .read(ZREVRANGEBYLEX, "zrevrangebylex", -4, tell::<BYTES, FALLING>)
-        .keys(ONE_KEY, TELLS)
+        .summary("Tells the members between two of one score."),
+    range_read(ZREVRANGEBYLEX, "zrevrangebylex", tell::<BYTES, FALLING>)
         .deprecated("6.2.0", "`ZRANGE` with the `REV` and `BYLEX` arguments")
-        .clock(Clock::Unused)
-        .cost(|_| Cost::Reply)
         .docs(Group::SortedSet, "2.8.9")
-        .summary("Tells the members between two of one score, the last first.")
-        .complexity(OF_PART),
-    SORTED_SETS
-        .write(
-            ZRANGESTORE,
-            "zrangestore",
-            -5,
-            resolve_zrangestore,
-            apply_zrangestore,
-        )
-        .flags(Flags::DENYOOM)
-        .keys(TWO_KEYS, TELLS)
-        .first_key(&["OW", "update"])
-        .clock(Clock::Unused)
-        .traits(Traits::ONLY_DEL_EVENT)
-        .docs(Group::SortedSet, "6.2.0")
-        .summary("Keeps a part of a sorted set under another key.")
-        .complexity(OF_PART),
-    SORTED_SETS
-        .read(ZCOUNT, "zcount", 4, count::<SCORES>)
+        .summary("Tells the members between two of one score, the last first."),
+    Spec::write(
+        ZRANGESTORE,
+        "zrangestore",
+        -5,
+        resolve_zrangestore,
+        apply_zrangestore,
+    )
+    .flags(Flags::DENYOOM)
+    .keys(TWO_KEYS, TELLS)
+    .first_key(&["OW", "update"])
+    .clock(Clock::Unused)
+    .traits(Traits::ONLY_DEL_EVENT)
+    .docs(Group::SortedSet, "6.2.0")
+    .summary("Keeps a part of a sorted set under another key.")
+    .complexity(OF_PART),
+    Spec::read(ZCOUNT, "zcount", 4, count::<SCORES>)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Unused)
         .docs(Group::SortedSet, "2.0.0")
         .summary("Counts the members between two scores.")
         .complexity("O(log N) in the number of members"),
-    SORTED_SETS
-        .read(ZLEXCOUNT, "zlexcount", 4, count::<BYTES>)
+    Spec::read(ZLEXCOUNT, "zlexcount", 4, count::<BYTES>)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Unused)
@@ -167,14 +133,21 @@ pub(super) const SPECS: &[Spec] = &[
     .summary("Takes out the members between two of one score."),
 ];
 
+const fn range_read(operation: u16, name: &'static str, read: Read) -> Spec {
+    Spec::read(operation, name, -4, read)
+        .keys(ONE_KEY, TELLS)
+        .clock(Clock::Unused)
+        .cost(|_| Cost::Reply)
+        .complexity(OF_PART)
+}
+
 const fn removal(operation: u16, name: &'static str, resolve: Resolve, by: u8) -> Spec {
     let apply = match by {
         PLACES => apply_removal::<PLACES>,
         SCORES => apply_removal::<SCORES>,
         _ => apply_removal::<BYTES>,
     };
-    SORTED_SETS
-        .write(operation, name, 4, resolve, apply)
+    Spec::write(operation, name, 4, resolve, apply)
         .keys(ONE_KEY, &["RW", "delete"])
         .complexity(REMOVED)
         .clock(Clock::Unused)

@@ -10,12 +10,12 @@ use kvorum_resp::{Args, Replies};
 
 use super::ids::{parse_end, parse_id, parse_start};
 use super::ranges::{look, tell_entry, tell_id};
-use super::{ANY_OUTPUT, PER_ID, Room, STREAMS, TELLS, edit, no_group, stream_of};
-use crate::encode::Encoder;
+use super::{ANY_OUTPUT, PER_ID, Room, TELLS, edit, no_group, stream_of};
+use crate::encode::{Encoder, as_it_is};
 use crate::limits::{ELEMENT_UNITS, PLACE_UNITS, STREAM_ENTRIES_AT_ONCE};
 use crate::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX, fixed, shown};
 use crate::spec::{Clock, Cost, Event, Flags, Group as Page, ONE_KEY, Spec};
-use crate::types::collections::{as_it_is, integer, settle};
+use crate::types::collections::{integer, settle};
 
 const XACK: u16 = 265;
 pub(super) const XCLAIM: u16 = 266;
@@ -35,8 +35,7 @@ const LOOKS_EACH: u64 = 10;
 const COUNT_MAX: i64 = i64::MAX / 16;
 
 pub(super) const SPECS: &[Spec] = &[
-    STREAMS
-        .write(XACK, "xack", -4, as_it_is::<XACK>, apply_xack)
+    Spec::verbatim::<XACK>("xack", -4, apply_xack)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "update"])
         .clock(Clock::Used)
@@ -44,8 +43,7 @@ pub(super) const SPECS: &[Spec] = &[
         .docs(Page::Stream, "5.0.0")
         .summary("Acknowledges entries: they are pending no more.")
         .complexity(PER_ID),
-    STREAMS
-        .read(XPENDING, "xpending", -3, xpending)
+    Spec::read(XPENDING, "xpending", -3, xpending)
         .keys(ONE_KEY, TELLS)
         .tips(ANY_OUTPUT)
         .clock(Clock::Told)
@@ -53,8 +51,7 @@ pub(super) const SPECS: &[Spec] = &[
         .docs(Page::Stream, "5.0.0")
         .summary("Tells what is pending in a group.")
         .complexity("O(N) in the number of entries told, or looked at with IDLE"),
-    STREAMS
-        .write(XCLAIM, "xclaim", -6, as_it_is::<XCLAIM>, apply_xclaim)
+    Spec::verbatim::<XCLAIM>("xclaim", -6, apply_xclaim)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "update"])
         .tips(ANY_OUTPUT)
@@ -63,22 +60,21 @@ pub(super) const SPECS: &[Spec] = &[
         .docs(Page::Stream, "5.0.0")
         .summary("Takes pending entries over from other consumers.")
         .complexity(PER_ID),
-    STREAMS
-        .write(
-            XAUTOCLAIM,
-            "xautoclaim",
-            -6,
-            resolve_xautoclaim,
-            apply_xautoclaim,
-        )
-        .flags(Flags::FAST)
-        .keys(ONE_KEY, &["RW", "delete"])
-        .tips(ANY_OUTPUT)
-        .clock(Clock::Used)
-        .event(Event::Own)
-        .docs(Page::Stream, "6.2.0")
-        .summary("Takes over entries that are pending for long, some at a time.")
-        .complexity("O(COUNT) for a call"),
+    Spec::write(
+        XAUTOCLAIM,
+        "xautoclaim",
+        -6,
+        resolve_xautoclaim,
+        apply_xautoclaim,
+    )
+    .flags(Flags::FAST)
+    .keys(ONE_KEY, &["RW", "delete"])
+    .tips(ANY_OUTPUT)
+    .clock(Clock::Used)
+    .event(Event::Own)
+    .docs(Page::Stream, "6.2.0")
+    .summary("Takes over entries that are pending for long, some at a time.")
+    .complexity("O(COUNT) for a call"),
 ];
 
 /// The group that is named behind the key; what is wrong is answered here.

@@ -8,11 +8,11 @@ use kvorum_keyspace::collection::stream::{Group, Id, StreamEdit, StreamRef};
 use kvorum_resp::{Args, Replies};
 
 use super::ids::parse_id;
-use super::{STREAMS, edit, stream_of};
+use super::{edit, stream_of};
 use crate::limits::{PLACE_UNITS, REFERENCES_AT_ONCE};
 use crate::refusal::{Refusal, SYNTAX, fixed};
 use crate::spec::{Clock, Cost, Event, Flags, Group as Page, ONE_KEY, Spec};
-use crate::types::collections::{as_it_is, at_least, settle};
+use crate::types::collections::{at_least, settle};
 
 const XDELEX: u16 = 316;
 const XACKDEL: u16 = 317;
@@ -33,8 +33,7 @@ const STILL_REFERRED_TO: i64 = 2;
 const PER_ID: &str = "O(G log N) for each id, of N entries and G groups";
 
 pub(super) const SPECS: &[Spec] = &[
-    STREAMS
-        .write(XDELEX, "xdelex", -5, as_it_is::<XDELEX>, apply::<false>)
+    Spec::verbatim::<XDELEX>("xdelex", -5, apply::<false>)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "delete"])
         .clock(Clock::Used)
@@ -44,8 +43,7 @@ pub(super) const SPECS: &[Spec] = &[
         .summary("Takes entries out of a stream, minding its groups.")
         .complexity(PER_ID)
         .newer(),
-    STREAMS
-        .write(XACKDEL, "xackdel", -6, as_it_is::<XACKDEL>, apply::<true>)
+    Spec::verbatim::<XACKDEL>("xackdel", -6, apply::<true>)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "update", "delete"])
         .clock(Clock::Used)

@@ -9,14 +9,12 @@ use kvorum_resp::{Args, Replies};
 use super::claiming::{XAUTOCLAIM, XCLAIM};
 use super::ids::{parse_any, parse_id};
 use super::reading::{Request, XREADGROUP};
-use super::{STREAMS, edit, stream_of};
-use crate::encode::Encoder;
+use super::{edit, stream_of};
+use crate::encode::{Encoder, as_it_is};
 use crate::limits::{PENDING_LET_GO_MAX, PLACE_UNITS};
 use crate::refusal::{Refusal, fixed, shown, wrong_subcommand};
-use crate::spec::{
-    Apply, Categories, Clock, Event, Flags, Group as Page, Resolve, SECOND_KEY, Spec,
-};
-use crate::types::collections::{as_it_is, integer, settle};
+use crate::spec::{Apply, Clock, Event, Flags, Group as Page, Resolve, SECOND_KEY, Spec};
+use crate::types::collections::{integer, settle};
 
 const CREATE: u16 = 268;
 const SETID: u16 = 269;
@@ -87,7 +85,6 @@ const XGROUP: &[Spec] = &[
     .complexity("O(log N) in the number of pending entries; memory is freed later"),
     Spec::pure("xgroup|help", 2, |_, replies| SPECS[0].help(replies))
         .flags(Flags::LOADING.with(Flags::STALE))
-        .categories(Categories::STREAM)
         .docs(Page::Stream, "5.0.0")
         .summary("Lists the subcommands."),
     group(
@@ -110,8 +107,7 @@ const fn group(
     apply: Apply,
     access: &'static [&'static str],
 ) -> Spec {
-    STREAMS
-        .write(operation, name, arity, resolve, apply)
+    Spec::write(operation, name, arity, resolve, apply)
         .keys(SECOND_KEY, access)
         .clock(Clock::Used)
 }

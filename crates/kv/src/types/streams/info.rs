@@ -6,10 +6,10 @@ use kvorum_resp::{Args, Replies};
 
 use super::progress::Progress;
 use super::ranges::{look, tell_entries, tell_entry, tell_id};
-use super::{ANY_OUTPUT, STREAMS, TELLS, groups};
+use super::{ANY_OUTPUT, TELLS, groups};
 use crate::limits::STREAM_ENTRIES_AT_ONCE;
 use crate::refusal::{Refusal, wrong_subcommand_of};
-use crate::spec::{Categories, Clock, Cost, Flags, Group as Page, Read, SECOND_KEY, Spec};
+use crate::spec::{Clock, Cost, Flags, Group as Page, Read, SECOND_KEY, Spec};
 use crate::types::collections::integer;
 use crate::types::lists::NO_SUCH_KEY;
 
@@ -43,7 +43,6 @@ const XINFO: &[Spec] = &[
         .complexity("O(N) in the number of groups"),
     Spec::pure("xinfo|help", 2, |_, replies| SPECS[0].help(replies))
         .flags(Flags::LOADING.with(Flags::STALE))
-        .categories(Categories::STREAM)
         .docs(Page::Stream, "5.0.0")
         .summary("Lists the subcommands."),
     info(STREAM, "xinfo|stream", -3, stream)
@@ -54,9 +53,7 @@ const XINFO: &[Spec] = &[
 ];
 
 const fn info(operation: u16, name: &'static str, arity: i32, run: Read) -> Spec {
-    STREAMS
-        .read(operation, name, arity, run)
-        .keys(SECOND_KEY, TELLS)
+    Spec::read(operation, name, arity, run).keys(SECOND_KEY, TELLS)
 }
 
 /// The stream that a subcommand is about; what is wrong is answered here.

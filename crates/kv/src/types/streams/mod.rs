@@ -12,11 +12,11 @@ use kvorum_keyspace::collection::stream::{Id, StreamEdit, StreamRef};
 use kvorum_keyspace::{Keyspace, Located, Rule, ValueRef};
 use kvorum_resp::{Args, Replies};
 
-use crate::encode::Encoder;
+use crate::encode::{Encoder, as_it_is};
 use crate::limits::{STREAM_BYTES_AT_ONCE, STREAM_ENTRIES_AT_ONCE};
 use crate::refusal::{Refusal, SYNTAX, fixed, shown, wrong_arity};
-use crate::spec::{Categories, Clock, Cost, Event, Family, Flags, Group, ONE_KEY, Spec};
-use crate::types::collections::{as_it_is, integer, settle};
+use crate::spec::{Clock, Cost, Event, Flags, Group, ONE_KEY, Spec};
+use crate::types::collections::{integer, settle};
 use crate::types::lists::NO_SUCH_KEY;
 use adding::{Options, Wanted};
 use ids::parse_id;
@@ -63,16 +63,13 @@ const BELOW_LAST: Refusal =
 const ADDED_TOO_FEW: Refusal =
     fixed("ERR The entries_added specified in XSETID is smaller than the target stream length");
 
-const STREAMS: Family = Family(Categories::STREAM);
-
 const TELLS: &[&str] = &["RO", "access"];
 const ANY_OUTPUT: &[&str] = &["nondeterministic_output"];
 const PER_ID: &str = "O(log N) for each id, of N entries";
 const OF_PART: &str = "O(log N + M) for M of N entries";
 
 const SPECS: &[Spec] = &[
-    STREAMS
-        .write(XADD, "xadd", -5, resolve_xadd, apply_xadd)
+    Spec::write(XADD, "xadd", -5, resolve_xadd, apply_xadd)
         .flags(Flags::DENYOOM.with(Flags::FAST))
         .keys(ONE_KEY, &["RW", "update"])
         .access_notes("UPDATE instead of INSERT because of the optional trimming feature")
@@ -82,16 +79,14 @@ const SPECS: &[Spec] = &[
         .docs(Group::Stream, "5.0.0")
         .summary("Puts an entry behind the last one.")
         .complexity("O(log N) in the number of entries; memory is freed later"),
-    STREAMS
-        .write(XDEL, "xdel", -3, as_it_is::<XDEL>, apply_xdel)
+    Spec::verbatim::<XDEL>("xdel", -3, apply_xdel)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "delete"])
         .clock(Clock::Used)
         .docs(Group::Stream, "5.0.0")
         .summary("Takes entries out of a stream.")
         .complexity(PER_ID),
-    STREAMS
-        .write(XTRIM, "xtrim", -4, resolve_xtrim, apply_xtrim)
+    Spec::write(XTRIM, "xtrim", -4, resolve_xtrim, apply_xtrim)
         .keys(ONE_KEY, &["RW", "delete"])
         .tips(ANY_OUTPUT)
         .clock(Clock::Used)
@@ -99,31 +94,27 @@ const SPECS: &[Spec] = &[
         .docs(Group::Stream, "5.0.0")
         .summary("Takes out the first entries of a stream.")
         .complexity("O(log N) in the number of entries; memory is freed later"),
-    STREAMS
-        .write(XSETID, "xsetid", -3, resolve_xsetid, apply_xsetid)
+    Spec::write(XSETID, "xsetid", -3, resolve_xsetid, apply_xsetid)
         .flags(Flags::DENYOOM.with(Flags::FAST))
         .keys(ONE_KEY, &["RW", "update"])
         .clock(Clock::Used)
         .event(Event::Own)
         .docs(Group::Stream, "5.0.0")
         .summary("Sets the id that the next entry's must be above."),
-    STREAMS
-        .read(XLEN, "xlen", 2, xlen)
+    Spec::read(XLEN, "xlen", 2, xlen)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
         .clock(Clock::Used)
         .docs(Group::Stream, "5.0.0")
         .summary("Counts the entries of a stream."),
-    STREAMS
-        .read(XRANGE, "xrange", -4, ranges::tell::<false>)
+    Spec::read(XRANGE, "xrange", -4, ranges::tell::<false>)
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Used)
         .cost(|_| Cost::Reply)
         .docs(Group::Stream, "5.0.0")
         .summary("Tells the entries between two ids.")
         .complexity(OF_PART),
-    STREAMS
-        .read(XREVRANGE, "xrevrange", -4, ranges::tell::<true>)
+    Spec::read(XREVRANGE, "xrevrange", -4, ranges::tell::<true>)
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Used)
         .cost(|_| Cost::Reply)

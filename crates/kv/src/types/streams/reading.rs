@@ -17,12 +17,12 @@ use super::ids::parse_id;
 use super::progress::Progress;
 use super::ranges::{look, tell_entries, tell_entry, tell_id_and_fields};
 use super::waiting::{FOR_ENTRIES, FOR_NEW_ENTRIES};
-use super::{Room, STREAMS, TELLS, edit, no_group, stream_of};
-use crate::encode::{Encoder, RELATIVE_MS_MAX};
+use super::{Room, TELLS, edit, no_group, stream_of};
+use crate::encode::{Encoder, RELATIVE_MS_MAX, as_it_is};
 use crate::refusal::{Refusal, SYNTAX, fixed};
 use crate::spec::keys::{keys_at, words_of};
 use crate::spec::{Clock, Cost, Event, Flags, Group as Page, Keys, Spec, Split};
-use crate::types::collections::{as_it_is, integer, settle};
+use crate::types::collections::{integer, settle};
 
 pub(super) const XREADGROUP: u16 = 264;
 const XREAD: u16 = 283;
@@ -60,8 +60,7 @@ pub(super) const PINNING: &[u8] = b"KVORUM.BLOCK";
 const PER_ENTRY: &str = "O(log N + M) for each stream, of whose N entries M are told";
 
 pub(super) const SPECS: &[Spec] = &[
-    STREAMS
-        .read(XREAD, "xread", -4, xread)
+    Spec::read(XREAD, "xread", -4, xread)
         .flags(Flags::MOVABLEKEYS)
         .waits(FOR_ENTRIES)
         .keys(Keys::Streams { from: 1 }, TELLS)
@@ -71,24 +70,26 @@ pub(super) const SPECS: &[Spec] = &[
         .docs(Page::Stream, "5.0.0")
         .summary("Tells the entries of streams behind the ones that are known, or waits for one.")
         .complexity(PER_ENTRY),
-    STREAMS
-        .write(
-            XREADGROUP,
-            "xreadgroup",
-            -7,
-            resolve_xreadgroup,
-            apply_xreadgroup,
-        )
-        .flags(Flags::MOVABLEKEYS)
-        .waits(FOR_NEW_ENTRIES)
-        .keys(Keys::Streams { from: 4 }, TELLS)
-        .clock(Clock::Used)
-        .split(Split::Streams)
-        .options_known(Spec::resolves_at)
-        .event(Event::Own)
-        .docs(Page::Stream, "5.0.0")
-        .summary("Hands entries to a consumer of a group, each to one, or waits for one; or tells those it has again.")
-        .complexity(PER_ENTRY),
+    Spec::write(
+        XREADGROUP,
+        "xreadgroup",
+        -7,
+        resolve_xreadgroup,
+        apply_xreadgroup,
+    )
+    .flags(Flags::MOVABLEKEYS)
+    .waits(FOR_NEW_ENTRIES)
+    .keys(Keys::Streams { from: 4 }, TELLS)
+    .clock(Clock::Used)
+    .split(Split::Streams)
+    .options_known(Spec::resolves_at)
+    .event(Event::Own)
+    .docs(Page::Stream, "5.0.0")
+    .summary(
+        "Hands entries to a consumer of a group, each to one, or waits for one; or tells \
+             those it has again.",
+    )
+    .complexity(PER_ENTRY),
 ];
 
 /// Whether a request has only known options before its keys, and an id for each key.

@@ -17,14 +17,14 @@ use crate::encode::{Encoder, number};
 use crate::limits::VALUE_BYTES_MAX;
 use crate::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX};
 use crate::spec::{Clock, Cost, Event, Flags, Group, ONE_KEY, Spec};
-use crate::types::strings::bits::{BITS, WRONG_OFFSET, parse_offset};
+use crate::types::strings::bits::{WRONG_OFFSET, parse_offset};
 use crate::types::strings::{has_word, string_bytes_max, text, text_or_reply};
 
 const BITFIELD: u16 = 25;
 const BITFIELD_RO: u16 = 26;
 
 pub(super) const SPECS: &[Spec] = &[
-    BITS.write(BITFIELD, "bitfield", -2, resolve_bitfield, apply_bitfield)
+    Spec::write(BITFIELD, "bitfield", -2, resolve_bitfield, apply_bitfield)
         .flags(Flags::DENYOOM)
         .keys(ONE_KEY, &["RW", "access", "update", "variable_flags"])
         .access_notes("This command allows both access and modification of the key")
@@ -36,7 +36,7 @@ pub(super) const SPECS: &[Spec] = &[
         .docs(Group::Bitmap, "3.2.0")
         .summary("Reads, sets and counts up integers of any width in a string.")
         .complexity("O(N) in the number of steps"),
-    BITS.read(BITFIELD_RO, "bitfield_ro", -2, bitfield_ro)
+    Spec::read(BITFIELD_RO, "bitfield_ro", -2, bitfield_ro)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO", "access"])
         .clock(Clock::Unused)

@@ -10,9 +10,7 @@ use kvorum_resp::{Args, Replies};
 use crate::encode::{Encoder, number};
 use crate::limits::{BITOP_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX, WRONG_TYPE};
-use crate::spec::{
-    Categories, Clock, Cost, Event, Family, Flags, Group, Keys, ONE_KEY, Spec, Traits,
-};
+use crate::spec::{Clock, Cost, Event, Flags, Group, Keys, ONE_KEY, Spec, Traits};
 use crate::types::strings::{put_made, string_bytes_max, text, text_or_reply};
 use crate::work::Work;
 
@@ -22,10 +20,8 @@ const BITCOUNT: u16 = 22;
 const BITPOS: u16 = 23;
 const BITOP: u16 = 24;
 
-pub(super) const BITS: Family = Family(Categories::BITMAP);
-
 pub(super) const SPECS: &[Spec] = &[
-    BITS.write(SETBIT, "setbit", 4, resolve_setbit, apply_setbit)
+    Spec::write(SETBIT, "setbit", 4, resolve_setbit, apply_setbit)
         .flags(Flags::DENYOOM)
         .keys(ONE_KEY, &["RW", "access", "update"])
         .clock(Clock::Unused)
@@ -33,14 +29,13 @@ pub(super) const SPECS: &[Spec] = &[
         .options_known(Spec::resolves_at)
         .docs(Group::Bitmap, "2.2.0")
         .summary("Sets a bit of a string, and tells what it was."),
-    BITS.read(GETBIT, "getbit", 3, getbit)
+    Spec::read(GETBIT, "getbit", 3, getbit)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO", "access"])
         .clock(Clock::Unused)
         .docs(Group::Bitmap, "2.2.0")
         .summary("Tells a bit of a string."),
     Spec::long(BITCOUNT, "bitcount", -2, bitcount)
-        .categories(Categories::BITMAP)
         .keys(ONE_KEY, &["RO", "access"])
         .clock(Clock::Unused)
         .cost(|_| Cost::Reply)
@@ -48,14 +43,13 @@ pub(super) const SPECS: &[Spec] = &[
         .summary("Counts the bits that are set in a string.")
         .complexity("O(N) in the length of the string"),
     Spec::long(BITPOS, "bitpos", -3, bitpos)
-        .categories(Categories::BITMAP)
         .keys(ONE_KEY, &["RO", "access"])
         .clock(Clock::Unused)
         .cost(|_| Cost::Reply)
         .docs(Group::Bitmap, "2.8.7")
         .summary("Finds the first bit of a kind in a string.")
         .complexity("O(N) in the length of the string"),
-    BITS.write(BITOP, "bitop", -4, resolve_bitop, apply_bitop)
+    Spec::write(BITOP, "bitop", -4, resolve_bitop, apply_bitop)
         .flags(Flags::DENYOOM)
         .keys(TARGET_AND_SOURCES, &["RO", "access"])
         .first_key(&["OW", "update"])
@@ -68,11 +62,7 @@ pub(super) const SPECS: &[Spec] = &[
         .complexity("O(N) in the length of the strings"),
 ];
 
-const TARGET_AND_SOURCES: Keys = Keys::Range {
-    first: 2,
-    last: -1,
-    step: 1,
-};
+const TARGET_AND_SOURCES: Keys = Keys::range(2, -1, 1);
 
 pub(super) const WRONG_OFFSET: &str = "ERR bit offset is not an integer or out of range";
 

@@ -4,11 +4,11 @@ use kvorum_keyspace::{Fresh, Keyspace, Text};
 use kvorum_resp::{Args, Replies};
 use xxhash_rust::xxh3::Xxh3Default;
 
-use crate::encode::{Encoder, Ends};
+use crate::encode::{Encoder, Ends, as_it_is};
 use crate::refusal::{Refusal, WRONG_TYPE, fixed, wrong_arity};
 use crate::spec::{Clock, Event, Flags, Group, Keys, ONE_KEY, Spec, Traits};
-use crate::types::collections::{as_it_is, at_least};
-use crate::types::strings::{Options, STRINGS, Taker, check_len, put_until, text, text_or_reply};
+use crate::types::collections::at_least;
+use crate::types::strings::{Options, Taker, check_len, put_until, text, text_or_reply};
 
 const DELEX: u16 = 312;
 const DELIFEQ: u16 = 313;
@@ -31,8 +31,7 @@ const COUNTED_PAIRS: Keys = Keys::Counted {
 const OF_STRING: &str = "O(N) in the length of the string";
 
 pub(super) const SPECS: &[Spec] = &[
-    STRINGS
-        .write(DELEX, "delex", -2, resolve_delex, apply_delex)
+    Spec::write(DELEX, "delex", -2, resolve_delex, apply_delex)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "delete", "variable_flags"])
         .clock(Clock::Unused)
@@ -42,8 +41,7 @@ pub(super) const SPECS: &[Spec] = &[
         .summary("Removes a key if its string, or the digest of that, compares so.")
         .complexity(OF_STRING)
         .newer(),
-    STRINGS
-        .write(DELIFEQ, "delifeq", 3, as_it_is::<DELIFEQ>, apply_delifeq)
+    Spec::verbatim::<DELIFEQ>("delifeq", 3, apply_delifeq)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RM", "delete"])
         .clock(Clock::Unused)
@@ -52,8 +50,7 @@ pub(super) const SPECS: &[Spec] = &[
         .summary("Removes a key if it holds this string.")
         .complexity(OF_STRING)
         .newer(),
-    STRINGS
-        .read(DIGEST, "digest", 2, digest)
+    Spec::read(DIGEST, "digest", 2, digest)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO", "access"])
         .clock(Clock::Unused)
@@ -61,8 +58,7 @@ pub(super) const SPECS: &[Spec] = &[
         .summary("Tells the XXH3 hash of a key's string.")
         .complexity(OF_STRING)
         .newer(),
-    STRINGS
-        .write(MSETEX, "msetex", -4, resolve_msetex, apply_msetex)
+    Spec::write(MSETEX, "msetex", -4, resolve_msetex, apply_msetex)
         .flags(Flags::DENYOOM.with(Flags::MOVABLEKEYS))
         .keys(COUNTED_PAIRS, &["OW", "update"])
         .tips(&[

@@ -12,7 +12,7 @@ use crate::encode::{Encoder, number};
 use crate::refusal::{
     DECREMENT_OVERFLOW, NAN_OR_INFINITY, NOT_A_FLOAT, NOT_AN_INTEGER, OVERFLOW, Refusal,
 };
-use crate::spec::{Categories, Clock, Flags, Group, ONE_KEY, Resolve, Spec};
+use crate::spec::{Clock, Flags, Group, ONE_KEY, Resolve, Spec};
 use crate::types::strings::{READ_WRITE, text_or_reply};
 
 const INCRBY: u16 = 10;
@@ -52,7 +52,6 @@ pub(super) const SPECS: &[Spec] = &[
 
 const fn counting(spec: Spec) -> Spec {
     spec.flags(Flags::DENYOOM.with(Flags::FAST))
-        .categories(Categories::STRING)
         .keys(ONE_KEY, READ_WRITE)
 }
 

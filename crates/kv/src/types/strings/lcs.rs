@@ -12,14 +12,13 @@ use kvorum_resp::{Args, Replies};
 
 use crate::limits::LCS_TABLE_BYTES_MAX;
 use crate::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX};
-use crate::spec::{Categories, Clock, Cost, Group, Spec, TWO_KEYS};
+use crate::spec::{Clock, Cost, Group, Spec, TWO_KEYS};
 use crate::types::strings::text;
 use crate::work::Work;
 
 const LCS: u16 = 27;
 
 pub(super) const SPECS: &[Spec] = &[Spec::long(LCS, "lcs", -3, lcs)
-    .categories(Categories::STRING)
     .keys(TWO_KEYS, &["RO", "access"])
     .clock(Clock::Unused)
     .cost(|_| Cost::Reply)

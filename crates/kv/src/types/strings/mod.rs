@@ -19,8 +19,8 @@ use crate::refusal::{
     wrong_arity,
 };
 use crate::spec::{
-    ALL_KEYS, Categories, Clock, Cost, Event, Family, Flags, Group, KEYS_AND_VALUES, Merge,
-    ONE_KEY, Spec, Split, Traits,
+    ALL_KEYS, Clock, Cost, Event, Flags, Group, KEYS_AND_VALUES, Merge, ONE_KEY, Spec, Split,
+    Traits,
 };
 use crate::types::deadlines::Unit;
 use crate::types::strings::conditional::Comparison;
@@ -44,18 +44,14 @@ const SUBSTR: u16 = 14;
 
 pub(super) const READ_WRITE: &[&str] = &["RW", "access", "update"];
 
-const STRINGS: Family = Family(Categories::STRING);
-
 const SPECS: &[Spec] = &[
-    STRINGS
-        .read(GET, "get", 2, get)
+    Spec::read(GET, "get", 2, get)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO", "access"])
         .clock(Clock::Unused)
         .docs(Group::String, "1.0.0")
         .summary("Tells the string that a key holds."),
-    STRINGS
-        .write(SET, "set", -3, resolve_set, apply_set)
+    Spec::write(SET, "set", -3, resolve_set, apply_set)
         .flags(Flags::DENYOOM)
         .keys(ONE_KEY, &["RW", "access", "update", "variable_flags"])
         .access_notes("RW and ACCESS due to the optional `GET` argument")
@@ -91,8 +87,7 @@ const SPECS: &[Spec] = &[
         .deprecated("6.2.0", "`SET` with the `!GET` argument")
         .docs(Group::String, "1.0.0")
         .summary("Makes a key hold a string and tells the old one."),
-    STRINGS
-        .write(GETEX, "getex", -2, resolve_getex, apply_getex)
+    Spec::write(GETEX, "getex", -2, resolve_getex, apply_getex)
         .flags(Flags::FAST)
         .keys(ONE_KEY, READ_WRITE)
         .access_notes("RW and UPDATE because it changes the TTL")
@@ -100,16 +95,14 @@ const SPECS: &[Spec] = &[
         .event(Event::Deadline)
         .docs(Group::String, "6.2.0")
         .summary("Tells a key's string and changes when the key ends."),
-    STRINGS
-        .write(GETDEL, "getdel", 2, resolve_getdel, apply_getdel)
+    Spec::verbatim::<GETDEL>("getdel", 2, apply_getdel)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "access", "delete"])
         .clock(Clock::Unused)
         .traits(Traits::ONLY_DEL_EVENT)
         .docs(Group::String, "6.2.0")
         .summary("Tells a key's string and removes the key."),
-    STRINGS
-        .read(MGET, "mget", -2, mget)
+    Spec::read(MGET, "mget", -2, mget)
         .flags(Flags::FAST)
         .keys(ALL_KEYS, &["RO", "access"])
         .tips(&["request_policy:multi_shard"])
@@ -118,8 +111,7 @@ const SPECS: &[Spec] = &[
         .docs(Group::String, "1.0.0")
         .summary("Tells the strings that some keys hold.")
         .complexity("O(N) in the number of keys"),
-    STRINGS
-        .write(MSET, "mset", -3, resolve_mset, apply_mset)
+    Spec::write(MSET, "mset", -3, resolve_mset, apply_mset)
         .flags(Flags::DENYOOM)
         .keys(KEYS_AND_VALUES, &["OW", "update"])
         .tips(&[
@@ -136,8 +128,7 @@ const SPECS: &[Spec] = &[
         .docs(Group::String, "1.0.1")
         .summary("Makes some keys hold strings, all at once.")
         .complexity("O(N) in the number of keys"),
-    STRINGS
-        .write(MSETNX, "msetnx", -3, resolve_msetnx, apply_msetnx)
+    Spec::write(MSETNX, "msetnx", -3, resolve_msetnx, apply_msetnx)
         .flags(Flags::DENYOOM)
         .keys(KEYS_AND_VALUES, &["OW", "insert"])
         .clock(Clock::Unused)
@@ -147,31 +138,27 @@ const SPECS: &[Spec] = &[
         .docs(Group::String, "1.0.1")
         .summary("Makes some keys hold strings if all are absent.")
         .complexity("O(N) in the number of keys"),
-    STRINGS
-        .write(APPEND, "append", 3, resolve_append, apply_append)
+    Spec::write(APPEND, "append", 3, resolve_append, apply_append)
         .flags(Flags::DENYOOM.with(Flags::FAST))
         .keys(ONE_KEY, &["RW", "insert"])
         .clock(Clock::Unused)
         .docs(Group::String, "2.0.0")
         .summary("Puts more behind a key's string.")
         .complexity("O(N) in the length of the result"),
-    STRINGS
-        .read(STRLEN, "strlen", 2, strlen)
+    Spec::read(STRLEN, "strlen", 2, strlen)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
         .clock(Clock::Unused)
         .docs(Group::String, "2.2.0")
         .summary("Tells how long a key's string is."),
-    STRINGS
-        .read(GETRANGE, "getrange", 4, getrange)
+    Spec::read(GETRANGE, "getrange", 4, getrange)
         .keys(ONE_KEY, &["RO", "access"])
         .clock(Clock::Unused)
         .cost(|_| Cost::Reply)
         .docs(Group::String, "2.4.0")
         .summary("Tells a part of a key's string.")
         .complexity("O(N) in the length of the part"),
-    STRINGS
-        .read(SUBSTR, "substr", 4, getrange)
+    Spec::read(SUBSTR, "substr", 4, getrange)
         .keys(ONE_KEY, &["RO", "access"])
         .deprecated("2.0.0", "`GETRANGE`")
         .clock(Clock::Unused)
@@ -179,8 +166,7 @@ const SPECS: &[Spec] = &[
         .docs(Group::String, "1.0.0")
         .summary("Tells a part of a key's string: GETRANGE's old name.")
         .complexity("O(N) in the length of the part"),
-    STRINGS
-        .write(SETRANGE, "setrange", 4, resolve_setrange, apply_setrange)
+    Spec::write(SETRANGE, "setrange", 4, resolve_setrange, apply_setrange)
         .flags(Flags::DENYOOM)
         .keys(ONE_KEY, &["RW", "update"])
         .clock(Clock::Unused)
@@ -192,7 +178,7 @@ const SPECS: &[Spec] = &[
 
 /// Another way to say SET; it is encoded as one.
 const fn alias(name: &'static str, arity: i32, resolve: crate::spec::Resolve) -> Spec {
-    STRINGS.write(0, name, arity, resolve, apply_set)
+    Spec::write(0, name, arity, resolve, apply_set)
 }
 
 /// The key holds something that is no string.
@@ -580,11 +566,6 @@ fn apply_getex(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_
     } else if deadline.is_some() {
         keyspace.note_besides("expire", at.key());
     }
-}
-
-fn resolve_getdel(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    out.begin(GETDEL, 1).argument(args.get(1));
-    Ok(())
 }
 
 fn apply_getdel(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {

@@ -56,61 +56,58 @@ pub(crate) const SPECS: &[Spec] = &[
         .categories(Categories::CONNECTION)
         .traits(Traits::UNPRIVILEGED)
         .docs(Group::Kvorum, "kvorum")
-        .summary("For tools: has a node route this connection's requests if a database is ordered; returns those as bits."),
-    Spec::container("kvorum.ranges", RANGES).docs(Group::Kvorum, "kvorum")
+        .summary(
+            "For tools: has a node route this connection's requests if a database is ordered; \
+             returns those as bits.",
+        ),
+    Spec::container("kvorum.ranges", RANGES)
+        .docs(Group::Kvorum, "kvorum")
         .summary("Commands on the ranges of ordered databases."),
 ];
 
 const RANGES: &[Spec] = &[
-    admin(
-        Spec::write(ORDER, "kvorum.ranges|order", 3, resolve_order, apply_order),
-        "Has an empty database keep its keys in order.",
-    ),
-    admin(
-        Spec::write(
-            SPLIT,
-            "kvorum.ranges|split",
-            4,
-            resolve::<SPLIT>,
-            apply::<SPLIT>,
-        ),
-        "Makes a key the beginning of a range.",
-    ),
-    admin(
-        Spec::write(
-            JOIN,
-            "kvorum.ranges|join",
-            4,
-            resolve::<JOIN>,
-            apply::<JOIN>,
-        ),
-        "Joins the two ranges that meet at a key.",
-    ),
-    admin(
-        Spec::write(
-            WALK,
-            "kvorum.ranges|walk",
-            4,
-            resolve::<WALK>,
-            apply::<WALK>,
-        ),
-        "For primaries: takes one step of a split or a join.",
-    ),
-    admin(
-        Spec::read(PART, "kvorum.ranges|part", -5, reading::part),
-        "For front ends: answers one shard's part of KVORUM.RANGE.",
-    ),
-    admin(
-        Spec::read(PAGE, "kvorum.ranges|page", -8, reading::page),
-        "For front ends: answers one shard's part of a page of SCAN.",
-    ),
+    admin(Spec::write(
+        ORDER,
+        "kvorum.ranges|order",
+        3,
+        resolve_order,
+        apply_order,
+    ))
+    .summary("Has an empty database keep its keys in order."),
+    admin(Spec::write(
+        SPLIT,
+        "kvorum.ranges|split",
+        4,
+        resolve::<SPLIT>,
+        apply::<SPLIT>,
+    ))
+    .summary("Makes a key the beginning of a range."),
+    admin(Spec::write(
+        JOIN,
+        "kvorum.ranges|join",
+        4,
+        resolve::<JOIN>,
+        apply::<JOIN>,
+    ))
+    .summary("Joins the two ranges that meet at a key."),
+    admin(Spec::write(
+        WALK,
+        "kvorum.ranges|walk",
+        4,
+        resolve::<WALK>,
+        apply::<WALK>,
+    ))
+    .summary("For primaries: takes one step of a split or a join."),
+    admin(Spec::read(PART, "kvorum.ranges|part", -5, reading::part))
+        .summary("For front ends: answers one shard's part of KVORUM.RANGE."),
+    admin(Spec::read(PAGE, "kvorum.ranges|page", -8, reading::page))
+        .summary("For front ends: answers one shard's part of a page of SCAN."),
 ];
 
-const fn admin(spec: Spec, summary: &'static str) -> Spec {
+const fn admin(spec: Spec) -> Spec {
     spec.flags(Flags::ADMIN.with(Flags::NOSCRIPT))
         .needs(Rule::Ranges)
         .docs(Group::Kvorum, "kvorum")
-        .summary(summary)
 }
 
 /// A move of a boundary that a primary proposes by itself.

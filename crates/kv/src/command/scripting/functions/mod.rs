@@ -22,12 +22,11 @@ use crate::command::scripting::scripts::{
     self, KEYS, PERHAPS, READING_USE, RUNS_A_SCRIPT, UNKNOWN_USE, scripting,
 };
 use crate::command::server::introspect::help;
-use crate::encode::Encoder;
+use crate::encode::{Encoder, as_it_is};
 use crate::glob;
 use crate::limits::{KEPT_SCRIPTS_BYTES_MAX, TRANSACTION_UNITS_MAX};
 use crate::refusal::{Refusal, SLOW_PATTERN, shown, wrong_subcommand};
-use crate::spec::{Flags, Group, NodeCommand, Script, Spec};
-use crate::types::collections::as_it_is;
+use crate::spec::{Flags, Group, NodeCommand, PER_SHARD, Script, Spec};
 
 const FCALL: u16 = 320;
 const FCALL_RO: u16 = 321;
@@ -46,84 +45,66 @@ const NO_POLICY: &str =
     "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.";
 
 pub(crate) const SPECS: &[Spec] = &[
-    of_functions(
-        Spec::write(FCALL, "fcall", -3, resolve_fcall, apply_fcall),
-        "Runs a function, in one step.",
-    )
-    .perhaps_writes()
-    .flags(RUNS_A_SCRIPT)
-    .keys(KEYS, &["RW", "access", "update"])
-    .access_notes(UNKNOWN_USE)
-    .complexity(PERHAPS)
-    .script(Script::Function),
-    of_functions(
-        Spec::read(FCALL_RO, "fcall_ro", -3, fcall_ro),
-        "Runs a function that changes nothing.",
-    )
-    .flags(RUNS_A_SCRIPT)
-    .keys(KEYS, &["RO", "access"])
-    .access_notes(READING_USE)
-    .complexity(PERHAPS)
-    .script(Script::Function),
+    of_functions(Spec::write(FCALL, "fcall", -3, resolve_fcall, apply_fcall))
+        .summary("Runs a function, in one step.")
+        .perhaps_writes()
+        .flags(RUNS_A_SCRIPT)
+        .keys(KEYS, &["RW", "access", "update"])
+        .access_notes(UNKNOWN_USE)
+        .complexity(PERHAPS)
+        .script(Script::Function),
+    of_functions(Spec::read(FCALL_RO, "fcall_ro", -3, fcall_ro))
+        .summary("Runs a function that changes nothing.")
+        .flags(RUNS_A_SCRIPT)
+        .keys(KEYS, &["RO", "access"])
+        .access_notes(READING_USE)
+        .complexity(PERHAPS)
+        .script(Script::Function),
     Spec::container("function", FUNCTION)
         .docs(Group::Scripting, "7.0.0")
         .summary("Commands about functions."),
 ];
 
 const FUNCTION: &[Spec] = &[
-    changing("function|delete", 3, "Removes a library."),
-    of_functions(
-        Spec::read(DUMP, "function|dump", 2, dump),
-        "Tells all libraries as bytes for FUNCTION RESTORE.",
-    )
-    .without(Flags::READONLY),
-    changing("function|flush", -2, "Removes all libraries."),
+    changing("function|delete", 3).summary("Removes a library."),
+    of_functions(Spec::read(DUMP, "function|dump", 2, dump))
+        .summary("Tells all libraries as bytes for FUNCTION RESTORE.")
+        .without(Flags::READONLY),
+    changing("function|flush", -2).summary("Removes all libraries."),
     scripting(Spec::pure("function|help", 2, help))
         .flags(Flags::LOADING.with(Flags::STALE))
         .docs(Group::Scripting, "7.0.0")
         .summary("Lists the subcommands."),
-    of_functions(
-        Spec::pure("function|kill", 2, kill),
-        "Ends a function that runs. None runs long enough for that.",
-    )
-    .flags(Flags::ALLOW_BUSY)
-    .tips(&["request_policy:all_shards", "response_policy:one_succeeded"]),
-    of_functions(
-        Spec::read(LIST, "function|list", -2, list),
-        "Lists the libraries with their functions.",
-    )
-    .without(Flags::READONLY)
-    .tips(&["nondeterministic_output_order"]),
-    changing("function|load", -3, "Gives the cluster a library.").flags(Flags::DENYOOM),
-    changing(
-        "function|restore",
-        -3,
-        "Gives the cluster what FUNCTION DUMP told.",
-    )
-    .flags(Flags::DENYOOM),
-    of_functions(
-        Spec::read(STATS, "function|stats", 2, stats),
-        "Counts libraries and functions.",
-    )
-    .without(Flags::READONLY)
-    .flags(Flags::ALLOW_BUSY)
-    .tips(&[
-        "nondeterministic_output",
-        "request_policy:all_shards",
-        "response_policy:special",
-    ]),
+    of_functions(Spec::pure("function|kill", 2, kill))
+        .summary("Ends a function that runs. None runs long enough for that.")
+        .flags(Flags::ALLOW_BUSY)
+        .tips(&["request_policy:all_shards", "response_policy:one_succeeded"]),
+    of_functions(Spec::read(LIST, "function|list", -2, list))
+        .summary("Lists the libraries with their functions.")
+        .without(Flags::READONLY)
+        .tips(&["nondeterministic_output_order"]),
+    changing("function|load", -3)
+        .summary("Gives the cluster a library.")
+        .flags(Flags::DENYOOM),
+    changing("function|restore", -3)
+        .summary("Gives the cluster what FUNCTION DUMP told.")
+        .flags(Flags::DENYOOM),
+    of_functions(Spec::read(STATS, "function|stats", 2, stats))
+        .summary("Counts libraries and functions.")
+        .without(Flags::READONLY)
+        .flags(Flags::ALLOW_BUSY)
+        .tips(PER_SHARD),
 ];
 
-const fn of_functions(spec: Spec, summary: &'static str) -> Spec {
+const fn of_functions(spec: Spec) -> Spec {
     scripting(spec)
         .flags(Flags::NOSCRIPT)
         .needs(Rule::Functions)
         .docs(Group::Scripting, "7.0.0")
-        .summary(summary)
 }
 
-const fn changing(name: &'static str, arity: i32, summary: &'static str) -> Spec {
-    of_functions(Spec::node(name, arity, NodeCommand::Function), summary)
+const fn changing(name: &'static str, arity: i32) -> Spec {
+    of_functions(Spec::node(name, arity, NodeCommand::Function))
         .flags(Flags::WRITE)
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
 }
