@@ -45,7 +45,6 @@ use keys::listing;
 pub use crate::command::keys::dump::fuzz as fuzz_payload;
 pub(crate) use crate::command::server::introspect::access_of;
 pub use crate::encode::{Encoder, fuzz};
-pub use crate::spec;
 
 /// The command of a request: the subcommand, where it has one. Name, number of arguments and lengths
 /// of keys are right.

@@ -123,21 +123,23 @@ impl Shared {
             .usage
             .as_ref()
             .map(|usage| usage.of(at.position().key_hash()).unwrap_or(usage.unused()));
-        front.answer(to, |replies| match (known, spec.name == "object|freq") {
-            _ if keyspace.found(at).is_none() => replies.null(),
-            (Some(known), true) if is_lfu => {
-                replies.integer(known.count.saturating_add(FREQUENCY_OFFSET).into());
-            }
-            (_, true) => replies.error(NO_LFU),
-            (Some(_), false) if is_lfu => replies.error(LFU_SELECTED),
-            (_, false) => {
-                let estimate = || {
-                    evicting
-                        .idle_times
-                        .idle_ticks(at.position().key_hash(), self.now_tick)
-                };
-                let ticks = known.map_or_else(estimate, |known| known.idle_ticks);
-                replies.integer(i64::from(ticks) * self.config.tick_ms as i64 / 1000);
+        front.answer(to, |replies| {
+            match (known, kvorum_kv::asks_for_frequency(spec)) {
+                _ if keyspace.found(at).is_none() => replies.null(),
+                (Some(known), true) if is_lfu => {
+                    replies.integer(known.count.saturating_add(FREQUENCY_OFFSET).into());
+                }
+                (_, true) => replies.error(NO_LFU),
+                (Some(_), false) if is_lfu => replies.error(LFU_SELECTED),
+                (_, false) => {
+                    let estimate = || {
+                        evicting
+                            .idle_times
+                            .idle_ticks(at.position().key_hash(), self.now_tick)
+                    };
+                    let ticks = known.map_or_else(estimate, |known| known.idle_ticks);
+                    replies.integer(i64::from(ticks) * self.config.tick_ms as i64 / 1000);
+                }
             }
         });
     }

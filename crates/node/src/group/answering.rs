@@ -2,7 +2,7 @@
 
 use kvorum_base::UnixMillis;
 use kvorum_front::{Outcome, Rejection, ReplyTo};
-use kvorum_kv::command::spec::Flags;
+use kvorum_kv::spec::Flags;
 use kvorum_kv::{Blocked, Keyspace, LOOK, REFUSAL, Rule, Run, Spec, asks_for_usage, keys_of};
 use kvorum_resp::Args;
 

@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use kvorum_base::{Bug, GroupId, Index};
 use kvorum_front::{Origin, Rejection, ReplyTo, RequestKey};
-use kvorum_kv::command::spec::Flags;
 use kvorum_kv::loans::{LoanId, Wants};
+use kvorum_kv::spec::Flags;
 use kvorum_kv::{
     Keys, Keyspace, Reach, Rule, Spec, Terms, finds_keys, keys_of, meets_all_locks, pace_of,
 };
@@ -90,7 +90,7 @@ impl LockedRead {
     /// The other members of a burst should not wait long for the key of one. Nor should the requests behind a
     /// blocked client's look on an ordered link: its front end sends it again.
     fn patience_ticks(&self, spec: &Spec, keyspace: &Keyspace, shared: &Shared) -> u64 {
-        if spec.keys != Keys::Burst && spec.name != kvorum_kv::LOOK.name {
+        if spec.keys != Keys::Burst && !std::ptr::eq(spec, &raw const kvorum_kv::LOOK) {
             shared.deadline_ticks()
         } else if self
             .locks(keyspace)

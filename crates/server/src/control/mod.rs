@@ -24,8 +24,6 @@ pub mod overview;
 pub mod status;
 
 pub use kvorum_client::api as client;
-pub use membership::{init, remembered};
-pub use status::ranges;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

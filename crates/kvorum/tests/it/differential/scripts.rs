@@ -7,7 +7,7 @@
 
 use super::permitted::Agree;
 use super::requests::{Maker, Request};
-use kvorum_kv::command::spec::{Flags, Group};
+use kvorum_kv::spec::{Flags, Group};
 use kvorum_kv::{Run, find, keys_of};
 use kvorum_resp::ArgsBuf;
 

@@ -8,8 +8,8 @@ use kvorum_base::ClusterId;
 use kvorum_node::LEVEL_MAX;
 use kvorum_server::control::client::{get, post};
 use kvorum_server::control::cluster::Issuer;
+use kvorum_server::control::membership::remembered::recall;
 use kvorum_server::control::overview::Overview;
-use kvorum_server::control::remembered::recall;
 
 use crate::support::nodes::{Node, cluster};
 use crate::support::process::{PATIENCE, TempDir, free_port, kvorum, refused, wait_for};

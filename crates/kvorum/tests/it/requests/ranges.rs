@@ -6,7 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use kvorum_base::Prng;
-use kvorum_server::control::ranges::RangePicture;
+use kvorum_server::control::status::ranges::RangePicture;
 
 use crate::support::browser::Browser;
 use crate::support::process::{TempDir, free_port, kvorum, refused, succeeds, wait_for};

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use kvorum_node::LEVEL_MAX;
 use kvorum_server::control::client::get;
-use kvorum_server::control::init::InitState;
+use kvorum_server::control::membership::init::InitState;
 use kvorum_server::control::status::{GroupStatus, ProcessStatus};
 
 use crate::support::process::{BUILT, Running, TempDir, free_port, program, succeeds, wait_for};

@@ -1,7 +1,7 @@
 //! Nodes are found again: those that joined later, and those that are elsewhere after a restart.
 
 use kvorum_base::ClusterId;
-use kvorum_server::control::remembered::recall;
+use kvorum_server::control::membership::remembered::recall;
 
 use crate::operations::node_states::{ALL_WELL, wait_for_ctl, wait_for_status};
 use crate::support::nodes::{Node, cluster};

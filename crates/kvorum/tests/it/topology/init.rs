@@ -1,7 +1,7 @@
 //! Making a cluster with real processes: once, whole, and also after crashes in the middle.
 
 use kvorum_server::control::client::post;
-use kvorum_server::control::init::{Commit, Prepare};
+use kvorum_server::control::membership::init::{Commit, Prepare};
 use kvorum_server::identity::{Plan, Shape};
 use serde_json::Value;
 
