@@ -23,15 +23,16 @@ mod fields;
 pub mod order;
 pub mod score;
 pub mod stream;
+pub(crate) mod tree;
 
 use std::fmt;
 
-use crate::entry::Weight;
+use crate::collection::tree::{Node, Tree};
 use crate::hash;
 use crate::position::Locator;
-use crate::tree::{Node, Tree};
+use crate::storage::entry::Weight;
 
-pub use crate::tree::{Element, Elements, LEAF_ELEMENTS_MAX, Range, Row, put};
+pub use crate::collection::tree::{Element, Elements, LEAF_ELEMENTS_MAX, Range, Row, put};
 pub use edit::Edit;
 pub use fields::Fields;
 pub use order::Finder;
@@ -288,7 +289,7 @@ impl<'a> CollectionRef<'a> {
         let Some(end) = place.checked_add(removed).filter(|end| *end <= len) else {
             return false;
         };
-        if !crate::tree::are_elements(fresh, self.kind == Kind::Hash) {
+        if !crate::collection::tree::are_elements(fresh, self.kind == Kind::Hash) {
             return false;
         }
         let of_kind = |element: Element<'_>| match self.kind {

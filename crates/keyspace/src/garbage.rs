@@ -3,15 +3,15 @@
 //! Clients must not make garbage faster than that. So a write frees as much as it may leave behind, and all
 //! work pays for further steps ([`Keyspace::free_for_work`]). Idle time does the rest.
 
-use crate::deadlines::Deadlines;
-use crate::directory::{Bucket, Walk};
-use crate::entry::Entry;
+use crate::collection::tree::{self, Node};
+use crate::expiry::Deadlines;
 use crate::keyspace::Keyspace;
 use crate::limits::{
     BUCKET_ITEMS_MAX, GARBAGE_BUCKETS_AT_ONCE, GARBAGE_NODES_AT_ONCE, GARBAGE_STEPS_MAX,
     UNITS_PER_GARBAGE_STEP,
 };
-use crate::tree::{self, Node};
+use crate::storage::directory::{Bucket, Walk};
+use crate::storage::entry::Entry;
 
 /// What was dropped as a whole and is freed in bounded steps.
 #[derive(Debug)]

@@ -8,6 +8,24 @@
 //! ([`Keyspace::settled`]), put, edit, set a deadline, remove. Each write counts up its slot's
 //! version, moves the sums and the deadline index along, and copies at most one bucket.
 
+pub(crate) mod aftermath;
+pub(crate) mod collections;
+pub(crate) mod databases;
+pub(crate) mod effects;
+pub(crate) mod events;
+pub(crate) mod eviction;
+pub(crate) mod expiry;
+pub(crate) mod polls;
+pub(crate) mod prefetch;
+pub(crate) mod rng;
+pub(crate) mod scan;
+pub(crate) mod scripts;
+pub(crate) mod serving;
+pub(crate) mod step;
+pub(crate) mod strings;
+pub(crate) mod sweep;
+pub(crate) mod upkeep;
+
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,31 +36,31 @@ use kvorum_base::name::parts_of;
 use kvorum_base::planted::{Bug, Planted};
 use kvorum_base::{SessionId, Slot, SlotSet, UnixMillis};
 
-use crate::aftermath::Aftermath;
 use crate::budget::{Memory, Meter};
 use crate::catalog::Catalog;
-use crate::chance::Chance;
-use crate::databases::Databases;
-use crate::deadlines::{Deadlines, Due};
-use crate::directory::{Directory, Walk};
-use crate::entry::{Entry, Weight};
+use crate::expiry::{Deadlines, Due};
+use crate::keyspace::aftermath::Aftermath;
+use crate::keyspace::databases::Databases;
+use crate::keyspace::rng::Chance;
+use crate::storage::directory::{Directory, Walk};
+use crate::storage::entry::{Entry, Weight};
 
 use crate::fences::{self, Fences};
 use crate::garbage::Garbage;
 use crate::hash;
+use crate::keyspace::effects::Traces;
+use crate::keyspace::prefetch::Warmed;
+use crate::keyspace::scripts::Scripts;
+use crate::keyspace::step::Step;
 use crate::level::LEVEL_FIRST;
 use crate::limits::{KEYLESS_UNITS, KEYS_PER_FREED_BUCKET};
 use crate::loans::Loans;
-use crate::pinned::{Pinned, PinnedItem};
 use crate::position::{Located, Locator, Position};
 use crate::ranges::{Leftover, Ranges, ServedRanges, Sorted};
-use crate::scripts::Scripts;
-use crate::session::SessionRow;
-use crate::slots::Slots;
-use crate::step::Step;
-use crate::traces::Traces;
+use crate::sessions::row::SessionRow;
+use crate::storage::slots::Slots;
 use crate::value::{Fresh, ValueRef};
-use crate::warm::Warmed;
+use crate::views::{Pinned, PinnedItem};
 
 /// Set in the version of a key that is expired and not removed yet: neither its own version, which
 /// it had while it was there, nor that of the last removal, which it had before it was set.

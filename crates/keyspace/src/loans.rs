@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Locked keys stand still: no command sees them and no clock removes them. Borrowed keys lie apart from the
-//! home's own, since their slot may just be moving there; only a [`step`](crate::step) reaches them.
+//! home's own, since their slot may just be moving there; only a [`step`](crate::keyspace::step) reaches them.
 //!
 //! Steps come late and twice, and one that does not fit changes nothing. A lock is known by its loan *and* by
 //! the entry that made it. Otherwise:
@@ -30,17 +30,17 @@ use bytes::Bytes;
 use kvorum_base::name::DATABASES;
 use kvorum_base::{Bug, GroupId, Index, SlotSet, Term, UnixMillis};
 
-use crate::counted::own;
-use crate::deadlines::Due;
-use crate::entry::Entry;
+use crate::expiry::Due;
 use crate::keyspace::Keyspace;
+use crate::keyspace::prefetch::WARM_KEYS_MAX;
+use crate::keyspace::step::TakenBack;
 use crate::limits::{
     BORROWED_BYTES_MAX, LENT_KEY_UNITS, LENT_UNASKED_BYTES_MAX, LOAN_BYTES_MAX, LOANS_AT_ONCE,
     PARCEL_UNASKED_BYTES_MAX, PLACE_UNITS, REMOTE_UNITS_PER_BYTE, overdraft_of,
 };
 use crate::position::Located;
-use crate::step::TakenBack;
-use crate::warm::WARM_KEYS_MAX;
+use crate::storage::cow::own;
+use crate::storage::entry::Entry;
 pub use parcel::ParcelPiece;
 pub(crate) use parcel::{LentKey, Parcel};
 pub use remote::RemoteTrial;

@@ -31,11 +31,11 @@ use kvorum_base::name::{database_of, parts_of};
 use kvorum_base::slot::{SLOT_COUNT, slot_of};
 use kvorum_base::{Malformed, Reader, Slot, SlotSet};
 
-use crate::entry::VERSION_MAX;
 use crate::hash;
 use crate::keyspace::Keyspace;
 use crate::limits::REMOVAL_PARTS;
 use crate::position::Located;
+use crate::storage::entry::VERSION_MAX;
 
 pub use boundary::Unchanged;
 pub use bounds::{Bounds, Place};

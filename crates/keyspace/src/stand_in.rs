@@ -6,9 +6,9 @@
 
 use std::sync::Arc;
 
-use crate::directory::Directory;
 use crate::keyspace::Keyspace;
-use crate::pinned::Pinned;
+use crate::storage::directory::Directory;
+use crate::views::Pinned;
 
 impl Keyspace {
     /// Whether it holds pinned views, or views that it has yet to free.

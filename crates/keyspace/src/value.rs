@@ -1,12 +1,14 @@
 //! What a key can hold: a string, or a collection.
 
+pub(crate) mod chunks;
+
 use std::borrow::Cow;
 use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::chunks::Chunks;
 use crate::collection::{Collection, CollectionRef};
+use crate::value::chunks::Chunks;
 
 /// A value of its own.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use kvorum_base::UnixMillis;
 
 use super::{Collection, CollectionRef, Finder, Kind, SMALL_ELEMENTS_MAX, fields, order, score};
+use crate::collection::tree::{Element, Elements, Node, Tree, put};
 use crate::keyspace::Lifetime;
 use crate::limits::{PASSED_UNITS, PLACE_UNITS, SPLICE_UNITS};
 use crate::position::Locator;
-use crate::tree::{Element, Elements, Node, Tree, put};
 
 /// If more than one of so many members of a sorted set goes at once, its second tree is made anew: to put a
 /// member in takes about as long as to take it out.

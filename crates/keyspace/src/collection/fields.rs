@@ -10,8 +10,8 @@
 use kvorum_base::UnixMillis;
 
 use super::{CollectionRef, Finder, Kind};
+use crate::collection::tree::{Element, Elements, Node, Range, Row, Tree, put};
 use crate::limits::{ELEMENT_UNITS, PLACE_UNITS};
-use crate::tree::{Element, Elements, Node, Range, Row, Tree, put};
 
 const DEADLINE_BYTES: usize = 8;
 

@@ -18,8 +18,8 @@ use std::cell::{Cell, OnceCell};
 use kvorum_resp::number::parse_integer;
 
 use super::{CollectionRef, HASH_BYTES, Kind};
+use crate::collection::tree::{Element, Elements};
 use crate::limits::{LISTED_BYTES_MAX, LISTED_MEMBERS_MAX};
-use crate::tree::{Element, Elements};
 
 /// After so many searches from the front, an index costs less than further ones.
 const SEARCHES_BEFORE_INDEX: u32 = 16;

@@ -4,7 +4,7 @@
 //! bits turned, and the others the first. Minus zero equals zero, and is kept as zero: Redis tells it apart
 //! only in large sorted sets.
 
-use crate::tree::Element;
+use crate::collection::tree::Element;
 
 /// How many bytes of an element's key are its score.
 pub const SCORE_BYTES: usize = 8;

@@ -29,7 +29,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use super::{CollectionRef, Kind};
-use crate::tree::{Element, Elements, Row, is_leaf};
+use crate::collection::tree::{Element, Elements, Row, is_leaf};
 
 pub use assembly::Assembly;
 pub use edit::StreamEdit;

@@ -29,15 +29,15 @@ use kvorum_base::{Malformed, Reader, SlotSet, Term, UnixMillis};
 
 use super::ByName;
 use crate::budget::Meter;
+use crate::collection::tree::Node;
 use crate::collection::{Collection, Edit, Kind};
-use crate::delta::{Change, collection_change};
-use crate::entry::{Entry, VERSION_MAX};
 use crate::hash;
 use crate::keyspace::Lifetime;
 use crate::limits::LOAN_BYTES_MAX;
 use crate::position::Locator;
 use crate::ranges::Founding;
-use crate::tree::Node;
+use crate::snapshot::delta::{Change, collection_change};
+use crate::storage::entry::{Entry, VERSION_MAX};
 use crate::value::{Fresh, ValueRef};
 
 const HEAD: u8 = 1;

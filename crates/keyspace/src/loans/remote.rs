@@ -4,7 +4,7 @@
 //! loan with a [trial](super::trial):
 //!
 //! 1. The lender locks the keys, and tries the commands that the last run wanted. At first there may be none.
-//! 2. The home runs the request with those replies ([`crate::step`]). If a command was not tried, the run is
+//! 2. The home runs the request with those replies ([`crate::keyspace::step`]). If a command was not tried, the run is
 //!    taken back, and gives the commands for the next round.
 //! 3. Otherwise the run confirms, for each key, the commands up to the last write that it used. The lender
 //!    runs these for good at the return.
@@ -25,11 +25,11 @@ use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::{Bug, Malformed, Reader, UnixMillis};
 
 use super::{Name, RunTrial, Wants};
-use crate::deadlines::Due;
+use crate::expiry::Due;
 use crate::hash;
 use crate::keyspace::Keyspace;
+use crate::keyspace::step::{Fixed, Pace};
 use crate::limits::{FIXED_CLOCK_MS_MAX, LOAN_BYTES_MAX, TRIAL_STOPS_MAX};
-use crate::step::{Fixed, Pace};
 
 /// The first byte of such a trial. Other trials begin with the length of a command, or with zero.
 const MARK: u8 = 1;

@@ -12,8 +12,8 @@ use kvorum_base::UnixMillis;
 use super::{LoanId, Phase};
 use crate::hash;
 use crate::keyspace::Keyspace;
+use crate::keyspace::step::{Fixed, Pace};
 use crate::level::Rule;
-use crate::step::{Fixed, Pace};
 
 /// Runs the commands of a trial and gives their replies; nothing if they are too much for one.
 pub type RunTrial = fn(&mut Keyspace, &[u8]) -> Vec<u8>;

@@ -24,7 +24,7 @@ use kvorum_base::{Bug, Slot, SlotSet};
 use super::{Bounds, Place, Range};
 use crate::keyspace::Keyspace;
 use crate::position::Position;
-use crate::session::SessionRow;
+use crate::sessions::row::SessionRow;
 
 /// Why a boundary stays where it is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

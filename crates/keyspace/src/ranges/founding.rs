@@ -16,10 +16,10 @@ use kvorum_base::name::DATABASES;
 use kvorum_base::{Bug, GroupId, Malformed, Reader};
 
 use super::{Bounds, Range};
-use crate::entry::VERSION_MAX;
 use crate::keyspace::Keyspace;
 use crate::limits::REMOVAL_PARTS;
 use crate::loans::Phase;
+use crate::storage::entry::VERSION_MAX;
 
 /// How many ranges a shard begins with at most: one of capital letters and one of small ones.
 const RANGES_EACH: u64 = 2;

@@ -13,8 +13,8 @@ use kvorum_base::{Bug, Slot};
 
 use super::Bounds;
 use crate::keyspace::Keyspace;
+use crate::keyspace::scan::StoredKey;
 use crate::position::{HASH_BITS, Located, Position};
-use crate::walk::StoredKey;
 
 type Keys = BTreeSet<Box<[u8]>>;
 

@@ -6,7 +6,7 @@ use super::{
     CONSUMER, Consumer, ENTRY, GROUP, Group, HEAD, Head, Id, PENDING, Pending, of_consumer,
     of_group, with_id,
 };
-use crate::tree::put;
+use crate::collection::tree::put;
 
 /// A stream that is being made. Each step gives `None` if its part does not agree with the earlier ones.
 #[derive(Default, Debug)]

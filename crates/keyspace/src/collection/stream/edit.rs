@@ -6,7 +6,7 @@ use super::{
     with_id,
 };
 use crate::collection::Edit;
-use crate::tree::put;
+use crate::collection::tree::put;
 
 /// A stream that a command has in its hands.
 #[derive(Debug)]

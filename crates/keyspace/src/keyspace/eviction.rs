@@ -1,0 +1,112 @@
+//! The keys that a primary may choose from when memory is full, and the removal of a chosen one.
+
+use kvorum_base::name::{DATABASES, database_of};
+use kvorum_base::{Prng, UnixMillis};
+
+use crate::keyspace::Keyspace;
+use crate::position::{HASH_BITS, Position};
+use crate::storage::entry::Entry;
+
+/// A stored key, as a choice of victims sees it.
+#[derive(Clone, Copy, Debug)]
+pub struct Resident<'a> {
+    /// Where it stands.
+    pub position: Position,
+    entry: &'a Entry,
+}
+
+impl<'a> Resident<'a> {
+    /// Its name.
+    #[inline]
+    pub fn name(self) -> &'a [u8] {
+        self.entry.key()
+    }
+
+    /// Its database.
+    #[inline]
+    pub fn database(self) -> u8 {
+        database_of(self.name())
+    }
+
+    /// Its own deadline.
+    #[inline]
+    pub fn deadline(self) -> Option<UnixMillis> {
+        self.entry.deadline()
+    }
+
+    /// Its version and its logical bytes.
+    pub fn version_and_bytes(self) -> (u64, u64) {
+        (self.entry.version(), self.entry.weight_with(0).bytes)
+    }
+}
+
+impl Keyspace {
+    /// For each database: how many keys of served slots it has, and how many of them have a deadline.
+    pub fn residents(&self) -> [(u64, u64); DATABASES as usize] {
+        let mut all = self.databases.served;
+        all[0] = self.keys.len() - self.hidden_keys - all.iter().sum::<u64>();
+        std::array::from_fn(|database| (all[database], self.deadlines.by_database[database]))
+    }
+
+    /// All keys once, from a position on and around the end. Those of hidden slots are among them.
+    pub fn residents_from(&self, from: Position) -> impl Iterator<Item = Resident<'_>> {
+        let before = self
+            .keys
+            .range(Position(0))
+            .take_while(move |item| item.position < from);
+        self.keys.range(from).chain(before).map(|item| Resident {
+            position: item.position,
+            entry: &item.value,
+        })
+    }
+
+    /// Random keys of served slots, one for every `spacing` keys. O(slots).
+    pub fn sample_residents(&self, spacing: u64, prng: &mut Prng) -> Vec<Resident<'_>> {
+        let (mut sample, mut passed) = (Vec::new(), prng.below(spacing));
+        for (slot, state) in self
+            .slots
+            .touched_from(0)
+            .filter(|(slot, _)| self.served.contains(*slot))
+        {
+            passed += state.keys;
+            if passed < spacing {
+                continue;
+            }
+            // Within a slot the order is that of a hash, so neighbours are as good as separate draws.
+            let (first, last) = Position::range_of(slot);
+            let from = |at| {
+                self.keys
+                    .range(at)
+                    .take_while(move |item| item.position <= last)
+            };
+            let around = from(Position(first.0 | prng.below(1 << HASH_BITS))).chain(from(first));
+            let drawn = around.take((passed / spacing) as usize);
+            sample.extend(drawn.map(|item| Resident {
+                position: item.position,
+                entry: &item.value,
+            }));
+            passed %= spacing;
+        }
+        sample
+    }
+
+    /// Removes a key if it is served, is not locked, and still has this version. Says whether it did. Only in
+    /// apply.
+    pub fn evict(&mut self, name: &[u8], version: u64) -> bool {
+        let at = self.locate(name);
+        self.meter.on_places(1);
+        let is_victim = self.served.contains(at.slot())
+            && self.loans.lock_on(name).is_none()
+            && self
+                .entry(at)
+                .is_some_and(|entry| entry.version() == version);
+        if is_victim {
+            self.wake_readers_of_stream(at);
+            if self.notes_events() {
+                self.note_event("evicted".to_owned(), name);
+            }
+            self.remove(at);
+        }
+        is_victim
+    }
+}

@@ -1,0 +1,482 @@
+//! What changed in some slots between two moments: what a slot move sends, round after round.
+//!
+//! A round takes a [`Frozen`] view and sends what differs from that of the round before; the first has
+//! nothing to differ from and sends all. Nobody notes what was written: [`Difference`] finds it by
+//! what the two views do not share. A change is the state of one thing (key, session row, counters of
+//! a slot) and never a command, so that it means the same wherever and however late it is taken.
+//!
+//! The catalog, ranges and fences come first: no write may pass a slot without them. The changes of a run of
+//! slots follow in this order: the counters of its slots, then its session rows, then its keys; rows and keys
+//! in the order of positions. Counters first, since no key may be newer than its slot.
+//!
+//! A large collection is never one change. A key says what kind it holds, and its elements follow in splices:
+//! at this place so many go, and these come. Where the round before had the collection already, only what is
+//! not shared with it is sent ([`tree`](crate::collection::tree)); so a million members that stay cost nothing while
+//! others come and go.
+//!
+//! What has expired is no case of its own. A key whose deadline the source's clock has passed is
+//! either removed there already, in apply, and then gone in the next difference with its slot's
+//! counters; or it is still held, and is sent as it is, with its deadline. So the source's hash is
+//! that of what was sent, whatever moment the view was taken at, and the two sides can be compared
+//! exactly. It stays expired: the target takes over the source's clock before it shows the slots, and
+//! from then on its own comparison of deadline and clock says so. Until then the slots are hidden
+//! there, where no clock removes anything; and no command sees a key in between.
+
+use std::borrow::Cow;
+use std::cmp::Ordering;
+use std::collections::VecDeque;
+use std::hint::black_box;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kvorum_base::{SessionId, Slot, UnixMillis};
+
+use crate::collection::Kind;
+use crate::collection::tree::{Row, Splice, splices};
+use crate::fences::Fences;
+use crate::limits::SPLICE_REMOVED_MAX;
+use crate::ranges::{Range, Ranges};
+use crate::sessions::row::{Recorded, SessionRow};
+use crate::snapshot::frozen::{Frozen, Stretch};
+use crate::snapshot::view::{KeyItem, SessionItem, SlotItem, key_item, session_item, slot_item};
+use crate::storage::directory::{Bucket, Compared, Difference, Side};
+use crate::storage::entry::Entry;
+use crate::storage::slots::Slots;
+use crate::value::{Text, ValueRef};
+
+/// One thing that is not as it was.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Change<'a> {
+    /// A slot whose versions are not as they were, as they are now. Its counts and hash are those of the
+    /// later view; whoever takes the change in has sums of its own.
+    Slot(SlotItem),
+    /// A session's row in a slot that is new or changed, as it is now.
+    Session(SessionChange<'a>),
+    /// A session's row in a slot that is not there any more.
+    SessionGone {
+        /// The slot.
+        slot: Slot,
+        /// The session.
+        session: SessionId,
+    },
+    /// A key that is new or changed, as it is now. Its name or its range says in which slot. A collection
+    /// is empty at first: its elements follow.
+    Key(KeyItem<'a>),
+    /// A key whose collection or long string is there already and changes by what follows.
+    Kept {
+        /// The key.
+        key: &'a [u8],
+        /// When it ends now, if it does.
+        deadline: Option<UnixMillis>,
+        /// Its version now.
+        version: u64,
+    },
+    /// Some elements of a collection go, and others come in their place.
+    Splice {
+        /// The key.
+        key: &'a [u8],
+        /// How many elements are before them.
+        place: u64,
+        /// How many go.
+        removed: u64,
+        /// Those that come, as they lie in memory.
+        elements: &'a [u8],
+    },
+    /// A chunk of a long string.
+    Chunk {
+        /// The key.
+        key: &'a [u8],
+        /// Where it begins.
+        offset: u64,
+        /// Its bytes.
+        bytes: &'a [u8],
+    },
+    /// A key that is not there any more.
+    KeyGone {
+        /// The key.
+        key: &'a [u8],
+    },
+    /// A fence that is new or was raised. It counts for all slots of a group, so it belongs to each.
+    Fence {
+        /// When it ends.
+        end: UnixMillis,
+        /// Its name.
+        name: &'a [u8],
+        /// Where it stands.
+        number: u64,
+    },
+    /// A newer catalog, encoded. It belongs to each slot, too.
+    Catalog(&'a [u8]),
+    /// The ordered databases, and the ranges that are new or changed, encoded.
+    Ranges(&'a [u8]),
+}
+
+/// What a slot remembers of a session, with the slot.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct SessionChange<'a> {
+    /// The slot.
+    pub slot: Slot,
+    /// The session.
+    pub session: SessionId,
+    /// When it ends.
+    pub end: UnixMillis,
+    /// The largest sequence number seen in this slot.
+    pub last_sequence: u64,
+    /// The replies that may be asked for again, by rising sequence number.
+    pub replies: Cow<'a, [Recorded]>,
+}
+
+/// The changes from one view of some slots to a later one. It can be sent to another thread, and is
+/// best dropped there: it lets go of the old view as it passes it.
+#[derive(Debug)]
+pub struct Delta {
+    old_slots: Slots,
+    new: Frozen,
+    /// Fences that are still to be told, the next one last.
+    fences: Vec<(UnixMillis, Bytes, u64)>,
+    /// The one that was told last.
+    fence: Bytes,
+    catalog_is_due: bool,
+    /// What is to be told of ranges, and whether it is still to be.
+    ranges: Vec<u8>,
+    ranges_are_due: bool,
+    /// The runs of slots that are still to be passed, the present one first.
+    passages: VecDeque<Passage>,
+    /// What is still to be said of the last key's collection.
+    splices: VecDeque<Splice>,
+    /// The same for a long string: the offsets of chunks.
+    chunks: VecDeque<usize>,
+    /// Items looked at in runs that were passed.
+    looked_at: u64,
+}
+
+#[derive(Debug)]
+struct Passage {
+    /// The next slot to look at, and the last one of the run.
+    next_slot: u16,
+    last_slot: u16,
+    rows: Difference<Arc<SessionRow>>,
+    keys: Difference<Entry>,
+}
+
+/// A change, before it is borrowed from where it lies.
+#[derive(Clone, Copy)]
+enum Found {
+    Slot(SlotItem),
+    Row(Side),
+    Key(Side),
+}
+
+impl Delta {
+    /// What changed from `old` to `new`; without an `old`, everything in `new` did.
+    ///
+    /// # Panics
+    /// If the two are not of the same slots.
+    #[must_use]
+    pub fn new(old: Option<Frozen>, new: Frozen) -> Self {
+        let known = old.as_ref().map(|old| Arc::clone(&old.fences));
+        let known = known.unwrap_or_default();
+        let catalog_is_due =
+            old.as_ref().map_or(0, |old| old.catalog.version()) < new.catalog.version();
+        let fences = raised(&known, &new.fences);
+        let ranges = changed_ranges(old.as_ref(), &new);
+        let (old_slots, olds) = match old {
+            None => (Slots::new(), new.stretches.iter().map(|_| None).collect()),
+            Some(Frozen {
+                slots,
+                stretches,
+                fences: _,
+                catalog: _,
+                ranges: _,
+            }) => {
+                let runs = |stretches: &[Stretch]| {
+                    let runs = stretches.iter().map(|one| (one.first, one.last));
+                    runs.collect::<Vec<_>>()
+                };
+                assert_eq!(runs(&stretches), runs(&new.stretches), "the slots of both");
+                (slots, stretches.into_iter().map(Some).collect::<Vec<_>>())
+            }
+        };
+        let passages = olds.into_iter().zip(&new.stretches).map(|(old, new)| {
+            let (rows, keys) = old.map(|old| (old.rows, old.keys)).unzip();
+            Passage {
+                next_slot: new.first,
+                last_slot: new.last,
+                rows: Difference::between(rows, &new.rows),
+                keys: Difference::between(keys, &new.keys),
+            }
+        });
+        Self {
+            old_slots,
+            passages: passages.collect(),
+            splices: VecDeque::new(),
+            chunks: VecDeque::new(),
+            new,
+            fences,
+            fence: Bytes::new(),
+            catalog_is_due,
+            ranges_are_due: ranges.is_some(),
+            ranges: ranges.unwrap_or_default(),
+            looked_at: 0,
+        }
+    }
+
+    /// The next change, borrowed until the next call; `None` once there are no more. Between two
+    /// changes it looks at what was written and, for each of the few levels above, at one node's places:
+    /// never at what is shared.
+    pub fn next_change(&mut self) -> Option<Change<'_>> {
+        if !self.splices.is_empty() {
+            return self.next_splice();
+        }
+        if let Some(offset) = self.chunks.pop_front() {
+            return self.chunk_at(offset);
+        }
+        if std::mem::take(&mut self.catalog_is_due) {
+            return Some(Change::Catalog(self.new.catalog.encoded()));
+        }
+        if std::mem::take(&mut self.ranges_are_due) {
+            return Some(Change::Ranges(&self.ranges));
+        }
+        if let Some((end, name, number)) = self.fences.pop() {
+            self.fence = name;
+            let name = &self.fence;
+            return Some(Change::Fence { end, name, number });
+        }
+        let found = loop {
+            let passage = self.passages.front_mut()?;
+            if let Some(found) = passage.advance(&self.old_slots, &self.new.slots) {
+                break found;
+            }
+            self.looked_at += passage.looked_at();
+            self.passages.pop_front();
+        };
+        let passage = self.passages.front()?;
+        Some(match found {
+            Found::Slot(item) => Change::Slot(item),
+            Found::Row(side) => {
+                let item = passage.rows.item(side);
+                let (slot, session) = (item.position.slot(), item.value.session);
+                match side {
+                    Side::Old => Change::SessionGone { slot, session },
+                    Side::New => Change::Session(session_change(slot, &item.value)),
+                }
+            }
+            Found::Key(side) => {
+                let entry = &passage.keys.item(side).value;
+                let old = passage.keys.replaced().map(|item| &item.value);
+                match (side, entry.value()) {
+                    (Side::Old, _) => Change::KeyGone { key: entry.key() },
+                    (Side::New, ValueRef::String(Text::Chunked(chunks))) => {
+                        let old = old
+                            .and_then(Entry::chunks)
+                            .filter(|old| old.len() <= chunks.len());
+                        self.chunks = chunks
+                            .changed_since(old.unwrap_or(&crate::Chunks::default()))
+                            .into();
+                        old.map_or(Change::Key(key_item(entry)), |_| kept(entry))
+                    }
+                    (Side::New, ValueRef::String(_)) => Change::Key(key_item(entry)),
+                    (Side::New, ValueRef::Collection(_)) => {
+                        let (change, splices) = collection_change(old, entry);
+                        self.splices = splices;
+                        change
+                    }
+                }
+            }
+        })
+    }
+
+    fn chunk_at(&self, offset: usize) -> Option<Change<'_>> {
+        let entry = &self.passages.front()?.keys.item(Side::New).value;
+        Some(Change::Chunk {
+            key: entry.key(),
+            offset: offset as u64,
+            bytes: entry.chunks()?.piece_at(offset),
+        })
+    }
+
+    /// The next piece of what changed in the last key's collection.
+    fn next_splice(&mut self) -> Option<Change<'_>> {
+        let entry = &self.passages.front()?.keys.item(Side::New).value;
+        let (key, row) = (entry.key(), row_of(entry)?);
+        let splice = self.splices.front_mut()?;
+        let place = splice.place;
+        let removed = splice.removed.min(SPLICE_REMOVED_MAX);
+        splice.removed -= removed;
+        let most = if splice.removed > 0 { 0 } else { splice.added };
+        let (elements, count) = row.piece(place, most);
+        splice.place += count;
+        splice.added -= count;
+        if (splice.removed, splice.added) == (0, 0) {
+            self.splices.pop_front();
+        }
+        Some(Change::Splice {
+            key,
+            place,
+            removed,
+            elements,
+        })
+    }
+
+    /// How many keys and session rows were looked at so far, in either view.
+    #[must_use]
+    pub fn looked_at(&self) -> u64 {
+        let ahead = self.passages.iter().map(Passage::looked_at);
+        self.looked_at + ahead.sum::<u64>()
+    }
+
+    /// The later view, for the next round to differ from.
+    #[must_use]
+    pub fn into_new(self) -> Frozen {
+        self.new
+    }
+}
+
+/// The ordered databases and the ranges of these slots that are not as they were, if anything is not.
+fn changed_ranges(old: Option<&Frozen>, new: &Frozen) -> Option<Vec<u8>> {
+    let none = Ranges::default();
+    let old = old.map_or(&none, |old| &old.ranges);
+    let moves = |slot: Slot| {
+        let mut stretches = new.stretches.iter();
+        stretches.any(|stretch| (stretch.first..=stretch.last).contains(&slot.get()))
+    };
+    let is_news = |slot: Slot, range: &Range| moves(slot) && old.by_slot.get(&slot) != Some(range);
+    let mut ranges = new.ranges.by_slot.iter();
+    (old.ordered != new.ranges.ordered || ranges.any(|(slot, range)| is_news(*slot, range)))
+        .then(|| new.ranges.encode(is_news))
+}
+
+/// The fences that are not as they were, the first one last.
+fn raised(old: &Arc<Fences>, new: &Arc<Fences>) -> Vec<(UnixMillis, Bytes, u64)> {
+    if Arc::ptr_eq(old, new) {
+        return Vec::new();
+    }
+    let rows = new.iter().rev();
+    let rows = rows.filter(|(fence, number)| old.get(fence) != Some(number));
+    rows.map(|((end, name), number)| (*end, name.clone(), *number))
+        .collect()
+}
+
+impl Passage {
+    fn advance(&mut self, old_slots: &Slots, new_slots: &Slots) -> Option<Found> {
+        while self.next_slot <= self.last_slot {
+            let slot = Slot(self.next_slot);
+            self.next_slot += 1;
+            let (old, new) = (old_slots.get(slot), new_slots.get(slot));
+            // What else is kept of a slot are sums over what is in it.
+            if (new.version, new.last_removal) != (old.version, old.last_removal) {
+                return Some(Found::Slot(slot_item(slot, new)));
+            }
+        }
+        let row = self.rows.advance().map(Found::Row);
+        row.or_else(|| self.keys.advance().map(Found::Key))
+    }
+
+    fn looked_at(&self) -> u64 {
+        self.rows.looked_at() + self.keys.looked_at()
+    }
+}
+
+fn kept(entry: &Entry) -> Change<'_> {
+    Change::Kept {
+        key: entry.key(),
+        deadline: entry.deadline(),
+        version: entry.version(),
+    }
+}
+
+fn row_of(entry: &Entry) -> Option<Row<'_>> {
+    match entry.value() {
+        ValueRef::String(_) => None,
+        ValueRef::Collection(collection) => Some(collection.row()),
+    }
+}
+
+/// What is said of a key that holds a collection, and what of its elements.
+pub(crate) fn collection_change<'a>(
+    old: Option<&Entry>,
+    new: &'a Entry,
+) -> (Change<'a>, VecDeque<Splice>) {
+    // The two forms of a hash or set have no order in common, so one that changed its form is sent whole.
+    let form = |entry: &Entry| match entry.value() {
+        ValueRef::String(_) => None,
+        ValueRef::Collection(collection) => Some((collection.kind(), collection.is_listed())),
+    };
+    let row = row_of(new).unwrap_or(Row::EMPTY);
+    let before = old.filter(|old| form(old) == form(new)).and_then(row_of);
+    if let Some(before) = before {
+        let splices = splices(before, row);
+        let goes = splices.front().map_or(0, |splice| splice.removed);
+        let splices = match form(new) {
+            Some((Kind::SortedSet, _) | (_, true)) => removals_first(&splices),
+            _ => splices,
+        };
+        if goes < before.len() {
+            return (kept(new), splices);
+        }
+    }
+    (Change::Key(key_item(new)), splices(Row::EMPTY, row))
+}
+
+/// The same in two rounds. A member whose score changes, or that leaves a listed collection and comes again,
+/// goes from one place to another, and must not be in both at any time.
+fn removals_first(splices: &VecDeque<Splice>) -> VecDeque<Splice> {
+    let mut passed = 0;
+    let removals = splices.iter().map(|splice| {
+        let place = splice.place - passed;
+        passed += splice.added;
+        Splice {
+            place,
+            added: 0,
+            ..*splice
+        }
+    });
+    let removals: Vec<Splice> = removals.collect();
+    let additions = splices.iter().map(|splice| Splice {
+        removed: 0,
+        ..*splice
+    });
+    let all = removals.into_iter().chain(additions);
+    all.filter(|splice| splice.removed + splice.added > 0)
+        .collect()
+}
+
+fn session_change(slot: Slot, row: &SessionRow) -> SessionChange<'_> {
+    let SessionItem {
+        session,
+        end,
+        last_sequence,
+        replies,
+    } = session_item(row);
+    SessionChange {
+        slot,
+        session,
+        end,
+        last_sequence,
+        replies: Cow::Borrowed(replies),
+    }
+}
+
+impl Compared for Entry {
+    fn order(&self, other: &Self) -> Ordering {
+        self.compare(other.key())
+    }
+
+    fn is_same(&self, other: &Self) -> bool {
+        self.is_same_state(other)
+    }
+
+    fn warm(bucket: &Bucket<Self>) {
+        black_box(bucket.items().map(|item| item.value.look()).sum::<u64>());
+    }
+}
+
+impl Compared for Arc<SessionRow> {
+    fn order(&self, other: &Self) -> Ordering {
+        self.session.cmp(&other.session)
+    }
+
+    fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(self, other) || **self == **other
+    }
+}

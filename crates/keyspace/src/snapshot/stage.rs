@@ -1,0 +1,158 @@
+//! Taking in what another group sends of a slot that is on its way here.
+//!
+//! A change is put into a hidden slot exactly as it is: version, deadline and counters are the
+//! source's, and nothing here counts it as a change of its own. So a slot that took in all changes is
+//! bit by bit the source's, which [`Keyspace::slots_hash`] proves; until it is shown, no command and no
+//! clock gets at it. To begin anew, the slot is dropped first.
+//!
+//! Taking in is a part of apply: it cannot fail and is the same on every replica. What is not for a
+//! hidden slot, or is nothing that a keyspace can hold, changes nothing. A change that was lost,
+//! repeated out of turn or wrong leaves a keyspace that is sound (a snapshot of it can be loaded), and
+//! a hash that is not the source's.
+//!
+//! Fences, the catalog and the order of a database are the exception: they are the group's at once, and count
+//! for all of its slots. That is no harm, since they were decided for all slots of all groups.
+
+use std::sync::Arc;
+
+use kvorum_base::slot::SLOT_COUNT;
+use kvorum_base::{SessionId, Slot, SlotSet, UnixMillis};
+
+use crate::keyspace::Keyspace;
+use crate::position::Located;
+use crate::sessions::row::SessionRow;
+use crate::snapshot::delta::{Change, SessionChange};
+use crate::snapshot::view::{KeyItem, SlotItem};
+use crate::storage::entry::Entry;
+
+impl Keyspace {
+    /// Takes in a change of one of these slots: puts in or replaces what is said to be there, takes out what
+    /// is said to be gone (nothing, if it is not here). Its counts and hash are this keyspace's own sums,
+    /// whatever a slot's change says of them. Only in apply.
+    ///
+    /// False, and nothing changed, if the slot is not among them, not hidden or does not exist; if no
+    /// keyspace can hold this; if a key is newer than its slot, or a slot older than it was here.
+    pub fn stage(&mut self, slots: &SlotSet, change: Change<'_>) -> bool {
+        let takes = |keyspace: &Self, slot: Slot| {
+            slot.get() < SLOT_COUNT && slots.contains(slot) && !keyspace.served.contains(slot)
+        };
+        let place = |keyspace: &Self, name| {
+            Some(keyspace.locate_among(slots, name)).filter(|at| takes(keyspace, at.slot()))
+        };
+        match change {
+            Change::Slot(item) => takes(self, item.slot) && self.stage_slot(item),
+            Change::Session(session) => takes(self, session.slot) && self.stage_row(session),
+            Change::SessionGone { slot, session } => {
+                (takes(self, slot).then(|| self.take_row(slot, session))).is_some()
+            }
+            Change::Key(item) => place(self, item.key).is_some_and(|at| self.stage_key(at, item)),
+            Change::Kept {
+                key,
+                deadline,
+                version,
+            } => place(self, key).is_some_and(|at| self.stage_kept(at, deadline, version)),
+            Change::Splice {
+                key,
+                place: first,
+                removed,
+                elements,
+            } => place(self, key).is_some_and(|at| self.splice_as_is(at, first, removed, elements)),
+            Change::Chunk { key, offset, bytes } => {
+                place(self, key).is_some_and(|at| self.put_chunk(at, offset, bytes))
+            }
+            Change::KeyGone { key } => place(self, key).map(|at| self.take_out(at)).is_some(),
+            Change::Fence { end, name, number } => self.stage_fence(end, name, number),
+            Change::Catalog(bytes) => self.take_catalog(bytes),
+            Change::Ranges(bytes) => self.take_ranges(bytes, takes),
+        }
+    }
+
+    /// Counts the changes of a slot by those of its keys that are left: a bug, for the simulator.
+    #[cfg(any(debug_assertions, feature = "planted"))]
+    pub fn recount_versions(&mut self, slot: Slot) {
+        let first = crate::position::Position::first_of(slot);
+        let keys = self.keys.range(first);
+        let keys = keys.take_while(|item| item.position.slot() == slot);
+        let newest = keys.map(|item| item.value.version()).max();
+        let state = self.slots.get_mut(slot);
+        state.version = newest.unwrap_or(0);
+        state.last_removal = 0;
+    }
+
+    fn stage_slot(&mut self, item: SlotItem) -> bool {
+        let fits = item.is_holdable() && item.version >= self.slots.get(item.slot).version;
+        if fits {
+            let state = self.slots.get_mut(item.slot);
+            state.version = item.version;
+            state.last_removal = item.last_removal;
+        }
+        fits
+    }
+
+    fn stage_key(&mut self, at: Located<'_>, item: KeyItem<'_>) -> bool {
+        let fits = item.is_holdable() && item.version <= self.slots.get(at.slot()).version;
+        if !fits {
+            return false;
+        }
+        let entry = Entry::of_item(item);
+        let order = |entry: &Entry| entry.compare(at.key);
+        // The first round brings keys in order, and a search guesses badly in a bucket that is half filled.
+        let is_last = self.keys.bucket_at(at.position).0.ends_before(at.position);
+        if !is_last && let Some(old) = self.keys.find_mut(at.position, order) {
+            let (before, after) = (old.weight(), entry.weight());
+            let mut garbage = Vec::new();
+            std::mem::replace(old, entry).into_garbage(&mut garbage);
+            self.weigh(at, before, after);
+            self.discard(garbage);
+        } else {
+            self.put_new(at, entry);
+        }
+        true
+    }
+
+    fn stage_kept(&mut self, at: Located<'_>, deadline: Option<UnixMillis>, version: u64) -> bool {
+        let order = |entry: &Entry| entry.compare(at.key);
+        let fits = version <= self.slots.get(at.slot()).version;
+        let entry = self.keys.find_mut(at.position, order).filter(|_| fits);
+        let Some(entry) = entry else { return false };
+        let before = entry.weight();
+        entry.set_deadline(deadline);
+        entry.set_version(version);
+        let after = entry.weight();
+        self.weigh(at, before, after);
+        true
+    }
+
+    fn stage_row(&mut self, change: SessionChange<'_>) -> bool {
+        let SessionChange {
+            slot,
+            session,
+            end,
+            last_sequence,
+            replies,
+        } = change;
+        let row = SessionRow {
+            session,
+            end,
+            last_sequence,
+            replies: replies.into_owned(),
+        };
+        let fits = row.is_holdable();
+        if fits {
+            self.replace_row(slot, session, row);
+        }
+        fits
+    }
+
+    fn replace_row(&mut self, slot: Slot, session: SessionId, row: SessionRow) {
+        let at = self.row_position(slot, session);
+        let order = |row: &Arc<SessionRow>| row.session.cmp(&session);
+        if let Some(old) = self.rows.find_mut(at, order) {
+            let (before, after) = (old.weight(slot), row.weight(slot));
+            *old = Arc::new(row);
+            self.weigh_row(slot, before, after);
+        } else {
+            self.put_row(slot, row);
+        }
+    }
+}

@@ -1,0 +1,459 @@
+//! The order of everything: buckets of at most 256 items behind one trie over positions.
+//!
+//! ```text
+//! root (bits 0..8) ── bucket, depth 5: 8 of the root's 256 places
+//!                  └─ node (bits 8..16) ── bucket, depth 13
+//!                                       └─ node (bits 16..24) ── ...
+//! ```
+//!
+//! A bucket that grows over its limit is split by the next bit of the position (extendible hashing,
+//! Fagin et al. 1979), except that the directory is a trie of 256-way nodes and not one flat table:
+//! a million keys under one hash tag share 14 bits, and a flat table would double for each of them.
+//! So a bucket may cover many small slots, and a big slot has many buckets.
+//!
+//! Nodes and buckets are counted and copied on write. A consistent view of everything is one more
+//! count on the root; the first write under it copies the nodes on its path and one item ([`bucket`]).
+//! A map per slot would copy a million keys at once where they share a tag.
+//!
+//! Items of a bucket are sorted by position, and by the caller's order where two hashes collide, so
+//! that neither the history of splits nor a reload changes the order in which anything comes out. A
+//! lookup guesses its place by interpolation (hashes are uniform) and steps from there.
+//!
+//! What it does not do: it knows nothing of keys, time or sessions; and it does not shrink eagerly.
+
+mod bucket;
+mod difference;
+mod fetch;
+mod index;
+mod node;
+
+use std::cmp::Ordering;
+
+use triomphe::Arc;
+
+pub(crate) use bucket::Bucket;
+use bucket::{Copies, own};
+pub(crate) use difference::{Compared, Difference, Side, Span};
+pub(crate) use fetch::fetch;
+
+use crate::limits::BUCKET_ITEMS_MAX;
+use crate::position::Position;
+use crate::storage::cow;
+
+/// How many bits of a position one node decides.
+const NODE_BITS: u32 = 8;
+const NODE_PLACES: usize = 1 << NODE_BITS;
+
+/// Something at a position.
+#[derive(Clone, Debug)]
+pub(crate) struct Item<T> {
+    pub(crate) position: Position,
+    pub(crate) value: T,
+}
+
+/// Invariant: `depth` is how many leading bits all positions of the bucket's range share.
+#[derive(Clone, Debug)]
+enum Child<T> {
+    Bucket { depth: u8, bucket: Arc<Bucket<T>> },
+    Node(Arc<Node<T>>),
+}
+
+/// Invariants: `index` leads from the next eight bits of a position to a child; the places of one
+/// child are one aligned run of a power of two; children stand in the order of their runs.
+#[derive(Clone, Debug)]
+struct Node<T> {
+    index: [u8; NODE_PLACES],
+    children: Vec<Child<T>>,
+}
+
+/// The trie.
+#[derive(Debug)]
+pub(crate) struct Directory<T> {
+    root: Arc<Node<T>>,
+    len: u64,
+    copies: Copies<T>,
+}
+
+impl<T: Clone> Default for Directory<T> {
+    fn default() -> Self {
+        let bucket = Arc::new(Bucket::of(Vec::new()));
+        Self {
+            root: Arc::new(Node {
+                index: [0; NODE_PLACES],
+                children: vec![Child::Bucket { depth: 0, bucket }],
+            }),
+            len: 0,
+            copies: Copies::default(),
+        }
+    }
+}
+
+impl<T: Clone> Directory<T> {
+    pub(crate) fn len(&self) -> u64 {
+        self.len
+    }
+
+    pub(crate) fn copies(&self) -> u64 {
+        self.copies.count
+    }
+
+    /// Looks at so many buckets with a layer, and flattens those whose views are gone; says how many it did.
+    pub(crate) fn flatten_some(&mut self, buckets: usize) -> usize {
+        let mut flattened = 0;
+        for _ in 0..buckets.min(self.copies.layered.len()) {
+            let Copies {
+                layered, looked_at, ..
+            } = &self.copies;
+            let Some(&at) = layered.range(..*looked_at).next_back().or(layered.last()) else {
+                break;
+            };
+            self.copies.looked_at = at;
+            if let Some(bucket) =
+                unshared(&mut self.root, at).filter(|bucket| bucket.has_free_base())
+            {
+                bucket.flatten(&mut self.copies);
+                flattened += 1;
+            }
+            if !self.bucket(at).0.has_layer() {
+                self.copies.layered.remove(&at);
+            }
+        }
+        flattened
+    }
+
+    /// What writes under views have replaced, and no view holds any more.
+    pub(crate) fn take_replaced(&mut self) -> Vec<T> {
+        std::mem::take(&mut self.copies.replaced)
+    }
+
+    /// The bucket of a position, and where the next one begins.
+    pub(crate) fn bucket_at(&self, at: Position) -> (&Bucket<T>, Option<Position>) {
+        let (bucket, depth) = self.bucket(at);
+        (bucket, last_in_bucket(at, depth).next())
+    }
+
+    /// The item at a position that the order calls equal. `order` compares an item with the one
+    /// looked for.
+    pub(crate) fn find(&self, at: Position, order: impl Fn(&T) -> Ordering) -> Option<&T> {
+        self.find_guessed(at, None, order)
+    }
+
+    /// The same with a guess of its place in its bucket.
+    pub(crate) fn find_guessed(
+        &self,
+        at: Position,
+        guess: Option<usize>,
+        order: impl Fn(&T) -> Ordering,
+    ) -> Option<&T> {
+        let (bucket, depth) = self.bucket(at);
+        let place = bucket.place_of(depth, (at, guess), order)?;
+        Some(&bucket.item(place).value)
+    }
+
+    /// The same, to change it. Whoever may end up not changing it asks [`Self::find`] first: this
+    /// copies what a view holds.
+    pub(crate) fn find_mut(
+        &mut self,
+        at: Position,
+        order: impl Fn(&T) -> Ordering,
+    ) -> Option<&mut T> {
+        self.find_guessed_mut(at, None, order)
+    }
+
+    /// The same with a guess of its place in its bucket.
+    pub(crate) fn find_guessed_mut(
+        &mut self,
+        at: Position,
+        guess: Option<usize>,
+        order: impl Fn(&T) -> Ordering,
+    ) -> Option<&mut T> {
+        let mut node = cow::own(&mut self.root);
+        let mut shift = u64::BITS - NODE_BITS;
+        loop {
+            let child = node.child_at(at, shift);
+            match &mut node.children[child] {
+                Child::Node(next) => node = cow::own(next),
+                Child::Bucket { depth, bucket } => {
+                    let bucket = own(bucket, &mut self.copies);
+                    let place = bucket.place_of(*depth, (at, guess), order)?;
+                    return Some(bucket.value_mut(place));
+                }
+            }
+            shift -= NODE_BITS;
+        }
+    }
+
+    /// Puts in an item; false, and nothing changed, if one that the order calls equal is there.
+    pub(crate) fn insert(
+        &mut self,
+        at: Position,
+        value: T,
+        order: impl Fn(&T) -> Ordering,
+    ) -> bool {
+        let (bucket, depth) = with_room(&mut self.root, at, &mut self.copies);
+        let item = Item {
+            position: at,
+            value,
+        };
+        let is_new = bucket.insert(depth, item, order, &mut self.copies);
+        self.len += u64::from(is_new);
+        is_new
+    }
+
+    /// Takes over items whose positions rise and lie behind all here. A bucket gets its share at once.
+    pub(crate) fn append(&mut self, items: &mut Vec<Item<T>>) {
+        self.len += items.len() as u64;
+        let mut items = items.drain(..);
+        while let Some(first) = items.as_slice().first() {
+            let (bucket, depth) = with_room(&mut self.root, first.position, &mut self.copies);
+            let last = last_in_bucket(first.position, depth);
+            let share = items
+                .as_slice()
+                .partition_point(|item| item.position <= last);
+            let share = share.min(BUCKET_ITEMS_MAX - bucket.len());
+            let own = bucket.rearrange(&mut self.copies);
+            own.reserve_exact(share);
+            own.extend(items.by_ref().take(share));
+        }
+    }
+
+    /// Takes an item out. Copies nothing if it is not there.
+    pub(crate) fn remove(&mut self, at: Position, order: impl Fn(&T) -> Ordering) -> Option<T> {
+        self.find(at, &order)?;
+        let shift = u64::BITS - NODE_BITS;
+        let removed = Arc::make_mut(&mut self.root).remove(at, shift, &order, &mut self.copies);
+        self.len -= 1;
+        Some(removed)
+    }
+
+    /// Everything from a position on, in order.
+    pub(crate) fn range(&self, from: Position) -> Range<'_, T> {
+        let mut stack = Vec::new();
+        let mut node = &*self.root;
+        let mut shift = u64::BITS - NODE_BITS;
+        loop {
+            let child = node.child_at(from, shift);
+            stack.push((node, child + 1));
+            match &node.children[child] {
+                Child::Node(next) => node = next,
+                Child::Bucket { depth, bucket } => {
+                    let next = bucket.first_at_least(*depth, from);
+                    return Range {
+                        stack,
+                        bucket,
+                        next,
+                    };
+                }
+            }
+            shift -= NODE_BITS;
+        }
+    }
+
+    /// Another directory with the same in it. O(1); what is written to either is copied first.
+    pub(crate) fn share(&self) -> Self {
+        Self {
+            root: Arc::clone(&self.root),
+            len: self.len,
+            copies: Copies::default(),
+        }
+    }
+
+    /// One with the same [`Self::len`] and no items, for a stand-in.
+    pub(crate) fn count_only(&self) -> Self {
+        Self {
+            len: self.len,
+            ..Self::default()
+        }
+    }
+
+    /// Becomes again what [`Self::share`] gave.
+    pub(crate) fn go_back_to(&mut self, earlier: Self) {
+        (self.root, self.len) = (earlier.root, earlier.len);
+    }
+
+    /// All that is in it, to be freed elsewhere or later.
+    pub(crate) fn into_walk(self) -> Walk<T> {
+        Walk {
+            root: Some(self.root),
+            stack: Vec::new(),
+        }
+    }
+
+    /// A consistent view of everything as it is now.
+    pub(crate) fn walk(&self) -> Walk<T> {
+        Walk {
+            root: Some(Arc::clone(&self.root)),
+            stack: Vec::new(),
+        }
+    }
+
+    /// Empties it; gives what was in it, to be freed elsewhere or later.
+    pub(crate) fn take(&mut self) -> Walk<T> {
+        let walk = self.walk();
+        self.go_back_to(Self::default());
+        walk
+    }
+
+    /// Takes out everything from one position to another; gives it, to be freed elsewhere or later.
+    pub(crate) fn take_range(&mut self, first: Position, last: Position) -> Walk<T> {
+        let mut taken = Vec::new();
+        let shift = u64::BITS - NODE_BITS;
+        let root = Arc::make_mut(&mut self.root);
+        let removed = root.take_range(0, shift, (first.0, last.0), &mut taken, &mut self.copies);
+        self.len -= removed;
+        Walk {
+            root: None,
+            stack: vec![taken.into_iter()],
+        }
+    }
+
+    fn bucket(&self, at: Position) -> (&Bucket<T>, u8) {
+        let mut node = &*self.root;
+        let mut shift = u64::BITS - NODE_BITS;
+        loop {
+            match &node.children[node.child_at(at, shift)] {
+                Child::Node(next) => node = next,
+                Child::Bucket { depth, bucket } => return (bucket, *depth),
+            }
+            shift -= NODE_BITS;
+        }
+    }
+
+    /// Verifies the invariants; O(n), for tests.
+    pub(crate) fn check(&self) {
+        let counted = self.root.check(0, u64::BITS - NODE_BITS);
+        assert_eq!(counted, self.len, "items counted and kept count");
+    }
+}
+
+/// The last position of the bucket that has this one.
+fn last_in_bucket(at: Position, depth: u8) -> Position {
+    Position(at.0 | u64::MAX.checked_shr(depth.into()).unwrap_or(0))
+}
+
+/// The bucket of a position, to be changed, and its depth. A full one is split until that part has room.
+fn with_room<'a, T: Clone>(
+    root: &'a mut Arc<Node<T>>,
+    at: Position,
+    copies: &mut Copies<T>,
+) -> (&'a mut Bucket<T>, u8) {
+    let (mut node, mut shift) = (Arc::make_mut(root), u64::BITS - NODE_BITS);
+    loop {
+        let child = node.child_at(at, shift);
+        if let Child::Bucket { depth, bucket } = &node.children[child]
+            && bucket.len() >= BUCKET_ITEMS_MAX
+            && u32::from(*depth) < u64::BITS
+        {
+            match u32::from(*depth) == u64::BITS - shift {
+                true => node.deepen(child),
+                false => node.split(child, copies),
+            }
+            continue;
+        }
+        match &mut node.children[child] {
+            Child::Node(next) => node = cow::own(next),
+            Child::Bucket { depth, bucket } => return (own(bucket, copies), *depth),
+        }
+        shift -= NODE_BITS;
+    }
+}
+
+/// The bucket of a position, unless a view holds it or a node above it.
+fn unshared<T: Clone>(root: &mut Arc<Node<T>>, at: Position) -> Option<&mut Bucket<T>> {
+    let (mut node, mut shift) = (Arc::get_mut(root)?, u64::BITS - NODE_BITS);
+    loop {
+        let child = node.child_at(at, shift);
+        match &mut node.children[child] {
+            Child::Node(next) => node = Arc::get_mut(next)?,
+            Child::Bucket { bucket, .. } => return Arc::get_mut(bucket),
+        }
+        shift -= NODE_BITS;
+    }
+}
+
+/// A borrowed walk in order.
+#[derive(Debug)]
+pub(crate) struct Range<'a, T> {
+    stack: Vec<(&'a Node<T>, usize)>,
+    bucket: &'a Bucket<T>,
+    next: usize,
+}
+
+impl<'a, T> Iterator for Range<'a, T> {
+    type Item = &'a Item<T>;
+
+    fn next(&mut self) -> Option<&'a Item<T>> {
+        loop {
+            if let Some(item) = self.bucket.get(self.next) {
+                self.next += 1;
+                return Some(item);
+            }
+            let (node, child) = self.stack.last_mut()?;
+            match node.children.get(*child) {
+                None => {
+                    self.stack.pop();
+                }
+                Some(next) => {
+                    *child += 1;
+                    match next {
+                        Child::Node(node) => self.stack.push((node, 0)),
+                        Child::Bucket { bucket, .. } => (self.bucket, self.next) = (bucket, 0),
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// An owned walk in order over what the directory was when it began. It lets go of every node and
+/// bucket as it passes them: whoever drops the last count frees the memory, so a walk is best
+/// finished or dropped away from the thread that writes.
+#[derive(Debug)]
+pub(crate) struct Walk<T> {
+    root: Option<Arc<Node<T>>>,
+    stack: Vec<std::vec::IntoIter<Child<T>>>,
+}
+
+impl<T: Clone> Walk<T> {
+    /// The next bucket; it may be empty.
+    pub(crate) fn next_bucket(&mut self) -> Option<Arc<Bucket<T>>> {
+        if let Some(root) = self.root.take() {
+            self.stack.push(children_of(root));
+        }
+        loop {
+            match self.stack.last_mut()?.next() {
+                None => {
+                    self.stack.pop();
+                }
+                Some(Child::Node(node)) => self.stack.push(children_of(node)),
+                Some(Child::Bucket { bucket, .. }) => return Some(bucket),
+            }
+        }
+    }
+
+    /// The next bucket that only this walk holds. It skips shared subtrees, so freeing a view takes time for
+    /// what was written under it, and none for the rest.
+    pub(crate) fn next_unshared(&mut self) -> Option<Arc<Bucket<T>>> {
+        let unshared = |node: Arc<Node<T>>| node.is_unique().then(|| children_of(node));
+        self.stack.extend(self.root.take().and_then(unshared));
+        loop {
+            match self.stack.last_mut()?.next() {
+                None => drop(self.stack.pop()),
+                Some(Child::Node(node)) => self.stack.extend(unshared(node)),
+                Some(Child::Bucket { bucket, .. }) if bucket.is_unique() => return Some(bucket),
+                Some(Child::Bucket { .. }) => {}
+            }
+        }
+    }
+}
+
+fn children_of<T: Clone>(node: Arc<Node<T>>) -> std::vec::IntoIter<Child<T>> {
+    match Arc::try_unwrap(node) {
+        Ok(node) => node.children,
+        Err(shared) => shared.children.clone(),
+    }
+    .into_iter()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,380 @@
+//! A bucket: some hundred items in the order of their positions.
+//!
+//! A write to a bucket that a view holds must not copy it: that is two hundred allocations and as many waits
+//! for memory, for nearly every write while a snapshot is young. So the bucket becomes a *layer* over the one
+//! that the view holds, and owns only the items that were written. Once the view is gone the two become one
+//! again, by the next write or in the background.
+
+use std::cmp::Ordering;
+use std::collections::BTreeSet;
+use std::sync::OnceLock;
+
+use triomphe::{Arc, UniqueArc};
+
+use super::Item;
+use super::index::Index;
+use crate::limits::BUCKET_ITEMS_MAX;
+use crate::position::Position;
+use crate::storage::cow;
+
+/// How far a lookup steps from its guess before it turns to bisection.
+const STEPS_MAX: usize = 16;
+
+/// A bucket with fewer items is copied, which costs no more than a layer.
+const LAYERED_ITEMS_MIN: usize = 4;
+
+/// At most [`BUCKET_ITEMS_MAX`] items (more only if they all share one position), sorted.
+#[derive(Clone, Debug)]
+pub(crate) struct Bucket<T> {
+    /// All of them; with a layer, the own ones in any order.
+    items: Vec<Item<T>>,
+    layer: Option<Box<Layer<T>>>,
+    pub(super) index: OnceLock<Index>,
+}
+
+/// Invariants: the base has no layer; each own item has one place.
+#[derive(Clone, Debug)]
+struct Layer<T> {
+    base: Arc<Bucket<T>>,
+    places: Vec<Source>,
+}
+
+/// Where the item of a place lies.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Source {
+    Base(u8),
+    Own(u8),
+}
+
+const _: () = assert!(BUCKET_ITEMS_MAX <= 256, "a place is one byte");
+
+/// What writes under views have left behind in a directory.
+#[derive(Debug)]
+pub(super) struct Copies<T> {
+    /// How many buckets were copied, or got a layer.
+    pub(super) count: u64,
+    /// A position in each bucket with a layer, and in some that had one.
+    pub(super) layered: BTreeSet<Position>,
+    /// The one of them that was looked at last.
+    pub(super) looked_at: Position,
+    /// Replaced items out of bases. They may be large, so the owner frees them in steps.
+    pub(super) replaced: Vec<T>,
+}
+
+impl<T> Default for Copies<T> {
+    fn default() -> Self {
+        Self {
+            count: 0,
+            layered: BTreeSet::new(),
+            looked_at: Position(0),
+            replaced: Vec::new(),
+        }
+    }
+}
+
+/// The bucket to change: a layer or a copy, if a view holds it.
+#[inline(always)]
+pub(super) fn own<'a, T: Clone>(
+    bucket: &'a mut Arc<Bucket<T>>,
+    copies: &mut Copies<T>,
+) -> &'a mut Bucket<T> {
+    if bucket.layer.is_some() || Arc::strong_count(bucket) > 1 {
+        part_from_views(bucket, copies);
+    }
+    cow::own(bucket)
+}
+
+#[cold]
+fn part_from_views<T: Clone>(bucket: &mut Arc<Bucket<T>>, copies: &mut Copies<T>) {
+    copies.count += u64::from(Arc::strong_count(bucket) > 1);
+    if bucket.has_free_base() {
+        // Also if a later view holds the layer: views that overlap would keep replaced items for ever.
+        Arc::make_mut(bucket).flatten(copies);
+    } else if bucket.layer.is_none()
+        && (LAYERED_ITEMS_MIN..=BUCKET_ITEMS_MAX).contains(&bucket.len())
+    {
+        copies.layered.insert(bucket.item(0).position);
+        let places = (0..bucket.len())
+            .map(|place| Source::Base(place as u8))
+            .collect();
+        let layer = Some(Box::new(Layer {
+            base: Arc::clone(bucket),
+            places,
+        }));
+        *bucket = Arc::new(Bucket {
+            items: Vec::new(),
+            layer,
+            index: bucket.index.clone(),
+        });
+    }
+}
+
+impl<T> Bucket<T> {
+    pub(super) fn of(items: Vec<Item<T>>) -> Self {
+        Self {
+            items,
+            layer: None,
+            index: OnceLock::new(),
+        }
+    }
+
+    /// What is in it that nobody else holds.
+    pub(crate) fn into_values(bucket: Arc<Self>) -> impl Iterator<Item = T> {
+        let if_last = |bucket| Arc::into_unique(bucket).map(UniqueArc::into_inner);
+        let mut own = if_last(bucket);
+        let base = own.as_mut().and_then(|own| if_last(own.layer.take()?.base));
+        own.into_iter()
+            .chain(base)
+            .flat_map(|bucket| bucket.items)
+            .map(|item| item.value)
+    }
+
+    #[inline]
+    pub(crate) fn len(&self) -> usize {
+        self.layer
+            .as_ref()
+            .map_or(self.items.len(), |layer| layer.places.len())
+    }
+
+    #[inline]
+    pub(crate) fn item(&self, place: usize) -> &Item<T> {
+        let Some(layer) = &self.layer else {
+            return &self.items[place];
+        };
+        match layer.places[place] {
+            Source::Base(at) => &layer.base.items[usize::from(at)],
+            Source::Own(at) => &self.items[usize::from(at)],
+        }
+    }
+
+    #[inline]
+    pub(crate) fn get(&self, place: usize) -> Option<&Item<T>> {
+        (place < self.len()).then(|| self.item(place))
+    }
+
+    pub(crate) fn items(&self) -> impl Iterator<Item = &Item<T>> {
+        (0..self.len()).map(|place| self.item(place))
+    }
+
+    /// How many of the first items have such a position.
+    pub(super) fn count_while(&self, holds: impl Fn(Position) -> bool) -> usize {
+        let (mut low, mut high) = (0, self.len());
+        while low < high {
+            let middle = low.midpoint(high);
+            match holds(self.item(middle).position) {
+                true => low = middle + 1,
+                false => high = middle,
+            }
+        }
+        low
+    }
+
+    pub(super) fn has_layer(&self) -> bool {
+        self.layer.is_some()
+    }
+
+    /// Whether it is a layer over a bucket that nothing else holds.
+    pub(super) fn has_free_base(&self) -> bool {
+        self.layer
+            .as_ref()
+            .is_some_and(|layer| Arc::strong_count(&layer.base) == 1)
+    }
+
+    /// Where the item is, or where it belongs.
+    pub(super) fn search(
+        &self,
+        depth: u8,
+        at: Position,
+        order: impl Fn(&T) -> Ordering,
+    ) -> Result<usize, usize> {
+        let mut place = self.first_at_least(depth, at);
+        while let Some(item) = self.get(place)
+            && item.position == at
+        {
+            match order(&item.value) {
+                Ordering::Less => place += 1,
+                Ordering::Equal => return Ok(place),
+                Ordering::Greater => break,
+            }
+        }
+        Err(place)
+    }
+
+    /// Where the item is. A right guess saves the search.
+    #[inline]
+    pub(super) fn place_of(
+        &self,
+        depth: u8,
+        (at, guess): (Position, Option<usize>),
+        order: impl Fn(&T) -> Ordering,
+    ) -> Option<usize> {
+        let is_it = |item: &Item<T>| item.position == at && order(&item.value).is_eq();
+        let guess = guess.filter(|place| self.get(*place).is_some_and(is_it));
+        guess.or_else(|| self.search(depth, at, order).ok())
+    }
+
+    /// Whether all its items lie before a position.
+    pub(crate) fn ends_before(&self, at: Position) -> bool {
+        let last = self.len().checked_sub(1);
+        last.is_none_or(|last| self.item(last).position < at)
+    }
+
+    /// Where a position would stand if all were spread evenly.
+    pub(super) fn interpolated(&self, depth: u8, at: Position) -> usize {
+        let fraction = at.0.checked_shl(u32::from(depth)).unwrap_or(0);
+        ((u128::from(fraction) * self.len() as u128) >> u64::BITS) as usize
+    }
+
+    /// A better guess than this place, by how far the position there is from the wanted one.
+    #[inline]
+    pub(super) fn corrected(&self, depth: u8, at: Position, place: usize) -> usize {
+        let Some(there) = self.get(place) else {
+            return place;
+        };
+        (place + self.interpolated(depth, at))
+            .saturating_sub(self.interpolated(depth, there.position))
+            .min(self.len() - 1)
+    }
+
+    /// The first place whose position is not below this one. Positions within the bucket's range
+    /// are about uniform, so the guess is off by half the root of the length, and the corrected one by the
+    /// root of that.
+    pub(super) fn first_at_least(&self, depth: u8, at: Position) -> usize {
+        self.step_to(at, self.corrected(depth, at, self.interpolated(depth, at)))
+    }
+
+    /// The same, from a guess.
+    #[inline(always)]
+    pub(super) fn step_to(&self, at: Position, mut place: usize) -> usize {
+        let len = self.len();
+        if place < len && self.item(place).position < at {
+            for _ in 0..STEPS_MAX {
+                place += 1;
+                if place == len || self.item(place).position >= at {
+                    return place;
+                }
+            }
+            return self.count_while(|position| position < at);
+        }
+        for _ in 0..STEPS_MAX {
+            if place == 0 || self.item(place - 1).position < at {
+                return place;
+            }
+            place -= 1;
+        }
+        self.count_while(|position| position < at)
+    }
+}
+
+impl<T: Clone> Bucket<T> {
+    #[inline(always)]
+    pub(super) fn value_mut(&mut self, place: usize) -> &mut T {
+        let Some(layer) = &mut self.layer else {
+            return &mut self.items[place].value;
+        };
+        let at = match layer.places[place] {
+            Source::Own(at) => at,
+            Source::Base(at) => {
+                self.items.push(layer.base.items[usize::from(at)].clone());
+                (self.items.len() - 1) as u8
+            }
+        };
+        layer.places[place] = Source::Own(at);
+        &mut self.items[usize::from(at)].value
+    }
+
+    /// Puts an item in; false if one that the order calls equal is there.
+    pub(super) fn insert(
+        &mut self,
+        depth: u8,
+        item: Item<T>,
+        order: impl Fn(&T) -> Ordering,
+        copies: &mut Copies<T>,
+    ) -> bool {
+        let len = self.len();
+        // Moves bring their items in order.
+        let is_last = len > 0 && self.ends_before(item.position);
+        let found = if is_last {
+            Err(len)
+        } else {
+            self.search(depth, item.position, order)
+        };
+        let Err(place) = found else { return false };
+        if len >= BUCKET_ITEMS_MAX {
+            self.rearrange(copies);
+        }
+        if let Some(index) = self.index.get_mut()
+            && !index.insert(len, place)
+        {
+            self.index.take();
+        }
+        if let Some(layer) = &mut self.layer {
+            layer
+                .places
+                .insert(place, Source::Own(self.items.len() as u8));
+            self.items.push(item);
+            return true;
+        }
+        // By an eighth and not twofold: half-empty tables are the largest overhead of a key.
+        if len == self.items.capacity() {
+            self.items
+                .reserve_exact((len / 8).max(if is_last { 32 } else { 4 }));
+        }
+        self.items.insert(place, item);
+        true
+    }
+
+    pub(super) fn remove(&mut self, place: usize) -> T {
+        let len = self.len();
+        if let Some(index) = self.index.get_mut() {
+            index.remove(len, place);
+        }
+        let Some(layer) = &mut self.layer else {
+            let removed = self.items.remove(place).value;
+            if self.items.capacity() > len + len / 4 + 32 {
+                self.items.shrink_to(len + len / 8);
+            }
+            return removed;
+        };
+        match layer.places.remove(place) {
+            Source::Base(at) => layer.base.items[usize::from(at)].value.clone(),
+            Source::Own(at) => {
+                let last = Source::Own((self.items.len() - 1) as u8);
+                if let Some(moved) = layer.places.iter_mut().find(|source| **source == last) {
+                    *moved = Source::Own(at);
+                }
+                self.items.swap_remove(usize::from(at)).value
+            }
+        }
+    }
+
+    /// All items, to be cut or joined. The index is lost.
+    pub(super) fn rearrange(&mut self, copies: &mut Copies<T>) -> &mut Vec<Item<T>> {
+        self.flatten(copies);
+        self.index.take();
+        &mut self.items
+    }
+
+    /// Makes one bucket of layer and base. A base that a view holds is copied.
+    pub(super) fn flatten(&mut self, copies: &mut Copies<T>) {
+        let Some(layer) = self.layer.take() else {
+            return;
+        };
+        let takable = |items: Vec<Item<T>>| items.into_iter().map(Some).collect::<Vec<_>>();
+        let mut base = takable(Arc::unwrap_or_clone(layer.base).items);
+        let mut own = takable(std::mem::take(&mut self.items));
+        let take = |source: &Source| match *source {
+            Source::Base(at) => base[usize::from(at)].take(),
+            Source::Own(at) => own[usize::from(at)].take(),
+        };
+        self.items = layer
+            .places
+            .iter()
+            .map(take)
+            .map(|item| item.expect("an item has one place"))
+            .collect();
+        copies
+            .replaced
+            .extend(base.into_iter().flatten().map(|item| item.value));
+    }
+}

@@ -1,0 +1,160 @@
+//! The index of keys: the places of each bucket in the order of their names.
+//!
+//! Buckets stand in the order of slots, so the names of a slot that begin alike are found by bisection in its
+//! few buckets. The index holds no name and costs one byte for each place. It is derived: a bucket gets one
+//! in the background after a scan has missed it, and writes keep it right from then on. A replica that
+//! nobody scans pays nothing, and no reply depends on whether a bucket has one.
+//!
+//! A write does not search for the rank of a new name: that is sixteen waits for memory in a row. New names
+//! stand at the end, where a scan looks at each. With too many of them the bucket loses its index.
+
+use super::{Bucket, fetch};
+use crate::limits::{BUCKET_ITEMS_MAX, INDEX_UNSORTED_MAX};
+use crate::storage::entry::Entry;
+
+#[derive(Clone, Debug)]
+pub(super) struct Index {
+    /// The first so many as its bucket has items count.
+    places: Box<[u8; BUCKET_ITEMS_MAX]>,
+    /// So many of those are in the order of their names.
+    sorted: usize,
+}
+
+impl Index {
+    /// An item is about to take a place among `len` others. False if that is the end of the index.
+    pub(super) fn insert(&mut self, len: usize, place: usize) -> bool {
+        for other in &mut self.places[..len] {
+            *other += u8::from(*other >= place as u8);
+        }
+        self.places[len] = place as u8;
+        len - self.sorted < INDEX_UNSORTED_MAX
+    }
+
+    /// One of `len` items is about to leave its place.
+    pub(super) fn remove(&mut self, len: usize, place: usize) {
+        let rank = self
+            .places
+            .iter()
+            .position(|other| *other == place as u8)
+            .expect("each place has a rank");
+        self.sorted -= usize::from(rank < self.sorted);
+        self.places.copy_within(rank + 1..len, rank);
+        for other in &mut self.places[..len - 1] {
+            *other -= u8::from(*other > place as u8);
+        }
+    }
+}
+
+impl Bucket<Entry> {
+    pub(crate) fn lacks_index(&self) -> bool {
+        self.index.get().is_none() && self.len() <= BUCKET_ITEMS_MAX
+    }
+
+    /// Only for one that [`Self::lacks_index`].
+    pub(crate) fn make_index(&self) {
+        let mut named: Vec<_> = self.named(0..self.len()).collect();
+        named.sort_unstable();
+        let place_of = |rank| {
+            named
+                .get(rank)
+                .map_or(0, |(_, place): &(_, usize)| *place as u8)
+        };
+        self.index.get_or_init(|| Index {
+            places: Box::new(std::array::from_fn(place_of)),
+            sorted: named.len(),
+        });
+    }
+
+    /// The places of the names that begin so, in rising order.
+    pub(crate) fn places_with(&self, prefix: &[u8]) -> Vec<usize> {
+        let if_found = |(name, place): (&[u8], usize)| name.starts_with(prefix).then_some(place);
+        let Some(index) = self.index.get() else {
+            return self.named(0..self.len()).filter_map(if_found).collect();
+        };
+        let (sorted, unsorted) = index.places[..self.len()].split_at(index.sorted);
+        let from = sorted.partition_point(|place| self.name(usize::from(*place)) < prefix);
+        let (sorted, unsorted) = (sorted[from..].iter().copied(), unsorted.iter().copied());
+        let mut found: Vec<usize> = (sorted.map(usize::from))
+            .take_while(|place| self.name(*place).starts_with(prefix))
+            .chain(self.named(unsorted.map(usize::from)).filter_map(if_found))
+            .collect();
+        found.sort_unstable();
+        found
+    }
+
+    fn name(&self, place: usize) -> &[u8] {
+        self.item(place).value.key()
+    }
+
+    /// The names are fetched first, so that the processor waits for many of them at a time.
+    fn named(
+        &self,
+        places: impl Iterator<Item = usize> + Clone,
+    ) -> impl Iterator<Item = (&[u8], usize)> {
+        let first_byte = |place| self.item(place).value.first_byte();
+        let firsts: Vec<_> = places.clone().map(first_byte).collect();
+        fetch(&firsts, |byte| u64::from(**byte));
+        places.map(|place| (self.name(place), place))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_base::Prng;
+
+    use super::*;
+    use crate::position::Position;
+    use crate::{Fresh, Keyspace, Lifetime, StoredKey};
+
+    fn put(keyspace: &mut Keyspace, name: &str) {
+        let at = keyspace.locate(name.as_bytes());
+        keyspace.put(at, Fresh::Text(b"v"), Lifetime::Endless);
+    }
+
+    fn check_scan(keyspace: &Keyspace, prefix: &str) {
+        let found = keyspace.keys_with(prefix.as_bytes(), (Position(0), Position(u64::MAX)));
+        let all = keyspace.keys.range(Position(0));
+        let wanted = all.filter(|item| item.value.key().starts_with(prefix.as_bytes()));
+        let wanted = wanted.map(|item| item.position);
+        assert!(found.map(StoredKey::position).eq(wanted), "{prefix}");
+    }
+
+    #[test]
+    fn scans_find_all_keys_through_writes_splits_joins_and_views() {
+        let (mut keyspace, mut prng) = (Keyspace::new([1; 16]), Prng::new(1));
+        let mut views = Vec::new();
+        for step in 0..12_000 {
+            let name = prng.below(700).to_string();
+            // The keyspace grows and shrinks in turn.
+            if prng.below(20) < [17, 1][step / 3000 % 2] {
+                put(&mut keyspace, &name);
+            } else {
+                keyspace.remove(keyspace.locate(name.as_bytes()));
+            }
+            match prng.below(100) {
+                0 => views.push(keyspace.view()),
+                1 => views.clear(),
+                2..20 => drop(keyspace.keep_up()),
+                _ => {}
+            }
+            check_scan(&keyspace, &name[..=prng.index(name.len())]);
+        }
+    }
+
+    #[test]
+    fn many_new_keys_end_the_index_and_a_scan_brings_it_back() {
+        let mut keyspace = Keyspace::new([1; 16]);
+        let has_index = |keyspace: &mut Keyspace| {
+            while keyspace.keep_up() > 0 {}
+            !keyspace.keys.bucket_at(Position(0)).0.lacks_index()
+        };
+        for round in 0..2 {
+            assert!(!has_index(&mut keyspace));
+            check_scan(&keyspace, "0");
+            for number in 0..=INDEX_UNSORTED_MAX {
+                assert!(has_index(&mut keyspace));
+                put(&mut keyspace, &format!("{round}:{number}"));
+            }
+        }
+    }
+}

@@ -1,0 +1,696 @@
+//! A key with its value, as it lies in memory.
+//!
+//! Short ones, which are nearly all, are one allocation:
+//!
+//! ```text
+//! | version 6 | flags 1 | key length 1 | deadline 8, if flagged | key | value |
+//! ```
+//!
+//! so that a key of 16 bytes with a value of 100 fits the allocator's class of 128. The value is a string,
+//! or the one leaf of a small collection; the flags say which. They are copied with their bucket when a
+//! view holds it, which [`INLINE_BYTES_MAX`] bounds. Longer ones are counted and only shared then.
+
+use std::cmp::Ordering;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use kvorum_base::UnixMillis;
+
+use crate::collection::tree::Node;
+use crate::collection::{Collection, CollectionRef, Kind};
+use crate::expiry::Due;
+use crate::hash::{self, BLOCK_BYTES};
+use crate::keyspace::prefetch::look_at_lines;
+use crate::limits::{INLINE_BYTES_MAX, INLINE_KEY_BYTES_MAX, KEY_OVERHEAD_BYTES, VALUE_BYTES_MAX};
+use crate::snapshot::view::KeyItem;
+use crate::value::chunks::Chunks;
+use crate::value::{Fresh, Text, Value, ValueRef};
+
+const VERSION_BYTES: usize = 6;
+const FLAGS: usize = VERSION_BYTES;
+const KEY_LENGTH: usize = FLAGS + 1;
+const HEADER_BYTES: usize = KEY_LENGTH + 1;
+const DEADLINE_BYTES: usize = 8;
+const HAS_DEADLINE: u8 = 1;
+/// The flags above this one are the number of a collection's kind; zero for a string.
+const KIND_SHIFT: u32 = 1;
+
+/// The largest version: six bytes. At a million changes a second to one slot, nine years away.
+pub(crate) const VERSION_MAX: u64 = (1 << (8 * VERSION_BYTES)) - 1;
+
+/// One key.
+#[derive(Clone, Debug)]
+pub(crate) enum Entry {
+    Inline(Box<[u8]>),
+    Large(Arc<Large>),
+}
+
+/// A key whose value, or the key itself, is long.
+#[derive(Clone, Debug)]
+pub(crate) struct Large {
+    key: Box<[u8]>,
+    version: u64,
+    deadline: Option<UnixMillis>,
+    value: Value,
+    /// Of a string: kept, since computing it reads the whole value. A collection knows its own.
+    value_hash: u64,
+}
+
+/// What the sums over a slot need of an entry.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) struct Weight {
+    pub(crate) hash: u64,
+    pub(crate) bytes: u64,
+}
+
+impl Weight {
+    pub(crate) fn plus(self, other: Self) -> Self {
+        Self {
+            hash: self.hash.wrapping_add(other.hash),
+            bytes: self.bytes + other.bytes,
+        }
+    }
+}
+
+impl Entry {
+    pub(crate) fn new(
+        key: &[u8],
+        fresh: Fresh<'_>,
+        deadline: Option<UnixMillis>,
+        version: u64,
+    ) -> Self {
+        assert!(version <= VERSION_MAX, "version {version} of a key");
+        let text = match fresh {
+            Fresh::Text(text) => text,
+            Fresh::Value(Value::String(bytes)) => bytes,
+            Fresh::Value(value @ Value::Chunked(_)) => {
+                return Self::large(key, value.clone(), deadline, version);
+            }
+            Fresh::Value(Value::Collection(collection)) => {
+                return Self::of_collection(key, Collection::clone(collection), deadline, version);
+            }
+        };
+        if fits_inline(key, text) {
+            return Self::Inline(inline(key, text, None, deadline, version));
+        }
+        let value = match fresh {
+            _ if text.len() > VALUE_BYTES_MAX => Value::Chunked(Box::new(Chunks::of(0, text))),
+            Fresh::Text(text) => Value::String(Bytes::copy_from_slice(text)),
+            Fresh::Value(value) => value.clone(),
+        };
+        Self::large(key, value, deadline, version)
+    }
+
+    fn large(key: &[u8], value: Value, deadline: Option<UnixMillis>, version: u64) -> Self {
+        Self::Large(Arc::new(Large {
+            key: key.into(),
+            version,
+            deadline,
+            value_hash: value_hash(&value),
+            value,
+        }))
+    }
+
+    /// A key that holds a collection.
+    pub(crate) fn of_collection(
+        key: &[u8],
+        collection: Collection,
+        deadline: Option<UnixMillis>,
+        version: u64,
+    ) -> Self {
+        assert!(version <= VERSION_MAX, "version {version} of a key");
+        let leaf = collection.as_leaf().filter(|leaf| fits_inline(key, leaf));
+        if let Some(leaf) = leaf {
+            let kind = Some(collection.kind());
+            return Self::Inline(inline(key, leaf, kind, deadline, version));
+        }
+        Self::Large(Arc::new(Large {
+            key: key.into(),
+            version,
+            deadline,
+            value_hash: 0,
+            value: Value::Collection(Box::new(collection)),
+        }))
+    }
+
+    /// Takes a collection out, to change it; it comes back by [`Entry::put_collection`].
+    ///
+    /// # Panics
+    /// If the key holds a string.
+    pub(crate) fn take_collection(&mut self) -> Collection {
+        match self {
+            Self::Inline(bytes) => {
+                let kind = kind_of(bytes).expect("the caller knows the type");
+                Collection::of_leaf(kind, &bytes[value_start(bytes)..])
+            }
+            Self::Large(large) => match &mut Arc::make_mut(large).value {
+                Value::Collection(collection) => {
+                    let empty = Collection::new(collection.kind());
+                    std::mem::replace(&mut **collection, empty)
+                }
+                _ => panic!("the caller knows the type"),
+            },
+        }
+    }
+
+    /// Puts a collection in, whatever was there.
+    pub(crate) fn put_collection(&mut self, collection: Collection, version: u64) {
+        let is_small = |leaf: &[u8]| fits_inline(self.key(), leaf);
+        if !collection.as_leaf().is_some_and(is_small)
+            && let Self::Large(large) = &mut *self
+            && let Some(large) = Arc::get_mut(large)
+            && let Value::Collection(place) = &mut large.value
+        {
+            **place = collection;
+            return self.set_version(version);
+        }
+        *self = Self::of_collection(self.key(), collection, self.deadline(), version);
+    }
+
+    /// What is to be freed of it in steps; the rest is freed here.
+    pub(crate) fn into_garbage(self, garbage: &mut Vec<Node>) {
+        if let Self::Large(large) = self
+            && let Ok(large) = Arc::try_unwrap(large)
+            && let Value::Collection(collection) = large.value
+        {
+            collection.into_garbage(garbage);
+        }
+    }
+
+    /// The entry that an item of a view, or a change, is about. Elements and chunks follow.
+    pub(crate) fn of_item(item: KeyItem<'_>) -> Self {
+        let KeyItem {
+            key,
+            value,
+            deadline,
+            version,
+        } = item;
+        match value {
+            ValueRef::String(Text::Inline(bytes)) => {
+                Self::new(key, Fresh::Text(bytes), deadline, version)
+            }
+            ValueRef::String(Text::Chunked(_)) => {
+                Self::new(key, Fresh::Text(b""), deadline, version)
+            }
+            ValueRef::String(Text::Counted(bytes)) => {
+                let value = Value::String(bytes.clone());
+                Self::new(key, Fresh::Value(&value), deadline, version)
+            }
+            ValueRef::Collection(collection) => {
+                let empty = Collection::new(collection.kind());
+                Self::of_collection(key, empty, deadline, version)
+            }
+        }
+    }
+
+    /// The same under another key. What is long is shared, and neither copied nor hashed again.
+    pub(crate) fn under(&self, key: &[u8], version: u64) -> Self {
+        let deadline = self.deadline();
+        match self {
+            Self::Large(large) => match &large.value {
+                Value::String(text) if !fits_inline(key, text) => Self::Large(Arc::new(Large {
+                    key: key.into(),
+                    version,
+                    deadline,
+                    value: large.value.clone(),
+                    value_hash: large.value_hash,
+                })),
+                value => Self::new(key, Fresh::Value(value), deadline, version),
+            },
+            Self::Inline(bytes) => {
+                let value = &bytes[value_start(bytes)..];
+                match kind_of(bytes) {
+                    None => Self::new(key, Fresh::Text(value), deadline, version),
+                    Some(kind) => {
+                        let collection = Collection::of_leaf(kind, value);
+                        Self::of_collection(key, collection, deadline, version)
+                    }
+                }
+            }
+        }
+    }
+
+    #[inline]
+    pub(crate) fn key(&self) -> &[u8] {
+        match self {
+            Self::Inline(bytes) => &bytes[key_start(bytes)..][..usize::from(bytes[KEY_LENGTH])],
+            Self::Large(large) => &large.key,
+        }
+    }
+
+    /// Reads its first and its last byte, and makes nothing of them.
+    #[inline]
+    pub(crate) fn look_at_ends(&self) -> u64 {
+        match self {
+            Self::Inline(bytes) => (bytes[0] ^ bytes[bytes.len() - 1]).into(),
+            Self::Large(large) => large.version,
+        }
+    }
+
+    /// Where a short one begins, without reading there.
+    #[inline]
+    pub(crate) fn first_byte(&self) -> Option<&u8> {
+        match self {
+            Self::Inline(bytes) => bytes.first(),
+            Self::Large(_) => None,
+        }
+    }
+
+    /// Reads a little everywhere where a command will read or write, and makes nothing of it.
+    pub(crate) fn look(&self) -> u64 {
+        match self {
+            Self::Inline(bytes) => look_at_lines(bytes),
+            Self::Large(_) => 0,
+        }
+    }
+
+    /// How this entry's key compares with another.
+    #[inline]
+    pub(crate) fn compare(&self, key: &[u8]) -> Ordering {
+        self.key().cmp(key)
+    }
+
+    #[inline]
+    pub(crate) fn version(&self) -> u64 {
+        match self {
+            Self::Inline(bytes) => {
+                let mut version = [0; 8];
+                version[..VERSION_BYTES].copy_from_slice(&bytes[..VERSION_BYTES]);
+                u64::from_le_bytes(version)
+            }
+            Self::Large(large) => large.version,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn deadline(&self) -> Option<UnixMillis> {
+        match self {
+            Self::Inline(bytes) if bytes[FLAGS] & HAS_DEADLINE != 0 => {
+                let mut deadline = [0; DEADLINE_BYTES];
+                deadline.copy_from_slice(&bytes[HEADER_BYTES..HEADER_BYTES + DEADLINE_BYTES]);
+                Some(UnixMillis(u64::from_le_bytes(deadline)))
+            }
+            Self::Inline(_) => None,
+            Self::Large(large) => large.deadline,
+        }
+    }
+
+    /// When it ends, and its fields. A hash with such fields is never inline.
+    #[inline(always)]
+    pub(crate) fn due(&self) -> Due {
+        let mut due = Due {
+            key: self.deadline(),
+            ..Due::default()
+        };
+        if let Self::Large(large) = self
+            && let ValueRef::Collection(hash) = large.value()
+            && hash.has_deadlines()
+        {
+            (due.first_field, due.last_field) = (hash.first_deadline(), hash.last_deadline());
+        }
+        due
+    }
+
+    /// Whether this clock has passed its deadline, or those of all its fields.
+    #[inline]
+    pub(crate) fn is_expired_at(&self, clock: UnixMillis) -> bool {
+        self.due().end().is_some_and(|end| end < clock)
+    }
+
+    #[inline]
+    pub(crate) fn value(&self) -> ValueRef<'_> {
+        match self {
+            Self::Inline(bytes) => {
+                let value = &bytes[value_start(bytes)..];
+                match kind_of(bytes) {
+                    None => ValueRef::String(Text::Inline(value)),
+                    Some(kind) => ValueRef::Collection(CollectionRef::of_leaf(kind, value)),
+                }
+            }
+            Self::Large(large) => large.value(),
+        }
+    }
+
+    /// Everything that a snapshot must carry. A new field is named here or this does not compile.
+    pub(crate) fn parts(&self) -> (&[u8], ValueRef<'_>, Option<UnixMillis>, u64) {
+        match self {
+            Self::Inline(_) => (self.key(), self.value(), self.deadline(), self.version()),
+            Self::Large(large) => {
+                let Large {
+                    key,
+                    version,
+                    deadline,
+                    value: _,
+                    value_hash: _,
+                } = &**large;
+                (key, large.value(), *deadline, *version)
+            }
+        }
+    }
+
+    /// Whether another entry of the same key is the same in everything that is replicated.
+    pub(crate) fn is_same_state(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Inline(one), Self::Inline(other)) => one == other,
+            (Self::Large(one), Self::Large(other)) if Arc::ptr_eq(one, other) => true,
+            // Hardly ever equal, and cheaper to compare than what is a million elements long.
+            _ => self.version() == other.version() && self.parts() == other.parts(),
+        }
+    }
+
+    pub(crate) fn weight(&self) -> Weight {
+        self.weight_with(hash::bytes(self.key()))
+    }
+
+    /// The same, for a change: it weighs the entry twice, and hashes its key once.
+    #[inline]
+    pub(crate) fn weight_with(&self, key_hash: u64) -> Weight {
+        let held = self.value();
+        let value = match (self, held) {
+            (Self::Large(large), ValueRef::String(text)) => Weight {
+                hash: large.value_hash,
+                bytes: text.len() as u64,
+            },
+            (Self::Inline(_), ValueRef::String(text)) => Weight {
+                hash: hash::value(text.flat().unwrap_or_default()),
+                bytes: text.len() as u64,
+            },
+            (_, ValueRef::Collection(collection)) => collection.weight(),
+        };
+        Weight {
+            hash: hash_of(
+                key_hash,
+                value.hash ^ held.type_number(),
+                self.deadline(),
+                self.version(),
+            ),
+            bytes: KEY_OVERHEAD_BYTES + self.key().len() as u64 + value.bytes,
+        }
+    }
+
+    /// Writes over a short string of the same length that has no deadline. No size and no index changes then,
+    /// only the hash: it says by how much.
+    #[inline]
+    pub(crate) fn maybe_overwrite(
+        &mut self,
+        key_hash: u64,
+        text: &[u8],
+        version: u64,
+    ) -> Option<u64> {
+        let old_version = self.version();
+        let old = self.room_for(text, false)?;
+        let hash_with = |text: &[u8], version| {
+            let typed = hash::value(text) ^ ValueRef::String(Text::Inline(text)).type_number();
+            hash_of(key_hash, typed, None, version)
+        };
+        let added = hash_with(text, version).wrapping_sub(hash_with(old, old_version));
+        old.copy_from_slice(text);
+        self.set_version(version);
+        Some(added)
+    }
+
+    /// Another value in place of this one. A string of the same length is written over the old one.
+    /// What was there and is large is left as garbage.
+    pub(crate) fn replace(
+        &mut self,
+        fresh: Fresh<'_>,
+        deadline: Option<UnixMillis>,
+        version: u64,
+        garbage: &mut Vec<Node>,
+    ) {
+        if let Fresh::Text(text) = fresh
+            && let Some(old) = self.room_for(text, deadline.is_some())
+        {
+            old.copy_from_slice(text);
+            self.set_deadline(deadline);
+            return self.set_version(version);
+        }
+        let new = Self::new(self.key(), fresh, deadline, version);
+        std::mem::replace(self, new).into_garbage(garbage);
+    }
+
+    /// The old string, if the new one can take its bytes and leave the rest of the entry where it is.
+    #[inline(always)]
+    fn room_for(&mut self, text: &[u8], has_deadline: bool) -> Option<&mut [u8]> {
+        let Self::Inline(bytes) = self else {
+            return None;
+        };
+        let flags = if has_deadline { HAS_DEADLINE } else { 0 };
+        let start = value_start(bytes);
+        (bytes[FLAGS] == flags && bytes.len() - start == text.len()).then(|| &mut bytes[start..])
+    }
+
+    pub(crate) fn set_version(&mut self, version: u64) {
+        assert!(version <= VERSION_MAX, "version {version} of a key");
+        match self {
+            Self::Inline(bytes) => {
+                bytes[..VERSION_BYTES].copy_from_slice(&version.to_le_bytes()[..VERSION_BYTES]);
+            }
+            Self::Large(large) => Arc::make_mut(large).version = version,
+        }
+    }
+
+    pub(crate) fn set_deadline(&mut self, deadline: Option<UnixMillis>) {
+        let (had_deadline, version) = (self.deadline().is_some(), self.version());
+        match self {
+            Self::Large(large) => Arc::make_mut(large).deadline = deadline,
+            Self::Inline(bytes) if had_deadline == deadline.is_some() => {
+                if let Some(deadline) = deadline {
+                    bytes[HEADER_BYTES..HEADER_BYTES + DEADLINE_BYTES]
+                        .copy_from_slice(&deadline.get().to_le_bytes());
+                }
+            }
+            Self::Inline(bytes) => {
+                let (start, end) = (key_start(bytes), value_start(bytes));
+                let (key, value) = (&bytes[start..end], &bytes[end..]);
+                *bytes = inline(key, value, kind_of(bytes), deadline, version);
+            }
+        }
+    }
+
+    /// The chunks of its string, if it has any.
+    pub(crate) fn chunks(&self) -> Option<&Chunks> {
+        match self.value() {
+            ValueRef::String(Text::Chunked(chunks)) => Some(chunks),
+            _ => None,
+        }
+    }
+
+    /// Writes into a string that has chunks, or gets them by this.
+    pub(crate) fn write_chunks(&mut self, offset: usize, bytes: &[u8]) {
+        if let ValueRef::String(text) = self.value()
+            && let Some(flat) = text.flat()
+        {
+            *self = Self::large(
+                self.key(),
+                Value::Chunked(Box::new(Chunks::of(0, flat))),
+                self.deadline(),
+                self.version(),
+            );
+        }
+        if let Self::Large(large) = self
+            && let Large {
+                value: Value::Chunked(chunks),
+                value_hash,
+                ..
+            } = Arc::make_mut(large)
+        {
+            chunks.write(offset, bytes);
+            *value_hash = chunks.hash();
+        }
+    }
+
+    /// Changes a string in one piece; a long one in place, if nobody else holds its bytes. What differs
+    /// from before lies within the range, new and lost bytes included. Says how many bytes
+    /// had to be copied because somebody does.
+    pub(crate) fn edit(
+        &mut self,
+        changed: Range<usize>,
+        edit: impl FnOnce(&mut BytesMut),
+    ) -> usize {
+        match self {
+            Self::Inline(bytes) => {
+                let mut text = BytesMut::from(&bytes[value_start(bytes)..]);
+                edit(&mut text);
+                let value = Value::String(text.freeze());
+                let (deadline, version) = (self.deadline(), self.version());
+                *self = Self::new(self.key(), Fresh::Value(&value), deadline, version);
+                0
+            }
+            Self::Large(large) => {
+                let large = Arc::make_mut(large);
+                let Value::String(text) = &mut large.value else {
+                    panic!("only a string is changed in place");
+                };
+                let (mut text, copied) = match std::mem::take(text).try_into_mut() {
+                    Ok(text) => (text, 0),
+                    Err(shared) => {
+                        let mut text = BytesMut::with_capacity(shared.len().max(changed.end));
+                        text.extend_from_slice(&shared);
+                        (text, shared.len())
+                    }
+                };
+                let touched = changed.start / BLOCK_BYTES..changed.end.div_ceil(BLOCK_BYTES);
+                let before = hash::blocks(&text, touched.clone());
+                edit(&mut text);
+                let after = hash::blocks(&text, touched);
+                large.value_hash = large.value_hash.wrapping_sub(before).wrapping_add(after);
+                large.value = Value::String(text.freeze());
+                copied
+            }
+        }
+    }
+}
+
+#[inline]
+fn hash_of(
+    key_hash: u64,
+    typed_value_hash: u64,
+    deadline: Option<UnixMillis>,
+    version: u64,
+) -> u64 {
+    let deadline = deadline.map_or(0, |deadline| deadline.get().wrapping_add(1));
+    hash::numbers([key_hash, typed_value_hash, deadline, version])
+}
+
+fn fits_inline(key: &[u8], text: &[u8]) -> bool {
+    key.len() <= INLINE_KEY_BYTES_MAX && key.len() + text.len() <= INLINE_BYTES_MAX
+}
+
+/// A string, or the leaf of a collection of this kind.
+fn inline(
+    key: &[u8],
+    text: &[u8],
+    kind: Option<Kind>,
+    deadline: Option<UnixMillis>,
+    version: u64,
+) -> Box<[u8]> {
+    let deadline_len = deadline.map_or(0, |_| DEADLINE_BYTES);
+    let mut bytes = Vec::with_capacity(HEADER_BYTES + deadline_len + key.len() + text.len());
+    bytes.extend_from_slice(&version.to_le_bytes()[..VERSION_BYTES]);
+    let kind = kind.map_or(0, Kind::number) << KIND_SHIFT;
+    bytes.push(kind | deadline.map_or(0, |_| HAS_DEADLINE));
+    bytes.push(key.len() as u8);
+    if let Some(deadline) = deadline {
+        bytes.extend_from_slice(&deadline.get().to_le_bytes());
+    }
+    bytes.extend_from_slice(key);
+    bytes.extend_from_slice(text);
+    bytes.into_boxed_slice()
+}
+
+/// What kind of collection it is; `None` for a string.
+fn kind_of(bytes: &[u8]) -> Option<Kind> {
+    Kind::of_number(bytes[FLAGS] >> KIND_SHIFT)
+}
+
+fn key_start(bytes: &[u8]) -> usize {
+    HEADER_BYTES + usize::from(bytes[FLAGS] & HAS_DEADLINE) * DEADLINE_BYTES
+}
+
+fn value_start(bytes: &[u8]) -> usize {
+    key_start(bytes) + usize::from(bytes[KEY_LENGTH])
+}
+
+fn value_hash(value: &Value) -> u64 {
+    match value {
+        Value::String(text) => hash::value(text),
+        Value::Chunked(chunks) => chunks.hash(),
+        Value::Collection(_) => 0,
+    }
+}
+
+impl Large {
+    fn value(&self) -> ValueRef<'_> {
+        match &self.value {
+            Value::String(text) => ValueRef::String(Text::Counted(text)),
+            Value::Chunked(chunks) => ValueRef::String(Text::Chunked(chunks)),
+            Value::Collection(collection) => ValueRef::Collection(collection.view()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_put_in_comes_out() {
+        for (key_len, text_len) in [
+            (0, 0),
+            (16, 100),
+            (255, 700),
+            (256, 1),
+            (1, 1023),
+            (1, 5000),
+        ] {
+            for deadline in [None, Some(UnixMillis(0)), Some(UnixMillis(u64::MAX >> 1))] {
+                let (key, text) = (vec![b'k'; key_len], vec![b'v'; text_len]);
+                let mut entry = Entry::new(&key, Fresh::Text(&text), deadline, VERSION_MAX);
+                let expect = |entry: &Entry, text: &[u8], deadline, version| {
+                    assert_eq!(entry.key(), key);
+                    assert_eq!(entry.value(), ValueRef::String(Text::Inline(text)));
+                    assert_eq!((entry.deadline(), entry.version()), (deadline, version));
+                    let twin = Entry::new(&key, Fresh::Text(text), deadline, version);
+                    assert_eq!(entry.weight(), twin.weight());
+                };
+                expect(&entry, &text, deadline, VERSION_MAX);
+                entry.set_version(7);
+                entry.set_deadline(Some(UnixMillis(9)));
+                expect(&entry, &text, Some(UnixMillis(9)), 7);
+                entry.set_deadline(None);
+                expect(&entry, &text, None, 7);
+                entry.edit(text_len..text_len + 4, |text| {
+                    text.extend_from_slice(b"more");
+                });
+                expect(&entry, &[&text[..], b"more"].concat(), None, 7);
+                entry.replace(Fresh::Text(&text), deadline, 8, &mut Vec::new());
+                expect(&entry, &text, deadline, 8);
+            }
+        }
+    }
+
+    #[test]
+    fn an_edit_keeps_the_hash_right() {
+        let mut prng = kvorum_base::Prng::new(1);
+        for start_len in [5000, 8192, 4096] {
+            let mut text = vec![7; start_len];
+            let mut entry = Entry::new(b"k", Fresh::Text(&text), None, 1);
+            for _ in 0..200 {
+                let start = prng.below(text.len() as u64 + 1) as usize;
+                let piece = vec![prng.below(256) as u8; prng.below(5000) as usize + 1];
+                let end = start + piece.len();
+                text.resize(text.len().max(end), 0);
+                text[start..end].copy_from_slice(&piece);
+                entry.edit(start..end, |text| {
+                    let len = text.len().max(end);
+                    text.resize(len, 0);
+                    text[start..end].copy_from_slice(&piece);
+                });
+                let twin = Entry::new(b"k", Fresh::Text(&text), None, 1);
+                assert_eq!(entry.weight(), twin.weight());
+            }
+        }
+    }
+
+    #[test]
+    fn every_field_is_in_the_hash() {
+        let hash = |key: &[u8], text: &[u8], deadline: Option<u64>, version| {
+            let deadline = deadline.map(UnixMillis);
+            Entry::new(key, Fresh::Text(text), deadline, version)
+                .weight()
+                .hash
+        };
+        let base = hash(b"k", b"v", None, 1);
+        assert_ne!(base, hash(b"l", b"v", None, 1));
+        assert_ne!(base, hash(b"k", b"w", None, 1));
+        assert_ne!(base, hash(b"k", b"v", Some(0), 1));
+        assert_ne!(base, hash(b"k", b"v", None, 2));
+    }
+
+    #[test]
+    fn an_entry_is_two_words() {
+        assert_eq!(size_of::<Entry>(), 16);
+    }
+}
