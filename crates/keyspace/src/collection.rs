@@ -16,10 +16,12 @@
 //! set. It is derived, so no snapshot has it. In a small one a look at every member does. A hash has a second
 //! tree as long as a field has a deadline ([`fields`]).
 //!
-//! A collection that fits is one leaf, and lies beside its key like a short string.
+//! A collection that fits is one leaf, and lies beside its key like a short string. [`kind`] says how to add
+//! a type.
 
 mod edit;
 mod fields;
+mod kind;
 pub mod order;
 pub mod score;
 pub mod stream;
@@ -35,22 +37,8 @@ use crate::storage::entry::Weight;
 pub use crate::collection::tree::{Element, Elements, LEAF_ELEMENTS_MAX, Range, Row, put};
 pub use edit::Edit;
 pub use fields::Fields;
+pub use kind::Kind;
 pub use order::Finder;
-
-/// What kind of collection.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Kind {
-    /// Elements in the order in which they were put.
-    List,
-    /// Members, each once.
-    Set,
-    /// Members in the order of their scores.
-    SortedSet,
-    /// Fields with values.
-    Hash,
-    /// Entries in the order of their ids, and groups that read them.
-    Stream,
-}
 
 /// A collection of more elements than this is not small, nor is one of more bytes than the next says. A
 /// small one is walked over in one step, whatever is asked for, and looked through where there is no order to
@@ -76,45 +64,6 @@ pub struct CollectionRef<'a> {
     kind: Kind,
     elements: Row<'a>,
     index: Option<Row<'a>>,
-}
-
-impl Kind {
-    /// Its number in formats and hashes; never changed.
-    #[must_use]
-    pub fn number(self) -> u8 {
-        match self {
-            Self::List => 1,
-            Self::Set => 2,
-            Self::SortedSet => 3,
-            Self::Hash => 4,
-            Self::Stream => 5,
-        }
-    }
-
-    /// The kind of a number, if it is one.
-    #[must_use]
-    pub fn of_number(number: u8) -> Option<Self> {
-        match number {
-            1 => Some(Self::List),
-            2 => Some(Self::Set),
-            3 => Some(Self::SortedSet),
-            4 => Some(Self::Hash),
-            5 => Some(Self::Stream),
-            _ => None,
-        }
-    }
-
-    /// The name of the type, as TYPE says it.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::List => "list",
-            Self::Set => "set",
-            Self::SortedSet => "zset",
-            Self::Hash => "hash",
-            Self::Stream => "stream",
-        }
-    }
 }
 
 impl Collection {
@@ -164,19 +113,19 @@ impl Collection {
     }
 
     /// Verifies the invariants; O(n), for tests.
-    pub(crate) fn check(&self, locator: &Locator) {
+    pub(crate) fn check(&self, locator: &Locator, must_be_whole: bool) {
         self.elements.check();
         let view = self.view();
+        if must_be_whole {
+            assert!(view.is_whole(), "a part of a collection");
+            (self.kind.layout().check)(view);
+        }
         assert!(view.fits(locator, 0, view.len(), &[]));
         if view.is_listed() {
             assert!(view.stays_sound(0, 0, &[]), "a member twice");
-        } else if self.kind != Kind::List {
-            let mut keys = view.elements.iter().map(|element| element.key);
-            let mut last = keys.next();
-            for key in keys {
-                assert!(last < Some(key), "the order of keys");
-                last = Some(key);
-            }
+        } else if let Some(in_order) = self.kind.layout().in_order {
+            let is_ordered = (view.elements.iter()).is_sorted_by(|one, next| in_order(*one, *next));
+            assert!(is_ordered, "the order of keys");
         }
         self.index.iter().for_each(Tree::check);
         view.check_deadlines();
@@ -242,12 +191,9 @@ impl<'a> CollectionRef<'a> {
         self.elements.is_empty()
     }
 
-    /// Whether a command may meet it: it has an element, and a stream its head.
+    /// Whether enough of it has arrived for commands to use it.
     pub(crate) fn is_whole(self) -> bool {
-        match self.kind {
-            Kind::Stream => self.as_stream().has_head(),
-            _ => !self.is_empty(),
-        }
+        (self.kind.layout().is_whole)(self)
     }
 
     /// The elements in order.
@@ -292,30 +238,19 @@ impl<'a> CollectionRef<'a> {
         if !crate::collection::tree::are_elements(fresh, self.kind == Kind::Hash) {
             return false;
         }
-        let of_kind = |element: Element<'_>| match self.kind {
-            Kind::List => element.key.is_empty(),
-            Kind::Set => element.value.is_empty() && is_member(locator, element.key),
-            Kind::Hash => is_member(locator, element.key),
-            Kind::SortedSet => score::is_scored(element),
-            Kind::Stream => stream::is_element(element),
-        };
-        let mut elements = Elements::new(fresh);
-        if !elements.clone().all(of_kind) {
+        let layout = self.kind.layout();
+        if !Elements::new(fresh).all(|element| (layout.is_element)(locator, element)) {
             return false;
         }
-        if self.kind == Kind::List {
+        let Some(in_order) = layout.in_order else {
             return true;
-        }
+        };
         if self.is_listed() {
             return self.stays_sound(place, end, fresh);
         }
-        let mut last = (place.checked_sub(1)).and_then(|place| self.elements.get(place));
-        let next = self.elements.get(end);
-        elements.by_ref().chain(next).all(|element| {
-            let is_next = last.is_none_or(|last| last.key < element.key);
-            last = Some(element);
-            is_next
-        })
+        let before = (place.checked_sub(1)).and_then(|place| self.elements.get(place));
+        let elements = before.into_iter().chain(Elements::new(fresh));
+        (elements.chain(self.elements.get(end))).is_sorted_by(|one, next| in_order(*one, *next))
     }
 }
 
@@ -327,12 +262,6 @@ pub fn is_stream(locator: &Locator, leaf: &[u8]) -> bool {
     let mut edit = Edit::new(Collection::new(Kind::Stream), locator);
     edit.splice(0, 0, leaf);
     edit.view().as_stream().is_sound()
-}
-
-/// Whether a key begins with the hash of what follows.
-fn is_member(locator: &Locator, key: &[u8]) -> bool {
-    let member = key.get(HASH_BYTES..);
-    member.is_some_and(|member| locator.member(member) == key)
 }
 
 impl PartialEq for CollectionRef<'_> {

@@ -140,16 +140,12 @@ impl Keyspace {
 
     /// Verifies what one entry holds; O(n), for tests.
     pub(crate) fn check_collection(&self, item: &Item<Entry>) {
-        if let ValueRef::Collection(collection) = item.value.value() {
+        if let ValueRef::Collection(_) = item.value.value() {
             let is_served = self.served.contains(item.position.slot());
-            assert!(
-                collection.is_whole() || !is_served,
-                "a part of a collection"
-            );
-            if collection.kind() == Kind::Stream && is_served {
-                collection.as_stream().check();
-            }
-            item.value.clone().take_collection().check(&self.locator);
+            item.value
+                .clone()
+                .take_collection()
+                .check(&self.locator, is_served);
         }
     }
 }

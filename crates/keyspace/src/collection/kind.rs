@@ -1,0 +1,115 @@
+//! The kinds of collection, each with the rules for its elements.
+//!
+//! To add a value type, give it a variant of [`Kind`] and a row of [`LAYOUTS`]. Its commands then splice
+//! elements through [`Edit`](super::Edit). Undo, hashes, snapshots, moves and loans need no further code.
+
+use super::tree::Element;
+use super::{CollectionRef, HASH_BYTES, score, stream};
+use crate::position::Locator;
+
+/// The type of a collection. Its place here gives its number in formats, so new variants go last.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Kind {
+    /// Elements in the order in which they were put.
+    List,
+    /// Members, each once.
+    Set,
+    /// Members in the order of their scores.
+    SortedSet,
+    /// Fields with values.
+    Hash,
+    /// Entries in the order of their ids, and groups that read them.
+    Stream,
+}
+
+/// How a kind uses the tree. A partly received collection must pass `is_element` and `in_order` too.
+pub(super) struct Layout {
+    kind: Kind,
+    name: &'static str,
+    /// Validates an element from a snapshot or another shard.
+    pub(super) is_element: fn(&Locator, Element<'_>) -> bool,
+    /// Whether two elements may be neighbours, unless they are [listed](super::order). `None` allows any.
+    pub(super) in_order: Option<fn(Element<'_>, Element<'_>) -> bool>,
+    /// Whether enough has arrived for commands to use the collection.
+    pub(super) is_whole: fn(CollectionRef<'_>) -> bool,
+    /// Asserts further invariants of a whole collection, for tests.
+    pub(super) check: fn(CollectionRef<'_>),
+}
+
+/// In the order of the variants.
+const LAYOUTS: &[Layout] = &[
+    Layout {
+        in_order: None,
+        ..by_key(Kind::List, "list", |_, item| item.key.is_empty())
+    },
+    by_key(Kind::Set, "set", |locator, member| {
+        member.value.is_empty() && is_member(locator, member)
+    }),
+    by_key(Kind::SortedSet, "zset", |_, item| score::is_scored(item)),
+    by_key(Kind::Hash, "hash", is_member),
+    Layout {
+        is_whole: |stream| stream.as_stream().has_head(),
+        check: |stream| stream.as_stream().check(),
+        ..by_key(Kind::Stream, "stream", |_, item| stream::is_element(item))
+    },
+];
+
+/// The usual layout: at least one element, and rising keys.
+const fn by_key(
+    kind: Kind,
+    name: &'static str,
+    is_element: fn(&Locator, Element<'_>) -> bool,
+) -> Layout {
+    Layout {
+        kind,
+        name,
+        is_element,
+        in_order: Some(|one, next| one.key < next.key),
+        is_whole: |collection| !collection.is_empty(),
+        check: |_| {},
+    }
+}
+
+/// Whether the key of an element begins with the hash of its other bytes.
+fn is_member(locator: &Locator, element: Element<'_>) -> bool {
+    let member = element.key.get(HASH_BYTES..);
+    member.is_some_and(|member| locator.member(member) == element.key)
+}
+
+impl Kind {
+    /// The number in formats and hashes; never changed.
+    #[must_use]
+    pub fn number(self) -> u8 {
+        self as u8 + 1
+    }
+
+    /// The kind with this number, if there is one.
+    #[must_use]
+    #[inline]
+    pub fn of_number(number: u8) -> Option<Self> {
+        Some(LAYOUTS.get(usize::from(number).wrapping_sub(1))?.kind)
+    }
+
+    /// The name of the type, as TYPE says it.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        self.layout().name
+    }
+
+    pub(super) fn layout(self) -> &'static Layout {
+        &LAYOUTS[self as usize]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn kinds_keep_their_numbers() {
+        let kinds = (0..=u8::MAX).filter_map(|number| Some((number, Kind::of_number(number)?)));
+        assert!(kinds.clone().all(|(number, kind)| kind.number() == number));
+        let names: Vec<_> = kinds.map(|(_, kind)| kind.name()).collect();
+        assert_eq!(names[..5], ["list", "set", "zset", "hash", "stream"]);
+    }
+}
