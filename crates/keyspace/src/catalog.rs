@@ -10,15 +10,13 @@
 //! ```
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use bytes::Bytes;
-use kvorum_base::Reader;
 use kvorum_base::cursor::{put_block, put_varint};
+use kvorum_base::{Reader, UnixMillis};
 use kvorum_resp::number::parse_integer;
 
 use crate::hash;
-use crate::keyspace::Keyspace;
 use crate::limits::{CATALOG_BYTES_MAX, SESSION_COUNT_BITS};
 
 /// Values by name. The first byte of a name says whose row it is.
@@ -132,6 +130,18 @@ impl Catalog {
         })
     }
 
+    /// Encodes the next version. Versions follow the clock, since a recovered shard manager may have
+    /// forgotten some that shards have.
+    pub(crate) fn encode_next(&self, rows: &Rows, clock: UnixMillis) -> Vec<u8> {
+        let mut encoded = Vec::new();
+        put_varint(&mut encoded, clock.get().max(self.version + 1));
+        for (name, value) in rows {
+            put_block(&mut encoded, name);
+            put_block(&mut encoded, value);
+        }
+        encoded
+    }
+
     /// Its bytes; none for version 0.
     pub fn encoded(&self) -> &[u8] {
         &self.encoded
@@ -167,43 +177,10 @@ impl Catalog {
     }
 }
 
-impl Keyspace {
-    /// The catalog, or this shard's copy.
-    pub fn catalog(&self) -> &Arc<Catalog> {
-        &self.catalog
-    }
-
-    /// Makes the next version of the original. False, and nothing done, if the rows are too large. Only in
-    /// apply.
-    ///
-    /// Versions follow the clock: a shard manager that was recovered may have forgotten some that shards
-    /// have.
-    pub fn revise_catalog(&mut self, rows: &Rows) -> bool {
-        let mut encoded = Vec::new();
-        put_varint(&mut encoded, self.clock.get().max(self.catalog.version + 1));
-        for (name, value) in rows {
-            put_block(&mut encoded, name);
-            put_block(&mut encoded, value);
-        }
-        self.take_catalog(&encoded)
-    }
-
-    /// Takes a catalog unless it has one that is as new. False if the bytes are none. Only in apply.
-    pub fn take_catalog(&mut self, encoded: &[u8]) -> bool {
-        self.meter.on_bytes(encoded.len());
-        let Some(catalog) = Catalog::decode(encoded) else {
-            return false;
-        };
-        if catalog.version > self.catalog.version {
-            self.catalog = Arc::new(catalog);
-        }
-        true
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Keyspace;
 
     #[test]
     fn a_catalog_has_these_bytes_and_the_higher_version_stands() {

@@ -27,15 +27,16 @@ pub mod score;
 pub mod stream;
 pub(crate) mod tree;
 
+use std::collections::VecDeque;
 use std::fmt;
 
-use crate::collection::tree::{Node, Tree};
-use crate::hash;
+use crate::collection::tree::{Node, Splice, Tree, splices};
+use crate::hash::{self, Weight};
 use crate::position::Locator;
-use crate::storage::entry::Weight;
 
 pub use crate::collection::tree::{Element, Elements, LEAF_ELEMENTS_MAX, Range, Row, put};
-pub use edit::Edit;
+pub use crate::position::HASH_BYTES;
+pub use edit::{Edit, Lifetime};
 pub use fields::Fields;
 pub use kind::Kind;
 pub use order::Finder;
@@ -45,9 +46,6 @@ pub use order::Finder;
 /// go by: what Redis does with its compact encodings, up to the same number.
 pub const SMALL_ELEMENTS_MAX: u64 = 128;
 pub(crate) const SMALL_BYTES_MAX: u64 = 16 * 1024;
-
-/// How many bytes of an element's key are its member's hash.
-pub const HASH_BYTES: usize = 4;
 
 /// A collection. Cloning it is a few counts.
 #[derive(Clone, Debug)]
@@ -228,6 +226,22 @@ impl<'a> CollectionRef<'a> {
         }
     }
 
+    /// The splices that build this collection, and whether they apply to `old` instead of an empty one.
+    pub(crate) fn splices_since(self, old: Option<Self>) -> (VecDeque<Splice>, bool) {
+        // The two forms of a hash or set have no order in common, so a changed form is sent whole.
+        let form = |collection: Self| (collection.kind, collection.is_listed());
+        if let Some(old) = old.filter(|old| form(*old) == form(self)) {
+            let splices = splices(old.row(), self.row());
+            if splices.front().map_or(0, |splice| splice.removed) < old.len() {
+                return match self.kind == Kind::SortedSet || self.is_listed() {
+                    true => (removals_first(&splices), true),
+                    false => (splices, true),
+                };
+            }
+        }
+        (splices(Row::EMPTY, self.row()), false)
+    }
+
     /// Whether some elements from outside can come in place of others: they are what this kind has, and
     /// in order.
     pub fn fits(self, locator: &Locator, place: u64, removed: u64, fresh: &[u8]) -> bool {
@@ -284,4 +298,27 @@ impl fmt::Debug for CollectionRef<'_> {
         }
         list.finish()
     }
+}
+
+/// Puts all removals before all additions. A member whose score changes, or that leaves a listed collection
+/// and comes again, changes its place, and must never be in both places.
+fn removals_first(splices: &VecDeque<Splice>) -> VecDeque<Splice> {
+    let mut passed = 0;
+    let removals = splices.iter().map(|splice| {
+        let place = splice.place - passed;
+        passed += splice.added;
+        Splice {
+            place,
+            added: 0,
+            ..*splice
+        }
+    });
+    let removals: Vec<Splice> = removals.collect();
+    let additions = splices.iter().map(|splice| Splice {
+        removed: 0,
+        ..*splice
+    });
+    let all = removals.into_iter().chain(additions);
+    all.filter(|splice| splice.removed + splice.added > 0)
+        .collect()
 }

@@ -1,28 +1,65 @@
-//! Which keys and fields end when: derived from the keys, never part of a snapshot.
+//! The logged clock, and the index of deadlines.
+//!
+//! A key is expired exactly when the logged clock has passed its deadline. Every read, scan, count and
+//! version makes that comparison, so replicas agree. The same holds for the fields of a hash.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 
-use kvorum_base::UnixMillis;
 use kvorum_base::name::{DATABASES, database_of};
+use kvorum_base::{Slot, UnixMillis};
 
+use crate::limits::CLOCK_WAVER_MS_MAX;
 use crate::position::Position;
+use crate::storage::{Directory, Due, Entry, Item, StoredKey};
 
-/// When something of a key ends.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub(crate) struct Due {
-    /// The key's own deadline.
-    pub(crate) key: Option<UnixMillis>,
-    /// That of the first field of a hash.
-    pub(crate) first_field: Option<UnixMillis>,
-    /// That of its last field, if all have one.
-    pub(crate) last_field: Option<UnixMillis>,
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Clock {
+    /// The largest clock of any applied entry.
+    logged: UnixMillis,
+    /// This replica's estimate of the milliseconds since then, for TTL only. Not replicated.
+    elapsed_ms: u64,
 }
 
-/// Moments in order; for each and each position, how many keys (two only if hashes collide).
+impl Clock {
+    #[inline]
+    pub(crate) fn logged(&self) -> UnixMillis {
+        self.logged
+    }
+
+    pub(crate) fn estimated(&self) -> UnixMillis {
+        self.logged + self.elapsed_ms
+    }
+
+    pub(crate) fn advance(&mut self, clock: UnixMillis) {
+        if clock > self.logged {
+            self.elapsed_ms = self.steadied(clock) - clock;
+            self.logged = clock;
+        }
+    }
+
+    /// Sets the clock, also backwards, for a step that runs at a fixed time. Returns the previous value.
+    pub(crate) fn replace(&mut self, clock: UnixMillis) -> UnixMillis {
+        std::mem::replace(&mut self.logged, clock)
+    }
+
+    pub(crate) fn set_elapsed(&mut self, elapsed_ms: u64) {
+        self.elapsed_ms = self.steadied(self.logged + elapsed_ms) - self.logged;
+    }
+
+    /// Estimates waver, and a time to live must not grow. So a short step back is ignored. A long one
+    /// corrects a wrong clock, and counts.
+    pub(crate) fn steadied(&self, now: UnixMillis) -> UnixMillis {
+        match self.estimated() - now {
+            1..=CLOCK_WAVER_MS_MAX => self.estimated(),
+            _ => now,
+        }
+    }
+}
+
+/// The number of keys for each deadline and position: more than one only if hashes collide.
 type Moments = BTreeMap<(UnixMillis, Position), u32>;
 
-/// The index.
+/// The deadlines of the served, unlocked keys. Derived, so no snapshot has it.
 #[derive(Default, PartialEq, Eq, Debug)]
 pub(crate) struct Deadlines {
     /// When keys end: [`Due::end`].
@@ -30,33 +67,16 @@ pub(crate) struct Deadlines {
     /// When the first fields of hashes end.
     fields: Moments,
     /// How many keys have a deadline of their own.
-    pub(crate) by_database: [u64; DATABASES as usize],
-}
-
-impl Due {
-    /// When the key is gone: at its deadline, or with its last field.
-    #[inline]
-    pub(crate) fn end(self) -> Option<UnixMillis> {
-        match (self.key, self.last_field) {
-            (Some(key), Some(field)) => Some(key.min(field)),
-            (key, field) => key.or(field),
-        }
-    }
-
-    /// Whether the key or any of its fields may have its deadline in this span.
-    pub(crate) fn may_end_in(self, span: Range<UnixMillis>) -> bool {
-        self.key.is_some_and(|key| span.contains(&key))
-            || self.first_field.is_some_and(|first| first < span.end)
-    }
+    by_database: [u64; DATABASES as usize],
 }
 
 impl Deadlines {
     /// How many keys have a deadline of their own.
-    pub(crate) fn len(&self) -> u64 {
-        self.by_database.iter().sum()
+    pub(crate) fn by_database(&self) -> &[u64; DATABASES as usize] {
+        &self.by_database
     }
 
-    /// One with the same counts and no moments, for a stand-in.
+    /// A copy of the counts without the index.
     pub(crate) fn count_only(&self) -> Self {
         Self {
             by_database: self.by_database,
@@ -64,12 +84,48 @@ impl Deadlines {
         }
     }
 
-    pub(crate) fn first_field(&self) -> Option<(UnixMillis, Position)> {
-        self.fields.first_key_value().map(|(&first, _)| first)
+    /// The earliest deadline of any key or field.
+    pub(crate) fn next(&self) -> Option<UnixMillis> {
+        let firsts = [first(&self.at), first(&self.fields)];
+        Some(firsts.into_iter().flatten().min()?.0)
     }
 
-    pub(crate) fn first(&self) -> Option<(UnixMillis, Position)> {
-        self.at.first_key_value().map(|(&first, _)| first)
+    #[inline]
+    pub(crate) fn any_expired(&self, clock: UnixMillis) -> bool {
+        first(&self.at).is_some_and(|(deadline, _)| deadline < clock)
+    }
+
+    /// The key that expired first.
+    pub(crate) fn expired_key<'a>(
+        &self,
+        keys: &'a Directory<Entry>,
+        clock: UnixMillis,
+    ) -> Option<StoredKey<'a>> {
+        first_due(&self.at, keys, clock, Due::end)
+    }
+
+    /// The hash whose field expired first.
+    pub(crate) fn expired_field<'a>(
+        &self,
+        keys: &'a Directory<Entry>,
+        clock: UnixMillis,
+    ) -> Option<StoredKey<'a>> {
+        first_due(&self.fields, keys, clock, |due| due.first_field)
+    }
+
+    /// Adds the keys of a slot that becomes served, or removes those of one that becomes hidden.
+    pub(crate) fn set_served(&mut self, keys: &Directory<Entry>, slot: Slot, is_served: bool) {
+        // Each key is a cache miss, and a move hides many slots at once.
+        if !is_served && self.is_empty() {
+            return;
+        }
+        let none = Due::default();
+        for Item { position, value } in keys.in_slot(slot).filter(|item| item.value.due() != none) {
+            match is_served {
+                true => self.change(*position, value.key(), none, value.due()),
+                false => self.change(*position, value.key(), value.due(), none),
+            }
+        }
     }
 
     /// The first deadline of any key from a moment on, and the first of any field.
@@ -77,21 +133,13 @@ impl Deadlines {
         let next = self.at.range((moment, Position(0))..).next();
         Due {
             key: next.map(|((deadline, _), _)| *deadline),
-            first_field: self.first_field().map(|(deadline, _)| deadline),
+            first_field: first(&self.fields).map(|(deadline, _)| deadline),
             last_field: None,
         }
     }
 
-    /// How many deadlines a clock has passed. O(passed), which bounded removal keeps small but after
-    /// a moment at which very many keys end.
-    pub(crate) fn passed(&self, clock: UnixMillis) -> u64 {
-        self.at
-            .range(..(clock, Position(0)))
-            .map(|(_, &count)| u64::from(count))
-            .sum()
-    }
-
-    /// How many of them are of keys at such positions.
+    /// The number of expired keys at matching positions. O(expired keys), which removal keeps small unless
+    /// very many keys end at once.
     pub(crate) fn passed_where(&self, clock: UnixMillis, is_in: impl Fn(Position) -> bool) -> u64 {
         self.at
             .range(..(clock, Position(0)))
@@ -107,7 +155,7 @@ impl Deadlines {
         *len = *len + u64::from(new.key.is_some()) - u64::from(old.key.is_some());
     }
 
-    /// Takes some out without order or meaning, to free them in bounded steps.
+    /// Frees up to `limit` items of an index that is garbage.
     pub(crate) fn discard(&mut self, limit: usize) {
         for _ in 0..limit {
             if self.at.pop_first().is_none() && self.fields.pop_first().is_none() {
@@ -137,4 +185,22 @@ fn shift(moments: &mut Moments, at: Position, old: Option<UnixMillis>, new: Opti
     if let Some(deadline) = new {
         *moments.entry((deadline, at)).or_insert(0) += 1;
     }
+}
+
+#[inline]
+fn first(moments: &Moments) -> Option<(UnixMillis, Position)> {
+    moments.first_key_value().map(|(&first, _)| first)
+}
+
+/// Where hashes collide the smallest key goes first, on every replica.
+fn first_due<'a>(
+    moments: &Moments,
+    keys: &'a Directory<Entry>,
+    clock: UnixMillis,
+    deadline_of: fn(Due) -> Option<UnixMillis>,
+) -> Option<StoredKey<'a>> {
+    let (deadline, at) = first(moments).filter(|(deadline, _)| *deadline < clock)?;
+    let found = (keys.between(at, at)).find(|item| deadline_of(item.value.due()) == Some(deadline));
+    assert!(found.is_some(), "no key at {at:?} is due");
+    found.map(StoredKey)
 }

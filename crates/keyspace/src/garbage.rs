@@ -1,32 +1,45 @@
-//! What was dropped as a whole is freed in bounded steps: a million keys at once would hold up every client.
+//! Frees dropped data in bounded steps: a million keys at once would hold up every client.
 //!
 //! Clients must not make garbage faster than that. So a write frees as much as it may leave behind, and all
-//! work pays for further steps ([`Keyspace::free_for_work`]). Idle time does the rest.
+//! work pays for further steps. Idle time does the rest.
 
-use crate::collection::tree::{self, Node};
+use std::collections::{BTreeSet, btree_set};
+use std::sync::Arc;
+
+use crate::collection::tree;
+use crate::collection::tree::Node;
 use crate::expiry::Deadlines;
-use crate::keyspace::Keyspace;
 use crate::limits::{
-    BUCKET_ITEMS_MAX, GARBAGE_BUCKETS_AT_ONCE, GARBAGE_NODES_AT_ONCE, GARBAGE_STEPS_MAX,
-    UNITS_PER_GARBAGE_STEP,
+    BUCKET_ITEMS_MAX, GARBAGE_NODES_AT_ONCE, GARBAGE_STEPS_MAX, UNITS_PER_GARBAGE_STEP,
 };
-use crate::storage::directory::{Bucket, Walk};
-use crate::storage::entry::Entry;
+use crate::storage::{Bucket, Entry, Walk};
 
-/// What was dropped as a whole and is freed in bounded steps.
-#[derive(Debug)]
+#[derive(Default, Debug)]
 pub(crate) struct Garbage {
+    batches: Vec<Batch>,
+    /// The sorted keys of dropped ranges.
+    names: Vec<btree_set::IntoIter<Box<[u8]>>>,
+    /// The steps that all work so far has paid for.
+    steps_paid: u64,
+}
+
+#[derive(Default, Debug)]
+struct Batch {
     keys: Vec<Walk<Entry>>,
     deadlines: Deadlines,
-    /// Of large collections.
+    /// The nodes of large collections.
     nodes: Vec<Node>,
 }
 
-impl Keyspace {
-    /// Leaves these as garbage.
-    pub(crate) fn throw_away(&mut self, keys: Vec<Walk<Entry>>, deadlines: Deadlines) {
+impl Garbage {
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.batches.is_empty() && self.names.is_empty()
+    }
+
+    pub(crate) fn add_keys(&mut self, keys: Vec<Walk<Entry>>, deadlines: Deadlines) {
         if !keys.is_empty() {
-            self.garbage.push(Garbage {
+            self.batches.push(Batch {
                 keys,
                 deadlines,
                 nodes: Vec::new(),
@@ -34,72 +47,59 @@ impl Keyspace {
         }
     }
 
-    /// Leaves what was let go of a large collection as garbage.
-    pub(crate) fn discard(&mut self, nodes: Vec<Node>) {
-        if nodes.is_empty() {
-            return;
-        }
-        if let Some(garbage) = self.garbage.last_mut() {
-            return garbage.nodes.extend(nodes);
-        }
-        self.garbage.push(Garbage {
-            keys: Vec::new(),
-            deadlines: Deadlines::default(),
-            nodes,
-        });
-    }
-
-    /// Frees so many inner nodes of large collections: as many as were just made, which took longer. So a key
-    /// that is made anew again and again, perhaps a hundred times in one entry, leaves one old value behind.
-    pub(crate) fn free_nodes(&mut self, nodes: usize) {
-        if let Some(garbage) = self.garbage.last_mut() {
-            tree::free(&mut garbage.nodes, nodes);
-        }
-    }
-
-    /// Frees garbage in proportion to the work since the last call.
-    pub fn free_for_work(&mut self) {
-        let paid = self.spent() / UNITS_PER_GARBAGE_STEP;
-        let steps = paid.saturating_sub(std::mem::replace(&mut self.garbage_steps_paid, paid));
-        for _ in 0..steps.min(GARBAGE_STEPS_MAX) * u64::from(self.has_garbage()) {
-            self.free_garbage();
-        }
-    }
-
-    /// Frees some of what was dropped as a whole.
-    pub fn free_garbage(&mut self) {
-        self.free_buckets(GARBAGE_BUCKETS_AT_ONCE);
-    }
-
-    /// The same for so many buckets, beside some nodes of large collections.
-    pub(crate) fn free_buckets(&mut self, buckets: usize) {
+    #[inline]
+    pub(crate) fn add_entries(&mut self, entries: impl IntoIterator<Item = Entry>) {
         let mut nodes = Vec::new();
-        for entry in self.keys.take_replaced() {
+        for entry in entries {
             entry.into_garbage(&mut nodes);
         }
-        self.discard(nodes);
-        drop(self.rows.take_replaced());
-        (self.leftovers).pop_if(|keys| keys.nth(buckets * BUCKET_ITEMS_MAX).is_none());
-        if let Some(garbage) = self.garbage.last_mut()
-            && !garbage.free(buckets)
-        {
-            self.garbage.pop();
+        self.add_nodes(nodes);
+    }
+
+    pub(crate) fn add_nodes(&mut self, nodes: Vec<Node>) {
+        match self.batches.last_mut() {
+            _ if nodes.is_empty() => {}
+            Some(batch) => batch.nodes.extend(nodes),
+            None => self.batches.push(Batch {
+                nodes,
+                ..Batch::default()
+            }),
         }
     }
 
-    /// Whether something that was dropped waits to be freed.
-    #[must_use]
-    pub fn has_garbage(&self) -> bool {
-        !self.garbage.is_empty() || !self.leftovers.is_empty()
+    pub(crate) fn add_names(&mut self, names: Arc<BTreeSet<Box<[u8]>>>) {
+        let unshared = Arc::into_inner(names);
+        self.names.extend(unshared.map(BTreeSet::into_iter));
+    }
+
+    /// The number of steps that the work since the last call pays for. `spent` is all work so far.
+    pub(crate) fn steps_due(&mut self, spent: u64) -> u64 {
+        let paid = spent / UNITS_PER_GARBAGE_STEP;
+        let steps = paid.saturating_sub(std::mem::replace(&mut self.steps_paid, paid));
+        steps.min(GARBAGE_STEPS_MAX) * u64::from(!self.is_empty())
+    }
+
+    /// Frees inner nodes of large collections. A write passes the number that it has made, so a key that is
+    /// replaced a hundred times in one entry leaves only one old value behind.
+    pub(crate) fn free_nodes(&mut self, nodes: usize) {
+        if let Some(batch) = self.batches.last_mut() {
+            tree::free(&mut batch.nodes, nodes);
+        }
+    }
+
+    /// Frees up to this many buckets, and some nodes of large collections.
+    pub(crate) fn free(&mut self, buckets: usize) {
+        (self.names).pop_if(|names| names.nth(buckets * BUCKET_ITEMS_MAX).is_none());
+        self.batches.pop_if(|batch| !batch.free(buckets));
     }
 }
 
-impl Garbage {
+impl Batch {
     /// Frees some of it; false once nothing is left.
-    pub(crate) fn free(&mut self, buckets: usize) -> bool {
+    fn free(&mut self, buckets: usize) -> bool {
         tree::free(&mut self.nodes, GARBAGE_NODES_AT_ONCE);
         let mut left = buckets;
-        // What large collections there were among the keys of a bucket goes first.
+        // The large collections of one bucket are freed before the next bucket.
         while left > 0
             && self.nodes.is_empty()
             && let Some(walk) = self.keys.last_mut()

@@ -16,6 +16,22 @@ const KEYS: [u64; 4] = [
     0x5899_65cc_7537_4cc3,
 ];
 
+/// The share of a key or a session row in the sums of its slot.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) struct Weight {
+    pub(crate) hash: u64,
+    pub(crate) bytes: u64,
+}
+
+impl Weight {
+    pub(crate) fn plus(self, other: Self) -> Self {
+        Self {
+            hash: self.hash.wrapping_add(other.hash),
+            bytes: self.bytes + other.bytes,
+        }
+    }
+}
+
 /// The 128-bit product of two words, folded to 64 bits.
 fn fold(a: u64, b: u64) -> u64 {
     let product = u128::from(a) * u128::from(b);

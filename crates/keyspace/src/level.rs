@@ -11,8 +11,6 @@
 //!
 //! Each difference between two levels is a [`Rule`], and code asks for the rule, never for a number.
 
-use crate::keyspace::Keyspace;
-
 /// The level that every keyspace begins with.
 pub const LEVEL_FIRST: u32 = 1;
 
@@ -97,28 +95,5 @@ impl Rule {
             Self::RemoteKeys | Self::ExpiryKeepsPace => 4,
         };
         level >= since
-    }
-}
-
-impl Keyspace {
-    /// Whether a rule holds here.
-    #[inline]
-    pub fn follows(&self, rule: Rule) -> bool {
-        rule.holds_at(self.level)
-    }
-
-    /// The level by which commands are applied.
-    #[must_use]
-    pub fn level(&self) -> u32 {
-        self.level
-    }
-
-    /// Raises the level; a lower one changes nothing. Only in apply.
-    ///
-    /// # Panics
-    /// If this program does not know the level: whoever reads entries refuses such a one.
-    pub fn raise_level(&mut self, level: u32) {
-        assert!(level <= LEVEL_MAX, "level {level} of a newer program");
-        self.level = self.level.max(level);
     }
 }

@@ -27,6 +27,22 @@
 //!
 //! The directory, the layout of entries, the nodes of trees and all indexes are private. Every write keeps
 //! versions, sums and indexes in step, so no command has to. [`limits`] has every limit with its reason.
+//!
+//! A module imports only from the rows below it. No part knows the [`Keyspace`] that holds it.
+//!
+//! | modules | job |
+//! |---|---|
+//! | `snapshot`, `stand_in` | copies of the state: snapshots and slot moves |
+//! | `keyspace` | holds the parts, and has the operations that span several |
+//! | `loans`, `undo` | locks and borrowed keys; the undo log |
+//! | `ranges`, `sessions`, `views` | ordered databases, the session table, pinned views |
+//! | `garbage` | frees dropped data in steps |
+//! | `expiry`, `catalog`, `fences` | clock and deadlines; rows that hold for all slots |
+//! | `storage` | entries, their directory, counters |
+//! | `value` | strings and collections as values |
+//! | `collection` | the tree, and the types that it stores |
+//! | `budget` | counts work |
+//! | `position`, `hash`, `level`, `limits` | the ground |
 
 mod budget;
 pub mod catalog;
@@ -45,28 +61,28 @@ mod sessions;
 mod snapshot;
 mod stand_in;
 mod storage;
+mod undo;
 pub mod value;
 mod views;
 
 pub use budget::Meter;
-pub use keyspace::aftermath::Aftermath;
-pub use keyspace::effects::{Changed, Changes};
-pub use keyspace::events::KeyEvent;
+pub use collection::Lifetime;
+pub use keyspace::effects::{Aftermath, Changed, Changes, KeyEvent};
 pub use keyspace::eviction::Resident;
-pub use keyspace::prefetch::{WARM_KEYS_MAX, warm_bytes};
-pub use keyspace::scan::{KeyBucket, KeyWalk, StoredKey};
 pub use keyspace::scripts::ScriptCall;
-pub use keyspace::step::{Fixed, Limit, Pace, Reach, TakenBack, Terms};
-pub use keyspace::{Found, Keyspace, Lifetime};
+pub use keyspace::step::{Limit, Pace, Reach, TakenBack, Terms};
+pub use keyspace::{Found, Keyspace};
 pub use level::{LEVEL_FIRST, LEVEL_MAX, Rule};
+pub use loans::Fixed;
 pub use position::{KeyHash, Located, Locator, Position};
-pub use sessions::row::{Recorded, Token};
-pub use sessions::{NotRun, Once};
+pub use sessions::{NotRun, Once, Recorded, Token};
 pub use snapshot::age::Versions;
 pub use snapshot::delta::{Change, Delta, SessionChange};
 pub use snapshot::frozen::Frozen;
 pub use snapshot::load::{LoadError, Loader};
 pub use snapshot::view::{Item, KeyItem, MetaItem, SessionItem, SlotItem, View};
+pub use storage::directory::{WARM_KEYS_MAX, warm_bytes};
+pub use storage::{KeyBucket, KeyWalk, StoredKey};
 pub use value::chunks::Chunks;
 pub use value::{Fresh, Text, Value, ValueRef};
 pub use views::{NotPinned, PinnedItem, PinnedKeys};

@@ -227,7 +227,7 @@ pub(crate) fn overdraft_of(bytes: u64) -> u64 {
 }
 
 /// If the names of the keys that one command changes have about so many bytes, all keys count as changed.
-pub const CHANGES_BYTES_MAX: usize = 8 << 20;
+pub(crate) const CHANGES_BYTES_MAX: usize = 8 << 20;
 
 /// The most uses of keys that are listed in one turn. Eviction does not hear of further ones.
-pub const USES_MAX: usize = 1 << 20;
+pub(crate) const USES_MAX: usize = 1 << 20;

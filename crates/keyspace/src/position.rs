@@ -9,7 +9,11 @@
 use kvorum_base::Slot;
 use siphasher::sip::SipHasher13;
 
-use crate::collection::HASH_BYTES;
+/// The name of a key: its database and the key itself.
+pub type Name = std::sync::Arc<[u8]>;
+
+/// How many bytes of an element's key are its member's hash.
+pub const HASH_BYTES: usize = 4;
 
 /// How many low bits of a position are hash; the others are the slot.
 pub(crate) const HASH_BITS: u32 = 50;
@@ -125,6 +129,13 @@ impl Locator {
     /// A number that nobody can foresee without the secret.
     pub fn draw(&self, seed: &[u8]) -> u64 {
         self.hasher.hash(seed)
+    }
+
+    /// Locates a key whose slot is known.
+    #[inline]
+    pub(crate) fn locate<'a>(&self, slot: Slot, key: &'a [u8]) -> Located<'a> {
+        let position = self.within(slot, key);
+        Located { key, position }
     }
 
     /// The position of a key or of a session's row in a slot.

@@ -27,30 +27,31 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_base::cursor::{put_block, put_varint};
-use kvorum_base::name::{database_of, parts_of};
+use kvorum_base::name::database_of;
 use kvorum_base::slot::{SLOT_COUNT, slot_of};
 use kvorum_base::{Malformed, Reader, Slot, SlotSet};
 
+use crate::garbage::Garbage;
 use crate::hash;
-use crate::keyspace::Keyspace;
 use crate::limits::REMOVAL_PARTS;
-use crate::position::Located;
-use crate::storage::entry::VERSION_MAX;
+use crate::position::{Located, Locator};
+use crate::storage::{Directory, Entry, Slots, VERSION_MAX};
+use sorted::Sorted;
 
 pub use boundary::Unchanged;
 pub use bounds::{Bounds, Place};
-pub(crate) use founding::Founding;
 pub use founding::NotOrdered;
-pub(crate) use sorted::{Leftover, Sorted};
+pub(crate) use founding::{Founding, RANGES_EACH};
 
 /// The keys of an ordered database that lie in one slot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Range {
-    /// Which keys.
+    /// The keys that the range covers.
     pub bounds: Bounds,
     /// Whether only an operator may join it with the range below.
     pub is_fixed: bool,
-    /// While its end walks: down to which key. One that is not above its beginning ends the range.
+    /// The key that the end of the range is walking down to. A goal at or below its beginning ends the
+    /// range.
     pub goal: Option<Bytes>,
     /// The slot's version at the last removal of a key, for each part of the keys' hashes. An absent key has
     /// that of its part: with one number for the range, any removal in it would break every WATCH of one.
@@ -61,16 +62,26 @@ pub struct Range {
 ///
 /// Invariant: the ranges of served slots do not overlap. Those of hidden slots may overlap any.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub(crate) struct Ranges {
-    pub(crate) ordered: u16,
-    pub(crate) by_slot: BTreeMap<Slot, Range>,
+pub(crate) struct RangeTable {
+    ordered: u16,
+    by_slot: BTreeMap<Slot, Range>,
 }
 
 /// The ranges of the served slots in order: derived.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub(crate) struct ServedRanges {
+struct ServedRanges {
     in_order: Vec<(Bounds, Slot)>,
     stray: Slot,
+}
+
+/// The replicated table of ranges, with its indexes.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Ranges {
+    table: Arc<RangeTable>,
+    served: ServedRanges,
+    sorted: BTreeMap<Slot, Sorted>,
+    /// The slots that are moving to another shard. Not replicated.
+    leaving: SlotSet,
 }
 
 /// Whether a database is among these bits.
@@ -116,9 +127,9 @@ impl Range {
     }
 }
 
-impl Ranges {
-    /// Those of these slots.
-    pub(crate) fn of<'a>(&'a self, slots: &'a SlotSet) -> impl Iterator<Item = (Slot, &'a Range)> {
+impl RangeTable {
+    /// The ranges in these slots.
+    fn of<'a>(&'a self, slots: &'a SlotSet) -> impl Iterator<Item = (Slot, &'a Range)> {
         let runs = slots.runs();
         let ranges = runs.flat_map(|(first, last)| self.by_slot.range(Slot(first)..=Slot(last)));
         ranges.map(|(slot, range)| (*slot, range))
@@ -136,6 +147,14 @@ impl Ranges {
         out
     }
 
+    /// Encodes the ranges of moving slots that differ from `old`; `None` if there is no news.
+    pub(crate) fn encode_since(&self, old: &Self, moves: impl Fn(Slot) -> bool) -> Option<Vec<u8>> {
+        let is_news = |slot, range: &Range| moves(slot) && old.by_slot.get(&slot) != Some(range);
+        let mut ranges = self.by_slot.iter();
+        (old.ordered != self.ordered || ranges.any(|(slot, range)| is_news(*slot, range)))
+            .then(|| self.encode(is_news))
+    }
+
     fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let reader = &mut Reader::new(bytes);
         let ordered = reader.varint("ordered databases")? as u16;
@@ -149,13 +168,12 @@ impl Ranges {
         Ok(Self { ordered, by_slot })
     }
 
-    /// Of the ranges of these slots.
     pub(crate) fn hash_of(&self, slots: &SlotSet) -> u64 {
         let hashes = self.of(slots).map(|(slot, range)| range.hash(slot));
         hashes.fold(0, u64::wrapping_add)
     }
 
-    /// Nothing without an ordered database, as in the first release.
+    /// Zero without an ordered database, as in the first release.
     pub(crate) fn hash(&self) -> u64 {
         self.hash_of(&SlotSet::all())
             .wrapping_add(self.ordered.into())
@@ -163,7 +181,7 @@ impl Ranges {
 }
 
 impl ServedRanges {
-    fn of(ranges: &Ranges, served: &SlotSet) -> Self {
+    fn of(ranges: &RangeTable, served: &SlotSet) -> Self {
         if ranges.ordered == 0 {
             return Self::default();
         }
@@ -191,66 +209,58 @@ impl ServedRanges {
     }
 }
 
-impl Keyspace {
-    /// The ordered databases, as bits.
-    #[inline]
-    pub fn ordered(&self) -> u16 {
-        self.ranges.ordered
+impl Ranges {
+    pub(crate) fn table(&self) -> &Arc<RangeTable> {
+        &self.table
     }
 
-    /// Whether a database is ordered.
+    /// The ordered databases, as bits.
     #[inline]
-    pub fn is_ordered(&self, database: u8) -> bool {
-        is_among(self.ranges.ordered, database)
+    pub(crate) fn ordered(&self) -> u16 {
+        self.table.ordered
     }
 
     /// Whether the slot of a key follows from its name alone.
     #[inline]
     pub(crate) fn is_hashed(&self, name: &[u8]) -> bool {
-        self.ranges.ordered == 0 || !self.is_ordered(database_of(name))
+        self.table.ordered == 0 || !is_among(self.table.ordered, database_of(name))
     }
 
-    /// The slot of a key here. That of an ordered database's key is true only if it is served.
     #[inline]
-    pub fn slot_of(&self, name: &[u8]) -> Slot {
+    pub(crate) fn slot_of(&self, name: &[u8]) -> Slot {
         if self.is_hashed(name) {
             return slot_of(name);
         }
-        let found = self.served_ranges.at(Place::of_name(name));
-        found.map_or(self.served_ranges.stray, |(_, slot)| *slot)
+        let found = self.served.at(Place::of_name(name));
+        found.map_or(self.served.stray, |(_, slot)| *slot)
     }
 
-    /// Whether this shard serves a key.
     #[inline]
-    pub fn serves(&self, name: &[u8]) -> bool {
-        self.served.contains(self.slot_of(name))
-    }
-
-    /// The served range at a place, with its slot.
-    #[inline]
-    pub fn range_at(&self, place: Place<'_>) -> Option<(&Bounds, Slot)> {
-        let (bounds, slot) = self.served_ranges.at(place)?;
+    pub(crate) fn at(&self, place: Place<'_>) -> Option<(&Bounds, Slot)> {
+        let (bounds, slot) = self.served.at(place)?;
         Some((bounds, *slot))
     }
 
-    /// The served ranges in order, with their slots.
-    pub fn ranges(&self) -> impl Iterator<Item = (Slot, &Range)> {
-        let slots = self.served_ranges.in_order.iter().map(|(_, slot)| *slot);
-        slots.map(|slot| (slot, &self.ranges.by_slot[&slot]))
+    pub(crate) fn in_order(&self) -> impl Iterator<Item = (Slot, &Range)> {
+        let slots = self.served.in_order.iter().map(|(_, slot)| *slot);
+        slots.map(|slot| (slot, &self.table.by_slot[&slot]))
     }
 
-    /// What these slots add to a sweep over one database or all; `None` if none of those is ordered.
-    ///
     /// Keys walk from slot to slot, so a sweep that covers each slot once may still miss a key or meet it
-    /// twice. Each range adds a hash of its beginning and takes one of its end away, and slot 0 closes the
+    /// twice. Each range adds a hash of its beginning and subtracts one of its end, and slot 0 closes the
     /// ring. So the sum over a sweep is zero exactly if its ranges cover every key once, up to chance.
-    pub fn seam(&self, database: Option<u8>, slots: &SlotSet) -> Option<u64> {
-        let meant = self.ranges.ordered & database.map_or(u16::MAX, |database| 1 << database);
+    pub(crate) fn seam(
+        &self,
+        database: Option<u8>,
+        slots: &SlotSet,
+        locator: &Locator,
+    ) -> Option<u64> {
+        let meant = self.table.ordered & database.map_or(u16::MAX, |database| 1 << database);
         if meant == 0 {
             return None;
         }
-        let of = |database: u8, key: &[u8]| self.locator.draw(&[&[database], key].concat());
-        let ranges = self.ranges.of(slots).map(|(_, range)| &range.bounds);
+        let of = |database: u8, key: &[u8]| locator.draw(&[&[database], key].concat());
+        let ranges = self.table.of(slots).map(|(_, range)| &range.bounds);
         let seams = (ranges.filter(|bounds| is_among(meant, bounds.database))).map(|bounds| {
             let end = (!bounds.to.is_empty()).then(|| of(bounds.database, &bounds.to));
             of(bounds.database, &bounds.from).wrapping_sub(end.unwrap_or(0))
@@ -262,111 +272,125 @@ impl Keyspace {
         Some(seam)
     }
 
-    /// Where a key stands that is known to lie in this slot.
-    pub(crate) fn locate_in<'a>(&self, slot: Slot, key: &'a [u8]) -> Located<'a> {
-        let position = self.locator.within(slot, key);
-        Located { key, position }
-    }
-
     /// Whether a key can lie in a slot. One that had expired when its database became ordered may still lie
     /// in the slot of its hash.
     pub(crate) fn may_lie_in(&self, slot: Slot, name: &[u8]) -> bool {
-        let range = self.ranges.by_slot.get(&slot);
+        let range = self.table.by_slot.get(&slot);
         range.is_some_and(|range| range.bounds.has(Place::of_name(name))) || slot_of(name) == slot
-    }
-
-    /// Where a key stands that comes with these slots.
-    pub(crate) fn locate_among<'a>(&self, slots: &SlotSet, name: &'a [u8]) -> Located<'a> {
-        let (database, key) = parts_of(name);
-        let ranges = self.is_ordered(database).then(|| self.ranges.of(slots));
-        let has_it = |(_, range): &(Slot, &Range)| range.bounds.has(Place::at(database, key));
-        let found = ranges.into_iter().flatten().find(has_it);
-        self.locate_in(found.map_or_else(|| slot_of(name), |(slot, _)| slot), name)
     }
 
     /// The last removal in a key's part of its served range, if it lies in one.
     #[inline]
-    pub(crate) fn removal_in_range(&self, at: Located<'_>) -> Option<u64> {
-        let range = self.ranges.by_slot.get(&at.slot())?;
-        let is_its =
-            range.bounds.database == database_of(at.key) && self.served.contains(at.slot());
+    pub(crate) fn last_removal(&self, at: Located<'_>, served: &SlotSet) -> Option<u64> {
+        let range = self.table.by_slot.get(&at.slot())?;
+        let is_its = range.bounds.database == database_of(at.key) && served.contains(at.slot());
         is_its.then(|| range.removals[at.position.0 as usize % REMOVAL_PARTS])
     }
 
-    /// Sets it, for a key that has one.
-    pub(crate) fn set_removal_in_range(&mut self, at: Located<'_>, version: u64) {
+    /// Sets [`Self::last_removal`] for a key that lies in a range.
+    pub(crate) fn set_last_removal(&mut self, at: Located<'_>, version: u64) {
         let removals = Arc::make_mut(&mut self.range_mut(at.slot()).removals);
         removals[at.position.0 as usize % REMOVAL_PARTS] = version;
     }
 
-    /// All keys of a served slot were removed at this version.
-    pub(crate) fn set_removals_of(&mut self, slot: Slot, version: u64) {
-        if self.ranges.by_slot.contains_key(&slot) {
+    /// Records that all keys of a served slot were removed at this version.
+    pub(crate) fn clear_slot(&mut self, slot: Slot, version: u64, garbage: &mut Garbage) {
+        if let Some(sorted) = self.sorted.get_mut(&slot) {
+            sorted.clear(garbage);
             self.range_mut(slot).removals = Arc::new([version; REMOVAL_PARTS]);
         }
     }
 
     fn range_mut(&mut self, slot: Slot) -> &mut Range {
-        let range = Arc::make_mut(&mut self.ranges).by_slot.get_mut(&slot);
+        let range = Arc::make_mut(&mut self.table).by_slot.get_mut(&slot);
         range.expect("a slot with a range")
     }
 
-    /// Gives a slot a range, or another one.
-    fn put_range(&mut self, slot: Slot, range: Range) {
+    /// The slot of a key that arrives with these slots.
+    pub(crate) fn slot_among(&self, slots: &SlotSet, name: &[u8]) -> Slot {
+        let ranges = (!self.is_hashed(name)).then(|| self.table.of(slots));
+        let has_it = |(_, range): &(Slot, &Range)| range.bounds.has(Place::of_name(name));
+        let found = ranges.into_iter().flatten().find(has_it);
+        found.map_or_else(|| slot_of(name), |(slot, _)| slot)
+    }
+
+    /// The served slots without a range, beginning at a random one. Ranges are scattered, so that a new shard
+    /// gets its share of them with its share of the slots.
+    pub(crate) fn free_slots(&self, random: u64, served: &SlotSet) -> impl Iterator<Item = Slot> {
+        let first = random as u16 % SLOT_COUNT;
+        let slots = (first..SLOT_COUNT).chain(0..first).map(Slot);
+        slots.filter(|slot| served.contains(*slot) && !self.table.by_slot.contains_key(slot))
+    }
+
+    fn insert(&mut self, slot: Slot, range: Range, keys: &Directory<Entry>) {
         let database = range.bounds.database;
-        let before = Arc::make_mut(&mut self.ranges).by_slot.insert(slot, range);
+        let before = Arc::make_mut(&mut self.table).by_slot.insert(slot, range);
         if before.is_none_or(|before| before.bounds.database != database) {
-            self.sort_slot(slot, database);
+            self.sorted.insert(slot, Sorted::of(keys, slot, database));
         }
     }
 
-    /// Takes its range from a slot, if it has one.
-    pub(crate) fn drop_range(&mut self, slot: Slot) {
-        if self.ranges.by_slot.contains_key(&slot) {
-            Arc::make_mut(&mut self.ranges).by_slot.remove(&slot);
-            self.unsort_slot(slot);
+    /// Removes the range of a slot, if it has one.
+    pub(crate) fn remove(&mut self, slot: Slot, garbage: &mut Garbage) {
+        if let Some(mut sorted) = self.sorted.remove(&slot) {
+            Arc::make_mut(&mut self.table).by_slot.remove(&slot);
+            sorted.clear(garbage);
         }
     }
 
-    /// Whether the stray slot is another one since this slot was shown or hidden.
-    pub(crate) fn moves_stray_slot(&self, slot: Slot) -> bool {
-        let stray = self.served_ranges.stray;
-        self.ranges.ordered != 0 && (slot <= stray || self.served.contains(stray))
+    /// Updates the served ranges and the stray slot after `slot` was shown or hidden.
+    pub(crate) fn set_served(&mut self, slot: Slot, served: &SlotSet) {
+        let stray = self.served.stray;
+        let moves_stray = self.table.ordered != 0 && (slot <= stray || served.contains(stray));
+        if moves_stray || self.table.by_slot.contains_key(&slot) {
+            self.served = ServedRanges::of(&self.table, served);
+        }
     }
 
-    /// Ranges or served slots have changed.
-    pub(crate) fn find_served_ranges(&mut self) {
-        self.served_ranges = ServedRanges::of(&self.ranges, &self.served);
-    }
-
-    /// Takes in ranges of a snapshot or a move. False, and nothing changed, if the bytes are none or a slot
-    /// does not fit.
-    pub(crate) fn take_ranges(&mut self, bytes: &[u8], fits: impl Fn(&Self, Slot) -> bool) -> bool {
-        let is_fit = |ranges: &Ranges| {
-            ranges.by_slot.keys().all(|slot| fits(self, *slot))
-                && !ServedRanges::of(ranges, &self.served).overlap()
+    /// Adds the ranges of a snapshot or a move. Returns false, and changes nothing, if the bytes are
+    /// malformed or a slot does not fit.
+    pub(crate) fn load(
+        &mut self,
+        bytes: &[u8],
+        fits: impl Fn(Slot) -> bool,
+        keys: &Directory<Entry>,
+        served: &SlotSet,
+    ) -> bool {
+        let is_fit = |table: &RangeTable| {
+            table.by_slot.keys().copied().all(fits) && !ServedRanges::of(table, served).overlap()
         };
-        let Some(ranges) = Ranges::decode(bytes).ok().filter(is_fit) else {
+        let Some(table) = RangeTable::decode(bytes).ok().filter(is_fit) else {
             return false;
         };
-        Arc::make_mut(&mut self.ranges).ordered |= ranges.ordered;
-        for (slot, range) in ranges.by_slot {
-            self.put_range(slot, range);
+        Arc::make_mut(&mut self.table).ordered |= table.ordered;
+        for (slot, range) in table.by_slot {
+            self.insert(slot, range, keys);
         }
-        self.find_served_ranges();
+        self.served = ServedRanges::of(&self.table, served);
         true
     }
 
-    pub(crate) fn check_ranges(&self) {
-        assert_eq!(
-            self.served_ranges,
-            ServedRanges::of(&self.ranges, &self.served)
-        );
-        assert!(!self.served_ranges.overlap(), "served ranges overlap");
-        for (slot, range) in self.ranges() {
-            let version = self.slots.get(slot).version;
+    /// Undoes a flush, given a clone from before it.
+    pub(crate) fn go_back_to(&mut self, earlier: Self) {
+        (self.table, self.sorted) = (earlier.table, earlier.sorted);
+    }
+
+    pub(crate) fn into_garbage(self, garbage: &mut Garbage) {
+        for mut sorted in self.sorted.into_values() {
+            sorted.clear(garbage);
+        }
+    }
+
+    pub(crate) fn check(&self, keys: &Directory<Entry>, slots: &Slots, served: &SlotSet) {
+        assert_eq!(self.served, ServedRanges::of(&self.table, served));
+        assert!(!self.served.overlap(), "served ranges overlap");
+        for (slot, range) in self.in_order() {
+            let version = slots.get(slot).version;
             assert!(range.removals.iter().all(|removal| *removal <= version));
         }
-        self.check_sorted();
+        let ranges = self.table.by_slot.iter();
+        let anew =
+            ranges.map(|(&slot, range)| (slot, Sorted::of(keys, slot, range.bounds.database)));
+        assert!(self.sorted == anew.collect(), "the keys of ranges in order");
     }
 }

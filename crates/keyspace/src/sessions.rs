@@ -1,27 +1,28 @@
-//! Sessions in the keyspace: opening one, and running a command at most once.
+//! The session table: opens sessions, and keeps the [rows](row) that make a command run at most once.
 
-pub(crate) mod row;
+mod row;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvorum_base::planted::Bug;
-use kvorum_base::{SessionId, Slot, UnixMillis};
+use kvorum_base::{SessionId, Slot, SlotSet, UnixMillis};
 
-use crate::keyspace::Keyspace;
+use crate::budget::Meter;
+use crate::catalog::Catalog;
+use crate::hash::Weight;
 use crate::limits::{SESSION_COUNT_BITS, SESSION_LIFE_MS_MAX, SESSION_ROWS_MAX, SESSIONS_MAX};
-use crate::position::Position;
-use crate::sessions::row::{Recorded, SessionRow, Token, Verdict};
-use crate::storage::entry::Weight;
+use crate::position::{Locator, Position};
+use crate::storage::{Directory, SlotState, Slots};
+
+pub(crate) use row::SessionRow;
+pub use row::{Recorded, Token};
 
 /// Ends are rounded up to this, so that counting open sessions by end takes little room.
 const END_STEP_MS: u64 = 1000;
 
 /// No shard's logged clock is so far behind another's.
 const CLOCK_LAG_MS_MAX: u64 = SESSION_LIFE_MS_MAX;
-
-/// How many rows the planted bug leaves.
-const EVICTING_ROWS: u64 = 4;
 
 /// Why a command was not run under its sequence number.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -55,167 +56,287 @@ pub struct Once {
     pub command_hash: u64,
 }
 
-impl Keyspace {
-    /// How many session rows there are.
-    #[must_use]
-    pub fn session_rows(&self) -> u64 {
-        self.rows.len()
+/// The sessions of a shard. Methods that change a row also update the sums of its slot.
+#[derive(Debug)]
+pub(crate) struct Sessions {
+    locator: Locator,
+    rows: Directory<Arc<SessionRow>>,
+    next_id: SessionId,
+    /// How many sessions end at each whole second. Past seconds may linger.
+    open: BTreeMap<UnixMillis, u64>,
+    /// The rows of served slots in the order of their ends. Derived.
+    ends: BTreeSet<(UnixMillis, Position, SessionId)>,
+    /// The logical bytes of all rows. Derived.
+    bytes: u64,
+}
+
+impl Sessions {
+    pub(crate) fn new(
+        locator: Locator,
+        next_id: SessionId,
+        open: BTreeMap<UnixMillis, u64>,
+    ) -> Self {
+        Self {
+            locator,
+            rows: Directory::default(),
+            next_id,
+            open,
+            ends: BTreeSet::new(),
+            bytes: 0,
+        }
     }
 
-    /// Opens a session, if not too many are open.
-    pub fn open_session(&mut self, life_ms: u64) -> Option<Token> {
-        let clock = self.clock;
-        let open_sessions = Arc::make_mut(&mut self.open_sessions);
-        *open_sessions = open_sessions.split_off(&clock);
-        self.meter.add(10 * open_sessions.len() as u64);
-        if open_sessions.values().sum::<u64>() >= SESSIONS_MAX {
+    /// A copy of the counts without the rows.
+    pub(crate) fn count_only(&self) -> Self {
+        Self {
+            rows: self.rows.count_only(),
+            bytes: self.bytes,
+            ..Self::new(self.locator.clone(), SessionId(1), BTreeMap::new())
+        }
+    }
+
+    /// The next id and the open sessions: the replicated state beside the rows. The pattern names every
+    /// field, so that a new one cannot be left out of snapshots by accident.
+    pub(crate) fn meta(&self) -> (SessionId, &BTreeMap<UnixMillis, u64>) {
+        let Self {
+            next_id,
+            open,
+            locator: _,
+            rows: _,
+            ends: _,
+            bytes: _,
+        } = self;
+        (*next_id, open)
+    }
+
+    pub(crate) fn rows(&self) -> &Directory<Arc<SessionRow>> {
+        &self.rows
+    }
+
+    #[inline]
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(crate) fn next_end(&self) -> Option<UnixMillis> {
+        self.ends.first().map(|&(end, _, _)| end)
+    }
+
+    pub(crate) fn row(&self, slot: Slot, session: SessionId) -> Option<&SessionRow> {
+        let at = self.position(slot, session);
+        Some(self.rows.find(at, |row| row.session.cmp(&session))?)
+    }
+
+    pub(crate) fn open(
+        &mut self,
+        clock: UnixMillis,
+        life_ms: u64,
+        catalog: &Catalog,
+        meter: &Meter,
+    ) -> Option<Token> {
+        self.open = self.open.split_off(&clock);
+        meter.add(10 * self.open.len() as u64);
+        if self.open.values().sum::<u64>() >= SESSIONS_MAX {
             return None;
         }
         let end = UnixMillis((clock + life_ms).get().next_multiple_of(END_STEP_MS));
-        *open_sessions.entry(end).or_insert(0) += 1;
-        let session = SessionId(self.next_session.get() + self.lead_of_restore(self.next_session));
-        self.next_session = SessionId(session.get() + 1);
+        *self.open.entry(end).or_insert(0) += 1;
+        let session = SessionId(self.next_id.get() + lead_of_restore(catalog, self.next_id));
+        self.next_id = SessionId(session.get() + 1);
         Some(Token { session, end })
     }
 
-    /// By how much the count of a session is below the first one since the last restore.
-    fn lead_of_restore(&self, session: SessionId) -> u64 {
-        let count = session.get() % (1 << SESSION_COUNT_BITS);
-        self.catalog.first_session().saturating_sub(count)
-    }
-
-    /// Whether a command is to be run; if so, [`Keyspace::record`] follows.
-    pub fn judge(&self, once: Once) -> Result<(), NotRun> {
+    /// Decides whether a command runs. `clock` is the running step's, which may be before `logged_clock`.
+    pub(crate) fn judge(
+        &self,
+        once: Once,
+        clock: UnixMillis,
+        logged_clock: UnixMillis,
+        catalog: &Catalog,
+    ) -> Result<(), NotRun> {
         // No session ends so late: a token that was never given out must not leave a row for ever. It may
         // have been given out by another shard, whose clock is ahead of this one's.
-        if once.token.end > self.clock + (SESSION_LIFE_MS_MAX + END_STEP_MS + CLOCK_LAG_MS_MAX) {
+        if once.token.end > clock + (SESSION_LIFE_MS_MAX + END_STEP_MS + CLOCK_LAG_MS_MAX) {
             return Err(NotRun::WrongToken);
         }
-        if once.token.end < self.logged_clock() {
+        if once.token.end < logged_clock {
             return Err(NotRun::Ended);
         }
-        if self.lead_of_restore(once.token.session) > 0 {
+        if lead_of_restore(catalog, once.token.session) > 0 {
             return Err(NotRun::BeforeRestore);
         }
-        let Some(row) = self.row(once.slot, once.token.session) else {
-            return if self.rows.len() < SESSION_ROWS_MAX {
-                Ok(())
-            } else {
-                Err(NotRun::TooManyRows)
-            };
-        };
-        if row.end != once.token.end {
-            return Err(NotRun::WrongToken);
-        }
-        match row.judge(once.sequence, once.command_hash) {
-            Verdict::New => Ok(()),
-            Verdict::Answered(reply) => Err(NotRun::Answered(reply.clone())),
-            Verdict::OtherCommand => Err(NotRun::OtherCommand),
-            Verdict::Forgotten => Err(NotRun::Forgotten),
+        match self.row(once.slot, once.token.session) {
+            None if self.rows.len() < SESSION_ROWS_MAX => Ok(()),
+            None => Err(NotRun::TooManyRows),
+            Some(row) if row.end != once.token.end => Err(NotRun::WrongToken),
+            Some(row) => row.judge(once.sequence, once.command_hash),
         }
     }
 
-    /// Records the reply of a command that was run.
-    pub fn record(&mut self, once: Once, reply: Bytes) {
+    /// Records the reply of a command that has run.
+    pub(crate) fn record(&mut self, once: Once, reply: Bytes, slots: &mut Slots, served: &SlotSet) {
         let recorded = Recorded {
             sequence: once.sequence,
             command_hash: once.command_hash,
             reply,
         };
-        let session = once.token.session;
-        self.save_row(once.slot, session);
-        let at = self.row_position(once.slot, session);
-        let order = |row: &Arc<SessionRow>| row.session.cmp(&session);
-        if let Some(row) = self.rows.find_mut(at, order) {
-            let slot = once.slot;
-            let row = Arc::make_mut(row);
-            let mut before = row.head_weight(slot);
-            let mut after = row.reply_weight(slot, &recorded);
-            for forgotten in row.record(recorded) {
-                before = before.plus(row.reply_weight(slot, &forgotten));
-            }
-            after = after.plus(row.head_weight(slot));
-            self.weigh_row(slot, before, after);
-            return;
+        let (slot, session) = (once.slot, once.token.session);
+        let Some(row) = self.row_mut(slot, session).map(Arc::make_mut) else {
+            let mut row = SessionRow::new(once.token);
+            row.record(recorded);
+            return self.insert(slot, row, slots, served);
+        };
+        let (mut before, added) = (row.head_weight(slot), row.reply_weight(slot, &recorded));
+        for forgotten in row.record(recorded) {
+            before = before.plus(row.reply_weight(slot, &forgotten));
         }
-        let mut row = SessionRow::new(once.token);
-        row.record(recorded);
-        self.put_row(once.slot, row);
-        if self.planted.has(Bug::SessionEvicted) && self.rows.len() > EVICTING_ROWS {
-            self.remove_first_row();
-        }
+        let after = added.plus(row.head_weight(slot));
+        self.weigh(slots.get_mut(slot), before, after);
     }
 
-    pub(crate) fn put_row(&mut self, slot: Slot, row: SessionRow) {
-        let (session, end) = (row.session, row.end);
-        let at = self.row_position(slot, session);
-        self.weigh_row(slot, Weight::default(), row.weight(slot));
-        self.slots.get_mut(slot).rows += 1;
-        if self.served.contains(slot) {
-            self.row_ends.insert((end, at, session));
+    pub(crate) fn insert(
+        &mut self,
+        slot: Slot,
+        row: SessionRow,
+        slots: &mut Slots,
+        served: &SlotSet,
+    ) {
+        let (session, at) = (row.session, self.position(slot, row.session));
+        self.weigh(slots.get_mut(slot), Weight::default(), row.weight(slot));
+        slots.get_mut(slot).rows += 1;
+        if served.contains(slot) {
+            self.ends.insert((row.end, at, session));
         }
-        let order = |other: &Arc<SessionRow>| other.session.cmp(&session);
-        let is_new = self.rows.insert(at, Arc::new(row), order);
+        let is_new = (self.rows).insert(at, Arc::new(row), |other| other.session.cmp(&session));
         assert!(is_new, "session {session} has a row in slot {slot} already");
     }
 
-    /// Forgets rows of sessions that ended, at most so many; says how many.
-    pub(crate) fn remove_ended_rows(&mut self, limit: usize) -> usize {
+    /// Inserts or replaces a row of a hidden slot.
+    pub(crate) fn stage(
+        &mut self,
+        slot: Slot,
+        row: SessionRow,
+        slots: &mut Slots,
+        served: &SlotSet,
+    ) {
+        let Some(old) = self.row_mut(slot, row.session) else {
+            return self.insert(slot, row, slots, served);
+        };
+        let (before, after) = (old.weight(slot), row.weight(slot));
+        *old = Arc::new(row);
+        self.weigh(slots.get_mut(slot), before, after);
+    }
+
+    /// Adds the replies in one slot to another. They fit together, since a session has one count for all
+    /// slots.
+    pub(crate) fn copy_replies(
+        &mut self,
+        from: Slot,
+        to: Slot,
+        slots: &mut Slots,
+        served: &SlotSet,
+    ) {
+        let merged = |theirs: &SessionRow| match self.row(to, theirs.session) {
+            Some(ours) => ours.with_replies_of(theirs),
+            None => Some(theirs.clone()),
+        };
+        let changed = (self.rows.in_slot(from)).filter_map(|item| merged(&item.value));
+        for row in changed.collect::<Vec<_>>() {
+            self.remove(to, row.session, slots);
+            self.insert(to, row, slots, served);
+        }
+    }
+
+    /// Returns whether the row existed.
+    pub(crate) fn remove(&mut self, slot: Slot, session: SessionId, slots: &mut Slots) -> bool {
+        let at = self.position(slot, session);
+        let Some(row) = self.rows.remove(at, |row| row.session.cmp(&session)) else {
+            return false;
+        };
+        self.ends.remove(&(row.end, at, session));
+        self.weigh(slots.get_mut(slot), row.weight(slot), Weight::default());
+        slots.get_mut(slot).rows -= 1;
+        true
+    }
+
+    /// Removes up to `limit` rows that ended before `clock`, and returns their number.
+    pub(crate) fn expire(&mut self, clock: UnixMillis, limit: usize, slots: &mut Slots) -> usize {
         let mut removed = 0;
         while removed < limit
-            && let Some((end, _, _)) = self.row_ends.first()
-            && *end < self.clock
+            && let Some(&(end, at, session)) = self.ends.first()
+            && end < clock
         {
-            self.remove_first_row();
+            let was_there = self.remove(at.slot(), session, slots);
+            assert!(was_there, "session {session} has no row in {at:?}");
             removed += 1;
         }
         removed
     }
 
-    fn remove_first_row(&mut self) {
-        let Some((_, at, session)) = self.row_ends.first().copied() else {
-            return;
-        };
-        let was_there = self.take_row(at.slot(), session);
-        assert!(was_there, "session {session} has no row in {at:?}");
-    }
-
-    /// Takes a row out, and says whether it was there.
-    pub(crate) fn take_row(&mut self, slot: Slot, session: SessionId) -> bool {
-        let at = self.row_position(slot, session);
-        let Some(row) = self.rows.remove(at, |row| row.session.cmp(&session)) else {
-            return false;
-        };
-        if self.served.contains(slot) {
-            self.row_ends.remove(&(row.end, at, session));
+    /// Only the rows of served slots expire.
+    pub(crate) fn set_served(&mut self, slot: Slot, is_served: bool) {
+        for item in self.rows.in_slot(slot) {
+            let end = (item.value.end, item.position, item.value.session);
+            match is_served {
+                true => self.ends.insert(end),
+                false => self.ends.remove(&end),
+            };
         }
-        self.weigh_row(slot, row.weight(slot), Weight::default());
-        self.slots.get_mut(slot).rows -= 1;
-        true
     }
 
-    pub(crate) fn has_row(&self, slot: Slot, session: SessionId) -> bool {
-        self.row(slot, session).is_some()
+    /// Drops the rows of a hidden slot, whose counters the caller resets.
+    pub(crate) fn drop_slot(&mut self, slot: Slot, state: &SlotState) {
+        self.bytes -= state.row_bytes;
+        let (first, last) = Position::range_of(slot);
+        drop(self.rows.take_range(first, last));
     }
 
-    pub(crate) fn row(&self, slot: Slot, session: SessionId) -> Option<&SessionRow> {
-        let at = self.row_position(slot, session);
-        self.rows
-            .find(at, |row| row.session.cmp(&session))
-            .map(|row| &**row)
+    pub(crate) fn flatten_some(&mut self, buckets: usize) -> usize {
+        self.rows.flatten_some(buckets)
     }
 
-    pub(crate) fn row_position(&self, slot: Slot, session: SessionId) -> Position {
+    pub(crate) fn free_replaced(&mut self) {
+        drop(self.rows.take_replaced());
+    }
+
+    /// Verifies the invariants, and adds all rows to the sums in `recounted`.
+    pub(crate) fn check(&self, served: &SlotSet, recounted: &mut Slots) {
+        self.rows.check();
+        let (mut bytes, mut ends) = (0, BTreeSet::new());
+        for item in self.rows.range(Position(0)) {
+            let (row, slot) = (&item.value, item.position.slot());
+            assert!(row.is_valid(), "{row:?}");
+            if served.contains(slot) {
+                assert!(ends.insert((row.end, item.position, row.session)));
+            }
+            let (state, weight) = (recounted.get_mut(slot), row.weight(slot));
+            bytes += weight.bytes;
+            state.rows += 1;
+            state.row_bytes += weight.bytes;
+            state.rows_hash = state.rows_hash.wrapping_add(weight.hash);
+        }
+        assert_eq!((bytes, &ends), (self.bytes, &self.ends));
+    }
+
+    fn position(&self, slot: Slot, session: SessionId) -> Position {
         self.locator.within(slot, &session.get().to_le_bytes())
     }
 
-    pub(crate) fn weigh_row(&mut self, slot: Slot, before: Weight, after: Weight) {
-        let state = self.slots.get_mut(slot);
-        state.rows_hash = state
-            .rows_hash
-            .wrapping_sub(before.hash)
-            .wrapping_add(after.hash);
-        state.row_bytes = state.row_bytes - before.bytes + after.bytes;
-        self.row_bytes = self.row_bytes - before.bytes + after.bytes;
+    fn row_mut(&mut self, slot: Slot, session: SessionId) -> Option<&mut Arc<SessionRow>> {
+        let at = self.position(slot, session);
+        self.rows.find_mut(at, |row| row.session.cmp(&session))
     }
+
+    fn weigh(&mut self, state: &mut SlotState, before: Weight, after: Weight) {
+        let change = after.hash.wrapping_sub(before.hash);
+        state.rows_hash = state.rows_hash.wrapping_add(change);
+        state.row_bytes = state.row_bytes - before.bytes + after.bytes;
+        self.bytes = self.bytes - before.bytes + after.bytes;
+    }
+}
+
+/// By how much the count of a session is below the first one since the last restore.
+fn lead_of_restore(catalog: &Catalog, session: SessionId) -> u64 {
+    let count = session.get() % (1 << SESSION_COUNT_BITS);
+    catalog.first_session().saturating_sub(count)
 }

@@ -7,54 +7,39 @@
 use std::sync::Arc;
 
 use crate::keyspace::Keyspace;
-use crate::storage::directory::Directory;
-use crate::views::Pinned;
 
 impl Keyspace {
     /// Whether it holds pinned views, or views that it has yet to free.
     #[must_use]
     pub fn has_views(&self) -> bool {
-        !self.pinned.is_empty() || self.has_garbage()
+        self.pinned().next().is_some() || self.has_garbage()
     }
 
     /// A stand-in. Unless it `shows_keys`, it knows how many keys there are and finds none.
     #[must_use]
     pub fn stand_in(&self, shows_keys: bool) -> Self {
-        let shared = |pinned: &Pinned| Pinned {
-            item: pinned.item.clone(),
-            content: pinned.content.as_ref().map(Directory::share),
-        };
-        Self {
+        let stand_in = Self {
             locator: self.locator.clone(),
             keys: if shows_keys {
                 self.keys.share()
             } else {
                 self.keys.count_only()
             },
-            rows: self.rows.count_only(),
+            sessions: self.sessions.count_only(),
             deadlines: self.deadlines.count_only(),
             slots: self.slots.clone(),
             served: Arc::clone(&self.served),
-            databases: self.databases.clone(),
-            hidden_keys: self.hidden_keys,
+            counts: self.counts.clone(),
             loans: self.loans.outline(),
-            clock: self.clock,
-            since_clock: self.since_clock,
+            clock: self.clock.clone(),
             level: self.level,
-            pinned: self
-                .pinned
-                .iter()
-                .map(|(name, pinned)| (name.clone(), shared(pinned)))
-                .collect(),
+            views: self.views.share(),
             catalog: Arc::clone(&self.catalog),
-            ranges: Arc::clone(&self.ranges),
-            served_ranges: self.served_ranges.clone(),
-            sorted: self.sorted.clone(),
-            key_bytes: self.key_bytes,
-            row_bytes: self.row_bytes,
-            lookups: self.lookups.clone(),
+            ranges: self.ranges.clone(),
             planted: self.planted,
             ..Self::new([0; 16])
-        }
+        };
+        stand_in.reset_lookups(self.lookups());
+        stand_in
     }
 }

@@ -10,50 +10,42 @@
 //!
 //! A view ends by the logged clock, so that what nobody asks for any more is not kept for ever.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvorum_base::planted::Bug;
 use kvorum_base::{SlotSet, UnixMillis};
 
 use crate::expiry::Deadlines;
+use crate::garbage::Garbage;
 use crate::hash;
-use crate::keyspace::Keyspace;
-use crate::keyspace::scan::StoredKey;
 use crate::limits::{VIEW_LIFE_MS_MAX, VIEW_NAME_BYTES_MAX, VIEWS_MAX};
 use crate::position::Position;
-use crate::storage::directory::{Difference, Directory, Side};
-use crate::storage::entry::Entry;
+use crate::storage::{Difference, Directory, Entry, Side, StoredKey};
 
-/// What is replicated of a pinned view.
+/// The replicated part of a pinned view.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PinnedItem {
-    /// The name that it was given; never given twice by anybody.
+    /// The name, which clients never use twice.
     pub name: Bytes,
-    /// The clock of the entry that took it: what had expired by then is not in it.
+    /// The clock of the entry that pinned the view. Keys that had expired by then are not in it.
     pub taken: UnixMillis,
-    /// It is let go when the logged clock has passed this.
+    /// The view is dropped when the logged clock has passed this.
     pub end: UnixMillis,
     /// Its slots: all of them were served here.
     pub slots: Arc<SlotSet>,
 }
 
-/// A view, and what it shows.
 #[derive(Debug)]
-pub(crate) struct Pinned {
-    pub(crate) item: PinnedItem,
+struct Pinned {
+    item: PinnedItem,
     /// `None` at a replica that has the view from a snapshot, or had no memory for it.
-    pub(crate) content: Option<Directory<Entry>>,
+    content: Option<Directory<Entry>>,
 }
 
 impl PinnedItem {
-    /// Whether a keyspace can have it.
-    pub(crate) fn is_holdable(&self) -> bool {
-        (1..=VIEW_NAME_BYTES_MAX).contains(&self.name.len()) && self.taken <= self.end
-    }
-
-    pub(crate) fn hash(&self) -> u64 {
+    fn hash(&self) -> u64 {
         let Self {
             name,
             taken,
@@ -79,7 +71,7 @@ pub enum NotPinned {
 
 /// The keys that were stored when a view was pinned, those of other slots too.
 #[derive(Clone, Copy, Debug)]
-pub struct PinnedKeys<'a>(&'a Directory<Entry>);
+pub struct PinnedKeys<'a>(pub(crate) &'a Directory<Entry>);
 
 impl<'a> PinnedKeys<'a> {
     /// The keys from a position on.
@@ -107,36 +99,60 @@ impl<'a> PinnedKeys<'a> {
     }
 }
 
-impl Keyspace {
-    /// The pinned views, by name.
-    pub fn pinned(&self) -> impl Iterator<Item = &PinnedItem> {
+/// The pinned views of a keyspace.
+#[derive(Default, Debug)]
+pub(crate) struct Views {
+    pinned: BTreeMap<Bytes, Pinned>,
+    /// The view that the last command pinned for a mark. Not replicated.
+    marked: Option<Bytes>,
+}
+
+impl Views {
+    pub(crate) fn items(&self) -> impl Iterator<Item = &PinnedItem> {
         self.pinned.values().map(|pinned| &pinned.item)
     }
 
-    /// Whether there is a pinned view of this name: `Some(false)` if this replica cannot show it.
-    #[must_use]
-    pub fn shows(&self, view: &[u8]) -> Option<bool> {
-        let pinned = self.pinned.get(view)?;
-        Some(pinned.content.is_some() || self.planted.has(Bug::ViewTakenAnew))
+    /// A view, with its content if this replica has that.
+    pub(crate) fn get(&self, name: &[u8]) -> Option<(&PinnedItem, Option<&Directory<Entry>>)> {
+        let Pinned { item, content } = self.pinned.get(name)?;
+        Some((item, content.as_ref()))
     }
 
-    /// What a pinned view shows.
-    pub fn content_of(&self, view: &[u8]) -> Option<(&PinnedItem, PinnedKeys<'_>)> {
-        let Pinned { item, content } = self.pinned.get(view)?;
-        let anew = self.planted.has(Bug::ViewTakenAnew).then_some(&self.keys);
-        Some((item, PinnedKeys(content.as_ref().or(anew)?)))
+    pub(crate) fn hash(&self) -> u64 {
+        self.items()
+            .map(PinnedItem::hash)
+            .fold(0, u64::wrapping_add)
     }
 
-    /// Gives up what the views show, to be freed. They stay known by name, as after a snapshot.
-    pub fn take_view_contents(&mut self) -> impl Send + use<> {
-        self.pinned
-            .values_mut()
-            .filter_map(|pinned| pinned.content.take())
-            .collect::<Vec<_>>()
+    /// A copy without the mark, which shares the contents.
+    pub(crate) fn share(&self) -> Self {
+        let mut copy = Self::default();
+        for Pinned { item, content } in self.pinned.values() {
+            copy.insert(item.clone(), content.as_ref());
+        }
+        copy
     }
 
-    /// Takes a view of these slots as they are now. Only in apply.
-    pub fn pin(&mut self, name: &[u8], slots: SlotSet, life_ms: u64) -> Result<(), NotPinned> {
+    /// Adds a view from a snapshot. Returns false if it is invalid or repeated.
+    pub(crate) fn load(&mut self, item: &PinnedItem) -> bool {
+        (1..=VIEW_NAME_BYTES_MAX).contains(&item.name.len())
+            && item.taken <= item.end
+            && self.insert(item.clone(), None)
+    }
+
+    fn insert(&mut self, item: PinnedItem, keys: Option<&Directory<Entry>>) -> bool {
+        let (name, content) = (item.name.clone(), keys.map(Directory::share));
+        self.pinned.insert(name, Pinned { item, content }).is_none()
+    }
+
+    pub(crate) fn pin(
+        &mut self,
+        name: &[u8],
+        slots: SlotSet,
+        keys: &Directory<Entry>,
+        clock: UnixMillis,
+        life_ms: u64,
+    ) -> Result<(), NotPinned> {
         if self.pinned.contains_key(name) {
             return Err(NotPinned::Exists);
         }
@@ -145,39 +161,16 @@ impl Keyspace {
         }
         let item = PinnedItem {
             name: Bytes::copy_from_slice(name),
-            taken: self.clock,
-            end: self.clock + life_ms.min(VIEW_LIFE_MS_MAX),
+            taken: clock,
+            end: clock + life_ms.min(VIEW_LIFE_MS_MAX),
             slots: Arc::new(slots),
         };
-        let content = Some(self.keys.share());
-        self.pinned
-            .insert(item.name.clone(), Pinned { item, content });
+        self.insert(item, Some(keys));
         Ok(())
     }
 
-    /// Notes that the command being applied has taken this view for a mark. Only in apply.
-    pub fn mark(&mut self, view: &[u8]) {
-        self.marked = Some(Bytes::copy_from_slice(view));
-    }
-
-    /// Another command or a step of a move is about to be applied.
-    #[inline]
-    pub fn leave_mark(&mut self) {
-        if self.marked.is_some() && !self.planted.has(Bug::MarkSurvivesWrites) {
-            self.marked = None;
-        }
-    }
-
-    /// Whether nothing was applied since this view was taken for a mark. A replica that began with a later
-    /// snapshot says no.
-    #[must_use]
-    pub fn stands_at(&self, view: &[u8]) -> bool {
-        self.marked.as_deref() == Some(view)
-    }
-
-    /// Has a view end so much later than now; false if there is none of this name. Only in apply.
-    pub fn keep_pinned(&mut self, name: &[u8], life_ms: u64) -> bool {
-        let end = self.clock + life_ms.min(VIEW_LIFE_MS_MAX);
+    pub(crate) fn extend(&mut self, name: &[u8], clock: UnixMillis, life_ms: u64) -> bool {
+        let end = clock + life_ms.min(VIEW_LIFE_MS_MAX);
         let Some(pinned) = self.pinned.get_mut(name) else {
             return false;
         };
@@ -185,26 +178,36 @@ impl Keyspace {
         true
     }
 
-    /// Lets a view go; false if there was none of this name. What only it held is freed later, in bounded
-    /// steps. Only in apply.
-    pub fn unpin(&mut self, name: &[u8]) -> bool {
+    pub(crate) fn unpin(&mut self, name: &[u8], garbage: &mut Garbage) -> bool {
         let Some(pinned) = self.pinned.remove(name) else {
             return false;
         };
         if let Some(content) = pinned.content {
-            self.throw_away(vec![content.into_walk()], Deadlines::default());
+            garbage.add_keys(vec![content.into_walk()], Deadlines::default());
         }
         true
     }
 
-    /// Lets go of the views that the clock has passed.
-    pub(crate) fn end_pinned(&mut self) {
-        let clock = self.clock;
-        let ended = |pinned: &&Pinned| pinned.item.end < clock;
-        while let Some(pinned) = self.pinned.values().find(ended) {
-            let name = pinned.item.name.clone();
-            self.unpin(&name);
+    pub(crate) fn take_contents(&mut self) -> impl Send + use<> {
+        self.pinned
+            .values_mut()
+            .filter_map(|pinned| pinned.content.take())
+            .collect::<Vec<_>>()
+    }
+
+    pub(crate) fn remove_ended(&mut self, clock: UnixMillis, garbage: &mut Garbage) {
+        while let Some(ended) = self.pinned.values().find(|pinned| pinned.item.end < clock) {
+            self.unpin(&ended.item.name.clone(), garbage);
         }
+    }
+
+    #[inline]
+    pub(crate) fn marked(&self) -> Option<&[u8]> {
+        self.marked.as_deref()
+    }
+
+    pub(crate) fn set_marked(&mut self, name: Option<&[u8]>) {
+        self.marked = name.map(Bytes::copy_from_slice);
     }
 }
 

@@ -8,7 +8,6 @@ use kvorum_base::UnixMillis;
 
 use super::{Collection, CollectionRef, Finder, Kind, SMALL_ELEMENTS_MAX, fields, order, score};
 use crate::collection::tree::{Element, Elements, Node, Tree, put};
-use crate::keyspace::Lifetime;
 use crate::limits::{PASSED_UNITS, PLACE_UNITS, SPLICE_UNITS};
 use crate::position::Locator;
 
@@ -16,7 +15,29 @@ use crate::position::Locator;
 /// member in takes about as long as to take it out.
 const REBUILD_PART: u64 = 2;
 
-/// A collection that a command has in its hands.
+/// The deadline of a key or a field after its value is written.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Lifetime {
+    /// No deadline.
+    Endless,
+    /// This deadline.
+    Until(UnixMillis),
+    /// The previous deadline.
+    AsBefore,
+}
+
+impl Lifetime {
+    #[inline]
+    pub(crate) fn deadline(self, previous: Option<UnixMillis>) -> Option<UnixMillis> {
+        match self {
+            Self::Endless => None,
+            Self::Until(deadline) => Some(deadline),
+            Self::AsBefore => previous,
+        }
+    }
+}
+
+/// A collection that a command is changing.
 #[derive(Debug)]
 pub struct Edit<'a> {
     collection: Collection,
@@ -192,11 +213,7 @@ impl<'a> Edit<'a> {
     pub fn put_field(&mut self, member: &[u8], value: &[u8], lifetime: Lifetime) -> bool {
         let key = self.locator.member(member);
         let old = self.view().has_deadlines().then(|| self.settled(&key));
-        let deadline = match lifetime {
-            Lifetime::Endless => None,
-            Lifetime::Until(deadline) => Some(deadline),
-            Lifetime::AsBefore => old.flatten(),
-        };
+        let deadline = lifetime.deadline(old.flatten());
         let is_listed = self.keeps_order && self.view().is_listed();
         let place = match is_listed {
             true => self

@@ -1,169 +1,112 @@
-//! What one database holds of the keys: counted, drawn from, and removed.
+//! Counts and flushes keys, by database and by slot.
 //!
-//! A database is a part of the names of its keys ([`kvorum_base::name`]), and the keys of all lie among each
-//! other. Nearly all keys of nearly all clusters are in database 0, so only those of the others are counted
-//! apart, and whoever uses no other pays for none. To remove one database among others is work for each
-//! key, and so it is done for so many at a time ([`Keyspace::removed_at_once`]).
-
-use std::collections::BTreeMap;
+//! A database is a part of the names of its keys ([`kvorum_base::name`]), so the keys of all databases are
+//! mixed. Flushing one among others takes work for each key, and [`Keyspace::removed_at_once`] bounds that.
 
 use kvorum_base::name::{DATABASES, database_of};
 use kvorum_base::{Slot, SlotSet};
-use triomphe::Arc;
 
-use crate::keyspace::Keyspace;
-use crate::limits::REMOVED_AT_ONCE;
+use super::Keyspace;
+use crate::limits::{KEYLESS_UNITS, REMOVED_AT_ONCE};
 use crate::position::Position;
-use crate::storage::cow::own;
-use crate::storage::slots::SlotState;
-
-/// How many keys are in other databases than 0: derived.
-#[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub(crate) struct Databases {
-    /// In each slot. Copied on write, so that a stand-in is quick to make.
-    keys: Arc<BTreeMap<(u8, Slot), u64>>,
-    /// In all served slots together, by database.
-    pub(crate) served: [u64; DATABASES as usize],
-}
-
-impl Databases {
-    /// A key was put in.
-    pub(crate) fn added(&mut self, name: &[u8], slot: Slot, is_served: bool) {
-        let database = database_of(name);
-        if database != 0 {
-            *own(&mut self.keys).entry((database, slot)).or_insert(0) += 1;
-            self.served[usize::from(database)] += u64::from(is_served);
-        }
-    }
-
-    /// A key was taken out.
-    pub(crate) fn removed(&mut self, name: &[u8], slot: Slot, is_served: bool) {
-        let at = (database_of(name), slot);
-        if at.0 == 0 {
-            return;
-        }
-        let Some(keys) = own(&mut self.keys).get_mut(&at) else {
-            panic!("a key of database {} that was not counted", at.0);
-        };
-        *keys -= 1;
-        if *keys == 0 {
-            own(&mut self.keys).remove(&at);
-        }
-        self.served[usize::from(at.0)] -= u64::from(is_served);
-    }
-
-    /// All keys of a slot are gone.
-    pub(crate) fn forget(&mut self, slot: Slot, is_served: bool) {
-        if self.is_empty() {
-            return;
-        }
-        for database in 1..DATABASES {
-            let keys = own(&mut self.keys).remove(&(database, slot)).unwrap_or(0);
-            self.served[usize::from(database)] -= if is_served { keys } else { 0 };
-        }
-    }
-
-    /// A slot is served from now on, or hidden.
-    pub(crate) fn serve(&mut self, slot: Slot, is_served: bool) {
-        if self.is_empty() {
-            return;
-        }
-        for database in 1..DATABASES {
-            let keys = self.keys.get(&(database, slot)).copied().unwrap_or(0);
-            let served = &mut self.served[usize::from(database)];
-            *served = if is_served {
-                *served + keys
-            } else {
-                *served - keys
-            };
-        }
-    }
-
-    fn is_empty(&self) -> bool {
-        self.keys.is_empty()
-    }
-
-    /// Of a slot that holds so many keys, how many are in a database.
-    fn of(&self, database: u8, slot: Slot, state: &SlotState) -> u64 {
-        let in_other = |other: u8| self.keys.get(&(other, slot)).copied().unwrap_or(0);
-        match database {
-            0 if self.is_empty() => state.keys,
-            0 => state.keys - (1..DATABASES).map(in_other).sum::<u64>(),
-            _ => in_other(database),
-        }
-    }
-}
+use crate::storage::{Entry, Walk};
 
 impl Keyspace {
-    /// How many keys a database has in these slots, expired ones not counted. O(1) for all that are served
-    /// and else O(slots), and in the number of keys that are expired and not removed yet.
+    /// How many keys there are in served slots, expired ones not counted.
+    #[must_use]
+    pub fn len(&self) -> u64 {
+        self.keys.len() - self.counts.hidden() - self.expired_len()
+    }
+
+    /// Whether [`Self::len`] is zero.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// How many keys of served slots are expired and not removed yet.
+    pub fn expired_len(&self) -> u64 {
+        self.deadlines.passed_where(self.expiry_clock(), |_| true)
+    }
+
+    /// How many keys have a deadline, those included that are expired and not removed yet.
+    #[must_use]
+    pub fn expiring_len(&self) -> u64 {
+        self.deadlines.by_database().iter().sum()
+    }
+
+    /// How many keys of a slot are held, those included that are expired and not removed yet.
+    #[must_use]
+    pub fn slot_len(&self, slot: Slot) -> u64 {
+        self.slots.get(slot).keys
+    }
+
+    /// The number of live keys in these slots. O(slots + expired keys).
+    #[must_use]
+    pub fn len_in(&self, slots: &SlotSet) -> u64 {
+        if self.holds_only(slots) {
+            return self.len();
+        }
+        let held = self.slots.with_keys(slots);
+        let keys: u64 = held.map(|(_, state)| state.keys).sum();
+        let is_in = |at: Position| slots.contains(at.slot());
+        keys - self.deadlines.passed_where(self.expiry_clock(), is_in)
+    }
+
+    /// The number of live keys of a database in these slots. O(slots + expired keys).
     #[must_use]
     pub fn len_of(&self, database: u8, slots: &SlotSet) -> u64 {
-        if self.databases.is_empty() {
+        if self.counts.has_only_database_0() {
             return if database == 0 { self.len_in(slots) } else { 0 };
         }
         let keys = if *slots == *self.served {
-            let others: u64 = self.databases.served.iter().sum();
-            match database {
-                0 => self.keys.len() - self.hidden_keys - others,
-                _ => self.databases.served[usize::from(database)],
-            }
+            self.counts.served(self.keys.len())[usize::from(database)]
         } else {
             self.held_of(database, slots).map(|(_, keys)| keys).sum()
         };
         let is_in = |at: Position| {
-            let there = self.keys.range(at).next();
-            let there = there.filter(|item| item.position == at);
+            let there = self.keys.between(at, at).next();
             slots.contains(at.slot())
                 && there.is_some_and(|item| database_of(item.value.key()) == database)
         };
         keys - self.deadlines.passed_where(self.expiry_clock(), is_in)
     }
 
-    /// How many keys of served slots the databases but 0 hold that have any, those included that are expired
-    /// and not removed yet.
+    /// The non-empty databases other than 0, with their numbers of served keys, expired or not.
     #[must_use]
     pub fn other_databases(&self) -> Vec<(u8, u64)> {
-        let numbered = (0..DATABASES).zip(self.databases.served);
-        numbered.filter(|(_, keys)| *keys > 0).collect()
+        let numbered = (0..DATABASES).zip(self.counts.served(self.keys.len()));
+        numbered.skip(1).filter(|(_, keys)| *keys > 0).collect()
     }
 
-    /// How many keys each database has in these slots: of the others than 0 only those that have any.
+    /// [`Self::len_of`] for database 0, and for each other database that has keys.
     #[must_use]
     pub fn len_by_database(&self, slots: &SlotSet) -> Vec<(u8, u64)> {
-        let is_held = |database: &u8| {
-            let held = (*database, Slot(0))..=(*database, Slot(u16::MAX));
-            *database == 0 || self.databases.keys.range(held).next().is_some()
-        };
         (0..DATABASES)
-            .filter(is_held)
+            .filter(|database| *database == 0 || self.counts.has_keys(*database))
             .map(|database| (database, self.len_of(database, slots)))
             .collect()
     }
 
-    /// The slots of these in which a database has keys, expired or not, with their number.
-    pub(crate) fn held_of<'a>(
-        &'a self,
+    /// The number of a database's keys, expired or not, in each of these slots that has any.
+    pub(super) fn held_of(
+        &self,
         database: u8,
-        slots: &'a SlotSet,
-    ) -> impl Iterator<Item = (Slot, u64)> + 'a {
-        let touched = self.slots.touched_from(0);
-        let held = touched.filter(|(slot, _)| slots.contains(*slot));
-        let counted = held.map(move |(slot, state)| {
-            let keys = self.databases.of(database, slot, state);
-            (slot, keys)
-        });
-        counted.filter(|(_, keys)| *keys > 0)
+        slots: &SlotSet,
+    ) -> impl Iterator<Item = (Slot, u64)> {
+        self.slots
+            .with_keys(slots)
+            .map(move |(slot, state)| (slot, self.counts.in_slot(database, slot, state)))
+            .filter(|(_, keys)| *keys > 0)
     }
 
-    /// The first of these slots whose keys, or those of one database, can be removed in one go: at least
-    /// one of those that hold any.
+    /// The first of these slots that one step can flush, including at least one with keys.
     #[must_use]
     pub fn removed_at_once(&self, database: Option<u8>, slots: &SlotSet) -> SlotSet {
         self.removed_within(database, slots, REMOVED_AT_ONCE)
     }
 
-    /// As [`Keyspace::removed_at_once`], for a step that looks at no more than so many keys.
+    /// As [`Keyspace::removed_at_once`], for a step that looks at no more than `keys_max` keys.
     #[must_use]
     pub fn removed_within(&self, database: Option<u8>, slots: &SlotSet, keys_max: u64) -> SlotSet {
         let is_all = database.is_none_or(|database| self.is_only(database));
@@ -171,26 +114,70 @@ impl Keyspace {
             return slots.clone();
         }
         let (mut fitting, mut keys) = (slots.clone(), 0);
-        let mut begins = None;
-        for (slot, state) in self.slots.touched_from(0) {
-            let of_database = |database| self.databases.of(database, slot, state);
-            if slots.contains(slot) && database.map_or(state.keys, of_database) > 0 {
-                // All keys of a slot are looked at.
-                keys += state.keys;
-                if keys > keys_max && begins.is_some() {
-                    for behind in slots.iter().filter(|other| *other >= slot) {
-                        fitting.remove(behind);
-                    }
-                    break;
-                }
-                begins.get_or_insert(slot);
+        for (slot, state) in self.slots.with_keys(slots) {
+            if database.is_some_and(|database| self.counts.in_slot(database, slot, state) == 0) {
+                continue;
             }
+            // A flush looks at all keys of a slot.
+            if keys > 0 && keys + state.keys > keys_max {
+                for behind in slots.iter().filter(|other| *other >= slot) {
+                    fitting.remove(behind);
+                }
+                break;
+            }
+            keys += state.keys;
         }
         fitting
     }
 
-    /// Removes the keys that a database has in these slots. At once if nothing else is there, else key by
-    /// key.
+    /// Removes all keys of served slots in O(slots). Their memory is freed later.
+    pub fn clear(&mut self) {
+        // One entry may hold a hundred thousand of these: each frees what little the one before it left.
+        self.meter.add(KEYLESS_UNITS);
+        self.free_garbage();
+        self.save_all();
+        self.trace_flush();
+        let held: Vec<Slot> = self
+            .slots
+            .with_keys(&self.served)
+            .map(|(slot, _)| slot)
+            .collect();
+        let keys: Vec<Walk<Entry>> = match self.counts.hidden() {
+            0 if held.is_empty() => Vec::new(),
+            0 => vec![self.keys.take()],
+            _ => held.iter().map(|slot| self.take_keys(*slot)).collect(),
+        };
+        let deadlines = std::mem::take(&mut self.deadlines);
+        self.garbage.add_keys(keys, deadlines);
+        for slot in held {
+            let state = self.slots.get_mut(slot);
+            self.counts.forget(slot, state, true);
+            state.version += 1;
+            state.last_removal = state.version;
+            (state.keys, state.bytes, state.keys_hash) = (0, 0, 0);
+            self.ranges
+                .clear_slot(slot, state.version, &mut self.garbage);
+        }
+    }
+
+    /// Takes the keys of one slot out of the directory, and does nothing else.
+    pub(crate) fn take_keys(&mut self, slot: Slot) -> Walk<Entry> {
+        let (first, last) = Position::range_of(slot);
+        self.keys.take_range(first, last)
+    }
+
+    /// Removes all keys of these slots. At once if no other slot holds any, else key by key.
+    pub fn clear_in(&mut self, slots: &SlotSet) {
+        if self.holds_only(slots) {
+            return self.clear();
+        }
+        let held: Vec<Slot> = self.slots.with_keys(slots).map(|(slot, _)| slot).collect();
+        for slot in held {
+            self.clear_slot(slot, |_| true);
+        }
+    }
+
+    /// Removes a database's keys in these slots: at once if there are no others, else key by key.
     pub fn clear_database(&mut self, database: u8, slots: &SlotSet) {
         if self.is_only(database) {
             return self.clear_in(slots);
@@ -198,7 +185,7 @@ impl Keyspace {
         self.remove_database(database, slots);
     }
 
-    /// The same, key by key.
+    /// Removes a database's keys in these slots one by one.
     pub(crate) fn remove_database(&mut self, database: u8, slots: &SlotSet) {
         let held: Vec<Slot> = (self.held_of(database, slots))
             .map(|(slot, _)| slot)
@@ -210,6 +197,24 @@ impl Keyspace {
 
     /// Whether no other database has any key.
     fn is_only(&self, database: u8) -> bool {
-        database == 0 && self.databases.is_empty()
+        database == 0 && self.counts.has_only_database_0()
+    }
+
+    fn clear_slot(&mut self, slot: Slot, is_meant: impl Fn(&[u8]) -> bool) {
+        self.trace_flush();
+        let keys: Vec<Vec<u8>> = (self.keys.in_slot(slot))
+            .map(|item| item.value.key())
+            .filter(|name| is_meant(name))
+            .map(<[u8]>::to_vec)
+            .collect();
+        self.meter.on_places(self.slots.get(slot).keys);
+        for key in keys {
+            self.remove(self.locator.locate(slot, &key));
+        }
+    }
+
+    /// Whether no other served slot than these holds a key.
+    fn holds_only(&self, slots: &SlotSet) -> bool {
+        (self.slots.with_keys(&self.served)).all(|(slot, _)| slots.contains(slot))
     }
 }

@@ -1,18 +1,38 @@
-//! Which keys were changed and which were used, for client tracking and for eviction. No part of the state.
+//! The side effects that commands leave for the node: keyspace events, changed keys for client tracking, used
+//! keys for eviction, and messages. Not replicated.
 //!
-//! Each list is kept only while the node asks for it. A borrowed key is listed as changed at its home, where
-//! the change commits, and as used at its lender, which may evict it.
+//! Events, changes and uses are listed only while the node asks for them. A borrowed key is listed as changed
+//! at its home, where the change commits, and as used at its lender, which may evict it.
 
 use std::cell::{Cell, RefCell};
 
 use kvorum_base::Bug;
+use kvorum_resp::ArgsBuf;
 
-use crate::keyspace::Keyspace;
-use crate::keyspace::events::Events;
-use crate::keyspace::polls::Polls;
+use super::Keyspace;
+use crate::keyspace::scripts::Scripts;
 use crate::limits::{CHANGES_BYTES_MAX, KEY_OVERHEAD_BYTES, USES_MAX};
-use crate::loans::Name;
-use crate::position::{KeyHash, Located};
+use crate::position::{KeyHash, Located, Name};
+
+/// The side effects that the node cannot derive from a request's keys.
+#[derive(Default, Debug)]
+pub struct Aftermath {
+    /// Messages of scripts, as requests of PUBLISH and SPUBLISH.
+    pub messages: Vec<ArgsBuf>,
+    /// The names of changed keys that no request named: those of scripts, and streams that have expired.
+    pub touched: Vec<Vec<u8>>,
+    /// Whether any key may be gone, as after FLUSHALL.
+    pub removed_unnamed: bool,
+}
+
+/// A keyspace notification. The keyspace notes expiry and eviction; commands note all other events.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct KeyEvent {
+    /// The name of the event in Redis.
+    pub event: String,
+    /// The name of the key.
+    pub name: Vec<u8>,
+}
 
 /// One item of [`Changes`].
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -29,11 +49,26 @@ pub enum Changed {
 pub type Changes = Vec<Changed>;
 
 #[derive(Default, Debug)]
-pub(crate) struct Traces {
-    pub(crate) events: Option<Events>,
-    pub(crate) changes: Option<Changes>,
-    pub(crate) uses: Option<Uses>,
-    pub(crate) polls: RefCell<Polls>,
+pub(super) struct Effects {
+    aftermath: Aftermath,
+    events: Option<Events>,
+    changes: Option<Changes>,
+    uses: Option<Uses>,
+    /// The hits and misses of reads.
+    lookups: Cell<(u64, u64)>,
+    savepoint: Savepoint,
+}
+
+/// The lengths of the lists, and the other values, when the undo log began.
+#[derive(Default, Debug)]
+struct Savepoint {
+    events: usize,
+    calls: usize,
+    changes: usize,
+    messages: usize,
+    touched: usize,
+    removed_unnamed: bool,
+    lookups: (u64, u64),
 }
 
 #[derive(Default, Debug)]
@@ -43,48 +78,161 @@ pub(crate) struct Uses {
     is_peeking: Cell<bool>,
 }
 
+#[derive(Default, Debug)]
+struct Events {
+    noted: Vec<KeyEvent>,
+    /// Secondary events, which follow the main events of the running command.
+    besides: Vec<KeyEvent>,
+}
+
+impl Effects {
+    #[inline]
+    pub(super) fn count_lookup(&self, is_hit: bool) {
+        let (hits, misses) = self.lookups.get();
+        self.lookups
+            .set((hits + u64::from(is_hit), misses + u64::from(!is_hit)));
+    }
+
+    pub(super) fn replace_uses(&mut self, uses: Option<Uses>) -> Option<Uses> {
+        std::mem::replace(&mut self.uses, uses)
+    }
+
+    pub(super) fn set_savepoint(&mut self, scripts: &Scripts) {
+        self.savepoint = Savepoint {
+            events: self.events.as_ref().map_or(0, |events| events.noted.len()),
+            calls: scripts.noted_len(),
+            changes: self.changes.as_ref().map_or(0, Vec::len),
+            messages: self.aftermath.messages.len(),
+            touched: self.aftermath.touched.len(),
+            removed_unnamed: self.aftermath.removed_unnamed,
+            lookups: self.lookups.get(),
+        };
+    }
+
+    pub(super) fn roll_back(&mut self, scripts: &Scripts) {
+        if let Some(events) = &mut self.events {
+            events.noted.truncate(self.savepoint.events);
+        }
+        if let Some(changes) = &mut self.changes {
+            changes.truncate(self.savepoint.changes);
+        }
+        scripts.forget_from(self.savepoint.calls);
+        self.aftermath.messages.truncate(self.savepoint.messages);
+        self.aftermath.touched.truncate(self.savepoint.touched);
+        self.aftermath.removed_unnamed = self.savepoint.removed_unnamed;
+        self.lookups.set(self.savepoint.lookups);
+    }
+}
+
 impl Keyspace {
-    /// Has changes listed from now on, or not any more.
+    /// Where a command leaves work for the node.
+    pub fn aftermath_mut(&mut self) -> &mut Aftermath {
+        &mut self.local.effects.aftermath
+    }
+
+    /// The side effects since the last call, if there are any.
+    pub fn take_aftermath(&mut self) -> Option<Aftermath> {
+        let left = &mut self.local.effects.aftermath;
+        let is_any = !left.messages.is_empty() || !left.touched.is_empty() || left.removed_unnamed;
+        is_any.then(|| std::mem::take(left))
+    }
+
+    /// How often reads of this replica found a key, and how often they did not.
+    #[must_use]
+    pub fn lookups(&self) -> (u64, u64) {
+        self.local.effects.lookups.get()
+    }
+
+    /// Goes back to earlier counts: the reads since then answer no client.
+    pub fn reset_lookups(&self, lookups: (u64, u64)) {
+        self.local.effects.lookups.set(lookups);
+    }
+
+    /// Starts or stops noting events.
+    pub fn note_events(&mut self, is_wanted: bool) {
+        if self.local.effects.events.is_some() != is_wanted {
+            self.local.effects.events = is_wanted.then(Events::default);
+        }
+    }
+
+    /// The events since the last call.
+    pub fn take_events(&mut self) -> Vec<KeyEvent> {
+        let events = self.local.effects.events.as_mut();
+        events.map_or_else(Vec::new, |events| std::mem::take(&mut events.noted))
+    }
+
+    /// Notes a secondary event of the running command.
+    pub fn note_besides(&mut self, event: &str, name: &[u8]) {
+        if let Some(events) = &mut self.local.effects.events {
+            let (event, name) = (event.to_owned(), name.to_vec());
+            events.besides.push(KeyEvent { event, name });
+        }
+    }
+
+    /// Notes the main change of the running command.
+    pub fn note_event(&mut self, event: String, name: &[u8]) {
+        if let Some(events) = &mut self.local.effects.events {
+            let name = name.to_vec();
+            events.noted.push(KeyEvent { event, name });
+        }
+    }
+
+    /// Whether events are noted.
+    #[inline]
+    pub fn notes_events(&self) -> bool {
+        self.local.effects.events.is_some()
+    }
+
+    /// Appends the secondary events of the running command to its main events.
+    pub fn end_command_events(&mut self) {
+        if let Some(Events { noted, besides }) = &mut self.local.effects.events {
+            noted.append(besides);
+        }
+    }
+
+    /// Starts or stops listing changed keys.
     #[inline]
     pub fn list_changes(&mut self, is_wanted: bool) {
-        if self.traces.changes.is_some() != is_wanted {
-            self.traces.changes = is_wanted.then(Vec::new);
+        if self.local.effects.changes.is_some() != is_wanted {
+            self.local.effects.changes = is_wanted.then(Vec::new);
         }
     }
 
     /// The changes since the last call, if there are any.
     #[inline]
     pub fn take_changes(&mut self) -> Option<Changes> {
-        self.traces
-            .changes
-            .as_mut()
-            .filter(|all| !all.is_empty())
-            .map(std::mem::take)
+        let changes = self.local.effects.changes.as_mut();
+        changes.filter(|all| !all.is_empty()).map(std::mem::take)
     }
 
-    /// Has uses listed from now on.
+    /// Starts listing used keys.
     #[inline]
     pub fn list_uses(&mut self) {
-        self.traces.uses.get_or_insert_default();
+        self.local.effects.uses.get_or_insert_default();
     }
 
     /// The keys that were read, and those that were written, since the last call.
     pub fn take_uses(&mut self) -> [Vec<KeyHash>; 2] {
         let take = |uses: &mut Uses| [uses.reads.take(), std::mem::take(&mut uses.writes)];
-        self.traces.uses.as_mut().map(take).unwrap_or_default()
+        self.local
+            .effects
+            .uses
+            .as_mut()
+            .map(take)
+            .unwrap_or_default()
     }
 
     /// Says whether the next command only asks about keys, which does not count as using them.
     #[inline]
     pub fn set_peeking(&self, is_peeking: impl FnOnce() -> bool) {
-        if let Some(uses) = &self.traces.uses {
+        if let Some(uses) = &self.local.effects.uses {
             uses.is_peeking.set(is_peeking());
         }
     }
 
     #[inline]
     pub(crate) fn trace_read(&self, at: Located<'_>) {
-        if let Some(uses) = &self.traces.uses
+        if let Some(uses) = &self.local.effects.uses
             && !uses.is_peeking.get()
             && uses.reads.borrow().len() < USES_MAX
             && self.served.contains(at.slot())
@@ -102,7 +250,7 @@ impl Keyspace {
     /// A use that every replica sees.
     #[inline]
     pub(crate) fn trace_use(&mut self, at: Located<'_>) {
-        if let Some(uses) = &mut self.traces.uses
+        if let Some(uses) = &mut self.local.effects.uses
             && uses.writes.len() < USES_MAX
             && self.served.contains(at.slot())
         {
@@ -112,7 +260,7 @@ impl Keyspace {
 
     #[inline]
     pub(crate) fn trace_change(&mut self, at: Located<'_>) {
-        if let Some(all) = &mut self.traces.changes
+        if let Some(all) = &mut self.local.effects.changes
             && all
                 .last()
                 .is_none_or(|last| matches!(last, Changed::Key(last) if **last != *at.key))
@@ -128,7 +276,7 @@ impl Keyspace {
     }
 
     pub(crate) fn trace_flush(&mut self) {
-        if let Some(all) = &mut self.traces.changes
+        if let Some(all) = &mut self.local.effects.changes
             && all.last() != Some(&Changed::Flushed)
         {
             all.push(Changed::Flushed);

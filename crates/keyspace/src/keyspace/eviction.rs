@@ -3,11 +3,11 @@
 use kvorum_base::name::{DATABASES, database_of};
 use kvorum_base::{Prng, UnixMillis};
 
-use crate::keyspace::Keyspace;
+use super::Keyspace;
 use crate::position::{HASH_BITS, Position};
-use crate::storage::entry::Entry;
+use crate::storage::Entry;
 
-/// A stored key, as a choice of victims sees it.
+/// A stored key, as a candidate for eviction.
 #[derive(Clone, Copy, Debug)]
 pub struct Resident<'a> {
     /// Where it stands.
@@ -43,9 +43,8 @@ impl<'a> Resident<'a> {
 impl Keyspace {
     /// For each database: how many keys of served slots it has, and how many of them have a deadline.
     pub fn residents(&self) -> [(u64, u64); DATABASES as usize] {
-        let mut all = self.databases.served;
-        all[0] = self.keys.len() - self.hidden_keys - all.iter().sum::<u64>();
-        std::array::from_fn(|database| (all[database], self.deadlines.by_database[database]))
+        let all = self.counts.served(self.keys.len());
+        std::array::from_fn(|database| (all[database], self.deadlines.by_database()[database]))
     }
 
     /// All keys once, from a position on and around the end. Those of hidden slots are among them.
@@ -63,22 +62,14 @@ impl Keyspace {
     /// Random keys of served slots, one for every `spacing` keys. O(slots).
     pub fn sample_residents(&self, spacing: u64, prng: &mut Prng) -> Vec<Resident<'_>> {
         let (mut sample, mut passed) = (Vec::new(), prng.below(spacing));
-        for (slot, state) in self
-            .slots
-            .touched_from(0)
-            .filter(|(slot, _)| self.served.contains(*slot))
-        {
+        for (slot, state) in self.slots.with_keys(&self.served) {
             passed += state.keys;
             if passed < spacing {
                 continue;
             }
             // Within a slot the order is that of a hash, so neighbours are as good as separate draws.
             let (first, last) = Position::range_of(slot);
-            let from = |at| {
-                self.keys
-                    .range(at)
-                    .take_while(move |item| item.position <= last)
-            };
+            let from = |at| self.keys.between(at, last);
             let around = from(Position(first.0 | prng.below(1 << HASH_BITS))).chain(from(first));
             let drawn = around.take((passed / spacing) as usize);
             sample.extend(drawn.map(|item| Resident {

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use super::Keyspace;
 use crate::collection::stream::Consumer;
-use crate::keyspace::Keyspace;
 use crate::limits::POLLS_MAX;
 use crate::position::Position;
 
@@ -23,7 +23,7 @@ pub(crate) struct Polls {
 impl Keyspace {
     /// Notes that a consumer has polled a stream just now.
     pub fn note_poll(&self, stream: &[u8], group: u64, consumer: &Consumer) {
-        let mut polls = self.traces.polls.borrow_mut();
+        let mut polls = self.local.polls.borrow_mut();
         if polls.newer.len() >= POLLS_MAX {
             polls.older = std::mem::take(&mut polls.newer);
         }
@@ -33,10 +33,10 @@ impl Keyspace {
 
     /// When a consumer last asked for entries, in Unix milliseconds. A read in the log gets the logged time.
     pub fn last_poll_ms(&self, stream: &[u8], group: u64, consumer: &Consumer) -> u64 {
-        if self.chance.is_logged() {
+        if self.local.rng.is_logged() {
             return consumer.seen_ms;
         }
-        let polls = self.traces.polls.borrow();
+        let polls = self.local.polls.borrow();
         let poller = (self.locate(stream).position, group, consumer.number);
         let noted = polls.newer.get(&poller).or(polls.older.get(&poller));
         consumer.seen_ms.max(noted.copied().unwrap_or(0))

@@ -12,19 +12,12 @@
 use std::hint::black_box;
 use std::ops::Range;
 
-use crate::keyspace::Keyspace;
+use super::Keyspace;
 use crate::position::Position;
-use crate::storage::directory::fetch;
-
-/// How many keys are looked at together: more than a processor fetches at a time, few enough to be
-/// still in its caches when they are used.
-pub const WARM_KEYS_MAX: usize = 32;
+use crate::storage::directory::{WARM_KEYS_MAX, fetch};
 
 /// With fewer keys everything is in the processor's caches anyhow.
 const WORTHWHILE_KEYS: u64 = 4096;
-
-/// What a processor fetches at once.
-const CACHE_LINE_BYTES: usize = 64;
 
 /// A longer key is hashed again.
 const REMEMBERED_KEY_BYTES_MAX: usize = 256;
@@ -32,7 +25,7 @@ const REMEMBERED_KEY_BYTES_MAX: usize = 256;
 /// The keys that were fetched last, in order. Invariant: the position of a remembered key follows from its
 /// name alone, so it holds for as long as the key's database is not ordered.
 #[derive(Default, Debug)]
-pub(crate) struct Warmed {
+pub(crate) struct Prefetched {
     names: Vec<u8>,
     /// Where each name is, unless it is not remembered.
     keys: Vec<Option<Range<usize>>>,
@@ -43,7 +36,7 @@ pub(crate) struct Warmed {
     next: usize,
 }
 
-impl Warmed {
+impl Prefetched {
     fn clear(&mut self) {
         self.names.clear();
         self.keys.clear();
@@ -73,23 +66,6 @@ impl Warmed {
     }
 }
 
-/// Has the processor fetch these bytes.
-#[inline]
-pub fn warm_bytes(bytes: &[u8]) {
-    black_box(look_at_lines(bytes));
-}
-
-/// Reads a byte of each cache line, and makes nothing of it.
-#[inline]
-pub(crate) fn look_at_lines(bytes: &[u8]) -> u64 {
-    let (mut at, mut seen) = (0, bytes.last().copied().unwrap_or(0));
-    while at < bytes.len() {
-        seen ^= bytes[at];
-        at += CACHE_LINE_BYTES;
-    }
-    seen.into()
-}
-
 impl Keyspace {
     /// Fetches what these commands will look at; at most [`WARM_KEYS_MAX`] keys count.
     #[inline]
@@ -116,11 +92,11 @@ impl Keyspace {
     }
 
     fn warm_keys(&self, keys: &[&[u8]]) {
-        let warmed = &mut *self.warmed.borrow_mut();
+        let warmed = &mut *self.local.prefetched.borrow_mut();
         warmed.clear();
         for key in keys {
-            let is_remembered = key.len() <= REMEMBERED_KEY_BYTES_MAX && self.is_hashed(key);
-            let position = self.locate_in(self.slot_of(key), key).position;
+            let is_remembered = key.len() <= REMEMBERED_KEY_BYTES_MAX && self.ranges.is_hashed(key);
+            let position = self.locator.within(self.slot_of(key), key);
             warmed.push(is_remembered.then_some(key), position);
         }
         let entries = self.keys.find_all(&warmed.positions, &mut warmed.places);
@@ -133,25 +109,25 @@ impl Keyspace {
         if self.keys.len() < WORTHWHILE_KEYS {
             return;
         }
-        let warmed = self.warmed.borrow();
+        let warmed = self.local.prefetched.borrow();
         let slots = warmed.positions.iter().map(|at| at.slot());
         black_box(slots.fold(0, |seen, slot| seen ^ self.slots.look(slot)));
     }
 
     /// A guess of the place in its bucket, for the key that was located last.
     #[inline]
-    pub(crate) fn warmed_place(&self, at: Position) -> Option<usize> {
-        let warmed = self.warmed.borrow();
+    pub(crate) fn prefetched_place(&self, at: Position) -> Option<usize> {
+        let warmed = self.local.prefetched.borrow();
         let last = warmed.next.checked_sub(1)?;
         (warmed.positions[last] == at).then_some(warmed.places[last])
     }
 
     /// Where a key stands, if it was fetched and its turn is near.
     #[inline(always)]
-    pub(crate) fn warmed_position(&self, name: &[u8]) -> Option<Position> {
+    pub(crate) fn prefetched_position(&self, name: &[u8]) -> Option<Position> {
         // Its database may have become an ordered one since.
-        let position = self.warmed.borrow_mut().position_of(name);
-        position.filter(|_| self.is_hashed(name))
+        let position = self.local.prefetched.borrow_mut().position_of(name);
+        position.filter(|_| self.ranges.is_hashed(name))
     }
 }
 
@@ -175,7 +151,10 @@ mod tests {
     }
 
     fn hashed_anew(keyspace: &Keyspace, name: &[u8]) -> Position {
-        keyspace.locate_in(keyspace.slot_of(name), name).position
+        keyspace
+            .locator
+            .locate(keyspace.slot_of(name), name)
+            .position
     }
 
     #[test]
@@ -198,7 +177,7 @@ mod tests {
         keyspace.warm([b"a", b"b", b"c", b"d"].map(|name| &name[..]), Some);
         for name in [b"a", b"a", b"c", b"d"] {
             let position = hashed_anew(&keyspace, name);
-            assert_eq!(keyspace.warmed_position(name), Some(position));
+            assert_eq!(keyspace.prefetched_position(name), Some(position));
         }
     }
 

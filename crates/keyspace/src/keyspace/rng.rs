@@ -1,30 +1,37 @@
-//! Chance for commands that choose: SPOP, SRANDMEMBER, HRANDFIELD and the like.
+//! Random numbers for commands: SPOP, SRANDMEMBER, HRANDFIELD and the like.
 //!
-//! Every replica applies SPOP and must take out the same member, so chance has to be one for all. Nothing
+//! Every replica applies SPOP and must take out the same member, so draws must be deterministic. Nothing
 //! needs to be logged for it: the slot's version says how many changes there were, and no two commands that
 //! change anything meet the same. Hashed with the cluster's secret, it is a draw that no client can foresee.
 //!
 //! Reads change no version. They count how often they asked: those in the log since their entry began, which
-//! is the same on every replica; those of clients by themselves, which is nobody else's matter.
+//! is the same on every replica; other reads in a local counter.
 
 use std::cell::Cell;
 
 use kvorum_base::{Prng, Slot};
 
-use crate::keyspace::Keyspace;
+use super::Keyspace;
+use crate::loans::Fixed;
 
-/// What was asked of chance.
+/// The counters that make successive draws differ.
 #[derive(Default, Debug)]
-pub(crate) struct Chance {
-    /// By reads in the log since the entry began.
+pub(crate) struct Rng {
+    /// Draws by reads in the log since the entry began.
     logged: u64,
-    /// By clients' reads.
+    /// Draws by reads outside the log.
     asked: Cell<u64>,
     /// Whether a read in the log is running.
     is_logged: bool,
+    fixed: Cell<Option<Fixed>>,
 }
 
-impl Chance {
+impl Rng {
+    /// Draws from a request's fixed seed from now on, or with `None` from the state again.
+    pub(super) fn fix(&self, fixed: Option<Fixed>) {
+        self.fixed.set(fixed);
+    }
+
     /// A step begins that may use borrowed keys.
     pub(crate) fn next_step(&mut self) {
         self.logged += 1;
@@ -46,35 +53,36 @@ impl Chance {
 }
 
 impl Keyspace {
-    /// Chance for a command on a key of this slot.
+    /// A generator for a read of a key in this slot.
     pub fn chance(&self, slot: Slot) -> Prng {
-        let Chance {
-            logged,
-            asked,
-            is_logged,
-        } = &self.chance;
-        let count = if *is_logged {
-            *logged
+        let rng = &self.local.rng;
+        let count = if rng.is_logged {
+            rng.logged
         } else {
-            asked.set(asked.get() + 1);
-            asked.get() | 1 << 63
+            rng.asked.set(rng.asked.get() + 1);
+            rng.asked.get() | 1 << 63
         };
         self.drawn(slot, count)
     }
 
-    /// Chance for a script in the log that names a key of this slot: another one each time.
+    /// A fresh generator for a script in the log that names a key of this slot.
     pub fn chance_of_script(&mut self, slot: Slot) -> Prng {
-        self.chance.logged += 1;
-        self.drawn(slot, self.chance.logged | 1 << 61)
+        self.local.rng.logged += 1;
+        self.drawn(slot, self.local.rng.logged | 1 << 61)
     }
 
-    /// Chance for a command that changes a key of this slot.
+    /// A generator for a write to a key in this slot.
     pub fn chance_of_write(&self, slot: Slot) -> Prng {
         // The slot of a borrowed key has the same version here in every step.
         let is_borrowed = self.reach().is_some() && !self.served.contains(slot);
         self.drawn(
             slot,
-            1 << 62 | if is_borrowed { self.chance.logged } else { 0 },
+            1 << 62
+                | if is_borrowed {
+                    self.local.rng.logged
+                } else {
+                    0
+                },
         )
     }
 
@@ -83,12 +91,12 @@ impl Keyspace {
             fixed.seed = self
                 .locator
                 .draw(&(fixed.seed ^ fixed.clock.get()).to_le_bytes());
-            self.step.fixed.set(Some(fixed));
+            self.local.rng.fix(Some(fixed));
             return Prng::new(fixed.seed);
         }
         let mut seed = Vec::with_capacity(32);
         let version = self.slots.get(slot).version;
-        for number in [version, self.clock.get(), count, u64::from(slot.get())] {
+        for number in [version, self.clock().get(), count, u64::from(slot.get())] {
             seed.extend_from_slice(&number.to_le_bytes());
         }
         Prng::new(self.locator.draw(&seed))
@@ -96,12 +104,12 @@ impl Keyspace {
 
     /// A read in the log begins, or has ended.
     pub fn set_reading_in_log(&mut self, is_logged: bool) {
-        self.chance.logged += u64::from(is_logged);
-        self.chance.is_logged = is_logged;
+        self.local.rng.logged += u64::from(is_logged);
+        self.local.rng.is_logged = is_logged;
     }
 
-    /// The entry has ended.
-    pub(crate) fn forget_draws(&mut self) {
-        self.chance.logged = 0;
+    /// The time and the seed of the running step, if they are fixed.
+    pub fn fixed(&self) -> Option<Fixed> {
+        self.local.rng.fixed.get()
     }
 }

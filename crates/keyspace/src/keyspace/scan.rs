@@ -3,101 +3,16 @@
 //! A walk shows every stored key, hidden and expired ones too: passing over them is work that the command
 //! has to count and bound.
 
-use kvorum_base::name::{database_of, key_of};
-use kvorum_base::{Slot, SlotSet, UnixMillis};
-use triomphe::Arc;
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 
-use crate::keyspace::Keyspace;
+use kvorum_base::name::{database_of, key_of, parts_of};
+use kvorum_base::{Bug, Slot, SlotSet};
+
+use super::Keyspace;
 use crate::limits::EXPIRED_PASSED_MAX;
 use crate::position::{HASH_BITS, Position};
-use crate::storage::directory::{Bucket, Item, Walk};
-use crate::storage::entry::Entry;
-use crate::value::ValueRef;
-
-/// A key as a walk meets it.
-#[derive(Clone, Copy, Debug)]
-pub struct StoredKey<'a>(pub(crate) &'a Item<Entry>);
-
-/// The keys of one moment, bucket by bucket. Writes may go on meanwhile.
-#[derive(Debug)]
-pub struct KeyWalk(Walk<Entry>);
-
-/// Some neighbouring keys. Replicas cut their buckets differently, so no reply may depend on the cuts.
-#[derive(Debug)]
-pub struct KeyBucket(Arc<Bucket<Entry>>);
-
-impl<'a> StoredKey<'a> {
-    /// Where it stands.
-    #[inline]
-    pub fn position(self) -> Position {
-        self.0.position
-    }
-
-    /// Its name: database and key.
-    #[inline]
-    pub fn name(self) -> &'a [u8] {
-        self.0.value.key()
-    }
-
-    /// What it holds.
-    #[inline]
-    pub fn value(self) -> ValueRef<'a> {
-        self.0.value.value()
-    }
-
-    /// When it ends, if it does.
-    pub fn deadline(self) -> Option<UnixMillis> {
-        self.0.value.deadline()
-    }
-
-    /// The logical bytes of its name and its value.
-    pub fn logical_bytes(self) -> u64 {
-        self.0.value.weight().bytes
-    }
-
-    /// Whether this clock has passed its deadline, or those of all its fields.
-    #[inline]
-    pub fn is_expired_at(self, clock: UnixMillis) -> bool {
-        self.0.value.is_expired_at(clock)
-    }
-}
-
-impl KeyWalk {
-    /// The next bucket, which the walk no longer holds.
-    pub fn next_bucket(&mut self) -> Option<KeyBucket> {
-        self.0.next_bucket().map(KeyBucket)
-    }
-}
-
-impl KeyBucket {
-    /// How many keys it has.
-    #[inline]
-    pub fn keys_len(&self) -> usize {
-        self.0.len()
-    }
-
-    /// The indexes of the names that begin so, in rising order.
-    pub fn with_prefix(&self, prefix: &[u8]) -> Vec<usize> {
-        match prefix {
-            [] => (0..self.0.len()).collect(),
-            _ => self.0.places_with(prefix),
-        }
-    }
-
-    /// Whether that has to look at all names.
-    pub fn lacks_index(&self) -> bool {
-        self.0.lacks_index()
-    }
-
-    /// The key at an index.
-    ///
-    /// # Panics
-    /// If it has no such index.
-    #[inline]
-    pub fn key(&self, at: usize) -> StoredKey<'_> {
-        StoredKey(self.0.item(at))
-    }
-}
+use crate::storage::{Entry, Item, KeyWalk, StoredKey};
 
 impl Keyspace {
     /// How many keys a whole walk meets.
@@ -105,9 +20,9 @@ impl Keyspace {
         self.keys.len()
     }
 
-    /// The logical bytes of those keys and their values.
+    /// The logical bytes of all stored keys and their values.
     pub fn stored_bytes(&self) -> u64 {
-        self.key_bytes
+        self.counts.bytes()
     }
 
     /// The stored keys from a position on.
@@ -138,10 +53,11 @@ impl Keyspace {
             .map(StoredKey)
     }
 
-    /// Has the index of keys completed in the background.
+    /// Has upkeep complete the index of keys.
     pub fn want_index(&self) {
-        self.unindexed
-            .set(self.unindexed.get().or(Some(Position(0))));
+        self.local
+            .unindexed
+            .set(self.local.unindexed.get().or(Some(Position(0))));
     }
 
     /// A stretch from a position on with about so many keys, not beyond a slot: its last position, which is
@@ -187,8 +103,7 @@ impl Keyspace {
         // To the end of the slot, around to its begin, and if all of it has ended to the slots behind and
         // before. Those that are not asked for are not looked at: they may have all other keys.
         let within = |from: Position, to: Position| {
-            let items = self.keys.range(from);
-            let items = items.take_while(move |item| item.position <= to);
+            let items = self.keys.between(from, to);
             items.filter(move |item| database_of(item.value.key()) == database)
         };
         let others = held[drawn + 1..].iter().chain(&held[..drawn]);
@@ -202,12 +117,67 @@ impl Keyspace {
         found.map(|item| key_of(item.value.key()))
     }
 
-    /// The first of these that has not ended, if it is not far.
+    /// The first live key among the first few items.
     fn first_there<'a>(
         &self,
         items: impl Iterator<Item = &'a Item<Entry>>,
     ) -> Option<&'a Item<Entry>> {
         let mut near = items.take(EXPIRED_PASSED_MAX);
         near.find(|item| !self.is_expired(&item.value))
+    }
+
+    /// Up to `limit` live keys of database 0 in a slot, in the order of SCAN.
+    #[must_use]
+    pub fn keys_in_slot(&self, slot: Slot, limit: usize) -> Vec<&[u8]> {
+        self.keys
+            .in_slot(slot)
+            .filter(|item| !self.is_expired(&item.value))
+            .map(|item| parts_of(item.value.key()))
+            .filter(|(database, _)| *database == 0)
+            .map(|(_, key)| key)
+            .take(limit)
+            .collect()
+    }
+
+    /// What SCAN's cursor is for a key of this database. For an ordered one it is the hash alone: with the
+    /// slot in it, a key that walks could get behind the cursor, or before it again.
+    #[inline]
+    pub fn cursor_at(&self, database: u8, position: Position) -> u64 {
+        match self.is_ordered(database) && !self.planted.has(Bug::CursorHasSlot) {
+            true => position.0 & ((1 << HASH_BITS) - 1),
+            false => position.cursor(),
+        }
+    }
+
+    /// The keys of these slots from a cursor of an ordered database on, in the order of their cursors, and
+    /// with these. The keys of other databases are among them.
+    pub fn keys_by_cursor(
+        &self,
+        database: u8,
+        slots: impl Iterator<Item = Slot>,
+        cursor: u64,
+    ) -> impl Iterator<Item = (u64, StoredKey<'_>)> {
+        let (mut walks, mut next) = (Vec::new(), BinaryHeap::new());
+        for slot in slots {
+            let (first, last) = Position::range_of(slot);
+            let from = match self.planted.has(Bug::CursorHasSlot) {
+                true => first.max(Position::of_cursor(cursor)),
+                false if cursor >> HASH_BITS > 0 => continue,
+                false => Position(first.0 | cursor),
+            };
+            let walk = self.keys.between(from, last).map(StoredKey);
+            let mut walk = walk
+                .map(move |stored| (self.cursor_at(database, stored.position()), stored))
+                .peekable();
+            next.extend(walk.peek().map(|(at, _)| Reverse((*at, walks.len()))));
+            walks.push(walk);
+        }
+        self.meter.on_places(walks.len() as u64);
+        std::iter::from_fn(move || {
+            let Reverse((_, of)) = next.pop()?;
+            let found = walks[of].next();
+            next.extend(walks[of].peek().map(|(at, _)| Reverse((*at, of))));
+            found
+        })
     }
 }

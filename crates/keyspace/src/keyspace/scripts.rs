@@ -11,7 +11,7 @@ use std::cell::{Cell, RefCell};
 
 use kvorum_resp::Args;
 
-use crate::keyspace::Keyspace;
+use super::Keyspace;
 use crate::limits::NOTED_CALLS_BYTES_MAX;
 
 /// A command that a script called: the database, and the arguments as the script gave them, the name first.
@@ -52,33 +52,33 @@ impl Scripts {
 impl Keyspace {
     /// Begins a script. Returns the interpreter that [`Keyspace::end_script`] was given last, or a new one.
     pub fn begin_script<T: Any + Default>(&self) -> Box<T> {
-        self.scripts.is_running.set(true);
-        let kept = self.scripts.interpreter.take();
+        self.local.scripts.is_running.set(true);
+        let kept = self.local.scripts.interpreter.take();
         kept.and_then(|kept| kept.downcast().ok())
             .unwrap_or_default()
     }
 
     /// Whether a script has called the running command.
     pub fn is_in_script(&self) -> bool {
-        self.scripts.is_running.get()
+        self.local.scripts.is_running.get()
     }
 
     /// Ends a script, and keeps its interpreter for the next one.
     pub fn end_script(&self, interpreter: Box<dyn Any + Send>) {
-        self.scripts.is_running.set(false);
-        self.scripts.interpreter.replace(Some(interpreter));
+        self.local.scripts.is_running.set(false);
+        self.local.scripts.interpreter.replace(Some(interpreter));
     }
 
     /// Has the calls of scripts noted from now on, or stops that and drops what was noted.
     pub fn note_calls(&mut self, is_wanted: bool) {
-        if self.scripts.noted.is_some() != is_wanted {
-            self.scripts.noted = is_wanted.then(RefCell::default);
+        if self.local.scripts.noted.is_some() != is_wanted {
+            self.local.scripts.noted = is_wanted.then(RefCell::default);
         }
     }
 
     /// Notes a call of the running script, if calls are noted and there is room.
     pub fn note_call(&self, database: u8, args: Args<'_>) {
-        let Some(noted) = &self.scripts.noted else {
+        let Some(noted) = &self.local.scripts.noted else {
             return;
         };
         let mut noted = noted.borrow_mut();
@@ -93,7 +93,7 @@ impl Keyspace {
 
     /// The calls that were noted since the last time, in order.
     pub fn take_calls(&self) -> Vec<ScriptCall> {
-        let noted = self.scripts.noted.as_ref();
+        let noted = self.local.scripts.noted.as_ref();
         noted.map_or_else(Vec::new, |noted| noted.take().calls)
     }
 }

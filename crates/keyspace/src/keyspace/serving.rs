@@ -12,9 +12,8 @@ use std::sync::Arc;
 
 use kvorum_base::{Slot, SlotSet};
 
-use crate::expiry::{Deadlines, Due};
-use crate::keyspace::Keyspace;
-use crate::position::Position;
+use super::Keyspace;
+use crate::expiry::Deadlines;
 
 impl Keyspace {
     /// The slots that are served.
@@ -31,52 +30,14 @@ impl Keyspace {
             return;
         }
         let set = Arc::make_mut(&mut self.served);
-        let keys = self.slots.get(slot).keys;
-        if served {
-            set.insert(slot);
-            self.hidden_keys -= keys;
-        } else {
-            set.remove(slot);
-            self.hidden_keys += keys;
-        }
-        self.databases.serve(slot, served);
-        self.index_ends(slot, served);
-        if self.ranges.by_slot.contains_key(&slot) || self.moves_stray_slot(slot) {
-            self.find_served_ranges();
-        }
-    }
-
-    /// Puts what ends in a slot into the indexes, or takes it out.
-    fn index_ends(&mut self, slot: Slot, served: bool) {
-        let (first, last) = Position::range_of(slot);
-        let within = |position: Position| position <= last;
-        let keys = self
-            .keys
-            .range(first)
-            .take_while(|item| within(item.position));
-        // Each key is a wait for memory, and a move hides many slots at once.
-        let may_have_deadlines = served || !self.deadlines.is_empty();
-        let keys = keys.take_while(|_| may_have_deadlines);
-        for item in keys.filter(|item| item.value.due() != Due::default()) {
-            let (old, new) = match served {
-                true => (Due::default(), item.value.due()),
-                false => (item.value.due(), Due::default()),
-            };
-            self.deadlines
-                .change(item.position, item.value.key(), old, new);
-        }
-        let rows = self
-            .rows
-            .range(first)
-            .take_while(|item| within(item.position));
-        for item in rows {
-            let end = (item.value.end, item.position, item.value.session);
-            if served {
-                self.row_ends.insert(end);
-            } else {
-                self.row_ends.remove(&end);
-            }
-        }
+        match served {
+            true => set.insert(slot),
+            false => set.remove(slot),
+        };
+        self.counts.serve(slot, self.slots.get(slot).keys, served);
+        self.deadlines.set_served(&self.keys, slot, served);
+        self.sessions.set_served(slot, served);
+        self.ranges.set_served(slot, &self.served);
     }
 
     /// Forgets everything in a hidden slot. What its keys held is freed later, in bounded steps.
@@ -84,23 +45,15 @@ impl Keyspace {
     /// # Panics
     /// If the slot is served.
     pub fn drop_slot(&mut self, slot: Slot) {
-        self.assert_hidden(slot);
+        assert!(!self.served.contains(slot), "slot {slot} is served");
         let state = *self.slots.get(slot);
         if state.keys > 0 {
             let keys = self.take_keys(slot);
-            self.throw_away(vec![keys], Deadlines::default());
-            self.databases.forget(slot, false);
-            self.hidden_keys -= state.keys;
-            self.key_bytes -= state.bytes;
+            self.garbage.add_keys(vec![keys], Deadlines::default());
+            self.counts.forget(slot, &state, false);
         }
-        self.row_bytes -= state.row_bytes;
-        let (first, last) = Position::range_of(slot);
-        drop(self.rows.take_range(first, last));
-        self.drop_range(slot);
+        self.sessions.drop_slot(slot, &state);
+        self.ranges.remove(slot, &mut self.garbage);
         self.slots.reset(slot);
-    }
-
-    fn assert_hidden(&self, slot: Slot) {
-        assert!(!self.served.contains(slot), "slot {slot} is served");
     }
 }

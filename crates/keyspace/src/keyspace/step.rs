@@ -13,22 +13,24 @@
 
 mod guard;
 mod remote;
+mod trial;
 mod undo;
 
 use std::cell::{Cell, RefCell};
 
+use kvorum_base::Bug;
 use kvorum_base::name::database_of;
 use kvorum_base::slot::SLOT_COUNT;
-use kvorum_base::{Bug, UnixMillis};
 
-use crate::keyspace::Keyspace;
+use super::Keyspace;
 use crate::level::Rule;
-use crate::loans::{ByName, Name, Parcel, Phase, Wants};
-use crate::position::Located;
-use crate::storage::entry::Entry;
-use undo::Undo;
+use crate::loans::{ByName, Fixed, Overgrown, Wants};
+use crate::position::{Located, Name};
+use crate::ranges::is_among;
+use crate::storage::Entry;
 
 pub use guard::{Limit, Pace};
+pub(super) use trial::RunTrial;
 
 /// How a step runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -60,20 +62,10 @@ pub enum Reach {
     Cluster,
 }
 
-/// The time that scripts see and the chance that commands draw, for all further runs of one request. A script
-/// that makes names of them would want other keys each time.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub struct Fixed {
-    /// The time.
-    pub clock: UnixMillis,
-    /// What chance is drawn from.
-    pub seed: u64,
-}
-
 /// Why a step has changed nothing.
 #[derive(Debug)]
 pub enum TakenBack {
-    /// It needs these.
+    /// The step needs keys or answers that it lacks.
     Wants(Wants),
     /// A lender has no memory for the result.
     NoRoom,
@@ -90,15 +82,13 @@ pub enum TakenBack {
 /// The running step: no part of the state. In cells, since reads have only a shared reference.
 #[derive(Default, Debug)]
 pub(crate) struct Step {
-    pub(crate) reach: Cell<Option<Reach>>,
+    reach: Cell<Option<Reach>>,
     wants: RefCell<Wants>,
     finds_all: Cell<bool>,
     lacks: Cell<u64>,
-    pub(crate) fixed: Cell<Option<Fixed>>,
-    pub(crate) is_carried_out: bool,
+    is_carried_out: bool,
     is_abandoned: bool,
-    pub(crate) room_for_trial: u64,
-    undo: Undo,
+    room_for_trial: u64,
     guard: guard::Guard,
     remote: Option<Box<remote::Remote>>,
     /// Keys of other shards in the directory, and the version of the slot when each came.
@@ -123,36 +113,34 @@ impl Keyspace {
             pace,
             is_awaited,
         } = terms.into();
-        self.step.reach.set(reach);
-        self.step.finds_all.set(is_awaited);
-        self.step.fixed.set(fixed);
-        self.step.is_carried_out = false;
+        self.local.step.reach.set(reach);
+        self.local.step.finds_all.set(is_awaited);
+        self.local.rng.fix(fixed);
+        self.local.step.is_carried_out = false;
         if pace.is_some() || !self.loans.is_empty() || !self.served.covers(0, SLOT_COUNT - 1) {
             self.begin_undo();
         }
-        let (memory, chance) = (self.memory, self.chance.position());
-        self.chance.next_step();
+        let (memory, chance) = (self.local.memory, self.local.rng.position());
+        self.local.rng.next_step();
         self.begin_guard(pace);
         run(self);
         let stop = self.end_guard();
-        self.memory = memory;
-        self.step.reach.set(None);
-        self.step.fixed.set(None);
-        let (wants, visitors) = (
-            self.step.wants.take(),
-            std::mem::take(&mut self.step.visitors),
-        );
-        let flushed = std::mem::take(&mut self.step.flushed);
-        let result = match std::mem::take(&mut self.step.is_abandoned) {
+        self.local.memory = memory;
+        self.local.step.reach.set(None);
+        self.local.rng.fix(None);
+        let wants = self.local.step.wants.take();
+        let visitors = std::mem::take(&mut self.local.step.visitors);
+        let flushed = std::mem::take(&mut self.local.step.flushed);
+        let result = match std::mem::take(&mut self.local.step.is_abandoned) {
             true => Err(TakenBack::Abandoned),
             false => verdict(stop, wants).and_then(|()| self.keep_changes(visitors, flushed)),
         };
         self.end_undo(result.is_err());
         if result.is_err() && pace.is_some() && !self.planted.has(Bug::HandOverLeavesTrace) {
             // Replicas stop at different points, and one where nobody waits leaves a read out.
-            self.chance.rewind(chance);
+            self.local.rng.rewind(chance);
             if !matches!(result, Err(TakenBack::Long)) {
-                self.chance.next_step();
+                self.local.rng.next_step();
             }
         }
         result
@@ -164,7 +152,7 @@ impl Keyspace {
     /// If it cannot be: only a shard with loans, or without all slots, prepares for that.
     pub fn abandon_step(&mut self) {
         assert!(self.is_undoable(), "an abandoned step without undo");
-        self.step.is_abandoned = true;
+        self.local.step.is_abandoned = true;
     }
 
     /// Runs a read as one step.
@@ -172,67 +160,41 @@ impl Keyspace {
     /// # Errors
     /// Why its reply is void.
     pub fn look(&self, terms: Terms, read: impl FnOnce()) -> Result<(), TakenBack> {
-        let (calls, lookups) = (self.scripts.noted_len(), self.lookups());
-        self.step.reach.set(terms.reach);
-        self.step.finds_all.set(terms.is_awaited);
+        let (calls, lookups) = (self.local.scripts.noted_len(), self.lookups());
+        self.local.step.reach.set(terms.reach);
+        self.local.step.finds_all.set(terms.is_awaited);
         self.begin_guard(terms.pace);
         read();
-        self.step.reach.set(None);
-        verdict(self.end_guard(), self.step.wants.take()).inspect_err(|_| {
-            self.scripts.forget_from(calls);
+        self.local.step.reach.set(None);
+        verdict(self.end_guard(), self.local.step.wants.take()).inspect_err(|_| {
+            self.local.scripts.forget_from(calls);
             self.reset_lookups(lookups);
         })
     }
 
-    /// Puts what became of the visitors into their loans, if the lenders have room for it.
+    /// Stores the changed visitors in their loans, if the lenders have room.
     fn keep_changes(&mut self, visitors: ByName<u64>, flushed: u16) -> Result<(), TakenBack> {
-        let remote = self.step.remote.as_ref().map(|remote| remote.growths());
-        let (mut changes, mut growths) = (Vec::new(), remote.unwrap_or_default());
+        let remote = self
+            .local
+            .step
+            .remote
+            .as_ref()
+            .map(|remote| remote.growths());
+        let (mut changes, growths) = (Vec::new(), remote.unwrap_or_default());
         for (name, came_at) in visitors {
-            let (at, (id, place)) = (self.locate(&name), self.loans.open[&name]);
-            let (entry, parcel) = (self.entry(at), &self.loans.borrowed[&id].parcel);
+            let (at, index) = (self.locate(&name), self.loans.borrows.names()[&name]);
+            let entry = self.entry(at);
             let version = entry.map_or(self.slots.get(at.slot()).last_removal, Entry::version);
             if version > came_at {
-                let bytes = entry.map_or(0, |entry| entry.weight().bytes);
-                *growths.entry(id).or_default() +=
-                    bytes.wrapping_sub(parcel.keys[place].bytes()) as i64;
-                changes.push((id, entry.cloned(), version, place));
+                changes.push((index, entry.cloned(), version));
             }
         }
-        self.loans
-            .check_growth(&growths, self.follows(Rule::WholeSteps))?;
-        for (id, growth) in growths {
-            self.loans.borrowed.entry(id).and_modify(|loan| {
-                loan.parcel.growth = loan.parcel.growth.saturating_add_signed(growth);
-            });
-        }
-        let mut garbage = Vec::new();
-        for (id, entry, version, place) in changes {
-            let parcel = &mut self
-                .loans
-                .borrowed
-                .get_mut(&id)
-                .expect("an open loan")
-                .parcel;
-            let key = &mut parcel.keys[place];
-            match std::mem::replace(&mut key.entry, entry) {
-                // The lender does not have a hollow value, so no difference may rest on one.
-                Some(before) if key.is_changed || key.is_hollow => {
-                    before.into_garbage(&mut garbage);
-                }
-                Some(before) => key.as_lent = Some(before),
-                None => {}
-            }
-            (key.version, key.is_changed, key.is_hollow) = (version, true, false);
-        }
-        self.discard(garbage);
-        if flushed != 0 {
-            let open = self
-                .loans
-                .borrowed
-                .values_mut()
-                .filter(|loan| loan.phase == Phase::Open);
-            open.for_each(|loan| loan.parcel.flushed |= flushed);
+        let (may_overdraw, borrows) = (self.follows(Rule::WholeSteps), &mut self.loans.borrows);
+        match borrows.commit(changes, growths, may_overdraw, &mut self.garbage) {
+            Err(Overgrown::NoRoom) => return Err(TakenBack::NoRoom),
+            Err(Overgrown::TooLarge) => return Err(TakenBack::TooLarge),
+            Ok(()) if flushed != 0 => borrows.flush(flushed),
+            Ok(()) => {}
         }
         Ok(())
     }
@@ -240,22 +202,17 @@ impl Keyspace {
     /// Which keys the running command may use; `None` outside of a step.
     #[inline]
     pub fn reach(&self) -> Option<Reach> {
-        self.step.reach.get()
-    }
-
-    /// The time and the chance of the running step, if they are fixed.
-    pub fn fixed(&self) -> Option<Fixed> {
-        self.step.fixed.get()
+        self.local.step.reach.get()
     }
 
     /// Rises whenever a step needs a key that it cannot use.
     pub fn lacks(&self) -> u64 {
-        self.step.lacks.get()
+        self.local.step.lacks.get()
     }
 
     /// Whether the running step will be taken back.
     pub(crate) fn has_wants(&self) -> bool {
-        !self.step.wants.borrow().is_empty()
+        !self.local.step.wants.borrow().is_empty()
     }
 
     /// The running step is about to use a key.
@@ -267,29 +224,30 @@ impl Keyspace {
             true => self.loans.lock_on(name).is_none() || self.planted.has(Bug::LockIgnored),
             false => self
                 .loans
+                .borrows
                 .key(name)
                 .is_some_and(|key| !(key.is_hollow && needs_value)),
         };
-        let remote = self.step.remote.as_ref();
+        let remote = self.local.step.remote.as_ref();
         let is_remote = remote.is_some_and(|remote| self.need_remote(remote, name, is_usable));
         if !is_usable && !is_remote {
-            self.step.lacks.set(self.lacks() + 1);
+            self.local.step.lacks.set(self.lacks() + 1);
             self.want(name, needs_value);
         }
     }
 
     /// Has the running step taken back for a key.
     fn want(&self, name: &[u8], needs_value: bool) {
-        if self.is_guarded() && self.step.wants.borrow().keys.is_empty() {
+        if self.is_guarded() && self.local.step.wants.borrow().keys.is_empty() {
             self.shorten_guard();
         }
-        self.step.wants.borrow_mut().add(name, needs_value);
+        self.local.step.wants.borrow_mut().add(name, needs_value);
     }
 
     /// The running step is about to use all keys of this shard.
     pub fn need_all_here(&self) {
         if self.reach().is_some() && !self.loans.locks().is_empty() {
-            self.step.wants.borrow_mut().all_here = true;
+            self.local.step.wants.borrow_mut().all_here = true;
         }
     }
 
@@ -298,33 +256,21 @@ impl Keyspace {
         self.reach() == Some(Reach::Cluster) && !self.served.covers(0, SLOT_COUNT - 1)
     }
 
-    /// What the other shards say about those keys of a database that they have not lent by name. Slots are
-    /// counted and not shards, or a slot that moves would be missed.
+    /// The other shards' answers about the keys of a database that they have not lent by name. It counts
+    /// slots, not shards, or it would miss a slot that moves.
     pub fn ask_others(&self, database: u8, question: &[u8]) -> Vec<&[u8]> {
-        let open = self
-            .loans
-            .borrowed
-            .values()
-            .filter(|loan| loan.phase == Phase::Open);
-        let parcels = open
-            .map(|loan| &loan.parcel)
-            .filter(|parcel| parcel.answers.contains_key(question));
-        let slots = parcels
-            .clone()
-            .flat_map(|parcel| &parcel.slots)
-            .map(|slots| slots.len());
-        if self.served.len() + slots.sum::<u32>() != u32::from(SLOT_COUNT) {
-            self.step
-                .wants
-                .borrow_mut()
-                .questions
-                .insert(question.to_vec());
+        let (mut slots, mut answers) = (self.served.len(), Vec::new());
+        for (_, loan, answer) in self.loans.borrows.answers(question) {
+            slots += loan.parcel.slots.as_ref().map_or(0, |slots| slots.len());
+            if !is_among(loan.parcel.flushed | self.local.step.flushed, database) {
+                answers.push(answer);
+            }
         }
-        let is_kept = |parcel: &&Parcel| (parcel.flushed | self.step.flushed) >> database & 1 == 0;
-        parcels
-            .filter(is_kept)
-            .map(|parcel| &parcel.answers[question][..])
-            .collect()
+        if slots != u32::from(SLOT_COUNT) {
+            let mut wants = self.local.step.wants.borrow_mut();
+            wants.questions.insert(question.to_vec());
+        }
+        answers
     }
 
     /// The borrowed keys of a database that exist for the running step, and that `is_wanted`, with their
@@ -334,13 +280,10 @@ impl Keyspace {
         database: u8,
         is_wanted: impl Fn(Located<'_>) -> bool,
     ) -> Vec<(Located<'_>, &'static str)> {
-        self.meter.on_places(self.loans.open.len() as u64);
-        let names = self
-            .loans
-            .open
-            .keys()
-            .filter(move |name| database_of(name) == database);
+        let names = self.loans.borrows.names().keys();
+        self.meter.on_places(names.len() as u64);
         let mut found: Vec<_> = names
+            .filter(|name| database_of(name) == database)
             .map(|name| self.locate(name))
             .filter(|at| is_wanted(*at))
             .filter_map(|at| Some((at, self.found(at)?.value.type_name())))
@@ -351,9 +294,10 @@ impl Keyspace {
 
     /// Empties a database in all other shards, or every database. [`Keyspace::ask_others`] comes first.
     pub fn flush_others(&mut self, database: Option<u8>) {
-        self.step.flushed |= database.map_or(u16::MAX, |database| 1 << database);
+        self.local.step.flushed |= database.map_or(u16::MAX, |database| 1 << database);
         let is_meant = |name: &&Name| database.is_none_or(|database| database_of(name) == database);
-        let mut names: Vec<Name> = self.loans.open.keys().filter(is_meant).cloned().collect();
+        let names = self.loans.borrows.names().keys();
+        let mut names: Vec<Name> = names.filter(is_meant).cloned().collect();
         // Replicas have them in different orders, and each removal gets a version.
         names.sort();
         for name in names {
@@ -366,36 +310,32 @@ impl Keyspace {
     pub(crate) fn is_away(&self, at: Located<'_>) -> bool {
         self.reach().is_some()
             && !self.served.contains(at.slot())
-            && !self.step.visitors.contains_key(at.key)
+            && !self.local.step.visitors.contains_key(at.key)
     }
 
     /// The version of a borrowed key that the running step has removed. A later member of a burst may watch
     /// it.
     pub(crate) fn removal_of_visitor(&self, at: Located<'_>) -> Option<u64> {
-        let (came_at, removal) = (
-            self.step.visitors.get(at.key)?,
-            self.slots.get(at.slot()).last_removal,
-        );
+        let came_at = self.local.step.visitors.get(at.key)?;
+        let removal = self.slots.get(at.slot()).last_removal;
         (removal > *came_at && self.follows(Rule::Bursts)).then_some(removal)
     }
 
     /// Puts a key of another shard into the directory, in place of what a move may have staged there.
     fn visit(&mut self, at: Located<'_>, name: Name) {
         self.take_out(at);
-        let lent = self.loans.key(at.key);
+        let lent = self.loans.borrows.key(at.key);
         if lent.is_none() {
             self.need(at.key, false);
         }
-        let (entry, version) = (
-            self.lent_entry(at.key).cloned(),
-            lent.map_or(0, |key| key.version),
-        );
+        let entry = self.lent_entry(at.key).cloned();
+        let version = lent.map_or(0, |key| key.version);
         let state = self.slots.get_mut(at.slot());
         state.version = state.version.max(version);
-        self.step.visitors.insert(name, state.version);
+        self.local.step.visitors.insert(name, state.version);
         if let Some(entry) = entry {
             // It is no growth of this shard.
-            self.memory.raise_ceiling(entry.weight().bytes);
+            self.local.memory.raise_ceiling(entry.weight().bytes);
             self.put_new(at, entry);
         }
     }

@@ -29,15 +29,13 @@ use kvorum_base::{Malformed, Reader, SlotSet, Term, UnixMillis};
 
 use super::ByName;
 use crate::budget::Meter;
-use crate::collection::tree::Node;
-use crate::collection::{Collection, Edit, Kind};
+use crate::collection::{Collection, CollectionRef, Edit, Kind, Lifetime};
+use crate::garbage::Garbage;
 use crate::hash;
-use crate::keyspace::Lifetime;
-use crate::limits::LOAN_BYTES_MAX;
+use crate::limits::{LENT_KEY_UNITS, LOAN_BYTES_MAX};
 use crate::position::Locator;
 use crate::ranges::Founding;
-use crate::snapshot::delta::{Change, collection_change};
-use crate::storage::entry::{Entry, VERSION_MAX};
+use crate::storage::{Entry, VERSION_MAX};
 use crate::value::{Fresh, ValueRef};
 
 const HEAD: u8 = 1;
@@ -47,6 +45,9 @@ const KEY: u8 = 4;
 const SPLICE: u8 = 5;
 const CONFIRMED: u8 = 6;
 const FOUNDING: u8 = 7;
+
+/// The replies of a trial travel as the answer to this question.
+pub(crate) const REPLIES: &[u8] = b"";
 
 const STRING: u8 = 0;
 const AS_LENT: u8 = 254;
@@ -73,7 +74,7 @@ pub(crate) struct LentKey {
     pub(crate) version: u64,
     /// The value stayed at the lender, and [`hollow`] stands for it.
     pub(crate) is_hollow: bool,
-    pub(crate) is_changed: bool,
+    pub(super) is_changed: bool,
     /// What a changed key held at first, if this replica knows: no part of the state.
     pub(crate) as_lent: Option<Entry>,
 }
@@ -84,9 +85,9 @@ pub(crate) struct Parcel {
     /// The sender's clock. It moves the receiver's, or a key that has ended for one would live for the other.
     pub(crate) clock: UnixMillis,
     /// How many bytes the lender had free.
-    pub(crate) room: u64,
+    pub(super) room: u64,
     /// By how many the keys have grown at the home.
-    pub(crate) growth: u64,
+    pub(super) growth: u64,
     /// The databases that a command has emptied, as bits.
     pub(crate) flushed: u16,
     /// The lender's parts of the databases that a command has ordered.
@@ -95,7 +96,7 @@ pub(crate) struct Parcel {
     pub(crate) confirmation: Option<Vec<u8>>,
     /// The lender's slots, if all of their keys are locked.
     pub(crate) slots: Option<Box<SlotSet>>,
-    pub(crate) answers: BTreeMap<Vec<u8>, Vec<u8>>,
+    pub(super) answers: BTreeMap<Vec<u8>, Vec<u8>>,
     /// In the order of their names, as senders pack them.
     pub(crate) keys: ByName<LentKey>,
     /// The stream, and how many of its bytes have come.
@@ -127,10 +128,8 @@ impl LentKey {
         u8::from(self.is_hollow) | u8::from(self.is_changed) << 1
     }
 
-    pub(super) fn into_garbage(self, garbage: &mut Vec<Node>) {
-        for entry in self.entry.into_iter().chain(self.as_lent) {
-            entry.into_garbage(garbage);
-        }
+    pub(super) fn into_entries(self) -> impl Iterator<Item = Entry> {
+        self.entry.into_iter().chain(self.as_lent)
     }
 }
 
@@ -212,10 +211,10 @@ pub(super) fn put_key(out: &mut Vec<u8>, name: &[u8], key: &LentKey, known: Opti
         ValueRef::String(text) => return put(STRING, &text.whole()),
         ValueRef::Collection(collection) => collection,
     };
-    let (change, splices) = collection_change(known, entry);
-    match change {
-        Change::Kept { .. } => put(AS_LENT, b""),
-        _ => put(collection.kind().number(), b""),
+    let (splices, is_kept) = collection.splices_since(known.and_then(Entry::collection));
+    match is_kept {
+        true => put(AS_LENT, b""),
+        false => put(collection.kind().number(), b""),
     }
     for mut splice in splices {
         while splice.removed + splice.added > 0 {
@@ -233,9 +232,19 @@ pub(super) fn put_key(out: &mut Vec<u8>, name: &[u8], key: &LentKey, known: Opti
 }
 
 impl Parcel {
+    /// About how many bytes the keys have.
+    pub(super) fn bytes(&self) -> u64 {
+        self.received.1 + self.growth
+    }
+
+    /// About how much work it takes to pack or to apply the parcel.
+    pub(crate) fn units(&self) -> u64 {
+        self.keys.len() as u64 * LENT_KEY_UNITS + self.bytes()
+    }
+
     /// Takes in a piece if it is the next one; says whether the parcel is complete. One that cannot be read
     /// begins anew.
-    pub(super) fn receive(
+    pub(crate) fn receive(
         &mut self,
         piece: &ParcelPiece,
         tools: (&Locator, &Meter),
@@ -258,13 +267,9 @@ impl Parcel {
 
     /// Whether commands may meet all of its keys.
     pub(super) fn is_whole(&self) -> bool {
-        let mut values = self
-            .keys
-            .values()
-            .flat_map(|key| &key.entry)
-            .map(Entry::value);
-        self.partial.is_empty()
-            && !values.any(|value| matches!(value, ValueRef::Collection(held) if !held.is_whole()))
+        let entries = self.keys.values().flat_map(|key| &key.entry);
+        let mut collections = entries.filter_map(Entry::collection);
+        self.partial.is_empty() && collections.all(CollectionRef::is_whole)
     }
 
     pub(super) fn unpack(
@@ -333,38 +338,28 @@ impl Parcel {
                     .get_mut::<[u8]>(reader.block("key")?)
                     .and_then(|key| key.entry.as_mut());
                 let (place, removed) = (reader.varint("place")?, reader.varint("removed")?);
-                let fits = |entry: &&mut Entry| match entry.value() {
-                    ValueRef::Collection(held) => held.fits(locator, place, removed, reader.rest()),
-                    ValueRef::String(_) => false,
+                let fits = |entry: &&mut Entry| {
+                    (entry.collection())
+                        .is_some_and(|held| held.fits(locator, place, removed, reader.rest()))
                 };
                 let entry = entry.filter(fits).ok_or(reader.malformed("splice"))?;
-                let mut edit = Edit::new(entry.take_collection(), locator);
-                edit.splice(place, removed, reader.rest());
-                meter.add(edit.spent());
-                entry.put_collection(edit.finish().0, entry.version());
+                let (_, units) = entry.splice(locator, place, removed, reader.rest());
+                meter.add(units);
             }
             _ => return Err(reader.malformed("kind of record")),
         }
         Ok(())
     }
 
-    /// Drops all that the lender need not hear; gives what is to be freed in steps.
-    pub(super) fn keep_only_changes(&mut self) -> Vec<Node> {
-        let mut garbage = Vec::new();
-        for (_, key) in self.keys.extract_if(.., |_, key| !key.is_changed) {
-            key.into_garbage(&mut garbage);
-        }
+    /// Drops everything that the lender does not need back.
+    pub(super) fn keep_only_changes(&mut self, garbage: &mut Garbage) {
+        let unchanged = self.keys.extract_if(.., |_, key| !key.is_changed);
+        garbage.add_entries(unchanged.flat_map(|(_, key)| key.into_entries()));
         (self.answers, self.partial) = Default::default();
-        garbage
     }
 
-    /// All that has arrived, as a stream that unpacks to the same.
-    pub(super) fn repack(&self) -> Vec<u8> {
-        self.pack(self.clock, |_| None)
-    }
-
-    /// The same with another clock, for a receiver that knows some values.
-    pub(super) fn pack(&self, clock: UnixMillis, known: fn(&LentKey) -> Option<&Entry>) -> Vec<u8> {
+    /// Encodes all that has arrived, with this clock. `known` returns a value that the receiver already has.
+    pub(crate) fn pack(&self, clock: UnixMillis, known: fn(&LentKey) -> Option<&Entry>) -> Vec<u8> {
         let Self {
             clock: _,
             room,

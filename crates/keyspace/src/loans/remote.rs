@@ -1,10 +1,10 @@
 //! Remote keys: a large value stays at its lender, and the commands of any request go there.
 //!
 //! A script shows its commands only while it runs, so a request goes in *rounds*. Each round is an ordinary
-//! loan with a [trial](super::trial):
+//! loan with a trial:
 //!
 //! 1. The lender locks the keys, and tries the commands that the last run wanted. At first there may be none.
-//! 2. The home runs the request with those replies ([`crate::keyspace::step`]). If a command was not tried, the run is
+//! 2. The home runs the request with those replies in a step. If a command was not tried, the run is
 //!    taken back, and gives the commands for the next round.
 //! 3. Otherwise the run confirms, for each key, the commands up to the last write that it used. The lender
 //!    runs these for good at the return.
@@ -22,20 +22,26 @@
 use std::collections::BTreeMap;
 
 use kvorum_base::cursor::{put_block, put_varint};
-use kvorum_base::{Bug, Malformed, Reader, UnixMillis};
+use kvorum_base::{Malformed, Reader, UnixMillis};
 
-use super::{Name, RunTrial, Wants};
-use crate::expiry::Due;
-use crate::hash;
-use crate::keyspace::Keyspace;
-use crate::keyspace::step::{Fixed, Pace};
-use crate::limits::{FIXED_CLOCK_MS_MAX, LOAN_BYTES_MAX, TRIAL_STOPS_MAX};
+use super::Wants;
+use crate::position::Name;
 
 /// The first byte of such a trial. Other trials begin with the length of a command, or with zero.
 const MARK: u8 = 1;
 
 /// In a parcel the results stand as the answer to this question.
 pub(crate) const RESULTS: &[u8] = &[255];
+
+/// The time and the seed for all further runs of one request. Otherwise a script that builds key names from
+/// them would want other keys in each run.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub struct Fixed {
+    /// The time.
+    pub clock: UnixMillis,
+    /// The seed of random draws.
+    pub seed: u64,
+}
 
 /// The commands that a request wants to have tried on its remote keys.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
@@ -137,112 +143,4 @@ fn read_by_key<T>(
         keys.push((name, items.collect::<Result<_, _>>()?));
     }
     Ok(keys)
-}
-
-impl Keyspace {
-    /// Whether a request's time is fixed, and not too long ago.
-    pub(crate) fn is_recent(&self, fixed: UnixMillis) -> bool {
-        fixed != UnixMillis::ZERO && self.clock - fixed <= FIXED_CLOCK_MS_MAX
-    }
-
-    /// The clock for commands on keys with these deadlines: the request's fixed time, unless that is long ago
-    /// or would bring back a key or field that has expired since.
-    pub(crate) fn clock_for(
-        &self,
-        fixed: UnixMillis,
-        mut deadlines: impl Iterator<Item = Due>,
-    ) -> UnixMillis {
-        let revives = deadlines.any(|due| due.may_end_in(fixed..self.clock))
-            && !self.planted.has(Bug::FixedClockRevives);
-        match revives || !self.is_recent(fixed) {
-            true => self.clock,
-            false => fixed,
-        }
-    }
-
-    /// Tries the commands and takes them back. Returns their clock and the encoded [`Results`].
-    pub(super) fn try_remote(
-        &mut self,
-        trial: &RemoteTrial,
-        run: RunTrial,
-    ) -> (UnixMillis, Vec<u8>) {
-        self.advance_clock(trial.fixed.clock);
-        let entries = (trial.commands.keys()).filter_map(|name| self.entry(self.locate(name)));
-        let clock = self.clock_for(trial.fixed.clock, entries.map(|entry| entry.due()));
-        let mut out = Vec::new();
-        put_varint(&mut out, clock.get());
-        self.begin_undo();
-        self.begin_guard(Some(Pace::Trial));
-        let mut stops = 0;
-        for (name, commands) in &trial.commands {
-            if self.is_stopped() && stops < TRIAL_STOPS_MAX {
-                stops += 1;
-                self.end_guard();
-                self.begin_guard(Some(Pace::Trial));
-            }
-            put_block(&mut out, name);
-            put_varint(&mut out, commands.len() as u64);
-            let mut goes_on = true;
-            for (number, command) in commands.iter().enumerate() {
-                let (before, mut reply) = (self.logical_bytes(), Vec::new());
-                if goes_on && (out.len() as u64) < LOAN_BYTES_MAX / 2 {
-                    reply = self.run_remote(trial, (name, number), clock, run);
-                }
-                goes_on = !reply.is_empty() && !self.is_stopped();
-                put_block(&mut out, command);
-                match goes_on {
-                    true => out.extend(reply),
-                    false => put_block(&mut out, b""),
-                }
-                put_varint(&mut out, self.logical_bytes().wrapping_sub(before));
-            }
-        }
-        self.end_guard();
-        self.end_undo(true);
-        (clock, out)
-    }
-
-    /// Runs the commands for good that the home has confirmed.
-    pub(super) fn run_confirmed(
-        &mut self,
-        trial: &RemoteTrial,
-        (clock, confirmation): (UnixMillis, &[u8]),
-        run: RunTrial,
-    ) {
-        let mut counts = Reader::new(confirmation);
-        for (name, commands) in &trial.commands {
-            let count = match counts.varint("confirmed commands") {
-                Ok(count) if !self.planted.has(Bug::UnusedCommandsRun) => count as usize,
-                _ => commands.len(),
-            };
-            for number in 0..count.min(commands.len()) {
-                self.run_remote(trial, (name, number), clock, run);
-            }
-        }
-    }
-
-    /// Runs one command, and returns its reply as a block. Each command has a seed of its own, since the
-    /// commands of other keys may be left out at the return.
-    fn run_remote(
-        &mut self,
-        trial: &RemoteTrial,
-        (name, number): (&Name, usize),
-        clock: UnixMillis,
-        run: RunTrial,
-    ) -> Vec<u8> {
-        let seed = hash::numbers([trial.fixed.seed, hash::bytes(name), number as u64]);
-        let mut block = Vec::new();
-        put_block(&mut block, &trial.commands[name][number]);
-        self.run_as_of(
-            (
-                clock,
-                Fixed {
-                    seed,
-                    ..trial.fixed
-                },
-            ),
-            &block,
-            run,
-        )
-    }
 }

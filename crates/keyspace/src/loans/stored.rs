@@ -5,14 +5,19 @@
 //! trial's clock and replies (a block), a borrowed loan (arriving 1, open 2, closed 3) with its lender. Last
 //! comes what has arrived of the parcel, as a block.
 
-use std::sync::Arc;
-
 use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::{GroupId, Index, Malformed, Reader, Term, UnixMillis};
 
 use super::{Borrowed, LoanId, Loans, Lock, LockedAt, Parcel, Phase, Wants};
+use crate::budget::Meter;
 use crate::hash;
-use crate::keyspace::Keyspace;
+use crate::position::Locator;
+
+/// A decoded loan.
+pub(crate) enum StoredLoan {
+    Lent(Lock),
+    Borrowed(Borrowed),
+}
 
 fn head(id: LoanId, since: LockedAt, parcel: &Parcel, rest: [u64; 2]) -> Vec<u8> {
     let (mut out, (stream, bytes)) = (Vec::new(), parcel.received);
@@ -34,7 +39,7 @@ fn head(id: LoanId, since: LockedAt, parcel: &Parcel, rest: [u64; 2]) -> Vec<u8>
 impl Loans {
     /// Of each loan the bytes before its parcel, and the parcel.
     fn parts(&self) -> impl Iterator<Item = (Vec<u8>, &Parcel)> {
-        let locks = self.locks.iter().map(|(id, lock)| {
+        let locks = self.locks().iter().map(|(id, lock)| {
             let Lock {
                 since,
                 wants,
@@ -48,7 +53,7 @@ impl Loans {
             put_block(&mut head, &tried.1);
             (head, returning)
         });
-        locks.chain(self.borrowed.iter().map(|(id, loan)| {
+        locks.chain(self.borrowed().iter().map(|(id, loan)| {
             let Borrowed {
                 lender,
                 since,
@@ -72,15 +77,17 @@ impl Loans {
         let mut out = Vec::new();
         for (head, parcel) in self.parts() {
             out.extend(head);
-            put_block(&mut out, &parcel.repack());
+            put_block(&mut out, &parcel.pack(parcel.clock, |_| None));
         }
         out
     }
 }
 
-impl Keyspace {
-    /// Takes in the next loan of a snapshot, after all keys.
-    pub(crate) fn load_loan(&mut self, reader: &mut Reader<'_>) -> Result<(), Malformed> {
+impl StoredLoan {
+    pub(crate) fn read(
+        reader: &mut Reader<'_>,
+        tools: (&Locator, &Meter),
+    ) -> Result<(LoanId, Self), Malformed> {
         let mut next = || reader.varint("loan");
         let id = LoanId {
             home: GroupId(next()?),
@@ -91,57 +98,27 @@ impl Keyspace {
         let mut parcel = Parcel::default();
         parcel.received = (Term(next()?), next()?);
         let (kind, number) = (next()?, next()?);
-        let lock = match kind {
-            0 => Some((
-                Wants::read(reader)?,
-                reader.varint("clock")?,
-                reader.block("replies")?,
-            )),
-            _ => None,
-        };
-        parcel.unpack(
-            reader.block("parcel")?,
-            (&self.locator, &self.meter),
-            &|_| None,
-        )?;
-        let unfit = reader.malformed("loan");
-        if let Some((wants, clock, replies)) = lock {
-            self.lend(id, since, wants, |_, _| Vec::new());
-            let lock = self.loans.locks.get_mut(&id).ok_or(unfit)?;
-            (lock.room, lock.returning) = (number, parcel);
-            lock.tried = (UnixMillis(clock), replies.to_vec());
-            return Ok(());
+        if kind == 0 {
+            let (wants, clock) = (Wants::read(reader)?, UnixMillis(reader.varint("clock")?));
+            let tried = (clock, reader.block("replies")?.to_vec());
+            let mut lock = Lock::new(since, wants, number, tried);
+            parcel.unpack(reader.block("parcel")?, tools, &|_| None)?;
+            lock.returning = parcel;
+            return Ok((id, Self::Lent(lock)));
         }
+        parcel.unpack(reader.block("parcel")?, tools, &|_| None)?;
         let phase = match kind {
             1 => Phase::Arriving,
             2 if parcel.is_whole() => Phase::Open,
             3 => Phase::Closed,
-            _ => return Err(unfit),
+            _ => return Err(reader.malformed("loan")),
         };
-        for (place, name) in parcel
-            .keys
-            .keys()
-            .enumerate()
-            .filter(|_| phase == Phase::Open)
-        {
-            if self
-                .loans
-                .open
-                .insert(Arc::clone(name), (id, place))
-                .is_some()
-            {
-                return Err(unfit);
-            }
-        }
         let loan = Borrowed {
             lender: GroupId(number),
             since,
             phase,
             parcel,
         };
-        self.loans
-            .borrowed
-            .insert(id, loan)
-            .map_or(Ok(()), |_| Err(unfit))
+        Ok((id, Self::Borrowed(loan)))
     }
 }

@@ -4,13 +4,11 @@
 //! questions, each as a block. Both are in rising order. Then the trial, as a block.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::{Malformed, Reader};
 
-/// The name of a key.
-pub type Name = Arc<[u8]>;
+use crate::position::Name;
 
 /// A hash table by names: a loan may have a million. It goes over them in the order in which they came, so
 /// its random hasher decides nothing.

@@ -86,7 +86,7 @@ impl Bounds {
     /// Whether all of its keys come behind a place.
     #[inline]
     #[must_use]
-    pub fn begins_above(&self, place: Place<'_>) -> bool {
+    pub(super) fn begins_above(&self, place: Place<'_>) -> bool {
         match place.is_below {
             _ if self.database != place.database => self.database > place.database,
             true => !place.key.is_empty() && *self.from >= *place.key,

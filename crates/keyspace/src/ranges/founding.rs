@@ -13,18 +13,17 @@ use std::sync::Arc;
 
 use kvorum_base::cursor::put_varint;
 use kvorum_base::name::DATABASES;
-use kvorum_base::{Bug, GroupId, Malformed, Reader};
+use kvorum_base::{Malformed, Reader, SlotSet};
 
-use super::{Bounds, Range};
-use crate::keyspace::Keyspace;
+use super::{Bounds, Range, Ranges, ServedRanges};
 use crate::limits::REMOVAL_PARTS;
-use crate::loans::Phase;
-use crate::storage::entry::VERSION_MAX;
+use crate::position::Locator;
+use crate::storage::{Directory, Entry, Slots, VERSION_MAX};
 
 /// How many ranges a shard begins with at most: one of capital letters and one of small ones.
-const RANGES_EACH: u64 = 2;
+pub(crate) const RANGES_EACH: u64 = 2;
 
-/// What one shard gets of a database that becomes ordered.
+/// One shard's part of a database that becomes ordered.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Founding {
     database: u8,
@@ -36,7 +35,7 @@ pub(crate) struct Founding {
 /// Why a database is not ordered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum NotOrdered {
-    /// It has so many keys.
+    /// The database has this many keys.
     HasKeys(u64),
     /// No shard has slots for its ranges.
     NoSlots,
@@ -60,6 +59,71 @@ impl Founding {
         }
         Ok(founding)
     }
+
+    pub(crate) fn database(&self) -> u8 {
+        self.database
+    }
+
+    /// One founding for each shard, from the shards' answers. Only the keys of shards that `is_heard` count.
+    pub(crate) fn plan(
+        database: u8,
+        answers: &[&[u8]],
+        is_heard: impl Fn(usize) -> bool,
+    ) -> Result<Vec<Self>, NotOrdered> {
+        let answers: Vec<_> = answers.iter().copied().map(numbers_of).collect();
+        let heard = (0..answers.len()).filter(|at| is_heard(*at));
+        let keys = heard.map(|at| answers[at][0]).sum();
+        if keys > 0 {
+            return Err(NotOrdered::HasKeys(keys));
+        }
+        let has_room = |at: &usize| answers[*at][1] >= RANGES_EACH;
+        let holders: Vec<usize> = (0..answers.len()).filter(has_room).collect();
+        if holders.is_empty() {
+            return Err(NotOrdered::NoSlots);
+        }
+        let version = answers.iter().map(|[.., version]| version + 1).max();
+        let empty = Self {
+            database,
+            version: version.unwrap_or(0),
+            ranges: Vec::new(),
+        };
+        let mut foundings = vec![empty; answers.len()];
+        for (holder, bounds) in first_ranges(database, holders.len()) {
+            foundings[holders[holder]].ranges.push(bounds);
+        }
+        Ok(foundings)
+    }
+}
+
+impl Ranges {
+    /// Marks a database as ordered, and puts this shard's first ranges into free slots.
+    pub(crate) fn found(
+        &mut self,
+        founding: Founding,
+        locator: &Locator,
+        keys: &Directory<Entry>,
+        slots: &mut Slots,
+        served: &SlotSet,
+    ) {
+        Arc::make_mut(&mut self.table).ordered |= 1 << founding.database;
+        for bounds in founding.ranges {
+            let seed = [&[founding.database], &bounds.from[..]].concat();
+            // The shard had the slots when it answered, and no slot of a locked shard is taken.
+            let Some(slot) = self.free_slots(locator.draw(&seed), served).next() else {
+                break;
+            };
+            let state = slots.get_mut(slot);
+            state.version = state.version.max(founding.version);
+            let range = Range {
+                bounds,
+                is_fixed: true,
+                goal: None,
+                removals: Arc::new([state.version; REMOVAL_PARTS]),
+            };
+            self.insert(slot, range, keys);
+        }
+        self.served = ServedRanges::of(&self.table, served);
+    }
 }
 
 /// The first ranges of a database, each with the place of its shard among so many. Every shard gets a part of
@@ -77,111 +141,7 @@ fn first_ranges(database: u8, shards: usize) -> impl Iterator<Item = (usize, Bou
     })
 }
 
-impl Keyspace {
-    /// What this shard answers a step that wants to order a database.
-    #[must_use]
-    pub fn answer_for_order(&self, database: u8) -> Vec<u8> {
-        let free = self.free_slots(&[]).take(RANGES_EACH as usize).count();
-        let versions = self.slots.touched_from(0).map(|(_, state)| state.version);
-        let (keys, version) = (self.len_of(database, &self.served), versions.max());
-        let mut out = Vec::new();
-        for number in [keys, free as u64, version.unwrap_or(0)] {
-            put_varint(&mut out, number);
-        }
-        out
-    }
-
-    /// Orders a database. Only in a step that may reach all shards; the other shards are asked `question`. A
-    /// step that lacks their answers is taken back, whatever this gives.
-    pub fn order_database(&mut self, database: u8, question: &[u8]) -> Result<(), NotOrdered> {
-        if self.is_ordered(database) {
-            return Ok(());
-        }
-        self.need_all_here();
-        if self.reaches_others() {
-            self.ask_others(database, question);
-        }
-        if self.has_wants() {
-            return Ok(());
-        }
-        let own = self.answer_for_order(database);
-        let (mut home, mut shards) = (GroupId::default(), Vec::new());
-        for (id, loan) in self
-            .loans
-            .borrowed
-            .iter()
-            .filter(|(_, loan)| loan.phase == Phase::Open)
-        {
-            if let Some(answer) = loan.parcel.answers.get(question) {
-                shards.push((loan.lender, Some(*id), numbers_of(answer)));
-                home = id.home;
-            }
-        }
-        shards.push((home, None, numbers_of(&own)));
-        shards.sort_unstable();
-        let is_heard = |is_lender: bool| !(is_lender && self.planted.has(Bug::OrdersWithKeys));
-        let heard = shards
-            .iter()
-            .filter(|(_, loan, _)| is_heard(loan.is_some()));
-        let keys = heard.map(|(.., [keys, ..])| keys).sum();
-        if keys > 0 {
-            return Err(NotOrdered::HasKeys(keys));
-        }
-        let has_room = |at: &usize| shards[*at].2[1] >= RANGES_EACH;
-        let holders: Vec<usize> = (0..shards.len()).filter(has_room).collect();
-        if holders.is_empty() {
-            return Err(NotOrdered::NoSlots);
-        }
-        let version = shards.iter().map(|(.., [.., version])| version + 1).max();
-        for (at, (_, loan, _)) in shards.iter().enumerate() {
-            let ranges = first_ranges(database, holders.len());
-            let ranges = ranges.filter(|(holder, _)| holders[*holder] == at);
-            let founding = Founding {
-                database,
-                version: version.unwrap_or(0),
-                ranges: ranges.map(|(_, bounds)| bounds).collect(),
-            };
-            match loan.and_then(|id| self.loans.borrowed.get_mut(&id)) {
-                Some(loan) => loan.parcel.foundings.push(founding),
-                None => self.found_ranges(founding),
-            }
-        }
-        Ok(())
-    }
-
-    /// Takes in this shard's part. What the database still holds here has expired.
-    pub(crate) fn found_ranges(&mut self, founding: Founding) {
-        let Founding {
-            database,
-            version,
-            ranges,
-        } = founding;
-        let served = Arc::clone(&self.served);
-        self.remove_database(database, &served);
-        Arc::make_mut(&mut self.ranges).ordered |= 1 << database;
-        for bounds in ranges {
-            let seed = [&[database], &bounds.from[..]].concat();
-            // The shard had the slots when it answered, and no slot of a locked shard is taken.
-            let Some(slot) = self.free_slots(&seed).next() else {
-                break;
-            };
-            let state = self.slots.get_mut(slot);
-            state.version = state.version.max(version);
-            let range = Range {
-                bounds,
-                is_fixed: true,
-                goal: None,
-                removals: Arc::new([state.version; REMOVAL_PARTS]),
-            };
-            self.put_range(slot, range);
-        }
-        self.find_served_ranges();
-        // Clients that wait for its keys are to go to their ranges.
-        self.aftermath.removed_unnamed = true;
-    }
-}
-
-/// An answer that does not read says that there is a key.
+/// A malformed answer counts as one that reports a key.
 fn numbers_of(answer: &[u8]) -> [u64; 3] {
     let mut reader = Reader::new(answer);
     [(); 3].map(|()| reader.varint("answer").unwrap_or(1))

@@ -16,12 +16,16 @@
 //!
 //! Reads are not recorded: to repeat one is harmless.
 
+use std::cmp::Ordering;
+use std::sync::Arc;
+
 use bytes::Bytes;
 use kvorum_base::{SessionId, Slot, UnixMillis};
 
-use crate::hash;
+use super::NotRun;
+use crate::hash::{self, Weight};
 use crate::limits::{ROW_OVERHEAD_BYTES, SESSION_WINDOW};
-use crate::storage::entry::Weight;
+use crate::storage::Compared;
 
 /// The answer to one sequence number.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -76,19 +80,6 @@ impl std::fmt::Display for Token {
     }
 }
 
-/// What a row says about a sequence number.
-#[derive(Debug)]
-pub(crate) enum Verdict<'a> {
-    /// Not seen: execute and record it.
-    New,
-    /// Seen: this was the reply.
-    Answered(&'a Bytes),
-    /// Seen with another command.
-    OtherCommand,
-    /// So old that its answer is forgotten.
-    Forgotten,
-}
-
 impl SessionRow {
     pub(crate) fn new(token: Token) -> Self {
         Self {
@@ -99,18 +90,18 @@ impl SessionRow {
         }
     }
 
-    pub(crate) fn judge(&self, sequence: u64, command_hash: u64) -> Verdict<'_> {
+    pub(crate) fn judge(&self, sequence: u64, command_hash: u64) -> Result<(), NotRun> {
         match self.place(sequence) {
             Ok(place) if self.replies[place].command_hash == command_hash => {
-                Verdict::Answered(&self.replies[place].reply)
+                Err(NotRun::Answered(self.replies[place].reply.clone()))
             }
-            Ok(_) => Verdict::OtherCommand,
-            Err(_) if sequence <= self.edge() => Verdict::Forgotten,
-            Err(_) => Verdict::New,
+            Ok(_) => Err(NotRun::OtherCommand),
+            Err(_) if sequence <= self.edge() => Err(NotRun::Forgotten),
+            Err(_) => Ok(()),
         }
     }
 
-    /// Records a new answer; gives those that it says were received, which are forgotten.
+    /// Records a new reply. Returns the replies that have left the window.
     pub(crate) fn record(&mut self, recorded: Recorded) -> Vec<Recorded> {
         let Err(place) = self.place(recorded.sequence) else {
             panic!("sequence number {} is answered twice", recorded.sequence);
@@ -124,12 +115,12 @@ impl SessionRow {
         self.replies.drain(..kept_from).collect()
     }
 
-    /// The row with the replies of another row of its session, if that has any news.
+    /// This row merged with another row of its session; `None` if that adds no reply.
     pub(crate) fn with_replies_of(&self, other: &Self) -> Option<Self> {
         let mut merged: Option<Self> = None;
         for reply in other.replies.iter().filter(|_| other.end == self.end) {
             let row = merged.as_ref().unwrap_or(self);
-            if matches!(row.judge(reply.sequence, reply.command_hash), Verdict::New) {
+            if row.place(reply.sequence).is_err() && reply.sequence > row.edge() {
                 merged
                     .get_or_insert_with(|| self.clone())
                     .record(reply.clone());
@@ -204,12 +195,22 @@ impl SessionRow {
     }
 }
 
+impl Compared for Arc<SessionRow> {
+    fn order(&self, other: &Self) -> Ordering {
+        self.session.cmp(&other.session)
+    }
+
+    fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(self, other) || **self == **other
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn record(row: &mut SessionRow, sequence: u64) {
-        assert!(matches!(row.judge(sequence, sequence), Verdict::New));
+        assert!(matches!(row.judge(sequence, sequence), Ok(())));
         row.record(Recorded {
             sequence,
             command_hash: sequence,
@@ -224,11 +225,11 @@ mod tests {
             record(&mut row, sequence);
         }
         assert!(row.is_valid());
-        assert!(matches!(row.judge(2, 2), Verdict::Forgotten));
-        assert!(matches!(row.judge(8, 8), Verdict::Forgotten));
-        assert!(matches!(row.judge(9, 9), Verdict::New));
-        assert!(matches!(row.judge(10, 10), Verdict::Answered(reply) if reply == ":10\r\n"));
-        assert!(matches!(row.judge(10, 11), Verdict::OtherCommand));
+        assert!(matches!(row.judge(2, 2), Err(NotRun::Forgotten)));
+        assert!(matches!(row.judge(8, 8), Err(NotRun::Forgotten)));
+        assert!(matches!(row.judge(9, 9), Ok(())));
+        assert!(matches!(row.judge(10, 10), Err(NotRun::Answered(reply)) if reply == ":10\r\n"));
+        assert!(matches!(row.judge(10, 11), Err(NotRun::OtherCommand)));
         assert_eq!(row.replies.len(), 2);
     }
 

@@ -4,7 +4,7 @@ use kvorum_base::Slot;
 
 use crate::keyspace::Keyspace;
 use crate::position::{HASH_BITS, Position};
-use crate::storage::slots::Slots;
+use crate::storage::Slots;
 
 /// The keys that an estimate looks at: it is off by two percent or so.
 const SAMPLES: u64 = 512;
@@ -14,7 +14,7 @@ const SAMPLES: u64 = 512;
 pub struct Versions(Slots);
 
 impl Versions {
-    /// That of one slot.
+    /// The version of one slot.
     #[must_use]
     pub fn of(&self, slot: Slot) -> u64 {
         self.0.get(slot).version
@@ -22,7 +22,7 @@ impl Versions {
 }
 
 impl Keyspace {
-    /// The versions of now. O(1).
+    /// The current versions. O(1).
     #[must_use]
     pub fn versions(&self) -> Versions {
         Versions(self.slots.clone())
@@ -34,16 +34,11 @@ impl Keyspace {
         let (mut bytes, mut samples, mut old) = (0, 0, 0);
         for (slot, state) in self.slots.touched_from(0) {
             bytes += state.bytes;
-            while samples * self.key_bytes < bytes * SAMPLES {
+            while samples * self.counts.bytes() < bytes * SAMPLES {
                 samples += 1;
                 let (first, last) = Position::range_of(slot);
                 let spread = samples.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (u64::BITS - HASH_BITS);
-                let from = |at| {
-                    self.keys
-                        .range(at)
-                        .next()
-                        .filter(|item| item.position <= last)
-                };
+                let from = |at| self.keys.between(at, last).next();
                 let key = from(Position(first.0 | spread)).or_else(|| from(first));
                 old += u64::from(key.is_some_and(|key| key.value.version() <= then.of(slot)));
             }

@@ -11,8 +11,8 @@
 //!
 //! A large collection is never one change. A key says what kind it holds, and its elements follow in splices:
 //! at this place so many go, and these come. Where the round before had the collection already, only what is
-//! not shared with it is sent ([`tree`](crate::collection::tree)); so a million members that stay cost nothing while
-//! others come and go.
+//! not shared with it is sent ([`tree`](crate::collection::tree)); so a million members that stay cost
+//! nothing while others come and go.
 //!
 //! What has expired is no case of its own. A key whose deadline the source's clock has passed is
 //! either removed there already, in apply, and then gone in the next difference with its slot's
@@ -23,28 +23,23 @@
 //! there, where no clock removes anything; and no command sees a key in between.
 
 use std::borrow::Cow;
-use std::cmp::Ordering;
 use std::collections::VecDeque;
-use std::hint::black_box;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_base::{SessionId, Slot, UnixMillis};
 
-use crate::collection::Kind;
-use crate::collection::tree::{Row, Splice, splices};
+use crate::collection::tree::Splice;
 use crate::fences::Fences;
 use crate::limits::SPLICE_REMOVED_MAX;
-use crate::ranges::{Range, Ranges};
-use crate::sessions::row::{Recorded, SessionRow};
+use crate::sessions::{Recorded, SessionRow};
 use crate::snapshot::frozen::{Frozen, Stretch};
 use crate::snapshot::view::{KeyItem, SessionItem, SlotItem, key_item, session_item, slot_item};
-use crate::storage::directory::{Bucket, Compared, Difference, Side};
-use crate::storage::entry::Entry;
-use crate::storage::slots::Slots;
+use crate::storage::{Difference, Entry, Side, Slots};
+use crate::value::chunks::Chunks;
 use crate::value::{Text, ValueRef};
 
-/// One thing that is not as it was.
+/// One difference between two views.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Change<'a> {
     /// A slot whose versions are not as they were, as they are now. Its counts and hash are those of the
@@ -179,7 +174,11 @@ impl Delta {
         let catalog_is_due =
             old.as_ref().map_or(0, |old| old.catalog.version()) < new.catalog.version();
         let fences = raised(&known, &new.fences);
-        let ranges = changed_ranges(old.as_ref(), &new);
+        let known = old.as_ref().map(|old| Arc::clone(&old.ranges));
+        let ranges = new.ranges.encode_since(&known.unwrap_or_default(), |slot| {
+            let mut stretches = new.stretches.iter();
+            stretches.any(|stretch| (stretch.first..=stretch.last).contains(&slot.get()))
+        });
         let (old_slots, olds) = match old {
             None => (Slots::new(), new.stretches.iter().map(|_| None).collect()),
             Some(Frozen {
@@ -271,15 +270,18 @@ impl Delta {
                             .and_then(Entry::chunks)
                             .filter(|old| old.len() <= chunks.len());
                         self.chunks = chunks
-                            .changed_since(old.unwrap_or(&crate::Chunks::default()))
+                            .changed_since(old.unwrap_or(&Chunks::default()))
                             .into();
                         old.map_or(Change::Key(key_item(entry)), |_| kept(entry))
                     }
                     (Side::New, ValueRef::String(_)) => Change::Key(key_item(entry)),
-                    (Side::New, ValueRef::Collection(_)) => {
-                        let (change, splices) = collection_change(old, entry);
+                    (Side::New, ValueRef::Collection(new)) => {
+                        let (splices, is_kept) = new.splices_since(old.and_then(Entry::collection));
                         self.splices = splices;
-                        change
+                        match is_kept {
+                            true => kept(entry),
+                            false => Change::Key(key_item(entry)),
+                        }
                     }
                 }
             }
@@ -298,7 +300,7 @@ impl Delta {
     /// The next piece of what changed in the last key's collection.
     fn next_splice(&mut self) -> Option<Change<'_>> {
         let entry = &self.passages.front()?.keys.item(Side::New).value;
-        let (key, row) = (entry.key(), row_of(entry)?);
+        let (key, row) = (entry.key(), entry.collection()?.row());
         let splice = self.splices.front_mut()?;
         let place = splice.place;
         let removed = splice.removed.min(SPLICE_REMOVED_MAX);
@@ -330,20 +332,6 @@ impl Delta {
     pub fn into_new(self) -> Frozen {
         self.new
     }
-}
-
-/// The ordered databases and the ranges of these slots that are not as they were, if anything is not.
-fn changed_ranges(old: Option<&Frozen>, new: &Frozen) -> Option<Vec<u8>> {
-    let none = Ranges::default();
-    let old = old.map_or(&none, |old| &old.ranges);
-    let moves = |slot: Slot| {
-        let mut stretches = new.stretches.iter();
-        stretches.any(|stretch| (stretch.first..=stretch.last).contains(&slot.get()))
-    };
-    let is_news = |slot: Slot, range: &Range| moves(slot) && old.by_slot.get(&slot) != Some(range);
-    let mut ranges = new.ranges.by_slot.iter();
-    (old.ordered != new.ranges.ordered || ranges.any(|(slot, range)| is_news(*slot, range)))
-        .then(|| new.ranges.encode(is_news))
 }
 
 /// The fences that are not as they were, the first one last.
@@ -385,62 +373,6 @@ fn kept(entry: &Entry) -> Change<'_> {
     }
 }
 
-fn row_of(entry: &Entry) -> Option<Row<'_>> {
-    match entry.value() {
-        ValueRef::String(_) => None,
-        ValueRef::Collection(collection) => Some(collection.row()),
-    }
-}
-
-/// What is said of a key that holds a collection, and what of its elements.
-pub(crate) fn collection_change<'a>(
-    old: Option<&Entry>,
-    new: &'a Entry,
-) -> (Change<'a>, VecDeque<Splice>) {
-    // The two forms of a hash or set have no order in common, so one that changed its form is sent whole.
-    let form = |entry: &Entry| match entry.value() {
-        ValueRef::String(_) => None,
-        ValueRef::Collection(collection) => Some((collection.kind(), collection.is_listed())),
-    };
-    let row = row_of(new).unwrap_or(Row::EMPTY);
-    let before = old.filter(|old| form(old) == form(new)).and_then(row_of);
-    if let Some(before) = before {
-        let splices = splices(before, row);
-        let goes = splices.front().map_or(0, |splice| splice.removed);
-        let splices = match form(new) {
-            Some((Kind::SortedSet, _) | (_, true)) => removals_first(&splices),
-            _ => splices,
-        };
-        if goes < before.len() {
-            return (kept(new), splices);
-        }
-    }
-    (Change::Key(key_item(new)), splices(Row::EMPTY, row))
-}
-
-/// The same in two rounds. A member whose score changes, or that leaves a listed collection and comes again,
-/// goes from one place to another, and must not be in both at any time.
-fn removals_first(splices: &VecDeque<Splice>) -> VecDeque<Splice> {
-    let mut passed = 0;
-    let removals = splices.iter().map(|splice| {
-        let place = splice.place - passed;
-        passed += splice.added;
-        Splice {
-            place,
-            added: 0,
-            ..*splice
-        }
-    });
-    let removals: Vec<Splice> = removals.collect();
-    let additions = splices.iter().map(|splice| Splice {
-        removed: 0,
-        ..*splice
-    });
-    let all = removals.into_iter().chain(additions);
-    all.filter(|splice| splice.removed + splice.added > 0)
-        .collect()
-}
-
 fn session_change(slot: Slot, row: &SessionRow) -> SessionChange<'_> {
     let SessionItem {
         session,
@@ -454,29 +386,5 @@ fn session_change(slot: Slot, row: &SessionRow) -> SessionChange<'_> {
         end,
         last_sequence,
         replies: Cow::Borrowed(replies),
-    }
-}
-
-impl Compared for Entry {
-    fn order(&self, other: &Self) -> Ordering {
-        self.compare(other.key())
-    }
-
-    fn is_same(&self, other: &Self) -> bool {
-        self.is_same_state(other)
-    }
-
-    fn warm(bucket: &Bucket<Self>) {
-        black_box(bucket.items().map(|item| item.value.look()).sum::<u64>());
-    }
-}
-
-impl Compared for Arc<SessionRow> {
-    fn order(&self, other: &Self) -> Ordering {
-        self.session.cmp(&other.session)
-    }
-
-    fn is_same(&self, other: &Self) -> bool {
-        Arc::ptr_eq(self, other) || **self == **other
     }
 }

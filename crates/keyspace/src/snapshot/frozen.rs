@@ -17,33 +17,30 @@ use crate::expiry::Deadlines;
 use crate::fences::Fences;
 use crate::keyspace::Keyspace;
 use crate::position::Position;
-use crate::ranges::Ranges;
-use crate::sessions::row::SessionRow;
-use crate::storage::directory::Span;
-use crate::storage::entry::Entry;
-use crate::storage::slots::{SlotState, Slots};
+use crate::ranges::RangeTable;
+use crate::sessions::SessionRow;
+use crate::storage::{Entry, SlotState, Slots, Span};
 
 /// The view. Cloning it costs a few counts for each run of slots; it can be sent to another thread.
 #[derive(Clone, Debug)]
 pub struct Frozen {
-    pub(crate) slots: Slots,
+    pub(super) slots: Slots,
     /// One for each run of slots, in order.
-    pub(crate) stretches: Vec<Stretch>,
-    /// They count for all slots of the group, and go along with each.
-    pub(crate) fences: Arc<Fences>,
-    /// So does this.
-    pub(crate) catalog: Arc<Catalog>,
-    /// Those of all slots.
-    pub(crate) ranges: Arc<Ranges>,
+    pub(super) stretches: Vec<Stretch>,
+    /// Fences and the catalog hold for all slots of the group, and travel with each.
+    pub(super) fences: Arc<Fences>,
+    pub(super) catalog: Arc<Catalog>,
+    /// The ranges of all slots.
+    pub(super) ranges: Arc<RangeTable>,
 }
 
 /// Slots in a row, and what is in them.
 #[derive(Clone, Debug)]
-pub(crate) struct Stretch {
-    pub(crate) first: u16,
-    pub(crate) last: u16,
-    pub(crate) rows: Span<Arc<SessionRow>>,
-    pub(crate) keys: Span<Entry>,
+pub(super) struct Stretch {
+    pub(super) first: u16,
+    pub(super) last: u16,
+    pub(super) rows: Span<Arc<SessionRow>>,
+    pub(super) keys: Span<Entry>,
 }
 
 impl Keyspace {
@@ -57,7 +54,7 @@ impl Keyspace {
             Stretch {
                 first,
                 last,
-                rows: self.rows.span(from, to),
+                rows: self.sessions.rows().span(from, to),
                 keys: self.keys.span(from, to),
             }
         };
@@ -66,7 +63,7 @@ impl Keyspace {
             stretches: slots.runs().map(stretch).collect(),
             fences: Arc::clone(&self.fences),
             catalog: Arc::clone(&self.catalog),
-            ranges: Arc::clone(&self.ranges),
+            ranges: Arc::clone(self.ranges.table()),
         }
     }
 
@@ -74,7 +71,7 @@ impl Keyspace {
     pub fn let_go(&mut self, view: Frozen) {
         let stretches = view.stretches.into_iter();
         let keys = stretches.map(|stretch| stretch.keys.into_walk());
-        self.throw_away(keys.collect(), Deadlines::default());
+        self.garbage.add_keys(keys.collect(), Deadlines::default());
     }
 
     /// The hash of these slots: keys, session rows, ranges and counters, and nothing of the group that holds
@@ -84,7 +81,7 @@ impl Keyspace {
     pub fn slots_hash(&self, slots: &SlotSet) -> u64 {
         self.touched_of(slots)
             .map(|(slot, state)| state.hash(slot))
-            .fold(self.ranges.hash_of(slots), u64::wrapping_add)
+            .fold(self.ranges.table().hash_of(slots), u64::wrapping_add)
     }
 
     /// The logical bytes of these slots: what keys and session rows are charged with. O(slots).
@@ -94,15 +91,12 @@ impl Keyspace {
     }
 
     /// The logical bytes of each of these slots that holds something.
-    pub fn bytes_by_slot<'a>(
-        &'a self,
-        slots: &'a SlotSet,
-    ) -> impl Iterator<Item = (Slot, u64)> + 'a {
+    pub fn bytes_by_slot(&self, slots: &SlotSet) -> impl Iterator<Item = (Slot, u64)> {
         self.touched_of(slots)
             .map(|(slot, state)| (slot, state.bytes + state.row_bytes))
     }
 
-    fn touched_of<'a>(&'a self, slots: &'a SlotSet) -> impl Iterator<Item = (Slot, &'a SlotState)> {
+    fn touched_of(&self, slots: &SlotSet) -> impl Iterator<Item = (Slot, &SlotState)> {
         slots.runs().flat_map(|(first, last)| {
             self.slots
                 .touched_from(first)

@@ -8,17 +8,17 @@ use std::sync::Arc;
 
 use kvorum_base::Reader;
 
+use crate::collection::CollectionRef;
 use crate::fences;
+use crate::hash::Weight;
 use crate::keyspace::Keyspace;
 use crate::level::{LEVEL_FIRST, LEVEL_MAX};
 use crate::limits::BUCKET_ITEMS_MAX;
 use crate::position::Position;
-use crate::sessions::row::SessionRow;
+use crate::sessions::{SessionRow, Sessions};
 use crate::snapshot::view::{Item, KeyItem, MetaItem, SessionItem, SlotItem};
-use crate::storage::directory;
-use crate::storage::entry::{Entry, Weight};
+use crate::storage::{Entry, directory};
 use crate::value::ValueRef;
-use crate::views::Pinned;
 
 /// The items are not those of a view.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -139,35 +139,24 @@ impl Loader {
         if ends.len() != open_sessions.len() {
             return refuse("two counts of sessions for one end");
         }
-        for item in pinned {
-            let named = Pinned {
-                item: item.clone(),
-                content: None,
-            };
-            let is_new = self
-                .keyspace
-                .pinned
-                .insert(item.name.clone(), named)
-                .is_none();
-            if !is_new || !item.is_holdable() {
-                return refuse("a pinned view that cannot be");
-            }
+        if !pinned.iter().all(|item| self.keyspace.views.load(item)) {
+            return refuse("a pinned view that cannot be");
         }
         if !fences.keys().all(|(_, name)| fences::is_name(name)) {
             return refuse("the name of a fence");
         }
         self.keyspace.fences = Arc::clone(fences);
-        self.keyspace.clock = *clock;
+        self.keyspace.clock.replace(*clock);
         self.keyspace.level = *level;
-        self.keyspace.next_session = *next_session;
-        self.keyspace.open_sessions = Arc::new(ends);
+        self.keyspace.sessions = Sessions::new(self.keyspace.locator.clone(), *next_session, ends);
         self.keyspace.served = Arc::clone(served);
         Ok(())
     }
 
     fn load_ranges(&mut self, bytes: &[u8]) -> Result<(), LoadError> {
         let is_due = self.has_meta && self.slot.is_none() && self.keyspace.ordered() == 0;
-        match is_due && self.keyspace.take_ranges(bytes, |_, _| true) {
+        let (keys, served) = (&self.keyspace.keys, &self.keyspace.served);
+        match is_due && self.keyspace.ranges.load(bytes, |_| true, keys, served) {
             true => Ok(()),
             false => refuse("the ranges"),
         }
@@ -208,23 +197,24 @@ impl Loader {
         if !row.is_holdable() {
             return refuse(format!("the row of session {session} in slot {slot}"));
         }
-        if self.keyspace.has_row(slot, session) {
+        if self.keyspace.sessions.row(slot, session).is_some() {
             return refuse(format!("two rows of session {session} in slot {slot}"));
         }
-        self.keyspace.put_row(slot, row);
+        let (slots, served) = (&mut self.keyspace.slots, &self.keyspace.served);
+        self.keyspace.sessions.insert(slot, row, slots, served);
         Ok(())
     }
 
     fn load_key(&mut self, item: KeyItem<'_>) -> Result<(), LoadError> {
         let slot = self.open_slot()?;
-        let at = self.keyspace.locate_in(slot.slot, item.key);
+        let at = self.keyspace.locator.locate(slot.slot, item.key);
         let fits = item.is_holdable()
             && item.version <= slot.version
-            && self.keyspace.may_lie_in(slot.slot, item.key);
+            && self.keyspace.ranges.may_lie_in(slot.slot, item.key);
         if !fits {
             return refuse(format!("a key in slot {}", slot.slot));
         }
-        let entry = Entry::of_item(item);
+        let entry = item.to_entry();
         let is_collection = matches!(item.value, ValueRef::Collection(_));
         self.collection = is_collection.then(|| item.key.to_vec());
         self.string = matches!(entry.value(), ValueRef::String(text) if text.is_empty())
@@ -264,15 +254,10 @@ impl Loader {
     fn load_chunk(&mut self, offset: u64, bytes: &[u8]) -> Result<(), LoadError> {
         self.end_run();
         let slot = self.open_slot()?.slot;
-        match &self.string {
-            Some(key)
-                if self
-                    .keyspace
-                    .put_chunk(self.keyspace.locate_in(slot, key), offset, bytes) =>
-            {
-                Ok(())
-            }
-            _ => refuse("a chunk that fits no string"),
+        let at = (self.string.as_ref()).map(|key| self.keyspace.locator.locate(slot, key));
+        match at.is_some_and(|at| self.keyspace.put_chunk(at, offset, bytes)) {
+            true => Ok(()),
+            false => refuse("a chunk that fits no string"),
         }
     }
 
@@ -280,7 +265,7 @@ impl Loader {
         let Some(key) = &self.collection else {
             return refuse("elements of no collection");
         };
-        let at = self.keyspace.locate_in(self.open_slot()?.slot, key);
+        let at = self.keyspace.locator.locate(self.open_slot()?.slot, key);
         let len = self.keyspace.collection_len(at);
         if elements.is_empty() || !self.keyspace.splice_as_is(at, len, 0, elements) {
             return refuse("elements that do not fit their collection");
@@ -293,9 +278,10 @@ impl Loader {
         let Some(key) = self.collection.take() else {
             return Ok(());
         };
-        let at = self.keyspace.locate_in(self.open_slot()?.slot, &key);
-        let is_served = self.keyspace.served().contains(at.position.slot());
-        if is_served && !self.keyspace.is_whole(at) {
+        let at = self.keyspace.locator.locate(self.open_slot()?.slot, &key);
+        let is_served = self.keyspace.served().contains(at.slot());
+        let held = self.keyspace.keys.get(at).and_then(Entry::collection);
+        if is_served && !held.is_some_and(CollectionRef::is_whole) {
             return refuse("a collection without elements, or a stream without a head");
         }
         Ok(())

@@ -13,17 +13,14 @@
 //! Fences, the catalog and the order of a database are the exception: they are the group's at once, and count
 //! for all of its slots. That is no harm, since they were decided for all slots of all groups.
 
-use std::sync::Arc;
-
 use kvorum_base::slot::SLOT_COUNT;
-use kvorum_base::{SessionId, Slot, SlotSet, UnixMillis};
+use kvorum_base::{Slot, SlotSet, UnixMillis};
 
 use crate::keyspace::Keyspace;
 use crate::position::Located;
-use crate::sessions::row::SessionRow;
+use crate::sessions::SessionRow;
 use crate::snapshot::delta::{Change, SessionChange};
 use crate::snapshot::view::{KeyItem, SlotItem};
-use crate::storage::entry::Entry;
 
 impl Keyspace {
     /// Takes in a change of one of these slots: puts in or replaces what is said to be there, takes out what
@@ -33,46 +30,45 @@ impl Keyspace {
     /// False, and nothing changed, if the slot is not among them, not hidden or does not exist; if no
     /// keyspace can hold this; if a key is newer than its slot, or a slot older than it was here.
     pub fn stage(&mut self, slots: &SlotSet, change: Change<'_>) -> bool {
-        let takes = |keyspace: &Self, slot: Slot| {
-            slot.get() < SLOT_COUNT && slots.contains(slot) && !keyspace.served.contains(slot)
+        let takes = |slot: Slot| {
+            slot.get() < SLOT_COUNT && slots.contains(slot) && !self.served.contains(slot)
         };
-        let place = |keyspace: &Self, name| {
-            Some(keyspace.locate_among(slots, name)).filter(|at| takes(keyspace, at.slot()))
+        let place = |name| {
+            let slot = self.ranges.slot_among(slots, name);
+            takes(slot).then(|| self.locator.locate(slot, name))
         };
         match change {
-            Change::Slot(item) => takes(self, item.slot) && self.stage_slot(item),
-            Change::Session(session) => takes(self, session.slot) && self.stage_row(session),
-            Change::SessionGone { slot, session } => {
-                (takes(self, slot).then(|| self.take_row(slot, session))).is_some()
-            }
-            Change::Key(item) => place(self, item.key).is_some_and(|at| self.stage_key(at, item)),
+            Change::Slot(item) => takes(item.slot) && self.stage_slot(item),
+            Change::Session(session) => takes(session.slot) && self.stage_row(session),
+            Change::SessionGone { slot, session } => (takes(slot)
+                .then(|| self.sessions.remove(slot, session, &mut self.slots)))
+            .is_some(),
+            Change::Key(item) => place(item.key).is_some_and(|at| self.stage_key(at, item)),
             Change::Kept {
                 key,
                 deadline,
                 version,
-            } => place(self, key).is_some_and(|at| self.stage_kept(at, deadline, version)),
+            } => place(key).is_some_and(|at| self.stage_kept(at, deadline, version)),
             Change::Splice {
                 key,
                 place: first,
                 removed,
                 elements,
-            } => place(self, key).is_some_and(|at| self.splice_as_is(at, first, removed, elements)),
+            } => place(key).is_some_and(|at| self.splice_as_is(at, first, removed, elements)),
             Change::Chunk { key, offset, bytes } => {
-                place(self, key).is_some_and(|at| self.put_chunk(at, offset, bytes))
+                place(key).is_some_and(|at| self.put_chunk(at, offset, bytes))
             }
-            Change::KeyGone { key } => place(self, key).map(|at| self.take_out(at)).is_some(),
+            Change::KeyGone { key } => place(key).map(|at| self.take_out(at)).is_some(),
             Change::Fence { end, name, number } => self.stage_fence(end, name, number),
             Change::Catalog(bytes) => self.take_catalog(bytes),
-            Change::Ranges(bytes) => self.take_ranges(bytes, takes),
+            Change::Ranges(bytes) => self.ranges.load(bytes, takes, &self.keys, &self.served),
         }
     }
 
     /// Counts the changes of a slot by those of its keys that are left: a bug, for the simulator.
     #[cfg(any(debug_assertions, feature = "planted"))]
     pub fn recount_versions(&mut self, slot: Slot) {
-        let first = crate::position::Position::first_of(slot);
-        let keys = self.keys.range(first);
-        let keys = keys.take_while(|item| item.position.slot() == slot);
+        let keys = self.keys.in_slot(slot);
         let newest = keys.map(|item| item.value.version()).max();
         let state = self.slots.get_mut(slot);
         state.version = newest.unwrap_or(0);
@@ -94,16 +90,13 @@ impl Keyspace {
         if !fits {
             return false;
         }
-        let entry = Entry::of_item(item);
-        let order = |entry: &Entry| entry.compare(at.key);
+        let entry = item.to_entry();
         // The first round brings keys in order, and a search guesses badly in a bucket that is half filled.
         let is_last = self.keys.bucket_at(at.position).0.ends_before(at.position);
-        if !is_last && let Some(old) = self.keys.find_mut(at.position, order) {
+        if !is_last && let Some(old) = self.keys.get_mut(at) {
             let (before, after) = (old.weight(), entry.weight());
-            let mut garbage = Vec::new();
-            std::mem::replace(old, entry).into_garbage(&mut garbage);
+            self.garbage.add_entries([std::mem::replace(old, entry)]);
             self.weigh(at, before, after);
-            self.discard(garbage);
         } else {
             self.put_new(at, entry);
         }
@@ -111,16 +104,14 @@ impl Keyspace {
     }
 
     fn stage_kept(&mut self, at: Located<'_>, deadline: Option<UnixMillis>, version: u64) -> bool {
-        let order = |entry: &Entry| entry.compare(at.key);
         let fits = version <= self.slots.get(at.slot()).version;
-        let entry = self.keys.find_mut(at.position, order).filter(|_| fits);
-        let Some(entry) = entry else { return false };
-        let before = entry.weight();
-        entry.set_deadline(deadline);
-        entry.set_version(version);
-        let after = entry.weight();
-        self.weigh(at, before, after);
-        true
+        let found = self.change_as_is(at, |entry, _| {
+            if fits {
+                entry.set_deadline(deadline);
+                entry.set_version(version);
+            }
+        });
+        fits && found.is_some()
     }
 
     fn stage_row(&mut self, change: SessionChange<'_>) -> bool {
@@ -139,20 +130,9 @@ impl Keyspace {
         };
         let fits = row.is_holdable();
         if fits {
-            self.replace_row(slot, session, row);
+            self.sessions
+                .stage(slot, row, &mut self.slots, &self.served);
         }
         fits
-    }
-
-    fn replace_row(&mut self, slot: Slot, session: SessionId, row: SessionRow) {
-        let at = self.row_position(slot, session);
-        let order = |row: &Arc<SessionRow>| row.session.cmp(&session);
-        if let Some(old) = self.rows.find_mut(at, order) {
-            let (before, after) = (old.weight(slot), row.weight(slot));
-            *old = Arc::new(row);
-            self.weigh_row(slot, before, after);
-        } else {
-            self.put_row(slot, row);
-        }
     }
 }

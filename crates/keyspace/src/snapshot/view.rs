@@ -13,20 +13,20 @@
 use std::sync::Arc;
 
 use kvorum_base::name::key_of;
-use kvorum_base::planted::{Bug, Planted};
+use kvorum_base::planted::Planted;
 use kvorum_base::slot::SLOT_COUNT;
-use kvorum_base::{SessionId, Slot, SlotSet, UnixMillis};
+use kvorum_base::{Bug, SessionId, Slot, SlotSet, UnixMillis};
 
 use crate::catalog::Catalog;
+use crate::collection::Collection;
 use crate::fences::Fences;
 use crate::keyspace::Keyspace;
 use crate::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::ranges::Ranges;
-use crate::sessions::row::{Recorded, SessionRow};
-use crate::storage::directory::{Bucket, Compared, Walk};
-use crate::storage::entry::{Entry, VERSION_MAX};
-use crate::storage::slots::{SlotState, Slots};
-use crate::value::{Text, ValueRef};
+use crate::ranges::RangeTable;
+use crate::sessions::{Recorded, SessionRow};
+use crate::storage::{Bucket, Compared, Entry, SlotState, Slots, VERSION_MAX, Walk};
+use crate::value::chunks::Chunks;
+use crate::value::{Fresh, Text, ValueRef};
 use crate::views::PinnedItem;
 
 /// One piece of the state. The order is: the meta item; the catalog and the ranges, if there are any; then
@@ -120,7 +120,7 @@ pub struct KeyItem<'a> {
 
 impl SlotItem {
     /// Whether there is such a slot and it can have such versions.
-    pub(crate) fn is_holdable(&self) -> bool {
+    pub(super) fn is_holdable(&self) -> bool {
         self.slot.get() < SLOT_COUNT
             && self.last_removal <= self.version
             && self.version <= VERSION_MAX
@@ -128,8 +128,27 @@ impl SlotItem {
 }
 
 impl KeyItem<'_> {
+    /// The entry without the elements or chunks that follow.
+    pub(super) fn to_entry(self) -> Entry {
+        let Self {
+            key,
+            value,
+            deadline,
+            version,
+        } = self;
+        let string = |fresh: Fresh<'_>| Entry::new(key, fresh, deadline, version);
+        match value {
+            ValueRef::String(Text::Inline(bytes)) => string(Fresh::Text(bytes)),
+            ValueRef::String(Text::Chunked(_)) => string(Fresh::Text(b"")),
+            ValueRef::String(counted) => string(Fresh::Value(&counted.to_value())),
+            ValueRef::Collection(held) => {
+                Entry::of_collection(key, Collection::new(held.kind()), deadline, version)
+            }
+        }
+    }
+
     /// Whether a keyspace can hold such a key, in a slot that is as new as it.
-    pub(crate) fn is_holdable(&self) -> bool {
+    pub(super) fn is_holdable(&self) -> bool {
         let is_too_long = match self.value {
             ValueRef::String(text) => text.flat().is_some_and(|flat| flat.len() > VALUE_BYTES_MAX),
             ValueRef::Collection(_) => false,
@@ -146,7 +165,7 @@ pub struct View {
     catalog: Arc<Catalog>,
     catalog_is_due: bool,
     /// Until they are handed out.
-    ranges: Option<Arc<Ranges>>,
+    ranges: Option<Arc<RangeTable>>,
     slots: Slots,
     /// The next slot to look for.
     next_slot: u32,
@@ -183,23 +202,13 @@ impl<T: Compared> Passage<T> {
 
     /// Moves on to the next one; buckets that are done are let go.
     fn advance(&mut self) -> &T {
-        loop {
-            if self
-                .bucket
-                .as_ref()
-                .is_some_and(|bucket| self.next < bucket.len())
-            {
-                break;
-            }
+        while (self.bucket.as_ref()).is_none_or(|bucket| self.next >= bucket.len()) {
             self.bucket = self.walk.next_bucket().inspect(|bucket| T::warm(bucket));
             self.next = 0;
             assert!(self.bucket.is_some(), "a slot counts more than there is");
         }
-        let Some(bucket) = &self.bucket else {
-            unreachable!("found above");
-        };
         self.next += 1;
-        &bucket.item(self.next - 1).value
+        self.current().expect("found above")
     }
 
     /// The one that was moved to last.
@@ -217,54 +226,41 @@ impl Keyspace {
     #[must_use]
     pub fn view(&self) -> View {
         let Self {
-            locator: _,
             keys,
-            rows,
             slots,
-            served: _,
-            databases: _,
-            hidden_keys: _,
-            deadlines: _,
-            row_ends: _,
-            clock: _,
-            since_clock: _,
-            aftermath: _,
-            level: _,
-            next_session: _,
-            open_sessions: _,
-            pinned: _,
-            fences: _,
+            served,
+            clock,
+            level,
+            sessions,
+            views,
+            fences,
             catalog,
-            loans: _,
+            loans,
             ranges,
-            served_ranges: _,
-            sorted: _,
-            leaving: _,
-            leftovers: _,
-            step: _,
-            key_bytes: _,
-            row_bytes: _,
-            garbage: _,
-            garbage_steps_paid: _,
-            unindexed: _,
-            warmed: _,
-            meter: _,
-            memory: _,
-            traces: _,
-            chance: _,
-            scripts: _,
-            lookups: _,
-            marked: _,
             planted,
-            #[cfg(any(debug_assertions, feature = "planted"))]
-                local_clock: _,
+            locator: _,
+            counts: _,
+            deadlines: _,
+            garbage: _,
+            meter: _,
+            local: _,
         } = self;
+        let (next_session, open) = sessions.meta();
         View {
-            meta: self.meta_item(),
+            meta: MetaItem {
+                clock: clock.logged(),
+                level: *level,
+                next_session,
+                open_sessions: open.iter().map(|(&end, &count)| (end, count)).collect(),
+                served: Arc::clone(served),
+                pinned: views.items().cloned().collect(),
+                fences: Arc::clone(fences),
+                loans: loans.encode(),
+            },
             meta_is_due: true,
             catalog: Arc::clone(catalog),
             catalog_is_due: catalog.version() > 0,
-            ranges: (ranges.ordered != 0).then(|| Arc::clone(ranges)),
+            ranges: (ranges.ordered() != 0).then(|| Arc::clone(ranges.table())),
             slots: slots.clone(),
             next_slot: 0,
             sessions_due: 0,
@@ -272,26 +268,9 @@ impl Keyspace {
             elements: 0..0,
             packed: Vec::new(),
             chunks: Vec::new().into_iter(),
-            rows: Passage::new(rows.walk()),
+            rows: Passage::new(sessions.rows().walk()),
             keys: Passage::new(keys.walk()),
             planted: *planted,
-        }
-    }
-
-    fn meta_item(&self) -> MetaItem {
-        MetaItem {
-            clock: self.clock,
-            level: self.level,
-            next_session: self.next_session,
-            open_sessions: self
-                .open_sessions
-                .iter()
-                .map(|(&end, &n)| (end, n))
-                .collect(),
-            served: Arc::clone(&self.served),
-            pinned: self.pinned().cloned().collect(),
-            fences: Arc::clone(&self.fences),
-            loans: self.loans.encode(),
         }
     }
 }
@@ -305,8 +284,7 @@ impl View {
 
     /// The next item. Each is borrowed until the next call.
     pub fn next_item(&mut self) -> Option<Item<'_>> {
-        if self.meta_is_due {
-            self.meta_is_due = false;
+        if std::mem::take(&mut self.meta_is_due) {
             return Some(Item::Meta(&self.meta));
         }
         if std::mem::take(&mut self.catalog_is_due) {
@@ -322,10 +300,8 @@ impl View {
         }
         if !self.elements.is_empty() {
             let place = self.elements.start;
-            let Some(ValueRef::Collection(collection)) = self.keys.current().map(Entry::value)
-            else {
-                unreachable!("the last key has elements");
-            };
+            let collection = self.keys.current().and_then(Entry::collection);
+            let collection = collection.expect("the last key has elements");
             self.packed.clear();
             self.elements.start += collection.row().pack(place, &mut self.packed);
             return Some(Item::Elements(&self.packed));
@@ -340,7 +316,7 @@ impl View {
             self.keys_due -= 1;
             let item = key_item(self.keys.advance());
             if let ValueRef::String(Text::Chunked(chunks)) = item.value {
-                self.chunks = chunks.changed_since(&crate::Chunks::default()).into_iter();
+                self.chunks = chunks.changed_since(&Chunks::default()).into_iter();
             }
             self.elements = 0..match item.value {
                 ValueRef::String(_) => 0,
@@ -361,7 +337,7 @@ impl View {
     }
 }
 
-pub(crate) fn slot_item(slot: Slot, state: &SlotState) -> SlotItem {
+pub(super) fn slot_item(slot: Slot, state: &SlotState) -> SlotItem {
     let SlotState {
         version,
         last_removal,
@@ -382,7 +358,7 @@ pub(crate) fn slot_item(slot: Slot, state: &SlotState) -> SlotItem {
     }
 }
 
-pub(crate) fn session_item(row: &SessionRow) -> SessionItem<'_> {
+pub(super) fn session_item(row: &SessionRow) -> SessionItem<'_> {
     let SessionRow {
         session,
         end,
@@ -397,7 +373,7 @@ pub(crate) fn session_item(row: &SessionRow) -> SessionItem<'_> {
     }
 }
 
-pub(crate) fn key_item(entry: &Entry) -> KeyItem<'_> {
+pub(super) fn key_item(entry: &Entry) -> KeyItem<'_> {
     let (key, value, deadline, version) = entry.parts();
     KeyItem {
         key,

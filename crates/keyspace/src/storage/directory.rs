@@ -29,12 +29,14 @@ mod node;
 
 use std::cmp::Ordering;
 
+use kvorum_base::Slot;
 use triomphe::Arc;
 
 pub(crate) use bucket::Bucket;
 use bucket::{Copies, own};
 pub(crate) use difference::{Compared, Difference, Side, Span};
-pub(crate) use fetch::fetch;
+pub use fetch::{WARM_KEYS_MAX, warm_bytes};
+pub(crate) use fetch::{fetch, look_at_lines};
 
 use crate::limits::BUCKET_ITEMS_MAX;
 use crate::position::Position;
@@ -247,6 +249,16 @@ impl<T: Clone> Directory<T> {
             }
             shift -= NODE_BITS;
         }
+    }
+
+    /// The items from one position to another, both included.
+    pub(crate) fn between(&self, from: Position, to: Position) -> impl Iterator<Item = &Item<T>> {
+        self.range(from).take_while(move |item| item.position <= to)
+    }
+
+    pub(crate) fn in_slot(&self, slot: Slot) -> impl Iterator<Item = &Item<T>> {
+        let (first, last) = Position::range_of(slot);
+        self.between(first, last)
     }
 
     /// Another directory with the same in it. O(1); what is written to either is copied first.

@@ -18,12 +18,11 @@ use bytes::{Bytes, BytesMut};
 use kvorum_base::UnixMillis;
 
 use crate::collection::tree::Node;
-use crate::collection::{Collection, CollectionRef, Kind};
-use crate::expiry::Due;
-use crate::hash::{self, BLOCK_BYTES};
-use crate::keyspace::prefetch::look_at_lines;
+use crate::collection::{Collection, CollectionRef, Edit, Kind};
+use crate::hash::{self, BLOCK_BYTES, Weight};
 use crate::limits::{INLINE_BYTES_MAX, INLINE_KEY_BYTES_MAX, KEY_OVERHEAD_BYTES, VALUE_BYTES_MAX};
-use crate::snapshot::view::KeyItem;
+use crate::position::Locator;
+use crate::storage::directory::look_at_lines;
 use crate::value::chunks::Chunks;
 use crate::value::{Fresh, Text, Value, ValueRef};
 
@@ -55,22 +54,6 @@ pub(crate) struct Large {
     value: Value,
     /// Of a string: kept, since computing it reads the whole value. A collection knows its own.
     value_hash: u64,
-}
-
-/// What the sums over a slot need of an entry.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(crate) struct Weight {
-    pub(crate) hash: u64,
-    pub(crate) bytes: u64,
-}
-
-impl Weight {
-    pub(crate) fn plus(self, other: Self) -> Self {
-        Self {
-            hash: self.hash.wrapping_add(other.hash),
-            bytes: self.bytes + other.bytes,
-        }
-    }
 }
 
 impl Entry {
@@ -168,39 +151,36 @@ impl Entry {
         *self = Self::of_collection(self.key(), collection, self.deadline(), version);
     }
 
-    /// What is to be freed of it in steps; the rest is freed here.
+    #[inline]
+    pub(crate) fn collection(&self) -> Option<CollectionRef<'_>> {
+        match self.value() {
+            ValueRef::Collection(collection) => Some(collection),
+            ValueRef::String(_) => None,
+        }
+    }
+
+    /// Applies a splice that [`CollectionRef::fits`] has accepted. Returns its garbage and its work.
+    pub(crate) fn splice(
+        &mut self,
+        locator: &Locator,
+        place: u64,
+        removed: u64,
+        fresh: &[u8],
+    ) -> (Vec<Node>, u64) {
+        let mut edit = Edit::new(self.take_collection(), locator);
+        edit.splice(place, removed, fresh);
+        let (units, (collection, garbage, _)) = (edit.spent(), edit.finish());
+        self.put_collection(collection, self.version());
+        (garbage, units)
+    }
+
+    /// Drops the entry, but leaves the nodes of a large collection to be freed in steps.
     pub(crate) fn into_garbage(self, garbage: &mut Vec<Node>) {
         if let Self::Large(large) = self
             && let Ok(large) = Arc::try_unwrap(large)
             && let Value::Collection(collection) = large.value
         {
             collection.into_garbage(garbage);
-        }
-    }
-
-    /// The entry that an item of a view, or a change, is about. Elements and chunks follow.
-    pub(crate) fn of_item(item: KeyItem<'_>) -> Self {
-        let KeyItem {
-            key,
-            value,
-            deadline,
-            version,
-        } = item;
-        match value {
-            ValueRef::String(Text::Inline(bytes)) => {
-                Self::new(key, Fresh::Text(bytes), deadline, version)
-            }
-            ValueRef::String(Text::Chunked(_)) => {
-                Self::new(key, Fresh::Text(b""), deadline, version)
-            }
-            ValueRef::String(Text::Counted(bytes)) => {
-                let value = Value::String(bytes.clone());
-                Self::new(key, Fresh::Value(&value), deadline, version)
-            }
-            ValueRef::Collection(collection) => {
-                let empty = Collection::new(collection.kind());
-                Self::of_collection(key, empty, deadline, version)
-            }
         }
     }
 
@@ -608,6 +588,34 @@ impl Large {
             Value::Chunked(chunks) => ValueRef::String(Text::Chunked(chunks)),
             Value::Collection(collection) => ValueRef::Collection(collection.view()),
         }
+    }
+}
+
+/// The deadlines of one key.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub(crate) struct Due {
+    /// The key's own deadline.
+    pub(crate) key: Option<UnixMillis>,
+    /// The earliest deadline among the fields of a hash.
+    pub(crate) first_field: Option<UnixMillis>,
+    /// The latest deadline among the fields, if all have one.
+    pub(crate) last_field: Option<UnixMillis>,
+}
+
+impl Due {
+    /// When the key is gone: at its deadline, or with its last field.
+    #[inline]
+    pub(crate) fn end(self) -> Option<UnixMillis> {
+        match (self.key, self.last_field) {
+            (Some(key), Some(field)) => Some(key.min(field)),
+            (key, field) => key.or(field),
+        }
+    }
+
+    /// Whether the key or any of its fields may have its deadline in this span.
+    pub(crate) fn may_end_in(self, span: Range<UnixMillis>) -> bool {
+        self.key.is_some_and(|key| span.contains(&key))
+            || self.first_field.is_some_and(|first| first < span.end)
     }
 }
 

@@ -3,8 +3,8 @@
 //! Counters lie in pages of 64 slots, copied on write, so that a view takes them by one count and a
 //! write under it copies one page. A page exists once something in it was ever changed.
 
-use kvorum_base::Slot;
 use kvorum_base::slot::SLOT_COUNT;
+use kvorum_base::{Slot, SlotSet};
 use triomphe::Arc;
 
 use crate::hash;
@@ -126,6 +126,19 @@ impl Slots {
         let page = own(&mut self.pages)[page].get_or_insert_with(Page::new);
         page.touched |= 1 << place;
         &mut own(&mut page.states)[place]
+    }
+
+    /// Counts a change of a slot, and returns its version.
+    #[inline]
+    pub(crate) fn next_version(&mut self, slot: Slot) -> u64 {
+        let state = self.get_mut(slot);
+        state.version += 1;
+        state.version
+    }
+
+    /// The slots of a set that hold keys, in order.
+    pub(crate) fn with_keys(&self, among: &SlotSet) -> impl Iterator<Item = (Slot, &SlotState)> {
+        (self.touched_from(0)).filter(|(slot, state)| state.keys > 0 && among.contains(*slot))
     }
 
     /// Forgets a slot: as if it had never changed.

@@ -8,9 +8,9 @@
 
 use std::cell::{Cell, RefCell};
 
+use super::TakenBack;
 use crate::catalog::RequestLimits;
 use crate::keyspace::Keyspace;
-use crate::keyspace::step::TakenBack;
 use crate::limits::{
     BRIEF_UNITS_MAX, FINDING_UNITS_MIN, INLINE_REPLY_BYTES_MAX, TRIAL_UNITS_MAX, UNITS_PER_MS,
     overdraft_of,
@@ -29,7 +29,7 @@ pub enum Pace {
     Long,
 }
 
-/// What a step has passed.
+/// The limit that a step has exceeded.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Limit {
     /// [`RequestLimits::work_ms`].
@@ -94,7 +94,7 @@ pub(super) struct Guard {
 impl Keyspace {
     pub(crate) fn begin_guard(&self, pace: Option<Pace>) {
         let Some(pace) = pace else { return };
-        let (guard, now) = (&self.step.guard, self.meter.certain());
+        let (guard, now) = (&self.local.step.guard, self.meter.certain());
         let units = self.catalog.limits().work_ms.saturating_mul(UNITS_PER_MS);
         let (units, patience) = match pace {
             Pace::Brief => (units.min(BRIEF_UNITS_MAX), u64::MAX),
@@ -111,18 +111,18 @@ impl Keyspace {
 
     /// Says why the step was stopped, if it was.
     pub(crate) fn end_guard(&self) -> Option<TakenBack> {
-        self.step.guard.pace.get()?;
+        self.local.step.guard.pace.get()?;
         self.check_memory();
-        self.step.guard.pace.set(None);
-        self.step.guard.stop.take()
+        self.local.step.guard.pace.set(None);
+        self.local.step.guard.stop.take()
     }
 
     /// The step lacks a key, and goes on only to find more. Without the key it may never end.
     pub(super) fn shorten_guard(&self) {
-        if !self.step.finds_all.get() {
+        if !self.local.step.finds_all.get() {
             return self.stop(TakenBack::Abandoned);
         }
-        let (guard, now) = (&self.step.guard, self.meter.certain());
+        let (guard, now) = (&self.local.step.guard, self.meter.certain());
         let units = FINDING_UNITS_MIN.max((now - guard.begun.get()).saturating_mul(8));
         guard
             .limit
@@ -133,18 +133,18 @@ impl Keyspace {
     #[inline]
     #[must_use]
     pub fn is_guarded(&self) -> bool {
-        self.step.guard.pace.get().is_some()
+        self.local.step.guard.pace.get().is_some()
     }
 
     /// Whether the guard has stopped the running step.
     #[must_use]
     pub fn is_stopped(&self) -> bool {
-        self.step.guard.stop.borrow().is_some()
+        self.local.step.guard.stop.borrow().is_some()
     }
 
     pub(super) fn stop(&self, why: TakenBack) {
         if self.is_guarded() {
-            self.step.guard.stop.borrow_mut().get_or_insert(why);
+            self.local.step.guard.stop.borrow_mut().get_or_insert(why);
         }
     }
 
@@ -154,29 +154,32 @@ impl Keyspace {
     }
 
     fn check_memory(&self) {
-        let (ceiling, bytes) = (self.memory.ceiling(), self.logical_bytes());
+        let (ceiling, bytes) = (self.local.memory.ceiling(), self.logical_bytes());
         if bytes > ceiling.saturating_add(overdraft_of(ceiling))
-            && bytes > self.step.guard.bytes_before.get()
+            && bytes > self.local.step.guard.bytes_before.get()
         {
             self.exceeds(Limit::Memory);
         }
     }
 
-    /// Whether the step may go on with so much work. Without a guard it always may.
+    /// Whether the step may do `units` more work. Without a guard it always may.
     pub fn affords(&self, units: u64) -> bool {
         if !self.is_guarded() {
             return true;
         }
         self.check_memory();
-        if self.meter.certain().saturating_add(units) > self.step.guard.limit.get() {
+        if self.meter.certain().saturating_add(units) > self.local.step.guard.limit.get() {
             self.exceeds(Limit::Work);
         }
         self.has_time_for(units)
     }
 
-    /// The same for work that may turn out much less. It counts against patience, and not against the limit.
+    /// As [`Self::affords`], for an upper estimate. It counts against patience, not against the limit.
     pub fn has_time_for(&self, units: u64) -> bool {
-        let (guard, then) = (&self.step.guard, self.meter.certain().saturating_add(units));
+        let (guard, then) = (
+            &self.local.step.guard,
+            self.meter.certain().saturating_add(units),
+        );
         match guard.pace.get() {
             Some(Pace::Brief) if then > guard.limit.get() => self.exceeds(Limit::Work),
             Some(Pace::Inline(_)) if then > guard.patience.get() => self.stop(TakenBack::Long),
@@ -188,7 +191,7 @@ impl Keyspace {
     /// Whether a command may do so much work at once. Without a guard it may only if that `is_small`. So it
     /// is in bursts and trials, since the second run of a trial has no guard.
     pub fn permits(&self, is_small: bool, units: u64) -> bool {
-        match self.step.guard.pace.get() {
+        match self.local.step.guard.pace.get() {
             None => is_small,
             Some(Pace::Brief | Pace::Trial) if !is_small => self.affords(u64::MAX),
             Some(_) => self.affords(units),
@@ -198,21 +201,17 @@ impl Keyspace {
     /// How much work the step still [affords](Self::affords), if it is guarded.
     #[must_use]
     pub fn units_left(&self) -> Option<u64> {
-        let guard = &self.step.guard;
-        guard.pace.get().map(|_| {
-            guard
-                .limit
-                .get()
-                .min(guard.patience.get())
-                .saturating_sub(self.meter.certain())
-        })
+        let guard = &self.local.step.guard;
+        let end = guard.limit.get().min(guard.patience.get());
+        self.is_guarded()
+            .then(|| end.saturating_sub(self.meter.certain()))
     }
 
     /// How many bytes a reply may have, if the step is guarded.
     #[must_use]
     pub fn reply_room(&self) -> Option<usize> {
         let most = self.catalog.limits().reply_bytes;
-        self.step.guard.pace.get().map(|pace| match pace {
+        self.local.step.guard.pace.get().map(|pace| match pace {
             Pace::Brief | Pace::Inline(_) => most.min(INLINE_REPLY_BYTES_MAX) as usize,
             Pace::Trial | Pace::Long => most as usize,
         })
@@ -220,7 +219,7 @@ impl Keyspace {
 
     /// A reply has more than [`Self::reply_room`].
     pub fn lacks_reply_room(&self) {
-        match self.step.guard.pace.get() {
+        match self.local.step.guard.pace.get() {
             Some(Pace::Inline(_)) => self.stop(TakenBack::Long),
             _ => self.exceeds(Limit::Reply),
         }

@@ -13,11 +13,12 @@ use std::collections::{BTreeMap, VecDeque};
 use kvorum_base::cursor::put_varint;
 use kvorum_base::{Bug, Reader, UnixMillis};
 
-use super::{Fixed, TakenBack, Terms};
+use super::{TakenBack, Terms};
 use crate::keyspace::Keyspace;
 use crate::limits::{MISSES_MIN, MISSES_PER_MATCH};
-use crate::loans::{LoanId, Name, RESULTS, RemoteTrial, Results, TriedCommand};
-use crate::storage::entry::Entry;
+use crate::loans::{Fixed, LoanId, RESULTS, RemoteTrial, Results, TriedCommand};
+use crate::position::Name;
+use crate::storage::Entry;
 
 /// The remote keys of the running step.
 #[derive(Debug)]
@@ -80,7 +81,8 @@ impl Remote {
 impl Keyspace {
     /// Whether there are such loans, and each is open with the true results of a [`RemoteTrial`].
     pub fn has_remote_results(&self, loans: &[LoanId]) -> bool {
-        !loans.is_empty() && (loans.iter()).all(|id| self.trial_answer(*id, RESULTS).is_some())
+        !loans.is_empty()
+            && (loans.iter()).all(|id| self.loans.borrows.trial_answer(*id, RESULTS).is_some())
     }
 
     /// As [`Keyspace::step`], with the remote keys of these loans. Then it closes the loans, unless the step
@@ -95,14 +97,15 @@ impl Keyspace {
         (mut fixed, loans): (Fixed, &[LoanId]),
         run: impl FnOnce(&mut Self),
     ) -> Result<(), TakenBack> {
-        let (logged_clock, (keys, has_expired)) = (self.clock, self.remote_keys(loans));
+        let (logged_clock, (keys, has_expired)) = (self.clock(), self.remote_keys(loans));
         if has_expired || !self.is_recent(fixed.clock) {
             fixed.clock = logged_clock;
         }
-        let borrowed = (self.loans.open.keys()).filter_map(|name| self.lent_entry(name));
+        let borrowed = (self.loans.borrows.names().keys()).filter_map(|name| self.lent_entry(name));
         let deadlines = (borrowed.map(Entry::due)).chain([self.deadlines.next_from(fixed.clock)]);
-        self.clock = self.clock_for(fixed.clock.min(logged_clock), deadlines);
-        self.step.remote = Some(Box::new(Remote {
+        let clock = self.clock_for(fixed.clock.min(logged_clock), deadlines);
+        self.clock.replace(clock);
+        self.local.step.remote = Some(Box::new(Remote {
             keys,
             logged_clock,
             script_us: Cell::new(fixed.seed % 1000),
@@ -111,8 +114,8 @@ impl Keyspace {
             is_guessing: Cell::default(),
         }));
         let mut result = self.step(terms, Some(fixed), run);
-        self.clock = logged_clock;
-        let remote = self.step.remote.take().expect("set for this step");
+        self.clock.replace(logged_clock);
+        let remote = self.local.step.remote.take().expect("set for this step");
         match &mut result {
             Ok(()) => loans.iter().for_each(|id| self.confirm(*id, &remote)),
             Err(TakenBack::Long) => return result,
@@ -133,13 +136,17 @@ impl Keyspace {
     fn remote_keys(&self, loans: &[LoanId]) -> (BTreeMap<Name, RefCell<RemoteKey>>, bool) {
         let (mut keys, mut has_expired) = (BTreeMap::new(), false);
         for &loan in loans {
-            let answer = self.trial_answer(loan, RESULTS).unwrap_or_default();
+            let answer = self
+                .loans
+                .borrows
+                .trial_answer(loan, RESULTS)
+                .unwrap_or_default();
             let Ok(results) = Results::read(&mut Reader::new(answer)) else {
                 continue;
             };
             for (name, mut tried) in results.keys {
                 let end = self.lent_entry(&name).and_then(|entry| entry.due().end());
-                if end.is_some_and(|end| (results.clock..self.clock).contains(&end))
+                if end.is_some_and(|end| (results.clock..self.clock()).contains(&end))
                     && !self.planted.has(Bug::TrialOutlivesKey)
                 {
                     has_expired = true;
@@ -167,30 +174,28 @@ impl Keyspace {
         for key in keys.filter(|key| key.loan == id) {
             put_varint(&mut counts, key.written as u64);
         }
-        if (counts.iter().any(|byte| *byte != 0) || self.planted.has(Bug::UnusedCommandsRun))
-            && let Some(loan) = self.loans.borrowed.get_mut(&id)
-        {
-            loan.parcel.confirmation = Some(counts);
+        if counts.iter().any(|byte| *byte != 0) || self.planted.has(Bug::UnusedCommandsRun) {
+            self.loans.borrows.confirm(id, Some(counts));
         }
     }
 
     /// Whether the running command has to check its keys with [`Keyspace::is_remote`].
     #[inline]
     pub fn has_remote_keys(&self) -> bool {
-        (self.step.remote.as_ref()).is_some_and(|remote| !remote.is_guessing.get())
+        (self.local.step.remote.as_ref()).is_some_and(|remote| !remote.is_guessing.get())
     }
 
     /// Whether the commands on a key go to its lender. They do not after the step has replaced the key here.
     pub fn is_remote(&self, name: &[u8]) -> bool {
-        let key = (self.step.remote.as_ref()).and_then(|remote| remote.keys.get(name));
+        let key = (self.local.step.remote.as_ref()).and_then(|remote| remote.keys.get(name));
         key.is_some_and(|key| {
-            !key.borrow().missed.is_empty() || !self.step.visitors.contains_key(name)
+            !key.borrow().missed.is_empty() || !self.local.step.visitors.contains_key(name)
         })
     }
 
     /// The stored reply to a logged command on a remote key. After a miss it is a guess, or `None`.
     pub fn remote_reply(&self, name: &[u8], command: Vec<u8>, is_write: bool) -> Option<Vec<u8>> {
-        let remote = self.step.remote.as_ref()?;
+        let remote = self.local.step.remote.as_ref()?;
         let mut key = remote.keys.get(name)?.borrow_mut();
         let next = key.tried.get(key.used).filter(|next| {
             next.command == command || self.planted.has(Bug::RemoteCommandUnchecked)
@@ -213,7 +218,8 @@ impl Keyspace {
         }
         let guess = key.miss(command);
         self.want(name, must_travel);
-        self.step
+        self.local
+            .step
             .lacks
             .update(|lacks| lacks + u64::from(guess.is_none()));
         guess
@@ -221,7 +227,7 @@ impl Keyspace {
 
     /// Begins or ends a command that has missed, and guesses its reply from an absent key.
     pub fn set_guessing(&self, is_guessing: bool) {
-        if let Some(remote) = &self.step.remote {
+        if let Some(remote) = &self.local.step.remote {
             remote.is_guessing.set(is_guessing);
         }
     }
@@ -229,12 +235,9 @@ impl Keyspace {
     /// The entry of a borrowed key, as the running command sees it.
     pub(crate) fn lent_entry(&self, name: &[u8]) -> Option<&Entry> {
         let is_guessing =
-            (self.step.remote.as_ref()).is_some_and(|remote| remote.is_guessing.get());
-        self.loans
-            .key(name)
-            .filter(|_| !is_guessing)?
-            .entry
-            .as_ref()
+            (self.local.step.remote.as_ref()).is_some_and(|remote| remote.is_guessing.get());
+        let key = self.loans.borrows.key(name).filter(|_| !is_guessing)?;
+        key.entry.as_ref()
     }
 
     /// The part of [`Keyspace::need`] for a step with remote keys. Returns whether the key is one of them.
@@ -246,7 +249,7 @@ impl Keyspace {
         let is_outdated = key.written > 0 && !self.planted.has(Bug::RemoteWriteUnseen);
         if (is_outdated || !is_usable) && !remote.is_guessing.get() {
             self.want(name, !remote.has_guessed.get());
-            self.step.lacks.update(|lacks| lacks + 1);
+            self.local.step.lacks.update(|lacks| lacks + 1);
         }
         true
     }
@@ -254,13 +257,13 @@ impl Keyspace {
     /// The logged clock, also in a step that runs at its fixed time. Sessions and fences end by this clock,
     /// since their records may be gone already.
     pub fn logged_clock(&self) -> UnixMillis {
-        (self.step.remote.as_ref()).map_or(self.clock, |remote| remote.logged_clock)
+        (self.local.step.remote.as_ref()).map_or(self.clock(), |remote| remote.logged_clock)
     }
 
     /// In a step with remote keys: the microseconds for the next script's TIME. They count up, since the
     /// scripts of a burst share one millisecond.
     pub fn next_script_us(&self) -> Option<u64> {
-        let us = &self.step.remote.as_ref()?.script_us;
+        let us = &self.local.step.remote.as_ref()?.script_us;
         Some(us.replace(us.get() + 1))
     }
 }

@@ -1,183 +1,87 @@
-//! Takes one step back: values, versions, deadlines, sums, session rows, events and messages.
-//!
-//! A key is saved before its first write in the step. That costs a large collection one path of its tree, as
-//! under a view. Of a long string only the bytes are saved that are written over.
+//! Fills the [undo log](crate::undo) before writes, and takes a step back with it.
 
 use std::ops::Range;
-use std::sync::Arc;
 
 use kvorum_base::{SessionId, Slot};
 
-use crate::expiry::Deadlines;
 use crate::keyspace::Keyspace;
-use crate::keyspace::databases::Databases;
-use crate::limits::INLINE_BYTES_MAX;
-use crate::loans::Name;
-use crate::position::{Located, Position};
-use crate::ranges::{Ranges, Sorted};
-use crate::sessions::row::SessionRow;
-use crate::storage::directory::Directory;
-use crate::storage::entry::Entry;
-use crate::storage::slots::Slots;
-use crate::value::ValueRef;
-
-#[derive(Default, Debug)]
-pub(super) struct Undo {
-    is_on: bool,
-    records: Vec<Record>,
-    /// The keys that are saved whole.
-    saved: indexmap::IndexSet<Name>,
-    /// How many events, calls and messages were noted before.
-    noted: (usize, usize, usize),
-    touched: (usize, bool),
-    changes: usize,
-    lookups: (u64, u64),
-}
-
-#[derive(Debug)]
-enum Record {
-    /// With the slot's version, its last removal, and that in the key's part of a range.
-    Key(Name, Position, (u64, u64, Option<u64>), Before),
-    Row(Slot, SessionId, Option<SessionRow>),
-    All(Box<AllKeys>),
-}
-
-/// What a key was.
-#[derive(Debug)]
-enum Before {
-    Entry(Option<Entry>),
-    Bytes {
-        changed: Range<usize>,
-        bytes: Vec<u8>,
-        len: usize,
-        version: u64,
-    },
-}
-
-#[derive(Debug)]
-struct AllKeys {
-    keys: Directory<Entry>,
-    slots: Slots,
-    databases: Databases,
-    ranges: Arc<Ranges>,
-    sorted: Sorted,
-    deadlines: Deadlines,
-    hidden_keys: u64,
-    key_bytes: u64,
-}
+use crate::position::{Located, Name};
+use crate::undo::{Before, Record};
 
 impl Keyspace {
     pub(crate) fn begin_undo(&mut self) {
-        let events = self
-            .traces
-            .events
-            .as_ref()
-            .map_or(0, |events| events.noted.len());
-        self.step.undo.noted = (
-            events,
-            self.scripts.noted_len(),
-            self.aftermath.messages.len(),
-        );
-        self.step.undo.lookups = self.lookups();
-        self.step.undo.touched = (self.aftermath.touched.len(), self.aftermath.removed_unnamed);
-        self.step.undo.changes = self.traces.changes.as_ref().map_or(0, Vec::len);
-        self.step.undo.is_on = true;
+        self.local.effects.set_savepoint(&self.local.scripts);
+        self.local.undo.begin();
     }
 
-    /// Whether what runs now may still be taken back.
+    /// Whether the running step can be taken back.
     pub fn is_undoable(&self) -> bool {
-        self.step.undo.is_on
+        self.local.undo.is_on()
     }
 
-    /// A key is about to be written.
+    /// Saves a key that is about to be written.
     #[inline]
     pub(crate) fn save(&mut self, at: Located<'_>) {
-        if self.step.undo.is_on {
+        if self.local.undo.is_on() {
             self.save_entry(at);
         }
     }
 
     fn save_entry(&mut self, at: Located<'_>) {
-        if self.step.undo.saved.contains(at.key) {
-            return;
-        }
-        let entry = self.keys.find(at.position, |entry| entry.compare(at.key));
-        let name = self.note_before(at, Before::Entry(entry.cloned()));
-        self.step.undo.saved.insert(Arc::clone(&name));
-        if !self.served.contains(at.slot()) {
-            self.visit(at, name);
+        if self.local.undo.lacks(at.key) {
+            let name = self.note_before(at, Before::Entry(self.keys.get(at).cloned()));
+            if !self.served.contains(at.slot()) {
+                self.visit(at, name);
+            }
         }
     }
 
-    /// A part of a string is about to be written.
+    /// Saves the part of a string that is about to be written.
     pub(crate) fn save_bytes(&mut self, at: Located<'_>, changed: Range<usize>) {
-        if !self.step.undo.is_on || self.step.undo.saved.contains(at.key) {
-            return;
-        }
-        if let Some(entry) = self.entry(at).filter(|_| self.served.contains(at.slot()))
-            && let ValueRef::String(text) = entry.value()
-            && let len = text.len()
-            && len > INLINE_BYTES_MAX
-        {
-            let bytes = text.part(changed.clone()).into_owned();
-            let version = entry.version();
-            self.note_before(
-                at,
-                Before::Bytes {
-                    changed,
-                    bytes,
-                    len,
-                    version,
-                },
-            );
-        } else {
-            self.save_entry(at);
+        if self.local.undo.lacks(at.key) {
+            let entry = self.entry(at).filter(|_| self.served.contains(at.slot()));
+            match entry.and_then(|entry| Before::part_of(entry, changed)) {
+                Some(part) => drop(self.note_before(at, part)),
+                None => self.save_entry(at),
+            }
         }
     }
 
     fn note_before(&mut self, at: Located<'_>, before: Before) -> Name {
         let (name, state) = (Name::from(at.key), self.slots.get(at.slot()));
-        let counters = (state.version, state.last_removal, self.removal_in_range(at));
-        self.step.undo.records.push(Record::Key(
-            Arc::clone(&name),
-            at.position,
-            counters,
-            before,
-        ));
+        let in_range = self.ranges.last_removal(at, &self.served);
+        let versions = (state.version, state.last_removal, in_range);
+        let record = Record::Key(name.clone(), at.position, versions, before);
+        self.local.undo.push(record);
         name
     }
 
-    /// A session's row is about to be written.
+    /// Saves a session row that is about to be written.
     pub(crate) fn save_row(&mut self, slot: Slot, session: SessionId) {
-        if self.step.undo.is_on {
-            let row = self.row(slot, session).cloned();
-            self.step.undo.records.push(Record::Row(slot, session, row));
+        if self.local.undo.is_on() {
+            let row = self.sessions.row(slot, session).cloned();
+            self.local.undo.push(Record::Row(slot, session, row));
         }
     }
 
-    /// All keys are about to be removed; their deadlines leave the index here.
+    /// Saves all keys before a flush, and takes their deadlines out of the index.
     pub(crate) fn save_all(&mut self) {
-        if self.step.undo.is_on && self.keys.len() > self.hidden_keys {
-            self.step.undo.records.push(Record::All(Box::new(AllKeys {
-                keys: self.keys.share(),
-                slots: self.slots.clone(),
-                databases: self.databases.clone(),
-                ranges: Arc::clone(&self.ranges),
-                sorted: self.sorted.clone(),
-                deadlines: std::mem::take(&mut self.deadlines),
-                hidden_keys: self.hidden_keys,
-                key_bytes: self.key_bytes,
-            })));
+        if self.local.undo.is_on() && self.keys.len() > self.counts.hidden() {
+            self.local.undo.push(Record::All(Box::new((
+                self.keys.share(),
+                self.slots.clone(),
+                self.counts.clone(),
+                self.ranges.clone(),
+                std::mem::take(&mut self.deadlines),
+            ))));
         }
     }
 
     /// Ends the step. Visitors leave the directory in any case.
     pub(crate) fn end_undo(&mut self, takes_back: bool) {
-        self.step.undo.is_on = false;
-        self.step.undo.saved.clear();
-        self.step.undo.saved.shrink_to(256);
+        self.local.undo.end();
         let mut garbage = Vec::new();
-        while let Some(record) = self.step.undo.records.pop() {
+        while let Some(record) = self.local.undo.pop() {
             match record {
                 _ if takes_back => self.restore(record),
                 Record::Key(_, position, ..) if !self.served.contains(position.slot()) => {
@@ -185,29 +89,16 @@ impl Keyspace {
                 }
                 Record::Key(.., Before::Entry(Some(entry))) => entry.into_garbage(&mut garbage),
                 Record::All(all) => {
-                    self.leftovers.extend(all.sorted.into_leftovers());
-                    self.throw_away(vec![all.keys.into_walk()], all.deadlines);
+                    let (keys, _, _, ranges, deadlines) = *all;
+                    ranges.into_garbage(&mut self.garbage);
+                    self.garbage.add_keys(vec![keys.into_walk()], deadlines);
                 }
                 Record::Key(..) | Record::Row(..) => {}
             }
         }
-        self.step.undo.records.shrink_to(64);
-        self.discard(garbage);
+        self.garbage.add_nodes(garbage);
         if takes_back {
-            let (events, calls, messages) = self.step.undo.noted;
-            self.traces
-                .events
-                .iter_mut()
-                .for_each(|all| all.noted.truncate(events));
-            self.reset_lookups(self.step.undo.lookups);
-            self.scripts.forget_from(calls);
-            self.aftermath.messages.truncate(messages);
-            self.traces
-                .changes
-                .iter_mut()
-                .for_each(|all| all.truncate(self.step.undo.changes));
-            self.aftermath.touched.truncate(self.step.undo.touched.0);
-            self.aftermath.removed_unnamed = self.step.undo.touched.1;
+            self.local.effects.roll_back(&self.local.scripts);
         }
     }
 
@@ -222,19 +113,21 @@ impl Keyspace {
                 let state = self.slots.get_mut(position.slot());
                 (state.version, state.last_removal) = (version, last_removal);
                 if let Some(version) = in_range {
-                    self.set_removal_in_range(at, version);
+                    self.ranges.set_last_removal(at, version);
                 }
             }
             Record::Row(slot, session, row) => {
-                self.take_row(slot, session);
-                row.into_iter().for_each(|row| self.put_row(slot, row));
+                let (sessions, slots) = (&mut self.sessions, &mut self.slots);
+                sessions.remove(slot, session, slots);
+                if let Some(row) = row {
+                    sessions.insert(slot, row, slots, &self.served);
+                }
             }
             Record::All(all) => {
-                self.keys.go_back_to(all.keys);
-                (self.slots, self.databases, self.deadlines) =
-                    (all.slots, all.databases, all.deadlines);
-                (self.ranges, self.sorted) = (all.ranges, all.sorted);
-                (self.hidden_keys, self.key_bytes) = (all.hidden_keys, all.key_bytes);
+                let (keys, slots, counts, ranges, deadlines) = *all;
+                self.keys.go_back_to(keys);
+                self.ranges.go_back_to(ranges);
+                (self.slots, self.counts, self.deadlines) = (slots, counts, deadlines);
             }
         }
     }

@@ -6,8 +6,13 @@
 use std::hint::black_box;
 
 use super::{Child, Directory, NODE_BITS};
-use crate::keyspace::prefetch::WARM_KEYS_MAX;
 use crate::position::Position;
+
+/// How many keys are prefetched together: more than a processor fetches at a time, and few enough to stay in
+/// its caches until they are used.
+pub const WARM_KEYS_MAX: usize = 32;
+
+const CACHE_LINE_BYTES: usize = 64;
 
 /// Most corrected guesses are off by no more places.
 const NEAR_PLACES: usize = 2;
@@ -81,6 +86,23 @@ impl<T: Clone> Directory<T> {
         }
         found
     }
+}
+
+/// Prefetches these bytes.
+#[inline]
+pub fn warm_bytes(bytes: &[u8]) {
+    black_box(look_at_lines(bytes));
+}
+
+/// Reads a byte of each cache line. The result has no meaning.
+#[inline]
+pub(crate) fn look_at_lines(bytes: &[u8]) -> u64 {
+    let (mut at, mut seen) = (0, bytes.last().copied().unwrap_or(0));
+    while at < bytes.len() {
+        seen ^= bytes[at];
+        at += CACHE_LINE_BYTES;
+    }
+    seen.into()
 }
 
 #[cfg(test)]

@@ -4,11 +4,11 @@ use std::ops::Range;
 
 use bytes::BytesMut;
 
+use crate::collection::Lifetime;
 use crate::hash::BLOCK_BYTES;
-use crate::keyspace::{Keyspace, Lifetime};
+use crate::keyspace::Keyspace;
 use crate::limits::{STRING_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::position::Located;
-use crate::storage::entry::Entry;
 use crate::value::chunks::Chunks;
 use crate::value::{Fresh, Value, ValueRef};
 
@@ -84,17 +84,11 @@ impl Keyspace {
         let fits = self
             .string_len(at)
             .is_some_and(|len| (VALUE_BYTES_MAX + 1..=STRING_BYTES_MAX).contains(&len.max(end)));
-        let Some(entry) = self
-            .keys
-            .find_mut(at.position, |entry: &Entry| entry.compare(at.key))
-            .filter(|_| fits)
-        else {
-            return false;
-        };
-        let before = entry.weight();
-        entry.write_chunks(offset as usize, bytes);
-        let after = entry.weight();
-        self.weigh(at, before, after);
-        true
+        self.change_as_is(at, |entry, _| {
+            if fits {
+                entry.write_chunks(offset as usize, bytes);
+            }
+        });
+        fits
     }
 }

@@ -1,0 +1,196 @@
+//! Commands that go to their keys, so that no value need travel: those of a burst, or those of a transaction
+//! on a large value.
+//!
+//! 1. The lender runs them as it locks the key, keeps their replies, and takes the step back.
+//! 2. The home runs the rest of the transaction with those replies in their places. If the transaction is
+//!    carried out, the same step *confirms* the trial and closes the loan.
+//! 3. The lender runs the commands of a confirmed trial for good as it unlocks the key. The key stood still,
+//!    and clock and chance are those of the trial, so the result is the same.
+
+use kvorum_base::cursor::{put_block, put_varint};
+use kvorum_base::{Bug, Reader, UnixMillis};
+
+use super::Pace;
+use crate::hash;
+use crate::keyspace::Keyspace;
+use crate::level::Rule;
+use crate::limits::{FIXED_CLOCK_MS_MAX, LOAN_BYTES_MAX, TRIAL_STOPS_MAX};
+use crate::loans::{Fixed, LoanId, REPLIES, RemoteTrial, trial_of_burst};
+use crate::position::Name;
+use crate::storage::Due;
+
+/// Runs the commands of a trial and gives their replies; nothing if they are too much for one.
+pub(crate) type RunTrial = fn(&mut Keyspace, &[u8]) -> Vec<u8>;
+
+impl Keyspace {
+    /// Runs a trial as of a clock, with the seed of its loan.
+    pub(crate) fn run_trial(
+        &mut self,
+        (id, clock): (LoanId, UnixMillis),
+        trial: &[u8],
+        run: RunTrial,
+    ) -> Vec<u8> {
+        let seed = hash::numbers([id.home.get(), id.term.get(), id.number]);
+        self.run_as_of((clock, Fixed { clock, seed }), trial, run)
+    }
+
+    /// Runs commands of a trial. They must end alike both times, so no limit on memory stops them.
+    fn run_as_of(
+        &mut self,
+        (clock, fixed): (UnixMillis, Fixed),
+        trial: &[u8],
+        run: RunTrial,
+    ) -> Vec<u8> {
+        let (clock, memory) = (
+            self.clock.replace(clock),
+            std::mem::take(&mut self.local.memory),
+        );
+        self.local.rng.fix(Some(fixed));
+        // Its lock has counted one use of each key.
+        let uses = self.local.effects.replace_uses(None);
+        let replies = run(self, trial);
+        self.local.effects.replace_uses(uses);
+        self.local.rng.fix(None);
+        self.clock.replace(clock);
+        self.local.memory = memory;
+        replies
+    }
+
+    /// The replies of a trial that is taken back; nothing if it is stopped, or if the result has no room.
+    pub(crate) fn try_out(&mut self, id: LoanId, trial: &[u8], run: RunTrial) -> Vec<u8> {
+        if trial.is_empty() {
+            return Vec::new();
+        }
+        let bytes_max = self.local.memory.ceiling().max(self.logical_bytes());
+        self.local.step.room_for_trial = bytes_max - self.logical_bytes();
+        let pace = trial_of_burst(trial).map_or(Pace::Trial, |_| Pace::Brief);
+        self.begin_undo();
+        self.begin_guard(self.follows(Rule::WholeSteps).then_some(pace));
+        let replies = self.run_trial((id, self.clock()), trial, run);
+        let counts = self.end_guard().is_none() && self.logical_bytes() <= bytes_max;
+        self.end_undo(true);
+        if counts { replies } else { Vec::new() }
+    }
+
+    /// By how many logical bytes the first run of a trial may let the keys grow.
+    pub fn room_for_trial(&self) -> u64 {
+        self.local.step.room_for_trial
+    }
+
+    /// At the home: the replies of a loan's trial, as long as they are true.
+    pub fn trial_replies(&self, id: LoanId) -> Option<&[u8]> {
+        self.loans.borrows.trial_answer(id, REPLIES)
+    }
+
+    /// The running step carries out a transaction: its watches hold, and no session has run it before.
+    pub fn note_carried_out(&mut self) {
+        self.local.step.is_carried_out = true;
+    }
+
+    /// Closes a loan whose trial the last step has rested on. Only in apply.
+    pub fn end_trial(&mut self, id: LoanId) {
+        let confirmation = self.local.step.is_carried_out.then(Vec::new);
+        self.loans.borrows.confirm(id, confirmation);
+        self.close_loan(id);
+    }
+
+    /// Whether a request's time is fixed, and not too long ago.
+    pub(crate) fn is_recent(&self, fixed: UnixMillis) -> bool {
+        fixed != UnixMillis::ZERO && self.clock() - fixed <= FIXED_CLOCK_MS_MAX
+    }
+
+    /// The clock for commands on keys with these deadlines: the request's fixed time, unless that is long ago
+    /// or would bring back a key or field that has expired since.
+    pub(crate) fn clock_for(
+        &self,
+        fixed: UnixMillis,
+        mut deadlines: impl Iterator<Item = Due>,
+    ) -> UnixMillis {
+        let revives = deadlines.any(|due| due.may_end_in(fixed..self.clock()))
+            && !self.planted.has(Bug::FixedClockRevives);
+        match revives || !self.is_recent(fixed) {
+            true => self.clock(),
+            false => fixed,
+        }
+    }
+
+    /// Tries the commands and takes them back. Returns their clock and the encoded [`Results`].
+    pub(crate) fn try_remote(
+        &mut self,
+        trial: &RemoteTrial,
+        run: RunTrial,
+    ) -> (UnixMillis, Vec<u8>) {
+        self.advance_clock(trial.fixed.clock);
+        let entries = (trial.commands.keys()).filter_map(|name| self.entry(self.locate(name)));
+        let clock = self.clock_for(trial.fixed.clock, entries.map(|entry| entry.due()));
+        let mut out = Vec::new();
+        put_varint(&mut out, clock.get());
+        self.begin_undo();
+        self.begin_guard(Some(Pace::Trial));
+        let mut stops = 0;
+        for (name, commands) in &trial.commands {
+            if self.is_stopped() && stops < TRIAL_STOPS_MAX {
+                stops += 1;
+                self.end_guard();
+                self.begin_guard(Some(Pace::Trial));
+            }
+            put_block(&mut out, name);
+            put_varint(&mut out, commands.len() as u64);
+            let mut goes_on = true;
+            for (number, command) in commands.iter().enumerate() {
+                let (before, mut reply) = (self.logical_bytes(), Vec::new());
+                if goes_on && (out.len() as u64) < LOAN_BYTES_MAX / 2 {
+                    reply = self.run_remote(trial, (name, number), clock, run);
+                }
+                goes_on = !reply.is_empty() && !self.is_stopped();
+                put_block(&mut out, command);
+                match goes_on {
+                    true => out.extend(reply),
+                    false => put_block(&mut out, b""),
+                }
+                put_varint(&mut out, self.logical_bytes().wrapping_sub(before));
+            }
+        }
+        self.end_guard();
+        self.end_undo(true);
+        (clock, out)
+    }
+
+    /// Runs the commands for good that the home has confirmed.
+    pub(crate) fn run_confirmed(
+        &mut self,
+        trial: &RemoteTrial,
+        (clock, confirmation): (UnixMillis, &[u8]),
+        run: RunTrial,
+    ) {
+        let mut counts = Reader::new(confirmation);
+        for (name, commands) in &trial.commands {
+            let count = match counts.varint("confirmed commands") {
+                Ok(count) if !self.planted.has(Bug::UnusedCommandsRun) => count as usize,
+                _ => commands.len(),
+            };
+            for number in 0..count.min(commands.len()) {
+                self.run_remote(trial, (name, number), clock, run);
+            }
+        }
+    }
+
+    /// Runs one command, and returns its reply as a block. Each command has a seed of its own, since the
+    /// commands of other keys may be left out at the return.
+    fn run_remote(
+        &mut self,
+        trial: &RemoteTrial,
+        (name, number): (&Name, usize),
+        clock: UnixMillis,
+        run: RunTrial,
+    ) -> Vec<u8> {
+        let seed = hash::numbers([trial.fixed.seed, hash::bytes(name), number as u64]);
+        let mut block = Vec::new();
+        put_block(&mut block, &trial.commands[name][number]);
+        let fixed = Fixed {
+            seed,
+            ..trial.fixed
+        };
+        self.run_as_of((clock, fixed), &block, run)
+    }
+}

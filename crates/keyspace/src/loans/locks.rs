@@ -1,0 +1,209 @@
+//! The lender's side of loans: the table of locks.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use kvorum_base::{SlotSet, Term, UnixMillis};
+use triomphe::Arc;
+
+use super::{
+    ByName, LentKey, LoanId, LockedAt, Parcel, REPLIES, RESULTS, Wants, parcel, shrink,
+    trial_of_burst,
+};
+use crate::limits::{LENT_UNASKED_BYTES_MAX, PARCEL_UNASKED_BYTES_MAX};
+use crate::position::Locator;
+use crate::storage::{Entry, own};
+
+/// A loan at its lender.
+#[derive(Debug)]
+pub struct Lock {
+    /// The entry that made the lock.
+    pub since: LockedAt,
+    /// The locked keys. With a question all keys of the shard are locked.
+    pub wants: Wants,
+    /// By how many bytes the keys may grow.
+    pub(super) room: u64,
+    /// The clock of its trial, and the replies.
+    pub(super) tried: (UnixMillis, Vec<u8>),
+    /// The part of the home's parcel that has arrived.
+    pub(super) returning: Parcel,
+}
+
+/// Invariants: a key is in one lock at most; a lock on all keys is the only lock; locked keys are served.
+#[derive(Default, Debug)]
+pub(crate) struct Locks {
+    by_id: BTreeMap<LoanId, Lock>,
+    /// Derived. Copied on write, since an outline shares it.
+    by_name: Arc<ByName<LoanId>>,
+}
+
+impl Lock {
+    pub(crate) fn new(
+        since: LockedAt,
+        wants: Wants,
+        room: u64,
+        tried: (UnixMillis, Vec<u8>),
+    ) -> Self {
+        Self {
+            since,
+            wants,
+            room,
+            tried,
+            returning: Parcel::default(),
+        }
+    }
+
+    /// The stream that brings the keys back, and how many of its bytes have come.
+    pub fn received(&self) -> (Term, u64) {
+        self.returning.received
+    }
+
+    /// About how much work the return takes.
+    pub(crate) fn return_units(&self) -> u64 {
+        self.returning.units()
+    }
+
+    /// The parcel for the home. `find` returns a key's entry and version.
+    pub(crate) fn pack<'a>(
+        &self,
+        clock: UnixMillis,
+        served: &SlotSet,
+        locator: &Locator,
+        answer: impl Fn(&[u8]) -> Vec<u8>,
+        find: impl Fn(&[u8]) -> (Option<&'a Entry>, u64),
+    ) -> Bytes {
+        let mut out = Vec::new();
+        parcel::put_head(&mut out, clock, (self.room, 0), 0);
+        if self.wants.is_all() {
+            parcel::put_slots(&mut out, served);
+        }
+        if self.wants.has_remote_trial() {
+            parcel::put_answer(&mut out, RESULTS, &self.tried.1);
+        } else if !self.tried.1.is_empty() {
+            parcel::put_answer(&mut out, REPLIES, &self.tried.1);
+        }
+        for question in &self.wants.questions {
+            parcel::put_answer(&mut out, question, &answer(question));
+        }
+        if trial_of_burst(&self.wants.trial).is_some() {
+            return out.into();
+        }
+        for (name, needs_value) in &self.wants.keys {
+            let (entry, version) = find(name);
+            let unasked = entry
+                .filter(|_| !needs_value)
+                .map(|entry| entry.weight().bytes);
+            let is_hollow = unasked.is_some_and(|bytes| {
+                bytes > LENT_UNASKED_BYTES_MAX || out.len() > PARCEL_UNASKED_BYTES_MAX
+            });
+            let entry = entry.map(|entry| match is_hollow {
+                true => parcel::hollow(entry, locator),
+                false => entry.clone(),
+            });
+            let key = LentKey {
+                entry,
+                version,
+                is_hollow,
+                ..LentKey::default()
+            };
+            parcel::put_key(&mut out, name, &key, None);
+        }
+        out.into()
+    }
+}
+
+impl Locks {
+    #[inline]
+    pub(crate) fn all(&self) -> &BTreeMap<LoanId, Lock> {
+        &self.by_id
+    }
+
+    /// The keys that are locked by name.
+    #[inline]
+    pub(crate) fn names(&self) -> &ByName<LoanId> {
+        &self.by_name
+    }
+
+    #[inline]
+    pub(super) fn holder(&self, name: &[u8]) -> Option<LoanId> {
+        match self.by_id.first_key_value()? {
+            (id, lock) if lock.wants.is_all() => Some(*id),
+            _ => self.by_name.get(name).copied(),
+        }
+    }
+
+    pub(crate) fn covers_all_keys(&self) -> bool {
+        (self.by_id.values().next()).is_some_and(|lock| lock.wants.is_all())
+    }
+
+    /// Whether a loan is new, and conflicts with no lock.
+    pub(crate) fn is_free(&self, id: LoanId, wants: &Wants) -> bool {
+        let is_free = match wants.is_all() {
+            true => self.by_id.is_empty(),
+            false => wants.keys.keys().all(|name| self.holder(name).is_none()),
+        };
+        is_free && !self.by_id.contains_key(&id)
+    }
+
+    pub(crate) fn insert(&mut self, id: LoanId, lock: Lock) {
+        for name in lock.wants.keys.keys() {
+            own(&mut self.by_name).insert(name.clone(), id);
+        }
+        self.by_id.insert(id, lock);
+    }
+
+    /// Gives a lock that was made again from a snapshot its stored state. False if there is no such lock.
+    pub(crate) fn restore(&mut self, id: LoanId, stored: Lock) -> bool {
+        let Some(lock) = self.by_id.get_mut(&id) else {
+            return false;
+        };
+        (lock.room, lock.tried, lock.returning) = (stored.room, stored.tried, stored.returning);
+        true
+    }
+
+    /// Passes a lock's returning parcel to `receive`, and unlocks if that reports it complete. Then returns
+    /// the lock's keys, the clock of its trial, and the parcel.
+    pub(crate) fn take_back(
+        &mut self,
+        id: LoanId,
+        since: LockedAt,
+        receive: impl FnOnce(&mut Parcel) -> bool,
+    ) -> Option<(Wants, UnixMillis, Parcel)> {
+        let lock = self.by_id.get_mut(&id).filter(|lock| lock.since == since)?;
+        if !receive(&mut lock.returning) {
+            return None;
+        }
+        let (lock, names) = (self.by_id.remove(&id)?, own(&mut self.by_name));
+        for name in lock.wants.keys.keys() {
+            names.swap_remove(name);
+        }
+        shrink(names);
+        Some((lock.wants, lock.tried.0, lock.returning))
+    }
+
+    pub(super) fn outline(&self) -> Self {
+        let locks = self.by_id.iter().map(|(id, lock)| {
+            let wants = Wants {
+                all_here: lock.wants.is_all(),
+                ..Wants::default()
+            };
+            let outline = Lock::new(lock.since, wants, lock.room, Default::default());
+            (*id, outline)
+        });
+        Self {
+            by_id: locks.collect(),
+            by_name: self.by_name.clone(),
+        }
+    }
+
+    pub(crate) fn check(&self, is_served: impl Fn(&Wants) -> bool) {
+        let Self { by_id, by_name } = self;
+        for (id, Lock { wants, .. }) in by_id {
+            assert!(is_served(wants), "{id:?} locks keys that are not served");
+            assert!(!wants.is_all() || by_id.len() == 1, "{id:?} is not alone");
+            assert!(wants.keys.keys().all(|name| by_name[name] == *id));
+        }
+        let counts = by_id.values().map(|lock| lock.wants.keys.len());
+        assert_eq!(by_name.len(), counts.sum());
+    }
+}

@@ -1,0 +1,101 @@
+//! The undo log of the running step: the earlier state of everything that the step has written.
+//!
+//! A key is saved before its first write in the step. That costs a large collection one path of its tree, as
+//! under a view. Of a long string only the overwritten bytes are saved.
+
+use std::ops::Range;
+
+use kvorum_base::{SessionId, Slot};
+
+use crate::expiry::Deadlines;
+use crate::limits::INLINE_BYTES_MAX;
+use crate::position::{Name, Position};
+use crate::ranges::Ranges;
+use crate::sessions::SessionRow;
+use crate::storage::{Directory, Entry, KeyCounts, Slots};
+use crate::value::ValueRef;
+
+#[derive(Default, Debug)]
+pub(crate) struct UndoLog {
+    is_on: bool,
+    records: Vec<Record>,
+    /// The keys that are saved whole.
+    saved: indexmap::IndexSet<Name>,
+}
+
+#[derive(Debug)]
+pub(crate) enum Record {
+    Key(Name, Position, SavedVersions, Before),
+    Row(Slot, SessionId, Option<SessionRow>),
+    /// All keys before a flush, with the data that is derived from them.
+    All(Box<(Directory<Entry>, Slots, KeyCounts, Ranges, Deadlines)>),
+}
+
+/// The version of a key's slot, the slot's last removal, and the last removal in the key's part of a range.
+type SavedVersions = (u64, u64, Option<u64>);
+
+/// A key before a write.
+#[derive(Debug)]
+pub(crate) enum Before {
+    Entry(Option<Entry>),
+    Bytes {
+        changed: Range<usize>,
+        bytes: Vec<u8>,
+        len: usize,
+        version: u64,
+    },
+}
+
+impl Before {
+    /// The bytes that a write will change, if the entry is a long string.
+    pub(crate) fn part_of(entry: &Entry, changed: Range<usize>) -> Option<Self> {
+        let ValueRef::String(text) = entry.value() else {
+            return None;
+        };
+        (text.len() > INLINE_BYTES_MAX).then(|| Self::Bytes {
+            bytes: text.part(changed.clone()).into_owned(),
+            changed,
+            len: text.len(),
+            version: entry.version(),
+        })
+    }
+}
+
+impl UndoLog {
+    pub(crate) fn begin(&mut self) {
+        self.is_on = true;
+    }
+
+    #[inline]
+    pub(crate) fn is_on(&self) -> bool {
+        self.is_on
+    }
+
+    /// Whether a key must be saved before it is written.
+    #[inline]
+    pub(crate) fn lacks(&self, name: &[u8]) -> bool {
+        self.is_on && !self.saved.contains(name)
+    }
+
+    pub(crate) fn push(&mut self, record: Record) {
+        if let Record::Key(name, .., Before::Entry(_)) = &record {
+            self.saved.insert(name.clone());
+        }
+        self.records.push(record);
+    }
+
+    /// Stops recording. The caller then pops all records.
+    pub(crate) fn end(&mut self) {
+        self.is_on = false;
+        self.saved.clear();
+        self.saved.shrink_to(256);
+    }
+
+    /// The newest record.
+    pub(crate) fn pop(&mut self) -> Option<Record> {
+        if self.records.is_empty() {
+            self.records.shrink_to(64);
+        }
+        self.records.pop()
+    }
+}
