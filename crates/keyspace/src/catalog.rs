@@ -10,6 +10,7 @@
 //! ```
 
 use std::collections::BTreeMap;
+use std::num::NonZero;
 
 use bytes::Bytes;
 use kvorum_base::cursor::{put_block, put_varint};
@@ -108,16 +109,10 @@ impl Catalog {
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let encoded = (bytes.len() <= CATALOG_BYTES_MAX).then(|| Bytes::copy_from_slice(bytes))?;
         let (mut reader, mut rows) = (Reader::new(&encoded), Rows::new());
-        let version = reader
-            .varint("version")
-            .ok()
-            .filter(|version| *version > 0)?;
+        let version = NonZero::new(reader.varint("version").ok()?)?.get();
         while !reader.is_empty() {
             let (name, value) = (reader.block("name").ok()?, reader.block("value").ok()?);
-            if rows
-                .last_key_value()
-                .is_some_and(|(last, _)| **last >= *name)
-            {
+            if rows.keys().next_back().is_some_and(|last| **last >= *name) {
                 return None;
             }
             rows.insert(encoded.slice_ref(name), encoded.slice_ref(value));
@@ -165,10 +160,8 @@ impl Catalog {
 
     /// The count of the first session since the last restore; 0 without one.
     pub fn first_session(&self) -> u64 {
-        let number = self
-            .rows
-            .get(FIRST_SESSION_ROW)
-            .and_then(|row| parse_integer(row));
+        let row = self.rows.get(FIRST_SESSION_ROW);
+        let number = row.and_then(|row| parse_integer(row));
         number.map_or(0, |number| number as u64 % (1 << SESSION_COUNT_BITS))
     }
 

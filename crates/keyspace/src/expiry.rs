@@ -86,13 +86,13 @@ impl Deadlines {
 
     /// The earliest deadline of any key or field.
     pub(crate) fn next(&self) -> Option<UnixMillis> {
-        let firsts = [first(&self.at), first(&self.fields)];
-        Some(firsts.into_iter().flatten().min()?.0)
+        let firsts = [self.at.first_key_value(), self.fields.first_key_value()];
+        firsts.iter().flatten().map(|((end, _), _)| *end).min()
     }
 
     #[inline]
     pub(crate) fn any_expired(&self, clock: UnixMillis) -> bool {
-        first(&self.at).is_some_and(|(deadline, _)| deadline < clock)
+        (self.at.first_key_value()).is_some_and(|((deadline, _), _)| *deadline < clock)
     }
 
     /// The key that expired first.
@@ -133,7 +133,7 @@ impl Deadlines {
         let next = self.at.range((moment, Position(0))..).next();
         Due {
             key: next.map(|((deadline, _), _)| *deadline),
-            first_field: first(&self.fields).map(|(deadline, _)| deadline),
+            first_field: self.fields.keys().next().map(|(deadline, _)| *deadline),
             last_field: None,
         }
     }
@@ -187,11 +187,6 @@ fn shift(moments: &mut Moments, at: Position, old: Option<UnixMillis>, new: Opti
     }
 }
 
-#[inline]
-fn first(moments: &Moments) -> Option<(UnixMillis, Position)> {
-    moments.first_key_value().map(|(&first, _)| first)
-}
-
 /// Where hashes collide the smallest key goes first, on every replica.
 fn first_due<'a>(
     moments: &Moments,
@@ -199,7 +194,7 @@ fn first_due<'a>(
     clock: UnixMillis,
     deadline_of: fn(Due) -> Option<UnixMillis>,
 ) -> Option<StoredKey<'a>> {
-    let (deadline, at) = first(moments).filter(|(deadline, _)| *deadline < clock)?;
+    let (deadline, at) = *moments.keys().next().filter(|(end, _)| *end < clock)?;
     let found = (keys.between(at, at)).find(|item| deadline_of(item.value.due()) == Some(deadline));
     assert!(found.is_some(), "no key at {at:?} is due");
     found.map(StoredKey)

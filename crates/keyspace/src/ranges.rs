@@ -266,10 +266,8 @@ impl Ranges {
             of(bounds.database, &bounds.from).wrapping_sub(end.unwrap_or(0))
         });
         let closed = (0..16).filter(|at| is_among(meant, *at) && slots.contains(Slot(0)));
-        let seam = seams
-            .chain(closed.map(|database| of(database, b"").wrapping_neg()))
-            .fold(0, u64::wrapping_add);
-        Some(seam)
+        let closings = closed.map(|database| of(database, b"").wrapping_neg());
+        Some(seams.chain(closings).fold(0, u64::wrapping_add))
     }
 
     /// Whether a key can lie in a slot. One that had expired when its database became ordered may still lie

@@ -45,7 +45,7 @@ struct Pinned {
 }
 
 impl PinnedItem {
-    fn hash(&self) -> u64 {
+    pub(crate) fn hash(&self) -> u64 {
         let Self {
             name,
             taken,
@@ -118,12 +118,6 @@ impl Views {
         Some((item, content.as_ref()))
     }
 
-    pub(crate) fn hash(&self) -> u64 {
-        self.items()
-            .map(PinnedItem::hash)
-            .fold(0, u64::wrapping_add)
-    }
-
     /// A copy without the mark, which shares the contents.
     pub(crate) fn share(&self) -> Self {
         let mut copy = Self::default();
@@ -189,10 +183,8 @@ impl Views {
     }
 
     pub(crate) fn take_contents(&mut self) -> impl Send + use<> {
-        self.pinned
-            .values_mut()
-            .filter_map(|pinned| pinned.content.take())
-            .collect::<Vec<_>>()
+        let contents = self.pinned.values_mut().map(|pinned| pinned.content.take());
+        contents.flatten().collect::<Vec<_>>()
     }
 
     pub(crate) fn remove_ended(&mut self, clock: UnixMillis, garbage: &mut Garbage) {

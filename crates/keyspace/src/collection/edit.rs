@@ -216,9 +216,7 @@ impl<'a> Edit<'a> {
         let deadline = lifetime.deadline(old.flatten());
         let is_listed = self.keeps_order && self.view().is_listed();
         let place = match is_listed {
-            true => self
-                .place_of(&key)
-                .ok_or_else(|| self.view().place_for(&key)),
+            true => (self.place_of(&key)).ok_or_else(|| self.view().place_for(&key)),
             false => self.view().row().search(&key),
         };
         if place.is_ok() && self.collection.kind == Kind::Set {

@@ -121,36 +121,25 @@ impl Id {
     /// The smallest id.
     pub const MIN: Self = Self { ms: 0, sequence: 0 };
     /// The largest id.
-    pub const MAX: Self = Self {
-        ms: u64::MAX,
-        sequence: u64::MAX,
-    };
+    pub const MAX: Self = Self::of([u64::MAX; 2]);
 
     /// The one behind it, if there is one.
     pub fn next(self) -> Option<Self> {
-        let Self { ms, sequence } = self;
-        match sequence.checked_add(1) {
-            Some(sequence) => Some(Self { ms, sequence }),
-            None => Some(Self {
-                ms: ms.checked_add(1)?,
-                sequence: 0,
-            }),
+        match self.sequence.checked_add(1) {
+            Some(sequence) => Some(Self { sequence, ..self }),
+            None => Some(Self::of([self.ms.checked_add(1)?, 0])),
         }
     }
 
     /// The one before it, if there is one.
     pub fn previous(self) -> Option<Self> {
-        let Self { ms, sequence } = self;
-        match sequence.checked_sub(1) {
-            Some(sequence) => Some(Self { ms, sequence }),
-            None => Some(Self {
-                ms: ms.checked_sub(1)?,
-                sequence: u64::MAX,
-            }),
+        match self.sequence.checked_sub(1) {
+            Some(sequence) => Some(Self { sequence, ..self }),
+            None => Some(Self::of([self.ms.checked_sub(1)?, u64::MAX])),
         }
     }
 
-    fn of([ms, sequence]: [u64; 2]) -> Self {
+    const fn of([ms, sequence]: [u64; 2]) -> Self {
         Self { ms, sequence }
     }
 }
@@ -190,10 +179,8 @@ impl Group {
 
     fn value(self) -> Vec<u8> {
         let Self { number, last, read } = self;
-        joined(
-            Vec::new(),
-            [number, last.ms, last.sequence, and_one_or_zero(read)],
-        )
+        let read = and_one_or_zero(read);
+        joined(Vec::new(), [number, last.ms, last.sequence, read])
     }
 }
 

@@ -104,6 +104,11 @@ impl Tree {
         }
     }
 
+    /// Verifies the invariants; O(n), for tests.
+    pub(crate) fn check(&self) {
+        self.root.check();
+    }
+
     /// How many inner nodes it has: as many steps free it.
     pub(crate) fn inner_nodes(&self) -> usize {
         self.root.inner_nodes()
@@ -398,13 +403,6 @@ impl<'a> Iterator for Range<'a> {
         });
         self.next += 1;
         element
-    }
-}
-
-impl Tree {
-    /// Verifies the invariants; O(n), for tests.
-    pub(crate) fn check(&self) {
-        self.root.check();
     }
 }
 

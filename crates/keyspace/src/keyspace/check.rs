@@ -28,13 +28,13 @@ impl Keyspace {
         let slots = (self.slots.touched_from(0)).map(|(slot, state)| state.hash(slot));
         let parts = [
             fences::hash_of(&self.fences),
-            self.views.hash(),
             self.catalog.hash(),
             self.loans.hash(),
             self.ranges.table().hash(),
         ];
-        let all = sessions.chain(served).chain(slots).chain(parts);
-        all.fold(head, u64::wrapping_add)
+        let pinned = self.pinned().map(|view| view.hash());
+        let all = sessions.chain(served).chain(pinned).chain(slots);
+        all.chain(parts).fold(head, u64::wrapping_add)
     }
 
     /// Verifies the invariants and recomputes every sum; O(n), for tests and the simulator.

@@ -62,7 +62,8 @@ impl Keyspace {
         let keys = if *slots == *self.served {
             self.counts.served(self.keys.len())[usize::from(database)]
         } else {
-            self.held_of(database, slots).map(|(_, keys)| keys).sum()
+            let held = self.held_of(database, slots);
+            held.iter().map(|(_, keys)| keys).sum()
         };
         let is_in = |at: Position| {
             let there = self.keys.between(at, at).next();
@@ -89,15 +90,10 @@ impl Keyspace {
     }
 
     /// The number of a database's keys, expired or not, in each of these slots that has any.
-    pub(super) fn held_of(
-        &self,
-        database: u8,
-        slots: &SlotSet,
-    ) -> impl Iterator<Item = (Slot, u64)> {
-        self.slots
-            .with_keys(slots)
-            .map(move |(slot, state)| (slot, self.counts.in_slot(database, slot, state)))
-            .filter(|(_, keys)| *keys > 0)
+    pub(super) fn held_of(&self, database: u8, slots: &SlotSet) -> Vec<(Slot, u64)> {
+        let count = |(slot, state)| (slot, self.counts.in_slot(database, slot, state));
+        let counted = self.slots.with_keys(slots).map(count);
+        counted.filter(|(_, keys)| *keys > 0).collect()
     }
 
     /// The first of these slots that one step can flush, including at least one with keys.
@@ -137,11 +133,8 @@ impl Keyspace {
         self.free_garbage();
         self.save_all();
         self.trace_flush();
-        let held: Vec<Slot> = self
-            .slots
-            .with_keys(&self.served)
-            .map(|(slot, _)| slot)
-            .collect();
+        let held = self.slots.with_keys(&self.served);
+        let held: Vec<Slot> = held.map(|(slot, _)| slot).collect();
         let keys: Vec<Walk<Entry>> = match self.counts.hidden() {
             0 if held.is_empty() => Vec::new(),
             0 => vec![self.keys.take()],
@@ -187,10 +180,7 @@ impl Keyspace {
 
     /// Removes a database's keys in these slots one by one.
     pub(crate) fn remove_database(&mut self, database: u8, slots: &SlotSet) {
-        let held: Vec<Slot> = (self.held_of(database, slots))
-            .map(|(slot, _)| slot)
-            .collect();
-        for slot in held {
+        for (slot, _) in self.held_of(database, slots) {
             self.clear_slot(slot, |name| database_of(name) == database);
         }
     }

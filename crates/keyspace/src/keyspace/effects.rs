@@ -214,12 +214,8 @@ impl Keyspace {
     /// The keys that were read, and those that were written, since the last call.
     pub fn take_uses(&mut self) -> [Vec<KeyHash>; 2] {
         let take = |uses: &mut Uses| [uses.reads.take(), std::mem::take(&mut uses.writes)];
-        self.local
-            .effects
-            .uses
-            .as_mut()
-            .map(take)
-            .unwrap_or_default()
+        let uses = self.local.effects.uses.as_mut();
+        uses.map(take).unwrap_or_default()
     }
 
     /// Says whether the next command only asks about keys, which does not count as using them.

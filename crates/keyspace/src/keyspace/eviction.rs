@@ -5,7 +5,7 @@ use kvorum_base::{Prng, UnixMillis};
 
 use super::Keyspace;
 use crate::position::{HASH_BITS, Position};
-use crate::storage::Entry;
+use crate::storage::{Entry, Item};
 
 /// A stored key, as a candidate for eviction.
 #[derive(Clone, Copy, Debug)]
@@ -16,6 +16,12 @@ pub struct Resident<'a> {
 }
 
 impl<'a> Resident<'a> {
+    #[inline]
+    fn of(item: &'a Item<Entry>) -> Self {
+        let (position, entry) = (item.position, &item.value);
+        Self { position, entry }
+    }
+
     /// Its name.
     #[inline]
     pub fn name(self) -> &'a [u8] {
@@ -49,14 +55,9 @@ impl Keyspace {
 
     /// All keys once, from a position on and around the end. Those of hidden slots are among them.
     pub fn residents_from(&self, from: Position) -> impl Iterator<Item = Resident<'_>> {
-        let before = self
-            .keys
-            .range(Position(0))
-            .take_while(move |item| item.position < from);
-        self.keys.range(from).chain(before).map(|item| Resident {
-            position: item.position,
-            entry: &item.value,
-        })
+        let all = self.keys.range(Position(0));
+        let before = all.take_while(move |item| item.position < from);
+        self.keys.range(from).chain(before).map(Resident::of)
     }
 
     /// Random keys of served slots, one for every `spacing` keys. O(slots).
@@ -72,10 +73,7 @@ impl Keyspace {
             let from = |at| self.keys.between(at, last);
             let around = from(Position(first.0 | prng.below(1 << HASH_BITS))).chain(from(first));
             let drawn = around.take((passed / spacing) as usize);
-            sample.extend(drawn.map(|item| Resident {
-                position: item.position,
-                entry: &item.value,
-            }));
+            sample.extend(drawn.map(Resident::of));
             passed %= spacing;
         }
         sample

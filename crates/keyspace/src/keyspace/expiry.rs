@@ -121,14 +121,13 @@ impl Keyspace {
     }
 
     fn remove_ended_fields(&mut self, mut limit: usize) {
+        let clock = self.expiry_clock();
         while limit > 0
-            && let Some(stored) = self
-                .deadlines
-                .expired_field(&self.keys, self.expiry_clock())
+            && let Some(stored) = self.deadlines.expired_field(&self.keys, clock)
         {
             let (key, position) = (&stored.name().to_vec()[..], stored.position());
             let at = Located { key, position };
-            if stored.is_expired_at(self.expiry_clock()) {
+            if stored.is_expired_at(clock) {
                 self.expire(at);
                 limit -= 1;
             } else {

@@ -63,11 +63,8 @@ impl Keyspace {
         if !self.loans.locks.is_free(id, &wants) || !self.can_lend(&wants) {
             return;
         }
-        let room = self
-            .local
-            .memory
-            .ceiling()
-            .saturating_sub(self.logical_bytes());
+        let ceiling = self.local.memory.ceiling();
+        let room = ceiling.saturating_sub(self.logical_bytes());
         let tried = match RemoteTrial::of(&wants) {
             Some(trial) => self.try_remote(&trial, run),
             None => (self.clock(), self.try_out(id, &wants.trial, run)),
@@ -96,10 +93,8 @@ impl Keyspace {
 
     /// The keys whose values would travel from here, with their logical bytes.
     pub fn values_wanted<'a>(&'a self, wants: &'a Wants) -> impl Iterator<Item = (&'a Name, u64)> {
-        let valued = wants
-            .keys
-            .iter()
-            .filter(|(name, needs_value)| **needs_value && self.serves(name));
+        let keys = wants.keys.iter();
+        let valued = keys.filter(|(name, needs_value)| **needs_value && self.serves(name));
         valued.filter_map(|(name, _)| Some((name, self.bytes_of(name)?)))
     }
 
@@ -172,9 +167,8 @@ impl Keyspace {
                 Some(trial) => self.run_confirmed(&trial, (tried_at, &confirmation), run),
                 None => drop(self.run_trial((id, tried_at), &wants.trial, run)),
             }
-            self.aftermath_mut()
-                .touched
-                .extend(wants.keys.keys().map(|name| name.to_vec()));
+            let names = wants.keys.keys().map(|name| name.to_vec());
+            self.aftermath_mut().touched.extend(names);
         }
         if let Some(slots) = returning.slots.filter(|_| returning.flushed != 0) {
             self.flush_returned(returning.flushed, &slots);
@@ -200,10 +194,8 @@ impl Keyspace {
     /// Stores a returned key with a version above all that it had, so that no watcher sees an old one.
     fn put_returned(&mut self, name: &[u8], key: LentKey) {
         let at = self.locate(name);
-        let kept = self
-            .planted
-            .has(Bug::ReturnKeepsVersion)
-            .then(|| self.entry(at).map(Entry::version));
+        let keeps_version = self.planted.has(Bug::ReturnKeepsVersion);
+        let kept = keeps_version.then(|| self.entry(at).map(Entry::version));
         self.take_out(at);
         let state = self.slots.get_mut(at.slot());
         state.version = key.version.max(state.version + 1);

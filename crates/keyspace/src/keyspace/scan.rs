@@ -43,10 +43,8 @@ impl Keyspace {
             if bucket.lacks_index() {
                 self.want_index();
             }
-            bucket
-                .places_with(prefix)
-                .into_iter()
-                .map(|place| bucket.item(place))
+            let places = bucket.places_with(prefix).into_iter();
+            places.map(|place| bucket.item(place))
         });
         found
             .filter(move |item| (from..=to).contains(&item.position))
@@ -55,9 +53,8 @@ impl Keyspace {
 
     /// Has upkeep complete the index of keys.
     pub fn want_index(&self) {
-        self.local
-            .unindexed
-            .set(self.local.unindexed.get().or(Some(Position(0))));
+        let next = &self.local.unindexed;
+        next.set(next.get().or(Some(Position(0))));
     }
 
     /// A stretch from a position on with about so many keys, not beyond a slot: its last position, which is
@@ -89,7 +86,7 @@ impl Keyspace {
     /// within it the first from some position on. Positions are hashes, so no key is passed over for ever.
     /// O(slots), and where other databases are larger in the number of their keys in one slot.
     pub fn some_key(&self, database: u8, slots: &SlotSet, chance: u64) -> Option<&[u8]> {
-        let held: Vec<(Slot, u64)> = self.held_of(database, slots).collect();
+        let held = self.held_of(database, slots);
         let total: u64 = held.iter().map(|(_, keys)| keys).sum();
         let mut place = chance.checked_rem(total)?;
         let drawn = held.iter().position(|(_, keys)| {

@@ -24,7 +24,7 @@ use kvorum_base::slot::SLOT_COUNT;
 
 use super::Keyspace;
 use crate::level::Rule;
-use crate::loans::{ByName, Fixed, Overgrown, Wants};
+use crate::loans::{ByName, Fixed, LentKey, Overgrown, Wants};
 use crate::position::{Located, Name};
 use crate::ranges::is_among;
 use crate::storage::Entry;
@@ -108,13 +108,9 @@ impl Keyspace {
         fixed: Option<Fixed>,
         run: impl FnOnce(&mut Self),
     ) -> Result<(), TakenBack> {
-        let Terms {
-            reach,
-            pace,
-            is_awaited,
-        } = terms.into();
-        self.local.step.reach.set(reach);
-        self.local.step.finds_all.set(is_awaited);
+        let terms @ Terms { pace, .. } = terms.into();
+        self.local.step.reach.set(terms.reach);
+        self.local.step.finds_all.set(terms.is_awaited);
         self.local.rng.fix(fixed);
         self.local.step.is_carried_out = false;
         if pace.is_some() || !self.loans.is_empty() || !self.served.covers(0, SLOT_COUNT - 1) {
@@ -174,13 +170,9 @@ impl Keyspace {
 
     /// Stores the changed visitors in their loans, if the lenders have room.
     fn keep_changes(&mut self, visitors: ByName<u64>, flushed: u16) -> Result<(), TakenBack> {
-        let remote = self
-            .local
-            .step
-            .remote
-            .as_ref()
-            .map(|remote| remote.growths());
-        let (mut changes, growths) = (Vec::new(), remote.unwrap_or_default());
+        let remote = self.local.step.remote.as_ref();
+        let growths = remote.map(|remote| remote.growths()).unwrap_or_default();
+        let mut changes = Vec::new();
         for (name, came_at) in visitors {
             let (at, index) = (self.locate(&name), self.loans.borrows.names()[&name]);
             let entry = self.entry(at);
@@ -220,13 +212,10 @@ impl Keyspace {
         if self.reach().is_none() {
             return;
         }
+        let has_enough = |key: &LentKey| !(key.is_hollow && needs_value);
         let is_usable = match self.serves(name) {
             true => self.loans.lock_on(name).is_none() || self.planted.has(Bug::LockIgnored),
-            false => self
-                .loans
-                .borrows
-                .key(name)
-                .is_some_and(|key| !(key.is_hollow && needs_value)),
+            false => self.loans.borrows.key(name).is_some_and(has_enough),
         };
         let remote = self.local.step.remote.as_ref();
         let is_remote = remote.is_some_and(|remote| self.need_remote(remote, name, is_usable));

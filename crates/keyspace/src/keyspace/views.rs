@@ -14,9 +14,8 @@ impl Keyspace {
     /// Whether there is a pinned view of this name: `Some(false)` if this replica cannot show it.
     #[must_use]
     pub fn shows(&self, view: &[u8]) -> Option<bool> {
-        self.views
-            .get(view)
-            .map(|_| self.content_of(view).is_some())
+        self.views.get(view)?;
+        Some(self.content_of(view).is_some())
     }
 
     /// A pinned view with its keys, if this replica has them.

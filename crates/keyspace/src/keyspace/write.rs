@@ -121,8 +121,8 @@ impl Keyspace {
         let slot = at.slot();
         self.index_deadline(at, entry.due(), Due::default());
         self.weigh(at, entry.weight(), Weight::default());
-        self.counts
-            .removed(at.key, slot, self.served.contains(slot));
+        let is_served = self.served.contains(slot);
+        self.counts.removed(at.key, slot, is_served);
         self.ranges.removed(at);
         self.slots.get_mut(slot).keys -= 1;
         Some(entry)

@@ -143,11 +143,8 @@ pub(super) fn hollow(entry: &Entry, locator: &Locator) -> Entry {
     }
     let mut edit = Edit::new(Collection::new(Kind::Hash), locator);
     for (field, deadline) in [(b"0", due.first_field), (b"1", due.last_field)] {
-        edit.put_field(
-            field,
-            &size,
-            deadline.map_or(Lifetime::Endless, Lifetime::Until),
-        );
+        let lifetime = deadline.map_or(Lifetime::Endless, Lifetime::Until);
+        edit.put_field(field, &size, lifetime);
     }
     Entry::of_collection(entry.key(), edit.finish().0, due.key, entry.version())
 }
@@ -196,10 +193,7 @@ pub(super) fn put_key(out: &mut Vec<u8>, name: &[u8], key: &LentKey, known: Opti
             out.push(key.flags());
             put_varint(out, key.version);
             let deadline = key.entry.as_ref().and_then(Entry::deadline);
-            put_varint(
-                out,
-                deadline.map_or(0, |deadline| deadline.get().saturating_add(1)),
-            );
+            put_varint(out, deadline.map_or(0, |at| at.get().saturating_add(1)));
             out.push(form);
             out.extend_from_slice(text);
         });
@@ -322,10 +316,10 @@ impl Parcel {
                 }
                 self.slots = Some(Box::new(SlotSet::of_runs(runs)));
             }
-            ANSWER => drop(
-                self.answers
-                    .insert(reader.block("question")?.to_vec(), reader.rest().to_vec()),
-            ),
+            ANSWER => {
+                let question = reader.block("question")?.to_vec();
+                self.answers.insert(question, reader.rest().to_vec());
+            }
             KEY => {
                 let name = reader.block("key")?;
                 self.keys
@@ -333,10 +327,8 @@ impl Parcel {
                 meter.on_places(1);
             }
             SPLICE => {
-                let entry = self
-                    .keys
-                    .get_mut::<[u8]>(reader.block("key")?)
-                    .and_then(|key| key.entry.as_mut());
+                let key = self.keys.get_mut::<[u8]>(reader.block("key")?);
+                let entry = key.and_then(|key| key.entry.as_mut());
                 let (place, removed) = (reader.varint("place")?, reader.varint("removed")?);
                 let fits = |entry: &&mut Entry| {
                     (entry.collection())
@@ -433,12 +425,10 @@ fn read_key(
     let deadline = reader.varint("deadline")?.checked_sub(1).map(UnixMillis);
     let entry = match reader.u8("form")? {
         ABSENT => None,
-        STRING => Some(Entry::new(
-            name,
-            Fresh::Text(reader.rest()),
-            deadline,
-            version,
-        )),
+        STRING => {
+            let text = Fresh::Text(reader.rest());
+            Some(Entry::new(name, text, deadline, version))
+        }
         AS_LENT => {
             let mut entry = as_lent(name).ok_or(reader.malformed("a key that was not lent"))?;
             entry.set_deadline(deadline);
@@ -447,12 +437,8 @@ fn read_key(
         }
         number => {
             let kind = Kind::of_number(number).ok_or(reader.malformed("form"))?;
-            Some(Entry::of_collection(
-                name,
-                Collection::new(kind),
-                deadline,
-                version,
-            ))
+            let empty = Collection::new(kind);
+            Some(Entry::of_collection(name, empty, deadline, version))
         }
     };
     Ok(LentKey {

@@ -21,16 +21,9 @@ pub(crate) enum StoredLoan {
 
 fn head(id: LoanId, since: LockedAt, parcel: &Parcel, rest: [u64; 2]) -> Vec<u8> {
     let (mut out, (stream, bytes)) = (Vec::new(), parcel.received);
-    let numbers = [
-        id.home.0,
-        id.term.0,
-        id.number,
-        since.0.get(),
-        since.1.get(),
-        stream.0,
-        bytes,
-    ];
-    for number in numbers.into_iter().chain(rest) {
+    let loan = [id.home.0, id.term.0, id.number];
+    let progress = [since.0.get(), since.1.get(), stream.0, bytes];
+    for number in loan.into_iter().chain(progress).chain(rest) {
         put_varint(&mut out, number);
     }
     out
@@ -60,10 +53,8 @@ impl Loans {
                 phase,
                 parcel,
             } = loan;
-            (
-                head(*id, *since, parcel, [1 + *phase as u64, lender.0]),
-                parcel,
-            )
+            let kind = 1 + *phase as u64;
+            (head(*id, *since, parcel, [kind, lender.0]), parcel)
         }))
     }
 

@@ -62,10 +62,8 @@ impl Wants {
     /// Adds others; says whether a key or a question is new.
     pub fn merge(&mut self, more: Self) -> bool {
         let before = self.keys.len() + self.questions.len();
-        let mut keys: Vec<_> = std::mem::take(&mut self.keys)
-            .into_iter()
-            .chain(more.keys)
-            .collect();
+        let mut keys: Vec<_> = std::mem::take(&mut self.keys).into_iter().collect();
+        keys.extend(more.keys);
         // Of two with one name the later one stays.
         keys.sort();
         self.keys = keys.into_iter().collect();
@@ -76,11 +74,8 @@ impl Wants {
 
     /// At least as many as [`Wants::put`] appends.
     pub fn bytes(&self) -> usize {
-        let lens = self
-            .keys
-            .keys()
-            .map(|name| name.len())
-            .chain(self.questions.iter().map(Vec::len));
+        let names = self.keys.keys().map(|name| name.len());
+        let lens = names.chain(self.questions.iter().map(Vec::len));
         15 + self.trial.len() + lens.map(|len| len + 5).sum::<usize>()
     }
 

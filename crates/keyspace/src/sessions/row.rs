@@ -170,10 +170,7 @@ impl SessionRow {
 
     /// Whether the invariants hold.
     pub(crate) fn is_valid(&self) -> bool {
-        let sorted = self
-            .replies
-            .windows(2)
-            .all(|pair| pair[0].sequence < pair[1].sequence);
+        let sorted = (self.replies).is_sorted_by(|one, next| one.sequence < next.sequence);
         let first = self.replies.first().map_or(0, |first| first.sequence);
         let last = self.replies.last().map_or(0, |last| last.sequence);
         sorted && last == self.last_sequence && last > 0 && first > self.edge()

@@ -164,9 +164,7 @@ impl Loader {
 
     fn load_slot(&mut self, item: SlotItem) -> Result<(), LoadError> {
         self.close_slot()?;
-        let in_order = self
-            .slot
-            .is_none_or(|last| last.slot.get() < item.slot.get());
+        let in_order = self.slot.is_none_or(|last| last.slot < item.slot);
         if !self.has_meta || !in_order {
             return refuse(format!("slot {} does not follow", item.slot));
         }
@@ -288,10 +286,7 @@ impl Loader {
     }
 
     fn open_slot(&self) -> Result<SlotItem, LoadError> {
-        match self.slot {
-            Some(slot) => Ok(slot),
-            None => refuse("an item before the first slot"),
-        }
+        (self.slot).map_or_else(|| refuse("an item before the first slot"), Ok)
     }
 
     /// Compares what came in for the last slot with what was announced.

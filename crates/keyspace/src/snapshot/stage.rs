@@ -40,9 +40,11 @@ impl Keyspace {
         match change {
             Change::Slot(item) => takes(item.slot) && self.stage_slot(item),
             Change::Session(session) => takes(session.slot) && self.stage_row(session),
-            Change::SessionGone { slot, session } => (takes(slot)
-                .then(|| self.sessions.remove(slot, session, &mut self.slots)))
-            .is_some(),
+            Change::SessionGone { slot, session } => {
+                let removed =
+                    takes(slot).then(|| self.sessions.remove(slot, session, &mut self.slots));
+                removed.is_some()
+            }
             Change::Key(item) => place(item.key).is_some_and(|at| self.stage_key(at, item)),
             Change::Kept {
                 key,

@@ -307,10 +307,8 @@ impl View {
             return Some(Item::Elements(&self.packed));
         }
         if let Some(offset) = self.chunks.next() {
-            return Some(Item::Chunk(
-                offset as u64,
-                self.keys.current()?.chunks()?.piece_at(offset),
-            ));
+            let chunks = self.keys.current()?.chunks()?;
+            return Some(Item::Chunk(offset as u64, chunks.piece_at(offset)));
         }
         if self.keys_due > 0 {
             self.keys_due -= 1;

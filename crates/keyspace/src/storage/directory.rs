@@ -53,10 +53,10 @@ pub(crate) struct Item<T> {
     pub(crate) value: T,
 }
 
-/// Invariant: `depth` is how many leading bits all positions of the bucket's range share.
+/// A bucket comes with its depth: the number of leading bits that all positions of its range share.
 #[derive(Clone, Debug)]
 enum Child<T> {
-    Bucket { depth: u8, bucket: Arc<Bucket<T>> },
+    Bucket(u8, Arc<Bucket<T>>),
     Node(Arc<Node<T>>),
 }
 
@@ -82,7 +82,7 @@ impl<T: Clone> Default for Directory<T> {
         Self {
             root: Arc::new(Node {
                 index: [0; NODE_PLACES],
-                children: vec![Child::Bucket { depth: 0, bucket }],
+                children: vec![Child::Bucket(0, bucket)],
             }),
             len: 0,
             copies: Copies::default(),
@@ -175,7 +175,7 @@ impl<T: Clone> Directory<T> {
             let child = node.child_at(at, shift);
             match &mut node.children[child] {
                 Child::Node(next) => node = cow::own(next),
-                Child::Bucket { depth, bucket } => {
+                Child::Bucket(depth, bucket) => {
                     let bucket = own(bucket, &mut self.copies);
                     let place = bucket.place_of(*depth, (at, guess), order)?;
                     return Some(bucket.value_mut(place));
@@ -238,7 +238,7 @@ impl<T: Clone> Directory<T> {
             stack.push((node, child + 1));
             match &node.children[child] {
                 Child::Node(next) => node = next,
-                Child::Bucket { depth, bucket } => {
+                Child::Bucket(depth, bucket) => {
                     let next = bucket.first_at_least(*depth, from);
                     return Range {
                         stack,
@@ -293,10 +293,7 @@ impl<T: Clone> Directory<T> {
 
     /// A consistent view of everything as it is now.
     pub(crate) fn walk(&self) -> Walk<T> {
-        Walk {
-            root: Some(Arc::clone(&self.root)),
-            stack: Vec::new(),
-        }
+        self.share().into_walk()
     }
 
     /// Empties it; gives what was in it, to be freed elsewhere or later.
@@ -325,7 +322,7 @@ impl<T: Clone> Directory<T> {
         loop {
             match &node.children[node.child_at(at, shift)] {
                 Child::Node(next) => node = next,
-                Child::Bucket { depth, bucket } => return (bucket, *depth),
+                Child::Bucket(depth, bucket) => return (bucket, *depth),
             }
             shift -= NODE_BITS;
         }
@@ -352,7 +349,7 @@ fn with_room<'a, T: Clone>(
     let (mut node, mut shift) = (Arc::make_mut(root), u64::BITS - NODE_BITS);
     loop {
         let child = node.child_at(at, shift);
-        if let Child::Bucket { depth, bucket } = &node.children[child]
+        if let Child::Bucket(depth, bucket) = &node.children[child]
             && bucket.len() >= BUCKET_ITEMS_MAX
             && u32::from(*depth) < u64::BITS
         {
@@ -364,7 +361,7 @@ fn with_room<'a, T: Clone>(
         }
         match &mut node.children[child] {
             Child::Node(next) => node = cow::own(next),
-            Child::Bucket { depth, bucket } => return (own(bucket, copies), *depth),
+            Child::Bucket(depth, bucket) => return (own(bucket, copies), *depth),
         }
         shift -= NODE_BITS;
     }
@@ -377,7 +374,7 @@ fn unshared<T: Clone>(root: &mut Arc<Node<T>>, at: Position) -> Option<&mut Buck
         let child = node.child_at(at, shift);
         match &mut node.children[child] {
             Child::Node(next) => node = Arc::get_mut(next)?,
-            Child::Bucket { bucket, .. } => return Arc::get_mut(bucket),
+            Child::Bucket(_, bucket) => return Arc::get_mut(bucket),
         }
         shift -= NODE_BITS;
     }
@@ -402,14 +399,12 @@ impl<'a, T> Iterator for Range<'a, T> {
             }
             let (node, child) = self.stack.last_mut()?;
             match node.children.get(*child) {
-                None => {
-                    self.stack.pop();
-                }
+                None => drop(self.stack.pop()),
                 Some(next) => {
                     *child += 1;
                     match next {
                         Child::Node(node) => self.stack.push((node, 0)),
-                        Child::Bucket { bucket, .. } => (self.bucket, self.next) = (bucket, 0),
+                        Child::Bucket(_, bucket) => (self.bucket, self.next) = (bucket, 0),
                     }
                 }
             }
@@ -434,11 +429,9 @@ impl<T: Clone> Walk<T> {
         }
         loop {
             match self.stack.last_mut()?.next() {
-                None => {
-                    self.stack.pop();
-                }
+                None => drop(self.stack.pop()),
                 Some(Child::Node(node)) => self.stack.push(children_of(node)),
-                Some(Child::Bucket { bucket, .. }) => return Some(bucket),
+                Some(Child::Bucket(_, bucket)) => return Some(bucket),
             }
         }
     }
@@ -452,8 +445,8 @@ impl<T: Clone> Walk<T> {
             match self.stack.last_mut()?.next() {
                 None => drop(self.stack.pop()),
                 Some(Child::Node(node)) => self.stack.extend(unshared(node)),
-                Some(Child::Bucket { bucket, .. }) if bucket.is_unique() => return Some(bucket),
-                Some(Child::Bucket { .. }) => {}
+                Some(Child::Bucket(_, bucket)) if bucket.is_unique() => return Some(bucket),
+                Some(Child::Bucket(..)) => {}
             }
         }
     }

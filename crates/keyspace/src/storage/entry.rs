@@ -108,13 +108,8 @@ impl Entry {
             let kind = Some(collection.kind());
             return Self::Inline(inline(key, leaf, kind, deadline, version));
         }
-        Self::Large(Arc::new(Large {
-            key: key.into(),
-            version,
-            deadline,
-            value_hash: 0,
-            value: Value::Collection(Box::new(collection)),
-        }))
+        let value = Value::Collection(Box::new(collection));
+        Self::large(key, value, deadline, version)
     }
 
     /// Takes a collection out, to change it; it comes back by [`Entry::put_collection`].
@@ -358,13 +353,9 @@ impl Entry {
             },
             (_, ValueRef::Collection(collection)) => collection.weight(),
         };
+        let typed = value.hash ^ held.type_number();
         Weight {
-            hash: hash_of(
-                key_hash,
-                value.hash ^ held.type_number(),
-                self.deadline(),
-                self.version(),
-            ),
+            hash: hash_of(key_hash, typed, self.deadline(), self.version()),
             bytes: KEY_OVERHEAD_BYTES + self.key().len() as u64 + value.bytes,
         }
     }
@@ -462,12 +453,8 @@ impl Entry {
         if let ValueRef::String(text) = self.value()
             && let Some(flat) = text.flat()
         {
-            *self = Self::large(
-                self.key(),
-                Value::Chunked(Box::new(Chunks::of(0, flat))),
-                self.deadline(),
-                self.version(),
-            );
+            let value = Value::Chunked(Box::new(Chunks::of(0, flat)));
+            *self = Self::large(self.key(), value, self.deadline(), self.version());
         }
         if let Self::Large(large) = self
             && let Large {

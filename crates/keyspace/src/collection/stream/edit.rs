@@ -187,10 +187,8 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
         let (Some(first), Some(last)) = (ids.first(), ids.last()) else {
             return;
         };
-        let (of_all, of_one) = (
-            of_group(group, PENDING),
-            of_consumer(group, pending.consumer),
-        );
+        let of_all = of_group(group, PENDING);
+        let of_one = of_consumer(group, pending.consumer);
         if !places_between(self.view().row, &of_all, *first, *last).is_empty() {
             // The group was set back, and some are pending already.
             for id in ids {

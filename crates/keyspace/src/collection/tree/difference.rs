@@ -45,13 +45,11 @@ pub(crate) fn splices(old: Row<'_>, new: Row<'_>) -> VecDeque<Splice> {
     let (old_len, new_len) = (old.len(), new.len());
     if old_len == 0 && new_len > 0 {
         // All of it, without looking at any of it.
-        let (place, removed, added) = (0, 0, new_len);
-        return [Splice {
-            place,
-            removed,
-            added,
-        }]
-        .into();
+        return VecDeque::from([Splice {
+            place: 0,
+            removed: 0,
+            added: new_len,
+        }]);
     }
     let end = Shared {
         old: old_len,
@@ -97,12 +95,8 @@ fn shared(old: Row<'_>, new: Row<'_>) -> Vec<Shared> {
                 });
                 false
             });
-            let mut numbers = 0..;
-            olds.retain(|_| {
-                !numbers
-                    .next()
-                    .is_some_and(|number: usize| is_shared[number])
-            });
+            let mut is_shared = is_shared.into_iter();
+            olds.retain(|_| is_shared.next() == Some(false));
             if old_depth == 0 || olds.is_empty() || news.is_empty() {
                 break;
             }

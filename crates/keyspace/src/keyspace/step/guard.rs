@@ -48,23 +48,17 @@ impl Limit {
     /// The error for the client.
     #[must_use]
     pub fn text(&self, limits: &RequestLimits) -> String {
-        let (what, most, unit, setting) = match self {
+        let (excess, setting) = match self {
             Self::Work => (
-                "the request takes",
-                limits.work_ms,
-                "ms of work",
+                format!("the request takes more than {} ms of work", limits.work_ms),
                 RequestLimits::WORK,
             ),
             Self::Reply => (
-                "a reply has",
-                limits.reply_bytes,
-                "bytes",
+                format!("a reply has more than {} bytes", limits.reply_bytes),
                 RequestLimits::REPLY,
             ),
             Self::ScriptMemory => (
-                "the script needs",
-                limits.script_bytes,
-                "bytes",
+                format!("the script needs more than {} bytes", limits.script_bytes),
                 RequestLimits::SCRIPT_MEMORY,
             ),
             Self::Memory => {
@@ -73,9 +67,7 @@ impl Limit {
             }
             Self::Fixed(text) => return format!("{text}; nothing was written"),
         };
-        format!(
-            "ERR {what} more than {most} {unit}; nothing was written. Split it, or raise '{setting}'"
-        )
+        format!("ERR {excess}; nothing was written. Split it, or raise '{setting}'")
     }
 }
 
@@ -124,9 +116,7 @@ impl Keyspace {
         }
         let (guard, now) = (&self.local.step.guard, self.meter.certain());
         let units = FINDING_UNITS_MIN.max((now - guard.begun.get()).saturating_mul(8));
-        guard
-            .limit
-            .set(guard.limit.get().min(now.saturating_add(units)));
+        guard.limit.update(|old| old.min(now.saturating_add(units)));
     }
 
     /// Whether the running step has a guard.
@@ -176,10 +166,8 @@ impl Keyspace {
 
     /// As [`Self::affords`], for an upper estimate. It counts against patience, not against the limit.
     pub fn has_time_for(&self, units: u64) -> bool {
-        let (guard, then) = (
-            &self.local.step.guard,
-            self.meter.certain().saturating_add(units),
-        );
+        let guard = &self.local.step.guard;
+        let then = self.meter.certain().saturating_add(units);
         match guard.pace.get() {
             Some(Pace::Brief) if then > guard.limit.get() => self.exceeds(Limit::Work),
             Some(Pace::Inline(_)) if then > guard.patience.get() => self.stop(TakenBack::Long),

@@ -136,12 +136,8 @@ impl Keyspace {
     fn remote_keys(&self, loans: &[LoanId]) -> (BTreeMap<Name, RefCell<RemoteKey>>, bool) {
         let (mut keys, mut has_expired) = (BTreeMap::new(), false);
         for &loan in loans {
-            let answer = self
-                .loans
-                .borrows
-                .trial_answer(loan, RESULTS)
-                .unwrap_or_default();
-            let Ok(results) = Results::read(&mut Reader::new(answer)) else {
+            let answer = self.loans.borrows.trial_answer(loan, RESULTS);
+            let Ok(results) = Results::read(&mut Reader::new(answer.unwrap_or_default())) else {
                 continue;
             };
             for (name, mut tried) in results.keys {
@@ -218,10 +214,8 @@ impl Keyspace {
         }
         let guess = key.miss(command);
         self.want(name, must_travel);
-        self.local
-            .step
-            .lacks
-            .update(|lacks| lacks + u64::from(guess.is_none()));
+        let unanswered = u64::from(guess.is_none());
+        self.local.step.lacks.update(|lacks| lacks + unanswered);
         guess
     }
 

@@ -41,17 +41,15 @@ impl Keyspace {
         trial: &[u8],
         run: RunTrial,
     ) -> Vec<u8> {
-        let (clock, memory) = (
-            self.clock.replace(clock),
-            std::mem::take(&mut self.local.memory),
-        );
+        let logged_clock = self.clock.replace(clock);
+        let memory = std::mem::take(&mut self.local.memory);
         self.local.rng.fix(Some(fixed));
         // Its lock has counted one use of each key.
         let uses = self.local.effects.replace_uses(None);
         let replies = run(self, trial);
         self.local.effects.replace_uses(uses);
         self.local.rng.fix(None);
-        self.clock.replace(clock);
+        self.clock.replace(logged_clock);
         self.local.memory = memory;
         replies
     }

@@ -104,11 +104,8 @@ impl Keyspace {
 
     fn restore(&mut self, record: Record) {
         match record {
-            Record::Key(name, position, (version, last_removal, in_range), before) => {
-                let at = Located {
-                    key: &name,
-                    position,
-                };
+            Record::Key(ref key, position, (version, last_removal, in_range), before) => {
+                let at = Located { key, position };
                 self.restore_key(at, before);
                 let state = self.slots.get_mut(position.slot());
                 (state.version, state.last_removal) = (version, last_removal);

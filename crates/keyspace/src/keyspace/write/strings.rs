@@ -35,11 +35,8 @@ impl Keyspace {
             None => {
                 let mut text = vec![0; end];
                 text[offset..].copy_from_slice(bytes);
-                self.put(
-                    at,
-                    Fresh::Value(&Value::String(text.into())),
-                    Lifetime::Endless,
-                );
+                let value = Value::String(text.into());
+                self.put(at, Fresh::Value(&value), Lifetime::Endless);
             }
         }
     }

@@ -204,10 +204,7 @@ impl<T: Compared> Difference<T> {
             Side::Old => &self.old,
             Side::New => &self.new,
         };
-        let Some(item) = passage.passed() else {
-            panic!("no item was passed: {side:?}");
-        };
-        item
+        passage.passed().expect("an item was passed")
     }
 
     /// What was there in place of the last difference's new item, if anything was.
@@ -244,15 +241,9 @@ impl<T: Compared> Difference<T> {
                 let is_shared = Arc::ptr_eq(old, new);
                 (!is_shared, !is_shared)
             }
-            (Child::Node(_), Child::Bucket { .. }) => (true, false),
-            (Child::Bucket { .. }, Child::Node(_)) => (false, true),
-            (
-                Child::Bucket { depth, bucket: old },
-                Child::Bucket {
-                    depth: new_depth,
-                    bucket: new,
-                },
-            ) => {
+            (Child::Node(_), Child::Bucket(..)) => (true, false),
+            (Child::Bucket(..), Child::Node(_)) => (false, true),
+            (Child::Bucket(depth, old), Child::Bucket(new_depth, new)) => {
                 let is_shared = depth == new_depth && Arc::ptr_eq(old, new);
                 (!is_shared, !is_shared)
             }
@@ -272,19 +263,12 @@ impl<T: Compared> Difference<T> {
 
 impl<T: Clone> Passage<T> {
     fn new(span: Span<T>) -> Self {
-        let Span {
-            children,
-            low,
-            shift,
-            first,
-            last,
-        } = span;
-        let low = if children.is_empty() { END } else { low.into() };
+        let is_empty = span.children.is_empty();
         Self {
-            levels: vec![(shift, children.into_iter())],
-            low,
-            first,
-            last,
+            levels: vec![(span.shift, span.children.into_iter())],
+            low: if is_empty { END } else { span.low.into() },
+            first: span.first,
+            last: span.last,
             bucket: None,
             next: 0,
             until: 0,
@@ -348,7 +332,7 @@ impl<T: Clone> Passage<T> {
             Some(Child::Node(node)) => {
                 self.levels.push((shift - NODE_BITS, children_of(node)));
             }
-            Some(Child::Bucket { depth, bucket }) => {
+            Some(Child::Bucket(depth, bucket)) => {
                 self.low += bucket_width(depth);
                 self.next = bucket.count_while(|position| position < self.first);
                 self.until = bucket.count_while(|position| position <= self.last);
@@ -366,7 +350,7 @@ fn bucket_width(depth: u8) -> u128 {
 fn width<T>(shift: u32, child: &Child<T>) -> u128 {
     match child {
         Child::Node(_) => 1 << shift,
-        Child::Bucket { depth, .. } => bucket_width(*depth),
+        Child::Bucket(depth, _) => bucket_width(*depth),
     }
 }
 

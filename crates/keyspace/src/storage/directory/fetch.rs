@@ -48,7 +48,7 @@ impl<T: Clone> Directory<T> {
             for (n, child) in children[..len].iter().enumerate() {
                 match child {
                     Some(Child::Node(next)) => nodes[n] = Some(next),
-                    Some(Child::Bucket { depth, bucket }) => buckets[n] = Some((&**bucket, *depth)),
+                    Some(Child::Bucket(depth, bucket)) => buckets[n] = Some((&**bucket, *depth)),
                     None => {}
                 }
             }

@@ -16,22 +16,18 @@ impl<T: Clone> Node<T> {
 
     /// Puts a node in the place of a bucket that has only one place left in this one.
     pub(super) fn deepen(&mut self, child: usize) {
-        let Child::Bucket { depth, bucket } = &self.children[child] else {
-            unreachable!("only a bucket is deepened");
-        };
+        let bucket = self.children[child].clone();
+        assert!(matches!(bucket, Child::Bucket(..)), "a node is deepened");
         let below = Node {
             index: [0; NODE_PLACES],
-            children: vec![Child::Bucket {
-                depth: *depth,
-                bucket: Arc::clone(bucket),
-            }],
+            children: vec![bucket],
         };
         self.children[child] = Child::Node(Arc::new(below));
     }
 
     /// Splits a bucket by the next bit of the positions.
     pub(super) fn split(&mut self, child: usize, copies: &mut Copies<T>) {
-        let Child::Bucket { depth, bucket } = &mut self.children[child] else {
+        let Child::Bucket(depth, bucket) = &mut self.children[child] else {
             unreachable!("only a bucket is split");
         };
         let items = own(bucket, copies).rearrange(copies);
@@ -40,10 +36,7 @@ impl<T: Clone> Node<T> {
         let right = items.split_off(cut);
         items.shrink_to_fit();
         *depth += 1;
-        let right = Child::Bucket {
-            depth: *depth,
-            bucket: Arc::new(Bucket::of(right)),
-        };
+        let right = Child::Bucket(*depth, Arc::new(Bucket::of(right)));
         self.children.insert(child + 1, right);
         let run = self.run(child);
         let middle = run.start + run.len() / 2;
@@ -75,12 +68,12 @@ impl<T: Clone> Node<T> {
             Child::Node(next) => {
                 let next = Arc::make_mut(next);
                 removed = next.remove(at, shift - NODE_BITS, order, copies);
-                let alone = matches!(next.children[..], [Child::Bucket { .. }]);
+                let alone = matches!(next.children[..], [Child::Bucket(..)]);
                 if alone && let Some(bucket) = next.children.pop() {
                     self.children[child] = bucket;
                 }
             }
-            Child::Bucket { depth, bucket } => {
+            Child::Bucket(depth, bucket) => {
                 let bucket = own(bucket, copies);
                 let Ok(place) = bucket.search(*depth, at, order) else {
                     unreachable!("the caller found it");
@@ -117,34 +110,31 @@ impl<T: Clone> Node<T> {
                     let next = Arc::make_mut(next);
                     removed +=
                         next.take_range(low, shift - NODE_BITS, (first, last), taken, copies);
-                    if matches!(next.children[..], [Child::Bucket { .. }])
+                    if matches!(next.children[..], [Child::Bucket(..)])
                         && let Some(bucket) = next.children.pop()
                     {
                         *place = bucket;
                     }
                 }
-                Child::Bucket { bucket, .. } if !is_whole => {
+                Child::Bucket(_, bucket) if !is_whole => {
                     let all = own(bucket, copies).rearrange(copies);
                     let from = all.partition_point(|item| item.position.0 < first);
                     let to = all.partition_point(|item| item.position.0 <= last);
                     let items: Vec<_> = all.drain(from..to).collect();
                     removed += items.len() as u64;
-                    let (depth, bucket) = (0, Arc::new(Bucket::of(items)));
-                    taken.push(Child::Bucket { depth, bucket });
+                    taken.push(Child::Bucket(0, Arc::new(Bucket::of(items))));
                 }
                 _ => {
                     removed += place.count();
-                    let (depth, bucket) = (
-                        width.leading_zeros() as u8,
-                        Arc::new(Bucket::of(Vec::new())),
-                    );
-                    taken.push(std::mem::replace(place, Child::Bucket { depth, bucket }));
+                    let depth = width.leading_zeros() as u8;
+                    let bucket = Arc::new(Bucket::of(Vec::new()));
+                    taken.push(std::mem::replace(place, Child::Bucket(depth, bucket)));
                 }
             }
         }
         // Joining changes the numbers of those behind, so from the last on.
         for child in (0..self.children.len()).rev() {
-            if child < self.children.len() && matches!(self.children[child], Child::Bucket { .. }) {
+            if child < self.children.len() && matches!(self.children[child], Child::Bucket(..)) {
                 self.maybe_join(child, copies);
             }
         }
@@ -164,11 +154,11 @@ impl<T: Clone> Node<T> {
             if !self.can_join(left, right) {
                 return;
             }
-            let Child::Bucket { bucket, .. } = self.children.remove(right) else {
+            let Child::Bucket(_, bucket) = self.children.remove(right) else {
                 unreachable!("checked above");
             };
             let taken = std::mem::take(Arc::unwrap_or_clone(bucket).rearrange(copies));
-            let Child::Bucket { depth, bucket } = &mut self.children[left] else {
+            let Child::Bucket(depth, bucket) = &mut self.children[left] else {
                 unreachable!("checked above");
             };
             *depth -= 1;
@@ -186,16 +176,7 @@ impl<T: Clone> Node<T> {
 
     fn can_join(&self, left: usize, right: usize) -> bool {
         match (&self.children[left], &self.children[right]) {
-            (
-                Child::Bucket {
-                    depth: left_depth,
-                    bucket: left,
-                },
-                Child::Bucket {
-                    depth: right_depth,
-                    bucket: right,
-                },
-            ) => {
+            (Child::Bucket(left_depth, left), Child::Bucket(right_depth, right)) => {
                 left_depth == right_depth
                     && left.len() + right.len() <= BUCKET_ITEMS_JOIN
                     && Arc::strong_count(left) == 1
@@ -217,7 +198,7 @@ impl<T: Clone> Node<T> {
                     assert_eq!(run.len(), 1, "a node has one place");
                     counted += node.check(low, shift - NODE_BITS);
                 }
-                Child::Bucket { depth, bucket } => {
+                Child::Bucket(depth, bucket) => {
                     let width = (run.len() as u64 - 1) << shift | ((1 << shift) - 1);
                     assert_eq!(
                         u32::from(*depth),
@@ -245,7 +226,7 @@ impl<T> Child<T> {
     pub(super) fn count(&self) -> u64 {
         match self {
             Self::Node(node) => node.children.iter().map(Self::count).sum(),
-            Self::Bucket { bucket, .. } => bucket.len() as u64,
+            Self::Bucket(_, bucket) => bucket.len() as u64,
         }
     }
 }
