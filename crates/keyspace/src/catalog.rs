@@ -8,6 +8,7 @@
 //! ```text
 //! | version, varint | for each row, by rising names: name, block | value, block |
 //! ```
+#![allow(missing_docs, reason = "some names say it all")]
 
 use std::collections::BTreeMap;
 use std::num::NonZero;
@@ -23,13 +24,10 @@ use crate::limits::{CATALOG_BYTES_MAX, SESSION_COUNT_BITS};
 /// Values by name. The first byte of a name says whose row it is.
 pub type Rows = BTreeMap<Bytes, Bytes>;
 
-/// A library of functions.
 pub const LIBRARY_ROW: u8 = b'l';
-/// One function of a library.
 pub const FUNCTION_ROW: u8 = b'f';
 /// A setting, or something else that all front ends must know.
 pub const SETTING_ROW: u8 = b's';
-/// A user.
 pub const USER_ROW: u8 = b'u';
 /// What backups and restores note. No backup has these rows.
 pub const BACKUP_ROW: u8 = b'b';
@@ -147,12 +145,10 @@ impl Catalog {
         self.version
     }
 
-    /// The rows.
     pub fn rows(&self) -> &Rows {
         &self.rows
     }
 
-    /// The limits that its rows set.
     #[must_use]
     pub fn limits(&self) -> &RequestLimits {
         &self.limits

@@ -18,6 +18,7 @@
 //!
 //! A collection that fits is one leaf, and lies beside its key like a short string. [`kind`] says how to add
 //! a type.
+#![allow(missing_docs, reason = "some names say it all")]
 
 mod edit;
 mod fields;
@@ -56,7 +57,7 @@ pub struct Collection {
     index: Option<Tree>,
 }
 
-/// A collection where it lies.
+/// A borrowed collection.
 #[derive(Clone, Copy)]
 pub struct CollectionRef<'a> {
     kind: Kind,
@@ -102,7 +103,6 @@ impl Collection {
         self.elements.inner_nodes() + members
     }
 
-    /// What is to be freed of it in steps.
     pub(crate) fn into_garbage(self, garbage: &mut Vec<Node>) {
         self.elements.into_garbage(garbage);
         if let Some(members) = self.index {
@@ -149,7 +149,6 @@ impl PartialEq for Collection {
 impl Eq for Collection {}
 
 impl<'a> CollectionRef<'a> {
-    /// One without elements.
     #[must_use]
     pub const fn empty(kind: Kind) -> CollectionRef<'static> {
         CollectionRef {
@@ -168,21 +167,18 @@ impl<'a> CollectionRef<'a> {
         }
     }
 
-    /// What kind it is.
     #[must_use]
     #[inline]
     pub fn kind(self) -> Kind {
         self.kind
     }
 
-    /// How many elements it has.
     #[must_use]
     #[inline]
     pub fn len(self) -> u64 {
         self.elements.len()
     }
 
-    /// Whether it has none.
     #[must_use]
     #[inline]
     pub fn is_empty(self) -> bool {
@@ -216,7 +212,7 @@ impl<'a> CollectionRef<'a> {
         self.weight().bytes
     }
 
-    /// What it adds to the hash and the bytes of its key.
+    /// The collection's share of the hash and the bytes of its key.
     pub(crate) fn weight(self) -> Weight {
         let sums = self.elements.sums();
         let has_members = self.kind == Kind::SortedSet && !self.is_small();
@@ -242,8 +238,7 @@ impl<'a> CollectionRef<'a> {
         (splices(Row::EMPTY, self.row()), false)
     }
 
-    /// Whether some elements from outside can come in place of others: they are what this kind has, and
-    /// in order.
+    /// Whether elements from outside may replace `removed` others: they suit this kind, and keep the order.
     pub fn fits(self, locator: &Locator, place: u64, removed: u64, fresh: &[u8]) -> bool {
         let len = self.len();
         let Some(end) = place.checked_add(removed).filter(|end| *end <= len) else {

@@ -4,6 +4,7 @@
 //! buckets are cut and in their garbage, but that never shows in a reply, a version or the hash.
 //!
 //! The submodules have the other operations by subject, and the local state that only they use.
+#![allow(missing_docs, reason = "some names say it all")]
 
 mod check;
 mod databases;
@@ -112,11 +113,8 @@ pub(crate) struct Local {
 /// A key as a read finds it.
 #[derive(Clone, Copy, Debug)]
 pub struct Found<'a> {
-    /// The value.
     pub value: ValueRef<'a>,
-    /// When it ends, if it does.
     pub deadline: Option<UnixMillis>,
-    /// Its version.
     pub version: u64,
 }
 
@@ -292,7 +290,6 @@ impl Keyspace {
         self.slots.get(slot).version
     }
 
-    /// How many session rows there are.
     #[must_use]
     pub fn session_rows(&self) -> u64 {
         self.sessions.rows().len()

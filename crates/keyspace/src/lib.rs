@@ -14,7 +14,7 @@
 //! - run a request once ([`Once`]), pin a view ([`Keyspace::pin`]), keep replaced writers out ([`fences`]);
 //! - keep the keys of a database in order ([`ranges`]);
 //! - find what belongs to the whole cluster ([`catalog`]);
-//! - count their work ([`Meter`]), draw chance, and ask which [`Rule`] holds at the keyspace's level;
+//! - count their work ([`Meter`]), draw random numbers, and ask which [`Rule`] holds at the keyspace's level;
 //! - leave a [`KeyEvent`], a [`ScriptCall`] or an [`Aftermath`] for the node.
 //!
 //! A node uses it to:

@@ -17,6 +17,7 @@
 //! 1. Loan 7 adds 1 to `k` and returns. A client sets `k` to 50.
 //! 2. A late copy of the request for loan 7 locks `k` again.
 //! 3. A late copy of its return writes the old sum over 50.
+#![allow(missing_docs, reason = "some names say it all")]
 
 mod borrows;
 mod locks;
@@ -48,7 +49,6 @@ pub struct LoanId {
     pub home: GroupId,
     /// The only term of the home in which commands may use the keys.
     pub term: Term,
-    /// Its number in that term.
     pub number: u64,
 }
 
@@ -71,7 +71,6 @@ pub fn shrink<T>(names: &mut ByName<T>) {
 }
 
 impl Loans {
-    /// Whether nothing is lent or borrowed.
     pub fn is_empty(&self) -> bool {
         self.locks().is_empty() && self.borrowed().is_empty()
     }
@@ -87,7 +86,6 @@ impl Loans {
         self.borrows.all()
     }
 
-    /// The loan that has locked a key.
     pub fn lock_on(&self, name: &[u8]) -> Option<LoanId> {
         self.locks.holder(name)
     }

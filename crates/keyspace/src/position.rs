@@ -5,6 +5,7 @@
 //! cluster: the same on every replica and owner, so that a cursor means the same everywhere, and
 //! never a constant, since anybody could then make a hundred thousand keys of one position: a
 //! bucket that cannot be split, and an unbounded copy under every view.
+#![allow(missing_docs, reason = "some names say it all")]
 
 use kvorum_base::Slot;
 use siphasher::sip::SipHasher13;
@@ -30,13 +31,11 @@ pub struct Position(pub(crate) u64);
 pub type KeyHash = u64;
 
 impl Position {
-    /// The hash of the key that stands here.
     #[inline]
     pub fn key_hash(self) -> KeyHash {
         self.0 & ((1 << HASH_BITS) - 1)
     }
 
-    /// The first position of a slot.
     pub fn first_of(slot: Slot) -> Self {
         Self(u64::from(slot.get()) << HASH_BITS)
     }
@@ -47,14 +46,12 @@ impl Position {
         (first, Self(first.0 | ((1 << HASH_BITS) - 1)))
     }
 
-    /// The slot that it lies in.
     #[inline]
     pub fn slot(self) -> Slot {
         Slot((self.0 >> HASH_BITS) as u16)
     }
 
-    /// By what clients name it: a number below 2^53. A few positions share one, and what has it comes out
-    /// together.
+    /// The SCAN cursor, below 2^53. A few positions share one, and their keys are returned together.
     #[inline]
     pub fn cursor(self) -> u64 {
         self.0 >> CURSOR_SHIFT
@@ -65,7 +62,6 @@ impl Position {
         Self(self.0 | ((1 << CURSOR_SHIFT) - 1))
     }
 
-    /// The next one, if there is one.
     pub fn next(self) -> Option<Self> {
         self.0.checked_add(1).map(Self)
     }
@@ -90,13 +86,11 @@ impl<'a> Located<'a> {
         self.key
     }
 
-    /// Where it stands.
     #[inline]
     pub fn position(self) -> Position {
         self.position
     }
 
-    /// The slot of the key.
     #[inline]
     pub fn slot(self) -> Slot {
         self.position.slot()
@@ -110,7 +104,6 @@ pub struct Locator {
 }
 
 impl Locator {
-    /// The hash for a cluster's secret.
     pub fn new(secret: [u8; 16]) -> Self {
         Self {
             hasher: SipHasher13::new_with_key(&secret),

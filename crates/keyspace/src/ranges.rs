@@ -128,7 +128,6 @@ impl Range {
 }
 
 impl RangeTable {
-    /// The ranges in these slots.
     fn of<'a>(&'a self, slots: &'a SlotSet) -> impl Iterator<Item = (Slot, &'a Range)> {
         let runs = slots.runs();
         let ranges = runs.flat_map(|(first, last)| self.by_slot.range(Slot(first)..=Slot(last)));

@@ -91,7 +91,6 @@ impl UndoLog {
         self.saved.shrink_to(256);
     }
 
-    /// The newest record.
     pub(crate) fn pop(&mut self) -> Option<Record> {
         if self.records.is_empty() {
             self.records.shrink_to(64);

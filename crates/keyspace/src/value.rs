@@ -1,4 +1,5 @@
 //! What a key can hold: a string, or a collection.
+#![allow(missing_docs, reason = "some names say it all")]
 
 pub(crate) mod chunks;
 
@@ -10,23 +11,19 @@ use bytes::Bytes;
 use crate::collection::{Collection, CollectionRef};
 use crate::value::chunks::Chunks;
 
-/// A value of its own.
+/// An owned value.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Value {
-    /// A byte string.
     String(Bytes),
     /// One that is too long for one piece.
     Chunked(Box<Chunks>),
-    /// A hash, a list, a set, a sorted set or a stream.
     Collection(Box<Collection>),
 }
 
-/// A value where it lies.
+/// A borrowed value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ValueRef<'a> {
-    /// A byte string.
     String(Text<'a>),
-    /// A hash, a list, a set, a sorted set or a stream.
     Collection(CollectionRef<'a>),
 }
 
@@ -34,11 +31,8 @@ pub enum ValueRef<'a> {
 /// out without copying.
 #[derive(Clone, Copy, Debug)]
 pub enum Text<'a> {
-    /// Beside the key.
     Inline(&'a [u8]),
-    /// In a buffer of its own.
     Counted(&'a Bytes),
-    /// In many.
     Chunked(&'a Chunks),
 }
 
@@ -69,7 +63,6 @@ impl Default for Text<'_> {
 }
 
 impl<'a> Text<'a> {
-    /// In bytes.
     #[inline]
     #[must_use]
     pub fn len(self) -> usize {
@@ -80,7 +73,6 @@ impl<'a> Text<'a> {
         }
     }
 
-    /// Whether it has no byte.
     #[must_use]
     pub fn is_empty(self) -> bool {
         self.len() == 0
@@ -109,7 +101,7 @@ impl<'a> Text<'a> {
         }
     }
 
-    /// What it has of these bytes, piece by piece.
+    /// The bytes in a range, piece by piece.
     pub fn pieces(self, mut range: Range<usize>) -> impl Iterator<Item = &'a [u8]> {
         std::iter::from_fn(move || {
             let piece = self.piece_at(range.start);
@@ -119,7 +111,7 @@ impl<'a> Text<'a> {
         })
     }
 
-    /// The same as a whole. Several pieces are copied.
+    /// The bytes in a range. They are copied if they span several pieces.
     #[must_use]
     pub fn part(self, range: Range<usize>) -> Cow<'a, [u8]> {
         let mut pieces = self.pieces(range.clone());

@@ -99,7 +99,6 @@ impl<'a> PinnedKeys<'a> {
     }
 }
 
-/// The pinned views of a keyspace.
 #[derive(Default, Debug)]
 pub(crate) struct Views {
     pinned: BTreeMap<Bytes, Pinned>,

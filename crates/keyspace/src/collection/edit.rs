@@ -47,10 +47,10 @@ pub struct Edit<'a> {
     /// Fields whose deadlines this has passed are not there.
     clock: UnixMillis,
     finder: Finder,
-    /// What was let go and is large.
+    /// Large dropped subtrees.
     garbage: Vec<Node>,
     is_changed: bool,
-    /// What the changes took, in units of about a nanosecond.
+    /// The work of the changes, in units of about a nanosecond.
     spent: u64,
 }
 
@@ -78,22 +78,21 @@ impl<'a> Edit<'a> {
         }
     }
 
-    /// What the changes took, in units of about a nanosecond.
     pub(crate) fn spent(&self) -> u64 {
         self.spent
     }
 
-    /// Counts so many elements that were looked for, whatever came of it.
+    /// Counts the work of searching for `count` elements.
     pub(crate) fn count_places(&mut self, count: u64) {
         self.spent += count * PLACE_UNITS;
     }
 
-    /// The collection, what is to be freed in steps, and whether anything was changed.
+    /// The collection, its garbage, and whether anything changed.
     pub(crate) fn finish(self) -> (Collection, Vec<Node>, bool) {
         (self.collection, self.garbage, self.is_changed)
     }
 
-    /// The collection as it is now.
+    /// The collection with the changes so far.
     #[inline]
     pub fn view(&self) -> CollectionRef<'_> {
         self.collection.view()
@@ -209,7 +208,7 @@ impl<'a> Edit<'a> {
         self.put_field(member, value, Lifetime::Endless)
     }
 
-    /// The same, and says what becomes of the field's deadline.
+    /// As [`Self::put`], with a choice of the field's deadline.
     pub fn put_field(&mut self, member: &[u8], value: &[u8], lifetime: Lifetime) -> bool {
         let key = self.locator.member(member);
         let old = self.view().has_deadlines().then(|| self.settled(&key));
@@ -278,7 +277,7 @@ impl<'a> Edit<'a> {
         self.put_field(field, &value, lifetime);
     }
 
-    /// Takes out the fields that ended first, at most so many; says how many.
+    /// Removes up to `limit` expired fields, the earliest first, and returns their number.
     pub(crate) fn take_ended(&mut self, limit: usize) -> usize {
         let ended = self.view().fields(self.clock).ended_keys().take(limit);
         let ended: Vec<Vec<u8>> = ended.map(<[u8]>::to_vec).collect();

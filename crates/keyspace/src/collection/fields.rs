@@ -6,6 +6,7 @@
 //! removed.
 //!
 //! Apply removes a few ended fields with each entry. The key ends with its last field.
+#![allow(missing_docs, reason = "some names say it all")]
 
 use kvorum_base::UnixMillis;
 
@@ -40,7 +41,6 @@ impl<'a> CollectionRef<'a> {
         index.unwrap_or(Row::EMPTY)
     }
 
-    /// When the first field ends.
     pub(crate) fn first_deadline(self) -> Option<UnixMillis> {
         self.deadlines().get(0).map(deadline_of)
     }
@@ -62,13 +62,11 @@ impl<'a> CollectionRef<'a> {
 }
 
 impl<'a> Fields<'a> {
-    /// How many there are.
     #[inline]
     pub fn len(self) -> u64 {
         self.hash.len() - self.ended_len()
     }
 
-    /// Whether there is none.
     pub fn is_empty(self) -> bool {
         self.len() == 0
     }
@@ -84,14 +82,13 @@ impl<'a> Fields<'a> {
         place
     }
 
-    /// All of them in order.
     #[inline]
     pub fn iter(self) -> impl Iterator<Item = Element<'a>> + Clone {
         let all = self.hash.row().iter();
         all.filter(move |field| !field.has_ended(self.clock))
     }
 
-    /// Those with these numbers, where the first one has 0.
+    /// The live fields with these indexes.
     pub fn numbered(self, numbers: &[u64]) -> impl Iterator<Item = Element<'a>> {
         let (row, ended) = (self.hash.row(), self.ended_places());
         // How many fields stand before each one that has ended.
@@ -101,7 +98,7 @@ impl<'a> Fields<'a> {
         })
     }
 
-    /// What [`Fields::numbered`] takes to find those that have ended, in units.
+    /// The work that [`Fields::numbered`] needs to skip expired fields.
     pub fn numbering_units(self) -> u64 {
         (self.ended_len() * PLACE_UNITS).min(self.hash.len() * ELEMENT_UNITS)
     }
@@ -137,7 +134,7 @@ fn deadline_of(indexed: Element<'_>) -> UnixMillis {
     UnixMillis(u64::from_be_bytes(*deadline))
 }
 
-/// Has the second tree follow a splice of its hash; says how many deadlines came or went.
+/// Updates the tree of deadlines for a splice of its hash. Returns how many were added or removed.
 pub(super) fn follow(
     index: &mut Option<Tree>,
     gone: Range<'_>,

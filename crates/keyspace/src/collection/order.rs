@@ -24,7 +24,6 @@ use crate::limits::{LISTED_BYTES_MAX, LISTED_MEMBERS_MAX};
 /// After so many searches from the front, an index costs less than further ones.
 const SEARCHES_BEFORE_INDEX: u32 = 16;
 
-/// Whether so many elements with so many bytes are listed.
 fn are_listed(count: u64, bytes: u64) -> bool {
     count <= LISTED_MEMBERS_MAX && bytes <= LISTED_BYTES_MAX
 }
@@ -40,7 +39,7 @@ pub fn integer_in(key: &[u8]) -> Option<i64> {
     parse_integer(&key[HASH_BYTES..])
 }
 
-/// Elements as they lie in a leaf.
+/// Encodes elements as a leaf.
 fn packed(elements: &[Element<'_>]) -> Vec<u8> {
     let mut leaf = Vec::new();
     for element in elements {

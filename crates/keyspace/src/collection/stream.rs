@@ -21,6 +21,7 @@
 //! others, have one form, and an id of today takes eight bytes.
 //!
 //! The ids of `*` and all times of consumers come from the logged clock.
+#![allow(missing_docs, reason = "some names say it all")]
 
 mod assembly;
 mod edit;
@@ -73,7 +74,6 @@ pub struct Head {
 /// An entry where it lies.
 #[derive(Clone, Copy, Debug)]
 pub struct Entry<'a> {
-    /// Its id.
     pub id: Id,
     fields: &'a [u8],
 }
@@ -89,7 +89,6 @@ pub struct Group {
     pub read: Option<u64>,
 }
 
-/// One of a group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Consumer {
     /// Stands for its name in the elements that refer to it.
@@ -107,7 +106,7 @@ pub struct Pending {
     pub consumer: u64,
     /// When it was delivered last, in milliseconds of the logged clock.
     pub delivered_ms: u64,
-    /// How often.
+    /// The number of deliveries.
     pub times: u64,
 }
 
@@ -118,12 +117,9 @@ pub struct StreamRef<'a> {
 }
 
 impl Id {
-    /// The smallest id.
     pub const MIN: Self = Self { ms: 0, sequence: 0 };
-    /// The largest id.
     pub const MAX: Self = Self::of([u64::MAX; 2]);
 
-    /// The one behind it, if there is one.
     pub fn next(self) -> Option<Self> {
         match self.sequence.checked_add(1) {
             Some(sequence) => Some(Self { sequence, ..self }),
@@ -131,7 +127,6 @@ impl Id {
         }
     }
 
-    /// The one before it, if there is one.
     pub fn previous(self) -> Option<Self> {
         match self.sequence.checked_sub(1) {
             Some(sequence) => Some(Self { sequence, ..self }),
@@ -356,7 +351,7 @@ impl<'a> CollectionRef<'a> {
 }
 
 impl<'a> StreamRef<'a> {
-    /// That of a key that is absent.
+    /// Stands for an absent key.
     pub const EMPTY: StreamRef<'static> = StreamRef { row: Row::EMPTY };
 
     /// How many entries it has.
@@ -374,7 +369,6 @@ impl<'a> StreamRef<'a> {
         self.row.search(&[HEAD]).is_ok()
     }
 
-    /// What it remembers beside its entries.
     pub fn head(self) -> Head {
         let head = self.row.find(&[HEAD]);
         head.and_then(|element| Head::read(element.value))
@@ -422,7 +416,6 @@ impl<'a> StreamRef<'a> {
             .map_or(Id::MIN, |entry| entry.id)
     }
 
-    /// How many groups it has.
     pub fn groups_len(self) -> u64 {
         len_of(&places_of(self.row, vec![GROUP]))
     }
@@ -433,13 +426,11 @@ impl<'a> StreamRef<'a> {
             .filter_map(|element| Some((&element.key[1..], Group::read(element.value)?)))
     }
 
-    /// The group of this name.
     pub fn group(self, name: &[u8]) -> Option<Group> {
         let found = self.row.find(&[&[GROUP], name].concat())?;
         Group::read(found.value)
     }
 
-    /// How many consumers a group has.
     pub fn consumers_len(self, group: u64) -> u64 {
         len_of(&places_of(self.row, of_group(group, CONSUMER)))
     }
@@ -454,19 +445,16 @@ impl<'a> StreamRef<'a> {
             })
     }
 
-    /// The consumer of this name in the group of this number.
     pub fn consumer(self, group: u64, name: &[u8]) -> Option<Consumer> {
         let key = [&of_group(group, CONSUMER)[..], name].concat();
         Consumer::read(self.row.find(&key)?.value)
     }
 
-    /// The name of a consumer that is known by its number.
     pub fn consumer_name(self, group: u64, consumer: u64) -> &'a [u8] {
         let found = self.row.find(&of_consumer(group, consumer));
         found.map_or(&[], |element| element.value)
     }
 
-    /// How many entries of a group are pending.
     pub fn pending_len(self, group: u64) -> u64 {
         len_of(&places_of(self.row, of_group(group, PENDING)))
     }
@@ -481,7 +469,6 @@ impl<'a> StreamRef<'a> {
             })
     }
 
-    /// The id of the last pending entry of a group.
     pub fn last_pending(self, group: u64) -> Option<Id> {
         let prefix = of_group(group, PENDING);
         let Range { start, end } = places_of(self.row, prefix.clone());

@@ -17,6 +17,7 @@
 //!
 //! Nodes may hold fewer elements than in a textbook's tree: two neighbours are joined once they are half of
 //! one together. All leaves are equally deep.
+#![allow(missing_docs, reason = "some names say it all")]
 
 mod difference;
 mod leaf;
@@ -55,7 +56,6 @@ pub(crate) struct Child {
     beginning: u64,
 }
 
-/// A part of a tree.
 #[derive(Clone, Debug)]
 pub(crate) enum Node {
     Leaf(Arc<[u8]>),
@@ -77,7 +77,6 @@ enum Part<'a> {
 }
 
 impl Tree {
-    /// Nothing in a row.
     pub(crate) fn new() -> Self {
         Self::of_leaf(&[])
     }
@@ -114,7 +113,7 @@ impl Tree {
         self.root.inner_nodes()
     }
 
-    /// What is to be freed of it in steps: [`free`].
+    /// Leaves the inner nodes for [`free`].
     pub(crate) fn into_garbage(self, garbage: &mut Vec<Node>) {
         let node = self.root.node;
         garbage.extend(Some(node).filter(Node::is_inner));
@@ -218,7 +217,6 @@ impl<'a> Part<'a> {
 }
 
 impl<'a> Row<'a> {
-    /// Nothing in a row.
     pub(crate) const EMPTY: Row<'static> = Row::of_leaf(&[]);
 
     /// The elements of a leaf that lies elsewhere.
@@ -237,7 +235,6 @@ impl<'a> Row<'a> {
         }
     }
 
-    /// How many elements there are.
     #[inline]
     pub fn len(self) -> u64 {
         match (self.sums, self.root) {
@@ -247,7 +244,6 @@ impl<'a> Row<'a> {
         }
     }
 
-    /// How many bytes they are.
     pub fn bytes(self) -> u64 {
         match (self.sums, self.root) {
             (Some(sums), _) => sums.bytes,
@@ -256,7 +252,6 @@ impl<'a> Row<'a> {
         }
     }
 
-    /// Whether there is no element.
     pub fn is_empty(self) -> bool {
         matches!(self.root, Part::Leaf([]))
     }
@@ -283,7 +278,7 @@ impl<'a> Row<'a> {
         }
     }
 
-    /// At most so many elements from a place on that lie in one leaf, and how many they are.
+    /// Up to `most` elements from a place on that lie in one leaf, and their number.
     pub(crate) fn piece(self, place: u64, most: u64) -> (&'a [u8], u64) {
         let leaf = self.leaf_from(place);
         let piece = &leaf[..leaf::offset(leaf, most)];
@@ -306,7 +301,6 @@ impl<'a> Row<'a> {
         count
     }
 
-    /// The element at a place.
     pub fn get(self, place: u64) -> Option<Element<'a>> {
         Elements::new(self.leaf_from(place)).next()
     }
@@ -321,7 +315,6 @@ impl<'a> Row<'a> {
         }
     }
 
-    /// All elements in order.
     #[inline]
     pub fn iter(self) -> Range<'a> {
         self.range(0, u64::MAX)
@@ -380,7 +373,7 @@ impl Part<'_> {
     }
 }
 
-/// Some neighbours in their order.
+/// An iterator over neighbouring elements.
 #[derive(Clone, Debug)]
 pub struct Range<'a> {
     row: Row<'a>,

@@ -3,6 +3,7 @@
 //!
 //! Events, changes and uses are listed only while the node asks for them. A borrowed key is listed as changed
 //! at its home, where the change commits, and as used at its lender, which may evict it.
+#![allow(missing_docs, reason = "some names say it all")]
 
 use std::cell::{Cell, RefCell};
 
@@ -34,10 +35,8 @@ pub struct KeyEvent {
     pub name: Vec<u8>,
 }
 
-/// One item of [`Changes`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Changed {
-    /// The key with this name.
     Key(Name),
     /// More keys than the list has room for.
     Unlisted,
@@ -125,7 +124,6 @@ impl Effects {
 }
 
 impl Keyspace {
-    /// Where a command leaves work for the node.
     pub fn aftermath_mut(&mut self) -> &mut Aftermath {
         &mut self.local.effects.aftermath
     }
@@ -177,7 +175,6 @@ impl Keyspace {
         }
     }
 
-    /// Whether events are noted.
     #[inline]
     pub fn notes_events(&self) -> bool {
         self.local.effects.events.is_some()

@@ -1,4 +1,5 @@
 //! The keys that a primary may choose from when memory is full, and the removal of a chosen one.
+#![allow(missing_docs, reason = "some names say it all")]
 
 use kvorum_base::name::{DATABASES, database_of};
 use kvorum_base::{Prng, UnixMillis};
@@ -10,7 +11,6 @@ use crate::storage::{Entry, Item};
 /// A stored key, as a candidate for eviction.
 #[derive(Clone, Copy, Debug)]
 pub struct Resident<'a> {
-    /// Where it stands.
     pub position: Position,
     entry: &'a Entry,
 }
@@ -22,25 +22,21 @@ impl<'a> Resident<'a> {
         Self { position, entry }
     }
 
-    /// Its name.
     #[inline]
     pub fn name(self) -> &'a [u8] {
         self.entry.key()
     }
 
-    /// Its database.
     #[inline]
     pub fn database(self) -> u8 {
         database_of(self.name())
     }
 
-    /// Its own deadline.
     #[inline]
     pub fn deadline(self) -> Option<UnixMillis> {
         self.entry.deadline()
     }
 
-    /// Its version and its logical bytes.
     pub fn version_and_bytes(self) -> (u64, u64) {
         (self.entry.version(), self.entry.weight_with(0).bytes)
     }
@@ -79,8 +75,7 @@ impl Keyspace {
         sample
     }
 
-    /// Removes a key if it is served, is not locked, and still has this version. Says whether it did. Only in
-    /// apply.
+    /// Removes a key if it is served, unlocked and at this version. Returns whether it did. Only in apply.
     pub fn evict(&mut self, name: &[u8], version: u64) -> bool {
         let at = self.locate(name);
         self.meter.on_places(1);

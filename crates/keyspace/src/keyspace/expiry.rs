@@ -58,8 +58,7 @@ impl Keyspace {
         self.local.wall_clock = clock;
     }
 
-    /// The first moment at which a key, a field, a session row, a pinned view or a fence ends: with a clock
-    /// past it there is something to remove.
+    /// The earliest end of any key, field, session row, pinned view or fence.
     #[must_use]
     pub fn next_deadline(&self) -> Option<UnixMillis> {
         let (key, row) = (self.deadlines.next(), self.sessions.next_end());
@@ -83,9 +82,8 @@ impl Keyspace {
             .is_some_and(|first| first < self.clock().min(self.expiry_clock()))
     }
 
-    /// Removes keys, fields and session rows that the clock has passed, at most `limit` of each, in the order
-    /// of their ends; says how many keys and rows. Views and fences go as well. Only in apply, between the
-    /// commands of two entries, and at least once for each entry.
+    /// Removes ended views, and up to `limit` each of expired keys, fields, session rows and fences. Returns
+    /// the number of keys and rows. Only in apply, between two entries, and at least once for each entry.
     pub fn remove_expired(&mut self, limit: usize) -> usize {
         let mut removed = 0;
         while removed < limit
@@ -137,7 +135,7 @@ impl Keyspace {
         }
     }
 
-    /// Removes a key that has come to its end.
+    /// Removes an expired key, and notes its events.
     pub(crate) fn expire(&mut self, at: Located<'_>) {
         if self.notes_events() {
             let due = self.entry(at).map(Entry::due).unwrap_or_default();

@@ -1,13 +1,10 @@
-//! Memory fetched ahead of its use.
+//! Prefetches the memory that the next commands will use. It changes no result.
 //!
-//! A command on a large keyspace waits for memory half a dozen times, one wait after the other: the
-//! bucket, its items, the entry at either end, the slot's counters. Commands come in batches, and the
-//! waits of different commands do not depend on each other. So before a group of commands is run, what
-//! they will look at is looked at once for all of them, stage by stage: within a stage nothing depends
-//! on anything, and the processor waits for many lines at a time instead of one.
+//! A command on a large keyspace has half a dozen cache misses in a row: the bucket, its items, both ends of
+//! the entry, the slot's counters. The misses of different commands are independent. So each of these stages
+//! is read for a whole batch first, and the processor waits for many cache lines at a time.
 //!
-//! The keyspace remembers where those keys stand, so that their commands need not hash them or search for
-//! them again. Nothing else is changed, decided or kept: without it all results are the same, and later.
+//! The positions are remembered, so that the commands need not hash or search for their keys again.
 
 use std::hint::black_box;
 use std::ops::Range;

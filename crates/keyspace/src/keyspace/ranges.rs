@@ -155,7 +155,7 @@ impl Keyspace {
             .finish_step((lower, upper), boundary, &self.served, &mut self.garbage);
     }
 
-    /// What this shard answers a step that wants to order a database.
+    /// This shard's answer to a step that wants to order a database.
     #[must_use]
     pub fn answer_for_order(&self, database: u8) -> Vec<u8> {
         let free = self.ranges.free_slots(self.locator.draw(&[]), &self.served);

@@ -57,9 +57,8 @@ impl Keyspace {
         next.set(next.get().or(Some(Position(0))));
     }
 
-    /// A stretch from a position on with about so many keys, not beyond a slot: its last position, which is
-    /// the last one of a cursor, and about how many keys it has. Only the counts of slots decide, so every
-    /// replica says the same.
+    /// The end of a stretch of about `keys` keys, up to `last_slot`, and its estimated number of keys. It
+    /// ends with a cursor. Only the counts of slots decide, so all replicas agree.
     pub fn stretch_of(&self, keys: u64, from: Position, last_slot: Slot) -> (Position, u64) {
         let mut counted = 0;
         let slots = self.slots.touched_from(from.slot().get());
@@ -82,9 +81,8 @@ impl Keyspace {
         KeyWalk(self.keys.walk())
     }
 
-    /// Some key that a database has in these slots, by this chance: each slot as likely as it has keys, and
-    /// within it the first from some position on. Positions are hashes, so no key is passed over for ever.
-    /// O(slots), and where other databases are larger in the number of their keys in one slot.
+    /// A random key of a database in these slots: a slot weighted by its keys, then the first key from a
+    /// random position. O(slots), plus the keys of other databases in one slot.
     pub fn some_key(&self, database: u8, slots: &SlotSet, chance: u64) -> Option<&[u8]> {
         let held = self.held_of(database, slots);
         let total: u64 = held.iter().map(|(_, keys)| keys).sum();

@@ -69,7 +69,7 @@ impl Keyspace {
         self.local.scripts.interpreter.replace(Some(interpreter));
     }
 
-    /// Has the calls of scripts noted from now on, or stops that and drops what was noted.
+    /// Starts noting the calls of scripts, or stops and drops them.
     pub fn note_calls(&mut self, is_wanted: bool) {
         if self.local.scripts.noted.is_some() != is_wanted {
             self.local.scripts.noted = is_wanted.then(RefCell::default);

@@ -1,12 +1,8 @@
 //! Which slots are served.
 //!
-//! A slot is served or hidden. Commands see and change the keys of served slots; what is in a hidden
-//! one (a copy on its way in, or one that was passed on and is not freed yet) is in snapshots and in
-//! the hash, and nowhere else: not in a scan, not in a count, not in FLUSHALL, and no clock removes
-//! anything from it. So a slot can be filled entry by entry and then shown at once, and one that was
-//! sealed stays bit by bit what its hash said.
-//!
-//! Whether a slot *may* be shown is decided elsewhere.
+//! A slot is served or hidden. A hidden slot is arriving, or has left and is not freed yet. It is in
+//! snapshots and in the hash, but scans, counts, flushes and expiry skip it. So a slot can be filled entry by
+//! entry and then shown at once, and a sealed one keeps its hash. The node decides when a slot is shown.
 
 use std::sync::Arc;
 
@@ -23,8 +19,7 @@ impl Keyspace {
         &self.served
     }
 
-    /// Shows a slot to commands, or hides it. O(1) but for its session rows and for its keys if any of
-    /// them has a deadline.
+    /// Shows a slot to commands, or hides it. O(rows and keys of the slot) at most.
     pub fn set_served(&mut self, slot: Slot, served: bool) {
         if self.served.contains(slot) == served {
             return;

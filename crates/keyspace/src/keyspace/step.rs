@@ -56,9 +56,9 @@ impl From<Reach> for Terms {
 /// Which keys a request may use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Reach {
-    /// Those of the shard that runs it: the request of a cluster client.
+    /// The keys of the shard that runs the request, as for a cluster client.
     Shard,
-    /// Any.
+    /// The keys of all shards.
     Cluster,
 }
 
@@ -98,10 +98,8 @@ pub(crate) struct Step {
 }
 
 impl Keyspace {
-    /// Runs commands as one step. Only in apply.
-    ///
-    /// # Errors
-    /// If the step was taken back; then its reply is void.
+    /// Runs commands as one step. An error means that it was taken back, and its reply is void. Only in
+    /// apply.
     pub fn step(
         &mut self,
         terms: impl Into<Terms>,
@@ -142,7 +140,7 @@ impl Keyspace {
         result
     }
 
-    /// Has the running step taken back.
+    /// Marks the running step to be taken back.
     ///
     /// # Panics
     /// If it cannot be: only a shard with loans, or without all slots, prepares for that.
@@ -151,10 +149,7 @@ impl Keyspace {
         self.local.step.is_abandoned = true;
     }
 
-    /// Runs a read as one step.
-    ///
-    /// # Errors
-    /// Why its reply is void.
+    /// Runs a read as one step. After an error its reply is void.
     pub fn look(&self, terms: Terms, read: impl FnOnce()) -> Result<(), TakenBack> {
         let (calls, lookups) = (self.local.scripts.noted_len(), self.lookups());
         self.local.step.reach.set(terms.reach);
@@ -225,7 +220,7 @@ impl Keyspace {
         }
     }
 
-    /// Has the running step taken back for a key.
+    /// Notes a missing key, so the running step will be taken back.
     fn want(&self, name: &[u8], needs_value: bool) {
         if self.is_guarded() && self.local.step.wants.borrow().keys.is_empty() {
             self.shorten_guard();
@@ -262,8 +257,7 @@ impl Keyspace {
         answers
     }
 
-    /// The borrowed keys of a database that exist for the running step, and that `is_wanted`, with their
-    /// types; in their order.
+    /// The wanted borrowed keys of a database that exist for the running step, sorted, with their types.
     pub fn borrowed_keys(
         &self,
         database: u8,
@@ -302,8 +296,7 @@ impl Keyspace {
             && !self.local.step.visitors.contains_key(at.key)
     }
 
-    /// The version of a borrowed key that the running step has removed. A later member of a burst may watch
-    /// it.
+    /// The version of a borrowed key that this step has removed, which a later burst member may watch.
     pub(crate) fn removal_of_visitor(&self, at: Located<'_>) -> Option<u64> {
         let came_at = self.local.step.visitors.get(at.key)?;
         let removal = self.slots.get(at.slot()).last_removal;

@@ -49,8 +49,7 @@ impl Keyspace {
         }
     }
 
-    /// Whether nothing was applied since this view was taken for a mark. A replica that began with a later
-    /// snapshot says no.
+    /// Whether nothing was applied since a mark pinned this view. False after loading a later snapshot.
     #[must_use]
     pub fn stands_at(&self, view: &[u8]) -> bool {
         self.views.marked() == Some(view)

@@ -70,16 +70,16 @@ pub struct ParcelPiece {
 #[derive(Default, Debug)]
 pub(crate) struct LentKey {
     pub(crate) entry: Option<Entry>,
-    /// That of the entry, or of the key's absence.
+    /// The version of the entry, or of the key's absence.
     pub(crate) version: u64,
     /// The value stayed at the lender, and [`hollow`] stands for it.
     pub(crate) is_hollow: bool,
     pub(super) is_changed: bool,
-    /// What a changed key held at first, if this replica knows: no part of the state.
+    /// The original entry of a changed key, if this replica has it. Not replicated.
     pub(crate) as_lent: Option<Entry>,
 }
 
-/// What has arrived of a parcel.
+/// The received part of a parcel.
 #[derive(Default, Debug)]
 pub(crate) struct Parcel {
     /// The sender's clock. It moves the receiver's, or a key that has ended for one would live for the other.
@@ -133,9 +133,8 @@ impl LentKey {
     }
 }
 
-/// What stands for a value that stays at its lender: its logical bytes, as a string of 8 bytes. A hash whose
-/// fields end has them in two fields that end with its first and its last one, so that its key changes and
-/// ends alike.
+/// The placeholder for a value that stays at its lender: its logical size, as a string of 8 bytes. A hash
+/// with expiring fields becomes two fields with its first and last deadlines, so that it expires alike.
 pub(super) fn hollow(entry: &Entry, locator: &Locator) -> Entry {
     let (size, due) = (entry.weight().bytes.to_le_bytes(), entry.due());
     if due.first_field.is_none() {

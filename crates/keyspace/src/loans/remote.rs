@@ -62,7 +62,6 @@ pub(crate) struct TriedCommand {
     pub(crate) growth: i64,
 }
 
-/// The results of a trial.
 #[derive(Debug)]
 pub(crate) struct Results {
     /// The clock at which the commands ran.

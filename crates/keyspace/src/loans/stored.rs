@@ -13,7 +13,6 @@ use crate::budget::Meter;
 use crate::hash;
 use crate::position::Locator;
 
-/// A decoded loan.
 pub(crate) enum StoredLoan {
     Lent(Lock),
     Borrowed(Borrowed),

@@ -2,6 +2,7 @@
 //!
 //! As bytes: the number of keys (varint), each as a block and a byte (1: with its value); the number of
 //! questions, each as a block. Both are in rising order. Then the trial, as a block.
+#![allow(missing_docs, reason = "some names say it all")]
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,7 +45,6 @@ impl Wants {
         }
     }
 
-    /// Whether nothing is needed.
     pub fn is_empty(&self) -> bool {
         self.keys.is_empty() && !self.is_all()
     }
@@ -54,7 +54,6 @@ impl Wants {
         self.all_here || !self.questions.is_empty()
     }
 
-    /// Adds a key.
     pub fn add(&mut self, name: &[u8], needs_value: bool) {
         *self.keys.entry(name.into()).or_default() |= needs_value;
     }
@@ -79,7 +78,6 @@ impl Wants {
         15 + self.trial.len() + lens.map(|len| len + 5).sum::<usize>()
     }
 
-    /// Appends it.
     pub fn put(&self, out: &mut Vec<u8>) {
         put_varint(out, self.keys.len() as u64);
         for (name, needs_value) in &self.keys {
@@ -93,10 +91,7 @@ impl Wants {
         put_block(out, &self.trial);
     }
 
-    /// Reads it.
-    ///
-    /// # Errors
-    /// If [`Wants::put`] does not write such bytes.
+    /// Decodes the bytes of [`Wants::put`], and refuses all others.
     pub fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
         let (mut wants, mut keys) = (Self::default(), Vec::<(Name, bool)>::new());
         for _ in 0..reader.varint("wanted keys")? {

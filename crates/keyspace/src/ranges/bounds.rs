@@ -1,6 +1,7 @@
 //! The keys of one database from one key to another, in the order of their bytes.
 //!
 //! As bytes: the database (1), then both ends as blocks.
+#![allow(missing_docs, reason = "some names say it all")]
 
 use bytes::Bytes;
 use kvorum_base::cursor::put_block;
@@ -10,7 +11,6 @@ use kvorum_base::{Malformed, Reader};
 /// Invariant: `from` is below `to`, so there is such a key.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Bounds {
-    /// The database.
     pub database: u8,
     /// The first key.
     pub from: Bytes,
@@ -21,16 +21,12 @@ pub struct Bounds {
 /// A key, or the place just below one. Below the empty key means below the end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Place<'a> {
-    /// The database.
     pub database: u8,
-    /// The key.
     pub key: &'a [u8],
-    /// Whether the place just below it is meant.
     pub is_below: bool,
 }
 
 impl<'a> Place<'a> {
-    /// That of a key.
     #[inline]
     #[must_use]
     pub fn at(database: u8, key: &'a [u8]) -> Self {
@@ -41,7 +37,6 @@ impl<'a> Place<'a> {
         }
     }
 
-    /// That of a key with this name.
     #[inline]
     #[must_use]
     pub fn of_name(name: &'a [u8]) -> Self {
@@ -49,7 +44,6 @@ impl<'a> Place<'a> {
         Self::at(database, key)
     }
 
-    /// The one just below a key.
     #[must_use]
     pub fn below(database: u8, key: &'a [u8]) -> Self {
         Self {
@@ -70,7 +64,6 @@ impl Bounds {
         })
     }
 
-    /// The keys that begin so.
     #[must_use]
     pub fn of_prefix(database: u8, prefix: &[u8]) -> Self {
         let mut to = prefix.to_vec();
@@ -94,14 +87,12 @@ impl Bounds {
         }
     }
 
-    /// Whether its end is behind a key.
     #[inline]
     #[must_use]
     pub fn ends_above(&self, key: &[u8]) -> bool {
         self.to.is_empty() || *self.to > *key
     }
 
-    /// Whether a place lies in it.
     #[inline]
     #[must_use]
     pub fn has(&self, place: Place<'_>) -> bool {
@@ -126,17 +117,13 @@ impl Bounds {
         self.database == other.database && !self.to.is_empty() && self.to == other.from
     }
 
-    /// Appends it.
     pub fn put(&self, out: &mut Vec<u8>) {
         out.push(self.database);
         put_block(out, &self.from);
         put_block(out, &self.to);
     }
 
-    /// Reads it.
-    ///
-    /// # Errors
-    /// If [`Bounds::put`] does not write such bytes.
+    /// Decodes the bytes of [`Bounds::put`], and refuses all others.
     pub fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
         let database = reader.u8("database")?;
         let bounds = Self::new(database, reader.block("from")?, reader.block("to")?);

@@ -38,10 +38,8 @@ pub struct Recorded {
     pub reply: Bytes,
 }
 
-/// What a slot remembers of a session.
-///
-/// Invariants: `replies` is sorted by sequence number and holds no number at or below
-/// `last_sequence - SESSION_WINDOW`; the last one is `last_sequence`.
+/// The recent replies of a session in one slot. Invariants: `replies` is sorted by sequence number, ends
+/// with `last_sequence`, and holds no number at or below `last_sequence - SESSION_WINDOW`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct SessionRow {
     pub(crate) session: SessionId,
@@ -168,7 +166,6 @@ impl SessionRow {
         }
     }
 
-    /// Whether the invariants hold.
     pub(crate) fn is_valid(&self) -> bool {
         let sorted = (self.replies).is_sorted_by(|one, next| one.sequence < next.sequence);
         let first = self.replies.first().map_or(0, |first| first.sequence);

@@ -21,6 +21,7 @@
 //! exactly. It stays expired: the target takes over the source's clock before it shows the slots, and
 //! from then on its own comparison of deadline and clock says so. Until then the slots are hidden
 //! there, where no clock removes anything; and no command sees a key in between.
+#![allow(missing_docs, reason = "some names say it all")]
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -42,16 +43,12 @@ use crate::value::{Text, ValueRef};
 /// One difference between two views.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Change<'a> {
-    /// A slot whose versions are not as they were, as they are now. Its counts and hash are those of the
-    /// later view; whoever takes the change in has sums of its own.
+    /// The new versions of a slot. The receiver computes counts and hash itself.
     Slot(SlotItem),
     /// A session's row in a slot that is new or changed, as it is now.
     Session(SessionChange<'a>),
-    /// A session's row in a slot that is not there any more.
     SessionGone {
-        /// The slot.
         slot: Slot,
-        /// The session.
         session: SessionId,
     },
     /// A key that is new or changed, as it is now. Its name or its range says in which slot. A collection
@@ -59,45 +56,30 @@ pub enum Change<'a> {
     Key(KeyItem<'a>),
     /// A key whose collection or long string is there already and changes by what follows.
     Kept {
-        /// The key.
         key: &'a [u8],
-        /// When it ends now, if it does.
         deadline: Option<UnixMillis>,
-        /// Its version now.
         version: u64,
     },
-    /// Some elements of a collection go, and others come in their place.
+    /// Replaces `removed` elements of a collection at index `place` with others, encoded as a leaf.
     Splice {
-        /// The key.
         key: &'a [u8],
-        /// How many elements are before them.
         place: u64,
-        /// How many go.
         removed: u64,
-        /// Those that come, as they lie in memory.
         elements: &'a [u8],
     },
     /// A chunk of a long string.
     Chunk {
-        /// The key.
         key: &'a [u8],
-        /// Where it begins.
         offset: u64,
-        /// Its bytes.
         bytes: &'a [u8],
     },
-    /// A key that is not there any more.
     KeyGone {
-        /// The key.
         key: &'a [u8],
     },
     /// A fence that is new or was raised. It counts for all slots of a group, so it belongs to each.
     Fence {
-        /// When it ends.
         end: UnixMillis,
-        /// Its name.
         name: &'a [u8],
-        /// Where it stands.
         number: u64,
     },
     /// A newer catalog, encoded. It belongs to each slot, too.
@@ -106,14 +88,11 @@ pub enum Change<'a> {
     Ranges(&'a [u8]),
 }
 
-/// What a slot remembers of a session, with the slot.
+/// A session's row, with its slot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SessionChange<'a> {
-    /// The slot.
     pub slot: Slot,
-    /// The session.
     pub session: SessionId,
-    /// When it ends.
     pub end: UnixMillis,
     /// The largest sequence number seen in this slot.
     pub last_sequence: u64,
@@ -129,17 +108,17 @@ pub struct Delta {
     new: Frozen,
     /// Fences that are still to be told, the next one last.
     fences: Vec<(UnixMillis, Bytes, u64)>,
-    /// The one that was told last.
+    /// The name of the last fence that was returned.
     fence: Bytes,
     catalog_is_due: bool,
-    /// What is to be told of ranges, and whether it is still to be.
+    /// The changed ranges, encoded.
     ranges: Vec<u8>,
     ranges_are_due: bool,
     /// The runs of slots that are still to be passed, the present one first.
     passages: VecDeque<Passage>,
-    /// What is still to be said of the last key's collection.
+    /// The remaining splices of the last key's collection.
     splices: VecDeque<Splice>,
-    /// The same for a long string: the offsets of chunks.
+    /// The offsets of the remaining chunks of the last key's string.
     chunks: VecDeque<usize>,
     /// Items looked at in runs that were passed.
     looked_at: u64,

@@ -1,12 +1,8 @@
-//! Some slots as they were at one moment: what a slot move compares two of.
+//! A view of some slots. A slot move sends the difference between two such views, and compares sums.
 //!
-//! It holds the pieces of the two directories that the slots lie in, and the counters of all slots.
-//! Nothing is copied for it but, while it lives, each of those buckets before its first write; a write
-//! to another slot copies at most a page of counters, once. So it may be held for as long as a round of
-//! a move takes. Dropping the last holder of many buckets costs as dropping a [`View`](crate::View)
-//! does: [`Keyspace::let_go`] does it in steps.
-//!
-//! The sums over slots are here too: by them both sides of a move learn that they hold the same.
+//! It shares the buckets of those slots, and the counters of all slots. A write to another slot copies at
+//! most a page of counters, once, so the view may live for a whole round of a move. Dropping the last holder
+//! of many buckets is slow: [`Keyspace::let_go`] does it in steps.
 
 use std::sync::Arc;
 
@@ -21,7 +17,7 @@ use crate::ranges::RangeTable;
 use crate::sessions::SessionRow;
 use crate::storage::{Entry, SlotState, Slots, Span};
 
-/// The view. Cloning it costs a few counts for each run of slots; it can be sent to another thread.
+/// Cloning it costs a few counts for each run of slots. It can be sent to another thread.
 #[derive(Clone, Debug)]
 pub struct Frozen {
     pub(super) slots: Slots,
@@ -44,8 +40,7 @@ pub(super) struct Stretch {
 }
 
 impl Keyspace {
-    /// Takes a consistent view of these slots, served or hidden, as they are now. O(1) for each run of
-    /// them, however much is in them.
+    /// Takes a view of these slots, served or hidden. O(1) for each run of slots.
     #[must_use]
     pub fn freeze(&self, slots: &SlotSet) -> Frozen {
         let stretch = |(first, last): (u16, u16)| {
@@ -74,9 +69,8 @@ impl Keyspace {
         self.garbage.add_keys(keys.collect(), Deadlines::default());
     }
 
-    /// The hash of these slots: keys, session rows, ranges and counters, and nothing of the group that holds
-    /// them. Two keyspaces that give the same hold the same in them, up to chance. The hash of two sets
-    /// without a common slot is the wrapping sum of theirs. O(slots).
+    /// The hash of the keys, session rows, ranges and counters of these slots, whichever group holds them.
+    /// The hashes of disjoint sets add up. O(slots).
     #[must_use]
     pub fn slots_hash(&self, slots: &SlotSet) -> u64 {
         self.touched_of(slots)

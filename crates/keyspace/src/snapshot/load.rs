@@ -53,7 +53,6 @@ pub struct Loader {
     /// cost of one. Invariant: their positions rise, in the open slot.
     run: Vec<directory::Item<Entry>>,
     run_weight: Weight,
-    /// The highest position so far.
     highest: Option<Position>,
     /// They are taken in last: a lock needs its keys.
     loans: Vec<u8>,
@@ -76,10 +75,7 @@ impl Loader {
         }
     }
 
-    /// Takes the next item.
-    ///
-    /// # Errors
-    /// If it is not what a view gives here. The loader is of no use any more then.
+    /// Loads the next item. Fails if no view has such an item here; the loader is then unusable.
     pub fn load(&mut self, item: Item<'_>) -> Result<(), LoadError> {
         if let Item::Elements(elements) = item {
             return self.load_elements(elements);
@@ -98,10 +94,7 @@ impl Loader {
         }
     }
 
-    /// The keyspace, once all items are in.
-    ///
-    /// # Errors
-    /// If some are missing.
+    /// Returns the keyspace, or fails if items are missing.
     pub fn finish(mut self) -> Result<Keyspace, LoadError> {
         if !self.has_meta {
             return refuse("no meta item");

@@ -23,12 +23,9 @@ use crate::snapshot::delta::{Change, SessionChange};
 use crate::snapshot::view::{KeyItem, SlotItem};
 
 impl Keyspace {
-    /// Takes in a change of one of these slots: puts in or replaces what is said to be there, takes out what
-    /// is said to be gone (nothing, if it is not here). Its counts and hash are this keyspace's own sums,
-    /// whatever a slot's change says of them. Only in apply.
-    ///
-    /// False, and nothing changed, if the slot is not among them, not hidden or does not exist; if no
-    /// keyspace can hold this; if a key is newer than its slot, or a slot older than it was here.
+    /// Applies a change to one of these hidden slots. Only in apply. Returns false, and changes nothing, for
+    /// any other slot, for invalid data, for a key that is newer than its slot, or if a slot's version would
+    /// fall.
     pub fn stage(&mut self, slots: &SlotSet, change: Change<'_>) -> bool {
         let takes = |slot: Slot| {
             slot.get() < SLOT_COUNT && slots.contains(slot) && !self.served.contains(slot)

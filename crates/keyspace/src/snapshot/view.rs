@@ -9,6 +9,7 @@
 //! Everything that apply can see is among the items; whatever is not (deadline index, order of
 //! removal, sums) is derived again by [`Loader`](crate::Loader). What pinned views show is not: it would be
 //! the state once more for each.
+#![allow(missing_docs, reason = "some names say it all")]
 
 use std::sync::Arc;
 
@@ -34,13 +35,11 @@ use crate::views::PinnedItem;
 /// a collection, its elements.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Item<'a> {
-    /// What belongs to the whole.
     Meta(&'a MetaItem),
     /// The catalog, encoded.
     Catalog(&'a [u8]),
     /// The ordered databases and the ranges, encoded.
     Ranges(&'a [u8]),
-    /// A slot.
     Slot(SlotItem),
     /// A session's row in the last slot.
     Session(SessionItem<'a>),
@@ -52,14 +51,11 @@ pub enum Item<'a> {
     Chunk(u64, &'a [u8]),
 }
 
-/// What belongs to no slot.
+/// The state that belongs to no slot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MetaItem {
-    /// The logged clock.
     pub clock: UnixMillis,
-    /// The level that decides how commands are applied.
     pub level: u32,
-    /// The next session to be opened.
     pub next_session: SessionId,
     /// How many sessions end when, in order.
     pub open_sessions: Vec<(UnixMillis, u64)>,
@@ -67,17 +63,14 @@ pub struct MetaItem {
     pub served: Arc<SlotSet>,
     /// The pinned views, by name; not what they show.
     pub pinned: Vec<PinnedItem>,
-    /// The fences.
     pub fences: Arc<Fences>,
     /// What is lent and borrowed, encoded; empty if nothing is.
     pub loans: Vec<u8>,
 }
 
-/// What is kept for a slot. Counts and hash are what its sessions and keys come to: checked when they
-/// are loaded.
+/// The counters of a slot. The loader checks counts and hash against the items that follow.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SlotItem {
-    /// The slot.
     pub slot: Slot,
     /// How many changes were applied to it.
     pub version: u64,
@@ -91,12 +84,10 @@ pub struct SlotItem {
     pub hash: u64,
 }
 
-/// What a slot remembers of a session.
+/// A session's row in one slot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SessionItem<'a> {
-    /// The session.
     pub session: SessionId,
-    /// When it ends.
     pub end: UnixMillis,
     /// The largest sequence number seen in this slot.
     pub last_sequence: u64,
@@ -104,17 +95,12 @@ pub struct SessionItem<'a> {
     pub replies: &'a [Recorded],
 }
 
-/// A key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct KeyItem<'a> {
-    /// The key.
     pub key: &'a [u8],
-    /// What it holds. Of a collection only the kind counts: its elements follow. So do the chunks of a
-    /// string.
+    /// The elements of a collection and the chunks of a long string follow as separate items.
     pub value: ValueRef<'a>,
-    /// When it ends, if it does.
     pub deadline: Option<UnixMillis>,
-    /// Its version.
     pub version: u64,
 }
 
@@ -157,7 +143,7 @@ impl KeyItem<'_> {
     }
 }
 
-/// The view. It can be sent to another thread.
+/// An iterator over the state of one moment. It can be sent to another thread.
 #[derive(Debug)]
 pub struct View {
     meta: MetaItem,
@@ -167,9 +153,8 @@ pub struct View {
     /// Until they are handed out.
     ranges: Option<Arc<RangeTable>>,
     slots: Slots,
-    /// The next slot to look for.
     next_slot: u32,
-    /// What of the current slot is still to come.
+    /// The items of the current slot that are still to come.
     sessions_due: u64,
     keys_due: u64,
     /// Of the last key's collection: the places of the elements that are still to come.
@@ -211,7 +196,6 @@ impl<T: Compared> Passage<T> {
         self.current().expect("found above")
     }
 
-    /// The one that was moved to last.
     fn current(&self) -> Option<&T> {
         let place = self.next.checked_sub(1)?;
         Some(&self.bucket.as_ref()?.get(place)?.value)
@@ -276,7 +260,6 @@ impl Keyspace {
 }
 
 impl View {
-    /// What belongs to the whole.
     #[must_use]
     pub fn meta(&self) -> &MetaItem {
         &self.meta

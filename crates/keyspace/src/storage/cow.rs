@@ -2,7 +2,7 @@
 
 use triomphe::Arc;
 
-/// What no view holds. The rare copy is out of line, or each caller would have room for it on its stack.
+/// Unshares a value. The rare copy is out of line, or each caller would reserve stack for it.
 #[inline(always)]
 pub(crate) fn own<T: Clone>(counted: &mut Arc<T>) -> &mut T {
     #[cold]

@@ -46,7 +46,6 @@ use crate::storage::cow;
 const NODE_BITS: u32 = 8;
 const NODE_PLACES: usize = 1 << NODE_BITS;
 
-/// Something at a position.
 #[derive(Clone, Debug)]
 pub(crate) struct Item<T> {
     pub(crate) position: Position,
@@ -68,7 +67,6 @@ struct Node<T> {
     children: Vec<Child<T>>,
 }
 
-/// The trie.
 #[derive(Debug)]
 pub(crate) struct Directory<T> {
     root: Arc<Node<T>>,
@@ -99,7 +97,7 @@ impl<T: Clone> Directory<T> {
         self.copies.count
     }
 
-    /// Looks at so many buckets with a layer, and flattens those whose views are gone; says how many it did.
+    /// Checks up to `buckets` layered buckets, flattens those whose views are gone, and counts them.
     pub(crate) fn flatten_some(&mut self, buckets: usize) -> usize {
         let mut flattened = 0;
         for _ in 0..buckets.min(self.copies.layered.len()) {
@@ -123,7 +121,7 @@ impl<T: Clone> Directory<T> {
         flattened
     }
 
-    /// What writes under views have replaced, and no view holds any more.
+    /// The values that writes under views have replaced, and that no view holds any more.
     pub(crate) fn take_replaced(&mut self) -> Vec<T> {
         std::mem::take(&mut self.copies.replaced)
     }
@@ -134,13 +132,12 @@ impl<T: Clone> Directory<T> {
         (bucket, last_in_bucket(at, depth).next())
     }
 
-    /// The item at a position that the order calls equal. `order` compares an item with the one
-    /// looked for.
+    /// The item at a position that `order` calls equal to the wanted one.
     pub(crate) fn find(&self, at: Position, order: impl Fn(&T) -> Ordering) -> Option<&T> {
         self.find_guessed(at, None, order)
     }
 
-    /// The same with a guess of its place in its bucket.
+    /// As [`Self::find`], with a guess of the item's place in its bucket.
     pub(crate) fn find_guessed(
         &self,
         at: Position,
@@ -152,8 +149,7 @@ impl<T: Clone> Directory<T> {
         Some(&bucket.item(place).value)
     }
 
-    /// The same, to change it. Whoever may end up not changing it asks [`Self::find`] first: this
-    /// copies what a view holds.
+    /// Copies a bucket that a view holds, so a caller that may not write asks [`Self::find`] first.
     pub(crate) fn find_mut(
         &mut self,
         at: Position,
@@ -162,7 +158,6 @@ impl<T: Clone> Directory<T> {
         self.find_guessed_mut(at, None, order)
     }
 
-    /// The same with a guess of its place in its bucket.
     pub(crate) fn find_guessed_mut(
         &mut self,
         at: Position,
@@ -270,7 +265,7 @@ impl<T: Clone> Directory<T> {
         }
     }
 
-    /// One with the same [`Self::len`] and no items, for a stand-in.
+    /// A directory with the same [`Self::len`] and no items.
     pub(crate) fn count_only(&self) -> Self {
         Self {
             len: self.len,

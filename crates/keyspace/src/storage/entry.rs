@@ -38,7 +38,6 @@ const KIND_SHIFT: u32 = 1;
 /// The largest version: six bytes. At a million changes a second to one slot, nine years away.
 pub(crate) const VERSION_MAX: u64 = (1 << (8 * VERSION_BYTES)) - 1;
 
-/// One key.
 #[derive(Clone, Debug)]
 pub(crate) enum Entry {
     Inline(Box<[u8]>),
@@ -95,7 +94,6 @@ impl Entry {
         }))
     }
 
-    /// A key that holds a collection.
     pub(crate) fn of_collection(
         key: &[u8],
         collection: Collection,
@@ -179,7 +177,7 @@ impl Entry {
         }
     }
 
-    /// The same under another key. What is long is shared, and neither copied nor hashed again.
+    /// A copy under another key. A long value is shared, and not hashed again.
     pub(crate) fn under(&self, key: &[u8], version: u64) -> Self {
         let deadline = self.deadline();
         match self {
@@ -214,7 +212,7 @@ impl Entry {
         }
     }
 
-    /// Reads its first and its last byte, and makes nothing of them.
+    /// Prefetches the first and the last byte.
     #[inline]
     pub(crate) fn look_at_ends(&self) -> u64 {
         match self {
@@ -232,7 +230,7 @@ impl Entry {
         }
     }
 
-    /// Reads a little everywhere where a command will read or write, and makes nothing of it.
+    /// Prefetches all bytes of an inline entry.
     pub(crate) fn look(&self) -> u64 {
         match self {
             Self::Inline(bytes) => look_at_lines(bytes),
@@ -240,7 +238,6 @@ impl Entry {
         }
     }
 
-    /// How this entry's key compares with another.
     #[inline]
     pub(crate) fn compare(&self, key: &[u8]) -> Ordering {
         self.key().cmp(key)
@@ -338,7 +335,7 @@ impl Entry {
         self.weight_with(hash::bytes(self.key()))
     }
 
-    /// The same, for a change: it weighs the entry twice, and hashes its key once.
+    /// As [`Self::weight`], for a write: it weighs the entry twice, but hashes its key once.
     #[inline]
     pub(crate) fn weight_with(&self, key_hash: u64) -> Weight {
         let held = self.value();
@@ -381,8 +378,7 @@ impl Entry {
         Some(added)
     }
 
-    /// Another value in place of this one. A string of the same length is written over the old one.
-    /// What was there and is large is left as garbage.
+    /// Replaces the value, in place for a string of equal length. A large old value becomes garbage.
     pub(crate) fn replace(
         &mut self,
         fresh: Fresh<'_>,
@@ -440,7 +436,6 @@ impl Entry {
         }
     }
 
-    /// The chunks of its string, if it has any.
     pub(crate) fn chunks(&self) -> Option<&Chunks> {
         match self.value() {
             ValueRef::String(Text::Chunked(chunks)) => Some(chunks),
@@ -468,9 +463,8 @@ impl Entry {
         }
     }
 
-    /// Changes a string in one piece; a long one in place, if nobody else holds its bytes. What differs
-    /// from before lies within the range, new and lost bytes included. Says how many bytes
-    /// had to be copied because somebody does.
+    /// Edits a flat string, in place unless it is shared. `changed` covers all bytes that differ, new and
+    /// lost ones included. Returns the bytes that were copied because of sharing.
     pub(crate) fn edit(
         &mut self,
         changed: Range<usize>,

@@ -1,4 +1,5 @@
 //! Read-only handles on stored keys, for commands that iterate over them.
+#![allow(missing_docs, reason = "some names say it all")]
 
 use kvorum_base::UnixMillis;
 use triomphe::Arc;
@@ -20,7 +21,6 @@ pub struct KeyWalk(pub(crate) Walk<Entry>);
 pub struct KeyBucket(Arc<Bucket<Entry>>);
 
 impl<'a> StoredKey<'a> {
-    /// The key's position.
     #[inline]
     pub fn position(self) -> Position {
         self.0.position
@@ -32,13 +32,11 @@ impl<'a> StoredKey<'a> {
         self.0.value.key()
     }
 
-    /// The key's value.
     #[inline]
     pub fn value(self) -> ValueRef<'a> {
         self.0.value.value()
     }
 
-    /// The key's own deadline.
     pub fn deadline(self) -> Option<UnixMillis> {
         self.0.value.deadline()
     }
@@ -63,7 +61,6 @@ impl KeyWalk {
 }
 
 impl KeyBucket {
-    /// How many keys it has.
     #[inline]
     pub fn keys_len(&self) -> usize {
         self.0.len()

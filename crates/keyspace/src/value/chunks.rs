@@ -22,7 +22,7 @@ pub struct Chunks {
 }
 
 impl Chunks {
-    /// These bytes behind so many zeros.
+    /// A string of `offset` zeros and then these bytes.
     #[must_use]
     pub fn of(offset: usize, bytes: &[u8]) -> Self {
         let mut chunks = Self::default();

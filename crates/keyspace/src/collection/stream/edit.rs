@@ -1,4 +1,5 @@
 //! Changing a stream: few splices for each change, however long it is.
+#![allow(missing_docs, reason = "some names say it all")]
 
 use super::{
     CONSUMER, Consumer, ENTRY, GROUP, Group, HEAD, HELD, Head, Id, OF_GROUP, PENDING, Pending,
@@ -8,7 +9,7 @@ use super::{
 use crate::collection::Edit;
 use crate::collection::tree::put;
 
-/// A stream that a command has in its hands.
+/// A stream that a command is changing.
 #[derive(Debug)]
 pub struct StreamEdit<'e, 'l> {
     edit: &'e mut Edit<'l>,
@@ -16,7 +17,6 @@ pub struct StreamEdit<'e, 'l> {
 }
 
 impl<'e, 'l> StreamEdit<'e, 'l> {
-    /// Treats the collection of an edit as a stream.
     pub fn new(edit: &'e mut Edit<'l>) -> Self {
         Self {
             edit,
@@ -24,12 +24,10 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
         }
     }
 
-    /// Whether a consumer was made.
     pub fn made_consumer(&self) -> bool {
         self.made_consumer
     }
 
-    /// The stream as it is now.
     pub fn view(&self) -> StreamRef<'_> {
         self.edit.view().as_stream()
     }
@@ -39,7 +37,6 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
         self.edit.count_places(count);
     }
 
-    /// Gives a key its value.
     fn put(&mut self, key: &[u8], value: &[u8]) {
         self.count_places(1);
         let row = self.view().row;
@@ -118,7 +115,6 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
         self.put_group(name, Group { number, last, read });
     }
 
-    /// Writes a changed group back.
     pub fn put_group(&mut self, name: &[u8], group: Group) {
         self.put(&[&[GROUP], name].concat(), &group.value());
     }
@@ -151,7 +147,6 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
         consumer
     }
 
-    /// Writes a changed consumer back.
     pub fn put_consumer(&mut self, group: u64, name: &[u8], consumer: Consumer) {
         let key = [&of_group(group, CONSUMER)[..], name].concat();
         self.put(&key, &consumer.value());

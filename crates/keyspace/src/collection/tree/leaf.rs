@@ -19,12 +19,12 @@ const DEADLINE_MARK: [u8; 2] = [0x80, 0x00];
 /// The mark and the deadline.
 const DEADLINE_BYTES: usize = 10;
 
-/// One element, where it lies.
+/// A borrowed element.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Element<'a> {
-    /// What it is ordered by; empty in a list.
+    /// The sort key; empty in a list.
     pub key: &'a [u8],
-    /// What else it holds.
+    /// The payload.
     pub value: &'a [u8],
     /// When it ends; only a field of a hash can.
     pub deadline: Option<UnixMillis>,
@@ -141,7 +141,7 @@ pub(crate) fn is_leaf(bytes: &[u8]) -> bool {
     are_elements(bytes, false)
 }
 
-/// The same for elements that may have deadlines.
+/// As [`is_leaf`], but the elements may have deadlines.
 pub(crate) fn are_elements(bytes: &[u8], may_end: bool) -> bool {
     let mut reader = Reader::new(bytes);
     while !reader.is_empty() {

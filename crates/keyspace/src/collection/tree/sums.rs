@@ -19,7 +19,6 @@ const BASE: u64 = 0x0bd3_9e1f_4a27_c685;
 /// The sums over some elements in their order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Sums {
-    /// How many elements.
     pub(crate) count: u64,
     /// Their bytes, as they lie in a leaf.
     pub(crate) bytes: u64,
@@ -37,7 +36,6 @@ impl Sums {
         power: 1,
     };
 
-    /// Those of the elements in a leaf.
     pub(crate) fn of(leaf: &[u8]) -> Self {
         let mut sums = Self {
             bytes: leaf.len() as u64,
@@ -51,7 +49,7 @@ impl Sums {
         sums
     }
 
-    /// Those of these elements and the next ones behind them.
+    /// The sums of these elements followed by the next ones.
     pub(crate) fn then(self, next: Self) -> Self {
         Self {
             count: self.count + next.count,

@@ -27,8 +27,8 @@ use crate::position::Position;
 /// Behind the last position.
 const END: u128 = 1 << u64::BITS;
 
-/// What lies from one position to another, both included, as it was at one moment; and little beside
-/// it, so that writes elsewhere copy nothing for it.
+/// A view of the items between two positions, both included. It holds little else, so that writes elsewhere
+/// copy nothing for it.
 #[derive(Clone, Debug)]
 pub(crate) struct Span<T> {
     /// What the node that the range parts in has there, in order.
@@ -54,7 +54,6 @@ pub(crate) enum Side {
 pub(crate) struct Difference<T> {
     old: Passage<T>,
     new: Passage<T>,
-    /// Items looked at so far.
     looked_at: u64,
     /// Whether the last difference is about a thing that both have.
     is_changed: bool,
@@ -126,8 +125,7 @@ impl<T> Span<T> {
 }
 
 impl<T: Compared> Difference<T> {
-    /// What became of the old one; what is only in the new one is kept by whoever has it. Both are of
-    /// the same range. Without an old one everything is new.
+    /// Compares two spans of the same range. Without an old one, everything is new.
     pub(crate) fn between(old: Option<Span<T>>, new: &Span<T>) -> Self {
         if let Some(old) = &old {
             assert_eq!((old.first, old.last), (new.first, new.last), "the range");
@@ -144,7 +142,6 @@ impl<T: Compared> Difference<T> {
         }
     }
 
-    /// Goes on to the next difference.
     pub(crate) fn advance(&mut self) -> Option<Side> {
         self.is_changed = false;
         loop {
@@ -207,7 +204,7 @@ impl<T: Compared> Difference<T> {
         passage.passed().expect("an item was passed")
     }
 
-    /// What was there in place of the last difference's new item, if anything was.
+    /// The old state of the last difference's new item, if it had one.
     pub(crate) fn replaced(&self) -> Option<&Item<T>> {
         self.old.passed().filter(|_| self.is_changed)
     }

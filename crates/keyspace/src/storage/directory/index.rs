@@ -14,9 +14,9 @@ use crate::storage::entry::Entry;
 
 #[derive(Clone, Debug)]
 pub(super) struct Index {
-    /// The first so many as its bucket has items count.
+    /// Only as many are valid as the bucket has items.
     places: Box<[u8; BUCKET_ITEMS_MAX]>,
-    /// So many of those are in the order of their names.
+    /// The length of the prefix of `places` that is sorted by name.
     sorted: usize,
 }
 
