@@ -195,14 +195,6 @@ impl ServedRanges {
         Self { in_order, stray }
     }
 
-    #[inline]
-    fn at(&self, place: Place<'_>) -> Option<&(Bounds, Slot)> {
-        let behind = (self.in_order).partition_point(|(bounds, _)| !bounds.begins_above(place));
-        self.in_order[..behind]
-            .last()
-            .filter(|(bounds, _)| bounds.has(place))
-    }
-
     fn overlap(&self) -> bool {
         (self.in_order.windows(2)).any(|pair| pair[0].0.meets(&pair[1].0))
     }
@@ -230,14 +222,16 @@ impl Ranges {
         if self.is_hashed(name) {
             return slot_of(name);
         }
-        let found = self.served.at(Place::of_name(name));
-        found.map_or(self.served.stray, |(_, slot)| *slot)
+        let found = self.at(Place::of_name(name));
+        found.map_or(self.served.stray, |(_, slot)| slot)
     }
 
     #[inline]
     pub(crate) fn at(&self, place: Place<'_>) -> Option<(&Bounds, Slot)> {
-        let (bounds, slot) = self.served.at(place)?;
-        Some((bounds, *slot))
+        let ranges = &self.served.in_order;
+        let behind = ranges.partition_point(|(bounds, _)| !bounds.begins_above(place));
+        let (bounds, slot) = ranges[..behind].last()?;
+        bounds.has(place).then_some((bounds, *slot))
     }
 
     pub(crate) fn in_order(&self) -> impl Iterator<Item = (Slot, &Range)> {

@@ -287,8 +287,7 @@ impl Sessions {
     /// Drops the rows of a hidden slot, whose counters the caller resets.
     pub(crate) fn drop_slot(&mut self, slot: Slot, state: &SlotState) {
         self.bytes -= state.row_bytes;
-        let (first, last) = Position::range_of(slot);
-        drop(self.rows.take_range(first, last));
+        drop(self.rows.take_slot(slot));
     }
 
     pub(crate) fn flatten_some(&mut self, buckets: usize) -> usize {

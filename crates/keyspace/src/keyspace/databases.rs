@@ -138,7 +138,7 @@ impl Keyspace {
         let keys: Vec<Walk<Entry>> = match self.counts.hidden() {
             0 if held.is_empty() => Vec::new(),
             0 => vec![self.keys.take()],
-            _ => held.iter().map(|slot| self.take_keys(*slot)).collect(),
+            _ => held.iter().map(|slot| self.keys.take_slot(*slot)).collect(),
         };
         let deadlines = std::mem::take(&mut self.deadlines);
         self.garbage.add_keys(keys, deadlines);
@@ -151,12 +151,6 @@ impl Keyspace {
             self.ranges
                 .clear_slot(slot, state.version, &mut self.garbage);
         }
-    }
-
-    /// Takes the keys of one slot out of the directory, and does nothing else.
-    pub(crate) fn take_keys(&mut self, slot: Slot) -> Walk<Entry> {
-        let (first, last) = Position::range_of(slot);
-        self.keys.take_range(first, last)
     }
 
     /// Removes all keys of these slots. At once if no other slot holds any, else key by key.

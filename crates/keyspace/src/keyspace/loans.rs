@@ -31,7 +31,7 @@ impl Keyspace {
             wants.keys.len() as u64 * LENT_KEY_UNITS
                 + remote_bytes * REMOTE_UNITS_PER_BYTE
                 + wants.questions.len() as u64 * self.stored_len() * PLACE_UNITS
-                + lock.return_units()
+                + lock.returning.units()
         });
         let borrowed = self.loans.borrowed().get(&id);
         lent + borrowed.map_or(0, |loan| loan.parcel.units())

@@ -43,7 +43,7 @@ impl Keyspace {
         assert!(!self.served.contains(slot), "slot {slot} is served");
         let state = *self.slots.get(slot);
         if state.keys > 0 {
-            let keys = self.take_keys(slot);
+            let keys = self.keys.take_slot(slot);
             self.garbage.add_keys(vec![keys], Deadlines::default());
             self.counts.forget(slot, &state, false);
         }

@@ -26,7 +26,7 @@ pub struct Lock {
     /// The clock of its trial, and the replies.
     pub(super) tried: (UnixMillis, Vec<u8>),
     /// The part of the home's parcel that has arrived.
-    pub(super) returning: Parcel,
+    pub(crate) returning: Parcel,
 }
 
 /// Invariants: a key is in one lock at most; a lock on all keys is the only lock; locked keys are served.
@@ -58,11 +58,6 @@ impl Lock {
         self.returning.received
     }
 
-    /// About how much work the return takes.
-    pub(crate) fn return_units(&self) -> u64 {
-        self.returning.units()
-    }
-
     /// The parcel for the home. `find` returns a key's entry and version.
     pub(crate) fn pack<'a>(
         &self,
@@ -90,11 +85,9 @@ impl Lock {
         }
         for (name, needs_value) in &self.wants.keys {
             let (entry, version) = find(name);
-            let unasked = entry
-                .filter(|_| !needs_value)
-                .map(|entry| entry.weight().bytes);
-            let is_hollow = unasked.is_some_and(|bytes| {
-                bytes > LENT_UNASKED_BYTES_MAX || out.len() > PARCEL_UNASKED_BYTES_MAX
+            let is_hollow = entry.filter(|_| !needs_value).is_some_and(|entry| {
+                entry.weight().bytes > LENT_UNASKED_BYTES_MAX
+                    || out.len() > PARCEL_UNASKED_BYTES_MAX
             });
             let entry = entry.map(|entry| match is_hollow {
                 true => parcel::hollow(entry, locator),

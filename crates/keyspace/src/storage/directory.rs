@@ -298,6 +298,11 @@ impl<T: Clone> Directory<T> {
         walk
     }
 
+    pub(crate) fn take_slot(&mut self, slot: Slot) -> Walk<T> {
+        let (first, last) = Position::range_of(slot);
+        self.take_range(first, last)
+    }
+
     /// Takes out everything from one position to another; gives it, to be freed elsewhere or later.
     pub(crate) fn take_range(&mut self, first: Position, last: Position) -> Walk<T> {
         let mut taken = Vec::new();
