@@ -10,11 +10,10 @@ use bytes::Bytes;
 use kvorum_base::{GroupId, NodeId};
 
 use crate::format::manager::Answer;
-use crate::group::snapshot::SnapshotWriter;
+use crate::format::patch::SnapshotWriter;
+use crate::group::long_step::LongStep;
 use crate::log::{BatchSeq, LogRead, SegmentId};
 use crate::replay::Reload;
-
-use crate::group::long_step::LongStep;
 
 /// One request to the shell, to be carried out in order.
 #[derive(Debug)]

@@ -6,10 +6,10 @@ use kvorum_base::{GroupId, Index};
 use kvorum_cluster::{Command, OrderNumber, Outcome};
 use kvorum_kv::Keyspace;
 use kvorum_raft::Raft;
+use kvorum_shard::Taken;
+use kvorum_shard::moves::Moves;
 
-use crate::moves::state::Moves;
 use crate::node::Node;
-use crate::replicas::Taken;
 use crate::status::Counters;
 
 /// What one replica holds.

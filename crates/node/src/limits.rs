@@ -2,14 +2,12 @@
 //!
 //! A system without limits has them all the same: they are where it falls over.
 
+pub use kvorum_shard::limits::*;
+
 // The longest key and value, which have to fit an entry, a frame and a log batch.
 pub use kvorum_kv::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 // What may travel between shards.
 pub use kvorum_kv::limits::{BORROWED_BYTES_MAX, LOAN_BYTES_MAX};
-
-/// An entry is closed when its small commands reach this many bytes. Larger entries make the pipeline
-/// coarse: replies of the first command wait for the last.
-pub const ENTRY_BYTES_TARGET: usize = 1 << 20;
 
 /// The largest entry: one command with the largest key and value, and room for what goes around it.
 pub const ENTRY_BYTES_MAX: usize = VALUE_BYTES_MAX + KEY_BYTES_MAX + (64 << 10);
@@ -54,17 +52,6 @@ pub const READ_UNITS_AT_ONCE: u64 = kvorum_kv::limits::BEGIN_UNITS;
 /// What takes no longer than this, in the same units, is none: it takes as long as any other command.
 pub const SHORT_READ_UNITS: u64 = 2_000;
 
-/// The expired keys that every entry removes at its end, and as many fields and session rows. This and the
-/// next two numbers decide the state, so another value needs a level.
-pub const EXPIRED_PER_ENTRY: usize = 64;
-
-/// The expired keys that an entry removes before its commands: about a millisecond. A million keys that are
-/// due at once must not stop the event loop.
-pub const EXPIRED_FIRST: usize = 1024;
-
-/// It removes one more for so many of its bytes.
-pub(crate) const ENTRY_BYTES_PER_EXPIRED: usize = 64;
-
 /// Ticks without an applied entry after which nobody waits for a replica to remove its expired data.
 pub(crate) const EXPIRY_STALL_TICKS: u64 = 100;
 
@@ -81,17 +68,6 @@ pub const TURN_UNITS: u64 = 20_000_000;
 /// How often in a turn the groups go on with requests that their answers have freed. The rest is left to the
 /// next turn, so that sockets are read in between.
 pub const ROUNDS_PER_TURN: u32 = 4;
-
-/// What an entry takes besides its commands, in the same units: some for itself, and some for each byte.
-pub const ENTRY_UNITS: u64 = 1_000;
-/// See [`ENTRY_UNITS`].
-pub const ENTRY_UNITS_PER_BYTE: u64 = 4;
-
-/// What an expired key takes to be removed, in the same units.
-pub const EXPIRED_UNITS: u64 = 500;
-
-/// Bytes of replies that are written in one such unit.
-pub const TOLD_BYTES_PER_UNIT: u64 = 4;
 
 /// Bytes of committed entries that a primary has not applied. Beyond it writes are held, and a router's are
 /// refused with TRYAGAIN. A few bytes can ask for much work, and what waits for it is in memory.
@@ -392,9 +368,6 @@ pub const PATIENCE_UNITS: u64 = 20_000_000;
 /// processor time its thread can take seconds, while the idle event loop counts every tick.
 pub const PARALLEL_STEP_TICKS: u64 = 20;
 
-/// What a step of a loan may take for each of its bytes, in units.
-pub(crate) const LOAN_UNITS_PER_BYTE: u64 = 40;
-
 /// Messages about loans that a primary keeps while its state is away. The senders repeat the others.
 pub(crate) const AWAY_MESSAGES_MAX: usize = 256;
 
@@ -418,13 +391,6 @@ pub(crate) const MANY_KEYS: usize = 20_000;
 /// A stalled node may be silent for so many more election timeouts. To read, plan or answer
 /// a request of a million commands takes the event loop a second or two.
 pub(crate) const GRACE_ELECTIONS: u64 = 4;
-
-/// Bytes of the receipts of one replica. Beyond it the front end with the most loses its oldest ones, and is
-/// told "unknown" if it asks for them.
-pub const RECEIPTS_BYTES_MAX: usize = 16 << 20;
-
-/// A longer reply is not kept in its receipt.
-pub const RECEIPT_REPLY_BYTES_MAX: usize = RECEIPTS_BYTES_MAX / 2;
 
 /// What a receipt counts for beside its reply.
 pub const RECEIPT_BYTES: usize = 48;

@@ -14,6 +14,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use kvorum_base::{GroupId, Index, NodeId, Term};
+use kvorum_cluster::MANAGER;
 use kvorum_raft::{Entry, Payload};
 
 use crate::backend::Clients;
@@ -23,7 +24,6 @@ use crate::group::Group;
 use crate::group::loading::WRONG_INDEX;
 use crate::group::snapshot::header_of;
 use crate::log::{Log, Recovered, RecoveredGroup, SegmentId, entries_in};
-use crate::manager::MANAGER;
 use crate::shared::Shared;
 use crate::start::{Hosted, Snapshots, start_group};
 

@@ -8,9 +8,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kvorum_base::{Bug, GroupId, Index, NodeId, ReplicaId, SessionId, SlotSet, Term};
-use kvorum_cluster::OrderNumber;
+use kvorum_cluster::{MANAGER, OrderNumber};
 use kvorum_kv::Keyspace;
 use kvorum_raft::{Membership, Payload, Raft, Restored};
+use kvorum_shard::Taken;
 
 use crate::backend::Clients;
 use crate::config::{Config, GroupSpec};
@@ -23,10 +24,8 @@ use crate::group::commands::run_commands;
 use crate::group::loading::Loading;
 use crate::limits;
 use crate::log::{Log, Recovered, RecoveredGroup};
-use crate::manager::MANAGER;
 use crate::node::Node;
 use crate::replay::preferred_node;
-use crate::replicas::Taken;
 use crate::shared::Shared;
 use crate::store::{Store, batch_bytes};
 

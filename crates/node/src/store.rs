@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use kvorum_base::{GroupId, NodeId, Prng, Slot, Term, UnixMillis};
-use kvorum_cluster::{Reply, Request};
+use kvorum_cluster::{MANAGER, Reply, Request};
 use kvorum_kv::Keyspace;
 
 use crate::backend::cluster_commands::{EncodedMaps, ShardFacts};
@@ -17,7 +17,6 @@ use crate::limits::{
     ENTRY_BYTES_MAX, ENTRY_BYTES_TARGET, ENTRY_OVERHEAD_BYTES, LOAN_RETRY_TICKS, SKEWED_SECONDS_MIN,
 };
 use crate::log::{BatchSeq, Durable};
-use crate::manager::MANAGER;
 use crate::manager::ask::Who;
 use crate::replicas::hosting::Hosting;
 use crate::shared::Shared;

@@ -8,6 +8,7 @@ use kvorum_base::{Bug, GroupId, MoveId, NodeId, Slot};
 use kvorum_front::{Admission, Order, Origin, PortMode, Reason, Rejection, ReplyTo, Request};
 use kvorum_kv::ranges::NOT_IN_RANGES;
 use kvorum_kv::{Blocked, Keys, Operation, asks_for_usage, burst};
+use kvorum_shard::moves::Whereabouts;
 
 use super::cluster_commands;
 use super::reach::{Way, must_go_alone};
@@ -15,7 +16,6 @@ use crate::format::loans::{LoanStep, put_step};
 use crate::group::Group;
 use crate::group::batch::BatchNumber;
 use crate::limits::BLOCKED_TRY_TICKS;
-use crate::moves::state::Whereabouts;
 use crate::store::Store;
 use crate::transactions::bursts::patience_ticks;
 

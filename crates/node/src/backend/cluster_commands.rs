@@ -21,6 +21,7 @@ use std::sync::Arc;
 
 use kvorum_base::slot::{SLOT_COUNT, slot_of_key};
 use kvorum_base::{ClusterId, GroupId, NodeId, ReplicaId, Slot, SlotSet};
+use kvorum_cluster::MANAGER;
 use kvorum_front::{PortMode, Rejection, info_lines};
 use kvorum_kv::{NodeCommand as Is, printed};
 use kvorum_resp::number::parse_integer;
@@ -28,7 +29,6 @@ use kvorum_resp::{Args, OutBuf, Replies};
 
 use crate::config::Config;
 use crate::group::Group;
-use crate::manager::MANAGER;
 use crate::store::Store;
 
 /// Where a command for this slot should go; it certainly did not happen here.

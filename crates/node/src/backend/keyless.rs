@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use kvorum_base::{Slot, SlotSet};
+use kvorum_cluster::MANAGER;
 use kvorum_front::{Admission, Order, PortMode, Rejection, Request};
 use kvorum_kv::mark::{self, Wish};
 use kvorum_kv::ranges::place_of;
@@ -15,7 +16,6 @@ use kvorum_resp::{Args, ArgsBuf};
 
 use super::admission::NO_PRIMARY_YET;
 use crate::group::Group;
-use crate::manager::MANAGER;
 use crate::store::Store;
 
 const READONLY: &str = "READONLY You can't write against a read only replica.";

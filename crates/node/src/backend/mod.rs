@@ -22,13 +22,18 @@ use kvorum_base::Slot;
 use kvorum_front::{
     Admission, Front, Groups, Order, Outcome, PortMode, Process, Rejection, ReplyTo, Request,
 };
-use kvorum_kv::{Demand, Keyspace, NO_VIEW, NodeCommand, Run, Spec};
-use kvorum_resp::limits::{REPLY_BYTES_MAX, REPLY_TOO_LONG};
+use kvorum_kv::loans::Wants;
+use kvorum_kv::{
+    Demand, Keys, Keyspace, NO_VIEW, NodeCommand, OUT_OF_MEMORY, Run, Spec, TakenBack,
+};
+use kvorum_resp::limits::REPLY_TOO_LONG;
 use kvorum_resp::{Args, ArgsBuf, Replies, replay};
+use kvorum_shard::{Draft, Ran};
 
 use crate::group::Group;
 use crate::limits::{RECEIPT_REPLY_BYTES_MAX, SHOWN_KEYS_TICKS, TOLD_BYTES_PER_UNIT};
 use crate::store::Store;
+use crate::transactions::bursts::DISSOLVED;
 use admission::Elsewhere;
 use long::LongReads;
 
@@ -61,63 +66,54 @@ impl Clients {
             self.front.show_calls(to, calls);
         }
     }
-}
-
-/// For the replies of a burst's trials, which no guard sees.
-const DRAFT_SPARE_BYTES: usize = 16 << 20;
-
-/// A reply that is not sent at once: its step may be taken back, or it is kept as a receipt.
-#[derive(Debug)]
-pub(crate) struct Draft {
-    stored: Vec<u8>,
-    is_cut: bool,
-    is_plain: bool,
-}
-
-impl Draft {
-    /// `room` is that of a guard, which stops the step before the draft is cut.
-    pub(crate) fn of(room: Option<usize>, write: impl FnOnce(&mut Replies<'_>)) -> Self {
-        Self::within(
-            room.map_or(REPLY_BYTES_MAX, |room| room + DRAFT_SPARE_BYTES),
-            write,
-        )
-    }
-
-    /// One that no client waits for here.
-    pub(crate) fn for_receipt(write: impl FnOnce(&mut Replies<'_>)) -> Self {
-        Self::within(RECEIPT_REPLY_BYTES_MAX, write)
-    }
-
-    fn within(bytes_max: usize, write: impl FnOnce(&mut Replies<'_>)) -> Self {
-        let mut stored = Vec::new();
-        let mut replies = Replies::draft(&mut stored, bytes_max);
-        write(&mut replies);
-        Self {
-            is_cut: replies.is_cut(),
-            is_plain: replies.is_plain(),
-            stored,
-        }
-    }
-
-    pub(crate) fn bytes(&self) -> usize {
-        self.stored.len()
-    }
 
     /// Answers a client, if there is one. Gives the stored reply back, unless it is too long for a receipt.
-    pub(crate) fn send(self, to: Option<ReplyTo>, front: &mut Front) -> Option<Vec<u8>> {
+    pub(crate) fn send(&mut self, draft: Draft, to: Option<ReplyTo>) -> Option<Vec<u8>> {
+        let front = &mut self.front;
         match to {
             None => {}
-            Some(to) if self.is_cut => front.answer(to, |replies| replies.error(REPLY_TOO_LONG)),
-            Some(to) if !self.is_plain => front.answer(to, |replies| replay(&self.stored, replies)),
-            Some(to) if self.stored.len() <= RECEIPT_REPLY_BYTES_MAX => {
-                front.answer(to, |replies| replies.encoded(&self.stored));
+            Some(to) if draft.is_cut => front.answer(to, |replies| replies.error(REPLY_TOO_LONG)),
+            Some(to) if !draft.is_plain => {
+                front.answer(to, |replies| replay(&draft.stored, replies))
+            }
+            Some(to) if draft.stored.len() <= RECEIPT_REPLY_BYTES_MAX => {
+                front.answer(to, |replies| replies.encoded(&draft.stored));
             }
             Some(to) => {
-                front.answer(to, |replies| replies.plain(&self.stored.into()));
+                front.answer(to, |replies| replies.plain(&draft.stored.into()));
                 return None;
             }
         }
-        (!self.is_cut).then_some(self.stored)
+        (!draft.is_cut).then_some(draft.stored)
+    }
+
+    /// Answers the request, or gives what it needs first.
+    pub(crate) fn answer(
+        &mut self,
+        ran: Ran,
+        (to, spec): (ReplyTo, &Spec),
+        keyspace: &Keyspace,
+    ) -> Option<Wants> {
+        let front = &mut self.front;
+        match ran {
+            Ran::Unseen | Ran::TakenBack(TakenBack::Long) => {
+                unreachable!("a request that has not run")
+            }
+            Ran::Replied(draft) => drop(self.send(draft, Some(to))),
+            Ran::Begun(work) => self.long_reads.begin(to, work, front),
+            Ran::TakenBack(TakenBack::Wants(wants)) => return Some(wants),
+            Ran::TakenBack(TakenBack::NoRoom) => front.refuse(to, Rejection::error(OUT_OF_MEMORY)),
+            Ran::TakenBack(TakenBack::TooLarge) if spec.keys != Keys::Burst => {
+                front.refuse(to, Rejection::TOO_LARGE);
+            }
+            Ran::TakenBack(TakenBack::Limit(limit)) if spec.keys != Keys::Burst => {
+                front.answer(to, |replies| {
+                    replies.error(&limit.text(keyspace.catalog().limits()));
+                });
+            }
+            Ran::TakenBack(_) => front.refuse(to, Rejection::unavailable(DISSOLVED)),
+        }
+        None
     }
 }
 

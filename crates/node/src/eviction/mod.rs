@@ -25,12 +25,11 @@ use kvorum_base::name::{DATABASES, database_of};
 use kvorum_base::{NodeId, Term};
 use kvorum_front::policy::{Policies, Policy, Ranking};
 use kvorum_front::{Front, ReplyTo};
-use kvorum_kv::{KeyHash, Keyspace, NO_LFU, Position, Resident, Spec, WARM_KEYS_MAX};
+use kvorum_kv::{KeyHash, Keyspace, NO_LFU, Position, Resident, Spec};
 use kvorum_resp::Args;
 
 use crate::backend::Clients;
-use crate::format::eviction::{Hint, Holding, Victims};
-
+use crate::format::eviction::{Hint, Holding};
 use crate::group::Group;
 use crate::group::batch::BatchNumber;
 use crate::limits::TOLD_READS_PER_TICK;
@@ -264,19 +263,4 @@ impl Store {
             .iter_mut()
             .for_each(|group| group.tick_briefings(&mut self.shared));
     }
-}
-
-/// Applies a command that names victims. Says how many keys it has removed.
-pub(crate) fn apply_eviction(keyspace: &mut Keyspace, logged: &[u8]) -> u64 {
-    let victims = Victims::read(logged).unwrap_or_else(|error| panic!("logged victims: {error}"));
-    if keyspace.catalog().version() > victims.catalog_version {
-        return 0;
-    }
-    let evict = |keys: &[(&[u8], u64)]| {
-        keyspace.warm(keys, |(name, _)| [*name]);
-        keys.iter()
-            .filter(|(name, version)| keyspace.evict(name, *version))
-            .count() as u64
-    };
-    victims.keys.chunks(WARM_KEYS_MAX).map(evict).sum()
 }

@@ -7,7 +7,7 @@ use kvorum_kv::{Blocked, Keyspace, LOOK, REFUSAL, Rule, Run, Spec, asks_for_usag
 use kvorum_resp::Args;
 
 use super::Group;
-use super::reads::{By, Ran};
+use super::reads::{Attempt, By};
 use crate::backend::Clients;
 use crate::backend::Notices;
 use crate::backend::questions::answer_link;
@@ -134,7 +134,7 @@ impl Group {
             }
             let has_time = clients.spent(&state.keyspace) - spent_before < shared.budget.read_units;
             has_more |= !has_time;
-            Ran {
+            Attempt {
                 waits_since,
                 has_time,
             }

@@ -9,11 +9,13 @@ use std::sync::Arc;
 
 use kvorum_base::crc::crc32c;
 use kvorum_base::{Bug, Index, Slot, Term};
-use kvorum_cluster::Request;
+use kvorum_cluster::{MANAGER, Request};
 use kvorum_front::Front;
 use kvorum_kv::{Keyspace, Spec};
 use kvorum_raft::{Entry, Membership, Payload};
 use kvorum_resp::Args;
+use kvorum_shard::moves::Moves;
+use kvorum_shard::{Taken, members_of};
 
 use super::Group;
 use super::commands::run_commands;
@@ -22,10 +24,6 @@ use crate::backend::Clients;
 use crate::format::entry::{self, Content, put_taken};
 use crate::format::moves::{MoveEntry, put_moves};
 use crate::limits::{ENTRY_UNITS, ENTRY_UNITS_PER_BYTE};
-use crate::manager::MANAGER;
-use crate::moves::state::Moves;
-use crate::replicas::Taken;
-use crate::replicas::evidence::members_of;
 use crate::shared::Shared;
 
 /// The replicated state of a group at one applied index. Everything in it is in every snapshot.

@@ -6,22 +6,21 @@ use kvorum_kv::loans::LockedAt;
 use kvorum_kv::{Changes, Command, Keyspace, Reach, TakenBack};
 use kvorum_raft::Entry;
 use kvorum_resp::Replies;
+use kvorum_shard::moves::{Moves, Whereabouts};
+use kvorum_shard::{Draft, Executed, Logged, NotServed, Ran, Runner, each_logged, step_of};
 
 use super::apply::State;
-use super::execution::{Executed, Executor, Logged, NotServed, each_logged};
 use super::long_step::LongSteps;
 use super::offload::Extent;
 use super::receipts::{Receipts, TOO_LATE};
 use crate::backend::admission::MOVING;
-use crate::backend::{Clients, Draft, cluster_commands};
+use crate::backend::{Clients, cluster_commands};
 use crate::config::Config;
 use crate::format::entry::Commands;
 use crate::format::loans::{LoanStep, is_step};
-use crate::moves::state::{Moves, Whereabouts};
 use crate::peers::Peers;
 use crate::shared::Shared;
 use crate::topology::Topology;
-use crate::transactions::apply::{Ran, step_of};
 use crate::transactions::requests::Unfinished;
 
 /// Runs commands until all are run or there is no time left in this turn, or up to those for another thread.
@@ -136,7 +135,7 @@ impl Applying<'_> {
         commands: &mut Commands<'_>,
         long_steps: &mut LongSteps,
     ) -> u64 {
-        let executor = Executor {
+        let runner = Runner {
             at: self.at,
             moves,
             patience_units: self.shared.config.patience_units,
@@ -148,7 +147,7 @@ impl Applying<'_> {
         let before = keyspace.meter().certain();
         each_logged(commands.clone(), keyspace, |keyspace, logged| {
             let to = self.next_client();
-            let executed = executor.execute(keyspace, logged, to.is_some());
+            let executed = runner.execute(keyspace, logged, to.is_some());
             if matches!(executed, Executed::Long) {
                 long_steps.apply(Extent::Long);
                 return false;
@@ -188,16 +187,27 @@ impl Applying<'_> {
                     Some(_) => Draft::of(None, apply),
                     None => Draft::for_receipt(apply),
                 };
-                self.reply(draft, (to, logged.id));
+                self.reply(draft, (to, logged.id.map(front_id)));
             }
             (Executed::Ran(ran), Some(command)) => {
-                self.conclude(keyspace, ran, (logged.bytes, command), (to, logged.id));
+                self.conclude(
+                    keyspace,
+                    ran,
+                    (logged.bytes, command),
+                    (to, logged.id.map(front_id)),
+                );
             }
             (Executed::NotServed(refusal), _) => self.refuse(&refusal, to),
             (Executed::TooLate, _) => to
                 .iter()
                 .for_each(|to| self.clients.front.refuse(*to, TOO_LATE)),
-            (Executed::Asked(question), _) => self.answer_question(&question, to),
+            (Executed::Asked(question), _) => self.answer_question(
+                &Question {
+                    id: front_id(question.id),
+                    behind: question.behind,
+                },
+                to,
+            ),
             (Executed::Evicted(keys), _) => self.shared.counters.evicted_keys += keys,
             (Executed::LoanStep, _) => {}
             (Executed::Plain | Executed::Ran(_), None) | (Executed::Long, _) => {
@@ -215,7 +225,7 @@ impl Applying<'_> {
                 .as_ref()
                 .filter(|command| !command.is_burst());
             let by = single.map(|command| ChangedBy {
-                id: logged.id,
+                id: logged.id.map(front_id),
                 to,
                 names_its_keys: !command.finds_keys(),
             });
@@ -250,7 +260,7 @@ impl Applying<'_> {
 
     #[inline]
     fn reply(&mut self, draft: Draft, (to, id): (Option<ReplyTo>, Option<ReceiptId>)) {
-        let stored = draft.send(to, &mut self.clients.front);
+        let stored = self.clients.send(draft, to);
         if let Some(id) = id {
             self.receipts
                 .keep(id, stored, self.at, self.shared.now_tick);
@@ -271,7 +281,7 @@ impl Applying<'_> {
         if matches!(ran, Ran::TakenBack(TakenBack::TooLarge)) && !command.is_burst() {
             self.shared.manager.meetings.count_too_large(command.keys());
         }
-        if let Some(wants) = ran.answer((to, command.spec()), keyspace, self.clients) {
+        if let Some(wants) = self.clients.answer(ran, (to, command.spec()), keyspace) {
             let (reach, command) = match is_step(logged).then(|| step_of(logged)) {
                 Some(LoanStep::Run(_, trials, bytes)) => {
                     (Reach::Cluster, trials.is_empty().then(|| bytes.to_vec()))
@@ -324,5 +334,15 @@ fn rejection_of(
             let node = primary.unwrap_or(config.node);
             cluster_commands::redirect(config, refusal.slot, Some(node))
         }
+    }
+}
+
+fn front_id(id: kvorum_shard::format::receipt::ReceiptId) -> ReceiptId {
+    ReceiptId {
+        sender: id.sender,
+        number: id.number,
+        oldest: id.oldest,
+        group: id.group,
+        term: id.term,
     }
 }

@@ -20,14 +20,13 @@ use kvorum_front::RequestKey;
 use kvorum_kv::loans::{LoanId, LockedAt};
 use kvorum_kv::{Keyspace, Pace, Spec, Terms};
 use kvorum_resp::ArgsBuf;
+use kvorum_shard::{Ran, look, pack};
 
 use super::offload::{Applied, ApplyJob, Costs, Extent};
 use crate::effect::{Discarded, Effect};
 use crate::group::Group;
 use crate::limits::PARALLEL_STEP_TICKS;
 use crate::shared::Shared;
-use crate::transactions::apply::{Ran, look};
-use crate::transactions::pack;
 
 /// A keyspace with work to do.
 #[derive(Debug)]

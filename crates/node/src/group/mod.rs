@@ -29,7 +29,6 @@ mod candidacy;
 mod catch_up;
 pub(crate) mod checkpoint;
 pub(crate) mod commands;
-mod execution;
 mod expiry;
 mod gathering;
 mod level;

@@ -7,14 +7,13 @@ use std::sync::Arc;
 
 use kvorum_kv::{Changes, Keyspace, ScriptCall};
 use kvorum_raft::Entry;
+use kvorum_shard::moves::Moves;
+use kvorum_shard::{Executed, Ran, Runner, each_logged, run_for_draft};
 
-use super::execution::{Executed, Executor, each_logged};
 use crate::config::Config;
 use crate::format::entry::{self, Content};
 use crate::limits::TOLD_BYTES_PER_UNIT;
-use crate::moves::state::Moves;
 use crate::shared::Shared;
-use crate::transactions::apply::{Ran, run_for_draft};
 
 /// Which commands leave the event loop.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -77,7 +76,7 @@ impl ApplyJob {
         };
         commands.skip_to(self.place);
         let (units_max, patience_units) = self.bounds;
-        let executor = Executor {
+        let runner = Runner {
             at: (self.entry.term, self.entry.index),
             moves: &self.moves,
             patience_units,
@@ -87,7 +86,7 @@ impl ApplyJob {
         each_logged(commands, keyspace, |keyspace, logged| {
             let is_awaited = self.awaited.get(applied.results.len()) == Some(&true);
             let executed = match (
-                executor.execute(keyspace, logged, is_awaited),
+                runner.execute(keyspace, logged, is_awaited),
                 &logged.command,
             ) {
                 (Executed::Long, _) => {
@@ -103,7 +102,7 @@ impl ApplyJob {
                 (executed, _) => executed,
             };
             if let Executed::Ran(Ran::Replied(draft)) = &executed {
-                reply_bytes += draft.bytes() as u64;
+                reply_bytes += draft.stored.len() as u64;
             }
             applied.results.push(CommandResult {
                 executed,

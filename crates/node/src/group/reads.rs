@@ -113,7 +113,7 @@ impl Round {
         &mut self,
         keyspace: &Keyspace,
         behind: &mut BTreeMap<Pipeline, u64>,
-        mut run: impl FnMut((ReplyTo, u64), &'static Spec, Args<'_>) -> Ran,
+        mut run: impl FnMut((ReplyTo, u64), &'static Spec, Args<'_>) -> Attempt,
     ) -> bool {
         let (mut left, mut done, mut has_time) = (Vec::new(), 0, true);
         'reads: for group in self.reads.chunks(WARM_KEYS_MAX) {
@@ -163,7 +163,7 @@ impl Round {
 }
 
 /// What came of a read.
-pub(crate) struct Ran {
+pub(crate) struct Attempt {
     /// It was not answered and is to be tried again; since when it waits.
     pub(crate) waits_since: Option<u64>,
     /// Whether there is time for another one in this turn.
@@ -261,7 +261,7 @@ impl Reads {
         &mut self,
         applied: Index,
         keyspace: &Keyspace,
-        mut run: impl FnMut((ReplyTo, u64), &'static Spec, Args<'_>) -> Ran,
+        mut run: impl FnMut((ReplyTo, u64), &'static Spec, Args<'_>) -> Attempt,
     ) -> bool {
         let is_ready =
             |front: Option<&(Index, Round)>| front.is_some_and(|(index, _)| *index <= applied);
@@ -475,7 +475,7 @@ mod tests {
             let mut ran = Vec::new();
             reads.run_ready(Index(1), &keyspace, |(to, since_tick), spec, _| {
                 ran.push((to.conn.index, spec.name, since_tick));
-                Ran {
+                Attempt {
                     waits_since: waits.filter(|_| spec.name == "bitcount"),
                     has_time: true,
                 }

@@ -19,11 +19,9 @@ use kvorum_raft::Membership;
 
 use super::Group;
 use super::apply::{State, Whole};
-pub use super::snapshot_files::SnapshotWriter;
 use super::snapshot_files::{Files, Form};
 use super::snapshot_receiving::Install;
 use super::snapshot_sending::Sending;
-
 use crate::config::Config;
 use crate::effect::{Discarded, Effect, Level};
 use crate::format::chunk::{Loaded, SnapshotHeader};
@@ -33,6 +31,8 @@ use crate::log::Log;
 use crate::replica::snapshots::receiver::Receiver;
 use crate::shared::Shared;
 use crate::turn::Outbox;
+
+pub use crate::format::patch::SnapshotWriter;
 
 /// A file being written.
 #[derive(Debug)]

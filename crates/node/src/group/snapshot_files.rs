@@ -8,50 +8,8 @@ use kvorum_kv::{Keyspace, LEVEL_FIRST, Versions};
 
 use crate::config::Config;
 use crate::format::chunk::{ChunkWriter, SnapshotHeader};
-use crate::format::patch::{PatchWriter, Progress};
-use crate::format::pieces::ChunkError;
+use crate::format::patch::{PatchWriter, SnapshotWriter};
 use crate::limits::{PATCH_OLD_PERCENT_MIN, SNAPSHOT_PIECE_BYTES};
-
-/// Makes the bytes of a snapshot file, piece by piece, on whatever thread has time.
-#[derive(Debug)]
-pub enum SnapshotWriter {
-    /// Of the whole state.
-    Whole(ChunkWriter),
-    /// Of what changed.
-    Patch(PatchWriter),
-}
-
-impl SnapshotWriter {
-    /// Does at most about 1 MiB of the work.
-    ///
-    /// # Errors
-    /// If the base of a patch is damaged.
-    pub fn progress(&mut self) -> Result<Progress, ChunkError> {
-        match self {
-            Self::Whole(writer) => Ok(writer.next_piece().map_or(Progress::Done, Progress::Piece)),
-            Self::Patch(writer) => writer.progress(),
-        }
-    }
-
-    /// Takes the bytes that [`Progress::WantsBase`] has asked for.
-    ///
-    /// # Errors
-    /// If they are damaged, or there are none.
-    pub fn feed_base(&mut self, bytes: &[u8]) -> Result<(), ChunkError> {
-        match self {
-            Self::Whole(_) => unreachable!("a whole file has no base"),
-            Self::Patch(writer) => writer.feed_base(bytes),
-        }
-    }
-
-    fn whole(header: SnapshotHeader, keyspace: &Keyspace) -> Self {
-        Self::Whole(ChunkWriter::new(
-            header,
-            keyspace.view(),
-            SNAPSHOT_PIECE_BYTES,
-        ))
-    }
-}
 
 /// What a file is.
 #[derive(Debug)]
@@ -131,7 +89,11 @@ impl Files {
             }
             None => (
                 Form::Whole(Some(Content::of(keyspace))),
-                SnapshotWriter::whole(header, keyspace),
+                SnapshotWriter::Whole(ChunkWriter::new(
+                    header,
+                    keyspace.view(),
+                    SNAPSHOT_PIECE_BYTES,
+                )),
             ),
         }
     }

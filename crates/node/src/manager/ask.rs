@@ -7,9 +7,8 @@
 use std::collections::BTreeMap;
 
 use kvorum_base::{Index, NodeId, Term};
-use kvorum_cluster::{Refusal, Reply, Request};
+use kvorum_cluster::{MANAGER, Refusal, Reply, Request};
 
-use super::MANAGER;
 use crate::effect::Effect;
 use crate::format::manager::{Answer, ManagerMessage};
 use crate::store::Store;

@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_base::NodeId;
+use kvorum_cluster::MANAGER;
 use kvorum_front::{Front, Setting, Tuning};
 use kvorum_kv::Catalog;
 
-use super::MANAGER;
 use crate::effect::Level;
 use crate::format::manager::ManagerMessage;
 use crate::limits::{CATALOG_TICKS, CUT_OFF_TICKS};

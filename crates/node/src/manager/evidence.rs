@@ -5,11 +5,11 @@
 
 use kvorum_base::{Bug, MoveId, Planted};
 use kvorum_cluster::{Command, Evidence, OrderNumber};
+use kvorum_shard::moves::Ended;
 
 use super::ask::Who;
 use crate::group::Group;
 use crate::limits::EVIDENCE_TICKS;
-use crate::moves::state::Ended;
 use crate::pace::Pace;
 use crate::store::Store;
 

@@ -17,10 +17,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use kvorum_base::name::database_of;
 use kvorum_base::slot::{SLOT_COUNT, slot_of};
 use kvorum_base::{NodeId, Slot};
-use kvorum_cluster::{Hearsay, Mode, Reason, State};
+use kvorum_cluster::{Hearsay, MANAGER, Mode, Reason, State};
 use kvorum_kv::ranges::is_among;
 
-use super::MANAGER;
 use crate::format::manager::{ManagerMessage, Meeting};
 use crate::limits::{
     BUSY_SLOTS_MAX, HAUL_WINDOWS, HAULS_MIN, MEETING_PAIRS_MAX, MEETING_SHARE_DIVISOR,

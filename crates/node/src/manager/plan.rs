@@ -5,11 +5,11 @@
 
 use kvorum_base::NodeId;
 use kvorum_cluster::{
-    Command, Health, Hearsay, Mode, Reply, Room, State, Witness, next_commands, wait_for_room,
+    Command, Health, Hearsay, MANAGER, Mode, Reply, Room, State, Witness, next_commands,
+    wait_for_room,
 };
 use kvorum_kv::Rule;
 
-use super::MANAGER;
 use super::ask::Who;
 use crate::format::manager::Answer;
 use crate::limits::{

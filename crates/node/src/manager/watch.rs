@@ -16,9 +16,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use kvorum_base::{Index, NodeId, Slot, SlotSet};
 use kvorum_cluster::limits::{MOVE_BYTES_MAX, MOVE_SLOTS_MAX};
-use kvorum_cluster::{Mode, State, reported_slot_bytes};
+use kvorum_cluster::{MANAGER, Mode, State, reported_slot_bytes};
 
-use super::MANAGER;
 use crate::format::changes;
 use crate::format::manager::{Led, ManagerMessage, Report};
 use crate::limits::{HEAVY_SLOTS_MAX, LARGE_SLOTS_MAX, REPORT_TICKS, STATE_RETRY_TICKS};

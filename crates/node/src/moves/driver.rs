@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use kvorum_base::{Bug, GroupId, MoveId, NodeId, Slot, Term};
+use kvorum_shard::moves::{Ended, Moves};
 
 use super::source::Source;
-use super::state::{Ended, Moves};
 use super::target::Target;
 use crate::clock::Clocks;
 use crate::format::entry::encode_move;

@@ -20,8 +20,11 @@ pub(crate) mod bandwidth;
 pub(crate) mod driver;
 pub mod order;
 mod source;
-pub mod state;
 mod target;
+
+use kvorum_shard::moves::Moves;
+
+pub use kvorum_shard::moves as state;
 
 /// What the moves of all groups of a node share.
 #[derive(Default, Debug)]
@@ -30,7 +33,7 @@ pub(crate) struct Moving {
     pub(crate) orders: order::MoveOrders,
     pub(crate) bandwidth: bandwidth::Bandwidth,
     /// What the logs of all replicas here had decided at the last tick.
-    pub(crate) decided: Vec<std::sync::Arc<state::Moves>>,
+    pub(crate) decided: Vec<std::sync::Arc<Moves>>,
     /// When a replica here last applied a piece of a move.
     pub(crate) staged_tick: Option<u64>,
     /// What one group here says to another one here.

@@ -13,8 +13,8 @@ use bytes::Bytes;
 use kvorum_base::cursor::put_block;
 use kvorum_base::{Bug, GroupId, MoveId, NodeId, Slot, SlotSet};
 use kvorum_kv::{Delta, Frozen, LEVEL_FIRST};
+use kvorum_shard::moves::{Outgoing, Sealed};
 
-use super::state::{Outgoing, Sealed};
 use crate::background::{Background, Chore};
 use crate::clock::Clocks;
 use crate::format::delta::put_change;

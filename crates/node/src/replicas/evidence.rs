@@ -4,8 +4,8 @@
 //! and twice.
 
 use kvorum_base::{GroupId, ReplicaId};
-use kvorum_cluster::{Members, Order, OrderNumber, Outcome, Task};
-use kvorum_raft::Membership;
+use kvorum_cluster::{Order, OrderNumber, Outcome, Task};
+use kvorum_shard::members_of;
 
 use super::members::{expected_of, is_done};
 use crate::group::Group;
@@ -85,14 +85,5 @@ impl Group {
         let members = &state.membership;
         let is_settled = !members.is_joint() && members.id > expected;
         (is_settled && is_done(&order.task, members)).then(|| Outcome::Members(members_of(members)))
-    }
-}
-
-/// The members that are told: those of no joint phase.
-pub(crate) fn members_of(membership: &Membership) -> Members {
-    Members {
-        id: membership.id,
-        voters: membership.voters.clone(),
-        learners: membership.learners.clone(),
     }
 }

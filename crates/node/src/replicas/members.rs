@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use kvorum_base::{Bug, Index, ReplicaId};
 use kvorum_cluster::{Order, OrderNumber, Outcome, Task};
 use kvorum_raft::{Membership, MembershipRefused, Target};
+use kvorum_shard::Taken;
 
-use super::Taken;
 use crate::clock::Clocks;
 use crate::config::Config;
 use crate::format::entry::{encode_checkpoint, encode_order};

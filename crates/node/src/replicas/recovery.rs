@@ -19,8 +19,8 @@
 use kvorum_base::{GroupId, NodeId, ReplicaId, Term};
 use kvorum_cluster::{Command, MANAGER, Refusal, State};
 use kvorum_raft::{Membership, RecoveryRefused};
+use kvorum_shard::members_of;
 
-use super::evidence::members_of;
 use crate::config::Config;
 use crate::effect::Level;
 use crate::group::Group;

@@ -1,7 +1,7 @@
 //! Requests whose keys lie in several shards, and requests that meet a lent key.
 //!
 //! The keys come to the request: its *home*, the shard of its first key, borrows the others. What is safe is
-//! decided by the logs alone ([`kvorum_kv::loans`], [`apply`]). The rest is what primaries do to get there,
+//! decided by the logs alone ([`kvorum_kv::loans`], [`kvorum_shard`]). The rest is what primaries do to get there,
 //! and may be lost at any moment:
 //!
 //! - [`queue`]: who gets which keys next;
@@ -39,7 +39,6 @@
 //!   that its connection sent behind it. The log knows no connections, but the primary knows every proposed
 //!   lock.
 
-pub(crate) mod apply;
 pub(crate) mod bursts;
 mod home;
 mod large;
@@ -57,6 +56,7 @@ use kvorum_base::{Bug, GroupId, Index, NodeId, SlotSet, Term};
 use kvorum_front::{Front, ReplyTo, Request};
 use kvorum_kv::loans::LoanId;
 use kvorum_kv::{Keyspace, Rule};
+use kvorum_shard::may_seal;
 
 use crate::format::entry;
 use crate::format::loans::{Age, LoanMessage, is_step};
@@ -64,9 +64,7 @@ use crate::group::Group;
 use crate::group::batch::BatchNumber;
 use crate::limits::{AWAY_MESSAGES_MAX, LOAN_LOOK_TICKS, MOVE_PROPOSE_TICKS};
 use crate::shared::Shared;
-use primary::{Outgoing, Primary, Proposed};
-
-pub(crate) use primary::pack;
+use primary::{Parcel, Primary, Proposed};
 
 /// What a replica remembers between two turns; but for waiting reads, only while it leads.
 #[derive(Debug, Default)]
@@ -83,7 +81,7 @@ pub(crate) struct Transactions {
     /// Steps whose batches have not come to an end, in order.
     proposed: VecDeque<(BatchNumber, Proposed, LoanId)>,
     /// Parcels that it sends: offers of its locks, returns of its closed loans.
-    outgoing: BTreeMap<LoanId, Outgoing>,
+    outgoing: BTreeMap<LoanId, Parcel>,
     /// Slots that a move wants to seal or a mark wants calm, and until which tick.
     sealing: Vec<(SlotSet, u64)>,
     /// Up to this entry and this batch there may be steps of an earlier term.
@@ -279,7 +277,7 @@ impl Group {
             && !self.is_lending(slots)
             && self
                 .keyspace()
-                .is_some_and(|keyspace| apply::may_seal(keyspace, slots))
+                .is_some_and(|keyspace| may_seal(keyspace, slots))
     }
 
     /// Whether a lock on keys of these slots is proposed and not applied yet.

@@ -10,8 +10,10 @@ use std::convert::Infallible;
 use bytes::Bytes;
 use kvorum_base::{GroupId, Index, NodeId, Term};
 use kvorum_front::ReplyTo;
+use kvorum_kv::Keyspace;
 use kvorum_kv::loans::{LoanId, LockedAt, ParcelPiece};
-use kvorum_kv::{Keyspace, answer_question};
+use kvorum_shard::moves::{Moves, Whereabouts};
+use kvorum_shard::pack;
 
 use super::{Transactions, home};
 use crate::format::loans::{LoanMessage, LoanNote, LoanStep, put_step};
@@ -21,7 +23,6 @@ use crate::group::long_step::LongSteps;
 use crate::group::receipts::Refusals;
 use crate::limits::{LOAN_LOOK_TICKS, LOAN_PIECE_BYTES, LOAN_RETRY_TICKS};
 use crate::moves::driver::Driver;
-use crate::moves::state::{Moves, Whereabouts};
 use crate::shared::Shared;
 use crate::store::command_bytes_max;
 
@@ -36,7 +37,7 @@ pub(super) enum Proposed {
 
 /// A parcel on its way out.
 #[derive(Debug)]
-pub(super) struct Outgoing {
+pub(super) struct Parcel {
     to: GroupId,
     since: LockedAt,
     bytes: Bytes,
@@ -214,7 +215,7 @@ impl<'a> Primary<'a> {
                 self.shared.counters.loan_bytes += bytes.len() as u64;
                 self.work.outgoing.insert(
                     id,
-                    Outgoing {
+                    Parcel {
                         to,
                         since,
                         bytes,
@@ -335,24 +336,4 @@ impl<'a> Primary<'a> {
         };
         (owner != self.group).then_some(owner)
     }
-}
-
-/// The parcel that this end of a loan sends; `None` if the loan is gone.
-pub(crate) fn pack(keyspace: &Keyspace, (id, since): (LoanId, LockedAt)) -> Option<Bytes> {
-    if let Some(lock) = keyspace
-        .loans()
-        .locks()
-        .get(&id)
-        .filter(|lock| lock.since == since)
-    {
-        return Some(keyspace.pack_lent(lock, |question| {
-            answer_question(keyspace, &lock.wants, question)
-        }));
-    }
-    let loan = keyspace
-        .loans()
-        .borrowed()
-        .get(&id)
-        .filter(|loan| loan.since == since)?;
-    Some(keyspace.pack_returned(Some(loan)))
 }

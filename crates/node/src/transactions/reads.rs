@@ -17,6 +17,7 @@ use kvorum_kv::{
     Keys, Keyspace, Reach, Rule, Spec, Terms, finds_keys, keys_of, meets_all_locks, pace_of,
 };
 use kvorum_resp::Args;
+use kvorum_shard::{Ran, look};
 
 use super::Transactions;
 use super::primary::Primary;
@@ -30,7 +31,6 @@ use crate::group::long_step::{LongSteps, ReadJob};
 use crate::limits::LOCKED_AT_FOLLOWER_TICKS;
 use crate::shared::Shared;
 use crate::store::command_bytes_max;
-use crate::transactions::apply::{Ran, look};
 
 #[derive(Debug)]
 pub(crate) struct LockedRead {
@@ -201,7 +201,7 @@ impl Transactions {
                 self.reads.now.insert(to.key(), read);
                 return Checked::Waits;
             };
-            let Some(wants) = ran.answer((to, spec), keyspace, clients) else {
+            let Some(wants) = clients.answer(ran, (to, spec), keyspace) else {
                 clients.show_calls(Some(to), keyspace);
                 return Checked::Gone;
             };

@@ -9,9 +9,9 @@ use kvorum_kv::{Keyspace, Versions, apply, find, resolve};
 use kvorum_node::format::chunk::{self, ChunkReader, ChunkWriter, Loaded, SnapshotHeader};
 use kvorum_node::format::patch::{PatchWriter, Progress};
 use kvorum_node::format::pieces::{ChunkError, PieceChecker, piece_len};
-use kvorum_node::replicas::Taken;
 use kvorum_raft::Membership;
 use kvorum_resp::{ArgsBuf, Replies};
+use kvorum_shard::Taken;
 
 use crate::formats::{assert_golden, drive, hex, rounds};
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use kvorum_base::slot::{SLOT_COUNT, slot_of};
 use kvorum_base::{GroupId, Index, Slot, SlotSet, UnixMillis};
 use kvorum_kv::{Keyspace, LEVEL_FIRST};
-use kvorum_node::moves::state::Moves;
+use kvorum_shard::moves::Moves;
 
 /// What the newest state of each group says.
 #[derive(Default, Debug)]

@@ -9,8 +9,8 @@ use kvorum_cluster::{Command, Evidence, MANAGER, Outcome, Reply};
 use kvorum_node::Node;
 use kvorum_node::format::peer::PeerMessage;
 use kvorum_node::inspect::Inspection;
-use kvorum_node::moves::state::Ended;
 use kvorum_raft::Membership;
+use kvorum_shard::moves::Ended;
 
 use super::coverage::Mark;
 use super::options::{Options, WALL_START_MS, node_id};

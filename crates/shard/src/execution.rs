@@ -1,20 +1,19 @@
 //! What one command of an entry does to a keyspace: is its slot still served, may it meet a lock, is it long.
 //!
-//! Nothing here knows a client, so it runs on any thread. [`super::commands`] passes the results on.
+//! Nothing here knows a client, so it runs on any thread. The caller passes the results on.
 
 use kvorum_base::name::database_of;
 use kvorum_base::{Bug, Slot};
-use kvorum_front::{Question, ReceiptId};
 use kvorum_kv::loans::LockedAt;
 use kvorum_kv::ranges::moves_boundary;
 use kvorum_kv::{Command, Keys, Keyspace, Reach, Terms, WARM_KEYS_MAX, warm_bytes};
 
-use crate::eviction::apply_eviction;
 use crate::format::entry::Commands;
-use crate::format::eviction::is_eviction;
+use crate::format::eviction::{Victims, is_eviction};
 use crate::format::loans::{command_in, is_step};
-use crate::moves::state::{Moves, Whereabouts};
-use crate::transactions::apply::{Ran, apply_step, may_meet_lock, run_as_step};
+use crate::format::receipt::{Question, ReceiptId};
+use crate::moves::{Moves, Whereabouts};
+use crate::steps::{Ran, apply_step, may_meet_lock, run_as_step};
 
 /// Read ahead for a group of small commands. Each length in an entry tells where the next one is, so a
 /// decoder would wait for one cache line after the other.
@@ -25,48 +24,59 @@ const WARMED_BYTES_MAX: usize = 64 << 10;
 
 /// One command of an entry.
 #[derive(Default)]
-pub(super) struct Logged<'a> {
-    pub(super) id: Option<ReceiptId>,
-    /// Its bytes behind the id, and the client's command that they are or carry.
-    pub(super) bytes: &'a [u8],
-    pub(super) command: Option<Command<'a>>,
+pub struct Logged<'a> {
+    /// The id under which replicas keep the reply.
+    pub id: Option<ReceiptId>,
+    /// The bytes behind the id.
+    pub bytes: &'a [u8],
+    /// The client's command that the bytes are or carry.
+    pub command: Option<Command<'a>>,
 }
 
 /// What came of a command.
 #[derive(Debug)]
-pub(super) enum Executed {
+pub enum Executed {
     /// It needs no step, and has not run yet: the caller knows where its reply goes.
     Plain,
+    /// The command has run as a step.
     Ran(Ran),
     /// It takes more than the patience, and has left no trace.
     Long,
+    /// The command's slot is not served here.
     NotServed(NotServed),
     /// Its id names another term.
     TooLate,
     /// It asks for a receipt.
     Asked(Box<Question>),
+    /// The number of evicted keys.
     Evicted(u64),
+    /// A step of a loan was applied.
     LoanStep,
 }
 
 /// Why a command must not be applied: whose its slot is, as of this entry.
 #[derive(Debug)]
-pub(super) struct NotServed {
-    pub(super) slot: Slot,
-    pub(super) whose: Option<Whereabouts>,
+pub struct NotServed {
+    /// The first slot that is not served.
+    pub slot: Slot,
+    /// The slot's owner, if this log knows.
+    pub whose: Option<Whereabouts>,
 }
 
 /// What the commands of an entry depend on, beside the keyspace.
-pub(super) struct Executor<'a> {
-    pub(super) at: LockedAt,
-    pub(super) moves: &'a Moves,
-    pub(super) patience_units: u64,
+pub struct Runner<'a> {
+    /// The term and index of the entry.
+    pub at: LockedAt,
+    /// The moves as of the entry.
+    pub moves: &'a Moves,
+    /// A command that takes more units is [`Executed::Long`].
+    pub patience_units: u64,
 }
 
 impl<'a> Logged<'a> {
     /// Becomes the command of these bytes, in the memory of the last one.
     #[inline]
-    pub(super) fn decode(&mut self, logged: &'a [u8]) {
+    pub fn decode(&mut self, logged: &'a [u8]) {
         (self.id, self.bytes) = ReceiptId::split(logged);
         match (&mut self.command, command_in(self.bytes)) {
             (Some(command), Some(bytes)) => command.decode_again(bytes),
@@ -75,9 +85,10 @@ impl<'a> Logged<'a> {
     }
 }
 
-impl Executor<'_> {
+impl Runner<'_> {
+    /// Runs one command, unless it is [plain](Executed::Plain).
     #[inline(always)]
-    pub(super) fn execute(
+    pub fn execute(
         &self,
         keyspace: &mut Keyspace,
         logged: &Logged<'_>,
@@ -141,7 +152,7 @@ impl Executor<'_> {
 /// Calls `each` with the commands in order, for as long as it returns true. Their keys are fetched into the
 /// cache some commands ahead.
 #[inline]
-pub(super) fn each_logged(
+pub fn each_logged(
     mut commands: Commands<'_>,
     keyspace: &mut Keyspace,
     mut each: impl FnMut(&mut Keyspace, &Logged<'_>) -> bool,
@@ -219,4 +230,19 @@ fn refusal_of(
         slot: Slot::default(),
         whose: Some(Whereabouts::Moving),
     })
+}
+
+/// Applies a command that names victims. Says how many keys it has removed.
+fn apply_eviction(keyspace: &mut Keyspace, logged: &[u8]) -> u64 {
+    let victims = Victims::read(logged).unwrap_or_else(|error| panic!("logged victims: {error}"));
+    if keyspace.catalog().version() > victims.catalog_version {
+        return 0;
+    }
+    let evict = |keys: &[(&[u8], u64)]| {
+        keyspace.warm(keys, |(name, _)| [*name]);
+        keys.iter()
+            .filter(|(name, version)| keyspace.evict(name, *version))
+            .count() as u64
+    };
+    victims.keys.chunks(WARM_KEYS_MAX).map(evict).sum()
 }

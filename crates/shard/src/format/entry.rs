@@ -35,7 +35,7 @@
 //! sure that an older program cannot take part by mistake. Kind 5 was never written.
 //!
 //! What a command's bytes mean is not known here. Some are steps of [`loans`](super::loans). From level 3 on,
-//! a command may begin with a [`kvorum_front::ReceiptId`], or be a [`kvorum_front::Question`].
+//! a command may begin with a `ReceiptId`, or be a `Question`.
 
 use std::sync::Arc;
 
@@ -48,7 +48,7 @@ use kvorum_raft::{Entry, Payload};
 
 use super::membership::{put_membership, read_membership};
 use super::moves::{self, MoveEntry};
-use crate::replicas::Taken;
+use crate::orders::Taken;
 
 /// The bytes before the payload.
 pub const HEADER_BYTES: usize = 33;
@@ -220,7 +220,7 @@ pub fn encode_order(term: Term, index: Index, clock: UnixMillis, taken: Taken) -
 }
 
 /// Appends the order that a group took or refused last: number 8, refused 1.
-pub(crate) fn put_taken(out: &mut Vec<u8>, taken: Taken) {
+pub fn put_taken(out: &mut Vec<u8>, taken: Taken) {
     out.extend_from_slice(&taken.order.get().to_le_bytes());
     out.push(u8::from(taken.refused));
 }
@@ -464,18 +464,18 @@ impl Commands<'_> {
     }
 
     /// Where the next command begins: a number above zero.
-    pub(crate) fn place(&self) -> usize {
+    pub fn place(&self) -> usize {
         self.reader.position()
     }
 
     /// Goes on at a place of this entry, unless it is there or further.
-    pub(crate) fn skip_to(&mut self, place: usize) {
+    pub fn skip_to(&mut self, place: usize) {
         let skipped = (self.reader).take(place.saturating_sub(self.place()), "commands");
         skipped.expect("a place of this entry");
     }
 
     /// The encoded commands that are left.
-    pub(crate) fn rest(&self) -> &[u8] {
+    pub fn rest(&self) -> &[u8] {
         self.reader.rest()
     }
 }

@@ -29,10 +29,10 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use super::receipt::Question;
 use bytes::Bytes;
 use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::{GroupId, Index, Malformed, Reader, Term, UnixMillis};
-use kvorum_front::Question;
 use kvorum_kv::Fixed;
 use kvorum_kv::loans::{LoanId, LockedAt, Name, ParcelPiece, Wants};
 
@@ -247,7 +247,7 @@ pub fn read_step(bytes: &[u8]) -> Result<LoanStep<'_>, Malformed> {
 }
 
 /// How many bytes a message has at most.
-pub(super) fn message_bytes(message: &LoanMessage) -> usize {
+pub fn message_bytes(message: &LoanMessage) -> usize {
     const NUMBERS_BYTES: usize = 128;
     NUMBERS_BYTES
         + match &message.note {
@@ -258,7 +258,8 @@ pub(super) fn message_bytes(message: &LoanMessage) -> usize {
         }
 }
 
-pub(super) fn put_message(out: &mut Vec<u8>, message: &LoanMessage) {
+/// Appends a message between primaries.
+pub fn put_message(out: &mut Vec<u8>, message: &LoanMessage) {
     put_numbers(out, &[message.from.0, message.to.0, message.stamp]);
     put_id(out, message.id);
     match &message.note {
@@ -289,7 +290,8 @@ pub(super) fn put_message(out: &mut Vec<u8>, message: &LoanMessage) {
     }
 }
 
-pub(super) fn read_message(reader: &mut Reader<'_>) -> Result<LoanMessage, Malformed> {
+/// Reads a message between primaries.
+pub fn read_message(reader: &mut Reader<'_>) -> Result<LoanMessage, Malformed> {
     let (from, to) = (
         GroupId(reader.varint("group")?),
         GroupId(reader.varint("group")?),

@@ -93,8 +93,8 @@ pub enum Hint {
 }
 
 impl Hint {
-    /// The most bytes of its list.
-    pub(super) fn bytes_max(&self) -> usize {
+    /// An upper bound of the encoded length.
+    pub fn bytes_max(&self) -> usize {
         match self {
             Self::KeysRead(all) => 10 * all.len(),
             Self::Holdings(all) => 30 * all.len(),
@@ -103,7 +103,8 @@ impl Hint {
         }
     }
 
-    pub(super) fn put(&self, out: &mut Vec<u8>) {
+    /// Appends the hint.
+    pub fn put(&self, out: &mut Vec<u8>) {
         match self {
             Self::KeysRead(all) => {
                 put_numbers(out, &[1, all.len() as u64]);
@@ -126,7 +127,8 @@ impl Hint {
         }
     }
 
-    pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+    /// Reads a hint.
+    pub fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
         Ok(match reader.u8("kind of hint")? {
             1 => Self::KeysRead(list(reader, number)?),
             2 => Self::Holdings(list(reader, |next| {

@@ -56,8 +56,8 @@ use super::moves::{put_moves, read_moves};
 use super::patch::Patching;
 use super::pieces::{ChunkError, ItemReader, PieceWriter};
 use super::{put_slots, put_version, read_slots, read_version};
-use crate::moves::state::Moves;
-use crate::replicas::Taken;
+use crate::moves::Moves;
+use crate::orders::Taken;
 
 /// What a snapshot says beside the keyspace.
 #[derive(Clone, PartialEq, Eq, Debug)]

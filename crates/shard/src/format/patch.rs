@@ -16,7 +16,7 @@ use kvorum_base::cursor::put_varint;
 use kvorum_base::{Malformed, Reader, Slot};
 use kvorum_kv::{Versions, View};
 
-use super::chunk::{ItemWriter, SnapshotHeader, Subject};
+use super::chunk::{ChunkWriter, ItemWriter, SnapshotHeader, Subject};
 use super::pieces::{ChunkError, ItemReader, PieceWriter};
 
 const BASE: u8 = 64;
@@ -213,5 +213,38 @@ impl Patching {
 
     pub(super) fn feed_base(&mut self, bytes: &[u8]) -> Result<(), ChunkError> {
         feed(&mut self.base, bytes)
+    }
+}
+
+/// Makes the bytes of a snapshot file, piece by piece, on whatever thread has time.
+#[derive(Debug)]
+pub enum SnapshotWriter {
+    /// Of the whole state.
+    Whole(ChunkWriter),
+    /// Of what changed.
+    Patch(PatchWriter),
+}
+
+impl SnapshotWriter {
+    /// Does at most about 1 MiB of the work.
+    ///
+    /// # Errors
+    /// If the base of a patch is damaged.
+    pub fn progress(&mut self) -> Result<Progress, ChunkError> {
+        match self {
+            Self::Whole(writer) => Ok(writer.next_piece().map_or(Progress::Done, Progress::Piece)),
+            Self::Patch(writer) => writer.progress(),
+        }
+    }
+
+    /// Takes the bytes that [`Progress::WantsBase`] has asked for.
+    ///
+    /// # Errors
+    /// If they are damaged, or there are none.
+    pub fn feed_base(&mut self, bytes: &[u8]) -> Result<(), ChunkError> {
+        match self {
+            Self::Whole(_) => unreachable!("a whole file has no base"),
+            Self::Patch(writer) => writer.feed_base(bytes),
+        }
     }
 }

@@ -1,22 +1,20 @@
 //! What every replica does with the steps of loans, and with commands that may meet a lock or need a loan.
 
+use bytes::Bytes;
 use kvorum_base::{Bug, SlotSet};
-use kvorum_front::{Rejection, ReplyTo};
-use kvorum_kv::loans::{LockedAt, Wants};
+use kvorum_kv::loans::{LoanId, LockedAt, Wants};
 use kvorum_kv::mark::is_of_marks;
 use kvorum_kv::{
-    Command, Keys, Keyspace, OUT_OF_MEMORY, Spec, TakenBack, Terms, Work, meets_all_locks,
-    run_trial,
+    Command, Keyspace, Spec, TakenBack, Terms, Work, answer_question, meets_all_locks, run_trial,
 };
 use kvorum_resp::{Args, Replies};
 
-use super::bursts::DISSOLVED;
-use crate::backend::{Clients, Draft};
+use crate::draft::Draft;
 use crate::format::loans::{LoanStep, is_step, read_step};
 use crate::limits::LOAN_UNITS_PER_BYTE;
 
 /// Entries have a checksum, and the level keeps steps away from programs that do not know them.
-pub(crate) fn step_of(logged: &[u8]) -> LoanStep<'_> {
+pub fn step_of(logged: &[u8]) -> LoanStep<'_> {
     read_step(logged).unwrap_or_else(|error| panic!("a logged step: {error}"))
 }
 
@@ -63,7 +61,7 @@ pub(crate) fn apply_step(
 
 /// Whether slots may be sealed. A move would lose their locks. And a shard keeps its last slots until its
 /// lenders have everything back, so a retired home owes nothing.
-pub(crate) fn may_seal(keyspace: &Keyspace, slots: &SlotSet) -> bool {
+pub fn may_seal(keyspace: &Keyspace, slots: &SlotSet) -> bool {
     let loans = keyspace.loans();
     let is_free = !keyspace.locks_any_of(slots) || keyspace.has_planted(Bug::LockedSlotSealed);
     let owes_nothing =
@@ -84,12 +82,14 @@ pub(crate) fn may_meet_lock(keyspace: &Keyspace, command: &Command<'_>) -> bool 
 
 /// What came of a step.
 #[derive(Debug)]
-pub(crate) enum Ran {
+pub enum Ran {
     /// Nobody waits for it here.
     Unseen,
+    /// The reply, for a client or a receipt.
     Replied(Draft),
     /// A read that goes on in later turns.
     Begun(Box<dyn Work>),
+    /// The step has left no trace.
     TakenBack(TakenBack),
 }
 
@@ -135,7 +135,7 @@ pub(crate) fn run_as_step(
 }
 
 /// Runs a command, with the replies of its trials, and keeps its reply if a client or a receipt needs that.
-pub(crate) fn run_for_draft(
+pub fn run_for_draft(
     keyspace: &mut Keyspace,
     (command, tried): (&Command<'_>, &[Vec<u8>]),
     is_awaited: bool,
@@ -161,7 +161,7 @@ pub(crate) fn run_for_draft(
 }
 
 /// Runs a read as a step.
-pub(crate) fn look(keyspace: &Keyspace, (spec, args): (&Spec, Args<'_>), terms: Terms) -> Ran {
+pub fn look(keyspace: &Keyspace, (spec, args): (&Spec, Args<'_>), terms: Terms) -> Ran {
     let mut ran = Ran::Unseen;
     let read = || {
         ran = Ran::Replied(Draft::of(keyspace.reply_room(), |replies| {
@@ -174,36 +174,28 @@ pub(crate) fn look(keyspace: &Keyspace, (spec, args): (&Spec, Args<'_>), terms: 
 }
 
 impl Ran {
-    pub(crate) fn is_long(&self) -> bool {
+    /// Whether the step must run again outside the event loop.
+    pub fn is_long(&self) -> bool {
         matches!(self, Self::TakenBack(TakenBack::Long))
     }
+}
 
-    /// Answers the request, or gives what it needs first.
-    pub(crate) fn answer(
-        self,
-        (to, spec): (ReplyTo, &Spec),
-        keyspace: &Keyspace,
-        clients: &mut Clients,
-    ) -> Option<Wants> {
-        let front = &mut clients.front;
-        match self {
-            Self::Unseen | Self::TakenBack(TakenBack::Long) => {
-                unreachable!("a request that has not run")
-            }
-            Self::Replied(draft) => drop(draft.send(Some(to), front)),
-            Self::Begun(work) => clients.long_reads.begin(to, work, front),
-            Self::TakenBack(TakenBack::Wants(wants)) => return Some(wants),
-            Self::TakenBack(TakenBack::NoRoom) => front.refuse(to, Rejection::error(OUT_OF_MEMORY)),
-            Self::TakenBack(TakenBack::TooLarge) if spec.keys != Keys::Burst => {
-                front.refuse(to, Rejection::TOO_LARGE);
-            }
-            Self::TakenBack(TakenBack::Limit(limit)) if spec.keys != Keys::Burst => {
-                front.answer(to, |replies| {
-                    replies.error(&limit.text(keyspace.catalog().limits()));
-                });
-            }
-            Self::TakenBack(_) => front.refuse(to, Rejection::unavailable(DISSOLVED)),
-        }
-        None
+/// The parcel that this end of a loan sends; `None` if the loan is gone.
+pub fn pack(keyspace: &Keyspace, (id, since): (LoanId, LockedAt)) -> Option<Bytes> {
+    if let Some(lock) = keyspace
+        .loans()
+        .locks()
+        .get(&id)
+        .filter(|lock| lock.since == since)
+    {
+        return Some(keyspace.pack_lent(lock, |question| {
+            answer_question(keyspace, &lock.wants, question)
+        }));
     }
+    let loan = keyspace
+        .loans()
+        .borrowed()
+        .get(&id)
+        .filter(|loan| loan.since == since)?;
+    Some(keyspace.pack_returned(Some(loan)))
 }

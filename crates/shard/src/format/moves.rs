@@ -51,7 +51,7 @@ use kvorum_base::{GroupId, Malformed, MoveId, Reader, Slot, SlotSet, UnixMillis}
 use kvorum_kv::LEVEL_FIRST;
 
 use super::{put_slots, read_flag, read_slots};
-use crate::moves::state::{Ended, Incoming, Moves, Outgoing, Sealed};
+use crate::moves::{Ended, Incoming, Moves, Outgoing, Sealed};
 
 /// A piece of the stream from the source to the target.
 #[derive(Clone, PartialEq, Eq, Debug)]

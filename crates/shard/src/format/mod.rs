@@ -1,0 +1,127 @@
+//! The byte layouts of a shard's entries and state.
+//!
+//! - [`entry`]: one entry of a group's log. Encoded once by whoever proposes it; the same bytes lie
+//!   in memory, in the log, on the wire and before apply;
+//! - [`chunk`]: a group's whole state, in [`pieces`]; `jobs` has its pinned views and fences;
+//! - [`patch`]: the same as what changed since an earlier file;
+//! - [`moves`]: slots that go to another group; [`delta`]: one change in such a slot;
+//! - [`loans`]: keys that one shard lends to another; [`eviction`]: keys that go for lack of memory;
+//! - [`membership`]: who takes part in a group, a part of several of the above.
+//!
+//! Each file holds the byte table, the encoder and the strict decoder of one format, and a `fuzz`
+//! function that must not panic on any input. All integers are little-endian. A decoder takes
+//! exactly one encoding of a value, so that decoding and encoding again gives the same bytes.
+//!
+//! A format opens with its version. A reader refuses versions it does not know; a change that old
+//! readers cannot follow gets a new version, and a new writer goes on writing the old one until
+//! every reader of the group has been replaced.
+
+pub mod chunk;
+pub mod delta;
+pub mod entry;
+pub mod eviction;
+mod jobs;
+pub mod loans;
+pub mod membership;
+pub mod moves;
+pub mod patch;
+pub mod pieces;
+pub mod receipt;
+
+use kvorum_base::cursor::put_varint;
+use kvorum_base::slot::SLOT_COUNT;
+use kvorum_base::{Index, Malformed, Reader, SlotSet, Term, UnixMillis};
+
+/// No term or index of a real log comes near this; larger ones from outside are refused, so that
+/// arithmetic inside cannot overflow.
+pub const NUMBER_MAX: u64 = 1 << 62;
+
+/// Refuses a number above [`NUMBER_MAX`].
+pub fn bounded(number: u64, reader: &Reader<'_>, what: &'static str) -> Result<u64, Malformed> {
+    if number > NUMBER_MAX {
+        return Err(reader.malformed(what));
+    }
+    Ok(number)
+}
+
+/// Appends each number as a varint.
+pub fn put_numbers(out: &mut Vec<u8>, numbers: &[u64]) {
+    for number in numbers {
+        put_varint(out, *number);
+    }
+}
+
+/// A term in eight bytes.
+pub fn read_term(reader: &mut Reader<'_>) -> Result<Term, Malformed> {
+    let number = reader.u64("term")?;
+    bounded(number, reader, "term").map(Term)
+}
+
+/// An index in eight bytes.
+pub fn read_index(reader: &mut Reader<'_>) -> Result<Index, Malformed> {
+    let number = reader.u64("index")?;
+    bounded(number, reader, "index").map(Index)
+}
+
+/// A number that is counted on: a varint within [`NUMBER_MAX`].
+pub fn read_count(reader: &mut Reader<'_>, what: &'static str) -> Result<u64, Malformed> {
+    let number = reader.varint(what)?;
+    bounded(number, reader, what)
+}
+
+/// Yes or no in a byte.
+pub fn read_flag(reader: &mut Reader<'_>, what: &'static str) -> Result<bool, Malformed> {
+    match reader.u8(what)? {
+        0 => Ok(false),
+        1 => Ok(true),
+        _ => Err(reader.malformed(what)),
+    }
+}
+
+/// A set of slots: how many runs it has, a varint, and of each the first and the last slot, two bytes
+/// each.
+pub(crate) fn put_slots(out: &mut Vec<u8>, slots: &SlotSet) {
+    put_varint(out, slots.runs().count() as u64);
+    for (first, last) in slots.runs() {
+        out.extend_from_slice(&first.to_le_bytes());
+        out.extend_from_slice(&last.to_le_bytes());
+    }
+}
+
+/// The other way round. Runs stand in order and do not touch, so that a set has one encoding.
+pub(crate) fn read_slots(reader: &mut Reader<'_>) -> Result<SlotSet, Malformed> {
+    let mut runs = Vec::new();
+    // Behind the last slot and the gap that must follow it.
+    let mut from = 0;
+    for _ in 0..reader.varint("runs of slots")? {
+        let (first, last) = (reader.u16("first slot")?, reader.u16("last slot")?);
+        if first < from || last < first || last >= SLOT_COUNT {
+            return Err(reader.malformed("run of slots"));
+        }
+        from = last + 2;
+        runs.push((first, last));
+    }
+    Ok(SlotSet::of_runs(runs))
+}
+
+/// A kind that has a twin with a deadline behind it, the version, and the deadline if there is one.
+pub(super) fn put_version(out: &mut Vec<u8>, kind: u8, version: u64, deadline: Option<UnixMillis>) {
+    out.push(kind + u8::from(deadline.is_some()));
+    put_varint(out, version);
+    if let Some(deadline) = deadline {
+        put_varint(out, deadline.get());
+    }
+}
+
+/// The version and the deadline behind such a kind.
+pub(super) fn read_version(
+    reader: &mut Reader<'_>,
+    timed: bool,
+) -> Result<(u64, Option<UnixMillis>), Malformed> {
+    let version = reader.varint("version")?;
+    let deadline = match timed {
+        true => Some(UnixMillis(reader.varint("deadline")?)),
+        false => None,
+    };
+    Ok((version, deadline))
+}

@@ -1,0 +1,74 @@
+//! Reads the ids of writes, and the questions about them. `receipt.rs` of the crate `front` has the layout.
+
+use kvorum_base::{GroupId, Index, Reader, Term};
+
+const ID_MARK: [u8; 2] = [255, 254];
+
+const QUESTION_MARK: [u8; 2] = [255, 253];
+
+/// Names one attempt of a write.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ReceiptId {
+    /// The front end, by its incarnation.
+    pub sender: u64,
+    /// Counts the sender's attempts at this group.
+    pub number: u64,
+    /// The sender needs no receipt of this group with a lower number.
+    pub oldest: u64,
+    /// The only group that may run the write.
+    pub group: GroupId,
+    /// The only term in which it may.
+    pub term: Term,
+}
+
+/// Asks a group what became of a write.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Question {
+    /// The write.
+    pub id: ReceiptId,
+    /// The write lies behind this index, if it is in the log.
+    pub behind: Index,
+}
+
+impl ReceiptId {
+    /// The id that these bytes begin with, if any, and the other bytes.
+    #[must_use]
+    #[inline]
+    pub fn split(bytes: &[u8]) -> (Option<Self>, &[u8]) {
+        match bytes.strip_prefix(&ID_MARK).and_then(Self::read) {
+            Some((id, rest)) => (Some(id), rest),
+            None => (None, bytes),
+        }
+    }
+
+    fn read(bytes: &[u8]) -> Option<(Self, &[u8])> {
+        let mut reader = Reader::new(bytes);
+        let sender = reader.u64("sender").ok()?;
+        let mut next = || reader.varint("receipt").ok();
+        let number = next()?;
+        let oldest = number.checked_sub(next()?)?;
+        let (group, term) = (GroupId(next()?), Term(next()?));
+        Some((
+            Self {
+                sender,
+                number,
+                oldest,
+                group,
+                term,
+            },
+            reader.rest(),
+        ))
+    }
+}
+
+impl Question {
+    /// `None` if the bytes are anything else.
+    #[must_use]
+    #[inline]
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let (id, rest) = ReceiptId::split(bytes.strip_prefix(&QUESTION_MARK)?);
+        let mut reader = Reader::new(rest);
+        let behind = Index(reader.varint("index").ok()?);
+        reader.is_empty().then_some(Self { id: id?, behind })
+    }
+}

@@ -1,0 +1,24 @@
+//! The state machine of one shard: entries in, results out. It knows no client, no peer and no disk.
+//!
+//! A module imports only from the rows below it.
+//!
+//! | modules | job |
+//! |---|---|
+//! | `execution`, `move_steps` | one command of an entry; one entry of a move |
+//! | `steps` | the steps of loans, and commands that can be taken back |
+//! | `format`, `draft` | entries, snapshots and replies as bytes |
+//! | `moves`, `orders`, `limits` | the state beside the keyspace; limits |
+
+mod draft;
+mod execution;
+pub mod format;
+pub mod limits;
+mod move_steps;
+pub mod moves;
+mod orders;
+mod steps;
+
+pub use draft::Draft;
+pub use execution::{Executed, Logged, NotServed, Runner, each_logged};
+pub use orders::{Taken, members_of};
+pub use steps::{Ran, look, may_seal, pack, run_for_draft, step_of};
