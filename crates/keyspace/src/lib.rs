@@ -32,7 +32,7 @@
 //!
 //! | modules | job |
 //! |---|---|
-//! | `snapshot`, `stand_in` | copies of the state: snapshots and slot moves |
+//! | `snapshot`, `summary` | copies of the state: snapshots and slot moves |
 //! | `keyspace` | holds the parts, and has the operations that span several |
 //! | `loans`, `undo` | locks and borrowed keys; the undo log |
 //! | `ranges`, `sessions`, `views` | ordered databases, the session table, pinned views |
@@ -59,8 +59,8 @@ mod position;
 pub mod ranges;
 mod sessions;
 mod snapshot;
-mod stand_in;
 mod storage;
+mod summary;
 mod undo;
 pub mod value;
 mod views;

@@ -11,8 +11,8 @@ use kvorum_base::{GroupId, NodeId};
 
 use crate::format::manager::Answer;
 use crate::format::patch::SnapshotWriter;
-use crate::group::long_step::LongStep;
 use crate::log::{BatchSeq, LogRead, SegmentId};
+use crate::long_step::LongStep;
 use crate::replay::Reload;
 
 /// One request to the shell, to be carried out in order.

@@ -6,8 +6,8 @@ use kvorum_base::{GroupId, Index};
 use kvorum_cluster::{Command, OrderNumber, Outcome};
 use kvorum_kv::Keyspace;
 use kvorum_raft::Raft;
-use kvorum_shard::Taken;
 use kvorum_shard::moves::Moves;
+use kvorum_shard::{Summary, Taken};
 
 use crate::node::Node;
 use crate::status::Counters;
@@ -17,7 +17,9 @@ use crate::status::Counters;
 pub struct Inspection<'a> {
     /// Its log, term and role.
     pub raft: &'a Raft,
-    /// Its state and the last entry in it; absent while it waits for a snapshot.
+    /// Its state; absent while it loads or waits for a snapshot.
+    pub summary: Option<&'a Summary>,
+    /// The last applied entry and the keys; also absent while a parallel step hides them.
     pub state: Option<(Index, &'a Keyspace)>,
     /// Whether nothing of the next entry is in it: only then it can be compared.
     pub is_whole: bool,
@@ -34,14 +36,15 @@ impl Node {
     #[must_use]
     pub fn inspect(&self, group: GroupId) -> Option<Inspection<'_>> {
         let group = self.store.groups.iter().find(|own| own.id == group)?;
-        let state = group.state.as_ref();
+        let state = group.summary();
         Some(Inspection {
             raft: &group.raft,
-            state: state.map(|state| (state.applied, &state.keyspace)),
-            is_whole: state.is_some_and(|state| state.whole().is_some()),
-            moves: state.map(|state| &*state.moves),
-            taken: state.map(|state| state.taken),
-            manager: state.and_then(|state| state.manager.as_ref()),
+            summary: state,
+            state: state.and_then(|state| Some((state.applied(), state.keys()?))),
+            is_whole: group.executor.whole().is_some(),
+            moves: state.map(|state| &**state.moves()),
+            taken: state.map(|state| state.header().taken),
+            manager: state.and_then(|state| state.header().manager.as_ref()),
         })
     }
 

@@ -32,6 +32,7 @@ mod health;
 pub mod inspect;
 pub mod limits;
 pub mod log;
+mod long_step;
 pub mod manager;
 pub mod moves;
 mod node;
@@ -61,4 +62,4 @@ pub use status::Status;
 
 /// Whether this build can have planted bugs; no release may.
 pub const PLANTED: bool = cfg!(any(debug_assertions, feature = "planted"));
-pub use group::long_step::LongStep;
+pub use long_step::LongStep;

@@ -312,7 +312,11 @@ impl Node {
     /// Gives up all states after its last turn. Freeing them takes seconds, which nobody should wait for.
     pub fn take_states(&mut self) -> Discarded {
         let groups = self.store.groups.iter_mut();
-        Discarded::new(groups.map(|group| group.state.take()).collect::<Vec<_>>())
+        Discarded::new(
+            groups
+                .map(|group| group.replace_state(None))
+                .collect::<Vec<_>>(),
+        )
     }
 
     /// The shard manager's state, the newest that was heard of.
@@ -342,8 +346,8 @@ impl Node {
     /// Whether an entry is applied in part: its state has no hash then.
     #[must_use]
     pub fn is_within_entry(&self) -> bool {
-        let mut states = self.store.groups.iter().flat_map(|group| &group.state);
-        states.any(|state| state.whole().is_none())
+        let mut executors = self.store.groups.iter().map(|group| &group.executor);
+        executors.any(|executor| executor.has_state() && executor.whole().is_none())
     }
 
     /// The log, to be asked how it is.
@@ -360,9 +364,9 @@ impl Node {
         self.clients.front.check();
         for group in &self.store.groups {
             group.raft.check();
-            if let Some(state) = &group.state {
-                state.moves.check(&state.keyspace);
-                group.driver.check(&state.moves);
+            if let Some(state) = group.summary() {
+                state.check();
+                group.driver.check(state.moves());
             }
         }
     }

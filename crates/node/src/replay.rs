@@ -16,16 +16,14 @@ use bytes::Bytes;
 use kvorum_base::{GroupId, Index, NodeId, Term};
 use kvorum_cluster::MANAGER;
 use kvorum_raft::{Entry, Payload};
+use kvorum_shard::Shard;
 
-use crate::backend::Clients;
 use crate::config::Config;
 use crate::format::chunk::Loaded;
-use crate::group::Group;
+use crate::format::entry;
 use crate::group::loading::WRONG_INDEX;
-use crate::group::snapshot::header_of;
-use crate::log::{Log, Recovered, RecoveredGroup, SegmentId, entries_in};
-use crate::shared::Shared;
-use crate::start::{Hosted, Snapshots, start_group};
+use crate::log::{Recovered, RecoveredGroup, SegmentId, entries_in};
+use crate::start::{Hosted, Snapshots, empty_state, is_of};
 
 /// The bytes of entries that each group keeps in the first reading, for followers that are a little behind.
 #[must_use]
@@ -121,62 +119,73 @@ impl Reload {
 pub struct Replay {
     recovered: Recovered,
     snapshots: Snapshots,
-    /// Replicas that only apply, each with the places of the entries that it still needs.
-    groups: BTreeMap<GroupId, (Group, Range<usize>)>,
-    /// The bases of the files that were patches.
-    bases: BTreeMap<GroupId, u64>,
-    /// What apply counts and says goes here, and no further.
-    shared: Shared,
-    clients: Clients,
+    groups: BTreeMap<GroupId, Replaying>,
+    config: Config,
+}
+
+/// One group in the second reading.
+#[derive(Debug)]
+struct Replaying {
+    /// `None` without a readable snapshot.
+    shard: Option<Box<Shard>>,
+    /// The places of the entries that are still to come.
+    needed: Range<usize>,
+    /// The size of the snapshot's files, and the base if it was a patch.
+    file: (u64, Option<u64>),
 }
 
 impl Replay {
     /// Takes the result of the first reading, and the snapshots that it names.
     #[must_use]
     pub fn new(config: &Config, recovered: Recovered, mut snapshots: Snapshots) -> Self {
-        let mut shared = Shared::new(config.clone(), Log::closed(config.log.clone()));
-        let bases = snapshots
-            .iter()
-            .filter_map(|(id, read)| Some((*id, read.as_ref().ok()?.base?)))
-            .collect();
         let mut groups = BTreeMap::new();
         for (id, found) in recovered
             .groups
             .iter()
             .filter(|(_, found)| found.shed_len() > 0 && found.late_bytes.is_none())
         {
-            let bare = RecoveredGroup {
-                entries: Vec::new(),
-                commit: found.snapshot.index,
-                membership: found.membership.clone(),
-                ..*found
-            };
             let is_read = snapshots.get(id).is_some_and(Result::is_ok);
             let snapshot = is_read.then(|| snapshots.remove(id)).flatten();
-            let group = start_group(Hosted::found(*id, &bare, config), snapshot, &mut shared, 0);
-            groups.insert(*id, (group, 0..found.shed_len()));
+            let snapshot = snapshot.and_then(Result::ok);
+            let file = (snapshot.as_ref()).map_or((0, None), |read| (read.bytes, read.base));
+            let shard = match snapshot {
+                Some(read) => is_of(&read, found.snapshot.index, found.snapshot.term)
+                    .then(|| Shard::new(read.header, read.keyspace, config.planted)),
+                None if found.snapshot.number > 0 || found.membership.voters.is_empty() => None,
+                None => {
+                    let hosted = Hosted::found(*id, found, config);
+                    Some(empty_state(*id, &hosted.slots, config, hosted.membership))
+                }
+            };
+            let needed = 0..found.shed_len();
+            groups.insert(
+                *id,
+                Replaying {
+                    shard,
+                    needed,
+                    file,
+                },
+            );
         }
         Self {
             recovered,
             snapshots,
             groups,
-            bases,
-            shared,
-            clients: Clients::new(config),
+            config: config.clone(),
         }
     }
 
     /// Whether it needs no further segment.
     #[must_use]
     pub fn is_done(&self) -> bool {
-        self.groups.values().all(|(_, needed)| needed.is_empty())
+        self.groups.values().all(|group| group.needed.is_empty())
     }
 
     /// Reads a segment again, in the order of the first reading.
     pub fn feed(&mut self, segment: SegmentId, bytes: &[u8]) {
         let wanted = self.groups.keys().copied().collect();
-        for (id, entries) in entries_in(self.shared.config.log.salt, segment, bytes, wanted) {
-            let (Some((group, needed)), Some(found)) =
+        for (id, entries) in entries_in(self.config.log.salt, segment, bytes, wanted) {
+            let (Some(Replaying { shard, needed, .. }), Some(found)) =
                 (self.groups.get_mut(&id), self.recovered.groups.get_mut(&id))
             else {
                 continue;
@@ -190,23 +199,12 @@ impl Replay {
                     continue;
                 };
                 needed.start += 1;
-                if group.state.is_some() {
-                    self.shared.budget.begin_turn(u64::MAX);
-                    self.shared.config.patience_units = u64::MAX;
-                    self.shared.config.parallel_units_min = None;
-                    let is_whole = group.apply(&entry, &mut self.shared, &mut self.clients);
-                    assert!(
-                        is_whole,
-                        "entry {} with all the time that it needs",
-                        entry.index
-                    );
+                if let Some(shard) = shard {
+                    let is_known = entry::level(&entry) <= Some(self.config.level_max.into());
+                    assert!(is_known, "an entry of a newer program");
+                    shard.replay(&entry);
                     // A view could double the memory, and nothing watches that yet.
-                    drop(
-                        group
-                            .state
-                            .as_mut()
-                            .map(|state| state.keyspace.take_view_contents()),
-                    );
+                    drop(shard.take_view_contents());
                 } else {
                     // A replica without a state still has promised its entries.
                     *next = entry;
@@ -221,17 +219,16 @@ impl Replay {
         if !self.is_done() {
             return None;
         }
-        for (id, (group, _)) in self.groups {
-            let bytes = group.snapshot_bytes();
-            if let Some(state) = group.state {
-                let header = header_of(id, state.whole()?);
+        for (id, group) in self.groups {
+            if let Some(shard) = group.shard {
+                let ((header, keyspace), (bytes, base)) = (shard.into_snapshot()?, group.file);
                 self.snapshots.insert(
                     id,
                     Ok(Loaded {
                         header,
-                        keyspace: state.keyspace,
+                        keyspace,
                         bytes,
-                        base: self.bases.get(&id).copied(),
+                        base,
                     }),
                 );
             }
@@ -243,9 +240,9 @@ impl Replay {
     /// have freed the entries of one that it does not need any more, which must not fail the others.
     #[must_use]
     pub fn finish_late(mut self) -> Snapshots {
-        self.groups.retain(|id, (group, needed)| {
-            let reason = match group.state {
-                Some(_) if needed.start == needed.end => return true,
+        self.groups.retain(|id, group| {
+            let reason = match group.shard {
+                Some(_) if group.needed.is_empty() => return true,
                 Some(_) => "the entries behind it could not be read again",
                 None => WRONG_INDEX,
             };

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kvorum_base::{GroupId, NodeId, ReplicaId};
-use kvorum_kv::Keyspace;
 
 use crate::backend::Notices;
 use crate::background::Background;
@@ -38,7 +37,7 @@ pub(crate) struct Shared {
     pub(crate) stalls: Stalls,
     /// When a parcel of several pieces last made progress.
     pub(crate) hauling_tick: Option<u64>,
-    /// Until when the stand-ins of parallel steps show the keys, since somebody wants to list them.
+    /// Until when the summaries of parallel steps show the keys, since somebody wants to list them.
     pub(crate) shows_keys_until_tick: u64,
     pub(crate) log: Log,
     pub(crate) disk_space: DiskSpace,
@@ -136,12 +135,10 @@ impl Shared {
         u64::from(self.config.election_ticks_max) + self.grace_ticks()
     }
 
-    /// Whether the stand-in for this keyspace must show its keys. Eviction and ranges look at them at any
-    /// time.
-    pub(crate) fn needs_keys_of(&self, keyspace: &Keyspace) -> bool {
-        self.eviction.is_on()
-            || keyspace.ordered() != 0
-            || self.now_tick < self.shows_keys_until_tick
+    /// Whether the summary of a shard with these ordered databases must show its keys. Eviction and ranges
+    /// look at them at any time.
+    pub(crate) fn needs_keys(&self, ordered: u16) -> bool {
+        self.eviction.is_on() || ordered != 0 || self.now_tick < self.shows_keys_until_tick
     }
 
     /// How many bytes of entries a replica keeps in memory.

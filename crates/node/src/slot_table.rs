@@ -20,7 +20,7 @@ enum Rank {
 }
 
 fn rank(group: &Group) -> Rank {
-    match (group.leading(), group.state.is_some()) {
+    match (group.leading(), group.executor.has_state()) {
         (true, _) => Rank::Leads,
         (false, true) => Rank::Follows,
         (false, false) => Rank::Stateless,

@@ -11,21 +11,18 @@ use kvorum_base::{Bug, GroupId, Index, NodeId, ReplicaId, SessionId, SlotSet, Te
 use kvorum_cluster::{MANAGER, OrderNumber};
 use kvorum_kv::Keyspace;
 use kvorum_raft::{Membership, Payload, Raft, Restored};
-use kvorum_shard::Taken;
+use kvorum_shard::{Shard, Taken};
 
-use crate::backend::Clients;
 use crate::config::{Config, GroupSpec};
 use crate::effect::Effect;
-use crate::format::chunk::Loaded;
-use crate::format::entry::{self, Content, encode_raft};
+use crate::format::chunk::{Loaded, SnapshotHeader};
+use crate::format::entry::encode_raft;
 use crate::group::Group;
-use crate::group::apply::State;
-use crate::group::commands::run_commands;
-use crate::group::loading::Loading;
 use crate::limits;
 use crate::log::{Log, Recovered, RecoveredGroup};
 use crate::node::Node;
 use crate::replay::preferred_node;
+use crate::replica::executor::{LoadPhase, Loading};
 use crate::shared::Shared;
 use crate::store::{Store, batch_bytes};
 
@@ -202,14 +199,18 @@ pub(crate) fn start_group(
     // One without members knows nothing of its group yet: the primary sends the state.
     let is_empty = read.is_none() && late_bytes.is_none() && !membership.voters.is_empty();
     let state = is_empty.then(|| empty_state(id, &slots, &shared.config, membership));
-    let mut group = Group::new(id, slots, preferred, raft, state, batch_bytes);
+    let mut group = Group::new(id, slots, preferred, raft, batch_bytes);
+    group.replace_state(state);
     if let Some(file) = file {
         group.snapshot_found(file.number, file.index, (0, None));
     }
     if let Some(read) = read.filter(|_| late_bytes.is_none()) {
         group.adopt(file, read, shared);
     }
-    group.loading = late_bytes.map(|bytes| Loading::at_start(file, bytes));
+    if let Some(bytes) = late_bytes {
+        let phase = LoadPhase::AtStart;
+        group.executor.set_loading(Loading { file, bytes, phase });
+    }
     group.started(shared);
     // After a restart of all nodes it may be the only one with a state. If there is a primary, the pre-vote
     // fails and disturbs nobody.
@@ -272,32 +273,29 @@ fn restored_of(group: &RecoveredGroup, loaded: Option<&Result<Loaded, String>>) 
     }
 }
 
-fn empty_state(
+pub(crate) fn empty_state(
     group: GroupId,
     slots: &SlotSet,
     config: &Config,
     membership: Arc<Membership>,
-) -> State {
+) -> Box<Shard> {
     let hash_key = config.hash_key;
-    let mut keyspace = Keyspace::serving(hash_key, slots.clone(), first_session_of(group));
-    keyspace.set_planted(config.planted);
+    let keyspace = Keyspace::serving(hash_key, slots.clone(), first_session_of(group));
     let founding = config.founding.as_ref();
     let manager = founding.filter(|_| group == MANAGER).map(|plan| {
         let state = kvorum_cluster::State::initial(plan);
         Arc::new(state.expect("a cluster was made by a plan that was looked at"))
     });
-    State {
-        keyspace,
-        manager,
-        applied: Index::ZERO,
-        applied_term: Term::ZERO,
+    let header = SnapshotHeader {
+        group,
+        index: Index::ZERO,
+        term: Term::ZERO,
         membership,
         taken: Taken::default(),
         moves: Arc::default(),
-        begun: 0,
-        receipts: crate::group::receipts::Receipts::default(),
-        long_steps: crate::group::long_step::LongSteps::default(),
-    }
+        manager,
+    };
+    Shard::new(header, keyspace, config.planted)
 }
 
 /// Sessions are good for all groups, so their numbers say which group gave them.
@@ -312,34 +310,15 @@ pub(crate) fn is_of(loaded: &Loaded, index: Index, term: Term) -> bool {
 impl Group {
     /// What is known to be committed is applied in the first turns.
     fn started(&mut self, shared: &mut Shared) {
-        if self.state.is_none() {
-            if self.loading.is_none() {
+        if !self.executor.has_state() {
+            if !self.executor.is_loading() {
                 self.raft.state_lost();
             }
             self.update_can_campaign();
             return;
         }
         if shared.config.planted.has(Bug::AppliedTwice) {
-            self.apply_last_again(shared);
-        }
-    }
-
-    /// Applies the first entry after the snapshot once more than it should be.
-    fn apply_last_again(&mut self, shared: &mut Shared) {
-        let Some(state) = &mut self.state else { return };
-        if let Some(entry) = self.raft.entry(state.applied.next())
-            && let Content::Commands(mut commands) = entry::content(entry)
-        {
-            shared.budget.apply_units = u64::MAX;
-            let mut clients = Clients::new(&shared.config);
-            run_commands(
-                (self.id, state),
-                (entry, &mut commands),
-                (&[], &mut Vec::new()),
-                shared,
-                &mut clients,
-            );
-            shared.budget.apply_units = 0;
+            self.apply_next_early(shared);
         }
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kvorum_base::{GroupId, NodeId, Prng, Slot, Term, UnixMillis};
 use kvorum_cluster::{MANAGER, Reply, Request};
-use kvorum_kv::Keyspace;
+use kvorum_shard::Summary;
 
 use crate::backend::cluster_commands::{EncodedMaps, ShardFacts};
 use crate::backend::wait_command::Wait;
@@ -203,7 +203,7 @@ impl Store {
 
     /// Whether requests may be waiting for a long step here, or for a large value on its way.
     pub(crate) fn is_busy(&self) -> bool {
-        (self.groups.iter()).any(|group| group.pauses_deadlines(self.shared.now_tick))
+        (self.groups.iter()).any(|group| group.executor.pauses_deadlines(self.shared.now_tick))
             || self
                 .shared
                 .hauling_tick
@@ -217,16 +217,16 @@ impl Store {
         for state in self
             .groups
             .iter_mut()
-            .filter_map(|group| group.state.as_mut())
+            .filter_map(|group| group.executor.summary_mut())
         {
-            state.keyspace.set_local_clock(wall);
+            state.set_local_clock(wall);
         }
     }
 
     pub(crate) fn tick(&mut self, effects: &mut Vec<Effect>) {
         self.shared.tick();
-        let states = self.groups.iter().flat_map(|group| &group.state);
-        self.shared.moving.decided = states.map(|state| Arc::clone(&state.moves)).collect();
+        let states = self.groups.iter().flat_map(|group| group.summary());
+        self.shared.moving.decided = states.map(|state| Arc::clone(state.moves())).collect();
         self.tick_eviction();
         let share = self.shared.config.buffer_bytes / self.shards().count().max(1) as u64;
         self.shared.buffer_bytes = share.max(2 * ENTRY_BYTES_TARGET as u64);
@@ -423,14 +423,14 @@ impl Store {
 
     /// What clients are told of each shard: the own groups know best, of the others there are hints.
     pub(crate) fn shard_facts(&self) -> Vec<ShardFacts> {
-        let here = self.shards().filter(|group| group.state.is_some());
+        let here = self.shards().filter(|group| group.executor.has_state());
         let here = here.map(|group| ShardFacts {
             group: group.id,
             slots: Arc::clone(group.served()),
             replicas: group.raft.membership().nodes.clone(),
             primary: group.primary().or(group.primary_hint),
             primary_known: group.primary().is_some(),
-            applied: group.state.as_ref().map_or(0, |state| state.applied.get()),
+            applied: group.summary().map_or(0, |state| state.applied().get()),
             term: group.raft.term().get(),
         });
         let known = self.shared.topology.shards.iter();
@@ -460,13 +460,16 @@ impl Store {
         self.groups.iter().filter(|group| group.id != MANAGER)
     }
 
-    pub(crate) fn keyspaces(&self) -> impl Iterator<Item = &Keyspace> {
-        self.groups.iter().filter_map(Group::keyspace)
+    pub(crate) fn summaries(&self) -> impl Iterator<Item = &Summary> {
+        self.groups.iter().filter_map(Group::summary)
     }
 
     /// The bytes that the limit on memory is judged by.
     pub(crate) fn logical_bytes(&self) -> u64 {
-        self.groups.iter().map(Group::logical_bytes).sum()
+        self.groups
+            .iter()
+            .map(|group| group.executor.logical_bytes())
+            .sum()
     }
 
     /// The replica of a group here: there is one at most.
@@ -481,7 +484,8 @@ impl Store {
     /// Whether what is known here of a group is its own state. A replica that is only just filled knows less
     /// of its group than nodes that have none.
     fn has_state_of(&self, id: GroupId) -> bool {
-        self.group(id).is_some_and(|group| group.state.is_some())
+        self.group(id)
+            .is_some_and(|group| group.executor.has_state())
     }
 
     /// The shard that has a slot, as the shard manager has it, if it is none that has a state here.
@@ -512,8 +516,8 @@ impl Store {
     }
 
     /// The state of the group that has a slot here.
-    pub(crate) fn keyspace_of(&self, slot: Slot) -> Option<&Keyspace> {
-        self.groups[self.slot_table.group_of(slot)?].keyspace()
+    pub(crate) fn summary_of(&self, slot: Slot) -> Option<&Summary> {
+        self.groups[self.slot_table.group_of(slot)?].summary()
     }
 
     /// A picture of the node as it is now.

@@ -13,7 +13,7 @@ use crate::format::eviction::{Victims, is_eviction};
 use crate::format::loans::{command_in, is_step};
 use crate::format::receipt::{Question, ReceiptId};
 use crate::moves::{Moves, Whereabouts};
-use crate::steps::{Ran, apply_step, may_meet_lock, run_as_step};
+use crate::steps::{Ran, apply_step, may_meet_lock, run_as_step, run_for_draft};
 
 /// Read ahead for a group of small commands. Each length in an entry tells where the next one is, so a
 /// decoder would wait for one cache line after the other.
@@ -145,6 +145,23 @@ impl Runner<'_> {
             Executed::LoanStep
         } else {
             Executed::Long
+        }
+    }
+
+    /// Runs a plain command too, and keeps its reply if a client or a receipt needs that.
+    #[inline]
+    pub(crate) fn execute_to_draft(
+        &self,
+        keyspace: &mut Keyspace,
+        logged: &Logged<'_>,
+        is_awaited: bool,
+    ) -> Executed {
+        let has_id = logged.id.is_some();
+        match (self.execute(keyspace, logged, is_awaited), &logged.command) {
+            (Executed::Plain, Some(command)) => {
+                Executed::Ran(run_for_draft(keyspace, (command, &[]), is_awaited, has_id))
+            }
+            (executed, _) => executed,
         }
     }
 }

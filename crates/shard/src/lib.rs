@@ -4,6 +4,8 @@
 //!
 //! | modules | job |
 //! |---|---|
+//! | `shard` | the state, and `apply` |
+//! | `summary` | the part of it that stays readable while another thread applies |
 //! | `execution`, `move_steps` | one command of an entry; one entry of a move |
 //! | `steps` | the steps of loans, and commands that can be taken back |
 //! | `format`, `draft` | entries, snapshots and replies as bytes |
@@ -16,9 +18,15 @@ pub mod limits;
 mod move_steps;
 pub mod moves;
 mod orders;
+mod shard;
 mod steps;
+mod summary;
 
 pub use draft::Draft;
 pub use execution::{Executed, Logged, NotServed, Runner, each_logged};
 pub use orders::{Taken, members_of};
-pub use steps::{Ran, look, may_seal, pack, run_for_draft, step_of};
+pub use shard::apply::{Decision, Host};
+pub use shard::offload::{Applied, ApplyJob, CommandResult};
+pub use shard::{Shard, Whole};
+pub use steps::{Ran, look, may_seal, pack, step_of};
+pub use summary::Summary;

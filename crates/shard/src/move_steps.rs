@@ -20,7 +20,7 @@ impl Moves {
     }
 
     /// Applies an entry; says whether it was one that fits.
-    pub fn apply(
+    pub(crate) fn apply(
         &mut self,
         keyspace: &mut Keyspace,
         entry: MoveEntry<'_>,

@@ -14,7 +14,7 @@ pub struct Taken {
 
 impl Taken {
     /// Takes note of an entry. One about a lower order comes too late, and a refusal is final.
-    pub fn apply(&mut self, entry: Self) {
+    pub(crate) fn apply(&mut self, entry: Self) {
         if entry.order > self.order || (entry.order == self.order && entry.refused) {
             *self = entry;
         }

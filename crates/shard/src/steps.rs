@@ -135,7 +135,7 @@ pub(crate) fn run_as_step(
 }
 
 /// Runs a command, with the replies of its trials, and keeps its reply if a client or a receipt needs that.
-pub fn run_for_draft(
+pub(crate) fn run_for_draft(
     keyspace: &mut Keyspace,
     (command, tried): (&Command<'_>, &[Vec<u8>]),
     is_awaited: bool,

@@ -132,13 +132,13 @@ impl Store {
         if let Some(admission) = self.turn_away(group, request, way) {
             return admission;
         }
-        if let Some(keyspace) = group.keyspace().filter(|keyspace| keyspace.ordered() != 0)
+        if let Some(state) = group.summary().filter(|state| state.ordered() != 0)
             && request.home.is_none()
             && let Some(name) = request.operation.names().next()
-            && keyspace.is_ordered(database_of(name))
+            && state.is_ordered(database_of(name))
         {
             // The table is older than a walk and a move. The next report mends it.
-            if !keyspace.serves(name) {
+            if !state.serves(name) {
                 return Admission::Later(NOT_IN_RANGES, 0);
             }
             self.groups[at].count_range_request(name, &mut self.shared);
@@ -267,8 +267,8 @@ impl Store {
 
     /// Where a slot is that no group here serves.
     pub(super) fn elsewhere(&self, slot: Slot) -> Elsewhere {
-        let states = self.groups.iter().filter_map(|group| group.state.as_ref());
-        let known = states.filter_map(|state| state.moves.whereabouts(slot));
+        let states = self.groups.iter().filter_map(|group| group.summary());
+        let known = states.filter_map(|state| state.moves().whereabouts(slot));
         // The logs here know nothing of what the next owners did with it.
         let cluster = self.shared.topology.cluster.as_ref();
         let told = cluster.map_or(MoveId::ZERO, |cluster| cluster.brought_by(slot));

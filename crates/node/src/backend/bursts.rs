@@ -35,25 +35,22 @@ impl Store {
         has_moved: bool,
     ) -> Result<Way, Admission> {
         let dissolved = Err(Admission::Later(DISSOLVED, 0));
-        let Some(keyspace) = group
-            .keyspace()
-            .filter(|keyspace| keyspace.follows(Rule::Bursts))
-        else {
+        let Some(state) = group.summary().filter(|state| state.follows(Rule::Bursts)) else {
             return dissolved;
         };
-        let is_here = !has_moved && burst.names().all(|name| keyspace.serves(name));
+        let is_here = !has_moved && burst.names().all(|name| state.serves(name));
         if !burst.is_write() {
             return if is_here { Ok(Way::Plain) } else { dissolved };
         }
         let is_held_back = |name| {
             group
                 .driver
-                .holds_back(keyspace.slot_of(name), self.shared.now_tick)
+                .holds_back(state.slot_of(name), self.shared.now_tick)
         };
         if !group.driver.is_idle() && burst.names().any(is_held_back) {
             return dissolved;
         }
-        let has_ranges = keyspace.ordered() != 0;
+        let has_ranges = state.ordered() != 0;
         if !is_here
             || has_ranges && burst.has_member(&hides_key)
             || group.transactions.requests.guards(burst)
@@ -74,9 +71,7 @@ impl Store {
         if !burst::runs_members(burst.spec, burst.args) {
             return;
         }
-        let has_ranges = group
-            .keyspace()
-            .is_some_and(|keyspace| keyspace.ordered() != 0);
+        let has_ranges = group.summary().is_some_and(|state| state.ordered() != 0);
         for member in burst::members(burst.args) {
             shared.counters.count_request(member.spec.is_write());
             if has_ranges

@@ -118,7 +118,7 @@ impl Store {
         const KEYS_MAX: i64 = 10_000;
         const SLOTS: i64 = SLOT_COUNT as i64;
         let numbers: Option<Vec<i64>> = args.iter().skip(2).map(parse_integer).collect();
-        let state = |slot| Some((self.keyspace_of(Slot(slot as u16))?, Slot(slot as u16)));
+        let state = |slot| Some((self.summary_of(Slot(slot as u16))?, Slot(slot as u16)));
         match numbers.as_deref() {
             None => replies.error("ERR value is not an integer or out of range"),
             Some(&[slot @ 0..SLOTS]) => {
@@ -130,7 +130,8 @@ impl Store {
             }
             Some(&[slot @ 0..SLOTS, limit @ (0..)]) => {
                 let limit = limit.min(KEYS_MAX) as usize;
-                let found = state(slot).map(|(keys, slot)| keys.keys_in_slot(slot, limit));
+                let found = state(slot)
+                    .and_then(|(state, slot)| Some(state.keys()?.keys_in_slot(slot, limit)));
                 replies.array(found.as_ref().map_or(0, Vec::len));
                 found.iter().flatten().for_each(|key| replies.bulk(key));
             }

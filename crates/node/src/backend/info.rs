@@ -22,7 +22,7 @@ impl Store {
         let (config, counters) = (&self.shared.config, &self.shared.counters);
         let snapshot = &self.last_snapshot;
         let groups = || self.shards().map(Group::status);
-        let lookups = || self.keyspaces().map(|keyspace| keyspace.lookups());
+        let lookups = || self.summaries().map(|state| state.lookups());
         let (dataset, resident) = (self.logical_bytes(), process.memory_bytes);
         match section {
             "Memory" => info_lines!(text,
@@ -80,7 +80,7 @@ impl Store {
         let mut shards = self.shards().filter(|_| mode == PortMode::Replica);
         let group = shards.find(|group| group.follows(config.node))?;
         let primary = config.members.get(&group.primary()?)?;
-        Some((primary, group.state.as_ref()?.applied.get()))
+        Some((primary, group.summary()?.applied().get()))
     }
 
     /// How far the first shard is that is led here, and its followers.

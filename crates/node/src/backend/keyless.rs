@@ -28,7 +28,7 @@ fn first_slot(slots: &SlotSet) -> Slot {
 /// The groups whose keys are "all keys" for the clients of a port mode.
 fn covered(groups: &[Group], mode: PortMode) -> Vec<&Group> {
     let is_covered = |group: &&Group| {
-        group.state.is_some()
+        group.executor.has_state()
             && !group.served().is_empty()
             && group.leading() == (mode != PortMode::Replica)
     };
@@ -38,7 +38,7 @@ fn covered(groups: &[Group], mode: PortMode) -> Vec<&Group> {
 impl Store {
     /// Whether a group that would be [`covered`] is still loading.
     fn misses(&self, mode: PortMode) -> bool {
-        mode == PortMode::Replica && self.groups.iter().any(|group| group.loading.is_some())
+        mode == PortMode::Replica && self.groups.iter().any(|group| group.executor.is_loading())
     }
 
     pub(super) fn admit_keyless(
@@ -54,10 +54,10 @@ impl Store {
             return self.admit_to_slot(request, order, (slot, false));
         }
         if let Some(view) = kvorum_kv::named_view(spec, args) {
-            let Some((at, keyspace)) = self.holder_of(view) else {
+            let Some((at, state)) = self.holder_of(view) else {
                 return Admission::error(NO_VIEW);
             };
-            return self.admit_to_group(request, order, at, (first_slot(keyspace.served()), false));
+            return self.admit_to_group(request, order, at, (first_slot(state.served()), false));
         }
         let groups = covered(&self.groups, request.mode);
         let (slot, words) = match (
@@ -165,9 +165,9 @@ impl Store {
     /// A request that names slots, for those of them that the group of the first one serves.
     fn narrowed(&self, operation: &Operation<'_>, named: &SlotSet) -> Option<ArgsBuf> {
         let Operation { spec, args, .. } = *operation;
-        let keyspace = self.keyspace_of(first_slot(named))?;
-        let asked = named.common(keyspace.served());
-        let at_once = kvorum_kv::flushed_at_once(spec, args, keyspace, &asked);
+        let state = self.summary_of(first_slot(named))?;
+        let asked = named.common(state.served());
+        let at_once = state.flushed_at_once(spec, args, &asked);
         kvorum_kv::narrow_sweep(spec, args, &at_once.unwrap_or(asked))
     }
 }

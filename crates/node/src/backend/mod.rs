@@ -28,7 +28,7 @@ use kvorum_kv::{
 };
 use kvorum_resp::limits::REPLY_TOO_LONG;
 use kvorum_resp::{Args, ArgsBuf, Replies, replay};
-use kvorum_shard::{Draft, Ran};
+use kvorum_shard::{Draft, Ran, Summary};
 
 use crate::group::Group;
 use crate::limits::{RECEIPT_REPLY_BYTES_MAX, SHOWN_KEYS_TICKS, TOLD_BYTES_PER_UNIT};
@@ -166,11 +166,11 @@ impl Store {
         Some(&self.groups[self.slot_table.group_of(slot)?]).filter(|group| group.leading())
     }
 
-    /// The group that has a pinned view, and its keyspace. A view stays there, wherever the slots go.
-    fn holder_of(&self, view: &[u8]) -> Option<(usize, &Keyspace)> {
+    /// The group that has a pinned view, and its state. A view stays there, wherever the slots go.
+    fn holder_of(&self, view: &[u8]) -> Option<(usize, &Summary)> {
         let mut all =
-            (0..self.groups.len()).filter_map(|at| Some((at, self.groups[at].keyspace()?)));
-        all.find(|(_, keyspace)| keyspace.shows(view).is_some())
+            (0..self.groups.len()).filter_map(|at| Some((at, self.groups[at].summary()?)));
+        all.find(|(_, state)| state.shows(view).is_some())
     }
 }
 
@@ -215,7 +215,7 @@ impl Groups for Store {
     }
 
     fn supply(&self, key: &[u8], demand: &Demand) -> Option<u64> {
-        let keyspace = self.led_group(self.slot_of_key(key))?.keyspace()?;
+        let keyspace = self.led_group(self.slot_of_key(key))?.keys()?;
         keyspace
             .serves(key)
             .then(|| demand.supply(keyspace, key).unwrap_or(0))
@@ -258,7 +258,7 @@ impl Groups for Store {
             NodeCommand::Lastsave => replies.integer((self.last_snapshot.at.get() / 1000) as i64),
             // No majority is asked: a committed entry took the view, and it never changes.
             NodeCommand::ViewRead => match self.holder_of(args.get(2)) {
-                Some((_, keyspace)) => kvorum_kv::read_view(keyspace, args, replies),
+                Some((_, state)) => state.read_view(args, replies),
                 None => replies.error(NO_VIEW),
             },
             _ => self.answer_cluster(mode, command, args, replies),
@@ -271,7 +271,7 @@ impl Groups for Store {
 
     fn dataset(&self) -> (u64, u64) {
         (
-            self.keyspaces().map(Keyspace::len).sum(),
+            self.summaries().map(Summary::len).sum(),
             self.logical_bytes(),
         )
     }

@@ -23,7 +23,7 @@ impl Group {
     /// `None` unless it leads, at a level with receipts.
     #[inline]
     fn leadership(&self) -> Option<Leadership> {
-        (self.raft.is_leader() && self.keyspace()?.follows(Rule::Receipts)).then(|| Leadership {
+        (self.raft.is_leader() && self.summary()?.follows(Rule::Receipts)).then(|| Leadership {
             group: self.id,
             term: self.raft.term(),
             index: self.raft.last_index(),
@@ -119,7 +119,7 @@ pub(crate) fn answer_link(
     front: &mut Front,
 ) {
     match args.len() {
-        3 => front.subscribe_to_feed(to, (at.group, raft.term()), at.state.keyspace.served()),
+        3 => front.subscribe_to_feed(to, (at.group, raft.term()), at.state.served()),
         _ => tell_copies(at, raft, (to, args), front),
     }
 }
@@ -142,7 +142,7 @@ fn tell_copies(
         .chain([raft.persisted_index()]);
     front.answer(to, |replies| {
         replies.array(4);
-        put_slots(state.keyspace.served(), replies);
+        put_slots(state.served(), replies);
         for number in [
             group.0,
             index.0,

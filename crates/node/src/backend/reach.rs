@@ -11,10 +11,9 @@ use kvorum_base::{Bug, SlotSet};
 use kvorum_front::{
     Admission, Origin, Reason, Rejection, ReplyTo, Request, not_for_cluster_clients,
 };
-use kvorum_kv::{
-    Keyspace, LOOK, Operation, REFUSAL, Rule, keys_of_encoded, meets_all_locks, names_all_keys,
-};
+use kvorum_kv::{LOOK, Operation, REFUSAL, Rule, keys_of_encoded, meets_all_locks, names_all_keys};
 use kvorum_resp::ArgsBuf;
+use kvorum_shard::Summary;
 
 use crate::group::Group;
 use crate::store::Store;
@@ -53,20 +52,14 @@ impl Store {
             // Its answer names the keys of other shards.
             return Ok(Way::Plain);
         }
-        let level = group.keyspace().map(Keyspace::level);
+        let level = group.summary().map(Summary::level);
         if level.is_some_and(|level| !operation.is_known_at(level)) {
             self.keep_out_of_log(group, request)?;
         }
         if request.is_routed && group.lends() {
-            let is_here = |name| {
-                group
-                    .keyspace()
-                    .is_some_and(|keyspace| keyspace.serves(name))
-            };
+            let is_here = |name| group.summary().is_some_and(|state| state.serves(name));
             // Then a key and its namesake in another database may lie in two shards.
-            let has_ranges = group
-                .keyspace()
-                .is_some_and(|keyspace| keyspace.ordered() != 0);
+            let has_ranges = group.summary().is_some_and(|state| state.ordered() != 0);
             let is_guarded =
                 || operation.is_write() && group.transactions.requests.guards(operation);
             // A script that stays with its keys saves every replica the undo.

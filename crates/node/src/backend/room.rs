@@ -71,7 +71,7 @@ impl Store {
         {
             Some(Admission::Later(
                 EVICTION_BEHIND,
-                group.progress.applied_tick(),
+                group.executor.applied_tick(),
             ))
         } else if self.memory_is_full(group)
             && group.evicting.room.is_none()
@@ -83,7 +83,7 @@ impl Store {
         } else {
             Some(Admission::Later(
                 self.overload(group)?,
-                group.progress.applied_tick(),
+                group.executor.applied_tick(),
             ))
         }
     }
@@ -96,7 +96,7 @@ impl Store {
         if self.shared.eviction.awaits_expiry(group) && may_add_data(operation) {
             return Some(Admission::Later(
                 EXPIRY_BEHIND,
-                group.progress.applied_tick(),
+                group.executor.applied_tick(),
             ));
         }
         (operation.needs_memory()).then(|| Admission::error(OUT_OF_MEMORY))
@@ -109,11 +109,12 @@ impl Store {
             let text =
                 "this process is nearly out of memory: it drops its views, and takes no more data";
             self.shared.outbox.note(Level::Warn, None, text.to_owned());
-            let states = self.groups.iter_mut().flat_map(|group| &mut group.state);
+            let states = self
+                .groups
+                .iter_mut()
+                .flat_map(|group| group.executor.summary_mut());
             effects.extend(
-                states.map(|state| {
-                    Effect::Discard(Discarded::new(state.keyspace.take_view_contents()))
-                }),
+                states.map(|state| Effect::Discard(Discarded::new(state.take_view_contents()))),
             );
         }
     }

@@ -35,7 +35,7 @@ impl Store {
         };
         let counted = |slot: u16| {
             let group = &self.groups[self.slot_table.group_of(Slot(slot))?];
-            let keys = group.keyspace()?.slot_len(Slot(slot));
+            let keys = group.summary()?.slot_len(Slot(slot));
             (group.leading() != (mode == PortMode::Replica)).then_some((slot, keys))
         };
         let mut slots: Vec<(u16, u64)> = match &asked {

@@ -33,7 +33,9 @@ impl Store {
     /// Notes the backlogs of the replicas here. The other replicas of their groups have the same.
     pub(super) fn note_backlogs(&mut self) {
         let (backlogs, now_tick) = (&mut self.shared.eviction.backlogs, self.shared.now_tick);
-        for group in (self.groups.iter()).filter(|group| group.has_expiry_backlog(now_tick)) {
+        for group in
+            (self.groups.iter()).filter(|group| group.executor.has_expiry_backlog(now_tick))
+        {
             for node in group.raft.membership().nodes.values() {
                 backlogs.note(*node, group.id, now_tick);
             }
@@ -44,7 +46,9 @@ impl Store {
     pub(super) fn report_backlogs(&mut self) {
         let now_tick = self.shared.now_tick;
         (self.shared.eviction.backlogs.0).retain(|_, tick| now_tick < *tick + EXPIRY_REPORT_TICKS);
-        for group in (self.groups.iter()).filter(|group| group.has_expiry_backlog(now_tick)) {
+        for group in
+            (self.groups.iter()).filter(|group| group.executor.has_expiry_backlog(now_tick))
+        {
             for node in self.neighbours() {
                 (self.shared.peers).send_hint(node, Hint::ExpiryBacklog(group.id));
             }
@@ -54,8 +58,9 @@ impl Store {
     /// Whether the load of a node counts expired data. As for the load, a replica here stands for its group.
     pub(super) fn counts_expired(&self, node: NodeId) -> bool {
         (self.shared.eviction.backlogs.0.keys()).any(|(at, id)| {
-            let here = self.group(*id).filter(|group| group.state.is_some());
-            *at == node && here.is_none_or(|group| group.has_expiry_backlog(self.shared.now_tick))
+            let here = self.group(*id).filter(|group| group.executor.has_state());
+            *at == node
+                && here.is_none_or(|group| group.executor.has_expiry_backlog(self.shared.now_tick))
         })
     }
 }

@@ -66,9 +66,11 @@ impl Group {
     }
 
     pub(super) fn tick_briefings(&mut self, shared: &mut Shared) {
-        let (Some(state), Some(usage), Some(primary)) =
-            (&self.state, &shared.eviction.usage, self.primary())
-        else {
+        let (Some(state), Some(usage), Some(primary)) = (
+            self.executor.summary(),
+            &shared.eviction.usage,
+            self.primary(),
+        ) else {
             return;
         };
         let briefings = &mut self.evicting.briefings;
@@ -77,7 +79,7 @@ impl Group {
             shared.now_tick + BRIEFING_PATIENCE_TICKS
         });
         for (id, out) in state
-            .moves
+            .moves()
             .outgoing
             .range(MoveId(briefings.last_move.0 + 1)..)
             .filter(|_| self.raft.is_leader())
@@ -104,7 +106,8 @@ impl Group {
             }
         }
         briefings.giving.retain_mut(|briefing| {
-            let (cells, is_done) = briefing.go_on(&state.keyspace, usage);
+            let (cells, is_done) =
+                (state.keys()).map_or((Vec::new(), true), |keys| briefing.go_on(keys, usage));
             shared
                 .peers
                 .send_hint(briefing.node, Hint::Usage(self.id, cells));

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use kvorum_base::{NodeId, Prng};
-use kvorum_kv::{Keyspace, Rule};
+use kvorum_kv::Rule;
+use kvorum_shard::Summary;
 
 use super::Eviction;
 use crate::format::eviction::{Hint, Holding};
@@ -17,12 +18,12 @@ use crate::store::Store;
 
 impl Eviction {
     pub(super) fn evictable_keys(&self, group: &Group) -> u64 {
-        let keyspace = group
-            .keyspace()
-            .filter(|keyspace| self.is_on() && keyspace.follows(Rule::Eviction));
-        let databases = keyspace
+        let state = group
+            .summary()
+            .filter(|state| self.is_on() && state.follows(Rule::Eviction));
+        let databases = state
             .into_iter()
-            .flat_map(Keyspace::residents)
+            .flat_map(Summary::residents)
             .zip(self.by_database);
         let keys = databases.map(|((all, volatile), policy)| match policy.ranking() {
             None => 0,
@@ -34,10 +35,10 @@ impl Eviction {
 
     /// An estimate, which is 0 exactly if the policies allow no victim.
     pub(super) fn evictable_bytes(&self, group: &Group) -> u64 {
-        let (Some(keyspace), keys @ 1..) = (group.keyspace(), self.evictable_keys(group)) else {
+        let (Some(state), keys @ 1..) = (group.summary(), self.evictable_keys(group)) else {
             return 0;
         };
-        let (bytes, all) = (keyspace.logical_bytes(), keyspace.stored_len());
+        let (bytes, all) = (state.logical_bytes(), state.stored_len());
         let mean = group
             .evicting
             .mean_bytes
@@ -48,12 +49,11 @@ impl Eviction {
 
     /// The mean size of the evictable keys, if there are others too: a few queues may have most of the bytes.
     fn weigh(&self, group: &Group, prng: &mut Prng) -> Option<u64> {
-        let (keyspace, keys) = (group.keyspace()?, self.evictable_keys(group));
-        if keys == 0 || keys == keyspace.stored_len() {
+        let (state, keys) = (group.summary()?, self.evictable_keys(group));
+        if keys == 0 || keys == state.stored_len() {
             return None;
         }
-        let mut sample =
-            keyspace.sample_residents(keyspace.stored_len().div_ceil(EVICTION_SAMPLES), prng);
+        let mut sample = state.sample_visible(state.stored_len().div_ceil(EVICTION_SAMPLES), prng);
         sample.retain(|key| self.ranking_of(*key).is_some());
         sample
             .iter()
@@ -97,8 +97,9 @@ impl Store {
         for &node in shared.config.members.keys() {
             if shared.peers.silent_ticks(node, now_tick) > shared.silent_ticks_max() {
                 let hosted = groups.iter().filter(|group| group.has_replica_on(node));
-                let lasting = hosted
-                    .map(|group| group.logical_bytes() - shared.eviction.evictable_bytes(group));
+                let lasting = hosted.map(|group| {
+                    group.executor.logical_bytes() - shared.eviction.evictable_bytes(group)
+                });
                 shared.peers.assume_memory_used(node, lasting.sum());
             }
         }
@@ -142,7 +143,7 @@ impl Store {
         let sizes = |group: &Group| {
             (
                 group.id,
-                group.logical_bytes(),
+                group.executor.logical_bytes(),
                 eviction.evictable_bytes(group),
             )
         };

@@ -27,6 +27,7 @@ use kvorum_front::policy::{Policies, Policy, Ranking};
 use kvorum_front::{Front, ReplyTo};
 use kvorum_kv::{KeyHash, Keyspace, NO_LFU, Position, Resident, Spec};
 use kvorum_resp::Args;
+use kvorum_shard::Summary;
 
 use crate::backend::Clients;
 use crate::format::eviction::{Hint, Holding};
@@ -156,12 +157,19 @@ impl Group {
             now_tick,
             ..
         } = shared;
-        let Some(state) = &mut self.state else { return };
-        state.keyspace.list_uses();
-        let [reads, writes] = state.keyspace.take_uses();
+        let [reads, writes] = self
+            .executor
+            .here()
+            .map_or_else(Default::default, |(shard, _)| {
+                shard.keyspace_mut().list_uses();
+                shard.keyspace_mut().take_uses()
+            });
+        let Some(state) = self.executor.summary() else {
+            return;
+        };
         if !eviction.is_on() {
             let times = &mut self.evicting.idle_times;
-            times.follow_slots(state.keyspace.served(), *now_tick);
+            times.follow_slots(state.served(), *now_tick);
             writes.iter().for_each(|hash| times.touch(*hash, *now_tick));
             let told = times.note_reads(if counts_reads { &reads } else { &[] }, *now_tick);
             if !told.is_empty() {
@@ -178,7 +186,7 @@ impl Group {
             .unwrap_or_default();
         let ago_ms = now
             .get()
-            .saturating_sub(state.keyspace.clock().get() + config.clock_skew_ms_max / 10);
+            .saturating_sub(state.clock().get() + config.clock_skew_ms_max / 10);
         eviction.touch(
             &writes,
             (ago_ms / config.tick_ms).min(i32::MAX as u64) as u32,
@@ -194,8 +202,8 @@ impl Group {
 impl Store {
     /// Whether a replica here has settings that are not in force yet.
     pub(crate) fn has_newer_policies(&self) -> bool {
-        self.keyspaces()
-            .any(|keyspace| keyspace.catalog().version() > self.shared.eviction.catalog_version)
+        self.summaries()
+            .any(|state| state.catalog().version() > self.shared.eviction.catalog_version)
     }
 
     /// Puts the newest policies in force.
@@ -243,8 +251,8 @@ impl Store {
         usage.tick(
             self.groups
                 .iter()
-                .filter_map(Group::keyspace)
-                .map(Keyspace::stored_len)
+                .filter_map(Group::summary)
+                .map(Summary::stored_len)
                 .sum(),
         );
         for group in self

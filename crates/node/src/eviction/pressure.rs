@@ -11,10 +11,10 @@ use std::collections::BTreeMap;
 
 use kvorum_base::NodeId;
 use kvorum_kv::Rule;
+use kvorum_shard::Summary;
 
 use crate::group::Group;
 use crate::limits::{EVICTION_MARGIN_BYTES_MAX, EVICTION_MARGIN_DIVISOR, WRITE_GROWTH_MAX};
-
 use crate::store::Store;
 
 /// The bytes of one node.
@@ -105,13 +105,11 @@ impl Store {
             let evictable = shared
                 .eviction
                 .evictable_bytes(group)
-                .max(group.loading.is_some().into());
+                .max(group.executor.is_loading().into());
             for node in group.raft.membership().nodes.values() {
                 let load = loads.entry(*node).or_default();
                 // Such a replica knows only the size of an old file.
-                load.used += group
-                    .keyspace()
-                    .map_or(0, kvorum_kv::Keyspace::logical_bytes);
+                load.used += group.summary().map_or(0, Summary::logical_bytes);
                 load.coming += if group.leading() {
                     group.coming_bytes()
                 } else {
@@ -130,7 +128,7 @@ impl Store {
                 .into_iter()
                 .flat_map(|(_, all)| all);
             for (_, bytes, evictable) in
-                told.filter(|(id, ..)| self.group(*id).and_then(Group::keyspace).is_none())
+                told.filter(|(id, ..)| self.group(*id).and_then(Group::summary).is_none())
             {
                 load.used += bytes;
                 load.evictable += evictable;
@@ -172,8 +170,8 @@ impl Store {
             }
             if !group.leading()
                 || group
-                    .keyspace()
-                    .is_none_or(|keyspace| !keyspace.follows(Rule::Eviction))
+                    .summary()
+                    .is_none_or(|state| !state.follows(Rule::Eviction))
             {
                 group.evicting.room = None;
                 continue;

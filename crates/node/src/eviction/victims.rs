@@ -138,20 +138,17 @@ impl Store {
         let shards = || {
             self.shards()
                 .filter(shares)
-                .filter_map(|group| Some((group, group.keyspace()?)))
+                .filter_map(|group| Some((group, group.summary()?)))
         };
-        let keys = shards().map(|(group, keyspace)| {
-            eviction
-                .evictable_keys(group)
-                .max(keyspace.stored_len() / 8)
-        });
+        let keys = shards()
+            .map(|(group, state)| eviction.evictable_keys(group).max(state.stored_len() / 8));
         let spacing = (keys.sum::<u64>() / EVICTION_SAMPLES).max(1);
         let (mut prng, mut samples) = (
             Prng::new(self.seed ^ now_tick),
             [const { Vec::new() }; RANKINGS],
         );
-        for (group, keyspace) in shards() {
-            for key in keyspace.sample_residents(spacing, &mut prng) {
+        for (group, state) in shards() {
+            for key in state.sample_visible(spacing, &mut prng) {
                 if let Some((ranking, coldness)) = eviction.coldness(key, &plan, now_tick) {
                     samples[ranking as usize].push((coldness, group.id == own.id));
                 }
@@ -177,7 +174,7 @@ impl Store {
     /// Has a primary log its share of the victims for a node that needs so many bytes.
     pub(super) fn evict(&mut self, at: usize, full: (NodeId, Load), wanted: u64) {
         let (group, now_tick) = (&self.groups[at], self.shared.now_tick);
-        if group.is_away()
+        if group.executor.is_away()
             || !self.shared.log.writable()
             || self.shared.eviction.evictable_bytes(group) == 0
         {
@@ -189,10 +186,10 @@ impl Store {
         let Group {
             evicting,
             batches,
-            state: Some(state),
+            executor,
             ..
-        } = &mut self.groups[at]
-        else {
+        } = &mut self.groups[at];
+        let Some((shard, _)) = executor.here() else {
             return;
         };
         if full.1.used >= full.1.limit
@@ -215,7 +212,7 @@ impl Store {
             VICTIMS_BYTES_MAX.min(self.command_bytes_max / 2),
         );
         let (victims, bytes) =
-            evicting.choose(&state.keyspace, (&self.shared.eviction, now_tick), bounds);
+            evicting.choose(shard.keyspace(), (&self.shared.eviction, now_tick), bounds);
         self.shared.budget.more_to_do |=
             bytes < bounds.0 && evicting.plan.per_mille > 0 && evicting.stall.is_some();
         if bytes > 0 {

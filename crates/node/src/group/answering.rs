@@ -8,11 +8,9 @@ use kvorum_resp::Args;
 
 use super::Group;
 use super::reads::{Attempt, By};
-use crate::backend::Clients;
-use crate::backend::Notices;
 use crate::backend::questions::answer_link;
 use crate::backend::reach::rejection_for_level;
-use crate::group::long_step::LongSteps;
+use crate::backend::{Clients, Notices};
 use crate::limits::{EXPIRY_LATE_MS_MAX, EXPIRY_WAIT_MS_MAX};
 use crate::shared::Shared;
 use crate::status::Counters;
@@ -50,52 +48,57 @@ impl Group {
     }
 
     pub(super) fn run_reads(&mut self, shared: &mut Shared, clients: &mut Clients) {
+        let Some((_, queue)) = self.executor.here() else {
+            return;
+        };
         if !self.reads.has_confirmed() {
-            return self
-                .state
-                .iter_mut()
-                .for_each(|state| state.long_steps.forget_read());
+            return queue.forget_read();
         }
         if shared.budget.read_units == 0 {
             shared.budget.more_to_do = true;
             return;
         }
         let now = self.entry_clock(shared.now_tick, &shared.clocks);
-        let Some(state) = &mut self.state else { return };
+        let Some((shard, _)) = self.executor.here() else {
+            return;
+        };
+        let keyspace = shard.keyspace_mut();
         // How much time to live is left is told by the time since the clock was logged, too.
-        let since_clock_ms = now.get().saturating_sub(state.keyspace.clock().get());
-        state.keyspace.set_since_clock(since_clock_ms);
-        state.keyspace.note_calls(clients.front.wants_calls());
-        let mut long_steps = std::mem::take(&mut state.long_steps);
-        self.run_ready_reads((now, since_clock_ms), (shared, clients, &mut long_steps));
-        if let Some(state) = &mut self.state {
-            state.long_steps = long_steps;
+        let since_clock_ms = now.get().saturating_sub(keyspace.clock().get());
+        keyspace.set_since_clock(since_clock_ms);
+        keyspace.note_calls(clients.front.wants_calls());
+        self.run_ready_reads((now, since_clock_ms), shared, clients);
+        if let Some((shard, _)) = self.executor.here() {
             // A feed may have begun, and a long step may be next.
-            state.keyspace.list_changes(clients.front.has_feed(self.id));
+            (shard.keyspace_mut()).list_changes(clients.front.has_feed(self.id));
         }
     }
 
     fn run_ready_reads(
         &mut self,
         (now, since_clock_ms): (UnixMillis, u64),
-        (shared, clients, long_steps): (&mut Shared, &mut Clients, &mut LongSteps),
+        shared: &mut Shared,
+        clients: &mut Clients,
     ) {
-        let Some(state) = &self.state else { return };
-        let spent_before = clients.spent(&state.keyspace);
+        let Some((state, queue)) = self.executor.here() else {
+            return;
+        };
+        let keyspace = state.keyspace();
+        let spent_before = clients.spent(keyspace);
         let at = Reading {
             group: self.id,
             is_primary: self.raft.is_leader(),
             state,
         };
         let is_clock_late = since_clock_ms > EXPIRY_LATE_MS_MAX
-            && (state.keyspace.next_deadline()).is_some_and(|deadline| deadline < now);
+            && (keyspace.next_deadline()).is_some_and(|deadline| deadline < now);
         let mut has_more = false;
         let time = (shared.now_tick, shared.deadline_ticks());
         let run = |(to, since_tick): (ReplyTo, u64), spec: &'static Spec, args: Args<'_>| {
             let (mut waits_since, is_served) = (None, state.slot_not_served(spec, args).is_none());
             let is_early = is_clock_late
                 && spec.is_read()
-                && shows_ended(&state.keyspace, (spec, args), now, since_tick, shared);
+                && shows_ended(keyspace, (spec, args), now, since_tick, shared);
             // The check itself answers a read that runs as a step.
             let is_held = is_early
                 || !spec.flags.has(Flags::FAST)
@@ -106,7 +109,7 @@ impl Group {
                     at,
                     (to, since_tick),
                     (spec, args),
-                    (shared, clients, long_steps),
+                    (shared, clients, queue),
                 ),
                 false => Checked::Free,
             };
@@ -116,31 +119,30 @@ impl Group {
             } else if matches!(spec.run, Run::Node(_)) {
                 answer_link(at, &self.raft, (to, args), &mut clients.front);
             } else if std::ptr::eq(spec, &raw const LOOK) && !is_early {
-                clients.front.answer_look(to, &state.keyspace);
-            } else if is_refusal && !state.keyspace.follows(Rule::Loans) {
+                clients.front.answer_look(to, keyspace);
+            } else if is_refusal && !keyspace.follows(Rule::Loans) {
                 clients.front.refuse(to, rejection_for_level(args));
             } else if is_refusal || !is_served {
                 clients.front.give_back(to, spec, args, since_tick);
             } else if spec.is_write() {
-                answer_try(&state.keyspace, (to, since_tick), (spec, args), clients);
+                answer_try(keyspace, (to, since_tick), (spec, args), clients);
             } else if is_early {
                 waits_since = Some(since_tick);
             } else if asks_for_usage(spec) {
-                shared.tell_usage(&state.keyspace, &self.evicting, (to, spec, args), clients);
+                shared.tell_usage(keyspace, &self.evicting, (to, spec, args), clients);
             } else {
-                waits_since =
-                    clients.answer_read((to, since_tick), &state.keyspace, (spec, args), time);
+                waits_since = clients.answer_read((to, since_tick), keyspace, (spec, args), time);
                 has_more |= waits_since.is_some();
             }
-            let has_time = clients.spent(&state.keyspace) - spent_before < shared.budget.read_units;
+            let has_time = clients.spent(keyspace) - spent_before < shared.budget.read_units;
             has_more |= !has_time;
             Attempt {
                 waits_since,
                 has_time,
             }
         };
-        let is_left = self.reads.run_ready(state.applied, &state.keyspace, run);
-        let spent = clients.spent(&state.keyspace) - spent_before;
+        let is_left = self.reads.run_ready(state.applied(), keyspace, run);
+        let spent = clients.spent(keyspace) - spent_before;
         shared.budget.read_units = shared.budget.read_units.saturating_sub(spent);
         // A read that waits for a lock or for the clock needs no further turn: an entry brings one.
         shared.budget.more_to_do |= is_left && has_more;
@@ -162,7 +164,7 @@ impl Group {
         for read in self.reads.take_overdue(tick) {
             shared.notices.refuse(read, UNREAD);
         }
-        let is_stuck = !self.leading() || self.progress.applied_tick() <= tick;
+        let is_stuck = !self.leading() || self.executor.applied_tick() <= tick;
         if is_stuck && self.batches.open_since().is_some_and(|since| since <= tick) {
             self.refuse_unproposed(&shared.config, &mut shared.notices, &mut shared.counters);
         }

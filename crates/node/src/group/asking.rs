@@ -46,7 +46,7 @@ impl Group {
     /// Whether this replica, on that node, follows a primary elsewhere and has a state to be read.
     pub(crate) fn follows(&self, own: NodeId) -> bool {
         let has_primary = self.primary().is_some_and(|primary| primary != own);
-        has_primary && !self.raft.is_leader() && self.state.is_some()
+        has_primary && !self.raft.is_leader() && self.executor.has_state()
     }
 
     /// Whether this replica follows, and answers a read in one round trip.
@@ -63,8 +63,8 @@ impl Group {
 
     /// Whether the primary is known to read a question with a term.
     fn names_term(&self) -> bool {
-        self.keyspace()
-            .is_some_and(|keyspace| keyspace.follows(Rule::AsksInTerm))
+        self.summary()
+            .is_some_and(|state| state.follows(Rule::AsksInTerm))
     }
 
     /// Gives the reads of one-Redis clients back if their index does not come, or the state does not reach
@@ -73,16 +73,12 @@ impl Group {
         if self.raft.is_leader() || self.reads.is_idle() {
             return;
         }
-        let applied = if self.is_away_long() {
+        let applied = if self.executor.is_away_long() {
             Index::ZERO
         } else {
             self.raft.applied()
         };
-        let is_running = |to: ReplyTo| {
-            self.state
-                .as_ref()
-                .is_some_and(|state| state.long_steps.has_read(to.key()))
-        };
+        let is_running = |to: ReplyTo| self.executor.has_read(to.key());
         self.reads
             .take_lagging((applied, shared.now()), is_running, |to, spec, args| {
                 self.asking.lags_until_tick = shared.now_tick + LAGGING_PAUSE_TICKS;

@@ -14,6 +14,7 @@ use std::collections::VecDeque;
 
 use kvorum_base::{Index, Term};
 use kvorum_front::{Pacer, ReplyTo};
+use kvorum_raft::Entry;
 
 use super::gathering::Gathering;
 use crate::format::entry::EntryBuilder;
@@ -252,6 +253,11 @@ impl Batches {
         let first = self.pending.iter_mut().take(1);
         let mut all = first.chain(&mut self.orphans);
         all.find(|batch| batch.index == index && batch.term == term)
+    }
+
+    /// The clients that wait for the commands of an entry that are not applied yet.
+    pub(crate) fn waiting_for(&mut self, entry: &Entry) -> &[ReplyTo] {
+        (self.applying(entry.index, entry.term)).map_or(&[], |batch| &batch.replies)
     }
 
     /// The batch whose entry was applied at this index in this term, if it is one of ours.

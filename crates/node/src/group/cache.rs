@@ -4,8 +4,8 @@ use kvorum_base::Index;
 use kvorum_raft::Entry;
 
 use super::Group;
-
 use crate::limits::CARRY_BYTES_MAX;
+use crate::replica::executor::LoadPhase;
 
 #[derive(Debug)]
 pub(super) struct Cache {
@@ -39,11 +39,7 @@ impl Group {
     /// The entries of a range, if all are in memory and small enough to be carried. They stay in place
     /// while a thread may be loading them again.
     pub(crate) fn live_entries(&self, first: Index, last: Index) -> Option<Vec<Entry>> {
-        if self
-            .loading
-            .as_ref()
-            .is_some_and(|loading| loading.is_reloading())
-        {
+        if (self.executor.loading()).is_some_and(|loading| loading.phase == LoadPhase::Reloading) {
             return None;
         }
         let entries = || self.raft.entries(first..=last);

@@ -98,7 +98,7 @@ impl Group {
 
     /// Whether this replica can lead at all.
     fn may_lead(&self) -> bool {
-        self.state.is_some() && !self.candidacy.is_ending && self.candidacy.is_wanted
+        self.executor.has_state() && !self.candidacy.is_ending && self.candidacy.is_wanted
     }
 
     /// To be called when this changes. The next tick looks at disk and clock, too.
@@ -144,9 +144,9 @@ impl Group {
             return;
         }
         let applied = self
-            .state
-            .as_ref()
-            .map_or(Index::ZERO, |state| state.applied);
+            .executor
+            .summary()
+            .map_or(Index::ZERO, |state| state.applied());
         let is_behind = applied + HOME_ENTRIES_BEHIND_MAX < self.raft.commit();
         if self.may_lead() && self.candidacy.disk_fit && self.candidacy.clock_fit && !is_behind {
             self.candidacy.next_hand_over_tick =
@@ -181,6 +181,6 @@ impl Group {
     pub(super) fn stands_in(&self) -> bool {
         let is_able =
             self.candidacy.disk_fit && self.candidacy.is_wanted && !self.candidacy.is_ending;
-        self.loading.is_some() && self.raft.leader().is_none() && is_able
+        self.executor.is_loading() && self.raft.leader().is_none() && is_able
     }
 }

@@ -25,7 +25,7 @@ impl Group {
         shared: &mut Shared,
         effects: &mut Vec<Effect>,
     ) {
-        let (planted, state_bytes) = (shared.config.planted, self.logical_bytes());
+        let (planted, state_bytes) = (shared.config.planted, self.executor.logical_bytes());
         if planted.has(Bug::ReceiverOutrun) {
             self.catch_ups = CatchUps::default();
         }
@@ -70,7 +70,7 @@ impl Group {
         let Some(index) = shared.log.entry_index(self.id) else {
             return;
         };
-        let state_bytes = self.logical_bytes();
+        let state_bytes = self.executor.logical_bytes();
         let unknown_after = self.retention.for_unknown(index, state_bytes, allowance);
         if !self.raft.is_leader() {
             let needs = Needs {
@@ -162,9 +162,9 @@ impl Group {
     }
 
     fn pressure(&self, shared: &Shared) -> Pressure {
-        let unapplied_bytes_max = match &self.state {
+        let unapplied_bytes_max = match self.executor.summary() {
             Some(_) => shared.log_cache_bytes(),
-            None if self.loading.is_some() || self.snapshots.is_receiving() => {
+            None if self.executor.is_loading() || self.snapshots.is_receiving() => {
                 (shared.config.log_cache_bytes * LOADING_CACHE_FACTOR).min(shared.buffer_bytes)
             }
             // A new leader sends no state before it has committed an entry, and may need this replica for
@@ -191,7 +191,7 @@ impl Group {
         let heard = nodes.filter(|node| {
             shared.peers.silent_ticks(**node, shared.now_tick) <= shared.silent_ticks_max()
         });
-        let is_dispensable = self.state.is_some() || 2 * heard.count() > members.voters.len();
+        let is_dispensable = self.executor.has_state() || 2 * heard.count() > members.voters.len();
         let reads_its_disk = self
             .primary()
             .is_some_and(|node| shared.peers.can_apply(node, LEVEL_SCALED));

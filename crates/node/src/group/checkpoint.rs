@@ -11,7 +11,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use kvorum_base::{Index, ReplicaId};
 
 use super::Group;
-use super::apply::State;
 use crate::effect::Level;
 use crate::format::entry::encode_checkpoint;
 use crate::peers::Peers;
@@ -135,12 +134,8 @@ impl Group {
     }
 
     /// Notes this replica's hash, and tells the primary or is the primary.
-    pub(super) fn note_checkpoint(&mut self, index: Index, peers: &mut Peers) {
+    pub(super) fn note_checkpoint(&mut self, index: Index, hash: u64, peers: &mut Peers) {
         self.checkpoints.has_changed = false;
-        let Some(state) = self.state.as_ref().and_then(State::whole) else {
-            return;
-        };
-        let hash = state.hash();
         self.checkpoints.report(index, self.replica, hash);
         if self.raft.is_leader() {
             // What it leads to must not happen between two entries.

@@ -4,95 +4,143 @@ use kvorum_base::GroupId;
 use kvorum_front::{ChangedBy, Origin, Question, ReceiptId, Rejection, ReplyTo};
 use kvorum_kv::loans::LockedAt;
 use kvorum_kv::{Changes, Command, Keyspace, Reach, TakenBack};
-use kvorum_raft::Entry;
 use kvorum_resp::Replies;
 use kvorum_shard::moves::{Moves, Whereabouts};
-use kvorum_shard::{Draft, Executed, Logged, NotServed, Ran, Runner, each_logged, step_of};
+use kvorum_shard::{
+    Draft, Executed, Host, Logged, NotServed, Ran, Runner, Summary, each_logged, step_of,
+};
 
-use super::apply::State;
-use super::long_step::LongSteps;
-use super::offload::Extent;
 use super::receipts::{Receipts, TOO_LATE};
 use crate::backend::admission::MOVING;
 use crate::backend::{Clients, cluster_commands};
 use crate::config::Config;
 use crate::format::entry::Commands;
 use crate::format::loans::{LoanStep, is_step};
+use crate::format::moves::MoveEntry;
+use crate::moves::driver::Driver;
 use crate::peers::Peers;
+use crate::replica::executor::queue::{Extent, Queue};
 use crate::shared::Shared;
 use crate::topology::Topology;
 use crate::transactions::requests::Unfinished;
 
-/// Runs commands until all are run or there is no time left in this turn, or up to those for another thread.
-/// Takes them out of `commands`, and says how many they were.
-pub(crate) fn run_commands(
-    (group, state): (GroupId, &mut State),
-    (entry, commands): (&Entry, &mut Commands<'_>),
-    (waiting, unfinished): (&[ReplyTo], &mut Vec<Unfinished>),
-    shared: &mut Shared,
-    clients: &mut Clients,
-) -> usize {
-    let State {
-        keyspace,
-        moves,
-        long_steps,
-        receipts,
-        ..
-    } = state;
-    let (spent, place, applied) = (
-        clients.spent(keyspace),
-        commands.place(),
-        shared.counters.commands_applied,
-    );
-    let mut applying = Applying {
-        group,
-        at: (entry.term, entry.index),
-        waiting,
-        count: 0,
-        receipts,
-        unfinished,
-        shared,
-        clients,
-    };
-    let mut units = applying.take_results(keyspace, commands, long_steps);
-    if !commands.rest().is_empty() && !long_steps.holds_up_apply() {
-        if long_steps
-            .costs
-            .are_high(commands.rest().len(), keyspace, applying.shared)
-        {
-            long_steps.apply(Extent::Parallel);
-        } else {
-            units += applying.run_here((keyspace, moves), commands, long_steps);
-        }
-    }
-    let count = applying.count;
-    long_steps.costs.note(
-        commands.place() - place,
-        shared.counters.commands_applied - applied,
-        units,
-    );
-    shared.budget.apply_units = shared
-        .budget
-        .apply_units
-        .saturating_sub(clients.spent(keyspace) - spent);
-    count
+/// Where the results of an entry's commands go.
+pub(super) struct Applying<'a> {
+    pub(super) group: GroupId,
+    pub(super) at: LockedAt,
+    pub(super) is_primary: bool,
+    /// This primary has proposed the entry.
+    pub(super) leads_its_term: bool,
+    pub(super) driver: &'a mut Driver,
+    /// The entry has come from the primary, and not from the own disk.
+    pub(super) is_replicated: bool,
+    pub(super) queue: &'a mut Queue,
+    /// One for each command; empty when the deadline has answered the clients already.
+    pub(super) waiting: &'a [ReplyTo],
+    /// How many commands are done.
+    pub(super) count: usize,
+    pub(super) receipts: &'a mut Receipts,
+    pub(super) unfinished: &'a mut Vec<Unfinished>,
+    pub(super) shared: &'a mut Shared,
+    pub(super) clients: &'a mut Clients,
 }
 
-/// Where the results of an entry's commands go.
-struct Applying<'a> {
-    group: GroupId,
-    at: LockedAt,
-    /// One for each command; empty when the deadline has answered the clients already.
-    waiting: &'a [ReplyTo],
-    /// How many commands are done.
-    count: usize,
-    receipts: &'a mut Receipts,
-    unfinished: &'a mut Vec<Unfinished>,
-    shared: &'a mut Shared,
-    clients: &'a mut Clients,
+impl Host for Applying<'_> {
+    fn run(
+        &mut self,
+        (keyspace, moves): (&mut Keyspace, &Moves),
+        commands: &mut Commands<'_>,
+        budget: &mut u64,
+    ) {
+        let counters = &self.shared.counters;
+        let (evicted, applied) = (counters.evicted_keys, counters.commands_applied);
+        let (lookups, spent) = (keyspace.lookups(), self.clients.spent(keyspace));
+        self.run_commands((keyspace, moves), commands, *budget);
+        *budget = budget.saturating_sub(self.clients.spent(keyspace) - spent);
+        self.tell_clients(keyspace);
+        let counters = &mut self.shared.counters;
+        match self.is_primary {
+            true => counters.evicted_as_primary += counters.evicted_keys - evicted,
+            false => keyspace.reset_lookups(lookups),
+        }
+        if self.is_replicated {
+            counters.replicated += (counters.commands_applied - applied).max(self.count as u64);
+        }
+    }
+
+    fn expired(&mut self, keyspace: &mut Keyspace, keys: u64) {
+        self.tell_clients(keyspace);
+        if let Some(changes) = keyspace.take_changes() {
+            (self.clients.front).feed(self.group, &changes, ChangedBy::default());
+        }
+        self.shared.counters.expired_keys += keys;
+        self.shared.counters.expired_as_primary += keys * u64::from(self.is_primary);
+    }
+
+    fn moved(&mut self, state: &mut Summary, step: &MoveEntry<'_>, fits: bool) {
+        let is_anew = matches!(step, MoveEntry::Sending { attempt: 2.., .. });
+        self.shared.counters.streams_anew += u64::from(is_anew);
+        if !fits {
+            return;
+        }
+        self.shared.counters.move_steps += 1;
+        // Requests that wait for the end of a move are tried again.
+        self.shared.notices.groups_changed |= !matches!(step, MoveEntry::Stage(_));
+        match *step {
+            MoveEntry::Stage(_) => self.shared.moving.staged_tick = Some(self.shared.now_tick),
+            MoveEntry::Sending { id, .. } if self.leads_its_term => {
+                self.driver.begin_stream(id, state, self.shared.now_tick);
+            }
+            MoveEntry::Returned { id }
+            | MoveEntry::Cancelled { id }
+            | MoveEntry::Dropped { id } => self.driver.end_stream(id, Some(state)),
+            _ => {}
+        }
+    }
 }
 
 impl Applying<'_> {
+    /// Has the keyspace note only what some client follows.
+    pub(super) fn choose_traces(&self, keyspace: &mut Keyspace) {
+        let front = &self.clients.front;
+        // Followers apply the same; the primary's listeners are enough.
+        keyspace.note_events(self.is_primary && front.wants_key_events());
+        keyspace.list_changes(front.has_feed(self.group));
+        keyspace.note_calls(front.wants_calls());
+    }
+
+    /// Runs commands until the budget is spent, or up to those for another thread.
+    pub(super) fn run_commands(
+        &mut self,
+        (keyspace, moves): (&mut Keyspace, &Moves),
+        commands: &mut Commands<'_>,
+        budget: u64,
+    ) {
+        let (place, applied) = (commands.place(), self.shared.counters.commands_applied);
+        let mut units = self.take_results(keyspace, commands);
+        if !commands.rest().is_empty() && !self.queue.holds_up_apply() {
+            let shows_keys = self.shared.needs_keys(keyspace.ordered());
+            match (self.queue.costs).are_high(
+                commands.rest().len(),
+                shows_keys,
+                &self.shared.config,
+            ) {
+                true => self.queue.apply(Extent::Parallel),
+                false => units += self.run_here((keyspace, moves), commands, budget),
+            }
+        }
+        let count = self.shared.counters.commands_applied - applied;
+        (self.queue.costs).note(commands.place() - place, count, units);
+    }
+
+    /// Passes events and messages on to the clients that listen or wait.
+    fn tell_clients(&mut self, keyspace: &mut Keyspace) {
+        self.clients.front.tell_of_keys(keyspace.take_events());
+        if let Some(left) = keyspace.take_aftermath() {
+            self.clients.front.see_to(&left, self.is_primary);
+        }
+    }
+
     /// Who waits for the next command.
     #[inline]
     fn next_client(&self) -> Option<ReplyTo> {
@@ -103,13 +151,8 @@ impl Applying<'_> {
     }
 
     /// Passes on what another thread has made of the next commands. Gives the units that they took.
-    fn take_results(
-        &mut self,
-        keyspace: &mut Keyspace,
-        commands: &mut Commands<'_>,
-        long_steps: &mut LongSteps,
-    ) -> u64 {
-        let Some(applied) = long_steps.take_applied() else {
+    fn take_results(&mut self, keyspace: &mut Keyspace, commands: &mut Commands<'_>) -> u64 {
+        let Some(applied) = self.queue.take_applied() else {
             return 0;
         };
         let mut logged = Logged::default();
@@ -123,7 +166,7 @@ impl Applying<'_> {
             self.feed(result.changes, &logged, to);
         }
         if applied.is_next_long {
-            long_steps.apply(Extent::Long);
+            self.queue.apply(Extent::Long);
         }
         applied.units
     }
@@ -133,23 +176,20 @@ impl Applying<'_> {
         &mut self,
         (keyspace, moves): (&mut Keyspace, &Moves),
         commands: &mut Commands<'_>,
-        long_steps: &mut LongSteps,
+        budget: u64,
     ) -> u64 {
         let runner = Runner {
             at: self.at,
             moves,
             patience_units: self.shared.config.patience_units,
         };
-        let spent_max = self
-            .clients
-            .spent(keyspace)
-            .saturating_add(self.shared.budget.apply_units);
+        let spent_max = self.clients.spent(keyspace).saturating_add(budget);
         let before = keyspace.meter().certain();
         each_logged(commands.clone(), keyspace, |keyspace, logged| {
             let to = self.next_client();
             let executed = runner.execute(keyspace, logged, to.is_some());
             if matches!(executed, Executed::Long) {
-                long_steps.apply(Extent::Long);
+                self.queue.apply(Extent::Long);
                 return false;
             }
             self.pass_on(keyspace, logged, executed, to);

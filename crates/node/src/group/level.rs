@@ -28,8 +28,10 @@ impl Group {
     /// goes before waiting writes, so no load holds it up and a new cluster applies its first write at the
     /// new level.
     pub(super) fn propose_level(&mut self, shared: &mut Shared) {
-        let Some(state) = &self.state else { return };
-        let level = state.keyspace.level();
+        let Some(state) = self.executor.summary() else {
+            return;
+        };
+        let level = state.level();
         shared.topology.level_in_use = shared.topology.level_in_use.max(level);
         if level >= u32::from(shared.config.level_max) {
             return;
@@ -58,9 +60,10 @@ impl Group {
 
     /// Whether this primary has proposed a level in its term, and has not applied it yet.
     fn has_proposed_level(&self) -> bool {
-        let proposed = self.level_proposed.zip(self.state.as_ref());
-        proposed
-            .is_some_and(|((term, index), state)| term == self.raft.term() && index > state.applied)
+        let proposed = self.level_proposed.zip(self.executor.summary());
+        proposed.is_some_and(|((term, index), state)| {
+            term == self.raft.term() && index > state.applied()
+        })
     }
 
     /// The level in this primary's log, while entries that may raise it wait to be applied. What it proposes

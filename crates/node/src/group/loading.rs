@@ -11,75 +11,45 @@
 //! way. The shell loads that state only if the snapshot breaks off.
 
 use kvorum_base::{Index, ReplicaId};
+use kvorum_shard::Shard;
 
 use super::Group;
-use super::apply::State;
+use super::receipts::Receipts;
 use crate::effect::{Discarded, Effect, Level};
 use crate::format::chunk::Loaded;
 use crate::format::wal::SnapshotRef;
 use crate::replay::Reload;
+use crate::replica::executor::{LoadPhase, Loading};
 use crate::shared::Shared;
 use crate::start::is_of;
 
 /// Why a snapshot file that reads well is of no use.
 pub(crate) const WRONG_INDEX: &str = "its index differs from the index in the log";
 
-/// What is known of that state.
-#[derive(Debug)]
-pub(crate) struct Loading {
-    /// Its snapshot, if it has one.
-    pub(crate) file: Option<SnapshotRef>,
-    /// The size of its largest file. The node counts it as memory in use, or clients could take that room.
-    pub(crate) bytes: u64,
-    phase: Phase,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Phase {
-    /// The shell loads the state since the node's start.
-    AtStart,
-    /// Nothing loads the state while a snapshot arrives.
-    Unloaded,
-    /// The shell loads the state since that snapshot broke off.
-    Reloading,
-}
-
-impl Loading {
-    pub(crate) fn at_start(file: Option<SnapshotRef>, bytes: u64) -> Self {
-        let phase = Phase::AtStart;
-        Self { file, bytes, phase }
-    }
-
-    pub(super) fn is_reloading(&self) -> bool {
-        self.phase == Phase::Reloading
-    }
-}
-
 impl Group {
-    /// Whether a state that came from the log is in memory, or on its way there.
-    pub(super) fn has_state_to_unload(&self) -> bool {
-        match (&self.state, &self.loading) {
-            (Some(state), _) => state.applied > Index::ZERO,
-            (None, loading) => loading
-                .as_ref()
-                .is_some_and(|loading| loading.phase != Phase::Unloaded),
-        }
+    /// Replaces the state, and the receipts that belong to it. Returns the old ones, to be freed elsewhere.
+    pub(crate) fn replace_state(&mut self, shard: Option<Box<Shard>>) -> Discarded {
+        let position = (shard.as_ref()).map(|shard| (shard.header().term, shard.applied()));
+        let receipts = Receipts::after(position.unwrap_or_default());
+        let receipts = std::mem::replace(&mut self.receipts, receipts);
+        Discarded::new((self.executor.replace(shard), receipts))
     }
 
     /// Drops the state from memory, as soon as the own disk can give it back.
     pub(super) fn maybe_unload(&mut self, shared: &mut Shared) {
         let durable = Index(1)..=self.raft.persisted_index();
-        let is_on_disk =
-            |state: &mut State| state.whole().is_some() && durable.contains(&state.applied);
-        let Some(state) = self.state.take_if(is_on_disk) else {
+        if self.executor.whole().is_none() || !durable.contains(&self.raft.applied()) {
             return;
-        };
-        self.loading = Some(Loading {
+        }
+        let loading = Loading {
             file: None,
-            bytes: state.keyspace.logical_bytes(),
-            phase: Phase::Unloaded,
-        });
-        shared.outbox.later(Effect::Discard(Discarded::new(state)));
+            bytes: self.executor.logical_bytes(),
+            phase: LoadPhase::Unloaded,
+        };
+        shared
+            .outbox
+            .later(Effect::Discard(self.replace_state(None)));
+        self.executor.set_loading(loading);
         self.snapshots.abandon_own(self.id, &mut shared.outbox);
         self.snapshots.files.forget_base();
         self.update_can_campaign();
@@ -91,18 +61,18 @@ impl Group {
 
     /// Has an unloaded state loaded again.
     pub(super) fn maybe_reload(&mut self, shared: &mut Shared) {
-        let Some(loading) = self
-            .loading
-            .as_mut()
-            .filter(|loading| loading.phase == Phase::Unloaded)
+        let Some(mut loading) =
+            (self.executor.loading()).filter(|loading| loading.phase == LoadPhase::Unloaded)
         else {
             return;
         };
-        loading.phase = Phase::Reloading;
+        loading.phase = LoadPhase::Reloading;
+        self.executor.set_loading(loading);
         let Some((found, terms)) = shared.log.recovered_upto(self.id, self.raft.applied()) else {
             return self.state_loaded(Err("the log lacks the entries after it".to_owned()), shared);
         };
         loading.file = Some(found.snapshot).filter(|file| file.number > 0);
+        self.executor.set_loading(loading);
         let reload = Reload {
             config: shared.config.clone(),
             group: self.id,
@@ -116,13 +86,13 @@ impl Group {
 
     /// The shell has loaded the state, or cannot. Without it the replica asks the primary.
     pub(crate) fn state_loaded(&mut self, result: Result<Loaded, String>, shared: &mut Shared) {
-        let awaited = self
-            .loading
-            .take_if(|loading| loading.phase != Phase::Unloaded);
+        let awaited =
+            (self.executor.loading()).filter(|loading| loading.phase != LoadPhase::Unloaded);
         let Some(Loading { file, .. }) = awaited else {
             return shared.outbox.later(Effect::Discard(Discarded::new(result)));
         };
         if !self.adopt(file, result, shared) {
+            self.replace_state(None);
             self.abandon_received(&mut shared.outbox);
             return self.raft.state_lost();
         }
@@ -151,7 +121,8 @@ impl Group {
                 let read = (loaded.bytes, loaded.base);
                 // The manifest has this level already: it was raised before the log named the file.
                 self.level = self.level.max(loaded.keyspace.level());
-                self.state = Some(State::of(loaded, &shared.config));
+                let shard = Shard::new(loaded.header, loaded.keyspace, shared.config.planted);
+                self.replace_state(Some(shard));
                 if let Some(file) = file {
                     self.snapshot_found(file.number, file.index, read);
                 }
@@ -175,17 +146,9 @@ impl Group {
 
     /// If it was elected for that, it hands over: to this replica, or to one after the other.
     pub(super) fn pass_on(&mut self, to: Option<ReplicaId>) {
-        if self.loading.is_some() && (to.is_some() || !self.raft.transferring()) {
+        if self.executor.is_loading() && (to.is_some() || !self.raft.transferring()) {
             // Only a leader is not refused.
             let _ = self.raft.transfer(to);
-        }
-    }
-
-    /// The bytes that its state counts for, or about will.
-    pub(crate) fn logical_bytes(&self) -> u64 {
-        match (&self.state, &self.loading) {
-            (Some(state), _) => state.keyspace.logical_bytes(),
-            (None, loading) => loading.as_ref().map_or(0, |loading| loading.bytes),
         }
     }
 }

@@ -29,12 +29,9 @@ mod candidacy;
 mod catch_up;
 pub(crate) mod checkpoint;
 pub(crate) mod commands;
-mod expiry;
 mod gathering;
 mod level;
 pub(crate) mod loading;
-pub(crate) mod long_step;
-mod offload;
 mod propose;
 pub(crate) mod reads;
 pub(crate) mod receipts;
@@ -50,28 +47,26 @@ use std::sync::Arc;
 use kvorum_base::{Bug, GroupId, Index, NodeId, ReplicaId, SlotSet, Term};
 use kvorum_kv::{Keyspace, LEVEL_FIRST};
 use kvorum_raft::{self as raft, Entry, Persist, Raft, RoleName};
+use kvorum_shard::{Summary, Whole};
 
 use crate::backend::Clients;
-use crate::background::{Background, Chore};
 use crate::effect::{Discarded, Effect, Level};
 use crate::eviction::Evicting;
 use crate::format::entry;
-use crate::limits::{RECEIPT_DEADLINES, UPKEEP_STEPS_PER_TICK};
+use crate::limits::RECEIPT_DEADLINES;
 use crate::log::Log;
 use crate::moves::driver::Driver;
 use crate::peers::Peers;
 use crate::ranges::tending::Tending;
 use crate::replica::consensus::intake::Intake;
 use crate::replica::consensus::retention::Retention;
+use crate::replica::executor::Executor;
 use crate::replica::leader::catch_up::CatchUps;
 use crate::replica::leader::throttle::Throttle;
 use crate::replicas::members::Changing;
 use crate::shared::Shared;
-use crate::status::Counters;
-use crate::status::{FollowerStatus, GroupStatus};
-
+use crate::status::{Counters, FollowerStatus, GroupStatus};
 use crate::transactions::Transactions;
-use apply::{State, Whole};
 use asking::Asking;
 use batch::Batches;
 use checkpoint::Checkpoints;
@@ -95,9 +90,10 @@ pub(crate) struct Group {
     retention: Retention,
     catch_ups: CatchUps,
     throttle: Throttle,
-    pub(crate) state: Option<State>,
-    pub(crate) progress: apply::Progress,
-    pub(crate) loading: Option<loading::Loading>,
+    pub(crate) executor: Executor,
+    receipts: receipts::Receipts,
+    /// The last entry that came from this node's own disk at the start: applying those is no replication.
+    last_recovered: Index,
     pub(crate) batches: Batches,
     pub(crate) refusals: receipts::Refusals,
     pub(crate) reads: Reads,
@@ -113,7 +109,6 @@ pub(crate) struct Group {
     /// As primary: the loads of its ranges.
     pub(crate) tending: Tending,
     pub(crate) evicting: Evicting,
-    expiry: expiry::Expiry,
     /// What it does for orders to change its members while it leads.
     pub(crate) changing: Changing,
     /// Where replicas live that wrote to this one and are no members as far as its log knows: its log may
@@ -144,30 +139,28 @@ impl Group {
         slots: Arc<SlotSet>,
         preferred: Option<NodeId>,
         raft: Raft,
-        state: Option<State>,
         batch_bytes: usize,
     ) -> Self {
         let (last_recorded, last_term) = (raft.last_index(), raft.term());
         let held = raft.entries(raft.base_index().next()..=last_recorded);
         let cached_bytes = held.map(|entry| entry.data.len() as u64).sum();
         let held = raft.entries(raft.base_index().next()..=last_recorded);
-        let of_state = state.as_ref().map(|state| state.keyspace.level());
-        let level = held.filter_map(entry::level).chain(of_state).max();
+        let level = held.filter_map(entry::level).max();
         let level = level.unwrap_or(LEVEL_FIRST);
         Self {
             id,
             replica: raft.id(),
             slots,
             raft,
-            state,
             candidacy: candidacy::Candidacy::new(preferred),
             cache: cache::Cache::new(cached_bytes),
             intake: Intake::default(),
             retention: Retention::default(),
             catch_ups: CatchUps::default(),
             throttle: Throttle::default(),
-            progress: apply::Progress::new(last_recorded),
-            loading: None,
+            executor: Executor::default(),
+            receipts: receipts::Receipts::default(),
+            last_recovered: last_recorded,
             batches: Batches::new(batch_bytes),
             refusals: receipts::Refusals::default(),
             reads: Reads::default(),
@@ -179,7 +172,6 @@ impl Group {
             transactions: Transactions::default(),
             tending: Tending::default(),
             evicting: Evicting::default(),
-            expiry: expiry::Expiry::default(),
             changing: Changing::default(),
             strangers: BTreeMap::new(),
             primary_hint: None,
@@ -196,18 +188,28 @@ impl Group {
 
     /// Whether this replica leads and can serve.
     pub(crate) fn leading(&self) -> bool {
-        self.raft.is_leader() && self.state.is_some()
+        self.raft.is_leader() && self.executor.has_state()
     }
 
-    pub(crate) fn keyspace(&self) -> Option<&Keyspace> {
-        self.state.as_ref().map(|state| &state.keyspace)
+    #[inline]
+    pub(crate) fn summary(&self) -> Option<&Summary> {
+        self.executor.summary()
+    }
+
+    /// The keyspace, if keys can be looked up in it.
+    pub(crate) fn keys(&self) -> Option<&Keyspace> {
+        self.summary()?.keys()
+    }
+
+    pub(crate) fn hides_keys(&self) -> bool {
+        self.summary().is_some_and(|state| state.keys().is_none())
     }
 
     /// The slots that it serves, as far as this replica knows.
     pub(crate) fn served(&self) -> &Arc<SlotSet> {
-        self.state
-            .as_ref()
-            .map_or(&self.slots, |state| state.keyspace.served())
+        self.executor
+            .summary()
+            .map_or(&self.slots, |state| state.served())
     }
 
     /// The node of the leader of the present term, if known.
@@ -252,7 +254,7 @@ impl Group {
         self.tend_receiving(shared);
         self.tend_state(shared);
         self.send_chunks(shared);
-        self.progress.await_whole(false);
+        self.executor.await_whole(false);
         self.send_asked(shared);
         self.maybe_count_snapshot(&mut shared.log, effects);
         self.maybe_store_snapshot(shared, effects);
@@ -260,30 +262,14 @@ impl Group {
 
     /// The work of a tick that needs the keyspace. If that is away, it is done at the return.
     fn tend_state(&mut self, shared: &mut Shared) {
-        let Some(state) = &mut self.state else { return };
-        state.long_steps.has_missed_tick = state.long_steps.is_away();
-        if !state.long_steps.is_away() {
-            state.receipts.forget_idle(
+        if self.executor.begin_tick() {
+            self.receipts.forget_idle(
                 shared
                     .now_tick
                     .saturating_sub(RECEIPT_DEADLINES * shared.deadline_ticks()),
             );
             self.propose_clock(shared);
-            self.keep_up(&mut shared.background);
-        }
-    }
-
-    /// Frees memory and indexes keys, as far as clients leave time for it.
-    fn keep_up(&mut self, background: &mut Background) {
-        let Some(state) = &mut self.state else { return };
-        for _ in 0..UPKEEP_STEPS_PER_TICK {
-            match background
-                .has_room(Chore::Upkeep)
-                .then(|| state.keyspace.keep_up())
-            {
-                None | Some(0) => return,
-                Some(units) => background.spend(Chore::Upkeep, units),
-            }
+            self.executor.keep_up(&mut shared.background);
         }
     }
 
@@ -294,7 +280,8 @@ impl Group {
             self.propose_level(shared);
             self.drive_transactions(shared);
             self.propose_due(shared);
-            if self.has_expiry_backlog(shared.now_tick) && self.raft.applied() == self.raft.commit()
+            if self.executor.has_expiry_backlog(shared.now_tick)
+                && self.raft.applied() == self.raft.commit()
             {
                 self.propose_clock(shared);
             }
@@ -312,11 +299,7 @@ impl Group {
         clients: &mut Clients,
         effects: &mut Vec<Effect>,
     ) {
-        if self
-            .state
-            .as_ref()
-            .is_some_and(|state| state.long_steps.has_missed_tick)
-        {
+        if self.executor.has_missed_tick() {
             self.tend_state(shared);
         }
         loop {
@@ -325,7 +308,7 @@ impl Group {
                 break;
             }
         }
-        if self.is_away() {
+        if self.executor.is_away() {
             return;
         }
         self.count_uses(shared, self.raft.is_leader());
@@ -466,7 +449,7 @@ impl Group {
             }
             None => drop(shared.topology.primaries.remove(&self.id)),
         }
-        if self.loading.is_some() {
+        if self.executor.is_loading() {
             // At once, or two that load could hand over to each other.
             self.raft.set_can_campaign(self.stands_in());
         }
@@ -508,7 +491,7 @@ impl Group {
 
     pub(crate) fn status(&self) -> GroupStatus {
         let raft = self.raft.status();
-        let keyspace = self.keyspace();
+        let state = self.summary();
         let nodes = &self.raft.membership().nodes;
         let followers = raft.peers.iter().map(|peer| FollowerStatus {
             replica: peer.id,
@@ -522,19 +505,22 @@ impl Group {
         GroupStatus {
             group: self.id,
             replica: self.replica,
-            role: if self.state.is_none() {
+            role: if !self.executor.has_state() {
                 "waiting"
             } else {
                 role_text(raft.role)
             },
-            is_loading: self.loading.is_some(),
+            is_loading: self.executor.is_loading(),
             leading: self.leading(),
             primary: self.primary(),
             slots: self.served().runs().collect(),
-            level: keyspace.map_or(kvorum_kv::LEVEL_FIRST, Keyspace::level),
+            level: state.map_or(kvorum_kv::LEVEL_FIRST, Summary::level),
             term: self.raft.term().get(),
             commit: self.raft.commit().get(),
-            applied: self.state.as_ref().map_or(0, |state| state.applied.get()),
+            applied: self
+                .executor
+                .summary()
+                .map_or(0, |state| state.applied().get()),
             last: self.raft.last_index().get(),
             last_term: self
                 .raft
@@ -546,12 +532,12 @@ impl Group {
                 .map(|(_, node)| *node)
                 .collect(),
             is_recovered: self.raft.membership().floor > ReplicaId::default(),
-            keys: keyspace.map_or(0, |keyspace| keyspace.len()),
-            other_databases: keyspace.map_or_else(Vec::new, Keyspace::other_databases),
-            expiring_keys: keyspace.map_or(0, |keyspace| keyspace.expiring_len()),
-            logical_bytes: keyspace.map_or(0, |keyspace| keyspace.logical_bytes()),
-            lookups: keyspace.map_or((0, 0), |keyspace| keyspace.lookups()),
-            sessions: keyspace.map_or(0, |keyspace| keyspace.session_rows()),
+            keys: state.map_or(0, |state| state.len()),
+            other_databases: state.map_or_else(Vec::new, Summary::other_databases),
+            expiring_keys: state.map_or(0, |state| state.expiring_len()),
+            logical_bytes: state.map_or(0, |state| state.logical_bytes()),
+            lookups: state.map_or((0, 0), |state| state.lookups()),
+            sessions: state.map_or(0, |state| state.session_rows()),
             waiting_reads: self.reads.len() as u64,
             waiting_requests: self.transactions.requests.len() as u64,
             lent: self.lent(),
@@ -561,10 +547,8 @@ impl Group {
             uncommitted_bytes: self.raft.uncommitted_bytes() as u64,
             // The log knows.
             log_bytes: 0,
-            state_hash: (self.state.as_ref())
-                .and_then(State::whole)
-                .map_or(0, Whole::hash),
-            clock_ms: keyspace.map_or(0, |keyspace| keyspace.clock().get()),
+            state_hash: self.executor.whole().map_or(0, Whole::hash),
+            clock_ms: state.map_or(0, |state| state.clock().get()),
             snapshot_running: self.snapshots.is_storing(),
             snapshot_index: self.snapshots.stored_index().get(),
             followers: followers.collect(),

@@ -30,7 +30,8 @@ impl Group {
         }
         let turn = shared.counters.turns;
         // An entry waits behind the one that another thread applies, so a further one would only be smaller.
-        let is_applying = self.is_away() && self.raft.commit() > self.raft.applied().next();
+        let is_applying =
+            self.executor.is_away() && self.raft.commit() > self.raft.applied().next();
         // While the leadership is handed over they wait as well: soon it is clear who leads.
         // So they do at a primary that removes itself: it would never hear what became of later entries.
         while !self.raft.transferring()
@@ -80,7 +81,7 @@ impl Group {
         let Shared {
             peers, topology, ..
         } = shared;
-        let held = self.state.as_ref()?.keyspace.logical_bytes();
+        let held = self.executor.summary()?.logical_bytes();
         if self.must_not_grow(shared) {
             // Admission cannot tell whether a script adds data.
             return Some(held);
@@ -105,9 +106,9 @@ impl Group {
         // Not before what a read was told, or the time to live that a transaction reads would grow.
         let now = self.entry_clock(now_tick, clocks);
         let clock = self
-            .state
-            .as_ref()
-            .map_or(now, |state| state.keyspace.steadied(now));
+            .executor
+            .summary()
+            .map_or(now, |state| state.steadied(now));
         let data = encode(self.raft.term(), self.raft.next_index(), clock);
         self.raft.propose(data)
     }
@@ -144,8 +145,10 @@ impl Group {
         if !self.leading() || !self.unlogged() || !shared.log.writable() {
             return;
         }
-        let Some(state) = &self.state else { return };
-        let due = state.keyspace.next_deadline();
+        let Some(state) = self.executor.summary() else {
+            return;
+        };
+        let due = state.next_known_deadline();
         if due.is_some_and(|deadline| deadline <= self.entry_clock(shared.now_tick, &shared.clocks))
         {
             // A refusal means that others are being appended: they carry the time as well.

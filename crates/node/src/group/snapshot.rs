@@ -14,17 +14,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use kvorum_base::{Bug, GroupId, Index, ReplicaId, Term};
+use kvorum_base::{Bug, Index, ReplicaId, Term};
 use kvorum_raft::Membership;
 
 use super::Group;
-use super::apply::{State, Whole};
 use super::snapshot_files::{Files, Form};
 use super::snapshot_receiving::Install;
 use super::snapshot_sending::Sending;
-use crate::config::Config;
 use crate::effect::{Discarded, Effect, Level};
-use crate::format::chunk::{Loaded, SnapshotHeader};
 use crate::format::wal::SnapshotRef;
 use crate::limits::SNAPSHOT_RETRY_TICKS;
 use crate::log::Log;
@@ -95,7 +92,7 @@ impl Group {
     ) {
         let files = &mut self.snapshots.files;
         files.found(number, base);
-        if self.state.is_some() {
+        if self.executor.has_state() {
             (files.index, files.bytes) = (index, bytes);
         }
     }
@@ -121,20 +118,20 @@ impl Group {
         }
         self.maybe_free_deleted(shared);
         let has_news = self
-            .state
-            .as_ref()
-            .is_some_and(|state| state.applied > self.snapshots.stored_index());
+            .executor
+            .summary()
+            .is_some_and(|state| state.applied() > self.snapshots.stored_index());
         if !has_news || shared.now_tick < self.snapshots.retry_tick || !self.is_snapshot_due(shared)
         {
             return;
         }
-        let Some(state) = self.state.as_ref().and_then(State::whole) else {
-            self.progress.await_whole(true);
+        let Some(state) = self.executor.whole() else {
+            self.executor.await_whole(true);
             return;
         };
         self.timing.restart();
         let number = shared.new_snapshot_number();
-        let mut header = header_of(self.id, state);
+        let (mut header, keyspace) = state.snapshot();
         if shared.config.planted.has(Bug::StagingNotInSnapshot) {
             Arc::make_mut(&mut header.moves).incoming.clear();
         }
@@ -146,10 +143,10 @@ impl Group {
         }
         let (index, term, membership) = (header.index, header.term, Arc::clone(&header.membership));
         let is_small = self.is_small(shared);
-        let (form, writer) =
-            self.snapshots
-                .files
-                .begin(header, &state.keyspace, is_small, &shared.config);
+        let (form, writer) = self
+            .snapshots
+            .files
+            .begin(header, keyspace, is_small, &shared.config);
         self.snapshots.storing = Some(Storing {
             number,
             index,
@@ -267,45 +264,5 @@ impl Group {
         let mut files = self.snapshots.files.take_all();
         files.extend(waiting);
         files
-    }
-}
-
-impl State {
-    /// The state of a snapshot that was read.
-    pub(crate) fn of(mut loaded: Loaded, config: &Config) -> Self {
-        loaded.keyspace.set_planted(config.planted);
-        let SnapshotHeader {
-            group: _,
-            index,
-            term,
-            membership,
-            taken,
-            moves,
-            manager,
-        } = loaded.header;
-        Self {
-            keyspace: loaded.keyspace,
-            applied: index,
-            applied_term: term,
-            membership,
-            taken,
-            moves,
-            manager,
-            begun: 0,
-            receipts: super::receipts::Receipts::after((term, index)),
-            long_steps: crate::group::long_step::LongSteps::default(),
-        }
-    }
-}
-
-pub(crate) fn header_of(group: GroupId, state: Whole<'_>) -> SnapshotHeader {
-    SnapshotHeader {
-        group,
-        index: state.applied,
-        term: state.applied_term,
-        membership: Arc::clone(&state.membership),
-        taken: state.taken,
-        moves: Arc::clone(&state.moves),
-        manager: state.manager.clone(),
     }
 }

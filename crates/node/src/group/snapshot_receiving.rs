@@ -11,9 +11,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kvorum_base::{GroupId, Index};
 use kvorum_raft::SnapshotId;
+use kvorum_shard::Shard;
 
 use super::Group;
-use super::apply::State;
 use super::snapshot::{Snapshots, Storing};
 use super::snapshot_files::Form;
 use crate::background::Chore;
@@ -31,7 +31,7 @@ use crate::turn::Outbox;
 #[derive(Debug)]
 pub(super) struct Install {
     pub(super) id: SnapshotId,
-    state: State,
+    state: Box<Shard>,
 }
 
 impl Snapshots {
@@ -58,7 +58,7 @@ impl Snapshots {
             .as_ref()
             .and_then(|storing| storing.install.as_ref());
         self.receiver.as_ref().map_or(0, Receiver::bytes)
-            + install.map_or(0, |install| install.state.keyspace.logical_bytes())
+            + install.map_or(0, |install| install.state.logical_bytes())
     }
 
     /// Gives up the snapshot of the own state. A file that is still being written is dropped when it is
@@ -80,7 +80,7 @@ impl Group {
     pub(crate) fn diverged(&mut self, index: Index, hash: u64, outbox: &mut Outbox) {
         // A state that was replaced since has noted no hash there.
         let noted = self.checkpoints.hash_of(index, self.replica);
-        if self.leading() || self.state.is_none() || noted != Some(hash) {
+        if self.leading() || !self.executor.has_state() || noted != Some(hash) {
             return;
         }
         let text = format!(
@@ -96,7 +96,7 @@ impl Group {
     /// Its files go too: a snapshot that the log names and that cannot be read is what a lost state
     /// looks like after a restart. One that is being written is dropped when it is reported.
     pub(super) fn drop_state(&mut self, outbox: &mut Outbox) {
-        outbox.later(Effect::Discard(Discarded::new(self.state.take())));
+        outbox.later(Effect::Discard(self.replace_state(None)));
         self.state_wanted_tick = None;
         self.raft.state_lost();
         self.update_can_campaign();
@@ -124,7 +124,7 @@ impl Group {
     ) {
         let asked = self.state_wanted_tick;
         let pause = u64::from(config.election_ticks_max);
-        let has_one = self.state.is_some() || self.loading.is_some();
+        let has_one = self.executor.has_state() || self.executor.is_loading();
         if has_one || asked.is_some_and(|tick| now_tick < tick + pause) {
             return;
         }
@@ -164,8 +164,8 @@ impl Group {
             let abandon = receiver.abandon();
             match receiver.finish(shared.config.level_max) {
                 Ok(loaded) => {
-                    let state = State::of(loaded, &shared.config);
-                    self.raise_level(state.keyspace.level(), effects);
+                    let state = Shard::new(loaded.header, loaded.keyspace, shared.config.planted);
+                    self.raise_level(state.level(), effects);
                     self.await_file(number, Install { id, state }, &mut shared.outbox);
                 }
                 Err(reason) => {
@@ -181,9 +181,9 @@ impl Group {
         self.snapshots.abandon_own(self.id, outbox);
         self.snapshots.storing = Some(Storing {
             number,
-            index: install.state.applied,
-            term: install.state.applied_term,
-            membership: Arc::clone(&install.state.membership),
+            index: install.state.applied(),
+            term: install.state.header().term,
+            membership: Arc::clone(&install.state.header().membership),
             form: Form::Whole(None),
             install: Some(install),
             bytes: None,
@@ -233,7 +233,7 @@ impl Group {
     pub(super) fn pieces_must_wait(&self, shared: &Shared) -> bool {
         self.snapshots.receiver.as_ref().is_some_and(|receiver| {
             receiver.is_disk_behind()
-                || shared.lacks_room_for_received && self.has_state_to_unload()
+                || shared.lacks_room_for_received && self.executor.has_state_to_unload()
         })
     }
 
@@ -265,7 +265,7 @@ impl Group {
         effects: &mut Vec<Effect>,
     ) {
         let Install { id, state } = install;
-        let membership = Arc::clone(&state.membership);
+        let membership = Arc::clone(&state.header().membership);
         if !self.raft.install(id, Arc::clone(&membership)) {
             // The log has got there by itself meanwhile.
             effects.push(Effect::DropSnapshot {
@@ -277,10 +277,9 @@ impl Group {
         while let Some(jumped) = self.batches.take_jumped(id.index) {
             self.answer_unknown(&jumped.replies, &mut shared.notices, &mut shared.counters);
         }
-        let old = self.state.replace(state);
-        self.loading = None;
+        let old = self.replace_state(Some(state));
         shared.notices.groups_changed = true;
-        shared.outbox.later(Effect::Discard(Discarded::new(old)));
+        shared.outbox.later(Effect::Discard(old));
         self.state_wanted_tick = None;
         self.update_can_campaign();
         self.checkpoints.clear();

@@ -14,7 +14,7 @@ use kvorum_base::{Bug, ReplicaId};
 use kvorum_raft::SnapshotId;
 
 use super::Group;
-use super::snapshot::{Snapshots, header_of};
+use super::snapshot::Snapshots;
 use crate::background::Chore;
 use crate::effect::{Discarded, Effect};
 use crate::format::chunk::ChunkWriter;
@@ -91,15 +91,15 @@ impl Group {
 
     /// A follower needs entries that are gone: takes a view for it.
     pub(super) fn begin_sending(&mut self, to: ReplicaId, shared: &mut Shared) {
-        let Some(state) = &self.state else {
+        if !self.executor.has_state() {
             return self.raft.snapshot_refused(to);
-        };
-        let Some(state) = state.whole() else {
+        }
+        let Some(state) = self.executor.whole() else {
             self.snapshots.asked.insert(to);
-            self.progress.await_whole(true);
+            self.executor.await_whole(true);
             return;
         };
-        let mut header = header_of(self.id, state);
+        let (mut header, keyspace) = state.snapshot();
         if shared.config.planted.has(Bug::SnapshotNewestMembership) {
             header.membership = Arc::clone(self.raft.membership());
         }
@@ -113,7 +113,7 @@ impl Group {
             number,
         };
         let membership = Arc::clone(&header.membership);
-        let chunks = ChunkWriter::new(header, state.keyspace.view(), shared.config.chunk_bytes);
+        let chunks = ChunkWriter::new(header, keyspace.view(), shared.config.chunk_bytes);
         let sending = Sending {
             id,
             chunks,

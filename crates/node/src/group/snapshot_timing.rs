@@ -81,7 +81,7 @@ impl Group {
 
     /// The size of its newest file.
     pub(crate) fn snapshot_bytes(&self) -> u64 {
-        let loading = self.loading.as_ref();
+        let loading = self.executor.loading();
         loading.map_or(self.snapshots.stored_bytes(), |loading| loading.bytes)
     }
 
@@ -99,7 +99,7 @@ impl Group {
     /// On a tight disk, deleted keys give their space back at once: by a whole snapshot, since
     /// a patch keeps its base.
     pub(super) fn maybe_free_deleted(&mut self, shared: &Shared) {
-        let bytes = self.logical_bytes();
+        let bytes = self.executor.logical_bytes();
         self.timing.peak_bytes = self.timing.peak_bytes.max(bytes);
         if shared.disk_space.is_tight() && bytes < self.timing.peak_bytes / 8 * 7 {
             self.snapshots.files.forget_base();
@@ -119,7 +119,7 @@ impl Group {
             .max(self.snapshot_bytes());
         let due_at = |enough: u64| DUE * shared.log.bytes_since_snapshot(self.id) / enough.max(1);
         let enough_units =
-            SNAPSHOT_AFTER_UNITS.max(self.logical_bytes() * SNAPSHOT_AFTER_UNITS_PER_BYTE);
+            SNAPSHOT_AFTER_UNITS.max(self.executor.logical_bytes() * SNAPSHOT_AFTER_UNITS_PER_BYTE);
         let due = due_at(enough)
             .max(self.timing.crowding)
             .max(self.timing.units / (enough_units / DUE));
@@ -163,6 +163,7 @@ impl Group {
     }
 
     pub(super) fn is_small(&self, shared: &Shared) -> bool {
-        self.loading.is_none() && self.logical_bytes() < shared.config.large_state_bytes
+        !self.executor.is_loading()
+            && self.executor.logical_bytes() < shared.config.large_state_bytes
     }
 }

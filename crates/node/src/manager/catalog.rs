@@ -34,8 +34,8 @@ pub(super) struct Catalogs {
 impl Store {
     /// A tick: the front end, the replicas and the other nodes learn from each other.
     pub(crate) fn share_catalog(&mut self, front: &mut Front) {
-        for keyspace in self.keyspaces() {
-            front.take_catalog(keyspace.catalog());
+        for state in self.summaries() {
+            front.take_catalog(state.catalog());
         }
         let (shared, version) = (&mut self.shared, front.catalog().version());
         let catalogs = &mut shared.manager.catalogs;

@@ -72,9 +72,9 @@ impl Store {
         let Some(cluster) = self.shared.topology.cluster.clone() else {
             return;
         };
-        let keyspace = self.groups[seat].keyspace();
+        let state = self.groups[seat].summary();
         if cluster.together().mode == Mode::NotBegun
-            && keyspace.is_some_and(|keyspace| keyspace.follows(Rule::Bundles))
+            && state.is_some_and(|state| state.follows(Rule::Bundles))
         {
             return self.manage(Command::BeginTogether.into(), Who::Planner);
         }

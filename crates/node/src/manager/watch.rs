@@ -61,8 +61,8 @@ impl Store {
         let mut groups = self.groups.iter();
         let state = groups
             .find(|group| group.id == MANAGER)
-            .and_then(|group| group.state.as_ref());
-        if let Some(manager) = state.and_then(|state| state.manager.as_ref()) {
+            .and_then(|group| group.summary());
+        if let Some(manager) = state.and_then(|state| state.header().manager.as_ref()) {
             self.shared.learn(manager);
         }
     }
@@ -74,8 +74,8 @@ impl Store {
             return;
         };
         let group = &self.groups[at];
-        let state = group.state.as_ref().expect("a primary has a state");
-        let Some(manager) = &state.manager else {
+        let state = group.summary().expect("a primary has a state");
+        let Some(manager) = &state.header().manager else {
             return;
         };
         let (now, newness) = (self.shared.now_tick, manager.newness());
@@ -206,11 +206,11 @@ impl Store {
         };
         let mut silent = BTreeMap::new();
         for group in self.groups.iter().filter(|group| group.leading()) {
-            let state = group.state.as_ref().expect("a primary has a state");
+            let state = group.summary().expect("a primary has a state");
             report.led.push(Led {
                 group: group.id,
                 term: group.raft.term(),
-                bytes: state.keyspace.logical_bytes(),
+                bytes: state.logical_bytes(),
             });
             for node in group.raft.membership().nodes.values() {
                 let ticks = shared.peers.silent_ticks(*node, shared.now_tick);
@@ -245,10 +245,9 @@ impl Store {
             if leaving.is_empty() {
                 continue;
             }
-            let state = group.state.as_ref().expect("a primary has a state");
-            let sizes = state.keyspace.bytes_by_slot(&leaving);
-            let least =
-                reported_slot_bytes(state.keyspace.logical_bytes(), group.served().len().into());
+            let state = group.summary().expect("a primary has a state");
+            let sizes = state.bytes_by_slot(&leaving);
+            let least = reported_slot_bytes(state.logical_bytes(), group.served().len().into());
             large.extend(sizes.filter(|(_, bytes)| *bytes > least));
         }
         large.sort_unstable();
@@ -266,11 +265,11 @@ impl Store {
     fn heavy_slots(&self) -> Vec<(Slot, u64)> {
         let mut heavy = Vec::new();
         for group in self.groups.iter().filter(|group| group.leading()) {
-            let keyspace = group.keyspace().expect("a primary has a state");
-            let (bytes, served) = (keyspace.logical_bytes(), group.served());
+            let state = group.summary().expect("a primary has a state");
+            let (bytes, served) = (state.logical_bytes(), group.served());
             if bytes > LARGE {
                 let least = LARGE.max(2 * bytes / served.len().max(1) as u64);
-                let sizes = keyspace.bytes_by_slot(served);
+                let sizes = state.bytes_by_slot(served);
                 heavy.extend(sizes.filter(|(_, bytes)| *bytes > least));
             }
         }

@@ -60,9 +60,9 @@ impl Group {
     /// Whether this replica may act for its group: it leads, and knows all that was decided before.
     pub(crate) fn may_drive(&self) -> bool {
         let knows = |term: Term| {
-            self.state
-                .as_ref()
-                .is_some_and(|state| state.applied_term == term)
+            self.executor
+                .summary()
+                .is_some_and(|state| state.header().term == term)
         };
         self.leading() && knows(self.raft.term())
     }
@@ -71,18 +71,21 @@ impl Group {
     pub(crate) fn forget_driven(&mut self) {
         let streams: Vec<MoveId> = self.driver.sources.keys().copied().collect();
         for id in streams {
-            self.end_stream(id);
+            self.driver.end_stream(id, self.executor.summary_mut());
         }
         self.driver = Driver::default();
     }
 
     pub(crate) fn moves(&self) -> &Moves {
-        &self.state.as_ref().expect("a primary has a state").moves
+        self.executor
+            .summary()
+            .expect("a primary has a state")
+            .moves()
     }
 
     /// Brings the moves of this group as far as they go; says whether anything was proposed.
     pub(crate) fn drive_moves(&mut self, shared: &mut Shared) -> bool {
-        if !self.may_drive() || self.is_away() {
+        if !self.may_drive() || self.executor.is_away() {
             return false;
         }
         let moves = self.moves();
@@ -105,7 +108,11 @@ impl Group {
         let (id, now_tick) = (self.id, shared.now_tick);
         let mut entries = Vec::new();
         let cancels_sealed = shared.config.planted.has(Bug::SealedCancelled);
-        let moves = &self.state.as_ref().expect("a primary has a state").moves;
+        let moves = self
+            .executor
+            .summary()
+            .expect("a primary has a state")
+            .moves();
         for order in shared
             .moving
             .orders

@@ -13,8 +13,10 @@ use bytes::Bytes;
 use kvorum_base::cursor::put_block;
 use kvorum_base::{Bug, GroupId, MoveId, NodeId, Slot, SlotSet};
 use kvorum_kv::{Delta, Frozen, LEVEL_FIRST};
+use kvorum_shard::Summary;
 use kvorum_shard::moves::{Outgoing, Sealed};
 
+use super::driver::Driver;
 use crate::background::{Background, Chore};
 use crate::clock::Clocks;
 use crate::format::delta::put_change;
@@ -222,10 +224,31 @@ impl Source {
     }
 }
 
+impl Driver {
+    /// The stream of a move begins, or begins anew: its entry was applied, and was proposed by this primary.
+    pub(crate) fn begin_stream(&mut self, id: MoveId, state: &mut Summary, now_tick: u64) {
+        self.end_stream(id, Some(state));
+        if let Some(out) = state.moves().outgoing.get(&id) {
+            let source = Source::new(out.attempt, out.slots.clone(), now_tick);
+            self.sources.insert(id, source);
+        }
+    }
+
+    /// Forgets a stream, if there is one. Its views may hold all of the slots, so they go in steps.
+    pub(crate) fn end_stream(&mut self, id: MoveId, state: Option<&mut Summary>) {
+        if let Some(source) = self.sources.remove(&id)
+            && let Some(state) = state
+        {
+            let views = source.into_views();
+            views.for_each(|view| state.let_go(view));
+        }
+    }
+}
+
 impl Group {
     /// How far the moves from here are.
     pub(crate) fn moves_status(&self, now_tick: u64, tick_ms: u64) -> Vec<MoveStatus> {
-        let Some(state) = self.state.as_ref().filter(|_| self.leading()) else {
+        let Some(state) = self.executor.summary().filter(|_| self.leading()) else {
             return Vec::new();
         };
         let status = |(id, out): (&MoveId, &Outgoing)| {
@@ -239,30 +262,11 @@ impl Group {
                 attempt: out.attempt,
                 is_sealed: out.sealed.is_some(),
                 sent_bytes: source.map_or(0, |source| source.sent_bytes),
-                bytes: state.keyspace.slots_bytes(&out.slots),
+                bytes: state.slots_bytes(&out.slots),
                 since_ms: (now_tick - since) * tick_ms,
             }
         };
-        state.moves.outgoing.iter().map(status).collect()
-    }
-
-    /// The stream of a move begins, or begins anew: its entry was applied, and was proposed by this primary.
-    pub(crate) fn begin_stream(&mut self, id: MoveId, now_tick: u64) {
-        self.end_stream(id);
-        if let Some(out) = self.moves().outgoing.get(&id) {
-            let source = Source::new(out.attempt, out.slots.clone(), now_tick);
-            self.driver.sources.insert(id, source);
-        }
-    }
-
-    /// Forgets a stream, if there is one. Its views may hold all of the slots, so they go in steps.
-    pub(crate) fn end_stream(&mut self, id: MoveId) {
-        if let Some(source) = self.driver.sources.remove(&id)
-            && let Some(state) = &mut self.state
-        {
-            let views = source.into_views();
-            views.for_each(|view| state.keyspace.let_go(view));
-        }
+        state.moves().outgoing.iter().map(status).collect()
     }
 
     /// Goes on with one move.
@@ -270,7 +274,7 @@ impl Group {
         let out = self.moves().outgoing[&id].clone();
         let source = self.driver.sources.get(&id);
         if source.is_some_and(|source| source.attempt != out.attempt) {
-            self.end_stream(id);
+            self.driver.end_stream(id, self.executor.summary_mut());
         }
         let Some(mut source) = self.driver.sources.remove(&id) else {
             return self.restart_stream(id, &out, shared.now_tick, &shared.log, &shared.clocks);
@@ -347,7 +351,8 @@ impl Group {
         node: NodeId,
         shared: &mut Shared,
     ) {
-        let keyspace = &mut self.state.as_mut().expect("a primary has a state").keyspace;
+        let (shard, _) = self.executor.here().expect("moves wait for the shard");
+        let keyspace = shard.keyspace_mut();
         let (room, level) = (keyspace.slots_bytes(&out.slots), keyspace.level());
         if level != source.level {
             (source.level, source.level_from) = (level, source.next);
@@ -490,7 +495,7 @@ impl Group {
             }
             Progress::Broken { attempt: of } if of == attempt => {
                 shared.counters.moves_broken += 1;
-                self.end_stream(id);
+                self.driver.end_stream(id, self.executor.summary_mut());
             }
             _ => {}
         }

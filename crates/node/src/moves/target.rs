@@ -41,9 +41,9 @@ impl Group {
         let (id, attempt, number) = (piece.id, piece.attempt, piece.number);
         let progress = self.progress_of(id);
         let applied = self
-            .state
-            .as_ref()
-            .map_or(Index::ZERO, |state| state.applied);
+            .executor
+            .summary()
+            .map_or(Index::ZERO, |state| state.applied());
         let staged = match progress {
             Progress::Staging { attempt: of, next } if of == attempt => next,
             Progress::Staging { attempt: of, .. } | Progress::Broken { attempt: of }
@@ -64,7 +64,7 @@ impl Group {
         if self.raft.uncommitted_bytes() > MOVE_UNCOMMITTED_BYTES {
             return;
         }
-        let own_level = self.state.as_ref().map(|state| state.keyspace.level());
+        let own_level = self.executor.summary().map(|state| state.level());
         if Some(level) > own_level {
             shared.topology.level_in_use = shared.topology.level_in_use.max(level);
             // Its own level is about to be raised, since all programs know it. Until then the piece comes

@@ -201,8 +201,8 @@ impl Group {
 
     /// Counts so many requests in the range of this key.
     pub(crate) fn count_range_load(&mut self, name: &[u8], requests: u64, limits: &RangeLimits) {
-        if let Some(keyspace) = self.keyspace().filter(|keyspace| keyspace.serves(name)) {
-            let slot = keyspace.slot_of(name);
+        if let Some(state) = self.summary().filter(|state| state.serves(name)) {
+            let slot = state.slot_of(name);
             self.tending.count((slot, name), requests, limits);
         }
     }
@@ -210,16 +210,19 @@ impl Group {
     /// A tick: proposes the next step, and adds the ranges to a report if that is due.
     pub(super) fn tend_ranges(&mut self, shared: &Shared, report: &mut Vec<u8>) {
         let may_drive = self.may_drive();
-        let state = self.state.as_ref().filter(|_| may_drive);
-        let Some(state) = state.filter(|state| state.keyspace.ordered() != 0) else {
+        let state = self.executor.summary().filter(|_| may_drive);
+        let Some(state) = state.filter(|state| state.ordered() != 0) else {
             self.tending = Tending {
                 untold_reads: self.tending.untold_reads,
                 ..Tending::default()
             };
             return;
         };
-        let (keyspace, tending, limits) =
-            (&state.keyspace, &mut self.tending, &shared.range_limits());
+        let (keyspace, tending, limits) = (
+            state.keys().expect("a summary shows ordered keys"),
+            &mut self.tending,
+            &shared.range_limits(),
+        );
         let is_second = shared
             .now_tick
             .is_multiple_of((1000 / shared.config.tick_ms).max(1));
@@ -232,7 +235,7 @@ impl Group {
             && !self.raft.transferring()
         {
             let is_due = std::mem::take(&mut tending.is_due) || is_second;
-            step = tending.next_step(keyspace, (&state.moves.leaving(), is_due), limits);
+            step = tending.next_step(keyspace, (&state.moves().leaving(), is_due), limits);
             tending.keys_at_step = step.is_some().then(|| keyspace.stored_len());
         }
         if let Some((slot, command)) = step {

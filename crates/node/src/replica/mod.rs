@@ -16,5 +16,6 @@
 //! applies and writes ([`consensus::intake`]).
 
 pub(crate) mod consensus;
+pub(crate) mod executor;
 pub(crate) mod leader;
 pub(crate) mod snapshots;

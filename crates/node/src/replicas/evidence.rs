@@ -74,15 +74,15 @@ impl Group {
             return self.outcome_of_transfer(number, to);
         }
         let expected = expected_of(&order.task)?;
-        let state = self.state.as_ref()?;
-        if state.taken.order != number {
+        let state = self.executor.summary()?;
+        if state.header().taken.order != number {
             // It is not taken yet; or it is over, and whoever told of it does not know.
             return None;
         }
-        if state.taken.refused {
+        if state.header().taken.refused {
             return Some(Outcome::Refused);
         }
-        let members = &state.membership;
+        let members = &state.header().membership;
         let is_settled = !members.is_joint() && members.id > expected;
         (is_settled && is_done(&order.task, members)).then(|| Outcome::Members(members_of(members)))
     }

@@ -7,7 +7,7 @@ use kvorum_base::{Bug, GroupId, NodeId, ReplicaId, SlotSet};
 use kvorum_cluster::{Order, OrderNumber, Stage, State, Task};
 use kvorum_raft::Membership;
 
-use crate::effect::{Discarded, Effect, Level};
+use crate::effect::{Effect, Level};
 use crate::start::{Hosted, start_group};
 use crate::store::Store;
 
@@ -45,7 +45,7 @@ impl Store {
             if writes && (!self.shared.log.writable() || self.shared.log.lacks_room()) {
                 return;
             }
-            let is_loading = |group: &crate::group::Group| group.loading.is_some();
+            let is_loading = |group: &crate::group::Group| group.executor.is_loading();
             if matches!(order.task, Task::Recover { .. })
                 && self.group(order.group).is_some_and(is_loading)
             {
@@ -148,10 +148,8 @@ impl Store {
         };
         let mut group = self.groups.remove(at);
         group.dismiss(&mut self.shared);
-        let state = group.state.take();
-        self.shared
-            .outbox
-            .later(Effect::Discard(Discarded::new(state)));
+        let state = group.replace_state(None);
+        self.shared.outbox.later(Effect::Discard(state));
         self.shared.log.remove_group(id);
         let files = group.take_files(&mut self.shared.outbox);
         self.hosting.leaving.insert(id, files);

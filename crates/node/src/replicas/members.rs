@@ -133,8 +133,8 @@ impl Group {
         let Some(expected) = expected_of(&order.task) else {
             return;
         };
-        let state = self.state.as_ref().expect("a primary has a state");
-        let (taken, members) = (state.taken, &state.membership);
+        let state = self.executor.summary().expect("a primary has a state");
+        let (taken, members) = (state.header().taken, &state.header().membership);
         let is_stale = number < taken.order || (number == taken.order && taken.refused);
         if is_stale && !shared.config.planted.has(Bug::StaleOrderExecuted) {
             return;

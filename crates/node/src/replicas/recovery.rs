@@ -35,8 +35,8 @@ const NUMBER_BITS: u32 = 60;
 impl Store {
     /// The shard manager's group goes on with the replica here.
     pub(crate) fn recover_manager(&mut self, term: Term) -> Result<(), Refusal> {
-        let group = self.group(MANAGER).and_then(|group| group.state.as_ref());
-        let manager = group.and_then(|state| state.manager.as_ref());
+        let group = self.group(MANAGER).and_then(|group| group.summary());
+        let manager = group.and_then(|state| state.header().manager.as_ref());
         let floor = manager
             .ok_or(Refusal::CannotRecover(MANAGER))?
             .manager_floor();
@@ -56,7 +56,7 @@ impl Store {
         let is_able = self.serving() && self.shared.log.writable();
         let (groups, shared) = (&mut self.groups, &mut self.shared);
         let group = groups.iter_mut().find(|group| group.id == id);
-        let group = group.filter(|group| group.state.is_some() && is_sane && is_able);
+        let group = group.filter(|group| group.executor.has_state() && is_sane && is_able);
         let group = group.ok_or(cannot)?;
         if hears_majority(
             group.raft.membership(),
@@ -93,7 +93,7 @@ impl Store {
         let known = |group: &Group| cluster.shards().get(&group.id).map(|shard| shard.floor);
         let leading = self.groups.iter().filter(|group| group.may_drive());
         let told = leading.filter_map(|group| {
-            let membership = &group.state.as_ref()?.membership;
+            let membership = &group.summary()?.header().membership;
             if known(group)? >= membership.floor || membership.is_joint() {
                 return None;
             }

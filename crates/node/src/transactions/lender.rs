@@ -6,10 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kvorum_base::{SlotSet, Term, UnixMillis};
+use kvorum_kv::Rule;
 use kvorum_kv::loans::{
     ByName, LoanId, LockedAt, Name, ParcelPiece, RemoteTrial, Wants, shrink, trial_of_burst,
 };
-use kvorum_kv::{Keyspace, Rule};
+use kvorum_shard::Summary;
 
 use super::primary::{Primary, Proposed};
 use super::queue::Reserved;
@@ -62,10 +63,10 @@ impl Lender {
         }
     }
 
-    pub(super) fn is_lending_any_of(&self, keyspace: &Keyspace, slots: &SlotSet) -> bool {
+    pub(super) fn is_lending_any_of(&self, state: &Summary, slots: &SlotSet) -> bool {
         self.lending
             .values()
-            .any(|wants| keyspace.wants_any_of(wants, slots))
+            .any(|wants| state.wants_any_of(wants, slots))
     }
 }
 

@@ -54,9 +54,9 @@ use std::mem::discriminant;
 
 use kvorum_base::{Bug, GroupId, Index, NodeId, SlotSet, Term};
 use kvorum_front::{Front, ReplyTo, Request};
+use kvorum_kv::Rule;
 use kvorum_kv::loans::LoanId;
-use kvorum_kv::{Keyspace, Rule};
-use kvorum_shard::may_seal;
+use kvorum_shard::{Summary, may_seal};
 
 use crate::format::entry;
 use crate::format::loans::{Age, LoanMessage, is_step};
@@ -115,33 +115,29 @@ impl Transactions {
 impl Group {
     /// Whether its level lets it lend and borrow.
     pub(crate) fn lends(&self) -> bool {
-        self.keyspace().is_some_and(|keyspace| {
-            keyspace.follows(Rule::Loans) || keyspace.has_planted(Bug::LendsAtFirstLevel)
+        self.summary().is_some_and(|state| {
+            state.follows(Rule::Loans) || state.has_planted(Bug::LendsAtFirstLevel)
         })
     }
 
     #[inline]
     pub(crate) fn has_planted(&self, bug: Bug) -> bool {
-        self.keyspace()
-            .is_some_and(|keyspace| keyspace.has_planted(bug))
+        self.summary().is_some_and(|state| state.has_planted(bug))
     }
 
     /// How many loans each other shard has of this one.
     pub(crate) fn lent(&self) -> BTreeMap<GroupId, u64> {
-        let locks = self
-            .keyspace()
-            .into_iter()
-            .flat_map(|keyspace| keyspace.loans().locks().keys());
+        let locks = self.summary().into_iter().flat_map(|state| state.lent());
         counted(locks.map(|id| id.home))
     }
 
     /// How many loans this shard has of each other one.
     pub(crate) fn borrowed(&self) -> BTreeMap<GroupId, u64> {
         let loans = self
-            .keyspace()
+            .summary()
             .into_iter()
-            .flat_map(|keyspace| keyspace.loans().borrowed().values());
-        counted(loans.map(|loan| loan.lender))
+            .flat_map(|state| state.borrowed());
+        counted(loans.map(|(_, lender, _)| lender))
     }
 
     /// Another primary says something about a loan. A replica that may not act for its group says nothing:
@@ -150,7 +146,7 @@ impl Group {
         if !self.may_drive() || !self.lends() {
             return;
         }
-        if !self.is_away_long() {
+        if !self.executor.is_away_long() {
             self.transactions.inbox.push((from, message));
         } else {
             let (inbox, kind) = (&mut self.transactions.inbox, |one: &LoanMessage| {
@@ -164,9 +160,8 @@ impl Group {
     /// Puts the steps into the open batch that can be taken now.
     #[inline]
     pub(crate) fn drive_transactions(&mut self, shared: &mut Shared) {
-        let has_loans = |keyspace: &Keyspace| !keyspace.loans().is_empty();
         if !self.transactions.is_idle()
-            || self.raft.is_leader() && self.keyspace().is_some_and(has_loans)
+            || self.raft.is_leader() && self.summary().is_some_and(Summary::has_loans)
         {
             self.follow_role(shared);
             if let Some(mut primary) = Primary::of(self, shared) {
@@ -174,7 +169,7 @@ impl Group {
             }
         }
         // While another thread has the state, the queue has not been served.
-        self.transactions.is_stirred &= self.is_away();
+        self.transactions.is_stirred &= self.executor.is_away();
     }
 
     /// Forgets what belongs to a term that this replica does not lead. Requests that were never proposed go
@@ -245,16 +240,15 @@ impl Group {
     /// Whether a command that joins the open batch now may find any lock when it is applied.
     #[inline]
     pub(crate) fn may_have_locks(&self) -> bool {
-        self.keyspace()
-            .is_some_and(|keyspace| !keyspace.loans().locks().is_empty())
+        self.summary()
+            .is_some_and(|state| state.lent().next().is_some())
             || !self.transactions.lender.is_idle()
             || self.has_unseen_steps()
     }
 
     /// The same for a lock on this key.
     pub(crate) fn may_be_locked(&self, name: &[u8]) -> bool {
-        self.keyspace()
-            .is_some_and(|keyspace| keyspace.loans().lock_on(name).is_some())
+        self.summary().is_some_and(|state| state.is_locked(name))
             || self.transactions.lender.lending(name).is_some()
                 && !self.has_planted(Bug::ProposedLockUnknown)
             || self.has_unseen_steps()
@@ -273,18 +267,15 @@ impl Group {
     /// now.
     pub(crate) fn clear_for_seal(&mut self, slots: &SlotSet, now_tick: u64) -> bool {
         self.calm(slots, now_tick, MOVE_PROPOSE_TICKS);
-        !self.is_away()
-            && !self.is_lending(slots)
-            && self
-                .keyspace()
-                .is_some_and(|keyspace| may_seal(keyspace, slots))
+        !self.is_lending(slots)
+            && (self.executor.here()).is_some_and(|(shard, _)| may_seal(shard.keyspace(), slots))
     }
 
     /// Whether a lock on keys of these slots is proposed and not applied yet.
     pub(crate) fn is_lending(&self, slots: &SlotSet) -> bool {
         let lender = &self.transactions.lender;
-        self.keyspace()
-            .is_some_and(|keyspace| lender.is_lending_any_of(keyspace, slots))
+        self.summary()
+            .is_some_and(|state| lender.is_lending_any_of(state, slots))
     }
 
     /// For so many ticks no loan of these slots begins, and those under way are recalled. With all of its

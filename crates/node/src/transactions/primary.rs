@@ -19,10 +19,10 @@ use super::{Transactions, home};
 use crate::format::loans::{LoanMessage, LoanNote, LoanStep, put_step};
 use crate::group::Group;
 use crate::group::batch::{BatchNumber, Batches};
-use crate::group::long_step::LongSteps;
 use crate::group::receipts::Refusals;
 use crate::limits::{LOAN_LOOK_TICKS, LOAN_PIECE_BYTES, LOAN_RETRY_TICKS};
 use crate::moves::driver::Driver;
+use crate::replica::executor::queue::Queue;
 use crate::shared::Shared;
 use crate::store::command_bytes_max;
 
@@ -50,7 +50,7 @@ pub(super) struct Primary<'a> {
     pub(super) group: GroupId,
     pub(super) applied: Index,
     pub(super) keyspace: &'a Keyspace,
-    long_steps: &'a mut LongSteps,
+    queue: &'a mut Queue,
     moves: &'a Moves,
     pub(super) driver: &'a Driver,
     pub(super) batches: &'a mut Batches,
@@ -61,15 +61,14 @@ pub(super) struct Primary<'a> {
 
 impl<'a> Primary<'a> {
     pub(super) fn of(group: &'a mut Group, shared: &'a mut Shared) -> Option<Self> {
-        let may_act =
-            group.may_drive() && !group.is_away() && group.transactions.term == group.raft.term();
-        let state = group.state.as_mut().filter(|_| may_act)?;
+        let may_act = group.may_drive() && group.transactions.term == group.raft.term();
+        let (state, queue) = group.executor.here().filter(|_| may_act)?;
         Some(Self {
             group: group.id,
-            applied: state.applied,
-            keyspace: &state.keyspace,
-            long_steps: &mut state.long_steps,
-            moves: &state.moves,
+            applied: state.applied(),
+            keyspace: state.keyspace(),
+            queue,
+            moves: state.moves(),
             driver: &group.driver,
             batches: &mut group.batches,
             refusals: &group.refusals,
@@ -208,7 +207,7 @@ impl<'a> Primary<'a> {
                 let is_long = self.keyspace.loan_units(id) > patience
                     || values.map(|(_, bytes)| bytes).sum::<u64>() > patience;
                 let packed = match is_long {
-                    true => self.long_steps.parcel((id, since)),
+                    true => self.queue.parcel((id, since)),
                     false => pack(self.keyspace, (id, since)),
                 };
                 let Some(bytes) = packed else { return };

@@ -17,7 +17,7 @@ use kvorum_kv::{
     Keys, Keyspace, Reach, Rule, Spec, Terms, finds_keys, keys_of, meets_all_locks, pace_of,
 };
 use kvorum_resp::Args;
-use kvorum_shard::{Ran, look};
+use kvorum_shard::{Ran, Shard, look};
 
 use super::Transactions;
 use super::primary::Primary;
@@ -26,9 +26,9 @@ use crate::backend::Clients;
 use crate::backend::admission::encode;
 use crate::backend::cluster_commands::redirect;
 use crate::format::loans::Age;
-use crate::group::apply::State;
-use crate::group::long_step::{LongSteps, ReadJob};
 use crate::limits::LOCKED_AT_FOLLOWER_TICKS;
+use crate::long_step::ReadJob;
+use crate::replica::executor::queue::Queue;
 use crate::shared::Shared;
 use crate::store::command_bytes_max;
 
@@ -62,7 +62,7 @@ pub(crate) enum Checked {
 pub(crate) struct Reading<'a> {
     pub(crate) group: GroupId,
     pub(crate) is_primary: bool,
-    pub(crate) state: &'a State,
+    pub(crate) state: &'a Shard,
 }
 
 impl LockedReads {
@@ -141,16 +141,16 @@ impl Transactions {
         at: Reading<'_>,
         asked: (ReplyTo, u64),
         (spec, args): (&'static Spec, Args<'_>),
-        (shared, clients, long_steps): (&Shared, &mut Clients, &mut LongSteps),
+        (shared, clients, queue): (&Shared, &mut Clients, &mut Queue),
     ) -> Checked {
-        let (keyspace, loans) = (&at.state.keyspace, at.state.keyspace.loans());
+        let (keyspace, loans) = (at.state.keyspace(), at.state.keyspace().loans());
         let is_locked = || {
             meets_all_locks(spec) || keys_of(spec, args).any(|name| loans.lock_on(name).is_some())
         };
         match is_step(keyspace, spec, args)
             || !loans.locks().is_empty() && is_locked() && !keyspace.has_planted(bug_of(spec, at))
         {
-            true => self.try_read(at, asked, (spec, args), (shared, clients, long_steps)),
+            true => self.try_read(at, asked, (spec, args), (shared, clients, queue)),
             false => Checked::Free,
         }
     }
@@ -184,20 +184,20 @@ impl Transactions {
         at: Reading<'_>,
         (to, since_tick): (ReplyTo, u64),
         (spec, args): (&'static Spec, Args<'_>),
-        (shared, clients, long_steps): (&Shared, &mut Clients, &mut LongSteps),
+        (shared, clients, queue): (&Shared, &mut Clients, &mut Queue),
     ) -> Checked {
-        let (keyspace, known) = (&at.state.keyspace, self.reads.before.remove(&to.key()));
+        let (keyspace, known) = (at.state.keyspace(), self.reads.before.remove(&to.key()));
         let was_stirred = std::mem::replace(&mut self.is_stirred, true);
         let mut is_news = known.is_none();
         let mut read = known.unwrap_or_else(|| {
-            LockedRead::new(self.next_age(at.group), spec, args, at.state.applied)
+            LockedRead::new(self.next_age(at.group), spec, args, at.state.applied())
         });
         let mut needs_others = false;
         if read.locks(keyspace).next().is_none() {
             if !is_step(keyspace, spec, args) {
                 return Checked::Free;
             }
-            let Some(ran) = run(keyspace, to, (spec, args), (shared, long_steps)) else {
+            let Some(ran) = run(keyspace, to, (spec, args), (shared, queue)) else {
                 self.reads.now.insert(to.key(), read);
                 return Checked::Waits;
             };
@@ -253,9 +253,9 @@ fn run(
     keyspace: &Keyspace,
     to: ReplyTo,
     (spec, args): (&'static Spec, Args<'_>),
-    (shared, long_steps): (&Shared, &mut LongSteps),
+    (shared, queue): (&Shared, &mut Queue),
 ) -> Option<Ran> {
-    if long_steps.has_read(to.key()) {
+    if queue.has_read(to.key()) {
         return None;
     }
     let terms = Terms {
@@ -267,11 +267,11 @@ fn run(
         pace: pace_of(keyspace, spec, args, shared.config.patience_units),
         is_awaited: true,
     };
-    let ran = long_steps
+    let ran = queue
         .take_read(to.key())
         .unwrap_or_else(|| look(keyspace, (spec, args), terms));
     if ran.is_long() {
-        long_steps.read(|| ReadJob {
+        queue.read(|| ReadJob {
             request: to.key(),
             spec,
             args: args.into(),

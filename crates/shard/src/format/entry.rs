@@ -220,7 +220,7 @@ pub fn encode_order(term: Term, index: Index, clock: UnixMillis, taken: Taken) -
 }
 
 /// Appends the order that a group took or refused last: number 8, refused 1.
-pub fn put_taken(out: &mut Vec<u8>, taken: Taken) {
+pub(crate) fn put_taken(out: &mut Vec<u8>, taken: Taken) {
     out.extend_from_slice(&taken.order.get().to_le_bytes());
     out.push(u8::from(taken.refused));
 }
@@ -469,7 +469,7 @@ impl Commands<'_> {
     }
 
     /// Goes on at a place of this entry, unless it is there or further.
-    pub fn skip_to(&mut self, place: usize) {
+    pub(crate) fn skip_to(&mut self, place: usize) {
         let skipped = (self.reader).take(place.saturating_sub(self.place()), "commands");
         skipped.expect("a place of this entry");
     }

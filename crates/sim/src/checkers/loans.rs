@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kvorum_base::{GroupId, Index, Term, UnixMillis};
 use kvorum_kv::loans::{LoanId, LockedAt, Phase};
 use kvorum_kv::{Keyspace, LEVEL_FIRST};
+use kvorum_shard::Summary;
 
 use crate::cluster::coverage::Mark;
 
@@ -28,9 +29,9 @@ struct Lent {
 struct Group {
     applied: Index,
     /// The newest entry that a replica had applied when it was seen in the middle of a step.
-    passed: Index,
+    unfinished_after: Index,
     /// The loans that were open then.
-    open_then: BTreeSet<LoanId>,
+    open_while_unfinished: BTreeSet<LoanId>,
     clock: UnixMillis,
     locks: BTreeMap<(LoanId, LockedAt), Lent>,
 }
@@ -45,14 +46,15 @@ pub struct Loans {
 }
 
 impl Loans {
-    /// A replica of a group has applied this much, and is in the middle of its next step.
-    pub fn passed(&mut self, id: GroupId, applied: Index, keyspace: &Keyspace) {
+    /// A replica of a group is in the middle of its next step.
+    pub fn observe_unfinished(&mut self, id: GroupId, state: &Summary) {
+        let applied = state.applied();
         let group = self.groups.entry(id).or_default();
-        if applied > group.passed {
-            group.passed = applied;
-            group.open_then = (keyspace.loans().borrowed().iter())
-                .filter(|(_, loan)| loan.phase == Phase::Open)
-                .map(|(id, _)| *id)
+        if applied > group.unfinished_after {
+            group.unfinished_after = applied;
+            group.open_while_unfinished = (state.borrowed())
+                .filter(|(.., phase)| *phase == Phase::Open)
+                .map(|(id, ..)| id)
                 .collect();
         }
     }
@@ -119,7 +121,8 @@ impl Loans {
             let lender = self.groups.entry(loan.lender).or_default();
             let Some(lent) = lender.locks.get_mut(&(*id, loan.since)) else {
                 // A replica that catches up shows loans that its group has closed since.
-                let is_past = applied < group.passed && !group.open_then.contains(id);
+                let is_past =
+                    applied < group.unfinished_after && !group.open_while_unfinished.contains(id);
                 if !is_past && loan.phase == Phase::Open && lender.applied >= loan.since.1 {
                     return Err(format!(
                         "it uses keys that their lender has not locked: {id:?}"

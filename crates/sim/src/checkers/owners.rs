@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use kvorum_base::slot::{SLOT_COUNT, slot_of};
 use kvorum_base::{GroupId, Index, Slot, SlotSet, UnixMillis};
-use kvorum_kv::{Keyspace, LEVEL_FIRST};
-use kvorum_shard::moves::Moves;
+use kvorum_kv::LEVEL_FIRST;
+use kvorum_shard::Summary;
 
 /// What the newest state of each group says.
 #[derive(Default, Debug)]
@@ -62,18 +62,13 @@ impl Owners {
             == u32::from(kvorum_base::slot::SLOT_COUNT)
     }
 
-    /// A replica of a group has applied this much, and then has this keyspace.
+    /// A replica of a group has this state.
     ///
     /// # Errors
     /// If another group serves one of them too, or the clock or level of one steps back.
-    pub fn observe(
-        &mut self,
-        group: GroupId,
-        applied: Index,
-        keyspace: &Keyspace,
-        moves: &Moves,
-    ) -> Result<(), String> {
-        let (served, clock, level) = (keyspace.served(), keyspace.clock(), keyspace.level());
+    pub fn observe(&mut self, group: GroupId, state: &Summary) -> Result<(), String> {
+        let (applied, moves) = (state.applied(), state.moves());
+        let (served, clock, level) = (state.served(), state.clock(), state.level());
         if !self.have_loans && level > LEVEL_FIRST {
             let raised = self
                 .groups
@@ -87,7 +82,7 @@ impl Owners {
             return Ok(());
         }
         *newest = applied;
-        self.ranged.extend(keyspace.ranges().map(|(slot, _)| slot));
+        self.ranged.extend(state.ranges().map(|(slot, _)| slot));
         let level_before = std::mem::replace(known_level, level);
         for out in moves.outgoing.values() {
             if let Some(sealed) = out.sealed {

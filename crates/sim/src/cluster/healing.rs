@@ -99,7 +99,7 @@ async fn leave_one_behind(cluster: &Rc<Cluster>) {
 async fn all_keep_up(cluster: &Rc<Cluster>, manager: &Manager, written: &Cell<u64>) -> bool {
     let hosts = cluster.hosts();
     let applied = |group: GroupId, voter: usize| {
-        let applied = |node: &Node| Some(node.inspect(group)?.state?.0);
+        let applied = |node: &Node| Some(node.inspect(group)?.summary?.applied());
         hosts[voter]
             .with_node(applied)
             .flatten()

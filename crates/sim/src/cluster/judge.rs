@@ -264,7 +264,7 @@ impl Judge {
             .insert(index, Arc::clone(raft.membership()));
         group
             .members
-            .looked_at(raft, replica.state.is_some())
+            .looked_at(raft, replica.summary.is_some())
             .map_err(named("replica-once"))?;
         group.promises.observe(raft).map_err(named("promises"))?;
         if group.logs.observe(raft).map_err(named("log-matching"))? {
@@ -312,7 +312,7 @@ impl Judge {
         id: GroupId,
         replica: &Inspection<'_>,
     ) -> Result<(), Wrong> {
-        let Some((applied, keyspace)) = replica.state else {
+        let Some(state) = replica.summary else {
             return Ok(());
         };
         // No command changes the moves, and a busy state may never be seen between two entries.
@@ -322,19 +322,18 @@ impl Judge {
         {
             ended.extend(moves.ended.iter().map(|(id, how)| (*id, *how)));
         }
-        if !replica.is_whole {
+        let Some((applied, keyspace)) = replica.state.filter(|_| replica.is_whole) else {
             // It is like no other replica's, and clients see it all the same.
             if id != MANAGER {
-                self.clock.applied(id, keyspace.clock(), self.now);
-                self.loans.passed(id, applied, keyspace);
+                self.clock.applied(id, state.clock(), self.now);
+                self.loans.observe_unfinished(id, state);
                 // No command changes whose a slot is, and a state may be away between whole entries.
-                let moves = replica.moves.expect("a state has its moves");
                 self.owners
-                    .observe(id, applied, keyspace, moves)
+                    .observe(id, state)
                     .map_err(|text| ("one-owner", text))?;
             }
             return Ok(());
-        }
+        };
         let named = |checker| move |text| (checker, text);
         let group = self.groups.entry(id).or_default();
         let is_new = group
@@ -346,17 +345,14 @@ impl Judge {
         }
         // The shard manager's group has no keys, and its clock says nothing of those of others.
         if id != MANAGER {
-            self.clock.applied(id, keyspace.clock(), self.now);
-            let moves = replica.moves.expect("a state has its moves");
+            self.clock.applied(id, state.clock(), self.now);
 
-            self.owners
-                .observe(id, applied, keyspace, moves)
-                .map_err(named("one-owner"))?;
+            self.owners.observe(id, state).map_err(named("one-owner"))?;
             self.loans
                 .observe(id, (replica.raft.term(), applied), keyspace)
                 .map_err(named("loans"))?;
         }
-        self.check_clock(index, keyspace.clock().get())
+        self.check_clock(index, state.clock().get())
             .map_err(named("expiry"))
     }
 
@@ -376,7 +372,7 @@ impl Judge {
         }
         if let Some(replica) = node
             .inspect(MANAGER)
-            .filter(|replica| replica.state.is_some())
+            .filter(|replica| replica.summary.is_some())
         {
             let state = replica.manager.map(|state| &**state);
             managers

@@ -192,7 +192,7 @@ pub(super) async fn nodes_agree(cluster: &Rc<Cluster>, manager: &Manager) -> boo
 
 async fn loans_end(cluster: &Rc<Cluster>, manager: &Manager) -> bool {
     let has_none = |(group, voters): (GroupId, Vec<usize>)| {
-        let has_loans = |node: &Node| Some(!node.inspect(group)?.state?.1.loans().is_empty());
+        let has_loans = |node: &Node| Some(node.inspect(group)?.summary?.has_loans());
         voters
             .iter()
             .all(|voter| cluster.hosts()[*voter].with_node(has_loans).flatten() != Some(true))

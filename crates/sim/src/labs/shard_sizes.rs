@@ -60,8 +60,7 @@ impl ShardCluster {
     pub fn copies_of(&self, shard: u16) -> usize {
         let holds = |server: usize, group: GroupId| {
             let look = |node: &kvorum_node::Node| {
-                let (_, keyspace) = node.inspect(group)?.state?;
-                Some(keyspace.slot_len(Slot(shard)) > 0)
+                Some(node.inspect(group)?.summary?.slot_len(Slot(shard)) > 0)
             };
             self.host(server).with_node(look).flatten() == Some(true)
         };

@@ -52,10 +52,10 @@ pub(in crate::cluster) fn check_reply(cluster: &Cluster, reply: &Reply) {
 pub(super) fn check_memory(cluster: &Cluster) {
     for host in cluster.hosts().iter().filter(|_| cluster.options.evicts) {
         let bytes = host.with_node(|node| {
-            let states = node.hosted().filter_map(|group| node.inspect(group)?.state);
-            states
-                .map(|(_, keyspace)| keyspace.logical_bytes())
-                .sum::<u64>()
+            let states = node
+                .hosted()
+                .filter_map(|group| node.inspect(group)?.summary);
+            states.map(|state| state.logical_bytes()).sum::<u64>()
         });
         if let Some(bytes) = bytes.filter(|bytes| *bytes > MEMORY_BYTES_MAX) {
             cluster.fail(

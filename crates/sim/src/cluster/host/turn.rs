@@ -77,7 +77,7 @@ impl Host {
         let node = &process.node;
         let has_state = |group| {
             let replica = node.inspect(GroupId(group));
-            replica.is_none_or(|replica| replica.state.is_some())
+            replica.is_none_or(|replica| replica.summary.is_some())
         };
         let is_flipped_there = |flipped: &FileName| match flipped {
             FileName::Snapshot { group, .. } => !has_state(*group) || disk.read(flipped).is_some(),

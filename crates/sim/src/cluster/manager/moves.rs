@@ -23,7 +23,7 @@ impl Manager {
         hosts.iter().find_map(|host| {
             let look = |node: &kvorum_node::Node| {
                 let replica = node.inspect(group)?;
-                let (applied, _) = replica.state?;
+                let applied = replica.summary?.applied();
                 Some((*replica.moves?.ended.get(&id)?, applied))
             };
             host.with_node(look).flatten()
@@ -120,7 +120,7 @@ impl Manager {
     /// The slots in which some replica of a group has ranges.
     fn slots_of_ranges(&self, group: GroupId) -> BTreeSet<Slot> {
         let look = |node: &kvorum_node::Node| {
-            let ranges = node.inspect(group)?.state?.1.ranges();
+            let ranges = node.inspect(group)?.summary?.ranges();
             Some(ranges.map(|(slot, _)| slot).collect::<Vec<_>>())
         };
         let hosts = self.cluster.hosts();

@@ -1,8 +1,8 @@
-//! What a node looks at while another thread has a keyspace.
+//! The data of a `Summary` of the crate `shard`, which a node keeps while another thread has the keyspace.
 //!
-//! A stand-in has the same counts, slots, ranges and pinned views, an outline of the loans, and no index of
-//! deadlines. No command may run on it. It copies no key, but one that shows the keys is a view: each write
-//! to the true keyspace then copies what it changes.
+//! It has the same counts, slots, ranges and pinned views, an outline of the loans, and no index of
+//! deadlines. It copies no key, but one that shows the keys is a view: each write to the true keyspace then
+//! copies what it changes.
 
 use std::sync::Arc;
 
@@ -15,10 +15,10 @@ impl Keyspace {
         self.pinned().next().is_some() || self.has_garbage()
     }
 
-    /// A stand-in. Unless it `shows_keys`, it knows how many keys there are and finds none.
+    /// Only for `Summary`, which lets no command run on it. Unless it `shows_keys`, it finds no key.
     #[must_use]
-    pub fn stand_in(&self, shows_keys: bool) -> Self {
-        let stand_in = Self {
+    pub fn for_summary(&self, shows_keys: bool) -> Self {
+        let summary = Self {
             locator: self.locator.clone(),
             keys: if shows_keys {
                 self.keys.share()
@@ -39,7 +39,7 @@ impl Keyspace {
             planted: self.planted,
             ..Self::new([0; 16])
         };
-        stand_in.reset_lookups(self.lookups());
-        stand_in
+        summary.reset_lookups(self.lookups());
+        summary
     }
 }

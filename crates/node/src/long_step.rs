@@ -1,0 +1,65 @@
+//! A shard on its way to another thread and back, with its jobs. `replica/executor` has the rules.
+
+use bytes::Bytes;
+use kvorum_base::GroupId;
+use kvorum_front::RequestKey;
+use kvorum_kv::loans::{LoanId, LockedAt};
+use kvorum_kv::{Pace, Spec, Terms};
+use kvorum_resp::ArgsBuf;
+use kvorum_shard::{Applied, ApplyJob, Ran, Shard, look, pack};
+
+/// A shard with work to do outside the event loop.
+#[derive(Debug)]
+pub struct LongStep {
+    pub(crate) group: GroupId,
+    /// Tells this step from all others of the node.
+    pub(crate) ticket: u64,
+    pub(crate) is_parallel: bool,
+    pub(crate) shard: Box<Shard>,
+    pub(crate) read: Option<ReadJob>,
+    pub(crate) parcel: Option<(LoanId, LockedAt)>,
+    pub(crate) apply: Option<ApplyJob>,
+    pub(crate) results: Results,
+}
+
+#[derive(Debug)]
+pub(crate) struct ReadJob {
+    pub(crate) request: RequestKey,
+    pub(crate) spec: &'static Spec,
+    pub(crate) args: ArgsBuf,
+    pub(crate) terms: Terms,
+}
+
+#[derive(Default, Debug)]
+pub(crate) struct Results {
+    pub(crate) read: Option<(RequestKey, Ran)>,
+    pub(crate) parcel: Option<((LoanId, LockedAt), Bytes)>,
+    pub(crate) apply: Option<Applied>,
+}
+
+impl LongStep {
+    /// Whether it only serves to use another core. Then it is short, and may wait for a thread.
+    #[must_use]
+    pub fn is_parallel(&self) -> bool {
+        self.is_parallel
+    }
+
+    /// Does the work. It may take as long as the limits allow.
+    pub fn run(&mut self) {
+        let (keyspace, results) = (self.shard.keyspace(), &mut self.results);
+        if let Some(job) = self.read.take() {
+            let terms = Terms {
+                pace: Some(Pace::Long),
+                ..job.terms
+            };
+            results.read = Some((
+                job.request,
+                look(keyspace, (job.spec, job.args.as_args()), terms),
+            ));
+        }
+        if let Some(lock) = self.parcel {
+            results.parcel = pack(keyspace, lock).map(|bytes| (lock, bytes));
+        }
+        results.apply = self.apply.take().map(|job| job.run(&mut self.shard));
+    }
+}

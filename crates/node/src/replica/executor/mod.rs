@@ -1,0 +1,301 @@
+//! Owns a replica's state, wherever that is: absent, on the disk, on the event loop or on another thread.
+//!
+//! At the end of a turn the executor hands the shard to the shell, with the jobs in its [`Queue`]
+//! ([`crate::Effect::RunLongStep`]). An event brings it back with their results. The caller that asked for a
+//! job then finds its result, and continues as if it had just done the work.
+//!
+//! Meanwhile the state is *away*: the replica applies, reads and lends nothing. It still leads, admits
+//! requests and commits them, for which a [`Summary`] is enough. A snapshot may replace the state; then the
+//! results are dropped.
+//!
+//! A *long* step may take seconds, so deadlines pause ([`kvorum_front::Front::note_busy`]). A *parallel* step
+//! takes milliseconds, and only serves to use another core. A busy shard is away nearly all the time, so
+//! such a step pauses nothing unless it is late, and its summary mostly hides the keys.
+
+pub(crate) mod queue;
+
+use kvorum_base::Index;
+use kvorum_front::RequestKey;
+use kvorum_shard::{ApplyJob, Shard, Summary, Whole};
+
+use crate::background::{Background, Chore};
+use crate::effect::Discarded;
+use crate::format::wal::SnapshotRef;
+use crate::limits::{EXPIRY_STALL_TICKS, PARALLEL_STEP_TICKS, UPKEEP_STEPS_PER_TICK};
+use crate::long_step::LongStep;
+use crate::status::Counters;
+use queue::{Extent, Queue};
+
+#[derive(Default, Debug)]
+enum State {
+    /// The replica waits for the primary's snapshot.
+    #[default]
+    Absent,
+    Loading(Loading),
+    Here(Box<Shard>),
+    Away(Box<Summary>, Step),
+}
+
+/// A state that is only on the node's disk.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Loading {
+    /// Its snapshot, if it has one.
+    pub(crate) file: Option<SnapshotRef>,
+    /// The size of its largest file. The node counts it as memory in use, or clients could take that room.
+    pub(crate) bytes: u64,
+    pub(crate) phase: LoadPhase,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum LoadPhase {
+    /// The shell loads the state since the node's start.
+    AtStart,
+    /// Nothing loads the state while a snapshot arrives.
+    Unloaded,
+    /// The shell loads the state since that snapshot broke off.
+    Reloading,
+}
+
+/// The step that has the shard.
+#[derive(Clone, Copy, Debug)]
+struct Step {
+    ticket: u64,
+    is_parallel: bool,
+    began_tick: u64,
+    read: Option<RequestKey>,
+}
+
+#[derive(Default, Debug)]
+pub(crate) struct Executor {
+    state: State,
+    queue: Queue,
+    /// When the replica last applied an entry, or a part of one.
+    applied_tick: u64,
+    /// A snapshot needs the state as of an index, so no entry begins before the next tick.
+    awaits_whole: bool,
+    /// The last entry has left expired data behind.
+    has_expiry_backlog: bool,
+}
+
+impl Executor {
+    /// `None` while the state is absent or loading: then the replica serves nothing.
+    #[inline]
+    pub(crate) fn summary(&self) -> Option<&Summary> {
+        match &self.state {
+            State::Here(shard) => Some(shard),
+            State::Away(summary, _) => Some(summary),
+            State::Absent | State::Loading(_) => None,
+        }
+    }
+
+    pub(crate) fn summary_mut(&mut self) -> Option<&mut Summary> {
+        match &mut self.state {
+            State::Here(shard) => Some(shard),
+            State::Away(summary, _) => Some(summary),
+            State::Absent | State::Loading(_) => None,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn has_state(&self) -> bool {
+        self.summary().is_some()
+    }
+
+    /// The shard if it is on the event loop, and the queue for work that turns out long.
+    #[inline]
+    pub(crate) fn here(&mut self) -> Option<(&mut Shard, &mut Queue)> {
+        match &mut self.state {
+            State::Here(shard) => Some((shard, &mut self.queue)),
+            _ => None,
+        }
+    }
+
+    /// The shard, if it is on the event loop and between two entries.
+    pub(crate) fn whole(&self) -> Option<Whole<'_>> {
+        match &self.state {
+            State::Here(shard) => shard.whole(),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn loading(&self) -> Option<Loading> {
+        match self.state {
+            State::Loading(loading) => Some(loading),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn is_loading(&self) -> bool {
+        self.loading().is_some()
+    }
+
+    fn step(&self) -> Option<Step> {
+        match self.state {
+            State::Away(_, step) => Some(step),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn is_away(&self) -> bool {
+        self.step().is_some()
+    }
+
+    pub(crate) fn is_away_long(&self) -> bool {
+        self.step().is_some_and(|step| !step.is_parallel)
+    }
+
+    /// Whether the step that has the state pauses deadlines.
+    pub(crate) fn pauses_deadlines(&self, now_tick: u64) -> bool {
+        self.step().is_some_and(|step| {
+            !step.is_parallel || now_tick >= step.began_tick + PARALLEL_STEP_TICKS
+        })
+    }
+
+    /// Whether another thread runs this read, or is about to.
+    pub(crate) fn has_read(&self, request: RequestKey) -> bool {
+        self.queue.has_read(request) || self.step().is_some_and(|step| step.read == Some(request))
+    }
+
+    /// The bytes that the state counts for, or about will once it is loaded.
+    pub(crate) fn logical_bytes(&self) -> u64 {
+        let loading = || self.loading().map_or(0, |loading| loading.bytes);
+        self.summary().map_or_else(loading, Summary::logical_bytes)
+    }
+
+    /// Whether a state that came from the log is in memory, or on its way there.
+    pub(crate) fn has_state_to_unload(&self) -> bool {
+        (self.summary()).is_some_and(|state| state.applied() > Index::ZERO)
+            || (self.loading()).is_some_and(|loading| loading.phase != LoadPhase::Unloaded)
+    }
+
+    /// Takes another shard, or none. Returns the old state, which may take long to free.
+    pub(crate) fn replace(&mut self, shard: Option<Box<Shard>>) -> Discarded {
+        let old = std::mem::replace(&mut self.state, shard.map_or(State::Absent, State::Here));
+        Discarded::new((old, std::mem::take(&mut self.queue)))
+    }
+
+    pub(crate) fn set_loading(&mut self, loading: Loading) {
+        assert!(!self.has_state(), "a state in memory is discarded first");
+        self.state = State::Loading(loading);
+    }
+
+    pub(crate) fn await_whole(&mut self, awaits: bool) {
+        self.awaits_whole = awaits;
+    }
+
+    fn stands_still(&self) -> bool {
+        self.awaits_whole && self.whole().is_some()
+    }
+
+    pub(crate) fn may_apply(&self) -> bool {
+        !self.stands_still() && !self.is_away() && !self.queue.holds_up_apply()
+    }
+
+    /// Notes that an entry was applied, whole or in part.
+    pub(crate) fn note_applied(&mut self, is_whole: bool, now_tick: u64) {
+        self.applied_tick = now_tick;
+        if is_whole && let State::Here(shard) = &self.state {
+            self.has_expiry_backlog = shard.has_expiry_backlog();
+        }
+    }
+
+    pub(crate) fn applied_tick(&self) -> u64 {
+        self.applied_tick
+    }
+
+    /// Whether further entries are about to free memory here. Without a primary none will come.
+    pub(crate) fn has_expiry_backlog(&self, now_tick: u64) -> bool {
+        self.has_expiry_backlog && now_tick < self.applied_tick + EXPIRY_STALL_TICKS
+    }
+
+    /// Whether a tick can work on the shard now. If the shard is away, that work is due at its return.
+    pub(crate) fn begin_tick(&mut self) -> bool {
+        self.queue.has_missed_tick = self.is_away();
+        self.here().is_some()
+    }
+
+    pub(crate) fn has_missed_tick(&self) -> bool {
+        self.queue.has_missed_tick
+    }
+
+    /// Frees memory and indexes keys, as far as clients leave time for it.
+    pub(crate) fn keep_up(&mut self, background: &mut Background) {
+        let Some((shard, _)) = self.here() else {
+            return;
+        };
+        for _ in 0..UPKEEP_STEPS_PER_TICK {
+            match background
+                .has_room(Chore::Upkeep)
+                .then(|| shard.keyspace_mut().keep_up())
+            {
+                None | Some(0) => return,
+                Some(units) => background.spend(Chore::Upkeep, units),
+            }
+        }
+    }
+
+    /// Hands the shard over, if there is a job. `job_for` describes the entry at an index.
+    pub(crate) fn maybe_begin_step(
+        &mut self,
+        job_for: impl FnOnce(Index, Extent) -> ApplyJob,
+        needs_keys: bool,
+        now_tick: u64,
+        counters: &mut Counters,
+    ) -> Option<Box<LongStep>> {
+        let Queue { jobs, results, .. } = &self.queue;
+        let only_applies = jobs.read.is_none() && jobs.parcel.is_none();
+        if only_applies && jobs.apply.is_none() || results.apply.is_some() || self.stands_still() {
+            return None;
+        }
+        let State::Here(shard) = std::mem::take(&mut self.state) else {
+            unreachable!("only `here` gives the queue out");
+        };
+        let jobs = std::mem::take(&mut self.queue.jobs);
+        let is_parallel = only_applies && jobs.apply == Some(Extent::Parallel);
+        counters.parallel_steps += u64::from(is_parallel);
+        counters.long_steps += u64::from(!is_parallel);
+        let step = Step {
+            ticket: counters.parallel_steps + counters.long_steps,
+            is_parallel,
+            began_tick: now_tick,
+            read: jobs.read.as_ref().map(|job| job.request),
+        };
+        self.state = State::Away(shard.summarize(needs_keys || !is_parallel), step);
+        Some(Box::new(LongStep {
+            group: shard.header().group,
+            ticket: step.ticket,
+            is_parallel,
+            read: jobs.read,
+            parcel: jobs.parcel,
+            apply: (jobs.apply).map(|extent| job_for(shard.applied().next(), extent)),
+            shard,
+            results: std::mem::take(&mut self.queue.results),
+        }))
+    }
+
+    /// Whether this step has the shard. It has not if a snapshot has replaced the state meanwhile.
+    pub(crate) fn awaits(&self, step: &LongStep) -> bool {
+        self.step().is_some_and(|own| own.ticket == step.ticket)
+    }
+
+    /// Takes the shard back from the awaited step. Returns the summary if that may take long to free: its
+    /// keys and views hold all that was written over.
+    pub(crate) fn end_step(
+        &mut self,
+        mut step: LongStep,
+        is_primary: bool,
+        is_memory_exhausted: bool,
+    ) -> Option<Discarded> {
+        let State::Away(summary, _) = std::mem::take(&mut self.state) else {
+            unreachable!("the step is awaited");
+        };
+        if step.results.apply.is_some() && !is_primary {
+            step.shard.keyspace().reset_lookups(summary.lookups());
+        }
+        // Memory may have run out meanwhile, and only the summary has dropped its views.
+        let views = is_memory_exhausted.then(|| step.shard.take_view_contents());
+        (self.state, self.queue.results) = (State::Here(step.shard), step.results);
+        (summary.keys().is_some() || summary.has_views() || views.is_some())
+            .then(|| Discarded::new((summary, views)))
+    }
+}

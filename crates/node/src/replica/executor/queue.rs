@@ -1,0 +1,112 @@
+//! The work that waits for another thread, its results, and whether a parallel step pays.
+
+use bytes::Bytes;
+use kvorum_front::RequestKey;
+use kvorum_kv::loans::{LoanId, LockedAt};
+use kvorum_shard::{Applied, Ran};
+
+use crate::config::Config;
+use crate::long_step::{ReadJob, Results};
+
+/// The jobs of one state, at most one of each kind. They end with that state.
+#[derive(Default, Debug)]
+pub(crate) struct Queue {
+    pub(super) jobs: Jobs,
+    pub(super) results: Results,
+    /// The state was away at a tick, whose work on it is still to be done.
+    pub(super) has_missed_tick: bool,
+    pub(crate) costs: Costs,
+}
+
+#[derive(Default, Debug)]
+pub(super) struct Jobs {
+    pub(super) read: Option<ReadJob>,
+    pub(super) parcel: Option<(LoanId, LockedAt)>,
+    pub(super) apply: Option<Extent>,
+}
+
+impl Queue {
+    pub(crate) fn has_read(&self, request: RequestKey) -> bool {
+        self.jobs
+            .read
+            .as_ref()
+            .is_some_and(|job| job.request == request)
+    }
+
+    /// Whether apply has to wait for another thread.
+    pub(crate) fn holds_up_apply(&self) -> bool {
+        self.jobs.apply.is_some()
+    }
+
+    pub(crate) fn apply(&mut self, extent: Extent) {
+        self.jobs.apply = Some(extent);
+    }
+
+    pub(crate) fn take_applied(&mut self) -> Option<Applied> {
+        self.results.apply.take()
+    }
+
+    /// One read goes at a time. The others ask again.
+    pub(crate) fn read(&mut self, job: impl FnOnce() -> ReadJob) {
+        self.jobs.read.get_or_insert_with(job);
+    }
+
+    pub(crate) fn take_read(&mut self, request: RequestKey) -> Option<Ran> {
+        Some(self.results.read.take_if(|(own, _)| *own == request)?.1)
+    }
+
+    /// No read waits any more: it has gone elsewhere.
+    pub(crate) fn forget_read(&mut self) {
+        (self.jobs.read, self.results.read) = (None, None);
+    }
+
+    /// The parcel of a loan, if it is packed. If not, that is done soon.
+    pub(crate) fn parcel(&mut self, lock: (LoanId, LockedAt)) -> Option<Bytes> {
+        let packed = self.results.parcel.take_if(|(own, _)| *own == lock);
+        if packed.is_none() {
+            self.jobs.parcel.get_or_insert(lock);
+        }
+        Some(packed?.1)
+    }
+}
+
+/// Which commands leave the event loop.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Extent {
+    /// The next one, for as long as it takes.
+    Long,
+    /// As many as fit into the time of a turn, up to a long one.
+    Parallel,
+}
+
+/// Sums over a replica's recent entries, the older ones fading. They predict the work of the next.
+#[derive(Default, Debug)]
+pub(crate) struct Costs {
+    bytes: u64,
+    commands: u64,
+    units: u64,
+}
+
+impl Costs {
+    /// So many bytes of so many commands have taken so many units.
+    pub(crate) fn note(&mut self, bytes: usize, commands: u64, units: u64) {
+        if bytes > 0 {
+            for (sum, new) in [
+                (&mut self.bytes, bytes as u64),
+                (&mut self.commands, commands),
+                (&mut self.units, units),
+            ] {
+                *sum = *sum - *sum / 4 + new;
+            }
+        }
+    }
+
+    /// Whether so many bytes of commands are worth a parallel step. Under a summary that shows the keys each
+    /// write costs a copy, so each command must be worth that too.
+    pub(crate) fn are_high(&self, bytes: usize, shows_keys: bool, config: &Config) -> bool {
+        config.parallel_units_min.is_some_and(|least| {
+            self.units.saturating_mul(bytes as u64) > least * self.bytes
+                && (!shows_keys || self.units > least / 2 * self.commands)
+        })
+    }
+}

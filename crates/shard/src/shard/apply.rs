@@ -1,0 +1,231 @@
+//! Applies a committed entry.
+//!
+//! Apply is deterministic and cannot fail: it sees only the entry and the state, and a refusal is a reply
+//! like any other. It depends on the shard's level and never on the program's version, so replicas that run
+//! two versions keep one state.
+//!
+//! # Expiry
+//!
+//! Expired keys, fields and session rows are invisible, but count as memory until they are removed. A fixed
+//! number for each entry would let a client add them faster than they go. So from
+//! [`Rule::ExpiryKeepsPace`] on:
+//!
+//! 1. An entry first removes a number that grows with its size. That is mostly all there is.
+//! 2. After its commands it removes more, until the shard is no larger than before them. So a shard does not
+//!    grow while it holds expired data. This may take several turns.
+//! 3. If some is still left, the primary appends empty entries, one after the other. Meanwhile no key is
+//!    evicted, and writes wait where they would get `OOM`.
+
+use std::sync::Arc;
+
+use kvorum_base::Bug;
+use kvorum_cluster::{Command, MANAGER, Reply, Request};
+use kvorum_kv::loans::LockedAt;
+use kvorum_kv::{Keyspace, Rule};
+use kvorum_raft::{Entry, Membership, Payload};
+
+use super::{Shard, Whole};
+use crate::execution::{Executed, Runner, each_logged};
+use crate::format::entry::{self, Commands, Content};
+use crate::format::moves::MoveEntry;
+use crate::limits::{
+    ENTRY_BYTES_PER_EXPIRED, ENTRY_BYTES_TARGET, ENTRY_UNITS, ENTRY_UNITS_PER_BYTE, EXPIRED_FIRST,
+    EXPIRED_PER_ENTRY, EXPIRED_UNITS,
+};
+use crate::moves::Moves;
+use crate::orders::{Taken, members_of};
+use crate::summary::Summary;
+
+/// Takes the results of commands as they arise, so that a reply goes straight into its client's output.
+pub trait Host {
+    /// Runs some commands with a [`Runner`], takes them out of `commands`, and charges the budget.
+    fn run(
+        &mut self,
+        state: (&mut Keyspace, &Moves),
+        commands: &mut Commands<'_>,
+        budget: &mut u64,
+    );
+
+    /// Takes the traces of this many expired keys.
+    fn expired(&mut self, keyspace: &mut Keyspace, keys: u64);
+
+    /// Follows a step of a move, which `fits` the move's phase or has changed nothing.
+    fn moved(&mut self, _state: &mut Summary, _step: &MoveEntry<'_>, _fits: bool) {}
+}
+
+/// The result of a whole entry, beside the replies to its commands.
+#[derive(Debug)]
+pub enum Decision {
+    /// A term has opened, or the members have changed.
+    Nothing,
+    /// Commands or a step of a move have run, or the level has risen.
+    Changed,
+    /// An operator has recovered the group from one replica.
+    Recovered,
+    /// The hash of the state at a checkpoint.
+    Checkpoint(u64),
+    /// An order to change the members was taken or refused.
+    Order(Taken),
+    /// The shard manager's reply to a request.
+    Managed(Reply),
+}
+
+/// The host of an entry for which no client waits.
+struct Unobserved(LockedAt);
+
+impl Shard {
+    /// Applies the next entry within a budget of units. After `None`, call it again with the same entry.
+    pub fn apply(
+        &mut self,
+        entry: &Entry,
+        budget: &mut u64,
+        host: &mut impl Host,
+    ) -> Option<Decision> {
+        assert_eq!(
+            entry.index,
+            self.applied().next(),
+            "entries are applied in order"
+        );
+        self.keyspace.advance_clock(entry::clock(entry));
+        if self.begun == 0 {
+            if entry.term != self.header.term {
+                self.keyspace.close_loans();
+            }
+            if self.has_expiry_backlog() {
+                let by_size = entry.data.len().min(ENTRY_BYTES_TARGET) / ENTRY_BYTES_PER_EXPIRED;
+                self.remove_expired(EXPIRED_FIRST + by_size, budget, host);
+            }
+            self.bytes_before = self.logical_bytes();
+        }
+        let mut content = entry::content(entry);
+        if let Content::Commands(commands) = &mut content {
+            let state = &mut self.state;
+            state.keyspace.set_ceiling(commands.ceiling());
+            commands.skip_to(self.begun);
+            host.run((&mut state.keyspace, &state.header.moves), commands, budget);
+            self.begun = commands.place();
+            if !commands.rest().is_empty() {
+                return None;
+            }
+            while self.logical_bytes() > self.bytes_before && self.has_expiry_backlog() {
+                if *budget == 0 {
+                    return None;
+                }
+                self.remove_expired(EXPIRED_PER_ENTRY, budget, host);
+            }
+        }
+        (self.header.index, self.header.term, self.begun) = (entry.index, entry.term, 0);
+        let decision = self.decide(content, &entry.payload, host);
+        self.remove_expired(EXPIRED_PER_ENTRY, budget, host);
+        let units = ENTRY_UNITS + entry.data.len() as u64 * ENTRY_UNITS_PER_BYTE;
+        *budget = budget.saturating_sub(units);
+        Some(decision)
+    }
+
+    /// Applies an old entry whole, and drops its results.
+    pub fn replay(&mut self, entry: &Entry) {
+        let (mut budget, mut host) = (u64::MAX, Unobserved((entry.term, entry.index)));
+        let is_whole = self.apply(entry, &mut budget, &mut host).is_some();
+        assert!(is_whole, "entry {} without a limit", entry.index);
+    }
+
+    /// Whether expired data is left for further entries to remove.
+    pub fn has_expiry_backlog(&self) -> bool {
+        self.follows(Rule::ExpiryKeepsPace) && self.keyspace.has_expired()
+    }
+
+    fn remove_expired(&mut self, limit: usize, budget: &mut u64, host: &mut impl Host) {
+        let spent = self.keyspace.spent();
+        let removed = self.keyspace.remove_expired(limit) as u64;
+        host.expired(&mut self.keyspace, removed);
+        *budget = budget.saturating_sub(removed * EXPIRED_UNITS + (self.keyspace.spent() - spent));
+    }
+
+    fn decide(
+        &mut self,
+        content: Content<'_>,
+        payload: &Payload,
+        host: &mut impl Host,
+    ) -> Decision {
+        let (header, keyspace) = (&mut self.state.header, &mut self.state.keyspace);
+        match (content, payload) {
+            (Content::Membership, Payload::Membership(members)) => self.apply_members(members),
+            (Content::Empty | Content::Membership, _) => Decision::Nothing,
+            (Content::Commands(_), _) => Decision::Changed,
+            (Content::Checkpoint, _) => Decision::Checkpoint(Whole(self).hash()),
+            (Content::Level(level), _) => {
+                keyspace.raise_level(u32::from(level));
+                Decision::Changed
+            }
+            (Content::Move(step), _) => {
+                if !matches!(step, MoveEntry::Stage(_)) {
+                    keyspace.leave_mark();
+                }
+                let moves = Arc::make_mut(&mut header.moves);
+                let fits = moves.apply(keyspace, step.clone(), self.planted);
+                host.moved(self, &step, fits);
+                Decision::Changed
+            }
+            (Content::Order(taken), _) => {
+                header.taken.apply(taken);
+                Decision::Order(taken)
+            }
+            (Content::Request(request), _) => {
+                (self.apply_request(&request)).map_or(Decision::Changed, Decision::Managed)
+            }
+        }
+    }
+
+    /// The shard manager records its own recovery with the same entry: nothing may be given out in between.
+    fn apply_members(&mut self, membership: &Arc<Membership>) -> Decision {
+        let header = &mut self.header;
+        let old = std::mem::replace(&mut header.membership, Arc::clone(membership));
+        if membership.floor <= old.floor {
+            return Decision::Nothing;
+        }
+        if let Some(manager) = &mut header.manager {
+            let record = Command::RecordRecovery {
+                group: MANAGER,
+                members: members_of(membership),
+                floor: membership.floor,
+            };
+            Arc::make_mut(manager).apply(header.index, &record.into());
+        }
+        Decision::Recovered
+    }
+
+    fn apply_request(&mut self, request: &Request) -> Option<Reply> {
+        let header = &mut self.state.header;
+        let manager = Arc::make_mut(header.manager.as_mut()?);
+        Some(match self.planted.has(Bug::OrderRepeated) {
+            true => manager.apply(header.index, &request.command.clone().into()),
+            false => manager.apply(header.index, request),
+        })
+    }
+}
+
+impl Host for Unobserved {
+    fn run(
+        &mut self,
+        (keyspace, moves): (&mut Keyspace, &Moves),
+        commands: &mut Commands<'_>,
+        _: &mut u64,
+    ) {
+        let runner = Runner {
+            at: self.0,
+            moves,
+            patience_units: u64::MAX,
+        };
+        let lookups = keyspace.lookups();
+        each_logged(commands.clone(), keyspace, |keyspace, logged| {
+            let executed = runner.execute_to_draft(keyspace, logged, false);
+            !matches!(executed, Executed::Long) && commands.next().is_some()
+        });
+        keyspace.take_aftermath();
+        keyspace.reset_lookups(lookups);
+    }
+
+    fn expired(&mut self, keyspace: &mut Keyspace, _: u64) {
+        keyspace.take_aftermath();
+    }
+}

@@ -1,0 +1,130 @@
+//! The replicated state of a group. All of it is in every snapshot.
+//!
+//! An entry may have more commands than a turn has time for, and continues in the next. Reads in between are
+//! true: each command is a step of its own, and committed. But such a state has no index. So code that
+//! compares, stores or sends a state takes it from [`Shard::whole`].
+
+pub(crate) mod apply;
+pub(crate) mod offload;
+
+use std::ops::{Deref, DerefMut};
+
+use kvorum_base::crc::crc32c;
+use kvorum_base::{Planted, Slot};
+use kvorum_kv::{Keyspace, Spec};
+use kvorum_resp::Args;
+
+use crate::format::chunk::SnapshotHeader;
+use crate::format::entry::put_taken;
+use crate::format::moves::put_moves;
+use crate::summary::Summary;
+
+/// A shard's state machine, on the one thread that may change it.
+#[derive(Debug)]
+pub struct Shard {
+    state: Summary,
+    /// The place in the next entry up to which its commands are applied, or zero.
+    begun: usize,
+    /// The logical bytes before the commands of the entry that is being applied.
+    bytes_before: u64,
+    planted: Planted,
+}
+
+/// A shard that is exactly at its applied index.
+#[derive(Clone, Copy, Debug)]
+pub struct Whole<'a>(&'a Shard);
+
+impl Shard {
+    /// The shard of a snapshot.
+    pub fn new(header: SnapshotHeader, mut keyspace: Keyspace, planted: Planted) -> Box<Self> {
+        keyspace.set_planted(planted);
+        Box::new(Self {
+            state: Summary {
+                header,
+                keyspace,
+                shows_keys: true,
+            },
+            begun: 0,
+            bytes_before: 0,
+            planted,
+        })
+    }
+
+    /// The keyspace, for reads.
+    #[inline]
+    pub fn keyspace(&self) -> &Keyspace {
+        &self.state.keyspace
+    }
+
+    /// The keyspace, for traces, views and upkeep. Only [`Self::apply`] may write keys.
+    #[inline]
+    pub fn keyspace_mut(&mut self) -> &mut Keyspace {
+        &mut self.state.keyspace
+    }
+
+    /// A summary to keep while another thread has the shard. If it `shows_keys`, each write costs a copy.
+    pub fn summarize(&self, shows_keys: bool) -> Box<Summary> {
+        Box::new(Summary {
+            header: self.header.clone(),
+            keyspace: self.keyspace.for_summary(shows_keys),
+            shows_keys,
+        })
+    }
+
+    /// The slot of a request's keys, if it is not served here (any more): then it must not be run.
+    #[inline]
+    pub fn slot_not_served(&self, spec: &Spec, args: Args<'_>) -> Option<Slot> {
+        if !self.moves().has_sealed && self.keyspace.ordered() == 0 {
+            return None;
+        }
+        let is_elsewhere = |slot: &Slot| !self.keyspace.served().contains(*slot);
+        let swept = kvorum_kv::swept_slots(spec, args).and_then(Result::ok);
+        let swept = swept.and_then(|slots| slots.iter().find(is_elsewhere));
+        let mut slots = kvorum_kv::keys_of(spec, args).map(|name| self.keyspace.slot_of(name));
+        swept.or_else(|| slots.find(is_elsewhere))
+    }
+
+    /// The shard as of its applied index; `None` while the next entry is applied in part.
+    pub fn whole(&self) -> Option<Whole<'_>> {
+        (self.begun == 0).then_some(Whole(self))
+    }
+
+    /// The inverse of [`Self::new`]; `None` while the next entry is applied in part.
+    pub fn into_snapshot(self) -> Option<(SnapshotHeader, Keyspace)> {
+        (self.begun == 0).then_some((self.state.header, self.state.keyspace))
+    }
+}
+
+impl Deref for Shard {
+    type Target = Summary;
+
+    #[inline]
+    fn deref(&self) -> &Summary {
+        &self.state
+    }
+}
+
+impl DerefMut for Shard {
+    #[inline]
+    fn deref_mut(&mut self) -> &mut Summary {
+        &mut self.state
+    }
+}
+
+impl<'a> Whole<'a> {
+    /// The contents of a snapshot.
+    pub fn snapshot(self) -> (SnapshotHeader, &'a Keyspace) {
+        (self.0.header.clone(), &self.0.keyspace)
+    }
+
+    /// The hash that replicas compare.
+    pub fn hash(self) -> u64 {
+        let (header, mut moves) = (&self.0.header, Vec::new());
+        put_moves(&mut moves, &header.moves);
+        put_taken(&mut moves, header.taken);
+        let moves = u64::from(crc32c(&moves)) << 32;
+        let manager = header.manager.as_ref().map_or(0, |manager| manager.hash());
+        let keys = self.0.keyspace.state_hash();
+        keys.wrapping_add(moves).wrapping_add(manager)
+    }
+}

@@ -1,0 +1,84 @@
+//! Commands of an entry that another thread applies.
+//!
+//! The thread keeps the result of each command. Back on the event loop, the replica passes them on as
+//! if the commands had just run. So where a command runs changes neither state nor replies.
+
+use kvorum_kv::{Changes, ScriptCall};
+use kvorum_raft::Entry;
+
+use super::Shard;
+use crate::execution::{Executed, Runner, each_logged};
+use crate::format::entry::{self, Content};
+use crate::limits::TOLD_BYTES_PER_UNIT;
+use crate::steps::Ran;
+
+/// The next commands of the entry that is being applied.
+#[derive(Debug)]
+pub struct ApplyJob {
+    /// The entry that the shard has begun.
+    pub entry: Entry,
+    /// For which of them a client waits here.
+    pub awaited: Vec<bool>,
+    /// After how many units no further one begins, and how many one may take.
+    pub bounds: (u64, u64),
+}
+
+/// The results of an [`ApplyJob`].
+#[derive(Default, Debug)]
+pub struct Applied {
+    /// One for each command that has run.
+    pub results: Vec<CommandResult>,
+    /// The job has stopped before a long command.
+    pub is_next_long: bool,
+    /// The work that the commands took.
+    pub units: u64,
+}
+
+/// The result of one command, with its traces.
+#[derive(Debug)]
+pub struct CommandResult {
+    /// The reply or refusal.
+    pub executed: Executed,
+    /// The changed keys, if a feed follows them.
+    pub changes: Option<Changes>,
+    /// The calls of scripts, if a monitor follows them.
+    pub calls: Vec<ScriptCall>,
+}
+
+impl ApplyJob {
+    /// Runs the commands. The shard's next [`Host`](crate::Host) must pass the results on, and skip them.
+    pub fn run(&self, shard: &mut Shard) -> Applied {
+        let keyspace = &mut shard.state.keyspace;
+        let Content::Commands(mut commands) = entry::content(&self.entry) else {
+            unreachable!("only commands leave the event loop");
+        };
+        commands.skip_to(shard.begun);
+        let (units_max, patience_units) = self.bounds;
+        let runner = Runner {
+            at: (self.entry.term, self.entry.index),
+            moves: &shard.state.header.moves,
+            patience_units,
+        };
+        let (mut applied, mut reply_bytes) = (Applied::default(), 0);
+        let (spent, certain) = (keyspace.spent(), keyspace.meter().certain());
+        each_logged(commands, keyspace, |keyspace, logged| {
+            let is_awaited = self.awaited.get(applied.results.len()) == Some(&true);
+            let executed = runner.execute_to_draft(keyspace, logged, is_awaited);
+            if matches!(executed, Executed::Long) {
+                applied.is_next_long = true;
+                return false;
+            }
+            if let Executed::Ran(Ran::Replied(draft)) = &executed {
+                reply_bytes += draft.stored.len() as u64;
+            }
+            applied.results.push(CommandResult {
+                executed,
+                changes: keyspace.take_changes(),
+                calls: keyspace.take_calls(),
+            });
+            keyspace.spent() - spent + reply_bytes / TOLD_BYTES_PER_UNIT < units_max
+        });
+        applied.units = keyspace.meter().certain() - certain;
+        applied
+    }
+}
