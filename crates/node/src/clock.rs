@@ -9,7 +9,7 @@
 //! A key has expired when the logged clock has passed its deadline; apply removes it later, with bounded
 //! work. A read of a time to live adds the time since the last entry. That sum never steps back at a
 //! replica, and the replica's next entry has no earlier clock. A read of a key whose deadline has just
-//! passed waits for the entry that says so (`group/answering.rs`).
+//! passed waits for the entry that says so (`replica/serve_reads.rs`).
 
 use std::collections::BTreeMap;
 

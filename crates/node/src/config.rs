@@ -7,7 +7,10 @@ use kvorum_base::{ClusterId, GroupId, NodeId, Planted, ReplicaId, SlotSet};
 use kvorum_cluster::Addresses;
 use kvorum_front::LinkKeys;
 
-use crate::backend::cluster_commands::node_name;
+use crate::limits::{
+    ENTRY_BYTES_MAX, ENTRY_BYTES_TARGET, ENTRY_OVERHEAD_BYTES, RANGE_BUSY_PER_SECOND,
+    RANGE_BYTES_MAX, RANGE_QUIET_SECONDS, RANGE_SAMPLES, WALK_KEYS,
+};
 
 /// The highest level that this program can apply.
 pub const LEVEL_MAX: u16 = kvorum_kv::LEVEL_MAX as u16;
@@ -100,7 +103,7 @@ pub struct Config {
     /// Replaces [`crate::limits::MEETINGS_MIN`].
     pub meetings_min: u32,
     /// When ranges are split and joined.
-    pub ranges: crate::RangeLimits,
+    pub ranges: RangeLimits,
     /// The highest level that this node says it can apply: that of the program, or lower to stand for an
     /// older one.
     pub level_max: u16,
@@ -194,5 +197,67 @@ impl GroupSpec {
             .iter()
             .find(|(_, on)| **on == node)
             .map(|(replica, _)| *replica)
+    }
+}
+
+/// When ranges are split and joined.
+#[derive(Clone, Copy, Debug)]
+pub struct RangeLimits {
+    /// See [`RANGE_BYTES_MAX`].
+    pub bytes_max: u64,
+    /// See [`RANGE_BUSY_PER_SECOND`].
+    pub busy_per_second: u64,
+    /// See [`RANGE_QUIET_SECONDS`].
+    pub quiet_seconds: u32,
+    /// See [`WALK_KEYS`].
+    pub walk_keys: u64,
+}
+
+impl RangeLimits {
+    /// A busy range gets all of its samples in a second.
+    pub(crate) fn requests_per_sample(&self) -> u64 {
+        self.busy_per_second.div_ceil(RANGE_SAMPLES as u64)
+    }
+}
+
+impl Default for RangeLimits {
+    fn default() -> Self {
+        Self {
+            bytes_max: RANGE_BYTES_MAX,
+            busy_per_second: RANGE_BUSY_PER_SECOND,
+            quiet_seconds: RANGE_QUIET_SECONDS,
+            walk_keys: WALK_KEYS,
+        }
+    }
+}
+
+/// A node's name as Redis writes it: 40 hexadecimal digits.
+pub(crate) fn node_name(cluster: ClusterId, node: NodeId) -> String {
+    format!("{:016x}{:024x}", cluster.get(), node.get())
+}
+
+/// The most bytes of one encoded command: it shares an entry with what was there before it.
+pub(crate) fn command_bytes_max(config: &Config) -> usize {
+    let room = config.log.entry_bytes_max as usize - ENTRY_OVERHEAD_BYTES;
+    ENTRY_BYTES_MAX.min(room - batch_bytes(config))
+}
+
+/// A batch with so many bytes takes no further command.
+pub(crate) fn batch_bytes(config: &Config) -> usize {
+    let room = config.log.entry_bytes_max as usize - ENTRY_OVERHEAD_BYTES;
+    ENTRY_BYTES_TARGET.min(room / 2)
+}
+
+/// Where the primary of a shard should be, as far as this node remembers.
+pub(crate) fn preferred_node(config: &Config, id: GroupId) -> Option<NodeId> {
+    match &config.known {
+        Some(cluster) => cluster.shards().get(&id)?.preferred_node(),
+        None => {
+            config
+                .groups
+                .iter()
+                .find(|spec| spec.group == id)?
+                .preferred
+        }
     }
 }

@@ -11,9 +11,9 @@ use kvorum_base::{GroupId, NodeId};
 
 use crate::format::manager::Answer;
 use crate::format::patch::SnapshotWriter;
-use crate::log::{BatchSeq, LogRead, SegmentId};
+use crate::log::{BatchSeq, LogEffect, LogRead, SegmentId};
 use crate::long_step::LongStep;
-use crate::replay::Reload;
+use crate::reload::Reload;
 
 /// One request to the shell, to be carried out in order.
 #[derive(Debug)]
@@ -188,4 +188,19 @@ pub enum StopReason {
     Shutdown,
     /// Its state cannot be trusted; the text says what an operator should do.
     Broken(String),
+}
+
+impl From<LogEffect> for Effect {
+    fn from(effect: LogEffect) -> Self {
+        match effect {
+            LogEffect::Append(segment, offset, upto, frame) => Self::Append {
+                segment,
+                offset,
+                upto,
+                frame,
+            },
+            LogEffect::PrepareSegment(segment) => Self::PrepareSegment { segment },
+            LogEffect::FreeSegment(segment) => Self::FreeSegment { segment },
+        }
+    }
 }

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_base::{GroupId, NodeId, Term, UnixMillis};
-
 use kvorum_cluster::Request;
 
 use crate::format::chunk::Loaded;
 use crate::log::{BatchSeq, LogRead, SegmentId};
+use crate::long_step::LongStep;
 
 /// One event. Borrowed bytes are read during the call and not kept.
 #[derive(Debug)]
@@ -82,7 +82,7 @@ pub enum Event<'a> {
         result: Box<Result<Loaded, String>>,
     },
     /// The work of `Effect::RunLongStep` is done.
-    LongStepEnded(Box<crate::LongStep>),
+    LongStepEnded(Box<LongStep>),
     /// One tick of protocol time has passed. After a pause the missed ticks are one tick, and frames
     /// that waited come before it: else every pause would be an election.
     Tick,

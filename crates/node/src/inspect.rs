@@ -73,7 +73,7 @@ impl Node {
     /// What only ever grows; cheaper than the whole status.
     #[must_use]
     pub fn counters(&self) -> &Counters {
-        &self.store.shared.counters
+        &self.store.shared.out.counters
     }
 
     /// Why this node is out of service for good, if it is.

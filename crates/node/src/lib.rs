@@ -8,58 +8,65 @@
 //! promises is durable. Work is done at the end of a turn, for everything that came in it: one log
 //! batch for all groups, one frame for each peer, one output for each client.
 //!
-//! Rooms: [`event`], [`effect`] (the contract) · `node` (dispatch and turn) · [`start`] · `backend` (for
-//! clients) · `group` (one replica) · [`log`](mod@log) (the write-ahead log as bytes) ·
-//! [`format`](mod@format) (every layout) · [`replicas`] (made, deleted, taken in, let go) · `peers` · `clock`
-//! · [`limits`] · [`status`].
+//! A module imports only from the rows below it.
 //!
-//! `store` has all groups, and `shared` the components that they share. `manager` is the shard manager's
-//! group as every node sees it. `moves` has slots on their way to another group, and `transactions` the keys
-//! that shards lend to each other. `eviction` makes room in a cache. `replica` has the parts of a replica
-//! that let it catch up, and `stalls` knows which nodes a large request holds up.
+//! | modules | job |
+//! |---|---|
+//! | `inspect`, `replay` | a look inside; applying a long log while it is read |
+//! | `start` | from a directory's bytes to a node |
+//! | `node` | dispatch of events, and the turn |
+//! | `store` | all replicas: admission, messages, the shard manager and its orders |
+//! | `replica` | one group on this node |
+//! | `shared` | holds the components that replicas change |
+//! | `clients`, `co_access`, `eviction`, `moves` | some of these components, and the front end |
+//! | `env` | what replicas only read: settings, time, disk space, stalls |
+//! | `peers`, `turn`, `topology` | the other nodes; a turn's budget and output; the shards |
+//! | `event`, `effect` | the contract with the shell |
+//! | `long_step`, `reload` | work for other threads |
+//! | `config` | start-up settings |
+//! | `log` | the write-ahead log as bytes |
+//! | `format`, `status`, `limits`, `background`, `clock`, `pace` | the ground |
 
-mod backend;
 mod background;
+mod clients;
 mod clock;
+mod co_access;
 pub mod config;
-mod disk_space;
 pub mod effect;
+mod env;
 pub mod event;
 mod eviction;
 pub mod format;
-pub mod group;
-mod health;
 pub mod inspect;
 pub mod limits;
 pub mod log;
 mod long_step;
-pub mod manager;
 pub mod moves;
 mod node;
 mod pace;
 mod peers;
-mod ranges;
+mod reload;
 pub mod replay;
 mod replica;
-pub mod replicas;
 mod shared;
-mod slot_table;
-mod stalls;
 pub mod start;
 pub mod status;
 mod store;
 mod topology;
-mod transactions;
 mod turn;
 
-pub use config::{Config, GroupSpec, LEVEL_FIRST, LEVEL_MAX, Member};
+pub use config::{Config, GroupSpec, LEVEL_FIRST, LEVEL_MAX, Member, RangeLimits};
 pub use effect::{Discarded, Effect, Level, Link, Note, StopReason};
 pub use event::{Control, Event};
 pub use log::{BatchSeq, SegmentId};
+pub use long_step::LongStep;
 pub use node::Node;
-pub use ranges::RangeLimits;
 pub use status::Status;
 
 /// Whether this build can have planted bugs; no release may.
 pub const PLANTED: bool = cfg!(any(debug_assertions, feature = "planted"));
-pub use long_step::LongStep;
+
+#[doc(hidden)]
+pub mod group {
+    pub use crate::format::patch as snapshot;
+}

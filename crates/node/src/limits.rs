@@ -472,5 +472,5 @@ pub(crate) const LAGGING_PAUSE_TICKS: u64 = 100;
 /// is several times what the hand-over costs.
 pub const PARALLEL_UNITS_MIN: u64 = 100_000;
 
-/// For how many ticks stand-ins show the keys, after somebody has wanted to list them.
+/// For how many ticks summaries show the keys, after somebody has wanted to list them.
 pub(crate) const SHOWN_KEYS_TICKS: u64 = 50;

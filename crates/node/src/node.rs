@@ -8,8 +8,8 @@
 //! A turn is bounded. An entry of a few kilobytes may ask for minutes of work, such as unions of large sets.
 //! So commands count their work in units of about a nanosecond, and a turn applies and reads a fixed amount
 //! for all groups together. An entry continues in the next turn, between two commands. Until the entry is
-//! whole, the node does not compare, store or send the state under an index (`State::whole` in
-//! `group/apply.rs`). A single command that takes longer leaves the event loop (`group/long_step.rs`), and
+//! whole, the node does not compare, store or send the state under an index (`Shard::whole`).
+//! A single command that takes longer leaves the event loop (`replica/executor`), and
 //! with several threads so does every costly entry.
 //!
 //! A turn that has both a batch to hand out and entries to apply hands out first. It ends with the write and
@@ -20,16 +20,17 @@ use std::sync::Arc;
 
 use kvorum_front::{self as front, Front};
 
-use crate::backend::Clients;
-use crate::backend::cluster_commands::EncodedMaps;
 use crate::background::{Chore, Foreground, WINDOW_TICKS};
+use crate::clients::Clients;
 use crate::effect::{Discarded, Effect, StopReason};
 use crate::event::{Control, Event};
-use crate::group::Group;
 use crate::limits::{FAREWELL_TICKS, ROUNDS_PER_TURN};
 use crate::log::Log;
+use crate::replica::Replica;
 use crate::status::Status;
 use crate::store::Store;
+use crate::store::backend::cluster_commands::EncodedMaps;
+use crate::topology::voter_nodes;
 
 /// All groups and clients of one machine, as a state machine.
 #[derive(Debug)]
@@ -46,7 +47,7 @@ pub struct Node {
 
 impl Node {
     pub(crate) fn new(mut store: Store) -> Self {
-        let mut clients = Clients::new(&store.shared.config);
+        let mut clients = Clients::new(&store.env.config);
         store.follow_policies(&clients.front);
         clients.front.set_bursts(store.takes_bursts());
         clients.front.set_led(Vec::new());
@@ -66,7 +67,7 @@ impl Node {
         match event {
             Event::Front(event) => {
                 front.step(event, store);
-                store.shared.now_us = front.now_us();
+                store.env.now_us = front.now_us();
             }
             Event::Peer { from, frame } => store.peer_frame(from, &frame, front),
             Event::PeerReset { node } => {
@@ -75,7 +76,7 @@ impl Node {
             }
             Event::Synced { upto } => store.synced(upto, effects),
             Event::NoRoom { batch } => store.shared.log.no_room_for(batch),
-            Event::DiskSpace(bytes) => store.shared.disk_space.free_bytes = Some(bytes),
+            Event::DiskSpace(bytes) => store.env.disk_space.free_bytes = Some(bytes),
             Event::MemoryExhausted(is_so) => store.set_memory_exhausted(is_so, effects),
             Event::SegmentReady { segment } => store.shared.log.segment_ready(segment),
             Event::SegmentRefused { segment } => store.shared.log.segment_refused(segment),
@@ -96,10 +97,12 @@ impl Node {
                     front.note_busy();
                 }
                 front.step(front::Event::Tick, store);
-                store.shared.follow_pauses(front);
-                if store.shared.now_tick.is_multiple_of(WINDOW_TICKS) {
-                    let ((requests, took_us), applied) =
-                        (front.take_latency(), store.shared.counters.commands_applied);
+                store.env.follow_pauses(front, &store.shared.peers);
+                if store.env.now_tick.is_multiple_of(WINDOW_TICKS) {
+                    let ((requests, took_us), applied) = (
+                        front.take_latency(),
+                        store.shared.out.counters.commands_applied,
+                    );
                     store.shared.background.follow(Foreground {
                         requests,
                         took_us,
@@ -109,7 +112,7 @@ impl Node {
                 store.tick(effects);
                 store.share_catalog(front);
                 store.follow_policies(front);
-                front.take_ranges(&store.shared.ranges);
+                front.take_ranges(&store.env.ranges);
                 front.set_bursts(store.takes_bursts());
                 front.set_led(store.leaderships());
                 store.tell_health(front);
@@ -138,9 +141,9 @@ impl Node {
     #[inline]
     fn hand_over_notices(&mut self) {
         let (shared, front) = (&mut self.store.shared, &mut self.clients.front);
-        shared.notices.hand_over(front);
-        if std::mem::take(&mut shared.notices.members_changed) {
-            front.readdress(&shared.config.of_front());
+        shared.out.hand_over(front);
+        if std::mem::take(&mut shared.out.members_changed) {
+            front.readdress(&self.store.env.config.of_front());
             self.store.maps = EncodedMaps::default();
         }
     }
@@ -167,9 +170,9 @@ impl Node {
             return false;
         }
         for group in &mut self.store.groups {
-            group.agree(&mut self.store.shared, effects);
+            group.drive_raft(effects, &self.store.env, &mut self.store.shared);
         }
-        if !self.store.groups.iter().any(Group::has_to_apply) {
+        if !self.store.groups.iter().any(Replica::has_to_apply) {
             return false;
         }
         let before = effects.len();
@@ -198,12 +201,12 @@ impl Node {
             self.store.manager_end_of_turn();
             self.store.slot_table.update(&self.store.groups);
             for group in &mut self.store.groups {
-                group.maybe_begin_long_step(&mut self.store.shared);
+                group.maybe_begin_long_step(&self.store.env, &mut self.store.shared);
             }
         }
         self.hand_over_notices();
         let (store, Clients { front, long_reads }) = (&mut self.store, &mut self.clients);
-        store.shared.counters.turns += 1;
+        store.shared.out.counters.turns += 1;
         if store.has_newer_policies() {
             // The next request may come from the client that has set them.
             store.share_catalog(front);
@@ -214,7 +217,7 @@ impl Node {
         long_reads.go_on(front);
         store.forward_published(front);
         store.seal(effects);
-        let more_to_do = std::mem::take(&mut store.shared.budget.more_to_do);
+        let more_to_do = std::mem::take(&mut store.shared.out.more_to_do);
         self.flush(effects);
         let Clients { front, long_reads } = &self.clients;
         if more_to_do
@@ -225,7 +228,7 @@ impl Node {
         {
             effects.push(Effect::Continue);
         }
-        self.store.shared.outbox.take_notes(effects);
+        self.store.shared.out.take_notes(effects);
     }
 
     fn flush(&mut self, effects: &mut Vec<Effect>) {
@@ -236,11 +239,11 @@ impl Node {
     /// Brings each group as far as it gets in this turn. The time for it is that of all together: the group
     /// that uses it up is the last one in the next turn.
     fn end_turns_of_groups(&mut self, first: usize, effects: &mut Vec<Effect>) {
-        let Store { groups, shared, .. } = &mut self.store;
+        let (groups, shared) = (&mut self.store.groups, &mut self.store.shared);
         let count = groups.len();
         for at in (first..first + count).map(|place| place % count) {
             let had_time = shared.budget.has_time();
-            groups[at].end_of_turn(shared, &mut self.clients, effects);
+            groups[at].end_of_turn(&mut self.clients, effects, &self.store.env, shared);
             if had_time && !shared.budget.has_time() {
                 self.first_group = at + 1;
             }
@@ -254,42 +257,22 @@ impl Node {
             return;
         };
         // Without another voter nobody can take over; nor if all of them are gone.
-        let election_ticks = u64::from(self.store.shared.config.election_ticks_min);
-        let heard_since = self.store.shared.now_tick.saturating_sub(election_ticks);
-        let has_heirs = |group: &Group| {
-            let members = group.raft.membership();
-            let nodes = members
-                .voters
-                .iter()
-                .filter_map(|voter| members.nodes.get(voter));
-            self.store
-                .shared
-                .peers
-                .hears_any(nodes.copied(), heard_since)
-        };
-        let owes = |group: &Group| group.raft.is_leader() || group.awaits_successor();
+        let election_ticks = u64::from(self.store.env.config.election_ticks_min);
+        let heard_since = self.store.env.now_tick.saturating_sub(election_ticks);
+        let peers = &self.store.shared.peers;
+        let has_heirs = |group: &Replica| peers.hears_any(voter_nodes(&group.raft), heard_since);
+        let owes = |group: &Replica| group.raft.is_leader() || group.raft.awaits_successor();
         let mut groups = self.store.groups.iter();
         let busy = groups.any(|group| group.is_busy() || owes(group) && has_heirs(group))
             || !self.clients.long_reads.is_empty();
-        let in_time = self.store.shared.now_tick - since < self.store.shared.config.deadline_ticks;
+        let in_time = self.store.env.now_tick - since < self.store.env.config.deadline_ticks;
         // The front end passes requests on also while the node's own log takes none.
         let forwards = !self.clients.front.is_finished();
         if in_time && (forwards || self.store.serving() && (busy || self.says_farewell())) {
             return;
         }
         for group in &mut self.store.groups {
-            group.refuse_waiting(&mut self.store.shared);
-            let unknown = group.batches.take_all_pending();
-            group.answer_unknown(
-                &unknown,
-                &mut self.store.shared.notices,
-                &mut self.store.shared.counters,
-            );
-            group.refuse_unproposed(
-                &self.store.shared.config,
-                &mut self.store.shared.notices,
-                &mut self.store.shared.counters,
-            );
+            group.give_up_writes(&self.store.env, &mut self.store.shared);
         }
         self.hand_over_notices();
         self.clients.front.give_up_all();
@@ -300,11 +283,11 @@ impl Node {
     /// Whether clients that are still here may be sent elsewhere: whoever takes over may not be known
     /// yet, and then requests wait for that.
     fn says_farewell(&mut self) -> bool {
-        let alone = |group: &Group| group.raft.membership().voters.len() == 1;
+        let alone = |group: &Replica| group.raft.membership().voters.len() == 1;
         if self.clients.front.connections() == 0 || self.store.groups.iter().any(alone) {
             return false;
         }
-        let now_tick = self.store.shared.now_tick;
+        let now_tick = self.store.env.now_tick;
         let since = *self.farewell_since.get_or_insert(now_tick);
         self.clients.front.held() > 0 || now_tick - since < FAREWELL_TICKS
     }
@@ -322,7 +305,7 @@ impl Node {
     /// The shard manager's state, the newest that was heard of.
     #[must_use]
     pub fn cluster(&self) -> Option<&Arc<kvorum_cluster::State>> {
-        self.store.shared.topology.cluster.as_ref()
+        self.store.env.topology.cluster.as_ref()
     }
 
     /// The newest catalog that it has heard of.
@@ -366,7 +349,7 @@ impl Node {
             group.raft.check();
             if let Some(state) = group.summary() {
                 state.check();
-                group.driver.check(state.moves());
+                group.moves.check(state.moves());
             }
         }
     }

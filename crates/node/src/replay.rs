@@ -6,24 +6,25 @@
 //!
 //! Clients wait only for primaries. So a node starts without the large states of shards that another node
 //! should lead, and loads them while it runs ([`leave_for_later`]). Such a replica is *loading*
-//! (`group/loading.rs`). Its snapshot and its entries stay on the disk meanwhile, since only a state can make
-//! a newer snapshot. If a state from the primary comes first, the loaded one is thrown away.
+//! (`replica/loading.rs`). Its snapshot and its entries stay on the disk meanwhile, since only a state can
+//! make a newer snapshot. If a state from the primary comes first, the loaded one is thrown away.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use bytes::Bytes;
-use kvorum_base::{GroupId, Index, NodeId, Term};
+use kvorum_base::GroupId;
 use kvorum_cluster::MANAGER;
-use kvorum_raft::{Entry, Payload};
 use kvorum_shard::Shard;
 
-use crate::config::Config;
+use crate::config::{Config, preferred_node};
 use crate::format::chunk::Loaded;
 use crate::format::entry;
-use crate::group::loading::WRONG_INDEX;
 use crate::log::{Recovered, RecoveredGroup, SegmentId, entries_in};
-use crate::start::{Hosted, Snapshots, empty_state, is_of};
+use crate::replica::loading::WRONG_INDEX;
+use crate::replica::start::{Hosted, empty_state, is_of};
+use crate::start::Snapshots;
+
+pub use crate::reload::Reload;
 
 /// The bytes of entries that each group keeps in the first reading, for followers that are a little behind.
 #[must_use]
@@ -60,20 +61,6 @@ pub fn leave_for_later(
     later
 }
 
-/// Where the primary of a shard should be, as far as this node remembers.
-pub(crate) fn preferred_node(config: &Config, id: GroupId) -> Option<NodeId> {
-    match &config.known {
-        Some(cluster) => cluster.shards().get(&id)?.preferred_node(),
-        None => {
-            config
-                .groups
-                .iter()
-                .find(|spec| spec.group == id)?
-                .preferred
-        }
-    }
-}
-
 /// The snapshot files that a [`Replay`] of these groups needs.
 #[must_use]
 pub fn needed_snapshots(recovered: &Recovered) -> BTreeMap<GroupId, u64> {
@@ -82,36 +69,6 @@ pub fn needed_snapshots(recovered: &Recovered) -> BTreeMap<GroupId, u64> {
         .filter(|(_, found)| found.snapshot.number > 0 && found.late_bytes.is_none())
         .map(|(id, found)| (*id, found.snapshot.number))
         .collect()
-}
-
-/// What a [`Replay`] needs to load a state again that has made room for a snapshot from the primary.
-#[derive(Debug)]
-pub struct Reload {
-    pub(crate) config: Config,
-    pub(crate) group: GroupId,
-    /// Without entries. The state ends at its commit index.
-    pub(crate) found: RecoveredGroup,
-    /// The terms of the entries after its snapshot, each with its first index.
-    pub(crate) terms: Vec<(Index, Term)>,
-}
-
-impl Reload {
-    /// The node's settings, and the group as a start would have left it for later. There may be millions of
-    /// entries, so this is not for the event loop.
-    #[must_use]
-    pub fn unpack(mut self) -> (Config, Recovered) {
-        let shed = |index| Entry {
-            index,
-            term: self.terms[self.terms.partition_point(|(first, _)| *first <= index) - 1].1,
-            payload: Payload::Empty,
-            data: Bytes::new(),
-        };
-        let indexes = self.found.snapshot.index.next().get()..=self.found.commit.get();
-        self.found.entries = indexes.map(Index).map(shed).collect();
-        let mut recovered = Recovered::nothing();
-        recovered.groups.insert(self.group, self.found);
-        (self.config, recovered)
-    }
 }
 
 /// The second reading.

@@ -1,13 +1,13 @@
-//! Which shards there are, where their replicas live, and who leads them, as far as this node was told.
+//! Which shards there are and where their replicas live, as far as this node was told.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kvorum_base::{Epoch, GroupId, NodeId, ReplicaId, SlotSet};
 use kvorum_cluster::{MANAGER, Stage};
+use kvorum_raft::Raft;
 
-use crate::config::{Config, LEVEL_FIRST};
-use crate::peers::Peers;
+use crate::config::Config;
 
 /// A shard, as this node was told of it.
 #[derive(Debug)]
@@ -29,16 +29,12 @@ impl KnownShard {
 pub(crate) struct Topology {
     /// The shard manager's state, the newest that was heard of.
     pub(crate) cluster: Option<Arc<kvorum_cluster::State>>,
-    /// The highest level that any group is known to have.
-    pub(crate) level_in_use: u32,
     /// All shards: at first those that the cluster was made with, then as the shard manager has it.
     pub(crate) shards: BTreeMap<GroupId, KnownShard>,
     /// How many replicas of them each node has.
     crowds: BTreeMap<NodeId, u64>,
     /// The version of what the manager shows that they and the members are of.
     learnt_epoch: Epoch,
-    /// Who leads the groups that have a replica here.
-    pub(crate) primaries: BTreeMap<GroupId, NodeId>,
 }
 
 impl Topology {
@@ -46,11 +42,9 @@ impl Topology {
         let shards = shards_of(config);
         Self {
             cluster: None,
-            level_in_use: LEVEL_FIRST,
             crowds: crowds_of(&shards),
             shards,
             learnt_epoch: Epoch::ZERO,
-            primaries: BTreeMap::new(),
         }
     }
 
@@ -61,12 +55,6 @@ impl Topology {
 
     pub(crate) fn has_replicas_on(&self, node: NodeId) -> bool {
         self.crowds.contains_key(&node)
-    }
-
-    /// The node that leads a group, as far as known here; for where to send something, never to decide.
-    pub(crate) fn primary_of(&self, group: GroupId, peers: &Peers) -> Option<NodeId> {
-        let here = self.primaries.get(&group).copied();
-        here.or_else(|| peers.primary_of(group).map(|(_, node)| node))
     }
 
     /// Takes a newer state of the shard manager; says whether nodes may have changed.
@@ -125,4 +113,10 @@ fn shards_of(config: &Config) -> BTreeMap<GroupId, KnownShard> {
         (spec.group, KnownShard { slots, replicas })
     });
     known.collect()
+}
+
+/// The nodes of a group's voters.
+pub(crate) fn voter_nodes(raft: &Raft) -> impl Iterator<Item = NodeId> + Clone {
+    let members = raft.membership();
+    (members.voters.iter()).filter_map(|voter| members.nodes.get(voter).copied())
 }

@@ -1,8 +1,13 @@
 //! What a turn may still do, and what it hands to the shell at its end.
 
-use kvorum_base::GroupId;
+use kvorum_base::{GroupId, Index, Term};
+use kvorum_cluster::Reply;
+use kvorum_front::{Front, Outcome, ReplyTo};
+use kvorum_kv::Spec;
+use kvorum_resp::{Args, ArgsBuf};
 
-use crate::effect::{Effect, Level, Note};
+use crate::effect::{Discarded, Effect, Level, Note};
+use crate::status::{self, Counters};
 
 /// When a turn happens: in ticks for timeouts, and in microseconds for round trips.
 #[derive(Clone, Copy, Debug)]
@@ -16,8 +21,6 @@ pub(crate) struct Now {
 pub(crate) struct Budget {
     pub(crate) apply_units: u64,
     pub(crate) read_units: u64,
-    /// The turn leaves work for the next one.
-    pub(crate) more_to_do: bool,
 }
 
 impl Budget {
@@ -31,11 +34,25 @@ impl Budget {
     }
 }
 
-/// Effects that wait for the end of the turn.
+/// The output of replicas, other than replies, messages and log records. The front end gets its part before
+/// it runs again, so a replica needs the front end only where it applies or reads.
 #[derive(Default, Debug)]
 pub(crate) struct Outbox {
     notes: Vec<Note>,
     later: Vec<Effect>,
+    refused: Vec<(ReplyTo, Outcome<'static>)>,
+    given_back: Vec<(ReplyTo, &'static Spec, ArgsBuf, u64)>,
+    /// A primary or the owner of a slot has changed.
+    pub(crate) groups_changed: bool,
+    /// A node has come, or is reached elsewhere.
+    pub(crate) members_changed: bool,
+    /// The turn leaves work for the next one.
+    pub(crate) more_to_do: bool,
+    /// The replies of the shard manager's replica, each with its entry.
+    pub(crate) manager_replies: Vec<(Index, Term, Reply)>,
+    pub(crate) counters: Counters,
+    /// How large the proposed batches were.
+    pub(crate) batches: status::Batches,
 }
 
 impl Outbox {
@@ -57,5 +74,39 @@ impl Outbox {
                 .drain(..)
                 .map(|note| Effect::Note(Box::new(note))),
         );
+    }
+
+    /// Has another thread free something large.
+    pub(crate) fn discard(&mut self, large: impl Send + 'static) {
+        self.later(Effect::Discard(Discarded::new(large)));
+    }
+
+    /// See [`Front::refuse`].
+    pub(crate) fn refuse(&mut self, to: ReplyTo, outcome: impl Into<Outcome<'static>>) {
+        self.refused.push((to, outcome.into()));
+    }
+
+    /// See [`Front::give_back`].
+    pub(crate) fn give_back(
+        &mut self,
+        to: ReplyTo,
+        spec: &'static Spec,
+        args: Args<'_>,
+        since_tick: u64,
+    ) {
+        self.given_back.push((to, spec, args.into(), since_tick));
+    }
+
+    #[inline]
+    pub(crate) fn hand_over(&mut self, front: &mut Front) {
+        for (to, outcome) in self.refused.drain(..) {
+            front.refuse(to, outcome);
+        }
+        for (to, spec, args, since_tick) in self.given_back.drain(..) {
+            front.give_back(to, spec, args.as_args(), since_tick);
+        }
+        if std::mem::take(&mut self.groups_changed) {
+            front.groups_changed();
+        }
     }
 }

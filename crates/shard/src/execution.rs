@@ -185,6 +185,7 @@ pub fn each_logged(
 }
 
 /// Decodes the next commands into the places of the last ones.
+#[inline]
 fn decode_group<'a>(commands: &mut Commands<'a>, group: &mut Vec<Logged<'a>>) {
     let (rest, mut len) = (commands.rest(), 0);
     warm_bytes(&rest[..rest.len().min(WARM_BYTES)]);
@@ -211,6 +212,7 @@ fn warm_keys(keyspace: &mut Keyspace, group: &[Logged<'_>]) {
 
 /// Ownership is decided here and nowhere else: the slot may have been sealed between admission and this
 /// entry, and what the source acknowledged after that would be lost.
+#[inline]
 fn refusal_of(
     moves: &Moves,
     keyspace: &Keyspace,

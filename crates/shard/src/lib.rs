@@ -25,7 +25,7 @@ mod summary;
 pub use draft::Draft;
 pub use execution::{Executed, Logged, NotServed, Runner, each_logged};
 pub use orders::{Taken, members_of};
-pub use shard::apply::{Decision, Host};
+pub use shard::apply::{CommandState, Decision, Host};
 pub use shard::offload::{Applied, ApplyJob, CommandResult};
 pub use shard::{Shard, Whole};
 pub use steps::{Ran, look, may_seal, pack, step_of};

@@ -4,8 +4,8 @@
 /// coarse: replies of the first command wait for the last.
 pub const ENTRY_BYTES_TARGET: usize = 1 << 20;
 
-/// What an entry takes besides its commands, in units of about a nanosecond: some for itself, and some for each
-/// byte.
+/// What an entry takes besides its commands, in units of about a nanosecond: some for itself, and some
+/// for each byte.
 pub const ENTRY_UNITS: u64 = 1_000;
 
 /// See [`ENTRY_UNITS`].

@@ -6,61 +6,30 @@
 use std::collections::BTreeMap;
 
 use kvorum_base::{GroupId, NodeId};
+use kvorum_raft::Raft;
 
-use crate::format::eviction::Hint;
-use crate::group::Group;
 use crate::limits::EXPIRY_REPORT_TICKS;
-use crate::store::Store;
 
 /// The recent backlogs of expired data: the node and the group of each replica, and when it last had one.
 #[derive(Default, Debug)]
-pub(super) struct Backlogs(BTreeMap<(NodeId, GroupId), u64>);
+pub(crate) struct Backlogs(BTreeMap<(NodeId, GroupId), u64>);
 
 impl Backlogs {
-    pub(super) fn note(&mut self, node: NodeId, group: GroupId, now_tick: u64) {
+    pub(crate) fn note(&mut self, node: NodeId, group: GroupId, now_tick: u64) {
         self.0.insert((node, group), now_tick);
     }
-}
 
-impl super::Eviction {
+    pub(crate) fn forget_old(&mut self, now_tick: u64) {
+        (self.0).retain(|_, tick| now_tick < *tick + EXPIRY_REPORT_TICKS);
+    }
+
+    /// The groups with a backlog on a node.
+    pub(crate) fn on(&self, node: NodeId) -> impl Iterator<Item = GroupId> {
+        (self.0.keys()).filter_map(move |(at, group)| (*at == node).then_some(*group))
+    }
+
     /// Whether a node of a group may soon report more free memory, because expired data is being removed.
-    pub(crate) fn awaits_expiry(&self, group: &Group) -> bool {
-        (self.backlogs.0.keys()).any(|(node, _)| group.has_replica_on(*node))
-    }
-}
-
-impl Store {
-    /// Notes the backlogs of the replicas here. The other replicas of their groups have the same.
-    pub(super) fn note_backlogs(&mut self) {
-        let (backlogs, now_tick) = (&mut self.shared.eviction.backlogs, self.shared.now_tick);
-        for group in
-            (self.groups.iter()).filter(|group| group.executor.has_expiry_backlog(now_tick))
-        {
-            for node in group.raft.membership().nodes.values() {
-                backlogs.note(*node, group.id, now_tick);
-            }
-        }
-    }
-
-    /// A tick: reports the backlogs here, and forgets old ones.
-    pub(super) fn report_backlogs(&mut self) {
-        let now_tick = self.shared.now_tick;
-        (self.shared.eviction.backlogs.0).retain(|_, tick| now_tick < *tick + EXPIRY_REPORT_TICKS);
-        for group in
-            (self.groups.iter()).filter(|group| group.executor.has_expiry_backlog(now_tick))
-        {
-            for node in self.neighbours() {
-                (self.shared.peers).send_hint(node, Hint::ExpiryBacklog(group.id));
-            }
-        }
-    }
-
-    /// Whether the load of a node counts expired data. As for the load, a replica here stands for its group.
-    pub(super) fn counts_expired(&self, node: NodeId) -> bool {
-        (self.shared.eviction.backlogs.0.keys()).any(|(at, id)| {
-            let here = self.group(*id).filter(|group| group.executor.has_state());
-            *at == node
-                && here.is_none_or(|group| group.executor.has_expiry_backlog(self.shared.now_tick))
-        })
+    pub(crate) fn concern(&self, raft: &Raft) -> bool {
+        (raft.membership().nodes.values()).any(|node| self.on(*node).next().is_some())
     }
 }

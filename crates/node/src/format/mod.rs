@@ -2,7 +2,7 @@
 //!
 //! - [`wal`]: the records of the write-ahead log (the batches that carry them are `log::frame`'s);
 //! - [`peer`]: the messages between nodes;
-//! - [`manager`]: the messages to and from the shard manager; [`changes`]: from one of its states to the next.
+//! - [`manager`]: the shard manager's messages; [`changes`]: from one of its states to the next.
 //!
 //! The identity of a data directory is a text file for people, and the shell's.
 

@@ -36,10 +36,6 @@
 //! A sync is cheap when it overwrites blocks that were written before. Each sector is stamped with the
 //! number of the segment's use, so that recovery can tell old bytes from new ones.
 
-use std::fmt;
-
-use kvorum_base::{Bug, Planted};
-
 mod dump;
 mod frame;
 mod index;
@@ -49,6 +45,11 @@ mod record;
 mod recover;
 mod seal;
 mod segments;
+
+use std::fmt;
+
+use bytes::Bytes;
+use kvorum_base::{Bug, Planted};
 
 pub use dump::{Dump, DumpLine, dump};
 pub(crate) use index::EntryIndex;
@@ -202,3 +203,14 @@ impl LogOptions {
 
 /// What an append adds to its entries, generously.
 const RECORD_OVERHEAD_BYTES: u32 = 64;
+
+/// The log's requests to the shell. Each becomes the [`crate::Effect`] of the same name.
+#[derive(Debug)]
+pub enum LogEffect {
+    /// The segment, the offset in it, the batch and its bytes.
+    Append(SegmentId, u32, BatchSeq, Bytes),
+    /// Make this segment's file.
+    PrepareSegment(SegmentId),
+    /// Recycle or remove this segment's file.
+    FreeSegment(SegmentId),
+}

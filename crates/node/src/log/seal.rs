@@ -9,8 +9,7 @@ use kvorum_raft::{HardState, PersistSeq};
 
 use super::frame::{self, BatchAddress, FrameWriter};
 use super::segments::{Ahead, Current, Durable, Log, Pending};
-use super::{BatchSeq, SegmentId};
-use crate::effect::Effect;
+use super::{BatchSeq, LogEffect, SegmentId};
 use crate::format::wal::{Checkpoint, Placed, Record};
 
 /// Room for commit notes in a batch's memory, so that it is not moved for them.
@@ -22,7 +21,7 @@ impl Log {
     ///
     /// # Panics
     /// If a record cannot follow those before it: consensus or this log is broken.
-    pub fn seal(&mut self, effects: &mut Vec<Effect>) {
+    pub fn seal(&mut self, effects: &mut Vec<impl From<LogEffect>>) {
         if self.closed {
             return;
         }
@@ -33,9 +32,7 @@ impl Log {
         }
         if self.ahead == Ahead::Wanted {
             self.ahead = Ahead::Asked;
-            effects.push(Effect::PrepareSegment {
-                segment: self.next_segment,
-            });
+            effects.push(LogEffect::PrepareSegment(self.next_segment).into());
         }
     }
 
@@ -61,7 +58,7 @@ impl Log {
         Some((Current { segment, at: 0 }, room))
     }
 
-    fn write(&mut self, current: Current, room: usize, effects: &mut Vec<Effect>) {
+    fn write(&mut self, current: Current, room: usize, effects: &mut Vec<impl From<LogEffect>>) {
         let place = BatchAddress {
             salt: self.options.salt,
             segment: current.segment,
@@ -98,12 +95,7 @@ impl Log {
         self.outstanding = Some(seq);
         self.next = BatchSeq(seq.0 + 1);
         self.previous = (current.segment, current.at);
-        effects.push(Effect::Append {
-            segment: current.segment,
-            offset: current.at,
-            upto: seq,
-            frame,
-        });
+        effects.push(LogEffect::Append(current.segment, current.at, seq, frame).into());
     }
 
     fn write_head(&mut self, writer: &mut FrameWriter, segment: SegmentId) {
@@ -246,7 +238,12 @@ impl Log {
     ///
     /// # Panics
     /// If that batch was never written.
-    pub fn synced(&mut self, upto: BatchSeq, done: &mut Vec<Durable>, effects: &mut Vec<Effect>) {
+    pub fn synced(
+        &mut self,
+        upto: BatchSeq,
+        done: &mut Vec<Durable>,
+        effects: &mut Vec<impl From<LogEffect>>,
+    ) {
         assert!(
             upto < self.next,
             "batch {upto} is said to be synced, the next one is {}",

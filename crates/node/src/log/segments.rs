@@ -39,8 +39,7 @@ use kvorum_raft::{Membership, PersistSeq};
 use super::frame::{self, Spot};
 use super::mirror::Mirror;
 use super::recover::{Recovered, RecoveredGroup};
-use super::{BatchSeq, LogOptions, SegmentId};
-use crate::effect::Effect;
+use super::{BatchSeq, LogEffect, LogOptions, SegmentId};
 use crate::format::wal::{Checkpoint, Record, SnapshotRef};
 
 /// Something has become durable.
@@ -277,7 +276,7 @@ impl Log {
 
     /// Frees what is neither needed nor retained. While no batch is outstanding the mirror tells what is
     /// durable, and the head of the present segment is.
-    pub(crate) fn free(&mut self, effects: &mut Vec<Effect>) {
+    pub(crate) fn free(&mut self, effects: &mut Vec<impl From<LogEffect>>) {
         if !self.started || self.outstanding.is_some() {
             return;
         }
@@ -292,7 +291,7 @@ impl Log {
             for mirror in self.mirror.groups.values_mut() {
                 mirror.index.free(oldest);
             }
-            effects.push(Effect::FreeSegment { segment: oldest });
+            effects.push(LogEffect::FreeSegment(oldest).into());
             if self.ahead == Ahead::Refused {
                 self.ahead = Ahead::Wanted;
             }

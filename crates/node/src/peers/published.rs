@@ -1,14 +1,11 @@
 //! Carries the messages of pub/sub between front ends, which decide who gets them.
 
 use kvorum_base::NodeId;
-use kvorum_front::limits::CONFIRMATION_MS_MAX;
-use kvorum_front::listeners::Message;
 use kvorum_front::{self as front, Delivery, Front};
 
-use super::{Peer, Peers, frame_count};
+use super::{Peers, frame_count};
 use crate::effect::Effect;
 use crate::format::peer::{self, PeerMessage};
-use crate::store::Store;
 
 impl Peers {
     fn deliver(&mut self, delivery: Delivery) {
@@ -43,37 +40,19 @@ impl Peers {
             }
         }
     }
-}
 
-impl Store {
-    /// Queues the front end's messages for the other nodes.
-    pub(crate) fn forward_published(&mut self, front: &mut Front) {
-        self.shared.counters.published += front.take_published_count();
-        let peers = self.shared.peers.peers.iter();
-        for delivery in front.take_deliveries(peers.map(|(node, peer)| self.describe(*node, peer)))
-        {
-            self.shared.peers.deliver(delivery);
+    /// Queues the front end's messages for the other nodes. `is_recent` judges when a node was heard.
+    pub(crate) fn forward_published(&mut self, front: &mut Front, is_recent: impl Fn(u64) -> bool) {
+        let nodes = (self.peers.keys()).map(|node| self.describe(*node, &is_recent));
+        for delivery in front.take_deliveries(nodes) {
+            self.deliver(delivery);
         }
     }
 
-    pub(super) fn hear_published(&self, from: NodeId, message: &Message, front: &mut Front) {
-        let stranger = Peer::default();
-        let peer = self.shared.peers.peers.get(&from).unwrap_or(&stranger);
-        front.told_by_peer(self.describe(from, peer), message);
-    }
-
-    /// A node that does not serve ignores all messages, so it can neither hold a lease nor give one.
-    fn describe(&self, node: NodeId, peer: &Peer) -> front::Peer {
-        let shared = &self.shared;
-        let is_alive = peer.heard_tick.is_some_and(|tick| {
-            (shared.now_tick - tick) * shared.config.tick_ms < CONFIRMATION_MS_MAX
-        });
-        front::Peer {
-            node,
-            is_current: is_alive
-                && !peer.lost
-                && self.serving()
-                && shared.peers.shares_level_4(node),
-        }
+    pub(crate) fn describe(&self, node: NodeId, is_recent: impl Fn(u64) -> bool) -> front::Peer {
+        let peer = self.peers.get(&node).filter(|peer| !peer.lost);
+        let is_alive = peer.and_then(|peer| peer.heard_tick).is_some_and(is_recent);
+        let is_current = is_alive && self.shares_level_4(node);
+        front::Peer { node, is_current }
     }
 }

@@ -1,21 +1,456 @@
-//! Parts of one replica that own their state. `group` joins them with the rest of the node.
+//! One group on one node. Its parts own the state, and each names in its signatures what else it touches.
 //!
-//! # A replica always catches up
+//! | part | owns |
+//! |---|---|
+//! | [`executor`] | the shard, wherever it is, and the work that waits for another thread |
+//! | [`consensus`] | Raft, candidacy, the log's level and its entries in memory |
+//! | [`requests`] | batches, reads, receipts, deadlines |
+//! | [`snapshots`] | files, transfers, timing, checkpoints |
+//! | [`leader`] | the drivers of loans, moves, ranges, eviction, members and catch-up |
 //!
-//! Catching up costs in proportion to what was missed, and at most about one copy of the shard plus the
-//! writes meanwhile. It ends at any rate of writes, if the receiver is as fast as the other nodes.
-//!
-//! 1. A follower that is a little behind gets entries from its leader's memory.
-//! 2. One that is further behind gets them from the leader's disk (`log/read.rs`). Every replica keeps its
-//!    log for that ([`consensus::retention`]).
-//! 3. If those entries are gone, or have more bytes than the shard, the follower gets a snapshot
-//!    ([`snapshots::receiver`]). The leader keeps the entries after it, and continues with step 2.
-//!
-//! The leader follows each catch-up ([`leader::catch_up`]), and slows the writers for a follower that does
-//! not gain on them ([`leader::throttle`]). A follower slows its leader's stream to the pace at which it
-//! applies and writes ([`consensus::intake`]).
+//! The files beside this one call the parts in order. A replica decides at the end of a turn: events only
+//! change consensus or gather requests.
 
+mod apply;
+mod catch_up;
+mod commands;
 pub(crate) mod consensus;
 pub(crate) mod executor;
 pub(crate) mod leader;
+pub(crate) mod loading;
+mod propose;
+pub(crate) mod requests;
+mod serve_reads;
 pub(crate) mod snapshots;
+pub(crate) mod start;
+mod status;
+
+use std::sync::Arc;
+
+use kvorum_base::{Bug, GroupId, NodeId, ReplicaId, SlotSet, Term};
+use kvorum_kv::Keyspace;
+use kvorum_raft::{self as raft, Persist};
+use kvorum_shard::Summary;
+
+use crate::clients::Clients;
+use crate::effect::Effect;
+use crate::env::Env;
+use crate::eviction::Eviction;
+use crate::format::entry;
+use crate::format::peer::{Ask, Wish};
+use crate::limits::RECEIPT_DEADLINES;
+use crate::replica::executor::Executor;
+use crate::replica::leader::catch_up::CatchUps;
+use crate::replica::leader::throttle::Throttle;
+use crate::shared::Shared;
+use consensus::Consensus;
+use leader::eviction::Evictor;
+use leader::loans::LoanDriver;
+use leader::members::MemberDriver;
+use leader::moves::MoveDriver;
+use leader::ranges::RangeDriver;
+use requests::Requests;
+use requests::reads::By;
+use snapshots::Snapshots;
+use snapshots::checkpoints::Checkpoints;
+
+/// Invariant: between two turns the state's applied index is the one that Raft was told.
+#[derive(Debug)]
+pub(crate) struct Replica {
+    pub(crate) id: GroupId,
+    pub(crate) replica: ReplicaId,
+    /// The slots that it served at its beginning: what is known of it while it has no state.
+    slots: Arc<SlotSet>,
+    pub(crate) raft: Consensus,
+    pub(crate) requests: Requests,
+    pub(crate) snapshots: Snapshots,
+    pub(crate) executor: Executor,
+    checkpoints: Checkpoints,
+    catch_ups: CatchUps,
+    throttle: Throttle,
+    pub(crate) moves: MoveDriver,
+    pub(crate) loans: LoanDriver,
+    pub(crate) ranges: RangeDriver,
+    pub(crate) evictor: Evictor,
+    pub(crate) members: MemberDriver,
+    /// Whether there was room when the held requests were last tried: then all of them are let in.
+    pub(crate) admits_held: bool,
+    /// Reused between turns.
+    raft_effects: Vec<raft::Effect>,
+}
+
+impl Replica {
+    fn new(raft: Consensus, slots: Arc<SlotSet>, batch_bytes: usize) -> Self {
+        Self {
+            id: raft.group(),
+            replica: raft.id(),
+            slots,
+            requests: Requests::new(batch_bytes),
+            snapshots: Snapshots::new(raft.group()),
+            raft,
+            executor: Executor::default(),
+            checkpoints: Checkpoints::default(),
+            catch_ups: CatchUps::default(),
+            throttle: Throttle::default(),
+            moves: MoveDriver::default(),
+            loans: LoanDriver::default(),
+            ranges: RangeDriver::default(),
+            evictor: Evictor::default(),
+            members: MemberDriver::default(),
+            admits_held: false,
+            raft_effects: Vec::new(),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn leading(&self) -> bool {
+        self.raft.leading(&self.executor)
+    }
+
+    pub(crate) fn may_drive(&self) -> bool {
+        self.raft.may_drive(&self.executor)
+    }
+
+    pub(crate) fn follows(&self, own: NodeId) -> bool {
+        self.raft.follows(own, &self.executor)
+    }
+
+    #[inline]
+    pub(crate) fn summary(&self) -> Option<&Summary> {
+        self.executor.summary()
+    }
+
+    /// The keyspace, if keys can be looked up in it.
+    pub(crate) fn keys(&self) -> Option<&Keyspace> {
+        self.summary()?.keys()
+    }
+
+    pub(crate) fn hides_keys(&self) -> bool {
+        self.summary().is_some_and(|state| state.keys().is_none())
+    }
+
+    /// The slots that it serves, as far as this replica knows.
+    pub(crate) fn served(&self) -> &Arc<SlotSet> {
+        self.summary().map_or(&self.slots, Summary::served)
+    }
+
+    pub(crate) fn evictable_bytes(&self, eviction: &Eviction) -> u64 {
+        (self.summary()).map_or(0, |state| self.evictor.evictable_bytes(state, eviction))
+    }
+
+    /// Whether a client waits for anything here.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.requests.batches.somebody_waits()
+            || !self.requests.reads.is_idle()
+            || !self.loans.requests.is_empty()
+    }
+
+    pub(crate) fn tick(&mut self, effects: &mut Vec<Effect>, env: &Env, shared: &mut Shared) {
+        let (raft, executor, requests) = (&mut self.raft, &self.executor, &mut self.requests);
+        let (log, peers, out) = (&shared.log, &mut shared.peers, &mut shared.out);
+        let grace_ticks = env.election_grace_ticks(raft);
+        raft.set_grace(grace_ticks);
+        raft.tick();
+        raft.watch_fitness(executor, env);
+        raft.watch_majority(env, peers, out);
+        if !self.evictor.awaits_usage(env, &shared.eviction) && raft.wants_to_lead(executor, env) {
+            requests.ask(Wish::Home, raft, executor, env, peers);
+        }
+        self.loans.requests.refuse_overdue(env, out);
+        requests.refuse_overdue(raft, executor, env, out);
+        requests.ask_again(raft, executor, env, peers);
+        requests.maybe_give_reads_back(raft, executor, env, out);
+        self.checkpoints.maybe_propose(raft, executor, env, log);
+        self.members.drive_orders(raft, executor, env, log);
+        (self.snapshots).maybe_ask_for_state(raft, executor, env, peers);
+        self.throttle.tick(env.config.tick_ms);
+        if self.snapshots.watch_receiver(raft, env, out) && env.lacks_room_for_received {
+            self.maybe_unload(shared);
+        }
+        if !self.snapshots.is_receiving() {
+            self.maybe_reload(env, shared);
+        }
+        self.tick_state(env, shared);
+        self.tick_snapshots(effects, env, shared);
+    }
+
+    fn tick_snapshots(&mut self, effects: &mut Vec<Effect>, env: &Env, shared: &mut Shared) {
+        (self.snapshots).send_chunks(&mut self.raft, &mut shared.background, &mut shared.out);
+        self.executor.await_whole(false);
+        for to in self.snapshots.take_asked() {
+            self.send_snapshot(to, env, shared);
+        }
+        let (raft, executor, snapshots) = (&self.raft, &mut self.executor, &mut self.snapshots);
+        let (background, schedule) = (&mut shared.background, &mut shared.schedule);
+        snapshots.maybe_count_file(effects, raft, &mut shared.log);
+        if snapshots.wants_file(raft, executor, env, &shared.log, background, schedule) {
+            snapshots.begin_file(effects, executor, env, schedule);
+        }
+        if snapshots.is_storing() {
+            snapshots.claim_turn(raft, executor, env, &mut shared.peers, background, schedule);
+        }
+    }
+
+    /// The work of a tick that needs the keyspace. If that is away, it is done at the return.
+    fn tick_state(&mut self, env: &Env, shared: &mut Shared) {
+        if self.executor.begin_tick() {
+            self.requests.receipts.forget_idle(
+                env.now_tick
+                    .saturating_sub(RECEIPT_DEADLINES * env.deadline_ticks()),
+            );
+            self.propose_clock(env, shared);
+            self.executor.keep_up(&mut shared.background);
+        }
+    }
+
+    /// Brings what came in this turn as far as it goes without new events and without touching the state.
+    pub(crate) fn drive_raft(&mut self, effects: &mut Vec<Effect>, env: &Env, shared: &mut Shared) {
+        self.requests.commit_told(&mut self.raft);
+        loop {
+            self.raft
+                .propose_level(&self.executor, env, &shared.log, &mut shared.peers);
+            self.drive_loans(env, shared);
+            self.propose_due(env, shared);
+            if self.executor.has_expiry_backlog(env.now_tick)
+                && self.raft.applied() == self.raft.commit()
+            {
+                self.propose_clock(env, shared);
+            }
+            let (peers, out) = (&mut shared.peers, &mut shared.out);
+            self.requests
+                .ask_for_reads(&mut self.raft, &self.executor, env, peers, out);
+            if self.drain_raft(effects, env, shared) {
+                continue;
+            }
+            let pressure = (!self.raft.intake().is_empty()).then(|| self.pressure(env, shared));
+            if !pressure
+                .is_some_and(|pressure| self.raft.release_message(pressure, env, &shared.log))
+            {
+                break;
+            }
+        }
+    }
+
+    /// Brings what came in this turn as far as it goes without new events.
+    pub(crate) fn end_of_turn(
+        &mut self,
+        clients: &mut Clients,
+        effects: &mut Vec<Effect>,
+        env: &Env,
+        shared: &mut Shared,
+    ) {
+        if self.executor.has_missed_tick() {
+            self.tick_state(env, shared);
+        }
+        loop {
+            self.drive_raft(effects, env, shared);
+            if !self.apply_committed(clients, env, shared) {
+                break;
+            }
+        }
+        if self.executor.is_away() {
+            return;
+        }
+        self.count_uses(self.raft.is_leader(), env, shared);
+        self.loans.begin_reads();
+        self.run_reads(clients, env, shared);
+        self.count_uses(true, env, shared);
+        self.recall_awaited(&clients.front, env, shared);
+        if self.mover(env, shared).drive_moves() | self.loans.end_reads() {
+            self.drive_raft(effects, env, shared);
+        }
+    }
+
+    pub(crate) fn count_uses(&mut self, counts_reads: bool, env: &Env, shared: &mut Shared) {
+        let (peers, eviction) = (&mut shared.peers, &mut shared.eviction);
+        let (raft, executor) = (&self.raft, &mut self.executor);
+        self.evictor
+            .count_uses(counts_reads, raft, executor, env, peers, eviction);
+    }
+
+    /// Carries out what consensus asks for; says whether there was anything.
+    fn drain_raft(&mut self, effects: &mut Vec<Effect>, env: &Env, shared: &mut Shared) -> bool {
+        let mut raft_effects = std::mem::take(&mut self.raft_effects);
+        self.raft.effects(&mut raft_effects);
+        let any = !raft_effects.is_empty();
+        for effect in raft_effects.drain(..) {
+            self.carry_out(effect, effects, env, shared);
+        }
+        self.raft_effects = raft_effects;
+        any
+    }
+
+    fn carry_out(
+        &mut self,
+        effect: raft::Effect,
+        effects: &mut Vec<Effect>,
+        env: &Env,
+        shared: &mut Shared,
+    ) {
+        match effect {
+            raft::Effect::Persist { seq, what } => {
+                effects.extend(self.persist(seq, what, shared));
+            }
+            raft::Effect::Send { to, message } => {
+                if let Some(node) = self.raft.node_of(to)
+                    && self.raft.is_understood(node, &message, &shared.peers)
+                {
+                    shared.peers.send(node, self.id, self.replica, to, message);
+                }
+            }
+            raft::Effect::ReadConfirmed { number, index } => {
+                let tell = |node, ask| shared.peers.tell_read_index(node, ask, index);
+                self.requests
+                    .reads
+                    .confirmed((By::Majority, number), index, env.now(), tell);
+            }
+            raft::Effect::ReadsVoid => self.requests.void_reads(&mut shared.out),
+            raft::Effect::RoleChanged {
+                term,
+                leader,
+                leading,
+            } => {
+                self.role_changed(term, leader, leading, env, shared);
+            }
+            // Requests that waited for the new primary can go on here.
+            raft::Effect::TransferFailed { .. } => shared.out.groups_changed = true,
+            raft::Effect::EntriesWanted {
+                to,
+                after,
+                term_max,
+            } => {
+                self.read_entries(to, (after, term_max), effects, env, shared);
+            }
+            raft::Effect::SnapshotWanted { to } => self.send_snapshot(to, env, shared),
+            raft::Effect::ChunkWanted { to, snapshot, seq } => {
+                let (background, out) = (&mut shared.background, &mut shared.out);
+                self.snapshots
+                    .chunk_wanted(to, snapshot, seq, &mut self.raft, background, out);
+            }
+            raft::Effect::SnapshotDone { to, snapshot } => {
+                shared.out.discard(self.snapshots.sent(to, snapshot));
+            }
+            raft::Effect::StageChunk {
+                snapshot,
+                seq,
+                last,
+                data,
+                ..
+            } => {
+                self.stage((snapshot, seq), (data, last), effects, env, shared);
+            }
+        }
+    }
+
+    /// Hands a record to the log. Returns the effect that must precede it, if it raises the level.
+    fn persist(
+        &mut self,
+        seq: raft::PersistSeq,
+        what: Persist,
+        shared: &mut Shared,
+    ) -> Option<Effect> {
+        let mut level = None;
+        let covering = match &what {
+            Persist::Reset { .. } => self.snapshots.take_installing(),
+            Persist::HardState(_) => 0,
+            Persist::Append(entries) => {
+                let bytes = self.raft.count_appended(entries, &mut shared.out);
+                self.snapshots.pile_up(bytes);
+                self.throttle.spend(bytes);
+                level = entries.iter().filter_map(entry::level).max();
+                0
+            }
+        };
+        shared.log.record(self.id, seq, what, covering);
+        self.raft.raise_level(level?)
+    }
+
+    fn role_changed(
+        &mut self,
+        term: Term,
+        leader: Option<ReplicaId>,
+        leading: bool,
+        env: &Env,
+        shared: &mut Shared,
+    ) {
+        let (peers, out) = (&mut shared.peers, &mut shared.out);
+        self.raft
+            .note_role(term, leader, leading, &self.executor, peers, out);
+        if leading {
+            self.requests.batches.begin_term();
+            self.checkpoints
+                .begin_term(env.now_tick + env.config.checkpoint_ticks);
+        }
+        self.moves.reset(&mut self.executor);
+        self.loans
+            .follow_role(&self.raft, &self.executor, env, &mut shared.out);
+        // Whoever was asked about them leads no more, or is no more asked by this replica.
+        self.requests.void_reads(&mut shared.out);
+        self.members = MemberDriver::default();
+        (self.catch_ups, self.throttle) = Default::default();
+        if !leading && env.config.planted.has(Bug::DeposedRedirects) {
+            let pending = self.requests.batches.take_all_pending();
+            self.raft.redirect(&pending, env, &mut shared.out);
+        }
+    }
+
+    /// A member asks. Who does not lead says nothing: the asker hears of the new primary, and asks that.
+    pub(crate) fn asked_by_follower(
+        &mut self,
+        from: NodeId,
+        ask: Ask,
+        wish: Wish,
+        env: &Env,
+        shared: &mut Shared,
+    ) {
+        if !self.leading() {
+            if matches!(wish, Wish::Home) {
+                self.raft.pass_on(Some(ask.replica), &self.executor);
+            }
+            return;
+        }
+        match wish {
+            Wish::ReadIndex => match ask.term {
+                // The asker would take the index for that of an entry of its own term.
+                Some(term) if term != self.raft.term() => {}
+                Some(term) if let Some(index) = self.raft.read_index_for(ask.replica, term) => {
+                    shared.peers.tell_read_index(from, ask, index);
+                }
+                _ => self.requests.reads.push_ask(from, ask, env.now_tick),
+            },
+            Wish::Home => self.asked_home(ask.replica, env),
+            Wish::Leadership => {
+                // A refusal changes nothing; whether it worked shows in the status.
+                let _ = self.raft.transfer(Some(ask.replica));
+            }
+        }
+    }
+
+    /// The replica where the primary should be asks to lead.
+    fn asked_home(&mut self, replica: ReplicaId, env: &Env) {
+        // A stream or a snapshot would begin anew.
+        let is_free =
+            self.moves.is_idle() && !self.snapshots.is_sending() && !self.raft.transferring();
+        if is_free && self.raft.can_take_over(replica, env) {
+            // A refusal changes nothing; it asks again.
+            let _ = self.raft.transfer(Some(replica));
+        }
+    }
+
+    /// Ends all writes that wait here, since the replica or the process ends.
+    pub(crate) fn give_up_writes(&mut self, env: &Env, shared: &mut Shared) {
+        self.loans.refuse_waiting(&self.raft, env, &mut shared.out);
+        let unknown = self.requests.batches.take_all_pending();
+        self.requests.answer_unknown(&unknown, &mut shared.out);
+        self.requests
+            .refuse_unproposed(&self.raft, env, &mut shared.out);
+    }
+
+    /// It is being deleted: whoever waits here is answered or tries elsewhere.
+    pub(crate) fn dismiss(&mut self, env: &Env, shared: &mut Shared) {
+        self.give_up_writes(env, shared);
+        self.requests.give_up_reads(&mut shared.out);
+        shared.peers.local_primaries.remove(&self.id);
+        shared.out.groups_changed = true;
+    }
+}

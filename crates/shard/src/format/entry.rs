@@ -139,6 +139,7 @@ impl EntryBuilder {
 
     /// How many bytes the entry has by now, header included.
     #[must_use]
+    #[inline]
     pub fn bytes(&self) -> usize {
         self.bytes.len()
     }
@@ -174,6 +175,7 @@ impl EntryBuilder {
 const VARINT_BYTES_MAX: usize = 10;
 
 /// A varint on the stack: its bytes and how many of them count.
+#[inline]
 fn varint(value: usize) -> ([u8; VARINT_BYTES_MAX], usize) {
     let mut bytes = [0; VARINT_BYTES_MAX];
     let mut rest = value as u64;
@@ -464,6 +466,7 @@ impl Commands<'_> {
     }
 
     /// Where the next command begins: a number above zero.
+    #[inline]
     pub fn place(&self) -> usize {
         self.reader.position()
     }
@@ -475,6 +478,7 @@ impl Commands<'_> {
     }
 
     /// The encoded commands that are left.
+    #[inline]
     pub fn rest(&self) -> &[u8] {
         self.reader.rest()
     }

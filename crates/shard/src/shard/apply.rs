@@ -36,21 +36,19 @@ use crate::moves::Moves;
 use crate::orders::{Taken, members_of};
 use crate::summary::Summary;
 
+/// The part of a shard that commands run on.
+pub type CommandState<'a> = (&'a mut Keyspace, &'a Moves);
+
 /// Takes the results of commands as they arise, so that a reply goes straight into its client's output.
 pub trait Host {
     /// Runs some commands with a [`Runner`], takes them out of `commands`, and charges the budget.
-    fn run(
-        &mut self,
-        state: (&mut Keyspace, &Moves),
-        commands: &mut Commands<'_>,
-        budget: &mut u64,
-    );
+    fn run(&mut self, state: CommandState<'_>, commands: &mut Commands<'_>, budget: &mut u64);
 
     /// Takes the traces of this many expired keys.
     fn expired(&mut self, keyspace: &mut Keyspace, keys: u64);
 
     /// Follows a step of a move, which `fits` the move's phase or has changed nothing.
-    fn moved(&mut self, _state: &mut Summary, _step: &MoveEntry<'_>, _fits: bool) {}
+    fn moved(&mut self, state: &mut Summary, step: &MoveEntry<'_>, fits: bool);
 }
 
 /// The result of a whole entry, beside the replies to its commands.
@@ -207,7 +205,7 @@ impl Shard {
 impl Host for Unobserved {
     fn run(
         &mut self,
-        (keyspace, moves): (&mut Keyspace, &Moves),
+        (keyspace, moves): CommandState<'_>,
         commands: &mut Commands<'_>,
         _: &mut u64,
     ) {
@@ -228,4 +226,6 @@ impl Host for Unobserved {
     fn expired(&mut self, keyspace: &mut Keyspace, _: u64) {
         keyspace.take_aftermath();
     }
+
+    fn moved(&mut self, _: &mut Summary, _: &MoveEntry<'_>, _: bool) {}
 }

@@ -1,4 +1,334 @@
-//! What a replica does around Raft: when it takes messages in, and how long it keeps entries.
+//! Raft with the node's rules around it: when to lead, which level the log has, which entries to keep.
+//!
+//! [`Consensus`] dereferences to [`Raft`], which guards its own invariants.
 
+mod cache;
+pub(crate) mod candidacy;
 pub(crate) mod intake;
+mod level;
 pub(crate) mod retention;
+
+use std::collections::BTreeMap;
+use std::ops::{Deref, DerefMut};
+
+use bytes::Bytes;
+use kvorum_base::{GroupId, Index, NodeId, ReplicaId, Term, UnixMillis};
+use kvorum_cluster::Request;
+use kvorum_front::ReplyTo;
+use kvorum_kv::LEVEL_FIRST;
+use kvorum_raft::{Body, Entry, Message, ProposeRefused, Raft};
+
+use super::executor::Executor;
+use crate::clients::redirect;
+use crate::effect::Level;
+use crate::env::Env;
+use crate::format::entry::{self, encode_request};
+use crate::log::Log;
+use crate::peers::{LEVEL_SCALED, Peers};
+use crate::topology::voter_nodes;
+use crate::turn::Outbox;
+use cache::Cache;
+use candidacy::Candidacy;
+use intake::{Intake, Pressure};
+use retention::Retention;
+
+#[derive(Debug)]
+pub(crate) struct Consensus {
+    group: GroupId,
+    raft: Raft,
+    pub(crate) candidacy: Candidacy,
+    pub(crate) retention: Retention,
+    cache: Cache,
+    intake: Intake,
+    /// Where replicas live that wrote to this one and are no members as far as its log knows: its log may
+    /// be behind, or know nothing yet, and they wait for answers.
+    strangers: BTreeMap<ReplicaId, NodeId>,
+    /// The last node heard to lead, for redirects; never used for a decision.
+    primary_hint: Option<NodeId>,
+    /// The highest level of its state and of any entry in its log: who cannot apply that is sent neither.
+    level: u32,
+    /// Where this replica has proposed a higher level last, as primary.
+    level_proposed: Option<(Term, Index)>,
+    /// Not before this tick is it said again that no majority is there.
+    next_lost_note_tick: u64,
+    /// The last entry that came from this node's own disk at the start: applying those is no replication.
+    last_recovered: Index,
+    /// For the counters.
+    last_recorded: Index,
+    last_term: Term,
+}
+
+impl Deref for Consensus {
+    type Target = Raft;
+
+    #[inline]
+    fn deref(&self) -> &Raft {
+        &self.raft
+    }
+}
+
+impl DerefMut for Consensus {
+    #[inline]
+    fn deref_mut(&mut self) -> &mut Raft {
+        &mut self.raft
+    }
+}
+
+impl Consensus {
+    pub(crate) fn new(group: GroupId, raft: Raft, preferred: Option<NodeId>) -> Self {
+        let held = || raft.entries(raft.base_index().next()..=raft.last_index());
+        Self {
+            group,
+            candidacy: Candidacy::new(preferred),
+            retention: Retention::default(),
+            cache: Cache::new(held().map(|entry| entry.data.len() as u64).sum()),
+            intake: Intake::default(),
+            strangers: BTreeMap::new(),
+            primary_hint: None,
+            level: held().filter_map(entry::level).max().unwrap_or(LEVEL_FIRST),
+            level_proposed: None,
+            next_lost_note_tick: 0,
+            last_recovered: raft.last_index(),
+            last_recorded: raft.last_index(),
+            last_term: raft.term(),
+            raft,
+        }
+    }
+
+    pub(crate) fn group(&self) -> GroupId {
+        self.group
+    }
+
+    /// The primary's node, or the last one's.
+    pub(crate) fn last_known_primary(&self) -> Option<NodeId> {
+        self.primary().or(self.primary_hint)
+    }
+
+    /// Whether an entry has come from another replica since the start.
+    pub(crate) fn is_replicated(&self, index: Index) -> bool {
+        !self.raft.is_leader() && index > self.last_recovered
+    }
+
+    pub(crate) fn intake(&self) -> &Intake {
+        &self.intake
+    }
+
+    /// Whether this replica leads and can serve.
+    pub(crate) fn leading(&self, executor: &Executor) -> bool {
+        self.raft.is_leader() && executor.has_state()
+    }
+
+    /// Whether this replica may act for its group: it leads, and knows all that was decided before.
+    pub(crate) fn may_drive(&self, executor: &Executor) -> bool {
+        self.raft.is_leader()
+            && (executor.summary()).is_some_and(|state| state.header().term == self.raft.term())
+    }
+
+    /// Whether this replica, on that node, follows a primary elsewhere and has a state to be read.
+    pub(crate) fn follows(&self, own: NodeId, executor: &Executor) -> bool {
+        let has_primary = self.primary().is_some_and(|primary| primary != own);
+        has_primary && !self.raft.is_leader() && executor.has_state()
+    }
+
+    /// The node of the leader of the present term, if known.
+    pub(crate) fn primary(&self) -> Option<NodeId> {
+        self.node_of(self.raft.leader()?)
+    }
+
+    /// Where a replica lives, as far as known.
+    pub(crate) fn node_of(&self, replica: ReplicaId) -> Option<NodeId> {
+        let members = &self.raft.membership().nodes;
+        let known = members.get(&replica).or(self.strangers.get(&replica));
+        known.copied()
+    }
+
+    /// The nodes of all members.
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.raft.membership().nodes.values().copied()
+    }
+
+    pub(crate) fn has_replica_on(&self, node: NodeId) -> bool {
+        self.nodes().any(|own| own == node)
+    }
+
+    /// A replica on this node wrote to this one. Returns whether that can be.
+    pub(crate) fn hears_from(&mut self, replica: ReplicaId, node: NodeId) -> bool {
+        /// Others than the newest are not answered; they ask again.
+        const STRANGERS_MAX: usize = 16;
+        if let Some(lives) = self.raft.membership().nodes.get(&replica) {
+            return *lives == node;
+        }
+        if self.strangers.len() >= STRANGERS_MAX {
+            self.strangers.pop_first();
+        }
+        self.strangers.insert(replica, node);
+        true
+    }
+
+    /// A message of consensus has arrived.
+    pub(crate) fn receive(
+        &mut self,
+        from: ReplicaId,
+        message: Message,
+        pressure: Pressure,
+        env: &Env,
+        log: &Log,
+    ) {
+        let is_of_leader = message.term == self.raft.term() && self.raft.leader() == Some(from);
+        let admitted = match is_of_leader {
+            true => self.intake.admit(from, message, pressure, env.now_tick),
+            false => Some(message),
+        };
+        if let Some(message) = admitted {
+            self.step_raft(from, message, log);
+        }
+    }
+
+    /// Hands consensus a message that has waited; says whether there was one.
+    pub(crate) fn release_message(&mut self, pressure: Pressure, env: &Env, log: &Log) -> bool {
+        let released = self.intake.release(pressure, env.now_tick);
+        released
+            .map(|(from, message)| self.step_raft(from, message, log))
+            .is_some()
+    }
+
+    fn step_raft(&mut self, from: ReplicaId, message: Message, log: &Log) {
+        let bytes: usize = match &message.body {
+            Body::Append { entries, .. } => entries.iter().map(|entry| entry.data.len()).sum(),
+            _ => 0,
+        };
+        // Entries without room count as lost. What is left of the log is for elections.
+        if bytes == 0 || log.takes(bytes) {
+            self.raft.step(from, message);
+        }
+    }
+
+    /// Whether waiting appends do less harm than the memory that their entries would take. An older leader
+    /// would send a whole snapshot instead. And a state may take minutes to arrive, which is too long for a
+    /// group that has no majority without this replica.
+    pub(crate) fn may_hold_leader_up(&self, executor: &Executor, env: &Env, peers: &Peers) -> bool {
+        let members = self.raft.membership();
+        let others = (members.voters.iter()).filter(|voter| **voter != self.raft.id());
+        let nodes = others.filter_map(|voter| members.nodes.get(voter));
+        let heard = nodes.filter(|node| env.hears(**node, peers));
+        let is_dispensable = executor.has_state() || 2 * heard.count() > members.voters.len();
+        let reads_its_disk = self
+            .primary()
+            .is_some_and(|node| peers.can_apply(node, LEVEL_SCALED));
+        env.is_memory_exhausted || is_dispensable && reads_its_disk
+    }
+
+    /// Appends the entry that is made for the next place in the log, with the time of now.
+    pub(crate) fn propose_entry(
+        &mut self,
+        encode: impl FnOnce(Term, Index, UnixMillis) -> Bytes,
+        executor: &Executor,
+        env: &Env,
+    ) -> Result<Index, ProposeRefused> {
+        // Not before what a read was told, or the time to live that a transaction reads would grow.
+        let now = self.entry_clock(env);
+        let clock = executor.summary().map_or(now, |state| state.steadied(now));
+        let data = encode(self.raft.term(), self.raft.next_index(), clock);
+        self.raft.propose(data)
+    }
+
+    /// Proposes a request to the shard manager; `None` if it was not taken, and never will be.
+    pub(crate) fn propose_request(
+        &mut self,
+        request: &Request,
+        executor: &Executor,
+        env: &Env,
+        log: &Log,
+    ) -> Option<Index> {
+        if !log.writable() {
+            return None;
+        }
+        let entry = |term, index, clock| encode_request(term, index, clock, request);
+        self.propose_entry(entry, executor, env).ok()
+    }
+
+    /// The clock of the next entry: the median of the voters' clocks; zero, which moves nothing,
+    /// while too few are known. That it never steps back is seen to at apply.
+    pub(crate) fn entry_clock(&self, env: &Env) -> UnixMillis {
+        env.clocks
+            .median(voter_nodes(&self.raft), env.now_tick)
+            .unwrap_or_default()
+    }
+
+    /// Counts entries on their way to the disk, and whether they replace others. Returns their bytes.
+    pub(crate) fn count_appended(&mut self, entries: &[Entry], out: &mut Outbox) -> u64 {
+        if let (Some(first), Some(last)) = (entries.first(), entries.last()) {
+            out.counters.truncations += u64::from(first.index <= self.last_recorded);
+            self.last_recorded = last.index;
+        }
+        let bytes = entries.iter().map(|entry| entry.data.len() as u64).sum();
+        self.cache.appended(bytes);
+        bytes
+    }
+
+    /// Notes a new term or leader, and tells the operator and the other nodes.
+    pub(crate) fn note_role(
+        &mut self,
+        term: Term,
+        leader: Option<ReplicaId>,
+        leading: bool,
+        executor: &Executor,
+        peers: &mut Peers,
+        out: &mut Outbox,
+    ) {
+        let node = leader.and_then(|replica| self.node_of(replica));
+        match node {
+            Some(primary) => {
+                self.primary_hint = node;
+                peers.local_primaries.insert(self.group, primary);
+            }
+            None => drop(peers.local_primaries.remove(&self.group)),
+        }
+        if executor.is_loading() {
+            // At once, or two that load could hand over to each other.
+            self.raft
+                .set_can_campaign(self.campaigns_to_pass_on(executor));
+        }
+        if term > self.last_term {
+            self.last_term = term;
+            out.counters.elections += 1;
+        }
+        if leading {
+            self.announce(peers);
+            out.counters.elected += 1;
+        }
+        self.intake = Intake::default();
+        let text = match node {
+            Some(node) if leading => format!("leads in term {term} on node {node}"),
+            Some(node) => format!("follows node {node} in term {term}"),
+            None => format!("has no primary in term {term}"),
+        };
+        out.note(Level::Info, Some(self.group), text);
+        out.groups_changed = true;
+    }
+
+    /// Tells the nodes without a replica that this one leads.
+    pub(crate) fn announce(&self, peers: &mut Peers) {
+        let members: Vec<_> = self.nodes().collect();
+        peers.announce(self.group, self.raft.term(), &members);
+    }
+
+    /// Tells the followers up to which index no member needs entries.
+    pub(crate) fn share_log_floor(&mut self, floor: Index, peers: &mut Peers) {
+        self.retention.set_floor(floor);
+        if self.level >= LEVEL_SCALED {
+            for node in self.raft.membership().nodes.values() {
+                peers.tell_log_floor(*node, self.group, floor);
+            }
+        }
+    }
+
+    /// Tells these clients that their commands certainly did not happen, and where to go.
+    pub(crate) fn redirect(&self, refused: &[ReplyTo], env: &Env, out: &mut Outbox) {
+        let primary = self.primary();
+        for write in refused.iter().filter(|to| to.is_awaited()) {
+            out.counters.redirects += 1;
+            out.refuse(*write, redirect(&env.config, write.slot, primary));
+        }
+    }
+}

@@ -13,18 +13,8 @@
 
 use kvorum_base::Index;
 
+use crate::env::disk_space::DiskRoom;
 use crate::log::{EntryIndex, SegmentId};
-
-/// How much free space a node's disk has.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(crate) enum DiskRoom {
-    #[default]
-    Plenty,
-    /// The node compacts its log whenever it can.
-    Tight,
-    /// The next segments would take the reserve.
-    NearReserve,
-}
 
 /// What a node can afford to keep of all its groups.
 #[derive(Clone, Copy, Debug)]

@@ -14,12 +14,15 @@
 
 pub(crate) mod queue;
 
-use kvorum_base::Index;
+use kvorum_base::{Bug, Index};
 use kvorum_front::RequestKey;
+use kvorum_kv::Rule;
 use kvorum_shard::{ApplyJob, Shard, Summary, Whole};
 
 use crate::background::{Background, Chore};
 use crate::effect::Discarded;
+use crate::env::Env;
+use crate::eviction::Eviction;
 use crate::format::wal::SnapshotRef;
 use crate::limits::{EXPIRY_STALL_TICKS, PARALLEL_STEP_TICKS, UPKEEP_STEPS_PER_TICK};
 use crate::long_step::LongStep;
@@ -298,4 +301,28 @@ impl Executor {
         (summary.keys().is_some() || summary.has_views() || views.is_some())
             .then(|| Discarded::new((summary, views)))
     }
+
+    /// Whether its level lets it lend and borrow.
+    pub(crate) fn lends(&self) -> bool {
+        self.summary().is_some_and(|state| {
+            state.follows(Rule::Loans) || state.has_planted(Bug::LendsAtFirstLevel)
+        })
+    }
+
+    /// Whether the primary is known to read a question with a term.
+    pub(crate) fn names_term(&self) -> bool {
+        self.summary()
+            .is_some_and(|state| state.follows(Rule::AsksInTerm))
+    }
+
+    #[inline]
+    pub(crate) fn has_planted(&self, bug: Bug) -> bool {
+        self.summary().is_some_and(|state| state.has_planted(bug))
+    }
+}
+
+/// Whether the summary of a shard with these ordered databases must show its keys. Eviction and ranges look
+/// at them at any time.
+pub(crate) fn needs_keys(ordered: u16, env: &Env, eviction: &Eviction) -> bool {
+    eviction.is_on() || ordered != 0 || env.now_tick < env.shows_keys_until_tick
 }

@@ -39,7 +39,7 @@ pub(crate) struct Transfer {
 
 /// The leader's own replica at the same moment.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Source<'a> {
+pub(crate) struct LeaderLog<'a> {
     pub(crate) index: &'a EntryIndex,
     /// The last entry that is committed, applied and durable here.
     pub(crate) commit: Index,
@@ -74,7 +74,7 @@ struct Lag {
     patience_seconds: u64,
     /// The first entries from the disk followed this index.
     fed_after: Option<Index>,
-    /// The log's position after its last entry and the bytes of its snapshot, at the last look.
+    /// The log's position after its last entry and the bytes of its snapshot, a second ago.
     position: Option<u64>,
     snapshot_bytes: u64,
     is_in_transfer: bool,
@@ -89,14 +89,14 @@ struct Lag {
 #[derive(Default, Debug)]
 pub(crate) struct CatchUps {
     lags: BTreeMap<ReplicaId, Lag>,
-    /// The commit index and the end of the log at the last look.
+    /// The commit index and the end of the log a second ago.
     before: Option<(Index, u64)>,
     write_rate: Rate,
 }
 
-/// What one second has shown.
+/// The bytes of one second.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Second {
+pub(crate) struct Throughput {
     pub(crate) written_bytes: u64,
     /// The fewest bytes that any follower has received which makes progress with entries from the disk.
     pub(crate) slowest_bytes: Option<u64>,
@@ -112,11 +112,9 @@ impl Follower {
 
 impl Lag {
     /// Takes the follower's progress in a second, and returns the bytes that it has received.
-    fn advance(&mut self, follower: &Follower, source: &Source<'_>) -> u64 {
+    fn advance(&mut self, follower: &Follower, log: &LeaderLog<'_>) -> u64 {
         let last = follower.last().or(self.fed_after);
-        let position = source
-            .index
-            .position_after(last.unwrap_or(source.unknown_after));
+        let position = log.index.position_after(last.unwrap_or(log.unknown_after));
         let before = std::mem::replace(&mut self.position, position.filter(|_| last.is_some()));
         let sent_bytes = follower.transfer.map_or(0, |transfer| transfer.sent_bytes);
         let sent_before = std::mem::replace(&mut self.snapshot_bytes, sent_bytes);
@@ -126,11 +124,11 @@ impl Lag {
             (None, None) => 0,
         };
         let snapshot_left = match follower.transfer {
-            Some(transfer) if !transfer.is_sent => source.state_bytes.saturating_sub(sent_bytes),
-            None if position.is_none() => source.state_bytes,
+            Some(transfer) if !transfer.is_sent => log.state_bytes.saturating_sub(sent_bytes),
+            None if position.is_none() => log.state_bytes,
             _ => 0,
         };
-        self.left_bytes = snapshot_left + position.map_or(0, |at| source.index.end_position() - at);
+        self.left_bytes = snapshot_left + position.map_or(0, |at| log.index.end_position() - at);
         self.is_in_transfer = follower.transfer.is_some();
         self.seconds += 1;
         self.transfer_seconds += u64::from(self.is_in_transfer);
@@ -189,24 +187,28 @@ impl CatchUps {
     }
 
     /// To be called once a second, with all followers.
-    pub(crate) fn look(&mut self, followers: &[Follower], source: &Source<'_>) -> Second {
-        let now = (source.commit, source.index.end_position());
+    pub(crate) fn measure_second(
+        &mut self,
+        followers: &[Follower],
+        log: &LeaderLog<'_>,
+    ) -> Throughput {
+        let now = (log.commit, log.index.end_position());
         let (commit_before, end_before) = self.before.replace(now).unwrap_or((Index::ZERO, now.1));
-        let mut second = Second {
+        let mut rates = Throughput {
             written_bytes: now.1 - end_before,
             slowest_bytes: None,
         };
-        self.write_rate.add_second(second.written_bytes);
+        self.write_rate.add_second(rates.written_bytes);
         let mut lags = std::mem::take(&mut self.lags);
         for follower in followers {
             let mut lag = lags.remove(&follower.id).unwrap_or_default();
-            let received = lag.advance(follower, source);
-            let needs_disk = follower.matched < source.cached_after;
+            let received = lag.advance(follower, log);
+            let needs_disk = follower.matched < log.cached_after;
             lag.is_behind = lag.is_in_transfer || follower.matched < commit_before;
             // A follower that is less than a second behind counts too, or it would stay there.
             if lag.is_receiving() && needs_disk && !lag.is_in_transfer && received > 0 {
-                second.slowest_bytes = Some(
-                    second
+                rates.slowest_bytes = Some(
+                    rates
                         .slowest_bytes
                         .map_or(received, |least| least.min(received)),
                 );
@@ -215,7 +217,7 @@ impl CatchUps {
                 self.lags.insert(follower.id, lag);
             }
         }
-        second
+        rates
     }
 
     /// The entries that the followers need. An absent follower needs none if it lacks any up to
@@ -223,12 +225,12 @@ impl CatchUps {
     pub(crate) fn needs(
         &self,
         followers: &[Follower],
-        source: &Source<'_>,
+        log: &LeaderLog<'_>,
         affordable_after: Index,
     ) -> Needs {
         // The leader itself may be the next absent member.
         let mut needs = Needs {
-            absent: Some(source.commit),
+            absent: Some(log.commit),
             receiving: None,
         };
         for follower in followers.iter().filter(|follower| !follower.is_dead) {
@@ -236,18 +238,18 @@ impl CatchUps {
             let (need, after) = match (lag, follower.last()) {
                 (Some(_), Some(last)) => (&mut needs.receiving, last),
                 (Some(lag), None) => {
-                    let fed_after = lag.fed_after.unwrap_or(source.unknown_after);
-                    (&mut needs.receiving, fed_after.min(source.unknown_after))
+                    let fed_after = lag.fed_after.unwrap_or(log.unknown_after);
+                    (&mut needs.receiving, fed_after.min(log.unknown_after))
                 }
                 (None, Some(last)) if last < affordable_after => continue,
-                (None, last) => (&mut needs.absent, last.unwrap_or(source.unknown_after)),
+                (None, last) => (&mut needs.absent, last.unwrap_or(log.unknown_after)),
             };
             *need = Some(need.map_or(after, |oldest| oldest.min(after)));
         }
         needs
     }
 
-    /// The progress of a follower, if it was behind at the last look or the writers wait for it.
+    /// The progress of a follower, if it was behind a second ago or the writers wait for it.
     pub(crate) fn status(
         &self,
         id: ReplicaId,

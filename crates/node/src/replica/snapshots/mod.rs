@@ -1,3 +1,305 @@
-//! Whole states on their way between replicas.
+//! Snapshots, and their way into files.
+//!
+//! A snapshot is a view of the state at one applied index: taking it costs microseconds, and writes go on
+//! under it. Files and what replicas send each other have one format (`format::chunk`).
+//!
+//! Where an entry is just being applied in parts there is no such state. Then no other entry is begun until
+//! the next tick, which takes the view: under load there would never be a moment for it.
+//!
+//! A file is begun when enough log has come since the last one. Its number goes into the log only when the
+//! file is durable and was read back, and the log itself is durable as far; the old file goes only when that
+//! record is durable. So at every moment the log names a file that exists, and never one that is ahead of its
+//! entries.
 
-pub(crate) mod receiver;
+pub(crate) mod checkpoints;
+mod files;
+mod receiver;
+pub(crate) mod receiving;
+mod sending;
+mod timing;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use kvorum_base::{Bug, GroupId, Index, ReplicaId};
+use kvorum_raft::Membership;
+
+use super::consensus::Consensus;
+use super::executor::Executor;
+use crate::background::Background;
+use crate::effect::{Discarded, Effect, Level};
+use crate::env::Env;
+use crate::format::chunk::SnapshotHeader;
+use crate::format::wal::SnapshotRef;
+use crate::limits::SNAPSHOT_RETRY_TICKS;
+use crate::log::Log;
+use crate::replica::snapshots::receiver::Receiver;
+use crate::shared::Schedule;
+use crate::turn::Outbox;
+use files::{Files, Form};
+use receiving::Install;
+use sending::Sending;
+use timing::Timing;
+
+/// A file being written.
+#[derive(Debug)]
+struct Storing {
+    file: SnapshotRef,
+    membership: Arc<Membership>,
+    form: Form,
+    /// Set when the file is a state received from the leader.
+    install: Option<Install>,
+    /// The size of the file once it is durable; it then waits for the own log to get as far.
+    bytes: Option<u64>,
+}
+
+/// A group's snapshots.
+///
+/// Invariant: at most one file is being written, or waits.
+#[derive(Debug, Default)]
+pub(crate) struct Snapshots {
+    group: GroupId,
+    timing: Timing,
+    /// When a snapshot was last asked of the primary.
+    state_wanted_tick: Option<u64>,
+
+    storing: Option<Storing>,
+    files: Files,
+    sending: BTreeMap<ReplicaId, Sending>,
+    /// Who is to be sent one as soon as the state is that of an index.
+    asked: BTreeSet<ReplicaId>,
+    receiver: Option<Receiver>,
+    /// The file of the state that consensus is installing in this very call.
+    installing: Option<u64>,
+    /// The last one failed; not before this tick is another begun.
+    retry_tick: u64,
+}
+
+impl Snapshots {
+    pub(crate) fn new(group: GroupId) -> Self {
+        Self {
+            group,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn is_storing(&self) -> bool {
+        self.storing.is_some()
+    }
+
+    pub(crate) fn stored_index(&self) -> Index {
+        self.files.index
+    }
+
+    pub(crate) fn drop_file(&self, number: u64) -> Effect {
+        let group = self.group;
+        Effect::DropSnapshot { group, number }
+    }
+
+    /// Forgets a file that is durable and waits for the own log.
+    fn take_waiting(&mut self) -> Option<u64> {
+        let waiting = self.storing.take_if(|storing| storing.bytes.is_some());
+        waiting.map(|storing| storing.file.number)
+    }
+
+    /// Names the file that the restart found and read, its base, and how long both are.
+    pub(crate) fn file_found(
+        &mut self,
+        number: u64,
+        index: Index,
+        (bytes, base): (u64, Option<u64>),
+        executor: &Executor,
+    ) {
+        let files = &mut self.files;
+        files.found(number, base);
+        if executor.has_state() {
+            (files.index, files.bytes) = (index, bytes);
+        }
+    }
+
+    /// The log refers durably to this file: older ones can go.
+    pub(crate) fn file_referred(&mut self, number: u64, effects: &mut Vec<Effect>) {
+        for old in self.files.take_outdated(number) {
+            effects.push(self.drop_file(old));
+        }
+    }
+
+    /// Whether it is time to begin a file.
+    pub(crate) fn wants_file(
+        &mut self,
+        raft: &Consensus,
+        executor: &Executor,
+        env: &Env,
+        log: &Log,
+        background: &Background,
+        schedule: &Schedule,
+    ) -> bool {
+        if self.is_storing() {
+            return false;
+        }
+        // The old state is about to be replaced. Only a lack of disk space makes its snapshot worthwhile.
+        if self.is_receiving() && !env.disk_space.is_tight() {
+            return false;
+        }
+        self.maybe_free_deleted(executor, env);
+        let has_news = executor
+            .summary()
+            .is_some_and(|state| state.applied() > self.stored_index());
+        has_news
+            && env.now_tick >= self.retry_tick
+            && self.is_due(raft, executor, env, log, background, schedule)
+    }
+
+    /// Begins a file, or has the executor stop at the end of its entry for that.
+    pub(crate) fn begin_file(
+        &mut self,
+        effects: &mut Vec<Effect>,
+        executor: &mut Executor,
+        env: &Env,
+        schedule: &mut Schedule,
+    ) {
+        let Some(state) = executor.whole() else {
+            executor.await_whole(true);
+            return;
+        };
+        self.timing.restart();
+        let number = schedule.new_number();
+        let (mut header, keyspace) = state.snapshot();
+        if env.config.planted.has(Bug::StagingNotInSnapshot) {
+            Arc::make_mut(&mut header.moves).incoming.clear();
+        }
+        if env.config.planted.has(Bug::ManagerNotInSnapshot) {
+            header.manager = None;
+        }
+        if env.config.planted.has(Bug::SnapshotMissesLast) {
+            header.index = header.index.next();
+        }
+        let (file, membership) = (file_of(number, &header), Arc::clone(&header.membership));
+        let is_small = self.is_small(executor, env);
+        let (form, writer) = self.files.begin(header, keyspace, is_small, &env.config);
+        self.storing = Some(Storing {
+            file,
+            membership,
+            form,
+            install: None,
+            bytes: None,
+        });
+        effects.push(Effect::StoreSnapshot {
+            group: self.group,
+            number,
+            writer: Box::new(writer),
+        });
+    }
+
+    pub(crate) fn awaits_file(&self, number: u64) -> bool {
+        self.storing.as_ref().map(|storing| storing.file.number) == Some(number)
+            || self.receiver.as_ref().map(Receiver::file_number) == Some(number)
+    }
+
+    /// A snapshot file is durable, or could not be made. Returns a received state that has waited for it.
+    pub(crate) fn file_stored(
+        &mut self,
+        (number, result): (u64, Result<u64, String>),
+        effects: &mut Vec<Effect>,
+        raft: &mut Consensus,
+        env: &Env,
+        log: &mut Log,
+        out: &mut Outbox,
+    ) -> Option<(u64, Install)> {
+        if let Err(reason) = &result {
+            self.received_file_failed(number, reason, raft, out);
+        }
+        let Some(mut storing) = self
+            .storing
+            .take_if(|storing| storing.file.number == number)
+        else {
+            // Its group went on without it.
+            effects.push(self.drop_file(number));
+            return None;
+        };
+        let bytes = match result {
+            Ok(bytes) => bytes,
+            Err(reason) => {
+                let text = format!(
+                    "cannot write the snapshot at {}: {reason}",
+                    storing.file.index
+                );
+                out.note(Level::Warn, Some(self.group), text);
+                self.files.forget_base();
+                self.retry_tick = env.now_tick + SNAPSHOT_RETRY_TICKS;
+                self.timing.failed();
+                if let Some(install) = storing.install {
+                    raft.install_failed(install.id);
+                    effects.push(Effect::Discard(Discarded::new(install)));
+                }
+                return None;
+            }
+        };
+        out.counters.snapshots_stored += 1;
+        if let Some(install) = storing.install {
+            return Some((bytes, install));
+        }
+        storing.bytes = Some(bytes);
+        self.storing = Some(storing);
+        self.maybe_count_file(effects, raft, log);
+        None
+    }
+
+    /// Has the log refer to a durable file as soon as the own disk holds what it covers.
+    pub(crate) fn maybe_count_file(
+        &mut self,
+        effects: &mut Vec<Effect>,
+        raft: &Consensus,
+        log: &mut Log,
+    ) {
+        let may_count = |storing: &mut Storing| {
+            storing.bytes.is_some() && raft.may_count_snapshot(storing.file.index)
+        };
+        let Some(storing) = self.storing.take_if(may_count) else {
+            return;
+        };
+        let SnapshotRef { number, index, .. } = storing.file;
+        if let Some(bytes) = storing.bytes
+            && log.snapshot_stored(self.group, storing.file, storing.membership)
+        {
+            self.files.add(number, storing.form, index, bytes);
+        } else {
+            effects.push(self.drop_file(number));
+        }
+    }
+
+    /// The state has left the memory, so no file of it is finished or patched.
+    pub(crate) fn state_unloaded(&mut self, out: &mut Outbox) {
+        self.abandon_own(out);
+        self.files.forget_base();
+    }
+
+    /// Drops the transfers and files of a state that was wrong.
+    pub(crate) fn state_dropped(&mut self, raft: &mut Consensus, out: &mut Outbox) {
+        self.state_wanted_tick = None;
+        self.sending.clear();
+        let files = self.take_files(raft, out);
+        out.discard(self.storing.take());
+        for number in files {
+            out.later(self.drop_file(number));
+        }
+    }
+
+    /// The numbers of all files that it leaves behind, once it is deleted. One that is being written is
+    /// dropped when it is reported.
+    pub(crate) fn take_files(&mut self, raft: &mut Consensus, out: &mut Outbox) -> Vec<u64> {
+        self.abandon_received(raft, out);
+        let waiting = self.take_waiting();
+        let mut files = self.files.take_all();
+        files.extend(waiting);
+        files
+    }
+}
+
+fn file_of(number: u64, header: &SnapshotHeader) -> SnapshotRef {
+    SnapshotRef {
+        number,
+        index: header.index,
+        term: header.term,
+    }
+}

@@ -555,7 +555,7 @@ fn a_closed_log_writes_nothing() {
     let mut log = Log::closed(LogOptions::small(8 << 10));
     log.create_group(IDLE, ReplicaId(1), membership());
     log.record(IDLE, 1, Persist::Append(entries(1, 1..=3, 10)), 0);
-    let (mut effects, mut done) = (Vec::new(), Vec::new());
+    let (mut effects, mut done) = (Vec::<Effect>::new(), Vec::new());
     for segment in 0..3 {
         log.seal(&mut effects);
         log.segment_ready(SegmentId(segment));

@@ -1,0 +1,128 @@
+//! The front end as replicas see it, and the refusals that they share with admission.
+
+pub(crate) mod long;
+
+use kvorum_base::{NodeId, Slot};
+use kvorum_front::{Front, Rejection, ReplyTo};
+use kvorum_kv::loans::Wants;
+use kvorum_kv::{Keys, Keyspace, OUT_OF_MEMORY, Operation, Spec, TakenBack};
+use kvorum_resp::limits::REPLY_TOO_LONG;
+use kvorum_resp::{Args, replay};
+use kvorum_shard::{Draft, Ran};
+
+use crate::config::Config;
+use crate::limits::{RECEIPT_REPLY_BYTES_MAX, TOLD_BYTES_PER_UNIT};
+use long::LongReads;
+
+/// Said of a slot that is just being moved. Nothing was done.
+pub(crate) const MOVING: &str = "TRYAGAIN the slot is being moved to another shard";
+
+/// Said of a burst whose members must run alone. No client sees it.
+pub(crate) const DISSOLVED: &str =
+    "TRYAGAIN these commands cannot run together now; nothing was done";
+
+/// What a group needs to run commands for clients.
+#[derive(Debug)]
+pub(crate) struct Clients {
+    pub(crate) front: Front,
+    pub(crate) long_reads: LongReads,
+}
+
+impl Clients {
+    pub(crate) fn new(config: &Config) -> Self {
+        Self {
+            front: Front::new(config.of_front()),
+            long_reads: LongReads::default(),
+        }
+    }
+
+    /// What was done so far with a keyspace, and to tell clients of it, in units of about a nanosecond.
+    pub(crate) fn spent(&self, keyspace: &Keyspace) -> u64 {
+        keyspace.spent() + self.front.told_bytes() / TOLD_BYTES_PER_UNIT
+    }
+
+    /// Shows what the scripts of the request that was just run have called.
+    #[inline]
+    pub(crate) fn show_calls(&mut self, to: Option<ReplyTo>, keyspace: &Keyspace) {
+        if self.front.wants_calls()
+            && let (Some(to), calls) = (to, keyspace.take_calls())
+        {
+            self.front.show_calls(to, calls);
+        }
+    }
+
+    /// Answers a client, if there is one. Gives the stored reply back, unless it is too long for a receipt.
+    pub(crate) fn send(&mut self, draft: Draft, to: Option<ReplyTo>) -> Option<Vec<u8>> {
+        let front = &mut self.front;
+        match to {
+            None => {}
+            Some(to) if draft.is_cut => front.answer(to, |replies| replies.error(REPLY_TOO_LONG)),
+            Some(to) if !draft.is_plain => {
+                front.answer(to, |replies| replay(&draft.stored, replies));
+            }
+            Some(to) if draft.stored.len() <= RECEIPT_REPLY_BYTES_MAX => {
+                front.answer(to, |replies| replies.encoded(&draft.stored));
+            }
+            Some(to) => {
+                front.answer(to, |replies| replies.plain(&draft.stored.into()));
+                return None;
+            }
+        }
+        (!draft.is_cut).then_some(draft.stored)
+    }
+
+    /// Answers the request, or gives what it needs first.
+    pub(crate) fn answer(
+        &mut self,
+        ran: Ran,
+        (to, spec): (ReplyTo, &Spec),
+        keyspace: &Keyspace,
+    ) -> Option<Wants> {
+        let front = &mut self.front;
+        match ran {
+            Ran::Unseen | Ran::TakenBack(TakenBack::Long) => {
+                unreachable!("a request that has not run")
+            }
+            Ran::Replied(draft) => drop(self.send(draft, Some(to))),
+            Ran::Begun(work) => self.long_reads.begin(to, work, front),
+            Ran::TakenBack(TakenBack::Wants(wants)) => return Some(wants),
+            Ran::TakenBack(TakenBack::NoRoom) => front.refuse(to, Rejection::error(OUT_OF_MEMORY)),
+            Ran::TakenBack(TakenBack::TooLarge) if spec.keys != Keys::Burst => {
+                front.refuse(to, Rejection::TOO_LARGE);
+            }
+            Ran::TakenBack(TakenBack::Limit(limit)) if spec.keys != Keys::Burst => {
+                front.answer(to, |replies| {
+                    replies.error(&limit.text(keyspace.catalog().limits()));
+                });
+            }
+            Ran::TakenBack(_) => front.refuse(to, Rejection::unavailable(DISSOLVED)),
+        }
+        None
+    }
+}
+
+/// Encodes a command for an entry. `Err` if its arguments are wrong or it does not fit.
+pub(crate) fn encode(
+    operation: &Operation<'_>,
+    out: &mut Vec<u8>,
+    bytes_max: usize,
+) -> Result<(), Rejection> {
+    let before = out.len();
+    operation.resolve(out).map_err(Rejection::error)?;
+    match out.len() - before {
+        bytes if bytes > bytes_max => Err(Rejection::over_an_entry(bytes)),
+        _ => Ok(()),
+    }
+}
+
+/// Where a command for this slot should go; it certainly did not happen here.
+pub(crate) fn redirect(config: &Config, slot: Slot, primary: Option<NodeId>) -> Rejection {
+    match primary.and_then(|node| config.members.get(&node)) {
+        Some(member) => Rejection::moved(slot, &member.host, member.port),
+        None => Rejection::NO_PRIMARY,
+    }
+}
+
+pub(crate) fn number_at(args: Args<'_>, position: usize) -> Option<u64> {
+    str::from_utf8(args.get(position)).ok()?.parse().ok()
+}

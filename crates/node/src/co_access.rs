@@ -1,0 +1,341 @@
+//! Which slots meet in the requests that borrow keys here, counted for the shard manager.
+//!
+//! A request that stays in its shard is never seen. One that borrowed costs a counter for each of its slots.
+//! Time is cut into windows, and the slots that one window used most are *busy* in the next. Only pairs of
+//! busy slots are counted, each with the request's busiest, so random keys seldom reach the table of pairs.
+//!
+//! Two slots meet *often* if, in two windows in a row, enough requests used both, and these were a good part
+//! of all that used either. Without the second condition one busy key would draw in every key that it is used
+//! with.
+//!
+//! Once a second a home tells the shard manager's primary the pairs that met often, or between which large
+//! values travelled. Nodes count only once they see `BeginTogether` in the manager's state.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use kvorum_base::name::database_of;
+use kvorum_base::slot::{SLOT_COUNT, slot_of};
+use kvorum_base::{NodeId, Slot};
+use kvorum_cluster::{Hearsay, MANAGER, Mode, Reason, State};
+use kvorum_kv::ranges::is_among;
+
+use crate::env::Env;
+use crate::format::manager::{ManagerMessage, Meeting};
+use crate::limits::{
+    BUSY_SLOTS_MAX, HAUL_WINDOWS, HAULS_MIN, MEETING_PAIRS_MAX, MEETING_SHARE_DIVISOR,
+    MEETING_SLOTS_MAX, MEETINGS_TOLD_MAX,
+};
+use crate::peers::Peers;
+
+/// Two slots, the lower first.
+type Pair = (Slot, Slot);
+
+#[derive(Debug, Default)]
+pub(crate) struct CoAccess {
+    is_on: bool,
+    /// The ordered databases, whose keys do not count: they walk, and a few ranges would all come together.
+    ordered: u16,
+    /// By slot: the requests of this window. Empty until there is one.
+    uses: Vec<u32>,
+    /// By slot: the bits that its count had in the last window, if it is busy. So coarse that slots which are
+    /// used alike keep their order. Empty if none is busy.
+    ranks: Vec<u8>,
+    pairs: BTreeMap<Pair, u32>,
+    /// The pairs that met often in the last window.
+    often: BTreeSet<Pair>,
+    /// How often a large value travelled between two slots, and for how many windows that is remembered.
+    hauls: BTreeMap<Pair, (u32, u32)>,
+    /// The slots of the request that is being counted.
+    slots: Vec<Slot>,
+    /// What nodes told this one, which is the shard manager's primary or was, and when.
+    told: BTreeMap<NodeId, (Vec<Meeting>, u64)>,
+    /// Since when each pair of large values has been among that.
+    large_since: BTreeMap<Pair, u64>,
+}
+
+impl CoAccess {
+    /// A request with these keys has borrowed some; `hauled`: a large value of this slot among them.
+    pub(crate) fn count<'a>(
+        &mut self,
+        names: impl Iterator<Item = &'a [u8]>,
+        hauled: Option<Slot>,
+    ) {
+        if !self.take_slots(names) {
+            return;
+        }
+        self.uses.resize(usize::from(SLOT_COUNT), 0);
+        for slot in &self.slots {
+            self.uses[usize::from(slot.get())] += 1;
+        }
+        if let Some(slot) = hauled.filter(|slot| self.slots.contains(slot)) {
+            self.haul(slot, 1);
+        }
+        let rank = |slot: &Slot| self.ranks.get(usize::from(slot.get())).copied();
+        let busy = self.slots.iter().copied();
+        let busy = busy.filter(|slot| rank(slot) > Some(0));
+        let Some(busiest) = busy.clone().max_by_key(|slot| (rank(slot), *slot)) else {
+            return;
+        };
+        for pair in pairs_with(busiest, busy) {
+            if self.pairs.len() < MEETING_PAIRS_MAX || self.pairs.contains_key(&pair) {
+                *self.pairs.entry(pair).or_default() += 1;
+            }
+        }
+    }
+
+    /// A request with these keys was refused, since too much would have travelled. One shard could run it.
+    pub(crate) fn count_too_large<'a>(&mut self, names: impl Iterator<Item = &'a [u8]>) {
+        if self.take_slots(names) {
+            self.haul(self.slots[0], HAULS_MIN);
+        }
+    }
+
+    /// Notes the slots of a request; says whether it counts.
+    fn take_slots<'a>(&mut self, names: impl Iterator<Item = &'a [u8]>) -> bool {
+        self.slots.clear();
+        let names = names.filter(|name| !is_among(self.ordered, database_of(name)));
+        for slot in names.take_while(|_| self.is_on).map(slot_of) {
+            if !self.slots.contains(&slot) {
+                if self.slots.len() == MEETING_SLOTS_MAX {
+                    return false;
+                }
+                self.slots.push(slot);
+            }
+        }
+        self.slots.len() > 1
+    }
+
+    fn haul(&mut self, slot: Slot, times: u32) {
+        for pair in pairs_with(slot, self.slots.iter().copied()) {
+            if self.hauls.len() < MEETING_PAIRS_MAX || self.hauls.contains_key(&pair) {
+                let (count, windows) = self.hauls.entry(pair).or_default();
+                (*count, *windows) = (count.saturating_add(times), HAUL_WINDOWS);
+            }
+        }
+    }
+
+    /// Ends a window in which so many requests are often. Gives the pairs that belong together.
+    fn end_window(&mut self, requests_min: u32, window_ms: u64) -> BTreeMap<Pair, Reason> {
+        let (uses, mut pairs) = (
+            std::mem::take(&mut self.uses),
+            std::mem::take(&mut self.pairs),
+        );
+        let used = |slot: Slot| uses[usize::from(slot.get())];
+        pairs.retain(|pair, count| {
+            *count >= requests_min.max(used(pair.0).max(used(pair.1)) / MEETING_SHARE_DIVISOR)
+        });
+        let before = std::mem::replace(&mut self.often, pairs.keys().copied().collect());
+        let mut found = BTreeMap::new();
+        for (pair, count) in pairs.iter().filter(|(pair, _)| before.contains(pair)) {
+            let per_second = (u64::from(*count) * 1000).div_ceil(window_ms) as u32;
+            found.insert(*pair, Reason::Often { per_second });
+        }
+        self.hauls.retain(|pair, (count, windows)| {
+            if *count >= HAULS_MIN {
+                found.insert(*pair, Reason::Large);
+            }
+            *windows -= 1;
+            *windows > 0
+        });
+        self.ranks = ranks_of(&uses, requests_min);
+        found
+    }
+
+    /// Another node says which slots meet there.
+    pub(crate) fn hear(&mut self, from: NodeId, meetings: Vec<Meeting>, now_tick: u64) {
+        self.told.insert(from, (meetings, now_tick));
+        let all = self.told.values().flat_map(|(meetings, _)| meetings);
+        let large = all.filter(|(_, reason)| *reason == Reason::Large);
+        let since = |pair| self.large_since.get(pair).copied().unwrap_or(now_tick);
+        self.large_since = large.map(|(pair, _)| (*pair, since(pair))).collect();
+    }
+
+    /// Adds what nodes have told since this tick. A pair of large values waits until all sizes are newer than
+    /// it is: the values may just have been written, and their slot would be moved as if it were empty.
+    pub(crate) fn add_to(&self, hearsay: &mut Hearsay, since_tick: u64, sizes_tick: u64) {
+        let fresh = self.told.values().filter(|(_, tick)| *tick >= since_tick);
+        for (pair, reason) in fresh.flat_map(|(meetings, _)| meetings) {
+            if self
+                .large_since
+                .get(pair)
+                .is_none_or(|tick| *tick < sizes_tick)
+            {
+                hearsay.hear_meeting(*pair, *reason);
+            }
+        }
+    }
+
+    /// At the end of a window: tells the shard manager's primary which slots belong together.
+    pub(crate) fn tick(&mut self, env: &Env, peers: &mut Peers) {
+        let config = &env.config;
+        let Some(cluster) = &env.topology.cluster else {
+            return;
+        };
+        // The mode is on only where no program is left that could not read the message.
+        self.is_on = cluster.together().mode == Mode::On;
+        if !self.is_on {
+            *self = Self::default();
+        }
+        self.ordered = env.ranges.ordered();
+        if !self.is_on || !env.now_tick.is_multiple_of(config.meeting_ticks) {
+            return;
+        }
+        let found = self.end_window(config.meetings_min, config.meeting_ticks * config.tick_ms);
+        self.hauls
+            .retain(|pair, _| !cluster.together().unites(*pair));
+        let news = news_of(found, cluster);
+        match peers.primary_of(MANAGER) {
+            _ if news.is_empty() => {}
+            Some(node) if node != config.node => {
+                let message = ManagerMessage::Meetings(news);
+                peers.send_manager(node, message);
+            }
+            _ => self.hear(config.node, news, env.now_tick),
+        }
+    }
+}
+
+/// What is worth telling: nothing unless some pair is apart. The other pairs say which slots must not be left
+/// behind.
+fn news_of(found: BTreeMap<Pair, Reason>, cluster: &State) -> Vec<Meeting> {
+    let is_apart = |pair: &Pair| cluster.wanted(pair.0) != cluster.wanted(pair.1);
+    if !found.keys().any(is_apart) {
+        return Vec::new();
+    }
+    let mut news: Vec<Meeting> = found.into_iter().collect();
+    news.sort_by_key(|(pair, reason)| Reverse((is_apart(pair), *reason)));
+    news.truncate(MEETINGS_TOLD_MAX);
+    news.sort_unstable();
+    news
+}
+
+fn pairs_with(one: Slot, slots: impl Iterator<Item = Slot>) -> impl Iterator<Item = Pair> {
+    let others = slots.filter(move |other| *other != one);
+    others.map(move |other| (one.min(other), one.max(other)))
+}
+
+fn ranks_of(uses: &[u32], requests_min: u32) -> Vec<u8> {
+    let busy = uses.iter().copied().zip(0..);
+    let mut busy: Vec<(u32, usize)> = busy.filter(|(count, _)| *count >= requests_min).collect();
+    if busy.is_empty() {
+        return Vec::new();
+    }
+    if busy.len() > BUSY_SLOTS_MAX {
+        busy.select_nth_unstable_by_key(BUSY_SLOTS_MAX, |slot| Reverse(*slot));
+        busy.truncate(BUSY_SLOTS_MAX);
+    }
+    let mut ranks = vec![0; uses.len()];
+    for (count, slot) in busy {
+        ranks[slot] = (u32::BITS - count.leading_zeros()) as u8;
+    }
+    ranks
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_base::Prng;
+
+    use super::*;
+    use crate::limits::MEETINGS_MIN;
+
+    fn counting() -> CoAccess {
+        CoAccess {
+            is_on: true,
+            ..CoAccess::default()
+        }
+    }
+
+    fn pair(one: &str, other: &str) -> Pair {
+        let [one, other] = [one, other].map(|key| slot_of(key.as_bytes()));
+        (one.min(other), one.max(other))
+    }
+
+    /// A second with so many requests. In their keys `?` is a number below `pool`.
+    fn second(
+        meetings: &mut CoAccess,
+        prng: &mut Prng,
+        loads: &[(u32, &str, u64)],
+    ) -> BTreeMap<Pair, Reason> {
+        for (requests, keys, pool) in loads {
+            for _ in 0..*requests {
+                let filled = |key: &str| key.replace('?', &prng.below(*pool).to_string());
+                let keys: Vec<String> = keys.split(' ').map(filled).collect();
+                meetings.count(keys.iter().map(String::as_bytes), None);
+            }
+        }
+        assert!(meetings.pairs.len() <= MEETING_PAIRS_MAX);
+        meetings.end_window(MEETINGS_MIN, 1000)
+    }
+
+    /// What each of four such seconds finds.
+    fn seconds(loads: &[(u32, &str, u64)]) -> [BTreeMap<Pair, Reason>; 4] {
+        let (mut meetings, mut prng) = (counting(), Prng::new(1));
+        [(); 4].map(|()| second(&mut meetings, &mut prng, loads))
+    }
+
+    #[test]
+    fn fixed_keys_are_found_in_the_third_second_among_many_random_ones() {
+        let found = seconds(&[
+            (5000, "user? user? user?", 100_000),
+            (20, "job? wait active", 100_000),
+        ]);
+        assert_eq!(found.each_ref().map(BTreeMap::len), [0, 0, 1, 1]);
+        let often = Reason::Often { per_second: 20 };
+        assert_eq!(found[2], [(pair("wait", "active"), often)].into());
+    }
+
+    #[test]
+    fn random_keys_a_busy_key_with_many_others_and_rare_requests_are_no_meetings() {
+        let many = ["k?"; 10].join(" ");
+        let bulk: Vec<String> = (0..40).map(|key| key.to_string()).collect();
+        for load in [
+            (5000, "k? k?", 100_000),
+            (5000, "k? k?", 40),
+            (2000, &many, 1000),
+            (5000, "total user?", 50),
+            (MEETINGS_MIN - 1, "a b", 1),
+            (100, &bulk.join(" "), 1),
+        ] {
+            assert!(seconds(&[load]).iter().all(BTreeMap::is_empty), "{load:?}");
+        }
+    }
+
+    #[test]
+    fn large_values_wait_for_sizes_that_are_newer() {
+        let mut meetings = counting();
+        for now_tick in [100, 200] {
+            meetings.hear(NodeId(1), vec![(pair("a", "b"), Reason::Large)], now_tick);
+        }
+        for (sizes_tick, count) in [(100, 0), (101, 1)] {
+            let mut hearsay = Hearsay::default();
+            meetings.add_to(&mut hearsay, 0, sizes_tick);
+            assert_eq!(hearsay.meetings.len(), count);
+        }
+    }
+
+    #[test]
+    fn a_burst_is_no_meeting() {
+        let (mut meetings, mut prng) = (counting(), Prng::new(1));
+        for requests in [500, 500, 0, 500, 500, 0] {
+            assert!(second(&mut meetings, &mut prng, &[(requests, "a b", 1)]).is_empty());
+        }
+    }
+
+    #[test]
+    fn a_large_value_counts_at_its_third_journey_or_first_refusal_and_is_forgotten() {
+        let (mut meetings, keys) = (counting(), || [&b"a"[..], b"b"].into_iter());
+        let large = BTreeMap::from([(pair("a", "b"), Reason::Large)]);
+        for journey in 1..=HAULS_MIN {
+            meetings.count(keys(), Some(slot_of(b"b")));
+            let found = meetings.end_window(MEETINGS_MIN, 1000);
+            assert_eq!(found == large, journey == HAULS_MIN);
+        }
+        for _ in 1..HAUL_WINDOWS {
+            assert_eq!(meetings.end_window(MEETINGS_MIN, 1000), large);
+        }
+        assert!(meetings.end_window(MEETINGS_MIN, 1000).is_empty());
+        meetings.count_too_large(keys());
+        assert_eq!(meetings.end_window(MEETINGS_MIN, 1000), large);
+    }
+}

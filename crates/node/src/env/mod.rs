@@ -1,0 +1,128 @@
+//! The settings, the time, and the known state of machine and cluster. Replicas only read them.
+
+pub(crate) mod disk_space;
+mod stalls;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use kvorum_base::{GroupId, NodeId, ReplicaId};
+
+use crate::clock::Clocks;
+use crate::config::{Config, RangeLimits};
+use crate::limits::{RANGE_BYTES_MIN, RANGES_PER_SHARD};
+use crate::peers::Peers;
+use crate::topology::Topology;
+use crate::turn::Now;
+use disk_space::DiskSpace;
+use stalls::Stalls;
+
+#[derive(Debug)]
+pub(crate) struct Env {
+    pub(crate) config: Config,
+    /// Ticks since the start.
+    pub(crate) now_tick: u64,
+    /// See [`kvorum_front::Front::now_us`].
+    pub(crate) now_us: u64,
+    /// By how much deadlines are later, since shards were busy.
+    pub(crate) paused_ticks: u64,
+    stalls: Stalls,
+    /// Until when the summaries of parallel steps show the keys, since somebody wants to list them.
+    pub(crate) shows_keys_until_tick: u64,
+    pub(crate) disk_space: DiskSpace,
+    /// The process nearly has all the memory that the system gives it.
+    pub(crate) is_memory_exhausted: bool,
+    /// The node's states and those that it receives do not fit its memory together.
+    pub(crate) lacks_room_for_received: bool,
+    /// A replica's share of [`Config::buffer_bytes`].
+    pub(crate) buffer_bytes: u64,
+    pub(crate) clocks: Clocks,
+    pub(crate) topology: Topology,
+    /// The ranges of all shards, as their primaries have told them.
+    pub(crate) ranges: Arc<kvorum_front::RangeTable>,
+}
+
+impl Env {
+    pub(crate) fn new(config: Config) -> Self {
+        Self {
+            now_tick: 0,
+            now_us: 0,
+            paused_ticks: 0,
+            stalls: Stalls::default(),
+            shows_keys_until_tick: 0,
+            disk_space: DiskSpace::default(),
+            is_memory_exhausted: false,
+            lacks_room_for_received: false,
+            buffer_bytes: config.buffer_bytes,
+            clocks: Clocks::new(config.tick_ms, u64::from(config.election_ticks_max) * 4),
+            topology: Topology::new(&config),
+            ranges: Arc::default(),
+            config,
+        }
+    }
+
+    /// Whether it is too early to say that another node is silent.
+    pub(crate) fn has_just_begun(&self) -> bool {
+        self.now_tick < 2 * u64::from(self.config.election_ticks_max)
+    }
+
+    pub(crate) fn now(&self) -> Now {
+        Now {
+            tick: self.now_tick,
+            us: self.now_us,
+        }
+    }
+
+    /// How long a request may have waited by now.
+    pub(crate) fn deadline_ticks(&self) -> u64 {
+        self.config.deadline_ticks + self.paused_ticks
+    }
+
+    /// For how long a node may be silent before it counts as down.
+    pub(crate) fn silent_ticks_max(&self) -> u64 {
+        u64::from(self.config.election_ticks_max) + self.grace_for(self.paused_ticks)
+    }
+
+    /// How many bytes of entries a replica keeps in memory.
+    pub(crate) fn log_cache_bytes(&self) -> u64 {
+        self.config.log_cache_bytes.min(self.buffer_bytes)
+    }
+
+    /// The highest level that every node can apply which takes part: `None` while that is not known.
+    ///
+    /// Not only the members of one group: slots move from any shard to any other, and a replica may be made
+    /// on any node. One that is dead and has no replica any more holds nothing up.
+    pub(crate) fn common_level(
+        &self,
+        members: &BTreeMap<ReplicaId, NodeId>,
+        peers: &Peers,
+    ) -> Option<u16> {
+        let is_alive = |node| peers.silent_ticks(node, self.now_tick) < self.config.node_dead_ticks;
+        let is_member = |node| members.values().any(|member| *member == node);
+        let has_replicas = |node| self.topology.has_replicas_on(node) || is_member(node);
+        peers.common_level(|node| has_replicas(node) || is_alive(node))
+    }
+
+    /// Whether a group has a primary whose node is heard here.
+    pub(crate) fn hears_primary_of(&self, group: GroupId, peers: &Peers) -> bool {
+        (peers.primary_of(group)).is_some_and(|node| self.hears(node, peers))
+    }
+
+    /// Whether a node does not count as down.
+    pub(crate) fn hears(&self, node: NodeId, peers: &Peers) -> bool {
+        peers.silent_ticks(node, self.now_tick) <= self.silent_ticks_max()
+    }
+
+    /// Once the cluster has got a further shard, ranges are small enough for each shard to have several. A
+    /// few ranges of the full size could not be divided, and the new shard would stay empty.
+    pub(crate) fn range_limits(&self) -> RangeLimits {
+        let (mut limits, shards) = (self.config.ranges, &self.topology.shards);
+        let last_founded = self.config.groups.iter().map(|spec| &spec.group).max();
+        if shards.keys().next_back() > last_founded {
+            let bytes: u64 = self.ranges.notes().map(|note| note.bytes).sum();
+            let share = bytes / (RANGES_PER_SHARD * shards.len() as u64);
+            limits.bytes_max = limits.bytes_max.min(share.max(RANGE_BYTES_MIN));
+        }
+        limits
+    }
+}

@@ -1,0 +1,85 @@
+//! Which nodes a large request stalls, and for how much longer than usual they may be silent.
+//!
+//! A node announces that it is busy ([`kvorum_front::Stall`]). But a follower cannot do so in time:
+//!
+//! 1. A primary announces a large request while that comes in, and then sends the entry.
+//! 2. The entry stalls a follower's event loop, before the follower has said anything.
+//! 3. That node leads another shard, whose followers would elect a new primary.
+//!
+//! So the announcement of a large request also stands for the replicas of the shards that its sender leads.
+//! All other nodes are replaced as quickly as ever.
+
+use std::collections::BTreeMap;
+
+use kvorum_base::NodeId;
+use kvorum_front::Front;
+use kvorum_raft::Raft;
+
+use super::Env;
+use crate::limits::GRACE_ELECTIONS;
+use crate::peers::Peers;
+
+/// For each node that is stalled or about to be, the length of its pause in ticks.
+#[derive(Default, Debug)]
+pub(crate) struct Stalls {
+    own_ticks: u64,
+    others: BTreeMap<NodeId, u64>,
+}
+
+impl Env {
+    /// Takes over the front end's pauses, once a tick.
+    pub(crate) fn follow_pauses(&mut self, front: &Front, peers: &Peers) {
+        self.paused_ticks = front.paused_ticks();
+        let mut others = BTreeMap::new();
+        let mut note = |node: NodeId, ticks: u64| {
+            let longest = others.entry(node).or_insert(0);
+            *longest = ticks.max(*longest);
+        };
+        let announced = front.stalls();
+        announced
+            .iter()
+            .for_each(|(node, stall)| note(*node, stall.ticks));
+        if announced
+            .values()
+            .any(|stall| stall.large_request_ticks > 0)
+        {
+            for (group, shard) in &self.topology.shards {
+                let primary = peers.primary_of(*group);
+                if let Some(stall) = primary.and_then(|primary| announced.get(&primary)) {
+                    shard
+                        .replicas
+                        .values()
+                        .for_each(|node| note(*node, stall.large_request_ticks));
+                }
+            }
+        }
+        let as_follower = others.remove(&self.config.node).unwrap_or(0);
+        self.stalls = Stalls {
+            own_ticks: front.own_pause_ticks().max(as_follower),
+            others,
+        };
+    }
+
+    /// The extra silence that is allowed to a node or its disk. A stalled node allows it to all others, since
+    /// it may be late in hearing them.
+    pub(crate) fn grace_ticks_of(&self, node: NodeId) -> u64 {
+        let ticks = self.stalls.others.get(&node).copied().unwrap_or(0);
+        self.grace_for(ticks.max(self.stalls.own_ticks))
+    }
+
+    /// The extra time before a follower stands for election, or a leader without a quorum steps down.
+    pub(crate) fn election_grace_ticks(&self, raft: &Raft) -> u64 {
+        let members = raft.membership().nodes.iter();
+        let awaited =
+            members.filter(|(replica, _)| raft.is_leader() || raft.leader() == Some(**replica));
+        awaited
+            .map(|(_, node)| self.grace_ticks_of(*node))
+            .max()
+            .unwrap_or(0)
+    }
+
+    /// The extra silence that a pause of this length allows.
+    pub(crate) fn grace_for(&self, paused_ticks: u64) -> u64 {
+        (GRACE_ELECTIONS * u64::from(self.config.election_ticks_max)).min(10 * paused_ticks)
+    }
+}

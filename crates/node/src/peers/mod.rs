@@ -1,0 +1,523 @@
+//! The other nodes: what is to be sent to each in this turn, and what is known of them.
+//!
+//! Messages of all groups are gathered by peer and link and leave as one frame at the end of the turn.
+//! Votes and heartbeats have a link of their own: behind a large entry on a slow network they would
+//! come too late, and a healthy primary would be voted out.
+
+mod published;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kvorum_base::{GroupId, Index, NodeId, ReplicaId, Term, UnixMillis};
+use kvorum_raft::{Body, Entry, Message};
+
+use crate::config::{Config, LEVEL_FIRST};
+use crate::effect::{Effect, Link};
+use crate::format::entry;
+use crate::format::eviction::Hint;
+use crate::format::loans::LoanMessage;
+use crate::format::manager::ManagerMessage;
+use crate::format::moves::MoveNote;
+use crate::format::peer::{self, Ask, PeerHeader, PeerMessage};
+use crate::limits::FRAME_BYTES_TARGET;
+use crate::status::PeerStatus;
+
+/// The level from which nodes filter messages, take the changes of the shard manager's state, and feed
+/// followers from their disks.
+pub(crate) const LEVEL_SCALED: u32 = LEVEL_FIRST + 3;
+
+/// One peer.
+#[derive(Debug, Default)]
+struct Peer {
+    urgent: Vec<PeerMessage>,
+    bulk: Vec<PeerMessage>,
+    /// Its memory limit, once heard; 0 for none.
+    memory_limit: u64,
+    memory_used: u64,
+    /// Since when it is among the nodes.
+    known_tick: u64,
+    /// When it was last heard.
+    heard_tick: Option<u64>,
+    /// The highest level that it can apply, once heard.
+    level: Option<u16>,
+    /// The highest count of its starts that was heard.
+    incarnation: u64,
+    lost: bool,
+    /// Whether a link to it has broken since it was last heard.
+    is_reset: bool,
+    /// Whether a frame was sent to it since the last round of greetings.
+    is_spoken_to: bool,
+    /// Whether it gets a frame in this turn even if there is no message.
+    is_greeted: bool,
+}
+
+/// All other nodes.
+#[derive(Debug)]
+pub(crate) struct Peers {
+    own: NodeId,
+    peers: BTreeMap<NodeId, Peer>,
+    header: PeerHeader,
+    /// Whether another node has ever said that its memory is full. Until then no write needs to look.
+    was_any_full: bool,
+    /// Messages of pub/sub that may be dropped, with their receivers.
+    published: Vec<(Vec<NodeId>, Vec<PeerMessage>)>,
+    /// What one group here says to another one here about loans.
+    pub(crate) loopback: Vec<LoanMessage>,
+    /// Who leads a group, by the highest term heard of. Never used for a decision.
+    primaries: BTreeMap<GroupId, (Term, NodeId)>,
+    /// The primaries of the groups that have a replica here.
+    pub(crate) local_primaries: BTreeMap<GroupId, NodeId>,
+    /// The highest level that any group is known to have.
+    pub(crate) level_in_use: u32,
+    pub(crate) frames_sent: u64,
+    pub(crate) heartbeats_sent: u64,
+}
+
+impl Peers {
+    pub(crate) fn new(config: &Config, incarnation: u64) -> Self {
+        let others = config.members.keys().filter(|node| **node != config.node);
+        Self {
+            own: config.node,
+            peers: others.map(|node| (*node, Peer::default())).collect(),
+            header: PeerHeader {
+                level: config.level_max,
+                wall: UnixMillis::ZERO,
+                memory_limit: config.memory_bytes_max.unwrap_or(0),
+                memory_used: 0,
+                incarnation,
+            },
+            was_any_full: false,
+            published: Vec::new(),
+            loopback: Vec::new(),
+            primaries: BTreeMap::new(),
+            local_primaries: BTreeMap::new(),
+            level_in_use: LEVEL_FIRST,
+            frames_sent: 0,
+            heartbeats_sent: 0,
+        }
+    }
+
+    /// Sends a message of one replica to another at the end of the turn.
+    pub(crate) fn send(
+        &mut self,
+        node: NodeId,
+        group: GroupId,
+        from: ReplicaId,
+        to: ReplicaId,
+        message: Message,
+    ) {
+        let link = link_of(&message.body);
+        self.heartbeats_sent += u64::from(is_heartbeat(&message));
+        self.push(
+            node,
+            link,
+            PeerMessage::Raft {
+                group,
+                from,
+                to,
+                message,
+            },
+        );
+    }
+
+    /// Tells a replica that its state differs from the majority's.
+    pub(crate) fn report_divergence(
+        &mut self,
+        node: NodeId,
+        group: GroupId,
+        replica: ReplicaId,
+        index: Index,
+        hash: u64,
+    ) {
+        let message = PeerMessage::Diverged {
+            group,
+            replica,
+            index,
+            hash,
+        };
+        self.push(node, Link::Bulk, message);
+    }
+
+    /// Tells another node of a group that this one writes a snapshot of it.
+    pub(crate) fn tell_storing(&mut self, node: NodeId, group: GroupId) {
+        let message = PeerMessage::Storing(group);
+        if self.can_apply(node, level_of(&message)) {
+            self.push(node, Link::Bulk, message);
+        }
+    }
+
+    /// Tells another node of a group up to which index no entries are kept for any member.
+    pub(crate) fn tell_log_floor(&mut self, node: NodeId, group: GroupId, floor: Index) {
+        if self.can_apply(node, LEVEL_SCALED) {
+            self.push(node, Link::Bulk, PeerMessage::LogFloor(group, floor));
+        }
+    }
+
+    /// Tells all nodes that this one's disk is short of space.
+    pub(crate) fn tell_short_of_disk(&mut self) {
+        let least = level_of(&PeerMessage::ShortOfDisk);
+        for peer in self
+            .peers
+            .values_mut()
+            .filter(|peer| peer.level.map(u32::from) >= Some(least))
+        {
+            peer.urgent.push(PeerMessage::ShortOfDisk);
+        }
+    }
+
+    pub(crate) fn send_hint(&mut self, node: NodeId, hint: Hint) {
+        self.send_if_known(node, PeerMessage::Hint(hint));
+    }
+
+    /// Sends something that may be lost, if the node is known to read it.
+    pub(crate) fn send_if_known(&mut self, node: NodeId, message: PeerMessage) {
+        if let Some(peer) = self.peers.get_mut(&node)
+            && peer.level.map(u32::from) >= Some(level_of(&message))
+        {
+            peer.bulk.push(message);
+        }
+    }
+
+    /// Tells a replica from which index on it may read.
+    pub(crate) fn tell_read_index(&mut self, node: NodeId, ask: Ask, index: Index) {
+        self.push(node, Link::Urgent, PeerMessage::ReadIndex(ask, index));
+    }
+
+    pub(crate) fn push(&mut self, node: NodeId, link: Link, message: PeerMessage) {
+        // A node that is not among the members has no link.
+        let Some(peer) = self.peers.get_mut(&node) else {
+            return;
+        };
+        match link {
+            Link::Urgent => peer.urgent.push(message),
+            Link::Bulk => peer.bulk.push(message),
+        }
+    }
+
+    /// These are all nodes, this one perhaps among them.
+    pub(crate) fn set_nodes(&mut self, nodes: impl Iterator<Item = NodeId> + Clone, now_tick: u64) {
+        let own = self.own;
+        self.peers
+            .retain(|node, _| nodes.clone().any(|known| known == *node));
+        for node in nodes.filter(|node| *node != own) {
+            self.peers.entry(node).or_insert_with(|| Peer {
+                known_tick: now_tick,
+                ..Peer::default()
+            });
+        }
+    }
+
+    /// The link to this node is gone: what was to be sent is lost anyway.
+    pub(crate) fn reset(&mut self, node: NodeId) {
+        if let Some(peer) = self.peers.get_mut(&node) {
+            peer.urgent.clear();
+            peer.bulk.clear();
+            peer.is_reset = true;
+        }
+    }
+
+    /// Somebody says that it leads a group: the highest term counts.
+    pub(crate) fn heard_of_primary(&mut self, group: GroupId, said: (Term, NodeId)) {
+        let known = self.primaries.entry(group).or_insert(said);
+        *known = (*known).max(said);
+    }
+
+    /// One frame for each peer and link that has messages.
+    pub(crate) fn flush(&mut self, wall: Option<UnixMillis>, effects: &mut Vec<Effect>) {
+        self.header.wall = wall.unwrap_or_default();
+        self.flush_published(effects);
+        for (node, peer) in &mut self.peers {
+            let links = [
+                (Link::Urgent, &mut peer.urgent),
+                (Link::Bulk, &mut peer.bulk),
+            ];
+            for (link, messages) in links {
+                let mut rest = messages.as_slice();
+                peer.is_spoken_to |= !rest.is_empty();
+                while std::mem::take(&mut peer.is_greeted) || !rest.is_empty() {
+                    let (frame, behind) = rest.split_at(frame_count(rest));
+                    let frame = peer::encode(&self.header, frame);
+                    self.frames_sent += 1;
+                    effects.push(Effect::Send {
+                        to: *node,
+                        link,
+                        frame,
+                    });
+                    rest = behind;
+                }
+                messages.clear();
+            }
+        }
+    }
+
+    /// What a frame says about its sender.
+    pub(crate) fn heard(&mut self, node: NodeId, header: &PeerHeader, now_tick: u64) {
+        if let Some(peer) = self.peers.get_mut(&node) {
+            (peer.heard_tick, peer.is_reset) = (Some(now_tick), false);
+            peer.memory_limit = header.memory_limit;
+            peer.memory_used = header.memory_used;
+            peer.level = Some(header.level);
+            peer.incarnation = peer.incarnation.max(header.incarnation);
+            self.was_any_full |= is_full(header);
+        }
+    }
+
+    /// Whether one of these other nodes was heard since a tick.
+    pub(crate) fn hears_any(
+        &self,
+        nodes: impl IntoIterator<Item = NodeId>,
+        since_tick: u64,
+    ) -> bool {
+        let heard = |node| self.peers.get(&node).and_then(|peer| peer.heard_tick);
+        nodes
+            .into_iter()
+            .filter_map(heard)
+            .any(|tick| tick >= since_tick)
+    }
+
+    /// How much the groups of this node hold and cannot evict, to be told to the others.
+    pub(crate) fn set_memory_used(&mut self, bytes: u64) {
+        self.header.memory_used = bytes;
+    }
+
+    /// Replaces what a silent node has said last.
+    pub(crate) fn assume_memory_used(&mut self, node: NodeId, bytes: u64) {
+        self.peers
+            .entry(node)
+            .and_modify(|peer| peer.memory_used = bytes);
+    }
+
+    /// How many bytes a node holds, and its limit or 0; `None` if it was never heard.
+    pub(crate) fn memory_at(&self, node: NodeId) -> Option<(u64, u64)> {
+        match self.peers.get(&node) {
+            Some(peer) => peer
+                .heard_tick
+                .map(|_| (peer.memory_used, peer.memory_limit)),
+            None => Some((self.header.memory_used, self.header.memory_limit)),
+        }
+    }
+
+    /// How many bytes more a node can hold, as far as was heard; `None` for any number.
+    pub(crate) fn room_at(&self, node: NodeId) -> Option<u64> {
+        let (used, limit) = self.memory_at(node)?;
+        (limit > 0).then(|| limit.saturating_sub(used))
+    }
+
+    /// False only if all nodes have room, as far as was heard.
+    #[inline]
+    pub(crate) fn may_lack_room(&self) -> bool {
+        self.was_any_full || is_full(&self.header)
+    }
+
+    /// Sends something about a loan to the node that leads the other group, which may be this one.
+    pub(crate) fn send_loan(&mut self, node: NodeId, message: LoanMessage) {
+        match node == self.own {
+            true => self.loopback.push(message),
+            false => self.push(node, Link::Bulk, PeerMessage::Loan(message)),
+        }
+    }
+
+    /// Sends something to the shard manager's primary, or from it.
+    pub(crate) fn send_manager(&mut self, node: NodeId, message: ManagerMessage) {
+        self.push(node, Link::Bulk, PeerMessage::Manager(message));
+    }
+
+    /// Frames tell the other nodes this limit from now on.
+    pub(crate) fn set_memory_limit(&mut self, bytes: Option<u64>) {
+        self.header.memory_limit = bytes.unwrap_or(0);
+    }
+
+    /// For how long another node was not heard; if never, since it is known.
+    pub(crate) fn silent_ticks(&self, node: NodeId, now_tick: u64) -> u64 {
+        let peer = self.peers.get(&node);
+        peer.map_or(0, |peer| {
+            now_tick - peer.heard_tick.unwrap_or(peer.known_tick)
+        })
+    }
+
+    /// What was heard from each of them.
+    pub(crate) fn status(&self, now_tick: u64) -> Vec<PeerStatus> {
+        let peers = self.peers.iter().map(|(node, peer)| PeerStatus {
+            node: *node,
+            silent_ticks: self.silent_ticks(*node, now_tick),
+            level_max: peer.level,
+            incarnation: peer.incarnation,
+        });
+        peers.collect()
+    }
+
+    /// Whether a node has said that it lost promises.
+    pub(crate) fn is_lost(&self, node: NodeId) -> bool {
+        self.peers.get(&node).is_some_and(|peer| peer.lost)
+    }
+
+    /// The nodes that have said so, or of which others have heard it.
+    pub(crate) fn lost(&self) -> impl Iterator<Item = NodeId> + '_ {
+        let lost = self.peers.iter().filter(|(_, peer)| peer.lost);
+        lost.map(|(node, _)| *node)
+    }
+
+    /// Tells all nodes but these that this one leads the group.
+    pub(crate) fn announce(&mut self, group: GroupId, term: Term, members: &[NodeId]) {
+        let others: Vec<NodeId> = self.peers.keys().copied().collect();
+        for node in others.into_iter().filter(|node| !members.contains(node)) {
+            self.push(node, Link::Bulk, PeerMessage::Leads { group, term });
+        }
+    }
+
+    /// The node that leads a group, as far as known here; for where to send something, never to decide.
+    pub(crate) fn primary_of(&self, group: GroupId) -> Option<NodeId> {
+        let here = self.local_primaries.get(&group).copied();
+        here.or_else(|| self.announced_primary(group).map(|(_, node)| node))
+    }
+
+    /// The last node that said that it leads the group, and the term.
+    pub(crate) fn announced_primary(&self, group: GroupId) -> Option<(Term, NodeId)> {
+        self.primaries.get(&group).copied()
+    }
+
+    /// The highest level that this node and all others that count can apply; `None` while one was not heard.
+    pub(crate) fn common_level(&self, counts: impl Fn(NodeId) -> bool) -> Option<u16> {
+        let mut others = self.peers.iter().filter(|(node, _)| counts(**node));
+        others.try_fold(self.header.level, |least, (_, peer)| {
+            Some(least.min(peer.level?))
+        })
+    }
+
+    /// Whether this node and another both know level 4. After a broken link the other node may be an older
+    /// program, so its level counts only once it is heard again.
+    pub(crate) fn shares_level_4(&self, node: NodeId) -> bool {
+        let peer = self.peers.get(&node).filter(|peer| !peer.is_reset);
+        let level = peer.and_then(|peer| peer.level);
+        level.is_some_and(|level| u32::from(level.min(self.header.level)) >= LEVEL_SCALED)
+    }
+
+    /// Whether a node can apply entries of this level, as far as was heard.
+    pub(crate) fn can_apply(&self, node: NodeId, level: u32) -> bool {
+        let heard = self.peers.get(&node).and_then(|peer| peer.level);
+        heard.is_none_or(|heard| u32::from(heard) >= level)
+    }
+
+    /// Sends an empty frame now and then to the nodes that got no other. Two nodes that only follow have
+    /// nothing to say to each other, and yet each must know whether the other lives and which level it can
+    /// apply.
+    pub(crate) fn greet(&mut self, config: &Config, now_tick: u64) {
+        let every_ticks = u64::from(config.election_ticks_min).div_ceil(2);
+        if u32::from(config.level_max) > LEVEL_FIRST && now_tick.is_multiple_of(every_ticks) {
+            for peer in self.peers.values_mut() {
+                peer.is_greeted = !std::mem::take(&mut peer.is_spoken_to);
+            }
+        }
+    }
+
+    /// The nodes to which cluster clients should send nothing: silent for two elections, or out of service.
+    pub(crate) fn failed(
+        &self,
+        config: &Config,
+        now_tick: u64,
+        grace_ticks_of: impl Fn(NodeId) -> u64,
+    ) -> BTreeSet<NodeId> {
+        let all_greet = self.level_in_use > LEVEL_FIRST;
+        let has_failed = |(node, peer): &(&NodeId, &Peer)| {
+            // A program of the first level does not greet, so its silence says nothing.
+            let greets = peer
+                .level
+                .map_or(all_greet, |level| u32::from(level) > LEVEL_FIRST);
+            let silent_ticks = self.silent_ticks(**node, now_tick);
+            peer.lost
+                || greets
+                    && silent_ticks
+                        > 2 * u64::from(config.election_ticks_max) + grace_ticks_of(**node)
+        };
+        let failed = self.peers.iter().filter(has_failed);
+        failed.map(|(node, _)| *node).collect()
+    }
+
+    /// Notes that a node has lost promises. Returns whether that is news.
+    pub(crate) fn mark_lost(&mut self, node: NodeId) -> bool {
+        (self.peers.get_mut(&node)).is_some_and(|peer| !std::mem::replace(&mut peer.lost, true))
+    }
+
+    /// The count of this node's starts.
+    pub(crate) fn incarnation(&self) -> u64 {
+        self.header.incarnation
+    }
+}
+
+fn is_full(header: &PeerHeader) -> bool {
+    (1..=header.memory_used).contains(&header.memory_limit)
+}
+
+/// How many of these messages go into the next frame: at least one.
+fn frame_count(messages: &[PeerMessage]) -> usize {
+    let mut bytes = 0;
+    let fits = messages.iter().take_while(|message| {
+        let before = bytes;
+        bytes += peer::bytes(message);
+        before < FRAME_BYTES_TARGET
+    });
+    fits.count()
+}
+
+/// The lowest level that a program has to know to read a message.
+pub(crate) fn level_of(message: &PeerMessage) -> u32 {
+    let level = match message {
+        PeerMessage::Raft { message, .. } => {
+            message_entries(message).filter_map(entry::level).max()
+        }
+        PeerMessage::Storing(_)
+        | PeerMessage::Loan(_)
+        | PeerMessage::Manager(
+            ManagerMessage::Meetings(_)
+            | ManagerMessage::HasCatalog(_)
+            | ManagerMessage::WantsCatalog
+            | ManagerMessage::Catalog(_)
+            | ManagerMessage::Ranges(_),
+        ) => Some(LEVEL_FIRST + 1),
+        PeerMessage::Hint(Hint::ExpiryBacklog(_)) => Some(LEVEL_SCALED),
+        PeerMessage::ShortOfDisk | PeerMessage::Hint(_) | PeerMessage::RangeRead(..) => {
+            Some(LEVEL_FIRST + 2)
+        }
+        PeerMessage::LogFloor(..) => Some(LEVEL_SCALED),
+        PeerMessage::Manager(ManagerMessage::StateChanges { .. } | ManagerMessage::WantsState) => {
+            Some(LEVEL_SCALED)
+        }
+        PeerMessage::Asked(ask, _) | PeerMessage::ReadIndex(ask, _) => {
+            ask.term.map(|_| LEVEL_FIRST + 2)
+        }
+        PeerMessage::Move(message) => match message.note {
+            MoveNote::Piece { level, .. } => Some(level),
+            _ => None,
+        },
+        _ => None,
+    };
+    level.unwrap_or(LEVEL_FIRST)
+}
+
+pub(crate) fn message_entries(message: &Message) -> impl Iterator<Item = &Entry> {
+    let entries = match &message.body {
+        Body::Append { entries, .. } => entries.as_slice(),
+        _ => &[],
+    };
+    entries.iter()
+}
+
+pub(crate) fn is_heartbeat(message: &Message) -> bool {
+    matches!(message.body, Body::Heartbeat { .. })
+}
+
+fn link_of(body: &Body) -> Link {
+    match body {
+        Body::PreVote { .. }
+        | Body::PreVoteReply { .. }
+        | Body::Vote { .. }
+        | Body::VoteReply { .. }
+        | Body::Heartbeat { .. }
+        | Body::HeartbeatReply { .. }
+        | Body::TimeoutNow => Link::Urgent,
+        Body::Append { .. }
+        | Body::AppendReply { .. }
+        | Body::Chunk(_)
+        | Body::ChunkReply { .. } => Link::Bulk,
+    }
+}

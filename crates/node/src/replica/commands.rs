@@ -1,0 +1,379 @@
+//! The commands of one entry, one after the other: where each runs, and who gets its reply.
+
+use kvorum_base::GroupId;
+use kvorum_front::{ChangedBy, Origin, Question, ReceiptId, Rejection, ReplyTo};
+use kvorum_kv::loans::LockedAt;
+use kvorum_kv::{Changes, Command, Keyspace, Reach, TakenBack};
+use kvorum_resp::Replies;
+use kvorum_shard::moves::Whereabouts;
+use kvorum_shard::{
+    CommandState, Draft, Executed, Host, Logged, NotServed, Ran, Runner, Summary, each_logged,
+    step_of,
+};
+
+use super::executor::needs_keys;
+use super::leader::loans::requests::Unfinished;
+use super::leader::moves::MoveDriver;
+use super::requests::receipts::{Receipts, TOO_LATE};
+use crate::clients::{Clients, MOVING, redirect};
+use crate::co_access::CoAccess;
+use crate::config::Config;
+use crate::env::Env;
+use crate::eviction::Eviction;
+use crate::format::entry::Commands;
+use crate::format::loans::{LoanStep, is_step};
+use crate::format::moves::MoveEntry;
+use crate::peers::Peers;
+use crate::replica::executor::queue::{Extent, Queue};
+use crate::shared::Schedule;
+use crate::turn::Outbox;
+
+/// Where the results of an entry's commands go.
+pub(super) struct Applying<'a> {
+    pub(super) group: GroupId,
+    pub(super) at: LockedAt,
+    pub(super) is_primary: bool,
+    /// This primary has proposed the entry.
+    pub(super) leads_its_term: bool,
+    pub(super) driver: &'a mut MoveDriver,
+    /// The entry has come from the primary, and not from the own disk.
+    pub(super) is_replicated: bool,
+    pub(super) queue: &'a mut Queue,
+    /// One for each command; empty when the deadline has answered the clients already.
+    pub(super) waiting: &'a [ReplyTo],
+    /// How many commands are done.
+    pub(super) count: usize,
+    pub(super) receipts: &'a mut Receipts,
+    pub(super) unfinished: &'a mut Vec<Unfinished>,
+    pub(super) env: &'a Env,
+    pub(super) peers: &'a Peers,
+    pub(super) eviction: &'a Eviction,
+    pub(super) schedule: &'a mut Schedule,
+    pub(super) co_access: &'a mut CoAccess,
+    pub(super) out: &'a mut Outbox,
+    pub(super) clients: &'a mut Clients,
+}
+
+impl Host for Applying<'_> {
+    fn run(
+        &mut self,
+        (keyspace, moves): CommandState<'_>,
+        commands: &mut Commands<'_>,
+        budget: &mut u64,
+    ) {
+        let counters = &self.out.counters;
+        let (evicted, applied) = (counters.evicted_keys, counters.commands_applied);
+        let (lookups, spent) = (keyspace.lookups(), self.clients.spent(keyspace));
+        self.run_commands((keyspace, moves), commands, *budget);
+        *budget = budget.saturating_sub(self.clients.spent(keyspace) - spent);
+        self.tell_clients(keyspace);
+        let counters = &mut self.out.counters;
+        match self.is_primary {
+            true => counters.evicted_as_primary += counters.evicted_keys - evicted,
+            false => keyspace.reset_lookups(lookups),
+        }
+        if self.is_replicated {
+            counters.replicated += (counters.commands_applied - applied).max(self.count as u64);
+        }
+    }
+
+    fn expired(&mut self, keyspace: &mut Keyspace, keys: u64) {
+        self.tell_clients(keyspace);
+        if let Some(changes) = keyspace.take_changes() {
+            (self.clients.front).feed(self.group, &changes, ChangedBy::default());
+        }
+        self.out.counters.expired_keys += keys;
+        self.out.counters.expired_as_primary += keys * u64::from(self.is_primary);
+    }
+
+    fn moved(&mut self, state: &mut Summary, step: &MoveEntry<'_>, fits: bool) {
+        let is_anew = matches!(step, MoveEntry::Sending { attempt: 2.., .. });
+        self.out.counters.streams_anew += u64::from(is_anew);
+        if !fits {
+            return;
+        }
+        self.out.counters.move_steps += 1;
+        // Requests that wait for the end of a move are tried again.
+        self.out.groups_changed |= !matches!(step, MoveEntry::Stage(_));
+        match *step {
+            MoveEntry::Stage(_) => self.schedule.staged_tick = Some(self.env.now_tick),
+            MoveEntry::Sending { id, .. } if self.leads_its_term => {
+                self.driver.begin_stream(id, state, self.env.now_tick);
+            }
+            MoveEntry::Returned { id }
+            | MoveEntry::Cancelled { id }
+            | MoveEntry::Dropped { id } => self.driver.end_stream(id, Some(state)),
+            _ => {}
+        }
+    }
+}
+
+impl Applying<'_> {
+    /// Has the keyspace note only what some client follows.
+    pub(super) fn choose_traces(&self, keyspace: &mut Keyspace) {
+        let front = &self.clients.front;
+        // Followers apply the same; the primary's listeners are enough.
+        keyspace.note_events(self.is_primary && front.wants_key_events());
+        keyspace.list_changes(front.has_feed(self.group));
+        keyspace.note_calls(front.wants_calls());
+    }
+
+    /// Runs commands until the budget is spent, or up to those for another thread.
+    pub(super) fn run_commands(
+        &mut self,
+        (keyspace, moves): CommandState<'_>,
+        commands: &mut Commands<'_>,
+        budget: u64,
+    ) {
+        let (place, applied) = (commands.place(), self.out.counters.commands_applied);
+        let mut units = self.take_results(keyspace, commands);
+        if !commands.rest().is_empty() && !self.queue.holds_up_apply() {
+            let shows_keys = needs_keys(keyspace.ordered(), self.env, self.eviction);
+            match (self.queue.costs).are_high(commands.rest().len(), shows_keys, &self.env.config) {
+                true => self.queue.apply(Extent::Parallel),
+                false => units += self.run_here((keyspace, moves), commands, budget),
+            }
+        }
+        let count = self.out.counters.commands_applied - applied;
+        (self.queue.costs).note(commands.place() - place, count, units);
+    }
+
+    /// Passes events and messages on to the clients that listen or wait.
+    fn tell_clients(&mut self, keyspace: &mut Keyspace) {
+        self.clients.front.tell_of_keys(keyspace.take_events());
+        if let Some(left) = keyspace.take_aftermath() {
+            self.clients.front.see_to(&left, self.is_primary);
+        }
+    }
+
+    /// Who waits for the next command.
+    #[inline]
+    fn next_client(&self) -> Option<ReplyTo> {
+        self.waiting
+            .get(self.count)
+            .copied()
+            .filter(|to| to.is_awaited())
+    }
+
+    /// Passes on what another thread has made of the next commands. Gives the units that they took.
+    fn take_results(&mut self, keyspace: &mut Keyspace, commands: &mut Commands<'_>) -> u64 {
+        let Some(applied) = self.queue.take_applied() else {
+            return 0;
+        };
+        let mut logged = Logged::default();
+        for (result, bytes) in applied.results.into_iter().zip(commands) {
+            let to = self.next_client();
+            logged.decode(bytes);
+            self.pass_on(keyspace, &logged, result.executed, to);
+            if let Some(to) = to {
+                self.clients.front.show_calls(to, result.calls);
+            }
+            self.feed(result.changes, &logged, to);
+        }
+        if applied.is_next_long {
+            self.queue.apply(Extent::Long);
+        }
+        applied.units
+    }
+
+    /// Runs the next commands on the event loop. Gives the units that they took.
+    fn run_here(
+        &mut self,
+        (keyspace, moves): CommandState<'_>,
+        commands: &mut Commands<'_>,
+        budget: u64,
+    ) -> u64 {
+        let runner = Runner {
+            at: self.at,
+            moves,
+            patience_units: self.env.config.patience_units,
+        };
+        let spent_max = self.clients.spent(keyspace).saturating_add(budget);
+        let before = keyspace.meter().certain();
+        each_logged(commands.clone(), keyspace, |keyspace, logged| {
+            let to = self.next_client();
+            let executed = runner.execute(keyspace, logged, to.is_some());
+            if matches!(executed, Executed::Long) {
+                self.queue.apply(Extent::Long);
+                return false;
+            }
+            self.pass_on(keyspace, logged, executed, to);
+            self.clients.show_calls(to, keyspace);
+            self.feed(keyspace.take_changes(), logged, to);
+            commands.next();
+            self.clients.spent(keyspace) < spent_max
+        });
+        keyspace.meter().certain() - before
+    }
+
+    /// Answers who waits for a command, and wakes who waits for its keys.
+    #[inline(always)]
+    fn pass_on(
+        &mut self,
+        keyspace: &mut Keyspace,
+        logged: &Logged<'_>,
+        executed: Executed,
+        to: Option<ReplyTo>,
+    ) {
+        self.count += 1;
+        if let Some(command) = &logged.command {
+            self.out.counters.commands_applied += command.count();
+            if command.spec().is_write() {
+                self.clients.front.stir(|| command.keys());
+            }
+        }
+        match (executed, &logged.command) {
+            (Executed::Plain, Some(command)) if logged.id.is_none() => {
+                self.run_plain(keyspace, command, to);
+            }
+            (Executed::Plain, Some(command)) => {
+                let apply = |replies: &mut Replies<'_>| command.apply(keyspace, replies);
+                let draft = match to {
+                    Some(_) => Draft::of(None, apply),
+                    None => Draft::for_receipt(apply),
+                };
+                self.reply(draft, (to, logged.id.map(front_id)));
+            }
+            (Executed::Ran(ran), Some(command)) => {
+                self.conclude(
+                    keyspace,
+                    ran,
+                    (logged.bytes, command),
+                    (to, logged.id.map(front_id)),
+                );
+            }
+            (Executed::NotServed(refusal), _) => self.refuse(&refusal, to),
+            (Executed::TooLate, _) => to
+                .iter()
+                .for_each(|to| self.clients.front.refuse(*to, TOO_LATE)),
+            (Executed::Asked(question), _) => self.answer_question(
+                &Question {
+                    id: front_id(question.id),
+                    behind: question.behind,
+                },
+                to,
+            ),
+            (Executed::Evicted(keys), _) => self.out.counters.evicted_keys += keys,
+            (Executed::LoanStep, _) => {}
+            (Executed::Plain | Executed::Ran(_), None) | (Executed::Long, _) => {
+                unreachable!("no result of this command")
+            }
+        }
+    }
+
+    /// Passes on what a command has changed, if a front end follows that.
+    #[inline]
+    fn feed(&mut self, changes: Option<Changes>, logged: &Logged<'_>, to: Option<ReplyTo>) {
+        if let Some(changes) = changes {
+            let single = logged
+                .command
+                .as_ref()
+                .filter(|command| !command.is_burst());
+            let by = single.map(|command| ChangedBy {
+                id: logged.id.map(front_id),
+                to,
+                names_its_keys: !command.finds_keys(),
+            });
+            self.clients
+                .front
+                .feed(self.group, &changes, by.unwrap_or_default());
+        }
+    }
+
+    #[inline]
+    fn run_plain(&mut self, keyspace: &mut Keyspace, command: &Command<'_>, to: Option<ReplyTo>) {
+        let Clients { front, long_reads } = self.clients;
+        match to {
+            Some(to) => match command.begin(keyspace) {
+                Some(read) => long_reads.begin(to, read, front),
+                None => front.answer(to, |replies| command.apply(keyspace, replies)),
+            },
+            // What nobody waits for need not be read.
+            None if command.spec().is_read() => {}
+            None => command.apply(keyspace, &mut Replies::nobody()),
+        }
+    }
+
+    fn answer_question(&mut self, question: &Question, to: Option<ReplyTo>) {
+        if let Some(to) = to {
+            let verdict = self.receipts.verdict(question, self.env.config.planted);
+            self.clients
+                .front
+                .answer(to, |replies| verdict.tell(replies));
+        }
+    }
+
+    #[inline]
+    fn reply(&mut self, draft: Draft, (to, id): (Option<ReplyTo>, Option<ReceiptId>)) {
+        let stored = self.clients.send(draft, to);
+        if let Some(id) = id {
+            self.receipts.keep(id, stored, self.at, self.env.now_tick);
+        }
+    }
+
+    fn conclude(
+        &mut self,
+        keyspace: &Keyspace,
+        ran: Ran,
+        (logged, command): (&[u8], &Command<'_>),
+        (to, id): (Option<ReplyTo>, Option<ReceiptId>),
+    ) {
+        if let Ran::Replied(draft) = ran {
+            return self.reply(draft, (to, id));
+        }
+        let Some(to) = to else { return };
+        if matches!(ran, Ran::TakenBack(TakenBack::TooLarge)) && !command.is_burst() {
+            self.co_access.count_too_large(command.keys());
+        }
+        if let Some(wants) = self.clients.answer(ran, (to, command.spec()), keyspace) {
+            let (reach, command) = match is_step(logged).then(|| step_of(logged)) {
+                Some(LoanStep::Run(_, trials, bytes)) => {
+                    (Reach::Cluster, trials.is_empty().then(|| bytes.to_vec()))
+                }
+                _ => (Reach::Shard, Some(logged.to_vec())),
+            };
+            self.unfinished.push(Unfinished {
+                to,
+                id,
+                command,
+                reach,
+                wants,
+            });
+        }
+    }
+
+    fn refuse(&mut self, refusal: &NotServed, to: Option<ReplyTo>) {
+        self.out.counters.refused_at_apply += 1;
+        if let Some(to) = to {
+            self.clients
+                .front
+                .refuse(to, rejection_of(refusal, to, &self.env.config, self.peers));
+        }
+    }
+}
+
+/// Clients know redirects and hardly anything else. So while nobody can say whose the slot will be, they
+/// are sent to this very node, which holds them until it is known. A sub-request waits by itself.
+fn rejection_of(refusal: &NotServed, to: ReplyTo, config: &Config, peers: &Peers) -> Rejection {
+    let primary = match refusal.whose {
+        Some(Whereabouts::At(group)) => peers.primary_of(group),
+        Some(Whereabouts::Moving) | None => None,
+    };
+    match primary {
+        None if to.origin != Origin::Client => Rejection::unavailable(MOVING),
+        primary => {
+            let node = primary.unwrap_or(config.node);
+            redirect(config, refusal.slot, Some(node))
+        }
+    }
+}
+
+fn front_id(id: kvorum_shard::format::receipt::ReceiptId) -> ReceiptId {
+    ReceiptId {
+        sender: id.sender,
+        number: id.number,
+        oldest: id.oldest,
+        group: id.group,
+        term: id.term,
+    }
+}

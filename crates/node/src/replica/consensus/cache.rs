@@ -1,0 +1,115 @@
+//! The entries that a replica keeps in memory: for followers that lag, or to be carried to a new segment.
+
+use kvorum_base::Index;
+use kvorum_raft::Entry;
+
+use super::Consensus;
+use crate::limits::CARRY_BYTES_MAX;
+use crate::replica::executor::{Executor, LoadPhase};
+
+#[derive(Debug)]
+pub(super) struct Cache {
+    /// At least the bytes of the entries in memory; counted anew when it is too much.
+    cached_bytes: u64,
+    /// Not counted anew before there are more than so many.
+    trim_above: u64,
+    /// Bytes of entries applied since it was last tried to let some go from memory.
+    applied_bytes: u64,
+}
+
+impl Cache {
+    pub(super) fn new(cached_bytes: u64) -> Self {
+        Self {
+            cached_bytes,
+            trim_above: 0,
+            applied_bytes: 0,
+        }
+    }
+
+    pub(super) fn appended(&mut self, bytes: u64) {
+        self.cached_bytes += bytes;
+    }
+}
+
+impl Consensus {
+    pub(crate) fn count_applied(&mut self, entry: &Entry) {
+        self.cache.applied_bytes += entry.data.len() as u64;
+    }
+
+    /// The entries of a range, if all are in memory and small enough to be carried. They stay in place
+    /// while a thread may be loading them again.
+    pub(crate) fn live_entries(
+        &self,
+        first: Index,
+        last: Index,
+        executor: &Executor,
+    ) -> Option<Vec<Entry>> {
+        if (executor.loading()).is_some_and(|loading| loading.phase == LoadPhase::Reloading) {
+            return None;
+        }
+        let entries = || self.raft.entries(first..=last);
+        (count_to_carry(entries())? == last - first + 1).then(|| entries().cloned().collect())
+    }
+
+    /// Lets old entries go from memory once there are more than so many bytes.
+    pub(crate) fn trim_log(&mut self, limit: u64) {
+        let may_trim =
+            self.cache.cached_bytes > self.cache.trim_above || self.cache.applied_bytes > limit / 8;
+        if self.cache.cached_bytes <= limit || !may_trim {
+            return;
+        }
+        self.cache.applied_bytes = 0;
+        let (base, applied) = (self.raft.base_index(), self.raft.applied());
+        let durable = applied.min(self.raft.persisted_index());
+        let all = self.raft.entries(base.next()..=self.raft.last_index());
+        let mut bytes: u64 = all.map(|entry| entry.data.len() as u64).sum();
+        // A quarter less than allowed, so that this is not done for every entry.
+        let wanted = limit / 4 * 3;
+        let mut upto = base;
+        for entry in self.raft.entries(base.next()..=durable) {
+            if bytes <= wanted {
+                break;
+            }
+            bytes -= entry.data.len() as u64;
+            upto = entry.index;
+        }
+        self.cache.cached_bytes = bytes;
+        // Where little could go there is no use in counting all over at each entry.
+        self.cache.trim_above = bytes + limit / 8;
+        if upto > base {
+            self.raft.compact(upto);
+        }
+    }
+}
+
+/// How many entries these are; `None` as soon as they have too many bytes for a carry. A busy group has a
+/// hundred thousand and is asked every second, while all clients of the node wait.
+fn count_to_carry<'a>(mut entries: impl Iterator<Item = &'a Entry>) -> Option<u64> {
+    let mut bytes = 0;
+    entries.try_fold(0, |count, entry| {
+        bytes += entry.data.len() as u64;
+        (bytes <= CARRY_BYTES_MAX).then_some(count + 1)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_base::Term;
+    use kvorum_raft::Payload;
+
+    use super::*;
+
+    #[test]
+    fn a_long_log_is_read_only_up_to_the_size_of_a_carry() {
+        let entry = Entry {
+            index: Index(1),
+            term: Term(1),
+            payload: Payload::Command,
+            data: vec![0; CARRY_BYTES_MAX as usize / 4].into(),
+        };
+        assert_eq!(count_to_carry(std::iter::repeat_n(&entry, 4)), Some(4));
+        let mut long = std::iter::repeat_n(&entry, 1000);
+        assert_eq!(count_to_carry(&mut long), None);
+        assert_eq!(long.len(), 995);
+    }
+}

@@ -1,0 +1,105 @@
+//! Raising a group's level ([`kvorum_kv::level`]), and keeping what follows from older programs.
+//!
+//! 1. Every frame carries the highest level that its sender can apply. Four times a second a node sends an
+//!    empty frame to each node that got no other. So all nodes know all levels, and which nodes have failed.
+//! 2. A primary proposes the next level when every node that lives or has a replica can apply it. The
+//!    group's own members are not enough, since slots and replicas move to any node. The entry goes before
+//!    waiting writes. Once any group has the level, a new shard waits only for its own members.
+//! 3. An older program cannot read that entry, later snapshots, or the manifest, which the node rewrites
+//!    before it logs the entry. A primary sends no entries to a node that has just gone back to an older
+//!    program.
+//! 4. Each piece of a move carries the source's level, and the target stages it only at that level or above.
+//!    The source seals only after the target has staged a piece of its level.
+//!
+//! Admission keeps a command or an option out of a log whose level does not know it (`backend/reach.rs`).
+//! `crates/kv/tests/it/first_level.rs` pins level 1 to checksums of the first release.
+
+use kvorum_base::NodeId;
+use kvorum_raft as raft;
+
+use super::Consensus;
+use crate::effect::Effect;
+use crate::env::Env;
+use crate::format::entry::encode_level;
+use crate::log::Log;
+use crate::peers::Peers;
+use crate::replica::executor::Executor;
+
+impl Consensus {
+    pub(crate) fn level(&self) -> u32 {
+        self.level
+    }
+
+    /// Raises the level by which entries are applied, once every node's program knows the next one; the entry
+    /// goes before waiting writes, so no load holds it up and a new cluster applies its first write at the
+    /// new level.
+    pub(crate) fn propose_level(
+        &mut self,
+        executor: &Executor,
+        env: &Env,
+        log: &Log,
+        peers: &mut Peers,
+    ) {
+        let Some(state) = executor.summary() else {
+            return;
+        };
+        let level = state.level();
+        peers.level_in_use = peers.level_in_use.max(level);
+        if level >= u32::from(env.config.level_max) {
+            return;
+        }
+        if !self.leading(executor) || self.has_proposed_level(executor) || !log.writable() {
+            return;
+        }
+        // Once any group has a level there is no way back, and a new shard gets no slots until it has that
+        // level too. So it waits only for its own members, and not for one that is silent.
+        let (members, in_use) = (&self.raft.membership().nodes, peers.level_in_use);
+        let follows = members.values().all(|node| peers.can_apply(*node, in_use));
+        let common = env
+            .common_level(members, peers)
+            .max(follows.then_some(in_use as u16));
+        if let Some(common) = common.filter(|common| u32::from(*common) > level) {
+            let entry = |term, index, clock| encode_level(term, index, clock, common);
+            // A refused one is made up for in the next turn.
+            let index = self.propose_entry(entry, executor, env).ok();
+            self.level_proposed = index.map(|index| (self.raft.term(), index));
+        }
+    }
+
+    /// Whether this primary has proposed a level in its term, and has not applied it yet.
+    fn has_proposed_level(&self, executor: &Executor) -> bool {
+        let proposed = self.level_proposed.zip(executor.summary());
+        proposed.is_some_and(|((term, index), state)| {
+            term == self.raft.term() && index > state.applied()
+        })
+    }
+
+    /// The level in this primary's log, while entries that may raise it wait to be applied. What it proposes
+    /// now is applied at that level, whatever its state and the other nodes say.
+    pub(crate) fn level_ahead(&self, executor: &Executor) -> Option<u32> {
+        (self.leading(executor) && (!self.may_drive(executor) || self.has_proposed_level(executor)))
+            .then_some(self.level)
+    }
+
+    /// Notes the level of a new entry or state. Returns the effect that records a rise in the manifest.
+    pub(crate) fn raise_level(&mut self, level: u32) -> Option<Effect> {
+        let before = self.level;
+        self.level = before.max(level);
+        (level > before).then_some(Effect::RaiseLevel(level))
+    }
+
+    /// Whether a node's program can read what a message carries. An older one, put back when the level was
+    /// about to be raised, would drop all that comes along with it, of other groups too.
+    pub(crate) fn is_understood(
+        &self,
+        node: NodeId,
+        message: &raft::Message,
+        peers: &Peers,
+    ) -> bool {
+        let carries = matches!(
+            message.body,
+            raft::Body::Append { .. } | raft::Body::Chunk(_)
+        );
+        !carries || peers.can_apply(node, self.level)
+    }
+}

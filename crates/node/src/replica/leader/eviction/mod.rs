@@ -1,0 +1,187 @@
+//! Eviction: the primary chooses, and the log decides.
+//!
+//! A primary adds the names and versions of victims to its open batch, so eviction needs no commit of its
+//! own. Apply removes those that are unchanged and not locked. Nothing else here is a part of the state.
+//!
+//! - [`crate::eviction`]: policies and the use of keys; [`usage_transfer`]: how a node catches up on that;
+//! - [`pressure`]: how full the nodes are, and when writes wait; [`victims`]: which keys go;
+//! - [`idle`]: rough idle times while no policy evicts.
+//!
+//! Every replica sees the writes. A replica that serves reads tells the others of them once a tick, so keys
+//! that are read at a follower stay, and a new primary does not evict blindly.
+
+mod idle;
+pub(crate) mod pressure;
+mod usage_transfer;
+pub(crate) mod victims;
+
+use std::collections::VecDeque;
+
+use kvorum_base::{Prng, Term};
+use kvorum_front::{Front, ReplyTo};
+use kvorum_kv::{KeyHash, Keyspace, NO_LFU, Position, Spec};
+use kvorum_raft::Raft;
+use kvorum_resp::Args;
+use kvorum_shard::Summary;
+
+use crate::env::Env;
+use crate::eviction::Eviction;
+use crate::format::eviction::Hint;
+use crate::limits::{EVICTION_SAMPLES, TOLD_READS_PER_TICK};
+use crate::peers::Peers;
+use crate::replica::consensus::Consensus;
+use crate::replica::executor::Executor;
+use crate::replica::requests::batch::BatchNumber;
+
+const LFU_SELECTED: &str = "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that \
+    when switching between policies at runtime LRU and LFU data will take some time to adjust.";
+
+/// Redis gives a new key a frequency of 5.
+const FREQUENCY_OFFSET: u8 = 4;
+
+/// What a replica knows for eviction.
+#[derive(Default, Debug)]
+pub(crate) struct Evictor {
+    untold_reads: Vec<KeyHash>,
+    idle_times: idle::IdleTimes,
+    transfers: usage_transfer::UsageTransfers,
+    /// The mean size of its evictable keys, if it has others too.
+    mean_bytes: Option<u64>,
+    /// While its fullest node is over the limit: the least bytes that it has had, and when.
+    stall: Option<(u64, u64)>,
+    /// As primary, while eviction makes room for its writes.
+    room: Option<pressure::Room>,
+    /// The term in which it last measured `room` as primary.
+    measured_term: Term,
+    plan: victims::Plan,
+    /// Where the search for victims goes on.
+    hand: Position,
+    /// The bytes of the victims in batches that have not been applied.
+    chosen: VecDeque<(BatchNumber, u64)>,
+}
+
+impl Evictor {
+    /// Answers OBJECT FREQ or IDLETIME.
+    pub(crate) fn tell_usage(
+        &self,
+        keyspace: &Keyspace,
+        (to, spec, args): (ReplyTo, &Spec, Args<'_>),
+        front: &mut Front,
+        env: &Env,
+        eviction: &Eviction,
+    ) {
+        let name = args.get(2);
+        let at = keyspace.locate(name);
+        let is_lfu = eviction.is_lfu(name);
+        let known = (eviction.usage())
+            .map(|usage| usage.of(at.position().key_hash()).unwrap_or(usage.unused()));
+        front.answer(to, |replies| {
+            match (known, kvorum_kv::asks_for_frequency(spec)) {
+                _ if keyspace.found(at).is_none() => replies.null(),
+                (Some(known), true) if is_lfu => {
+                    replies.integer(known.count.saturating_add(FREQUENCY_OFFSET).into());
+                }
+                (_, true) => replies.error(NO_LFU),
+                (Some(_), false) if is_lfu => replies.error(LFU_SELECTED),
+                (_, false) => {
+                    let estimate = || {
+                        self.idle_times
+                            .idle_ticks(at.position().key_hash(), env.now_tick)
+                    };
+                    let ticks = known.map_or_else(estimate, |known| known.idle_ticks);
+                    replies.integer(i64::from(ticks) * env.config.tick_ms as i64 / 1000);
+                }
+            }
+        });
+    }
+
+    /// An estimate, which is 0 exactly if the policies allow no victim.
+    pub(crate) fn evictable_bytes(&self, state: &Summary, eviction: &Eviction) -> u64 {
+        let keys @ 1.. = eviction.evictable_keys(state) else {
+            return 0;
+        };
+        let (bytes, all) = (state.logical_bytes(), state.stored_len());
+        let mean = self
+            .mean_bytes
+            .filter(|_| keys < all)
+            .unwrap_or(bytes.div_ceil(all));
+        keys.saturating_mul(mean).min(bytes)
+    }
+
+    /// Estimates the mean size of the evictable keys, if there are others too: a few queues may have most
+    /// of the bytes.
+    pub(crate) fn weigh(&mut self, state: Option<&Summary>, eviction: &Eviction, prng: &mut Prng) {
+        self.mean_bytes = None;
+        let Some(state) = state else { return };
+        let keys = eviction.evictable_keys(state);
+        if keys == 0 || keys == state.stored_len() {
+            return;
+        }
+        let mut sample = state.sample_visible(state.stored_len().div_ceil(EVICTION_SAMPLES), prng);
+        sample.retain(|key| eviction.ranking_of(*key).is_some());
+        let bytes: u64 = sample.iter().map(|key| key.version_and_bytes().1).sum();
+        self.mean_bytes = bytes.checked_div(sample.len() as u64);
+    }
+
+    /// Tells the other replicas which keys were read here in this tick.
+    pub(crate) fn tell_reads(&mut self, raft: &Raft, peers: &mut Peers) {
+        let reads = std::mem::take(&mut self.untold_reads);
+        if !reads.is_empty() {
+            for node in raft.membership().nodes.values() {
+                peers.send_hint(*node, Hint::KeysRead(reads.clone()));
+            }
+        }
+    }
+
+    /// Takes the uses of keys since the last call. Reads in the log count only at the primary.
+    #[inline]
+    pub(crate) fn count_uses(
+        &mut self,
+        counts_reads: bool,
+        raft: &Consensus,
+        executor: &mut Executor,
+        env: &Env,
+        peers: &mut Peers,
+        eviction: &mut Eviction,
+    ) {
+        let [reads, writes] = executor.here().map_or_else(Default::default, |(shard, _)| {
+            shard.keyspace_mut().list_uses();
+            shard.keyspace_mut().take_uses()
+        });
+        let Some(state) = executor.summary() else {
+            return;
+        };
+        if !eviction.is_on() {
+            let times = &mut self.idle_times;
+            times.follow_slots(state.served(), env.now_tick);
+            writes
+                .iter()
+                .for_each(|hash| times.touch(*hash, env.now_tick));
+            let told = times.note_reads(if counts_reads { &reads } else { &[] }, env.now_tick);
+            if !told.is_empty() {
+                for node in raft.membership().nodes.values() {
+                    peers.send_hint(*node, Hint::Usage(raft.group(), told.clone()));
+                }
+            }
+            return;
+        }
+        // A replica that catches up applies old writes.
+        let now = env
+            .clocks
+            .of(env.config.node, env.now_tick)
+            .filter(|_| !raft.is_leader())
+            .unwrap_or_default();
+        let ago_ms = now
+            .get()
+            .saturating_sub(state.clock().get() + env.config.clock_skew_ms_max / 10);
+        eviction.touch(
+            &writes,
+            (ago_ms / env.config.tick_ms).min(i32::MAX as u64) as u32,
+        );
+        if counts_reads {
+            eviction.touch(&reads, 0);
+            let untold = &mut self.untold_reads;
+            untold.extend(reads.iter().take(TOLD_READS_PER_TICK - untold.len()));
+        }
+    }
+}

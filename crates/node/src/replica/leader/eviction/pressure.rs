@@ -1,0 +1,128 @@
+//! How full the nodes are: how much each primary evicts, and when its writes wait.
+//!
+//! A primary works out the load of every node that has one of its replicas. For that it takes the sizes of
+//! its own replicas where it can, and reports only for the other groups. A follower that lags would
+//! otherwise ask again and again for room that was already made.
+//!
+//! Eviction begins a little below the limit, and counts the writes that are on their way. If writes are
+//! faster, they wait. They get `OOM` only when a full node has nothing to evict.
+
+use std::collections::BTreeMap;
+
+use kvorum_base::NodeId;
+use kvorum_kv::Rule;
+
+use super::Evictor;
+use crate::limits::{EVICTION_MARGIN_BYTES_MAX, EVICTION_MARGIN_DIVISOR};
+use crate::peers::Peers;
+use crate::replica::consensus::Consensus;
+use crate::replica::executor::Executor;
+
+/// The bytes of one node.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct Load {
+    pub(crate) limit: u64,
+    pub(crate) used: u64,
+    pub(crate) replicas: u64,
+    /// Of the writes that primaries here have taken.
+    pub(crate) coming: u64,
+    pub(crate) evictable: u64,
+    /// Of the groups that have a replica here too.
+    pub(crate) evictable_here: u64,
+}
+
+/// The load of a group's fullest node.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Room {
+    load: Load,
+    /// A node is nearly out of memory, whatever its data counts for.
+    is_blocked: bool,
+}
+
+impl Load {
+    /// The bytes to evict from a node that is above the mark.
+    pub(crate) fn wanted_bytes(self) -> u64 {
+        self.excess() as u64 + self.margin() / 4
+    }
+
+    fn margin(self) -> u64 {
+        (self.limit / EVICTION_MARGIN_DIVISOR).min(EVICTION_MARGIN_BYTES_MAX)
+    }
+
+    /// By how much it is above the mark at which eviction begins. Writes on their way count only a little:
+    /// they may replace data.
+    fn excess(self) -> i128 {
+        i128::from(self.used) + i128::from(self.coming.min(2 * self.margin()) + self.margin())
+            - i128::from(self.limit)
+    }
+}
+
+impl Room {
+    /// Whether a group may take another write.
+    #[inline]
+    pub(crate) fn takes_more(self, coming_bytes: u64) -> bool {
+        !self.is_blocked
+            && self.load.used + coming_bytes
+                < self.load.limit.saturating_add(2 * self.load.margin())
+    }
+
+    /// By how much the group may grow beyond its admitted writes. Only commands that make far more data
+    /// than they carry reach this.
+    pub(crate) fn growth_max(self) -> u64 {
+        let Load {
+            limit,
+            used,
+            evictable,
+            replicas,
+            ..
+        } = self.load;
+        limit.saturating_sub(used.saturating_sub(evictable / 2)) / replicas
+    }
+}
+
+impl Evictor {
+    #[inline]
+    pub(crate) fn room(&self) -> Option<Room> {
+        self.room
+    }
+
+    pub(crate) fn has_measured(&self, raft: &Consensus) -> bool {
+        self.measured_term == raft.term()
+    }
+
+    /// Notes how much room this primary has. Returns the node for which it should evict.
+    pub(crate) fn measure(
+        &mut self,
+        loads: &BTreeMap<NodeId, Load>,
+        raft: &Consensus,
+        executor: &Executor,
+        peers: &Peers,
+    ) -> Option<(NodeId, Load)> {
+        if raft.leading(executor) {
+            self.measured_term = raft.term();
+        }
+        if !raft.leading(executor)
+            || executor
+                .summary()
+                .is_none_or(|state| !state.follows(Rule::Eviction))
+        {
+            self.room = None;
+            return None;
+        }
+        let own = || (raft.nodes()).filter_map(|node| Some((node, *loads.get(&node)?)));
+        let is_stuck = |load: Load| load.evictable == 0 && load.used + load.margin() >= load.limit;
+        let fullest = own()
+            .filter(|(_, load)| !is_stuck(*load))
+            .max_by_key(|(_, load)| load.excess());
+        let lacks_room = |node| peers.room_at(node) == Some(0);
+        let can_make_room =
+            !own().any(|(node, load)| is_stuck(load) || load.evictable == 0 && lacks_room(node));
+        let is_blocked = own().any(|(node, _)| lacks_room(node));
+        self.room = fullest
+            .filter(|_| can_make_room)
+            .map(|(_, load)| Room { load, is_blocked });
+        self.stall
+            .take_if(|_| fullest.is_none_or(|(_, load)| load.used < load.limit));
+        fullest.filter(|(_, load)| load.excess() > 0 && load.evictable_here > 0)
+    }
+}

@@ -1,0 +1,217 @@
+//! Which keys a primary evicts.
+//!
+//! A random sample over all shards that share the full node says how cold its coldest keys are, and how many
+//! of them this shard has. A *hand* then goes round the shard's keys, as in the CLOCK algorithm, and takes
+//! those that are at least as cold. So a shard with only hot keys loses none, whichever shard is written.
+//!
+//! Keys are compared only with others of the same [`Ranking`]. Each ranking loses the same share of its keys.
+
+use kvorum_base::Prng;
+use kvorum_front::ReplyTo;
+use kvorum_front::policy::Ranking;
+use kvorum_kv::{Keyspace, Resident, WARM_KEYS_MAX};
+use kvorum_shard::Summary;
+
+use super::Evictor;
+use super::pressure::Load;
+use crate::config::command_bytes_max;
+use crate::env::Env;
+use crate::eviction::Eviction;
+use crate::eviction::usage::Use;
+use crate::format::eviction::Victims;
+use crate::limits::{
+    COLD_PER_MILLE, EVICTION_LOOKS_PER_TURN, EVICTION_PLAN_TICKS, EVICTION_SAMPLES,
+    EVICTION_STALL_TICKS, VICTIMS_BYTES_MAX,
+};
+use crate::replica::executor::Executor;
+use crate::replica::requests::batch::Batches;
+use crate::turn::Outbox;
+
+const RANKINGS: usize = Ranking::Ttl as usize + 1;
+
+/// What a sample has shown.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct Plan {
+    made_tick: u64,
+    until_tick: u64,
+    /// The least coldness of a victim, by ranking.
+    thresholds: [u64; RANKINGS],
+    /// This shard's share of the cold keys on the full node.
+    per_mille: u64,
+}
+
+impl Plan {
+    /// Samples the shards that share a full node. The planning primary's own shard is marked.
+    pub(crate) fn new(
+        shards: &[(&Summary, bool)],
+        load: Load,
+        (own_bytes, is_alone): (u64, bool),
+        eviction: &Eviction,
+        (seed, now_tick): (u64, u64),
+    ) -> Self {
+        let mut plan = Self {
+            made_tick: now_tick,
+            until_tick: now_tick + EVICTION_PLAN_TICKS,
+            ..Plan::default()
+        };
+        let keys = (shards.iter())
+            .map(|(state, _)| eviction.evictable_keys(state).max(state.stored_len() / 8));
+        let spacing = (keys.sum::<u64>() / EVICTION_SAMPLES).max(1);
+        let (mut prng, mut samples) =
+            (Prng::new(seed ^ now_tick), [const { Vec::new() }; RANKINGS]);
+        for (state, is_own) in shards {
+            for key in state.sample_visible(spacing, &mut prng) {
+                if let Some((ranking, coldness)) = plan.coldness(key, eviction, now_tick) {
+                    samples[ranking as usize].push((coldness, *is_own));
+                }
+            }
+        }
+        let cold_per_mille =
+            (1000 * load.wanted_bytes() / load.evictable).clamp(COLD_PER_MILLE, 1000) as usize;
+        let (mut cold, mut own_cold) = (0, 0);
+        for (sample, threshold) in samples.iter_mut().zip(&mut plan.thresholds) {
+            sample.sort_unstable();
+            let coldest = &sample[sample.len() * (1000 - cold_per_mille) / 1000..];
+            *threshold = coldest.first().map_or(0, |(coldness, _)| *coldness);
+            cold += coldest.len() as u64;
+            own_cold += coldest.iter().filter(|(_, is_own)| *is_own).count() as u64;
+        }
+        let own_bytes = (load.evictable_here * own_cold)
+            .checked_div(cold)
+            .filter(|_| !is_alone)
+            .unwrap_or(own_bytes);
+        plan.per_mille = (1000 * own_bytes).div_ceil(load.evictable);
+        plan
+    }
+
+    /// How much a key deserved to go when the plan was made; `None` if its policy keeps it.
+    #[inline]
+    fn coldness(
+        &self,
+        key: Resident<'_>,
+        eviction: &Eviction,
+        now_tick: u64,
+    ) -> Option<(Ranking, u64)> {
+        const CHANCE_BITS: u32 = 16;
+        let (ranking, hash) = (eviction.ranking_of(key)?, key.position.key_hash());
+        let then = |known: Use| Use {
+            idle_ticks: known
+                .idle_ticks
+                .saturating_sub((now_tick - self.made_tick) as u32),
+            ..known
+        };
+        let known = eviction.usage()?.of(hash).map_or(Use::NONE, then);
+        let coldness = match ranking {
+            Ranking::Lru => known.staleness(),
+            Ranking::Lfu => {
+                u64::from(u8::MAX - known.count) << u32::BITS | u64::from(known.idle_ticks)
+            }
+            Ranking::Ttl => (u64::MAX >> CHANCE_BITS).saturating_sub(key.deadline()?.get()),
+            Ranking::Random => 0,
+        };
+        let chance = (hash ^ self.made_tick).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+            >> (u64::BITS - CHANCE_BITS);
+        Some((ranking, coldness << CHANCE_BITS | chance))
+    }
+}
+
+impl Evictor {
+    /// Moves the hand on until it has victims of so many bytes, or their names have so many. Gives the
+    /// victims and their bytes.
+    fn choose<'a>(
+        &mut self,
+        keyspace: &'a Keyspace,
+        (eviction, now_tick): (&Eviction, u64),
+        (wanted, names_max): (u64, usize),
+    ) -> (Victims<'a>, u64) {
+        /// The length of a name and a version.
+        const NUMBERS_BYTES: usize = 13;
+        let mut victims = Victims {
+            catalog_version: eviction.catalog_version(),
+            keys: Vec::new(),
+        };
+        let (mut bytes, mut names_bytes) = (0, 0);
+        let (mut around, mut some) = (
+            keyspace.residents_from(self.hand),
+            Vec::with_capacity(WARM_KEYS_MAX),
+        );
+        for _ in 0..EVICTION_LOOKS_PER_TURN / WARM_KEYS_MAX {
+            some.extend(around.by_ref().take(WARM_KEYS_MAX));
+            if some.is_empty() {
+                // No further key is that cold.
+                (self.plan.per_mille, self.plan.until_tick) = (0, now_tick + 1);
+                break;
+            }
+            std::hint::black_box(some.iter().fold(0, |sum, key| sum ^ key.database()));
+            eviction
+                .usage()
+                .iter()
+                .for_each(|usage| usage.warm(some.iter().map(|key| key.position.key_hash())));
+            for key in some.drain(..) {
+                self.hand = key.position;
+                if bytes >= wanted || names_bytes >= names_max {
+                    return (victims, bytes);
+                }
+                if let Some((ranking, coldness)) = self.plan.coldness(key, eviction, now_tick)
+                    && coldness >= self.plan.thresholds[ranking as usize]
+                    && keyspace.served().contains(key.position.slot())
+                    && keyspace.loans().lock_on(key.name()).is_none()
+                {
+                    let (version, key_bytes) = key.version_and_bytes();
+                    victims.keys.push((key.name(), version));
+                    bytes += key_bytes;
+                    names_bytes += key.name().len() + NUMBERS_BYTES;
+                }
+            }
+        }
+        (victims, bytes)
+    }
+
+    pub(crate) fn needs_plan(&self, now_tick: u64) -> bool {
+        now_tick >= self.plan.until_tick
+    }
+
+    /// Whether the full node has not shrunk for a while. Nodes know different uses, so each primary may take
+    /// the other's keys for colder.
+    pub(crate) fn is_stalled(&self, now_tick: u64) -> bool {
+        (self.stall).is_some_and(|(_, tick)| now_tick >= tick + EVICTION_STALL_TICKS)
+    }
+
+    /// Logs this primary's share of the victims for a full node.
+    pub(crate) fn evict(
+        &mut self,
+        (plan, load): (Option<Plan>, Load),
+        executor: &mut Executor,
+        batches: &mut Batches,
+        env: &Env,
+        eviction: &Eviction,
+        out: &mut Outbox,
+    ) {
+        let now_tick = env.now_tick;
+        self.plan = plan.unwrap_or(self.plan);
+        let Some((shard, _)) = executor.here() else {
+            return;
+        };
+        if load.used >= load.limit && self.stall.is_none_or(|(least, _)| load.used < least) {
+            self.stall = Some((load.used, now_tick));
+        }
+        self.chosen.retain(|(batch, _)| *batch > batches.resolved());
+        let (share, chosen) = (
+            (load.wanted_bytes() * self.plan.per_mille).div_ceil(1000),
+            self.chosen.iter().map(|(_, bytes)| bytes).sum::<u64>(),
+        );
+        if share <= chosen + chosen / 4 {
+            return;
+        }
+        let bounds = (
+            share - chosen,
+            VICTIMS_BYTES_MAX.min(command_bytes_max(&env.config) / 2),
+        );
+        let (victims, bytes) = self.choose(shard.keyspace(), (eviction, now_tick), bounds);
+        out.more_to_do |= bytes < bounds.0 && self.plan.per_mille > 0 && self.stall.is_some();
+        if bytes > 0 {
+            let batch = batches.push(ReplyTo::nobody(), now_tick, |entry| victims.put(entry));
+            self.chosen.push_back((batch, bytes));
+        }
+    }
+}

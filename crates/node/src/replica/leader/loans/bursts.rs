@@ -1,0 +1,70 @@
+//! Bursts that wait for keys. Their commands go to the lenders as trials ([`kvorum_kv::burst`]).
+//!
+//! The members of a burst have nothing to do with each other, and may be of several clients. So none should
+//! fail or wait long for another's key. A burst that meets any trouble is *dissolved*: it is refused, and the
+//! front end goes on with single commands, each of which gets its own wait or error.
+
+use kvorum_kv::Command;
+use kvorum_kv::loans::{LoanId, Wants};
+
+use super::home::Stage;
+use super::primary::Primary;
+use super::requests::{Obstacle, Request};
+use crate::config::Config;
+use crate::format::loans::Age;
+use crate::limits::{BURST_FINDINGS_MAX, BURST_PATIENCE_DIVISOR, TRIAL_BYTES};
+
+/// For how many ticks a burst waits for keys.
+pub(crate) fn patience_ticks(config: &Config) -> u64 {
+    config.deadline_ticks / BURST_PATIENCE_DIVISOR
+}
+
+/// The home's part of a burst, and the loans that have the other parts.
+#[derive(Debug)]
+pub(super) struct Planned {
+    pub(super) command: Vec<u8>,
+    pub(super) trials: Vec<LoanId>,
+    /// The keys of the home's part.
+    pub(super) wants: Wants,
+}
+
+impl Primary<'_> {
+    /// Makes the trials of a burst, or keeps those that it has.
+    pub(super) fn plan_burst(
+        &mut self,
+        request: &Request,
+        age: Age,
+    ) -> Result<Option<Planned>, Obstacle> {
+        let home = &self.work.home;
+        let lender_of = |name: &[u8]| {
+            let loan = home.loan_with(name, true).and_then(|id| home.loan(id));
+            let is_here =
+                loan.is_some_and(|loan| loan.stage == Stage::Held) || self.keyspace.serves(name);
+            (!is_here).then(|| self.owner_of(name))?
+        };
+        let Some(plan) = Command::decode(&request.command).plan(&lender_of) else {
+            return Ok(None);
+        };
+        let sizes = plan.trials.iter().map(|(_, wants)| wants.bytes());
+        let home_bytes = plan.at_home.len() + plan.trials.len() * size_of::<LoanId>();
+        if sizes.fold(home_bytes, usize::max) > self.step_bytes_max() {
+            return Err(Obstacle::Others);
+        }
+        let mut trials = Vec::new();
+        for (lender, wants) in plan.trials {
+            trials.push(self.own_loan(request, age, lender, wants));
+        }
+        Ok(Some(Planned {
+            wants: Command::decode(&plan.at_home).wants(),
+            command: plan.at_home,
+            trials,
+        }))
+    }
+
+    /// Whether a burst costs more than its members would alone: they find their keys one after the other, or
+    /// could each go to a large value.
+    pub(super) fn is_wasteful(&self, burst: &Request) -> bool {
+        burst.findings.max(burst.rounds.runs() as u32) > BURST_FINDINGS_MAX
+            || burst.travelling_bytes >= self.scaled(TRIAL_BYTES)
+    }
+}

@@ -1,0 +1,431 @@
+//! The home's end of a loan.
+//!
+//! All requests of a home share its loans. A loan that one request needed is closed in the entry that runs
+//! the request. One that several needed, or a large one, is kept for a moment, unless its lender recalls it.
+//!
+//! A lender that offers a loan which is neither wanted nor in the state hears that nothing has changed. That
+//! is true for ever: a loan opens only in its own term, this primary forgets none that it has proposed, and
+//! it has applied all of earlier terms. About a later term it says nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use kvorum_base::GroupId;
+use kvorum_front::ReplyTo;
+use kvorum_kv::loans::{ByName, LoanId, LockedAt, Name, ParcelPiece, Phase, Wants, shrink};
+
+use super::primary::{Primary, Proposed};
+use super::requests::Request;
+use crate::format::loans::{Age, LoanNote, LoanStep, put_step};
+use crate::limits::{
+    BORROWED_BYTES_MAX, KEPT_LARGE_BYTES, KEPT_LARGE_TICKS, KEPT_SHARED_TICKS, KEPT_TICKS_MAX,
+    LOAN_LOOK_TICKS, MANY_KEYS,
+};
+
+/// An ask is repeated a tick later for so many keys: both ends take that long to write and to read it.
+pub(super) const ASKED_KEYS_PER_TICK: u64 = 1000;
+
+/// How far a loan is, proposed steps included.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Stage {
+    Asked,
+    /// Refused. It stays for a moment, so that the same lender is not asked at once again.
+    NotHere,
+    TooLarge,
+    /// Refused for large values. Its requests learn of them, and plan anew.
+    Large,
+    /// A piece is proposed that is not the last.
+    Arriving,
+    /// That piece is applied.
+    AwaitsMore,
+    /// A command that joins the open batch finds the keys.
+    Held,
+}
+
+/// A loan of this term that is not closed.
+#[derive(Debug)]
+pub(super) struct Loan {
+    pub(super) lender: GroupId,
+    pub(super) stage: Stage,
+    pub(super) wants: Arc<Wants>,
+    /// Whether large values are to come all the same, and those that the lender has named.
+    knows_sizes: bool,
+    pub(super) large: Vec<(Name, u64)>,
+    /// For which age it was last asked, and when.
+    asked: Option<(Age, u64)>,
+    /// The oldest request that waits for it at the lender.
+    recalled: Option<Age>,
+    /// The oldest request that needs it here, while the queue is served.
+    needed_by: Option<Age>,
+    /// The request that it was made for, and whether another has used it.
+    made_for: Age,
+    is_shared: bool,
+    /// The bytes of its parcel that have arrived.
+    pub(super) parcel_bytes: u64,
+    /// The lender was asked more than once.
+    is_slow: bool,
+    held_tick: u64,
+    used_tick: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Home {
+    last_number: u64,
+    loans: BTreeMap<LoanId, Loan>,
+    /// The keys of those that can be shared.
+    by_key: ByName<LoanId>,
+    /// Loans whose closing is proposed.
+    closing: BTreeSet<LoanId>,
+    /// Closed loans that their lenders have taken back, and when it was proposed to forget each.
+    returned: BTreeMap<LoanId, Option<u64>>,
+}
+
+/// A loan on all keys, or with a trial, belongs to one request.
+fn can_be_shared(wants: &Wants) -> bool {
+    !wants.is_all() && wants.trial.is_empty()
+}
+
+impl Loan {
+    /// Whether it may be waiting for a key that a request does not want.
+    pub(super) fn holds_up(&self, wants: &Wants) -> bool {
+        self.is_slow
+            && self.stage == Stage::Asked
+            && self.wants.trial.is_empty()
+            && self
+                .wants
+                .keys
+                .keys()
+                .take(MANY_KEYS)
+                .any(|name| !wants.keys.contains_key(name))
+    }
+
+    fn is_worth_keeping(&self, now_tick: u64) -> bool {
+        let idle_ticks = now_tick - self.used_tick;
+        self.stage == Stage::Held
+            && now_tick < self.held_tick + KEPT_TICKS_MAX
+            && can_be_shared(&self.wants)
+            && (self.is_shared && idle_ticks < KEPT_SHARED_TICKS
+                || self.parcel_bytes >= KEPT_LARGE_BYTES && idle_ticks < KEPT_LARGE_TICKS)
+    }
+}
+
+impl Home {
+    #[inline]
+    pub(super) fn is_idle(&self) -> bool {
+        self.loans.is_empty()
+    }
+
+    pub(super) fn loan(&self, id: LoanId) -> Option<&Loan> {
+        self.loans.get(&id)
+    }
+
+    /// The loan that has a key, or will.
+    pub(super) fn loan_with(&self, name: &[u8], needs_value: bool) -> Option<LoanId> {
+        let id = *self.by_key.get(name)?;
+        (!needs_value || self.loans[&id].wants.keys[name]).then_some(id)
+    }
+
+    /// Whether a loan brings its values even if they are large.
+    pub(super) fn brings_large(&self, id: LoanId) -> bool {
+        self.loan(id)
+            .is_some_and(|loan| loan.knows_sizes || loan.stage == Stage::Held)
+    }
+
+    /// Whether a loan is one round of a request with remote keys.
+    pub(super) fn is_round(&self, id: LoanId) -> bool {
+        self.loan(id)
+            .is_some_and(|loan| loan.wants.has_remote_trial())
+    }
+
+    /// Whether a loan was refused as too large, and was made for this request. Others try without its keys.
+    pub(super) fn is_too_large(&self, id: LoanId, age: Age) -> bool {
+        self.loan(id)
+            .is_some_and(|loan| loan.stage == Stage::TooLarge && loan.made_for == age)
+    }
+
+    /// A request needs a loan beyond this pass over the queue.
+    pub(super) fn need(&mut self, id: LoanId, age: Age) {
+        if let Some(loan) = self.loans.get_mut(&id) {
+            loan.needed_by.get_or_insert(age);
+        }
+    }
+
+    pub(super) fn used(&mut self, id: LoanId, age: Age, now_tick: u64) {
+        if let Some(loan) = self.loans.get_mut(&id) {
+            (loan.is_shared, loan.used_tick) = (loan.is_shared || loan.made_for != age, now_tick);
+        }
+    }
+
+    pub(super) fn refused(&mut self, id: LoanId, stage: Stage) {
+        if let Some(loan) = self
+            .loans
+            .get_mut(&id)
+            .filter(|loan| loan.stage == Stage::Asked)
+        {
+            loan.stage = stage;
+        }
+    }
+
+    pub(super) fn found_large(&mut self, id: LoanId, keys: Vec<(Name, u64)>) {
+        if let Some(loan) = self
+            .loans
+            .get_mut(&id)
+            .filter(|loan| loan.stage == Stage::Asked)
+        {
+            (loan.stage, loan.large) = (Stage::Large, keys);
+        }
+    }
+
+    pub(super) fn recalled(&mut self, id: LoanId, age: Age) {
+        if let Some(loan) = self.loans.get_mut(&id) {
+            loan.recalled = Some(loan.recalled.map_or(age, |older| older.min(age)));
+        }
+    }
+
+    fn remove(&mut self, id: LoanId) {
+        for name in self
+            .loans
+            .remove(&id)
+            .iter()
+            .flat_map(|loan| loan.wants.keys.keys())
+        {
+            if self.by_key.get(name) == Some(&id) {
+                self.by_key.swap_remove(name);
+            }
+        }
+        shrink(&mut self.by_key);
+    }
+}
+
+impl Primary<'_> {
+    /// Makes a loan for a request. The lender is asked when the queue has been served.
+    pub(super) fn new_loan(
+        &mut self,
+        lender: GroupId,
+        wants: Wants,
+        (age, knows_sizes): (Age, bool),
+    ) -> LoanId {
+        let home = &mut self.work.home;
+        home.last_number += 1;
+        let id = LoanId {
+            home: self.group,
+            term: self.work.term,
+            number: home.last_number,
+        };
+        if can_be_shared(&wants) {
+            home.by_key
+                .extend(wants.keys.keys().map(|name| (Arc::clone(name), id)));
+        }
+        let loan = Loan {
+            lender,
+            stage: Stage::Asked,
+            wants: Arc::new(wants),
+            knows_sizes,
+            large: Vec::new(),
+            asked: None,
+            recalled: None,
+            needed_by: None,
+            made_for: age,
+            is_shared: false,
+            parcel_bytes: 0,
+            is_slow: false,
+            held_tick: 0,
+            used_tick: 0,
+        };
+        home.loans.insert(id, loan);
+        id
+    }
+
+    /// A loan with a trial for one request: the one that it has asked for already, or a new one.
+    pub(super) fn own_loan(
+        &mut self,
+        request: &Request,
+        age: Age,
+        lender: GroupId,
+        wants: Wants,
+    ) -> LoanId {
+        let is_same = |id: &LoanId| {
+            let loan = self.work.home.loan(*id);
+            loan.is_some_and(|loan| loan.lender == lender && *loan.wants == wants)
+        };
+        let known = request.loans.iter().copied().find(is_same);
+        known.unwrap_or_else(|| self.new_loan(lender, wants, (age, true)))
+    }
+
+    /// After a pass over the queue: asks for the loans that are needed, and ends the others.
+    pub(super) fn settle_loans(&mut self) {
+        let (mut loans, mut ended) = (std::mem::take(&mut self.work.home.loans), Vec::new());
+        let now_tick = self.env.now_tick;
+        for (id, loan) in &mut loans {
+            let needed_by = loan.needed_by.take();
+            let goes_on = match (loan.stage, needed_by) {
+                (Stage::Asked, Some(age)) => {
+                    if loan.asked.is_none_or(|(told, tick)| {
+                        age < told
+                            || self.is_overdue(
+                                tick + loan.wants.keys.len() as u64 / ASKED_KEYS_PER_TICK,
+                            )
+                    }) {
+                        loan.is_slow |= loan.asked.is_some();
+                        loan.asked = Some((age, now_tick));
+                        self.tell(
+                            loan.lender,
+                            *id,
+                            LoanNote::Ask(age, loan.knows_sizes, Arc::clone(&loan.wants)),
+                        );
+                    }
+                    !self.is_retired(loan.lender)
+                }
+                (Stage::NotHere, _) => loan
+                    .asked
+                    .is_some_and(|(_, tick)| now_tick < tick + LOAN_LOOK_TICKS),
+                (Stage::TooLarge | Stage::Large, _) => false,
+                // At the same age the request itself waits there, for more than this loan has.
+                (_, Some(age)) => loan.recalled.is_none_or(|other| age < other),
+                (_, None) => loan.recalled.is_none() && loan.is_worth_keeping(now_tick),
+            };
+            if !goes_on {
+                self.work.is_stirred |= needed_by.is_some() && loan.stage != Stage::Asked;
+                ended.push((*id, loan.stage));
+            }
+        }
+        self.work.home.loans = loans;
+        for (id, stage) in ended {
+            self.work.home.remove(id);
+            if matches!(stage, Stage::Arriving | Stage::AwaitsMore | Stage::Held) {
+                self.close(id);
+            }
+        }
+    }
+
+    /// A lender sends a piece of its keys, or asks what became of them.
+    pub(super) fn offered(
+        &mut self,
+        id: LoanId,
+        (lender, since): (GroupId, LockedAt),
+        piece: ParcelPiece,
+    ) {
+        if id.term > self.work.term || self.work.home.closing.contains(&id) {
+            return;
+        }
+        let applied = self
+            .keyspace
+            .loans()
+            .borrowed()
+            .get(&id)
+            .filter(|loan| loan.since == since);
+        let received = applied.map(|loan| loan.received()).unwrap_or_default();
+        match self.work.home.loans.get_mut(&id) {
+            None if applied.is_none() => self.tell(
+                lender,
+                id,
+                LoanNote::Return(since, self.no_changes(self.work.term)),
+            ),
+            Some(Loan {
+                stage: Stage::Arriving | Stage::Held,
+                ..
+            })
+            | None => {}
+            Some(_) if !piece.follows(received) => {
+                self.tell(lender, id, LoanNote::More(received.0, received.1));
+            }
+            Some(_)
+                if piece.bytes.len() as u64 >= KEPT_LARGE_BYTES
+                    && self.keyspace.loans().borrowed_bytes() > BORROWED_BYTES_MAX => {}
+            Some(loan) => {
+                loan.stage = if piece.is_last {
+                    Stage::Held
+                } else {
+                    Stage::Arriving
+                };
+                loan.parcel_bytes = piece.offset + piece.bytes.len() as u64;
+                loan.held_tick = self.env.now_tick;
+                self.propose(
+                    Proposed::Borrow,
+                    id,
+                    &LoanStep::Borrow(id, (lender, since), piece),
+                );
+            }
+        }
+    }
+
+    pub(super) fn borrow_ended(&mut self, id: LoanId) {
+        let Some(loan) = self.work.home.loans.get_mut(&id) else {
+            return;
+        };
+        match self.keyspace.loans().borrowed().get(&id) {
+            Some(applied) if applied.phase == Phase::Open => {}
+            Some(applied) if applied.phase == Phase::Arriving => {
+                loan.stage = Stage::AwaitsMore;
+                let (stream, offset) = applied.received();
+                self.tell(applied.lender, id, LoanNote::More(stream, offset));
+            }
+            _ => self.work.home.remove(id),
+        }
+    }
+
+    fn close(&mut self, id: LoanId) {
+        if self.work.home.closing.insert(id) {
+            self.propose(Proposed::Close, id, &LoanStep::Close(id));
+        }
+    }
+
+    pub(super) fn close_ended(&mut self, id: LoanId) {
+        self.work.home.closing.remove(&id);
+        self.maybe_return(id);
+    }
+
+    fn maybe_return(&mut self, id: LoanId) {
+        let keyspace = self.keyspace;
+        if let Some(loan) = keyspace
+            .loans()
+            .borrowed()
+            .get(&id)
+            .filter(|loan| loan.phase == Phase::Closed)
+        {
+            self.send_parcel(id, (loan.lender, loan.since));
+        }
+    }
+
+    pub(super) fn returned(&mut self, id: LoanId, since: LockedAt) {
+        if self
+            .keyspace
+            .loans()
+            .borrowed()
+            .get(&id)
+            .is_some_and(|loan| loan.since == since)
+        {
+            self.work.outgoing.remove(&id);
+            self.work.home.returned.entry(id).or_default();
+        }
+    }
+
+    /// Returns again what is not confirmed, and forgets what is. A retired lender had no lock left.
+    pub(super) fn look_at_borrowed(&mut self) {
+        let (borrowed, mut forgotten) = (self.keyspace.loans().borrowed(), Vec::new());
+        self.work
+            .home
+            .returned
+            .retain(|id, _| borrowed.contains_key(id));
+        for (id, loan) in borrowed {
+            match self.work.home.returned.get(id) {
+                _ if self.work.home.loans.contains_key(id) => {}
+                _ if loan.phase != Phase::Closed => self.close(*id),
+                Some(Some(tick)) if !self.is_overdue(*tick) => {}
+                Some(_) => forgotten.push(*id),
+                None if self.is_retired(loan.lender) => self.returned(*id, loan.since),
+                None => self.maybe_return(*id),
+            }
+        }
+        let now_tick = Some(self.env.now_tick);
+        self.work
+            .home
+            .returned
+            .extend(forgotten.iter().map(|id| (*id, now_tick)));
+        for ids in forgotten.chunks((self.step_bytes_max() / size_of::<LoanId>()).max(1)) {
+            self.log(ReplyTo::nobody(), |out| {
+                put_step(out, &LoanStep::Forget(ids.to_vec()));
+            });
+        }
+    }
+}

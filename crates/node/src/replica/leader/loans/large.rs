@@ -1,0 +1,159 @@
+//! Large values do not travel without need. A lender names them before it locks anything, and then
+//!
+//! 1. the request moves its home to the largest, if that is much more than it uses here;
+//! 2. or its commands go to the value ([`super::remote`]); before [`Rule::RemoteKeys`] only those of a plain
+//!    transaction do, as one trial for each key;
+//! 3. or the value travels after all, in pieces.
+//!
+//! The record of a session lies with the first key, so a request in a session keeps its home.
+
+use std::collections::BTreeMap;
+
+use kvorum_base::{Reader, SlotSet};
+use kvorum_front::{Origin, Rejection};
+use kvorum_kv::loans::{LoanId, Name, Phase, Wants};
+use kvorum_kv::{Command, Keys, Rule};
+
+use super::primary::Primary;
+use super::requests::Request;
+use crate::format::loans::Age;
+use crate::limits::{HOME_AT_BYTES, ROUND_VALUES_MAX, TRIAL_BYTES};
+
+/// The large values of a request that are not remote, each with its trial if it has one.
+pub(super) type LargeKeys = BTreeMap<Name, Option<Vec<u8>>>;
+
+impl Primary<'_> {
+    /// At a lender: the bytes of the wanted values, and the large ones among them. A collection is large
+    /// sooner than a string, since each replica of the home builds it element by element.
+    pub(super) fn sizes_of(&self, wants: &Wants) -> (u64, Vec<(Name, u64)>) {
+        let (keyspace, round_bytes) = (self.keyspace, self.scaled(self.env.config.round_bytes));
+        let (mut bytes, mut large) = (0, Vec::new());
+        for (name, size) in keyspace.values_wanted(wants) {
+            bytes += size;
+            let is_large = size >= self.scaled(HOME_AT_BYTES)
+                || size >= round_bytes / ROUND_VALUES_MAX
+                    && keyspace.follows(Rule::RemoteKeys)
+                    && (size >= round_bytes * ROUND_VALUES_MAX
+                        || keyspace.collection_len(keyspace.locate(name)) > 0);
+            large.extend(is_large.then(|| (name.clone(), size)));
+        }
+        if large.iter().map(|(_, size)| size).sum::<u64>() < round_bytes {
+            large.clear();
+        }
+        (bytes, large)
+    }
+
+    /// Takes in what lenders have said of large values. Gives the refusal that sends the request to one.
+    pub(super) fn plan_for_large(&mut self, request: &mut Request) -> Option<Rejection> {
+        let named = request
+            .loans
+            .iter()
+            .filter_map(|id| self.work.home.loan(*id))
+            .flat_map(|loan| &loan.large);
+        let large = named.filter(|(name, _)| request.wants.keys.get(name) == Some(&true));
+        let (largest, bytes) = large.clone().max_by_key(|(_, bytes)| *bytes)?;
+        let command = Command::decode(&request.command);
+        let may_move = matches!(request.to.origin, Origin::SubRequest | Origin::NumberedLink)
+            && !matches!(command.spec().keys, Keys::Wrapped { .. });
+        if may_move && *bytes > 2 * self.bytes_at_home(request) {
+            return Some(Rejection::run_at(self.env.ranges.slot_of(largest)));
+        }
+        if request.large.is_empty() && request.rounds.is_empty() {
+            // Time for the journey, also for the short try of a blocked client.
+            request.deadline_tick = request
+                .deadline_tick
+                .max(self.env.now_tick + self.env.config.deadline_ticks / 2);
+        }
+        if self.keyspace.follows(Rule::RemoteKeys) && request.large.values().all(Option::is_none) {
+            let large = large.cloned().collect();
+            self.add_remote(request, large);
+            return None;
+        }
+        for (name, bytes) in large {
+            request.travelling_bytes += bytes;
+            let is_for_trial = *bytes >= self.scaled(TRIAL_BYTES);
+            let trial = is_for_trial.then(|| command.trial_for(name)).flatten();
+            let fits = |trial: &Vec<u8>| trial.len() + name.len() <= self.step_bytes_max() / 2;
+            let known = request.large.entry(name.clone());
+            if known.or_insert(trial.filter(fits)).is_none() && is_for_trial {
+                request.hauled = Some(self.env.ranges.slot_of(name));
+            }
+        }
+        None
+    }
+
+    /// The value that drew a request here may be one that it does not name. Its slot stands for it, so that
+    /// each move goes to more bytes than the last.
+    fn bytes_at_home(&self, request: &Request) -> u64 {
+        let (slot, values) = (
+            request.to.slot.get(),
+            self.keyspace.values_wanted(&request.wants),
+        );
+        let drawing = request
+            .has_moved
+            .then(|| self.keyspace.slots_bytes(&SlotSet::of_runs([(slot, slot)])));
+        values
+            .map(|(_, bytes)| bytes)
+            .sum::<u64>()
+            .max(drawing.unwrap_or(0))
+    }
+
+    /// The loan that has a request's trial for a key; `None` while the key's slot moves.
+    pub(super) fn loan_for_trial(
+        &mut self,
+        request: &Request,
+        age: Age,
+        name: &[u8],
+        trial: &[u8],
+    ) -> Option<LoanId> {
+        if let Some((id, _)) = self
+            .trials_of(request)
+            .find(|(_, wants)| wants.keys.contains_key(name))
+        {
+            return Some(id);
+        }
+        let mut wants = Wants {
+            trial: trial.to_vec(),
+            ..Wants::default()
+        };
+        wants.add(name, false);
+        Some(self.new_loan(self.owner_of(name)?, wants, (age, true)))
+    }
+
+    /// The loans of a request that have a trial, other than its rounds.
+    pub(super) fn trials_of<'a>(
+        &'a self,
+        request: &'a Request,
+    ) -> impl Iterator<Item = (LoanId, &'a Wants)> {
+        let loans = request
+            .loans
+            .iter()
+            .take_while(|_| !request.large.is_empty());
+        let wants = loans.filter_map(|id| Some((*id, &*self.work.home.loan(*id)?.wants)));
+        wants.filter(|(_, wants)| !wants.trial.is_empty() && !wants.has_remote_trial())
+    }
+
+    /// Whether the replies of all trials are in the state, as far as there are any.
+    pub(super) fn has_trials_applied(&self, request: &Request) -> bool {
+        let borrowed = self.keyspace.loans().borrowed();
+        self.trials_of(request).all(|(id, _)| {
+            borrowed
+                .get(&id)
+                .is_some_and(|loan| loan.phase != Phase::Arriving)
+        })
+    }
+
+    /// A request's command with the replies of its trials; `None` if one has failed.
+    pub(super) fn with_trials(&self, request: &Request) -> Option<Vec<u8>> {
+        let replies = self.trials_of(request).map(|(id, wants)| {
+            Some((
+                &wants.keys.keys().next()?[..],
+                Reader::new(self.keyspace.trial_replies(id)?),
+            ))
+        });
+        let command =
+            Command::decode(&request.command).with_replies(replies.collect::<Option<_>>()?)?;
+        (command.len() + request.loans.len() * size_of::<LoanId>() <= self.step_bytes_max())
+            .then_some(command)
+    }
+}

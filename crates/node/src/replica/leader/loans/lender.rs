@@ -1,0 +1,326 @@
+//! The lender's end of a loan. It never unlocks by itself: only the home knows whether a command used the
+//! keys.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use kvorum_base::{SlotSet, Term, UnixMillis};
+use kvorum_kv::Rule;
+use kvorum_kv::loans::{
+    ByName, LoanId, LockedAt, Name, ParcelPiece, RemoteTrial, Wants, shrink, trial_of_burst,
+};
+use kvorum_shard::Summary;
+
+use super::primary::{Primary, Proposed};
+use super::queue::Reserved;
+use crate::format::NUMBER_MAX;
+use crate::format::loans::{Age, LoanNote, LoanStep};
+use crate::limits::{FEW_KEYS, LOAN_BYTES_MAX, LOAN_RETRY_TICKS, MANY_KEYS};
+
+/// A home's wish that waits for its turn.
+#[derive(Debug)]
+struct Ask {
+    age: Age,
+    knows_sizes: bool,
+    wants: Arc<Wants>,
+    heard_tick: u64,
+    /// The locks in its way when its keys were last looked at, if it reserved them then.
+    met: Option<BTreeSet<LoanId>>,
+    /// It has let this shard's requests go first.
+    has_yielded: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Lender {
+    asks: BTreeMap<LoanId, Ask>,
+    /// Locks that are proposed, and their keys.
+    lending: BTreeMap<LoanId, Arc<Wants>>,
+    lending_keys: ByName<LoanId>,
+    /// Locks of which a piece of the return is proposed, and whether it is the last.
+    returning: BTreeMap<LoanId, bool>,
+    /// For which age each lock was recalled, and when.
+    recalled: BTreeMap<LoanId, (Age, u64)>,
+    /// When locks were last compared with the keys of blocked clients.
+    awaited_tick: u64,
+}
+
+impl Lender {
+    #[inline]
+    pub(super) fn is_idle(&self) -> bool {
+        self.asks.is_empty() && self.lending.is_empty()
+    }
+
+    pub(super) fn asks(&self) -> impl Iterator<Item = (Age, LoanId)> {
+        self.asks.iter().map(|(id, ask)| (ask.age, *id))
+    }
+
+    /// The proposed lock on a key.
+    pub(super) fn lending(&self, name: &[u8]) -> Option<LoanId> {
+        match self.lending.first_key_value()? {
+            (id, wants) if wants.is_all() => Some(*id),
+            _ => self.lending_keys.get(name).copied(),
+        }
+    }
+
+    pub(super) fn is_lending_any_of(&self, state: &Summary, slots: &SlotSet) -> bool {
+        self.lending
+            .values()
+            .any(|wants| state.wants_any_of(wants, slots))
+    }
+}
+
+impl Primary<'_> {
+    pub(super) fn asked(&mut self, id: LoanId, age: Age, knows_sizes: bool, wants: Arc<Wants>) {
+        let (lender, heard_tick) = (&mut self.work.lender, self.env.now_tick);
+        if !self.keyspace.loans().locks().contains_key(&id) && !lender.lending.contains_key(&id) {
+            let ask = lender.asks.entry(id).or_insert(Ask {
+                age,
+                knows_sizes,
+                wants,
+                heard_tick,
+                met: None,
+                has_yielded: false,
+            });
+            (ask.age, ask.heard_tick) = (ask.age.min(age), heard_tick);
+        }
+    }
+
+    /// It is an ask's turn in the queue.
+    pub(super) fn serve_ask(&mut self, id: LoanId, reserved: &mut Reserved, reads_wait: bool) {
+        let Some(mut ask) = self.work.lender.asks.remove(&id) else {
+            return;
+        };
+        if let Some(mut met) = ask.met.take().filter(|_| ask.wants.keys.len() > FEW_KEYS) {
+            met.retain(|lock| self.is_standing(*lock));
+            if self.work.sealing.is_empty() && (!met.is_empty() || reserved.meets(&ask.wants)) {
+                return self.keep_waiting((id, ask), met, reserved);
+            }
+        }
+        if ask.wants.keys.len() <= MANY_KEYS && !self.keyspace.can_lend(&ask.wants)
+            || !self.may_try(&ask.wants)
+        {
+            return self.tell(id.home, id, LoanNote::NotHere);
+        }
+        let (bytes, large) = self.sizes_of(&ask.wants);
+        if !ask.knows_sizes && !large.is_empty() {
+            return self.tell(id.home, id, LoanNote::Large(large));
+        }
+        let locks = self.locks_in_the_way(&ask.wants);
+        let is_sealing = self
+            .work
+            .sealing
+            .iter()
+            .any(|(slots, _)| self.keyspace.wants_any_of(&ask.wants, slots));
+        if is_sealing {
+            self.work.lender.asks.insert(id, ask);
+        } else if !locks.is_empty()
+            || reserved.meets(&ask.wants)
+            || self.yields(&mut ask, reads_wait)
+        {
+            self.keep_waiting((id, ask), locks, reserved);
+        } else if bytes > LOAN_BYTES_MAX || ask.wants.bytes() > self.step_bytes_max() {
+            self.tell(id.home, id, LoanNote::TooLarge);
+        } else {
+            self.propose(
+                Proposed::Lend,
+                id,
+                &LoanStep::Lend(id, Cow::Borrowed(&ask.wants)),
+            );
+            let lender = &mut self.work.lender;
+            lender
+                .lending_keys
+                .extend(ask.wants.keys.keys().map(|name| (Arc::clone(name), id)));
+            lender.lending.insert(id, ask.wants);
+        }
+    }
+
+    /// Whether an ask whose keys are free lets this shard's younger requests go first. The first round on
+    /// remote keys does, or a plain command would wait for all rounds of all older scripts.
+    ///
+    /// Writes need one more pass over the queue, and reads need the proposed return to be applied. Neither
+    /// depends on another request, so yielding cannot deadlock.
+    fn yields(&mut self, ask: &mut Ask, reads_wait: bool) -> bool {
+        if RemoteTrial::of(&ask.wants).is_none_or(|trial| trial.fixed.clock != UnixMillis::ZERO) {
+            return false;
+        }
+        let is_first_pass = !std::mem::replace(&mut ask.has_yielded, true);
+        self.work.is_stirred |= is_first_pass;
+        let is_returning = |name: &Name| self.keyspace.loans().lock_on(name).is_some();
+        is_first_pass || reads_wait && ask.wants.keys.keys().any(is_returning)
+    }
+
+    /// Puts an ask back into the queue, behind these locks or older requests.
+    fn keep_waiting(
+        &mut self,
+        (id, mut ask): (LoanId, Ask),
+        locks: BTreeSet<LoanId>,
+        reserved: &mut Reserved,
+    ) {
+        if locks.iter().all(|lock| self.is_reachable(lock.home)) {
+            self.recall(locks.iter().copied(), ask.age);
+            reserved.add(&ask.wants);
+            ask.met = Some(locks);
+        }
+        self.work.lender.asks.insert(id, ask);
+    }
+
+    /// Whether a lock is applied or proposed, and its end is not proposed.
+    fn is_standing(&self, id: LoanId) -> bool {
+        let lender = &self.work.lender;
+        (self.keyspace.loans().locks().contains_key(&id) || lender.lending.contains_key(&id))
+            && lender.returning.get(&id) != Some(&true)
+    }
+
+    /// A trial needs its level. And it writes, so it must not keep a move from catching up.
+    fn may_try(&self, wants: &Wants) -> bool {
+        let is_held_back = |name: &Name| {
+            self.driver
+                .holds_back(self.keyspace.slot_of(name), self.env.now_tick)
+        };
+        let rule = match trial_of_burst(&wants.trial) {
+            Some(_) => Rule::Bursts,
+            None if wants.has_remote_trial() => Rule::RemoteKeys,
+            None => return true,
+        };
+        self.keyspace.follows(rule)
+            && (self.driver.is_idle() || !wants.keys.keys().any(is_held_back))
+    }
+
+    /// The locks that a step would meet if it joined the open batch now.
+    pub(super) fn locks_in_the_way(&self, wants: &Wants) -> BTreeSet<LoanId> {
+        let (loans, lender) = (self.keyspace.loans(), &self.work.lender);
+        let stays = |id: &LoanId| lender.returning.get(id) != Some(&true);
+        if lender.lending.is_empty() && !loans.locks().keys().any(stays) {
+            return BTreeSet::new();
+        }
+        if wants.is_all() || wants.keys.len() > MANY_KEYS {
+            let locked = loans.locks().iter().map(|(id, lock)| (id, &lock.wants));
+            let all = locked.chain(lender.lending.iter().map(|(id, wants)| (id, &**wants)));
+            let meets = |other: &Wants| {
+                wants.is_all()
+                    || other.is_all()
+                    || other.keys.keys().any(|name| wants.keys.contains_key(name))
+            };
+            return all
+                .filter(|(id, other)| stays(id) && meets(other))
+                .map(|(id, _)| *id)
+                .collect();
+        }
+        let locks = wants
+            .keys
+            .keys()
+            .flat_map(|name| [loans.lock_on(name), lender.lending(name)]);
+        locks.flatten().filter(stays).collect()
+    }
+
+    /// Tells the homes of these locks that a request of this age waits.
+    pub(super) fn recall(&mut self, locks: impl IntoIterator<Item = LoanId>, age: Age) {
+        for id in locks {
+            let told = self.work.lender.recalled.get(&id);
+            if told.is_none_or(|(told, tick)| age < *told || self.is_overdue(*tick)) {
+                self.work
+                    .lender
+                    .recalled
+                    .insert(id, (age, self.env.now_tick));
+                self.tell(id.home, id, LoanNote::Recall(age));
+            }
+        }
+    }
+
+    pub(crate) fn recall_awaited(&mut self, is_awaited: impl Fn(&[u8]) -> bool) {
+        if std::mem::replace(&mut self.work.lender.awaited_tick, self.env.now_tick)
+            != self.env.now_tick
+        {
+            let locks = self.keyspace.loans().locks().iter();
+            let awaited =
+                locks.filter(|(_, lock)| lock.wants.keys.keys().any(|name| is_awaited(name)));
+            let age = self.work.next_age(self.group);
+            self.recall(awaited.map(|(id, _)| *id), age);
+        }
+    }
+
+    pub(super) fn lend_ended(&mut self, id: LoanId) {
+        let lender = &mut self.work.lender;
+        for name in lender
+            .lending
+            .remove(&id)
+            .iter()
+            .flat_map(|wants| wants.keys.keys())
+        {
+            lender.lending_keys.swap_remove(name);
+        }
+        shrink(&mut lender.lending_keys);
+        if self.keyspace.loans().locks().contains_key(&id) {
+            self.out.counters.loans += 1;
+            self.offer(id);
+        } else {
+            lender.recalled.remove(&id);
+            self.tell(id.home, id, LoanNote::NotHere);
+        }
+    }
+
+    fn offer(&mut self, id: LoanId) {
+        self.send_parcel(id, (id.home, self.keyspace.loans().locks()[&id].since));
+    }
+
+    /// A piece of a return has come.
+    pub(super) fn comes_back(&mut self, id: LoanId, since: LockedAt, piece: ParcelPiece) {
+        if self.work.lender.returning.contains_key(&id) {
+            return;
+        }
+        match self.keyspace.loans().locks().get(&id) {
+            Some(lock) if lock.since == since && piece.follows(lock.received()) => {
+                self.work.lender.returning.insert(id, piece.is_last);
+                self.propose(
+                    Proposed::Return(since),
+                    id,
+                    &LoanStep::Return(id, since, piece),
+                );
+            }
+            _ => self.answer_return(id, since),
+        }
+    }
+
+    pub(super) fn return_ended(&mut self, id: LoanId, since: LockedAt) {
+        self.work.lender.returning.remove(&id);
+        if !self.keyspace.loans().locks().contains_key(&id) {
+            self.work.lender.recalled.remove(&id);
+            self.work.outgoing.remove(&id);
+        }
+        self.answer_return(id, since);
+    }
+
+    fn answer_return(&mut self, id: LoanId, since: LockedAt) {
+        let note = match self
+            .keyspace
+            .loans()
+            .locks()
+            .get(&id)
+            .filter(|lock| lock.since == since)
+        {
+            Some(lock) => LoanNote::More(lock.received().0, lock.received().1),
+            // A deposed primary may never have seen the lock.
+            None if (self.work.term, self.applied) < since => return,
+            None => LoanNote::Returned(since),
+        };
+        self.tell(id.home, id, note);
+    }
+
+    /// Asks about locks that are not returned, and drops asks that their homes do not repeat.
+    pub(super) fn look_at_locks(&mut self) {
+        let now_tick = self.env.now_tick;
+        self.work.lender.asks.retain(|_, ask| {
+            now_tick
+                < ask.heard_tick
+                    + 3 * (LOAN_RETRY_TICKS
+                        + ask.wants.keys.len() as u64 / super::home::ASKED_KEYS_PER_TICK)
+        });
+        for (id, lock) in self.keyspace.loans().locks() {
+            match self.is_retired(id.home) {
+                true => self.comes_back(*id, lock.since, self.no_changes(Term(NUMBER_MAX))),
+                false => self.offer(*id),
+            }
+        }
+    }
+}

@@ -1,0 +1,280 @@
+//! Requests whose keys lie in several shards, and requests that meet a lent key.
+//!
+//! The keys come to the request: its *home*, the shard of its first key, borrows the others. What is safe is
+//! decided by the logs alone ([`kvorum_kv::loans`], [`kvorum_shard`]). The rest is what primaries do to
+//! get there, and may be lost at any moment:
+//!
+//! - [`queue`]: who gets which keys next;
+//! - [`requests`]: requests that wait at their home; [`reads`]: reads that wait for a lock;
+//! - [`home`] and [`lender`]: the two ends of a loan; [`large`]: values that should not travel;
+//! - [`remote`]: the rounds in which commands go to such values;
+//! - [`bursts`]: the commands of pipelines, which go to their keys;
+//! - [`primary`]: steps into the log and messages to the other end, again until they have arrived.
+//!
+//! # Rules
+//!
+//! - A loan opens only in the home's term that named it, and the first entry of a new term closes all loans.
+//!   So a new primary can tell every lender what happened.
+//! - A lender never decides alone. While the home has no primary the keys stay locked, and `ctl status` says
+//!   so.
+//! - A lender does not send a value that the request does not read. A large value that must travel comes
+//!   back as a difference.
+//! - Every request that meets a lock waits, reads too. A step that finds a lock or lacks a key only while it
+//!   runs is taken back and proposed again.
+//! - Slots with locks do not seal.
+//! - KEYS, SCAN, DBSIZE and FLUSHDB inside a step lock all other shards and ask each.
+//!
+//! # Choices
+//!
+//! - **The oldest request gets its keys**, and recalls the loans of younger ones, instead of locks in the
+//!   order of shards. A script learns its keys in any order, and kept loans need a recall anyway. [`queue`]
+//!   has the proof. Ages are counters, and decide only which request waits.
+//! - **A lock is known by the entry that made it**, instead of ended loans remembered above a floor. A late
+//!   Lend makes another lock, which no old Return fits. `crates/kv/tests/it/loan_walk.rs` walks all
+//!   interleavings, with the rule and without.
+//! - **A shard keeps its last slots until its loans are forgotten**, instead of evidence for the shard
+//!   manager. Only a shard without slots is retired, and such a shard cannot borrow. So a retired home owes
+//!   nothing.
+//! - **A cluster client's request goes alone if it may meet a lock**, instead of taking back the requests
+//!   that its connection sent behind it. The log knows no connections, but the primary knows every proposed
+//!   lock.
+
+pub(crate) mod bursts;
+mod home;
+mod large;
+mod lender;
+pub(crate) mod primary;
+mod queue;
+pub(crate) mod reads;
+mod remote;
+pub(crate) mod requests;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::mem::discriminant;
+
+use kvorum_base::{Bug, GroupId, Index, NodeId, SlotSet, Term};
+use kvorum_front::{ReplyTo, Request};
+use kvorum_kv::loans::LoanId;
+use kvorum_shard::may_seal;
+
+use crate::env::Env;
+use crate::format::entry;
+use crate::format::loans::{Age, LoanMessage, is_step};
+use crate::limits::{AWAY_MESSAGES_MAX, MOVE_PROPOSE_TICKS};
+use crate::replica::consensus::Consensus;
+use crate::replica::executor::Executor;
+use crate::replica::requests::batch::{BatchNumber, Batches};
+use crate::turn::Outbox;
+use primary::{Parcel, Proposed};
+
+/// What a replica remembers between two turns; but for waiting reads, only while it leads.
+#[derive(Debug, Default)]
+pub(crate) struct LoanDriver {
+    /// The term that it leads.
+    term: Term,
+    /// Rises with every request that begins to wait, and to that of every message.
+    stamp: u64,
+    pub(crate) requests: requests::WaitingRequests,
+    reads: reads::LockedReads,
+    home: home::Home,
+    lender: lender::Lender,
+    inbox: Vec<(NodeId, LoanMessage)>,
+    /// Steps whose batches have not come to an end, in order.
+    proposed: VecDeque<(BatchNumber, Proposed, LoanId)>,
+    /// Parcels that it sends: offers of its locks, returns of its closed loans.
+    outgoing: BTreeMap<LoanId, Parcel>,
+    /// Slots that a move wants to seal or a mark wants calm, and until which tick.
+    sealing: Vec<(SlotSet, u64)>,
+    /// Up to this entry and this batch there may be steps of an earlier term.
+    inherited: (Index, BatchNumber),
+    /// Something has changed since the queue was last served.
+    is_stirred: bool,
+    looked_tick: u64,
+}
+
+impl LoanDriver {
+    fn next_age(&mut self, group: GroupId) -> Age {
+        self.stamp += 1;
+        (self.stamp, group)
+    }
+
+    #[inline]
+    /// Has all loans looked at in the next turn.
+    pub(crate) fn look_again(&mut self) {
+        self.looked_tick = 0;
+    }
+
+    /// The term that it leads, or zero.
+    pub(crate) fn term(&self) -> Term {
+        self.term
+    }
+
+    /// Notes that the queue needs no further pass.
+    pub(crate) fn mark_served(&mut self) {
+        self.is_stirred = false;
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        self.requests.is_empty()
+            && self.inbox.is_empty()
+            && self.proposed.is_empty()
+            && self.home.is_idle()
+            && self.lender.is_idle()
+    }
+
+    /// Another primary says something about a loan. A replica that may not act for its group says nothing:
+    /// the sender repeats it.
+    pub(crate) fn receive(
+        &mut self,
+        from: NodeId,
+        message: LoanMessage,
+        raft: &Consensus,
+        executor: &Executor,
+    ) {
+        if !raft.may_drive(executor) || !executor.lends() {
+            return;
+        }
+        if !executor.is_away_long() {
+            self.inbox.push((from, message));
+        } else {
+            let (inbox, kind) = (&mut self.inbox, |one: &LoanMessage| {
+                (one.id, discriminant(&one.note))
+            });
+            inbox.retain(|(_, earlier)| kind(earlier) != kind(&message));
+            inbox.extend((inbox.len() < AWAY_MESSAGES_MAX).then_some((from, message)));
+        }
+    }
+
+    /// Forgets what belongs to a term that this replica does not lead. Requests that were never proposed go
+    /// elsewhere.
+    pub(crate) fn follow_role(
+        &mut self,
+        raft: &Consensus,
+        executor: &Executor,
+        env: &Env,
+        out: &mut Outbox,
+    ) {
+        let term = if raft.leading(executor) {
+            raft.term()
+        } else {
+            Term::ZERO
+        };
+        if raft.leading(executor) && term == self.term {
+            return;
+        }
+        self.refuse_waiting(raft, env, out);
+        let old = std::mem::take(self);
+        let batch = old
+            .proposed
+            .back()
+            .map_or(old.inherited.1, |(batch, ..)| *batch);
+        let mut unapplied = raft.entries(raft.applied().next()..=raft.last_index());
+        let has_steps =
+            raft.leading(executor) && unapplied.any(|entry| entry::commands(entry).any(is_step));
+        *self = Self {
+            term,
+            stamp: old.stamp,
+            inherited: (
+                if has_steps {
+                    raft.last_index()
+                } else {
+                    Index::ZERO
+                },
+                batch,
+            ),
+            ..Self::default()
+        };
+    }
+
+    /// Refuses the requests that wait for keys: nothing of them has happened.
+    pub(crate) fn refuse_waiting(&mut self, raft: &Consensus, env: &Env, out: &mut Outbox) {
+        let waiting = self.requests.take_unproposed();
+        raft.redirect(&waiting, env, out);
+    }
+
+    /// Takes a request that may need other shards; the command is encoded as for the log.
+    pub(crate) fn begin(
+        &mut self,
+        to: ReplyTo,
+        command: Vec<u8>,
+        request: &Request<'_>,
+        raft: &Consensus,
+    ) {
+        let age = self.next_age(raft.group());
+        self.requests.add(
+            age,
+            (to, request.receipt),
+            (command, kvorum_kv::Reach::Cluster),
+            (request.deadline_tick, request.home.is_some()),
+        );
+        self.is_stirred = true;
+    }
+
+    /// Whether a command that joins the open batch now may find any lock when it is applied.
+    #[inline]
+    pub(crate) fn may_have_locks(
+        &self,
+        raft: &Consensus,
+        executor: &Executor,
+        batches: &Batches,
+    ) -> bool {
+        executor
+            .summary()
+            .is_some_and(|state| state.lent().next().is_some())
+            || !self.lender.is_idle()
+            || self.has_unseen_steps(raft, batches)
+    }
+
+    /// The same for a lock on this key.
+    pub(crate) fn may_be_locked(
+        &self,
+        name: &[u8],
+        raft: &Consensus,
+        executor: &Executor,
+        batches: &Batches,
+    ) -> bool {
+        executor
+            .summary()
+            .is_some_and(|state| state.is_locked(name))
+            || self.lender.lending(name).is_some()
+                && !executor.has_planted(Bug::ProposedLockUnknown)
+            || self.has_unseen_steps(raft, batches)
+    }
+
+    #[inline]
+    /// Whether there may be locks that this primary cannot see.
+    fn has_unseen_steps(&self, raft: &Consensus, batches: &Batches) -> bool {
+        let (index, batch) = self.inherited;
+        self.term != raft.term() || index > raft.applied() || batch > batches.resolved()
+    }
+
+    /// A move wants to seal these slots: their loans come back, and no new ones begin. Says whether it may
+    /// now.
+    pub(crate) fn clear_for_seal(
+        &mut self,
+        slots: &SlotSet,
+        now_tick: u64,
+        executor: &mut Executor,
+    ) -> bool {
+        self.calm(slots, now_tick, MOVE_PROPOSE_TICKS);
+        !self.is_lending(slots, executor)
+            && (executor.here()).is_some_and(|(shard, _)| may_seal(shard.keyspace(), slots))
+    }
+
+    /// Whether a lock on keys of these slots is proposed and not applied yet.
+    pub(crate) fn is_lending(&self, slots: &SlotSet, executor: &Executor) -> bool {
+        let lender = &self.lender;
+        executor
+            .summary()
+            .is_some_and(|state| lender.is_lending_any_of(state, slots))
+    }
+
+    /// For so many ticks no loan of these slots begins, and those under way are recalled. With all of its
+    /// slots the group borrows nothing either.
+    pub(crate) fn calm(&mut self, slots: &SlotSet, now_tick: u64, ticks: u64) {
+        let sealing = &mut self.sealing;
+        sealing.retain(|(known, until_tick)| known != slots && *until_tick > now_tick);
+        sealing.extend((ticks > 0).then(|| (slots.clone(), now_tick + ticks)));
+        self.is_stirred = true;
+    }
+}

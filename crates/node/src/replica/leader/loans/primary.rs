@@ -1,0 +1,324 @@
+//! A primary at work on loans: it puts steps into its open batch, and talks to the other end.
+//!
+//! It acts only once it has applied an entry of its own term, so its state has all that earlier primaries
+//! decided. Nothing that it sends is sure to arrive. Each end repeats what its state asks for: a lock is
+//! offered until it is returned, and a closed loan is returned until the lender confirms. A long parcel goes
+//! piece by piece, the next one when the last is applied.
+
+use bytes::Bytes;
+use kvorum_base::{GroupId, Index, NodeId, Term};
+use kvorum_front::ReplyTo;
+use kvorum_kv::Keyspace;
+use kvorum_kv::loans::{LoanId, LockedAt, ParcelPiece};
+use kvorum_shard::moves::{Moves, Whereabouts};
+use kvorum_shard::pack;
+
+use super::{LoanDriver, home};
+use crate::co_access::CoAccess;
+use crate::config::command_bytes_max;
+use crate::env::Env;
+use crate::format::loans::{LoanMessage, LoanNote, LoanStep, put_step};
+use crate::limits::{LOAN_LOOK_TICKS, LOAN_PIECE_BYTES, LOAN_RETRY_TICKS};
+use crate::log::Log;
+use crate::moves::Moving;
+use crate::peers::Peers;
+use crate::replica::executor::queue::Queue;
+use crate::replica::leader::moves::MoveDriver;
+use crate::replica::requests::batch::{BatchNumber, Batches};
+use crate::replica::requests::receipts::Refusals;
+use crate::turn::Outbox;
+
+/// A step on its way through the log.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Proposed {
+    Lend,
+    Borrow,
+    Close,
+    Return(LockedAt),
+}
+
+/// A parcel on its way out.
+#[derive(Debug)]
+pub(super) struct Parcel {
+    to: GroupId,
+    since: LockedAt,
+    bytes: Bytes,
+    /// The piece that the receiver wants.
+    offset: usize,
+    sent_tick: u64,
+}
+
+pub(crate) struct Primary<'a> {
+    pub(crate) group: GroupId,
+    pub(crate) applied: Index,
+    pub(crate) keyspace: &'a Keyspace,
+    pub(crate) queue: &'a mut Queue,
+    pub(crate) moves: &'a Moves,
+    pub(crate) driver: &'a MoveDriver,
+    pub(crate) batches: &'a mut Batches,
+    pub(crate) refusals: &'a Refusals,
+    pub(crate) work: &'a mut LoanDriver,
+    pub(crate) env: &'a Env,
+    pub(crate) log: &'a Log,
+    pub(crate) moving: &'a Moving,
+    pub(crate) peers: &'a mut Peers,
+    pub(crate) co_access: &'a mut CoAccess,
+    pub(crate) hauling_tick: &'a mut Option<u64>,
+    pub(crate) out: &'a mut Outbox,
+}
+
+impl Primary<'_> {
+    /// Goes on with what the log, the other primaries and the time have brought.
+    pub(crate) fn drive(&mut self) {
+        let resolved = self.batches.resolved();
+        self.settle_requests(resolved);
+        while let Some((_, step, id)) = self
+            .work
+            .proposed
+            .pop_front_if(|(batch, ..)| *batch <= resolved)
+        {
+            self.work.is_stirred = true;
+            match step {
+                Proposed::Lend => self.lend_ended(id),
+                Proposed::Borrow => self.borrow_ended(id),
+                Proposed::Close => self.close_ended(id),
+                Proposed::Return(since) => self.return_ended(id, since),
+            }
+        }
+        let inbox = std::mem::take(&mut self.work.inbox);
+        if !self.log.writable() {
+            // The homes are not to hold other keys while they wait for these.
+            for (_, ask) in inbox
+                .iter()
+                .filter(|(_, message)| matches!(message.note, LoanNote::Ask(..)))
+            {
+                self.tell(ask.from, ask.id, LoanNote::NotHere);
+            }
+            return;
+        }
+        for (node, message) in inbox {
+            self.hear(node, message);
+        }
+        let now_tick = self.env.now_tick;
+        if now_tick >= self.work.looked_tick + LOAN_LOOK_TICKS {
+            (self.work.looked_tick, self.work.is_stirred) = (now_tick, true);
+            self.work.sealing.retain(|(slots, until_tick)| {
+                *until_tick > now_tick && self.keyspace.served().meets(slots)
+            });
+            self.look_at_locks();
+            self.look_at_borrowed();
+        }
+        while std::mem::take(&mut self.work.is_stirred) {
+            self.serve_queue();
+        }
+    }
+
+    fn hear(
+        &mut self,
+        node: NodeId,
+        LoanMessage {
+            from,
+            stamp,
+            id,
+            note,
+            ..
+        }: LoanMessage,
+    ) {
+        self.work.stamp = self.work.stamp.max(stamp);
+        self.work.is_stirred |= !matches!(note, LoanNote::Returned(_));
+        if from == id.home && node != self.env.config.node && matches!(note, LoanNote::Ask(..)) {
+            self.peers.heard_of_primary(from, (id.term, node));
+        }
+        match note {
+            LoanNote::Ask(age, knows_sizes, wants) => self.asked(id, age, knows_sizes, wants),
+            LoanNote::Large(keys) => self.work.home.found_large(id, keys),
+            LoanNote::NotHere => self.work.home.refused(id, home::Stage::NotHere),
+            LoanNote::TooLarge => self.work.home.refused(id, home::Stage::TooLarge),
+            LoanNote::Offer(since, piece) => self.offered(id, (from, since), piece),
+            LoanNote::Recall(age) => self.work.home.recalled(id, age),
+            LoanNote::Return(since, piece) => self.comes_back(id, since, piece),
+            LoanNote::Returned(since) => self.returned(id, since),
+            LoanNote::More(stream, offset) => self.send_more(id, stream, offset),
+        }
+    }
+
+    /// Adds what `write` appends to the open batch.
+    pub(super) fn log(&mut self, to: ReplyTo, write: impl FnOnce(&mut Vec<u8>)) -> BatchNumber {
+        self.batches.push(to, self.env.now_tick, write)
+    }
+
+    pub(super) fn propose(&mut self, kind: Proposed, id: LoanId, step: &LoanStep<'_>) {
+        let batch = self.log(ReplyTo::nobody(), |out| put_step(out, step));
+        self.work.proposed.push_back((batch, kind, id));
+    }
+
+    pub(super) fn tell(&mut self, to: GroupId, id: LoanId, note: LoanNote) {
+        if let Some(node) = self.peers.primary_of(to)
+            && self.peers.can_apply(node, self.keyspace.level())
+        {
+            let (from, stamp) = (self.group, self.work.stamp);
+            self.out.more_to_do |= node == self.env.config.node;
+            self.peers.send_loan(
+                node,
+                LoanMessage {
+                    from,
+                    to,
+                    stamp,
+                    id,
+                    note,
+                },
+            );
+        }
+    }
+
+    /// Sends a parcel, or its current piece again if that may be lost.
+    pub(super) fn send_parcel(&mut self, id: LoanId, (to, since): (GroupId, LockedAt)) {
+        match self
+            .work
+            .outgoing
+            .get(&id)
+            .filter(|parcel| parcel.since == since)
+        {
+            Some(parcel) if !self.is_overdue(parcel.sent_tick) => return,
+            Some(_) => {}
+            None => {
+                let values = self
+                    .keyspace
+                    .loans()
+                    .locks()
+                    .get(&id)
+                    .filter(|lock| lock.wants.trial.is_empty())
+                    .into_iter()
+                    .flat_map(|lock| self.keyspace.values_wanted(&lock.wants));
+                let patience = self.env.config.patience_units;
+                let is_long = self.keyspace.loan_units(id) > patience
+                    || values.map(|(_, bytes)| bytes).sum::<u64>() > patience;
+                let packed = match is_long {
+                    true => self.queue.parcel((id, since)),
+                    false => pack(self.keyspace, (id, since)),
+                };
+                let Some(bytes) = packed else { return };
+                self.out.counters.loan_bytes += bytes.len() as u64;
+                self.work.outgoing.insert(
+                    id,
+                    Parcel {
+                        to,
+                        since,
+                        bytes,
+                        offset: 0,
+                        sent_tick: 0,
+                    },
+                );
+            }
+        }
+        self.send_piece(id);
+    }
+
+    fn send_more(&mut self, id: LoanId, stream: Term, offset: u64) {
+        let offset = if stream == self.work.term {
+            offset as usize
+        } else {
+            0
+        };
+        // An answer to a repeated piece must not start a second chain of pieces.
+        if let Some(parcel) = self.work.outgoing.get_mut(&id)
+            && offset < parcel.bytes.len()
+            && std::mem::replace(&mut parcel.offset, offset) != offset
+        {
+            *self.hauling_tick = Some(self.env.now_tick);
+            self.send_piece(id);
+        }
+    }
+
+    fn send_piece(&mut self, id: LoanId) {
+        let bytes_max = LOAN_PIECE_BYTES.min(self.step_bytes_max());
+        let Some(parcel) = self.work.outgoing.get_mut(&id) else {
+            return;
+        };
+        parcel.sent_tick = self.env.now_tick;
+        let end = parcel.bytes.len().min(parcel.offset + bytes_max);
+        let piece = ParcelPiece {
+            stream: self.work.term,
+            offset: parcel.offset as u64,
+            is_last: end == parcel.bytes.len(),
+            bytes: parcel.bytes.slice(parcel.offset..end),
+        };
+        let note = if id.home == self.group {
+            LoanNote::Return
+        } else {
+            LoanNote::Offer
+        };
+        let (to, since) = (parcel.to, parcel.since);
+        self.tell(to, id, note(since, piece));
+    }
+
+    /// The whole parcel of a loan that has changed nothing.
+    pub(super) fn no_changes(&self, stream: Term) -> ParcelPiece {
+        ParcelPiece {
+            stream,
+            offset: 0,
+            is_last: true,
+            bytes: self.keyspace.pack_returned(None),
+        }
+    }
+
+    /// How many bytes of keys or of a parcel one step may have.
+    pub(super) fn step_bytes_max(&self) -> usize {
+        command_bytes_max(&self.env.config) / 2
+    }
+
+    /// A size from which on a value counts as large: less where the log has small entries.
+    pub(super) fn scaled(&self, bytes: u64) -> u64 {
+        bytes.min(self.step_bytes_max() as u64)
+    }
+
+    /// Whether what was sent at this tick is to be sent again.
+    pub(super) fn is_overdue(&self, sent_tick: u64) -> bool {
+        self.env.now_tick >= sent_tick + LOAN_RETRY_TICKS
+    }
+
+    /// Whether a group has a primary that this node hears.
+    pub(super) fn is_reachable(&self, group: GroupId) -> bool {
+        self.env.hears_primary_of(group, self.peers)
+    }
+
+    pub(super) fn is_retired(&self, group: GroupId) -> bool {
+        self.env
+            .topology
+            .cluster
+            .as_ref()
+            .is_some_and(|cluster| cluster.is_retired(group))
+    }
+
+    /// The other shard that has a key, as far as known here. The replicas of other shards here know of
+    /// their moves even if the shard manager is not heard.
+    pub(super) fn owner_of(&self, name: &[u8]) -> Option<GroupId> {
+        let (topology, slot) = (&self.env.topology, self.env.ranges.slot_of(name));
+        let is_news = |id| {
+            topology
+                .cluster
+                .as_ref()
+                .is_none_or(|cluster| id >= cluster.brought_by(slot))
+        };
+        let others = self
+            .moving
+            .decided
+            .iter()
+            .filter_map(|moves| moves.given_away(slot));
+        let newest = others
+            .chain(self.moves.whereabouts(slot))
+            .max_by_key(|(id, _)| *id);
+        let owner = match newest.filter(|(id, _)| is_news(*id)) {
+            Some((_, Whereabouts::Moving)) => return None,
+            Some((_, Whereabouts::At(group))) => group,
+            None => {
+                *topology
+                    .shards
+                    .iter()
+                    .find(|(_, shard)| shard.slots.contains(slot))?
+                    .0
+            }
+        };
+        (owner != self.group).then_some(owner)
+    }
+}

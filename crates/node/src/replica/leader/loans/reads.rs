@@ -1,0 +1,304 @@
+//! Reads that meet a lock. The home may have answered a write of that key already, so they wait for the
+//! return.
+//!
+//! They stay in their rounds and are tried again in every turn. At the primary they stand in the queue, or a
+//! hot key would be lent again before they see it. A follower has no say there, and soon sends them to the
+//! primary, those of its own front end at once. A read about all keys waits only for the locks that it found:
+//! later ones hide nothing that was answered before.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use kvorum_base::{Bug, GroupId, Index};
+use kvorum_front::{Origin, Rejection, ReplyTo, RequestKey};
+use kvorum_kv::loans::{LoanId, Wants};
+use kvorum_kv::spec::Flags;
+use kvorum_kv::{
+    Keys, Keyspace, Reach, Rule, Spec, Terms, finds_keys, keys_of, meets_all_locks, pace_of,
+};
+use kvorum_resp::Args;
+use kvorum_shard::{Ran, Shard, look};
+
+use super::LoanDriver;
+use super::primary::Primary;
+use super::requests::{Obstacle, Unfinished};
+use crate::clients::{Clients, encode, redirect};
+use crate::config::command_bytes_max;
+use crate::env::Env;
+use crate::format::loans::Age;
+use crate::limits::LOCKED_AT_FOLLOWER_TICKS;
+use crate::long_step::ReadJob;
+use crate::peers::Peers;
+use crate::replica::executor::queue::Queue;
+
+#[derive(Debug)]
+pub(crate) struct LockedRead {
+    pub(super) age: Age,
+    wants: Arc<Wants>,
+    /// Of a read about all keys: the last entry whose locks it waits for.
+    upto: Option<Index>,
+}
+
+/// The reads that met a lock in this turn, and in the one before.
+#[derive(Debug, Default)]
+pub(crate) struct LockedReads {
+    now: BTreeMap<RequestKey, LockedRead>,
+    before: BTreeMap<RequestKey, LockedRead>,
+}
+
+/// What became of a read that was checked.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Checked {
+    /// It may run.
+    Free,
+    Waits,
+    /// It is answered, or goes through the log.
+    Gone,
+}
+
+/// Where a read runs.
+#[derive(Clone, Copy)]
+pub(crate) struct Reading<'a> {
+    pub(crate) group: GroupId,
+    pub(crate) is_primary: bool,
+    pub(crate) state: &'a Shard,
+}
+
+impl LockedReads {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &LockedRead> {
+        self.now.values()
+    }
+}
+
+impl LockedRead {
+    fn new(age: Age, spec: &Spec, args: Args<'_>, applied: Index) -> Self {
+        let mut wants = Wants {
+            all_here: meets_all_locks(spec),
+            ..Wants::default()
+        };
+        keys_of(spec, args).for_each(|name| wants.add(name, true));
+        // The next entry may be applied in part.
+        let upto = wants.all_here.then_some(applied.next());
+        Self {
+            age,
+            wants: Arc::new(wants),
+            upto,
+        }
+    }
+
+    /// The other members of a burst should not wait long for the key of one. Nor should the requests behind a
+    /// blocked client's look on an ordered link: its front end sends it again.
+    fn patience_ticks(&self, spec: &Spec, keyspace: &Keyspace, env: &Env, peers: &Peers) -> u64 {
+        if spec.keys != Keys::Burst && !std::ptr::eq(spec, &raw const kvorum_kv::LOOK) {
+            env.deadline_ticks()
+        } else if self
+            .locks(keyspace)
+            .all(|lock| env.hears_primary_of(lock.home, peers))
+        {
+            super::bursts::patience_ticks(&env.config)
+        } else {
+            0
+        }
+    }
+
+    fn locks<'a>(&'a self, keyspace: &'a Keyspace) -> impl Iterator<Item = LoanId> {
+        let (loans, upto) = (keyspace.loans(), self.upto.unwrap_or(Index(u64::MAX)));
+        let all = loans.locks().iter().take_while(|_| self.wants.is_all());
+        let found = all
+            .filter(move |(_, lock)| lock.since.1 <= upto)
+            .map(|(id, _)| *id);
+        found.chain(
+            self.wants
+                .keys
+                .keys()
+                .filter_map(|name| loans.lock_on(name)),
+        )
+    }
+}
+
+impl LoanDriver {
+    /// The reads are about to be tried.
+    #[inline]
+    pub(crate) fn begin_reads(&mut self) {
+        std::mem::swap(&mut self.reads.now, &mut self.reads.before);
+    }
+
+    /// Forgets those that wait no more; says whether the queue has changed.
+    #[inline]
+    pub(crate) fn end_reads(&mut self) -> bool {
+        if !self.reads.before.is_empty() {
+            self.reads.before.clear();
+            self.is_stirred = true;
+        }
+        self.is_stirred
+    }
+
+    /// Sees whether a read meets a lock, or needs another shard. One that finds its keys is run for that.
+    #[inline]
+    pub(crate) fn check_read(
+        &mut self,
+        at: Reading<'_>,
+        asked: (ReplyTo, u64),
+        (spec, args): (&'static Spec, Args<'_>),
+        (env, peers, clients, queue): (&Env, &Peers, &mut Clients, &mut Queue),
+    ) -> Checked {
+        let (keyspace, loans) = (at.state.keyspace(), at.state.keyspace().loans());
+        let is_locked = || {
+            meets_all_locks(spec) || keys_of(spec, args).any(|name| loans.lock_on(name).is_some())
+        };
+        match is_step(keyspace, spec, args)
+            || !loans.locks().is_empty() && is_locked() && !keyspace.has_planted(bug_of(spec, at))
+        {
+            true => self.try_read(at, asked, (spec, args), (env, peers, clients, queue)),
+            false => Checked::Free,
+        }
+    }
+
+    #[inline(never)]
+    fn send_through_log(
+        &mut self,
+        to: ReplyTo,
+        (spec, args): (&'static Spec, Args<'_>),
+        wants: Wants,
+        env: &Env,
+    ) -> Result<(), Rejection> {
+        let mut command = Vec::new();
+        encode(
+            &kvorum_kv::Operation::plain(spec, args),
+            &mut command,
+            command_bytes_max(&env.config),
+        )?;
+        self.requests.unfinished.push(Unfinished {
+            to,
+            id: None,
+            command: Some(command),
+            reach: Reach::Cluster,
+            wants,
+        });
+        Ok(())
+    }
+
+    fn try_read(
+        &mut self,
+        at: Reading<'_>,
+        (to, since_tick): (ReplyTo, u64),
+        (spec, args): (&'static Spec, Args<'_>),
+        (env, peers, clients, queue): (&Env, &Peers, &mut Clients, &mut Queue),
+    ) -> Checked {
+        let (keyspace, known) = (at.state.keyspace(), self.reads.before.remove(&to.key()));
+        let was_stirred = std::mem::replace(&mut self.is_stirred, true);
+        let mut is_news = known.is_none();
+        let mut read = known.unwrap_or_else(|| {
+            LockedRead::new(self.next_age(at.group), spec, args, at.state.applied())
+        });
+        let mut needs_others = false;
+        if read.locks(keyspace).next().is_none() {
+            if !is_step(keyspace, spec, args) {
+                return Checked::Free;
+            }
+            let Some(ran) = run(keyspace, to, (spec, args), (env, queue)) else {
+                self.reads.now.insert(to.key(), read);
+                return Checked::Waits;
+            };
+            let Some(wants) = clients.answer(ran, (to, spec), keyspace) else {
+                clients.show_calls(Some(to), keyspace);
+                return Checked::Gone;
+            };
+            needs_others =
+                !wants.questions.is_empty() || !wants.keys.keys().all(|name| keyspace.serves(name));
+            is_news |= Arc::make_mut(&mut read.wants).merge(wants);
+        }
+        let waited_ticks = env.now_tick - since_tick;
+        let has_waited =
+            to.origin == Origin::SubRequest || waited_ticks >= LOCKED_AT_FOLLOWER_TICKS;
+        if !at.is_primary && (needs_others || has_waited && read.upto.is_none()) {
+            let primary = peers.primary_of(at.group);
+            clients
+                .front
+                .refuse(to, redirect(&env.config, to.slot, primary));
+        } else if needs_others {
+            if let Err(rejection) =
+                self.send_through_log(to, (spec, args), Arc::unwrap_or_clone(read.wants), env)
+            {
+                clients.front.refuse(to, rejection);
+            }
+        } else if waited_ticks + 1 >= read.patience_ticks(spec, keyspace, env, peers) {
+            let obstacle = read
+                .locks(keyspace)
+                .next()
+                .map_or(Obstacle::Others, |lock| Obstacle::Home(lock.home));
+            clients.front.refuse(to, obstacle.rejection());
+        } else {
+            self.reads.now.insert(to.key(), read);
+            self.is_stirred = was_stirred || is_news;
+            return Checked::Waits;
+        }
+        Checked::Gone
+    }
+}
+
+/// The planted bug that lets this read pass a lock.
+fn bug_of(spec: &Spec, at: Reading<'_>) -> Bug {
+    match (meets_all_locks(spec), at.is_primary) {
+        (true, _) if kvorum_kv::mark::is_of_marks(spec) => Bug::MarkPassesLocks,
+        (true, _) => Bug::ScanPassesLocks,
+        (false, true) => Bug::LockedKeyRead,
+        (false, false) => Bug::FollowerReadsLocked,
+    }
+}
+
+/// Runs a read as a step. `None`: it waits for a long step.
+fn run(
+    keyspace: &Keyspace,
+    to: ReplyTo,
+    (spec, args): (&'static Spec, Args<'_>),
+    (env, queue): (&Env, &mut Queue),
+) -> Option<Ran> {
+    if queue.has_read(to.key()) {
+        return None;
+    }
+    let terms = Terms {
+        reach: Some(if to.origin == Origin::Client {
+            Reach::Shard
+        } else {
+            Reach::Cluster
+        }),
+        pace: pace_of(keyspace, spec, args, env.config.patience_units),
+        is_awaited: true,
+    };
+    let ran = queue
+        .take_read(to.key())
+        .unwrap_or_else(|| look(keyspace, (spec, args), terms));
+    if ran.is_long() {
+        queue.read(|| ReadJob {
+            request: to.key(),
+            spec,
+            args: args.into(),
+            terms,
+        });
+        return None;
+    }
+    Some(ran)
+}
+
+/// Whether a read may be taken back: it finds its keys, or may be long.
+#[inline]
+fn is_step(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> bool {
+    !spec.flags.has(Flags::FAST)
+        && spec.is_read()
+        && (finds_keys(spec) && keyspace.follows(Rule::Loans)
+            || pace_of(keyspace, spec, args, 0).is_some())
+}
+
+impl Primary<'_> {
+    /// It is a read's turn in the queue. Gives what it reserves.
+    pub(super) fn serve_read<'r>(&mut self, read: &'r LockedRead) -> Option<&'r Arc<Wants>> {
+        let locks = match read.upto {
+            Some(_) => read.locks(self.keyspace).collect(),
+            None => self.locks_in_the_way(&read.wants),
+        };
+        let reserves = read.upto.is_none() && locks.iter().all(|lock| self.is_reachable(lock.home));
+        self.recall(locks, read.age);
+        reserves.then_some(&read.wants)
+    }
+}

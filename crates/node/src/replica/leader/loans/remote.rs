@@ -1,0 +1,173 @@
+//! The rounds of a request with [remote keys](RemoteTrial), and when its values travel instead.
+//!
+//! Nobody knows how many rounds a script needs. So each round counts for some bytes, and the values travel
+//! once the rounds have cost as much as they would. That costs at most about twice the better choice.
+//!
+//! A trial serves one request, but a value that has travelled serves all requests of its home. So the rounds
+//! of other requests that wait for the same key count too. Only the first of them ask the lender: an ask
+//! cannot be withdrawn, and each would recall a value that has travelled.
+//!
+//! The next round's ask leaves with the last round's return, and has the request's age. So the lender locks
+//! the keys again in the entry that unlocks them, and no younger write changes the replies in between.
+
+use std::collections::BTreeMap;
+
+use kvorum_base::{GroupId, Prng};
+use kvorum_kv::loans::{LoanId, Name, RemoteTrial, Wants};
+use kvorum_kv::{Command, Fixed};
+
+use super::primary::Primary;
+use super::requests::{Obstacle, Request};
+use crate::format::loans::Age;
+use crate::limits::{ASKING_RIVALS_MAX, LOAN_BYTES_MAX, ROUNDS_MAX, TRIAL_BYTES};
+
+/// The remote keys of one request.
+#[derive(Debug, Default)]
+pub(super) struct Rounds {
+    /// The next round's trial, for all lenders together.
+    trial: RemoteTrial,
+    /// The bytes that `trial` takes in a log. Each pass over the queue needs them.
+    trial_bytes: usize,
+    /// The logical bytes of each key of `trial`.
+    sizes: BTreeMap<Name, u64>,
+    /// Until its first run: the number of older requests here with the same largest remote key.
+    rivals: u64,
+    /// The number of runs so far.
+    runs: u64,
+    /// The bytes of the parcels that these runs have used.
+    parcel_bytes: u64,
+}
+
+impl Rounds {
+    pub(super) fn is_empty(&self) -> bool {
+        self.sizes.is_empty()
+    }
+
+    pub(super) fn has(&self, name: &[u8]) -> bool {
+        self.sizes.contains_key(name)
+    }
+
+    pub(super) fn runs(&self) -> u64 {
+        self.runs
+    }
+
+    fn largest(&self) -> Option<&Name> {
+        Some(self.sizes.iter().max_by_key(|(_, bytes)| **bytes)?.0)
+    }
+
+    /// Takes its number of rivals from the counts of a pass over the queue, which goes by age.
+    pub(super) fn see_rivals(&mut self, counts: &BTreeMap<Name, u64>) {
+        let count = self.largest().and_then(|name| counts.get(name));
+        self.rivals = count.filter(|_| self.runs == 0).map_or(0, |count| *count);
+    }
+
+    /// Adds the request to these counts.
+    pub(super) fn count_as_rival(&self, counts: &mut BTreeMap<Name, u64>) {
+        if let Some(largest) = self.largest() {
+            *counts.entry(largest.clone()).or_default() += 1;
+        }
+    }
+
+    /// Counts a run whose trials have parcels of so many bytes. Returns its time and seed.
+    pub(super) fn begin_run(&mut self, parcel_bytes: u64) -> Fixed {
+        self.runs += 1;
+        self.parcel_bytes += parcel_bytes;
+        self.trial.fixed
+    }
+}
+
+impl Primary<'_> {
+    /// Makes large values remote, unless the request's words show that they must travel.
+    pub(super) fn add_remote(&mut self, request: &mut Request, mut large: BTreeMap<Name, u64>) {
+        large.retain(|name, _| !request.rounds.has(name) && !request.large.contains_key(name));
+        let (command, rounds) = (Command::decode(&request.command), &mut request.rounds);
+        if rounds.is_empty() {
+            // The last three digits are the microseconds of TIME, and each script of a burst takes the next.
+            let numbers = [
+                self.keyspace.clock().get(),
+                self.group.get(),
+                self.work.stamp,
+            ];
+            let mixed = numbers
+                .iter()
+                .fold(0, |sum, number| Prng::new(sum ^ number).next_u64());
+            rounds.trial.fixed.seed = (mixed >> 10) * 1000 + self.work.stamp % 1000;
+            self.work.stamp += command.count();
+        }
+        (rounds.trial.commands).append(&mut command.first_trial(large.keys().cloned()));
+        rounds.sizes.extend(large.clone());
+        large.retain(|name, _| !rounds.trial.commands.contains_key(name));
+        self.let_travel(request, |name| large.contains_key(name));
+    }
+
+    /// Takes in what a run that was taken back says of its remote keys.
+    pub(super) fn end_round(&self, request: &mut Request, wants: &Wants) {
+        if let Some(mut next) = RemoteTrial::of(wants) {
+            request.rounds.trial.fixed = next.fixed;
+            request.rounds.trial.commands.append(&mut next.commands);
+            self.let_travel(request, |name| wants.keys.get(name) == Some(&true));
+        }
+    }
+
+    /// Lets all remote values of a request travel if that is cheaper than another round. A request about all
+    /// keys has no rounds, since its loan is each lender's only one.
+    pub(super) fn maybe_end_rounds(&self, request: &mut Request) {
+        let rounds = &request.rounds;
+        if rounds.is_empty() {
+            return;
+        }
+        let cost =
+            (rounds.runs + rounds.rivals) * self.env.config.round_bytes + rounds.parcel_bytes / 4;
+        let bytes: u64 = rounds.sizes.values().sum();
+        let is_cheaper = bytes <= LOAN_BYTES_MAX && (bytes < cost || rounds.runs >= ROUNDS_MAX);
+        if is_cheaper || request.wants.is_all() || rounds.trial_bytes > self.step_bytes_max() {
+            self.let_travel(request, |_| true);
+        }
+    }
+
+    /// Whether a request asks for nothing yet, since older ones have the rounds on its key.
+    pub(super) fn waits_for_rivals(&self, rounds: &Rounds) -> bool {
+        let home = &self.work.home;
+        let comes = |name: &Name| {
+            home.loan_with(name, true)
+                .is_some_and(|id| home.brings_large(id))
+        };
+        rounds.rivals >= ASKING_RIVALS_MAX && rounds.largest().is_some_and(|name| !comes(name))
+    }
+
+    fn let_travel(&self, request: &mut Request, travels: impl Fn(&Name) -> bool) {
+        let Rounds { trial, sizes, .. } = &mut request.rounds;
+        for (name, bytes) in sizes.extract_if(.., |name, _| travels(name)) {
+            if bytes >= self.scaled(TRIAL_BYTES) {
+                request.hauled = Some(self.env.ranges.slot_of(&name));
+            }
+            trial.commands.remove(&name);
+            request.travelling_bytes += bytes;
+            request.large.insert(name, None);
+        }
+        request.rounds.trial_bytes = trial.wants().bytes();
+    }
+
+    /// The loans for the next round on these remote keys, one at each lender.
+    pub(super) fn loans_for_round(
+        &mut self,
+        request: &Request,
+        age: Age,
+        names: &[&Name],
+    ) -> Result<Vec<LoanId>, Obstacle> {
+        let (all, mut trials) = (
+            &request.rounds.trial,
+            BTreeMap::<GroupId, RemoteTrial>::new(),
+        );
+        for &name in names {
+            let trial = (trials.entry(self.owner_of(name).ok_or(Obstacle::Move)?)).or_default();
+            trial.fixed = all.fixed;
+            trial
+                .commands
+                .insert(name.clone(), all.commands[name].clone());
+        }
+        let loans = (trials.into_iter())
+            .map(|(lender, trial)| self.own_loan(request, age, lender, trial.wants()));
+        Ok(loans.collect())
+    }
+}

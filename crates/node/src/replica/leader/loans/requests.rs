@@ -1,0 +1,612 @@
+//! Requests that wait at their home for keys: those of other shards, or its own that are lent.
+//!
+//! A request is proposed when all keys will be there that it is known to need. If its step finds that it
+//! needs more, it is taken back, and waits again with its old age. While it waits nothing of it has happened.
+//!
+//! Scripts can spoil each other's findings for ever:
+//!
+//! 1. A script counts `id` up to 7, wants `job:7`, and is taken back.
+//! 2. While that key comes, another script takes the 7.
+//!
+//! So a request that has found new keys twice *guards* its keys: younger ones that name any wait behind it.
+//! If that does not help, all younger scripts do. A burst guards at once, since its runs cost more. So
+//! does a request with remote keys from its first run on, or it would see writes from after its fixed time.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use kvorum_base::{GroupId, Slot};
+use kvorum_front::{Origin, Reason, ReceiptId, Rejection, ReplyTo};
+use kvorum_kv::loans::{LoanId, Name, Wants};
+use kvorum_kv::{Command, Fixed, Operation, Reach};
+
+use super::bursts::{Planned, patience_ticks};
+use super::home::Stage;
+use super::large::LargeKeys;
+use super::primary::Primary;
+use super::remote::Rounds;
+use crate::clients::{DISSOLVED, redirect};
+use crate::env::Env;
+use crate::format::loans::{Age, LoanStep, put_step};
+use crate::limits::{FEW_KEYS, LOAN_LOOK_TICKS, MANY_KEYS, WAITING_REQUESTS_MAX};
+use crate::replica::requests::batch::BatchNumber;
+use crate::replica::requests::receipts::TOO_LATE;
+use crate::turn::Outbox;
+
+/// After so many runs that found new keys a request guards its keys, gets a fixed time and chance, and keeps
+/// all younger scripts back.
+const FINDINGS_TO_GUARD: u32 = 2;
+const FINDINGS_TO_FIX: u32 = 3;
+const FINDINGS_TO_EXCLUDE: u32 = 4;
+/// After so many rounds on remote keys it keeps them back too: scripts may write keys that they do not name.
+const ROUNDS_TO_EXCLUDE: u64 = 16;
+
+/// What a request waits for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Obstacle {
+    Others,
+    Move,
+    Lender(GroupId),
+    Home(GroupId),
+}
+
+impl Obstacle {
+    /// Said at the request's deadline.
+    pub(crate) fn rejection(self) -> Rejection {
+        let why = match self {
+            Self::Others => "earlier requests need the same keys".to_owned(),
+            Self::Move => "a key is being moved to another shard".to_owned(),
+            Self::Lender(group) => format!("shard {group} has not lent its keys in time"),
+            Self::Home(group) => {
+                format!("a key is lent to shard {group}, which has not given it back")
+            }
+        };
+        let text = format!("TRYAGAIN {why} (see 'kvorum ctl status'); nothing was done");
+        Rejection::new(Reason::Unavailable, text)
+    }
+}
+
+/// A command whose step was taken back.
+#[derive(Debug)]
+pub(crate) struct Unfinished {
+    pub(crate) to: ReplyTo,
+    pub(crate) id: Option<ReceiptId>,
+    /// `None` if the log had the replies of trials in place of the client's commands.
+    pub(crate) command: Option<Vec<u8>>,
+    pub(crate) reach: Reach,
+    pub(crate) wants: Wants,
+}
+
+#[derive(Debug)]
+pub(super) struct Request {
+    pub(super) to: ReplyTo,
+    id: Option<ReceiptId>,
+    pub(super) command: Vec<u8>,
+    reach: Reach,
+    pub(super) deadline_tick: u64,
+    pub(super) wants: Arc<Wants>,
+    pub(super) large: LargeKeys,
+    /// The logical bytes of the values in `large`.
+    pub(super) travelling_bytes: u64,
+    pub(super) rounds: Rounds,
+    /// The slot of a value that travels although it is large enough for a trial.
+    pub(super) hauled: Option<Slot>,
+    /// A large value has drawn it here.
+    pub(super) has_moved: bool,
+    finds_keys: bool,
+    /// How many of its runs have found new keys.
+    pub(super) findings: u32,
+    is_burst: bool,
+    planned: Option<Planned>,
+    fixed: Option<Fixed>,
+    /// The loans with all that it wants of other shards, while none of them has ended.
+    pub(super) loans: Vec<LoanId>,
+    /// The batch that it is in.
+    batch: Option<BatchNumber>,
+    not_before_tick: u64,
+    obstacle: Obstacle,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct WaitingRequests {
+    all: BTreeMap<Age, Request>,
+    /// Those in batches, in order.
+    proposed: VecDeque<(BatchNumber, Age)>,
+    pub(crate) unfinished: Vec<Unfinished>,
+    guarded: Guarded,
+    /// The number of requests in this pass over the queue, by their largest remote key.
+    rivals: BTreeMap<Name, u64>,
+    /// Of their commands.
+    bytes: usize,
+}
+
+/// The keys that requests guard.
+#[derive(Debug, Default)]
+struct Guarded {
+    keys: BTreeSet<Name>,
+    /// All younger scripts are kept back.
+    is_all: bool,
+}
+
+impl Request {
+    /// A burst does not wait for a busy shard: most of its members may not need that one.
+    fn is_overdue(&self, env: &Env) -> bool {
+        self.deadline_tick + if self.is_burst { 0 } else { env.paused_ticks } <= env.now_tick
+    }
+
+    fn names(&self) -> impl Iterator<Item = &[u8]> {
+        self.wants.keys.keys().map(|name| &name[..])
+    }
+}
+
+impl WaitingRequests {
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.all.is_empty() && self.unfinished.is_empty()
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.all.len()
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Whether a new write has to wait behind a request that guards its keys.
+    #[inline]
+    pub(crate) fn guards(&self, operation: &Operation<'_>) -> bool {
+        let Guarded { keys, is_all } = &self.guarded;
+        !keys.is_empty()
+            && !self.all.is_empty()
+            && (*is_all && operation.finds_keys()
+                || operation.names().any(|name| keys.contains(name)))
+    }
+
+    pub(super) fn add(
+        &mut self,
+        age: Age,
+        (to, id): (ReplyTo, Option<ReceiptId>),
+        (command, reach): (Vec<u8>, Reach),
+        (deadline_tick, has_moved): (u64, bool),
+    ) {
+        let decoded = Command::decode(&command);
+        let (wants, finds_keys, is_read) = (
+            decoded.wants(),
+            decoded.finds_keys(),
+            decoded.spec().is_read(),
+        );
+        let is_burst = decoded.is_burst();
+        self.bytes += command.len();
+        let request = Request {
+            is_burst,
+            planned: None,
+            id,
+            to: ReplyTo { is_read, ..to },
+            command,
+            reach,
+            deadline_tick,
+            wants: Arc::new(wants),
+            finds_keys,
+            large: LargeKeys::new(),
+            travelling_bytes: 0,
+            rounds: Rounds::default(),
+            hauled: None,
+            has_moved,
+            findings: 0,
+            fixed: None,
+            loans: Vec::new(),
+            batch: None,
+            not_before_tick: 0,
+            obstacle: Obstacle::Others,
+        };
+        self.all.insert(age, request);
+    }
+
+    fn remove(&mut self, age: Age) {
+        self.bytes -= self
+            .all
+            .remove(&age)
+            .map_or(0, |request| request.command.len());
+    }
+
+    /// Forgets all; gives those that no batch will answer.
+    pub(super) fn take_unproposed(&mut self) -> Vec<ReplyTo> {
+        let Self {
+            all, unfinished, ..
+        } = std::mem::take(self);
+        let waiting = all
+            .values()
+            .filter(|request| request.batch.is_none())
+            .map(|request| request.to);
+        waiting
+            .chain(unfinished.iter().map(|command| command.to))
+            .collect()
+    }
+
+    /// Refuses those that still wait at their deadline.
+    pub(crate) fn refuse_overdue(&mut self, env: &Env, out: &mut Outbox) {
+        let is_overdue =
+            |_: &Age, request: &mut Request| request.batch.is_none() && request.is_overdue(env);
+        for (_, request) in self.all.extract_if(.., is_overdue) {
+            self.bytes -= request.command.len();
+            out.refuse(request.to, request.obstacle.rejection());
+        }
+    }
+
+    /// The requests that take part in a pass over the queue: a script in the log may need its loans again,
+    /// and a request with remote keys guards its keys.
+    pub(super) fn begin_pass(&mut self) -> impl Iterator<Item = Age> {
+        self.guarded = Guarded::default();
+        self.rivals.clear();
+        let open = self.all.iter().filter(|(_, request)| {
+            request.batch.is_none() || request.finds_keys || request.rounds.runs() > 0
+        });
+        open.map(|(age, _)| *age)
+    }
+}
+
+impl Primary<'_> {
+    /// Requests that were taken back wait again; the others in batches that have ended are answered.
+    pub(super) fn settle_requests(&mut self, resolved: BatchNumber) {
+        if !self.work.requests.unfinished.is_empty() {
+            self.wait_again();
+        }
+        let requests = &mut self.work.requests;
+        while let Some((batch, age)) = requests
+            .proposed
+            .pop_front_if(|(batch, _)| *batch <= resolved)
+        {
+            self.work.is_stirred = true;
+            if let Some(request) = requests.all.get(&age)
+                && request.batch == Some(batch)
+            {
+                if !request.loans.is_empty() && !request.wants.is_all() {
+                    let meetings = &mut self.co_access;
+                    match request.is_burst {
+                        // Otherwise pipelines of random keys would pull all slots together.
+                        true => Command::decode(&request.command)
+                            .each_member(|names| meetings.count(names, None)),
+                        false => meetings.count(request.names(), request.hauled),
+                    }
+                }
+                requests.remove(age);
+            }
+        }
+    }
+
+    fn wait_again(&mut self) {
+        let (mut requests, now_tick) = (std::mem::take(&mut self.work.requests), self.env.now_tick);
+        let proposed = requests
+            .all
+            .iter()
+            .filter(|(_, request)| request.batch.is_some());
+        let ages: BTreeMap<_, Age> = proposed
+            .map(|(age, request)| (request.to.key(), *age))
+            .collect();
+        for Unfinished {
+            to,
+            id,
+            command,
+            reach,
+            wants,
+        } in std::mem::take(&mut requests.unfinished)
+        {
+            // A cluster client has one at most. Others wait at their front ends.
+            let has_room = to.origin == Origin::Client || requests.len() < WAITING_REQUESTS_MAX / 2;
+            let age = match (ages.get(&to.key()), command) {
+                (Some(age), _) => *age,
+                (None, Some(command)) if has_room => {
+                    let ticks = match Command::decode(&command).is_burst() {
+                        true => patience_ticks(&self.env.config),
+                        false => self.env.config.deadline_ticks,
+                    };
+                    let (age, deadline_tick) = (self.work.next_age(self.group), now_tick + ticks);
+                    requests.add(age, (to, id), (command, reach), (deadline_tick, false));
+                    age
+                }
+                (None, _) => {
+                    self.out.refuse(to, Obstacle::Others.rejection());
+                    continue;
+                }
+            };
+            let request = requests.all.get_mut(&age).expect("found or added");
+            let misses_slots = !wants.questions.is_empty();
+            self.end_round(request, &wants);
+            let has_found = Arc::make_mut(&mut request.wants).merge(wants);
+            request.findings += u32::from(has_found);
+            if misses_slots && !has_found {
+                request.not_before_tick = now_tick + LOAN_LOOK_TICKS;
+            }
+            (request.batch, request.loans) = (None, Vec::new());
+            self.out.counters.taken_back += 1;
+        }
+        (self.work.requests, self.work.is_stirred) = (requests, true);
+    }
+
+    /// It is a request's turn in the queue. Gives what it reserves.
+    pub(super) fn serve_request<'r>(
+        &mut self,
+        requests: &'r mut WaitingRequests,
+        age: Age,
+    ) -> Option<&'r Arc<Wants>> {
+        let WaitingRequests {
+            all,
+            guarded,
+            rivals,
+            proposed,
+            ..
+        } = &mut *requests;
+        let request = all.get_mut(&age)?;
+        request.rounds.see_rivals(rivals);
+        if request.batch.is_none() {
+            let gathered = self.gather(request, age);
+            if let Some(rejection) = self
+                .refusal_of(request, age)
+                .or_else(|| self.plan_for_large(request))
+                .or_else(|| {
+                    let is_in_trouble =
+                        request.is_burst && (gathered.is_err() || self.is_wasteful(request));
+                    is_in_trouble.then(|| Rejection::unavailable(DISSOLVED))
+                })
+            {
+                if *rejection.reason() == Reason::TooLarge && !request.is_burst {
+                    let meetings = &mut self.co_access;
+                    meetings.count_too_large(request.names());
+                }
+                self.out.refuse(request.to, rejection);
+                requests.remove(age);
+                return None;
+            }
+            let waits = gathered
+                .inspect_err(|obstacle| request.obstacle = *obstacle)
+                .ok()?;
+            let is_behind = guarded.is_all && request.finds_keys
+                || !guarded.keys.is_empty()
+                    && request
+                        .wants
+                        .keys
+                        .keys()
+                        .any(|name| guarded.keys.contains(name));
+            match waits.or(is_behind.then_some(Obstacle::Others)) {
+                Some(obstacle) => request.obstacle = obstacle,
+                None => proposed.extend(self.run(request, age).map(|batch| (batch, age))),
+            }
+        }
+        for id in &request.loans {
+            if request.batch.is_none() || request.finds_keys && !self.work.home.is_round(*id) {
+                self.work.home.need(*id, age);
+            }
+        }
+        request.rounds.count_as_rival(rivals);
+        let runs = request.rounds.runs();
+        if runs > 0 || request.findings + u32::from(request.is_burst) >= FINDINGS_TO_GUARD {
+            guarded
+                .keys
+                .extend(request.wants.keys.keys().take(MANY_KEYS).cloned());
+            guarded.is_all |= request.findings >= FINDINGS_TO_EXCLUDE || runs >= ROUNDS_TO_EXCLUDE;
+        }
+        let request = &requests.all[&age];
+        (request.batch.is_none() || request.findings > 0 || runs > 0).then_some(&request.wants)
+    }
+
+    /// Why a request cannot wait here any longer.
+    fn refusal_of(&self, request: &Request, age: Age) -> Option<Rejection> {
+        let (config, slot) = (&self.env.config, request.to.slot);
+        if request.id.is_some_and(|id| self.refusals.has(id)) {
+            return Some(TOO_LATE);
+        }
+        if !self.keyspace.served().contains(slot) {
+            // Admission knows where the slot is.
+            return Some(redirect(config, slot, Some(config.node)));
+        }
+        if request.is_overdue(self.env) {
+            return Some(request.obstacle.rejection());
+        }
+        request
+            .loans
+            .iter()
+            .any(|id| self.work.home.is_too_large(*id, age))
+            .then_some(Rejection::TOO_LARGE)
+    }
+
+    /// Sees to all keys of a request, and says what it still waits for. `Err`: that may take long, so it is
+    /// to hold nothing meanwhile.
+    fn gather(&mut self, request: &mut Request, age: Age) -> Result<Option<Obstacle>, Obstacle> {
+        let is_leaving = self
+            .work
+            .sealing
+            .iter()
+            .any(|(slots, _)| *slots == **self.keyspace.served());
+        if is_leaving || self.env.now_tick < request.not_before_tick {
+            return Err(Obstacle::Move);
+        }
+        // Its first turn has recalled the locks here, and it has reserved their keys since.
+        let is_asked = |id: &LoanId| {
+            self.work
+                .home
+                .loan(*id)
+                .is_some_and(|loan| loan.stage == Stage::Asked)
+        };
+        let skips_locks = request.wants.keys.len() > FEW_KEYS && request.loans.iter().any(is_asked);
+        let locks = match skips_locks {
+            true => BTreeSet::new(),
+            false => self.locks_in_the_way(&request.wants),
+        };
+        if let Some(lock) = locks.iter().find(|lock| !self.is_reachable(lock.home)) {
+            return Err(Obstacle::Home(lock.home));
+        }
+        let has_loans = !request.loans.is_empty()
+            && request.loans.iter().all(|id| {
+                self.work
+                    .home
+                    .loan(*id)
+                    .is_some_and(|loan| !loan.holds_up(&request.wants))
+            });
+        if request.reach == Reach::Cluster && !has_loans {
+            self.maybe_end_rounds(request);
+            if self.waits_for_rivals(&request.rounds) {
+                request.loans.clear();
+                return Ok(Some(Obstacle::Others));
+            }
+            request.planned = None;
+            if request.is_burst && !request.finds_keys && request.rounds.is_empty() {
+                request.planned = self.plan_burst(request, age)?;
+            }
+            request.loans = self.loans_for(request, age)?;
+        }
+        let mut obstacle = locks.first().map(|lock| Obstacle::Home(lock.home));
+        for loan in request
+            .loans
+            .iter()
+            .filter_map(|id| self.work.home.loan(*id))
+        {
+            match loan.stage {
+                Stage::Held => {}
+                Stage::NotHere => return Err(Obstacle::Move),
+                _ if !self.is_reachable(loan.lender) => return Err(Obstacle::Lender(loan.lender)),
+                _ => obstacle = obstacle.or(Some(Obstacle::Lender(loan.lender))),
+            }
+        }
+        self.recall(locks, age);
+        let is_ready = request.is_burst || self.has_trials_applied(request);
+        Ok(obstacle.or((!is_ready).then_some(Obstacle::Others)))
+    }
+
+    /// The loans that a request needs: those that there are, and a new one at each lender for the rest.
+    fn loans_for(&mut self, request: &Request, age: Age) -> Result<Vec<LoanId>, Obstacle> {
+        let (wanted, mut loans) = match &request.planned {
+            Some(planned) => (&planned.wants, planned.trials.clone()),
+            None => (&*request.wants, Vec::new()),
+        };
+        let (keys, questions) = (&wanted.keys, &wanted.questions);
+        // Values that are known to be large have a loan of their own, so that the lender still names others.
+        let (mut missing, mut remote) = (BTreeMap::<(GroupId, bool), Vec<_>>::new(), Vec::new());
+        for (name, needs_value) in keys {
+            if self.keyspace.serves(name) {
+                continue;
+            }
+            match self.work.home.loan_with(name, *needs_value).filter(|id| {
+                questions.is_empty()
+                    && self
+                        .work
+                        .home
+                        .loan(*id)
+                        .is_some_and(|loan| !loan.holds_up(&request.wants))
+            }) {
+                Some(id) if !request.rounds.has(name) || self.work.home.brings_large(id) => {
+                    loans.push(id);
+                }
+                _ if request.rounds.has(name) => remote.push(name),
+                _ if let Some(Some(trial)) = request.large.get(name) => {
+                    loans.push(
+                        self.loan_for_trial(request, age, name, trial)
+                            .ok_or(Obstacle::Move)?,
+                    );
+                }
+                _ => {
+                    let is_apart = questions.is_empty() && request.large.contains_key(name);
+                    let wants = missing
+                        .entry((self.owner_of(name).ok_or(Obstacle::Move)?, is_apart))
+                        .or_default();
+                    wants.push((name.clone(), *needs_value));
+                }
+            }
+        }
+        for (group, shard) in self
+            .env
+            .topology
+            .shards
+            .iter()
+            .filter(|_| !questions.is_empty())
+        {
+            if *group != self.group && !shard.slots.is_empty() {
+                missing.entry((*group, false)).or_default();
+            }
+        }
+        if let Some((lender, _)) = missing
+            .keys()
+            .find(|(lender, _)| !self.is_reachable(*lender))
+        {
+            return Err(Obstacle::Lender(*lender));
+        }
+        loans.extend(self.loans_for_round(request, age, &remote)?);
+        for ((lender, _), keys) in missing {
+            let wants = Wants {
+                keys: keys.into_iter().collect(),
+                questions: questions.clone(),
+                ..Wants::default()
+            };
+            loans.push(self.loan_of_values(request, age, lender, wants));
+        }
+        loans.sort_unstable();
+        loans.dedup();
+        Ok(loans)
+    }
+
+    /// Makes a loan without a trial, which other requests may share.
+    fn loan_of_values(
+        &mut self,
+        request: &Request,
+        age: Age,
+        lender: GroupId,
+        wants: Wants,
+    ) -> LoanId {
+        let is_too_large = wants.bytes() > self.step_bytes_max();
+        let knows_sizes = request
+            .large
+            .keys()
+            .any(|name| wants.keys.contains_key(name));
+        let id = self.new_loan(lender, wants, (age, knows_sizes));
+        if is_too_large {
+            self.work.home.refused(id, Stage::TooLarge);
+        }
+        id
+    }
+
+    /// Puts a request into the open batch; but if a trial has failed, it asks for the values.
+    fn run(&mut self, request: &mut Request, age: Age) -> Option<BatchNumber> {
+        let (mut trials, tried) = if let Some(planned) = request.planned.take() {
+            (planned.trials, Some(Some(planned.command)))
+        } else {
+            let trials: Vec<LoanId> = self.trials_of(request).map(|(id, _)| id).collect();
+            let tried = (!trials.is_empty()).then(|| self.with_trials(request));
+            (trials, tried)
+        };
+        if tried == Some(None) {
+            request.large.values_mut().for_each(|trial| *trial = None);
+            (request.loans, self.work.is_stirred) = (Vec::new(), true);
+            return None;
+        }
+        let command = tried.iter().flatten().next().unwrap_or(&request.command);
+        if request.findings >= FINDINGS_TO_FIX {
+            request.fixed.get_or_insert(Fixed {
+                clock: self.keyspace.clock(),
+                seed: age.0 ^ age.1.get() << 48,
+            });
+        }
+        let (home, mut fixed) = (&self.work.home, request.fixed);
+        if request.loans.iter().any(|id| home.is_round(*id)) {
+            trials.extend(request.loans.iter().filter(|id| home.is_round(**id)));
+            let loans = trials.iter().filter_map(|id| home.loan(*id));
+            fixed = Some(
+                request
+                    .rounds
+                    .begin_run(loans.map(|loan| loan.parcel_bytes).sum()),
+            );
+        }
+        request
+            .loans
+            .iter()
+            .for_each(|id| self.work.home.used(*id, age, self.env.now_tick));
+        let batch = self.log(request.to, |out| {
+            request.id.iter().for_each(|id| id.put(out));
+            match request.reach {
+                Reach::Cluster => put_step(out, &LoanStep::Run(fixed, trials, command)),
+                Reach::Shard => out.extend_from_slice(command),
+            }
+        });
+        request.batch = Some(batch);
+        request.batch
+    }
+}

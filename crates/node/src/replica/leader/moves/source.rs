@@ -1,0 +1,509 @@
+//! The stream of a move, made by the primary of the group that has the slots.
+//!
+//! First everything, then what has changed since, and again, until a round was so small that the rest is
+//! worth a short pause: then the slots are sealed, and the last round says what changed until then. What
+//! changed is what differs between two views: nothing is noted while commands are applied.
+//!
+//! A writer can be faster than the stream. After a few rounds that do not get smaller, writes to these slots
+//! wait at admission until they are sealed; nothing else waits.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use kvorum_base::cursor::put_block;
+use kvorum_base::{Bug, GroupId, MoveId, NodeId, Slot, SlotSet};
+use kvorum_kv::{Delta, Frozen, LEVEL_FIRST};
+use kvorum_shard::Summary;
+use kvorum_shard::moves::{Outgoing, Sealed};
+
+use super::{MoveDriver, Mover};
+use crate::background::{Background, Chore};
+use crate::format::delta::put_change;
+use crate::format::moves::{MoveEntry, MoveNote, Piece, Progress, StreamSummary, put_piece};
+use crate::limits::{
+    MOVE_ASK_TICKS, MOVE_HEARD_TICKS, MOVE_PIECE_BYTES, MOVE_RETRY_TICKS, MOVE_ROUNDS_FREE,
+    MOVE_SEAL_BYTES, MOVE_SEAL_TICKS, MOVE_SHRINKING, MOVE_WINDOW,
+};
+use crate::moves::Moving;
+use crate::replica::consensus::Consensus;
+use crate::replica::executor::Executor;
+use crate::status::MoveStatus;
+
+/// One stream.
+#[derive(Debug)]
+pub(crate) struct OutgoingStream {
+    attempt: u32,
+    slots: SlotSet,
+    /// What is being streamed.
+    round: Option<Delta>,
+    /// Whether the slots were sealed when it began: then it is the last one.
+    round_is_last: bool,
+    round_bytes: usize,
+    /// When it began.
+    round_tick: u64,
+    /// All pieces, once each, and since when.
+    sent_bytes: u64,
+    since_tick: u64,
+    /// Encoded, and not in a piece yet.
+    stream: Vec<u8>,
+    scratch: Vec<u8>,
+    /// What was streamed up to now. It is held while a round differs from it: whoever drops it last
+    /// frees all that was removed since, and that must happen in steps.
+    streamed: Option<Frozen>,
+    /// What was streamed before, to be let go of.
+    outdated: Option<Frozen>,
+    rounds: u32,
+    /// All of the last round is in pieces.
+    is_made: bool,
+    /// The level of the source, and the number of the first piece that was made at it.
+    level: u32,
+    level_from: u64,
+    /// The number of the next piece.
+    next: u64,
+    /// Pieces that the target has not confirmed, from number `next - unconfirmed.len()` on.
+    unconfirmed: VecDeque<Bytes>,
+    /// When the target last said something, or got further.
+    heard_tick: u64,
+    progress_tick: u64,
+    asked_tick: u64,
+    sealed_tick: Option<u64>,
+}
+
+impl OutgoingStream {
+    pub(crate) fn new(attempt: u32, slots: SlotSet, now_tick: u64) -> Self {
+        Self {
+            attempt,
+            slots,
+            round: None,
+            round_is_last: false,
+            round_bytes: 0,
+            round_tick: now_tick,
+            sent_bytes: 0,
+            since_tick: now_tick,
+            stream: Vec::new(),
+            scratch: Vec::new(),
+            streamed: None,
+            outdated: None,
+            rounds: 0,
+            is_made: false,
+            level: LEVEL_FIRST,
+            level_from: 0,
+            next: 0,
+            unconfirmed: VecDeque::new(),
+            heard_tick: 0,
+            progress_tick: now_tick,
+            asked_tick: now_tick,
+            sealed_tick: None,
+        }
+    }
+
+    /// Whether writes to a slot wait until it is sealed. Not for a target that is not there.
+    pub(super) fn holds_back(&self, slot: Slot, now_tick: u64) -> bool {
+        let is_late = self.rounds >= MOVE_ROUNDS_FREE && !self.is_made;
+        is_late && self.is_heard(now_tick) && self.slots.contains(slot)
+    }
+
+    /// The first round waits for the budget. So does the second while it is far smaller: after a long first
+    /// round it would be a burst. Otherwise rounds would not get smaller, and so they hurry.
+    fn fits(&self, background: &Background) -> bool {
+        let before = self.sent_bytes.saturating_sub(self.round_bytes as u64);
+        let has_time = MOVE_SEAL_BYTES as u64..before / MOVE_SHRINKING;
+        let is_second = self.rounds == 1 && self.round.is_some();
+        let yields = self.rounds == 0 || is_second && has_time.contains(&(self.round_bytes as u64));
+        !yields || background.has_room(Chore::Move)
+    }
+
+    fn is_heard(&self, now_tick: u64) -> bool {
+        now_tick.saturating_sub(self.heard_tick) <= MOVE_HEARD_TICKS
+    }
+
+    fn is_round_over(&self) -> bool {
+        self.round.is_none() && self.stream.is_empty()
+    }
+
+    fn is_confirmed(&self) -> bool {
+        self.unconfirmed.is_empty() && self.next > 0
+    }
+
+    /// Whether the rest would be a short pause, and the target is there to take it.
+    fn may_seal(&self, now_tick: u64) -> bool {
+        let is_small = self.round_bytes <= MOVE_SEAL_BYTES
+            && self.unconfirmed.len() * MOVE_PIECE_BYTES <= MOVE_SEAL_BYTES;
+        // What has changed since the last round is more the longer it is ago.
+        let is_fresh = now_tick - self.round_tick <= MOVE_HEARD_TICKS;
+        // A target of a lower level answers and stages nothing: the slots would be sealed in vain.
+        let is_staging = self.next - self.unconfirmed.len() as u64 > self.level_from;
+        let is_there = is_staging && self.is_heard(now_tick);
+        self.rounds > 0 && self.is_round_over() && is_small && is_fresh && is_there
+    }
+
+    /// The next piece of the stream, if there is anything to say.
+    fn next_piece(
+        &mut self,
+        id: MoveId,
+        out: &Outgoing,
+        from: GroupId,
+        bytes_max: usize,
+    ) -> Option<Bytes> {
+        let before = self.stream.len();
+        while self.stream.len() < bytes_max
+            && let Some(round) = &mut self.round
+        {
+            match round.next_change() {
+                Some(change) => {
+                    self.scratch.clear();
+                    put_change(&mut self.scratch, &change);
+                    put_block(&mut self.stream, &self.scratch);
+                }
+                None => {
+                    self.rounds += 1;
+                    self.outdated = self.streamed.take();
+                    self.streamed = self.round.take().map(Delta::into_new);
+                }
+            }
+        }
+        self.round_bytes += self.stream.len() - before;
+        let taken = self.stream.len().min(bytes_max);
+        let bytes: Vec<u8> = self.stream.drain(..taken).collect();
+        self.is_made = self.round_is_last && self.is_round_over();
+        // A new level is worth an empty piece: the target must have that level before it gets the slots.
+        if bytes.is_empty() && self.next > self.level_from {
+            return None;
+        }
+        let piece = Piece {
+            level: self.level,
+            id,
+            attempt: self.attempt,
+            number: self.next,
+            from,
+            slots: (self.next == 0).then(|| out.slots.clone()),
+            bytes: &bytes,
+        };
+        let mut encoded = Vec::with_capacity(bytes.len() + 64);
+        put_piece(&mut encoded, &piece);
+        self.next += 1;
+        Some(Bytes::from(encoded))
+    }
+
+    /// The pieces that are to be sent again, since the target has not confirmed them in time.
+    fn overdue(&mut self, somebody_waits: bool, now_tick: u64, moving: &mut Moving) -> Vec<Bytes> {
+        let bandwidth = &mut moving.bandwidth;
+        if self.unconfirmed.is_empty() {
+            self.progress_tick = now_tick;
+        }
+        let bytes = self.unconfirmed.iter().map(Bytes::len).sum();
+        let waited_ticks = now_tick - self.progress_tick;
+        let may_send = somebody_waits || bandwidth.may_repeat(bytes, waited_ticks);
+        if waited_ticks <= MOVE_RETRY_TICKS || !may_send {
+            return Vec::new();
+        }
+        self.progress_tick = now_tick;
+        // Not in debt: a target that is down for an hour would leave one that stops all later moves.
+        if bandwidth.has_room() {
+            bandwidth.spend(bytes);
+        }
+        self.unconfirmed.iter().cloned().collect()
+    }
+
+    /// The end of it: all views that it has.
+    fn into_views(self) -> impl Iterator<Item = Frozen> {
+        let unfinished = self.round.map(Delta::into_new);
+        [self.outdated, self.streamed, unfinished]
+            .into_iter()
+            .flatten()
+    }
+
+    fn confirmed(&mut self, next: u64, now_tick: u64) {
+        let first = self.next - self.unconfirmed.len() as u64;
+        if next > first && next <= self.next {
+            self.unconfirmed.drain(..(next - first) as usize);
+            self.progress_tick = now_tick;
+        }
+    }
+}
+
+impl MoveDriver {
+    /// The stream of a move begins, or begins anew: its entry was applied, and was proposed by this primary.
+    pub(crate) fn begin_stream(&mut self, id: MoveId, state: &mut Summary, now_tick: u64) {
+        self.end_stream(id, Some(state));
+        if let Some(out) = state.moves().outgoing.get(&id) {
+            let source = OutgoingStream::new(out.attempt, out.slots.clone(), now_tick);
+            self.sources.insert(id, source);
+        }
+    }
+
+    /// Forgets a stream, if there is one. Its views may hold all of the slots, so they go in steps.
+    pub(crate) fn end_stream(&mut self, id: MoveId, state: Option<&mut Summary>) {
+        if let Some(source) = self.sources.remove(&id)
+            && let Some(state) = state
+        {
+            let views = source.into_views();
+            views.for_each(|view| state.let_go(view));
+        }
+    }
+
+    /// How far the moves from here are.
+    pub(crate) fn status(
+        &self,
+        now_tick: u64,
+        tick_ms: u64,
+        raft: &Consensus,
+        executor: &Executor,
+    ) -> Vec<MoveStatus> {
+        let Some(state) = executor.summary().filter(|_| raft.leading(executor)) else {
+            return Vec::new();
+        };
+        let status = |(id, out): (&MoveId, &Outgoing)| {
+            let source = self.sources.get(id);
+            let since = source.map_or(now_tick, |source| source.since_tick);
+            MoveStatus {
+                id: *id,
+                from: raft.group(),
+                to: out.to,
+                slots: out.slots.len(),
+                attempt: out.attempt,
+                is_sealed: out.sealed.is_some(),
+                sent_bytes: source.map_or(0, |source| source.sent_bytes),
+                bytes: state.slots_bytes(&out.slots),
+                since_ms: (now_tick - since) * tick_ms,
+            }
+        };
+        state.moves().outgoing.iter().map(status).collect()
+    }
+}
+
+impl Mover<'_> {
+    /// Goes on with one move.
+    pub(crate) fn drive_source(&mut self, id: MoveId) {
+        let out = self.moves().outgoing[&id].clone();
+        let source = self.driver.sources.get(&id);
+        if source.is_some_and(|source| source.attempt != out.attempt) {
+            self.driver.end_stream(id, self.executor.summary_mut());
+        }
+        let Some(mut source) = self.driver.sources.remove(&id) else {
+            return self.restart_stream(id, &out);
+        };
+        let target = self.peers.primary_of(out.to);
+        if let Some(node) = target {
+            self.stream(id, &out, &mut source, node);
+        }
+        let now_tick = self.env.now_tick;
+        if let Some(node) = target
+            && now_tick - source.asked_tick >= MOVE_ASK_TICKS
+        {
+            source.asked_tick = now_tick;
+            let sealed_ticks = source.sealed_tick.map_or(0, |since| now_tick - since);
+            let cancel = self.moving.orders.get(id).is_some_and(|order| order.cancel);
+            let refuse = out.sealed.is_some() && (cancel || sealed_ticks >= MOVE_SEAL_TICKS);
+            self.tell(node, out.to, MoveNote::Ask { id, refuse });
+        }
+        match &out.sealed {
+            None if source.may_seal(now_tick)
+                && self
+                    .loans
+                    .clear_for_seal(&out.slots, now_tick, self.executor)
+                && self.driver.is_due(id, 4, now_tick) =>
+            {
+                let attempt = out.attempt;
+                self.propose_move(&MoveEntry::Sealed { id, attempt });
+            }
+            None => {}
+            Some(sealed) => {
+                source.sealed_tick.get_or_insert(now_tick);
+                self.end_without_target(id, &out);
+                if let Some(node) = target {
+                    self.finish(id, (&out, sealed), &source, node);
+                }
+            }
+        }
+        self.driver.sources.insert(id, source);
+    }
+
+    /// A stream that another primary began cannot be gone on with: it starts anew, under a higher number.
+    fn restart_stream(&mut self, id: MoveId, out: &Outgoing) {
+        if self.driver.is_due(id, 5, self.env.now_tick) {
+            let entry = MoveEntry::Sending {
+                id,
+                attempt: out.attempt + 1,
+                to: out.to,
+                slots: out.slots.clone(),
+            };
+            self.propose_move(&entry);
+        }
+    }
+
+    /// Keeps the window full, and sends again what is not confirmed in time.
+    fn stream(&mut self, id: MoveId, out: &Outgoing, source: &mut OutgoingStream, node: NodeId) {
+        let (shard, _) = self.executor.here().expect("moves wait for the shard");
+        let keyspace = shard.keyspace_mut();
+        let (room, level) = (keyspace.slots_bytes(&out.slots), keyspace.level());
+        if level != source.level {
+            (source.level, source.level_from) = (level, source.next);
+        }
+        if !self.peers.can_apply(node, level) {
+            return;
+        }
+        let is_last = out.sealed.is_some();
+        // What writers wait for is never held up.
+        let somebody_waits = is_last || source.rounds >= MOVE_ROUNDS_FREE;
+        let bytes_max = match somebody_waits {
+            true => MOVE_PIECE_BYTES,
+            false => self.moving.bandwidth.piece_bytes_max(),
+        };
+        // What goes around the bytes of a piece, the slots of the first one above all, has its room too.
+        let bytes_max = bytes_max.min(self.env.config.log.entry_bytes_max as usize / 2);
+        let mut pieces = source.overdue(somebody_waits, self.env.now_tick, self.moving);
+        while source.unconfirmed.len() < MOVE_WINDOW
+            && !source.is_made
+            && (somebody_waits || self.moving.bandwidth.has_room() && source.fits(self.background))
+        {
+            if source.is_round_over() {
+                // Another round is worth it once the one before has arrived, and if it was not small.
+                let has_arrived =
+                    source.unconfirmed.is_empty() && source.is_heard(self.env.now_tick);
+                let is_worth_it = has_arrived && !source.may_seal(self.env.now_tick);
+                if !is_last && source.rounds > 0 && !is_worth_it {
+                    break;
+                }
+                let frozen = keyspace.freeze(&out.slots);
+                source.round = Some(Delta::new(source.streamed.clone(), frozen));
+                (source.round_is_last, source.round_bytes) = (is_last, 0);
+                source.round_tick = self.env.now_tick;
+            }
+            let piece = source.next_piece(id, out, self.raft.group(), bytes_max);
+            if let Some(outdated) = source.outdated.take() {
+                keyspace.let_go(outdated);
+            }
+            if let Some(bytes) = piece {
+                source.sent_bytes += bytes.len() as u64;
+                self.moving.bandwidth.spend(bytes.len());
+                self.background.spend(Chore::Move, bytes.len() as u64);
+                source.unconfirmed.push_back(bytes.clone());
+                pieces.push(bytes);
+            }
+        }
+        // The level of now: a piece that was made at a lower one is understood at this one as well.
+        for bytes in pieces {
+            self.out.counters.move_bytes += bytes.len() as u64;
+            self.tell(node, out.to, MoveNote::Piece { level, room, bytes });
+        }
+    }
+
+    /// The slots are sealed, and all of them is with the target: it decides.
+    pub(crate) fn finish(
+        &mut self,
+        id: MoveId,
+        (out, sealed): (&Outgoing, &Sealed),
+        source: &OutgoingStream,
+        node: NodeId,
+    ) {
+        let is_there = source.is_confirmed() || self.env.config.planted.has(Bug::ReceivedUnchecked);
+        if source.is_made && is_there && self.driver.is_due(id, 6, self.env.now_tick) {
+            let finish = MoveNote::Finish(StreamSummary {
+                id,
+                attempt: out.attempt,
+                pieces: source.next,
+                hash: sealed.hash,
+                clock: sealed.clock,
+            });
+            self.tell(node, out.to, finish);
+        }
+    }
+
+    /// A target that was retired can say nothing any more:
+    ///
+    /// 1. B refuses, tells the shard manager, which closes the move; A, which has sealed, has no primary.
+    /// 2. B has no slots and is removed, and its replicas are deleted.
+    /// 3. A has a primary again, and asks a group that is not there, for ever.
+    ///
+    /// The manager has retired B after closing the move, and has closed it on B's own word: the slots are
+    /// B's, or whoever's B gave them to, or still A's. They cannot have come back to A meanwhile, whose log
+    /// takes no slots that it has not let go.
+    fn end_without_target(&mut self, id: MoveId, out: &Outgoing) {
+        let Some(cluster) = &self.env.topology.cluster else {
+            return;
+        };
+        if !self.moving.orders.is_over(id) || !cluster.is_retired(out.to) {
+            return;
+        }
+        let mine = Some(self.raft.group());
+        let owned = out.slots.iter().filter(|slot| cluster.owner(*slot) == mine);
+        let entry = match owned.count() {
+            0 => MoveEntry::Dropped { id },
+            count if count == out.slots.len() as usize => MoveEntry::Returned { id },
+            _ => return,
+        };
+        if self.driver.is_due(id, 9, self.env.now_tick) {
+            self.propose_move(&entry);
+        }
+    }
+
+    /// The primary of the target has applied this much.
+    pub(crate) fn target_said(&mut self, id: MoveId, progress: Progress) {
+        let Some(out) = self.moves().outgoing.get(&id) else {
+            return;
+        };
+        let (attempt, is_sealed) = (out.attempt, out.sealed.is_some());
+        let now_tick = self.env.now_tick;
+        let driver = &mut self.driver;
+        let (may_drop, may_return) = match progress {
+            Progress::Received => (is_sealed && driver.is_due(id, 7, now_tick), false),
+            Progress::Refused => (false, driver.is_due(id, 8, now_tick)),
+            _ => (false, false),
+        };
+        let Some(source) = driver.sources.get_mut(&id) else {
+            return;
+        };
+        source.heard_tick = now_tick;
+        match progress {
+            Progress::Received if may_drop => {
+                self.propose_move(&MoveEntry::Dropped { id });
+            }
+            Progress::Refused if may_return => {
+                self.propose_move(&MoveEntry::Returned { id });
+            }
+            Progress::Staging { attempt: of, next } if of == attempt => {
+                source.confirmed(next, now_tick);
+            }
+            Progress::Broken { attempt: of } if of == attempt => {
+                self.out.counters.moves_broken += 1;
+                self.driver.end_stream(id, self.executor.summary_mut());
+            }
+            _ => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_kv::Keyspace;
+
+    use super::*;
+    use crate::background::Foreground;
+
+    #[test]
+    fn a_later_round_yields_only_while_rounds_shrink() {
+        let mut spent = Background::new(1 << 20);
+        spent.follow(Foreground {
+            requests: 100,
+            took_us: 100_000,
+            applied: 0,
+        });
+        spent.spend(Chore::Move, 1);
+        let hurries = |rounds, round_bytes: usize| {
+            let mut source = OutgoingStream::new(1, SlotSet::all(), 0);
+            source.round = Some(Delta::new(
+                None,
+                Keyspace::new([0; 16]).freeze(&SlotSet::all()),
+            ));
+            (source.rounds, source.round_bytes) = (rounds, round_bytes);
+            source.sent_bytes = (80 << 20) + round_bytes as u64;
+            source.fits(&spent)
+        };
+        assert!(!hurries(0, 0));
+        assert!(hurries(1, 1000), "it may be small enough to seal");
+        assert!(!hurries(1, 1 << 20));
+        assert!(hurries(1, 10 << 20), "writers would outrun it");
+        assert!(hurries(2, 1 << 20));
+    }
+}

@@ -1,0 +1,168 @@
+//! The primary of the group that is to have the slots: pieces into its log, answers to the source.
+//!
+//! A piece is proposed only when it is the next one and the own writers leave room; whatever is not taken
+//! comes again. The source is told what was *applied*, never what was proposed.
+
+use bytes::Bytes;
+use kvorum_base::{Bug, GroupId, Index, MoveId, NodeId, Reader};
+use kvorum_cluster::limits::MOVE_OVERDRAFT_DIVISOR;
+
+use super::Mover;
+use crate::format::moves::{MoveEntry, MoveNote, Progress, StreamSummary, read_piece};
+use crate::limits::MOVE_UNCOMMITTED_BYTES;
+
+/// One stream that arrives here.
+#[derive(Debug)]
+pub(crate) struct IncomingStream {
+    attempt: u32,
+    /// The piece to propose next, as far as what was proposed is not applied yet.
+    proposed: u64,
+    /// The last entry about it.
+    last: Index,
+    /// Who streams.
+    node: NodeId,
+    source: GroupId,
+    told: Option<Progress>,
+}
+
+impl Mover<'_> {
+    pub(crate) fn piece_arrived(
+        &mut self,
+        node: NodeId,
+        source: GroupId,
+        (level, room, bytes): (u32, u64, &Bytes),
+    ) {
+        let Ok(piece) = read_piece(&mut Reader::new(bytes), level) else {
+            self.out.counters.frames_malformed += 1;
+            return;
+        };
+        let (id, attempt, number) = (piece.id, piece.attempt, piece.number);
+        let progress = self.progress_of(id);
+        let applied = self.raft.applied();
+        let staged = match progress {
+            Progress::Staging { attempt: of, next } if of == attempt => next,
+            Progress::Staging { attempt: of, .. } | Progress::Broken { attempt: of }
+                if of < attempt =>
+            {
+                0
+            }
+            Progress::Unknown => 0,
+            _ => return self.tell_progress(node, source, id),
+        };
+        let expected = match self.driver.targets.get(&id) {
+            Some(target) if target.attempt == attempt && target.last > applied => target.proposed,
+            _ => staged,
+        };
+        if number != expected {
+            return self.tell_progress(node, source, id);
+        }
+        if self.raft.uncommitted_bytes() > MOVE_UNCOMMITTED_BYTES {
+            return;
+        }
+        let own_level = self.executor.summary().map(|state| state.level());
+        if Some(level) > own_level {
+            self.peers.level_in_use = self.peers.level_in_use.max(level);
+            // Its own level is about to be raised, since all programs know it. Until then the piece comes
+            // again.
+            return self.tell_progress(node, source, id);
+        }
+        // What is staged is refused nothing when it is applied: it has to be what the source has. So it is
+        // looked at before each piece whether there is any room, since the slots grow while they are sent.
+        let needed = if number == 0 { room } else { 0 };
+        let has_room = self.has_room_for(needed, source);
+        let entry = match has_room {
+            true => MoveEntry::Stage(piece),
+            false => MoveEntry::Refused { id },
+        };
+        if !self.propose_move(&entry) {
+            return;
+        }
+        let told = self.driver.targets.get(&id).and_then(|target| target.told);
+        let target = IncomingStream {
+            attempt,
+            proposed: number + 1,
+            last: self.raft.last_index(),
+            node,
+            source,
+            told,
+        };
+        self.driver.targets.insert(id, target);
+    }
+
+    /// Whether every node of this group can hold so many bytes more. One that also has the source gets them
+    /// back.
+    fn has_room_for(&self, bytes: u64, source: GroupId) -> bool {
+        let source = self.env.topology.shards.get(&source);
+        self.raft.membership().nodes.values().all(|node| {
+            let has_both =
+                source.is_some_and(|shard| shard.replicas.values().any(|other| other == node));
+            let (used, limit) = self.peers.memory_at(*node).unwrap_or_default();
+            limit == 0
+                || used.saturating_add(bytes)
+                    < limit.saturating_add(u64::from(has_both) * (limit / MOVE_OVERDRAFT_DIVISOR))
+        })
+    }
+
+    pub(crate) fn finish_arrived(&mut self, node: NodeId, source: GroupId, stream: StreamSummary) {
+        let whole = Progress::Staging {
+            attempt: stream.attempt,
+            next: stream.pieces,
+        };
+        let checks = !self.env.config.planted.has(Bug::ReceivedUnchecked);
+        if checks && self.progress_of(stream.id) != whole {
+            return self.tell_progress(node, source, stream.id);
+        }
+        let received = MoveEntry::Received(stream);
+        if self.driver.is_due(stream.id, 9, self.env.now_tick) && self.propose_move(&received) {
+            self.expect(stream.id, node, source);
+        }
+    }
+
+    /// The source wants to know, and perhaps wants its slots back.
+    pub(crate) fn asked(&mut self, node: NodeId, source: GroupId, id: MoveId, refuse: bool) {
+        let is_open = !matches!(self.progress_of(id), Progress::Received | Progress::Refused);
+        if refuse && is_open && self.driver.is_due(id, 10, self.env.now_tick) {
+            self.propose_move(&MoveEntry::Refused { id });
+            self.expect(id, node, source);
+        }
+        self.tell_progress(node, source, id);
+    }
+
+    /// Tells this source as soon as something is applied.
+    pub(crate) fn expect(&mut self, id: MoveId, node: NodeId, source: GroupId) {
+        let last = self.raft.last_index();
+        let target = self.driver.targets.entry(id).or_insert(IncomingStream {
+            attempt: 0,
+            proposed: 0,
+            last,
+            node,
+            source,
+            told: None,
+        });
+        (target.last, target.node, target.source) = (last, node, source);
+    }
+
+    fn tell_progress(&mut self, node: NodeId, to: GroupId, id: MoveId) {
+        let progress = self.progress_of(id);
+        self.tell(node, to, MoveNote::State { id, progress });
+    }
+
+    /// Tells sources what was applied since they were last told.
+    pub(crate) fn answer_sources(&mut self) {
+        let ids: Vec<MoveId> = self.driver.targets.keys().copied().collect();
+        for id in ids {
+            let progress = self.progress_of(id);
+            let Some(target) = self.driver.targets.get_mut(&id) else {
+                continue;
+            };
+            if target.told != Some(progress) {
+                target.told = Some(progress);
+                let (node, source) = (target.node, target.source);
+                self.tell(node, source, MoveNote::State { id, progress });
+            }
+            if matches!(progress, Progress::Received | Progress::Refused) {
+                self.driver.targets.remove(&id);
+            }
+        }
+    }
+}

@@ -1,0 +1,316 @@
+//! What a primary does for its ranges by itself, one step at a time.
+//!
+//! A boundary that has a goal walks on. Otherwise, once a second and after each change of the bounds, the
+//! first of these begins:
+//!
+//! 1. A range that is too large is split in the middle of its keys.
+//! 2. One that has been busy for some seconds is split in the middle of its requests. That does not help one
+//!    hot key, or keys that only grow, so those ranges stay.
+//! 3. Two neighbours that are small and have been quiet for long are joined, unless an operator has set their
+//!    boundary. Empty ones too: keys that grow and expire would otherwise use up the slots.
+//!
+//! A step of a walk takes twice as many keys as the shard has gained since the last one, or writers could
+//! outrun it.
+//!
+//! All of it is proposed like a client's write, and judged again where it is applied. Loads are this
+//! primary's own counts, with a sample of the reads at its followers, and begin anew with the next.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use kvorum_base::name::key_of;
+use kvorum_base::{Slot, SlotSet};
+use kvorum_front::{RangeNote, ReplyTo};
+use kvorum_kv::Keyspace;
+use kvorum_kv::ranges::{Place, Range, Step};
+
+use crate::config::RangeLimits;
+use crate::env::Env;
+use crate::format::peer::PeerMessage;
+use crate::limits::{
+    BOUND_BYTES_MAX, RANGE_BUSY_SECONDS, RANGE_SAMPLES, RANGE_SMALL_DIVISOR, WALK_FACTOR_MAX,
+};
+use crate::log::Log;
+use crate::peers::Peers;
+use crate::replica::consensus::Consensus;
+use crate::replica::executor::Executor;
+use crate::replica::requests::batch::{BatchNumber, Batches};
+
+/// What a primary keeps of its ranges.
+#[derive(Debug, Default)]
+pub(crate) struct RangeDriver {
+    loads: BTreeMap<Slot, Load>,
+    /// As a follower: the reads since it last told the primary of one.
+    untold_reads: u64,
+    /// The batch with its last step.
+    proposed: BatchNumber,
+    /// The number of keys in the shard at its last step, while steps follow each other.
+    keys_at_step: Option<u64>,
+    /// The bounds have changed, so the next split or join need not wait for the next second.
+    is_due: bool,
+    /// What the nodes were last told: a sum over the bounds.
+    told: Option<u64>,
+}
+
+#[derive(Debug, Default)]
+struct Load {
+    /// Requests in this second, and in the last one.
+    count: u64,
+    per_second: u64,
+    /// For how many seconds it has been so.
+    busy_seconds: u32,
+    quiet_seconds: u32,
+    /// Keys of some requests, the newest last.
+    samples: Vec<Vec<u8>>,
+}
+
+impl Load {
+    fn end_second(&mut self, limits: &RangeLimits) {
+        self.per_second = std::mem::take(&mut self.count);
+        let longer = |seconds: u32, is_so: bool| if is_so { seconds.saturating_add(1) } else { 0 };
+        self.busy_seconds = longer(self.busy_seconds, self.per_second >= limits.busy_per_second);
+        let is_quiet = self.per_second <= limits.busy_per_second / RANGE_SMALL_DIVISOR;
+        self.quiet_seconds = longer(self.quiet_seconds, is_quiet);
+    }
+
+    /// A key that has a good part of the requests on either side.
+    fn middle(&self) -> Option<&[u8]> {
+        let mut keys: Vec<&[u8]> = self.samples.iter().map(Vec::as_slice).collect();
+        let rises = keys.windows(2).filter(|pair| pair[0] < pair[1]).count();
+        keys.sort_unstable();
+        let middle = *keys.get(keys.len() / 2)?;
+        let below = keys.partition_point(|key| *key < middle);
+        // Several clients that count up overtake each other a little.
+        let only_grows = rises >= keys.len() * 7 / 8;
+        (keys.len() == RANGE_SAMPLES && below >= keys.len() / 4 && !only_grows).then_some(middle)
+    }
+}
+
+impl RangeDriver {
+    /// A request for a key of this slot's range was admitted, which stands for so many.
+    fn count(&mut self, (slot, name): (Slot, &[u8]), stands_for: u64, limits: &RangeLimits) {
+        let load = self.loads.entry(slot).or_default();
+        load.count += stands_for;
+        if load.count % limits.requests_per_sample() < stands_for {
+            if load.samples.len() == RANGE_SAMPLES {
+                load.samples.remove(0);
+            }
+            load.samples.push(key_of(name).to_vec());
+        }
+    }
+
+    fn end_second(&mut self, keyspace: &Keyspace, limits: &RangeLimits) {
+        let mut loads = std::mem::take(&mut self.loads);
+        for (slot, _) in keyspace.ranges() {
+            let mut load = loads.remove(&slot).unwrap_or_default();
+            load.end_second(limits);
+            self.loads.insert(slot, load);
+        }
+    }
+
+    fn may_join(&self, keyspace: &Keyspace, slot: Slot, limits: &RangeLimits) -> bool {
+        let quiet_seconds = self.loads.get(&slot).map_or(0, |load| load.quiet_seconds);
+        quiet_seconds >= limits.quiet_seconds
+            && keyspace.size_of_range(slot).1 <= limits.bytes_max / RANGE_SMALL_DIVISOR
+    }
+
+    /// Where a range is to be split, if it is.
+    fn split_of<'a>(
+        &'a self,
+        keyspace: &'a Keyspace,
+        (slot, range): (Slot, &Range),
+        limits: &RangeLimits,
+    ) -> Option<&'a [u8]> {
+        let key = match self.loads.get(&slot) {
+            _ if keyspace.size_of_range(slot).1 > limits.bytes_max => {
+                keyspace.middle_of_range(slot)
+            }
+            Some(load) if load.busy_seconds >= RANGE_BUSY_SECONDS => load.middle(),
+            _ => None,
+        }?;
+        let is_inside = *key > *range.bounds.from && range.bounds.ends_above(key);
+        (is_inside && key.len() <= BOUND_BYTES_MAX).then_some(key)
+    }
+
+    /// The next step with its range, as a command of the log.
+    fn next_step(
+        &self,
+        keyspace: &Keyspace,
+        (leaving, is_due): (&SlotSet, bool),
+        limits: &RangeLimits,
+    ) -> Option<(Slot, Vec<u8>)> {
+        let command = |slot: Slot, step: Step, range: &Range, key: &[u8]| {
+            let mut command = Vec::new();
+            step.encode(Place::at(range.bounds.database, key), &mut command);
+            (slot, command)
+        };
+        let staying = || {
+            keyspace
+                .ranges()
+                .filter(|(slot, _)| !leaving.contains(*slot))
+        };
+        let walks = |(_, range): &(Slot, &Range)| {
+            let above = || keyspace.range_at(Place::at(range.bounds.database, &range.bounds.to));
+            range.goal.is_some() && above().is_none_or(|(_, slot)| !leaving.contains(slot))
+        };
+        if let Some((slot, range)) = staying().find(walks) {
+            let gained =
+                (self.keys_at_step).map_or(0, |keys| keyspace.stored_len().saturating_sub(keys));
+            return Some(command(
+                slot,
+                Step::Walk(
+                    (2 * gained).clamp(limits.walk_keys, WALK_FACTOR_MAX * limits.walk_keys),
+                ),
+                range,
+                &range.bounds.from,
+            ));
+        }
+        let still = || staying().filter(|(_, range)| is_due && range.goal.is_none());
+        let split = still().find_map(|(slot, range)| {
+            let key = self.split_of(keyspace, (slot, range), limits)?;
+            Some(command(slot, Step::Split, range, key))
+        });
+        split.or_else(|| {
+            let (_, (slot, upper)) = still().zip(still().skip(1)).find(|(lower, upper)| {
+                lower.1.bounds.adjoins(&upper.1.bounds)
+                    && !upper.1.is_fixed
+                    && [lower.0, upper.0]
+                        .iter()
+                        .all(|slot| self.may_join(keyspace, *slot, limits))
+            })?;
+            Some(command(slot, Step::Join, upper, &upper.bounds.from))
+        })
+    }
+
+    /// Counts an admitted request for a key of an ordered database.
+    pub(crate) fn count_request(
+        &mut self,
+        name: &[u8],
+        raft: &Consensus,
+        executor: &Executor,
+        env: &Env,
+        peers: &mut Peers,
+    ) {
+        let limits = &env.config.ranges;
+        if raft.leading(executor) {
+            return self.count_load(name, 1, limits, executor);
+        }
+        self.untold_reads = (self.untold_reads + 1) % limits.requests_per_sample();
+        if self.untold_reads == 0
+            && let Some(primary) = raft.primary()
+        {
+            peers.send_if_known(
+                primary,
+                PeerMessage::RangeRead(raft.group(), Bytes::copy_from_slice(name)),
+            );
+        }
+    }
+
+    /// Counts so many requests in the range of this key.
+    pub(crate) fn count_load(
+        &mut self,
+        name: &[u8],
+        requests: u64,
+        limits: &RangeLimits,
+        executor: &Executor,
+    ) {
+        if let Some(state) = executor.summary().filter(|state| state.serves(name)) {
+            let slot = state.slot_of(name);
+            self.count((slot, name), requests, limits);
+        }
+    }
+
+    /// A tick: proposes the next step, and adds the ranges to a report if that is due.
+    pub(crate) fn tick(
+        &mut self,
+        report: &mut Vec<u8>,
+        raft: &Consensus,
+        executor: &Executor,
+        batches: &mut Batches,
+        env: &Env,
+        log: &Log,
+    ) {
+        let may_drive = raft.may_drive(executor);
+        let state = executor.summary().filter(|_| may_drive);
+        let Some(state) = state.filter(|state| state.ordered() != 0) else {
+            *self = Self {
+                untold_reads: self.untold_reads,
+                ..Self::default()
+            };
+            return;
+        };
+        let keyspace = state.keys().expect("a summary shows ordered keys");
+        let limits = &env.range_limits();
+        let is_second = env
+            .now_tick
+            .is_multiple_of((1000 / env.config.tick_ms).max(1));
+        if is_second {
+            self.end_second(keyspace, limits);
+        }
+        let mut step = None;
+        if self.proposed <= batches.resolved() && log.writable() && !raft.transferring() {
+            let is_due = std::mem::take(&mut self.is_due) || is_second;
+            step = self.next_step(keyspace, (&state.moves().leaving(), is_due), limits);
+            self.keys_at_step = step.is_some().then(|| keyspace.stored_len());
+        }
+        if let Some((slot, command)) = step {
+            let write = |bytes: &mut Vec<u8>| bytes.extend(command);
+            self.proposed = batches.push(ReplyTo::nobody(), env.now_tick, write);
+            // What was counted was for other bounds.
+            self.loads
+                .entry(slot)
+                .and_modify(|load| (load.busy_seconds, load.samples) = (0, Vec::new()));
+        }
+        // The bounds of a walk change with each step, and lead to the same shard: its end is enough.
+        let sum = keyspace.ranges().fold(0u64, |sum, (slot, range)| {
+            sum.wrapping_mul(65_599)
+                .wrapping_add(u64::from(slot.get()) << 1 | u64::from(range.goal.is_some()))
+        });
+        self.is_due |= self.told.is_some_and(|told| told != sum);
+        if self.told.replace(sum) == Some(sum) && !is_second {
+            return;
+        }
+        for (slot, range) in keyspace.ranges() {
+            let (keys, bytes) = keyspace.size_of_range(slot);
+            let note = RangeNote {
+                bounds: range.bounds.clone(),
+                slot,
+                group: raft.group(),
+                clock: keyspace.clock(),
+                keys,
+                bytes,
+                load: self.loads.get(&slot).map_or(0, |load| load.per_second),
+                is_fixed: range.is_fixed,
+                may_join: self.may_join(keyspace, slot, limits),
+                walks: range.goal.is_some(),
+            };
+            note.put(report);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn middle(key_of: impl Fn(u64) -> u64) -> Option<u64> {
+        let (mut driver, limits) = (RangeDriver::default(), RangeLimits::default());
+        for request in 0..2 * limits.busy_per_second {
+            driver.count((Slot(1), &key_of(request).to_be_bytes()), 1, &limits);
+        }
+        Some(u64::from_be_bytes(
+            driver.loads[&Slot(1)].middle()?.try_into().ok()?,
+        ))
+    }
+
+    #[test]
+    fn a_busy_range_is_split_only_where_that_halves_its_requests() {
+        let scattered = middle(|request| request.wrapping_mul(0x9e37_79b9_7f4a_7c15) % 1000);
+        assert!(
+            scattered.is_some_and(|key| (250..750).contains(&key)),
+            "{scattered:?}"
+        );
+        assert_eq!(middle(|_| 7), None, "one hot key");
+        assert_eq!(middle(|request| request), None, "keys that only grow");
+    }
+}

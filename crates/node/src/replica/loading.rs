@@ -1,0 +1,169 @@
+//! A replica whose state is still on its way from the own disk ([`crate::replay`]).
+//!
+//! It votes and acknowledges entries, and serves nothing. If no primary appears it also stands for election,
+//! only to pass its log on:
+//!
+//! 1. All nodes stop. B and C have an entry that A, the preferred replica, lacks.
+//! 2. All start. Only A has its state, and neither B nor C votes for it.
+//! 3. B is elected, sends A the entry, and hands over. Otherwise clients would wait until B has loaded.
+//!
+//! A replica that has *unloaded* its state, to make room for a snapshot from the primary, behaves in the same
+//! way. The shell loads that state only if the snapshot breaks off.
+
+use kvorum_base::Index;
+use kvorum_shard::Shard;
+
+use super::Replica;
+use super::requests::receipts::Receipts;
+use super::start::is_of;
+use crate::effect::{Discarded, Effect, Level};
+use crate::env::Env;
+use crate::format::chunk::Loaded;
+use crate::format::wal::SnapshotRef;
+use crate::reload::Reload;
+use crate::replica::executor::{LoadPhase, Loading};
+use crate::shared::Shared;
+
+/// Why a snapshot file that reads well is of no use.
+pub(crate) const WRONG_INDEX: &str = "its index differs from the index in the log";
+
+impl Replica {
+    /// Replaces the state, and the receipts that belong to it. Returns the old ones, to be freed elsewhere.
+    pub(crate) fn replace_state(&mut self, shard: Option<Box<Shard>>) -> Discarded {
+        let position = (shard.as_ref()).map(|shard| (shard.header().term, shard.applied()));
+        let receipts = Receipts::after(position.unwrap_or_default());
+        let receipts = std::mem::replace(&mut self.requests.receipts, receipts);
+        Discarded::new((self.executor.replace(shard), receipts))
+    }
+
+    /// Lets the state go; log and votes are fine. Until a snapshot comes nothing is applied or led.
+    ///
+    /// Its files go too: a snapshot that the log names and that cannot be read is what a lost state
+    /// looks like after a restart. One that is being written is dropped when it is reported.
+    pub(crate) fn drop_state(&mut self, shared: &mut Shared) {
+        shared.out.later(Effect::Discard(self.replace_state(None)));
+        self.raft.state_lost();
+        self.raft.update_can_campaign(&self.executor);
+        self.checkpoints.clear();
+        self.snapshots
+            .state_dropped(&mut self.raft, &mut shared.out);
+    }
+
+    /// Drops the state from memory, as soon as the own disk can give it back.
+    pub(crate) fn maybe_unload(&mut self, shared: &mut Shared) {
+        let durable = Index(1)..=self.raft.persisted_index();
+        if self.executor.whole().is_none() || !durable.contains(&self.raft.applied()) {
+            return;
+        }
+        let loading = Loading {
+            file: None,
+            bytes: self.executor.logical_bytes(),
+            phase: LoadPhase::Unloaded,
+        };
+        shared.out.later(Effect::Discard(self.replace_state(None)));
+        self.executor.set_loading(loading);
+        self.snapshots.state_unloaded(&mut shared.out);
+        self.raft.update_can_campaign(&self.executor);
+        shared.out.groups_changed = true;
+        shared.out.counters.states_unloaded += 1;
+        let text = "drops its state from memory to make room for the primary's snapshot".to_owned();
+        shared.out.note(Level::Info, Some(self.id), text);
+    }
+
+    /// Has an unloaded state loaded again.
+    pub(crate) fn maybe_reload(&mut self, env: &Env, shared: &mut Shared) {
+        let Some(mut loading) =
+            (self.executor.loading()).filter(|loading| loading.phase == LoadPhase::Unloaded)
+        else {
+            return;
+        };
+        loading.phase = LoadPhase::Reloading;
+        self.executor.set_loading(loading);
+        let Some((found, terms)) = shared.log.recovered_upto(self.id, self.raft.applied()) else {
+            return self.state_loaded(
+                Err("the log lacks the entries after it".to_owned()),
+                env,
+                shared,
+            );
+        };
+        loading.file = Some(found.snapshot).filter(|file| file.number > 0);
+        self.executor.set_loading(loading);
+        let reload = Reload {
+            config: env.config.clone(),
+            group: self.id,
+            found,
+            terms,
+        };
+        shared.out.later(Effect::LoadState(Box::new(reload)));
+        let text = "the primary's snapshot has broken off: loads its own state again".to_owned();
+        shared.out.note(Level::Info, Some(self.id), text);
+    }
+
+    /// The shell has loaded the state, or cannot. Without it the replica asks the primary.
+    pub(crate) fn state_loaded(
+        &mut self,
+        result: Result<Loaded, String>,
+        env: &Env,
+        shared: &mut Shared,
+    ) {
+        let awaited =
+            (self.executor.loading()).filter(|loading| loading.phase != LoadPhase::Unloaded);
+        let Some(Loading { file, .. }) = awaited else {
+            return shared.out.discard(result);
+        };
+        if !self.adopt(file, result, env, shared) {
+            self.replace_state(None);
+            self.snapshots
+                .abandon_received(&mut self.raft, &mut shared.out);
+            return self.raft.state_lost();
+        }
+        self.raft.update_can_campaign(&self.executor);
+        shared.out.groups_changed = true;
+        let text = format!("loaded its state at {}", self.raft.applied());
+        shared.out.note(Level::Info, Some(self.id), text);
+        if self.leading() {
+            // It has proposed nothing in its term, so it begins as if it was just elected.
+            self.role_changed(self.raft.term(), Some(self.replica), true, env, shared);
+        }
+    }
+
+    /// Takes what was read from the own disk as its state, at the start or later. If it cannot, it tells the
+    /// operator why, and what comes of it.
+    pub(crate) fn adopt(
+        &mut self,
+        file: Option<SnapshotRef>,
+        result: Result<Loaded, String>,
+        env: &Env,
+        shared: &mut Shared,
+    ) -> bool {
+        let index = self.raft.applied();
+        let term = self.raft.term_at(index).unwrap_or_default();
+        let reason = match result {
+            Ok(loaded) if is_of(&loaded, index, term) => {
+                let read = (loaded.bytes, loaded.base);
+                // The manifest has this level already: it was raised before the log named the file.
+                self.raft.raise_level(loaded.keyspace.level());
+                let shard = Shard::new(loaded.header, loaded.keyspace, env.config.planted);
+                self.replace_state(Some(shard));
+                if let Some(file) = file {
+                    self.snapshots
+                        .file_found(file.number, file.index, read, &self.executor);
+                }
+                return true;
+            }
+            Ok(other) => {
+                shared.out.discard(other);
+                WRONG_INDEX.to_owned()
+            }
+            Err(reason) => reason,
+        };
+        let way_on = match self.raft.membership().voters.len() {
+            1 => "no other replica has the state: restore the snapshot's files from a copy",
+            _ => "this replica asks the primary for its state",
+        };
+        let number = file.map_or(0, |file| file.number);
+        let text = format!("snapshot {number} cannot be read ({reason}); {way_on}");
+        shared.out.note(Level::Error, Some(self.id), text);
+        false
+    }
+}

@@ -1,0 +1,183 @@
+//! What a primary appends, and when: batches of writes, and advances of the clock.
+
+use kvorum_base::Index;
+use kvorum_front::Front;
+use kvorum_raft::ProposeRefused;
+use kvorum_shard::Summary;
+
+use super::Replica;
+use super::leader::loans::primary::Primary;
+use super::leader::moves::Mover;
+use crate::env::Env;
+use crate::format::entry::EntryBuilder;
+use crate::limits::{LOAN_LOOK_TICKS, UNCOMMITTED_BYTES_MAX, WRITE_GROWTH_MAX};
+use crate::shared::Shared;
+
+impl Replica {
+    /// Proposes every batch that is due, or refuses them all if this replica does not lead.
+    pub(crate) fn propose_due(&mut self, env: &Env, shared: &mut Shared) {
+        if !self.leading() {
+            // With the next primary unknown the batch waits for it, or for the deadline.
+            if self.raft.primary().is_some() {
+                self.requests
+                    .refuse_unproposed(&self.raft, env, &mut shared.out);
+            }
+            return;
+        }
+        let turn = shared.out.counters.turns;
+        // An entry waits behind the one that another thread applies, so a further one would only be smaller.
+        let is_applying =
+            self.executor.is_away() && self.raft.commit() > self.raft.applied().next();
+        // While the leadership is handed over they wait as well: soon it is clear who leads.
+        // So they do at a primary that removes itself: it would never hear what became of later entries.
+        while !self.raft.transferring()
+            && self.raft.membership().is_voter(self.replica)
+            && (self.raft.uncommitted_bytes() as u64) < UNCOMMITTED_BYTES_MAX
+            && !self.is_throttled(env)
+            && let Some(batch) =
+                self.requests
+                    .batches
+                    .take_due(self.raft.commit(), (turn, env.now()), is_applying)
+        {
+            let number = batch.number;
+            let (commands, bytes) = (batch.replies.len(), batch.builder.bytes());
+            match self.propose(batch.builder, env, shared) {
+                Ok(index) => {
+                    shared.out.batches.commands.note(commands as u64, 1);
+                    shared.out.batches.bytes.note(bytes as u64, 1);
+                    let term = self.raft.term();
+                    self.requests
+                        .batches
+                        .proposed(number, index, term, batch.replies, env.now());
+                }
+                Err(_) => self.raft.redirect(&batch.replies, env, &mut shared.out),
+            }
+        }
+        shared.out.more_to_do |= self.requests.batches.waits_in(turn);
+    }
+
+    pub(crate) fn propose(
+        &mut self,
+        builder: EntryBuilder,
+        env: &Env,
+        shared: &Shared,
+    ) -> Result<Index, ProposeRefused> {
+        let ceiling = self.ceiling(builder.bytes() as u64, env, shared);
+        let seal = |term, index, clock| builder.seal(term, index, clock, ceiling);
+        self.raft.propose_entry(seal, &self.executor, env)
+    }
+
+    /// How many logical bytes the keyspace may have for what is proposed now, so that every node with a
+    /// replica can hold it; `None` for any number.
+    ///
+    /// What a node has free is there for all of its replicas, and clients may ask for all of it in each of
+    /// them before one has told. So each gets its part, and the next entry gets a part of what is left
+    /// then. Admission refuses what comes when nothing is (`backend/room.rs`). While expired data is being
+    /// removed it holds such writes, and those that it has let in get room.
+    fn ceiling(&self, entry_bytes: u64, env: &Env, shared: &Shared) -> Option<u64> {
+        let held = self.executor.summary()?.logical_bytes();
+        if env.must_not_grow(&self.raft, &shared.peers) {
+            // Admission cannot tell whether a script adds data.
+            return Some(held);
+        }
+        // The most logical bytes that plain writes add, up to and with this entry.
+        let admitted = || WRITE_GROWTH_MAX * (self.coming_bytes() + entry_bytes);
+        if let Some(room) = self.evictor.room() {
+            return Some(held + room.growth_max() + admitted());
+        }
+        let nodes = self.raft.membership().nodes.values();
+        let parts = nodes.filter_map(|node| {
+            Some(shared.peers.room_at(*node)? / env.topology.replicas_on(*node))
+        });
+        let awaits_expiry = shared.backlogs.concern(&self.raft);
+        Some(held + parts.min()? + u64::from(awaits_expiry) * admitted())
+    }
+
+    #[inline]
+    pub(crate) fn coming_bytes(&self) -> u64 {
+        let unapplied = self.requests.batches.unproposed_bytes() + self.raft.uncommitted_bytes();
+        (unapplied + self.loans.requests.bytes() + self.raft.unapplied_bytes()) as u64
+    }
+
+    /// Logs the time while keys are due: expired is what the logged clock has passed, so on an idle
+    /// shard somebody has to say that time goes on.
+    pub(crate) fn propose_clock(&mut self, env: &Env, shared: &Shared) {
+        let is_quiet =
+            self.requests.batches.is_idle() && self.raft.commit() == self.raft.last_index();
+        if !self.leading() || !is_quiet || !shared.log.writable() {
+            return;
+        }
+        let due = self.summary().and_then(Summary::next_known_deadline);
+        if due.is_some_and(|deadline| deadline <= self.raft.entry_clock(env)) {
+            // A refusal means that others are being appended: they carry the time as well.
+            let _ = self.propose(EntryBuilder::new(), env, shared);
+        }
+    }
+
+    pub(crate) fn mover<'a>(&'a mut self, env: &'a Env, shared: &'a mut Shared) -> Mover<'a> {
+        Mover {
+            driver: &mut self.moves,
+            loans: &mut self.loans,
+            raft: &mut self.raft,
+            executor: &mut self.executor,
+            env,
+            log: &shared.log,
+            peers: &mut shared.peers,
+            moving: &mut shared.moving,
+            background: &mut shared.background,
+            out: &mut shared.out,
+        }
+    }
+
+    /// `None` unless this replica may act on loans, and has its shard.
+    fn loan_primary<'a>(&'a mut self, env: &'a Env, shared: &'a mut Shared) -> Option<Primary<'a>> {
+        let may_act = self.may_drive() && self.loans.term() == self.raft.term();
+        let (shard, queue) = self.executor.here().filter(|_| may_act)?;
+        Some(Primary {
+            group: self.id,
+            applied: shard.applied(),
+            keyspace: shard.keyspace(),
+            queue,
+            moves: shard.moves(),
+            driver: &self.moves,
+            batches: &mut self.requests.batches,
+            refusals: &self.requests.refusals,
+            work: &mut self.loans,
+            env,
+            log: &shared.log,
+            moving: &shared.moving,
+            peers: &mut shared.peers,
+            co_access: &mut shared.co_access,
+            hauling_tick: &mut shared.hauling_tick,
+            out: &mut shared.out,
+        })
+    }
+
+    /// Puts the steps into the open batch that can be taken now.
+    #[inline]
+    pub(crate) fn drive_loans(&mut self, env: &Env, shared: &mut Shared) {
+        if !self.loans.is_idle()
+            || self.raft.is_leader() && self.summary().is_some_and(Summary::has_loans)
+        {
+            self.loans
+                .follow_role(&self.raft, &self.executor, env, &mut shared.out);
+            if let Some(mut primary) = self.loan_primary(env, shared) {
+                primary.drive();
+            }
+        }
+        // While another thread has the state, the queue has not been served.
+        if !self.executor.is_away() {
+            self.loans.mark_served();
+        }
+    }
+
+    /// Recalls the keys that blocked clients wait for: those are woken only by a return.
+    pub(crate) fn recall_awaited(&mut self, front: &Front, env: &Env, shared: &mut Shared) {
+        if front.has_waiters()
+            && env.now_tick.is_multiple_of(LOAN_LOOK_TICKS)
+            && let Some(mut primary) = self.loan_primary(env, shared)
+        {
+            primary.recall_awaited(|name| front.is_awaited(name));
+        }
+    }
+}

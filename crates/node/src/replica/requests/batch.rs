@@ -1,0 +1,339 @@
+//! Writes on their way into the log: gathered in a batch, proposed as one entry, answered when the
+//! entry is applied.
+//!
+//! A batch is sealed at the end of a turn if no other batch of the group is unacknowledged, if batches
+//! [overlap](Pacer), if enough waits in it, or if it has waited for a tick. So an idle group answers a lone
+//! write at once, a busy one makes few large entries, and a slow link is kept full. A small batch may wait
+//! one turn longer (`gathering.rs`).
+//!
+//! A proposed batch stays pending when this replica is deposed. Only the log decides: if the entry is
+//! applied in its term the clients get their replies, if another entry is applied at its index the
+//! batch certainly did not happen, and in between nobody knows.
+
+use std::collections::VecDeque;
+use std::convert::Infallible;
+
+use kvorum_base::{Index, Term};
+use kvorum_front::{Pacer, ReplyTo};
+use kvorum_raft::Entry;
+
+use super::gathering::Gathering;
+use crate::format::entry::EntryBuilder;
+use crate::limits::{BATCH_BYTES_EAGER, FAR_COMMIT_US};
+use crate::turn::Now;
+
+/// Numbers a group's batches, from 1, in the order of their commands.
+pub(crate) type BatchNumber = u64;
+
+/// Commands gathered for one entry.
+#[derive(Debug)]
+pub(crate) struct OpenBatch {
+    pub(crate) builder: EntryBuilder,
+    /// Who waits, in the order of the commands.
+    pub(crate) replies: Vec<ReplyTo>,
+    pub(crate) number: BatchNumber,
+    /// When the first command came.
+    since_tick: u64,
+}
+
+/// A proposed entry whose fate is not known yet.
+#[derive(Debug)]
+pub(crate) struct PendingBatch {
+    pub(crate) index: Index,
+    pub(crate) term: Term,
+    /// Who waits for a reply: none who has one. Emptied once the deadline has answered them.
+    pub(crate) replies: Vec<ReplyTo>,
+    number: BatchNumber,
+    proposed_tick: u64,
+}
+
+impl PendingBatch {
+    /// The first so many commands are answered; the others are applied later.
+    pub(crate) fn answered(&mut self, commands: usize) {
+        self.replies.drain(..commands.min(self.replies.len()));
+    }
+}
+
+/// All batches of a group that have not come to an end.
+///
+/// Invariants: numbers rise from the pending ones over the closed ones to the open one, with gaps
+/// where a batch was refused; the pending ones are all of one term, and their indexes rise.
+#[derive(Debug)]
+pub(crate) struct Batches {
+    open: OpenBatch,
+    /// Full, waiting for the end of the turn.
+    closed: VecDeque<OpenBatch>,
+    pending: VecDeque<PendingBatch>,
+    /// Proposed in earlier terms of this replica and not decided yet. A later one may stand at the
+    /// same index, or before them: the log in between was another's.
+    orphans: Vec<PendingBatch>,
+    /// A batch with so many bytes is full.
+    full_bytes: usize,
+    /// For a mark: batches behind this one are not proposed before this tick.
+    held: (BatchNumber, u64),
+    gathering: Gathering,
+    /// Of the uncommitted ones, by their indexes.
+    pacer: Pacer<FAR_COMMIT_US>,
+    /// Emptied reply lists, to be used again.
+    spare: Vec<Vec<ReplyTo>>,
+}
+
+impl OpenBatch {
+    fn new(number: BatchNumber, replies: Vec<ReplyTo>) -> Self {
+        Self {
+            builder: EntryBuilder::new(),
+            replies,
+            number,
+            since_tick: 0,
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.replies.is_empty()
+    }
+}
+
+impl Batches {
+    pub(crate) fn new(full_bytes: usize) -> Self {
+        Self {
+            open: OpenBatch::new(1, Vec::new()),
+            closed: VecDeque::new(),
+            pending: VecDeque::new(),
+            orphans: Vec::new(),
+            full_bytes,
+            held: (0, 0),
+            gathering: Gathering::default(),
+            pacer: Pacer::default(),
+            spare: Vec::new(),
+        }
+    }
+
+    /// The batch that takes the next command. A full one is closed first.
+    pub(crate) fn open(&mut self, now_tick: u64) -> &mut EntryBuilder {
+        if self.open.builder.bytes() >= self.full_bytes {
+            let full = self.take_open();
+            self.closed.push_back(full);
+        }
+        if self.open.is_empty() {
+            self.open.since_tick = now_tick;
+        }
+        &mut self.open.builder
+    }
+
+    /// Notes who waits for the command just added; returns the batch that it is in.
+    pub(crate) fn added(&mut self, reply_to: ReplyTo) -> BatchNumber {
+        self.open.replies.push(reply_to);
+        self.open.number
+    }
+
+    /// Adds a command that cannot be refused; returns the batch that it is in.
+    pub(crate) fn push(
+        &mut self,
+        to: ReplyTo,
+        now_tick: u64,
+        write: impl FnOnce(&mut Vec<u8>),
+    ) -> BatchNumber {
+        let Ok(()) = self.open(now_tick).push_command(|out| {
+            write(out);
+            Ok::<(), Infallible>(())
+        });
+        self.added(to)
+    }
+
+    /// Keeps all commands that come from now on out of the log until a tick.
+    pub(crate) fn hold_until(&mut self, tick: u64) {
+        if !self.open.is_empty() {
+            let last = self.take_open();
+            self.closed.push_back(last);
+        }
+        self.held = (self.open.number - 1, tick);
+    }
+
+    /// Ends that.
+    pub(crate) fn release(&mut self) {
+        self.held = (0, 0);
+    }
+
+    fn take_open(&mut self) -> OpenBatch {
+        self.gathering.closed(self.open.replies.len());
+        let next = OpenBatch::new(self.open.number + 1, self.spare.pop().unwrap_or_default());
+        std::mem::replace(&mut self.open, next)
+    }
+
+    /// The number up to which all batches have come to an end.
+    pub(crate) fn resolved(&self) -> BatchNumber {
+        let oldest = match (self.pending.front(), self.closed.front()) {
+            (Some(pending), _) => pending.number,
+            (None, Some(closed)) => closed.number,
+            (None, None) => self.open.number,
+        };
+        oldest - 1
+    }
+
+    /// Whether nothing was proposed or is about to be.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.pending.is_empty() && self.nothing_unproposed()
+    }
+
+    /// Whether a client waits for any of it.
+    pub(crate) fn somebody_waits(&self) -> bool {
+        let proposed = self.pending.iter().chain(&self.orphans);
+        !self.nothing_unproposed() || proposed.into_iter().any(|batch| !batch.replies.is_empty())
+    }
+
+    fn nothing_unproposed(&self) -> bool {
+        self.closed.is_empty() && self.open.is_empty()
+    }
+
+    /// When the first command came that is not proposed yet.
+    pub(crate) fn open_since(&self) -> Option<u64> {
+        let first = self.closed.front().unwrap_or(&self.open);
+        (!first.is_empty()).then_some(first.since_tick)
+    }
+
+    /// Bytes of commands that are not proposed yet.
+    pub(crate) fn unproposed_bytes(&self) -> usize {
+        let closed: usize = self.closed.iter().map(|batch| batch.builder.bytes()).sum();
+        closed + self.open.builder.bytes()
+    }
+
+    /// The next batch to propose at the end of a turn, by the sealing rule. What is committed is
+    /// acknowledged, also before it is applied, unless the replica `is_applying` a backlog.
+    pub(crate) fn take_due(
+        &mut self,
+        commit: Index,
+        (turn, now): (u64, Now),
+        is_applying: bool,
+    ) -> Option<OpenBatch> {
+        self.pacer.answered(..=commit.get(), now.us);
+        if now.tick < self.held.1 && self.closed.front().unwrap_or(&self.open).number > self.held.0
+        {
+            return None;
+        }
+        if let Some(full) = self.closed.pop_front() {
+            return Some(full);
+        }
+        if self.open.is_empty() {
+            return None;
+        }
+        let last = self.pending.back();
+        let (open, unanswered) = (
+            self.open.replies.len(),
+            last.map_or(0, |last| last.replies.len()),
+        );
+        let due = self.open.builder.bytes() >= BATCH_BYTES_EAGER
+            || self.open.since_tick < now.tick
+            || self.pacer.may_overlap(now.us)
+            || !is_applying
+                && last.is_none_or(|last| last.index <= commit)
+                && !self.gathering.waits(turn, open, unanswered);
+        due.then(|| self.take_open())
+    }
+
+    /// Whether the open batch waits for the turn after this one, which must come without any event.
+    pub(crate) fn waits_in(&self, turn: u64) -> bool {
+        self.gathering.waits_in(turn)
+    }
+
+    /// The batch that [`Self::take_due`] gave is in the log.
+    pub(crate) fn proposed(
+        &mut self,
+        number: BatchNumber,
+        index: Index,
+        term: Term,
+        replies: Vec<ReplyTo>,
+        now: Now,
+    ) {
+        if let Some(last) = self.pending.back() {
+            assert!(last.index < index, "proposed {index} after {}", last.index);
+        }
+        self.pacer.sent(index.get(), now.us);
+        self.pending.push_back(PendingBatch {
+            index,
+            term,
+            replies,
+            number,
+            proposed_tick: now.tick,
+        });
+    }
+
+    /// This replica leads a new term: what it proposed in earlier ones is not decided by it any more.
+    pub(crate) fn begin_term(&mut self) {
+        self.orphans.extend(self.pending.drain(..));
+        self.pacer.forget(..);
+    }
+
+    /// The batch whose entry is being applied at this index in this term, if it is one of ours.
+    pub(crate) fn applying(&mut self, index: Index, term: Term) -> Option<&mut PendingBatch> {
+        let first = self.pending.iter_mut().take(1);
+        let mut all = first.chain(&mut self.orphans);
+        all.find(|batch| batch.index == index && batch.term == term)
+    }
+
+    /// The clients that wait for the commands of an entry that are not applied yet.
+    pub(crate) fn waiting_for(&mut self, entry: &Entry) -> &[ReplyTo] {
+        (self.applying(entry.index, entry.term)).map_or(&[], |batch| &batch.replies)
+    }
+
+    /// The batch whose entry was applied at this index in this term, if it is one of ours.
+    pub(crate) fn take_applied(&mut self, index: Index, term: Term) -> Option<PendingBatch> {
+        let is_this = |batch: &PendingBatch| batch.index == index && batch.term == term;
+        if self.pending.front().is_some_and(is_this) {
+            return self.pending.pop_front();
+        }
+        let at = self.orphans.iter().position(is_this)?;
+        Some(self.orphans.swap_remove(at))
+    }
+
+    /// A batch that can no longer be committed: the applied entry has its index, or a later term.
+    pub(crate) fn take_replaced(&mut self, index: Index, term: Term) -> Option<PendingBatch> {
+        self.take_where(|batch| batch.index == index || batch.index > index && batch.term < term)
+    }
+
+    /// A batch that a snapshot up to `index` has jumped over: its outcome is unknown.
+    pub(crate) fn take_jumped(&mut self, index: Index) -> Option<PendingBatch> {
+        self.take_where(|batch| batch.index <= index)
+    }
+
+    fn take_where(&mut self, is_wanted: impl Fn(&PendingBatch) -> bool) -> Option<PendingBatch> {
+        if self.pending.front().is_some_and(&is_wanted) {
+            return self.pending.pop_front();
+        }
+        let at = self.orphans.iter().position(is_wanted)?;
+        Some(self.orphans.swap_remove(at))
+    }
+
+    /// Takes a batch that was never proposed, because this replica does not lead: it did not happen.
+    pub(crate) fn take_unproposed(&mut self) -> Option<OpenBatch> {
+        if let Some(closed) = self.closed.pop_front() {
+            return Some(closed);
+        }
+        (!self.open.is_empty()).then(|| self.take_open())
+    }
+
+    /// The reply lists of pending batches proposed at or before `tick`; their outcome is unknown to
+    /// the clients from now on.
+    pub(crate) fn take_overdue(&mut self, tick: u64) -> Vec<ReplyTo> {
+        let mut overdue = Vec::new();
+        for batch in self.pending.iter_mut().chain(&mut self.orphans) {
+            if batch.proposed_tick <= tick {
+                overdue.append(&mut batch.replies);
+            }
+        }
+        overdue
+    }
+
+    /// All reply lists of pending batches: the process ends and will not learn their outcome.
+    pub(crate) fn take_all_pending(&mut self) -> Vec<ReplyTo> {
+        self.take_overdue(u64::MAX)
+    }
+
+    /// Gives an emptied reply list back for reuse.
+    pub(crate) fn recycle(&mut self, mut replies: Vec<ReplyTo>) {
+        const SPARE_MAX: usize = 8;
+        replies.clear();
+        if self.spare.len() < SPARE_MAX {
+            self.spare.push(replies);
+        }
+    }
+}

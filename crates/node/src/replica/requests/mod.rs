@@ -1,0 +1,145 @@
+//! The requests that wait at a replica, and how they end without a reply: redirected, or at a deadline.
+
+pub(crate) mod batch;
+mod gathering;
+mod read_index;
+pub(crate) mod reads;
+pub(crate) mod receipts;
+
+use kvorum_front::{Outcome, Rejection, ReplyTo};
+use kvorum_raft::Entry;
+
+use super::consensus::Consensus;
+use super::executor::Executor;
+use crate::env::Env;
+use crate::peers::Peers;
+use crate::turn::Outbox;
+use batch::Batches;
+use read_index::ReadIndexRequests;
+use reads::{By, Reads};
+use receipts::{Receipts, Refusals};
+
+const UNREAD: Rejection =
+    Rejection::unavailable("CLUSTERDOWN no majority of this shard answers; nothing was read");
+
+const UNKNOWN: &str = "UNKNOWN the write was sent to the replicas and not confirmed in time; it may or may \
+    not have happened, now or later";
+
+#[derive(Debug)]
+pub(crate) struct Requests {
+    pub(crate) batches: Batches,
+    pub(crate) reads: Reads,
+    pub(super) receipts: Receipts,
+    pub(crate) refusals: Refusals,
+    read_index: ReadIndexRequests,
+}
+
+impl Requests {
+    pub(crate) fn new(batch_bytes: usize) -> Self {
+        Self {
+            batches: Batches::new(batch_bytes),
+            reads: Reads::default(),
+            receipts: Receipts::default(),
+            refusals: Refusals::default(),
+            read_index: ReadIndexRequests::default(),
+        }
+    }
+
+    /// Asks for a number for the gathered reads, if it is time.
+    pub(crate) fn ask_for_reads(
+        &mut self,
+        raft: &mut Consensus,
+        executor: &Executor,
+        env: &Env,
+        peers: &mut Peers,
+        out: &mut Outbox,
+    ) {
+        if !self.reads.round_due(env.now()) {
+            return;
+        }
+        if self.reads.round_waits(out.counters.turns) {
+            out.more_to_do = true;
+            return;
+        }
+        if raft.follows(env.config.node, executor) {
+            return self.ask_for_read_index(raft, executor, env, peers);
+        }
+        match raft.leading(executor).then(|| raft.read()) {
+            Some(Ok(number)) => self.reads.asked(By::Majority, number, env.now()),
+            Some(Err(_)) | None => self.void_reads(out),
+        }
+    }
+
+    /// Reads that cannot be confirmed here go back to admission: they changed nothing.
+    pub(crate) fn void_reads(&mut self, out: &mut Outbox) {
+        self.reads.void(|reply_to, spec, args, since_tick| {
+            out.give_back(reply_to, spec, args, since_tick);
+        });
+    }
+
+    /// Ends all reads that wait here.
+    pub(crate) fn give_up_reads(&mut self, out: &mut Outbox) {
+        self.void_reads(out);
+        for read in self.reads.take_overdue(u64::MAX) {
+            out.refuse(read, UNREAD);
+        }
+    }
+
+    /// Ends the batch that an applied entry was, and refuses the batches that it has replaced.
+    pub(crate) fn end_batches(
+        &mut self,
+        entry: &Entry,
+        raft: &Consensus,
+        env: &Env,
+        out: &mut Outbox,
+    ) {
+        if let Some(ours) = self.batches.take_applied(entry.index, entry.term) {
+            self.batches.recycle(ours.replies);
+        }
+        while let Some(replaced) = self.batches.take_replaced(entry.index, entry.term) {
+            raft.redirect(&replaced.replies, env, out);
+            self.batches.recycle(replaced.replies);
+        }
+    }
+
+    /// Answers what has waited too long: a write that was proposed may have happened, a read has not.
+    pub(crate) fn refuse_overdue(
+        &mut self,
+        raft: &Consensus,
+        executor: &Executor,
+        env: &Env,
+        out: &mut Outbox,
+    ) {
+        let Some(tick) = env.now_tick.checked_sub(env.deadline_ticks()) else {
+            return;
+        };
+        let unknown = self.batches.take_overdue(tick);
+        self.answer_unknown(&unknown, out);
+        for read in self.reads.take_overdue(tick) {
+            out.refuse(read, UNREAD);
+        }
+        let is_stuck = !raft.leading(executor) || executor.applied_tick() <= tick;
+        if is_stuck && self.batches.open_since().is_some_and(|since| since <= tick) {
+            self.refuse_unproposed(raft, env, out);
+        }
+    }
+
+    /// Refuses everything that was never proposed.
+    pub(crate) fn refuse_unproposed(&mut self, raft: &Consensus, env: &Env, out: &mut Outbox) {
+        while let Some(batch) = self.batches.take_unproposed() {
+            raft.redirect(&batch.replies, env, out);
+            self.batches.recycle(batch.replies);
+        }
+    }
+
+    /// Tells these clients that nobody knows whether their writes happened.
+    pub(crate) fn answer_unknown(&self, waiting: &[ReplyTo], out: &mut Outbox) {
+        for write in waiting.iter().filter(|to| to.is_awaited()) {
+            out.counters.unknown += u64::from(!write.is_read);
+            match write.is_read {
+                true => out.refuse(*write, UNREAD),
+                false => out.refuse(*write, Outcome::Unknown(UNKNOWN.as_bytes())),
+            }
+        }
+    }
+}

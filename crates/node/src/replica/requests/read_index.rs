@@ -1,0 +1,169 @@
+//! What a follower asks its primary, so that it may answer reads itself.
+//!
+//! A follower does not know what is committed just now. It asks the primary for its commit index, once for
+//! all reads that have gathered, and reads when it has applied that much. Of three voters the two are a
+//! majority, so the primary answers at once. Otherwise it first has a round of its own confirm that it leads.
+//!
+//! So with three voters a one-Redis client's read takes one round trip at any node with a replica. Such a
+//! client has not asked for a follower, and must not wait for one that lags: its reads then go to the primary
+//! for a while.
+//!
+//! A question names the life of the node and a number in it. If an answer of an earlier life counted:
+//!
+//! 1. B follows, asks with number 1; the answer "index 50" is long on its way. B restarts.
+//! 2. A write is committed at 60 by the others and acknowledged.
+//! 3. A client reads at B, which asks with number 1 again. The old answer arrives.
+//! 4. B has applied 50 and reads: the write is missing.
+//!
+//! A change of the primary voids every question; the reads go back to admission and are asked anew. An
+//! answer that gets lost is asked for again, under the same number: it is never true for less than when
+//! the reads came.
+
+use kvorum_base::{Bug, Index, Term};
+use kvorum_front::ReplyTo;
+
+use super::Requests;
+use super::reads::By;
+use crate::effect::Link;
+use crate::env::Env;
+use crate::format::peer::{Ask, PeerMessage, Wish};
+use crate::limits::LAGGING_PAUSE_TICKS;
+use crate::peers::Peers;
+use crate::replica::consensus::Consensus;
+use crate::replica::executor::Executor;
+use crate::turn::Outbox;
+
+/// A follower's questions.
+#[derive(Debug, Default)]
+pub(super) struct ReadIndexRequests {
+    /// The number of the last one; the next is higher.
+    number: u64,
+    /// When it was last sent.
+    sent_tick: u64,
+    /// The last read index that was told, and its term. It may come before its entry, on the other link.
+    told: Option<(Index, Term)>,
+    /// Reads had to wait for this replica, so the front end sends it none before this tick.
+    lags_until_tick: u64,
+}
+
+impl Requests {
+    /// Whether this replica follows, and answers a read in one round trip.
+    pub(crate) fn follows_closely(&self, raft: &Consensus, executor: &Executor, env: &Env) -> bool {
+        raft.follows(env.config.node, executor)
+            && env.config.announces_replicas
+            && executor.names_term()
+            && env.now_tick >= self.read_index.lags_until_tick
+            && raft
+                .leader()
+                .is_some_and(|primary| raft.is_quorum_with(primary))
+    }
+
+    /// Gives the reads of one-Redis clients back if their index does not come, or the state does not reach
+    /// it.
+    pub(crate) fn maybe_give_reads_back(
+        &mut self,
+        raft: &Consensus,
+        executor: &Executor,
+        env: &Env,
+        out: &mut Outbox,
+    ) {
+        if raft.is_leader() || self.reads.is_idle() {
+            return;
+        }
+        let applied = if executor.is_away_long() {
+            Index::ZERO
+        } else {
+            raft.applied()
+        };
+        let is_running = |to: ReplyTo| executor.has_read(to.key());
+        self.reads
+            .take_lagging((applied, env.now()), is_running, |to, spec, args| {
+                self.read_index.lags_until_tick = env.now_tick + LAGGING_PAUSE_TICKS;
+                out.give_back(to, spec, args, env.now_tick);
+            });
+    }
+
+    /// Commits up to the last read index, once its entry is here.
+    pub(crate) fn commit_told(&mut self, raft: &mut Consensus) {
+        if let Some((index, term)) = self
+            .read_index
+            .told
+            .take_if(|(index, _)| *index <= raft.last_index())
+        {
+            raft.learn_commit(index, term);
+        }
+    }
+
+    /// Asks the primary about the gathered reads.
+    pub(crate) fn ask_for_read_index(
+        &mut self,
+        raft: &Consensus,
+        executor: &Executor,
+        env: &Env,
+        peers: &mut Peers,
+    ) {
+        self.read_index.number += 1;
+        let number = self.read_index.number;
+        self.reads.asked(By::Primary, number, env.now());
+        if env.config.planted.has(Bug::FollowerReadsUnasked) {
+            let nobody = |_, _| {};
+            return (self.reads).confirmed((By::Primary, number), Index::ZERO, env.now(), nobody);
+        }
+        self.ask(Wish::ReadIndex, raft, executor, env, peers);
+    }
+
+    /// Asks once more if the question or its answer may be lost.
+    pub(crate) fn ask_again(
+        &mut self,
+        raft: &Consensus,
+        executor: &Executor,
+        env: &Env,
+        peers: &mut Peers,
+    ) {
+        let due_tick = self.read_index.sent_tick + u64::from(env.config.heartbeat_ticks);
+        if self.reads.awaits_primary() && env.now_tick >= due_tick {
+            self.ask(Wish::ReadIndex, raft, executor, env, peers);
+        }
+    }
+
+    /// Sends the primary a question, under the number of the last one.
+    pub(crate) fn ask(
+        &mut self,
+        wish: Wish,
+        raft: &Consensus,
+        executor: &Executor,
+        env: &Env,
+        peers: &mut Peers,
+    ) {
+        let Some(primary) = raft.primary() else {
+            return;
+        };
+        self.read_index.sent_tick = env.now_tick;
+        let ask = Ask {
+            group: raft.group(),
+            replica: raft.id(),
+            incarnation: peers.incarnation(),
+            number: self.read_index.number,
+            term: (wish == Wish::ReadIndex && executor.names_term()).then(|| raft.term()),
+        };
+        peers.push(primary, Link::Urgent, PeerMessage::Asked(ask, wish));
+    }
+
+    /// The primary has answered.
+    pub(crate) fn read_index_told(
+        &mut self,
+        ask: &Ask,
+        index: Index,
+        raft: &mut Consensus,
+        env: &Env,
+        peers: &Peers,
+    ) {
+        let is_own = ask.replica == raft.id() && ask.incarnation == peers.incarnation();
+        if is_own {
+            let nobody = |_, _| {};
+            (self.reads).confirmed((By::Primary, ask.number), index, env.now(), nobody);
+            self.commit_told(raft);
+            self.read_index.told = ask.term.map(|term| (index, term));
+        }
+    }
+}

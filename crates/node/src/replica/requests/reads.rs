@@ -1,0 +1,490 @@
+//! Reads on their way to a linearizable answer without a log entry (Raft thesis, section 6.4).
+//!
+//! All reads of a turn share one round: a fresh number that a majority confirms by answering a
+//! heartbeat that carries it. The state may be read once everything is applied that was committed
+//! when the round began. What comes meanwhile is the next round, which may [overlap](Pacer).
+//!
+//! Requests of one connection take effect in their order, also where nothing is answered yet: every
+//! pipeline expects `SET k 1`, `GET k`, `INCR k` to give 1 and 2. A round cannot do that: its moment has no
+//! place among the entries. So a read that has an unanswered write of its own connection before or
+//! behind it goes through the log, in its place among the writes. It changes nothing there, and costs
+//! only pipelines that mix.
+//!
+//! A follower answers reads too, with an index that the primary gives it ([`super::read_index`]): a round of
+//! the follower's is one question.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+
+use kvorum_base::{ConnId, Index, NodeId};
+use kvorum_front::{Origin, Pacer, ReplyTo};
+use kvorum_kv::{Keyspace, Spec, WARM_KEYS_MAX, keys_of};
+use kvorum_resp::Args;
+
+use super::gathering::Gathering;
+use crate::clients::long::Pipeline;
+use crate::format::peer::Ask;
+use crate::limits::{FAR_READ_US, LAGGING_TICKS, READS_BYTES_MAX};
+use crate::turn::Now;
+
+/// One read.
+#[derive(Clone, Debug)]
+pub(crate) struct Read {
+    pub(crate) reply_to: ReplyTo,
+    pub(crate) spec: &'static Spec,
+    /// Where its arguments lie in the round's arena.
+    args: Range<u32>,
+    /// When it came to this node; it may have been at admission more than once since.
+    since_tick: u64,
+}
+
+/// Who confirms a round.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum By {
+    /// A majority, asked by this replica as the primary.
+    Majority,
+    /// The primary, asked by this replica as a follower.
+    Primary,
+}
+
+/// The reads that share a number, and the bytes of their arguments.
+#[derive(Debug, Default)]
+pub(crate) struct Round {
+    reads: Vec<Read>,
+    /// Followers that want to know its index, and their nodes.
+    asks: Vec<(NodeId, Ask)>,
+    bytes: Vec<u8>,
+    ranges: Vec<Range<u32>>,
+    /// When it began, and later when it was confirmed.
+    since_tick: u64,
+    /// When the oldest of its reads came.
+    oldest_tick: u64,
+}
+
+/// All reads of a group that are not answered.
+#[derive(Debug, Default)]
+pub(crate) struct Reads {
+    open: Round,
+    gathering: Gathering,
+    pacer: Pacer<FAR_READ_US>,
+    /// Asked for, by number; not confirmed. Numbers of the two kinds have nothing to do with each other.
+    asked: VecDeque<(By, u64, Round)>,
+    /// Confirmed: may run once this index is applied.
+    confirmed: VecDeque<(Index, Round)>,
+    spare: Vec<Round>,
+    /// Of the arguments of all rounds.
+    bytes: usize,
+}
+
+impl Round {
+    fn push(&mut self, reply_to: ReplyTo, spec: &'static Spec, args: Args<'_>, since_tick: u64) {
+        let first = self.ranges.len() as u32;
+        for arg in args.iter() {
+            let start = self.bytes.len() as u32;
+            self.bytes.extend_from_slice(arg);
+            self.ranges.push(start..self.bytes.len() as u32);
+        }
+        self.reads.push(Read {
+            reply_to,
+            spec,
+            args: first..self.ranges.len() as u32,
+            since_tick,
+        });
+        self.oldest_tick = self.oldest_tick.min(since_tick);
+    }
+
+    fn begin(&mut self, now_tick: u64) {
+        self.since_tick = now_tick;
+        self.oldest_tick = now_tick;
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.reads.is_empty() && self.asks.is_empty()
+    }
+
+    fn args(&self, read: &Read) -> Args<'_> {
+        let Range { start, end } = read.args.clone();
+        Args::new(&self.bytes, &self.ranges[start as usize..end as usize])
+    }
+
+    /// Runs its reads in order, up to the one after which there is no time; says whether there is. Those that
+    /// were answered are gone. `behind` has the pipelines of which one waits, and since when.
+    fn run(
+        &mut self,
+        keyspace: &Keyspace,
+        behind: &mut BTreeMap<Pipeline, u64>,
+        mut run: impl FnMut((ReplyTo, u64), &'static Spec, Args<'_>) -> Attempt,
+    ) -> bool {
+        let (mut left, mut done, mut has_time) = (Vec::new(), 0, true);
+        'reads: for group in self.reads.chunks(WARM_KEYS_MAX) {
+            keyspace.warm(group, |read| keys_of(read.spec, self.args(read)));
+            for read in group {
+                if !has_time {
+                    break 'reads;
+                }
+                done += 1;
+                let (pipeline, since_tick) = (read.reply_to.pipeline(), read.since_tick);
+                let waits_since = if let Some(first) = behind.get(&pipeline) {
+                    Some(since_tick.max(*first))
+                } else {
+                    let ran = run((read.reply_to, since_tick), read.spec, self.args(read));
+                    has_time = ran.has_time;
+                    ran.waits_since
+                };
+                if let Some(since_tick) = waits_since {
+                    behind.entry(pipeline).or_insert(since_tick);
+                    let read = read.clone();
+                    left.push(Read { since_tick, ..read });
+                }
+            }
+        }
+        drop(self.reads.splice(..done, left));
+        has_time
+    }
+
+    fn take_where(
+        &mut self,
+        is_meant: impl Fn(ReplyTo) -> bool,
+        mut take: impl FnMut(ReplyTo, &'static Spec, Args<'_>),
+    ) {
+        let mut reads = std::mem::take(&mut self.reads);
+        for read in reads.extract_if(.., |read| is_meant(read.reply_to)) {
+            take(read.reply_to, read.spec, self.args(&read));
+        }
+        self.reads = reads;
+    }
+
+    fn clear(&mut self) {
+        self.reads.clear();
+        self.asks.clear();
+        self.bytes.clear();
+        self.ranges.clear();
+    }
+}
+
+/// What came of a read.
+pub(crate) struct Attempt {
+    /// It was not answered and is to be tried again; since when it waits.
+    pub(crate) waits_since: Option<u64>,
+    /// Whether there is time for another one in this turn.
+    pub(crate) has_time: bool,
+}
+
+impl Reads {
+    /// Adds a read, which came at `since_tick`, to the round that the end of this turn may ask for.
+    #[inline]
+    pub(crate) fn push(
+        &mut self,
+        reply_to: ReplyTo,
+        spec: &'static Spec,
+        args: Args<'_>,
+        (since_tick, now_tick): (u64, u64),
+    ) {
+        if self.open.is_empty() {
+            self.open.begin(now_tick);
+        }
+        self.bytes += args.payload_bytes();
+        self.open.push(reply_to, spec, args, since_tick);
+    }
+
+    /// It counts the arguments of all that are not answered, and of some that are.
+    pub(crate) fn has_room(&self) -> bool {
+        self.bytes <= READS_BYTES_MAX
+    }
+
+    /// Adds a follower's question to that round.
+    pub(crate) fn push_ask(&mut self, node: NodeId, ask: Ask, now_tick: u64) {
+        if self.open.is_empty() {
+            self.open.begin(now_tick);
+        }
+        self.open.asks.push((node, ask));
+    }
+
+    /// Whether the gathered reads should be numbered now: no other round is unconfirmed, or rounds overlap,
+    /// or they have waited for a tick. The last does not count at a follower: its primary may be one that is
+    /// not heard, and a question for every tick would be kept.
+    pub(crate) fn round_due(&self, now: Now) -> bool {
+        !self.open.is_empty()
+            && (self.asked.is_empty()
+                || self.pacer.may_overlap(now.us)
+                || !self.awaits_primary() && self.open.since_tick < now.tick)
+    }
+
+    /// Whether a round that is due waits for the next turn, and so for the clients that this one answers.
+    pub(crate) fn round_waits(&mut self, turn: u64) -> bool {
+        let answered = self.confirmed.back();
+        let answered = answered.map_or(0, |(_, round)| round.reads.len());
+        self.gathering.waits(turn, self.open.reads.len(), answered)
+    }
+
+    /// The gathered reads have this number now.
+    pub(crate) fn asked(&mut self, by: By, number: u64, now: Now) {
+        self.pacer.sent(number, now.us);
+        self.gathering.closed(self.open.reads.len());
+        let next = self.spare.pop().unwrap_or_default();
+        let round = std::mem::replace(&mut self.open, next);
+        self.asked.push_back((by, number, round));
+    }
+
+    /// Whether the primary was asked and has not answered.
+    pub(crate) fn awaits_primary(&self) -> bool {
+        (self.asked.back()).is_some_and(|(by, _, _)| *by == By::Primary)
+    }
+
+    /// This number and all before it are confirmed; followers that wait for the index are told.
+    pub(crate) fn confirmed(
+        &mut self,
+        (by, number): (By, u64),
+        index: Index,
+        now: Now,
+        mut tell: impl FnMut(NodeId, Ask),
+    ) {
+        let is_confirmed = |asked: &(By, u64, Round)| asked.0 == by && asked.1 <= number;
+        while self.asked.front().is_some_and(is_confirmed) {
+            let (_, number, mut round) = self.asked.pop_front().expect("a front");
+            self.pacer.answered(number..=number, now.us);
+            round.since_tick = now.tick;
+            for (node, ask) in round.asks.drain(..) {
+                tell(node, ask);
+            }
+            match round.is_empty() {
+                true => self.recycle(round),
+                false => self.confirmed.push_back((index, round)),
+            }
+        }
+    }
+
+    /// Runs reads whose index is applied, with since when each waits, until `run` says that there is no time
+    /// for another. One that has to wait on keeps back those behind it in its pipeline, which must not see
+    /// an older state than it will. They are the first the next time. Says whether any is left.
+    pub(crate) fn run_ready(
+        &mut self,
+        applied: Index,
+        keyspace: &Keyspace,
+        mut run: impl FnMut((ReplyTo, u64), &'static Spec, Args<'_>) -> Attempt,
+    ) -> bool {
+        let is_ready =
+            |front: Option<&(Index, Round)>| front.is_some_and(|(index, _)| *index <= applied);
+        let (mut left, mut behind, mut has_time) = (VecDeque::new(), BTreeMap::new(), true);
+        while has_time && is_ready(self.confirmed.front()) {
+            let (index, mut round) = self.confirmed.pop_front().expect("a front");
+            has_time = round.run(keyspace, &mut behind, &mut run);
+            match round.reads.is_empty() {
+                true => self.recycle(round),
+                false => left.push_back((index, round)),
+            }
+        }
+        if !left.is_empty() {
+            left.append(&mut self.confirmed);
+            self.confirmed = left;
+        }
+        is_ready(self.confirmed.front())
+    }
+
+    /// Whether a connection has such a read that is not answered.
+    pub(crate) fn any_of(
+        &self,
+        conn: ConnId,
+        is_such: impl Fn(&'static Spec, Args<'_>) -> bool,
+    ) -> bool {
+        let has = |round: &Round| {
+            let mut own = round.reads.iter().filter(|read| read.reply_to.conn == conn);
+            own.any(|read| is_such(read.spec, round.args(read)))
+        };
+        self.rounds().any(has)
+    }
+
+    fn rounds(&self) -> impl Iterator<Item = &Round> {
+        let asked = self.asked.iter().map(|(_, _, round)| round);
+        let confirmed = self.confirmed.iter().map(|(_, round)| round);
+        asked.chain(confirmed).chain([&self.open])
+    }
+
+    /// Takes the unanswered reads of one connection out, in their order.
+    pub(crate) fn take_of(
+        &mut self,
+        conn: ConnId,
+        mut take: impl FnMut(ReplyTo, &'static Spec, Args<'_>),
+    ) {
+        let confirmed = self.confirmed.iter_mut().map(|(_, round)| round);
+        let asked = self.asked.iter_mut().map(|(_, _, round)| round);
+        for round in confirmed.chain(asked).chain([&mut self.open]) {
+            round.take_where(|to| to.conn == conn, &mut take);
+        }
+        self.maybe_clear_open();
+    }
+
+    /// Takes the sub-requests out that have waited too long for their index, or for one beyond `applied`, and
+    /// all later ones. Those that another thread runs stay.
+    pub(crate) fn take_lagging(
+        &mut self,
+        (applied, now): (Index, Now),
+        is_running: impl Fn(ReplyTo) -> bool,
+        mut take: impl FnMut(ReplyTo, &'static Spec, Args<'_>),
+    ) {
+        let confirmed = self.confirmed.iter_mut().map(|(index, round)| {
+            (
+                *index > applied && now.tick >= round.since_tick + LAGGING_TICKS,
+                round,
+            )
+        });
+        let unconfirmed = self
+            .asked
+            .iter_mut()
+            .map(|(.., round)| round)
+            .chain([&mut self.open]);
+        let rounds =
+            confirmed.chain(unconfirmed.map(|round| (self.pacer.is_overdue(now.us), round)));
+        for (_, round) in rounds.skip_while(|(lags, _)| !lags) {
+            round.take_where(
+                |to| to.origin == Origin::SubRequest && !is_running(to),
+                &mut take,
+            );
+        }
+        while let Some((_, round)) = self.confirmed.pop_back_if(|(_, round)| round.is_empty()) {
+            self.recycle(round);
+        }
+        self.maybe_clear_open();
+    }
+
+    /// Takes every read that is not confirmed: this replica does not lead. They changed nothing.
+    pub(crate) fn void(&mut self, mut refuse: impl FnMut(ReplyTo, &'static Spec, Args<'_>, u64)) {
+        self.pacer.forget(..);
+        let asked = std::mem::take(&mut self.asked)
+            .into_iter()
+            .map(|(_, _, round)| round);
+        for round in asked.chain([std::mem::take(&mut self.open)]) {
+            for read in &round.reads {
+                refuse(read.reply_to, read.spec, round.args(read), read.since_tick);
+            }
+            self.recycle(round);
+        }
+    }
+
+    /// Takes the reads that came at or before `tick` and are not answered.
+    pub(crate) fn take_overdue(&mut self, tick: u64) -> Vec<ReplyTo> {
+        let rounds = (self.asked.iter_mut().map(|(_, _, round)| round))
+            .chain(self.confirmed.iter_mut().map(|(_, round)| round))
+            .chain([&mut self.open]);
+        let late = |read: &mut Read| read.since_tick <= tick;
+        let overdue = rounds
+            .filter(|round| round.oldest_tick <= tick)
+            .flat_map(|round| round.reads.extract_if(.., late).map(|read| read.reply_to))
+            .collect();
+        self.maybe_clear_open();
+        overdue
+    }
+
+    /// Whether reads wait for nothing but the state.
+    pub(crate) fn has_confirmed(&self) -> bool {
+        !self.confirmed.is_empty()
+    }
+
+    /// How many are not answered.
+    pub(crate) fn len(&self) -> usize {
+        self.rounds().map(|round| round.reads.len()).sum()
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        self.open.is_empty() && self.asked.is_empty() && self.confirmed.is_empty()
+    }
+
+    /// An open round whose reads were taken out is never asked for, and would keep their bytes for ever.
+    fn maybe_clear_open(&mut self) {
+        if self.open.is_empty() {
+            self.bytes -= self.open.bytes.len();
+            self.open.clear();
+        }
+    }
+
+    fn recycle(&mut self, mut round: Round) {
+        const SPARE_MAX: usize = 4;
+        const SPARE_BYTES_MAX: usize = 1 << 20;
+        self.bytes -= round.bytes.len();
+        if self.spare.len() < SPARE_MAX && round.bytes.capacity() <= SPARE_BYTES_MAX {
+            round.clear();
+            self.spare.push(round);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_resp::ArgsBuf;
+
+    use super::*;
+
+    const NOW: Now = Now { tick: 5, us: 0 };
+
+    /// A read of a client, which comes in tick 5.
+    fn push(reads: &mut Reads, (index, seq): (u32, u32), text: &str) {
+        let reply_to = ReplyTo {
+            conn: ConnId {
+                index,
+                generation: 0,
+            },
+            seq,
+            ..ReplyTo::default()
+        };
+        let request: ArgsBuf = text.split(' ').collect();
+        let spec = kvorum_kv::find(request.as_args()).expect("a command");
+        reads.push(reply_to, spec, request.as_args(), (5, 5));
+    }
+
+    #[test]
+    fn a_round_waits_one_turn_for_clients_that_are_being_answered() {
+        let mut reads = Reads::default();
+        push(&mut reads, (1, 0), "GET k");
+        assert!(!reads.round_waits(1), "nobody is being answered");
+        reads.asked(By::Majority, 1, NOW);
+        push(&mut reads, (2, 0), "GET k");
+        push(&mut reads, (3, 0), "GET k");
+        reads.confirmed((By::Majority, 1), Index(1), NOW, |_, _| {});
+        assert!(reads.round_due(NOW) && reads.round_waits(2));
+        // A client's write takes its read away, so the round is smaller after the wait.
+        let conn = reads.open.reads[0].reply_to.conn;
+        reads.take_of(conn, |_, _, _| {});
+        assert!(reads.round_due(NOW) && !reads.round_waits(3));
+        reads.asked(By::Majority, 2, NOW);
+        push(&mut reads, (4, 0), "GET k");
+        assert!(!reads.round_waits(4), "the last wait has brought nothing");
+    }
+
+    #[test]
+    fn reads_that_are_taken_out_leave_no_bytes() {
+        let mut reads = Reads::default();
+        push(&mut reads, (0, 0), "GET k");
+        reads.take_of(ConnId::default(), |_, _, _| {});
+        assert_eq!(reads.bytes, 0);
+        push(&mut reads, (0, 1), "GET k");
+        assert_eq!((reads.take_overdue(5).len(), reads.bytes), (1, 0));
+    }
+
+    /// 1. A client sends BITCOUNT and GET of a key. The first has to wait.
+    /// 2. Another client writes to the key.
+    /// 3. The first is run. Had the second been run before, it would have told an older state.
+    #[test]
+    fn what_stands_behind_a_read_that_waits_waits_too() {
+        let (mut reads, keyspace) = (Reads::default(), Keyspace::new([7; 16]));
+        for (index, seq, text) in [(1, 0, "BITCOUNT k"), (1, 1, "GET k"), (2, 0, "GET k")] {
+            push(&mut reads, (index, seq), text);
+        }
+        reads.asked(By::Majority, 1, NOW);
+        reads.confirmed((By::Majority, 1), Index(1), NOW, |_, _| {});
+        let mut run = |waits: Option<u64>| {
+            let mut ran = Vec::new();
+            reads.run_ready(Index(1), &keyspace, |(to, since_tick), spec, _| {
+                ran.push((to.conn.index, spec.name, since_tick));
+                Attempt {
+                    waits_since: waits.filter(|_| spec.name == "bitcount"),
+                    has_time: true,
+                }
+            });
+            ran
+        };
+        let other = (2, "get", 5);
+        assert_eq!(run(Some(9)), [(1, "bitcount", 5), other]);
+        assert_eq!(run(None), [(1, "bitcount", 9), (1, "get", 9)]);
+        assert!(reads.is_idle());
+    }
+}

@@ -1,0 +1,191 @@
+//! Runs the reads whose index is confirmed and applied.
+
+use kvorum_base::{Index, UnixMillis};
+use kvorum_front::{Front, Rejection, ReplyTo, put_slots};
+use kvorum_kv::spec::Flags;
+use kvorum_kv::{Blocked, Keyspace, LOOK, REFUSAL, Rule, Run, Spec, asks_for_usage, keys_of};
+use kvorum_raft::Raft;
+use kvorum_resp::Args;
+
+use super::Replica;
+use super::leader::loans::reads::{Checked, Reading};
+use super::requests::reads::Attempt;
+use crate::clients::{Clients, number_at};
+use crate::env::Env;
+use crate::limits::{EXPIRY_LATE_MS_MAX, EXPIRY_WAIT_MS_MAX};
+use crate::shared::Shared;
+
+impl Replica {
+    pub(crate) fn run_reads(&mut self, clients: &mut Clients, env: &Env, shared: &mut Shared) {
+        let Some((shard, queue)) = self.executor.here() else {
+            return;
+        };
+        if !self.requests.reads.has_confirmed() {
+            return queue.forget_read();
+        }
+        if shared.budget.read_units == 0 {
+            shared.out.more_to_do = true;
+            return;
+        }
+        let now = self.raft.entry_clock(env);
+        let keyspace = shard.keyspace_mut();
+        // How much time to live is left is told by the time since the clock was logged, too.
+        let since_clock_ms = now.get().saturating_sub(keyspace.clock().get());
+        keyspace.set_since_clock(since_clock_ms);
+        keyspace.note_calls(clients.front.wants_calls());
+        let is_clock_late = since_clock_ms > EXPIRY_LATE_MS_MAX
+            && (keyspace.next_deadline()).is_some_and(|deadline| deadline < now);
+        self.run_ready_reads((now, is_clock_late), clients, env, shared);
+        if let Some((shard, _)) = self.executor.here() {
+            // A feed may have begun, and a long step may be next.
+            (shard.keyspace_mut()).list_changes(clients.front.has_feed(self.id));
+        }
+    }
+
+    fn run_ready_reads(
+        &mut self,
+        (now, is_clock_late): (UnixMillis, bool),
+        clients: &mut Clients,
+        env: &Env,
+        shared: &mut Shared,
+    ) {
+        let (state, queue) = self.executor.here().expect("a shard to read");
+        let keyspace = state.keyspace();
+        let spent_before = clients.spent(keyspace);
+        let at = Reading {
+            group: self.id,
+            is_primary: self.raft.is_leader(),
+            state,
+        };
+        let mut has_more = false;
+        let time = (env.now_tick, env.deadline_ticks());
+        let run = |(to, since_tick): (ReplyTo, u64), spec: &'static Spec, args: Args<'_>| {
+            let (mut waits_since, is_served) = (None, state.slot_not_served(spec, args).is_none());
+            let is_early = is_clock_late
+                && spec.is_read()
+                && shows_ended(keyspace, (spec, args), now, since_tick, env);
+            // The check itself answers a read that runs as a step.
+            let is_held = is_early
+                || !spec.flags.has(Flags::FAST)
+                    && spec.is_read()
+                    && clients.holds_back((to, since_tick), time);
+            let with = (env, &shared.peers, &mut *clients, &mut *queue);
+            let checked = match is_served && !is_held {
+                true => (self.loans).check_read(at, (to, since_tick), (spec, args), with),
+                false => Checked::Free,
+            };
+            let is_refusal = std::ptr::eq(spec, &raw const REFUSAL);
+            if checked != Checked::Free {
+                waits_since = (checked == Checked::Waits).then_some(since_tick);
+            } else if matches!(spec.run, Run::Node(_)) {
+                answer_link(at, &self.raft, (to, args), &mut clients.front);
+            } else if std::ptr::eq(spec, &raw const LOOK) && !is_early {
+                clients.front.answer_look(to, keyspace);
+            } else if is_refusal && !keyspace.follows(Rule::Loans) {
+                clients.front.refuse(to, rejection_for_level(args));
+            } else if is_refusal || !is_served {
+                clients.front.give_back(to, spec, args, since_tick);
+            } else if spec.is_write() {
+                answer_try(keyspace, (to, since_tick), (spec, args), clients);
+            } else if is_early {
+                waits_since = Some(since_tick);
+            } else if asks_for_usage(spec) {
+                let (read, front) = ((to, spec, args), &mut clients.front);
+                (self.evictor).tell_usage(keyspace, read, front, env, &shared.eviction);
+            } else {
+                waits_since = clients.answer_read((to, since_tick), keyspace, (spec, args), time);
+                has_more |= waits_since.is_some();
+            }
+            let has_time = clients.spent(keyspace) - spent_before < shared.budget.read_units;
+            has_more |= !has_time;
+            Attempt {
+                waits_since,
+                has_time,
+            }
+        };
+        let is_left = (self.requests.reads).run_ready(state.applied(), keyspace, run);
+        let spent = clients.spent(keyspace) - spent_before;
+        shared.budget.read_units = shared.budget.read_units.saturating_sub(spent);
+        // A read that waits for a lock or for the clock needs no further turn: an entry brings one.
+        shared.out.more_to_do |= is_left && has_more;
+    }
+}
+
+/// Ends the try of a blocked client's write. If there is something for it, it must go through the log.
+fn answer_try(
+    keyspace: &Keyspace,
+    (to, since_tick): (ReplyTo, u64),
+    (spec, args): (&'static Spec, Args<'_>),
+    clients: &mut Clients,
+) {
+    let blocked = Blocked { spec, args };
+    if blocked.finds_nothing(keyspace) {
+        blocked.note_poll(keyspace);
+        clients.front.answer(to, |replies| replies.null_array());
+    } else {
+        clients.front.give_back(to, spec, args, since_tick);
+    }
+}
+
+/// Whether a read would show a key or field whose deadline had passed when the read came. Only the logged
+/// clock ends it, and the entry that says the time takes a commit: as long as the slowest sync.
+#[cold]
+fn shows_ended(
+    keyspace: &Keyspace,
+    (spec, args): (&Spec, Args<'_>),
+    now: UnixMillis,
+    since_tick: u64,
+    env: &Env,
+) -> bool {
+    let waited_ms = env.now_tick.saturating_sub(since_tick) * env.config.tick_ms;
+    let mut deadlines = keys_of(spec, args).filter_map(|name| keyspace.next_deadline_of(name));
+    deadlines.any(|deadline| {
+        let late_ms = now.get().saturating_sub(deadline.get());
+        late_ms > EXPIRY_LATE_MS_MAX + waited_ms && late_ms <= EXPIRY_WAIT_MS_MAX
+    })
+}
+
+/// The rejection that `Store::refuse_for_level` has kept in these words.
+fn rejection_for_level(words: Args<'_>) -> Rejection {
+    match words.get(0) {
+        [] => Rejection::CROSS_SLOT,
+        text => Rejection::error(text),
+    }
+}
+
+/// Answers KVORUM.LINK COPIES or FEED.
+fn answer_link(at: Reading<'_>, raft: &Raft, (to, args): (ReplyTo, Args<'_>), front: &mut Front) {
+    match args.len() {
+        3 => front.subscribe_to_feed(to, (at.group, raft.term()), at.state.served()),
+        _ => tell_copies(at, raft, (to, args), front),
+    }
+}
+
+/// Answers KVORUM.LINK COPIES: the slots, the group, an index, and how many disks have the log up to it. The
+/// index is that of the request if it names this group, and else the last one that is committed.
+fn tell_copies(
+    Reading { group, state, .. }: Reading<'_>,
+    raft: &Raft,
+    (to, args): (ReplyTo, Args<'_>),
+    front: &mut Front,
+) {
+    let asked = number_at(args, 4).filter(|_| number_at(args, 3) == Some(group.0));
+    let index = asked.map_or(raft.commit(), Index);
+    let peers = raft.status().peers;
+    let ends = peers
+        .iter()
+        .filter(|peer| peer.id != raft.id())
+        .map(|peer| peer.matched)
+        .chain([raft.persisted_index()]);
+    front.answer(to, |replies| {
+        replies.array(4);
+        put_slots(state.served(), replies);
+        for number in [
+            group.0,
+            index.0,
+            ends.filter(|end| *end >= index).count() as u64,
+        ] {
+            replies.integer(number as i64);
+        }
+    });
+}

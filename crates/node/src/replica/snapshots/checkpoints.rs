@@ -1,0 +1,263 @@
+//! Do all replicas hold the same state? Compared, not believed.
+//!
+//! The state has an additive hash. Replicas take snapshots at different indexes, so there is no moment
+//! at which they could compare by chance: the primary logs a checkpoint entry now and then, each
+//! replica notes its hash when it applies it and reports it to the primary. The replica that disagrees
+//! with a majority is the wrong one, whoever it is: it drops its state (its log and its votes are
+//! fine) and takes a snapshot. Without a majority nobody can say who is right, and it stays an alarm.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kvorum_base::{Index, ReplicaId};
+
+use crate::effect::{Level, Link};
+use crate::env::Env;
+use crate::format::entry::encode_checkpoint;
+use crate::format::peer::PeerMessage;
+use crate::log::Log;
+use crate::peers::Peers;
+use crate::replica::consensus::Consensus;
+use crate::replica::executor::Executor;
+use crate::turn::Outbox;
+
+/// How many checkpoints are remembered; later ones will tell as much as older ones.
+const KEPT: usize = 4;
+
+/// What the reports of a checkpoint say.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Verdict {
+    /// All that reported agree, or too few have.
+    Open,
+    /// These replicas disagree with a majority.
+    Wrong(Vec<ReplicaId>),
+    /// They disagree and no value has a majority.
+    Undecided,
+}
+
+/// The hashes noted at recent checkpoints.
+#[derive(Debug, Default)]
+pub(crate) struct Checkpoints {
+    reports: BTreeMap<Index, BTreeMap<ReplicaId, u64>>,
+    /// The last checkpoint judged wrong or undecided, so that one alarm is raised for each.
+    judged: Index,
+    /// One that this primary has applied, and is to judge.
+    due: Option<Index>,
+    next_tick: u64,
+    /// Something was applied since the last one.
+    has_changed: bool,
+}
+
+impl Checkpoints {
+    pub(crate) fn note_change(&mut self) {
+        self.has_changed = true;
+    }
+
+    /// A new primary logs its first one at this tick.
+    pub(crate) fn begin_term(&mut self, tick: u64) {
+        self.clear();
+        self.next_tick = tick;
+    }
+
+    /// A replica, this one or another, applied the checkpoint at `index` and has this hash.
+    pub(crate) fn report(&mut self, index: Index, replica: ReplicaId, hash: u64) {
+        self.reports.entry(index).or_default().insert(replica, hash);
+        while self.reports.len() > KEPT {
+            self.reports.pop_first();
+        }
+    }
+
+    /// What is known of the checkpoint at `index`; only these voters count. A verdict other than open
+    /// is given once.
+    fn judge(&mut self, index: Index, voters: &BTreeSet<ReplicaId>) -> Verdict {
+        let Some(reports) = self.reports.get(&index) else {
+            return Verdict::Open;
+        };
+        let of_voters = || {
+            reports
+                .iter()
+                .filter(|(replica, _)| voters.contains(replica))
+        };
+        let mut counts: BTreeMap<u64, usize> = BTreeMap::new();
+        for (_, hash) in of_voters() {
+            *counts.entry(*hash).or_default() += 1;
+        }
+        if counts.len() <= 1 || self.judged >= index {
+            return Verdict::Open;
+        }
+        let right = counts
+            .iter()
+            .find(|(_, count)| **count * 2 > voters.len())
+            .map(|(hash, _)| *hash);
+        if right.is_none() && of_voters().count() < voters.len() {
+            return Verdict::Open;
+        }
+        self.judged = index;
+        match right {
+            None => Verdict::Undecided,
+            Some(right) => Verdict::Wrong(
+                of_voters()
+                    .filter(|(_, hash)| **hash != right)
+                    .map(|(id, _)| *id)
+                    .collect(),
+            ),
+        }
+    }
+
+    /// The hash that a replica reported for a checkpoint.
+    pub(crate) fn hash_of(&self, index: Index, replica: ReplicaId) -> Option<u64> {
+        self.reports.get(&index)?.get(&replica).copied()
+    }
+
+    /// All that was reported for a checkpoint.
+    pub(crate) fn reports_at(&self, index: Index) -> impl Iterator<Item = (ReplicaId, u64)> {
+        let reports = self.reports.get(&index).into_iter().flatten();
+        reports.map(|(replica, hash)| (*replica, *hash))
+    }
+
+    /// Forgets everything: the state was replaced.
+    pub(crate) fn clear(&mut self) {
+        self.reports.clear();
+    }
+
+    /// Logs a checkpoint now and then, if anything has changed.
+    pub(crate) fn maybe_propose(
+        &mut self,
+        raft: &mut Consensus,
+        executor: &Executor,
+        env: &Env,
+        log: &Log,
+    ) {
+        let now = env.now_tick;
+        if !raft.leading(executor) || !self.has_changed || now < self.next_tick || !log.writable() {
+            return;
+        }
+        self.next_tick = now + env.config.checkpoint_ticks;
+        // A refused one is made up for by the next.
+        let _ = raft.propose_entry(encode_checkpoint, executor, env);
+    }
+
+    /// Notes this replica's hash, and tells the primary or is the primary.
+    pub(crate) fn applied(&mut self, index: Index, hash: u64, raft: &Consensus, peers: &mut Peers) {
+        self.has_changed = false;
+        self.report(index, raft.id(), hash);
+        if raft.is_leader() {
+            // What it leads to must not happen between two entries.
+            self.due = Some(index);
+        } else if let Some(primary) = raft.primary() {
+            let message = PeerMessage::Hash {
+                group: raft.group(),
+                replica: raft.id(),
+                index,
+                hash,
+            };
+            peers.push(primary, Link::Bulk, message);
+        }
+    }
+
+    /// The checkpoint that this primary has applied and not judged yet.
+    pub(crate) fn take_due(&mut self) -> Option<Index> {
+        self.due.take()
+    }
+
+    /// Raises the alarm, and has wrong followers drop their states. Returns whether this primary is wrong.
+    pub(crate) fn compare(
+        &mut self,
+        index: Index,
+        raft: &Consensus,
+        peers: &mut Peers,
+        out: &mut Outbox,
+    ) -> bool {
+        let membership = raft.membership();
+        if membership.is_joint() {
+            // Two hashes could each have a majority of one half.
+            return false;
+        }
+        match self.judge(index, &membership.voters) {
+            Verdict::Open => {}
+            Verdict::Undecided => {
+                out.counters.divergences += 1;
+                let text =
+                    format!("replicas disagree at checkpoint {index}, and no majority agrees");
+                out.note(Level::Error, Some(raft.group()), text);
+            }
+            Verdict::Wrong(replicas) => {
+                out.counters.divergences += replicas.len() as u64;
+                let text = format!("replicas {replicas:?} disagree with a majority at {index}");
+                out.note(Level::Error, Some(raft.group()), text);
+                if replicas.contains(&raft.id()) {
+                    return true;
+                }
+                for replica in &replicas {
+                    if let Some(node) = raft.membership().nodes.get(replica)
+                        && let Some(hash) = self.hash_of(index, *replica)
+                    {
+                        peers.report_divergence(*node, raft.group(), *replica, index, hash);
+                    }
+                }
+            }
+        }
+        false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn reports(hashes: &[u64]) -> Checkpoints {
+        let mut checkpoints = Checkpoints::default();
+        for (replica, hash) in (1..).zip(hashes) {
+            checkpoints.report(Index(9), ReplicaId(replica), *hash);
+        }
+        checkpoints
+    }
+
+    fn voters(count: u64) -> BTreeSet<ReplicaId> {
+        (1..=count).map(ReplicaId).collect()
+    }
+
+    #[test]
+    fn the_one_against_two_is_wrong() {
+        let mut checkpoints = reports(&[7, 8, 7]);
+        assert_eq!(
+            checkpoints.judge(Index(9), &voters(3)),
+            Verdict::Wrong(vec![ReplicaId(2)])
+        );
+        assert_eq!(
+            checkpoints.judge(Index(9), &voters(3)),
+            Verdict::Open,
+            "said once"
+        );
+    }
+
+    #[test]
+    fn two_that_differ_wait_for_the_third() {
+        assert_eq!(reports(&[7, 8]).judge(Index(9), &voters(3)), Verdict::Open);
+        assert_eq!(
+            reports(&[7, 8, 9]).judge(Index(9), &voters(3)),
+            Verdict::Undecided
+        );
+        assert_eq!(
+            reports(&[7, 8]).judge(Index(9), &voters(2)),
+            Verdict::Undecided
+        );
+    }
+
+    #[test]
+    fn who_is_no_voter_does_not_count() {
+        let verdict = reports(&[7, 8, 7, 8, 8]).judge(Index(9), &voters(3));
+        assert_eq!(verdict, Verdict::Wrong(vec![ReplicaId(2)]));
+    }
+
+    #[test]
+    fn agreement_is_silent() {
+        assert_eq!(
+            reports(&[7, 7, 7]).judge(Index(9), &voters(3)),
+            Verdict::Open
+        );
+        assert_eq!(
+            Checkpoints::default().judge(Index(9), &voters(3)),
+            Verdict::Open
+        );
+    }
+}

@@ -1,0 +1,277 @@
+//! A replica that takes its primary's state: it is far behind, or its own state is lost or wrong.
+//!
+//! The pieces build a new state beside the old one, and a file. When that is durable, consensus replaces the
+//! log by it in one log record. Until then the old log is what this replica votes and acknowledges by.
+//!
+//! If two states do not fit the node's memory, the old one leaves it (`../loading.rs`). Its files stay, since
+//! this replica may have the longest log when the primary fails, and must then be able to lead.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kvorum_raft::{Membership, SnapshotId};
+use kvorum_shard::Shard;
+
+use super::files::Form;
+use super::{Snapshots, Storing, file_of};
+use crate::effect::{Effect, Level, Link};
+use crate::env::Env;
+use crate::format::peer::PeerMessage;
+use crate::format::wal::SnapshotRef;
+use crate::limits::RECEIVER_IDLE_ELECTIONS;
+use crate::log::Log;
+use crate::peers::Peers;
+use crate::replica::consensus::Consensus;
+use crate::replica::executor::Executor;
+use crate::replica::snapshots::receiver::{Receiver, Unreadable};
+use crate::shared::Schedule;
+use crate::turn::Outbox;
+
+/// A whole received state, waiting for its file.
+#[derive(Debug)]
+pub(crate) struct Install {
+    pub(crate) id: SnapshotId,
+    pub(crate) state: Box<Shard>,
+}
+
+impl Snapshots {
+    /// The file of the snapshot that consensus is installing; asked once.
+    pub(crate) fn take_installing(&mut self) -> u64 {
+        self.installing
+            .take()
+            .expect("a log is replaced only by a stored snapshot")
+    }
+
+    /// Whether a state from the primary is arriving, or waits for its file.
+    pub(crate) fn is_receiving(&self) -> bool {
+        self.receiver.is_some()
+            || self
+                .storing
+                .as_ref()
+                .is_some_and(|storing| storing.install.is_some())
+    }
+
+    /// About the bytes that such a state takes in memory.
+    pub(crate) fn received_bytes(&self) -> u64 {
+        let install = self
+            .storing
+            .as_ref()
+            .and_then(|storing| storing.install.as_ref());
+        self.receiver.as_ref().map_or(0, Receiver::bytes)
+            + install.map_or(0, |install| install.state.logical_bytes())
+    }
+
+    /// Gives up the snapshot of the own state. A file that is still being written is dropped when it is
+    /// reported.
+    pub(crate) fn abandon_own(&mut self, outbox: &mut Outbox) {
+        let group = self.group;
+        if let Some(number) = self.take_waiting() {
+            outbox.later(Effect::DropSnapshot { group, number });
+        }
+        if let Some(storing) = self.storing.take_if(|storing| storing.install.is_none()) {
+            let number = storing.file.number;
+            outbox.later(Effect::AbandonSnapshot { group, number });
+        }
+    }
+
+    /// A replica without a state asks the primary for one, now and then; also while pieces come, since
+    /// the primary that sends them may fall, or give up, and nobody says so.
+    pub(crate) fn maybe_ask_for_state(
+        &mut self,
+        raft: &Consensus,
+        executor: &Executor,
+        env: &Env,
+        peers: &mut Peers,
+    ) {
+        let asked = self.state_wanted_tick;
+        let pause = u64::from(env.config.election_ticks_max);
+        let has_one = executor.has_state() || executor.is_loading();
+        if has_one || asked.is_some_and(|tick| env.now_tick < tick + pause) {
+            return;
+        }
+        if let Some(primary) = raft.primary()
+            && !raft.is_installing()
+        {
+            self.state_wanted_tick = Some(env.now_tick);
+            let (group, replica) = (self.group, raft.id());
+            let message = PeerMessage::StateWanted { group, replica };
+            peers.push(primary, Link::Bulk, message);
+        }
+    }
+
+    /// Loads a piece into the arriving state. Returns whether the piece is to be stored.
+    pub(crate) fn load_piece(
+        &mut self,
+        (id, seq): (SnapshotId, u64),
+        piece: &[u8],
+        raft: &mut Consensus,
+        env: &Env,
+        schedule: &mut Schedule,
+        out: &mut Outbox,
+    ) -> bool {
+        if seq == 0 {
+            self.discard_receiver(out);
+            let file = (self.group, schedule.new_number());
+            self.receiver = Some(Receiver::new(id, file, env.config.hash_key));
+        }
+        let Some(receiver) = &mut self.receiver else {
+            // The snapshot was given up in this turn, after consensus had taken the piece.
+            raft.install_failed(id);
+            return false;
+        };
+        if let Err(reason) = receiver.load((id, seq), piece, env.now_tick) {
+            self.refuse_received(id, &reason, raft, out);
+            return false;
+        }
+        out.counters.snapshot_pieces += u64::from(seq > 0);
+        true
+    }
+
+    /// Adds the loaded piece to the file. After the last one the state waits for that file.
+    pub(crate) fn store_piece(
+        &mut self,
+        (piece, is_last): (Bytes, bool),
+        effects: &mut Vec<Effect>,
+        raft: &mut Consensus,
+        env: &Env,
+        out: &mut Outbox,
+    ) {
+        let receiver = self.receiver.as_ref().expect("a loaded piece");
+        let id = receiver.id();
+        let (store, number) = (receiver.store(piece, is_last), receiver.file_number());
+        if let Some(receiver) = self.receiver.take_if(|_| is_last) {
+            let abandon = receiver.abandon();
+            match receiver.finish(env.config.level_max) {
+                Ok(loaded) => {
+                    let state = Shard::new(loaded.header, loaded.keyspace, env.config.planted);
+                    effects.extend(raft.raise_level(state.level()));
+                    self.await_file(number, Install { id, state }, out);
+                }
+                Err(reason) => {
+                    out.later(abandon);
+                    return self.refuse_received(id, &reason, raft, out);
+                }
+            }
+        }
+        effects.push(store);
+    }
+
+    pub(crate) fn piece_stored(&mut self, number: u64, now_tick: u64) {
+        let receiver = self.receiver.as_mut();
+        if let Some(receiver) = receiver.filter(|receiver| receiver.file_number() == number) {
+            receiver.piece_stored(now_tick);
+        }
+    }
+
+    fn await_file(&mut self, number: u64, install: Install, out: &mut Outbox) {
+        self.abandon_own(out);
+        self.storing = Some(Storing {
+            file: file_of(number, install.state.header()),
+            membership: Arc::clone(&install.state.header().membership),
+            form: Form::Whole(None),
+            install: Some(install),
+            bytes: None,
+        });
+    }
+
+    fn refuse_received(
+        &mut self,
+        id: SnapshotId,
+        reason: &Unreadable,
+        raft: &mut Consensus,
+        out: &mut Outbox,
+    ) {
+        let text = format!(
+            "a received snapshot at {} cannot be read: {reason}",
+            id.index
+        );
+        out.note(Level::Error, Some(self.group), text);
+        out.counters.snapshots_unreadable += 1;
+        self.discard_receiver(out);
+        raft.install_failed(id);
+    }
+
+    /// The shell cannot write a file, which may be that of the arriving snapshot.
+    pub(crate) fn received_file_failed(
+        &mut self,
+        number: u64,
+        reason: &str,
+        raft: &mut Consensus,
+        out: &mut Outbox,
+    ) {
+        let receiver = self.receiver.as_ref();
+        if let Some(receiver) = receiver.filter(|receiver| receiver.file_number() == number) {
+            let text = format!(
+                "cannot write the snapshot at {}: {reason}",
+                receiver.id().index
+            );
+            out.note(Level::Warn, Some(self.group), text);
+            self.abandon_received(raft, out);
+        }
+    }
+
+    /// Gives up the arriving snapshot, if there is one. The primary has to begin anew.
+    pub(crate) fn abandon_received(&mut self, raft: &mut Consensus, out: &mut Outbox) {
+        if let Some(receiver) = &self.receiver {
+            raft.install_failed(receiver.id());
+        }
+        self.discard_receiver(out);
+    }
+
+    fn discard_receiver(&mut self, out: &mut Outbox) {
+        if let Some(receiver) = self.receiver.take() {
+            out.later(receiver.abandon());
+            out.discard(receiver);
+        }
+    }
+
+    /// Whether further pieces wait: for the disk, or until the old state has left the memory.
+    pub(crate) fn pieces_must_wait(&self, executor: &Executor, env: &Env) -> bool {
+        self.receiver.as_ref().is_some_and(|receiver| {
+            receiver.is_disk_behind()
+                || env.lacks_room_for_received && executor.has_state_to_unload()
+        })
+    }
+
+    /// Gives up an arriving snapshot that has broken off. Returns whether one still arrives.
+    pub(crate) fn watch_receiver(
+        &mut self,
+        raft: &mut Consensus,
+        env: &Env,
+        out: &mut Outbox,
+    ) -> bool {
+        if let Some(receiver) = &self.receiver {
+            let idle_ticks_max = RECEIVER_IDLE_ELECTIONS * u64::from(env.config.election_ticks_max);
+            let is_idle =
+                receiver.idle_ticks(env.now_tick) > idle_ticks_max && !raft.intake().has_pieces();
+            if is_idle || raft.is_leader() {
+                self.abandon_received(raft, out);
+            }
+        }
+        self.receiver.is_some()
+    }
+
+    /// Raft is about to replace its log by this file.
+    pub(crate) fn begin_install(&mut self, number: u64) {
+        (self.installing, self.state_wanted_tick) = (Some(number), None);
+    }
+
+    pub(crate) fn end_install(
+        &mut self,
+        (number, bytes): (u64, u64),
+        id: SnapshotId,
+        membership: Arc<Membership>,
+        log: &mut Log,
+    ) {
+        if self.installing.take().is_some() {
+            // The log was right all the time and stays; it only refers to the new file from now on.
+            let snapshot = SnapshotRef {
+                number,
+                index: id.index,
+                term: id.term,
+            };
+            log.snapshot_stored(self.group, snapshot, membership);
+        }
+        self.files.add(number, Form::Whole(None), id.index, bytes);
+    }
+}

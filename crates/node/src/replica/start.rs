@@ -1,0 +1,248 @@
+//! Starts a replica from its log and its snapshot.
+//!
+//! What consensus finds in the log is what it promised. The state is not in the log: it is the snapshot
+//! that the log refers to, and everything committed since is applied again from the entries. A snapshot
+//! that does not read is no broken promise; its replica takes a new one from the primary.
+
+use std::sync::Arc;
+
+use kvorum_base::{Bug, GroupId, Index, NodeId, Prng, ReplicaId, SessionId, SlotSet, Term};
+use kvorum_cluster::MANAGER;
+use kvorum_kv::Keyspace;
+use kvorum_raft::{Membership, Payload, Raft, Restored};
+use kvorum_shard::{Shard, Taken};
+
+use super::Replica;
+use super::consensus::Consensus;
+use crate::config::{Config, GroupSpec, batch_bytes, preferred_node};
+use crate::env::Env;
+use crate::format::chunk::{Loaded, SnapshotHeader};
+use crate::format::entry::encode_raft;
+use crate::limits;
+use crate::log::RecoveredGroup;
+use crate::replica::executor::{LoadPhase, Loading};
+use crate::shared::Shared;
+
+/// A replica that is to run here.
+pub(crate) struct Hosted<'a> {
+    pub(crate) group: GroupId,
+    pub(crate) replica: ReplicaId,
+    /// The slots that its group served at its beginning.
+    pub(crate) slots: Arc<SlotSet>,
+    /// Where its primary should be when all are well.
+    pub(crate) preferred: Option<NodeId>,
+    /// The first members of its group; empty if it joins later and does not know them.
+    pub(crate) membership: Arc<Membership>,
+    /// What the log knows of it; nothing if it was just made.
+    pub(crate) recovered: Option<&'a RecoveredGroup>,
+}
+
+impl<'a> Hosted<'a> {
+    /// One that the log knows. Of those that the cluster was made with the configuration says more.
+    pub(crate) fn found(group: GroupId, recovered: &'a RecoveredGroup, config: &Config) -> Self {
+        let replica = recovered.replica;
+        let made_with = |spec: &&GroupSpec| {
+            spec.group == group && spec.replica_on(config.node) == Some(replica)
+        };
+        let spec = config.groups.iter().find(made_with);
+        let slots = spec.map(|spec| Arc::clone(&spec.slots));
+        Self {
+            group,
+            replica,
+            slots: slots.unwrap_or_else(|| Arc::new(SlotSet::none())),
+            preferred: spec.and_then(|spec| spec.preferred),
+            membership: Arc::clone(&recovered.membership),
+            recovered: Some(recovered),
+        }
+    }
+
+    /// One that the cluster is made with.
+    pub(crate) fn first(spec: &GroupSpec, replica: ReplicaId) -> Self {
+        Self {
+            group: spec.group,
+            replica,
+            slots: Arc::clone(&spec.slots),
+            preferred: spec.preferred,
+            membership: Arc::new(membership_of(spec)),
+            recovered: None,
+        }
+    }
+}
+
+fn membership_of(spec: &GroupSpec) -> Membership {
+    Membership::initial(
+        spec.replicas
+            .iter()
+            .map(|(replica, node)| (*replica, *node)),
+    )
+}
+
+/// A replica from what is known of it.
+pub(crate) fn start_group(
+    hosted: Hosted<'_>,
+    snapshot: Option<Result<Loaded, String>>,
+    env: &Env,
+    shared: &mut Shared,
+    seed: u64,
+) -> Replica {
+    let Hosted {
+        group: id,
+        replica,
+        slots,
+        preferred,
+        membership,
+        recovered,
+    } = hosted;
+    let fresh = || Restored::fresh(Membership::clone(&membership));
+    let restored = recovered.map_or_else(fresh, |found| restored_of(found, snapshot.as_ref()));
+    let alone = membership.voters.len() == 1;
+
+    let life = (&env.config, shared.log.incarnation());
+    let raft = raft_of(id, replica, restored, life, seed);
+    let batch_bytes = batch_bytes(&env.config);
+
+    let file = recovered
+        .map(|group| group.snapshot)
+        .filter(|snapshot| snapshot.number > 0);
+    let late_bytes = recovered.and_then(|found| found.late_bytes);
+    let missing = || file.map(|_| Err("the file is missing".to_owned()));
+    let read = snapshot
+        .filter(|read| file.is_some() || read.is_ok())
+        .or_else(missing);
+    // One without members knows nothing of its group yet: the primary sends the state.
+    let is_empty = read.is_none() && late_bytes.is_none() && !membership.voters.is_empty();
+    let state = is_empty.then(|| empty_state(id, &slots, &env.config, membership));
+    let mut group = Replica::new(Consensus::new(id, raft, preferred), slots, batch_bytes);
+    group.replace_state(state);
+    if let Some(file) = file {
+        group
+            .snapshots
+            .file_found(file.number, file.index, (0, None), &group.executor);
+    }
+    if let Some(read) = read.filter(|_| late_bytes.is_none()) {
+        group.adopt(file, read, env, shared);
+    }
+    if let Some(bytes) = late_bytes {
+        let phase = LoadPhase::AtStart;
+        group.executor.set_loading(Loading { file, bytes, phase });
+    }
+    group.started(env, shared);
+    // After a restart of all nodes it may be the only one with a state. If there is a primary, the pre-vote
+    // fails and disturbs nobody.
+    let is_awaited =
+        recovered.is_some() && preferred_node(&env.config, id) == Some(env.config.node);
+    if alone || is_awaited {
+        group.raft.campaign();
+    }
+    group
+}
+
+fn raft_of(
+    group: GroupId,
+    replica: ReplicaId,
+    restored: Restored,
+    (config, incarnation): (&Config, u64),
+    seed: u64,
+) -> Raft {
+    let prng = chances(config, group, incarnation, seed);
+    let raft_config = kvorum_raft::Config {
+        election_ticks_min: config.election_ticks_min,
+        election_ticks_max: config.election_ticks_max,
+        heartbeat_ticks: config.heartbeat_ticks,
+        append_bytes_max: config.append_bytes_max,
+        // Batches wait at the limit, so consensus refuses none.
+        uncommitted_bytes_max: limits::UNCOMMITTED_BYTES_MAX as usize
+            + config.log.entry_bytes_max as usize,
+        has_stored_entries: true,
+        planted: config.planted,
+        ..kvorum_raft::Config::new(replica, encode_raft)
+    };
+    Raft::new(raft_config, restored, prng)
+}
+
+/// Entries that were shed are in the loaded state, or will be ([`crate::replay`]).
+fn restored_of(group: &RecoveredGroup, loaded: Option<&Result<Loaded, String>>) -> Restored {
+    let (shed, entries) = group.entries.split_at(group.shed_len());
+    let (base_index, base_term, membership) = match (shed.last(), loaded) {
+        (None, _) => (group.snapshot.index, group.snapshot.term, &group.membership),
+        (Some(last), Some(Ok(loaded))) if is_of(loaded, last.index, last.term) => {
+            (last.index, last.term, &loaded.header.membership)
+        }
+        (Some(last), _) if group.late_bytes.is_some() => {
+            let changed = shed.iter().rev().find_map(|entry| match &entry.payload {
+                Payload::Membership(membership) => Some(membership),
+                _ => None,
+            });
+            (last.index, last.term, changed.unwrap_or(&group.membership))
+        }
+        (Some(last), _) => panic!("entries up to {} were shed and not replayed", last.index),
+    };
+    Restored {
+        hard_state: group.hard_state,
+        base_index,
+        base_term,
+        base_membership: Arc::clone(membership),
+        entries: entries.to_vec(),
+        commit: group.commit.max(base_index),
+    }
+}
+
+pub(crate) fn empty_state(
+    group: GroupId,
+    slots: &SlotSet,
+    config: &Config,
+    membership: Arc<Membership>,
+) -> Box<Shard> {
+    let hash_key = config.hash_key;
+    let keyspace = Keyspace::serving(hash_key, slots.clone(), first_session_of(group));
+    let founding = config.founding.as_ref();
+    let manager = founding.filter(|_| group == MANAGER).map(|plan| {
+        let state = kvorum_cluster::State::initial(plan);
+        Arc::new(state.expect("a cluster was made by a plan that was looked at"))
+    });
+    let header = SnapshotHeader {
+        group,
+        index: Index::ZERO,
+        term: Term::ZERO,
+        membership,
+        taken: Taken::default(),
+        moves: Arc::default(),
+        manager,
+    };
+    Shard::new(header, keyspace, config.planted)
+}
+
+/// Sessions are good for all groups, so their numbers say which group gave them.
+fn first_session_of(group: GroupId) -> SessionId {
+    SessionId((group.get().saturating_sub(1) << kvorum_kv::limits::SESSION_COUNT_BITS) + 1)
+}
+
+pub(crate) fn is_of(loaded: &Loaded, index: Index, term: Term) -> bool {
+    (loaded.header.index, loaded.header.term) == (index, term)
+}
+
+/// A group's chances: the same for the same node, group and life (and for lives 64 apart, which does no
+/// harm).
+fn chances(config: &Config, group: GroupId, incarnation: u64, seed: u64) -> Prng {
+    let mut prng = Prng::new(seed ^ config.node.get().rotate_left(32) ^ group.get());
+    for _ in 0..incarnation % 64 {
+        prng.next_u64();
+    }
+    prng.fork()
+}
+
+impl Replica {
+    /// What is known to be committed is applied in the first turns.
+    fn started(&mut self, env: &Env, shared: &mut Shared) {
+        if !self.executor.has_state() {
+            if !self.executor.is_loading() {
+                self.raft.state_lost();
+            }
+            self.raft.update_can_campaign(&self.executor);
+            return;
+        }
+        if env.config.planted.has(Bug::AppliedTwice) {
+            self.apply_next_early(env, shared);
+        }
+    }
+}

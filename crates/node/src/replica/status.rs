@@ -1,0 +1,91 @@
+//! What a replica reports of itself to operators.
+
+use std::collections::BTreeMap;
+
+use kvorum_base::{GroupId, ReplicaId, Term};
+use kvorum_raft::RoleName;
+use kvorum_shard::{Summary, Whole};
+
+use super::Replica;
+use crate::status::{FollowerStatus, GroupStatus};
+
+impl Replica {
+    pub(crate) fn status(&self) -> GroupStatus {
+        let raft = self.raft.status();
+        let summary = self.summary();
+        let borrowed = summary.into_iter().flat_map(Summary::borrowed);
+        let nodes = &self.raft.membership().nodes;
+        let followers = raft.peers.iter().map(|peer| FollowerStatus {
+            replica: peer.id,
+            node: nodes.get(&peer.id).copied().unwrap_or_default(),
+            matched: peer.matched.get(),
+            silent_ticks: peer.silent_ticks,
+            catch_up: self
+                .catch_ups
+                .status(peer.id, peer.snapshot, self.throttle.is_on()),
+        });
+        GroupStatus {
+            group: self.id,
+            replica: self.replica,
+            role: summary.map_or("waiting", |_| role_text(raft.role)),
+            is_loading: self.executor.is_loading(),
+            leading: self.leading(),
+            primary: self.raft.primary(),
+            slots: self.served().runs().collect(),
+            level: summary.map_or(kvorum_kv::LEVEL_FIRST, Summary::level),
+            term: self.raft.term().get(),
+            commit: self.raft.commit().get(),
+            applied: summary.map_or(0, |summary| summary.applied().get()),
+            last: self.raft.last_index().get(),
+            last_term: self
+                .raft
+                .term_at(self.raft.last_index())
+                .map_or(0, Term::get),
+            voters: nodes
+                .iter()
+                .filter(|(replica, _)| self.raft.membership().is_voter(**replica))
+                .map(|(_, node)| *node)
+                .collect(),
+            is_recovered: self.raft.membership().floor > ReplicaId::default(),
+            keys: summary.map_or(0, Summary::len),
+            other_databases: summary.map_or_else(Vec::new, Summary::other_databases),
+            expiring_keys: summary.map_or(0, Summary::expiring_len),
+            logical_bytes: summary.map_or(0, Summary::logical_bytes),
+            lookups: summary.map_or((0, 0), Summary::lookups),
+            sessions: summary.map_or(0, Summary::session_rows),
+            waiting_reads: self.requests.reads.len() as u64,
+            waiting_requests: self.loans.requests.len() as u64,
+            lent: counted(
+                summary
+                    .into_iter()
+                    .flat_map(Summary::lent)
+                    .map(|id| id.home),
+            ),
+            stuck_at: Vec::new(),
+            borrowed: counted(borrowed.map(|(_, lender, _)| lender)),
+            unproposed_bytes: self.requests.batches.unproposed_bytes() as u64,
+            uncommitted_bytes: self.raft.uncommitted_bytes() as u64,
+            // The log knows.
+            log_bytes: 0,
+            state_hash: self.executor.whole().map_or(0, Whole::hash),
+            clock_ms: summary.map_or(0, |summary| summary.clock().get()),
+            snapshot_running: self.snapshots.is_storing(),
+            snapshot_index: self.snapshots.stored_index().get(),
+            followers: followers.collect(),
+        }
+    }
+}
+
+fn role_text(role: RoleName) -> &'static str {
+    match role {
+        RoleName::Follower => "follower",
+        RoleName::PreCandidate | RoleName::Candidate => "candidate",
+        RoleName::Leader => "leader",
+    }
+}
+
+fn counted(groups: impl Iterator<Item = GroupId>) -> BTreeMap<GroupId, u64> {
+    let mut counts = BTreeMap::new();
+    groups.for_each(|group| *counts.entry(group).or_default() += 1);
+    counts
+}

@@ -1,0 +1,384 @@
+//! The cluster commands: what CLUSTER answers, and where redirects point.
+//!
+//! Cluster-aware clients ask any node for the map, then talk to each slot's primary. Clients cannot
+//! understand one address in two roles (redis-py gives an address the role under which it is named first,
+//! and then counts the keys of one primary of three), and a node here may be primary of some shards and
+//! replica of others. So each node has two ports: one is announced as primary and nothing else, the other
+//! as replica and nothing else. In CLUSTER NODES a line has one role and one primary: there a node is one
+//! line as primary, and one more for each shard that it follows, under a name of that replica's own.
+//!
+//! Replicas may be left out ([`Config::announces_replicas`]). Some clients remember only those whom the last
+//! map named; they then find nobody to ask when the only primary dies.
+//!
+//! A node that has failed is marked in CLUSTER NODES and SHARDS, and its replicas are left out of CLUSTER
+//! SLOTS, which has no marks: clients read from every replica that it names.
+//!
+//! Who is primary is soft state: the highest term heard of wins, and nothing is ever decided by it.
+//! A wrong answer costs the client one redirect.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use kvorum_base::slot::{SLOT_COUNT, slot_of_key};
+use kvorum_base::{GroupId, NodeId, ReplicaId, Slot, SlotSet};
+use kvorum_cluster::MANAGER;
+use kvorum_front::{PortMode, info_lines};
+use kvorum_kv::{NodeCommand as Is, printed};
+use kvorum_resp::number::parse_integer;
+use kvorum_resp::{Args, OutBuf, Replies};
+
+use crate::config::{Config, node_name};
+use crate::format::peer::Wish;
+use crate::replica::Replica;
+use crate::store::Store;
+
+/// What clients are told of one shard.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct ShardFacts {
+    pub(crate) group: GroupId,
+    pub(crate) slots: Arc<SlotSet>,
+    /// Its replicas, that of the primary included.
+    pub(crate) replicas: BTreeMap<ReplicaId, NodeId>,
+    /// The last node that was heard to be its primary.
+    pub(crate) primary: Option<NodeId>,
+    /// Whether that is so now, as far as known.
+    pub(crate) primary_known: bool,
+    pub(crate) applied: u64,
+    pub(crate) term: u64,
+}
+
+/// A node as a primary, or one of its replicas, as it is announced.
+#[derive(Clone)]
+struct Endpoint<'a> {
+    name: String,
+    node: NodeId,
+    host: &'a str,
+    port: u16,
+    /// Of a replica: its shard.
+    follows: Option<&'a ShardFacts>,
+}
+
+/// What the answers are made of.
+struct Facts<'a> {
+    config: &'a Config,
+    shards: &'a [ShardFacts],
+    failed: BTreeSet<NodeId>,
+    /// The port that is asked: it says for which of its roles the node answers.
+    mode: PortMode,
+}
+
+impl Store {
+    pub(super) fn answer_cluster(
+        &mut self,
+        mode: PortMode,
+        command: Is,
+        args: Args<'_>,
+        replies: &mut Replies<'_>,
+    ) {
+        let facts = Facts {
+            config: &self.env.config,
+            shards: &self.shard_facts(),
+            failed: self.failed_nodes(),
+            mode,
+        };
+        match command {
+            Is::ClusterSlots | Is::ClusterNodes => self.maps.reply(&facts, command, replies),
+            Is::ClusterShards => facts.shards(replies),
+            Is::ClusterInfo => replies.verbatim("txt", &facts.info()),
+            Is::ClusterMyid => replies.bulk(facts.myself().name.as_bytes()),
+            Is::ClusterMyshardid => facts.my_shard(replies),
+            Is::ClusterReplicas => facts.replicas(args.get(2), replies),
+            Is::ClusterKeyslot => replies.integer(slot_of_key(args.get(2)).get().into()),
+            Is::ClusterGetkeysinslot | Is::ClusterCountkeysinslot => self.in_slot(args, replies),
+            Is::ClusterSlotStats => self.slot_stats(mode, args, replies),
+            Is::ClusterFailover => match self.fail_over(mode, args) {
+                Ok(()) => replies.ok(),
+                Err(text) => replies.error(text),
+            },
+            // Links are not made of Redis's bus.
+            Is::ClusterLinks => replies.array(0),
+            other => unreachable!("{other:?} is no cluster command"),
+        }
+    }
+
+    /// CLUSTER COUNTKEYSINSLOT, or with a limit GETKEYSINSLOT: a bounded look at the state of this node.
+    fn in_slot(&self, args: Args<'_>, replies: &mut Replies<'_>) {
+        const KEYS_MAX: i64 = 10_000;
+        const SLOTS: i64 = SLOT_COUNT as i64;
+        let numbers: Option<Vec<i64>> = args.iter().skip(2).map(parse_integer).collect();
+        let state = |slot| Some((self.summary_of(Slot(slot as u16))?, Slot(slot as u16)));
+        match numbers.as_deref() {
+            None => replies.error("ERR value is not an integer or out of range"),
+            Some(&[slot @ 0..SLOTS]) => {
+                replies.integer(state(slot).map_or(0, |(keys, slot)| keys.slot_len(slot)) as i64);
+            }
+            // The front end waits for the keys, but a transaction may then take long to commit.
+            Some([0..SLOTS, (0..)]) if self.groups.iter().any(Replica::hides_keys) => {
+                replies.error("TRYAGAIN a shard is busy: send this command outside MULTI");
+            }
+            Some(&[slot @ 0..SLOTS, limit @ (0..)]) => {
+                let limit = limit.min(KEYS_MAX) as usize;
+                let found = state(slot)
+                    .and_then(|(state, slot)| Some(state.keys()?.keys_in_slot(slot, limit)));
+                replies.array(found.as_ref().map_or(0, Vec::len));
+                found.iter().flatten().for_each(|key| replies.bulk(key));
+            }
+            Some([_]) => replies.error("ERR Invalid slot"),
+            Some(_) => replies.error("ERR Invalid slot or number of keys"),
+        }
+    }
+
+    /// CLUSTER FAILOVER, at the port for replicas: the primaries of the shards that are followed here are
+    /// asked to hand over to this node. As in Redis, OK says that it was begun.
+    fn fail_over(&mut self, mode: PortMode, args: Args<'_>) -> Result<(), &'static str> {
+        const FORCED: &str = "ERR FORCE and TAKEOVER are not supported: a majority of a shard whose primary \
+            is gone elects another by itself, and without a majority acknowledged writes would be lost";
+        match args.keyword(2).as_deref() {
+            Some(b"force" | b"takeover") if args.len() == 3 => return Err(FORCED),
+            Some(_) => return Err("ERR syntax error"),
+            None if mode != PortMode::Replica => {
+                return Err("ERR You should send CLUSTER FAILOVER to a replica");
+            }
+            None => {}
+        }
+        let mut result = Err("ERR I'm a replica but my master is unknown to me");
+        for group in &mut self.groups {
+            if group.id != MANAGER && group.follows(self.env.config.node) {
+                let peers = &mut self.shared.peers;
+                let (raft, executor) = (&group.raft, &group.executor);
+                group
+                    .requests
+                    .ask(Wish::Leadership, raft, executor, &self.env, peers);
+                result = Ok(());
+            }
+        }
+        result
+    }
+}
+
+impl<'a> Facts<'a> {
+    /// A node as a primary.
+    fn primary(&self, node: NodeId) -> Option<Endpoint<'a>> {
+        let member = self.config.members.get(&node)?;
+        Some(Endpoint {
+            name: node_name(self.config.cluster, node),
+            node,
+            host: &member.host,
+            port: member.port,
+            follows: None,
+        })
+    }
+
+    /// The node to name for a shard. Where no primary is known, this one will know more when it is asked.
+    fn node_of(&self, shard: &ShardFacts) -> NodeId {
+        shard.primary.unwrap_or(self.config.node)
+    }
+
+    /// The primary of a shard, then its replicas on other nodes.
+    fn endpoints(&self, shard: &'a ShardFacts) -> Vec<Endpoint<'a>> {
+        let mut endpoints = Vec::from_iter(self.primary(self.node_of(shard)));
+        let (cluster, group) = (self.config.cluster.get(), shard.group.get() & 0xffff_ffff);
+        let are_announced = self.config.announces_replicas && !endpoints.is_empty();
+        for (replica, &node) in shard.replicas.iter().filter(|_| are_announced) {
+            let (member, replica) = (self.config.members.get(&node), replica.get() % (1 << 48));
+            let member = member.filter(|_| node != self.node_of(shard));
+            endpoints.extend(member.map(|member| Endpoint {
+                name: format!("{cluster:016x}fffe{group:08x}{replica:012x}"),
+                node,
+                host: &member.replica_host,
+                port: member.replica_port,
+                follows: Some(shard),
+            }));
+        }
+        endpoints
+    }
+
+    /// Every node as a primary, then all replicas.
+    fn all(&self) -> impl Iterator<Item = Endpoint<'a>> {
+        let (nodes, shards) = (self.config.members.keys(), self.shards.iter());
+        let replicas = shards.flat_map(|shard| self.endpoints(shard).into_iter().skip(1));
+        nodes.filter_map(|node| self.primary(*node)).chain(replicas)
+    }
+
+    /// What answers at this port: the node, or its first replica.
+    fn myself(&self) -> Endpoint<'a> {
+        let own = self.all().filter(|one| one.node == self.config.node);
+        let count = if self.mode == PortMode::Replica { 2 } else { 1 };
+        own.take(count).last().expect("a node is a member")
+    }
+
+    fn epoch(&self) -> u64 {
+        self.shards.iter().map(|shard| shard.term).fold(0, u64::max)
+    }
+
+    /// A line of CLUSTER NODES: `id host:port@bus flags primary ping pong epoch link slots`.
+    fn line(&self, one: &Endpoint<'_>) -> String {
+        let is_me = one.node == self.config.node && one.name == self.myself().name;
+        let myself = if is_me { "myself," } else { "" };
+        let (fail, link) = match self.failed.contains(&one.node) {
+            true => (",fail", "disconnected"),
+            false => ("", "connected"),
+        };
+        let bus = self.config.members[&one.node].peer_port;
+        let head = format!("{} {}:{}@{bus} {myself}", one.name, one.host, one.port);
+        if let Some(shard) = one.follows {
+            let primary = node_name(self.config.cluster, self.node_of(shard));
+            return format!("{head}slave{fail} {primary} 0 0 {} {link}", shard.term);
+        }
+        let mut line = format!("{head}master{fail} - 0 0 {} {link}", self.epoch());
+        let led = self.shards.iter().filter(|of| self.node_of(of) == one.node);
+        line.extend(led.flat_map(|of| of.slots.runs()).map(|run| match run {
+            (first, last) if first == last => format!(" {first}"),
+            (first, last) => format!(" {first}-{last}"),
+        }));
+        line
+    }
+
+    /// CLUSTER REPLICAS: the lines of those whose primary is named.
+    fn replicas(&self, name: &[u8], replies: &mut Replies<'_>) {
+        let node = match self.all().find(|one| one.name.as_bytes() == name) {
+            Some(one) if one.follows.is_none() => one.node,
+            Some(_) => return replies.error("ERR The specified node is not a master"),
+            None => return replies.error_bytes(&[b"ERR Unknown node ", printed(name)].concat()),
+        };
+        let follows = |one: &Endpoint<'_>| one.follows.is_some_and(|of| self.node_of(of) == node);
+        replies.array(self.all().filter(follows).count());
+        for replica in self.all().filter(follows) {
+            replies.bulk(self.line(&replica).as_bytes());
+        }
+    }
+
+    /// CLUSTER SLOTS: ranges with the address and name of their primary, and of their replicas.
+    fn slots(&self, replies: &mut Replies<'_>) {
+        let mut runs = Vec::new();
+        for shard in self.shards {
+            let mut endpoints = self.endpoints(shard);
+            endpoints.retain(|one| one.follows.is_none() || !self.failed.contains(&one.node));
+            runs.extend(shard.slots.runs().map(|run| (run, endpoints.clone())));
+        }
+        runs.retain(|(_, endpoints)| !endpoints.is_empty());
+        runs.sort_by_key(|(run, _)| *run);
+        replies.array(runs.len());
+        for ((first, last), endpoints) in runs {
+            replies.array(2 + endpoints.len());
+            replies.integer(first.into());
+            replies.integer(last.into());
+            for one in endpoints {
+                replies.array(4);
+                replies.bulk(one.host.as_bytes());
+                replies.integer(one.port.into());
+                replies.bulk(one.name.as_bytes());
+                // Other names of the node: none.
+                replies.map(0);
+            }
+        }
+    }
+
+    /// CLUSTER SHARDS: one entry for each primary, since clients file the entries under its address. An entry
+    /// has the slots of all shards that the node leads, and the replicas that hold all of them.
+    fn shards(&self, replies: &mut Replies<'_>) {
+        let mut by_primary: BTreeMap<NodeId, Vec<&ShardFacts>> = BTreeMap::new();
+        for shard in self.shards {
+            by_primary
+                .entry(self.node_of(shard))
+                .or_default()
+                .push(shard);
+        }
+        let mut entries = Vec::from_iter(by_primary.into_values());
+        entries.sort_by_key(|led| led[0].group);
+        replies.array(entries.len());
+        for mut led in entries {
+            let slots = SlotSet::of_runs(led.iter().flat_map(|shard| shard.slots.runs()));
+            led.retain(|shard| slots.is_empty() || !shard.slots.is_empty());
+            replies.map(2);
+            replies.bulk(b"slots");
+            replies.array(2 * slots.runs().count());
+            let ends = slots.runs().flat_map(<[u16; 2]>::from);
+            ends.for_each(|slot| replies.integer(slot.into()));
+            replies.bulk(b"nodes");
+            let holds_all = |node| {
+                led.iter()
+                    .all(|shard| shard.replicas.values().any(|host| *host == node))
+            };
+            let mut endpoints = self.endpoints(led[0]);
+            endpoints.retain(|one| one.follows.is_none() || holds_all(one.node));
+            replies.array(endpoints.len());
+            for one in endpoints {
+                let role = one.follows.map_or("master", |_| "replica");
+                // An election in one shard must not take the node's other slots from the clients.
+                let is_known = led.iter().any(|shard| shard.primary_known) || one.follows.is_some();
+                let is_online = is_known && !self.failed.contains(&one.node);
+                replies.map(7);
+                replies.texts(&["id", &one.name, "port"]);
+                replies.integer(one.port.into());
+                replies.texts(&["ip", one.host, "endpoint", one.host]);
+                replies.texts(&["role", role, "replication-offset"]);
+                replies.integer(led.iter().map(|shard| shard.applied as i64).sum());
+                replies.texts(&["health", if is_online { "online" } else { "fail" }]);
+            }
+        }
+    }
+
+    fn info(&self) -> String {
+        let assigned: u32 = self.shards.iter().map(|shard| shard.slots.len()).sum();
+        let served = self.shards.iter().filter(|shard| shard.primary_known);
+        let ok: u32 = served.map(|shard| shard.slots.len()).sum();
+        let mut text = String::new();
+        info_lines!(&mut text,
+            "cluster_state": if ok == u32::from(SLOT_COUNT) { "ok" } else { "fail" },
+            "cluster_slots_assigned": assigned, "cluster_slots_ok": ok,
+            "cluster_slots_pfail": 0, "cluster_slots_fail": assigned - ok,
+            "cluster_known_nodes": self.config.members.len(), "cluster_size": self.shards.len(),
+            "cluster_current_epoch": self.epoch(), "cluster_my_epoch": self.epoch(),
+            "cluster_stats_messages_sent": 0, "cluster_stats_messages_received": 0,
+            "total_cluster_links_buffer_limit_exceeded": 0,
+        );
+        text
+    }
+
+    fn my_shard(&self, replies: &mut Replies<'_>) {
+        let (cluster, own) = (self.config.cluster.get(), Some(self.config.node));
+        let mine = match self.mode {
+            PortMode::Replica => self.myself().follows,
+            _ => self.shards.iter().find(|shard| shard.primary == own),
+        };
+        match mine.or(self.shards.first()).map(|shard| shard.group.get()) {
+            Some(group) => replies.texts(&[&format!("{cluster:016x}ffff{group:020x}")]),
+            None => replies.error("ERR this node holds no shard"),
+        }
+    }
+}
+
+/// The answers of CLUSTER SLOTS and NODES, encoded once for as long as nothing changes that is in them. Many
+/// clients ask at the same time when a primary falls, and a map can have thousands of ranges.
+#[derive(Default, Debug)]
+pub(crate) struct EncodedMaps {
+    made_of: Vec<ShardFacts>,
+    failed: BTreeSet<NodeId>,
+    replies: BTreeMap<(Is, PortMode, u8), Vec<u8>>,
+}
+
+impl EncodedMaps {
+    fn reply(&mut self, facts: &Facts<'_>, command: Is, replies: &mut Replies<'_>) {
+        // How far a shard has applied is in neither of them.
+        let mut made_of = facts.shards.to_vec();
+        made_of.iter_mut().for_each(|shard| shard.applied = 0);
+        if made_of != self.made_of || facts.failed != self.failed {
+            self.failed.clone_from(&facts.failed);
+            self.replies.clear();
+            self.made_of = made_of;
+        }
+        let version = replies.version();
+        let key = (command, facts.mode, version.number());
+        replies.encoded(self.replies.entry(key).or_insert_with(|| {
+            let mut out = OutBuf::new();
+            let mut replies = Replies::client(&mut out, version);
+            let lines = facts.all().map(|one| facts.line(&one) + "\n");
+            match command {
+                Is::ClusterSlots => facts.slots(&mut replies),
+                _ => replies.verbatim("txt", &lines.collect::<String>()),
+            }
+            out.to_vec()
+        }));
+    }
+}

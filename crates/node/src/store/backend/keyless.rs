@@ -1,0 +1,190 @@
+//! Admission of requests that name no key: a range, a pinned view, some slots, all keys, or the shard
+//! manager's catalog.
+//!
+//! For a cluster client "all keys" are those of the shards that its port stands for: the port for primaries
+//! for what is led here, that for replicas for what is followed.
+
+use std::sync::Arc;
+
+use kvorum_base::{Slot, SlotSet};
+use kvorum_cluster::MANAGER;
+use kvorum_front::{Admission, Order, PortMode, Rejection, Request};
+use kvorum_kv::mark::{self, Wish};
+use kvorum_kv::ranges::place_of;
+use kvorum_kv::{NO_VIEW, Operation, Spread, cursor_of};
+use kvorum_resp::{Args, ArgsBuf};
+
+use super::admission::NO_PRIMARY_YET;
+use crate::replica::Replica;
+use crate::store::Store;
+
+const READONLY: &str = "READONLY You can't write against a read only replica.";
+const END_OF_WALK: &[u8] = b"*2\r\n$1\r\n0\r\n*0\r\n";
+
+fn first_slot(slots: &SlotSet) -> Slot {
+    slots.next_from(0).unwrap_or_default()
+}
+
+/// The groups whose keys are "all keys" for the clients of a port mode.
+fn covered(groups: &[Replica], mode: PortMode) -> Vec<&Replica> {
+    let is_covered = |group: &&Replica| {
+        group.executor.has_state()
+            && !group.served().is_empty()
+            && group.leading() == (mode != PortMode::Replica)
+    };
+    groups.iter().filter(is_covered).collect()
+}
+
+impl Store {
+    /// Whether a group that would be [`covered`] is still loading.
+    fn misses(&self, mode: PortMode) -> bool {
+        mode == PortMode::Replica && self.groups.iter().any(|group| group.executor.is_loading())
+    }
+
+    pub(super) fn admit_keyless(
+        &mut self,
+        request: &Request<'_>,
+        order: Option<&mut Order>,
+    ) -> Admission {
+        let Operation { spec, args, .. } = *request.operation;
+        if kvorum_kv::is_of_manager(spec) {
+            return self.admit_to_manager(request, order);
+        }
+        if let Some(slot) = place_of(spec, args).and_then(|place| self.slot_at(place)) {
+            return self.admit_to_slot(request, order, (slot, false));
+        }
+        if let Some(view) = kvorum_kv::named_view(spec, args) {
+            let Some((at, state)) = self.holder_of(view) else {
+                return Admission::error(NO_VIEW);
+            };
+            return self.admit_to_group(request, order, at, (first_slot(state.served()), false));
+        }
+        let groups = covered(&self.groups, request.mode);
+        let (slot, words) = match (
+            kvorum_kv::swept_slots(spec, args),
+            spec.spread(),
+            &groups[..],
+        ) {
+            (Some(Err(text)), ..) => return Admission::error(text),
+            (Some(Ok(named)), ..) => (first_slot(&named), self.narrowed(request.operation, &named)),
+            _ if spec.is_write() && request.mode == PortMode::Replica => {
+                return Admission::Refused(Rejection::unavailable(READONLY));
+            }
+            // One Redis runs it in the same shard, whichever node it comes through.
+            (_, Spread::One, _) if request.is_routed => (Slot::default(), None),
+            (_, Spread::Sum | Spread::Join | Spread::Walk, _) if self.misses(request.mode) => {
+                return NO_PRIMARY_YET;
+            }
+            (.., []) => (Slot::default(), None),
+            (_, Spread::Walk, _) => match walk(&groups, args) {
+                Some(stretch) => stretch,
+                None => return Admission::Answered(END_OF_WALK),
+            },
+            (_, Spread::One, [group, ..])
+            | (_, Spread::Sum | Spread::All | Spread::Join, [group]) => {
+                (first_slot(group.served()), None)
+            }
+            _ => {
+                if !request.was_held {
+                    self.shared.out.counters.count_request(spec.is_write());
+                }
+                let runs = groups.iter().flat_map(|group| group.served().runs());
+                return Admission::Spread(Box::new(SlotSet::of_runs(runs)));
+            }
+        };
+        let changed = words
+            .as_ref()
+            .map(|words| Operation::plain(spec, words.as_args()));
+        let operation = changed.as_ref().unwrap_or(request.operation);
+        let request = &Request {
+            operation,
+            ..*request
+        };
+        match mark::wish_of(spec, args) {
+            Some(wish) => self.admit_for_mark(request, order, slot, wish),
+            None => self.admit_to_slot(request, order, (slot, false)),
+        }
+    }
+
+    /// Holds loans and writes back, so that a mark finds the shard standing still. Nothing rests on that: a
+    /// shard that goes on spoils the mark.
+    fn admit_for_mark(
+        &mut self,
+        request: &Request<'_>,
+        order: Option<&mut Order>,
+        slot: Slot,
+        wish: Wish,
+    ) -> Admission {
+        let (now_tick, tick_ms) = (self.env.now_tick, self.env.config.tick_ms);
+        let Some(at) = self
+            .slot_table
+            .group_of(slot)
+            .filter(|at| self.groups[*at].leading())
+        else {
+            return self.admit_to_slot(request, order, (slot, false));
+        };
+        let group = &mut self.groups[at];
+        let served = Arc::clone(group.served());
+        match wish {
+            Wish::NoLoans { ms } => {
+                group.loans.calm(&served, now_tick, ms.div_ceil(tick_ms));
+                // The read waits for locks, but would not see one that is on its way through the log.
+                if ms > 0 && group.loans.is_lending(&served, &group.executor) {
+                    return Admission::Later("TRYAGAIN keys of this shard are being lent", 0);
+                }
+            }
+            Wish::NoWrites { .. } => {}
+            Wish::GoOn => {
+                group.loans.calm(&served, now_tick, 0);
+                group.requests.batches.release();
+            }
+        }
+        let admission = self.admit_to_slot(request, order, (slot, false));
+        if let (Admission::Taken, Wish::NoWrites { ms }) = (&admission, wish) {
+            self.groups[at]
+                .requests
+                .batches
+                .hold_until(now_tick + ms.div_ceil(tick_ms));
+        }
+        admission
+    }
+
+    /// The redirect names the manager's primary under the first slot; a front end keeps it out of its map.
+    fn admit_to_manager(&mut self, request: &Request<'_>, order: Option<&mut Order>) -> Admission {
+        let (slot, shared) = (Slot::default(), &self.shared);
+        if let Some(at) = self.groups.iter().position(|group| group.id == MANAGER) {
+            return self.admit_to_group(request, order, at, (slot, false));
+        }
+        match shared.peers.primary_of(MANAGER) {
+            Some(node) if node != self.env.config.node => {
+                Admission::Refused(self.redirect(slot, node))
+            }
+            _ => NO_PRIMARY_YET,
+        }
+    }
+
+    /// A request that names slots, for those of them that the group of the first one serves.
+    fn narrowed(&self, operation: &Operation<'_>, named: &SlotSet) -> Option<ArgsBuf> {
+        let Operation { spec, args, .. } = *operation;
+        let state = self.summary_of(first_slot(named))?;
+        let asked = named.common(state.served());
+        let at_once = state.flushed_at_once(spec, args, &asked);
+        kvorum_kv::narrow_sweep(spec, args, &at_once.unwrap_or(asked))
+    }
+}
+
+/// A call of SCAN goes to the end of the next stretch of slots that one group serves; `None` behind the last.
+fn walk(groups: &[&Replica], args: Args<'_>) -> Option<(Slot, Option<ArgsBuf>)> {
+    let stretch = |from: u16| {
+        let of = |set: &SlotSet| set.next_from(from).map(|at| (at, set.end_of_run(at)));
+        groups.iter().filter_map(|group| of(group.served())).min()
+    };
+    let Some((cursor, slot)) = kvorum_kv::cursor_in(args) else {
+        // The group refuses a wrong cursor.
+        return Some((stretch(0)?.0, None));
+    };
+    let (first, last) = stretch(slot.get())?;
+    let beyond = stretch(last.get() + 1).map_or(0, |(slot, _)| cursor_of(slot));
+    let bounded = kvorum_kv::scan_within(args, cursor.max(cursor_of(first)), last, beyond);
+    Some((first, Some(bounded)))
+}

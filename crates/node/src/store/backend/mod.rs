@@ -1,0 +1,169 @@
+//! The groups of a node as the back end of its front end ([`kvorum_front`]).
+//!
+//! - [`admission`]: which group takes a request; [`keyless`]: if it names no key; [`room`]: if it has room;
+//! - [`reach`]: whether it needs other shards, or may meet a lock;
+//! - [`bursts`]: the commands of pipelines;
+//! - [`questions`]: what front ends ask about logs;
+//! - [`cluster_commands`], [`info`], [`wait_command`]: what cluster clients ask about node and cluster.
+
+mod admission;
+mod bursts;
+pub(crate) mod cluster_commands;
+mod info;
+mod keyless;
+mod questions;
+mod reach;
+mod room;
+mod slot_stats;
+pub(crate) mod wait_command;
+
+use kvorum_base::Slot;
+use kvorum_front::{Admission, Groups, Order, PortMode, Process, Rejection, Request};
+use kvorum_kv::{Demand, NO_VIEW, NodeCommand, Run};
+use kvorum_resp::{Args, Replies};
+use kvorum_shard::Summary;
+
+use crate::limits::SHOWN_KEYS_TICKS;
+use crate::replica::Replica;
+use crate::store::Store;
+use admission::Elsewhere;
+
+impl Store {
+    /// The group that serves a slot and is led here.
+    fn led_group(&self, slot: Slot) -> Option<&Replica> {
+        Some(&self.groups[self.slot_table.group_of(slot)?]).filter(|group| group.leading())
+    }
+
+    /// The group that has a pinned view, and its state. A view stays there, wherever the slots go.
+    fn holder_of(&self, view: &[u8]) -> Option<(usize, &Summary)> {
+        let mut all =
+            (0..self.groups.len()).filter_map(|at| Some((at, self.groups[at].summary()?)));
+        all.find(|(_, state)| state.shows(view).is_some())
+    }
+}
+
+impl Groups for Store {
+    fn leads(&self, slot: Slot) -> bool {
+        self.led_group(slot).is_some()
+    }
+
+    fn follows_closely(&self, slot: Slot) -> bool {
+        self.slot_table.group_of(slot).is_some_and(|at| {
+            self.groups[at].requests.follows_closely(
+                &self.groups[at].raft,
+                &self.groups[at].executor,
+                &self.env,
+            )
+        })
+    }
+
+    fn slot_of(&self, name: &[u8]) -> Slot {
+        self.slot_of_key(name)
+    }
+
+    fn replica_of(&self, slot: Slot) -> Option<usize> {
+        self.slot_table.group_of(slot)
+    }
+
+    fn versions(&self, replica: usize, names: &[&[u8]]) -> Option<Vec<u8>> {
+        kvorum_kv::burst::versions(self.groups.get(replica)?.keys()?, names)
+    }
+
+    fn lacks(&self, name: &[u8]) -> bool {
+        let group = self.slot_table.group_of(self.slot_of_key(name));
+        group
+            .and_then(|at| self.groups[at].keys())
+            .is_some_and(|keyspace| {
+                keyspace.serves(name) && keyspace.found(keyspace.locate(name)).is_none()
+            })
+    }
+
+    fn submit(&mut self, request: &Request<'_>, order: Option<&mut Order>) -> Admission {
+        match request.operation.spec.run {
+            Run::Node(NodeCommand::Link) => self.admit_question(request),
+            Run::Node(_) => self.begin_wait(request, order.as_deref()),
+            _ => self.admit(request, order),
+        }
+    }
+
+    fn supply(&self, key: &[u8], demand: &Demand) -> Option<u64> {
+        let keyspace = self.led_group(self.slot_of_key(key))?.keys()?;
+        keyspace
+            .serves(key)
+            .then(|| demand.supply(keyspace, key).unwrap_or(0))
+    }
+
+    fn hides(&self, key: &[u8]) -> bool {
+        self.led_group(self.slot_of_key(key))
+            .is_some_and(Replica::hides_keys)
+    }
+
+    fn show_keys(&mut self) -> bool {
+        self.env.shows_keys_until_tick = self.env.now_tick + SHOWN_KEYS_TICKS;
+        !self.groups.iter().any(Replica::hides_keys)
+    }
+
+    fn redirection(&mut self, mode: PortMode, slot: Slot) -> Option<Rejection> {
+        let own = self.serving().then_some(self.env.config.node)?;
+        let node = match self.slot_table.group_of(slot) {
+            // The port for replicas takes no transactions, even where this node leads.
+            Some(at) => self.groups[at]
+                .raft
+                .primary()
+                .filter(|node| *node != own || mode == PortMode::Replica)?,
+            None => match self.elsewhere(slot) {
+                Elsewhere::At(node) => node,
+                Elsewhere::Unknown | Elsewhere::Nowhere => return None,
+            },
+        };
+        Some(self.redirect(slot, node))
+    }
+
+    fn answer(
+        &mut self,
+        mode: PortMode,
+        command: NodeCommand,
+        args: Args<'_>,
+        replies: &mut Replies<'_>,
+    ) {
+        match command {
+            NodeCommand::Role => self.role(mode, replies),
+            NodeCommand::Lastsave => replies.integer((self.last_snapshot.at.get() / 1000) as i64),
+            // No majority is asked: a committed entry took the view, and it never changes.
+            NodeCommand::ViewRead => match self.holder_of(args.get(2)) {
+                Some((_, state)) => state.read_view(args, replies),
+                None => replies.error(NO_VIEW),
+            },
+            _ => self.answer_cluster(mode, command, args, replies),
+        }
+    }
+
+    fn info(&self, from: (PortMode, &Process), section: &str, text: &mut String) {
+        self.put_info(from.0, from.1, section, text);
+    }
+
+    fn dataset(&self) -> (u64, u64) {
+        (
+            self.summaries().map(Summary::len).sum(),
+            self.logical_bytes(),
+        )
+    }
+
+    fn settings(&self) -> Vec<(&'static str, String)> {
+        let config = &self.env.config;
+        let timeout_ms = u64::from(config.election_ticks_max) * config.tick_ms;
+        vec![
+            ("cluster-enabled", "yes".to_owned()),
+            ("maxmemory-policy", config.policies.default.to_string()),
+            (
+                "maxmemory-db-policies",
+                config.policies.databases.to_string(),
+            ),
+            ("cluster-node-timeout", timeout_ms.to_string()),
+            (
+                "maxmemory",
+                config.memory_bytes_max.unwrap_or(0).to_string(),
+            ),
+        ]
+    }
+}

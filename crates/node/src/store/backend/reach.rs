@@ -1,0 +1,221 @@
+//! Admission of requests that may need the keys of other shards, or meet a lock.
+//!
+//! A step that meets a lock is taken back and runs later, and the log does not know which commands are of one
+//! connection. So a cluster client's request that may meet one goes alone. Otherwise:
+//!
+//! 1. The client pipelines `INCR k` and `SET k 5` while `k` is lent. The first is taken back.
+//! 2. The return of `k` stands between the two in the log. The second runs, then the first, and `k` is 6.
+
+use kvorum_base::name::database_of;
+use kvorum_base::{Bug, SlotSet};
+use kvorum_front::{
+    Admission, Origin, Reason, Rejection, ReplyTo, Request, not_for_cluster_clients,
+};
+use kvorum_kv::{LOOK, Operation, REFUSAL, Rule, keys_of_encoded, meets_all_locks, names_all_keys};
+use kvorum_resp::ArgsBuf;
+use kvorum_shard::Summary;
+
+use crate::replica::Replica;
+use crate::store::Store;
+
+const JUST_STARTING: Admission =
+    Admission::Later("TRYAGAIN the shard is just starting; nothing was done", 0);
+const NOT_UPGRADED: &str = "ERR this command or option works once all nodes run this version (see \
+    'kvorum ctl \
+    status'); nothing was done";
+
+/// How a request gets to its keys.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Way {
+    /// It uses those of this shard.
+    Plain,
+    /// It goes into the log, and may find there that it needs others.
+    Finding,
+    /// It waits for its keys first.
+    Gathering,
+}
+
+impl Store {
+    /// The way of a request at its group; `Err` if it may not use its keys.
+    #[inline]
+    pub(super) fn way_of(
+        &self,
+        group: &Replica,
+        request: &Request<'_>,
+        has_many_slots: bool,
+    ) -> Result<Way, Admission> {
+        let operation = request.operation;
+        if operation.is_burst() {
+            return self.way_of_burst(group, operation, request.home.is_some());
+        }
+        if std::ptr::eq(operation.spec, &raw const LOOK) {
+            // Its answer names the keys of other shards.
+            return Ok(Way::Plain);
+        }
+        let level = group.summary().map(Summary::level);
+        if level.is_some_and(|level| !operation.is_known_at(level)) {
+            self.keep_out_of_log(group, request)?;
+        }
+        if request.is_routed && group.executor.lends() {
+            let is_here = |name| group.summary().is_some_and(|state| state.serves(name));
+            // Then a key and its namesake in another database may lie in two shards.
+            let has_ranges = group.summary().is_some_and(|state| state.ordered() != 0);
+            let is_guarded = || operation.is_write() && group.loans.requests.guards(operation);
+            // A script that stays with its keys saves every replica the undo.
+            let may_leave = || {
+                has_ranges
+                    || operation.transaction.is_some()
+                    || !names_all_keys(operation.spec, operation.args)
+            };
+            return Ok(match () {
+                () if request.home.is_some() || has_ranges && hides_key(operation) => {
+                    Way::Gathering
+                }
+                () if has_many_slots && !operation.names().all(is_here) || is_guarded() => {
+                    Way::Gathering
+                }
+                () if operation.is_write() && operation.finds_keys() && may_leave() => Way::Finding,
+                () => Way::Plain,
+            });
+        }
+        if request.is_routed
+            && (has_many_slots || operation.finds_keys())
+            && self.is_about_to_lend(group)
+        {
+            return Err(JUST_STARTING);
+        }
+        // Success must not depend on where two keys happen to lie.
+        if has_many_slots && **group.served() != SlotSet::all() {
+            return Err(Admission::Refused(Rejection::CROSS_SLOT));
+        }
+        match operation
+            .transaction
+            .as_ref()
+            .map(|transaction| transaction.check_keyed())
+        {
+            Some(Err(refusal)) => Err(Admission::error(refusal)),
+            _ => Ok(Way::Plain),
+        }
+    }
+
+    /// For a request that an older program could not apply. A read enters the log only among the writes of a
+    /// cluster client, so it goes alone.
+    #[cold]
+    fn keep_out_of_log(&self, group: &Replica, request: &Request<'_>) -> Result<(), Admission> {
+        match request.operation.is_write() || request.operation.finds_keys() {
+            false if request.to.origin == Origin::Client && !request.is_alone => {
+                Err(Admission::Alone)
+            }
+            false => Ok(()),
+            true if self.is_about_to_lend(group) => Err(JUST_STARTING),
+            true => Err(Admission::error(NOT_UPGRADED)),
+        }
+    }
+
+    /// Refuses a request for the group's level, once a round of reads has confirmed that level. Otherwise:
+    ///
+    /// 1. The primary is paused. The others elect another one, which raises the level.
+    /// 2. The old primary wakes and refuses an MSET. Its front end splits it, and other clients see a half.
+    pub(super) fn refuse_for_level(
+        &mut self,
+        at: usize,
+        to: ReplyTo,
+        rejection: &Rejection,
+    ) -> Admission {
+        // An empty text stands for the one rejection after which a front end splits the request.
+        let text = (*rejection.reason() != Reason::CrossSlot).then(|| rejection.text());
+        let (words, now_tick): (ArgsBuf, _) = (
+            [text.unwrap_or_default()].iter().collect(),
+            self.env.now_tick,
+        );
+        self.groups[at]
+            .requests
+            .reads
+            .push(to, &REFUSAL, words.as_args(), (now_tick, now_tick));
+        Admission::Taken
+    }
+
+    /// A cluster client cannot use the keys of an ordered database, also not as the target of COPY or MOVE.
+    #[inline]
+    pub(super) fn refusal_by_order(&self, request: &Request<'_>) -> Option<Admission> {
+        let (table, operation) = (&self.env.ranges, request.operation);
+        if table.ordered() == 0 {
+            return None;
+        }
+        let mut logged = Vec::new();
+        let is_resolved = hides_key(operation) && operation.resolve(&mut logged).is_ok();
+        let hidden = is_resolved.then(|| keys_of_encoded(&logged));
+        let mut names = operation
+            .names()
+            .chain(hidden.iter().flatten().map(Vec::as_slice));
+        let database = database_of(names.find(|name| table.is_ordered(name))?);
+        let port = self.env.config.members[&self.env.config.node].port;
+        Some(Admission::Refused(Rejection::new(
+            Reason::Ordered,
+            not_for_cluster_clients(database, port),
+        )))
+    }
+
+    /// Whether a group's level is being raised, or may be as soon as the other nodes are heard.
+    fn is_about_to_lend(&self, group: &Replica) -> bool {
+        let shared = &self.shared;
+        let level = self
+            .env
+            .common_level(&group.raft.membership().nodes, &shared.peers);
+        let level = level.or(self
+            .env
+            .has_just_begun()
+            .then_some(self.env.config.level_max));
+        let level = level
+            .map(u32::from)
+            .max(group.raft.level_ahead(&group.executor));
+        level.is_some_and(|level| Rule::Loans.holds_at(level))
+    }
+}
+
+/// The words of COPY and MOVE do not have the name of a key in another database.
+pub(super) fn hides_key(operation: &Operation<'_>) -> bool {
+    let is_one = |words: kvorum_resp::Args<'_>| {
+        let mut names = [b"copy", b"move"].iter();
+        names.any(|name| words.get(0).eq_ignore_ascii_case(*name))
+    };
+    let queued = (operation.transaction.iter()).flat_map(|transaction| transaction.commands());
+    queued.chain([operation.args]).any(is_one)
+}
+
+/// Whether a request that goes into the log must be the only one of its connection. `has_reads`: unanswered
+/// reads would go there before it.
+#[inline]
+pub(super) fn must_go_alone(group: &Replica, request: &Request<'_>, has_reads: bool) -> bool {
+    if request.to.origin != Origin::Client || request.is_alone {
+        return false;
+    }
+    if kvorum_kv::asks_for_usage(request.operation.spec) {
+        return true;
+    }
+    if !group
+        .loans
+        .may_have_locks(&group.raft, &group.executor, &group.requests.batches)
+        || group.executor.has_planted(Bug::PipelinePassesLock)
+    {
+        return false;
+    }
+    let may_meet_lock = |operation: &Operation<'_>| {
+        operation.finds_keys()
+            || meets_all_locks(operation.spec)
+            || operation.names().any(|name| {
+                group.loans.may_be_locked(
+                    name,
+                    &group.raft,
+                    &group.executor,
+                    &group.requests.batches,
+                )
+            })
+            || hides_key(operation)
+    };
+    may_meet_lock(request.operation)
+        || has_reads
+            && group.requests.reads.any_of(request.to.conn, |spec, args| {
+                may_meet_lock(&Operation::plain(spec, args))
+            })
+}

@@ -1,0 +1,169 @@
+//! Whether a group has room for another request.
+//!
+//! A full disk and full memory last, so the write is refused. Overload passes, so the request is held, and
+//! its connection is not read meanwhile. A refusal would break the order of a pipeline:
+//!
+//! 1. A cluster client sends two writes of one key. The first is answered with TRYAGAIN.
+//! 2. The group catches up and takes the second.
+//! 3. The client sends the first again, and it overwrites the second.
+//!
+//! The front end of a one-Redis client keeps the order itself, so a link is told TRYAGAIN at once.
+
+use kvorum_front::{Admission, Origin, Request};
+use kvorum_kv::{OUT_OF_MEMORY, Operation};
+
+use super::reach::Way;
+use crate::effect::{Discarded, Effect, Level};
+use crate::limits::{
+    UNAPPLIED_BYTES_MAX, UNCOMMITTED_BYTES_MAX, UNSYNCED_CACHE_FACTOR, WAITING_REQUESTS_MAX,
+};
+use crate::replica::Replica;
+use crate::store::Store;
+
+const DISK_FULL: &str = "MISCONF the disk of this node has no room for the log; reads go on, and writes \
+     will once there is room";
+const DISK_SHORT: &str = "MISCONF the disk of a node is down to its reserve, so no data can be added: \
+    delete keys or free some space (see 'kvorum ctl status')";
+const REPLICAS_BEHIND: &str = "TRYAGAIN too many bytes of writes wait for the replicas";
+const DISK_BEHIND: &str = "TRYAGAIN too many bytes of writes wait for the disk of this node";
+const APPLY_BEHIND: &str = "TRYAGAIN too many bytes of writes wait to be carried out";
+const EVICTION_BEHIND: &str =
+    "TRYAGAIN memory is full, and keys are being evicted; nothing was done";
+const EXPIRY_BEHIND: &str =
+    "TRYAGAIN memory is full, and expired keys are being removed; nothing was done";
+const ROOM_UNKNOWN: &str =
+    "TRYAGAIN memory is full, and the primary is just taking over; nothing was done";
+const KEYS_AWAITED: &str = "TRYAGAIN too many requests wait here for the keys of other shards";
+const READS_BEHIND: &str = "TRYAGAIN too many bytes of reads wait here; nothing was read";
+
+fn may_add_data(operation: &Operation<'_>) -> bool {
+    operation.needs_memory() || operation.finds_keys() || operation.session.is_some()
+}
+
+impl Store {
+    /// What becomes of a request for which a group has no room; `None` if it may go on.
+    #[inline]
+    pub(super) fn turn_away(
+        &self,
+        group: &Replica,
+        request: &Request<'_>,
+        way: Way,
+    ) -> Option<Admission> {
+        let waiting = &group.loans.requests;
+        if way == Way::Gathering
+            && (waiting.len() >= WAITING_REQUESTS_MAX
+                || waiting.bytes() as u64 >= UNCOMMITTED_BYTES_MAX)
+        {
+            Some(Admission::Later(KEYS_AWAITED, 0))
+        } else if !request.operation.is_write() {
+            (!group.requests.reads.has_room()).then_some(Admission::Later(READS_BEHIND, 0))
+        } else if self.log_is_full(group, request.operation) {
+            Some(Admission::error(DISK_FULL))
+        } else if (self.env.disk_space.is_short()
+            || (self.env).lacks_space_elsewhere(&group.raft, &self.shared.peers))
+            && request.operation.needs_memory()
+        {
+            Some(Admission::error(DISK_SHORT))
+        } else if group
+            .evictor
+            .room()
+            .is_some_and(|room| !room.takes_more(group.coming_bytes()))
+            && may_add_data(request.operation)
+        {
+            Some(Admission::Later(
+                EVICTION_BEHIND,
+                group.executor.applied_tick(),
+            ))
+        } else if self.memory_is_full(group)
+            && group.evictor.room().is_none()
+            && let Some(admission) = self.without_memory(group, request.operation)
+        {
+            Some(admission)
+        } else if request.was_held && request.to.origin == Origin::Client && group.admits_held {
+            None
+        } else {
+            Some(Admission::Later(
+                self.overload(group)?,
+                group.executor.applied_tick(),
+            ))
+        }
+    }
+
+    /// What becomes of a write while a node is full and nothing is evicted; `None` if it may go on.
+    fn without_memory(&self, group: &Replica, operation: &Operation<'_>) -> Option<Admission> {
+        if !self.knows_room(group) && may_add_data(operation) {
+            return Some(Admission::Later(ROOM_UNKNOWN, 0));
+        }
+        if self.shared.backlogs.concern(&group.raft) && may_add_data(operation) {
+            return Some(Admission::Later(
+                EXPIRY_BEHIND,
+                group.executor.applied_tick(),
+            ));
+        }
+        (operation.needs_memory()).then(|| Admission::error(OUT_OF_MEMORY))
+    }
+
+    /// Pinned views keep the values that clients delete, so they go when the process runs out of memory.
+    pub(crate) fn set_memory_exhausted(&mut self, is_exhausted: bool, effects: &mut Vec<Effect>) {
+        self.env.is_memory_exhausted = is_exhausted;
+        if is_exhausted {
+            let text =
+                "this process is nearly out of memory: it drops its views, and takes no more data";
+            self.shared.out.note(Level::Warn, None, text.to_owned());
+            let states = self
+                .groups
+                .iter_mut()
+                .flat_map(|group| group.executor.summary_mut());
+            effects.extend(
+                states.map(|state| Effect::Discard(Discarded::new(state.take_view_contents()))),
+            );
+        }
+    }
+
+    /// Notes which groups have room, before held requests are tried. Such a group takes all of them: they are
+    /// in memory already, and else the first few connections could take the room every time.
+    pub(crate) fn look_for_room(&mut self) {
+        self.measure_room();
+        for at in 0..self.groups.len() {
+            self.groups[at].admits_held = self.overload(&self.groups[at]).is_none();
+        }
+    }
+
+    /// Without a next segment, the rest of the log is kept for what certainly adds no data.
+    #[inline]
+    fn log_is_full(&self, group: &Replica, operation: &Operation<'_>) -> bool {
+        let log = &self.shared.log;
+        !log.writable()
+            || log.lacks_room()
+                && (may_add_data(operation)
+                    || !log.takes(
+                        operation.args.payload_bytes() + group.requests.batches.unproposed_bytes(),
+                    ))
+    }
+
+    /// What a group's writes wait for, if too many do.
+    fn overload(&self, group: &Replica) -> Option<&'static str> {
+        let uncommitted =
+            group.requests.batches.unproposed_bytes() + group.raft.uncommitted_bytes();
+        let unsynced_bytes_max = self.env.log_cache_bytes() * UNSYNCED_CACHE_FACTOR;
+        if uncommitted as u64 >= UNCOMMITTED_BYTES_MAX.min(self.env.buffer_bytes) {
+            Some(REPLICAS_BEHIND)
+        } else if self.shared.log.pending_bytes() as u64 >= unsynced_bytes_max {
+            Some(DISK_BEHIND)
+        } else {
+            (group.raft.unapplied_bytes() as u64 >= UNAPPLIED_BYTES_MAX.min(self.env.buffer_bytes))
+                .then_some(APPLY_BEHIND)
+        }
+    }
+
+    /// Whether a node of the group's replicas has as much as it may have: it must apply what this one
+    /// proposes, and would be killed. This only saves the way through the log: what is on it already is not
+    /// seen here, so the entry says how much there may be.
+    fn memory_is_full(&self, group: &Replica) -> bool {
+        let own = self.env.config.memory_bytes_max;
+        let mut members = group.raft.membership().nodes.values();
+        own.is_some_and(|limit| self.logical_bytes() >= limit)
+            || self.shared.peers.may_lack_room()
+                && members.any(|node| self.shared.peers.room_at(*node) == Some(0))
+    }
+}

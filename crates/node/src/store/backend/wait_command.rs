@@ -1,0 +1,79 @@
+//! WAIT: how far the writes of a connection have got.
+//!
+//! Every acknowledged write is on the disks of a majority already, so WAIT is never needed for safety;
+//! programs written for Redis ask it all the same, and get a true answer.
+
+use kvorum_base::GroupId;
+use kvorum_front::{Admission, Front, Order, ReplyTo, Request};
+
+use super::admission::last_write;
+use crate::replica::Replica;
+use crate::replica::requests::batch::BatchNumber;
+use crate::store::Store;
+
+/// One WAIT.
+#[derive(Debug)]
+pub(crate) struct Wait {
+    to: ReplyTo,
+    /// The groups that have not been counted, with the connection's last write to each.
+    open: Vec<(BatchNumber, GroupId)>,
+    /// How many replicas besides this one must have the writes, and the least that a group has counted.
+    wanted: u64,
+    least: Option<u64>,
+    /// When to answer with what there is; `None` for never.
+    until_tick: Option<u64>,
+}
+
+impl Store {
+    pub(super) fn begin_wait(&mut self, request: &Request<'_>, order: Option<&Order>) -> Admission {
+        let (wanted, ms) = match kvorum_kv::wait_numbers(request.operation.args) {
+            Ok(numbers) => numbers,
+            Err(text) => return Admission::error(text),
+        };
+        let led = self.shards().filter(|group| group.leading());
+        let mut open = Vec::from_iter(led.map(|group| (last_write(order, group.id), group.id)));
+        // The groups that it wrote to. Without any, one says how many replicas follow it.
+        open.sort_by_key(|(batch, _)| std::cmp::Reverse(*batch));
+        open.truncate(open.partition_point(|(batch, _)| *batch > 0).max(1));
+        let until_tick = (ms > 0).then(|| self.env.now_tick + ms.div_ceil(self.env.config.tick_ms));
+        self.waits.push(Wait {
+            to: request.to,
+            open,
+            wanted,
+            least: None,
+            until_tick,
+        });
+        Admission::Taken
+    }
+
+    /// Answers every WAIT that has what it wants, or has waited long enough.
+    pub(crate) fn answer_waits(&mut self, front: &mut Front) {
+        for mut wait in std::mem::take(&mut self.waits) {
+            let is_due = wait.until_tick.unwrap_or(u64::MAX) <= self.env.now_tick;
+            wait.open.retain(|(batch, id)| {
+                let group = self.group(*id);
+                let resolved = group.filter(|group| *batch <= group.requests.batches.resolved());
+                let count = resolved.map(followers_up_to_date);
+                let goes_on =
+                    !is_due && count < Some(wait.wanted) && group.is_some_and(Replica::leading);
+                if !goes_on {
+                    wait.least = Some(count.unwrap_or(0).min(wait.least.unwrap_or(u64::MAX)));
+                }
+                goes_on
+            });
+            if wait.open.is_empty() {
+                front.answer(wait.to, |replies| {
+                    replies.integer(wait.least.unwrap_or(0) as i64);
+                });
+            } else if !front.is_gone(wait.to) {
+                self.waits.push(wait);
+            }
+        }
+    }
+}
+
+/// Writes whose batches have ended are at or below the commit index.
+fn followers_up_to_date(group: &Replica) -> u64 {
+    let (peers, commit) = (group.raft.status().peers, group.raft.commit());
+    peers.iter().filter(|peer| peer.matched >= commit).count() as u64
+}

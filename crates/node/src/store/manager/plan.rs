@@ -1,0 +1,253 @@
+//! What the shard manager's primary proposes by itself: what follows from the state, and who is dead.
+//!
+//! A plan is made when all of the last one was applied, so that none is made twice. If everything in one
+//! was refused, the next waits longer and longer: what it was made of has not changed.
+
+use kvorum_base::NodeId;
+use kvorum_cluster::{
+    Command, Health, Hearsay, MANAGER, Mode, Reply, Room, State, Witness, next_commands,
+    wait_for_room,
+};
+use kvorum_kv::Rule;
+
+use super::ask::Who;
+use super::balance;
+use crate::format::manager::Answer;
+use crate::limits::{
+    MANAGER_LOOK_TICKS, PLAN_COMMANDS_MAX, PLAN_PAUSE_TICKS_MAX, RANGE_BALANCE_TICKS, REPORT_TICKS,
+};
+use crate::store::Store;
+
+/// How planning goes.
+#[derive(Debug, Default)]
+pub(super) struct Planner {
+    /// Since when this node may plan.
+    since_tick: Option<u64>,
+    /// No plan before it.
+    not_before_tick: u64,
+    /// How long to wait when all of a plan was refused.
+    pause_ticks: u64,
+    /// Whether some of the last plan was done.
+    was_done: bool,
+    /// A plan was made whose answers are not judged yet.
+    is_open: bool,
+    /// When there was last something to do, or the balance of ranges was looked at.
+    busy_tick: u64,
+    /// Why slots do not move.
+    wait: Option<String>,
+}
+
+impl Planner {
+    pub(super) fn answered(&mut self, answer: &Answer) {
+        self.was_done |= matches!(answer, Answer::Replied(reply)
+            if !matches!(reply, Reply::Refused(_)));
+    }
+
+    /// Judges the last plan; says whether another may be made now.
+    fn is_due(&mut self, now: u64) -> bool {
+        if std::mem::take(&mut self.is_open) {
+            self.pause_ticks = match std::mem::take(&mut self.was_done) {
+                true => 0,
+                false => (self.pause_ticks * 2).clamp(MANAGER_LOOK_TICKS, PLAN_PAUSE_TICKS_MAX),
+            };
+            self.not_before_tick = now + self.pause_ticks;
+        }
+        now >= self.not_before_tick
+    }
+}
+
+impl Store {
+    /// As primary: proposes what is to be done next.
+    pub(super) fn plan(&mut self) {
+        let now = self.env.now_tick;
+        let Some(seat) = self.manager_seat() else {
+            self.manager.planner = Planner::default();
+            return;
+        };
+        let planner = &mut self.manager.planner;
+        let since = *planner.since_tick.get_or_insert(now);
+        if self.manager.asks.plans() || !self.manager.planner.is_due(now) {
+            return;
+        }
+        let Some(cluster) = self.env.topology.cluster.clone() else {
+            return;
+        };
+        let state = self.groups[seat].summary();
+        if cluster.together().mode == Mode::NotBegun
+            && state.is_some_and(|state| state.follows(Rule::Bundles))
+        {
+            return self.manage(Command::BeginTogether.into(), Who::Planner);
+        }
+        if !self.knows_enough(&cluster, since) {
+            return;
+        }
+        let mut commands = self.health_commands(&cluster, since);
+        let hearsay = self.hearsay(&cluster);
+        commands.extend(next_commands(&cluster, &hearsay));
+        let limits = self.env.range_limits();
+        let planner = &mut self.manager.planner;
+        planner.wait = commands
+            .is_empty()
+            .then(|| wait_for_room(&cluster, &hearsay))
+            .flatten();
+        if !commands.is_empty() || !cluster.moves().is_empty() {
+            planner.busy_tick = now;
+        } else if now >= planner.busy_tick.max(since) + RANGE_BALANCE_TICKS {
+            planner.busy_tick = now;
+            commands.extend(balance::command(
+                &cluster,
+                &Room::new(&cluster, &hearsay),
+                &self.env.ranges,
+                &limits,
+            ));
+        }
+        commands.truncate(PLAN_COMMANDS_MAX);
+        self.manager.planner.is_open = !commands.is_empty();
+        for command in commands {
+            self.manage(command.into(), Who::Planner);
+        }
+    }
+
+    /// As primary: why slots wait for room, if they do.
+    pub(crate) fn wait_for_room(&self) -> Option<String> {
+        self.manager.planner.wait.clone()
+    }
+
+    /// Whether all nodes that work have reported to this primary, or had the time to: a plan that knows no
+    /// sizes would put replicas where there is no room for them.
+    fn knows_enough(&self, cluster: &State, since: u64) -> bool {
+        let mut alive = (cluster.nodes().iter()).filter(|(_, node)| node.health == Health::Alive);
+        let reports = &self.manager.reports;
+        let has_said = |(node, _): (&NodeId, _)| {
+            let report = reports.get(node);
+            report.is_some_and(|(_, tick)| *tick >= since)
+        };
+        self.env.now_tick >= since + 2 * REPORT_TICKS || alive.all(has_said)
+    }
+
+    /// What nodes have reported, as the plan wants it.
+    fn hearsay(&self, cluster: &State) -> Hearsay {
+        let mut hearsay = Hearsay::default();
+        for (node, (report, _)) in &self.manager.reports {
+            for led in &report.led {
+                if hearsay.hear_primary(led.group, led.term, *node) {
+                    hearsay.hear_sizes(led.group, led.bytes, []);
+                }
+            }
+            hearsay.slot_bytes.extend(report.slots.iter().copied());
+            if report.is_full {
+                hearsay.full.insert(*node);
+            }
+        }
+        let (peers, now) = (&self.shared.peers, self.env.now_tick);
+        let others = cluster
+            .nodes()
+            .keys()
+            .filter(|node| **node != self.env.config.node);
+        let silent = others.filter(|node| peers.silent_ticks(**node, now) >= 2 * REPORT_TICKS);
+        hearsay.silent.extend(silent);
+        let limit_of = |node: &NodeId| {
+            let (lasting, limit) = peers.memory_at(*node)?;
+            let hosted = cluster
+                .shards()
+                .iter()
+                .filter(|(_, shard)| shard.replicas.values().any(|replica| replica.node == *node));
+            let bytes: u64 = hosted
+                .filter_map(|(group, _)| hearsay.group_bytes.get(group))
+                .sum();
+            // What a node can evict is room too.
+            let evictable = bytes.saturating_sub(lasting)
+                * u64::from(limit > 0 && self.shared.eviction.is_on());
+            Some((*node, limit.saturating_add(evictable)))
+        };
+        hearsay.memory_limits = cluster.nodes().keys().filter_map(limit_of).collect();
+        hearsay.grows = self.env.config.adds_shards;
+        let since_tick = now.saturating_sub(2 * self.env.config.meeting_ticks);
+        let meetings = &self.shared.co_access;
+        let reports = self.manager.reports.iter();
+        let heard = reports.filter(|(node, _)| {
+            cluster.nodes().contains_key(node) && !hearsay.silent.contains(node)
+        });
+        let sizes_tick = heard.map(|(_, (_, tick))| *tick).min().unwrap_or(0);
+        meetings.add_to(&mut hearsay, since_tick, sizes_tick);
+        hearsay.forget_what_is_over(cluster);
+        hearsay
+    }
+
+    /// Who is dead, alive again, or has lost promises.
+    fn health_commands(&self, cluster: &State, since: u64) -> Vec<Command> {
+        let (now, config) = (self.env.now_tick, &self.env.config);
+        let mut commands = Vec::new();
+        for (id, node) in cluster.nodes().iter().filter(|(id, _)| **id != config.node) {
+            let (node_id, directory) = (*id, node.directory);
+            if self.shared.peers.is_lost(*id) && node.health != Health::Damaged {
+                commands.push(Command::ReportDamaged {
+                    node: node_id,
+                    directory,
+                });
+                continue;
+            }
+            let silent = self.shared.peers.silent_ticks(*id, now).min(now - since);
+            match node.health {
+                Health::Dead if silent < 2 * REPORT_TICKS && now - since >= 2 * REPORT_TICKS => {
+                    commands.push(Command::ReportAlive {
+                        node: node_id,
+                        directory,
+                    });
+                }
+                Health::Alive if silent >= config.node_dead_ticks => {
+                    let mut witnesses = self.witnesses(*id);
+                    witnesses.extend(self.speaks_for(cluster, *id, since));
+                    commands.push(Command::ReportDead {
+                        node: node_id,
+                        witnesses,
+                    });
+                }
+                _ => {}
+            }
+        }
+        commands
+    }
+
+    /// The groups of a silent node for which this primary has to speak, since most of their voters are
+    /// silent. Else the nodes of a group that lives on nodes of its own would never be dead when all of
+    /// them are, and what waits for that group would be counted as work that gets on.
+    fn speaks_for(&self, cluster: &State, silent: NodeId, since: u64) -> Vec<Witness> {
+        let (now, config) = (self.env.now_tick, &self.env.config);
+        let is_silent = |node: NodeId| {
+            let ticks = self.shared.peers.silent_ticks(node, now).min(now - since);
+            node != config.node && ticks >= config.node_dead_ticks
+        };
+        let shards = cluster.shards().iter().filter(|(group, shard)| {
+            let silents = shard.voters().filter(|(_, node)| is_silent(*node)).count();
+            let is_there = shard.voters().any(|(_, node)| node == silent);
+            **group != MANAGER && is_there && silents * 2 > shard.voters().count()
+        });
+        let node = config.node;
+        let speaks = shards.map(|(group, _)| Witness {
+            group: *group,
+            node,
+        });
+        speaks.collect()
+    }
+
+    /// The primaries that have not heard a node for as long as makes one dead.
+    fn witnesses(&self, silent: NodeId) -> Vec<Witness> {
+        let dead_ms = self.env.config.node_dead_ticks * self.env.config.tick_ms;
+        let mut witnesses = Vec::new();
+        for (node, (report, tick)) in &self.manager.reports {
+            let misses = report.silent.iter().any(|(other, ms)| {
+                *other == silent && ms + 3 * REPORT_TICKS * self.env.config.tick_ms >= dead_ms
+            });
+            if !misses || self.env.now_tick - tick > 3 * REPORT_TICKS {
+                continue;
+            }
+            let led = report.led.iter().filter(|led| led.group != MANAGER);
+            witnesses.extend(led.map(|led| Witness {
+                group: led.group,
+                node: *node,
+            }));
+        }
+        witnesses
+    }
+}

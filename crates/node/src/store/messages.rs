@@ -1,0 +1,217 @@
+//! Hands the messages of other nodes to the replicas and the front end.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use kvorum_base::{GroupId, Index, NodeId, ReplicaId};
+use kvorum_front::Front;
+use kvorum_front::limits::CONFIRMATION_MS_MAX;
+use kvorum_raft::Message;
+
+use super::{Store, replica_of};
+use crate::config::LEVEL_MAX;
+use crate::effect::{Level, Link};
+use crate::format::loans::LoanMessage;
+use crate::format::moves::MoveMessage;
+use crate::format::peer::{self, Ask, PeerMessage};
+use crate::peers::{is_heartbeat, level_of, message_entries};
+
+impl Store {
+    /// Takes in one frame of a peer.
+    pub(crate) fn peer_frame(&mut self, from: NodeId, frame: &Bytes, front: &mut Front) {
+        self.shared.out.counters.frames_received += 1;
+        let Ok((header, messages)) = peer::decode(frame) else {
+            self.shared.out.counters.frames_malformed += 1;
+            return;
+        };
+        let level_max = self.env.config.level_max;
+        if level_max < LEVEL_MAX
+            && messages
+                .iter()
+                .any(|said| level_of(said) > level_max.into())
+        {
+            // This node stands for an older program, which could not have read the frame.
+            self.shared.out.counters.frames_malformed += 1;
+            return;
+        }
+        let now_tick = self.env.now_tick;
+        self.env.clocks.heard(from, header.wall, now_tick);
+        self.shared.peers.heard(from, &header, now_tick);
+        if self.lost.is_some() {
+            // Nothing it ever said counts, so it says nothing but this; and not to who says nothing else, or
+            // two that are lost would tell each other for ever.
+            let says_more = |message: &PeerMessage| !matches!(message, PeerMessage::Lost);
+            if messages.iter().any(says_more) {
+                self.shared
+                    .peers
+                    .push(from, Link::Urgent, PeerMessage::Lost);
+            }
+            return;
+        }
+        if !self.shared.log.is_started() {
+            return;
+        }
+        for message in messages {
+            self.peer_message(from, message, front);
+        }
+    }
+
+    fn peer_message(&mut self, from: NodeId, message: PeerMessage, front: &mut Front) {
+        match message {
+            PeerMessage::Raft {
+                group,
+                from: replica,
+                to,
+                message,
+            } => {
+                self.raft_message(from, group, replica, to, message);
+            }
+            PeerMessage::Lost => self.peer_lost(from),
+            PeerMessage::ShortOfDisk => self.env.disk_space.hear(from),
+            PeerMessage::Hint(hint) => self.hear_hint(from, hint),
+            PeerMessage::RangeRead(group, name) => self.range_read_elsewhere(group, &name),
+            PeerMessage::Storing(group) => {
+                if let Some(group) = replica_of(&mut self.groups, group) {
+                    group.snapshots.stored_elsewhere(self.env.now_tick);
+                }
+            }
+            PeerMessage::LogFloor(group, floor) => self.hear_log_floor(group, floor),
+            // A leader goes on: the members are what its log says, and replicas come and go by order.
+            PeerMessage::Gone { .. } => {}
+            PeerMessage::Hash {
+                group,
+                replica,
+                index,
+                hash,
+            } => {
+                if let Some(at) = self.position_of_member(group, replica, from)
+                    && self.groups[at].leading()
+                {
+                    self.groups[at].checkpoint_reported(index, replica, hash, &mut self.shared);
+                }
+            }
+            PeerMessage::StateWanted { group, replica } => {
+                if let Some(at) = self.position_of_member(group, replica, from) {
+                    self.groups[at].state_asked(replica);
+                }
+            }
+            PeerMessage::Move(message) => self.move_message(from, &message),
+            PeerMessage::Loan(message) => self.loan_message(from, message),
+            PeerMessage::Asked(ask, wish) => {
+                // Whoever is no member has nothing that may be read.
+                if let Some(at) = self.position_of_member(ask.group, ask.replica, from) {
+                    self.groups[at].asked_by_follower(from, ask, wish, &self.env, &mut self.shared);
+                }
+            }
+            PeerMessage::ReadIndex(ask, index) => self.hear_read_index(&ask, index),
+            PeerMessage::Manager(message) => self.manager_message(from, message),
+            PeerMessage::Published(message) => {
+                front.told_by_peer(self.shared.peers.describe(from, self.is_recent()), &message);
+            }
+            PeerMessage::Leads { group, term } => {
+                self.shared.peers.heard_of_primary(group, (term, from));
+            }
+            PeerMessage::Diverged {
+                group,
+                replica,
+                index,
+                hash,
+            } => {
+                if let Some(own) = replica_of(&mut self.groups, group)
+                    && (own.replica, own.raft.primary()) == (replica, Some(from))
+                {
+                    own.diverged(index, hash, &mut self.shared);
+                }
+            }
+        }
+    }
+
+    /// The group, if this replica is a member of it on that node.
+    fn position_of_member(&self, id: GroupId, replica: ReplicaId, on: NodeId) -> Option<usize> {
+        let at = self.groups.iter().position(|group| group.id == id)?;
+        let nodes = &self.groups[at].raft.membership().nodes;
+        (nodes.get(&replica) == Some(&on)).then_some(at)
+    }
+
+    fn raft_message(
+        &mut self,
+        from: NodeId,
+        id: GroupId,
+        replica: ReplicaId,
+        to: ReplicaId,
+        message: Message,
+    ) {
+        let group = replica_of(&mut self.groups, id);
+        let Some(group) = group.filter(|group| group.replica == to) else {
+            // A message never makes a replica.
+            let gone = PeerMessage::Gone {
+                group: id,
+                replica: to,
+            };
+            self.shared.peers.push(from, Link::Bulk, gone);
+            return;
+        };
+        if !group.raft.hears_from(replica, from) {
+            return;
+        }
+        self.shared.out.counters.heartbeats_received += u64::from(is_heartbeat(&message));
+        let entry_bytes_max = self.env.config.log.entry_bytes_max as usize;
+        if message_entries(&message).any(|entry| entry.data.len() > entry_bytes_max) {
+            // A node with another layout made it; this one's log has no place for it.
+            self.shared.out.counters.frames_malformed += 1;
+            return;
+        }
+        let pressure = group.pressure(&self.env, &self.shared);
+        group
+            .raft
+            .receive(replica, message, pressure, &self.env, &self.shared.log);
+    }
+
+    fn hear_read_index(&mut self, ask: &Ask, index: Index) {
+        if let Some(group) = replica_of(&mut self.groups, ask.group) {
+            let (raft, peers) = (&mut group.raft, &self.shared.peers);
+            (group.requests).read_index_told(ask, index, raft, &self.env, peers);
+        }
+    }
+
+    pub(crate) fn loan_message(&mut self, from: NodeId, message: LoanMessage) {
+        if let Some(group) = replica_of(&mut self.groups, message.to) {
+            group
+                .loans
+                .receive(from, message, &group.raft, &group.executor);
+        }
+    }
+
+    pub(crate) fn move_message(&mut self, from: NodeId, message: &MoveMessage) {
+        let (groups, shared) = (&mut self.groups, &mut self.shared);
+        if let Some(group) = groups.iter_mut().find(|group| group.id == message.to) {
+            group.mover(&self.env, shared).move_message(from, message);
+        }
+    }
+
+    /// A node has lost promises, as it says or as another has heard it say.
+    pub(crate) fn peer_lost(&mut self, from: NodeId) {
+        if self.shared.peers.mark_lost(from) {
+            let text =
+                format!("node {from} lost data that it had acknowledged and must be replaced");
+            self.shared.out.note(Level::Error, None, text);
+        }
+    }
+
+    pub(crate) fn forward_published(&mut self, front: &mut Front) {
+        self.shared.out.counters.published += front.take_published_count();
+        self.shared.peers.forward_published(front, self.is_recent());
+    }
+
+    /// Judges whether a node that was heard at a tick takes part in the leases of pub/sub. A node that does
+    /// not serve ignores all messages, so it can neither hold a lease nor give one.
+    fn is_recent(&self) -> impl Fn(u64) -> bool + use<> {
+        let (serves, now, tick_ms) = (self.serving(), self.env.now_tick, self.env.config.tick_ms);
+        move |tick| serves && (now - tick) * tick_ms < CONFIRMATION_MS_MAX
+    }
+
+    pub(crate) fn failed_nodes(&self) -> BTreeSet<NodeId> {
+        let env = &self.env;
+        (self.shared.peers).failed(&env.config, env.now_tick, |node| env.grace_ticks_of(node))
+    }
+}

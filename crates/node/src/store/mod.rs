@@ -1,0 +1,627 @@
+//! The store of a node: its groups, what they share, and what disk, clock and operator do to all of them.
+
+pub(crate) mod backend;
+mod catch_up;
+mod eviction;
+mod health;
+mod holdings;
+mod manager;
+mod messages;
+mod orders;
+mod ranges;
+mod slot_table;
+
+use std::sync::Arc;
+
+use kvorum_base::{GroupId, NodeId, Slot, Term, UnixMillis};
+use kvorum_cluster::{MANAGER, Reply, Request};
+use kvorum_shard::Summary;
+
+use crate::config::command_bytes_max;
+use crate::effect::{Discarded, Effect, Level};
+use crate::env::Env;
+use crate::event::Control;
+use crate::format::chunk::Loaded;
+use crate::limits::{ENTRY_BYTES_TARGET, LOAN_RETRY_TICKS, SKEWED_SECONDS_MIN};
+use crate::log::{BatchSeq, Durable};
+use crate::long_step::LongStep;
+use crate::replica::Replica;
+use crate::shared::Shared;
+use crate::status::{GroupStatus, Status};
+use crate::topology::KnownShard;
+use backend::cluster_commands::{EncodedMaps, ShardFacts};
+use backend::wait_command::Wait;
+use holdings::Holdings;
+use manager::Manager;
+use manager::ask::Who;
+use orders::hosting::Hosting;
+use slot_table::SlotTable;
+
+/// The last snapshot that was stored.
+#[derive(Default, Debug)]
+pub(crate) struct LastSnapshot {
+    pub(crate) at: UnixMillis,
+    /// How many commands were applied before it.
+    pub(crate) commands: u64,
+    /// A later attempt has failed.
+    pub(crate) has_failed: bool,
+}
+
+/// All groups of one machine.
+#[derive(Debug)]
+pub(crate) struct Store {
+    pub(crate) env: Env,
+    pub(crate) shared: Shared,
+    manager: Manager,
+    holdings: Holdings,
+    /// In the order of their ids.
+    pub(crate) groups: Vec<Replica>,
+    pub(crate) slot_table: SlotTable,
+    pub(crate) hosting: Hosting,
+    /// What the chances of its groups come from.
+    pub(crate) seed: u64,
+    /// Why this node is out of service for good, if it is.
+    pub(crate) lost: Option<String>,
+    /// It hands over in order to end; since when.
+    pub(crate) stopping: Option<u64>,
+    pub(crate) waits: Vec<Wait>,
+    pub(crate) maps: EncodedMaps,
+    /// When the log batch that is on its way was handed out, or began to wait for a segment.
+    append_since_tick: Option<u64>,
+    /// The disk is slow: leaderships are handed over.
+    stalled: bool,
+    /// For how long the wall clock has been off.
+    skewed_seconds: u64,
+    /// Since when writes are refused for want of room.
+    full_since_tick: Option<u64>,
+    /// The most bytes of one encoded command.
+    pub(crate) command_bytes_max: usize,
+    pub(crate) last_snapshot: LastSnapshot,
+    durable: Vec<Durable>,
+}
+
+impl Store {
+    pub(crate) fn with_groups(env: Env, shared: Shared, groups: Vec<Replica>) -> Self {
+        let command_bytes_max = command_bytes_max(&env.config);
+        Self {
+            env,
+            manager: Manager::default(),
+            holdings: Holdings::default(),
+            shared,
+            groups,
+            slot_table: SlotTable::default(),
+            hosting: Hosting::default(),
+            seed: 0,
+            lost: None,
+            stopping: None,
+            waits: Vec::new(),
+            maps: EncodedMaps::default(),
+            append_since_tick: None,
+            stalled: false,
+            skewed_seconds: 0,
+            full_since_tick: None,
+            command_bytes_max,
+            last_snapshot: LastSnapshot::default(),
+            durable: Vec::new(),
+        }
+    }
+
+    /// Whether promises may be made and kept.
+    pub(crate) fn serving(&self) -> bool {
+        self.lost.is_none() && self.shared.log.is_started()
+    }
+
+    pub(crate) fn peer_reset(&mut self, node: NodeId) {
+        self.shared.peers.reset(node);
+        if !self.serving() {
+            return;
+        }
+        for group in &mut self.groups {
+            let members = group.raft.membership().nodes.iter();
+            let there: Vec<_> = members
+                .filter(|(_, on)| **on == node)
+                .map(|(replica, _)| *replica)
+                .collect();
+            for replica in there {
+                group.raft.link_reset(replica);
+            }
+        }
+    }
+
+    pub(crate) fn synced(&mut self, upto: BatchSeq, effects: &mut Vec<Effect>) {
+        self.append_since_tick = None;
+        if self.stalled {
+            self.stalled = false;
+            self.set_can_vote(true);
+            self.shared
+                .out
+                .note(Level::Info, None, "the disk answers again".to_owned());
+        }
+        let mut durable = std::mem::take(&mut self.durable);
+        self.shared.log.synced(upto, &mut durable, effects);
+        for done in durable.drain(..) {
+            match done {
+                Durable::Started => {
+                    self.shared
+                        .out
+                        .note(Level::Info, None, "the log is ready".to_owned());
+                    self.shared.out.groups_changed = true;
+                }
+                Durable::Persisted { group, seq } => {
+                    if let Some(group) = replica_of(&mut self.groups, group) {
+                        group.raft.persisted(seq);
+                    }
+                }
+                Durable::Snapshot { group, number } => {
+                    if let Some(group) = replica_of(&mut self.groups, group) {
+                        group.snapshots.file_referred(number, effects);
+                    }
+                }
+                Durable::Removed { group } => self.group_removed(group, effects),
+                Durable::Orders(upto) => self.hosting.over = upto,
+                Durable::Created { .. } => {}
+            }
+        }
+        self.durable = durable;
+    }
+
+    pub(crate) fn snapshot_stored(
+        &mut self,
+        id: GroupId,
+        number: u64,
+        result: Result<u64, String>,
+        effects: &mut Vec<Effect>,
+    ) {
+        // A patch that is no longer wanted may have lost its base.
+        if self
+            .group(id)
+            .is_some_and(|group| group.snapshots.awaits_file(number))
+        {
+            self.last_snapshot.has_failed = result.is_err();
+        }
+        if result.is_ok() {
+            self.last_snapshot.commands = self.shared.out.counters.commands_applied;
+            let now = self.env.now_tick;
+            self.last_snapshot.at = self
+                .env
+                .clocks
+                .of(self.env.config.node, now)
+                .unwrap_or_default();
+        }
+        if let Some(group) = replica_of(&mut self.groups, id) {
+            group.snapshot_stored(number, result, effects, &self.env, &mut self.shared);
+        } else {
+            // Its replica was deleted meanwhile.
+            effects.push(Effect::DropSnapshot { group: id, number });
+        }
+    }
+
+    pub(crate) fn state_loaded(
+        &mut self,
+        id: GroupId,
+        result: Result<Loaded, String>,
+        effects: &mut Vec<Effect>,
+    ) {
+        match replica_of(&mut self.groups, id) {
+            Some(group) => group.state_loaded(result, &self.env, &mut self.shared),
+            None => effects.push(Effect::Discard(Discarded::new(result))),
+        }
+        self.slot_table.update(&self.groups);
+    }
+
+    pub(crate) fn end_long_step(&mut self, step: Box<LongStep>) -> Option<Discarded> {
+        match replica_of(&mut self.groups, step.group) {
+            Some(group) => group.end_long_step(step, &self.env, &mut self.shared),
+            None => Some(Discarded::new(step)),
+        }
+    }
+
+    /// Whether requests may be waiting for a long step here, or for a large value on its way.
+    pub(crate) fn is_busy(&self) -> bool {
+        (self.groups.iter()).any(|group| group.executor.pauses_deadlines(self.env.now_tick))
+            || self
+                .shared
+                .hauling_tick
+                .is_some_and(|tick| self.env.now_tick < tick + LOAN_RETRY_TICKS)
+    }
+
+    pub(crate) fn wall(&mut self, wall: UnixMillis) {
+        let (node, now_tick) = (self.env.config.node, self.env.now_tick);
+        self.env.clocks.heard(node, wall, now_tick);
+        #[cfg(any(debug_assertions, feature = "planted"))]
+        for state in self
+            .groups
+            .iter_mut()
+            .filter_map(|group| group.executor.summary_mut())
+        {
+            state.set_local_clock(wall);
+        }
+    }
+
+    pub(crate) fn tick(&mut self, effects: &mut Vec<Effect>) {
+        self.env.now_tick += 1;
+        self.shared.moving.bandwidth.tick(&self.env.config);
+        self.shared.background.tick(self.env.config.tick_ms);
+        let states = self.groups.iter().flat_map(|group| group.summary());
+        self.shared.moving.decided = states.map(|state| Arc::clone(state.moves())).collect();
+        self.tick_eviction();
+        let share = self.env.config.buffer_bytes / self.shards().count().max(1) as u64;
+        self.env.buffer_bytes = share.max(2 * ENTRY_BYTES_TARGET as u64);
+        let (bytes, shared) = (self.logical_bytes(), &mut self.shared);
+        (self.env).watch_disk_space(bytes, &mut shared.log, &mut shared.peers, &mut shared.out);
+        self.watch_received_bytes();
+        let ticks_per_second = (1000 / self.env.config.tick_ms).max(1);
+        if self.env.now_tick.is_multiple_of(ticks_per_second) {
+            self.every_second(effects);
+        }
+        self.watch_disk();
+        if self.serving() {
+            self.carry_out_orders();
+            for group in &mut self.groups {
+                group.tick(effects, &self.env, &mut self.shared);
+            }
+            self.tick_ranges();
+            self.tick_manager();
+            self.shared.peers.greet(&self.env.config, self.env.now_tick);
+        }
+    }
+
+    /// What is looked after once a second.
+    fn every_second(&mut self, effects: &mut Vec<Effect>) {
+        self.retain_logs();
+        self.shared.log.free(effects);
+        let snapshots_bytes = self
+            .groups
+            .iter()
+            .map(|group| group.snapshots.file_bytes(&group.executor))
+            .sum();
+        // Before a segment is asked for again: a full disk is what makes groups block.
+        for blocker in self.shared.log.blockers() {
+            let Some(group) = replica_of(&mut self.groups, blocker.group) else {
+                continue;
+            };
+            let carried = group
+                .raft
+                .live_entries(blocker.first, blocker.last, &group.executor)
+                .is_some_and(|entries| self.shared.log.carry(blocker.group, entries));
+            if carried {
+                self.shared.out.counters.carries += 1;
+            } else {
+                let log = &self.shared.log;
+                let executor = &group.executor;
+                group
+                    .snapshots
+                    .keeps_oldest_segment(snapshots_bytes, executor, &self.env, log);
+            }
+        }
+        self.shared.log.ask_again();
+
+        self.watch_clock();
+        for group in self.groups.iter().filter(|group| group.leading()) {
+            group.raft.announce(&mut self.shared.peers);
+        }
+    }
+
+    /// A disk that does not answer for an election timeout makes this node a bad leader: it would
+    /// limp on at the disk's pace for ever, since its heartbeats go on. One without room too: the
+    /// others may have some.
+    fn watch_disk(&mut self) {
+        let now = self.env.now_tick;
+        let waited = self.append_since_tick.map_or(0, |since| now - since);
+        if !self.stalled
+            && waited
+                >= u64::from(self.env.config.election_ticks_min)
+                    + self.env.grace_ticks_of(self.env.config.node)
+        {
+            self.stalled = true;
+            let text = format!(
+                "the disk has not answered for {waited} ticks: this node hands over its primaries"
+            );
+            self.shared.out.note(Level::Warn, None, text);
+            self.set_can_vote(false);
+        }
+        let full = self.shared.log.is_full();
+        self.full_since_tick = if full {
+            self.full_since_tick.or(Some(now))
+        } else {
+            None
+        };
+        let long_full = self
+            .full_since_tick
+            .is_some_and(|since| now - since >= u64::from(self.env.config.election_ticks_max));
+        for group in &mut self.groups {
+            let has_better = self.env.disk_space.is_long_short()
+                && (self.env).has_majority_with_space(&group.raft, &self.shared.peers);
+            group
+                .raft
+                .candidacy
+                .set_disk_fit(!self.stalled && !long_full && !has_better);
+        }
+    }
+
+    fn set_can_vote(&mut self, can: bool) {
+        for group in &mut self.groups {
+            group.raft.set_can_vote(can);
+        }
+    }
+
+    /// A node whose wall clock is far from the median does not lead: times to live start from the
+    /// median anyway, but with one voter down the median of two is the lower one.
+    fn watch_clock(&mut self) {
+        let (config, now) = (&self.env.config, self.env.now_tick);
+        let nodes = config.members.keys().copied();
+        let Some(skew) = self.env.clocks.skew_ms(config.node, nodes, now) else {
+            return;
+        };
+        self.skewed_seconds = if skew > config.clock_skew_ms_max {
+            self.skewed_seconds + 1
+        } else {
+            0
+        };
+        let fit = self.skewed_seconds < SKEWED_SECONDS_MIN;
+        for group in &mut self.groups {
+            group.raft.candidacy.set_clock_fit(fit);
+        }
+        if !fit {
+            let text = format!(
+                "the wall clock is {skew} ms off the median of the nodes: this node will not be a \
+                 primary until you correct its clock"
+            );
+            self.shared.out.note(Level::Warn, None, text);
+        }
+    }
+
+    pub(crate) fn control(&mut self, control: &Control) {
+        match control {
+            Control::Transfer { group, to } => {
+                if let Some(group) = replica_of(&mut self.groups, *group) {
+                    let nodes = &group.raft.membership().nodes;
+                    let replica = to.and_then(|to| {
+                        nodes
+                            .iter()
+                            .find(|(_, on)| **on == to)
+                            .map(|(replica, _)| *replica)
+                    });
+                    // A refusal changes nothing; whether it worked shows in the status.
+                    let _ = group.raft.transfer(replica);
+                }
+            }
+            Control::Manage { token, request } => {
+                self.manage(Request::clone(request), Who::Operator(*token));
+            }
+            Control::RecoverManager { token, term } => {
+                let recovered = self.recover_manager(*term);
+                let reply = recovered.map_or_else(Reply::Refused, |()| Reply::Done);
+                let asks = &mut self.manager.asks;
+                asks.answer_operator(*token, reply);
+            }
+            Control::Cluster(cluster) => self.shared.learn(cluster, &mut self.env),
+            Control::Snapshot { group } => {
+                if let Some(group) = replica_of(&mut self.groups, *group) {
+                    group.snapshots.want_now();
+                }
+            }
+            Control::Shutdown => {
+                self.stopping.get_or_insert(self.env.now_tick);
+                for group in &mut self.groups {
+                    group.raft.prepare_to_end(&group.executor);
+                }
+            }
+        }
+    }
+
+    /// Delivers messages between local groups and refills the turn's work budget.
+    pub(crate) fn begin_turn(&mut self) {
+        for message in std::mem::take(&mut self.shared.moving.loopback) {
+            self.move_message(self.env.config.node, &message);
+        }
+        for message in std::mem::take(&mut self.shared.peers.loopback) {
+            self.loan_message(self.env.config.node, message);
+        }
+        self.shared.budget.begin_turn(self.env.config.turn_units);
+    }
+
+    /// What was gathered for peers and for the log is handed out.
+    pub(crate) fn seal(&mut self, effects: &mut Vec<Effect>) {
+        let (node, now_tick) = (self.env.config.node, self.env.now_tick);
+        let wall = self.env.clocks.of(node, now_tick);
+        self.shared.peers.flush(wall, effects);
+        let before = effects.len();
+        self.shared.log.seal(effects);
+        self.note_append(&effects[before..]);
+    }
+
+    fn note_append(&mut self, sealed: &[Effect]) {
+        if self.shared.log.waits_for_segment() {
+            self.append_since_tick.get_or_insert(self.env.now_tick);
+        }
+        for effect in sealed {
+            if let Effect::Append { frame, .. } = effect {
+                self.shared.out.counters.log_batches += 1;
+                self.shared.out.counters.log_bytes += frame.len() as u64;
+                self.append_since_tick = Some(self.env.now_tick);
+            }
+        }
+    }
+
+    /// What clients are told of each shard: the own groups know best, of the others there are hints.
+    fn shard_facts(&self) -> Vec<ShardFacts> {
+        let here = self.shards().filter(|group| group.executor.has_state());
+        let here = here.map(|group| ShardFacts {
+            group: group.id,
+            slots: Arc::clone(group.served()),
+            replicas: group.raft.membership().nodes.clone(),
+            primary: group.raft.last_known_primary(),
+            primary_known: group.raft.primary().is_some(),
+            applied: group.summary().map_or(0, |state| state.applied().get()),
+            term: group.raft.term().get(),
+        });
+        let known = self.env.topology.shards.iter();
+        let elsewhere =
+            known
+                .filter(|(group, _)| !self.has_state_of(**group))
+                .map(|(group, shard)| {
+                    let term = self
+                        .shared
+                        .peers
+                        .announced_primary(*group)
+                        .map(|(term, _)| term);
+                    let primary = self.shared.peers.primary_of(*group);
+                    ShardFacts {
+                        group: *group,
+                        slots: Arc::clone(&shard.slots),
+                        replicas: shard.replicas.clone(),
+                        primary: primary.or(shard.node()),
+                        primary_known: primary.is_some(),
+                        applied: 0,
+                        term: term.map_or(0, Term::get),
+                    }
+                });
+        let mut facts: Vec<_> = here.chain(elsewhere).collect();
+        facts.sort_by_key(|shard| shard.group);
+        facts
+    }
+
+    /// The groups that have keys: all but the shard manager's.
+    pub(crate) fn shards(&self) -> impl Iterator<Item = &Replica> {
+        self.groups.iter().filter(|group| group.id != MANAGER)
+    }
+
+    fn summaries(&self) -> impl Iterator<Item = &Summary> {
+        self.groups.iter().filter_map(Replica::summary)
+    }
+
+    /// The bytes that the limit on memory is judged by.
+    pub(crate) fn logical_bytes(&self) -> u64 {
+        self.groups
+            .iter()
+            .map(|group| group.executor.logical_bytes())
+            .sum()
+    }
+
+    /// The replica of a group here: there is one at most.
+    pub(crate) fn group(&self, id: GroupId) -> Option<&Replica> {
+        self.groups.iter().find(|group| group.id == id)
+    }
+
+    fn has_group(&self, id: GroupId) -> bool {
+        self.group(id).is_some()
+    }
+
+    /// Whether what is known here of a group is its own state. A replica that is only just filled knows less
+    /// of its group than nodes that have none.
+    fn has_state_of(&self, id: GroupId) -> bool {
+        self.group(id)
+            .is_some_and(|group| group.executor.has_state())
+    }
+
+    /// The shard that has a slot, as the shard manager has it, if it is none that has a state here.
+    fn shard_elsewhere(&self, slot: Slot) -> Option<GroupId> {
+        let known = self.env.topology.shards.iter();
+        let mut elsewhere = known.filter(|(group, _)| !self.has_state_of(**group));
+        let (group, _) = elsewhere.find(|(_, shard)| shard.slots.contains(slot))?;
+        Some(*group)
+    }
+
+    /// The other node to ask about a shard. Where no primary is known any that has a replica knows better;
+    /// but one that has no state yet knows that it has to wait for one.
+    fn node_to_ask(&self, group: GroupId) -> Option<NodeId> {
+        let own = self.env.config.node;
+        let primary = self.shared.peers.primary_of(group);
+        let member = || {
+            self.env
+                .topology
+                .shards
+                .get(&group)
+                .and_then(KnownShard::node)
+        };
+        let node = match self.has_group(group) {
+            true => primary,
+            false => primary.or_else(member),
+        };
+        node.filter(|node| *node != own)
+    }
+
+    /// The state of the group that has a slot here.
+    fn summary_of(&self, slot: Slot) -> Option<&Summary> {
+        self.groups[self.slot_table.group_of(slot)?].summary()
+    }
+
+    /// A picture of the node as it is now.
+    pub(crate) fn status(&self, front: kvorum_front::Status) -> Status {
+        let config = &self.env.config;
+        let mut counters = self.shared.out.counters;
+        let peers = &self.shared.peers;
+        counters.connections_opened = front.clients_opened;
+        counters.commands = front.counters.commands;
+        counters.input_bytes = front.counters.input_bytes;
+        counters.errors = front.errors;
+        counters.frames_sent = peers.frames_sent;
+        counters.deaf = front.deaf;
+        counters.heartbeats_sent = peers.heartbeats_sent;
+        let log = &self.shared.log;
+        let status_of = |group: &Replica| {
+            let status = group.status();
+            let homes = status.lent.keys().copied();
+            let stuck = homes.filter(|home| !self.env.hears_primary_of(*home, peers));
+            GroupStatus {
+                log_bytes: log.bytes_since_snapshot(group.id),
+                stuck_at: stuck.collect(),
+                ..status
+            }
+        };
+        Status {
+            node: config.node,
+            name: front.run_id.clone(),
+            incarnation: log.incarnation(),
+            port: front.port,
+            front,
+            uptime_ms: self.env.now_tick * config.tick_ms,
+            lost: self.lost.clone(),
+            stopping: self.stopping.is_some(),
+            disk_full: self.is_disk_full(),
+            disk_free_bytes: self.env.disk_space.free_bytes,
+            disk_reserve_bytes: self.env.disk_space.reserve_bytes,
+            is_memory_exhausted: self.env.is_memory_exhausted,
+            evictable_bytes: self.evictable_bytes(),
+            waits_for_room: self.wait_for_room(),
+            log_bytes: log.bytes(),
+            unsynced_bytes: log.pending_bytes() as u64,
+            sync_outstanding_ticks: self
+                .append_since_tick
+                .map_or(0, |since| self.env.now_tick - since),
+            memory_bytes_max: config.memory_bytes_max,
+            last_snapshot_ms: self.last_snapshot.at.get(),
+            snapshot_failed: self.last_snapshot.has_failed,
+            batches: self.shared.out.batches.clone(),
+            level_max: config.level_max,
+            peers: peers.status(self.env.now_tick),
+            counters,
+            moves: self
+                .groups
+                .iter()
+                .flat_map(|group| {
+                    group.moves.status(
+                        self.env.now_tick,
+                        config.tick_ms,
+                        &group.raft,
+                        &group.executor,
+                    )
+                })
+                .collect(),
+            manager: self.group(MANAGER).map(status_of),
+            groups: self.shards().map(status_of).collect(),
+            ranges: self.env.ranges.notes().cloned().collect(),
+        }
+    }
+
+    /// Whether the disk takes no more data.
+    fn is_disk_full(&self) -> bool {
+        let (log, disk_space) = (&self.shared.log, &self.env.disk_space);
+        !log.writable() || log.lacks_room() || disk_space.is_short()
+    }
+}
+
+fn replica_of(groups: &mut [Replica], id: GroupId) -> Option<&mut Replica> {
+    groups.iter_mut().find(|group| group.id == id)
+}

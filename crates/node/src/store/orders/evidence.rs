@@ -1,0 +1,67 @@
+//! What became of orders, as far as this node can prove it now.
+//!
+//! All of it stays true: what a log has applied, and what this node has on its disk. So it can be told late
+//! and twice.
+
+use kvorum_base::{GroupId, ReplicaId};
+use kvorum_cluster::{Order, OrderNumber, Outcome, Task};
+
+use crate::store::Store;
+
+impl Store {
+    /// The outstanding orders, as far as this node knows, of which it can prove what became of them; with
+    /// the proof.
+    pub(crate) fn evidence(&self) -> Vec<(OrderNumber, Outcome)> {
+        let Some(cluster) = self
+            .env
+            .topology
+            .cluster
+            .as_ref()
+            .filter(|_| self.serving())
+        else {
+            return Vec::new();
+        };
+        let here = cluster.orders_for_node(self.env.config.node);
+        let here = here.filter(|(number, _)| *number <= self.hosting.over);
+        let mut evidence: Vec<_> = here
+            .filter_map(|(number, order)| Some((number, self.outcome_here(order)?)))
+            .collect();
+        for group in &self.groups {
+            let orders = cluster.orders_for(group.id);
+            evidence.extend(orders.filter_map(|(number, order)| {
+                Some((
+                    number,
+                    group
+                        .members
+                        .outcome(number, order, &group.raft, &group.executor)?,
+                ))
+            }));
+        }
+        evidence
+    }
+
+    /// What became of an order to this node that is over.
+    fn outcome_here(&self, order: &Order) -> Option<Outcome> {
+        let is_here = |replica| self.hosts(order.group, replica);
+        match order.task {
+            Task::CreateReplica { replica, .. } if is_here(replica) => Some(Outcome::Created),
+            Task::CreateReplica { .. } => Some(Outcome::Refused),
+            Task::DeleteReplica { replica, .. } if is_here(replica) => None,
+            // It is gone when the log says so durably.
+            Task::DeleteReplica { .. } if self.hosting.leaving.contains_key(&order.group) => None,
+            Task::DeleteReplica { .. } => Some(Outcome::Deleted),
+            // What it led to is told by the group's primary.
+            Task::Recover { floor, .. } if self.has_floor(order.group, floor) => None,
+            Task::Recover { .. } => Some(Outcome::Refused),
+            _ => None,
+        }
+    }
+}
+
+impl Store {
+    /// Whether the replica here knows of a recovery with this floor.
+    fn has_floor(&self, group: GroupId, floor: ReplicaId) -> bool {
+        self.group(group)
+            .is_some_and(|own| own.raft.membership().floor >= floor)
+    }
+}

@@ -1,0 +1,100 @@
+//! A group goes on with one replica, since an operator says that its majority is lost for good.
+//!
+//! For a shard it is an order like others, to the replica's node; for the shard manager, which cannot order
+//! anything without its own majority, the operator asks the node itself. Both come here, and both are
+//! refused while a majority of the voters is heard: nodes that answer are not lost. What then happens is
+//! consensus' business (`kvorum_raft`, `recovery.rs`): one entry, behind all that the replica has.
+//!
+//! That entry is also the evidence. The group's primary tells the manager of it until the manager's state
+//! has it, whoever had asked; in the manager's own group applying the entry is the record.
+//!
+//! The manager then orders the other replicas deleted, keeps the recovery on record, and fills the group up.
+//! A recovered group 0 may have forgotten entries that nodes have acted on. So its counters skip many ids,
+//! and a state from before the recovery counts as older than any state from after it (`State::newness`).
+//!
+//! Replicas that were let go may come back as a majority of their own and elect a primary. They serve the
+//! old state until any node of the cluster tells them of the recovery. Then they step down and delete their
+//! data.
+
+use kvorum_base::{GroupId, ReplicaId, Term};
+use kvorum_cluster::{Command, MANAGER, Refusal};
+use kvorum_raft::RecoveryRefused;
+use kvorum_shard::members_of;
+
+use crate::effect::Level;
+use crate::replica::Replica;
+use crate::replica::consensus::candidacy::hears_majority;
+use crate::store::Store;
+
+/// No term or id that an operator names is as high as two to this: one past the largest would wrap.
+const NUMBER_BITS: u32 = 60;
+
+impl Store {
+    /// The shard manager's group goes on with the replica here.
+    pub(crate) fn recover_manager(&mut self, term: Term) -> Result<(), Refusal> {
+        let group = self.group(MANAGER).and_then(|group| group.summary());
+        let manager = group.and_then(|state| state.header().manager.as_ref());
+        let floor = manager
+            .ok_or(Refusal::CannotRecover(MANAGER))?
+            .manager_floor();
+        self.recover_group(MANAGER, term, floor)
+    }
+
+    /// A group goes on with the replica here. `term` is the highest that was seen at any of its replicas, and
+    /// ids below `floor` are let go.
+    pub(super) fn recover_group(
+        &mut self,
+        id: GroupId,
+        term: Term,
+        floor: ReplicaId,
+    ) -> Result<(), Refusal> {
+        let cannot = Refusal::CannotRecover(id);
+        let is_sane = (term.get() | floor.get()) >> NUMBER_BITS == 0;
+        let is_able = self.serving() && self.shared.log.writable();
+        let (groups, shared) = (&mut self.groups, &mut self.shared);
+        let group = groups.iter_mut().find(|group| group.id == id);
+        let group = group.filter(|group| group.executor.has_state() && is_sane && is_able);
+        let group = group.ok_or(cannot)?;
+        if hears_majority(group.raft.membership(), &self.env, &shared.peers) {
+            return Err(Refusal::HasMajority(id));
+        }
+        match group.raft.recover(term, floor) {
+            Ok(at) => {
+                let text = format!(
+                    "continues with replica {} alone from entry {at}, as an operator ordered: \
+                     writes that only the other replicas had are lost",
+                    group.replica
+                );
+                shared.out.note(Level::Warn, Some(id), text);
+                Ok(())
+            }
+            Err(RecoveryRefused::HasLeader) => Err(Refusal::HasMajority(id)),
+            Err(refused) => {
+                let text = format!("cannot recover from this replica: {refused}");
+                shared.out.note(Level::Warn, Some(id), text);
+                Err(cannot)
+            }
+        }
+    }
+
+    /// What the logs here say of recoveries that the manager's state, as far as known here, does not show.
+    pub(crate) fn recoveries(&self) -> Vec<Command> {
+        let Some(cluster) = &self.env.topology.cluster else {
+            return Vec::new();
+        };
+        let known = |group: &Replica| cluster.shards().get(&group.id).map(|shard| shard.floor);
+        let leading = self.groups.iter().filter(|group| group.may_drive());
+        let told = leading.filter_map(|group| {
+            let membership = &group.summary()?.header().membership;
+            if known(group)? >= membership.floor || membership.is_joint() {
+                return None;
+            }
+            Some(Command::RecordRecovery {
+                group: group.id,
+                members: members_of(membership),
+                floor: membership.floor,
+            })
+        });
+        told.collect()
+    }
+}

@@ -1,0 +1,74 @@
+//! The ranges of ordered databases, as a node deals with them.
+//!
+//! - `replica/leader/ranges.rs`: a primary splits large and busy ranges, and joins small ones;
+//! - `manager/balance.rs`: the shard manager's primary moves ranges from shard to shard.
+//!
+//! Each primary tells all nodes of its ranges, once a second and whenever one changes. That gives every node
+//! a [`RangeTable`]: its front end finds shards by it, a home finds lenders, and the balance has sizes and
+//! loads. The table does not go through the shard manager. It decides nothing, and requests must find their
+//! shards while the manager has no primary.
+
+use std::sync::Arc;
+
+use kvorum_base::slot::slot_of;
+use kvorum_base::{GroupId, Slot};
+use kvorum_front::RangeTable;
+use kvorum_kv::ranges::Place;
+
+use super::replica_of;
+use crate::format::manager::ManagerMessage;
+use crate::store::Store;
+
+impl Store {
+    /// A follower tells of one of its reads.
+    pub(crate) fn range_read_elsewhere(&mut self, id: GroupId, name: &[u8]) {
+        let limits = self.env.config.ranges;
+        if let Some(group) = replica_of(&mut self.groups, id) {
+            group
+                .ranges
+                .count_load(name, limits.requests_per_sample(), &limits, &group.executor);
+        }
+    }
+
+    /// A tick: the primaries here see to their ranges, and tell all nodes of them.
+    pub(crate) fn tick_ranges(&mut self) {
+        let mut report = Vec::new();
+        for group in &mut self.groups {
+            let log = &self.shared.log;
+            let (raft, executor, batches) =
+                (&group.raft, &group.executor, &mut group.requests.batches);
+            group
+                .ranges
+                .tick(&mut report, raft, executor, batches, &self.env, log);
+        }
+        if report.is_empty() {
+            return;
+        }
+        self.hear_ranges(&report);
+        let (shared, message) = (&mut self.shared, ManagerMessage::Ranges(report.into()));
+        for node in self.env.config.members.keys() {
+            shared.peers.send_manager(*node, message.clone());
+        }
+    }
+
+    pub(crate) fn hear_ranges(&mut self, report: &[u8]) {
+        Arc::make_mut(&mut self.env.ranges).learn(report);
+    }
+
+    /// The slot of the range at a place. A primary here knows better than the table.
+    pub(crate) fn slot_at(&self, place: Place<'_>) -> Option<Slot> {
+        let led = self.groups.iter().filter(|group| group.leading());
+        let mut found = led.filter_map(|group| group.summary()?.range_at(place));
+        (found.next().map(|(_, slot)| slot)).or_else(|| self.env.ranges.slot_at(place))
+    }
+
+    /// The slot of a key, as well as this node knows it.
+    #[inline]
+    pub(crate) fn slot_of_key(&self, name: &[u8]) -> Slot {
+        let table: &RangeTable = &self.env.ranges;
+        let in_range = table
+            .is_ordered(name)
+            .then(|| self.slot_at(Place::of_name(name)));
+        in_range.flatten().unwrap_or_else(|| slot_of(name))
+    }
+}
