@@ -1,4 +1,5 @@
 //! What a node is told at its start.
+#![allow(missing_docs, reason = "some names say it all")]
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +23,6 @@ const CLIENT_IDS_PER_NODE: u64 = 100_000_000_000;
 /// Everything that a node is told at its start. Times are in ticks.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// This node.
     pub node: NodeId,
     /// The cluster that it belongs to.
     pub cluster: ClusterId,
@@ -74,7 +74,6 @@ pub struct Config {
     /// How far this node's wall clock may be from the median before it refuses to lead, in
     /// milliseconds.
     pub clock_skew_ms_max: u64,
-    /// The write-ahead log's options.
     pub log: crate::log::LogOptions,
     /// Replaces [`crate::limits::SNAPSHOT_AFTER_LOG_BYTES`].
     pub snapshot_after_log_bytes: u64,
@@ -178,7 +177,6 @@ impl From<&Addresses> for Member {
 /// A group at the making of its cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GroupSpec {
-    /// The group.
     pub group: GroupId,
     /// The slots that it serves from its beginning on.
     pub slots: Arc<SlotSet>,

@@ -3,6 +3,7 @@
 //!
 //! No promise is ever in here before it may be kept: what depends on a sync waits inside the core
 //! until `Event::Synced`. The shell cannot get the order wrong.
+#![allow(missing_docs, reason = "some names say it all")]
 
 use std::fmt;
 
@@ -20,7 +21,6 @@ use crate::reload::Reload;
 pub enum Effect {
     /// Write these bytes at this place and sync; then `Event::Synced { upto }`.
     Append {
-        /// The segment.
         segment: SegmentId,
         /// Where in it, in bytes; a multiple of the sector size.
         offset: u32,
@@ -33,18 +33,11 @@ pub enum Effect {
     /// directory, durably, before the next `Effect::Append` is written.
     RaiseLevel(u32),
     /// Make the file of this segment, new or recycled, and answer with `Event::SegmentReady`.
-    PrepareSegment {
-        /// The segment.
-        segment: SegmentId,
-    },
+    PrepareSegment { segment: SegmentId },
     /// Nothing in this segment is needed any more: recycle or remove its file. Always the oldest.
-    FreeSegment {
-        /// The segment.
-        segment: SegmentId,
-    },
+    FreeSegment { segment: SegmentId },
     /// Send a frame to a peer, or drop it if there is no link: peers repeat themselves.
     Send {
-        /// The peer.
         to: NodeId,
         /// Which of the two links.
         link: Link,
@@ -55,7 +48,6 @@ pub enum Effect {
     /// Send a frame to a peer over the link for entries if little waits there, else drop it: messages to
     /// whoever listens. Nobody repeats them, and entries must not wait behind them.
     Tell {
-        /// The peer.
         to: NodeId,
         /// The frame as consecutive pieces, length prefix included.
         frame: Vec<Bytes>,
@@ -65,7 +57,6 @@ pub enum Effect {
     /// Write a snapshot file on the bulk thread, sync it and its directory, read it back, and answer
     /// with `Event::SnapshotStored`.
     StoreSnapshot {
-        /// The group.
         group: GroupId,
         /// Names the file; never reused by this node.
         number: u64,
@@ -76,7 +67,6 @@ pub enum Effect {
     /// The first piece begins the file. After the last one, or at any failure, end as for
     /// `Effect::StoreSnapshot`.
     StorePiece {
-        /// The group.
         group: GroupId,
         /// Names the file; never reused by this node.
         number: u64,
@@ -88,7 +78,6 @@ pub enum Effect {
     /// An unfinished snapshot file is not wanted any more: stop writing it, and remove it. A report may
     /// follow.
     AbandonSnapshot {
-        /// The group.
         group: GroupId,
         /// Names the file.
         number: u64,
@@ -102,9 +91,7 @@ pub enum Effect {
     RunLongStep(Box<LongStep>),
     /// Drop this, on another thread: it is large, and to free all of it takes longer than a turn may.
     Discard(Discarded),
-    /// Remove a snapshot file.
     DropSnapshot {
-        /// The group.
         group: GroupId,
         /// Names the file.
         number: u64,
@@ -118,12 +105,7 @@ pub enum Effect {
     /// More work is at hand than one turn should do: end another turn soon, whatever else happens.
     Continue,
     /// What became of `Control::Manage` or `Control::RecoverManager`.
-    Managed {
-        /// The request's.
-        token: u64,
-        /// What became of it.
-        answer: Box<Answer>,
-    },
+    Managed { token: u64, answer: Box<Answer> },
     /// Tell the operator.
     Note(Box<Note>),
     /// End the process.
@@ -173,7 +155,6 @@ pub enum Level {
 /// Something that an operator may want to know.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Note {
-    /// How much it matters.
     pub level: Level,
     /// The group it is about, if one.
     pub group: Option<GroupId>,

@@ -1,5 +1,6 @@
 //! Everything that can happen to a node. Coarse on purpose: what one socket read delivered, what one
 //! peer frame carried. An event per command would cost more than the command.
+#![allow(missing_docs, reason = "some names say it all")]
 
 use std::sync::Arc;
 
@@ -21,43 +22,29 @@ pub enum Event<'a> {
     Peer {
         /// Who sent it, as proved by the handshake.
         from: NodeId,
-        /// The frame.
         frame: Bytes,
     },
     /// The link to a peer was reset: its process is gone, or restarts. (A link that just goes silent
     /// is not reported.)
-    PeerReset {
-        /// The peer.
-        node: NodeId,
-    },
+    PeerReset { node: NodeId },
     /// Every log batch up to this one is durable.
     Synced {
         /// The last such batch.
         upto: BatchSeq,
     },
     /// The disk has no room for a log batch. The shell writes it again until it can say `Event::Synced`.
-    NoRoom {
-        /// The batch.
-        batch: BatchSeq,
-    },
+    NoRoom { batch: BatchSeq },
     /// So many bytes of the disk are free for this node.
     DiskSpace(u64),
     /// Whether the process nearly has all the memory that the system gives it.
     MemoryExhausted(bool),
     /// The segment asked for by `Effect::PrepareSegment` can be written: the file exists in its full
     /// size and its directory entry is durable.
-    SegmentReady {
-        /// The segment.
-        segment: SegmentId,
-    },
+    SegmentReady { segment: SegmentId },
     /// There is no room to make the segment. Asked again with the next `Effect::PrepareSegment`.
-    SegmentRefused {
-        /// The segment.
-        segment: SegmentId,
-    },
+    SegmentRefused { segment: SegmentId },
     /// A snapshot file is durable and was read back whole, or could not be made.
     SnapshotStored {
-        /// The group.
         group: GroupId,
         /// The number from `Effect::StoreSnapshot` or `Effect::StorePiece`.
         number: u64,
@@ -66,7 +53,6 @@ pub enum Event<'a> {
     },
     /// A piece of `Effect::StorePiece` has left the memory.
     PieceStored {
-        /// The group.
         group: GroupId,
         /// Names the file.
         number: u64,
@@ -76,7 +62,6 @@ pub enum Event<'a> {
     /// A state is loaded, or cannot be: one that was left for later at the start ([`crate::replay`]), or
     /// that of `Effect::LoadState`.
     StateLoaded {
-        /// The group.
         group: GroupId,
         /// The state, or why not.
         result: Box<Result<Loaded, String>>,
@@ -99,7 +84,6 @@ pub enum Event<'a> {
 pub enum Control {
     /// Hand the leadership of this group to the replica on that node.
     Transfer {
-        /// The group.
         group: GroupId,
         /// The node to take over; `None` for the one best prepared.
         to: Option<NodeId>,
@@ -110,7 +94,6 @@ pub enum Control {
     Manage {
         /// Names the answer.
         token: u64,
-        /// What is asked.
         request: Box<Request>,
     },
     /// Have the shard manager's group go on with the replica here, since its majority is lost for good; say
@@ -124,8 +107,5 @@ pub enum Control {
     /// The shard manager's state at some entry. An older one than is known is ignored.
     Cluster(Arc<kvorum_cluster::State>),
     /// Take a snapshot of this group now.
-    Snapshot {
-        /// The group.
-        group: GroupId,
-    },
+    Snapshot { group: GroupId },
 }

@@ -1,4 +1,5 @@
 //! What a node says of itself, as plain data: for INFO, the HTTP interface and the simulator.
+#![allow(missing_docs, reason = "some names say it all")]
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,6 @@ pub use kvorum_front::status::{Class, CommandStatus, Powers};
 /// A picture of a node at one moment.
 #[derive(Clone, Default, Debug)]
 pub struct Status {
-    /// This node.
     pub node: NodeId,
     /// Its name in the form of Redis: 40 hexadecimal digits.
     pub name: String,
@@ -93,7 +93,6 @@ pub struct Batches {
 /// What only ever grows.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Counters {
-    /// Connections opened.
     pub connections_opened: u64,
     /// Requests taken.
     pub commands: u64,
@@ -117,9 +116,7 @@ pub struct Counters {
     pub evicted_keys: u64,
     /// Those of them in groups that were led here.
     pub evicted_as_primary: u64,
-    /// Entries applied.
     pub entries_applied: u64,
-    /// Commands applied.
     pub commands_applied: u64,
     /// Of these, those applied by replicas here that do not lead: copies of what others acknowledge.
     pub replicated: u64,
@@ -137,13 +134,10 @@ pub struct Counters {
     pub heartbeats_sent: u64,
     /// Heartbeats taken from primaries.
     pub heartbeats_received: u64,
-    /// Frames sent to peers.
     pub frames_sent: u64,
-    /// Frames taken from peers.
     pub frames_received: u64,
     /// Frames of peers that could not be read.
     pub frames_malformed: u64,
-    /// Snapshots stored.
     pub snapshots_stored: u64,
     /// Snapshots of others installed.
     pub snapshots_installed: u64,
@@ -203,13 +197,11 @@ impl Counters {
 /// How far a move is, as its source's primary knows it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MoveStatus {
-    /// The move.
     pub id: MoveId,
     /// The group that has the slots.
     pub from: GroupId,
     /// The group that gets the slots.
     pub to: GroupId,
-    /// How many slots.
     pub slots: u32,
     /// Which stream this is; each primary begins one.
     pub attempt: u32,
@@ -226,15 +218,12 @@ pub struct MoveStatus {
 /// A picture of one replica.
 #[derive(Clone, Default, Debug)]
 pub struct GroupStatus {
-    /// The group.
     pub group: GroupId,
-    /// This replica.
     pub replica: ReplicaId,
     /// Its role: leader, follower, candidate, learner, or waiting for a snapshot.
     pub role: &'static str,
     /// Whether it waits for the state on its own disk.
     pub is_loading: bool,
-    /// Whether it leads.
     pub leading: bool,
     /// The node of the leader, as far as known.
     pub primary: Option<NodeId>,
@@ -242,7 +231,6 @@ pub struct GroupStatus {
     pub slots: Vec<(u16, u16)>,
     /// The level by which it applies entries.
     pub level: u32,
-    /// The term.
     pub term: u64,
     /// The commit index.
     pub commit: u64,
@@ -299,9 +287,7 @@ pub struct GroupStatus {
 /// What a leader knows of a follower.
 #[derive(Clone, Debug)]
 pub struct FollowerStatus {
-    /// The replica.
     pub replica: ReplicaId,
-    /// Its node.
     pub node: NodeId,
     /// The last entry known to be on its disk.
     pub matched: u64,

@@ -87,6 +87,11 @@ impl Topology {
         self.shards = known.collect();
         self.crowds = crowds_of(&self.shards);
     }
+
+    /// The nodes of a shard's voters.
+    pub(crate) fn nodes_of(&self, group: GroupId) -> impl Iterator<Item = NodeId> {
+        (self.shards.get(&group).into_iter()).flat_map(|shard| shard.replicas.values().copied())
+    }
 }
 
 fn is_retired(cluster: &kvorum_cluster::State, group: GroupId) -> bool {

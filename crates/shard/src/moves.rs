@@ -26,6 +26,7 @@
 //!
 //! What is staged lies in hidden slots of B's keyspace: so it is in snapshots and counted as memory, and
 //! showing it costs nothing.
+#![allow(missing_docs, reason = "some names say it all")]
 
 use std::collections::BTreeMap;
 
@@ -35,9 +36,7 @@ use kvorum_kv::Keyspace;
 /// A move whose slots this group had, and its log has not seen the end of it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Outgoing {
-    /// The slots.
     pub slots: SlotSet,
-    /// Where they go.
     pub to: GroupId,
     /// The stream that counts.
     pub attempt: u32,
@@ -57,9 +56,7 @@ pub struct Sealed {
 /// A move whose slots this group is to have.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Incoming {
-    /// The slots.
     pub slots: SlotSet,
-    /// Where they come from.
     pub from: GroupId,
     /// The stream that is staged.
     pub attempt: u32,

@@ -16,6 +16,7 @@
 //!
 //! It knows nothing of what the bytes mean, and does not keep time: how long an operation takes is
 //! asked of it ([`Disk::sync_time`]) and waited for by the host.
+#![allow(missing_docs, reason = "some names say it all")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -36,19 +37,9 @@ pub enum FileName {
     /// A segment's file that waits for its next use.
     Pooled(u64),
     /// A snapshot that is complete.
-    Snapshot {
-        /// Whose.
-        group: u64,
-        /// Which.
-        number: u64,
-    },
+    Snapshot { group: u64, number: u64 },
     /// A snapshot that is being written.
-    Unfinished {
-        /// Whose.
-        group: u64,
-        /// Which.
-        number: u64,
-    },
+    Unfinished { group: u64, number: u64 },
     /// The node's identity.
     Manifest,
     /// The next content of the manifest, being written.
@@ -58,9 +49,7 @@ pub enum FileName {
 /// What can go wrong, and how slow it is. Changed at any time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Conduct {
-    /// The shortest sync.
     pub sync_min: Duration,
-    /// The longest sync.
     pub sync_max: Duration,
     /// How many bytes there is room for.
     pub capacity: u64,

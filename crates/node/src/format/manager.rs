@@ -17,6 +17,7 @@
 //! | 9 | ranges | the same: block, a report as in the `front` crate |
 //! | 10 | state changes | from level 4 on: newness of the old state, of the new; block, as in `changes` |
 //! | 11 | wants state | from level 4 on: nothing |
+#![allow(missing_docs, reason = "some names say it all")]
 
 use bytes::Bytes;
 use kvorum_base::cursor::{put_block, put_varint};
@@ -38,9 +39,7 @@ pub enum Answer {
 /// A group that the sender leads.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Led {
-    /// The group.
     pub group: GroupId,
-    /// In which term.
     pub term: Term,
     /// Its logical bytes.
     pub bytes: u64,
@@ -74,14 +73,11 @@ pub enum ManagerMessage {
     Ask {
         /// Names the answer; rises, over restarts too.
         number: u64,
-        /// What.
         request: Request,
     },
-    /// What became of it.
     Answer {
         /// The number it was asked under.
         number: u64,
-        /// What became of it.
         answer: Answer,
     },
     /// What a node knows.

@@ -55,6 +55,7 @@
 //!
 //! Entries and pieces have checksums of their own, made by whoever made them, so the frame's covers
 //! only the rest, and the bytes of an entry go out as they lie in the log, once for all followers.
+#![allow(missing_docs, reason = "some names say it all")]
 
 use std::sync::Arc;
 
@@ -101,13 +102,9 @@ pub struct PeerHeader {
 pub enum PeerMessage {
     /// From one replica of a group to another.
     Raft {
-        /// The group.
         group: GroupId,
-        /// The sender.
         from: ReplicaId,
-        /// The receiver.
         to: ReplicaId,
-        /// What it says.
         message: Message,
     },
     /// The sender lost what it had promised: it answers nothing any more and has to be replaced.
@@ -115,32 +112,26 @@ pub enum PeerMessage {
     /// A message came for a replica that the sender does not have (any more, or yet). For replicas that
     /// are removed: one that is not told so would stand for election for ever.
     Gone {
-        /// The group.
         group: GroupId,
         /// The replica that is not there.
         replica: ReplicaId,
     },
     /// The hash of a replica's state at a checkpoint entry.
     Hash {
-        /// The group.
         group: GroupId,
-        /// The replica.
         replica: ReplicaId,
         /// The checkpoint entry.
         index: Index,
-        /// The hash.
         hash: u64,
     },
     /// A replica has its log and lost its state: it asks its primary for a snapshot.
     StateWanted {
-        /// The group.
         group: GroupId,
         /// The replica that asks.
         replica: ReplicaId,
     },
     /// The state of a replica is not that of the majority: it has to drop it.
     Diverged {
-        /// The group.
         group: GroupId,
         /// The replica that is wrong.
         replica: ReplicaId,
@@ -151,7 +142,6 @@ pub enum PeerMessage {
     },
     /// The sender leads a group of which the receiver has no replica: where to send clients.
     Leads {
-        /// The group.
         group: GroupId,
         /// The term in which it leads.
         term: Term,
@@ -186,7 +176,6 @@ pub enum PeerMessage {
 /// its earlier life may come late.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Ask {
-    /// The group.
     pub group: GroupId,
     /// The replica that asks.
     pub replica: ReplicaId,

@@ -28,6 +28,7 @@
 //! is left of the present segment serves deletions, and its end only elections, memberships and cleaning.
 //! Asking again changes nothing of that; only a segment that was made does. Making one takes its time on any
 //! disk, and where writers are faster than that they have to wait ([`Room::Soon`]), but nobody is refused.
+#![allow(missing_docs, reason = "some names say it all")]
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -50,29 +51,17 @@ pub enum Durable {
     /// needed any more; up to here they were.
     Started,
     /// Everything that this group asked for up to this number ([`Log::record`]).
-    Persisted {
-        /// The group.
-        group: GroupId,
-        /// The number.
-        seq: PersistSeq,
-    },
+    Persisted { group: GroupId, seq: PersistSeq },
     /// The log refers to this snapshot of the group: files with lower numbers are not needed.
     Snapshot {
-        /// The group.
         group: GroupId,
         /// The number of the file.
         number: u64,
     },
     /// The group's creation. Whoever asked for a replica here can be told that there is one.
-    Created {
-        /// The group.
-        group: GroupId,
-    },
+    Created { group: GroupId },
     /// The group's removal: its snapshot files are not needed, not before.
-    Removed {
-        /// The group.
-        group: GroupId,
-    },
+    Removed { group: GroupId },
     /// All orders to this node up to this one are over, and stay so.
     Orders(OrderNumber),
 }
@@ -80,7 +69,6 @@ pub enum Durable {
 /// A group whose live entries keep the oldest segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Blocker {
-    /// The group.
     pub group: GroupId,
     /// The first live entry that a carry would have to write again.
     pub first: Index,

@@ -203,7 +203,7 @@ impl Replica {
         }
     }
 
-    /// Brings what came in this turn as far as it goes without new events and without touching the state.
+    /// Proposes, persists and sends as far as possible without new events. Applies nothing.
     pub(crate) fn drive_raft(&mut self, effects: &mut Vec<Effect>, env: &Env, shared: &mut Shared) {
         self.requests.commit_told(&mut self.raft);
         loop {
@@ -231,7 +231,7 @@ impl Replica {
         }
     }
 
-    /// Brings what came in this turn as far as it goes without new events.
+    /// Drives Raft, applies entries and runs reads, as far as possible without new events.
     pub(crate) fn end_of_turn(
         &mut self,
         clients: &mut Clients,
@@ -446,7 +446,7 @@ impl Replica {
             .refuse_unproposed(&self.raft, env, &mut shared.out);
     }
 
-    /// It is being deleted: whoever waits here is answered or tries elsewhere.
+    /// The replica is being deleted: its clients are answered or try elsewhere.
     pub(crate) fn dismiss(&mut self, env: &Env, shared: &mut Shared) {
         self.give_up_writes(env, shared);
         self.requests.give_up_reads(&mut shared.out);

@@ -110,9 +110,8 @@ impl Store {
     pub(super) fn neighbours(&self) -> BTreeSet<NodeId> {
         let mut nodes = BTreeSet::new();
         for group in &self.groups {
-            nodes.extend(group.raft.membership().nodes.values());
-            let known = self.env.topology.shards.get(&group.id);
-            nodes.extend(known.iter().flat_map(|shard| shard.replicas.values()));
+            nodes.extend(group.raft.nodes());
+            nodes.extend(self.env.topology.nodes_of(group.id));
         }
         nodes.remove(&self.env.config.node);
         nodes

@@ -28,7 +28,6 @@ use crate::long_step::LongStep;
 use crate::replica::Replica;
 use crate::shared::Shared;
 use crate::status::{GroupStatus, Status};
-use crate::topology::KnownShard;
 use backend::cluster_commands::{EncodedMaps, ShardFacts};
 use backend::wait_command::Wait;
 use holdings::Holdings;
@@ -242,7 +241,7 @@ impl Store {
         self.env.now_tick += 1;
         self.shared.moving.bandwidth.tick(&self.env.config);
         self.shared.background.tick(self.env.config.tick_ms);
-        let states = self.groups.iter().flat_map(|group| group.summary());
+        let states = self.groups.iter().flat_map(Replica::summary);
         self.shared.moving.decided = states.map(|state| Arc::clone(state.moves())).collect();
         self.tick_eviction();
         let share = self.env.config.buffer_bytes / self.shards().count().max(1) as u64;
@@ -287,8 +286,7 @@ impl Store {
             if carried {
                 self.shared.out.counters.carries += 1;
             } else {
-                let log = &self.shared.log;
-                let executor = &group.executor;
+                let (executor, log) = (&group.executor, &self.shared.log);
                 group
                     .snapshots
                     .keeps_oldest_segment(snapshots_bytes, executor, &self.env, log);
@@ -528,13 +526,7 @@ impl Store {
     fn node_to_ask(&self, group: GroupId) -> Option<NodeId> {
         let own = self.env.config.node;
         let primary = self.shared.peers.primary_of(group);
-        let member = || {
-            self.env
-                .topology
-                .shards
-                .get(&group)
-                .and_then(KnownShard::node)
-        };
+        let member = || self.env.topology.nodes_of(group).next();
         let node = match self.has_group(group) {
             true => primary,
             false => primary.or_else(member),
@@ -600,14 +592,8 @@ impl Store {
             moves: self
                 .groups
                 .iter()
-                .flat_map(|group| {
-                    group.moves.status(
-                        self.env.now_tick,
-                        config.tick_ms,
-                        &group.raft,
-                        &group.executor,
-                    )
-                })
+                .filter(|group| group.leading())
+                .flat_map(|group| group.moves.status(&group.executor, &self.env))
                 .collect(),
             manager: self.group(MANAGER).map(status_of),
             groups: self.shards().map(status_of).collect(),

@@ -15,6 +15,7 @@
 //! | 3 | usage wanted | group |
 //! | 4 | usage | group, count; for each: hash, idle ticks, uses |
 //! | 5 | backlog of expired data, from level 4 on | group |
+#![allow(missing_docs, reason = "some names say it all")]
 
 use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::{GroupId, Malformed, Reader};
@@ -41,7 +42,6 @@ pub fn is_eviction(logged: &[u8]) -> bool {
 }
 
 impl<'a> Victims<'a> {
-    /// Appends it.
     pub fn put(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&MARK);
         put_varint(out, self.catalog_version);
@@ -103,7 +103,6 @@ impl Hint {
         }
     }
 
-    /// Appends the hint.
     pub fn put(&self, out: &mut Vec<u8>) {
         match self {
             Self::KeysRead(all) => {
@@ -127,7 +126,6 @@ impl Hint {
         }
     }
 
-    /// Reads a hint.
     pub fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
         Ok(match reader.u8("kind of hint")? {
             1 => Self::KeysRead(list(reader, number)?),

@@ -25,6 +25,7 @@
 //! | 7 | returned | lock |
 //! | 8 | more | stream, offset |
 //! | 9 | large | count, per key: name block, bytes |
+#![allow(missing_docs, reason = "some names say it all")]
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -63,13 +64,10 @@ pub type Age = (u64, GroupId);
 /// From the primary of one group to that of another.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LoanMessage {
-    /// The sender.
     pub from: GroupId,
-    /// The receiver.
     pub to: GroupId,
     /// The sender's counter of ages.
     pub stamp: u64,
-    /// The loan.
     pub id: LoanId,
     /// What is said of it.
     pub note: LoanNote,

@@ -41,6 +41,7 @@
 //! | floor | move |
 //! | given: count, per slot | slot 2, move, group |
 //! | sealed before? | 1 byte |
+#![allow(missing_docs, reason = "some names say it all")]
 
 use std::collections::BTreeMap;
 
@@ -58,7 +59,6 @@ use crate::moves::{Ended, Incoming, Moves, Outgoing, Sealed};
 pub struct Piece<'a> {
     /// The level of the source when it made the piece: a target of a lower one does not understand it.
     pub level: u32,
-    /// The move.
     pub id: MoveId,
     /// The stream.
     pub attempt: u32,
@@ -75,7 +75,6 @@ pub struct Piece<'a> {
 /// A whole stream, and what must come of it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StreamSummary {
-    /// The move.
     pub id: MoveId,
     /// The stream.
     pub attempt: u32,
@@ -92,20 +91,17 @@ pub struct StreamSummary {
 pub enum MoveEntry<'a> {
     /// The source streams the slots to the target.
     Sending {
-        /// The move.
         id: MoveId,
         /// The stream.
         attempt: u32,
         /// The target.
         to: GroupId,
-        /// The slots.
         slots: SlotSet,
     },
     /// The target keeps a piece.
     Stage(Piece<'a>),
     /// The source serves the slots no more.
     Sealed {
-        /// The move.
         id: MoveId,
         /// The stream.
         attempt: u32,
@@ -113,25 +109,13 @@ pub enum MoveEntry<'a> {
     /// The target serves the slots, if all of the stream is there.
     Received(StreamSummary),
     /// The target will never have them by this move.
-    Refused {
-        /// The move.
-        id: MoveId,
-    },
+    Refused { id: MoveId },
     /// The target has refused: the source serves them again.
-    Returned {
-        /// The move.
-        id: MoveId,
-    },
+    Returned { id: MoveId },
     /// The source has ended the move before it sealed anything.
-    Cancelled {
-        /// The move.
-        id: MoveId,
-    },
+    Cancelled { id: MoveId },
     /// The target has them: the source frees what it had.
-    Dropped {
-        /// The move.
-        id: MoveId,
-    },
+    Dropped { id: MoveId },
     /// Moves below this one are over everywhere.
     Forget {
         /// The first one that may not be.
@@ -324,7 +308,6 @@ pub struct MoveMessage {
     pub from: GroupId,
     /// The group whose primary it is for.
     pub to: GroupId,
-    /// What it says.
     pub note: MoveNote,
 }
 
@@ -344,14 +327,12 @@ pub enum MoveNote {
     Finish(StreamSummary),
     /// How far are you?
     Ask {
-        /// The move.
         id: MoveId,
         /// If you have not decided: do not take it.
         refuse: bool,
     },
     /// So far.
     State {
-        /// The move.
         id: MoveId,
         /// What was applied.
         progress: Progress,

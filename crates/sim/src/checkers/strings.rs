@@ -5,6 +5,7 @@
 //! Time to live is decided by the store's logged clock, which follows real clocks within a slack.
 //! Around a deadline the key may be seen either way, but it never comes back: seeing it gone is a
 //! change of the state.
+#![allow(missing_docs, reason = "some names say it all")]
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -21,7 +22,6 @@ pub type Value = Rc<[u8]>;
 /// A command on one key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Input {
-    /// GET.
     Get,
     /// SET, SETNX, GETSET, PSETEX and the labs' put.
     Set {
@@ -34,15 +34,12 @@ pub enum Input {
         /// How the time to live changes.
         ttl: Ttl,
     },
-    /// GETDEL.
     GetDel,
     /// DEL or UNLINK of this key.
     Del,
     /// EXISTS of this key.
     Exists,
-    /// STRLEN.
     StrLen,
-    /// INCRBY.
     IncrBy(i64),
     /// APPEND; the labs' append returns OK instead of the length.
     Append(Value),
@@ -50,7 +47,6 @@ pub enum Input {
     AppendTo(Option<Value>, Value),
     /// PEXPIRE without conditions.
     Expire(Duration),
-    /// PERSIST.
     Persist,
 }
 
@@ -81,11 +77,9 @@ impl Input {
 /// What a command returned.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Output {
-    /// OK.
     Ok,
     /// A value, or null.
     Value(Option<Value>),
-    /// An integer.
     Int(i64),
     /// "value is not an integer or out of range", or the overflow of an increment.
     NotAnInteger,
@@ -376,7 +370,6 @@ fn integer(bytes: &[u8]) -> Option<i64> {
 /// A command and the key it is on.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KeyInput {
-    /// The key.
     pub key: Value,
     /// The command.
     pub input: Input,

@@ -2,6 +2,7 @@
 //!
 //! The nodes form a ring. Shard *n* is led by node *n*, and has replicas on the next two. The shard manager
 //! lives on the first three nodes.
+#![allow(missing_docs, reason = "some names say it all")]
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -32,11 +33,8 @@ const PATIENCE_MS: u64 = 3_000;
 pub struct Sent {
     /// When it left.
     pub at: Time,
-    /// The sender.
     pub from: NodeId,
-    /// The receiver.
     pub to: NodeId,
-    /// The message.
     pub message: PeerMessage,
 }
 
@@ -177,7 +175,6 @@ impl Session {
         self.0.exchange(&[], ms(0)).await
     }
 
-    /// Closes the connection.
     pub fn close(&self) {
         self.0.close();
     }

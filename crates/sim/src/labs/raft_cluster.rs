@@ -4,6 +4,7 @@
 //! Stricter than the original in three ways: every applied command and every installed snapshot is
 //! compared with one log of the whole cluster; a command must follow the last one that the same life
 //! of the server applied; and the replicas' own invariants are checked after every step.
+#![allow(missing_docs, reason = "some names say it all")]
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -38,7 +39,6 @@ pub fn command(number: u64) -> Command {
 /// What a test wants of its cluster.
 #[derive(Clone, Copy, Debug)]
 pub struct Setup {
-    /// How many servers.
     pub servers: usize,
     /// Whether the network is reliable at first.
     pub reliable: bool,
@@ -153,7 +153,6 @@ impl Cluster {
         &self.inner.world
     }
 
-    /// Its network.
     #[must_use]
     pub fn net(&self) -> &Net<Letter, Letter> {
         &self.inner.net
@@ -171,7 +170,6 @@ impl Cluster {
         (server + places) % self.size()
     }
 
-    /// Waits.
     pub async fn sleep(&self, delay: Duration) {
         self.inner.world.sleep(delay).await;
     }
@@ -182,7 +180,6 @@ impl Cluster {
         self.inner.prng.borrow_mut().below(bound)
     }
 
-    /// A random command.
     #[must_use]
     pub fn random_command(&self) -> Command {
         command(self.below(1 << 31))

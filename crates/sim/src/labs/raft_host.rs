@@ -6,6 +6,7 @@
 //! In the labs a message is a call and the response to it that call's reply. Consensus here sends
 //! plain messages, each request of which has at most one reply; the host pairs them again, so that
 //! the labs' network can lose a request and its reply separately.
+#![allow(missing_docs, reason = "some names say it all")]
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -24,9 +25,7 @@ use crate::world::Time;
 /// A message between servers.
 #[derive(Clone, Debug)]
 pub struct Letter {
-    /// Who sends it.
     pub from: ReplicaId,
-    /// What it says.
     pub message: Message,
 }
 
@@ -271,7 +270,6 @@ impl Host {
         self.commands.len() as u64 + pending.count() as u64
     }
 
-    /// Time passes.
     pub fn tick(&mut self, now: Time) {
         while self
             .waiting

@@ -11,7 +11,7 @@ use crate::replica::executor::{Executor, LoadPhase};
 pub(super) struct Cache {
     /// At least the bytes of the entries in memory; counted anew when it is too much.
     cached_bytes: u64,
-    /// Not counted anew before there are more than so many.
+    /// The entries are not counted again until `cached_bytes` exceeds this.
     trim_above: u64,
     /// Bytes of entries applied since it was last tried to let some go from memory.
     applied_bytes: u64,

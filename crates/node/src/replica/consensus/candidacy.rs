@@ -26,7 +26,6 @@ pub(crate) struct Candidacy {
     leaderless_since_tick: Option<u64>,
     /// Not before this tick is a hand-over tried again.
     next_hand_over_tick: u64,
-    /// The node is ending.
     is_ending: bool,
     /// It led when the node began to end.
     owes_successor: bool,
@@ -52,7 +51,6 @@ impl Candidacy {
             .is_some_and(|since| now_tick >= since + ticks)
     }
 
-    /// Where the primary should be when all are well, as the shard manager has it.
     pub(crate) fn set_preferred(&mut self, node: Option<NodeId>) {
         self.preferred = node;
     }
@@ -63,12 +61,10 @@ impl Candidacy {
         self.is_wanted = is_wanted;
     }
 
-    /// Whether this node's wall clock is near enough to the median to lead by it.
     pub(crate) fn set_clock_fit(&mut self, fit: bool) {
         self.clock_fit = fit;
     }
 
-    /// Whether the disk answers and has room.
     pub(crate) fn set_disk_fit(&mut self, fit: bool) {
         self.disk_fit = fit;
     }
@@ -108,7 +104,7 @@ impl Consensus {
         executor.has_state() && !self.candidacy.is_ending && self.candidacy.is_wanted
     }
 
-    /// To be called when this changes. The next tick looks at disk and clock, too.
+    /// Call this when the state comes or goes. The next tick also looks at disk and clock.
     pub(crate) fn update_can_campaign(&mut self, executor: &Executor) {
         self.raft.set_can_campaign(self.may_lead(executor));
     }
@@ -183,7 +179,7 @@ impl Consensus {
         executor.is_loading() && self.raft.leader().is_none() && is_able
     }
 
-    /// If it was elected for that, it hands over: to this replica, or to one after the other.
+    /// A loading leader hands over: to this replica, or to one after the other.
     pub(crate) fn pass_on(&mut self, to: Option<ReplicaId>, executor: &Executor) {
         if executor.is_loading() && (to.is_some() || !self.raft.transferring()) {
             // Only a leader is not refused.

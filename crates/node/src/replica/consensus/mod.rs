@@ -53,7 +53,7 @@ pub(crate) struct Consensus {
     next_lost_note_tick: u64,
     /// The last entry that came from this node's own disk at the start: applying those is no replication.
     last_recovered: Index,
-    /// For the counters.
+    /// The last index and term that the counters have seen.
     last_recorded: Index,
     last_term: Term,
 }
@@ -151,7 +151,7 @@ impl Consensus {
         self.nodes().any(|own| own == node)
     }
 
-    /// A replica on this node wrote to this one. Returns whether that can be.
+    /// Notes the node of a replica that has sent a message. Returns false if the log places it elsewhere.
     pub(crate) fn hears_from(&mut self, replica: ReplicaId, node: NodeId) -> bool {
         /// Others than the newest are not answered; they ask again.
         const STRANGERS_MAX: usize = 16;

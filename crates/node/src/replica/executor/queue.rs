@@ -88,7 +88,7 @@ pub(crate) struct Costs {
 }
 
 impl Costs {
-    /// So many bytes of so many commands have taken so many units.
+    /// Adds a run of commands, with its bytes and its work.
     pub(crate) fn note(&mut self, bytes: usize, commands: u64, units: u64) {
         if bytes > 0 {
             for (sum, new) in [

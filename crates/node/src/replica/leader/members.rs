@@ -343,15 +343,15 @@ impl MemberDriver {
             return self.outcome_of_transfer(number, to, raft);
         }
         let expected = expected_of(&order.task)?;
-        let state = executor.summary()?;
-        if state.header().taken.order != number {
+        let state = executor.summary()?.header();
+        if state.taken.order != number {
             // It is not taken yet; or it is over, and whoever told of it does not know.
             return None;
         }
-        if state.header().taken.refused {
+        if state.taken.refused {
             return Some(Outcome::Refused);
         }
-        let members = &state.header().membership;
+        let members = &state.membership;
         let is_settled = !members.is_joint() && members.id > expected;
         (is_settled && is_done(&order.task, members)).then(|| Outcome::Members(members_of(members)))
     }

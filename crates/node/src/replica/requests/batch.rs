@@ -48,7 +48,7 @@ pub(crate) struct PendingBatch {
 }
 
 impl PendingBatch {
-    /// The first so many commands are answered; the others are applied later.
+    /// Forgets the clients of the first commands. The other commands are applied later.
     pub(crate) fn answered(&mut self, commands: usize) {
         self.replies.drain(..commands.min(self.replies.len()));
     }
@@ -67,7 +67,7 @@ pub(crate) struct Batches {
     /// Proposed in earlier terms of this replica and not decided yet. A later one may stand at the
     /// same index, or before them: the log in between was another's.
     orphans: Vec<PendingBatch>,
-    /// A batch with so many bytes is full.
+    /// The size at which a batch is full.
     full_bytes: usize,
     /// For a mark: batches behind this one are not proposed before this tick.
     held: (BatchNumber, u64),
@@ -149,7 +149,7 @@ impl Batches {
         self.held = (self.open.number - 1, tick);
     }
 
-    /// Ends that.
+    /// Ends [`Self::hold_until`].
     pub(crate) fn release(&mut self) {
         self.held = (0, 0);
     }

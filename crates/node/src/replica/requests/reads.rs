@@ -72,7 +72,7 @@ pub(crate) struct Reads {
     /// Confirmed: may run once this index is applied.
     confirmed: VecDeque<(Index, Round)>,
     spare: Vec<Round>,
-    /// Of the arguments of all rounds.
+    /// The bytes of the arguments of all rounds.
     bytes: usize,
 }
 
@@ -192,7 +192,7 @@ impl Reads {
         self.bytes <= READS_BYTES_MAX
     }
 
-    /// Adds a follower's question to that round.
+    /// Adds a follower's question to the open round.
     pub(crate) fn push_ask(&mut self, node: NodeId, ask: Ask, now_tick: u64) {
         if self.open.is_empty() {
             self.open.begin(now_tick);
@@ -380,7 +380,7 @@ impl Reads {
         !self.confirmed.is_empty()
     }
 
-    /// How many are not answered.
+    /// The number of unanswered reads.
     pub(crate) fn len(&self) -> usize {
         self.rounds().map(|round| round.reads.len()).sum()
     }

@@ -85,7 +85,7 @@ impl Snapshots {
         self.timing.is_wanted = true;
     }
 
-    /// The size of its newest file.
+    /// The size of the newest file.
     pub(crate) fn file_bytes(&self, executor: &Executor) -> u64 {
         let loading = executor.loading();
         loading.map_or(self.files.bytes, |loading| loading.bytes)

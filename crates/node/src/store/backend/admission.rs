@@ -276,7 +276,7 @@ impl Store {
 
     /// Where a slot is that no group here serves.
     pub(super) fn elsewhere(&self, slot: Slot) -> Elsewhere {
-        let states = self.groups.iter().filter_map(|group| group.summary());
+        let states = self.groups.iter().filter_map(Replica::summary);
         let known = states.filter_map(|state| state.moves().whereabouts(slot));
         // The logs here know nothing of what the next owners did with it.
         let cluster = self.env.topology.cluster.as_ref();

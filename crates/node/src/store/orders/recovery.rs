@@ -32,7 +32,7 @@ const NUMBER_BITS: u32 = 60;
 impl Store {
     /// The shard manager's group goes on with the replica here.
     pub(crate) fn recover_manager(&mut self, term: Term) -> Result<(), Refusal> {
-        let group = self.group(MANAGER).and_then(|group| group.summary());
+        let group = self.group(MANAGER).and_then(Replica::summary);
         let manager = group.and_then(|state| state.header().manager.as_ref());
         let floor = manager
             .ok_or(Refusal::CannotRecover(MANAGER))?

@@ -69,14 +69,8 @@ impl Room {
     /// By how much the group may grow beyond its admitted writes. Only commands that make far more data
     /// than they carry reach this.
     pub(crate) fn growth_max(self) -> u64 {
-        let Load {
-            limit,
-            used,
-            evictable,
-            replicas,
-            ..
-        } = self.load;
-        limit.saturating_sub(used.saturating_sub(evictable / 2)) / replicas
+        let kept = self.load.used.saturating_sub(self.load.evictable / 2);
+        self.load.limit.saturating_sub(kept) / self.load.replicas
     }
 }
 

@@ -109,13 +109,7 @@ impl Evictor {
             .filter(|_| raft.is_leader())
         {
             self.transfers.last_move = *id;
-            let targets = env
-                .topology
-                .shards
-                .get(&out.to)
-                .into_iter()
-                .flat_map(|shard| shard.replicas.values());
-            for &node in targets.filter(|node| !raft.has_replica_on(**node)) {
+            for node in (env.topology.nodes_of(out.to)).filter(|node| !raft.has_replica_on(*node)) {
                 self.send_usage(node, out.slots.clone());
             }
         }

@@ -67,7 +67,7 @@ use crate::replica::requests::batch::{BatchNumber, Batches};
 use crate::turn::Outbox;
 use primary::{Parcel, Proposed};
 
-/// What a replica remembers between two turns; but for waiting reads, only while it leads.
+/// A primary's loans and their queue. A follower has only the reads that wait for a lock.
 #[derive(Debug, Default)]
 pub(crate) struct LoanDriver {
     /// The term that it leads.
@@ -154,12 +154,8 @@ impl LoanDriver {
         env: &Env,
         out: &mut Outbox,
     ) {
-        let term = if raft.leading(executor) {
-            raft.term()
-        } else {
-            Term::ZERO
-        };
-        if raft.leading(executor) && term == self.term {
+        let led_term = raft.leading(executor).then(|| raft.term());
+        if led_term == Some(self.term) {
             return;
         }
         self.refuse_waiting(raft, env, out);
@@ -171,17 +167,11 @@ impl LoanDriver {
         let mut unapplied = raft.entries(raft.applied().next()..=raft.last_index());
         let has_steps =
             raft.leading(executor) && unapplied.any(|entry| entry::commands(entry).any(is_step));
+        let last_step = has_steps.then(|| raft.last_index());
         *self = Self {
-            term,
+            term: led_term.unwrap_or_default(),
             stamp: old.stamp,
-            inherited: (
-                if has_steps {
-                    raft.last_index()
-                } else {
-                    Index::ZERO
-                },
-                batch,
-            ),
+            inherited: (last_step.unwrap_or_default(), batch),
             ..Self::default()
         };
     }
@@ -225,7 +215,7 @@ impl LoanDriver {
             || self.has_unseen_steps(raft, batches)
     }
 
-    /// The same for a lock on this key.
+    /// Whether a command that joins the open batch now may find a lock on this key.
     pub(crate) fn may_be_locked(
         &self,
         name: &[u8],

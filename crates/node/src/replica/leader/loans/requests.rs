@@ -116,7 +116,7 @@ pub(crate) struct WaitingRequests {
     guarded: Guarded,
     /// The number of requests in this pass over the queue, by their largest remote key.
     rivals: BTreeMap<Name, u64>,
-    /// Of their commands.
+    /// The bytes of all commands.
     bytes: usize,
 }
 

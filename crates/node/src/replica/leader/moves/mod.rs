@@ -89,7 +89,7 @@ impl MoveDriver {
         self.paced.is_due((id, what), now_tick, MOVE_PROPOSE_TICKS)
     }
 
-    /// The leadership is gone, or new: nothing is known of what this replica drove before.
+    /// Forgets all streams, since the leadership is gone or new.
     pub(crate) fn reset(&mut self, executor: &mut Executor) {
         let streams: Vec<MoveId> = self.sources.keys().copied().collect();
         for id in streams {

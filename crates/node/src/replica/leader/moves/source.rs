@@ -18,6 +18,7 @@ use kvorum_shard::moves::{Outgoing, Sealed};
 
 use super::{MoveDriver, Mover};
 use crate::background::{Background, Chore};
+use crate::env::Env;
 use crate::format::delta::put_change;
 use crate::format::moves::{MoveEntry, MoveNote, Piece, Progress, StreamSummary, put_piece};
 use crate::limits::{
@@ -25,7 +26,6 @@ use crate::limits::{
     MOVE_SEAL_BYTES, MOVE_SEAL_TICKS, MOVE_SHRINKING, MOVE_WINDOW,
 };
 use crate::moves::Moving;
-use crate::replica::consensus::Consensus;
 use crate::replica::executor::Executor;
 use crate::status::MoveStatus;
 
@@ -243,14 +243,9 @@ impl MoveDriver {
     }
 
     /// How far the moves from here are.
-    pub(crate) fn status(
-        &self,
-        now_tick: u64,
-        tick_ms: u64,
-        raft: &Consensus,
-        executor: &Executor,
-    ) -> Vec<MoveStatus> {
-        let Some(state) = executor.summary().filter(|_| raft.leading(executor)) else {
+    pub(crate) fn status(&self, executor: &Executor, env: &Env) -> Vec<MoveStatus> {
+        let (now_tick, tick_ms) = (env.now_tick, env.config.tick_ms);
+        let Some(state) = executor.summary() else {
             return Vec::new();
         };
         let status = |(id, out): (&MoveId, &Outgoing)| {
@@ -258,7 +253,7 @@ impl MoveDriver {
             let since = source.map_or(now_tick, |source| source.since_tick);
             MoveStatus {
                 id: *id,
-                from: raft.group(),
+                from: state.header().group,
                 to: out.to,
                 slots: out.slots.len(),
                 attempt: out.attempt,

@@ -92,10 +92,12 @@ impl Mover<'_> {
     /// Whether every node of this group can hold so many bytes more. One that also has the source gets them
     /// back.
     fn has_room_for(&self, bytes: u64, source: GroupId) -> bool {
-        let source = self.env.topology.shards.get(&source);
         self.raft.membership().nodes.values().all(|node| {
-            let has_both =
-                source.is_some_and(|shard| shard.replicas.values().any(|other| other == node));
+            let has_both = self
+                .env
+                .topology
+                .nodes_of(source)
+                .any(|other| other == *node);
             let (used, limit) = self.peers.memory_at(*node).unwrap_or_default();
             limit == 0
                 || used.saturating_add(bytes)
