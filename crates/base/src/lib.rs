@@ -18,6 +18,7 @@ pub mod ids;
 pub mod name;
 pub mod planted;
 pub mod prng;
+pub mod receipt;
 pub mod script;
 pub mod size;
 pub mod slot;

@@ -16,9 +16,10 @@ const HOUSE: &[(&str, &[&str])] = &[
     ("kvorum-kv", &["base", "resp", "rdb", "lua", "keyspace"]),
     ("kvorum-cluster", &["base"]),
     ("kvorum-front", &["base", "resp", "kv"]),
+    ("kvorum-shard", &["base", "resp", "raft", "kv", "cluster"]),
     (
         "kvorum-node",
-        &["base", "resp", "raft", "kv", "front", "cluster"],
+        &["base", "resp", "raft", "kv", "front", "cluster", "shard"],
     ),
     ("kvorum-secret", &[]),
     ("kvorum-tls", &[]),
@@ -43,7 +44,9 @@ const HOUSE: &[(&str, &[&str])] = &[
     ),
     (
         "kvorum-sim",
-        &["base", "resp", "raft", "kv", "cluster", "node", "front"],
+        &[
+            "base", "resp", "raft", "kv", "cluster", "shard", "node", "front",
+        ],
     ),
     (
         "kvorum",
@@ -67,7 +70,7 @@ const HOUSE: &[(&str, &[&str])] = &[
 
 /// No socket, file, thread, clock or randomness of their own.
 const PURE: &[&str] = &[
-    "base", "resp", "rdb", "raft", "lua", "keyspace", "kv", "front", "cluster", "node",
+    "base", "resp", "rdb", "raft", "lua", "keyspace", "kv", "front", "cluster", "shard", "node",
 ];
 
 /// Rooms that are as pure, in crates that are not.

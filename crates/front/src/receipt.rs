@@ -6,20 +6,13 @@
 //! 4. If the link breaks or the group has a higher term, the front end puts a [`Question`] to that group.
 //! 5. The [`Verdict`] is the reply, or that the write has not run and never will, or that nobody knows.
 //!
-//! `router/doubts.rs` has the front end's part, and `group/receipts.rs` of the crate `node` the replicas'.
-//!
-//! An id has the same bytes on a link and in a log: 255, 254, the sender (8 bytes), then as varints the
-//! number, its distance from the oldest, the group and the term. A question is 255, 253, an id, and the index
-//! as a varint. No command begins with either pair.
+//! `router/doubts.rs` has the front end's part, and `requests/receipts.rs` of the crate `node` the replicas'.
 
 use std::sync::Arc;
 
-use kvorum_base::cursor::put_varint;
-use kvorum_base::{GroupId, Index, Reader, SlotSet, Term};
+pub use kvorum_base::receipt::{Question, ReceiptId};
+use kvorum_base::{GroupId, Index, SlotSet, Term};
 use kvorum_resp::{Replies, replay};
-
-const ID_MARK: [u8; 2] = [255, 254];
-const QUESTION_MARK: [u8; 2] = [255, 253];
 
 /// One term of a group's primary. The default, with term 0, stands for none.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -39,30 +32,6 @@ pub struct Led {
     pub leadership: Leadership,
     /// The slots that it serves.
     pub slots: Arc<SlotSet>,
-}
-
-/// Names one attempt of a write.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ReceiptId {
-    /// The front end: see [`crate::Config::incarnation`].
-    pub sender: u64,
-    /// Counts the sender's attempts at this group.
-    pub number: u64,
-    /// The sender needs no receipt of this group with a lower number.
-    pub oldest: u64,
-    /// The only group that may run the write.
-    pub group: GroupId,
-    /// The only term in which it may.
-    pub term: Term,
-}
-
-/// Asks a group what became of a write.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Question {
-    /// The write.
-    pub id: ReceiptId,
-    /// See [`Leadership::index`].
-    pub behind: Index,
 }
 
 /// The answer to a [`Question`].
@@ -94,72 +63,6 @@ impl Leadership {
             term: Term(next()?),
             index: Index(next()?),
         })
-    }
-}
-
-impl ReceiptId {
-    /// Appends its bytes.
-    pub fn put(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&ID_MARK);
-        out.extend_from_slice(&self.sender.to_le_bytes());
-        for number in [
-            self.number,
-            self.number - self.oldest,
-            self.group.0,
-            self.term.0,
-        ] {
-            put_varint(out, number);
-        }
-    }
-
-    /// The id that these bytes begin with, if any, and the other bytes.
-    #[must_use]
-    #[inline]
-    pub fn split(bytes: &[u8]) -> (Option<Self>, &[u8]) {
-        match bytes.strip_prefix(&ID_MARK).and_then(Self::read) {
-            Some((id, rest)) => (Some(id), rest),
-            None => (None, bytes),
-        }
-    }
-
-    fn read(bytes: &[u8]) -> Option<(Self, &[u8])> {
-        let mut reader = Reader::new(bytes);
-        let sender = reader.u64("sender").ok()?;
-        let mut next = || reader.varint("receipt").ok();
-        let number = next()?;
-        let oldest = number.checked_sub(next()?)?;
-        let (group, term) = (GroupId(next()?), Term(next()?));
-        Some((
-            Self {
-                sender,
-                number,
-                oldest,
-                group,
-                term,
-            },
-            reader.rest(),
-        ))
-    }
-}
-
-impl Question {
-    /// Its bytes.
-    #[must_use]
-    pub fn encode(&self) -> Vec<u8> {
-        let mut bytes = QUESTION_MARK.to_vec();
-        self.id.put(&mut bytes);
-        put_varint(&mut bytes, self.behind.0);
-        bytes
-    }
-
-    /// `None` if the bytes are anything else.
-    #[must_use]
-    #[inline]
-    pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let (id, rest) = ReceiptId::split(bytes.strip_prefix(&QUESTION_MARK)?);
-        let mut reader = Reader::new(rest);
-        let behind = Index(reader.varint("index").ok()?);
-        reader.is_empty().then_some(Self { id: id?, behind })
     }
 }
 

@@ -65,8 +65,3 @@ pub use status::Status;
 
 /// Whether this build can have planted bugs; no release may.
 pub const PLANTED: bool = cfg!(any(debug_assertions, feature = "planted"));
-
-#[doc(hidden)]
-pub mod group {
-    pub use crate::format::patch as snapshot;
-}

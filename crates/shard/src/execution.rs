@@ -3,6 +3,7 @@
 //! Nothing here knows a client, so it runs on any thread. The caller passes the results on.
 
 use kvorum_base::name::database_of;
+use kvorum_base::receipt::{Question, ReceiptId};
 use kvorum_base::{Bug, Slot};
 use kvorum_kv::loans::LockedAt;
 use kvorum_kv::ranges::moves_boundary;
@@ -11,7 +12,6 @@ use kvorum_kv::{Command, Keys, Keyspace, Reach, Terms, WARM_KEYS_MAX, warm_bytes
 use crate::format::entry::Commands;
 use crate::format::eviction::{Victims, is_eviction};
 use crate::format::loans::{command_in, is_step};
-use crate::format::receipt::{Question, ReceiptId};
 use crate::moves::{Moves, Whereabouts};
 use crate::steps::{Ran, apply_step, may_meet_lock, run_as_step, run_for_draft};
 

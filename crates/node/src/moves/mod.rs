@@ -7,8 +7,6 @@ pub mod order;
 
 use kvorum_shard::moves::Moves;
 
-pub use kvorum_shard::moves as state;
-
 /// What the moves of all groups of a node share.
 #[derive(Default, Debug)]
 pub(crate) struct Moving {

@@ -232,27 +232,16 @@ impl Applying<'_> {
                     Some(_) => Draft::of(None, apply),
                     None => Draft::for_receipt(apply),
                 };
-                self.reply(draft, (to, logged.id.map(front_id)));
+                self.reply(draft, (to, logged.id));
             }
             (Executed::Ran(ran), Some(command)) => {
-                self.conclude(
-                    keyspace,
-                    ran,
-                    (logged.bytes, command),
-                    (to, logged.id.map(front_id)),
-                );
+                self.conclude(keyspace, ran, (logged.bytes, command), (to, logged.id));
             }
             (Executed::NotServed(refusal), _) => self.refuse(&refusal, to),
             (Executed::TooLate, _) => to
                 .iter()
                 .for_each(|to| self.clients.front.refuse(*to, TOO_LATE)),
-            (Executed::Asked(question), _) => self.answer_question(
-                &Question {
-                    id: front_id(question.id),
-                    behind: question.behind,
-                },
-                to,
-            ),
+            (Executed::Asked(question), _) => self.answer_question(&question, to),
             (Executed::Evicted(keys), _) => self.out.counters.evicted_keys += keys,
             (Executed::LoanStep, _) => {}
             (Executed::Plain | Executed::Ran(_), None) | (Executed::Long, _) => {
@@ -270,7 +259,7 @@ impl Applying<'_> {
                 .as_ref()
                 .filter(|command| !command.is_burst());
             let by = single.map(|command| ChangedBy {
-                id: logged.id.map(front_id),
+                id: logged.id,
                 to,
                 names_its_keys: !command.finds_keys(),
             });
@@ -365,15 +354,5 @@ fn rejection_of(refusal: &NotServed, to: ReplyTo, config: &Config, peers: &Peers
             let node = primary.unwrap_or(config.node);
             redirect(config, refusal.slot, Some(node))
         }
-    }
-}
-
-fn front_id(id: kvorum_shard::format::receipt::ReceiptId) -> ReceiptId {
-    ReceiptId {
-        sender: id.sender,
-        number: id.number,
-        oldest: id.oldest,
-        group: id.group,
-        term: id.term,
     }
 }

@@ -26,8 +26,8 @@ use bytes::Bytes;
 use kvorum_base::GroupId;
 use kvorum_base::crc::{crc32c, crc32c_from};
 use kvorum_node::format::patch::Progress;
+use kvorum_node::format::patch::SnapshotWriter;
 use kvorum_node::format::pieces::ChunkError;
-use kvorum_node::group::snapshot::SnapshotWriter;
 
 use super::direct::{Aligned, PAGE_BYTES, READ_BYTES, Reading, uncache};
 use super::faults::Faults;

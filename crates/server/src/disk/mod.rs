@@ -39,7 +39,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kvorum_base::GroupId;
 use kvorum_node::Discarded;
-use kvorum_node::group::snapshot::SnapshotWriter;
+use kvorum_node::format::patch::SnapshotWriter;
 use kvorum_node::log::LogRead;
 use kvorum_node::replay::Reload;
 use kvorum_node::{BatchSeq, SegmentId};

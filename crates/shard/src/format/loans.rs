@@ -30,9 +30,9 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use super::receipt::Question;
 use bytes::Bytes;
 use kvorum_base::cursor::{put_block, put_varint};
+use kvorum_base::receipt::Question;
 use kvorum_base::{GroupId, Index, Malformed, Reader, Term, UnixMillis};
 use kvorum_kv::Fixed;
 use kvorum_kv::loans::{LoanId, LockedAt, Name, ParcelPiece, Wants};

@@ -26,7 +26,6 @@ pub mod membership;
 pub mod moves;
 pub mod patch;
 pub mod pieces;
-pub mod receipt;
 
 use kvorum_base::cursor::put_varint;
 use kvorum_base::slot::SLOT_COUNT;

@@ -25,7 +25,7 @@ use kvorum_node::Node;
 use kvorum_node::format::entry::{Content, content};
 use kvorum_node::format::moves::MoveEntry;
 use kvorum_node::inspect::Inspection;
-use kvorum_node::moves::state::Ended;
+use kvorum_shard::moves::Ended;
 use kvorum_sim::labs::shard_ground::name_of;
 use kvorum_sim::labs::shard_work::Table;
 use kvorum_sim::labs::shards::{Leaving, ShardCluster, ShardSetup, run_sharded};
@@ -89,7 +89,7 @@ fn newest<T>(
     let replicas = shards.ground().servers_of(group).filter_map(|server| {
         let inspect = |node: &Node| {
             let inspection = node.inspect(id_of(group))?;
-            let (applied, _) = inspection.state?;
+            let applied = inspection.summary?.applied();
             Some((applied, look(&inspection)))
         };
         hosts[server].with_node(inspect).flatten()

@@ -7,7 +7,7 @@ use std::time::Duration;
 use kvorum_base::{Bug, GroupId, Prng};
 use kvorum_node::format::chunk::{ChunkReader, Loaded};
 use kvorum_node::format::patch::Progress;
-use kvorum_node::group::snapshot::SnapshotWriter;
+use kvorum_node::format::patch::SnapshotWriter;
 use kvorum_node::log::{LogRead, Recovered};
 use kvorum_node::replay::{Replay, leave_for_later, needed_snapshots};
 use kvorum_node::{BatchSeq, Config, SegmentId};

@@ -1,9 +1,13 @@
-//! Reads the ids of writes, and the questions about them. `receipt.rs` of the crate `front` has the layout.
+//! The id of a write, and the question about it. Front ends write them, and shards read them.
+//!
+//! An id has the same bytes on a link and in a log: 255, 254, the sender (8 bytes), then as varints the
+//! number, its distance from the oldest, the group and the term. A question is 255, 253, an id, and the index
+//! as a varint. No command begins with either pair.
 
-use kvorum_base::{GroupId, Index, Reader, Term};
+use crate::cursor::put_varint;
+use crate::{GroupId, Index, Reader, Term};
 
 const ID_MARK: [u8; 2] = [255, 254];
-
 const QUESTION_MARK: [u8; 2] = [255, 253];
 
 /// Names one attempt of a write.
@@ -31,6 +35,20 @@ pub struct Question {
 }
 
 impl ReceiptId {
+    /// Appends its bytes.
+    pub fn put(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&ID_MARK);
+        out.extend_from_slice(&self.sender.to_le_bytes());
+        for number in [
+            self.number,
+            self.number - self.oldest,
+            self.group.0,
+            self.term.0,
+        ] {
+            put_varint(out, number);
+        }
+    }
+
     /// The id that these bytes begin with, if any, and the other bytes.
     #[must_use]
     #[inline]
@@ -62,6 +80,15 @@ impl ReceiptId {
 }
 
 impl Question {
+    /// Its bytes.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        let mut bytes = QUESTION_MARK.to_vec();
+        self.id.put(&mut bytes);
+        put_varint(&mut bytes, self.behind.0);
+        bytes
+    }
+
     /// `None` if the bytes are anything else.
     #[must_use]
     #[inline]
