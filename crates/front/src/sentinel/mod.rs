@@ -93,7 +93,7 @@ impl Hello {
 pub(crate) struct Sentinel {
     name: String,
     own: Hello,
-    /// With the time at which each came.
+    /// With the time at which each came, or at which its node was last down.
     others: BTreeMap<NodeId, (Hello, u64)>,
     /// Those of them that are heard.
     up: Vec<NodeId>,
@@ -204,8 +204,11 @@ impl Sentinel {
         self.others
             .retain(|node, _| self.seen.silent_ms.contains_key(node));
         for (node, (hello, heard_ms)) in &mut self.others {
-            let is_stale = now_ms.saturating_sub(*heard_ms) > HELLO_KEEP_MS;
-            if is_stale || self.seen.silent_ms[node] > self.seen.down_after_ms {
+            if self.seen.silent_ms[node] > self.seen.down_after_ms {
+                // When its link heals, other frames come before its hello. Until then it agrees to no switch.
+                (hello.healthy_since_ms, hello.vote) = (None, Some(self.master.node));
+                *heard_ms = now_ms;
+            } else if now_ms.saturating_sub(*heard_ms) > HELLO_KEEP_MS {
                 (hello.healthy_since_ms, hello.vote) = (None, None);
             }
         }

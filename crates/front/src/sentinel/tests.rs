@@ -113,3 +113,14 @@ fn a_leaving_node_names_itself_if_no_node_is_healthy() {
 fn the_hello_of_an_older_node_has_no_vote() {
     assert_eq!(Hello::parse(b"1 5 a 1 a 2").unwrap().vote, None);
 }
+
+#[test]
+fn a_master_that_is_heard_again_before_its_hello_stays() {
+    for rounds in [1, 10] {
+        let mut three = Three::new();
+        three.cut_ms[0] = three.now_ms;
+        (0..rounds).for_each(|_| drop(three.run([HEALTHY; 3])));
+        three.heard_ms[2][0] = three.now_ms;
+        assert_eq!(three.run([HEALTHY; 3]), [""; 0]);
+    }
+}
