@@ -475,7 +475,7 @@ impl Clients {
         }
     }
 
-    /// `None` stands for all keys. Only BCAST needs a check of rights: other clients have named their keys.
+    /// `None` stands for all keys. It also replaces a tracked name that a redirect's target may not read.
     fn send_invalidation(&mut self, conn: ConnId, mut keys: Option<Vec<&[u8]>>) {
         let Some(&mut TrackingOptions {
             redirect,
@@ -486,6 +486,7 @@ impl Clients {
             return;
         };
         let (to, id) = redirect.unwrap_or((conn, 0));
+        let count = keys.as_ref().map_or(0, Vec::len);
         for user in [conn, to]
             .iter()
             // A client may hear of the keys that it has read itself, whatever its rights are by now.
@@ -495,6 +496,7 @@ impl Clients {
             keys.iter_mut()
                 .for_each(|keys| keys.retain(|key| user.rights.may_read(key)));
         }
+        keys.take_if(|keys| keys.len() < count && !is_broadcast);
         if keys.as_ref().is_some_and(Vec::is_empty) {
             return;
         }
