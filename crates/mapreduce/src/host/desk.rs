@@ -21,7 +21,6 @@ use crate::logs::{self, Logs};
 use crate::planted::Planted;
 use crate::store::jobs::{Finish, Standing};
 use crate::store::tenure::News;
-use crate::table::plan::TableJob;
 use crate::wire::{self, Input, ToCoordinator, ToWorker};
 use crate::worker::serve::Contact;
 
@@ -72,7 +71,11 @@ pub(crate) fn run(
     progress: Progress,
 ) -> Result<Option<Report>> {
     let (to, heard) = channel();
-    let table_rules_min = begun.job.table.as_ref().map_or(0, TableJob::rules_min);
+    let table_rules_min = begun
+        .job
+        .table
+        .as_ref()
+        .map_or(0, |table| table.rules_min(&begun.job.splits));
     let address = listen(door, table_rules_min, to.clone())?;
     let Begun {
         layout,

@@ -43,13 +43,17 @@ pub(crate) struct TableJob {
 
 impl TableJob {
     /// The oldest [revision of the rules](crate::wire::TABLE_RULES) that a worker of this job may have.
-    pub(crate) fn rules_min(&self) -> u32 {
+    pub(crate) fn rules_min(&self, splits: &[Split]) -> u32 {
         let has_new_cells = self.tables.iter().flatten().any(|column| {
             !column.nulls.is_empty() || matches!(column.content, Content::Dates | Content::Times)
         });
         let mut arguments = self.query.on.iter().chain(&self.query.conditions);
         let has_quotes = arguments.any(|text| text.contains(['"', '\'']));
-        u32::from(has_new_cells || has_quotes || self.query.skip_totals)
+        let pieces = splits.iter().flat_map(|split| &split.0);
+        let has_bare_quotes = pieces.flat_map(|piece| &piece.layout).any(
+            |layout| matches!(&layout.syntax, Syntax::Csv(shape) if b"\t|".contains(&shape.separator)),
+        );
+        u32::from(has_new_cells || has_quotes || has_bare_quotes || self.query.skip_totals)
     }
 }
 
