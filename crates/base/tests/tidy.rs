@@ -229,10 +229,16 @@ fn crates_import_what_the_house_allows() {
     report("the crate graph", &failures);
 }
 
-/// The table in its `lib.rs` has a row of modules for each layer.
 #[test]
-fn the_modules_of_the_front_end_import_downwards() {
-    let table = fs::read_to_string(root().join("crates/front/src/lib.rs")).expect("a file");
+fn modules_import_downwards() {
+    let failures = ["front", "node", "shard", "keyspace", "kv"].map(upward_imports);
+    report("imports point down", &failures.concat());
+}
+
+/// The table in a crate's `lib.rs` has a row of modules for each layer.
+fn upward_imports(name: &str) -> Vec<String> {
+    let source = format!("crates/{name}/src");
+    let table = fs::read_to_string(root().join(&source).join("lib.rs")).expect("a file");
     let rows: Vec<_> = table
         .lines()
         .filter_map(|line| line.split('|').nth(1))
@@ -244,7 +250,7 @@ fn the_modules_of_the_front_end_import_downwards() {
     let mut failures = Vec::new();
     for (path, text) in rust_files() {
         let Some(first) = path
-            .strip_prefix("crates/front/src")
+            .strip_prefix(&source)
             .ok()
             .and_then(|rest| rest.iter().next())
         else {
@@ -255,7 +261,7 @@ fn the_modules_of_the_front_end_import_downwards() {
             .lines()
             .filter(|line| !line.trim_start().starts_with("//"));
         for used in code.flat_map(|line| line.split(" crate::").skip(1)) {
-            // The crate's one macro lives at its root.
+            // The front end's one macro lives at its root.
             let used = used
                 .split([':', ';'])
                 .next()
@@ -270,7 +276,7 @@ fn the_modules_of_the_front_end_import_downwards() {
             }
         }
     }
-    report("imports point down", &failures);
+    failures
 }
 
 #[test]

@@ -118,6 +118,7 @@ pub(crate) enum Event {
     /// `expire`, `persist` or `del`, by the key's new state.
     Deadline,
     /// The command notes its events itself, because in Redis they do not follow from a change of the key.
+    /// Of consumer groups Redis tells only new consumers, and it tells XSETID even if nothing changes.
     Own,
 }
 
