@@ -71,11 +71,8 @@ pub(crate) fn run(
     progress: Progress,
 ) -> Result<Option<Report>> {
     let (to, heard) = channel();
-    let table_rules_min = begun
-        .job
-        .table
-        .as_ref()
-        .map_or(0, |table| table.rules_min(&begun.job.splits));
+    let (table, splits) = (begun.job.table.as_ref(), &begun.job.splits);
+    let table_rules_min = table.map_or(0, |table| table.rules_min(splits));
     let address = listen(door, table_rules_min, to.clone())?;
     let Begun {
         layout,

@@ -170,6 +170,34 @@ fn a_subscriber_of_version_2_gets_redirected_invalidations() {
     }
 }
 
+#[test]
+fn a_redirect_that_may_not_read_a_key_gets_a_null() {
+    let dir = TempDir::new();
+    let (_nodes, _routers, ports) = cluster(&dir);
+    let [mut listener, mut reader] = [ports[0]; 2].map(|port| Client::connect(port).unwrap());
+    assert_eq!(
+        say(&mut reader, "ACL SETUSER hearer on >secret &* +@all"),
+        ok()
+    );
+    wait_for("the user", || {
+        (say(&mut listener, "AUTH hearer secret") == ok()).then_some(())
+    });
+    let id = shown(say(&mut listener, "CLIENT ID"));
+    say(&mut listener, "SUBSCRIBE __redis__:invalidate");
+    for line in [
+        &format!("CLIENT TRACKING on REDIRECT {id}"),
+        "GET key",
+        "INCR key",
+    ] {
+        say(&mut reader, line);
+    }
+    let heard = shown(listener.reply().unwrap());
+    assert!(
+        heard.starts_with("message __redis__:invalidate") && !heard.contains("key"),
+        "{heard}"
+    );
+}
+
 fn tracking_client(port: u16) -> Client {
     let mut client = Client::connect(port).unwrap();
     say(&mut client, "HELLO 3");

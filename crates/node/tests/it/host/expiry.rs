@@ -82,3 +82,20 @@ fn a_write_waits_while_another_shard_removes_what_has_filled_the_node() {
     assert_eq!(bench.trace, "a: +OK\n");
     assert!(bytes(&bench) < 1000);
 }
+
+#[test]
+fn a_flush_beside_another_database_goes_in_short_steps() {
+    let mut bench = bench(64 << 20);
+    bench.exchange("redis-e", NODES[0], "SET stays 1; SELECT 1");
+    for thousand in 0..30 {
+        let pairs = String::from_iter((0..1000).map(|at| format!(" {thousand}:{at} 1")));
+        bench.exchange("redis-e", NODES[0], &format!("MSET{pairs}"));
+        bench.tick(1);
+    }
+    let [before, after] = ["DBSIZE", "FLUSHDB ASYNC"].map(|line| {
+        bench.exchange("redis-e", NODES[0], line);
+        bench.status_of(NODES[0]).groups.swap_remove(0)
+    });
+    assert_eq!(after.keys, 1);
+    assert!(after.applied - before.applied >= 15, "{before:?} {after:?}");
+}
