@@ -7,7 +7,7 @@ use std::process::Command;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::clients::libraries::run;
-use crate::support::nodes::{Node, cluster, primary};
+use crate::support::nodes::{Node, cluster, cluster_with, primary};
 use crate::support::process::{BUILT, TempDir, resident_bytes, wait_for};
 use crate::support::resp::{Client, Reply, bulk, ok, request};
 use crate::topology::moves::wait_until_settled;
@@ -49,7 +49,8 @@ fn restart_with_a_low_limit(dir: &TempDir, nodes: &mut [Node]) {
 fn five_thousand_clients_at_once_are_all_served() {
     let dir = TempDir::new();
     assert!(may_open(2 * (CLIENTS as u64 + BESIDE)), "raise ulimit -Hn");
-    let mut nodes = cluster(&dir, 3);
+    // These clients follow no redirect, and their burst stalls a debug build on a busy machine.
+    let mut nodes = cluster_with(&dir, 3, |_| vec!["--election-ms=3000".to_owned()], &[]);
     restart_with_a_low_limit(&dir, &mut nodes);
     wait_until_settled(&nodes);
     let port = nodes[primary(&nodes)].port;
