@@ -5,7 +5,7 @@ use kvorum_resp::limits::REPLY_BYTES_MAX;
 
 use crate::limits::RECEIPT_REPLY_BYTES_MAX;
 
-/// For the replies of a burst's trials, which no guard sees.
+/// Extra room for the replies of a burst's trials, which no guard sees.
 const DRAFT_SPARE_BYTES: usize = 16 << 20;
 
 /// A reply that is not sent at once: its step may be taken back, or it is kept as a receipt.
@@ -20,7 +20,8 @@ pub struct Draft {
 }
 
 impl Draft {
-    /// `room` is that of a guard, which stops the step before the draft is cut.
+    /// Records the reply that `write` produces. `room` is the reply limit of a guard, which stops the step
+    /// before the draft is truncated.
     pub fn of(room: Option<usize>, write: impl FnOnce(&mut Replies<'_>)) -> Self {
         Self::within(
             room.map_or(REPLY_BYTES_MAX, |room| room + DRAFT_SPARE_BYTES),
@@ -28,7 +29,7 @@ impl Draft {
         )
     }
 
-    /// One that no client waits for here.
+    /// Records a reply that only a receipt needs, since no local client awaits it.
     pub fn for_receipt(write: impl FnOnce(&mut Replies<'_>)) -> Self {
         Self::within(RECEIPT_REPLY_BYTES_MAX, write)
     }

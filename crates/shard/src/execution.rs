@@ -1,4 +1,4 @@
-//! What one command of an entry does to a keyspace: is its slot still served, may it meet a lock, is it long.
+//! Executes one command of an entry, checking slot ownership, locks and the work limit.
 //!
 //! Nothing here knows a client, so it runs on any thread. The caller passes the results on.
 
@@ -15,11 +15,11 @@ use crate::format::loans::{command_in, is_step};
 use crate::moves::{Moves, Whereabouts};
 use crate::steps::{Ran, apply_step, may_meet_lock, run_as_step, run_for_draft};
 
-/// Read ahead for a group of small commands. Each length in an entry tells where the next one is, so a
+/// Bytes to prefetch for a group of small commands. Each length in an entry tells where the next one is, so a
 /// decoder would wait for one cache line after the other.
 const WARM_BYTES: usize = 128 * WARM_KEYS_MAX;
 
-/// The keys of a longer command are not fetched ahead.
+/// The keys of a longer command are not prefetched.
 const WARMED_BYTES_MAX: usize = 64 << 10;
 
 /// One command of an entry.
@@ -27,26 +27,26 @@ const WARMED_BYTES_MAX: usize = 64 << 10;
 pub struct Logged<'a> {
     /// The id under which replicas keep the reply.
     pub id: Option<ReceiptId>,
-    /// The bytes behind the id.
+    /// The bytes after the id.
     pub bytes: &'a [u8],
     /// The client's command that the bytes are or carry.
     pub command: Option<Command<'a>>,
 }
 
-/// What came of a command.
+/// The result of executing a command.
 #[derive(Debug)]
 pub enum Executed {
-    /// It needs no step, and has not run yet: the caller knows where its reply goes.
+    /// The command needs no step, and has not run yet: the caller knows where its reply goes.
     Plain,
     /// The command has run as a step.
     Ran(Ran),
-    /// It takes more than the patience, and has left no trace.
+    /// The command exceeds [`Runner::patience_units`], and has had no effect.
     Long,
     /// The command's slot is not served here.
     NotServed(NotServed),
-    /// Its id names another term.
+    /// The command's receipt id names another term.
     TooLate,
-    /// It asks for a receipt.
+    /// The command asks for a receipt.
     Asked(Box<Question>),
     /// The number of evicted keys.
     Evicted(u64),
@@ -54,7 +54,7 @@ pub enum Executed {
     LoanStep,
 }
 
-/// Why a command must not be applied: whose its slot is, as of this entry.
+/// Why a command must not be applied: its slot is not served here as of this entry.
 #[derive(Debug)]
 pub struct NotServed {
     /// The first slot that is not served.
@@ -63,7 +63,7 @@ pub struct NotServed {
     pub whose: Option<Whereabouts>,
 }
 
-/// What the commands of an entry depend on, beside the keyspace.
+/// The context of an entry's commands, beside the keyspace.
 pub struct Runner<'a> {
     /// The term and index of the entry.
     pub at: LockedAt,
@@ -74,7 +74,7 @@ pub struct Runner<'a> {
 }
 
 impl<'a> Logged<'a> {
-    /// Becomes the command of these bytes, in the memory of the last one.
+    /// Decodes a command into `self`, reusing the previous command's memory.
     #[inline]
     pub fn decode(&mut self, logged: &'a [u8]) {
         (self.id, self.bytes) = ReceiptId::split(logged);
@@ -135,7 +135,7 @@ impl Runner<'_> {
         }
     }
 
-    /// Runs what is no command of a client.
+    /// Runs an internal command: a receipt query, an eviction or a step of a loan.
     fn execute_internal(&self, keyspace: &mut Keyspace, logged: &[u8]) -> Executed {
         if let Some(question) = Question::decode(logged) {
             Executed::Asked(Box::new(question))
@@ -148,7 +148,8 @@ impl Runner<'_> {
         }
     }
 
-    /// Runs a plain command too, and keeps its reply if a client or a receipt needs that.
+    /// Like [`Self::execute`], but runs a plain command too, and keeps its reply if a client or a receipt
+    /// needs that.
     #[inline]
     pub(crate) fn execute_to_draft(
         &self,
@@ -184,7 +185,7 @@ pub fn each_logged(
     }
 }
 
-/// Decodes the next commands into the places of the last ones.
+/// Decodes the next commands into `group`, reusing its memory.
 #[inline]
 fn decode_group<'a>(commands: &mut Commands<'a>, group: &mut Vec<Logged<'a>>) {
     let (rest, mut len) = (commands.rest(), 0);
@@ -199,7 +200,7 @@ fn decode_group<'a>(commands: &mut Commands<'a>, group: &mut Vec<Logged<'a>>) {
     group.truncate(len);
 }
 
-/// Fetches keys into the cache. A burst fetches its own, and to list those of a large command takes long.
+/// Prefetches keys. Skips bursts, which prefetch their own, and large commands, whose keys are slow to list.
 #[inline]
 fn warm_keys(keyspace: &mut Keyspace, group: &[Logged<'_>]) {
     let small = group
@@ -211,7 +212,7 @@ fn warm_keys(keyspace: &mut Keyspace, group: &[Logged<'_>]) {
 }
 
 /// Ownership is decided here and nowhere else: the slot may have been sealed between admission and this
-/// entry, and what the source acknowledged after that would be lost.
+/// entry, and writes that the source acknowledged after that would be lost.
 #[inline]
 fn refusal_of(
     moves: &Moves,
@@ -233,7 +234,7 @@ fn refusal_of(
             .filter(|slot| !keyspace.served().contains(*slot)),
     };
     if let Some(slot) = gone {
-        // The slot of another shard's range says nothing: admission looks into the table.
+        // For an ordered key of another shard the slot is meaningless. Admission uses the range table.
         let is_ordered = command
             .keys()
             .any(|name| keyspace.is_ordered(database_of(name)));
@@ -243,7 +244,7 @@ fn refusal_of(
             .map(|(_, whose)| whose);
         return Some(NotServed { slot, whose });
     }
-    // A command about all keys would miss those that are sealed.
+    // A command on all keys would miss the keys of sealed slots.
     let misses = command.keys().next().is_none() && command.changes_all() && moves.is_sealing();
     misses.then_some(NotServed {
         slot: Slot::default(),
@@ -251,7 +252,7 @@ fn refusal_of(
     })
 }
 
-/// Applies a command that names victims. Says how many keys it has removed.
+/// Applies an eviction command. Returns the number of keys removed.
 fn apply_eviction(keyspace: &mut Keyspace, logged: &[u8]) -> u64 {
     let victims = Victims::read(logged).unwrap_or_else(|error| panic!("logged victims: {error}"));
     if keyspace.catalog().version() > victims.catalog_version {

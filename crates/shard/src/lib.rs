@@ -5,7 +5,7 @@
 //! | modules | job |
 //! |---|---|
 //! | `shard` | the state, and `apply` |
-//! | `summary` | the part of it that stays readable while another thread applies |
+//! | `summary` | the part of the state that stays readable while another thread applies |
 //! | `execution`, `move_steps` | one command of an entry; one entry of a move |
 //! | `steps` | the steps of loans, and commands that can be taken back |
 //! | `format`, `draft` | entries, snapshots and replies as bytes |

@@ -4,17 +4,16 @@
 /// coarse: replies of the first command wait for the last.
 pub const ENTRY_BYTES_TARGET: usize = 1 << 20;
 
-/// What an entry takes besides its commands, in units of about a nanosecond: some for itself, and some
-/// for each byte.
+/// The fixed cost of an entry besides its commands, in work units of about a nanosecond.
 pub const ENTRY_UNITS: u64 = 1_000;
 
-/// See [`ENTRY_UNITS`].
+/// The cost of each byte of an entry, in addition to [`ENTRY_UNITS`].
 pub const ENTRY_UNITS_PER_BYTE: u64 = 4;
 
-/// Bytes of replies that are written in one such unit.
+/// Bytes of replies that are written in one work unit.
 pub const TOLD_BYTES_PER_UNIT: u64 = 4;
 
-/// What a step of a loan may take for each of its bytes, in units.
+/// The most work units that a step of a loan is assumed to take for each of its bytes.
 pub const LOAN_UNITS_PER_BYTE: u64 = 40;
 
 /// A longer reply is not kept in its receipt.
@@ -28,10 +27,10 @@ pub const EXPIRED_PER_ENTRY: usize = 64;
 /// due at once must not stop the event loop.
 pub const EXPIRED_FIRST: usize = 1024;
 
-/// It removes one more for so many of its bytes.
+/// Beyond [`EXPIRED_FIRST`], an entry removes one more expired key per this number of its bytes.
 pub const ENTRY_BYTES_PER_EXPIRED: usize = 64;
 
-/// What an expired key takes to be removed, in the same units.
+/// Work units for removing one expired key.
 pub const EXPIRED_UNITS: u64 = 500;
 
 /// Bytes of the receipts of one replica. Beyond it the front end with the most loses its oldest ones, and is

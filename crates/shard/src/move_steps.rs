@@ -19,7 +19,7 @@ impl Moves {
         outgoing.chain(incoming).any(|others| others.meets(slots))
     }
 
-    /// Applies an entry; says whether it was one that fits.
+    /// Applies an entry. Returns whether it matched the move's phase.
     pub(crate) fn apply(
         &mut self,
         keyspace: &mut Keyspace,
@@ -113,7 +113,7 @@ impl Moves {
                 Some(old) => drop_all(keyspace, &old.slots),
                 None if self.is_in_a_move(&slots) => return false,
                 None if slots.iter().any(|slot| keyspace.served().contains(slot)) => return false,
-                // What may be left of them from an earlier life of theirs here.
+                // Drop any data left from an earlier time when this group had the slots.
                 None => drop_all(keyspace, &slots),
             }
             let into = Incoming {
@@ -138,7 +138,8 @@ impl Moves {
         let mut reader = Reader::new(&joined);
         while let Some(change) = whole_block(&mut reader) {
             let mut change = Reader::new(change);
-            // A slot that is not of the move is left alone. Either shows in the hash, in the end.
+            // Malformed changes and changes to slots outside the move are skipped. The final hash check
+            // detects both.
             if let Ok(change) = read_change(&mut change) {
                 keyspace.stage(&into.slots, change);
             }
@@ -161,7 +162,7 @@ impl Moves {
             into.broken = true;
             return true;
         }
-        // Before anything of it can be seen: what was expired at the source stays expired.
+        // Advance the clock before the slots become visible, so that keys expired at the source stay expired.
         if whole.clock > keyspace.clock() && !planted.has(Bug::ClockStepsBack) {
             keyspace.advance_clock(whole.clock);
         }
@@ -211,7 +212,7 @@ impl Moves {
                 self.outgoing.remove(&id);
             }
             None if self.is_over(id) => return false,
-            // It never began here, and never will.
+            // The move never began here, and never will.
             None => {}
         }
         self.ended.insert(id, Ended::Cancelled);

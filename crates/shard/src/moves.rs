@@ -1,10 +1,10 @@
-//! What a group's log has decided about moves: part of the replicated state.
+//! The replicated state of a group's slot moves.
 //!
 //! A move takes slots from a source group A to a target group B. It is named by a number that the shard
 //! manager gave it and never gives again. Nothing about it is decided by a message, a timer or a map: each
 //! transition is an entry in the log of A or of B, and is checked *where it is applied* against exactly the
 //! move, the attempt and the phase it is for. Entries come late and twice (new primaries repeat, uncommitted
-//! copies survive); what does not fit is a no-op.
+//! copies survive); an entry that does not match is a no-op.
 //!
 //! ```text
 //! A:  sending(k) -> sealed -> dropped                 B:  staging(k) -> received | refused
@@ -13,19 +13,19 @@
 //! ```
 //!
 //! - *sending*: A serves the slots and streams them. A higher attempt starts the stream anew, also when
-//!   sealed: then the slots are frozen, and only the stream is.
-//! - *sealed*: from this entry on no command on the slots applies at A. A waits for B's word, however long:
-//!   B may have received them.
+//!   sealed: then the slots are frozen, and only the stream restarts.
+//! - *sealed*: from this entry on no command on the slots applies at A. A waits for B's decision, however
+//!   long: B may have received them.
 //! - *received* is the commit point. It is applied only if every piece of the attempt is staged and the hash
 //!   is the one that A computed when it sealed. From here on B serves.
-//! - *refused* is B's other word, and final: the move can never be received after it.
-//! - *dropped*, *returned*: A knows B's word, and frees the slots, or serves them again.
+//! - *refused* is B's other decision, and final: the move can never be received after it.
+//! - *dropped*, *returned*: A knows B's decision, and frees the slots, or serves them again.
 //!
-//! A source whose level is above that of the target says more than the target understands: such a piece is
-//! not staged.
+//! A piece from a source whose level is above the target's is not staged, since the target may not understand
+//! it.
 //!
-//! What is staged lies in hidden slots of B's keyspace: so it is in snapshots and counted as memory, and
-//! showing it costs nothing.
+//! Staged data lies in hidden slots of B's keyspace: so it is in snapshots and counted as memory, and making
+//! it visible costs nothing.
 #![allow(missing_docs, reason = "some names say it all")]
 
 use std::collections::BTreeMap;
@@ -33,53 +33,53 @@ use std::collections::BTreeMap;
 use kvorum_base::{GroupId, MoveId, Slot, SlotSet, UnixMillis};
 use kvorum_kv::Keyspace;
 
-/// A move whose slots this group had, and its log has not seen the end of it.
+/// An open move of which this group is the source.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Outgoing {
     pub slots: SlotSet,
     pub to: GroupId,
-    /// The stream that counts.
+    /// The attempt number of the current stream.
     pub attempt: u32,
-    /// Set when they are sealed.
+    /// Set when the slots are sealed.
     pub sealed: Option<Sealed>,
 }
 
-/// What the slots were when they were sealed.
+/// The state of a move's slots at the seal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Sealed {
-    /// The sum of what is in them.
+    /// The additive hash of the slots' contents.
     pub hash: u64,
-    /// The logged clock of that moment: the target's must not be behind it.
+    /// The logged clock at the seal: the target's must not be behind it.
     pub clock: UnixMillis,
 }
 
-/// A move whose slots this group is to have.
+/// An open move of which this group is the target.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Incoming {
     pub slots: SlotSet,
     pub from: GroupId,
-    /// The stream that is staged.
+    /// The attempt number of the staged stream.
     pub attempt: u32,
-    /// The piece that comes next.
+    /// The number of the next expected piece.
     pub next: u64,
     /// The beginning of a change of which the rest is in the next piece.
     pub partial: Vec<u8>,
-    /// The whole stream was staged and is not what the source sealed: it has to begin anew.
+    /// The staged stream is complete but does not match the sealed slots, so the source must restart it.
     pub broken: bool,
 }
 
 /// How a move ended in this group's log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ended {
-    /// The target has it.
+    /// The target has the slots.
     Received,
-    /// The target will never have it.
+    /// The target will never accept the move.
     Refused,
-    /// The source ended it before it was sealed.
+    /// The source ended the move before it was sealed.
     Cancelled,
-    /// The source has freed what it gave.
+    /// The source has freed its copy of the slots.
     Dropped,
-    /// The source has it back.
+    /// The source serves the slots again.
     Returned,
 }
 
@@ -89,31 +89,31 @@ pub enum Ended {
 /// hidden in the keyspace, one of an unsealed outgoing move is served.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Moves {
-    /// Whose slots this group had.
+    /// Open moves from this group.
     pub outgoing: BTreeMap<MoveId, Outgoing>,
-    /// Whose slots it is to have.
+    /// Open moves to this group.
     pub incoming: BTreeMap<MoveId, Incoming>,
-    /// How others ended, those below `floor` excepted.
+    /// The outcomes of finished moves, from `floor` on.
     pub ended: BTreeMap<MoveId, Ended>,
-    /// Moves below it are over everywhere. What still comes of them is late.
+    /// Moves below this id are finished everywhere. Further entries about them are stale.
     pub floor: MoveId,
     /// Slots that this group had once: the move that took them, and where to.
     pub given: BTreeMap<Slot, (MoveId, GroupId)>,
-    /// Whether a slot was ever taken away: until then every command that was let in may be applied.
+    /// Whether any slot was ever sealed. Until then every admitted command may be applied.
     pub has_sealed: bool,
 }
 
-/// Whose a slot is that is not served here, as far as this group's log says.
+/// The owner of a slot that is not served here, according to this group's log.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Whereabouts {
-    /// Nobody's for a moment: the target decides.
+    /// The slot is sealed, and has no owner until the target decides.
     Moving,
-    /// This group's.
+    /// The given group owns the slot.
     At(GroupId),
 }
 
 impl Moves {
-    /// Whether slots of this group are sealed: whoever would change all of its keys would miss them.
+    /// Whether slots of this group are sealed: a command that changes all of its keys would miss them.
     #[must_use]
     pub fn is_sealing(&self) -> bool {
         self.outgoing.values().any(|out| out.sealed.is_some())

@@ -1,19 +1,19 @@
-//! What a group's log has decided about the shard manager's orders to change its members.
+//! A group's logged decisions on the shard manager's orders to change its members.
 
 use kvorum_cluster::{Members, OrderNumber};
 use kvorum_raft::Membership;
 
-/// The order to change its members that a group's log took or refused last.
+/// The last membership order that a group's log has accepted or refused.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Taken {
-    /// Its number; 0 before the first. Lower ones are over.
+    /// The order's number; 0 before the first. Orders with lower numbers are finished.
     pub order: OrderNumber,
-    /// Whether it will not be carried out.
+    /// Whether the order will not be carried out.
     pub refused: bool,
 }
 
 impl Taken {
-    /// Takes note of an entry. One about a lower order comes too late, and a refusal is final.
+    /// Applies an order entry. An entry for a lower order is stale, and a refusal is final.
     pub(crate) fn apply(&mut self, entry: Self) {
         if entry.order > self.order || (entry.order == self.order && entry.refused) {
             *self = entry;
@@ -21,7 +21,7 @@ impl Taken {
     }
 }
 
-/// The members that are told: those of no joint phase.
+/// The members as reported to the shard manager, without the outgoing voters of a joint configuration.
 pub fn members_of(membership: &Membership) -> Members {
     Members {
         id: membership.id,

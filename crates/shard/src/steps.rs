@@ -1,4 +1,4 @@
-//! What every replica does with the steps of loans, and with commands that may meet a lock or need a loan.
+//! Applies the steps of loans, and runs commands that may meet a lock or need a loan, on every replica.
 
 use bytes::Bytes;
 use kvorum_base::{Bug, SlotSet};
@@ -13,12 +13,13 @@ use crate::draft::Draft;
 use crate::format::loans::{LoanStep, is_step, read_step};
 use crate::limits::LOAN_UNITS_PER_BYTE;
 
-/// Entries have a checksum, and the level keeps steps away from programs that do not know them.
+/// Decodes a logged step. That cannot fail: entries have a checksum, and the level keeps steps away from
+/// programs that do not know them.
 pub fn step_of(logged: &[u8]) -> LoanStep<'_> {
     read_step(logged).unwrap_or_else(|error| panic!("a logged step: {error}"))
 }
 
-/// Applies a step of a loan, unless it would take more than so many units. Says whether it did.
+/// Applies a step of a loan, unless it would take more than `patience` units. Returns whether it did.
 pub(crate) fn apply_step(
     keyspace: &mut Keyspace,
     logged: &[u8],
@@ -80,10 +81,10 @@ pub(crate) fn may_meet_lock(keyspace: &Keyspace, command: &Command<'_>) -> bool 
         && !(keyspace.has_planted(Bug::MarkPassesLocks) && is_of_marks(command.spec()))
 }
 
-/// What came of a step.
+/// The result of running a command as a step.
 #[derive(Debug)]
 pub enum Ran {
-    /// Nobody waits for it here.
+    /// No reply was kept, since no local client awaits it.
     Unseen,
     /// The reply, for a client or a receipt.
     Replied(Draft),
@@ -93,7 +94,7 @@ pub enum Ran {
     TakenBack(TakenBack),
 }
 
-/// Runs a command of the log as a step. One with an id has a reply on every replica.
+/// Runs a command of the log as a step. A command with a receipt id has a reply on every replica.
 pub(crate) fn run_as_step(
     keyspace: &mut Keyspace,
     (logged, command): (&[u8], &Command<'_>),
@@ -114,7 +115,8 @@ pub(crate) fn run_as_step(
     let tried = trials
         .iter()
         .map(|id| keyspace.trial_replies(*id).map(<[u8]>::to_vec));
-    // Locks are all that makes a command about all keys a step, and a pinned view could not be taken back.
+    // A command on all keys runs as a step only if there are locks. Do not start it: pinning a view could not
+    // be taken back.
     let Some(tried) = tried
         .collect::<Option<Vec<_>>>()
         .filter(|_| !meets_all_locks(command.spec()))

@@ -1,7 +1,7 @@
 //! The part of a shard that a node can read at any time, also while another thread has the shard.
 //!
 //! A [`Shard`](crate::Shard) is a summary that can also apply and read. So a function that takes a
-//! [`Summary`] is right in both cases, and gets at keys only through [`Summary::keys`].
+//! [`Summary`] works in both cases, and reaches keys only through [`Summary::keys`].
 
 use std::sync::Arc;
 
@@ -19,12 +19,12 @@ use crate::moves::Moves;
 #[derive(Debug)]
 pub struct Summary {
     pub(crate) header: SnapshotHeader,
-    /// The true keyspace only within a `Shard`.
+    /// The real keyspace inside a `Shard`; otherwise a copy from `Keyspace::for_summary`.
     pub(crate) keyspace: Keyspace,
     pub(crate) shows_keys: bool,
 }
 
-/// The queries that a summary answers as the true keyspace does.
+/// The queries that a summary answers as the real keyspace does.
 macro_rules! queries {
     ($(fn $name:ident($($argument:ident: $kind:ty),*) -> $result:ty;)*) => {$(
         #[doc = concat!("See [`Keyspace::", stringify!($name), "`].")]
@@ -78,13 +78,13 @@ impl Summary {
         &self.header
     }
 
-    /// The index of that entry.
+    /// The index of the last entry that is applied whole.
     #[inline]
     pub fn applied(&self) -> Index {
         self.header.index
     }
 
-    /// What the log has decided about moves of slots.
+    /// The replicated state of slot moves.
     #[inline]
     pub fn moves(&self) -> &Arc<Moves> {
         &self.header.moves
@@ -96,7 +96,7 @@ impl Summary {
         self.keyspace.loans().locks().keys()
     }
 
-    /// The loans that this shard has of others, each with its lender and phase.
+    /// The loans that this shard has borrowed, each with its lender and phase.
     pub fn borrowed(&self) -> impl Iterator<Item = (LoanId, GroupId, Phase)> {
         let loans = self.keyspace.loans().borrowed().iter();
         loans.map(|(id, loan)| (*id, loan.lender, loan.phase))
@@ -138,7 +138,7 @@ impl Summary {
         kvorum_kv::read_view(&self.keyspace, args, replies);
     }
 
-    /// See [`Keyspace::take_view_contents`]. A shard that is away keeps its own.
+    /// See [`Keyspace::take_view_contents`]. A shard that is away keeps its own view contents.
     pub fn take_view_contents(&mut self) -> impl Send + use<> {
         self.keyspace.take_view_contents()
     }

@@ -1,17 +1,15 @@
 //! Reads that take long, a little in each turn: see [`kvorum_kv::work`].
 //!
-//! A read is begun where it would be answered, when its round is confirmed or at its place in the log, and so
-//! its answer is that of this moment; what happens to the replica after that is nothing to it.
+//! A read begins at the point where a short read would be answered: when its round is confirmed, or at its
+//! position in the log. Its reply reflects that moment, regardless of later changes to the replica.
 //!
-//! All of them share a part of each turn, and may hold only so much memory together. So not every one begins
-//! when it could:
+//! Long reads share a part of each turn and a memory limit, so not every read begins at once:
 //!
-//! - What takes hardly longer than GET is done at once, always.
-//! - One of a round waits where it is, unbegun, until there is room. It also waits for those that its
-//!   connection has on their way: replies leave in the order of requests, so it loses nothing, and whoever
-//!   sends a thousand holds up nobody else.
-//! - One at its place in the log cannot wait: what comes behind it may change what it reads. Where there is
-//!   no room it is refused.
+//! - A read that takes hardly longer than `GET` always runs at once.
+//! - A read of a round stays in its round until there is room. It also waits for its connection's running
+//!   long reads. Replies leave in request order, so it loses nothing, and a client that sends a thousand
+//!   reads delays no other client.
+//! - A read in the log cannot wait, since later commands may change its data. Without room it is refused.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -23,10 +21,10 @@ use kvorum_resp::Args;
 use super::Clients;
 use crate::limits::{LONG_READS_BYTES_MAX, LONG_READS_MAX, READ_UNITS_AT_ONCE, SHORT_READ_UNITS};
 
-/// Said where too many are on their way. Nothing was read.
+/// The error for a read that finds too many long reads in progress.
 const TOO_MANY: &str = "TRYAGAIN too many long reads are on their way here; nothing was read";
 
-/// What reads may take at their begin, of what all have in a turn: those that are on their way have the rest.
+/// The share of a turn's work units for beginning reads. Reads in progress get the rest.
 const BEGIN_UNITS_PER_TURN: u64 = WORK_UNITS_PER_TURN / 2;
 
 const _: () = assert!(KEYS_REPLY_BYTES_MAX as u64 <= LONG_READS_BYTES_MAX);
@@ -36,26 +34,26 @@ const _: () = assert!(READ_UNITS_AT_ONCE < BEGIN_UNITS_PER_TURN);
 /// Reads that must be run in their order: see [`ReplyTo::pipeline`].
 pub(crate) type Pipeline = (ConnId, Option<u32>);
 
-/// One that is on its way, and who waits for it.
+/// A long read in progress, and its reply target.
 #[derive(Debug)]
 struct Begun {
     to: ReplyTo,
     work: Box<dyn Work>,
-    /// What it may hold in memory.
+    /// The most memory that the read may hold.
     bytes: u64,
 }
 
-/// Those that are on their way.
+/// The long reads in progress.
 #[derive(Debug, Default)]
 pub(crate) struct LongReads {
-    /// Of each connection, in the order in which they began. None is empty.
+    /// The reads of each pipeline, in the order in which they began. No queue is empty.
     queues: BTreeMap<Pipeline, VecDeque<Begun>>,
     count: usize,
-    /// What all of them may hold in memory.
+    /// The most memory that all reads together may hold.
     bytes: u64,
     /// The connection that is first in the next turn.
     next: Pipeline,
-    /// Units that were taken at their begin in this turn.
+    /// Work units spent on beginning reads in this turn.
     spent: u64,
 }
 
@@ -64,8 +62,8 @@ impl LongReads {
         self.queues.is_empty()
     }
 
-    /// Begins a read at its place in the log. It is answered at once if it takes no time, else at the end of
-    /// some turn.
+    /// Begins a read at its place in the log. It is answered at once if it is short, else at the end of some
+    /// turn.
     pub(crate) fn begin(&mut self, to: ReplyTo, mut work: Box<dyn Work>, front: &mut Front) {
         if self.do_at_once(&mut *work) {
             front.answer(to, |replies| work.reply(replies));
@@ -80,7 +78,7 @@ impl LongReads {
         }
     }
 
-    /// Does as much as can be done when a read begins; true if that was all.
+    /// Runs the first slice of a read, if the budget allows. Returns whether the read is complete.
     fn do_at_once(&mut self, work: &mut dyn Work) -> bool {
         let units = work.units().min(READ_UNITS_AT_ONCE);
         if units > SHORT_READ_UNITS {
@@ -92,13 +90,13 @@ impl LongReads {
         work.step(READ_UNITS_AT_ONCE)
     }
 
-    /// Whether one more may be on its way. One always may.
+    /// Whether another read fits the limits. A lone read always does.
     fn has_room(&self, work: &dyn Work) -> bool {
         let bytes = self.bytes.saturating_add(work.bytes());
         self.is_empty() || self.count < LONG_READS_MAX && bytes <= LONG_READS_BYTES_MAX
     }
 
-    /// Whether a read that could wait as well begins now.
+    /// Whether a read that is able to wait should begin now.
     fn admits(&self, work: &dyn Work) -> bool {
         let units = work.units();
         let is_soon_done = units <= READ_UNITS_AT_ONCE;
@@ -106,8 +104,8 @@ impl LongReads {
         units <= SHORT_READ_UNITS || has_time && (is_soon_done || self.has_room(work))
     }
 
-    /// Goes on with the first of each connection for its share of a turn, so that a short one does not wait
-    /// for all of a long one.
+    /// Advances each pipeline's reads by its share of the turn, so that a short read does not wait for the
+    /// whole of a long one.
     pub(crate) fn go_on(&mut self, front: &mut Front) {
         let mut left = WORK_UNITS_PER_TURN.saturating_sub(std::mem::take(&mut self.spent));
         let share = (left / self.queues.len().max(1) as u64).max(READ_UNITS_AT_ONCE);
@@ -123,7 +121,7 @@ impl LongReads {
         }
     }
 
-    /// Goes on with the reads of a connection, one after the other. Those of one that is gone are dropped.
+    /// Advances one pipeline's reads in order. Drops them if the connection has closed.
     fn go_on_with(&mut self, conn: Pipeline, mut units: u64, front: &mut Front) {
         let Some(queue) = self.queues.get_mut(&conn) else {
             return;
@@ -161,8 +159,8 @@ impl Clients {
         now_tick + 1 < since_tick + deadline_ticks && self.front.is_choked(to)
     }
 
-    /// Answers a read of a round, which waits since that tick, from a state, or begins to. If it is to wait
-    /// on, gives since when: then it is to be tried again in the next turn.
+    /// Answers or begins a read of a round that has waited since `since_tick`. If the read must be retried in
+    /// the next turn, returns the tick from which its wait counts.
     #[inline]
     pub(crate) fn answer_read(
         &mut self,
@@ -171,7 +169,7 @@ impl Clients {
         (spec, args): (&Spec, Args<'_>),
         (now_tick, deadline_ticks): (u64, u64),
     ) -> Option<u64> {
-        // With the next tick it would be said that no majority answers.
+        // In the next tick the read would time out with the misleading error that no majority answers.
         let has_time = now_tick + 1 < since_tick + deadline_ticks;
         if self.holds_back((to, since_tick), (now_tick, deadline_ticks)) {
             return Some(since_tick);
@@ -193,8 +191,8 @@ impl Clients {
                 return None;
             }
         } else if to.origin == Origin::Client {
-            // Behind those of its own client it has no deadline, as in Redis. On a link it has one: by then
-            // its own front end may have given it up.
+            // Behind its own client's reads a read has no deadline, as in Redis. On a link it has one: by
+            // then its own front end may have given it up.
             return Some(now_tick);
         }
         if !has_time {
@@ -214,7 +212,7 @@ mod tests {
 
     use super::*;
 
-    /// A read of so many units, which notes what was done.
+    /// A fake read of `all` units, which records the work done.
     #[derive(Debug)]
     struct Units {
         all: u64,
@@ -297,7 +295,7 @@ mod tests {
             );
         }
 
-        /// Ends a turn: how many have ended, and what they took in it.
+        /// Ends a turn. Returns the number of finished reads and the units spent.
         fn turn(&mut self) -> (usize, u64) {
             let before = self.reads.count;
             self.reads.go_on(self.router.front());
@@ -318,7 +316,7 @@ mod tests {
         assert_eq!(refused, 2000 - LONG_READS_MAX);
         let (_, units) = bench.turn();
         assert!(units <= WORK_UNITS_PER_TURN, "{units}");
-        // One that came later, from somebody else, does not wait for all of those.
+        // A later read from another client does not wait for all earlier ones.
         bench.begin((2, 0), 10 * READ_UNITS_AT_ONCE, 0);
         let answered: usize = (0..5).map(|_| bench.turn().0).sum();
         assert!(!bench.reads.queues.contains_key(&(conn(2), None)));
@@ -351,7 +349,7 @@ mod tests {
             bench.turn();
         }
         assert_eq!((bench.reads.count, bench.reads.bytes), (0, 0));
-        // One always may, however large.
+        // A lone read is always admitted, however large.
         bench.begin((1, 1), 100 * READ_UNITS_AT_ONCE, 2 * LONG_READS_BYTES_MAX);
         assert!(!bench.reads.is_empty());
     }

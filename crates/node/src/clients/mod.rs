@@ -14,14 +14,14 @@ use crate::config::Config;
 use crate::limits::{RECEIPT_REPLY_BYTES_MAX, TOLD_BYTES_PER_UNIT};
 use long::LongReads;
 
-/// Said of a slot that is just being moved. Nothing was done.
+/// The error for a request whose slot is being moved. Nothing was done.
 pub(crate) const MOVING: &str = "TRYAGAIN the slot is being moved to another shard";
 
-/// Said of a burst whose members must run alone. No client sees it.
+/// The error for a burst whose members must run alone. No client sees it.
 pub(crate) const DISSOLVED: &str =
     "TRYAGAIN these commands cannot run together now; nothing was done";
 
-/// What a group needs to run commands for clients.
+/// The front end and the long reads, which a replica needs to answer clients.
 #[derive(Debug)]
 pub(crate) struct Clients {
     pub(crate) front: Front,
@@ -36,12 +36,12 @@ impl Clients {
         }
     }
 
-    /// What was done so far with a keyspace, and to tell clients of it, in units of about a nanosecond.
+    /// The work spent so far on a keyspace and on output to clients, in units of about a nanosecond.
     pub(crate) fn spent(&self, keyspace: &Keyspace) -> u64 {
         keyspace.spent() + self.front.told_bytes() / TOLD_BYTES_PER_UNIT
     }
 
-    /// Shows what the scripts of the request that was just run have called.
+    /// Passes the script calls of the request that has just run to the monitors.
     #[inline]
     pub(crate) fn show_calls(&mut self, to: Option<ReplyTo>, keyspace: &Keyspace) {
         if self.front.wants_calls()
@@ -51,7 +51,7 @@ impl Clients {
         }
     }
 
-    /// Answers a client, if there is one. Gives the stored reply back, unless it is too long for a receipt.
+    /// Answers a client, if there is one. Returns the stored reply, unless it is too long for a receipt.
     pub(crate) fn send(&mut self, draft: Draft, to: Option<ReplyTo>) -> Option<Vec<u8>> {
         let front = &mut self.front;
         match to {
@@ -71,7 +71,7 @@ impl Clients {
         (!draft.is_cut).then_some(draft.stored)
     }
 
-    /// Answers the request, or gives what it needs first.
+    /// Answers the request, or returns the keys that it needs before it can run.
     pub(crate) fn answer(
         &mut self,
         ran: Ran,
@@ -115,7 +115,7 @@ pub(crate) fn encode(
     }
 }
 
-/// Where a command for this slot should go; it certainly did not happen here.
+/// The redirect for a command on this slot, which certainly did not happen here.
 pub(crate) fn redirect(config: &Config, slot: Slot, primary: Option<NodeId>) -> Rejection {
     match primary.and_then(|node| config.members.get(&node)) {
         Some(member) => Rejection::moved(slot, &member.host, member.port),

@@ -1,12 +1,12 @@
-//! The reserve of disk space, which leaves a way out of full disks.
+//! The reserve of disk space, which lets a cluster recover from full disks.
 //!
 //! Replicas fill their disks together. A node without any room cannot log an election or a deletion, and
 //! cannot write the snapshot that would free its log. So a node keeps room for a snapshot of all its data,
 //! and for its next log segment. As the free space nears that reserve it is *tight*: the node compacts its
 //! log whenever it can. Below the reserve it is *short*, and tells the other nodes.
 //!
-//! A shard refuses writes that add data if its primary is short, or if no majority is left that is not. A
-//! primary that is short hands over only in the first case. Everything else goes on.
+//! A shard refuses writes that add data if its primary is short, or if no majority has enough space. A
+//! primary that is short hands over only if such a majority exists. All other requests are still served.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ use crate::turn::Outbox;
 
 #[derive(Default, Debug)]
 pub(crate) struct DiskSpace {
-    /// As the shell has told last.
+    /// The free space that the shell last reported.
     pub(crate) free_bytes: Option<u64>,
     pub(crate) reserve_bytes: u64,
     pub(crate) room: DiskRoom,
@@ -35,9 +35,9 @@ pub(crate) struct DiskSpace {
 
 #[derive(Default, Debug)]
 struct Shortage {
-    /// For how many ticks it has been known, from 1.
+    /// Ticks since the shortage became known, starting at 1.
     ticks: u64,
-    /// For how many ticks more it is believed.
+    /// Ticks until the report expires, unless it is repeated.
     believed_ticks: u64,
 }
 
@@ -51,7 +51,7 @@ impl DiskSpace {
         self.room != DiskRoom::Plenty
     }
 
-    /// Whether the writes that were admitted before that have been proposed.
+    /// Whether the shortage has lasted long enough that the writes admitted before it have been proposed.
     pub(crate) fn is_long_short(&self) -> bool {
         self.short_ticks > SHORT_OF_DISK_TICKS
     }
@@ -64,7 +64,7 @@ impl DiskSpace {
 }
 
 impl Env {
-    /// A tick, at which the replicas here have so many bytes.
+    /// Updates the reserve and the shortages each tick. `data_bytes` is the size of all local replicas.
     pub(crate) fn watch_disk_space(
         &mut self,
         data_bytes: u64,
@@ -122,7 +122,7 @@ impl Env {
         self.had_majority_with_space(raft, peers, 0)
     }
 
-    /// Whether a majority of the voters is heard, and has been short of space for at most so many ticks.
+    /// Whether a majority of the voters is heard, and has been short of space for at most `ticks`.
     fn had_majority_with_space(&self, raft: &Raft, peers: &Peers, ticks: u64) -> bool {
         let (space, members) = (&self.disk_space, raft.membership());
         let has_space = |node: &NodeId| match *node == self.config.node {
@@ -145,7 +145,7 @@ impl Env {
     }
 
     /// Whether entries may add no data. Writes that were admitted before the shortage still may: apply could
-    /// only refuse them with OOM, which names the wrong cause.
+    /// only refuse them with `OOM`, which names the wrong cause.
     pub(crate) fn must_not_grow(&self, raft: &Raft, peers: &Peers) -> bool {
         let space = &self.disk_space;
         space.is_long_short()

@@ -24,21 +24,21 @@ pub(crate) struct Env {
     pub(crate) now_tick: u64,
     /// See [`kvorum_front::Front::now_us`].
     pub(crate) now_us: u64,
-    /// By how much deadlines are later, since shards were busy.
+    /// Ticks by which deadlines are extended because shards were busy.
     pub(crate) paused_ticks: u64,
     stalls: Stalls,
-    /// Until when the summaries of parallel steps show the keys, since somebody wants to list them.
+    /// Until when the summaries of parallel steps show the keys, since a client wants to list them.
     pub(crate) shows_keys_until_tick: u64,
     pub(crate) disk_space: DiskSpace,
-    /// The process nearly has all the memory that the system gives it.
+    /// The process has used nearly all the memory that the system allows it.
     pub(crate) is_memory_exhausted: bool,
-    /// The node's states and those that it receives do not fit its memory together.
+    /// The node's states and the snapshots being received do not fit into memory together.
     pub(crate) lacks_room_for_received: bool,
     /// A replica's share of [`Config::buffer_bytes`].
     pub(crate) buffer_bytes: u64,
     pub(crate) clocks: Clocks,
     pub(crate) topology: Topology,
-    /// The ranges of all shards, as their primaries have told them.
+    /// The ranges of all shards, as their primaries have reported them.
     pub(crate) ranges: Arc<kvorum_front::RangeTable>,
 }
 
@@ -73,7 +73,7 @@ impl Env {
         }
     }
 
-    /// How long a request may have waited by now.
+    /// The current request timeout, including pauses.
     pub(crate) fn deadline_ticks(&self) -> u64 {
         self.config.deadline_ticks + self.paused_ticks
     }
@@ -88,10 +88,10 @@ impl Env {
         self.config.log_cache_bytes.min(self.buffer_bytes)
     }
 
-    /// The highest level that every node can apply which takes part: `None` while that is not known.
+    /// The highest level that all participating nodes can apply; `None` while that is unknown.
     ///
-    /// Not only the members of one group: slots move from any shard to any other, and a replica may be made
-    /// on any node. One that is dead and has no replica any more holds nothing up.
+    /// All nodes count, not only one group's members: slots move from any shard to any other, and a replica
+    /// may be made on any node. Only a dead node without replicas is ignored.
     pub(crate) fn common_level(
         &self,
         members: &BTreeMap<ReplicaId, NodeId>,
@@ -113,8 +113,8 @@ impl Env {
         peers.silent_ticks(node, self.now_tick) <= self.silent_ticks_max()
     }
 
-    /// Once the cluster has got a further shard, ranges are small enough for each shard to have several. A
-    /// few ranges of the full size could not be divided, and the new shard would stay empty.
+    /// The effective range limits. Once a shard has been added, ranges are small enough for each shard to
+    /// have several. A few ranges of the full size could not be divided, and the new shard would stay empty.
     pub(crate) fn range_limits(&self) -> RangeLimits {
         let (mut limits, shards) = (self.config.ranges, &self.topology.shards);
         let last_founded = self.config.groups.iter().map(|spec| &spec.group).max();

@@ -6,8 +6,8 @@
 //! 2. The entry stalls a follower's event loop, before the follower has said anything.
 //! 3. That node leads another shard, whose followers would elect a new primary.
 //!
-//! So the announcement of a large request also stands for the replicas of the shards that its sender leads.
-//! All other nodes are replaced as quickly as ever.
+//! So the announcement of a large request also covers the replicas of the shards that its sender leads. All
+//! other nodes are replaced as quickly as ever.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ pub(crate) struct Stalls {
 }
 
 impl Env {
-    /// Takes over the front end's pauses, once a tick.
+    /// Copies the front end's pauses, once a tick.
     pub(crate) fn follow_pauses(&mut self, front: &Front, peers: &Peers) {
         self.paused_ticks = front.paused_ticks();
         let mut others = BTreeMap::new();

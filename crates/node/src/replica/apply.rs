@@ -22,14 +22,14 @@ use crate::replica::executor::queue::Extent;
 use crate::shared::Shared;
 
 impl Replica {
-    /// Whether entries are to be applied, or reads to be run.
+    /// Whether committed entries or confirmed reads are ready to run.
     pub(crate) fn has_to_apply(&self) -> bool {
         let is_behind = (self.summary()).is_some_and(|state| state.applied() < self.raft.commit());
         is_behind && self.executor.may_apply()
             || self.requests.reads.has_confirmed() && !self.executor.is_away()
     }
 
-    /// Applies what is committed, as much as a turn may; says whether there was any entry.
+    /// Applies committed entries within the turn's budget. Returns whether the applied index advanced.
     pub(crate) fn apply_committed(
         &mut self,
         clients: &mut Clients,
@@ -188,7 +188,7 @@ impl Replica {
         }
     }
 
-    /// Takes the shard back. Returns what may take long to free.
+    /// Takes the shard back from a step. Returns leftovers that may take long to free.
     pub(crate) fn end_long_step(
         &mut self,
         step: Box<LongStep>,
@@ -208,7 +208,7 @@ impl Replica {
         (self.executor).end_step(*step, self.raft.is_leader(), env.is_memory_exhausted)
     }
 
-    /// Another replica has this hash at that checkpoint.
+    /// Handles another replica's report of its state hash at the checkpoint `index`.
     pub(crate) fn checkpoint_reported(
         &mut self,
         index: Index,
@@ -240,15 +240,15 @@ impl Replica {
             .checkpoints
             .compare(index, &self.raft, &mut shared.peers, &mut shared.out)
         {
-            // Its clients must not see more of this state; the next primary sends it the right one.
+            // Clients must see no more of this diverged state. The next primary sends the correct one.
             self.raft.step_down();
             self.drop_state(shared);
         }
     }
 
-    /// The primary found this replica's state to differ from the majority's.
+    /// Drops the state after the primary has reported that it differs from the majority's.
     pub(crate) fn diverged(&mut self, index: Index, hash: u64, shared: &mut Shared) {
-        // A state that was replaced since has noted no hash there.
+        // If the state was replaced since the checkpoint, no hash is recorded for that index.
         let noted = self.checkpoints.hash_of(index, self.replica);
         if self.leading() || !self.executor.has_state() || noted != Some(hash) {
             return;

@@ -33,7 +33,7 @@ use crate::shared::Shared;
 use crate::turn::Outbox;
 
 impl Replica {
-    /// Consensus wants entries for a follower that have left the memory.
+    /// Starts a disk read of entries that a follower needs and that are no longer in memory.
     pub(crate) fn read_entries(
         &mut self,
         to: ReplicaId,
@@ -68,7 +68,7 @@ impl Replica {
         }
     }
 
-    /// A replica without a state asks this one, which leads, for a snapshot.
+    /// Handles a snapshot request from a member that has no state.
     pub(crate) fn state_asked(&mut self, by: ReplicaId) {
         if self.leading() && self.raft.membership().nodes.contains_key(&by) {
             self.raft.send_snapshot(by);
@@ -116,7 +116,7 @@ impl Replica {
         }
     }
 
-    /// A snapshot file is durable, or could not be made. A received one then replaces log and state.
+    /// Handles the result of writing a snapshot file. A durable received snapshot replaces log and state.
     pub(crate) fn snapshot_stored(
         &mut self,
         number: u64,
@@ -135,7 +135,7 @@ impl Replica {
         };
         let membership = Arc::clone(&state.header().membership);
         if !self.raft.install(id, Arc::clone(&membership)) {
-            // The log has got there by itself meanwhile.
+            // The log has reached the snapshot's index in the meantime.
             effects.push(self.snapshots.drop_file(number));
             return effects.push(Effect::Discard(Discarded::new(state)));
         }
@@ -157,7 +157,7 @@ impl Replica {
         shared.out.note(Level::Info, Some(self.id), text);
     }
 
-    /// Whether the next batch waits, so that a follower gains on the writers. None waits for so long that its
+    /// Whether the next batch waits, so that a follower gains on the writers. No batch waits so long that its
     /// clients could reach their deadlines.
     pub(crate) fn is_throttled(&self, env: &Env) -> bool {
         let is_fresh = |since| env.now_tick < since + env.config.deadline_ticks / 5;
@@ -177,7 +177,7 @@ impl Replica {
         followers.collect()
     }
 
-    /// Once a second: keeps the log that the members need.
+    /// Retains the log entries that other members need. Called once a second.
     pub(crate) fn retain_log(&mut self, allowance: Allowance, env: &Env, shared: &mut Shared) {
         let Some(index) = shared.log.entry_index(self.id) else {
             return;
@@ -209,7 +209,7 @@ impl Replica {
         }
     }
 
-    /// Slows the writers for a follower that does not gain, and ends transfers that stand still.
+    /// Throttles writers for a follower that does not gain on them, and aborts stalled transfers.
     fn follow_progress(&mut self, followers: &[Follower], log: &LeaderLog<'_>, out: &mut Outbox) {
         let rates = self.catch_ups.measure_second(followers, log);
         (self.throttle).follow(rates.written_bytes, rates.slowest_bytes);

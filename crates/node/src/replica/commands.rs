@@ -33,15 +33,15 @@ pub(super) struct Applying<'a> {
     pub(super) group: GroupId,
     pub(super) at: LockedAt,
     pub(super) is_primary: bool,
-    /// This primary has proposed the entry.
+    /// This replica still leads the term in which it proposed the entry.
     pub(super) leads_its_term: bool,
     pub(super) driver: &'a mut MoveDriver,
-    /// The entry has come from the primary, and not from the own disk.
+    /// The entry came from the primary, not from the local disk.
     pub(super) is_replicated: bool,
     pub(super) queue: &'a mut Queue,
-    /// One for each command; empty when the deadline has answered the clients already.
+    /// The reply target of each command. Empty if the clients were already answered at their deadline.
     pub(super) waiting: &'a [ReplyTo],
-    /// How many commands are done.
+    /// Number of commands completed.
     pub(super) count: usize,
     pub(super) receipts: &'a mut Receipts,
     pub(super) unfinished: &'a mut Vec<Unfinished>,
@@ -109,16 +109,16 @@ impl Host for Applying<'_> {
 }
 
 impl Applying<'_> {
-    /// Has the keyspace note only what some client follows.
+    /// Makes the keyspace record only the events, changes and calls that some client subscribes to.
     pub(super) fn choose_traces(&self, keyspace: &mut Keyspace) {
         let front = &self.clients.front;
-        // Followers apply the same; the primary's listeners are enough.
+        // Every replica applies the same commands, so only the primary emits keyspace events.
         keyspace.note_events(self.is_primary && front.wants_key_events());
         keyspace.list_changes(front.has_feed(self.group));
         keyspace.note_calls(front.wants_calls());
     }
 
-    /// Runs commands until the budget is spent, or up to those for another thread.
+    /// Runs commands until the budget is spent or the next command must run on another thread.
     pub(super) fn run_commands(
         &mut self,
         (keyspace, moves): CommandState<'_>,
@@ -146,7 +146,7 @@ impl Applying<'_> {
         }
     }
 
-    /// Who waits for the next command.
+    /// The client that awaits the next command's reply, if any.
     #[inline]
     fn next_client(&self) -> Option<ReplyTo> {
         self.waiting
@@ -155,7 +155,7 @@ impl Applying<'_> {
             .filter(|to| to.is_awaited())
     }
 
-    /// Passes on what another thread has made of the next commands. Gives the units that they took.
+    /// Delivers the results of commands that ran on another thread. Returns the work units used.
     fn take_results(&mut self, keyspace: &mut Keyspace, commands: &mut Commands<'_>) -> u64 {
         let Some(applied) = self.queue.take_applied() else {
             return 0;
@@ -176,7 +176,7 @@ impl Applying<'_> {
         applied.units
     }
 
-    /// Runs the next commands on the event loop. Gives the units that they took.
+    /// Runs the next commands on the event loop. Returns the work units used.
     fn run_here(
         &mut self,
         (keyspace, moves): CommandState<'_>,
@@ -206,7 +206,7 @@ impl Applying<'_> {
         keyspace.meter().certain() - before
     }
 
-    /// Answers who waits for a command, and wakes who waits for its keys.
+    /// Replies to a command's client, and wakes the clients blocked on its keys.
     #[inline(always)]
     fn pass_on(
         &mut self,
@@ -250,7 +250,7 @@ impl Applying<'_> {
         }
     }
 
-    /// Passes on what a command has changed, if a front end follows that.
+    /// Sends a command's changed keys to the feed, if a front end follows it.
     #[inline]
     fn feed(&mut self, changes: Option<Changes>, logged: &Logged<'_>, to: Option<ReplyTo>) {
         if let Some(changes) = changes {
@@ -277,7 +277,7 @@ impl Applying<'_> {
                 Some(read) => long_reads.begin(to, read, front),
                 None => front.answer(to, |replies| command.apply(keyspace, replies)),
             },
-            // What nobody waits for need not be read.
+            // Skip a read whose reply no client awaits.
             None if command.spec().is_read() => {}
             None => command.apply(keyspace, &mut Replies::nobody()),
         }
@@ -341,8 +341,9 @@ impl Applying<'_> {
     }
 }
 
-/// Clients know redirects and hardly anything else. So while nobody can say whose the slot will be, they
-/// are sent to this very node, which holds them until it is known. A sub-request waits by itself.
+/// The rejection for a slot that this group does not serve. Clients handle little besides redirects, so while
+/// the slot's owner is unknown they are redirected to this node, which holds them until it is known. A
+/// sub-request waits at its own front end.
 fn rejection_of(refusal: &NotServed, to: ReplyTo, config: &Config, peers: &Peers) -> Rejection {
     let primary = match refusal.whose {
         Some(Whereabouts::At(group)) => peers.primary_of(group),

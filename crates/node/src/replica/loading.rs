@@ -1,4 +1,4 @@
-//! A replica whose state is still on its way from the own disk ([`crate::replay`]).
+//! A replica whose state is still loading from the local disk ([`crate::replay`]).
 //!
 //! It votes and acknowledges entries, and serves nothing. If no primary appears it also stands for election,
 //! only to pass its log on:
@@ -8,7 +8,7 @@
 //! 3. B is elected, sends A the entry, and hands over. Otherwise clients would wait until B has loaded.
 //!
 //! A replica that has *unloaded* its state, to make room for a snapshot from the primary, behaves in the same
-//! way. The shell loads that state only if the snapshot breaks off.
+//! way. The shell loads that state only if the transfer is aborted.
 
 use kvorum_base::Index;
 use kvorum_shard::Shard;
@@ -24,7 +24,7 @@ use crate::reload::Reload;
 use crate::replica::executor::{LoadPhase, Loading};
 use crate::shared::Shared;
 
-/// Why a snapshot file that reads well is of no use.
+/// The reason for rejecting a readable snapshot file that does not match the log.
 pub(crate) const WRONG_INDEX: &str = "its index differs from the index in the log";
 
 impl Replica {
@@ -36,10 +36,11 @@ impl Replica {
         Discarded::new((self.executor.replace(shard), receipts))
     }
 
-    /// Lets the state go; log and votes are fine. Until a snapshot comes nothing is applied or led.
+    /// Drops the state, and keeps log and votes. The replica neither applies nor leads until it has a
+    /// snapshot.
     ///
-    /// Its files go too: a snapshot that the log names and that cannot be read is what a lost state
-    /// looks like after a restart. One that is being written is dropped when it is reported.
+    /// The snapshot files are deleted too. A restart then finds that the log names an unreadable snapshot,
+    /// and treats the state as lost. A file still being written is deleted when the write ends.
     pub(crate) fn drop_state(&mut self, shared: &mut Shared) {
         shared.out.later(Effect::Discard(self.replace_state(None)));
         self.raft.state_lost();
@@ -49,7 +50,7 @@ impl Replica {
             .state_dropped(&mut self.raft, &mut shared.out);
     }
 
-    /// Drops the state from memory, as soon as the own disk can give it back.
+    /// Drops the state from memory, as soon as it can be reloaded from the local disk.
     pub(crate) fn maybe_unload(&mut self, shared: &mut Shared) {
         let durable = Index(1)..=self.raft.persisted_index();
         if self.executor.whole().is_none() || !durable.contains(&self.raft.applied()) {
@@ -70,7 +71,7 @@ impl Replica {
         shared.out.note(Level::Info, Some(self.id), text);
     }
 
-    /// Has an unloaded state loaded again.
+    /// Asks the shell to reload an unloaded state.
     pub(crate) fn maybe_reload(&mut self, env: &Env, shared: &mut Shared) {
         let Some(mut loading) =
             (self.executor.loading()).filter(|loading| loading.phase == LoadPhase::Unloaded)
@@ -99,7 +100,7 @@ impl Replica {
         shared.out.note(Level::Info, Some(self.id), text);
     }
 
-    /// The shell has loaded the state, or cannot. Without it the replica asks the primary.
+    /// Handles the result of loading the state. After a failure the replica asks the primary for a snapshot.
     pub(crate) fn state_loaded(
         &mut self,
         result: Result<Loaded, String>,
@@ -122,13 +123,13 @@ impl Replica {
         let text = format!("loaded its state at {}", self.raft.applied());
         shared.out.note(Level::Info, Some(self.id), text);
         if self.leading() {
-            // It has proposed nothing in its term, so it begins as if it was just elected.
+            // This leader has proposed nothing in its term, so it begins as if it was just elected.
             self.role_changed(self.raft.term(), Some(self.replica), true, env, shared);
         }
     }
 
-    /// Takes what was read from the own disk as its state, at the start or later. If it cannot, it tells the
-    /// operator why, and what comes of it.
+    /// Installs a state read from the local disk, at start-up or later. On failure it tells the operator the
+    /// reason and the consequence, and returns `false`.
     pub(crate) fn adopt(
         &mut self,
         file: Option<SnapshotRef>,

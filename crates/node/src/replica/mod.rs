@@ -1,4 +1,5 @@
-//! One group on one node. Its parts own the state, and each names in its signatures what else it touches.
+//! One group on one node. Its parts own the state, and each names in its signatures the other parts that it
+//! uses.
 //!
 //! | part | owns |
 //! |---|---|
@@ -59,7 +60,7 @@ use snapshots::checkpoints::Checkpoints;
 pub(crate) struct Replica {
     pub(crate) id: GroupId,
     pub(crate) replica: ReplicaId,
-    /// The slots that it served at its beginning: what is known of it while it has no state.
+    /// The group's initial slots, used while the replica has no state.
     slots: Arc<SlotSet>,
     pub(crate) raft: Consensus,
     pub(crate) requests: Requests,
@@ -73,7 +74,7 @@ pub(crate) struct Replica {
     pub(crate) ranges: RangeDriver,
     pub(crate) evictor: Evictor,
     pub(crate) members: MemberDriver,
-    /// Whether there was room when the held requests were last tried: then all of them are let in.
+    /// Whether there was room when the held requests were last tried. If so, all of them are admitted.
     pub(crate) admits_held: bool,
     /// Reused between turns.
     raft_effects: Vec<raft::Effect>,
@@ -129,7 +130,7 @@ impl Replica {
         self.summary().is_some_and(|state| state.keys().is_none())
     }
 
-    /// The slots that it serves, as far as this replica knows.
+    /// The slots that the group serves, as far as this replica knows.
     pub(crate) fn served(&self) -> &Arc<SlotSet> {
         self.summary().map_or(&self.slots, Summary::served)
     }
@@ -191,7 +192,7 @@ impl Replica {
         }
     }
 
-    /// The work of a tick that needs the keyspace. If that is away, it is done at the return.
+    /// The work of a tick that needs the keyspace. If the keyspace is away, this runs when it returns.
     fn tick_state(&mut self, env: &Env, shared: &mut Shared) {
         if self.executor.begin_tick() {
             self.requests.receipts.forget_idle(
@@ -268,7 +269,7 @@ impl Replica {
             .count_uses(counts_reads, raft, executor, env, peers, eviction);
     }
 
-    /// Carries out what consensus asks for; says whether there was anything.
+    /// Carries out Raft's pending effects. Returns whether there were any.
     fn drain_raft(&mut self, effects: &mut Vec<Effect>, env: &Env, shared: &mut Shared) -> bool {
         let mut raft_effects = std::mem::take(&mut self.raft_effects);
         self.raft.effects(&mut raft_effects);
@@ -384,7 +385,7 @@ impl Replica {
         self.moves.reset(&mut self.executor);
         self.loans
             .follow_role(&self.raft, &self.executor, env, &mut shared.out);
-        // Whoever was asked about them leads no more, or is no more asked by this replica.
+        // Pending reads were waiting on a leader that is deposed, or that this replica no longer follows.
         self.requests.void_reads(&mut shared.out);
         self.members = MemberDriver::default();
         (self.catch_ups, self.throttle) = Default::default();
@@ -394,7 +395,8 @@ impl Replica {
         }
     }
 
-    /// A member asks. Who does not lead says nothing: the asker hears of the new primary, and asks that.
+    /// Handles a member's request to the primary. A replica that does not lead sends no reply: the member
+    /// learns of the new primary and asks there.
     pub(crate) fn asked_by_follower(
         &mut self,
         from: NodeId,
@@ -411,7 +413,7 @@ impl Replica {
         }
         match wish {
             Wish::ReadIndex => match ask.term {
-                // The asker would take the index for that of an entry of its own term.
+                // The follower would mistake the index for that of an entry of its own term.
                 Some(term) if term != self.raft.term() => {}
                 Some(term) if let Some(index) = self.raft.read_index_for(ask.replica, term) => {
                     shared.peers.tell_read_index(from, ask, index);
@@ -426,13 +428,13 @@ impl Replica {
         }
     }
 
-    /// The replica where the primary should be asks to lead.
+    /// Handles the preferred replica's request for the leadership.
     fn asked_home(&mut self, replica: ReplicaId, env: &Env) {
-        // A stream or a snapshot would begin anew.
+        // A change of leader would restart a move's stream or a snapshot transfer.
         let is_free =
             self.moves.is_idle() && !self.snapshots.is_sending() && !self.raft.transferring();
         if is_free && self.raft.can_take_over(replica, env) {
-            // A refusal changes nothing; it asks again.
+            // A refusal changes nothing; the preferred replica asks again.
             let _ = self.raft.transfer(Some(replica));
         }
     }
@@ -446,7 +448,7 @@ impl Replica {
             .refuse_unproposed(&self.raft, env, &mut shared.out);
     }
 
-    /// The replica is being deleted: its clients are answered or try elsewhere.
+    /// Answers or redirects all waiting clients before the replica is deleted.
     pub(crate) fn dismiss(&mut self, env: &Env, shared: &mut Shared) {
         self.give_up_writes(env, shared);
         self.requests.give_up_reads(&mut shared.out);

@@ -1,4 +1,4 @@
-//! What a primary appends, and when: batches of writes, and advances of the clock.
+//! A primary's proposals: batches of writes, and advances of the clock.
 
 use kvorum_base::Index;
 use kvorum_front::Front;
@@ -17,7 +17,7 @@ impl Replica {
     /// Proposes every batch that is due, or refuses them all if this replica does not lead.
     pub(crate) fn propose_due(&mut self, env: &Env, shared: &mut Shared) {
         if !self.leading() {
-            // With the next primary unknown the batch waits for it, or for the deadline.
+            // While no primary is known, the batches wait for one or for their deadline.
             if self.raft.primary().is_some() {
                 self.requests
                     .refuse_unproposed(&self.raft, env, &mut shared.out);
@@ -25,11 +25,12 @@ impl Replica {
             return;
         }
         let turn = shared.out.counters.turns;
-        // An entry waits behind the one that another thread applies, so a further one would only be smaller.
+        // An entry is already queued behind the one that another thread applies, so sealing the next batch
+        // now would only make it smaller.
         let is_applying =
             self.executor.is_away() && self.raft.commit() > self.raft.applied().next();
-        // While the leadership is handed over they wait as well: soon it is clear who leads.
-        // So they do at a primary that removes itself: it would never hear what became of later entries.
+        // Batches also wait during a leadership transfer, which ends soon, and at a primary that removes
+        // itself, which would never learn the outcome of later entries.
         while !self.raft.transferring()
             && self.raft.membership().is_voter(self.replica)
             && (self.raft.uncommitted_bytes() as u64) < UNCOMMITTED_BYTES_MAX
@@ -67,20 +68,20 @@ impl Replica {
         self.raft.propose_entry(seal, &self.executor, env)
     }
 
-    /// How many logical bytes the keyspace may have for what is proposed now, so that every node with a
-    /// replica can hold it; `None` for any number.
+    /// The limit on the keyspace's logical bytes for the next entry, chosen so that every node with a replica
+    /// can hold the data. `None` means no limit.
     ///
-    /// What a node has free is there for all of its replicas, and clients may ask for all of it in each of
-    /// them before one has told. So each gets its part, and the next entry gets a part of what is left
-    /// then. Admission refuses what comes when nothing is (`backend/room.rs`). While expired data is being
-    /// removed it holds such writes, and those that it has let in get room.
+    /// A node's replicas share its free memory, and clients could claim all of it in each replica before any
+    /// usage is reported. So each replica gets a share, and the next entry a share of the remainder.
+    /// Admission refuses writes when no memory is left (`store/backend/room.rs`). While expired data is being
+    /// removed it holds them instead, and writes already admitted get room.
     fn ceiling(&self, entry_bytes: u64, env: &Env, shared: &Shared) -> Option<u64> {
         let held = self.executor.summary()?.logical_bytes();
         if env.must_not_grow(&self.raft, &shared.peers) {
             // Admission cannot tell whether a script adds data.
             return Some(held);
         }
-        // The most logical bytes that plain writes add, up to and with this entry.
+        // The most logical bytes that plain writes add, up to and including this entry.
         let admitted = || WRITE_GROWTH_MAX * (self.coming_bytes() + entry_bytes);
         if let Some(room) = self.evictor.room() {
             return Some(held + room.growth_max() + admitted());
@@ -99,8 +100,8 @@ impl Replica {
         (unapplied + self.loans.requests.bytes() + self.raft.unapplied_bytes()) as u64
     }
 
-    /// Logs the time while keys are due: expired is what the logged clock has passed, so on an idle
-    /// shard somebody has to say that time goes on.
+    /// Proposes an empty entry when keys are due to expire. Only the logged clock expires keys, and on an
+    /// idle shard no other entry advances it.
     pub(crate) fn propose_clock(&mut self, env: &Env, shared: &Shared) {
         let is_quiet =
             self.requests.batches.is_idle() && self.raft.commit() == self.raft.last_index();
@@ -109,7 +110,7 @@ impl Replica {
         }
         let due = self.summary().and_then(Summary::next_known_deadline);
         if due.is_some_and(|deadline| deadline <= self.raft.entry_clock(env)) {
-            // A refusal means that others are being appended: they carry the time as well.
+            // A refusal means that other entries are being appended, which carry the time as well.
             let _ = self.propose(EntryBuilder::new(), env, shared);
         }
     }
@@ -153,7 +154,7 @@ impl Replica {
         })
     }
 
-    /// Puts the steps into the open batch that can be taken now.
+    /// Adds the loan steps that are ready to the open batch.
     #[inline]
     pub(crate) fn drive_loans(&mut self, env: &Env, shared: &mut Shared) {
         if !self.loans.is_idle()
@@ -171,7 +172,7 @@ impl Replica {
         }
     }
 
-    /// Recalls the keys that blocked clients wait for: those are woken only by a return.
+    /// Recalls the keys that blocked clients wait for: only the return wakes these clients.
     pub(crate) fn recall_awaited(&mut self, front: &Front, env: &Env, shared: &mut Shared) {
         if front.has_waiters()
             && env.now_tick.is_multiple_of(LOAN_LOOK_TICKS)

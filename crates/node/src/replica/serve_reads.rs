@@ -29,7 +29,7 @@ impl Replica {
         }
         let now = self.raft.entry_clock(env);
         let keyspace = shard.keyspace_mut();
-        // How much time to live is left is told by the time since the clock was logged, too.
+        // A remaining time to live also accounts for the time since the clock was logged.
         let since_clock_ms = now.get().saturating_sub(keyspace.clock().get());
         keyspace.set_since_clock(since_clock_ms);
         keyspace.note_calls(clients.front.wants_calls());
@@ -111,7 +111,8 @@ impl Replica {
     }
 }
 
-/// Ends the try of a blocked client's write. If there is something for it, it must go through the log.
+/// Answers a blocking write that still finds nothing. If data has arrived, the write goes back to admission,
+/// since it must go through the log.
 fn answer_try(
     keyspace: &Keyspace,
     (to, since_tick): (ReplyTo, u64),
@@ -128,7 +129,8 @@ fn answer_try(
 }
 
 /// Whether a read would show a key or field whose deadline had passed when the read came. Only the logged
-/// clock ends it, and the entry that says the time takes a commit: as long as the slowest sync.
+/// clock expires it, and the entry that advances the clock needs a commit, which can take as long as the
+/// slowest sync.
 #[cold]
 fn shows_ended(
     keyspace: &Keyspace,
@@ -145,7 +147,7 @@ fn shows_ended(
     })
 }
 
-/// The rejection that `Store::refuse_for_level` has kept in these words.
+/// Decodes the rejection that `Store::refuse_for_level` has stored in a read's arguments.
 fn rejection_for_level(words: Args<'_>) -> Rejection {
     match words.get(0) {
         [] => Rejection::CROSS_SLOT,
@@ -153,7 +155,7 @@ fn rejection_for_level(words: Args<'_>) -> Rejection {
     }
 }
 
-/// Answers KVORUM.LINK COPIES or FEED.
+/// Answers `KVORUM.LINK COPIES` or `FEED`.
 fn answer_link(at: Reading<'_>, raft: &Raft, (to, args): (ReplyTo, Args<'_>), front: &mut Front) {
     match args.len() {
         3 => front.subscribe_to_feed(to, (at.group, raft.term()), at.state.served()),
@@ -161,8 +163,8 @@ fn answer_link(at: Reading<'_>, raft: &Raft, (to, args): (ReplyTo, Args<'_>), fr
     }
 }
 
-/// Answers KVORUM.LINK COPIES: the slots, the group, an index, and how many disks have the log up to it. The
-/// index is that of the request if it names this group, and else the last one that is committed.
+/// Answers `KVORUM.LINK COPIES`: the slots, the group, an index, and how many disks have the log up to it.
+/// The index is that of the request if it names this group, and else the last one that is committed.
 fn tell_copies(
     Reading { group, state, .. }: Reading<'_>,
     raft: &Raft,

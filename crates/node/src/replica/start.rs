@@ -1,8 +1,8 @@
 //! Starts a replica from its log and its snapshot.
 //!
-//! What consensus finds in the log is what it promised. The state is not in the log: it is the snapshot
-//! that the log refers to, and everything committed since is applied again from the entries. A snapshot
-//! that does not read is no broken promise; its replica takes a new one from the primary.
+//! The log holds Raft's promises. The state is not in the log: it is the snapshot that the log refers to, and
+//! everything committed since is applied again from the entries. An unreadable snapshot breaks no promise;
+//! its replica takes a new one from the primary.
 
 use std::sync::Arc;
 
@@ -27,18 +27,18 @@ use crate::shared::Shared;
 pub(crate) struct Hosted<'a> {
     pub(crate) group: GroupId,
     pub(crate) replica: ReplicaId,
-    /// The slots that its group served at its beginning.
+    /// The group's initial slots.
     pub(crate) slots: Arc<SlotSet>,
-    /// Where its primary should be when all are well.
+    /// The node that should host the primary when all nodes are healthy.
     pub(crate) preferred: Option<NodeId>,
-    /// The first members of its group; empty if it joins later and does not know them.
+    /// The group's initial members; empty for a replica that joins later and does not know them.
     pub(crate) membership: Arc<Membership>,
-    /// What the log knows of it; nothing if it was just made.
+    /// The replica's data recovered from the log; `None` for a new replica.
     pub(crate) recovered: Option<&'a RecoveredGroup>,
 }
 
 impl<'a> Hosted<'a> {
-    /// One that the log knows. Of those that the cluster was made with the configuration says more.
+    /// A replica found in the log. For a founding replica the configuration adds slots and preferred node.
     pub(crate) fn found(group: GroupId, recovered: &'a RecoveredGroup, config: &Config) -> Self {
         let replica = recovered.replica;
         let made_with = |spec: &&GroupSpec| {
@@ -56,7 +56,7 @@ impl<'a> Hosted<'a> {
         }
     }
 
-    /// One that the cluster is made with.
+    /// A founding replica of a new cluster.
     pub(crate) fn first(spec: &GroupSpec, replica: ReplicaId) -> Self {
         Self {
             group: spec.group,
@@ -77,7 +77,7 @@ fn membership_of(spec: &GroupSpec) -> Membership {
     )
 }
 
-/// A replica from what is known of it.
+/// Builds a replica from its recovered log and its snapshot, if any.
 pub(crate) fn start_group(
     hosted: Hosted<'_>,
     snapshot: Option<Result<Loaded, String>>,
@@ -109,7 +109,7 @@ pub(crate) fn start_group(
     let read = snapshot
         .filter(|read| file.is_some() || read.is_ok())
         .or_else(missing);
-    // One without members knows nothing of its group yet: the primary sends the state.
+    // A replica without members knows nothing of its group yet: the primary sends the state.
     let is_empty = read.is_none() && late_bytes.is_none() && !membership.voters.is_empty();
     let state = is_empty.then(|| empty_state(id, &slots, &env.config, membership));
     let mut group = Replica::new(Consensus::new(id, raft, preferred), slots, batch_bytes);
@@ -127,8 +127,8 @@ pub(crate) fn start_group(
         group.executor.set_loading(Loading { file, bytes, phase });
     }
     group.started(env, shared);
-    // After a restart of all nodes it may be the only one with a state. If there is a primary, the pre-vote
-    // fails and disturbs nobody.
+    // After a restart of all nodes the preferred replica may be the only one with a state. If there is a
+    // primary, the pre-vote fails and disturbs nobody.
     let is_awaited =
         recovered.is_some() && preferred_node(&env.config, id) == Some(env.config.node);
     if alone || is_awaited {
@@ -212,7 +212,7 @@ pub(crate) fn empty_state(
     Shard::new(header, keyspace, config.planted)
 }
 
-/// Sessions are good for all groups, so their numbers say which group gave them.
+/// Sessions are valid in all groups, so a session's id includes the group that issued it.
 fn first_session_of(group: GroupId) -> SessionId {
     SessionId((group.get().saturating_sub(1) << kvorum_kv::limits::SESSION_COUNT_BITS) + 1)
 }
@@ -221,8 +221,8 @@ pub(crate) fn is_of(loaded: &Loaded, index: Index, term: Term) -> bool {
     (loaded.header.index, loaded.header.term) == (index, term)
 }
 
-/// A group's chances: the same for the same node, group and life (and for lives 64 apart, which does no
-/// harm).
+/// A group's random generator, determined by seed, node, group and incarnation. Incarnations 64 apart get the
+/// same one, which is harmless.
 fn chances(config: &Config, group: GroupId, incarnation: u64, seed: u64) -> Prng {
     let mut prng = Prng::new(seed ^ config.node.get().rotate_left(32) ^ group.get());
     for _ in 0..incarnation % 64 {
@@ -232,7 +232,7 @@ fn chances(config: &Config, group: GroupId, incarnation: u64, seed: u64) -> Prng
 }
 
 impl Replica {
-    /// What is known to be committed is applied in the first turns.
+    /// Finishes the start. Entries known to be committed are applied later, in the first turns.
     fn started(&mut self, env: &Env, shared: &mut Shared) {
         if !self.executor.has_state() {
             if !self.executor.is_loading() {

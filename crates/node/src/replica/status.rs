@@ -1,4 +1,4 @@
-//! What a replica reports of itself to operators.
+//! A replica's status report for operators.
 
 use std::collections::BTreeMap;
 
@@ -65,7 +65,7 @@ impl Replica {
             borrowed: counted(borrowed.map(|(_, lender, _)| lender)),
             unproposed_bytes: self.requests.batches.unproposed_bytes() as u64,
             uncommitted_bytes: self.raft.uncommitted_bytes() as u64,
-            // The log knows.
+            // `Store::status` fills this in from the log.
             log_bytes: 0,
             state_hash: self.executor.whole().map_or(0, Whole::hash),
             clock_ms: summary.map_or(0, |summary| summary.clock().get()),

@@ -22,7 +22,7 @@ impl Store {
         }
     }
 
-    /// The leader of a group keeps no entries up to `floor` for any member.
+    /// Records that a group's leader keeps no entries up to `floor` for any member.
     pub(crate) fn hear_log_floor(&mut self, id: GroupId, floor: Index) {
         if let Some(group) =
             replica_of(&mut self.groups, id).filter(|group| !group.raft.is_leader())
@@ -31,7 +31,7 @@ impl Store {
         }
     }
 
-    /// The shell has read entries for a follower, or cannot.
+    /// Handles the result of reading entries for a follower from the disk.
     pub(crate) fn log_read(&mut self, read: LogRead) {
         let Self { groups, shared, .. } = self;
         shared.log.end_read(&read);
@@ -56,7 +56,7 @@ impl Store {
         }
     }
 
-    /// Looks whether the states that arrive fit the memory beside those that are here.
+    /// Checks whether the snapshots being received fit into memory beside the existing states.
     pub(crate) fn watch_received_bytes(&mut self) {
         let received: u64 = self
             .groups

@@ -95,7 +95,7 @@ impl Store {
                 (group.evictable_bytes(&shared.eviction)).max(group.executor.is_loading().into());
             for node in group.raft.membership().nodes.values() {
                 let load = loads.entry(*node).or_default();
-                // Such a replica knows only the size of an old file.
+                // A loading replica knows only the size of an old file.
                 load.used += group.summary().map_or(0, Summary::logical_bytes);
                 load.coming += u64::from(group.leading()) * group.coming_bytes();
                 load.evictable_here += evictable;
@@ -139,7 +139,8 @@ impl Store {
         }
     }
 
-    /// Notes how much room each primary has. Gives the places of those that should evict, and for which node.
+    /// Measures each primary's room. Returns the indexes in `groups` of the primaries that should evict, each
+    /// with the full node and its load.
     pub(crate) fn measure_room(&mut self) -> Vec<(usize, NodeId, Load)> {
         self.note_backlogs();
         let mut full = Vec::new();
@@ -188,7 +189,7 @@ impl Store {
             .evict((plan, load), executor, batches, &self.env, eviction, out);
     }
 
-    /// Notes the backlogs of the replicas here. The other replicas of their groups have the same.
+    /// Records the expiry backlogs of local replicas, also for the other replicas of their groups.
     fn note_backlogs(&mut self) {
         let (backlogs, now_tick) = (&mut self.shared.backlogs, self.env.now_tick);
         for group in
@@ -200,7 +201,7 @@ impl Store {
         }
     }
 
-    /// A tick: reports the backlogs here, and forgets old ones.
+    /// Reports the local expiry backlogs, and forgets old ones. Called every tick.
     fn report_backlogs(&mut self) {
         let now_tick = self.env.now_tick;
         self.shared.backlogs.forget_old(now_tick);
@@ -214,7 +215,7 @@ impl Store {
         }
     }
 
-    /// Whether the load of a node counts expired data. As for the load, a replica here stands for its group.
+    /// Whether the load of a node counts expired data. As in `loads`, a local replica represents its group.
     fn counts_expired(&self, node: NodeId) -> bool {
         self.shared.backlogs.on(node).any(|id| {
             let here = self.group(id).filter(|group| group.executor.has_state());

@@ -1,4 +1,4 @@
-//! What a node tells its front end about the health of itself and the other nodes.
+//! Reports the health of this node and its peers to the front end.
 
 use kvorum_base::NodeId;
 use kvorum_front::{Front, Health, Observation};
@@ -26,7 +26,7 @@ impl Store {
             .cluster
             .as_ref()
             .and_then(|cluster| cluster.nodes().get(&config.node));
-        // Nodes of the first level are silent when they have nothing to say.
+        // Nodes at the first level send no frames while idle, so their silence proves nothing.
         let health = if heard.len() < down.len() && shared.peers.level_in_use > LEVEL_FIRST {
             Health::CutOff
         } else if !self.serving() || self.stopping.is_some() || own.is_none_or(|own| own.draining) {

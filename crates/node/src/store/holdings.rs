@@ -1,4 +1,4 @@
-//! How many of a node's bytes are evictable, and what it tells the other nodes of its memory.
+//! Counts a node's evictable bytes, and reports its memory usage to the other nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,11 +11,11 @@ use crate::store::Store;
 
 #[derive(Default, Debug)]
 pub(super) struct Holdings {
-    /// What other nodes hold of groups without a replica here, and when each said so.
+    /// Each node's last report on the sizes of groups without a local replica, and its tick.
     pub(super) heard: BTreeMap<NodeId, (u64, Vec<Holding>)>,
     /// The holdings that each node with a shared group was last sent, and when.
     told: BTreeMap<NodeId, (u64, Vec<Holding>)>,
-    /// A lower limit, and when the process was so nearly out of memory that it was set.
+    /// A memory limit that was lowered because the process was nearly out of memory, and the tick of that.
     lowered_limit: Option<(u64, u64)>,
 }
 
@@ -29,7 +29,7 @@ impl Store {
     /// Tells the other nodes how full this one is. Evictable keys count as room for moves and new replicas.
     ///
     /// A process that is nearly out of memory says that it has no room. It also lowers its limit by an eighth
-    /// of its cache, again and again until that ends.
+    /// of its cache, repeatedly until the shortage ends.
     pub(super) fn tell_memory(&mut self) {
         let (used, evictable) = (self.logical_bytes(), self.evictable_bytes());
         let (shared, groups) = (&mut self.shared, &self.groups);
@@ -50,7 +50,7 @@ impl Store {
         shared.peers.set_memory_used(
             (used - evictable).max(limit.filter(|_| self.env.is_memory_exhausted).unwrap_or(0)),
         );
-        // The last word of a node that died full must not stop writes for ever.
+        // The last report of a node that died full must not stop writes for ever.
         for &node in self.env.config.members.keys() {
             if !self.env.hears(node, &shared.peers) {
                 let hosted = groups
@@ -64,8 +64,8 @@ impl Store {
         }
     }
 
-    /// Tells each node that shares a group with this one of the groups here that it does not have. No other
-    /// node evicts for this one.
+    /// Sends each node that shares a group with this one the sizes of the local groups that it does not host.
+    /// No other node evicts for this one.
     ///
     /// Hints may be lost, and a receiver forgets them after an election timeout. So unchanged holdings are
     /// repeated [`HOLDINGS_REPEATS`] times in that time.

@@ -17,7 +17,7 @@ use crate::format::peer::{self, Ask, PeerMessage};
 use crate::peers::{is_heartbeat, level_of, message_entries};
 
 impl Store {
-    /// Takes in one frame of a peer.
+    /// Decodes and dispatches one frame from a peer.
     pub(crate) fn peer_frame(&mut self, from: NodeId, frame: &Bytes, front: &mut Front) {
         self.shared.out.counters.frames_received += 1;
         let Ok((header, messages)) = peer::decode(frame) else {
@@ -30,7 +30,7 @@ impl Store {
                 .iter()
                 .any(|said| level_of(said) > level_max.into())
         {
-            // This node stands for an older program, which could not have read the frame.
+            // This node emulates an older program, which could not have read the frame.
             self.shared.out.counters.frames_malformed += 1;
             return;
         }
@@ -38,8 +38,8 @@ impl Store {
         self.env.clocks.heard(from, header.wall, now_tick);
         self.shared.peers.heard(from, &header, now_tick);
         if self.lost.is_some() {
-            // Nothing it ever said counts, so it says nothing but this; and not to who says nothing else, or
-            // two that are lost would tell each other for ever.
+            // This node's promises are void, so it only replies `Lost`. It does not reply to a frame with
+            // nothing but `Lost`, or two lost nodes would answer each other for ever.
             let says_more = |message: &PeerMessage| !matches!(message, PeerMessage::Lost);
             if messages.iter().any(says_more) {
                 self.shared
@@ -76,7 +76,7 @@ impl Store {
                 }
             }
             PeerMessage::LogFloor(group, floor) => self.hear_log_floor(group, floor),
-            // A leader goes on: the members are what its log says, and replicas come and go by order.
+            // Ignored: the log defines the members, and only orders create or delete replicas.
             PeerMessage::Gone { .. } => {}
             PeerMessage::Hash {
                 group,
@@ -98,7 +98,7 @@ impl Store {
             PeerMessage::Move(message) => self.move_message(from, &message),
             PeerMessage::Loan(message) => self.loan_message(from, message),
             PeerMessage::Asked(ask, wish) => {
-                // Whoever is no member has nothing that may be read.
+                // A non-member has no state that may be read.
                 if let Some(at) = self.position_of_member(ask.group, ask.replica, from) {
                     self.groups[at].asked_by_follower(from, ask, wish, &self.env, &mut self.shared);
                 }
@@ -126,7 +126,7 @@ impl Store {
         }
     }
 
-    /// The group, if this replica is a member of it on that node.
+    /// The group's index in `groups`, if `replica` is a member on the node `on`.
     fn position_of_member(&self, id: GroupId, replica: ReplicaId, on: NodeId) -> Option<usize> {
         let at = self.groups.iter().position(|group| group.id == id)?;
         let nodes = &self.groups[at].raft.membership().nodes;
@@ -143,7 +143,7 @@ impl Store {
     ) {
         let group = replica_of(&mut self.groups, id);
         let Some(group) = group.filter(|group| group.replica == to) else {
-            // A message never makes a replica.
+            // A message never creates a replica.
             let gone = PeerMessage::Gone {
                 group: id,
                 replica: to,
@@ -157,7 +157,7 @@ impl Store {
         self.shared.out.counters.heartbeats_received += u64::from(is_heartbeat(&message));
         let entry_bytes_max = self.env.config.log.entry_bytes_max as usize;
         if message_entries(&message).any(|entry| entry.data.len() > entry_bytes_max) {
-            // A node with another layout made it; this one's log has no place for it.
+            // The sender has a different log layout, and the entry does not fit the local log.
             self.shared.out.counters.frames_malformed += 1;
             return;
         }
@@ -189,7 +189,7 @@ impl Store {
         }
     }
 
-    /// A node has lost promises, as it says or as another has heard it say.
+    /// Records that a node has lost promises, as reported by itself or by another node.
     pub(crate) fn peer_lost(&mut self, from: NodeId) {
         if self.shared.peers.mark_lost(from) {
             let text =
@@ -203,8 +203,8 @@ impl Store {
         self.shared.peers.forward_published(front, self.is_recent());
     }
 
-    /// Judges whether a node that was heard at a tick takes part in the leases of pub/sub. A node that does
-    /// not serve ignores all messages, so it can neither hold a lease nor give one.
+    /// Returns a test of whether a node that was heard at a tick takes part in the leases of pub/sub. A node
+    /// that does not serve ignores all messages, so it can neither hold a lease nor give one.
     fn is_recent(&self) -> impl Fn(u64) -> bool + use<> {
         let (serves, now, tick_ms) = (self.serving(), self.env.now_tick, self.env.config.tick_ms);
         move |tick| serves && (now - tick) * tick_ms < CONFIRMATION_MS_MAX

@@ -1,4 +1,4 @@
-//! The store of a node: its groups, what they share, and what disk, clock and operator do to all of them.
+//! The store of a node: its replicas, their shared state, and the events of disk, clock and operator.
 
 pub(crate) mod backend;
 mod catch_up;
@@ -40,40 +40,40 @@ use slot_table::SlotTable;
 #[derive(Default, Debug)]
 pub(crate) struct LastSnapshot {
     pub(crate) at: UnixMillis,
-    /// How many commands were applied before it.
+    /// How many commands were applied before the snapshot.
     pub(crate) commands: u64,
     /// A later attempt has failed.
     pub(crate) has_failed: bool,
 }
 
-/// All groups of one machine.
+/// All replicas of one node.
 #[derive(Debug)]
 pub(crate) struct Store {
     pub(crate) env: Env,
     pub(crate) shared: Shared,
     manager: Manager,
     holdings: Holdings,
-    /// In the order of their ids.
+    /// Sorted by group id.
     pub(crate) groups: Vec<Replica>,
     pub(crate) slot_table: SlotTable,
     pub(crate) hosting: Hosting,
-    /// What the chances of its groups come from.
+    /// Seeds the random generators of the replicas.
     pub(crate) seed: u64,
     /// Why this node is out of service for good, if it is.
     pub(crate) lost: Option<String>,
-    /// It hands over in order to end; since when.
+    /// The tick at which the node began to hand over its leaderships in order to shut down.
     pub(crate) stopping: Option<u64>,
     pub(crate) waits: Vec<Wait>,
     pub(crate) maps: EncodedMaps,
-    /// When the log batch that is on its way was handed out, or began to wait for a segment.
+    /// When the log batch in flight was handed to the shell, or began to wait for a segment.
     append_since_tick: Option<u64>,
     /// The disk is slow: leaderships are handed over.
     stalled: bool,
     /// For how long the wall clock has been off.
     skewed_seconds: u64,
-    /// Since when writes are refused for want of room.
+    /// Since when writes are refused for lack of disk space.
     full_since_tick: Option<u64>,
-    /// The most bytes of one encoded command.
+    /// Maximum size of one encoded command.
     pub(crate) command_bytes_max: usize,
     pub(crate) last_snapshot: LastSnapshot,
     durable: Vec<Durable>,
@@ -105,7 +105,7 @@ impl Store {
         }
     }
 
-    /// Whether promises may be made and kept.
+    /// Whether the node can make and keep promises: its log has started, and it has lost no data.
     pub(crate) fn serving(&self) -> bool {
         self.lost.is_none() && self.shared.log.is_started()
     }
@@ -190,7 +190,7 @@ impl Store {
         if let Some(group) = replica_of(&mut self.groups, id) {
             group.snapshot_stored(number, result, effects, &self.env, &mut self.shared);
         } else {
-            // Its replica was deleted meanwhile.
+            // The file's replica was deleted meanwhile.
             effects.push(Effect::DropSnapshot { group: id, number });
         }
     }
@@ -265,7 +265,6 @@ impl Store {
         }
     }
 
-    /// What is looked after once a second.
     fn every_second(&mut self, effects: &mut Vec<Effect>) {
         self.retain_logs();
         self.shared.log.free(effects);
@@ -274,7 +273,7 @@ impl Store {
             .iter()
             .map(|group| group.snapshots.file_bytes(&group.executor))
             .sum();
-        // Before a segment is asked for again: a full disk is what makes groups block.
+        // Handle the blockers before asking for a segment again: a full disk is what makes groups block.
         for blocker in self.shared.log.blockers() {
             let Some(group) = replica_of(&mut self.groups, blocker.group) else {
                 continue;
@@ -300,9 +299,9 @@ impl Store {
         }
     }
 
-    /// A disk that does not answer for an election timeout makes this node a bad leader: it would
-    /// limp on at the disk's pace for ever, since its heartbeats go on. One without room too: the
-    /// others may have some.
+    /// Marks the replicas as unfit to lead if the disk has not answered for an election timeout. Their
+    /// heartbeats continue, so they would otherwise lead at the disk's pace for ever. A full disk counts too,
+    /// since other nodes may have room.
     fn watch_disk(&mut self) {
         let now = self.env.now_tick;
         let waited = self.append_since_tick.map_or(0, |since| now - since);
@@ -419,7 +418,7 @@ impl Store {
         self.shared.budget.begin_turn(self.env.config.turn_units);
     }
 
-    /// What was gathered for peers and for the log is handed out.
+    /// Emits the frames for peers and the log batch gathered so far.
     pub(crate) fn seal(&mut self, effects: &mut Vec<Effect>) {
         let (node, now_tick) = (self.env.config.node, self.env.now_tick);
         let wall = self.env.clocks.of(node, now_tick);
@@ -442,7 +441,7 @@ impl Store {
         }
     }
 
-    /// What clients are told of each shard: the own groups know best, of the others there are hints.
+    /// Describes each shard for clients, from the local replica if it has a state and otherwise from hints.
     fn shard_facts(&self) -> Vec<ShardFacts> {
         let here = self.shards().filter(|group| group.executor.has_state());
         let here = here.map(|group| ShardFacts {
@@ -489,7 +488,7 @@ impl Store {
         self.groups.iter().filter_map(Replica::summary)
     }
 
-    /// The bytes that the limit on memory is judged by.
+    /// The bytes that count against the memory limit.
     pub(crate) fn logical_bytes(&self) -> u64 {
         self.groups
             .iter()
@@ -497,7 +496,7 @@ impl Store {
             .sum()
     }
 
-    /// The replica of a group here: there is one at most.
+    /// The local replica of a group. A node has at most one.
     pub(crate) fn group(&self, id: GroupId) -> Option<&Replica> {
         self.groups.iter().find(|group| group.id == id)
     }
@@ -506,14 +505,14 @@ impl Store {
         self.group(id).is_some()
     }
 
-    /// Whether what is known here of a group is its own state. A replica that is only just filled knows less
-    /// of its group than nodes that have none.
+    /// Whether a local replica has the group's state. A new replica that still waits for it knows less about
+    /// its group than a node without a replica.
     fn has_state_of(&self, id: GroupId) -> bool {
         self.group(id)
             .is_some_and(|group| group.executor.has_state())
     }
 
-    /// The shard that has a slot, as the shard manager has it, if it is none that has a state here.
+    /// The owner of a slot according to the shard manager, unless that shard has a state on this node.
     fn shard_elsewhere(&self, slot: Slot) -> Option<GroupId> {
         let known = self.env.topology.shards.iter();
         let mut elsewhere = known.filter(|(group, _)| !self.has_state_of(**group));
@@ -521,8 +520,8 @@ impl Store {
         Some(*group)
     }
 
-    /// The other node to ask about a shard. Where no primary is known any that has a replica knows better;
-    /// but one that has no state yet knows that it has to wait for one.
+    /// The other node to ask about a shard. Without a known primary, any node with a replica knows more than
+    /// this one. But if a local replica still lacks its state, the request waits for a primary.
     fn node_to_ask(&self, group: GroupId) -> Option<NodeId> {
         let own = self.env.config.node;
         let primary = self.shared.peers.primary_of(group);
@@ -534,12 +533,11 @@ impl Store {
         node.filter(|node| *node != own)
     }
 
-    /// The state of the group that has a slot here.
+    /// The summary of the local replica that serves a slot.
     fn summary_of(&self, slot: Slot) -> Option<&Summary> {
         self.groups[self.slot_table.group_of(slot)?].summary()
     }
 
-    /// A picture of the node as it is now.
     pub(crate) fn status(&self, front: kvorum_front::Status) -> Status {
         let config = &self.env.config;
         let mut counters = self.shared.out.counters;

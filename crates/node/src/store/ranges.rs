@@ -4,7 +4,7 @@
 //! - `manager/balance.rs`: the shard manager's primary moves ranges from shard to shard.
 //!
 //! Each primary tells all nodes of its ranges, once a second and whenever one changes. That gives every node
-//! a [`RangeTable`]: its front end finds shards by it, a home finds lenders, and the balance has sizes and
+//! a [`RangeTable`]: its front end finds shards by it, a home finds lenders, and the balancer gets sizes and
 //! loads. The table does not go through the shard manager. It decides nothing, and requests must find their
 //! shards while the manager has no primary.
 
@@ -20,7 +20,7 @@ use crate::format::manager::ManagerMessage;
 use crate::store::Store;
 
 impl Store {
-    /// A follower tells of one of its reads.
+    /// Counts a sampled read that a follower has reported.
     pub(crate) fn range_read_elsewhere(&mut self, id: GroupId, name: &[u8]) {
         let limits = self.env.config.ranges;
         if let Some(group) = replica_of(&mut self.groups, id) {
@@ -30,7 +30,7 @@ impl Store {
         }
     }
 
-    /// A tick: the primaries here see to their ranges, and tell all nodes of them.
+    /// Lets the local primaries split and join their ranges, and reports the ranges to all nodes.
     pub(crate) fn tick_ranges(&mut self) {
         let mut report = Vec::new();
         for group in &mut self.groups {

@@ -1,5 +1,5 @@
-//! Which group of this node serves a slot, so that admission looks once. A replica without a state serves
-//! none.
+//! Maps each slot to the local replica that serves it, so that admission needs one look-up. A replica without
+//! a state serves no slot.
 
 use std::sync::Arc;
 
@@ -11,7 +11,8 @@ use crate::replica::Replica;
 /// Served by no group here.
 const NOWHERE: u16 = u16::MAX;
 
-/// Of a slot that has moved, a follower of its old group may not know yet; whoever leads does.
+/// Precedence among replicas that claim a slot. A follower of the old group may not know of a move yet, but a
+/// leader does.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Rank {
     Stateless,
@@ -27,8 +28,7 @@ fn rank(group: &Replica) -> Rank {
     }
 }
 
-/// By slot: the place of the group that serves it. Derived from the groups; made anew when one of their
-/// sets has changed.
+/// For each slot, the index of the serving replica. Rebuilt when a replica's slots or rank change.
 #[derive(Debug)]
 pub(crate) struct SlotTable {
     groups: Box<[u16]>,
@@ -45,16 +45,16 @@ impl Default for SlotTable {
 }
 
 impl SlotTable {
-    /// The place of the group that serves this slot, among the node's groups.
+    /// The index in `Store::groups` of the replica that serves a slot.
     pub(crate) fn group_of(&self, slot: Slot) -> Option<usize> {
         let group = self.groups[usize::from(slot.get())];
         (group != NOWHERE).then_some(usize::from(group))
     }
 
-    /// Looks at the groups again.
+    /// Rebuilds the table if any replica has changed.
     pub(crate) fn update(&mut self, groups: &[Replica]) {
         let is_same = |(group, (known, set)): (&Replica, &(Rank, Arc<SlotSet>))| {
-            // A set is never changed while another holds it: the same place in memory is the same set.
+            // A shared set is never modified, so equal pointers mean equal sets.
             rank(group) == *known && Arc::ptr_eq(group.served(), set)
         };
         if self.made_of.len() == groups.len() && groups.iter().zip(&self.made_of).all(is_same) {

@@ -25,15 +25,14 @@
 //!
 //! Kinds 8, 9 and 13 to 16 are those of changes ([`delta`](super::delta)) and of a [`patch`](super::patch).
 //! An element is the deadline of a field, if it has one, the lengths of its key and its value (varints), its
-//! key, its value; what these are is the keyspace's matter.
-//! Items of elements are short, or one long element: no item is as large as a collection
-//! can be.
+//! key, its value; the keyspace defines their meaning. Items of elements are short, or one long element: no
+//! item is as large as a collection can be.
 //!
-//! What breaks is noticed in three ways. A flipped bit: the checksum of its piece. A piece left out,
+//! Corruption is detected in three ways. A flipped bit: the checksum of its piece. A piece left out,
 //! repeated, or of another snapshot, however valid by itself: its number, and the checksum of the piece
-//! before it. An end that is missing: the last piece says that it is the last, and the end item says
-//! how many items there were. That the state is the right one is then proved by the hashes of the
-//! slots, which the keyspace computes anew while it loads.
+//! before it. An end that is missing: the last piece says that it is the last, and the end item says how many
+//! items there were. That the state is the right one is then proved by the hashes of the slots, which the
+//! keyspace computes anew while it loads.
 //!
 //! Assumed of the disk: nothing. A file is read back whole before the log refers to it.
 
@@ -59,34 +58,33 @@ use super::{put_slots, put_version, read_slots, read_version};
 use crate::moves::Moves;
 use crate::orders::Taken;
 
-/// What a snapshot says beside the keyspace.
+/// The state in a snapshot other than the keyspace.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SnapshotHeader {
-    /// The group.
+    /// The group that the snapshot belongs to.
     pub group: GroupId,
     /// The last entry that was applied.
     pub index: Index,
-    /// That entry's term.
+    /// The term of the entry at `index`.
     pub term: Term,
     /// The members as of `index`, not as last appended.
     pub membership: Arc<Membership>,
     /// The order that the group took or refused last.
     pub taken: Taken,
-    /// What was decided about moves of slots.
+    /// The replicated state of slot moves.
     pub moves: Arc<Moves>,
     /// The shard manager's state, in its own group.
     pub manager: Option<Arc<kvorum_cluster::State>>,
 }
 
-/// Encodes the items of a snapshot, one at a time. The view is let go as it is passed.
+/// Encodes the items of a snapshot, one at a time. The view is released as the writer advances.
 #[derive(Debug)]
 pub(super) struct ItemWriter {
-    /// Until it is encoded.
+    /// `None` once the header is encoded.
     header: Option<SnapshotHeader>,
     view: View,
     /// The item that was encoded last.
     pub(super) item: Vec<u8>,
-    /// What that item is about.
     pub(super) subject: Subject,
     slot: Slot,
     items: u64,
@@ -94,7 +92,7 @@ pub(super) struct ItemWriter {
     pub(super) is_ended: bool,
 }
 
-/// What an item is about.
+/// The class of an item, by which a patch looks for it in its base.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Subject {
     Key {
@@ -158,10 +156,10 @@ pub struct ChunkWriter {
 }
 
 impl ChunkWriter {
-    /// Pieces of `piece_bytes` (the last one may be shorter), for this view.
+    /// A writer that cuts this view into pieces of `piece_bytes`. The last piece may be shorter.
     ///
     /// # Panics
-    /// If a piece of that size has no room for anything.
+    /// If a piece of that size has no room beyond its header.
     #[must_use]
     pub fn new(header: SnapshotHeader, view: View, piece_bytes: usize) -> Self {
         Self {
@@ -207,8 +205,8 @@ fn put_header(out: &mut Vec<u8>, header: &SnapshotHeader) {
     put_block(out, &manager.unwrap_or_default());
 }
 
-/// Appends an item. Every item and every field is taken apart by name, so that a new one cannot be
-/// forgotten here.
+/// Appends an item. Every item and every field is destructured by name, so that a new one cannot be forgotten
+/// here.
 pub(super) fn put_item(out: &mut Vec<u8>, item: Item<'_>) {
     match item {
         Item::Meta(MetaItem {
@@ -324,30 +322,30 @@ fn put_session(out: &mut Vec<u8>, item: SessionItem<'_>) {
     }
 }
 
-/// A state that was read.
+/// A decoded snapshot.
 #[derive(Debug)]
 pub struct Loaded {
-    /// What it says beside the keyspace.
+    /// The state other than the keyspace.
     pub header: SnapshotHeader,
     /// The keyspace.
     pub keyspace: Keyspace,
-    /// How many bytes its pieces have together.
+    /// The total size of the pieces read.
     pub bytes: u64,
-    /// Of a patch: the number of its base.
+    /// For a patch, the file number of its base.
     pub base: Option<u64>,
 }
 
-/// Puts a state together again out of its pieces.
+/// Rebuilds a state from the pieces of a snapshot.
 #[derive(Debug)]
 pub struct ChunkReader {
     items: ItemReader,
     patching: Patching,
     state: Building,
-    /// Taken in so far.
+    /// Bytes fed so far.
     bytes: u64,
 }
 
-/// The state as far as its items have come.
+/// The partial state built from the items read so far.
 #[derive(Debug)]
 struct Building {
     group: GroupId,
@@ -359,7 +357,7 @@ struct Building {
 }
 
 impl ChunkReader {
-    /// Before the first piece of a snapshot of this group. The secret is the cluster's.
+    /// A reader for a snapshot of `group`. `secret` is the cluster's hash key.
     #[must_use]
     pub fn new(group: GroupId, secret: [u8; 16]) -> Self {
         let state = Building {
@@ -381,7 +379,7 @@ impl ChunkReader {
     /// Takes the next bytes: a piece, or a part of a file, wherever it was cut.
     ///
     /// # Errors
-    /// If they are not what must come here. Nothing can be fed after that.
+    /// If the bytes are damaged or out of order. Nothing can be fed after that.
     pub fn feed(&mut self, bytes: &[u8]) -> Result<(), ChunkError> {
         self.bytes += bytes.len() as u64;
         self.items.feed(bytes)?;
@@ -394,10 +392,10 @@ impl ChunkReader {
         self.patching.wanted_base()
     }
 
-    /// Takes those bytes.
+    /// Takes the next bytes of the file that [`Self::wanted_base`] names.
     ///
     /// # Errors
-    /// As [`Self::feed`]; also if there are none.
+    /// As [`Self::feed`]; also if `bytes` is empty.
     pub fn feed_base(&mut self, bytes: &[u8]) -> Result<(), ChunkError> {
         self.bytes += bytes.len() as u64;
         self.patching.feed_base(bytes)?;
@@ -424,7 +422,7 @@ impl ChunkReader {
     /// The state, once all pieces are in.
     ///
     /// # Errors
-    /// If some are missing, or what they say does not hold together.
+    /// If pieces are missing, or their contents are inconsistent.
     pub fn finish(self) -> Result<Loaded, ChunkError> {
         let is_whole = self.items.has_all_pieces() && self.wanted_base().is_none();
         let Some(header) = self.state.header.filter(|_| is_whole) else {
@@ -540,7 +538,6 @@ fn read_header(reader: &mut Reader<'_>) -> Result<SnapshotHeader, Malformed> {
     })
 }
 
-/// The fields of a slot.
 pub(super) fn read_slot(reader: &mut Reader<'_>) -> Result<SlotItem, Malformed> {
     Ok(SlotItem {
         slot: Slot(reader.u16("slot")?),
@@ -552,7 +549,7 @@ pub(super) fn read_slot(reader: &mut Reader<'_>) -> Result<SlotItem, Malformed> 
     })
 }
 
-/// The fields of a session; its replies are handed out beside it, since they are borrowed by it.
+/// Reads a session. Its replies are returned separately, since the item only borrows them.
 pub(super) fn read_session(
     reader: &mut Reader<'_>,
 ) -> Result<(SessionItem<'static>, Vec<Recorded>), Malformed> {
@@ -603,13 +600,13 @@ pub(super) fn read_collection<'a>(
     })
 }
 
-/// Any bytes are a snapshot or are refused, and a snapshot that was read can be written and read again.
+/// Fuzz target: any bytes decode or are refused, and a decoded snapshot survives a round trip.
 ///
 /// # Panics
-/// If not.
+/// If the round trip fails.
 pub fn fuzz(bytes: &[u8]) {
     const SECRET: [u8; 16] = [3; 16];
-    // The checksum would refuse nearly everything: the bytes as the stream of one whole piece.
+    // The checksum would reject nearly all inputs, so also try the bytes wrapped in one valid piece.
     let piece = PieceWriter::only_piece(LEVEL_FIRST, bytes);
     for input in [bytes, &piece] {
         let mut reader = ChunkReader::new(GroupId(1), SECRET);

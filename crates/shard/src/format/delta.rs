@@ -1,9 +1,8 @@
-//! One thing that changed in a slot, on its way from the group that holds the slot to the one that
-//! takes it over. Whatever carries changes puts one behind the other, and has the version, the lengths
-//! and the checksum: a change is no format of its own but a part of others.
+//! One change in a slot, sent from the source of a move to its target. A change is only a part of other
+//! formats: its container concatenates changes, and supplies the version, the lengths and the checksum.
 //!
 //! A change opens with its kind. Kinds and fields are those of the items of a snapshot
-//! ([`chunk`](super::chunk)) where both tell the same; the rest is what a whole state never tells.
+//! ([`chunk`](super::chunk)) where both mean the same. The other kinds never occur in a whole state.
 //!
 //! | kind | change | fields |
 //! |---|---|---|
@@ -24,9 +23,8 @@
 //! | 18 | ranges | block |
 //! | 19 | chunk of a string | offset varint, block, key block |
 //!
-//! Kinds 1, 2, 7 and 12 stand for what belongs to a snapshot as a whole, and are refused here. Slots are
-//! within the slots that there are; whether a keyspace can hold the rest, and where the slot is
-//! hidden, is judged when the change is applied.
+//! Kinds 1, 2, 7 and 12 occur only in snapshots, and are refused here. The decoder checks that slot numbers
+//! are in range. Apply checks whether a keyspace can hold the rest, and whether the slot is hidden.
 
 use std::borrow::Cow;
 
@@ -106,7 +104,7 @@ pub fn put_change(out: &mut Vec<u8>, change: &Change<'_>) {
     }
 }
 
-/// Reads a change; what follows it is left.
+/// Reads one change, and leaves the following bytes in the reader.
 ///
 /// # Errors
 /// If no change starts here.
@@ -186,11 +184,10 @@ fn checked(slot: Slot, reader: &Reader<'_>) -> Result<Slot, Malformed> {
     }
 }
 
-/// Any bytes are changes or are refused, and changes that were read are the bytes that they are
-/// written as.
+/// Fuzz target: any bytes decode or are refused, and decoded changes encode to the same bytes.
 ///
 /// # Panics
-/// If not.
+/// If the round trip fails.
 pub fn fuzz(bytes: &[u8]) {
     let mut reader = Reader::new(bytes);
     let mut out = Vec::new();

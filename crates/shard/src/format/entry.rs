@@ -1,9 +1,9 @@
-//! One entry of a group's log, as bytes that are made once.
+//! One entry of a group's log, encoded only once.
 //!
-//! The proposer builds these bytes while it reads the commands, and from then on they are only
-//! shared: the leader's log on disk, the frames to all followers, their logs, their memory and the
-//! walk of apply use the same encoding. The checksum is computed once and checked by everyone who
-//! receives or re-reads the entry, so it covers the way from the proposer to apply, at rest too.
+//! The proposer builds these bytes while it reads the commands, and from then on they are only shared: the
+//! leader's log on disk, the frames to all followers, their logs, their memory and apply use the same
+//! encoding. The checksum is computed once and checked by everyone who receives or re-reads the entry, so it
+//! covers the way from the proposer to apply, at rest too.
 //!
 //! | offset | size | field | |
 //! |---|---|---|---|
@@ -27,15 +27,15 @@
 //! | 9 | level: what later entries mean is decided by this level | 2 bytes, from 2 on |
 //!
 //! The ceiling is how many logical bytes the keyspace may have for these commands, in pages of 4 KiB; all
-//! bits set for no limit. Every replica has the same at the same place in the log, so all of them refuse
-//! the same commands for want of memory, however much their own machines have by then.
+//! bits set for no limit. Every replica has the same ceiling at the same position in the log, so all of them
+//! refuse the same commands for lack of memory, however much their own machines have by then.
 //!
 //! The format has no version of its own: its carriers (log, peer frame) have. A kind that older programs do
 //! not know is proposed only once every node of the cluster knows it; kind 9 is the first of them, and makes
 //! sure that an older program cannot take part by mistake. Kind 5 was never written.
 //!
-//! What a command's bytes mean is not known here. Some are steps of [`loans`](super::loans). From level 3 on,
-//! a command may begin with a `ReceiptId`, or be a `Question`.
+//! Commands are opaque bytes here. Some are steps of [`loans`](super::loans). From level 3 on, a command may
+//! begin with a `ReceiptId`, or be a `Question`.
 
 use std::sync::Arc;
 
@@ -53,7 +53,7 @@ use crate::orders::Taken;
 /// The bytes before the payload.
 pub const HEADER_BYTES: usize = 33;
 
-/// What stands before the commands of an entry.
+/// Size of the ceiling field, which precedes an entry's commands.
 const CEILING_BYTES: usize = 4;
 const CEILING_PAGE_BYTES: u64 = 4096;
 const NO_CEILING: u32 = u32::MAX;
@@ -104,7 +104,7 @@ impl EntryBuilder {
     /// as before.
     ///
     /// # Errors
-    /// Whatever `write` says.
+    /// Any error that `write` returns.
     pub fn push_command<E>(
         &mut self,
         write: impl FnOnce(&mut Vec<u8>) -> Result<(), E>,
@@ -137,21 +137,20 @@ impl EntryBuilder {
         Ok(())
     }
 
-    /// How many bytes the entry has by now, header included.
+    /// The current size of the entry, header included.
     #[must_use]
     #[inline]
     pub fn bytes(&self) -> usize {
         self.bytes.len()
     }
 
-    /// How many commands it has by now.
+    /// The number of commands added so far.
     #[must_use]
     pub fn count(&self) -> usize {
         self.count
     }
 
-    /// Fills in the header, and how many logical bytes the keyspace may have, rounded down; gives the entry
-    /// away.
+    /// Fills in the header and the ceiling, rounded down to whole pages, and returns the encoded entry.
     #[must_use]
     pub fn seal(
         mut self,
@@ -241,7 +240,7 @@ pub fn encode_request(term: Term, index: Index, clock: UnixMillis, request: &Req
     seal(bytes, term, index, clock, MANAGER)
 }
 
-/// An entry that consensus makes by itself. It says nothing about time.
+/// An entry that Raft creates by itself. It carries no clock.
 ///
 /// # Panics
 /// If the payload is a command: those are made by [`EntryBuilder`] and the functions beside it.
@@ -295,7 +294,7 @@ pub fn peek_len(bytes: &[u8]) -> Result<usize, Malformed> {
     Ok(len)
 }
 
-/// Checks the bytes of exactly one entry and makes it a value.
+/// Validates and decodes exactly one entry.
 ///
 /// # Errors
 /// If the length, the checksum, a field or the payload is not as the format says.
@@ -360,16 +359,16 @@ pub fn decode(data: Bytes) -> Result<Entry, Malformed> {
     })
 }
 
-/// What an entry says, for apply.
+/// The decoded payload of an entry, for apply.
 #[derive(Clone, Debug)]
 pub enum Content<'a> {
-    /// Nothing: it opens a term.
+    /// An empty entry that opens a term.
     Empty,
     /// Commands, in order; maybe none.
     Commands(Commands<'a>),
     /// A membership, which consensus has already taken note of.
     Membership,
-    /// The place to note the state's hash.
+    /// A checkpoint, at which replicas record their state hash.
     Checkpoint,
     /// The level from here on.
     Level(u16),
@@ -381,7 +380,7 @@ pub enum Content<'a> {
     Request(Box<Request>),
 }
 
-/// What this entry says. The entry was checked when it was decoded, or made here.
+/// Decodes an entry's payload. The entry was checked when it was decoded, or made here.
 ///
 /// # Panics
 /// If its data is not an encoded entry.
@@ -425,7 +424,7 @@ pub fn level(entry: &Entry) -> Option<u32> {
     (entry.data[KIND_AT] == LEVEL).then(|| u32::from(u16::from_le_bytes([payload[0], payload[1]])))
 }
 
-/// The clock that this entry carries; zero if it says nothing about time.
+/// The clock that this entry carries; zero if it has none.
 ///
 /// # Panics
 /// If its data is not an encoded entry.
@@ -459,19 +458,19 @@ pub struct Commands<'a> {
 }
 
 impl Commands<'_> {
-    /// How many logical bytes the keyspace may have for them; `None` for any number.
+    /// The limit on the keyspace's logical bytes for these commands; `None` for no limit.
     #[must_use]
     pub fn ceiling(&self) -> Option<u64> {
         self.ceiling
     }
 
-    /// Where the next command begins: a number above zero.
+    /// The offset of the next command in the payload. Never zero.
     #[inline]
     pub fn place(&self) -> usize {
         self.reader.position()
     }
 
-    /// Goes on at a place of this entry, unless it is there or further.
+    /// Skips forward to an offset from [`Self::place`], unless it is already reached.
     pub(crate) fn skip_to(&mut self, place: usize) {
         let skipped = (self.reader).take(place.saturating_sub(self.place()), "commands");
         skipped.expect("a place of this entry");
@@ -497,8 +496,8 @@ impl<'a> Iterator for Commands<'a> {
     }
 }
 
-/// A slice of something received, made independent if it would keep more than four times its size
-/// alive: a log cache is accounted by what it holds, not by what it pins.
+/// Copies a slice of a received buffer if it would keep more than four times its size alive. The log cache
+/// counts the lengths of entries, not the buffers that they pin.
 #[must_use]
 pub fn unpinned(slice: Bytes, backing: usize) -> Bytes {
     if slice.len() < backing / 4 {
@@ -508,10 +507,10 @@ pub fn unpinned(slice: Bytes, backing: usize) -> Bytes {
     }
 }
 
-/// Any bytes are an entry or are refused, and an entry read and walked is the entry written.
+/// Fuzz target: any bytes decode or are refused, and a decoded entry encodes to the same bytes.
 ///
 /// # Panics
-/// If not.
+/// If the round trip fails.
 pub fn fuzz(bytes: &[u8]) {
     let Ok(entry) = decode(Bytes::copy_from_slice(bytes)) else {
         return;

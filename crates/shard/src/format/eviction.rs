@@ -25,16 +25,16 @@ use super::{put_numbers, read_count};
 
 const MARK: [u8; 2] = [255, 252];
 
-/// Such a command.
+/// An eviction command: the keys to evict.
 #[derive(PartialEq, Eq, Debug)]
 pub struct Victims<'a> {
-    /// A shard with a newer catalog evicts none of them: a policy may have changed.
+    /// A shard with a newer catalog evicts none of the keys: a policy may have changed.
     pub catalog_version: u64,
-    /// Their names and versions.
+    /// The name and version of each key.
     pub keys: Vec<(&'a [u8], u64)>,
 }
 
-/// Whether a command of an entry is of this kind.
+/// Whether a command of an entry is an eviction.
 #[must_use]
 #[inline]
 pub fn is_eviction(logged: &[u8]) -> bool {
@@ -51,10 +51,10 @@ impl<'a> Victims<'a> {
         }
     }
 
-    /// Reads one.
+    /// Decodes an eviction command.
     ///
     /// # Errors
-    /// If the bytes are not exactly one.
+    /// If the bytes are not exactly one such command.
     pub fn read(bytes: &'a [u8]) -> Result<Self, Malformed> {
         let mut reader = Reader::new(bytes);
         if reader.take(MARK.len(), "mark")? != MARK {
@@ -77,7 +77,7 @@ pub type UsageCell = (KeyHash, u32, u8);
 /// A group with its bytes, and how many of them are evictable.
 pub type Holding = (GroupId, u64, u64);
 
-/// What one node tells another. It may be lost.
+/// An advisory message between nodes. It may be lost.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Hint {
     /// The sender has just served reads of these keys.
@@ -86,7 +86,7 @@ pub enum Hint {
     Holdings(Vec<Holding>),
     /// The sender does not know how the keys of this group were used.
     UsageWanted(GroupId),
-    /// A part of the answer. While no policy evicts: keys that were just read.
+    /// A part of the answer to `UsageWanted`. While no policy evicts: keys that were just read.
     Usage(GroupId, Vec<UsageCell>),
     /// The sender's replica of this group has more expired data than its entries have removed.
     ExpiryBacklog(GroupId),

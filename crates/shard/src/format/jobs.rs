@@ -1,4 +1,4 @@
-//! What jobs over the keyspace leave in a group's state, as it stands in snapshots: pinned views and fences.
+//! The snapshot encoding of pinned views and fences, which jobs leave in a group's state.
 //!
 //! | what | fields |
 //! |---|---|
@@ -6,7 +6,7 @@
 //! | | slots as for the served ones |
 //! | fences | count varint, per fence, in their order: end 8, name block, number varint |
 //!
-//! What a view shows is not here: see `pinned` in the `keyspace` crate.
+//! The contents of a view are not stored: see `pinned` in the `keyspace` crate.
 
 use std::sync::Arc;
 
@@ -37,7 +37,7 @@ pub(super) fn read_pinned(reader: &mut Reader<'_>) -> Result<Vec<PinnedItem>, Ma
     let mut pinned: Vec<PinnedItem> = Vec::new();
     for _ in 0..reader.varint("pinned views")? {
         let name = Bytes::copy_from_slice(reader.block("name of a view")?);
-        // Each once and in order, so that they have one encoding.
+        // Names must be unique and sorted, so that there is only one encoding.
         if pinned.last().is_some_and(|last| last.name >= name) {
             return Err(reader.malformed("order of views"));
         }

@@ -1,4 +1,4 @@
-//! Loans between shards: their steps in a log, and what two primaries say to each other. From level 2 on.
+//! Loans between shards: their steps in a log, and the messages between primaries. From level 2 on.
 //!
 //! A step stands among the commands of an entry. It begins with the bytes 255, 255, which are no command's
 //! operation. Numbers are varints. A loan is home, term, number; a lock is the term and index of its entry; a
@@ -50,49 +50,48 @@ pub enum LoanStep<'a> {
     Lend(LoanId, Cow<'a, Wants>),
     /// The home takes in a piece of this lender's keys.
     Borrow(LoanId, (GroupId, LockedAt), ParcelPiece),
-    /// The home uses them no more.
+    /// The home stops using the loan's keys.
     Close(LoanId),
-    /// The lender takes in a piece of what has changed.
+    /// The lender takes in a piece of the home's changes.
     Return(LoanId, LockedAt, ParcelPiece),
-    /// The home has heard that these are returned.
+    /// The home forgets these loans, whose return is confirmed.
     Forget(Vec<LoanId>),
 }
 
-/// When a request began to wait, by a counter that all messages move on, and where. The smaller is the older.
+/// A request's priority: the Lamport time at which it began to wait, and its group. Smaller is older.
 pub type Age = (u64, GroupId);
 
-/// From the primary of one group to that of another.
+/// A message about a loan, from one group's primary to another's.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LoanMessage {
     pub from: GroupId,
     pub to: GroupId,
-    /// The sender's counter of ages.
+    /// The sender's Lamport clock, from which ages are taken.
     pub stamp: u64,
     pub id: LoanId,
-    /// What is said of it.
     pub note: LoanNote,
 }
 
-/// What is said of a loan.
+/// The body of a [`LoanMessage`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LoanNote {
     /// The home wants keys, for a request of this age; and whether it knows that values are large.
     Ask(Age, bool, Arc<Wants>),
     /// These values are large, so the home may want to do without them.
     Large(Vec<(Name, u64)>),
-    /// The lender does not serve all of them.
+    /// The lender does not serve all wanted keys.
     NotHere,
-    /// Their values are more than may travel.
+    /// The wanted keys or values exceed the size limit of a loan.
     TooLarge,
-    /// The lender has locked them. Repeated, it asks what became of them.
+    /// The lender has locked the keys. A repeated offer asks for the loan's outcome.
     Offer(LockedAt, ParcelPiece),
-    /// A request of this age waits for them at the lender.
+    /// A request of this age waits for the keys at the lender.
     Recall(Age),
-    /// The home gives them back.
+    /// The home returns the keys.
     Return(LockedAt, ParcelPiece),
-    /// The lender has applied that.
+    /// The lender has applied the return.
     Returned(LockedAt),
-    /// The receiver of a parcel has applied so many bytes of this stream.
+    /// The receiver of a parcel has applied this number of bytes of this stream.
     More(Term, u64),
 }
 
@@ -186,14 +185,14 @@ pub fn put_step(out: &mut Vec<u8>, step: &LoanStep<'_>) {
     }
 }
 
-/// Whether a command of an entry is a step, and no plain command.
+/// Whether a command of an entry is a step, rather than a plain command.
 #[must_use]
 #[inline]
 pub fn is_step(logged: &[u8]) -> bool {
     logged.starts_with(&MARK)
 }
 
-/// The client's command in a command of an entry without its id, if there is one.
+/// The client command, if any, inside a logged command whose receipt id is already stripped.
 #[must_use]
 #[inline]
 pub fn command_in(logged: &[u8]) -> Option<&[u8]> {
@@ -211,7 +210,7 @@ pub fn command_in(logged: &[u8]) -> Option<&[u8]> {
 /// Reads a step.
 ///
 /// # Errors
-/// If the bytes are not exactly one.
+/// If the bytes are not exactly one step.
 pub fn read_step(bytes: &[u8]) -> Result<LoanStep<'_>, Malformed> {
     let reader = &mut Reader::new(bytes);
     let step = match (is_step(reader.take(2, "mark")?), reader.u8("kind of step")?) {
@@ -244,7 +243,7 @@ pub fn read_step(bytes: &[u8]) -> Result<LoanStep<'_>, Malformed> {
     reader.end("step").map(|()| step)
 }
 
-/// How many bytes a message has at most.
+/// An upper bound on a message's encoded size.
 pub fn message_bytes(message: &LoanMessage) -> usize {
     const NUMBERS_BYTES: usize = 128;
     NUMBERS_BYTES
@@ -327,10 +326,10 @@ pub fn read_message(reader: &mut Reader<'_>) -> Result<LoanMessage, Malformed> {
     })
 }
 
-/// Any bytes are a step or a message, or are refused; what was read is the same bytes again.
+/// Fuzz target: any bytes decode or are refused, and a decoded step or message encodes to the same bytes.
 ///
 /// # Panics
-/// If not.
+/// If the round trip fails.
 pub fn fuzz(bytes: &[u8]) {
     let (marked, mut again) = ([&MARK, bytes].concat(), Vec::new());
     if let Ok(step) = read_step(&marked) {

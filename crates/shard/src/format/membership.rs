@@ -1,16 +1,16 @@
-//! Who takes part in a group, as bytes.
+//! The encoding of a group's membership.
 //!
 //! | field | size | |
 //! |---|---|---|
 //! | id | 8 | the index of the entry that brought this membership; 0 for the first one |
 //! | count | 2 | how many replicas follow; 32768 more if a floor comes first |
-//! | floor | 0 or 8 | ids below it that do not follow were let go; only there if it is not 0 |
+//! | floor | 0 or 8 | ids below it that do not follow were excluded; only there if it is not 0 |
 //! | per replica: replica | 8 | strictly ascending |
 //! | node | 8 | where it lives |
 //! | role | 1 | 1 voter, 2 outgoing voter of a joint phase, 3 both, 4 learner |
 //!
-//! A membership has at least one voter. Only the base of a log that does not know its members yet (a
-//! replica made for a group it has heard nothing from) is empty, and only where that is said.
+//! A membership has at least one voter. Only the base of a log that does not know its members yet (a replica
+//! made for a group it has heard nothing from) is empty, and only [`read_base_membership`] accepts that.
 
 use kvorum_base::{Index, Malformed, NodeId, Reader, ReplicaId};
 use kvorum_raft::Membership;
@@ -18,10 +18,10 @@ use kvorum_raft::Membership;
 const VOTER: u8 = 1;
 const OUTGOING: u8 = 2;
 const LEARNER: u8 = 4;
-/// In the count: a floor comes first.
+/// Flag in the count field: a floor precedes the replicas.
 const HAS_FLOOR: u16 = 1 << 15;
 
-/// The most replicas that a membership can have here. Far above what a group is good for.
+/// The most replicas that a membership can have here. Far above any practical group size.
 pub const REPLICAS_MAX: usize = 1024;
 
 /// Appends the membership.
@@ -70,7 +70,7 @@ fn is_role(role: u8) -> bool {
 /// Reads a membership with at least one voter.
 ///
 /// # Errors
-/// If the bytes are not one.
+/// If the bytes are not such a membership.
 pub fn read_membership(reader: &mut Reader<'_>) -> Result<Membership, Malformed> {
     let membership = read_base_membership(reader)?;
     if membership.voters.is_empty() {
@@ -82,7 +82,7 @@ pub fn read_membership(reader: &mut Reader<'_>) -> Result<Membership, Malformed>
 /// Reads the membership at the base of a log, which may also be wholly empty.
 ///
 /// # Errors
-/// If the bytes are not one.
+/// If the bytes are not a membership.
 pub fn read_base_membership(reader: &mut Reader<'_>) -> Result<Membership, Malformed> {
     let mut membership = Membership {
         id: super::read_index(reader)?,

@@ -3,10 +3,10 @@
 //! - [`entry`]: one entry of a group's log. Encoded once by whoever proposes it; the same bytes lie
 //!   in memory, in the log, on the wire and before apply;
 //! - [`chunk`]: a group's whole state, in [`pieces`]; `jobs` has its pinned views and fences;
-//! - [`patch`]: the same as what changed since an earlier file;
+//! - [`patch`]: a state as its changes since an earlier file;
 //! - [`moves`]: slots that go to another group; [`delta`]: one change in such a slot;
-//! - [`loans`]: keys that one shard lends to another; [`eviction`]: keys that go for lack of memory;
-//! - [`membership`]: who takes part in a group, a part of several of the above.
+//! - [`loans`]: keys that one shard lends to another; [`eviction`]: keys evicted for lack of memory;
+//! - [`membership`]: the members of a group, a part of several of the above.
 //!
 //! Each file holds the byte table, the encoder and the strict decoder of one format, and a `fuzz`
 //! function that must not panic on any input. All integers are little-endian. A decoder takes
@@ -62,13 +62,13 @@ pub fn read_index(reader: &mut Reader<'_>) -> Result<Index, Malformed> {
     bounded(number, reader, "index").map(Index)
 }
 
-/// A number that is counted on: a varint within [`NUMBER_MAX`].
+/// Reads a varint of at most [`NUMBER_MAX`], so that arithmetic on it cannot overflow.
 pub fn read_count(reader: &mut Reader<'_>, what: &'static str) -> Result<u64, Malformed> {
     let number = reader.varint(what)?;
     bounded(number, reader, what)
 }
 
-/// Yes or no in a byte.
+/// Reads a boolean byte, which must be 0 or 1.
 pub fn read_flag(reader: &mut Reader<'_>, what: &'static str) -> Result<bool, Malformed> {
     match reader.u8(what)? {
         0 => Ok(false),
@@ -87,10 +87,10 @@ pub(crate) fn put_slots(out: &mut Vec<u8>, slots: &SlotSet) {
     }
 }
 
-/// The other way round. Runs stand in order and do not touch, so that a set has one encoding.
+/// Reads a set of slots. Runs must be sorted and not adjacent, so that a set has one encoding.
 pub(crate) fn read_slots(reader: &mut Reader<'_>) -> Result<SlotSet, Malformed> {
     let mut runs = Vec::new();
-    // Behind the last slot and the gap that must follow it.
+    // The lowest slot at which the next run may start, leaving a gap.
     let mut from = 0;
     for _ in 0..reader.varint("runs of slots")? {
         let (first, last) = (reader.u16("first slot")?, reader.u16("last slot")?);
@@ -103,7 +103,7 @@ pub(crate) fn read_slots(reader: &mut Reader<'_>) -> Result<SlotSet, Malformed> 
     Ok(SlotSet::of_runs(runs))
 }
 
-/// A kind that has a twin with a deadline behind it, the version, and the deadline if there is one.
+/// Appends `kind`, plus one if there is a deadline, then the version and any deadline.
 pub(super) fn put_version(out: &mut Vec<u8>, kind: u8, version: u64, deadline: Option<UnixMillis>) {
     out.push(kind + u8::from(deadline.is_some()));
     put_varint(out, version);
@@ -112,7 +112,7 @@ pub(super) fn put_version(out: &mut Vec<u8>, kind: u8, version: u64, deadline: O
     }
 }
 
-/// The version and the deadline behind such a kind.
+/// Reads the version and, if `timed`, the deadline that [`put_version`] wrote after the kind.
 pub(super) fn read_version(
     reader: &mut Reader<'_>,
     timed: bool,

@@ -1,4 +1,4 @@
-//! Moves of slots, as bytes: what a group's log says of them, and what its snapshots hold.
+//! The encoding of slot moves in log entries, messages and snapshots.
 //!
 //! An entry of kind 6 is a kind and its fields. Numbers are varints, unless a size is given; a set of
 //! slots is how many runs it has, and of each the first and the last slot, 2 bytes each. The changes of a
@@ -60,65 +60,65 @@ pub struct Piece<'a> {
     /// The level of the source when it made the piece: a target of a lower one does not understand it.
     pub level: u32,
     pub id: MoveId,
-    /// The stream.
+    /// The attempt number of the stream.
     pub attempt: u32,
-    /// The number of the piece in it, from 0.
+    /// The number of the piece in the stream, from 0.
     pub number: u64,
-    /// The source.
+    /// The source group.
     pub from: GroupId,
-    /// The slots of the move; in the first piece.
+    /// The slots of the move; only in the first piece.
     pub slots: Option<SlotSet>,
-    /// Its part of the stream.
+    /// This piece's part of the stream.
     pub bytes: &'a [u8],
 }
 
-/// A whole stream, and what must come of it.
+/// Describes a complete stream, so that the target can verify the staged data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StreamSummary {
     pub id: MoveId,
-    /// The stream.
+    /// The attempt number of the stream.
     pub attempt: u32,
-    /// How many pieces it had.
+    /// The number of pieces in the stream.
     pub pieces: u64,
     /// The hash of the slots at the source.
     pub hash: u64,
-    /// The clock of the source when it sealed them.
+    /// The clock of the source when it sealed the slots.
     pub clock: UnixMillis,
 }
 
-/// What a group's log says of a move.
+/// A step of a move in a group's log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum MoveEntry<'a> {
     /// The source streams the slots to the target.
     Sending {
         id: MoveId,
-        /// The stream.
+        /// The attempt number of the stream.
         attempt: u32,
-        /// The target.
+        /// The target group.
         to: GroupId,
         slots: SlotSet,
     },
-    /// The target keeps a piece.
+    /// The target stages a piece.
     Stage(Piece<'a>),
-    /// The source serves the slots no more.
+    /// The source stops serving the slots.
     Sealed {
         id: MoveId,
-        /// The stream.
+        /// The attempt number of the stream.
         attempt: u32,
     },
     /// The target serves the slots, if all of the stream is there.
     Received(StreamSummary),
-    /// The target will never have them by this move.
+    /// The target will never get the slots by this move.
     Refused { id: MoveId },
-    /// The target has refused: the source serves them again.
+    /// The target has refused: the source serves the slots again.
     Returned { id: MoveId },
     /// The source has ended the move before it sealed anything.
     Cancelled { id: MoveId },
-    /// The target has them: the source frees what it had.
+    /// The target has the slots, so the source frees its copy.
     Dropped { id: MoveId },
-    /// Moves below this one are over everywhere.
+    /// Forgets the moves that are finished everywhere.
     Forget {
-        /// The first one that may not be.
+        /// The first move that may still be open.
         below: MoveId,
     },
 }
@@ -195,7 +195,7 @@ fn read_whole(reader: &mut Reader<'_>) -> Result<StreamSummary, Malformed> {
     })
 }
 
-/// Appends a piece: to an entry, or to a message that carries it there. Its level stands before it, there.
+/// Appends a piece to an entry or a message. The caller encodes the level before it.
 pub fn put_piece(out: &mut Vec<u8>, piece: &Piece<'_>) {
     let Piece {
         level: _,
@@ -216,7 +216,7 @@ pub fn put_piece(out: &mut Vec<u8>, piece: &Piece<'_>) {
 /// Reads a piece of a source with this level, up to the reader's end.
 ///
 /// # Errors
-/// If the bytes are no piece.
+/// If the bytes are not a piece.
 pub fn read_piece<'a>(reader: &mut Reader<'a>, level: u32) -> Result<Piece<'a>, Malformed> {
     let id = read_move(reader)?;
     let attempt = read_attempt(reader)?;
@@ -238,7 +238,7 @@ pub fn read_piece<'a>(reader: &mut Reader<'a>, level: u32) -> Result<Piece<'a>, 
     })
 }
 
-/// A level that is written only where it is not the first.
+/// Reads an explicit level. The first level is never encoded.
 fn read_level(reader: &mut Reader<'_>) -> Result<u32, Malformed> {
     match u32::try_from(reader.varint("level")?) {
         Ok(level) if level > LEVEL_FIRST => Ok(level),
@@ -258,7 +258,7 @@ fn read_attempt(reader: &mut Reader<'_>) -> Result<u32, Malformed> {
 /// Reads an entry's payload, up to the reader's end.
 ///
 /// # Errors
-/// If the bytes are none.
+/// If the bytes are not a move entry.
 pub fn read_entry<'a>(reader: &mut Reader<'a>) -> Result<MoveEntry<'a>, Malformed> {
     Ok(match reader.u8("kind of a move's entry")? {
         1 => MoveEntry::Sending {
@@ -301,68 +301,68 @@ fn read_clock(reader: &mut Reader<'_>) -> Result<UnixMillis, Malformed> {
     super::bounded(clock, reader, "clock").map(UnixMillis)
 }
 
-/// What the primaries of two groups say to each other about a move.
+/// A message between the primaries of a move's two groups.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MoveMessage {
-    /// The group whose primary says it.
+    /// The sending group.
     pub from: GroupId,
-    /// The group whose primary it is for.
+    /// The receiving group.
     pub to: GroupId,
     pub note: MoveNote,
 }
 
-/// What it says.
+/// The body of a [`MoveMessage`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum MoveNote {
     /// The next piece of the stream.
     Piece {
         /// The level of the source.
         level: u32,
-        /// How many bytes all of the slots have.
+        /// The total size of the move's slots, for which the target needs room.
         room: u64,
         /// The piece, encoded.
         bytes: Bytes,
     },
-    /// That was all.
+    /// The stream is complete.
     Finish(StreamSummary),
-    /// How far are you?
+    /// The source asks for the target's progress.
     Ask {
         id: MoveId,
-        /// If you have not decided: do not take it.
+        /// Asks the target to refuse the move, unless it has already decided.
         refuse: bool,
     },
-    /// So far.
+    /// The target reports its progress.
     State {
         id: MoveId,
-        /// What was applied.
+        /// Covers only applied entries.
         progress: Progress,
     },
 }
 
-/// How far the target of a move is, as its log says.
+/// The progress of a move according to the target's log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Progress {
-    /// It knows nothing of it.
+    /// The target has no record of the move.
     Unknown,
     /// Pieces are staged.
     Staging {
-        /// The stream.
+        /// The attempt number of the stream.
         attempt: u32,
-        /// The piece that it wants next.
+        /// The number of the next expected piece.
         next: u64,
     },
-    /// A whole stream was staged and is not what the source has.
+    /// A whole stream was staged and does not match the source's data.
     Broken {
-        /// The stream.
+        /// The attempt number of the stream.
         attempt: u32,
     },
-    /// It has the slots.
+    /// The target has the slots.
     Received,
-    /// It never will.
+    /// The target will never accept this move.
     Refused,
 }
 
-/// How many bytes a message takes, at most; few more than it does.
+/// A close upper bound on a message's encoded size.
 #[must_use]
 pub fn message_bytes(message: &MoveMessage) -> usize {
     const NUMBERS_BYTES: usize = 64;
@@ -416,7 +416,7 @@ pub fn put_message(out: &mut Vec<u8>, message: &MoveMessage) {
 /// Reads a message.
 ///
 /// # Errors
-/// If the bytes are none.
+/// If the bytes are not a move message.
 pub fn read_message(reader: &mut Reader<'_>) -> Result<MoveMessage, Malformed> {
     let from = GroupId(reader.varint("source of the message")?);
     let to = GroupId(reader.varint("target of the message")?);
@@ -459,7 +459,7 @@ fn read_progress(reader: &mut Reader<'_>) -> Result<Progress, Malformed> {
     })
 }
 
-/// Appends all moves of a group. Every field is taken apart by name, so that a new one cannot be forgotten.
+/// Appends all moves of a group. Every field is destructured by name, so that a new one cannot be forgotten.
 pub fn put_moves(out: &mut Vec<u8>, moves: &Moves) {
     let Moves {
         outgoing,
@@ -576,7 +576,7 @@ fn read_given(reader: &mut Reader<'_>) -> Result<(Slot, (MoveId, GroupId)), Malf
     Ok((Slot(slot), to))
 }
 
-/// How many there are, and then as many. They stand in order, so that a map has one encoding.
+/// Reads a count and that number of pairs. Keys must ascend, so that a map has one encoding.
 fn read_map<K: Ord + Copy, V>(
     reader: &mut Reader<'_>,
     read: fn(&mut Reader<'_>) -> Result<(K, V), Malformed>,
@@ -595,7 +595,7 @@ fn read_map<K: Ord + Copy, V>(
 /// Reads all moves of a group.
 ///
 /// # Errors
-/// If the bytes are none.
+/// If the bytes are malformed.
 pub fn read_moves(reader: &mut Reader<'_>) -> Result<Moves, Malformed> {
     Ok(Moves {
         outgoing: read_map(reader, read_outgoing)?,
@@ -607,10 +607,11 @@ pub fn read_moves(reader: &mut Reader<'_>) -> Result<Moves, Malformed> {
     })
 }
 
-/// Any bytes are an entry, a message or a group's moves, or are refused; what was read is written as it was.
+/// Fuzz target: any bytes decode as an entry, a message or a group's moves, or are refused. A decoded value
+/// encodes to the same bytes.
 ///
 /// # Panics
-/// If not.
+/// If the round trip fails.
 pub fn fuzz(bytes: &[u8]) {
     let mut reader = Reader::new(bytes);
     if let Ok(entry) = read_entry(&mut reader) {

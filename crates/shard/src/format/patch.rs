@@ -1,7 +1,7 @@
-//! A snapshot file that holds only what changed since an earlier whole one, its *base*.
+//! A snapshot file that holds only the changes since an earlier whole one, its *base*.
 //!
-//! A patch has the items of [`chunk`](super::chunk), but for the runs of them that stand in the base as well.
-//! Only a keyspace above the first level has patches.
+//! A patch has the items of [`chunk`](super::chunk), except for runs of items that the base has too. Only a
+//! keyspace above the first level has patches.
 //!
 //! | kind | item | fields |
 //! |---|---|---|
@@ -10,7 +10,7 @@
 //!
 //! The writer reads the base beside the view, and keeps an item only if its bytes are equal. Versions of keys
 //! merely say where to look: a wrong guess costs bytes, never data. So each patch also proves that the base
-//! still reads. A collection that changed is written whole.
+//! is still readable. A collection that changed is written whole.
 
 use kvorum_base::cursor::put_varint;
 use kvorum_base::{Malformed, Reader, Slot};
@@ -24,14 +24,14 @@ const KEPT: u8 = 65;
 /// The kind of a slot's item.
 const SLOT: u8 = 3;
 
-/// What the writer of a snapshot file has next.
+/// The result of one step of a snapshot writer.
 #[derive(Debug)]
 pub enum Progress {
     /// The next bytes of the file.
     Piece(Vec<u8>),
-    /// It needs the next bytes of the group's file with this number.
+    /// The writer needs the next bytes of the group's file with this number.
     WantsBase(u64),
-    /// The file is whole.
+    /// The file is complete.
     Done,
 }
 
@@ -46,18 +46,18 @@ struct Run {
 #[derive(Debug)]
 pub struct PatchWriter {
     items: ItemWriter,
-    /// Whether the last of them is still to be looked for.
+    /// Whether the current item is still to be looked up in the base.
     is_seeking: bool,
     pieces: PieceWriter,
     base_number: u64,
     base: ItemReader,
-    /// Those of the slots in the base.
+    /// The versions of the slots in the base.
     versions: Versions,
     run: Run,
 }
 
 impl PatchWriter {
-    /// For this view, over the file with that number and those versions.
+    /// A writer for this view, over the base with the given file number and slot versions.
     #[must_use]
     pub fn new(
         header: SnapshotHeader,
@@ -79,7 +79,7 @@ impl PatchWriter {
         }
     }
 
-    /// Goes on until a piece is full, or the bytes of the base are used up.
+    /// Continues until a piece is full, or the bytes of the base are used up.
     ///
     /// # Errors
     /// If the base is malformed.
@@ -107,14 +107,14 @@ impl PatchWriter {
     /// Takes the next bytes of the base.
     ///
     /// # Errors
-    /// If they are damaged, or there are none.
+    /// If `bytes` is damaged or empty.
     pub fn feed_base(&mut self, bytes: &[u8]) -> Result<(), ChunkError> {
         feed(&mut self.base, bytes)
     }
 
-    /// Whether the base has the item at hand, which is then passed; `None` until more of the base has come.
+    /// Searches the base for the current item, and consumes a match. `None` if more of the base is needed.
     fn seek(&mut self) -> Result<Option<bool>, Malformed> {
-        // Keys stand in the same order in both. Elements are only compared with what comes next.
+        // Keys have the same order in view and base. Elements are compared only with the base's next item.
         let slot = match self.items.subject {
             Subject::Key { slot, version } if version <= self.versions.of(slot) => Some(slot),
             Subject::Elements if self.run.kept > 0 => None,
@@ -163,17 +163,17 @@ fn feed(base: &mut ItemReader, bytes: &[u8]) -> Result<(), ChunkError> {
     }
 }
 
-/// What the reader of a snapshot knows of its base, if it is a patch.
+/// The reader's position in the base, if the snapshot is a patch.
 #[derive(Debug, Default)]
 pub(super) struct Patching {
     number: Option<u64>,
     base: ItemReader,
-    /// What is left of the last run.
+    /// The remainder of the current run.
     run: Run,
 }
 
 impl Patching {
-    /// Takes an item of the file, if it is one that only patches have.
+    /// Consumes an item that only patches have. Returns `false` for any other item.
     pub(super) fn take(&mut self, item: &[u8]) -> Result<bool, Malformed> {
         let mut reader = Reader::new(item);
         match (reader.u8("item kind")?, self.number) {
@@ -190,7 +190,7 @@ impl Patching {
         Ok(true)
     }
 
-    /// The next item of the last run, if it has come.
+    /// The next kept item of the current run, if its bytes have been fed.
     pub(super) fn next_kept(&mut self) -> Result<Option<&[u8]>, Malformed> {
         if self.run.kept == 0 {
             return Ok(None);
@@ -219,9 +219,9 @@ impl Patching {
 /// Makes the bytes of a snapshot file, piece by piece, on whatever thread has time.
 #[derive(Debug)]
 pub enum SnapshotWriter {
-    /// Of the whole state.
+    /// Writes the whole state.
     Whole(ChunkWriter),
-    /// Of what changed.
+    /// Writes the changes since a base.
     Patch(PatchWriter),
 }
 
@@ -240,7 +240,7 @@ impl SnapshotWriter {
     /// Takes the bytes that [`Progress::WantsBase`] has asked for.
     ///
     /// # Errors
-    /// If they are damaged, or there are none.
+    /// If `bytes` is damaged or empty.
     pub fn feed_base(&mut self, bytes: &[u8]) -> Result<(), ChunkError> {
         match self {
             Self::Whole(_) => unreachable!("a whole file has no base"),

@@ -1,8 +1,8 @@
 //! The pieces that carry the items of a snapshot.
 //!
 //! Each item is a varint length and that many bytes. All items are one stream, cut into pieces of equal size
-//! wherever the cut falls, so that one large value does not make one large piece: pieces are what is written
-//! at once, and what a frame to a follower holds. A file is its pieces, one behind the other.
+//! wherever the cut falls, so that one large value does not make one large piece: a piece is the unit of disk
+//! writes and of frames to a follower. A file is the concatenation of its pieces.
 //!
 //! | offset | size | field of a piece | |
 //! |---|---|---|---|
@@ -28,8 +28,7 @@ use kvorum_kv::{LEVEL_FIRST, LoadError};
 
 const MAGIC: &[u8; 4] = b"KVSN";
 /// The version of the pieces of a keyspace with this level. Programs that know only the first level would
-/// read a state of a higher one, and take the next entries for something else than they are: so they must
-/// refuse it.
+/// read a state of a higher one, and misinterpret the following entries, so they must refuse it.
 fn version_at(level: u32) -> u8 {
     if level == LEVEL_FIRST { 1 } else { 2 }
 }
@@ -37,19 +36,19 @@ fn version_at(level: u32) -> u8 {
 /// The bytes of a piece before its part of the stream.
 pub const PIECE_HEADER_BYTES: usize = 28;
 
-/// No item is longer: a session's row with all the replies that it may keep, with room to spare.
+/// The maximum size of an item: a session's row with all the replies that it may keep, with room to spare.
 const ITEM_BYTES_MAX: u64 = (SESSION_WINDOW + 1) * (KEPT_REPLY_BYTES_MAX as u64 + (1 << 20));
 
 /// Why pieces are not a snapshot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ChunkError {
-    /// Bytes that are not as the format says.
+    /// The bytes violate the format.
     Malformed(Malformed),
     /// A piece that does not follow the one before.
     OutOfOrder {
-        /// The piece that should come.
+        /// The number of the expected piece.
         expected: u64,
-        /// The piece that came.
+        /// The number of the piece that arrived.
         found: u64,
     },
     /// The last piece is missing.
@@ -110,7 +109,7 @@ impl PieceWriter {
         }
     }
 
-    /// Any bytes as the stream of a snapshot.
+    /// Wraps arbitrary bytes in a single valid piece, for fuzzing.
     pub(super) fn only_piece(level: u32, stream: &[u8]) -> Vec<u8> {
         let mut writer = Self {
             stream: stream.to_vec(),
@@ -161,11 +160,11 @@ fn checksum(piece: &[u8]) -> u32 {
     crc32c_from(crc32c(&piece[..12]), &piece[16..])
 }
 
-/// How long the piece that starts here is; `None` while that cannot be said. For cutting a file into
+/// The length of the piece at the start of `bytes`; `None` if more bytes are needed. For cutting a file into
 /// its pieces.
 ///
 /// # Errors
-/// If no piece starts like that.
+/// If the magic or the length is invalid.
 pub fn piece_len(bytes: &[u8]) -> Result<Option<usize>, Malformed> {
     if bytes.len() < 12 {
         return Ok(None);
@@ -182,8 +181,7 @@ pub fn piece_len(bytes: &[u8]) -> Result<Option<usize>, Malformed> {
     Ok(Some(len))
 }
 
-/// Checks that pieces are whole and in order, without looking at what they say: enough to read a
-/// file back.
+/// Checks that pieces are whole and in order, without decoding their items: enough to read a file back.
 #[derive(Debug, Default)]
 pub struct PieceChecker {
     next: u64,
@@ -192,7 +190,7 @@ pub struct PieceChecker {
 }
 
 impl PieceChecker {
-    /// Before the first piece.
+    /// A checker that expects the first piece.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -246,7 +244,7 @@ impl PieceChecker {
 #[derive(Debug, Default)]
 pub(super) struct ItemReader {
     checker: PieceChecker,
-    /// The beginning of a piece.
+    /// The bytes of an incomplete piece.
     partial: Vec<u8>,
     /// The items before `at` were handed out.
     stream: Vec<u8>,
@@ -279,7 +277,7 @@ impl ItemReader {
         Ok(self.find()?.map(|item| &self.stream[item]))
     }
 
-    /// The same, and passes it.
+    /// Like [`Self::peek`], but consumes the item.
     pub(super) fn next_item(&mut self) -> Result<Option<&[u8]>, Malformed> {
         let Some(item) = self.find()? else {
             return Ok(None);
@@ -303,7 +301,7 @@ impl ItemReader {
         self.checker.is_finished() && self.partial.is_empty()
     }
 
-    /// Of the stream, behind the items that were handed out.
+    /// The number of buffered stream bytes not consumed yet.
     pub(super) fn bytes_left(&self) -> usize {
         self.stream.len() - self.at
     }

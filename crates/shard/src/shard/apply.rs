@@ -7,10 +7,10 @@
 //! # Expiry
 //!
 //! Expired keys, fields and session rows are invisible, but count as memory until they are removed. A fixed
-//! number for each entry would let a client add them faster than they go. So from
+//! number for each entry would let a client add them faster than they are removed. So from
 //! [`Rule::ExpiryKeepsPace`] on:
 //!
-//! 1. An entry first removes a number that grows with its size. That is mostly all there is.
+//! 1. An entry first removes a number that grows with its size. Usually no more have expired.
 //! 2. After its commands it removes more, until the shard is no larger than before them. So a shard does not
 //!    grow while it holds expired data. This may take several turns.
 //! 3. If some is still left, the primary appends empty entries, one after the other. Meanwhile no key is
@@ -44,10 +44,10 @@ pub trait Host {
     /// Runs some commands with a [`Runner`], takes them out of `commands`, and charges the budget.
     fn run(&mut self, state: CommandState<'_>, commands: &mut Commands<'_>, budget: &mut u64);
 
-    /// Takes the traces of this many expired keys.
+    /// Collects the events and changes that removing `keys` expired keys has recorded.
     fn expired(&mut self, keyspace: &mut Keyspace, keys: u64);
 
-    /// Follows a step of a move, which `fits` the move's phase or has changed nothing.
+    /// Called after a step of a move. Unless the step `fits` the move's phase, it has changed nothing.
     fn moved(&mut self, state: &mut Summary, step: &MoveEntry<'_>, fits: bool);
 }
 
@@ -174,7 +174,8 @@ impl Shard {
         }
     }
 
-    /// The shard manager records its own recovery with the same entry: nothing may be given out in between.
+    /// The shard manager records its own recovery with the same entry: it must issue no id or order in
+    /// between.
     fn apply_members(&mut self, membership: &Arc<Membership>) -> Decision {
         let header = &mut self.header;
         let old = std::mem::replace(&mut header.membership, Arc::clone(membership));

@@ -1,7 +1,7 @@
 //! The replicated state of a group. All of it is in every snapshot.
 //!
 //! An entry may have more commands than a turn has time for, and continues in the next. Reads in between are
-//! true: each command is a step of its own, and committed. But such a state has no index. So code that
+//! correct: each command is a step of its own, and committed. But such a state has no index. So code that
 //! compares, stores or sends a state takes it from [`Shard::whole`].
 
 pub(crate) mod apply;
@@ -23,7 +23,7 @@ use crate::summary::Summary;
 #[derive(Debug)]
 pub struct Shard {
     state: Summary,
-    /// The place in the next entry up to which its commands are applied, or zero.
+    /// The offset in the next entry up to which its commands are applied, or zero.
     begun: usize,
     /// The logical bytes before the commands of the entry that is being applied.
     bytes_before: u64,
@@ -35,7 +35,7 @@ pub struct Shard {
 pub struct Whole<'a>(&'a Shard);
 
 impl Shard {
-    /// The shard of a snapshot.
+    /// Builds a shard from the contents of a snapshot.
     pub fn new(header: SnapshotHeader, mut keyspace: Keyspace, planted: Planted) -> Box<Self> {
         keyspace.set_planted(planted);
         Box::new(Self {
@@ -56,7 +56,7 @@ impl Shard {
         &self.state.keyspace
     }
 
-    /// The keyspace, for traces, views and upkeep. Only [`Self::apply`] may write keys.
+    /// The keyspace, for recorded side effects, views and upkeep. Only [`Self::apply`] may write keys.
     #[inline]
     pub fn keyspace_mut(&mut self) -> &mut Keyspace {
         &mut self.state.keyspace
@@ -71,7 +71,7 @@ impl Shard {
         })
     }
 
-    /// The slot of a request's keys, if it is not served here (any more): then it must not be run.
+    /// The slot of a request's keys, if it is not served here (any more): then the request must not be run.
     #[inline]
     pub fn slot_not_served(&self, spec: &Spec, args: Args<'_>) -> Option<Slot> {
         if !self.moves().has_sealed && self.keyspace.ordered() == 0 {

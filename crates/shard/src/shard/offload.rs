@@ -17,9 +17,9 @@ use crate::steps::Ran;
 pub struct ApplyJob {
     /// The entry that the shard has begun.
     pub entry: Entry,
-    /// For which of them a client waits here.
+    /// For each remaining command, whether a local client awaits its reply.
     pub awaited: Vec<bool>,
-    /// After how many units no further one begins, and how many one may take.
+    /// The work units after which no further command begins, and the most units for one command.
     pub bounds: (u64, u64),
 }
 
@@ -34,7 +34,7 @@ pub struct Applied {
     pub units: u64,
 }
 
-/// The result of one command, with its traces.
+/// The result of one command, with its recorded side effects.
 #[derive(Debug)]
 pub struct CommandResult {
     /// The reply or refusal.

@@ -9,11 +9,11 @@ use crate::replica::executor::{Executor, LoadPhase};
 
 #[derive(Debug)]
 pub(super) struct Cache {
-    /// At least the bytes of the entries in memory; counted anew when it is too much.
+    /// Upper bound on the bytes of the entries in memory. Recounted when it exceeds the limit.
     cached_bytes: u64,
     /// The entries are not counted again until `cached_bytes` exceeds this.
     trim_above: u64,
-    /// Bytes of entries applied since it was last tried to let some go from memory.
+    /// Bytes of entries applied since the last attempt to trim the cache.
     applied_bytes: u64,
 }
 
@@ -51,7 +51,7 @@ impl Consensus {
         (count_to_carry(entries())? == last - first + 1).then(|| entries().cloned().collect())
     }
 
-    /// Lets old entries go from memory once there are more than so many bytes.
+    /// Drops old entries from memory once the cache exceeds `limit` bytes.
     pub(crate) fn trim_log(&mut self, limit: u64) {
         let may_trim =
             self.cache.cached_bytes > self.cache.trim_above || self.cache.applied_bytes > limit / 8;
@@ -63,7 +63,7 @@ impl Consensus {
         let durable = applied.min(self.raft.persisted_index());
         let all = self.raft.entries(base.next()..=self.raft.last_index());
         let mut bytes: u64 = all.map(|entry| entry.data.len() as u64).sum();
-        // A quarter less than allowed, so that this is not done for every entry.
+        // Trim to a quarter below the limit, so that not every entry causes a trim.
         let wanted = limit / 4 * 3;
         let mut upto = base;
         for entry in self.raft.entries(base.next()..=durable) {
@@ -74,7 +74,7 @@ impl Consensus {
             upto = entry.index;
         }
         self.cache.cached_bytes = bytes;
-        // Where little could go there is no use in counting all over at each entry.
+        // If little could be dropped, recounting after every entry would be wasted work.
         self.cache.trim_above = bytes + limit / 8;
         if upto > base {
             self.raft.compact(upto);
@@ -82,8 +82,8 @@ impl Consensus {
     }
 }
 
-/// How many entries these are; `None` as soon as they have too many bytes for a carry. A busy group has a
-/// hundred thousand and is asked every second, while all clients of the node wait.
+/// Counts the entries, or returns `None` as soon as they exceed `CARRY_BYTES_MAX`. Stopping early matters: a
+/// busy group has a hundred thousand entries, and this runs every second on the event loop.
 fn count_to_carry<'a>(mut entries: impl Iterator<Item = &'a Entry>) -> Option<u64> {
     let mut bytes = 0;
     entries.try_fold(0, |count, entry| {

@@ -14,20 +14,20 @@ use crate::turn::Outbox;
 
 #[derive(Debug)]
 pub(crate) struct Candidacy {
-    /// Where its primary should be when all are well.
+    /// The node that should host the primary when all nodes are healthy.
     preferred: Option<NodeId>,
-    /// Whether the shard manager knows of this replica. If not it was let go, or its group is gone.
+    /// Whether the shard manager knows of this replica. If not, it or its group was removed.
     is_wanted: bool,
     /// This node's wall clock is near the median.
     clock_fit: bool,
-    /// The disk answers, and has room.
+    /// The disk is responsive and has free space.
     disk_fit: bool,
-    /// Since when no leader is known.
+    /// The tick since which no leader has been known.
     leaderless_since_tick: Option<u64>,
-    /// Not before this tick is a hand-over tried again.
+    /// Earliest tick for the next attempt at a leadership transfer.
     next_hand_over_tick: u64,
     is_ending: bool,
-    /// It led when the node began to end.
+    /// This replica was the leader when the node began to shut down.
     owes_successor: bool,
 }
 
@@ -45,7 +45,6 @@ impl Candidacy {
         }
     }
 
-    /// Whether no leader has been known for so long.
     fn is_leaderless_for(&self, ticks: u64, now_tick: u64) -> bool {
         self.leaderless_since_tick
             .is_some_and(|since| now_tick >= since + ticks)
@@ -55,8 +54,8 @@ impl Candidacy {
         self.preferred = node;
     }
 
-    /// Whether the shard manager knows of this replica. One that was let go may not have heard of it, and
-    /// must not stand for election time and again; it is deleted when that is ordered.
+    /// Records whether the shard manager knows of this replica. A removed replica may not have learned of its
+    /// removal, and must not keep campaigning until an order deletes it.
     pub(crate) fn set_wanted(&mut self, is_wanted: bool) {
         self.is_wanted = is_wanted;
     }
@@ -71,17 +70,17 @@ impl Candidacy {
 }
 
 impl Consensus {
-    /// The node is ending: leads no more.
+    /// Gives up the leadership and stops campaigning, since the node is shutting down.
     pub(crate) fn prepare_to_end(&mut self, executor: &Executor) {
         self.candidacy.owes_successor |= self.raft.is_leader();
         self.candidacy.is_ending = true;
         self.update_can_campaign(executor);
-        // A refusal means that there is nothing to hand over, or nobody to: the ticks try again.
+        // Refused if this replica does not lead or has no successor. Later ticks retry.
         let _ = self.raft.transfer(None);
     }
 
-    /// Whether it gave the leadership up and nobody is known to have it. Its own vote may be the one that
-    /// is missing, and is not durable yet: a node that ended now would take it along.
+    /// Whether this replica gave up the leadership and knows no successor yet. The election may need its
+    /// vote, which would be lost if the node exited before the vote is durable.
     pub(crate) fn awaits_successor(&self) -> bool {
         let raft = &self.raft;
         self.candidacy.owes_successor
@@ -89,9 +88,9 @@ impl Consensus {
             && raft.membership().voters.len() > 1
     }
 
-    /// Whether this replica should lead if others can. With a wrong clock it may after a while
-    /// without any leader: no time to live is told by one clock, and a group without a primary helps
-    /// nobody.
+    /// Whether this replica should lead if others can. A skewed clock is tolerated after `patience_ticks`
+    /// without a leader: no single clock decides a time to live, and a group without a primary is
+    /// unavailable.
     fn fit_to_lead(&self, now_tick: u64, patience_ticks: u64, executor: &Executor) -> bool {
         let leaderless = self.candidacy.is_leaderless_for(patience_ticks, now_tick);
         self.may_lead(executor)
@@ -109,7 +108,7 @@ impl Consensus {
         self.raft.set_can_campaign(self.may_lead(executor));
     }
 
-    /// Leads only while it should: else hands over, again and again until somebody takes it.
+    /// Updates whether this replica may campaign. An unfit leader retries a transfer until one succeeds.
     pub(crate) fn watch_fitness(&mut self, executor: &Executor, env: &Env) {
         let election_ticks = u64::from(env.config.election_ticks_max);
         self.candidacy.leaderless_since_tick = match self.raft.leader() {
@@ -126,7 +125,7 @@ impl Consensus {
             && !self.raft.transferring()
             && env.now_tick >= self.candidacy.next_hand_over_tick
         {
-            // With nobody to take it, it stays. Others are given some time before the next try.
+            // Without a successor this replica keeps leading. Give the others time before the next attempt.
             let pause = if self.candidacy.is_ending {
                 1
             } else {
@@ -137,9 +136,8 @@ impl Consensus {
         }
     }
 
-    /// Whether to ask for the lead now, since the primary should be here. Only this replica knows if it is
-    /// fit to, and whether it has applied what is committed: after a restart everybody would wait while it
-    /// does.
+    /// Whether to request the leadership now, as the preferred replica. Only this replica knows if it is fit
+    /// and has applied the committed entries. After a restart all clients would wait while it applies them.
     pub(crate) fn wants_to_lead(&mut self, executor: &Executor, env: &Env) -> bool {
         let (own, now_tick) = (env.config.node, env.now_tick);
         if self.candidacy.preferred != Some(own)
@@ -161,8 +159,8 @@ impl Consensus {
         false
     }
 
-    /// Whether a follower was heard just now and holds what is committed. Nothing is proposed while another
-    /// one waits to take over, so asking a dead one would cost its clients an election timeout.
+    /// Whether a follower has answered recently and has all committed entries. A leadership transfer blocks
+    /// proposals, so a transfer to a dead follower would cost clients an election timeout.
     pub(crate) fn can_take_over(&self, replica: ReplicaId, env: &Env) -> bool {
         let commit = self.raft.commit();
         let status = self.raft.status();
@@ -172,22 +170,22 @@ impl Consensus {
         })
     }
 
-    /// Whether it should stand for election in order to pass its log on.
+    /// Whether a loading replica should campaign, only to replicate its log and then hand over.
     pub(crate) fn campaigns_to_pass_on(&self, executor: &Executor) -> bool {
         let is_able =
             self.candidacy.disk_fit && self.candidacy.is_wanted && !self.candidacy.is_ending;
         executor.is_loading() && self.raft.leader().is_none() && is_able
     }
 
-    /// A loading leader hands over: to this replica, or to one after the other.
+    /// Transfers a loading replica's leadership to `to`, or with `None` to each follower in turn.
     pub(crate) fn pass_on(&mut self, to: Option<ReplicaId>, executor: &Executor) {
         if executor.is_loading() && (to.is_some() || !self.raft.transferring()) {
-            // Only a leader is not refused.
+            // Refused unless this replica leads.
             let _ = self.raft.transfer(to);
         }
     }
 
-    /// Says now and then that no majority is there, and what can be done.
+    /// Warns periodically that the group has lost its majority, and names the recovery command.
     pub(crate) fn watch_majority(&mut self, env: &Env, peers: &Peers, out: &mut Outbox) {
         let patience = LOST_ELECTIONS * u64::from(env.config.election_ticks_max);
         let now = env.now_tick;
@@ -220,8 +218,7 @@ impl Consensus {
     }
 }
 
-/// Whether a node can still speak for its replicas, as far as is heard here. After a start everybody has the
-/// time to come.
+/// Whether a node was heard recently and is not lost. All nodes get a grace period after this one starts.
 fn is_heard(node: NodeId, env: &Env, peers: &Peers) -> bool {
     let patience = 2 * u64::from(env.config.election_ticks_max);
     let Some(since) = env.now_tick.checked_sub(patience) else {
@@ -231,7 +228,7 @@ fn is_heard(node: NodeId, env: &Env, peers: &Peers) -> bool {
     is_here || (!peers.is_lost(node) && peers.hears_any([node], since))
 }
 
-/// Whether those who decide for a group answer: nobody may go on without them.
+/// Whether a majority of each voter set is reachable. If so, no replica may continue alone.
 pub(crate) fn hears_majority(members: &Membership, env: &Env, peers: &Peers) -> bool {
     let heard = |replica: &&ReplicaId| {
         let node = members.nodes.get(*replica);

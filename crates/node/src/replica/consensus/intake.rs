@@ -1,8 +1,8 @@
 //! Back pressure from a follower: messages that wait before consensus sees them.
 //!
 //! A leader sends as fast as its follower acknowledges. A follower that catches up syncs entries much faster
-//! than it applies them, and would hold all that it has missed in memory. So a follower with a backlog lets
-//! the next messages wait. They are not acknowledged meanwhile, and the leader's window stops the stream. To
+//! than it applies them, and would hold all missed entries in memory. So a follower with a backlog lets the
+//! next messages wait. They are not acknowledged meanwhile, and the leader's window stops the stream. To
 //! consensus that is only a slow network.
 //!
 //! An append that the leader cannot commit without this follower waits only for a moment.
@@ -14,7 +14,7 @@ use kvorum_raft::{Body, Message};
 
 use crate::limits::{INTAKE_MESSAGES_MAX, INTAKE_UNCOMMITTED_TICKS};
 
-/// Which kinds of work a follower has too much of.
+/// The kinds of backlog that a follower has.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Pressure {
     /// Committed entries wait to be applied.
@@ -30,8 +30,8 @@ struct Waiting {
     since_tick: u64,
 }
 
-/// Appends and pieces of snapshots wait apart, since a replica without a state applies nothing before the
-/// last piece.
+/// Appends and pieces of snapshots have separate queues, since a replica without a state applies nothing
+/// before the last piece.
 #[derive(Default, Debug)]
 pub(crate) struct Intake {
     appends: VecDeque<Waiting>,
@@ -41,8 +41,8 @@ pub(crate) struct Intake {
 }
 
 impl Intake {
-    /// Returns a message of the current leader if consensus may have it now. Otherwise the message waits, or
-    /// is dropped: the leader repeats what is not answered.
+    /// Returns a message of the current leader if Raft may process it now. Otherwise the message waits, or is
+    /// dropped: the leader resends unacknowledged messages.
     pub(crate) fn admit(
         &mut self,
         from: ReplicaId,
@@ -63,7 +63,7 @@ impl Intake {
         if queue.is_empty() && !(is_pressed && has_data) {
             return Some(message);
         }
-        // An empty append asks whether earlier ones got lost, and would be told so.
+        // Drop an empty append: it probes for lost appends, and the queued ones would be reported as lost.
         if has_data && queue.len() < INTAKE_MESSAGES_MAX {
             queue.push_back(Waiting {
                 from,

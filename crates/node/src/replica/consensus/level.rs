@@ -1,8 +1,8 @@
-//! Raising a group's level ([`kvorum_kv::level`]), and keeping what follows from older programs.
+//! Raises a group's level (`crates/keyspace/src/level.rs`), and withholds later entries from older programs.
 //!
 //! 1. Every frame carries the highest level that its sender can apply. Four times a second a node sends an
 //!    empty frame to each node that got no other. So all nodes know all levels, and which nodes have failed.
-//! 2. A primary proposes the next level when every node that lives or has a replica can apply it. The
+//! 2. A primary proposes the next level when every node that is alive or has a replica can apply it. The
 //!    group's own members are not enough, since slots and replicas move to any node. The entry goes before
 //!    waiting writes. Once any group has the level, a new shard waits only for its own members.
 //! 3. An older program cannot read that entry, later snapshots, or the manifest, which the node rewrites
@@ -11,8 +11,9 @@
 //! 4. Each piece of a move carries the source's level, and the target stages it only at that level or above.
 //!    The source seals only after the target has staged a piece of its level.
 //!
-//! Admission keeps a command or an option out of a log whose level does not know it (`backend/reach.rs`).
-//! `crates/kv/tests/it/first_level.rs` pins level 1 to checksums of the first release.
+//! Admission keeps a command or an option out of a log whose level does not know it
+//! (`store/backend/reach.rs`). `crates/kv/tests/it/first_level.rs` pins level 1 to checksums of the first
+//! release.
 
 use kvorum_base::NodeId;
 use kvorum_raft as raft;
@@ -30,9 +31,8 @@ impl Consensus {
         self.level
     }
 
-    /// Raises the level by which entries are applied, once every node's program knows the next one; the entry
-    /// goes before waiting writes, so no load holds it up and a new cluster applies its first write at the
-    /// new level.
+    /// Proposes a higher level once every node's program supports it. The entry goes before waiting writes,
+    /// so load cannot delay it and a new cluster applies its first write at the new level.
     pub(crate) fn propose_level(
         &mut self,
         executor: &Executor,
@@ -60,7 +60,7 @@ impl Consensus {
             .max(follows.then_some(in_use as u16));
         if let Some(common) = common.filter(|common| u32::from(*common) > level) {
             let entry = |term, index, clock| encode_level(term, index, clock, common);
-            // A refused one is made up for in the next turn.
+            // A refused proposal is retried in the next turn.
             let index = self.propose_entry(entry, executor, env).ok();
             self.level_proposed = index.map(|index| (self.raft.term(), index));
         }
@@ -74,8 +74,8 @@ impl Consensus {
         })
     }
 
-    /// The level in this primary's log, while entries that may raise it wait to be applied. What it proposes
-    /// now is applied at that level, whatever its state and the other nodes say.
+    /// The level in this primary's log, while entries that may raise it wait to be applied. New proposals are
+    /// applied at that level, regardless of the state's level and those of other nodes.
     pub(crate) fn level_ahead(&self, executor: &Executor) -> Option<u32> {
         (self.leading(executor) && (!self.may_drive(executor) || self.has_proposed_level(executor)))
             .then_some(self.level)
@@ -88,8 +88,8 @@ impl Consensus {
         (level > before).then_some(Effect::RaiseLevel(level))
     }
 
-    /// Whether a node's program can read what a message carries. An older one, put back when the level was
-    /// about to be raised, would drop all that comes along with it, of other groups too.
+    /// Whether a node's program can decode a message. A node that was downgraded just before the level rose
+    /// would drop the whole frame, including the messages of other groups.
     pub(crate) fn is_understood(
         &self,
         node: NodeId,

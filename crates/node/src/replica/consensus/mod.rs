@@ -40,18 +40,18 @@ pub(crate) struct Consensus {
     pub(crate) retention: Retention,
     cache: Cache,
     intake: Intake,
-    /// Where replicas live that wrote to this one and are no members as far as its log knows: its log may
-    /// be behind, or know nothing yet, and they wait for answers.
+    /// The nodes of senders that are not members according to the local log. They still need replies, since
+    /// that log may be behind or empty.
     strangers: BTreeMap<ReplicaId, NodeId>,
     /// The last node heard to lead, for redirects; never used for a decision.
     primary_hint: Option<NodeId>,
-    /// The highest level of its state and of any entry in its log: who cannot apply that is sent neither.
+    /// The highest level of the state and of any log entry. Nodes below it get no entries or snapshots.
     level: u32,
-    /// Where this replica has proposed a higher level last, as primary.
+    /// Term and index of this replica's last proposal to raise the level.
     level_proposed: Option<(Term, Index)>,
-    /// Not before this tick is it said again that no majority is there.
+    /// Earliest tick for the next warning about a lost majority.
     next_lost_note_tick: u64,
-    /// The last entry that came from this node's own disk at the start: applying those is no replication.
+    /// The last entry recovered from the local disk at start-up. Entries up to it do not count as replicated.
     last_recovered: Index,
     /// The last index and term that the counters have seen.
     last_recorded: Index,
@@ -99,7 +99,7 @@ impl Consensus {
         self.group
     }
 
-    /// The primary's node, or the last one's.
+    /// The node of the current primary, or else of the last known one.
     pub(crate) fn last_known_primary(&self) -> Option<NodeId> {
         self.primary().or(self.primary_hint)
     }
@@ -118,13 +118,13 @@ impl Consensus {
         self.raft.is_leader() && executor.has_state()
     }
 
-    /// Whether this replica may act for its group: it leads, and knows all that was decided before.
+    /// Whether this replica may act for its group: it leads, and has applied an entry of its term.
     pub(crate) fn may_drive(&self, executor: &Executor) -> bool {
         self.raft.is_leader()
             && (executor.summary()).is_some_and(|state| state.header().term == self.raft.term())
     }
 
-    /// Whether this replica, on that node, follows a primary elsewhere and has a state to be read.
+    /// Whether this replica has a state to read and follows a primary on another node than `own`.
     pub(crate) fn follows(&self, own: NodeId, executor: &Executor) -> bool {
         let has_primary = self.primary().is_some_and(|primary| primary != own);
         has_primary && !self.raft.is_leader() && executor.has_state()
@@ -135,7 +135,7 @@ impl Consensus {
         self.node_of(self.raft.leader()?)
     }
 
-    /// Where a replica lives, as far as known.
+    /// The node that hosts a replica, if known.
     pub(crate) fn node_of(&self, replica: ReplicaId) -> Option<NodeId> {
         let members = &self.raft.membership().nodes;
         let known = members.get(&replica).or(self.strangers.get(&replica));
@@ -153,7 +153,7 @@ impl Consensus {
 
     /// Notes the node of a replica that has sent a message. Returns false if the log places it elsewhere.
     pub(crate) fn hears_from(&mut self, replica: ReplicaId, node: NodeId) -> bool {
-        /// Others than the newest are not answered; they ask again.
+        /// Only the newest unknown senders get replies. The others retry.
         const STRANGERS_MAX: usize = 16;
         if let Some(lives) = self.raft.membership().nodes.get(&replica) {
             return *lives == node;
@@ -165,7 +165,7 @@ impl Consensus {
         true
     }
 
-    /// A message of consensus has arrived.
+    /// Passes an incoming message to Raft, or queues it under back pressure.
     pub(crate) fn receive(
         &mut self,
         from: ReplicaId,
@@ -184,7 +184,7 @@ impl Consensus {
         }
     }
 
-    /// Hands consensus a message that has waited; says whether there was one.
+    /// Passes the next queued message to Raft. Returns whether one was ready.
     pub(crate) fn release_message(&mut self, pressure: Pressure, env: &Env, log: &Log) -> bool {
         let released = self.intake.release(pressure, env.now_tick);
         released
@@ -197,15 +197,15 @@ impl Consensus {
             Body::Append { entries, .. } => entries.iter().map(|entry| entry.data.len()).sum(),
             _ => 0,
         };
-        // Entries without room count as lost. What is left of the log is for elections.
+        // Drop entries that do not fit, as if lost. The remaining log space is reserved for elections.
         if bytes == 0 || log.takes(bytes) {
             self.raft.step(from, message);
         }
     }
 
-    /// Whether waiting appends do less harm than the memory that their entries would take. An older leader
-    /// would send a whole snapshot instead. And a state may take minutes to arrive, which is too long for a
-    /// group that has no majority without this replica.
+    /// Whether delaying appends does less harm than the memory that their entries would take. A leader with
+    /// an older program would send a whole snapshot instead. And a state may take minutes to arrive, which is
+    /// too long for a group that has no majority without this replica.
     pub(crate) fn may_hold_leader_up(&self, executor: &Executor, env: &Env, peers: &Peers) -> bool {
         let members = self.raft.membership();
         let others = (members.voters.iter()).filter(|voter| **voter != self.raft.id());
@@ -218,21 +218,21 @@ impl Consensus {
         env.is_memory_exhausted || is_dispensable && reads_its_disk
     }
 
-    /// Appends the entry that is made for the next place in the log, with the time of now.
+    /// Proposes the entry that `encode` builds from the term, the next index and the current time.
     pub(crate) fn propose_entry(
         &mut self,
         encode: impl FnOnce(Term, Index, UnixMillis) -> Bytes,
         executor: &Executor,
         env: &Env,
     ) -> Result<Index, ProposeRefused> {
-        // Not before what a read was told, or the time to live that a transaction reads would grow.
+        // Never earlier than a time that a read has seen, or a transaction could see a time to live grow.
         let now = self.entry_clock(env);
         let clock = executor.summary().map_or(now, |state| state.steadied(now));
         let data = encode(self.raft.term(), self.raft.next_index(), clock);
         self.raft.propose(data)
     }
 
-    /// Proposes a request to the shard manager; `None` if it was not taken, and never will be.
+    /// Proposes a request to the shard manager. `None` means that it was refused and will never apply.
     pub(crate) fn propose_request(
         &mut self,
         request: &Request,
@@ -247,15 +247,15 @@ impl Consensus {
         self.propose_entry(entry, executor, env).ok()
     }
 
-    /// The clock of the next entry: the median of the voters' clocks; zero, which moves nothing,
-    /// while too few are known. That it never steps back is seen to at apply.
+    /// The clock of the next entry: the median of the voters' clocks. While too few are known it is zero,
+    /// which leaves the shard's clock unchanged. Apply keeps the shard's clock monotonic.
     pub(crate) fn entry_clock(&self, env: &Env) -> UnixMillis {
         env.clocks
             .median(voter_nodes(&self.raft), env.now_tick)
             .unwrap_or_default()
     }
 
-    /// Counts entries on their way to the disk, and whether they replace others. Returns their bytes.
+    /// Updates the cache size and the truncation counter for entries being persisted. Returns their bytes.
     pub(crate) fn count_appended(&mut self, entries: &[Entry], out: &mut Outbox) -> u64 {
         if let (Some(first), Some(last)) = (entries.first(), entries.last()) {
             out.counters.truncations += u64::from(first.index <= self.last_recorded);
@@ -285,7 +285,7 @@ impl Consensus {
             None => drop(peers.local_primaries.remove(&self.group)),
         }
         if executor.is_loading() {
-            // At once, or two that load could hand over to each other.
+            // Update at once, or two loading replicas could pass the leadership back and forth.
             self.raft
                 .set_can_campaign(self.campaigns_to_pass_on(executor));
         }
@@ -307,7 +307,7 @@ impl Consensus {
         out.groups_changed = true;
     }
 
-    /// Tells the nodes without a replica that this one leads.
+    /// Announces this replica's leadership to the nodes that host no member.
     pub(crate) fn announce(&self, peers: &mut Peers) {
         let members: Vec<_> = self.nodes().collect();
         peers.announce(self.group, self.raft.term(), &members);
@@ -323,7 +323,7 @@ impl Consensus {
         }
     }
 
-    /// Tells these clients that their commands certainly did not happen, and where to go.
+    /// Redirects clients to the primary. Their commands certainly did not happen.
     pub(crate) fn redirect(&self, refused: &[ReplyTo], env: &Env, out: &mut Outbox) {
         let primary = self.primary();
         for write in refused.iter().filter(|to| to.is_awaited()) {

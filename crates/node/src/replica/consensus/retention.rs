@@ -1,7 +1,7 @@
 //! How much log a replica keeps for other members, beyond what its own restart needs.
 //!
-//! The leader knows what the members lack, and tells the followers every second. They keep the same entries,
-//! since an election may come before the absent member returns.
+//! The leader knows which entries the members lack, and tells the followers every second. They keep the same
+//! entries, since an election may come before the absent member returns.
 //!
 //! | the log is kept for | until |
 //! |---|---|
@@ -16,7 +16,7 @@ use kvorum_base::Index;
 use crate::env::disk_space::DiskRoom;
 use crate::log::{EntryIndex, SegmentId};
 
-/// What a node can afford to keep of all its groups.
+/// How much log a node can afford to retain for all its groups.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Allowance {
     pub(crate) room: DiskRoom,
@@ -27,9 +27,9 @@ pub(crate) struct Allowance {
 /// The oldest entries that the members of a group lack, each as the index before them.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(crate) struct Needs {
-    /// Of the members that get entries only if those are cheaper than a snapshot.
+    /// For the members that get entries only if those are cheaper than a snapshot.
     pub(crate) absent: Option<Index>,
-    /// Of the members that are catching up.
+    /// For the members that are catching up.
     pub(crate) receiving: Option<Index>,
 }
 
@@ -38,7 +38,7 @@ impl Needs {
         self.absent.into_iter().chain(self.receiving).min()
     }
 
-    /// The index after which the log is kept on a disk with so much room.
+    /// The index after which the log is retained, given the free disk space.
     pub(crate) fn retained_after(self, room: DiskRoom) -> Option<Index> {
         match room {
             DiskRoom::Plenty => self.oldest(),
@@ -48,7 +48,8 @@ impl Needs {
     }
 }
 
-/// What a replica knows of the needs of members that it does not lead, or has not heard as their leader.
+/// Log retention for members whose progress is unknown: this replica does not lead, or has not heard from
+/// them since its election.
 #[derive(Default, Debug)]
 pub(crate) struct Retention {
     /// The last leader kept no entries up to this index for any member. Zero after a start.

@@ -42,7 +42,7 @@ enum State {
 /// A state that is only on the node's disk.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Loading {
-    /// Its snapshot, if it has one.
+    /// The snapshot file to load, if any.
     pub(crate) file: Option<SnapshotRef>,
     /// The size of its largest file. The node counts it as memory in use, or clients could take that room.
     pub(crate) bytes: u64,
@@ -51,11 +51,11 @@ pub(crate) struct Loading {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum LoadPhase {
-    /// The shell loads the state since the node's start.
+    /// The shell is loading the state after the node's start.
     AtStart,
     /// Nothing loads the state while a snapshot arrives.
     Unloaded,
-    /// The shell loads the state since that snapshot broke off.
+    /// The shell is loading the state again, since the snapshot transfer was aborted.
     Reloading,
 }
 
@@ -159,7 +159,7 @@ impl Executor {
         self.queue.has_read(request) || self.step().is_some_and(|step| step.read == Some(request))
     }
 
-    /// The bytes that the state counts for, or about will once it is loaded.
+    /// The logical size of the state, or an estimate while it loads.
     pub(crate) fn logical_bytes(&self) -> u64 {
         let loading = || self.loading().map_or(0, |loading| loading.bytes);
         self.summary().map_or_else(loading, Summary::logical_bytes)
@@ -171,7 +171,7 @@ impl Executor {
             || (self.loading()).is_some_and(|loading| loading.phase != LoadPhase::Unloaded)
     }
 
-    /// Takes another shard, or none. Returns the old state, which may take long to free.
+    /// Replaces or removes the shard. Returns the old state, which may take long to free.
     pub(crate) fn replace(&mut self, shard: Option<Box<Shard>>) -> Discarded {
         let old = std::mem::replace(&mut self.state, shard.map_or(State::Absent, State::Here));
         Discarded::new((old, std::mem::take(&mut self.queue)))
@@ -206,7 +206,7 @@ impl Executor {
         self.applied_tick
     }
 
-    /// Whether further entries are about to free memory here. Without a primary none will come.
+    /// Whether further entries are about to free memory here. Without a primary no entries arrive.
     pub(crate) fn has_expiry_backlog(&self, now_tick: u64) -> bool {
         self.has_expiry_backlog && now_tick < self.applied_tick + EXPIRY_STALL_TICKS
     }
@@ -276,13 +276,13 @@ impl Executor {
         }))
     }
 
-    /// Whether this step has the shard. It has not if a snapshot has replaced the state meanwhile.
+    /// Whether `step` holds the current shard. False if a snapshot has replaced the state meanwhile.
     pub(crate) fn awaits(&self, step: &LongStep) -> bool {
         self.step().is_some_and(|own| own.ticket == step.ticket)
     }
 
     /// Takes the shard back from the awaited step. Returns the summary if that may take long to free: its
-    /// keys and views hold all that was written over.
+    /// keys and views hold all overwritten data.
     pub(crate) fn end_step(
         &mut self,
         mut step: LongStep,
@@ -302,14 +302,14 @@ impl Executor {
             .then(|| Discarded::new((summary, views)))
     }
 
-    /// Whether its level lets it lend and borrow.
+    /// Whether the shard's level allows loans.
     pub(crate) fn lends(&self) -> bool {
         self.summary().is_some_and(|state| {
             state.follows(Rule::Loans) || state.has_planted(Bug::LendsAtFirstLevel)
         })
     }
 
-    /// Whether the primary is known to read a question with a term.
+    /// Whether the shard's level guarantees that the primary understands a read index request with a term.
     pub(crate) fn names_term(&self) -> bool {
         self.summary()
             .is_some_and(|state| state.follows(Rule::AsksInTerm))

@@ -1,4 +1,4 @@
-//! The work that waits for another thread, its results, and whether a parallel step pays.
+//! The work that waits for another thread, its results, and whether a parallel step is worth its cost.
 
 use bytes::Bytes;
 use kvorum_front::RequestKey;
@@ -13,7 +13,7 @@ use crate::long_step::{ReadJob, Results};
 pub(crate) struct Queue {
     pub(super) jobs: Jobs,
     pub(super) results: Results,
-    /// The state was away at a tick, whose work on it is still to be done.
+    /// A tick passed while the state was away, and its work is still due.
     pub(super) has_missed_tick: bool,
     pub(crate) costs: Costs,
 }
@@ -46,7 +46,7 @@ impl Queue {
         self.results.apply.take()
     }
 
-    /// One read goes at a time. The others ask again.
+    /// Queues a read, unless one is already queued. Other reads retry later.
     pub(crate) fn read(&mut self, job: impl FnOnce() -> ReadJob) {
         self.jobs.read.get_or_insert_with(job);
     }
@@ -55,12 +55,12 @@ impl Queue {
         Some(self.results.read.take_if(|(own, _)| *own == request)?.1)
     }
 
-    /// No read waits any more: it has gone elsewhere.
+    /// Drops the queued read and its result, since the request has gone elsewhere.
     pub(crate) fn forget_read(&mut self) {
         (self.jobs.read, self.results.read) = (None, None);
     }
 
-    /// The parcel of a loan, if it is packed. If not, that is done soon.
+    /// Returns a loan's parcel if it is packed. Otherwise queues the job that packs it.
     pub(crate) fn parcel(&mut self, lock: (LoanId, LockedAt)) -> Option<Bytes> {
         let packed = self.results.parcel.take_if(|(own, _)| *own == lock);
         if packed.is_none() {
@@ -73,13 +73,13 @@ impl Queue {
 /// Which commands leave the event loop.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Extent {
-    /// The next one, for as long as it takes.
+    /// The next command, however long it takes.
     Long,
-    /// As many as fit into the time of a turn, up to a long one.
+    /// As many commands as fit into a turn, stopping before a long one.
     Parallel,
 }
 
-/// Sums over a replica's recent entries, the older ones fading. They predict the work of the next.
+/// Exponentially decaying sums over recent entries, which predict the work of the next entry.
 #[derive(Default, Debug)]
 pub(crate) struct Costs {
     bytes: u64,
@@ -101,8 +101,8 @@ impl Costs {
         }
     }
 
-    /// Whether so many bytes of commands are worth a parallel step. Under a summary that shows the keys each
-    /// write costs a copy, so each command must be worth that too.
+    /// Whether `bytes` of commands are worth a parallel step. Under a summary that shows the keys each write
+    /// costs a copy, so each command must be worth that too.
     pub(crate) fn are_high(&self, bytes: usize, shows_keys: bool, config: &Config) -> bool {
         config.parallel_units_min.is_some_and(|least| {
             self.units.saturating_mul(bytes as u64) > least * self.bytes

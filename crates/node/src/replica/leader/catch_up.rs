@@ -1,4 +1,4 @@
-//! What a leader knows of its followers that are behind: how they progress, and which entries they need.
+//! A leader's record of its lagging followers: how they progress, and which entries they need.
 //!
 //! A follower *receives* from the moment that it gets a snapshot or entries from the disk, until the entries
 //! in memory are enough for it. While it makes progress it gets entries, even if another snapshot looks
@@ -21,9 +21,9 @@ use crate::status::CatchUpStatus;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Follower {
     pub(crate) id: ReplicaId,
-    /// Zero until it has answered this leader.
+    /// The follower's match index. Zero until it has answered this leader.
     pub(crate) matched: Index,
-    /// Its node has been silent for so long that its replicas are put elsewhere.
+    /// The follower's node has been silent for so long that its replicas are placed elsewhere.
     pub(crate) is_dead: bool,
     pub(crate) transfer: Option<Transfer>,
 }
@@ -45,13 +45,13 @@ pub(crate) struct LeaderLog<'a> {
     pub(crate) commit: Index,
     /// The entries after this index are in memory.
     pub(crate) cached_after: Index,
-    /// About the bytes of a snapshot.
+    /// Estimated size of a snapshot.
     pub(crate) state_bytes: u64,
     /// A follower whose log is unknown may lack the entries after this index.
     pub(crate) unknown_after: Index,
 }
 
-/// A mean over the last seconds, which halves the weight of the past in each.
+/// Bytes per second as an exponential moving average. Each second halves the weight of the past.
 #[derive(Clone, Copy, Default, Debug)]
 struct Rate(Option<u64>);
 
@@ -65,20 +65,20 @@ impl Rate {
     }
 }
 
-/// One follower that is behind, or receives.
+/// The progress of one follower that is behind or receiving.
 #[derive(Default, Debug)]
 struct Lag {
     seconds: u64,
     is_behind: bool,
-    /// While it receives: for how many more seconds it may show no progress.
+    /// Seconds left in which the follower counts as receiving without further progress.
     patience_seconds: u64,
     /// The first entries from the disk followed this index.
     fed_after: Option<Index>,
-    /// The log's position after its last entry and the bytes of its snapshot, a second ago.
+    /// The log position after the follower's last entry, and the snapshot bytes sent, as of a second ago.
     position: Option<u64>,
     snapshot_bytes: u64,
     is_in_transfer: bool,
-    /// For how long its last snapshot was on its way. Reading the file back may take as long again.
+    /// Duration of the last snapshot transfer. Reading the file back may take as long again.
     transfer_seconds: u64,
     done_bytes: u64,
     left_bytes: u64,
@@ -94,16 +94,16 @@ pub(crate) struct CatchUps {
     write_rate: Rate,
 }
 
-/// The bytes of one second.
+/// Bytes written and replicated in one second.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Throughput {
     pub(crate) written_bytes: u64,
-    /// The fewest bytes that any follower has received which makes progress with entries from the disk.
+    /// Bytes received by the slowest follower that makes progress with entries from the disk.
     pub(crate) slowest_bytes: Option<u64>,
 }
 
 impl Follower {
-    /// The last entry that it has or will get by a snapshot, if that is known.
+    /// The last index that the follower has or will get from a snapshot, if known.
     fn last(&self) -> Option<Index> {
         let covered = self.transfer.map_or(Index::ZERO, |transfer| transfer.index);
         Some(self.matched.max(covered)).filter(|last| *last > Index::ZERO)
@@ -111,7 +111,7 @@ impl Follower {
 }
 
 impl Lag {
-    /// Takes the follower's progress in a second, and returns the bytes that it has received.
+    /// Records one second of the follower's progress. Returns the bytes that it received.
     fn advance(&mut self, follower: &Follower, log: &LeaderLog<'_>) -> u64 {
         let last = follower.last().or(self.fed_after);
         let position = log.index.position_after(last.unwrap_or(log.unknown_after));
@@ -150,7 +150,7 @@ impl Lag {
 }
 
 impl CatchUps {
-    /// A follower begins to get a snapshot.
+    /// Records the start of a snapshot transfer.
     pub(crate) fn begin_snapshot(&mut self, to: ReplicaId) {
         let lag = self.lags.entry(to).or_default();
         (lag.patience_seconds, lag.snapshot_bytes) = (CATCH_UP_PATIENCE_SECONDS, 0);
@@ -186,7 +186,7 @@ impl CatchUps {
         self.lags.get(&id).is_some_and(Lag::is_receiving)
     }
 
-    /// To be called once a second, with all followers.
+    /// Updates the progress of all followers. Must be called once a second.
     pub(crate) fn measure_second(
         &mut self,
         followers: &[Follower],
@@ -205,7 +205,7 @@ impl CatchUps {
             let received = lag.advance(follower, log);
             let needs_disk = follower.matched < log.cached_after;
             lag.is_behind = lag.is_in_transfer || follower.matched < commit_before;
-            // A follower that is less than a second behind counts too, or it would stay there.
+            // A follower that is less than a second behind counts too, or it would never close the gap.
             if lag.is_receiving() && needs_disk && !lag.is_in_transfer && received > 0 {
                 rates.slowest_bytes = Some(
                     rates

@@ -1,10 +1,10 @@
-//! A group's own part: its primary takes orders to change the members, in the order of their numbers, and
-//! carries them out one at a time.
+//! Membership changes. A group's primary accepts the shard manager's orders in the order of their numbers,
+//! and carries them out one at a time.
 //!
-//! A learner becomes a voter when two things are known of it. Its *synced* log has reached what was
-//! committed when it was last asked for: consensus sees to that. And it has a state: it has shown, for a
-//! checkpoint that was logged after it was asked for, the hash that the primary has there. A majority that
-//! counts a replica without one could commit, and nobody of it could lead.
+//! A learner becomes a voter on two conditions. First, its *synced* log has reached the commit index as of
+//! the last request for its promotion; Raft checks that. Second, it has a state: it has reported the
+//! primary's hash for a checkpoint logged after the promotion was requested. Otherwise a majority that
+//! includes a replica without a state could commit, and none of its members could lead.
 
 use std::collections::BTreeMap;
 
@@ -22,18 +22,18 @@ use crate::replica::consensus::Consensus;
 use crate::replica::executor::Executor;
 use crate::replica::snapshots::checkpoints::Checkpoints;
 
-/// What a primary remembers of the orders that it carries out. Lost with the leadership.
+/// A primary's progress on its orders. Lost with the leadership.
 #[derive(Debug, Default)]
 pub(crate) struct MemberDriver {
-    /// Its last word about an order: nothing more is said before that is applied.
+    /// The last entry that accepts or refuses an order. No other is proposed until it is applied.
     said: Index,
-    /// The first checkpoint after the learner of this order was asked for, and when the last one was logged.
+    /// The pending promotion: its order, the index of its first checkpoint, and the tick of its latest.
     asked: Option<(OrderNumber, Index, u64)>,
     /// The last checkpoint for which a learner has shown the right hash.
     shown: BTreeMap<ReplicaId, Index>,
-    /// Not before this tick is a change tried again.
+    /// Earliest tick for the next attempt at a membership change.
     next_try_tick: u64,
-    /// The last hand-over that was ordered.
+    /// The last leadership transfer that was ordered.
     transfer: Option<Handover>,
 }
 
@@ -42,13 +42,13 @@ pub(crate) struct MemberDriver {
 struct Handover {
     order: OrderNumber,
     since_tick: u64,
-    /// The other one was asked to take it.
+    /// The target was asked to take over.
     is_asked: bool,
-    /// It is known by now that nothing comes of it.
+    /// The transfer was refused or has timed out.
     has_failed: bool,
 }
 
-/// The id of the members for which an order was made, if it is to change them.
+/// The membership id that a task expects, if it is a membership change.
 fn expected_of(task: &Task) -> Option<Index> {
     match task {
         Task::AddLearner { expected, .. }
@@ -62,7 +62,7 @@ fn expected_of(task: &Task) -> Option<Index> {
     }
 }
 
-/// Whether these members, which are none of a joint phase, are what an order wants.
+/// Whether `members`, which must not be a joint configuration, fulfil the task.
 fn is_done(task: &Task, members: &Membership) -> bool {
     let has = |replica| members.voters.contains(replica) || members.learners.contains(replica);
     match task {
@@ -106,7 +106,7 @@ fn target_of(task: &Task, members: &Membership) -> Target {
 }
 
 impl MemberDriver {
-    /// Brings the orders to this group as far as they go.
+    /// Advances this group's orders as far as possible.
     pub(crate) fn drive_orders(
         &mut self,
         raft: &mut Consensus,
@@ -129,14 +129,14 @@ impl MemberDriver {
         }
     }
 
-    /// Whether the shard manager has recorded the last recovery of this group. What it ordered before was for
-    /// other members, even where the numbers fit.
+    /// Whether the shard manager has recorded the last recovery of this group. Its earlier orders were for
+    /// other members, even if the ids match.
     fn is_recorded(&self, cluster: &State, raft: &Consensus) -> bool {
         let shard = cluster.shards().get(&raft.group());
         shard.is_some_and(|shard| shard.floor >= raft.membership().floor)
     }
 
-    /// Whether what this primary knows of orders and members is all that is in the log.
+    /// Whether all order and membership entries are applied, and the configuration is not joint.
     fn is_settled(&self, raft: &Consensus) -> bool {
         let members = raft.membership();
         let applied = raft.applied();
@@ -177,7 +177,7 @@ impl MemberDriver {
         self.try_change(number, &order.task, expected, raft, executor, env);
     }
 
-    /// Writes into the log that an order is taken, or refused.
+    /// Proposes an entry that accepts or refuses an order.
     fn say(
         &mut self,
         order: OrderNumber,
@@ -188,7 +188,7 @@ impl MemberDriver {
     ) {
         let taken = Taken { order, refused };
         let entry = |term, index, clock| encode_order(term, index, clock, taken);
-        // What is refused now is said later: nobody else may say it.
+        // A refused proposal is retried later, since only the primary may log this decision.
         if let Ok(index) = raft.propose_entry(entry, executor, env) {
             self.said = index;
         }
@@ -212,14 +212,14 @@ impl MemberDriver {
         let target = target_of(task, raft.membership());
         match raft.propose_membership(expected, &target) {
             Ok(_) => {}
-            // In time.
+            // Temporary: retry later.
             Err(
                 MembershipRefused::NotLeader
                 | MembershipRefused::InProgress
                 | MembershipRefused::Transferring
                 | MembershipRefused::NotCaughtUp { .. },
             ) => {}
-            // Never.
+            // Permanent: refuse the order.
             Err(
                 MembershipRefused::Stale(_)
                 | MembershipRefused::NoVoters
@@ -232,7 +232,8 @@ impl MemberDriver {
         }
     }
 
-    /// Whether a learner has shown its state since it was asked for; if not, asks it to.
+    /// Whether a learner has reported a correct hash since its promotion was requested. If not, proposes a
+    /// checkpoint when one is due.
     fn has_shown_state(
         &mut self,
         number: OrderNumber,
@@ -260,7 +261,7 @@ impl MemberDriver {
         false
     }
 
-    /// A learner has this hash at a checkpoint.
+    /// Compares a learner's hash at a checkpoint with this replica's.
     pub(crate) fn learner_reported(
         &mut self,
         index: Index,
@@ -271,7 +272,7 @@ impl MemberDriver {
         peers: &mut Peers,
     ) {
         let Some(own) = checkpoints.hash_of(index, raft.id()) else {
-            // It was faster: it is heard when this replica is there.
+            // The learner is ahead. Keep its report until this replica applies the checkpoint.
             return checkpoints.report(index, replica, hash);
         };
         if own == hash {
@@ -282,7 +283,7 @@ impl MemberDriver {
         }
     }
 
-    /// This replica has applied a checkpoint: what learners said of it before can be compared.
+    /// Compares the learners' reports that arrived before this replica applied the checkpoint.
     pub(crate) fn hear_learners(
         &mut self,
         index: Index,
@@ -299,8 +300,8 @@ impl MemberDriver {
         }
     }
 
-    /// Hands over once, as ordered, as soon as the other one can take it. Whoever is preferred gets the
-    /// leadership later all the same.
+    /// Attempts an ordered leadership transfer once, as soon as the target is ready. The preferred replica
+    /// still takes the leadership back later.
     fn try_transfer(
         &mut self,
         number: OrderNumber,
@@ -328,7 +329,7 @@ impl MemberDriver {
         self.transfer = Some(transfer);
     }
 
-    /// What became of an order to this group, if it leads and knows.
+    /// The outcome of an order, if this replica leads and knows it.
     pub(crate) fn outcome(
         &self,
         number: OrderNumber,
@@ -345,7 +346,7 @@ impl MemberDriver {
         let expected = expected_of(&order.task)?;
         let state = executor.summary()?.header();
         if state.taken.order != number {
-            // It is not taken yet; or it is over, and whoever told of it does not know.
+            // The order is not accepted yet, or it is finished and its sender is out of date.
             return None;
         }
         if state.taken.refused {

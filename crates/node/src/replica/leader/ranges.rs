@@ -1,19 +1,19 @@
-//! What a primary does for its ranges by itself, one step at a time.
+//! A primary splits and joins its ranges automatically, one step at a time.
 //!
 //! A boundary that has a goal walks on. Otherwise, once a second and after each change of the bounds, the
 //! first of these begins:
 //!
 //! 1. A range that is too large is split in the middle of its keys.
-//! 2. One that has been busy for some seconds is split in the middle of its requests. That does not help one
-//!    hot key, or keys that only grow, so those ranges stay.
+//! 2. A range that has been busy for some seconds is split in the middle of its requests. That does not help
+//!    one hot key, or keys that only grow, so those ranges stay.
 //! 3. Two neighbours that are small and have been quiet for long are joined, unless an operator has set their
 //!    boundary. Empty ones too: keys that grow and expire would otherwise use up the slots.
 //!
 //! A step of a walk takes twice as many keys as the shard has gained since the last one, or writers could
 //! outrun it.
 //!
-//! All of it is proposed like a client's write, and judged again where it is applied. Loads are this
-//! primary's own counts, with a sample of the reads at its followers, and begin anew with the next.
+//! Each step is proposed like a client's write, and validated again when it is applied. Loads are this
+//! primary's own counts, with a sample of the reads at its followers, and restart with the next primary.
 
 use std::collections::BTreeMap;
 
@@ -36,19 +36,19 @@ use crate::replica::consensus::Consensus;
 use crate::replica::executor::Executor;
 use crate::replica::requests::batch::{BatchNumber, Batches};
 
-/// What a primary keeps of its ranges.
+/// A primary's load statistics for its ranges, and its progress on splits and joins.
 #[derive(Debug, Default)]
 pub(crate) struct RangeDriver {
     loads: BTreeMap<Slot, Load>,
-    /// As a follower: the reads since it last told the primary of one.
+    /// On a follower: the number of reads since the last sample sent to the primary.
     untold_reads: u64,
-    /// The batch with its last step.
+    /// The batch that holds the last proposed step.
     proposed: BatchNumber,
     /// The number of keys in the shard at its last step, while steps follow each other.
     keys_at_step: Option<u64>,
     /// The bounds have changed, so the next split or join need not wait for the next second.
     is_due: bool,
-    /// What the nodes were last told: a sum over the bounds.
+    /// Checksum of the ranges as last reported to the nodes.
     told: Option<u64>,
 }
 
@@ -57,7 +57,7 @@ struct Load {
     /// Requests in this second, and in the last one.
     count: u64,
     per_second: u64,
-    /// For how many seconds it has been so.
+    /// Consecutive seconds for which the range has been busy, or quiet.
     busy_seconds: u32,
     quiet_seconds: u32,
     /// Keys of some requests, the newest last.
@@ -73,21 +73,21 @@ impl Load {
         self.quiet_seconds = longer(self.quiet_seconds, is_quiet);
     }
 
-    /// A key that has a good part of the requests on either side.
+    /// The median sampled key, if a split there would leave a good share of the requests on each side.
     fn middle(&self) -> Option<&[u8]> {
         let mut keys: Vec<&[u8]> = self.samples.iter().map(Vec::as_slice).collect();
         let rises = keys.windows(2).filter(|pair| pair[0] < pair[1]).count();
         keys.sort_unstable();
         let middle = *keys.get(keys.len() / 2)?;
         let below = keys.partition_point(|key| *key < middle);
-        // Several clients that count up overtake each other a little.
+        // Ascending keys from several clients arrive slightly out of order.
         let only_grows = rises >= keys.len() * 7 / 8;
         (keys.len() == RANGE_SAMPLES && below >= keys.len() / 4 && !only_grows).then_some(middle)
     }
 }
 
 impl RangeDriver {
-    /// A request for a key of this slot's range was admitted, which stands for so many.
+    /// Counts an admitted request in this slot's range, with the weight `stands_for`.
     fn count(&mut self, (slot, name): (Slot, &[u8]), stands_for: u64, limits: &RangeLimits) {
         let load = self.loads.entry(slot).or_default();
         load.count += stands_for;
@@ -114,7 +114,7 @@ impl RangeDriver {
             && keyspace.size_of_range(slot).1 <= limits.bytes_max / RANGE_SMALL_DIVISOR
     }
 
-    /// Where a range is to be split, if it is.
+    /// The key at which to split a range, if a split is due.
     fn split_of<'a>(
         &'a self,
         keyspace: &'a Keyspace,
@@ -206,7 +206,7 @@ impl RangeDriver {
         }
     }
 
-    /// Counts so many requests in the range of this key.
+    /// Adds `requests` to the load of the range that holds the key.
     pub(crate) fn count_load(
         &mut self,
         name: &[u8],
@@ -220,7 +220,7 @@ impl RangeDriver {
         }
     }
 
-    /// A tick: proposes the next step, and adds the ranges to a report if that is due.
+    /// Proposes the next step, and adds the ranges to a report if that is due.
     pub(crate) fn tick(
         &mut self,
         report: &mut Vec<u8>,
@@ -256,12 +256,12 @@ impl RangeDriver {
         if let Some((slot, command)) = step {
             let write = |bytes: &mut Vec<u8>| bytes.extend(command);
             self.proposed = batches.push(ReplyTo::nobody(), env.now_tick, write);
-            // What was counted was for other bounds.
+            // The statistics were for the old bounds.
             self.loads
                 .entry(slot)
                 .and_modify(|load| (load.busy_seconds, load.samples) = (0, Vec::new()));
         }
-        // The bounds of a walk change with each step, and lead to the same shard: its end is enough.
+        // A walk changes the bounds at each step but stays within the shard, so reporting its end is enough.
         let sum = keyspace.ranges().fold(0u64, |sum, (slot, range)| {
             sum.wrapping_mul(65_599)
                 .wrapping_add(u64::from(slot.get()) << 1 | u64::from(range.goal.is_some()))

@@ -1,8 +1,8 @@
 //! Slows the writers of a shard while a follower makes progress and does not gain on them.
 //!
 //! Batches wait before they are proposed, so all clients are slowed alike and none is refused. The limit is
-//! at least half of what the writers did before, or one sick disk could stop a shard. It ends after some
-//! seconds, and the writers are measured anew.
+//! at least half of the previous write rate, or one sick disk could stop a shard. It ends after some seconds,
+//! and the writers are measured anew.
 
 use crate::limits::{THROTTLE_AFTER_SECONDS, THROTTLE_SECONDS};
 
@@ -11,7 +11,7 @@ const SAVED_TICKS: u64 = 10;
 
 #[derive(Debug)]
 pub(crate) enum Throttle {
-    /// For so many seconds in a row a follower has not gained, while so many bytes were written.
+    /// A follower has not gained for `seconds` in a row, during which `written_bytes` were written.
     Off { seconds: u64, written_bytes: u64 },
     /// Entries are proposed while the balance is not below zero.
     On {
@@ -31,8 +31,8 @@ impl Default for Throttle {
 }
 
 impl Throttle {
-    /// A second has passed in which the log grew by `written` bytes. `slowest` is the least that a follower
-    /// got which is far behind and makes progress.
+    /// Updates the throttle after a second in which the log grew by `written` bytes. `slowest` is the bytes
+    /// received by the slowest follower that is far behind and makes progress.
     pub(crate) fn follow(&mut self, written: u64, slowest: Option<u64>) {
         match (&mut *self, slowest) {
             (Self::On { seconds_left, .. }, Some(_)) if *seconds_left > 1 => *seconds_left -= 1,
@@ -68,7 +68,7 @@ impl Throttle {
         }
     }
 
-    /// Entries of so many bytes were appended. The debt is at most a second's worth.
+    /// Charges for appended entries. The debt is at most a second's worth.
     pub(crate) fn spend(&mut self, bytes: u64) {
         if let Self::On {
             bytes_per_second,
@@ -94,7 +94,7 @@ impl Throttle {
 mod tests {
     use super::*;
 
-    /// What writers of 100,000 bytes a second get done in each second, beside such a follower.
+    /// Bytes written in each second, if writers offer 100,000 and a follower gets `received` per second.
     fn written_beside(received: Option<u64>, seconds: u64) -> Vec<u64> {
         let mut throttle = Throttle::default();
         let second = |_| {

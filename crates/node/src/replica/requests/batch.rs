@@ -2,13 +2,13 @@
 //! entry is applied.
 //!
 //! A batch is sealed at the end of a turn if no other batch of the group is unacknowledged, if batches
-//! [overlap](Pacer), if enough waits in it, or if it has waited for a tick. So an idle group answers a lone
+//! [overlap](Pacer), if it is large enough, or if it has waited for a tick. So an idle group answers a lone
 //! write at once, a busy one makes few large entries, and a slow link is kept full. A small batch may wait
 //! one turn longer (`gathering.rs`).
 //!
-//! A proposed batch stays pending when this replica is deposed. Only the log decides: if the entry is
-//! applied in its term the clients get their replies, if another entry is applied at its index the
-//! batch certainly did not happen, and in between nobody knows.
+//! A proposed batch stays pending when this replica is deposed. Only the log decides: if the entry is applied
+//! in its term the clients get their replies, if another entry is applied at its index the batch certainly
+//! did not happen, and in between the outcome is unknown.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -29,19 +29,19 @@ pub(crate) type BatchNumber = u64;
 #[derive(Debug)]
 pub(crate) struct OpenBatch {
     pub(crate) builder: EntryBuilder,
-    /// Who waits, in the order of the commands.
+    /// The reply targets, in the order of the commands.
     pub(crate) replies: Vec<ReplyTo>,
     pub(crate) number: BatchNumber,
     /// When the first command came.
     since_tick: u64,
 }
 
-/// A proposed entry whose fate is not known yet.
+/// A proposed entry whose outcome is not known yet.
 #[derive(Debug)]
 pub(crate) struct PendingBatch {
     pub(crate) index: Index,
     pub(crate) term: Term,
-    /// Who waits for a reply: none who has one. Emptied once the deadline has answered them.
+    /// The clients that still await a reply. Emptied once the deadline has answered them.
     pub(crate) replies: Vec<ReplyTo>,
     number: BatchNumber,
     proposed_tick: u64,
@@ -54,25 +54,25 @@ impl PendingBatch {
     }
 }
 
-/// All batches of a group that have not come to an end.
+/// All unresolved batches of a group.
 ///
 /// Invariants: numbers rise from the pending ones over the closed ones to the open one, with gaps
 /// where a batch was refused; the pending ones are all of one term, and their indexes rise.
 #[derive(Debug)]
 pub(crate) struct Batches {
     open: OpenBatch,
-    /// Full, waiting for the end of the turn.
+    /// Full batches, waiting for the end of the turn.
     closed: VecDeque<OpenBatch>,
     pending: VecDeque<PendingBatch>,
-    /// Proposed in earlier terms of this replica and not decided yet. A later one may stand at the
-    /// same index, or before them: the log in between was another's.
+    /// Undecided batches that this replica proposed in earlier terms. A later batch may have the same or a
+    /// lower index, since another leader wrote the log in between.
     orphans: Vec<PendingBatch>,
     /// The size at which a batch is full.
     full_bytes: usize,
-    /// For a mark: batches behind this one are not proposed before this tick.
+    /// For a mark: batches after this one are not proposed before this tick.
     held: (BatchNumber, u64),
     gathering: Gathering,
-    /// Of the uncommitted ones, by their indexes.
+    /// Tracks the round trips of uncommitted batches, by index.
     pacer: Pacer<FAR_COMMIT_US>,
     /// Emptied reply lists, to be used again.
     spare: Vec<Vec<ReplyTo>>,
@@ -120,7 +120,7 @@ impl Batches {
         &mut self.open.builder
     }
 
-    /// Notes who waits for the command just added; returns the batch that it is in.
+    /// Records the reply target of the command just added. Returns its batch.
     pub(crate) fn added(&mut self, reply_to: ReplyTo) -> BatchNumber {
         self.open.replies.push(reply_to);
         self.open.number
@@ -160,7 +160,7 @@ impl Batches {
         std::mem::replace(&mut self.open, next)
     }
 
-    /// The number up to which all batches have come to an end.
+    /// The number up to which all batches are resolved.
     pub(crate) fn resolved(&self) -> BatchNumber {
         let oldest = match (self.pending.front(), self.closed.front()) {
             (Some(pending), _) => pending.number,
@@ -170,12 +170,12 @@ impl Batches {
         oldest - 1
     }
 
-    /// Whether nothing was proposed or is about to be.
+    /// Whether no batch is pending or waiting to be proposed.
     pub(crate) fn is_idle(&self) -> bool {
         self.pending.is_empty() && self.nothing_unproposed()
     }
 
-    /// Whether a client waits for any of it.
+    /// Whether a client waits for any batch.
     pub(crate) fn somebody_waits(&self) -> bool {
         let proposed = self.pending.iter().chain(&self.orphans);
         !self.nothing_unproposed() || proposed.into_iter().any(|batch| !batch.replies.is_empty())
@@ -185,7 +185,7 @@ impl Batches {
         self.closed.is_empty() && self.open.is_empty()
     }
 
-    /// When the first command came that is not proposed yet.
+    /// The arrival tick of the oldest unproposed command.
     pub(crate) fn open_since(&self) -> Option<u64> {
         let first = self.closed.front().unwrap_or(&self.open);
         (!first.is_empty()).then_some(first.since_tick)
@@ -197,8 +197,8 @@ impl Batches {
         closed + self.open.builder.bytes()
     }
 
-    /// The next batch to propose at the end of a turn, by the sealing rule. What is committed is
-    /// acknowledged, also before it is applied, unless the replica `is_applying` a backlog.
+    /// The next batch to propose at the end of a turn, by the sealing rule. A committed batch counts as
+    /// acknowledged even before it is applied, unless the replica `is_applying` a backlog.
     pub(crate) fn take_due(
         &mut self,
         commit: Index,
@@ -235,7 +235,7 @@ impl Batches {
         self.gathering.waits_in(turn)
     }
 
-    /// The batch that [`Self::take_due`] gave is in the log.
+    /// Records that the batch from [`Self::take_due`] is in the log.
     pub(crate) fn proposed(
         &mut self,
         number: BatchNumber,
@@ -257,7 +257,7 @@ impl Batches {
         });
     }
 
-    /// This replica leads a new term: what it proposed in earlier ones is not decided by it any more.
+    /// Orphans the pending batches of earlier terms when this replica is elected again.
     pub(crate) fn begin_term(&mut self) {
         self.orphans.extend(self.pending.drain(..));
         self.pacer.forget(..);
@@ -290,7 +290,7 @@ impl Batches {
         self.take_where(|batch| batch.index == index || batch.index > index && batch.term < term)
     }
 
-    /// A batch that a snapshot up to `index` has jumped over: its outcome is unknown.
+    /// A batch that a snapshot up to `index` has skipped: its outcome is unknown.
     pub(crate) fn take_jumped(&mut self, index: Index) -> Option<PendingBatch> {
         self.take_where(|batch| batch.index <= index)
     }

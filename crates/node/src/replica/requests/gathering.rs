@@ -13,24 +13,24 @@
 
 /// With more commands in both batches, the cost of a batch is small beside that of its commands.
 const COMMANDS_MAX: usize = 320;
-/// Waiting pays if it brings one command for so many replies.
+/// A wait is worthwhile if it gains one command per this number of replies.
 const REPLIES_PER_COMMAND: usize = 8;
-/// What earlier waits have brought beyond that excuses so many replies: one turn says little.
+/// Cap, in replies, on the surplus saved from earlier waits. One turn alone is too noisy a measure.
 const CREDIT_MAX: usize = 512;
-/// So many batches do not wait after a wait that has not paid.
+/// Number of batches that do not wait after a wait has gained too little.
 const PAUSE_BATCHES: u32 = 15;
 
 /// One batch's wait.
 #[derive(Clone, Copy, Debug)]
 struct Wait {
     turn: u64,
-    /// The commands of the batch that is answered in that turn.
+    /// Number of commands in the batch that is answered in that turn.
     answered: usize,
-    /// The commands that the waiting batch had then.
+    /// Number of commands in the waiting batch when the wait began.
     open: usize,
 }
 
-/// What a primary has seen of its clients.
+/// Tracks whether waiting a turn makes batches larger.
 #[derive(Default, Debug)]
 pub(super) struct Gathering {
     wait: Option<Wait>,
@@ -59,7 +59,8 @@ impl Gathering {
         self.wait.is_some_and(|wait| wait.turn == turn)
     }
 
-    /// The open batch is sealed or given up with so many commands. Some may have left it while it waited.
+    /// Records the size of the open batch when it is sealed or dropped. Commands may have left it while it
+    /// waited.
     pub(super) fn closed(&mut self, commands: usize) {
         let Some(wait) = self.wait.take() else {
             self.paused_batches = self.paused_batches.saturating_sub(1);

@@ -45,7 +45,7 @@ impl Requests {
         }
     }
 
-    /// Asks for a number for the gathered reads, if it is time.
+    /// Starts a read index round for the gathered reads, if one is due.
     pub(crate) fn ask_for_reads(
         &mut self,
         raft: &mut Consensus,
@@ -85,7 +85,7 @@ impl Requests {
         }
     }
 
-    /// Ends the batch that an applied entry was, and refuses the batches that it has replaced.
+    /// Resolves the batch of an applied entry, and refuses the batches that the entry has replaced.
     pub(crate) fn end_batches(
         &mut self,
         entry: &Entry,
@@ -102,7 +102,7 @@ impl Requests {
         }
     }
 
-    /// Answers what has waited too long: a write that was proposed may have happened, a read has not.
+    /// Answers requests past their deadline. A proposed write has an unknown outcome, and a read is refused.
     pub(crate) fn refuse_overdue(
         &mut self,
         raft: &Consensus,
@@ -124,7 +124,7 @@ impl Requests {
         }
     }
 
-    /// Refuses everything that was never proposed.
+    /// Refuses all batches that were never proposed.
     pub(crate) fn refuse_unproposed(&mut self, raft: &Consensus, env: &Env, out: &mut Outbox) {
         while let Some(batch) = self.batches.take_unproposed() {
             raft.redirect(&batch.replies, env, out);
@@ -132,7 +132,7 @@ impl Requests {
         }
     }
 
-    /// Tells these clients that nobody knows whether their writes happened.
+    /// Tells these clients that the outcome of their writes is unknown.
     pub(crate) fn answer_unknown(&self, waiting: &[ReplyTo], out: &mut Outbox) {
         for write in waiting.iter().filter(|to| to.is_awaited()) {
             out.counters.unknown += u64::from(!write.is_read);

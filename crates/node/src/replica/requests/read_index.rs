@@ -1,23 +1,23 @@
-//! What a follower asks its primary, so that it may answer reads itself.
+//! Follower reads: a follower asks its primary for a read index, and then answers reads itself.
 //!
-//! A follower does not know what is committed just now. It asks the primary for its commit index, once for
-//! all reads that have gathered, and reads when it has applied that much. Of three voters the two are a
-//! majority, so the primary answers at once. Otherwise it first has a round of its own confirm that it leads.
+//! A follower does not know the current commit index. It asks the primary for its commit index, once for all
+//! reads that have gathered, and reads when it has applied that index. Of three voters the two are a
+//! majority, so the primary answers at once. Otherwise it first confirms its leadership with a round of its
+//! own.
 //!
 //! So with three voters a one-Redis client's read takes one round trip at any node with a replica. Such a
 //! client has not asked for a follower, and must not wait for one that lags: its reads then go to the primary
 //! for a while.
 //!
-//! A question names the life of the node and a number in it. If an answer of an earlier life counted:
+//! A request carries the node's incarnation and a number. If an answer to an earlier incarnation counted:
 //!
-//! 1. B follows, asks with number 1; the answer "index 50" is long on its way. B restarts.
+//! 1. B follows, asks with number 1; the answer "index 50" is delayed. B restarts.
 //! 2. A write is committed at 60 by the others and acknowledged.
 //! 3. A client reads at B, which asks with number 1 again. The old answer arrives.
 //! 4. B has applied 50 and reads: the write is missing.
 //!
-//! A change of the primary voids every question; the reads go back to admission and are asked anew. An
-//! answer that gets lost is asked for again, under the same number: it is never true for less than when
-//! the reads came.
+//! A change of primary voids every request, and the reads go back to admission. A request whose answer is
+//! lost is resent under the same number: any answer to it reflects a moment after the reads arrived.
 
 use kvorum_base::{Bug, Index, Term};
 use kvorum_front::ReplyTo;
@@ -33,14 +33,13 @@ use crate::replica::consensus::Consensus;
 use crate::replica::executor::Executor;
 use crate::turn::Outbox;
 
-/// A follower's questions.
 #[derive(Debug, Default)]
 pub(super) struct ReadIndexRequests {
-    /// The number of the last one; the next is higher.
+    /// The number of the last request. Numbers only increase.
     number: u64,
-    /// When it was last sent.
+    /// When a request was last sent.
     sent_tick: u64,
-    /// The last read index that was told, and its term. It may come before its entry, on the other link.
+    /// The last read index received, and its term. It may come before its entry, on the other link.
     told: Option<(Index, Term)>,
     /// Reads had to wait for this replica, so the front end sends it none before this tick.
     lags_until_tick: u64,
@@ -58,8 +57,8 @@ impl Requests {
                 .is_some_and(|primary| raft.is_quorum_with(primary))
     }
 
-    /// Gives the reads of one-Redis clients back if their index does not come, or the state does not reach
-    /// it.
+    /// Returns the reads of one-Redis clients to the front end if their read index is late or not applied in
+    /// time.
     pub(crate) fn maybe_give_reads_back(
         &mut self,
         raft: &Consensus,
@@ -94,7 +93,7 @@ impl Requests {
         }
     }
 
-    /// Asks the primary about the gathered reads.
+    /// Requests a read index for the gathered reads from the primary.
     pub(crate) fn ask_for_read_index(
         &mut self,
         raft: &Consensus,
@@ -112,7 +111,7 @@ impl Requests {
         self.ask(Wish::ReadIndex, raft, executor, env, peers);
     }
 
-    /// Asks once more if the question or its answer may be lost.
+    /// Resends the request if it or its answer may be lost.
     pub(crate) fn ask_again(
         &mut self,
         raft: &Consensus,
@@ -126,7 +125,7 @@ impl Requests {
         }
     }
 
-    /// Sends the primary a question, under the number of the last one.
+    /// Sends `wish` to the primary, under the current request number.
     pub(crate) fn ask(
         &mut self,
         wish: Wish,
@@ -149,7 +148,7 @@ impl Requests {
         peers.push(primary, Link::Urgent, PeerMessage::Asked(ask, wish));
     }
 
-    /// The primary has answered.
+    /// Handles the primary's answer to a read index request.
     pub(crate) fn read_index_told(
         &mut self,
         ask: &Ask,

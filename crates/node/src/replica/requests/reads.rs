@@ -1,8 +1,8 @@
 //! Reads on their way to a linearizable answer without a log entry (Raft thesis, section 6.4).
 //!
-//! All reads of a turn share one round: a fresh number that a majority confirms by answering a
-//! heartbeat that carries it. The state may be read once everything is applied that was committed
-//! when the round began. What comes meanwhile is the next round, which may [overlap](Pacer).
+//! All reads of a turn share one round: a fresh number that a majority confirms by answering a heartbeat that
+//! carries it. The state may be read once all entries are applied that were committed when the round began.
+//! Reads that arrive meanwhile form the next round, which may [overlap](Pacer).
 //!
 //! Requests of one connection take effect in their order, also where nothing is answered yet: every
 //! pipeline expects `SET k 1`, `GET k`, `INCR k` to give 1 and 2. A round cannot do that: its moment has no
@@ -10,8 +10,8 @@
 //! behind it goes through the log, in its place among the writes. It changes nothing there, and costs
 //! only pipelines that mix.
 //!
-//! A follower answers reads too, with an index that the primary gives it ([`super::read_index`]): a round of
-//! the follower's is one question.
+//! A follower answers reads too, with an index that the primary gives it ([`super::read_index`]): each of its
+//! rounds is one read index request.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -27,14 +27,13 @@ use crate::format::peer::Ask;
 use crate::limits::{FAR_READ_US, LAGGING_TICKS, READS_BYTES_MAX};
 use crate::turn::Now;
 
-/// One read.
 #[derive(Clone, Debug)]
 pub(crate) struct Read {
     pub(crate) reply_to: ReplyTo,
     pub(crate) spec: &'static Spec,
-    /// Where its arguments lie in the round's arena.
+    /// The range of the read's arguments in the round's arena.
     args: Range<u32>,
-    /// When it came to this node; it may have been at admission more than once since.
+    /// When the read first reached this node. It may have passed admission several times since.
     since_tick: u64,
 }
 
@@ -51,11 +50,11 @@ pub(crate) enum By {
 #[derive(Debug, Default)]
 pub(crate) struct Round {
     reads: Vec<Read>,
-    /// Followers that want to know its index, and their nodes.
+    /// The followers that wait for this round's read index, with their nodes.
     asks: Vec<(NodeId, Ask)>,
     bytes: Vec<u8>,
     ranges: Vec<Range<u32>>,
-    /// When it began, and later when it was confirmed.
+    /// When the round began, and later when it was confirmed.
     since_tick: u64,
     /// When the oldest of its reads came.
     oldest_tick: u64,
@@ -67,9 +66,9 @@ pub(crate) struct Reads {
     open: Round,
     gathering: Gathering,
     pacer: Pacer<FAR_READ_US>,
-    /// Asked for, by number; not confirmed. Numbers of the two kinds have nothing to do with each other.
+    /// Unconfirmed rounds with their numbers. Each kind of [`By`] has its own sequence of numbers.
     asked: VecDeque<(By, u64, Round)>,
-    /// Confirmed: may run once this index is applied.
+    /// Confirmed rounds. Each may run once its index is applied.
     confirmed: VecDeque<(Index, Round)>,
     spare: Vec<Round>,
     /// The bytes of the arguments of all rounds.
@@ -107,8 +106,9 @@ impl Round {
         Args::new(&self.bytes, &self.ranges[start as usize..end as usize])
     }
 
-    /// Runs its reads in order, up to the one after which there is no time; says whether there is. Those that
-    /// were answered are gone. `behind` has the pipelines of which one waits, and since when.
+    /// Runs the round's reads in order until the turn's budget is spent, and removes the answered ones.
+    /// Returns whether budget remains. `behind` maps each pipeline with a waiting read to the tick since
+    /// which that read waits.
     fn run(
         &mut self,
         keyspace: &Keyspace,
@@ -162,11 +162,11 @@ impl Round {
     }
 }
 
-/// What came of a read.
+/// The result of trying to run a read.
 pub(crate) struct Attempt {
-    /// It was not answered and is to be tried again; since when it waits.
+    /// If the read must be retried: the tick since which it waits.
     pub(crate) waits_since: Option<u64>,
-    /// Whether there is time for another one in this turn.
+    /// Whether there is time for another read in this turn.
     pub(crate) has_time: bool,
 }
 
@@ -187,12 +187,12 @@ impl Reads {
         self.open.push(reply_to, spec, args, since_tick);
     }
 
-    /// It counts the arguments of all that are not answered, and of some that are.
+    /// Whether the buffered arguments are within their limit. Answered reads count until their round ends.
     pub(crate) fn has_room(&self) -> bool {
         self.bytes <= READS_BYTES_MAX
     }
 
-    /// Adds a follower's question to the open round.
+    /// Adds a follower's read index request to the open round.
     pub(crate) fn push_ask(&mut self, node: NodeId, ask: Ask, now_tick: u64) {
         if self.open.is_empty() {
             self.open.begin(now_tick);
@@ -200,9 +200,9 @@ impl Reads {
         self.open.asks.push((node, ask));
     }
 
-    /// Whether the gathered reads should be numbered now: no other round is unconfirmed, or rounds overlap,
-    /// or they have waited for a tick. The last does not count at a follower: its primary may be one that is
-    /// not heard, and a question for every tick would be kept.
+    /// Whether the gathered reads should start a round now: no other round is unconfirmed, or rounds overlap,
+    /// or they have waited for a tick. The last condition does not apply at a follower: its primary may be
+    /// unreachable, and one request per tick would pile up.
     pub(crate) fn round_due(&self, now: Now) -> bool {
         !self.open.is_empty()
             && (self.asked.is_empty()
@@ -210,14 +210,14 @@ impl Reads {
                 || !self.awaits_primary() && self.open.since_tick < now.tick)
     }
 
-    /// Whether a round that is due waits for the next turn, and so for the clients that this one answers.
+    /// Whether a round that is due waits for the next turn, to include the clients that this turn answers.
     pub(crate) fn round_waits(&mut self, turn: u64) -> bool {
         let answered = self.confirmed.back();
         let answered = answered.map_or(0, |(_, round)| round.reads.len());
         self.gathering.waits(turn, self.open.reads.len(), answered)
     }
 
-    /// The gathered reads have this number now.
+    /// Closes the open round and records it as requested under `number`.
     pub(crate) fn asked(&mut self, by: By, number: u64, now: Now) {
         self.pacer.sent(number, now.us);
         self.gathering.closed(self.open.reads.len());
@@ -231,7 +231,7 @@ impl Reads {
         (self.asked.back()).is_some_and(|(by, _, _)| *by == By::Primary)
     }
 
-    /// This number and all before it are confirmed; followers that wait for the index are told.
+    /// Confirms the rounds up to `number`. Calls `tell` for each follower that waits for the index.
     pub(crate) fn confirmed(
         &mut self,
         (by, number): (By, u64),
@@ -254,9 +254,10 @@ impl Reads {
         }
     }
 
-    /// Runs reads whose index is applied, with since when each waits, until `run` says that there is no time
-    /// for another. One that has to wait on keeps back those behind it in its pipeline, which must not see
-    /// an older state than it will. They are the first the next time. Says whether any is left.
+    /// Runs the reads whose index is applied, until `run` reports that the turn's budget is spent. `run` also
+    /// gets the tick since which each read waits. A read that must keep waiting blocks the later reads of its
+    /// pipeline, which must not see an older state than it will. These reads go first in the next call.
+    /// Returns whether ready reads remain.
     pub(crate) fn run_ready(
         &mut self,
         applied: Index,
@@ -281,7 +282,7 @@ impl Reads {
         is_ready(self.confirmed.front())
     }
 
-    /// Whether a connection has such a read that is not answered.
+    /// Whether a connection has an unanswered read that satisfies `is_such`.
     pub(crate) fn any_of(
         &self,
         conn: ConnId,
@@ -314,8 +315,8 @@ impl Reads {
         self.maybe_clear_open();
     }
 
-    /// Takes the sub-requests out that have waited too long for their index, or for one beyond `applied`, and
-    /// all later ones. Those that another thread runs stay.
+    /// Removes the sub-requests that have waited too long for their index, or for one beyond `applied`, and
+    /// all later ones. Reads that another thread runs stay.
     pub(crate) fn take_lagging(
         &mut self,
         (applied, now): (Index, Now),
@@ -347,7 +348,7 @@ impl Reads {
         self.maybe_clear_open();
     }
 
-    /// Takes every read that is not confirmed: this replica does not lead. They changed nothing.
+    /// Removes all unconfirmed reads, since this replica cannot confirm them. They have had no effect.
     pub(crate) fn void(&mut self, mut refuse: impl FnMut(ReplyTo, &'static Spec, Args<'_>, u64)) {
         self.pacer.forget(..);
         let asked = std::mem::take(&mut self.asked)
@@ -416,7 +417,7 @@ mod tests {
 
     const NOW: Now = Now { tick: 5, us: 0 };
 
-    /// A read of a client, which comes in tick 5.
+    /// Adds a client's read that arrives in tick 5.
     fn push(reads: &mut Reads, (index, seq): (u32, u32), text: &str) {
         let reply_to = ReplyTo {
             conn: ConnId {
@@ -460,9 +461,9 @@ mod tests {
         assert_eq!((reads.take_overdue(5).len(), reads.bytes), (1, 0));
     }
 
-    /// 1. A client sends BITCOUNT and GET of a key. The first has to wait.
+    /// 1. A client sends `BITCOUNT` and `GET` of a key. The first has to wait.
     /// 2. Another client writes to the key.
-    /// 3. The first is run. Had the second been run before, it would have told an older state.
+    /// 3. The first is run. Had the second been run before, it would have returned an older state.
     #[test]
     fn what_stands_behind_a_read_that_waits_waits_too() {
         let (mut reads, keyspace) = (Reads::default(), Keyspace::new([7; 16]));

@@ -20,7 +20,7 @@ use kvorum_front::{Question, ReceiptId, Rejection, Verdict};
 
 use crate::limits::{RECEIPT_BYTES, RECEIPT_REPLY_BYTES_MAX, RECEIPTS_BYTES_MAX};
 
-/// Said of a write that one of the first two rules stops.
+/// The rejection for a write that one of the module's first two rules stops.
 pub(crate) const TOO_LATE: Rejection =
     Rejection::unavailable("TRYAGAIN the write has reached its shard too late; nothing was done");
 
@@ -35,7 +35,7 @@ struct Sender {
     /// Receipts with lower numbers may have been dropped.
     complete_from: u64,
     bytes: usize,
-    /// Where and when its last write was applied.
+    /// Log position and tick of this front end's last applied write.
     last: Position,
     last_tick: u64,
 }
@@ -44,7 +44,7 @@ struct Sender {
 #[derive(Default, Debug)]
 pub(crate) struct Receipts {
     senders: BTreeMap<u64, Sender>,
-    /// Every write behind this place has left a receipt here.
+    /// Every write after this position has left a receipt here.
     complete_after: Position,
     bytes: usize,
 }
@@ -59,7 +59,7 @@ fn bytes_of(reply: Option<&Vec<u8>>) -> usize {
 }
 
 impl Sender {
-    /// Drops the receipts below a number, and says how many bytes they had.
+    /// Drops the receipts below a number. Returns the bytes freed.
     fn drop_below(&mut self, number: u64) -> usize {
         let before = self.bytes;
         self.complete_from = self.complete_from.max(number);
@@ -71,7 +71,7 @@ impl Sender {
 }
 
 impl Receipts {
-    /// Those of a replica that knows nothing of the writes up to this place.
+    /// Empty receipts for a replica that knows nothing of the writes up to `position`.
     pub(crate) fn after(position: Position) -> Self {
         Self {
             complete_after: position,
@@ -79,7 +79,7 @@ impl Receipts {
         }
     }
 
-    /// Keeps the reply of a write that has run; `None` if that was cut.
+    /// Keeps the reply of a write that has run. `reply` is `None` if it was truncated.
     pub(crate) fn keep(
         &mut self,
         id: ReceiptId,
@@ -146,7 +146,7 @@ impl Receipts {
 }
 
 impl Refusals {
-    /// The primary of this term is asked about a write.
+    /// Records that the primary of `term` was asked about a write, and must now refuse it.
     pub(crate) fn add(&mut self, id: ReceiptId, term: Term) {
         self.0.retain(|_, (own, _)| *own == term);
         let highest = self.0.entry(id.sender).or_default();

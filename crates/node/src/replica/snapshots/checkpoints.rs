@@ -1,10 +1,10 @@
-//! Do all replicas hold the same state? Compared, not believed.
+//! Verifies that all replicas hold the same state.
 //!
-//! The state has an additive hash. Replicas take snapshots at different indexes, so there is no moment
-//! at which they could compare by chance: the primary logs a checkpoint entry now and then, each
-//! replica notes its hash when it applies it and reports it to the primary. The replica that disagrees
-//! with a majority is the wrong one, whoever it is: it drops its state (its log and its votes are
-//! fine) and takes a snapshot. Without a majority nobody can say who is right, and it stays an alarm.
+//! The state has an additive hash. Replicas take snapshots at different indexes, which gives no common point
+//! of comparison. So the primary periodically logs a checkpoint entry. Each replica records its hash when it
+//! applies the entry, and reports it to the primary. A replica that disagrees with a majority has diverged,
+//! even if it is the primary: it drops its state, keeps its log and votes, and takes a snapshot. If no hash
+//! has a majority, the correct state is unknown and only an alarm is raised.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,17 +20,17 @@ use crate::replica::consensus::Consensus;
 use crate::replica::executor::Executor;
 use crate::turn::Outbox;
 
-/// How many checkpoints are remembered; later ones will tell as much as older ones.
+/// Number of checkpoints kept. A later checkpoint reveals a divergence as well as an older one.
 const KEPT: usize = 4;
 
-/// What the reports of a checkpoint say.
+/// The result of comparing the hashes reported for a checkpoint.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Verdict {
-    /// All that reported agree, or too few have.
+    /// All reports agree, or too few have arrived.
     Open,
     /// These replicas disagree with a majority.
     Wrong(Vec<ReplicaId>),
-    /// They disagree and no value has a majority.
+    /// The reports disagree, and no hash has a majority.
     Undecided,
 }
 
@@ -40,10 +40,10 @@ pub(crate) struct Checkpoints {
     reports: BTreeMap<Index, BTreeMap<ReplicaId, u64>>,
     /// The last checkpoint judged wrong or undecided, so that one alarm is raised for each.
     judged: Index,
-    /// One that this primary has applied, and is to judge.
+    /// A checkpoint that this primary has applied and not yet judged.
     due: Option<Index>,
     next_tick: u64,
-    /// Something was applied since the last one.
+    /// The state has changed since the last checkpoint.
     has_changed: bool,
 }
 
@@ -52,13 +52,13 @@ impl Checkpoints {
         self.has_changed = true;
     }
 
-    /// A new primary logs its first one at this tick.
+    /// Clears old reports, and schedules a new primary's first checkpoint for `tick`.
     pub(crate) fn begin_term(&mut self, tick: u64) {
         self.clear();
         self.next_tick = tick;
     }
 
-    /// A replica, this one or another, applied the checkpoint at `index` and has this hash.
+    /// Records the hash of a replica, local or remote, at the checkpoint `index`.
     pub(crate) fn report(&mut self, index: Index, replica: ReplicaId, hash: u64) {
         self.reports.entry(index).or_default().insert(replica, hash);
         while self.reports.len() > KEPT {
@@ -66,8 +66,7 @@ impl Checkpoints {
         }
     }
 
-    /// What is known of the checkpoint at `index`; only these voters count. A verdict other than open
-    /// is given once.
+    /// Compares the hashes that `voters` reported at `index`. A verdict other than `Open` is returned once.
     fn judge(&mut self, index: Index, voters: &BTreeSet<ReplicaId>) -> Verdict {
         let Some(reports) = self.reports.get(&index) else {
             return Verdict::Open;
@@ -108,18 +107,17 @@ impl Checkpoints {
         self.reports.get(&index)?.get(&replica).copied()
     }
 
-    /// All that was reported for a checkpoint.
     pub(crate) fn reports_at(&self, index: Index) -> impl Iterator<Item = (ReplicaId, u64)> {
         let reports = self.reports.get(&index).into_iter().flatten();
         reports.map(|(replica, hash)| (*replica, *hash))
     }
 
-    /// Forgets everything: the state was replaced.
+    /// Forgets all reports, as when the state is replaced.
     pub(crate) fn clear(&mut self) {
         self.reports.clear();
     }
 
-    /// Logs a checkpoint now and then, if anything has changed.
+    /// Proposes a checkpoint periodically, if the state has changed.
     pub(crate) fn maybe_propose(
         &mut self,
         raft: &mut Consensus,
@@ -132,16 +130,16 @@ impl Checkpoints {
             return;
         }
         self.next_tick = now + env.config.checkpoint_ticks;
-        // A refused one is made up for by the next.
+        // If the proposal is refused, the next checkpoint takes its place.
         let _ = raft.propose_entry(encode_checkpoint, executor, env);
     }
 
-    /// Notes this replica's hash, and tells the primary or is the primary.
+    /// Records this replica's hash. A follower reports it, and a primary schedules the comparison.
     pub(crate) fn applied(&mut self, index: Index, hash: u64, raft: &Consensus, peers: &mut Peers) {
         self.has_changed = false;
         self.report(index, raft.id(), hash);
         if raft.is_leader() {
-            // What it leads to must not happen between two entries.
+            // Deferred: the comparison may drop the state, which must not happen inside the apply loop.
             self.due = Some(index);
         } else if let Some(primary) = raft.primary() {
             let message = PeerMessage::Hash {
@@ -159,7 +157,8 @@ impl Checkpoints {
         self.due.take()
     }
 
-    /// Raises the alarm, and has wrong followers drop their states. Returns whether this primary is wrong.
+    /// Compares a checkpoint's hashes. On a mismatch it logs an error and tells diverged followers to drop
+    /// their states. Returns whether this primary has diverged.
     pub(crate) fn compare(
         &mut self,
         index: Index,
@@ -169,7 +168,7 @@ impl Checkpoints {
     ) -> bool {
         let membership = raft.membership();
         if membership.is_joint() {
-            // Two hashes could each have a majority of one half.
+            // Two hashes could each have a majority in one of the two voter sets.
             return false;
         }
         match self.judge(index, &membership.voters) {

@@ -11,12 +11,12 @@ use crate::format::chunk::{ChunkWriter, SnapshotHeader};
 use crate::format::patch::{PatchWriter, SnapshotWriter};
 use crate::limits::{PATCH_OLD_PERCENT_MIN, SNAPSHOT_PIECE_BYTES};
 
-/// What a file is.
+/// The kind of a snapshot file.
 #[derive(Debug)]
 pub(super) enum Form {
-    /// With what is in it, if it may become a base.
+    /// A full snapshot, with a summary of its content if it may become a base.
     Whole(Option<Content>),
-    /// With the number and the size of its base.
+    /// A patch, with the number and the size of its base.
     Patch(u64, u64),
 }
 
@@ -28,7 +28,7 @@ struct Base {
     content: Content,
 }
 
-/// What a whole file holds.
+/// The versions and the logical size of the data in a whole file.
 #[derive(Debug)]
 pub(super) struct Content {
     versions: Versions,
@@ -43,7 +43,8 @@ impl Content {
         }
     }
 
-    /// Whether both have most of their bytes in common. A base of which little is left wastes the disk.
+    /// Whether the file and the keyspace have most of their bytes in common. A base of which little is left
+    /// wastes the disk.
     fn is_most_of(&self, keyspace: &Keyspace) -> bool {
         let bytes = keyspace.logical_bytes();
         keyspace.percent_older_than(&self.versions) * bytes
@@ -54,16 +55,16 @@ impl Content {
 /// Invariant: `base` and the base of each file are among the files.
 #[derive(Debug, Default)]
 pub(super) struct Files {
-    /// The numbers of all that exist, each with that of its base.
+    /// The number of each existing file, with the number of its base.
     numbers: Vec<(u64, Option<u64>)>,
-    /// The index of the newest one, and its size with its base.
+    /// The index of the newest file, and its size with its base.
     pub(super) index: Index,
     pub(super) bytes: u64,
     base: Option<Base>,
 }
 
 impl Files {
-    /// How the next file is written. A small state is not worth a patch.
+    /// Chooses the form and the writer of the next file. A small state is not worth a patch.
     pub(super) fn begin(
         &self,
         header: SnapshotHeader,
@@ -98,7 +99,7 @@ impl Files {
         }
     }
 
-    /// The log names a new file.
+    /// Records a new file that the log refers to.
     pub(super) fn add(&mut self, number: u64, form: Form, index: Index, bytes: u64) {
         (self.index, self.bytes) = (index, bytes);
         match form {
@@ -113,7 +114,7 @@ impl Files {
             Form::Patch(base, base_bytes) => {
                 self.numbers.push((number, Some(base)));
                 self.bytes += base_bytes;
-                // The estimate was wrong, and would be wrong again.
+                // The patch is larger than estimated, and the next one would be too.
                 if bytes > base_bytes / 2 {
                     self.forget_base();
                 }
@@ -121,18 +122,18 @@ impl Files {
         }
     }
 
-    /// A restart has found a file, and perhaps its base.
+    /// Records the file found at a restart, and its base if any.
     pub(super) fn found(&mut self, number: u64, base: Option<u64>) {
         self.numbers = Vec::from_iter(base.map(|base| (base, None)));
         self.numbers.push((number, base));
     }
 
-    /// The next file is whole.
+    /// Forces the next file to be whole.
     pub(super) fn forget_base(&mut self) {
         self.base = None;
     }
 
-    /// The log refers durably to this file: gives the older ones that it does not rest on.
+    /// Removes and returns the files older than `number`, except its base. The log must refer to it durably.
     pub(super) fn take_outdated(&mut self, number: u64) -> Vec<u64> {
         let base = self
             .numbers
@@ -145,7 +146,7 @@ impl Files {
         outdated.map(|(file, _)| file).collect()
     }
 
-    /// Newest first, so that no patch outlives its base.
+    /// Removes and returns all files, newest first, so that no patch outlives its base.
     pub(super) fn take_all(&mut self) -> Vec<u64> {
         std::mem::take(self)
             .numbers

@@ -1,15 +1,15 @@
-//! Snapshots, and their way into files.
+//! Takes snapshots and stores them in files.
 //!
 //! A snapshot is a view of the state at one applied index: taking it costs microseconds, and writes go on
-//! under it. Files and what replicas send each other have one format (`format::chunk`).
+//! under it. Files and transfers between replicas have one format (`kvorum_shard::format::chunk`).
 //!
-//! Where an entry is just being applied in parts there is no such state. Then no other entry is begun until
-//! the next tick, which takes the view: under load there would never be a moment for it.
+//! No such state exists while an entry is partly applied. Then no further entry begins until the next tick,
+//! which takes the view. Otherwise a busy replica would never reach a moment for it.
 //!
 //! A file is begun when enough log has come since the last one. Its number goes into the log only when the
-//! file is durable and was read back, and the log itself is durable as far; the old file goes only when that
-//! record is durable. So at every moment the log names a file that exists, and never one that is ahead of its
-//! entries.
+//! file is durable and was read back, and the log itself is durable up to its index; the old file is deleted
+//! only when that record is durable. So at every moment the log names a file that exists, and never one that
+//! is ahead of its entries.
 
 pub(crate) mod checkpoints;
 mod files;
@@ -49,13 +49,13 @@ struct Storing {
     form: Form,
     /// Set when the file is a state received from the leader.
     install: Option<Install>,
-    /// The size of the file once it is durable; it then waits for the own log to get as far.
+    /// The size of the file once it is durable; it then waits for the local log to reach its index.
     bytes: Option<u64>,
 }
 
 /// A group's snapshots.
 ///
-/// Invariant: at most one file is being written, or waits.
+/// Invariant: at most one file is being written, or waiting for the log.
 #[derive(Debug, Default)]
 pub(crate) struct Snapshots {
     group: GroupId,
@@ -66,12 +66,12 @@ pub(crate) struct Snapshots {
     storing: Option<Storing>,
     files: Files,
     sending: BTreeMap<ReplicaId, Sending>,
-    /// Who is to be sent one as soon as the state is that of an index.
+    /// Followers that get a snapshot as soon as the state is between two entries.
     asked: BTreeSet<ReplicaId>,
     receiver: Option<Receiver>,
-    /// The file of the state that consensus is installing in this very call.
+    /// The file that Raft is installing, between `begin_install` and `end_install`.
     installing: Option<u64>,
-    /// The last one failed; not before this tick is another begun.
+    /// Earliest tick for the next snapshot after a failure.
     retry_tick: u64,
 }
 
@@ -96,13 +96,13 @@ impl Snapshots {
         Effect::DropSnapshot { group, number }
     }
 
-    /// Forgets a file that is durable and waits for the own log.
+    /// Forgets a file that is durable and waits for the local log.
     fn take_waiting(&mut self) -> Option<u64> {
         let waiting = self.storing.take_if(|storing| storing.bytes.is_some());
         waiting.map(|storing| storing.file.number)
     }
 
-    /// Names the file that the restart found and read, its base, and how long both are.
+    /// Records the file that a restart has found, its base, and their combined size.
     pub(crate) fn file_found(
         &mut self,
         number: u64,
@@ -117,7 +117,7 @@ impl Snapshots {
         }
     }
 
-    /// The log refers durably to this file: older ones can go.
+    /// Deletes outdated files once the log refers durably to file `number`.
     pub(crate) fn file_referred(&mut self, number: u64, effects: &mut Vec<Effect>) {
         for old in self.files.take_outdated(number) {
             effects.push(self.drop_file(old));
@@ -150,7 +150,7 @@ impl Snapshots {
             && self.is_due(raft, executor, env, log, background, schedule)
     }
 
-    /// Begins a file, or has the executor stop at the end of its entry for that.
+    /// Begins a snapshot file. If an entry is partly applied, makes the executor pause after it instead.
     pub(crate) fn begin_file(
         &mut self,
         effects: &mut Vec<Effect>,
@@ -196,7 +196,7 @@ impl Snapshots {
             || self.receiver.as_ref().map(Receiver::file_number) == Some(number)
     }
 
-    /// A snapshot file is durable, or could not be made. Returns a received state that has waited for it.
+    /// Handles the result of writing a snapshot file. Returns a received state that has waited for it.
     pub(crate) fn file_stored(
         &mut self,
         (number, result): (u64, Result<u64, String>),
@@ -213,7 +213,7 @@ impl Snapshots {
             .storing
             .take_if(|storing| storing.file.number == number)
         else {
-            // Its group went on without it.
+            // The file was abandoned meanwhile.
             effects.push(self.drop_file(number));
             return None;
         };
@@ -245,7 +245,7 @@ impl Snapshots {
         None
     }
 
-    /// Has the log refer to a durable file as soon as the own disk holds what it covers.
+    /// Records a durable file in the log, once the local log is durable up to the file's index.
     pub(crate) fn maybe_count_file(
         &mut self,
         effects: &mut Vec<Effect>,
@@ -268,13 +268,13 @@ impl Snapshots {
         }
     }
 
-    /// The state has left the memory, so no file of it is finished or patched.
+    /// Abandons the file being written and the base for patches, since the state has left the memory.
     pub(crate) fn state_unloaded(&mut self, out: &mut Outbox) {
         self.abandon_own(out);
         self.files.forget_base();
     }
 
-    /// Drops the transfers and files of a state that was wrong.
+    /// Drops the transfers and files of a diverged state.
     pub(crate) fn state_dropped(&mut self, raft: &mut Consensus, out: &mut Outbox) {
         self.state_wanted_tick = None;
         self.sending.clear();
@@ -285,8 +285,7 @@ impl Snapshots {
         }
     }
 
-    /// The numbers of all files that it leaves behind, once it is deleted. One that is being written is
-    /// dropped when it is reported.
+    /// Returns the numbers of all files, for deletion. A file being written is deleted when the write ends.
     pub(crate) fn take_files(&mut self, raft: &mut Consensus, out: &mut Outbox) -> Vec<u64> {
         self.abandon_received(raft, out);
         let waiting = self.take_waiting();

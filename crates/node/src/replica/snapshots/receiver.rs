@@ -14,7 +14,7 @@ use crate::format::chunk::{ChunkReader, Loaded};
 use crate::format::pieces::ChunkError;
 use crate::limits::UNWRITTEN_PIECES_MAX;
 
-/// Why received pieces are no state for this replica.
+/// Why received pieces do not form a valid state for this replica.
 #[derive(Debug)]
 pub(crate) enum Unreadable {
     Mixed,
@@ -94,7 +94,6 @@ impl Receiver {
         }
     }
 
-    /// The effect that gives the file up.
     pub(crate) fn abandon(&self) -> Effect {
         Effect::AbandonSnapshot {
             group: self.group,
@@ -127,7 +126,7 @@ impl Receiver {
         self.file_number
     }
 
-    /// The bytes that have arrived: about those of the new state.
+    /// Bytes received so far, which approximate the size of the new state.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -137,7 +136,7 @@ impl Receiver {
         self.pieces - self.stored_pieces >= UNWRITTEN_PIECES_MAX
     }
 
-    /// For how many ticks nothing has moved.
+    /// Ticks since the last progress.
     pub(crate) fn idle_ticks(&self, now_tick: u64) -> u64 {
         now_tick - self.progress_tick
     }

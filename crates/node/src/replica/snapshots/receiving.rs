@@ -1,7 +1,8 @@
-//! A replica that takes its primary's state: it is far behind, or its own state is lost or wrong.
+//! Receives the primary's snapshot, when a replica is far behind, or its own state is lost or wrong.
 //!
-//! The pieces build a new state beside the old one, and a file. When that is durable, consensus replaces the
-//! log by it in one log record. Until then the old log is what this replica votes and acknowledges by.
+//! The pieces build a new state beside the old one, and a file. When the file is durable, Raft replaces the
+//! log with the snapshot in one log record. Until then this replica votes and acknowledges according to the
+//! old log.
 //!
 //! If two states do not fit the node's memory, the old one leaves it (`../loading.rs`). Its files stay, since
 //! this replica may have the longest log when the primary fails, and must then be able to lead.
@@ -35,7 +36,7 @@ pub(crate) struct Install {
 }
 
 impl Snapshots {
-    /// The file of the snapshot that consensus is installing; asked once.
+    /// Takes the number of the snapshot file that Raft is installing. Call it once per install.
     pub(crate) fn take_installing(&mut self) -> u64 {
         self.installing
             .take()
@@ -51,7 +52,7 @@ impl Snapshots {
                 .is_some_and(|storing| storing.install.is_some())
     }
 
-    /// About the bytes that such a state takes in memory.
+    /// Estimated memory of the state being received.
     pub(crate) fn received_bytes(&self) -> u64 {
         let install = self
             .storing
@@ -61,8 +62,7 @@ impl Snapshots {
             + install.map_or(0, |install| install.state.logical_bytes())
     }
 
-    /// Gives up the snapshot of the own state. A file that is still being written is dropped when it is
-    /// reported.
+    /// Abandons the snapshot of the local state. A file being written is deleted when the write ends.
     pub(crate) fn abandon_own(&mut self, outbox: &mut Outbox) {
         let group = self.group;
         if let Some(number) = self.take_waiting() {
@@ -74,8 +74,8 @@ impl Snapshots {
         }
     }
 
-    /// A replica without a state asks the primary for one, now and then; also while pieces come, since
-    /// the primary that sends them may fall, or give up, and nobody says so.
+    /// Periodically asks the primary for a snapshot while this replica has no state. It also asks while
+    /// pieces arrive, since their sender may fail or give up without notice.
     pub(crate) fn maybe_ask_for_state(
         &mut self,
         raft: &Consensus,
@@ -191,7 +191,7 @@ impl Snapshots {
         raft.install_failed(id);
     }
 
-    /// The shell cannot write a file, which may be that of the arriving snapshot.
+    /// Abandons the arriving snapshot if the shell has failed to write its file.
     pub(crate) fn received_file_failed(
         &mut self,
         number: u64,
@@ -233,7 +233,7 @@ impl Snapshots {
         })
     }
 
-    /// Gives up an arriving snapshot that has broken off. Returns whether one still arrives.
+    /// Abandons a snapshot transfer that has stalled. Returns whether a transfer is still in progress.
     pub(crate) fn watch_receiver(
         &mut self,
         raft: &mut Consensus,
@@ -251,7 +251,7 @@ impl Snapshots {
         self.receiver.is_some()
     }
 
-    /// Raft is about to replace its log by this file.
+    /// Records the file with which Raft is about to replace its log.
     pub(crate) fn begin_install(&mut self, number: u64) {
         (self.installing, self.state_wanted_tick) = (Some(number), None);
     }
@@ -264,7 +264,7 @@ impl Snapshots {
         log: &mut Log,
     ) {
         if self.installing.take().is_some() {
-            // The log was right all the time and stays; it only refers to the new file from now on.
+            // The log already matched the snapshot and is kept; it only refers to the new file from now on.
             let snapshot = SnapshotRef {
                 number,
                 index: id.index,

@@ -1,4 +1,4 @@
-//! A primary's state on its way to a follower.
+//! Sends a primary's snapshot to a follower.
 //!
 //! A follower gets a view, piece by piece, if the entries that it needs are gone or cost more. Pieces are
 //! named by snapshot, and pieces of different snapshots never mix.
@@ -28,7 +28,7 @@ use crate::turn::Outbox;
 pub(crate) struct Sending {
     id: SnapshotId,
     chunks: ChunkWriter,
-    /// Pieces made and perhaps wanted again; the first has number `first`.
+    /// Recent pieces, kept for retransmission. The oldest has the number `first`.
     made: VecDeque<(Bytes, bool)>,
     first: u64,
     /// The piece that consensus waits for.
@@ -41,7 +41,7 @@ pub(crate) struct Sending {
 impl Sending {
     /// The piece with this number, if it is the next or not yet forgotten.
     fn piece(&mut self, seq: u64) -> Option<(Bytes, bool)> {
-        /// More than are ever on the way at once.
+        /// More pieces than are ever in flight at once.
         const KEPT: usize = 16;
         while seq >= self.first + self.made.len() as u64 {
             let bytes = Bytes::from(self.chunks.next_piece()?);
@@ -59,7 +59,7 @@ impl Sending {
 }
 
 impl Snapshots {
-    /// Entries of so many bytes were appended.
+    /// Credits each transfer with twice the appended bytes, so that it outpaces the log.
     pub(crate) fn pile_up(&mut self, bytes: u64) {
         for sending in self.sending.values_mut() {
             sending.credit_bytes += 2 * bytes;
@@ -74,7 +74,7 @@ impl Snapshots {
         })
     }
 
-    /// A snapshot has arrived: gives what was kept of it.
+    /// Ends a completed transfer. Returns its view and pieces, to be freed.
     pub(crate) fn sent(&mut self, to: ReplicaId, snapshot: SnapshotId) -> Option<Sending> {
         let sending = self.sending.get(&to);
         sending.filter(|sending| sending.id == snapshot)?;
@@ -85,7 +85,7 @@ impl Snapshots {
         !self.sending.is_empty()
     }
 
-    /// A follower needs entries that are gone: takes a view for it. Returns whether it could.
+    /// Takes a view for a follower that needs a snapshot. Returns whether the transfer has begun.
     pub(crate) fn begin_sending(
         &mut self,
         to: ReplicaId,
@@ -137,7 +137,7 @@ impl Snapshots {
         std::mem::take(&mut self.asked)
     }
 
-    /// Consensus wants one piece: the next, or an earlier one again.
+    /// Handles Raft's request for one piece: the next, or an earlier one again.
     pub(crate) fn chunk_wanted(
         &mut self,
         to: ReplicaId,
@@ -157,7 +157,8 @@ impl Snapshots {
         }
     }
 
-    /// Drops the view for a follower that takes no pieces. It would keep all values that clients overwrite.
+    /// Drops the view for a follower that takes no pieces. The view would keep all values that clients
+    /// overwrite.
     pub(crate) fn give_up_sending(
         &mut self,
         to: ReplicaId,
@@ -168,7 +169,7 @@ impl Snapshots {
         raft.snapshot_refused(to);
     }
 
-    /// Goes on with the pieces that waited for the budget.
+    /// Sends the pieces that waited for the budget.
     pub(crate) fn send_chunks(
         &mut self,
         raft: &mut Consensus,
@@ -201,7 +202,7 @@ impl Snapshots {
                 background.spend(Chore::CatchUp, piece.len() as u64 - credited);
                 raft.chunk_ready(to, sending.id, seq, last, piece);
             }
-            // The follower starts anew and the first pieces are gone: so must the view.
+            // The follower starts over and the first pieces are gone, so a new view is needed.
             None => self.give_up_sending(to, raft, out),
         }
     }

@@ -1,9 +1,9 @@
 //! When a replica begins a snapshot file.
 //!
-//! A file is due when as much log has come as the last one has bytes, so snapshots at most double what is
+//! A file is due when the log has grown by the size of the last file, so snapshots at most double the bytes
 //! written. Large ones take turns: a node writes one at a time, and tells the group's other nodes, which
-//! wait. A majority then has its disks for the log. The word is only a hint, and a replica whose log has
-//! grown by another quarter or more stops waiting.
+//! wait. A majority then has its disks for the log. The announcement is only a hint, and a replica whose log
+//! has grown by another quarter or more stops waiting.
 //!
 //! Work makes a file due as well: a few bytes of scripts can take minutes to apply again.
 //!
@@ -12,7 +12,7 @@
 //!
 //! A file also waits for at least 256 MiB of log. With 64 MiB, three nodes on two cores lose a fifth to a
 //! third of their pipelined writes to snapshots of a state of 170 MB. If most of the state is old, the file
-//! is a patch over the last whole one (`format/patch.rs`).
+//! is a patch over the last whole one (`kvorum_shard::format::patch`).
 
 use kvorum_kv::LEVEL_FIRST;
 
@@ -26,41 +26,42 @@ use crate::replica::consensus::Consensus;
 use crate::replica::executor::Executor;
 use crate::shared::Schedule;
 
-/// How due a file is, in percent.
+/// Urgency, in percent, at which a file is due, and at which it stops waiting for other replicas.
 const DUE: u64 = 100;
 const OVERDUE: u64 = 125;
-/// What each later rank adds to that.
+/// Added to `OVERDUE` for each rank in the order in which replicas take turns.
 const OVERDUE_PER_RANK: u64 = 15;
-/// What a file's being due counts for, in percent, until so many ticks after a piece of a move.
+/// Urgency is scaled to this percentage for `MOVE_TICKS` after a piece of a move is staged.
 const BESIDE_MOVE: u64 = 66;
 const MOVE_TICKS: u64 = 500;
-/// Ticks between two words that a file is being written, and between the starts of two ranks.
+/// Ticks between two announcements that a file is being written, and between the starts of two ranks.
 const WORD_TICKS: u64 = 20;
-/// After so many ticks without writes a part of the usual log is enough: the next restart is quicker.
+/// Ticks without writes after which a fraction of the usual log makes a file due, to speed up a restart.
 const UNWRITTEN_TICKS: u64 = 3000;
-/// That part.
+/// Divisor of the usual log size after `UNWRITTEN_TICKS`.
 const PART: u64 = 8;
 
-/// What a replica has heard since it began its last file.
+/// The inputs to the snapshot schedule, gathered since the replica began its last file.
 #[derive(Debug, Default)]
 pub(super) struct Timing {
     /// An operator asked for a file, or the disk is full.
     is_wanted: bool,
-    /// How due a file is because the group keeps the oldest segment of the log.
+    /// Urgency, in percent, because the group pins the oldest segment of the log.
     crowding: u64,
-    /// Until when another replica writes one.
+    /// Until this tick another replica counts as writing a snapshot.
     others_until_tick: u64,
-    /// Since when nothing but its rank keeps it waiting.
+    /// The tick since which only this replica's rank delays the file.
     free_since_tick: Option<u64>,
     next_word_tick: u64,
-    /// The work of what was applied.
+    /// Work units of the applied entries.
     units: u64,
-    /// The most bytes that the state has had since a file was made to free space. It outlasts other files.
+    /// The most bytes that the state has had since a file was made to free space. Other files do not reset
+    /// it.
     peak_bytes: u64,
 }
 
 impl Timing {
-    /// A file is begun.
+    /// Resets the schedule when a file begins.
     pub(super) fn restart(&mut self) {
         *self = Self {
             peak_bytes: self.peak_bytes,
@@ -68,19 +69,18 @@ impl Timing {
         };
     }
 
-    /// The file could not be written. It may have been the one to free space, so that is tried again.
+    /// Records a failed write. The file may have been meant to free space, so that is tried again.
     pub(super) fn failed(&mut self) {
         self.peak_bytes = u64::MAX;
     }
 }
 
 impl Snapshots {
-    /// Counts the units of applied entries.
     pub(crate) fn count_work(&mut self, units: u64) {
         self.timing.units += units;
     }
 
-    /// A snapshot is to begin at once.
+    /// Makes a snapshot due at once.
     pub(crate) fn want_now(&mut self) {
         self.timing.is_wanted = true;
     }
@@ -91,8 +91,9 @@ impl Snapshots {
         loading.map_or(self.files.bytes, |loading| loading.bytes)
     }
 
-    /// It keeps the oldest segment of a log that is above its target. The log may grow to the size of all
-    /// snapshots of the node: with a fixed size a large node would write them back to back.
+    /// Raises the urgency, since this group pins the oldest segment of a log that is above its target. The
+    /// log may grow to the size of all snapshots of the node: with a fixed size a large node would write them
+    /// back to back.
     pub(crate) fn keeps_oldest_segment(
         &mut self,
         all_snapshots_bytes: u64,
@@ -119,7 +120,7 @@ impl Snapshots {
         }
     }
 
-    /// Another node says that it writes a snapshot of this group.
+    /// Records that another node is writing a snapshot of this group.
     pub(crate) fn stored_elsewhere(&mut self, now_tick: u64) {
         self.timing.others_until_tick = now_tick + 3 * WORD_TICKS;
     }
@@ -149,7 +150,7 @@ impl Snapshots {
         if background.unwritten_ticks() >= UNWRITTEN_TICKS {
             enough /= PART;
         }
-        // Each group has another order, so the nodes begin with different groups.
+        // Each group has a different order, so the nodes begin with different groups.
         let replicas = &raft.membership().nodes;
         let rank = (replicas.range(..raft.id()).count() as u64 + self.group.get())
             % replicas.len().max(1) as u64;
@@ -167,7 +168,7 @@ impl Snapshots {
             || may && due >= OVERDUE + rank * OVERDUE_PER_RANK
     }
 
-    /// In each tick while a file is being written.
+    /// Makes other groups and replicas delay their large snapshots. Called each tick while a file is written.
     pub(crate) fn claim_turn(
         &mut self,
         raft: &Consensus,

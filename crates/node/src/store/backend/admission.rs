@@ -1,7 +1,7 @@
-//! Admission: whose slot a request is for, and whether it can go on here.
+//! Admission: which group owns a request's slot, and whether the request can proceed on this node.
 //!
-//! What admission decides about ownership only saves work: a group checks again when it applies. A request
-//! that is refused here was never proposed, so texts that clients retry on are in place.
+//! The ownership check only saves work: a group checks again when it applies. A request that is refused here
+//! was never proposed, so errors on which clients retry are safe.
 
 use kvorum_base::name::database_of;
 use kvorum_base::{Bug, GroupId, MoveId, NodeId, Slot};
@@ -26,14 +26,14 @@ pub(super) const NO_PRIMARY_YET: Admission = Admission::Later(
     0,
 );
 
-/// Where a slot is that is not served here.
+/// The location of a slot that no local group serves.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Elsewhere {
-    /// This node is to be asked.
+    /// The node to redirect to.
     At(NodeId),
-    /// On its way, or nobody knows yet.
+    /// The slot is moving, or its primary is not known yet.
     Unknown,
-    /// No shard has it.
+    /// No shard owns the slot.
     Nowhere,
 }
 
@@ -106,7 +106,7 @@ impl Store {
         let way = self.way_of(group, request, has_many_slots);
         let is_logged = is_write || matches!(way, Ok(Way::Gathering));
         let is_wrong_port = is_logged && request.mode == PortMode::Replica;
-        // A follower does not know yet what became of such a write, and the wait queues are the primary's.
+        // A follower does not know the outcome of a pending write, and only the primary has wait queues.
         let may_follow =
             request.reads_at_replicas && !is_logged && !request.waits && !is_behind_write;
         if is_wrong_port || !(group.leading() || may_follow && group.follows(own)) {
@@ -141,7 +141,7 @@ impl Store {
             && let Some(name) = request.operation.names().next()
             && state.is_ordered(database_of(name))
         {
-            // The table is older than a walk and a move. The next report mends it.
+            // The range table predates a walk and a move. The next report corrects it.
             if !state.serves(name) {
                 return Admission::Later(NOT_IN_RANGES, 0);
             }
@@ -184,8 +184,7 @@ impl Store {
             self.shared.out.counters.count_request(is_write);
         }
         let group = &self.groups[at];
-        // Many clients wait for work that does not come. A majority is asked whether that is so, as for a
-        // read, so they cost the log nothing.
+        // Many blocking commands find nothing. A majority confirms that as for a read, so they need no entry.
         let waits_in = group.keys().filter(|_| request.waits && is_write);
         let only_looks = waits_in.is_some_and(|keys| Blocked { spec, args }.finds_nothing(keys));
         let may_overtake = self.env.config.planted.has(Bug::ReadOvertakesWrite);
@@ -274,11 +273,11 @@ impl Store {
         add(request.operation, to).map_or_else(Admission::Refused, |()| Admission::Taken)
     }
 
-    /// Where a slot is that no group here serves.
+    /// Locates a slot that no local group serves.
     pub(super) fn elsewhere(&self, slot: Slot) -> Elsewhere {
         let states = self.groups.iter().filter_map(Replica::summary);
         let known = states.filter_map(|state| state.moves().whereabouts(slot));
-        // The logs here know nothing of what the next owners did with it.
+        // The local logs do not know where later owners have moved the slot.
         let cluster = self.env.topology.cluster.as_ref();
         let told = cluster.map_or(MoveId::ZERO, |cluster| cluster.brought_by(slot));
         let newest = known.max().filter(|(id, _)| *id >= told);
@@ -286,7 +285,7 @@ impl Store {
         let primary_of = |group| self.shared.peers.primary_of(group);
         let node = match newest.map(|(_, whose)| whose) {
             Some(Whereabouts::Moving) => None,
-            // A primary that is here has not applied as much: soon it has.
+            // If the new owner's primary is local, it has not applied the move yet, but soon will.
             Some(Whereabouts::At(group)) => primary_of(group).filter(|node| *node != own),
             None => match self.shard_elsewhere(slot) {
                 Some(group) => self.node_to_ask(group),

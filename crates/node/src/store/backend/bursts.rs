@@ -1,4 +1,4 @@
-//! What the groups do for the pipelines of front ends, beyond the admission of any request.
+//! The admission rules that are specific to bursts.
 
 use kvorum_front::Admission;
 use kvorum_kv::{Operation, Rule, burst, keys_of};

@@ -1,20 +1,20 @@
-//! The cluster commands: what CLUSTER answers, and where redirects point.
+//! The cluster commands: what `CLUSTER` answers, and where redirects point.
 //!
-//! Cluster-aware clients ask any node for the map, then talk to each slot's primary. Clients cannot
-//! understand one address in two roles (redis-py gives an address the role under which it is named first,
-//! and then counts the keys of one primary of three), and a node here may be primary of some shards and
-//! replica of others. So each node has two ports: one is announced as primary and nothing else, the other
-//! as replica and nothing else. In CLUSTER NODES a line has one role and one primary: there a node is one
-//! line as primary, and one more for each shard that it follows, under a name of that replica's own.
+//! Cluster-aware clients ask any node for the map, then talk to each slot's primary. Clients cannot handle
+//! one address in two roles (redis-py gives an address the role under which it is named first, and then
+//! counts the keys of one primary of three), and a node here may be primary of some shards and replica of
+//! others. So each node has two ports: one is announced as primary and nothing else, the other as replica and
+//! nothing else. In `CLUSTER NODES` a line has one role and one primary: there a node is one line as primary,
+//! and one more for each shard that it follows, under a name of that replica's own.
 //!
-//! Replicas may be left out ([`Config::announces_replicas`]). Some clients remember only those whom the last
-//! map named; they then find nobody to ask when the only primary dies.
+//! Replicas may be left out ([`Config::announces_replicas`]). Some clients remember only the nodes that the
+//! last map named; they then have no node to ask when the only primary dies.
 //!
-//! A node that has failed is marked in CLUSTER NODES and SHARDS, and its replicas are left out of CLUSTER
-//! SLOTS, which has no marks: clients read from every replica that it names.
+//! A node that has failed is marked in `CLUSTER NODES` and `SHARDS`, and its replicas are left out of
+//! `CLUSTER SLOTS`, which has no marks: clients read from every replica that it names.
 //!
-//! Who is primary is soft state: the highest term heard of wins, and nothing is ever decided by it.
-//! A wrong answer costs the client one redirect.
+//! The identity of a primary is soft state: the highest term heard of wins, and nothing is ever decided by
+//! it. A wrong answer costs the client one redirect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,16 +32,16 @@ use crate::format::peer::Wish;
 use crate::replica::Replica;
 use crate::store::Store;
 
-/// What clients are told of one shard.
+/// One shard as it is reported to clients.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct ShardFacts {
     pub(crate) group: GroupId,
     pub(crate) slots: Arc<SlotSet>,
-    /// Its replicas, that of the primary included.
+    /// All replicas, including the primary.
     pub(crate) replicas: BTreeMap<ReplicaId, NodeId>,
-    /// The last node that was heard to be its primary.
+    /// The node of the last known primary.
     pub(crate) primary: Option<NodeId>,
-    /// Whether that is so now, as far as known.
+    /// Whether `primary` is believed to lead now.
     pub(crate) primary_known: bool,
     pub(crate) applied: u64,
     pub(crate) term: u64,
@@ -54,16 +54,16 @@ struct Endpoint<'a> {
     node: NodeId,
     host: &'a str,
     port: u16,
-    /// Of a replica: its shard.
+    /// For a replica, the shard that it follows.
     follows: Option<&'a ShardFacts>,
 }
 
-/// What the answers are made of.
+/// The data from which the `CLUSTER` replies are built.
 struct Facts<'a> {
     config: &'a Config,
     shards: &'a [ShardFacts],
     failed: BTreeSet<NodeId>,
-    /// The port that is asked: it says for which of its roles the node answers.
+    /// The mode of the client's port, which decides the role in which the node answers.
     mode: PortMode,
 }
 
@@ -95,13 +95,13 @@ impl Store {
                 Ok(()) => replies.ok(),
                 Err(text) => replies.error(text),
             },
-            // Links are not made of Redis's bus.
+            // kvorum has no Redis cluster bus, and so no such links.
             Is::ClusterLinks => replies.array(0),
             other => unreachable!("{other:?} is no cluster command"),
         }
     }
 
-    /// CLUSTER COUNTKEYSINSLOT, or with a limit GETKEYSINSLOT: a bounded look at the state of this node.
+    /// `CLUSTER COUNTKEYSINSLOT`, or with a limit `GETKEYSINSLOT`: a bounded look at the state of this node.
     fn in_slot(&self, args: Args<'_>, replies: &mut Replies<'_>) {
         const KEYS_MAX: i64 = 10_000;
         const SLOTS: i64 = SLOT_COUNT as i64;
@@ -128,8 +128,8 @@ impl Store {
         }
     }
 
-    /// CLUSTER FAILOVER, at the port for replicas: the primaries of the shards that are followed here are
-    /// asked to hand over to this node. As in Redis, OK says that it was begun.
+    /// `CLUSTER FAILOVER`, at the port for replicas: the primaries of the shards that are followed here are
+    /// asked to hand over to this node. As in Redis, `OK` only means that the failover has started.
     fn fail_over(&mut self, mode: PortMode, args: Args<'_>) -> Result<(), &'static str> {
         const FORCED: &str = "ERR FORCE and TAKEOVER are not supported: a majority of a shard whose primary \
             is gone elects another by itself, and without a majority acknowledged writes would be lost";
@@ -169,7 +169,8 @@ impl<'a> Facts<'a> {
         })
     }
 
-    /// The node to name for a shard. Where no primary is known, this one will know more when it is asked.
+    /// The node to name for a shard. Without a known primary it is this node, which can redirect the client
+    /// later.
     fn node_of(&self, shard: &ShardFacts) -> NodeId {
         shard.primary.unwrap_or(self.config.node)
     }
@@ -200,7 +201,7 @@ impl<'a> Facts<'a> {
         nodes.filter_map(|node| self.primary(*node)).chain(replicas)
     }
 
-    /// What answers at this port: the node, or its first replica.
+    /// The endpoint that answers at this port: the node, or its first replica.
     fn myself(&self) -> Endpoint<'a> {
         let own = self.all().filter(|one| one.node == self.config.node);
         let count = if self.mode == PortMode::Replica { 2 } else { 1 };
@@ -211,7 +212,7 @@ impl<'a> Facts<'a> {
         self.shards.iter().map(|shard| shard.term).fold(0, u64::max)
     }
 
-    /// A line of CLUSTER NODES: `id host:port@bus flags primary ping pong epoch link slots`.
+    /// A line of `CLUSTER NODES`: `id host:port@bus flags primary ping pong epoch link slots`.
     fn line(&self, one: &Endpoint<'_>) -> String {
         let is_me = one.node == self.config.node && one.name == self.myself().name;
         let myself = if is_me { "myself," } else { "" };
@@ -234,7 +235,7 @@ impl<'a> Facts<'a> {
         line
     }
 
-    /// CLUSTER REPLICAS: the lines of those whose primary is named.
+    /// `CLUSTER REPLICAS`: the lines of the named primary's replicas.
     fn replicas(&self, name: &[u8], replies: &mut Replies<'_>) {
         let node = match self.all().find(|one| one.name.as_bytes() == name) {
             Some(one) if one.follows.is_none() => one.node,
@@ -248,7 +249,7 @@ impl<'a> Facts<'a> {
         }
     }
 
-    /// CLUSTER SLOTS: ranges with the address and name of their primary, and of their replicas.
+    /// `CLUSTER SLOTS`: ranges with the address and name of their primary, and of their replicas.
     fn slots(&self, replies: &mut Replies<'_>) {
         let mut runs = Vec::new();
         for shard in self.shards {
@@ -274,7 +275,7 @@ impl<'a> Facts<'a> {
         }
     }
 
-    /// CLUSTER SHARDS: one entry for each primary, since clients file the entries under its address. An entry
+    /// `CLUSTER SHARDS`: one entry for each primary, since clients index the entries by its address. An entry
     /// has the slots of all shards that the node leads, and the replicas that hold all of them.
     fn shards(&self, replies: &mut Replies<'_>) {
         let mut by_primary: BTreeMap<NodeId, Vec<&ShardFacts>> = BTreeMap::new();
@@ -349,8 +350,8 @@ impl<'a> Facts<'a> {
     }
 }
 
-/// The answers of CLUSTER SLOTS and NODES, encoded once for as long as nothing changes that is in them. Many
-/// clients ask at the same time when a primary falls, and a map can have thousands of ranges.
+/// Cached replies to `CLUSTER SLOTS` and `CLUSTER NODES`, valid until their inputs change. Many clients ask
+/// at the same time when a primary fails, and a map can have thousands of ranges.
 #[derive(Default, Debug)]
 pub(crate) struct EncodedMaps {
     made_of: Vec<ShardFacts>,
@@ -360,7 +361,7 @@ pub(crate) struct EncodedMaps {
 
 impl EncodedMaps {
     fn reply(&mut self, facts: &Facts<'_>, command: Is, replies: &mut Replies<'_>) {
-        // How far a shard has applied is in neither of them.
+        // Neither reply includes the applied index.
         let mut made_of = facts.shards.to_vec();
         made_of.iter_mut().for_each(|shard| shard.applied = 0);
         if made_of != self.made_of || facts.failed != self.failed {

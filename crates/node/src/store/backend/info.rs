@@ -1,4 +1,4 @@
-//! INFO and ROLE: what a node tells cluster clients of its own data and replicas.
+//! `INFO` and `ROLE`: a node's report to cluster clients on its own data and replicas.
 
 use std::collections::BTreeMap;
 
@@ -74,7 +74,7 @@ impl Store {
         }
     }
 
-    /// At the port for replicas: the primary of the first shard that is followed here, and how far that is.
+    /// At the port for replicas: the primary of the first shard that is followed here, and the applied index.
     fn followed(&self, mode: PortMode) -> Option<(&Member, u64)> {
         let config = &self.env.config;
         let mut shards = self.shards().filter(|_| mode == PortMode::Replica);
@@ -83,7 +83,7 @@ impl Store {
         Some((primary, group.summary()?.applied().get()))
     }
 
-    /// How far the first shard is that is led here, and its followers.
+    /// The applied index and the followers of the first shard that this node leads.
     fn led(&self) -> Option<(u64, Vec<(&Member, FollowerStatus)>)> {
         let group = self.shards().find(|group| group.leading())?.status();
         let with_member = |follower: FollowerStatus| {
@@ -125,7 +125,8 @@ impl Store {
         }
     }
 
-    /// ROLE: a primary with the followers of what it leads; at the port for replicas, a replica.
+    /// `ROLE`: a primary with the followers of the first shard that it leads; at the port for replicas, a
+    /// replica.
     pub(super) fn role(&self, mode: PortMode, replies: &mut Replies<'_>) {
         if let Some((primary, applied)) = self.followed(mode) {
             replies.array(5);

@@ -1,8 +1,8 @@
 //! Admission of requests that name no key: a range, a pinned view, some slots, all keys, or the shard
 //! manager's catalog.
 //!
-//! For a cluster client "all keys" are those of the shards that its port stands for: the port for primaries
-//! for what is led here, that for replicas for what is followed.
+//! For a cluster client "all keys" are those of the shards that its port stands for: the shards led here at
+//! the port for primaries, and the shards followed here at the port for replicas.
 
 use std::sync::Arc;
 
@@ -70,7 +70,7 @@ impl Store {
             _ if spec.is_write() && request.mode == PortMode::Replica => {
                 return Admission::Refused(Rejection::unavailable(READONLY));
             }
-            // One Redis runs it in the same shard, whichever node it comes through.
+            // A one-Redis client's command runs in the same shard, whichever node receives it.
             (_, Spread::One, _) if request.is_routed => (Slot::default(), None),
             (_, Spread::Sum | Spread::Join | Spread::Walk, _) if self.misses(request.mode) => {
                 return NO_PRIMARY_YET;
@@ -106,8 +106,8 @@ impl Store {
         }
     }
 
-    /// Holds loans and writes back, so that a mark finds the shard standing still. Nothing rests on that: a
-    /// shard that goes on spoils the mark.
+    /// Holds loans and writes back, so that a mark finds the shard standing still. Safety does not depend on
+    /// that: a shard that keeps changing only makes the mark fail.
     fn admit_for_mark(
         &mut self,
         request: &Request<'_>,
@@ -163,7 +163,7 @@ impl Store {
         }
     }
 
-    /// A request that names slots, for those of them that the group of the first one serves.
+    /// Narrows a request that names slots to the slots served by the group of its first slot.
     fn narrowed(&self, operation: &Operation<'_>, named: &SlotSet) -> Option<ArgsBuf> {
         let Operation { spec, args, .. } = *operation;
         let state = self.summary_of(first_slot(named))?;
@@ -173,7 +173,7 @@ impl Store {
     }
 }
 
-/// A call of SCAN goes to the end of the next stretch of slots that one group serves; `None` behind the last.
+/// Limits a `SCAN` call to the next run of slots that one group serves; `None` after the last.
 fn walk(groups: &[&Replica], args: Args<'_>) -> Option<(Slot, Option<ArgsBuf>)> {
     let stretch = |from: u16| {
         let of = |set: &SlotSet| set.next_from(from).map(|at| (at, set.end_of_run(at)));

@@ -3,8 +3,8 @@
 //! - [`admission`]: which group takes a request; [`keyless`]: if it names no key; [`room`]: if it has room;
 //! - [`reach`]: whether it needs other shards, or may meet a lock;
 //! - [`bursts`]: the commands of pipelines;
-//! - [`questions`]: what front ends ask about logs;
-//! - [`cluster_commands`], [`info`], [`wait_command`]: what cluster clients ask about node and cluster.
+//! - [`questions`]: queries of front ends about logs;
+//! - [`cluster_commands`], [`info`], [`wait_command`]: queries of cluster clients about node and cluster.
 
 mod admission;
 mod bursts;

@@ -1,5 +1,5 @@
-//! What primaries tell front ends about their logs: their terms, the verdicts on writes, and for WAIT how
-//! many disks have them.
+//! A primary's answers to front ends about its log: its term, the verdicts on writes, and for `WAIT` the
+//! number of disks that have them.
 
 use std::sync::Arc;
 
@@ -30,7 +30,8 @@ impl Store {
             .collect()
     }
 
-    /// KVORUM.LINK RECEIPT, COPIES and FEED. The last two are reads, which no replaced primary answers.
+    /// Admits `KVORUM.LINK RECEIPT`, `COPIES` and `FEED`. The last two are reads, which no deposed primary
+    /// answers.
     pub(super) fn admit_question(&mut self, request: &Request<'_>) -> Admission {
         let args = request.operation.args;
         match args.len() {

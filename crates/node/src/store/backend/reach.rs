@@ -27,16 +27,16 @@ const NOT_UPGRADED: &str = "ERR this command or option works once all nodes run 
 /// How a request gets to its keys.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Way {
-    /// It uses those of this shard.
+    /// The request uses only this shard's keys.
     Plain,
-    /// It goes into the log, and may find there that it needs others.
+    /// The request is logged at once, and may discover at apply that it needs keys of other shards.
     Finding,
-    /// It waits for its keys first.
+    /// The request waits for its keys before it is logged.
     Gathering,
 }
 
 impl Store {
-    /// The way of a request at its group; `Err` if it may not use its keys.
+    /// Decides how a request reaches its keys. `Err` if it must wait or is refused.
     #[inline]
     pub(super) fn way_of(
         &self,
@@ -58,10 +58,10 @@ impl Store {
         }
         if request.is_routed && group.executor.lends() {
             let is_here = |name| group.summary().is_some_and(|state| state.serves(name));
-            // Then a key and its namesake in another database may lie in two shards.
+            // With ranges, a key and the key of the same name in another database may lie in two shards.
             let has_ranges = group.summary().is_some_and(|state| state.ordered() != 0);
             let is_guarded = || operation.is_write() && group.loans.requests.guards(operation);
-            // A script that stays with its keys saves every replica the undo.
+            // A script that uses only its declared keys saves every replica the undo log.
             let may_leave = || {
                 has_ranges
                     || operation.transaction.is_some()
@@ -98,8 +98,8 @@ impl Store {
         }
     }
 
-    /// For a request that an older program could not apply. A read enters the log only among the writes of a
-    /// cluster client, so it goes alone.
+    /// Keeps a request out of the log if an older program could not apply it. A read enters the log only
+    /// among the writes of a cluster client, so it goes alone.
     #[cold]
     fn keep_out_of_log(&self, group: &Replica, request: &Request<'_>) -> Result<(), Admission> {
         match request.operation.is_write() || request.operation.finds_keys() {
@@ -115,7 +115,8 @@ impl Store {
     /// Refuses a request for the group's level, once a round of reads has confirmed that level. Otherwise:
     ///
     /// 1. The primary is paused. The others elect another one, which raises the level.
-    /// 2. The old primary wakes and refuses an MSET. Its front end splits it, and other clients see a half.
+    /// 2. The old primary wakes and refuses an `MSET`. Its front end splits it, and other clients see half of
+    ///    it.
     pub(super) fn refuse_for_level(
         &mut self,
         at: usize,
@@ -135,7 +136,8 @@ impl Store {
         Admission::Taken
     }
 
-    /// A cluster client cannot use the keys of an ordered database, also not as the target of COPY or MOVE.
+    /// A cluster client cannot use the keys of an ordered database, not even as the target of `COPY` or
+    /// `MOVE`.
     #[inline]
     pub(super) fn refusal_by_order(&self, request: &Request<'_>) -> Option<Admission> {
         let (table, operation) = (&self.env.ranges, request.operation);
@@ -173,7 +175,8 @@ impl Store {
     }
 }
 
-/// The words of COPY and MOVE do not have the name of a key in another database.
+/// Whether an operation includes `COPY` or `MOVE`. Their arguments lack the full name of a target key in
+/// another database.
 pub(super) fn hides_key(operation: &Operation<'_>) -> bool {
     let is_one = |words: kvorum_resp::Args<'_>| {
         let mut names = [b"copy", b"move"].iter();

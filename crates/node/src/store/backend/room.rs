@@ -1,13 +1,13 @@
 //! Whether a group has room for another request.
 //!
-//! A full disk and full memory last, so the write is refused. Overload passes, so the request is held, and
-//! its connection is not read meanwhile. A refusal would break the order of a pipeline:
+//! A full disk and full memory are lasting conditions, so the write is refused. Overload is transient, so the
+//! request is held, and its connection is not read meanwhile. A refusal would break the order of a pipeline:
 //!
-//! 1. A cluster client sends two writes of one key. The first is answered with TRYAGAIN.
+//! 1. A cluster client sends two writes of one key. The first is answered with `TRYAGAIN`.
 //! 2. The group catches up and takes the second.
 //! 3. The client sends the first again, and it overwrites the second.
 //!
-//! The front end of a one-Redis client keeps the order itself, so a link is told TRYAGAIN at once.
+//! The front end of a one-Redis client keeps the order itself, so a link is told `TRYAGAIN` at once.
 
 use kvorum_front::{Admission, Origin, Request};
 use kvorum_kv::{OUT_OF_MEMORY, Operation};
@@ -41,7 +41,7 @@ fn may_add_data(operation: &Operation<'_>) -> bool {
 }
 
 impl Store {
-    /// What becomes of a request for which a group has no room; `None` if it may go on.
+    /// Delays or refuses a request for which the group has no room. `None` if it may proceed.
     #[inline]
     pub(super) fn turn_away(
         &self,
@@ -89,7 +89,7 @@ impl Store {
         }
     }
 
-    /// What becomes of a write while a node is full and nothing is evicted; `None` if it may go on.
+    /// Delays or refuses a write while a node is full and nothing is evicted. `None` if it may proceed.
     fn without_memory(&self, group: &Replica, operation: &Operation<'_>) -> Option<Admission> {
         if !self.knows_room(group) && may_add_data(operation) {
             return Some(Admission::Later(ROOM_UNKNOWN, 0));
@@ -103,7 +103,8 @@ impl Store {
         (operation.needs_memory()).then(|| Admission::error(OUT_OF_MEMORY))
     }
 
-    /// Pinned views keep the values that clients delete, so they go when the process runs out of memory.
+    /// Pinned views keep the values that clients delete, so they are dropped when the process runs out of
+    /// memory.
     pub(crate) fn set_memory_exhausted(&mut self, is_exhausted: bool, effects: &mut Vec<Effect>) {
         self.env.is_memory_exhausted = is_exhausted;
         if is_exhausted {
@@ -129,7 +130,7 @@ impl Store {
         }
     }
 
-    /// Without a next segment, the rest of the log is kept for what certainly adds no data.
+    /// Without a next segment, the rest of the log is kept for writes that certainly add no data.
     #[inline]
     fn log_is_full(&self, group: &Replica, operation: &Operation<'_>) -> bool {
         let log = &self.shared.log;
@@ -141,7 +142,7 @@ impl Store {
                     ))
     }
 
-    /// What a group's writes wait for, if too many do.
+    /// The error text that names the bottleneck, if too many of the group's writes are waiting.
     fn overload(&self, group: &Replica) -> Option<&'static str> {
         let uncommitted =
             group.requests.batches.unproposed_bytes() + group.raft.uncommitted_bytes();
@@ -156,9 +157,9 @@ impl Store {
         }
     }
 
-    /// Whether a node of the group's replicas has as much as it may have: it must apply what this one
-    /// proposes, and would be killed. This only saves the way through the log: what is on it already is not
-    /// seen here, so the entry says how much there may be.
+    /// Whether any node of the group has reached its memory limit. That node must apply all proposals, and
+    /// would be killed. This check only saves a trip through the log: it does not see writes in flight, so
+    /// each entry carries its own limit.
     fn memory_is_full(&self, group: &Replica) -> bool {
         let own = self.env.config.memory_bytes_max;
         let mut members = group.raft.membership().nodes.values();

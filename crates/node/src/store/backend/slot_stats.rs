@@ -1,4 +1,4 @@
-//! CLUSTER SLOT-STATS: how many keys the slots of this node have.
+//! `CLUSTER SLOT-STATS`: how many keys the slots of this node have.
 
 use std::cmp::Reverse;
 use std::ops::RangeInclusive;
@@ -18,7 +18,7 @@ const METRIC: &[u8] = b"key-count";
 #[derive(PartialEq, Eq, Debug)]
 enum Asked {
     Range(RangeInclusive<u16>),
-    /// So many of those with the fewest keys, or with the most.
+    /// The `limit` slots with the fewest keys, or with the most.
     Ordered {
         limit: usize,
         is_rising: bool,
@@ -26,8 +26,8 @@ enum Asked {
 }
 
 impl Store {
-    /// The port for replicas tells the slots of the shards that this node follows, the other port those that
-    /// it leads: so all primaries together tell each slot once.
+    /// The port for replicas reports the slots of the shards that this node follows, the other port those
+    /// that it leads: so all primaries together report each slot once.
     pub(super) fn slot_stats(&self, mode: PortMode, args: Args<'_>, replies: &mut Replies<'_>) {
         let asked = match Asked::parse(args) {
             Ok(asked) => asked,

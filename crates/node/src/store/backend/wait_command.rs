@@ -1,6 +1,6 @@
-//! WAIT: how far the writes of a connection have got.
+//! `WAIT`: how many replicas have a connection's writes.
 //!
-//! Every acknowledged write is on the disks of a majority already, so WAIT is never needed for safety;
+//! Every acknowledged write is on the disks of a majority already, so `WAIT` is never needed for safety;
 //! programs written for Redis ask it all the same, and get a true answer.
 
 use kvorum_base::GroupId;
@@ -11,16 +11,16 @@ use crate::replica::Replica;
 use crate::replica::requests::batch::BatchNumber;
 use crate::store::Store;
 
-/// One WAIT.
+/// A pending `WAIT` command.
 #[derive(Debug)]
 pub(crate) struct Wait {
     to: ReplyTo,
     /// The groups that have not been counted, with the connection's last write to each.
     open: Vec<(BatchNumber, GroupId)>,
-    /// How many replicas besides this one must have the writes, and the least that a group has counted.
+    /// The number of followers required, and the lowest count of any group so far.
     wanted: u64,
     least: Option<u64>,
-    /// When to answer with what there is; `None` for never.
+    /// The tick at which to reply with the current count; `None` for no timeout.
     until_tick: Option<u64>,
 }
 
@@ -32,7 +32,7 @@ impl Store {
         };
         let led = self.shards().filter(|group| group.leading());
         let mut open = Vec::from_iter(led.map(|group| (last_write(order, group.id), group.id)));
-        // The groups that it wrote to. Without any, one says how many replicas follow it.
+        // Keep the groups that the connection wrote to. If there are none, count the followers of one group.
         open.sort_by_key(|(batch, _)| std::cmp::Reverse(*batch));
         open.truncate(open.partition_point(|(batch, _)| *batch > 0).max(1));
         let until_tick = (ms > 0).then(|| self.env.now_tick + ms.div_ceil(self.env.config.tick_ms));
@@ -46,7 +46,7 @@ impl Store {
         Admission::Taken
     }
 
-    /// Answers every WAIT that has what it wants, or has waited long enough.
+    /// Answers every `WAIT` that has enough replicas or has timed out.
     pub(crate) fn answer_waits(&mut self, front: &mut Front) {
         for mut wait in std::mem::take(&mut self.waits) {
             let is_due = wait.until_tick.unwrap_or(u64::MAX) <= self.env.now_tick;
@@ -72,7 +72,7 @@ impl Store {
     }
 }
 
-/// Writes whose batches have ended are at or below the commit index.
+/// Counts the followers that have reached the commit index, which covers all writes of resolved batches.
 fn followers_up_to_date(group: &Replica) -> u64 {
     let (peers, commit) = (group.raft.status().peers, group.raft.commit());
     peers.iter().filter(|peer| peer.matched >= commit).count() as u64

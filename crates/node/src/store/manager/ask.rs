@@ -1,8 +1,8 @@
-//! Requests on their way to the shard manager's primary, and the answers on their way back.
+//! Forwards requests to the shard manager's primary, and returns its answers.
 //!
-//! A request is handed on once. One that was handed to another node may have been applied, whatever
-//! becomes of the link: without an answer its outcome is unknown, and whoever asked has to look before
-//! repeating it. One that waits because no primary is known was certainly not.
+//! A request is forwarded once. A forwarded request may have been applied, whatever happens to the link:
+//! without an answer its outcome is unknown, and the requester must check before it retries. A request that
+//! is held because no primary is known was certainly not applied.
 
 use std::collections::BTreeMap;
 
@@ -13,20 +13,20 @@ use crate::effect::Effect;
 use crate::format::manager::{Answer, ManagerMessage};
 use crate::store::Store;
 
-/// Who wants to know.
+/// The recipient of a request's answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Who {
-    /// Nobody: it is repeated until the state shows it.
+    /// No answer is needed: the request is repeated until the state reflects it.
     Nobody,
-    /// The plan of this primary.
+    /// This primary's planner.
     Planner,
     /// An operator, through this node's shell.
     Operator(u64),
-    /// Another node, under its number.
+    /// Another node, with its request number.
     Peer(NodeId, u64),
 }
 
-/// In the log of the group, and not applied yet.
+/// A request that is in the manager's log and not applied yet.
 #[derive(Debug)]
 struct Proposed {
     index: Index,
@@ -35,7 +35,7 @@ struct Proposed {
     since_tick: u64,
 }
 
-/// Waits for a primary, or for the answer of one.
+/// A request that waits for a primary to be known, or for its answer.
 #[derive(Debug)]
 struct WaitingRequest {
     request: Request,
@@ -43,43 +43,43 @@ struct WaitingRequest {
     since_tick: u64,
 }
 
-/// Requests that have come to no end yet.
+/// Outstanding requests to the shard manager.
 #[derive(Debug, Default)]
 pub(crate) struct Asks {
     held: Vec<WaitingRequest>,
-    /// With another node, by number.
+    /// Requests forwarded to another node, by number.
     handed: BTreeMap<u64, (NodeId, WaitingRequest)>,
     proposed: Vec<Proposed>,
     /// Answers to be delivered at the end of the turn.
     answers: Vec<(Who, Answer)>,
-    /// The highest number of each node: a frame may come twice.
+    /// The highest request number seen from each node, to detect duplicate frames.
     numbers: BTreeMap<NodeId, u64>,
     next_number: u64,
 }
 
 impl Asks {
-    /// An entry of the group was applied here.
+    /// Resolves the proposed requests up to an entry that the manager's local replica has applied.
     pub(crate) fn applied(&mut self, index: Index, term: Term, reply: Reply) {
         let mut reply = Some(reply);
         for own in self.proposed.extract_if(.., |own| own.index <= index) {
             let answer = match (own.index == index, own.term == term) {
                 (true, true) => reply.take().map_or(Answer::Unknown, Answer::Replied),
-                // Another entry has its place.
+                // Another entry has replaced the request.
                 (true, false) => Answer::NotDone,
-                // A snapshot has jumped over its place.
+                // A snapshot has skipped the request's index.
                 (false, _) => Answer::Unknown,
             };
             self.answers.push((own.who, answer));
         }
     }
 
-    /// Says to an operator what became of something that was done here.
+    /// Queues the reply to an operator's request that was handled locally.
     pub(crate) fn answer_operator(&mut self, token: u64, reply: Reply) {
         let answer = Answer::Replied(reply);
         self.answers.push((Who::Operator(token), answer));
     }
 
-    /// Another node says what became of a request.
+    /// Handles another node's answer to a forwarded request.
     pub(super) fn answered(&mut self, from: NodeId, number: u64, answer: Answer) {
         if self
             .handed
@@ -92,20 +92,20 @@ impl Asks {
             return;
         };
         match answer {
-            // That node is primary no more: another may be.
+            // That node is no longer the primary. Retry with the next one.
             Answer::NotDone => self.held.push(held),
             answer => self.answers.push((held.who, answer)),
         }
     }
 
-    /// Whether anything that this primary planned is on its way.
+    /// Whether any proposal of the planner is outstanding.
     pub(super) fn plans(&self) -> bool {
         self.proposed.iter().any(|own| own.who == Who::Planner)
     }
 }
 
 impl Store {
-    /// Has a request proposed to the shard manager, here or elsewhere.
+    /// Proposes a request to the shard manager, or forwards it to the manager's primary.
     pub(crate) fn manage(&mut self, request: Request, who: Who) {
         if !request.reads_back() {
             let refused = Answer::Replied(Reply::Refused(Refusal::Malformed));
@@ -158,7 +158,7 @@ impl Store {
         }
     }
 
-    /// Another node has something to be proposed.
+    /// Handles a request forwarded by another node, unless it is a duplicate.
     pub(super) fn asked(&mut self, from: NodeId, number: u64, request: Request) {
         let last = self.manager.asks.numbers.entry(from).or_default();
         if *last < number {
@@ -167,14 +167,14 @@ impl Store {
         }
     }
 
-    /// Tries again what waits for a primary.
+    /// Retries the requests that wait for a primary.
     pub(super) fn ask_held(&mut self) {
         for held in std::mem::take(&mut self.manager.asks.held) {
             self.hand_on(held);
         }
     }
 
-    /// Tells those who have waited too long what is known.
+    /// Answers requests past their deadline: held ones as not done, the others as unknown.
     pub(super) fn give_up_asks(&mut self) {
         let deadline = self.env.config.deadline_ticks;
         let Some(tick) = self.env.now_tick.checked_sub(deadline) else {

@@ -1,11 +1,12 @@
-//! Which range is to move to which shard: one at a time, and only when no slot is on its way.
+//! Chooses ranges to move between shards: one at a time, and only when no slot is moving.
 //!
 //! 1. A range goes from the busiest shard to the quietest, if that makes their loads more even.
-//! 2. One goes from the fullest to the emptiest, if that makes their bytes more even.
-//! 3. A small, quiet range goes to such a neighbour, whose primary then joins them.
+//! 2. A range goes from the fullest shard to the emptiest, if that makes their bytes more even.
+//! 3. A small, quiet range goes to the shard of a small, quiet neighbour, whose primary then joins them.
 //!
-//! Each rule takes at most two thirds of a difference, so no range swings. The second rule takes no busy
-//! range to a busier shard, or it would undo the first; and it leaves the ranges of the third alone.
+//! Each rule takes at most two thirds of a difference, so no range moves back and forth. The second rule
+//! takes no busy range to a busier shard, or it would undo the first; and it leaves the ranges of the third
+//! alone.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,7 @@ use kvorum_front::{RangeNote, RangeTable};
 use crate::config::RangeLimits;
 use crate::limits::RANGE_SMALL_DIVISOR;
 
-/// What the shard manager's primary is to propose for the ranges, if anything.
+/// The next range move for the shard manager's primary to propose, if any.
 pub(crate) fn command(
     cluster: &State,
     room: &Room<'_>,
@@ -83,8 +84,8 @@ fn sums(notes: &[&RangeNote], shards: &[GroupId], measure: Measure) -> BTreeMap<
     shards.iter().map(sum).collect()
 }
 
-/// The range that best halves the difference to the shard with the least, if that is large enough. The shard
-/// with the most may have no such range, so each is tried in turn.
+/// The range that best halves a shard's lead over the lowest shard by `measure`, if that lead is large
+/// enough. The highest shard may have no such range, so each is tried in turn.
 fn even_out(
     notes: &[&RangeNote],
     shards: &[GroupId],
@@ -96,7 +97,7 @@ fn even_out(
     let mut ranked: Vec<(u64, GroupId)> = sums.iter().map(|(shard, sum)| (*sum, *shard)).collect();
     ranked.sort_unstable();
     ranked.iter().rev().find_map(|(sum, from)| {
-        // Shards with much differ by more through chance alone.
+        // The threshold scales with the sum, since large sums differ more by chance alone.
         let difference =
             Some(sum - lowest).filter(|difference| *difference >= least.max(sum / 4))?;
         let helps = |note: &&&RangeNote| {
@@ -110,8 +111,8 @@ fn even_out(
     })
 }
 
-/// A range that would be joined with its neighbour if both were in one shard. Ranges only go down, so that
-/// none is wanted by both of its neighbours.
+/// A range that would be joined with its neighbour if both were in one shard. Ranges move only to their lower
+/// neighbour, so that none is wanted by both of its neighbours.
 fn gather(notes: &[&RangeNote], shards: &[GroupId]) -> Option<(Slot, GroupId)> {
     notes.windows(2).find_map(|pair| {
         let (lower, upper) = (pair[0], pair[1]);
@@ -134,7 +135,7 @@ mod tests {
 
     const MB: u64 = 1 << 20;
 
-    /// Ranges in a row, each with its shard, bytes and load. Gives their shards once nothing moves any more.
+    /// Balances adjacent ranges, each given as shard, bytes and load. Returns their final shards.
     fn balanced(ranges: &[(u64, u64, u64)]) -> Vec<u64> {
         let note = |(at, (shard, bytes, load)): (usize, &(u64, u64, u64))| RangeNote {
             bounds: Bounds::new(0, &[at as u8], &[at as u8 + 1]).expect("keys"),

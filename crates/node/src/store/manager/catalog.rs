@@ -1,8 +1,8 @@
 //! Every node holds the newest catalog that it has heard of, for the users and settings in it.
 //!
-//! It is too large to travel with the shard manager's state. A node takes it from its own replicas, or from
-//! any node that has a newer one: each says its version to all others, and who lags asks one of them. A
-//! cluster that never had a catalog says nothing.
+//! The catalog is too large to travel with the shard manager's state. A node takes it from its own replicas,
+//! or from any node that has a newer one: each announces its version to all others, and a node that lags asks
+//! one of them. A cluster that never had a catalog sends no announcements.
 
 use std::sync::Arc;
 
@@ -20,9 +20,9 @@ use crate::store::Store;
 #[derive(Debug, Default)]
 pub(super) struct Catalogs {
     newest: Arc<Catalog>,
-    /// The version that the other nodes were told last.
+    /// The version last announced to the other nodes.
     told: u64,
-    /// Before this tick no other node is asked.
+    /// Earliest tick for the next request for a catalog.
     next_ask_tick: u64,
     /// The settings in force, and the node's own limits of memory and moves that they replace.
     tuning: Tuning,
@@ -32,7 +32,7 @@ pub(super) struct Catalogs {
 }
 
 impl Store {
-    /// A tick: the front end, the replicas and the other nodes learn from each other.
+    /// Spreads the newest catalog among the front end, the replicas and the other nodes. Called every tick.
     pub(crate) fn share_catalog(&mut self, front: &mut Front) {
         for state in self.summaries() {
             front.take_catalog(state.catalog());

@@ -1,7 +1,7 @@
-//! What the logs of this node's groups have decided and the shard manager does not know yet.
+//! Reports decisions in the logs of local groups that the shard manager does not know yet.
 //!
-//! Evidence is told by the primary of the group whose log has it, once that has applied it, and told
-//! again until the manager's state shows it. Told twice it is refused the second time: no harm.
+//! A group's primary reports evidence once it has applied it, and repeats it until the manager's state
+//! reflects it. A duplicate is refused, which is harmless.
 
 use kvorum_base::{Bug, MoveId, Planted};
 use kvorum_cluster::{Command, Evidence, OrderNumber};
@@ -13,17 +13,17 @@ use crate::pace::Pace;
 use crate::replica::Replica;
 use crate::store::Store;
 
-/// When what was last told.
+/// Limits how often each piece of evidence is reported.
 #[derive(Debug, Default)]
 pub(super) struct Evidences {
     moves: Pace<MoveId>,
     orders: Pace<OrderNumber>,
-    /// Not before this tick again.
+    /// Earliest tick for the next report of recoveries.
     recoveries: u64,
 }
 
 impl Store {
-    /// Tells what is known of open moves and of orders.
+    /// Reports the known outcomes of orders, open moves and recoveries.
     pub(super) fn tell_evidence(&mut self) {
         self.tell_evidence_of_orders();
         self.tell_evidence_of_moves();
@@ -93,7 +93,7 @@ fn evidence_as_target(group: &Replica, id: MoveId, planted: Planted) -> Option<E
     }
 }
 
-/// Whether a move from this group was cancelled before it was sealed.
+/// Evidence that a move from this group was cancelled before it was sealed.
 fn evidence_as_source(group: &Replica, id: MoveId) -> Option<Evidence> {
     let (by, at) = (group.id, group.may_drive().then(|| group.raft.applied())?);
     let cancelled = group.summary()?.moves().ended.get(&id) == Some(&Ended::Cancelled);

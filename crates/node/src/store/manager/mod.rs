@@ -1,8 +1,7 @@
 //! The shard manager's group, as every node of a cluster sees it.
 //!
-//! Group 0 is a group like all others: its log, its elections, its snapshots are theirs. What it replicates
-//! beside a keyspace, which has only the catalog, is one value, the `cluster` crate's `State`. This room
-//! brings it together with the nodes:
+//! Group 0 has a log, elections and snapshots like any other group. Beside a keyspace, which holds only the
+//! catalog, it replicates one value: the `cluster` crate's `State`. This module connects it to the nodes:
 //!
 //! ```text
 //! operator ─► any node ─ ask ─►  primary of group 0  ─► its log ─► State at each replica
@@ -12,14 +11,14 @@
 //! every node  ◄────── state ──────────┘
 //! ```
 //!
-//! - [`ask`]: requests on their way to the primary, and the answers on their way back;
-//! - [`watch`]: every node holds the newest state it has heard of, and the primary sees to that;
+//! - [`ask`]: forwards requests to the primary, and returns its answers;
+//! - [`watch`]: distributes the newest state from the primary to every node;
 //! - [`catalog`]: the same for users and settings;
-//! - [`evidence`]: what this node's groups have decided, told until the state says it too;
+//! - [`evidence`]: reports the decisions of local groups until the state reflects them;
 //! - [`balance`]: which range moves to which shard;
-//! - [`plan`]: what the primary proposes by itself.
+//! - [`plan`]: the commands that the primary proposes by itself.
 //!
-//! Nothing that a client is promised depends on any of it. A node that hears no manager serves on.
+//! No guarantee to clients depends on this module. A node that cannot reach the manager keeps serving.
 //!
 //! A node that hears no primary asks all other nodes, since the primary may have joined while the node was
 //! down. Only this state says which slots a group begins with. An operator's order has an issuer that the
@@ -47,7 +46,7 @@ use evidence::Evidences;
 use plan::Planner;
 use watch::Watchers;
 
-/// What a node keeps of its dealings with the shard manager. None of it outlives the process.
+/// A node's state for talking to the shard manager. It is not persisted.
 #[derive(Debug, Default)]
 pub(crate) struct Manager {
     pub(crate) asks: Asks,
@@ -55,14 +54,14 @@ pub(crate) struct Manager {
     evidences: Evidences,
     planner: Planner,
     watchers: Watchers,
-    /// What other nodes told this one, which is the primary or was, and when.
+    /// Each node's last report to this node as the current or a former primary, and its tick.
     reports: BTreeMap<NodeId, (Report, u64)>,
-    /// The state that was last reported as held.
+    /// The newness of the state that this node last reported as held.
     reported: Index,
 }
 
 impl Store {
-    /// What is due by time.
+    /// Runs the periodic work: evidence, planning, state distribution, reports and timeouts.
     pub(crate) fn tick_manager(&mut self) {
         let now = self.env.now_tick;
         if now.is_multiple_of(MANAGER_LOOK_TICKS) {
@@ -77,7 +76,7 @@ impl Store {
             .cluster
             .as_ref()
             .map(|cluster| cluster.newness());
-        // Where a replica of the manager is, nobody sends states and waits to hear that they are held.
+        // A node with a replica of the manager is not sent states, so it need not acknowledge them.
         let watches = self.groups.iter().all(|group| group.id != MANAGER);
         let is_news = watches && held.unwrap_or_default() != self.manager.reported;
         if now.is_multiple_of(REPORT_TICKS) || is_news {
@@ -90,7 +89,7 @@ impl Store {
         self.give_up_asks();
     }
 
-    /// What this turn brought: a newer state, answers.
+    /// Adopts the state applied in this turn, and delivers answers.
     pub(crate) fn manager_end_of_turn(&mut self) {
         self.learn_from_own_replica();
         for (index, term, reply) in self.shared.out.manager_replies.drain(..) {
@@ -99,7 +98,6 @@ impl Store {
         self.deliver_answers();
     }
 
-    /// A message of another node.
     pub(crate) fn manager_message(&mut self, from: NodeId, message: ManagerMessage) {
         let now = self.env.now_tick;
         match message {
@@ -127,7 +125,7 @@ impl Store {
             }
             ManagerMessage::WantsState => self.manager.watchers.forget(from),
             ManagerMessage::State(bytes) => {
-                // Of a newer version than this program can read: the old state has to do.
+                // If the format is too new for this program, keep the old state.
                 if let Ok(state) = kvorum_cluster::State::decode(&bytes) {
                     self.shared.learn(&state.into(), &mut self.env);
                 }
@@ -135,8 +133,7 @@ impl Store {
         }
     }
 
-    /// Where the shard manager's replica is among the groups here, if it leads and may act: it has
-    /// applied what was decided before it.
+    /// The index in `groups` of the manager's replica, if it leads and has applied an entry of its term.
     fn manager_seat(&self) -> Option<usize> {
         let at = self.groups.iter().position(|group| group.id == MANAGER)?;
         self.groups[at].may_drive().then_some(at)

@@ -1,7 +1,7 @@
-//! What the shard manager's primary proposes by itself: what follows from the state, and who is dead.
+//! The commands that the manager's primary proposes by itself: the next steps of the plan, and node health.
 //!
-//! A plan is made when all of the last one was applied, so that none is made twice. If everything in one
-//! was refused, the next waits longer and longer: what it was made of has not changed.
+//! A plan is made only after the previous one is fully applied, so that none is made twice. If a whole plan
+//! is refused, the next one backs off exponentially, since its inputs have not changed.
 
 use kvorum_base::NodeId;
 use kvorum_cluster::{
@@ -18,18 +18,17 @@ use crate::limits::{
 };
 use crate::store::Store;
 
-/// How planning goes.
 #[derive(Debug, Default)]
 pub(super) struct Planner {
     /// Since when this node may plan.
     since_tick: Option<u64>,
-    /// No plan before it.
+    /// Earliest tick for the next plan.
     not_before_tick: u64,
-    /// How long to wait when all of a plan was refused.
+    /// The current back-off after a plan was refused entirely.
     pause_ticks: u64,
-    /// Whether some of the last plan was done.
+    /// Whether any command of the last plan succeeded.
     was_done: bool,
-    /// A plan was made whose answers are not judged yet.
+    /// The answers to the last plan are not evaluated yet.
     is_open: bool,
     /// When there was last something to do, or the balance of ranges was looked at.
     busy_tick: u64,
@@ -43,7 +42,7 @@ impl Planner {
             if !matches!(reply, Reply::Refused(_)));
     }
 
-    /// Judges the last plan; says whether another may be made now.
+    /// Updates the back-off from the last plan's answers. Returns whether another plan may be made now.
     fn is_due(&mut self, now: u64) -> bool {
         if std::mem::take(&mut self.is_open) {
             self.pause_ticks = match std::mem::take(&mut self.was_done) {
@@ -57,7 +56,7 @@ impl Planner {
 }
 
 impl Store {
-    /// As primary: proposes what is to be done next.
+    /// On the manager's primary, proposes the next commands.
     pub(super) fn plan(&mut self) {
         let now = self.env.now_tick;
         let Some(seat) = self.manager_seat() else {
@@ -113,8 +112,8 @@ impl Store {
         self.manager.planner.wait.clone()
     }
 
-    /// Whether all nodes that work have reported to this primary, or had the time to: a plan that knows no
-    /// sizes would put replicas where there is no room for them.
+    /// Whether all live nodes have reported to this primary, or had the time to: a plan that knows no sizes
+    /// would put replicas where there is no room for them.
     fn knows_enough(&self, cluster: &State, since: u64) -> bool {
         let mut alive = (cluster.nodes().iter()).filter(|(_, node)| node.health == Health::Alive);
         let reports = &self.manager.reports;
@@ -125,7 +124,7 @@ impl Store {
         self.env.now_tick >= since + 2 * REPORT_TICKS || alive.all(has_said)
     }
 
-    /// What nodes have reported, as the plan wants it.
+    /// The state that the nodes have reported, as input for the plan.
     fn hearsay(&self, cluster: &State) -> Hearsay {
         let mut hearsay = Hearsay::default();
         for (node, (report, _)) in &self.manager.reports {
@@ -155,7 +154,7 @@ impl Store {
             let bytes: u64 = hosted
                 .filter_map(|(group, _)| hearsay.group_bytes.get(group))
                 .sum();
-            // What a node can evict is room too.
+            // Evictable bytes count as free memory.
             let evictable = bytes.saturating_sub(lasting)
                 * u64::from(limit > 0 && self.shared.eviction.is_on());
             Some((*node, limit.saturating_add(evictable)))
@@ -174,7 +173,7 @@ impl Store {
         hearsay
     }
 
-    /// Who is dead, alive again, or has lost promises.
+    /// Commands that report nodes as dead, alive again, or damaged.
     fn health_commands(&self, cluster: &State, since: u64) -> Vec<Command> {
         let (now, config) = (self.env.now_tick, &self.env.config);
         let mut commands = Vec::new();
@@ -209,9 +208,9 @@ impl Store {
         commands
     }
 
-    /// The groups of a silent node for which this primary has to speak, since most of their voters are
-    /// silent. Else the nodes of a group that lives on nodes of its own would never be dead when all of
-    /// them are, and what waits for that group would be counted as work that gets on.
+    /// Makes this primary the witness for each group of a silent node in which most voters are silent.
+    /// Otherwise the nodes of a group on dedicated nodes would never be declared dead if all of them failed,
+    /// and work that waits for that group would count as making progress.
     fn speaks_for(&self, cluster: &State, silent: NodeId, since: u64) -> Vec<Witness> {
         let (now, config) = (self.env.now_tick, &self.env.config);
         let is_silent = |node: NodeId| {
@@ -231,7 +230,7 @@ impl Store {
         speaks.collect()
     }
 
-    /// The primaries that have not heard a node for as long as makes one dead.
+    /// The primaries that have not heard from a node for long enough to declare it dead.
     fn witnesses(&self, silent: NodeId) -> Vec<Witness> {
         let dead_ms = self.env.config.node_dead_ticks * self.env.config.tick_ms;
         let mut witnesses = Vec::new();

@@ -1,14 +1,14 @@
 //! Every node holds the newest state of the shard manager that it has heard of.
 //!
-//! Where a replica of the manager's group lives it is what that has applied. To all other nodes the
-//! primary sends it when it has changed, at most ten times a second, and again until they report that they
-//! hold it. Of two states the one with more entries in it is newer, unless entries were lost meanwhile
+//! A node with a replica of the manager uses that replica's applied state. To all other nodes the primary
+//! sends it when it has changed, at most ten times a second, and again until they report that they hold it.
+//! Of two states the one with more entries in it is newer, unless entries were lost meanwhile
 //! ([`kvorum_cluster::State::newness`]).
 //!
 //! A state grows with the cluster, up to hundreds of kilobytes. So a node of level 4 that was sent the last
-//! state gets only the changes ([`crate::format::changes`]). In every doubt it gets the whole state: from a
-//! new primary, while its link is broken, when it does not report the state in time, and when it cannot apply
-//! the changes, which it says at once.
+//! state gets only the changes ([`crate::format::changes`]). In any doubt it gets the whole state: from a new
+//! primary, while its link is broken, when it does not report the state in time, and when it cannot apply the
+//! changes, which it reports at once.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -23,10 +23,10 @@ use crate::format::manager::{Led, ManagerMessage, Report};
 use crate::limits::{HEAVY_SLOTS_MAX, LARGE_SLOTS_MAX, REPORT_TICKS, STATE_RETRY_TICKS};
 use crate::store::Store;
 
-/// The bytes above which few slots make a move.
+/// The slot size above which a move reaches its byte limit before its slot limit.
 const LARGE: u64 = MOVE_BYTES_MAX / MOVE_SLOTS_MAX as u64;
 
-/// What was sent to those who watch: how new it was, and when.
+/// The newness of the state last sent to each watching node, and the tick.
 #[derive(Debug, Default)]
 pub(super) struct Watchers {
     sent: BTreeMap<NodeId, (Index, u64)>,
@@ -40,8 +40,8 @@ impl Watchers {
         self.sent.remove(&node);
     }
 
-    /// Notes a state that is about to be sent. Returns it whole, and its changes since the last one with that
-    /// one's newness, if they are shorter.
+    /// Records a state that is about to be sent. Returns its full encoding and, if shorter, its changes since
+    /// the previous state together with that state's newness.
     fn encode(&mut self, state: &State) -> (Bytes, Option<(Index, Bytes)>) {
         let newness = state.newness();
         if let Some((_, whole)) = self.last.as_ref().filter(|(last, _)| *last == newness) {
@@ -56,7 +56,7 @@ impl Watchers {
 }
 
 impl Store {
-    /// Takes what the replica here has applied.
+    /// Adopts the state that the manager's local replica has applied.
     pub(super) fn learn_from_own_replica(&mut self) {
         let mut groups = self.groups.iter();
         let state = groups
@@ -67,7 +67,7 @@ impl Store {
         }
     }
 
-    /// As primary: sends the state to those who have none, or an old one.
+    /// As primary: sends the state to the nodes that have none, or an old one.
     pub(super) fn push_state(&mut self) {
         let Some(at) = self.manager_seat() else {
             self.manager.watchers = Watchers::default();
@@ -137,7 +137,7 @@ impl Store {
         }
     }
 
-    /// Tells the primary what this node knows.
+    /// Sends this node's report to the manager's primary.
     pub(super) fn report(&mut self) {
         let own = self.env.config.node;
         let report = self.own_report();
@@ -255,7 +255,7 @@ impl Store {
             let heavy = self.heavy_slots().into_iter();
             large.extend(heavy.take(LARGE_SLOTS_MAX - large.len()));
         }
-        // Each slot once, rising.
+        // Deduplicate and sort by slot.
         BTreeMap::from_iter(large).into_iter().collect()
     }
 

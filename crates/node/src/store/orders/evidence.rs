@@ -1,7 +1,7 @@
-//! What became of orders, as far as this node can prove it now.
+//! The outcomes of orders that this node can prove.
 //!
-//! All of it stays true: what a log has applied, and what this node has on its disk. So it can be told late
-//! and twice.
+//! Evidence stays true, since it rests on applied entries and on this node's disk. So it may be reported late
+//! or twice.
 
 use kvorum_base::{GroupId, ReplicaId};
 use kvorum_cluster::{Order, OrderNumber, Outcome, Task};
@@ -9,8 +9,7 @@ use kvorum_cluster::{Order, OrderNumber, Outcome, Task};
 use crate::store::Store;
 
 impl Store {
-    /// The outstanding orders, as far as this node knows, of which it can prove what became of them; with
-    /// the proof.
+    /// The outstanding orders whose outcome this node can prove, each with that outcome.
     pub(crate) fn evidence(&self) -> Vec<(OrderNumber, Outcome)> {
         let Some(cluster) = self
             .env
@@ -40,17 +39,17 @@ impl Store {
         evidence
     }
 
-    /// What became of an order to this node that is over.
+    /// The outcome of a finished order to this node.
     fn outcome_here(&self, order: &Order) -> Option<Outcome> {
         let is_here = |replica| self.hosts(order.group, replica);
         match order.task {
             Task::CreateReplica { replica, .. } if is_here(replica) => Some(Outcome::Created),
             Task::CreateReplica { .. } => Some(Outcome::Refused),
             Task::DeleteReplica { replica, .. } if is_here(replica) => None,
-            // It is gone when the log says so durably.
+            // The replica counts as deleted only once its removal is durable.
             Task::DeleteReplica { .. } if self.hosting.leaving.contains_key(&order.group) => None,
             Task::DeleteReplica { .. } => Some(Outcome::Deleted),
-            // What it led to is told by the group's primary.
+            // The group's primary reports the result of a recovery.
             Task::Recover { floor, .. } if self.has_floor(order.group, floor) => None,
             Task::Recover { .. } => Some(Outcome::Refused),
             _ => None,

@@ -1,4 +1,4 @@
-//! A node's own part: replicas are made and deleted, and what is told of the cluster is followed.
+//! Orders to a node: creates and deletes replicas, and follows the shard manager's state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,12 +12,12 @@ use crate::replica::Replica;
 use crate::replica::start::{Hosted, start_group};
 use crate::store::Store;
 
-/// What a node is on the way to with the replicas on it.
+/// A node's progress in creating and deleting replicas.
 #[derive(Debug, Default)]
 pub(crate) struct Hosting {
-    /// Orders to this node up to here are over, durably.
+    /// Orders to this node up to this number are durably finished.
     pub(crate) over: OrderNumber,
-    /// Replicas whose removal is on its way to the disk, and the snapshot files that go after it.
+    /// Replicas whose removal is not durable yet, and the snapshot files to delete afterwards.
     pub(super) leaving: BTreeMap<GroupId, Vec<u64>>,
 }
 
@@ -34,11 +34,11 @@ impl Store {
             if is_over && !repeats && !self.is_half_done(order) {
                 continue;
             }
-            // What the log says of this group would be mixed up with what it says of its next replica.
+            // Wait, or the log records of the removed replica would mix with those of the group's next one.
             if self.hosting.leaving.contains_key(&order.group) {
                 return;
             }
-            // A new replica waits for room, and so does an entry; deleting one makes some.
+            // Creating a replica or a recovery entry needs disk space. Deleting a replica frees some.
             let writes = matches!(
                 order.task,
                 Task::CreateReplica { .. } | Task::Recover { .. }
@@ -52,14 +52,15 @@ impl Store {
             {
                 return;
             }
-            // A replica is there before its order is over: it is told to be there when that is durable.
+            // Create the replica before marking the order finished: the outcome is reported as soon as that
+            // mark is durable.
             let makes = matches!(order.task, Task::CreateReplica { .. });
             if makes {
                 self.carry_out_order(order);
             }
             if !is_over {
-                // Were a replica gone before, and the power cut between the two, then nothing would say any
-                // more that this one must not be made.
+                // Mark the order before deleting. Otherwise a power cut between the two would leave no record
+                // that the replica must not be created again.
                 self.shared.log.orders_over(number);
             }
             if !makes {
@@ -68,8 +69,8 @@ impl Store {
         }
     }
 
-    /// Whether the log says that a replica's end was ordered, and the replica is here all the same. An id is
-    /// never given twice, so it can be deleted as often as it is found.
+    /// Whether a deletion is marked as finished although the replica still exists. Replica ids are never
+    /// reused, so repeating the deletion is safe.
     fn is_half_done(&self, order: &Order) -> bool {
         match order.task {
             Task::DeleteReplica { replica, .. } => self.hosts(order.group, replica),
@@ -77,7 +78,6 @@ impl Store {
         }
     }
 
-    /// Whether this very replica is here.
     pub(super) fn hosts(&self, group: GroupId, replica: ReplicaId) -> bool {
         self.group(group).is_some_and(|own| own.replica == replica)
     }
@@ -103,7 +103,7 @@ impl Store {
         }
     }
 
-    /// Makes a replica, unless there is one of its group here: a node has one at most.
+    /// Creates a replica, unless this node already hosts one of the group.
     fn make_replica(
         &mut self,
         group: GroupId,
@@ -117,7 +117,7 @@ impl Store {
         }
         let members = founders.iter().map(|(replica, node)| (*replica, *node));
         let membership = if founders.is_empty() {
-            // It learns who they are from the primary.
+            // The replica learns the members from the primary.
             Arc::default()
         } else {
             Arc::new(Membership::initial(members))
@@ -141,7 +141,7 @@ impl Store {
         self.shared.out.note(Level::Info, Some(group), text);
     }
 
-    /// Deletes a replica, if it is here. Its files go when the log says durably that it is gone.
+    /// Deletes a replica, if it is here. Its files are deleted once the removal is durable.
     fn delete_replica(&mut self, id: GroupId, replica: ReplicaId) {
         let is_it = |group: &Replica| (group.id, group.replica) == (id, replica);
         let Some(at) = self.groups.iter().position(is_it) else {
@@ -162,14 +162,14 @@ impl Store {
         self.shared.out.note(Level::Info, Some(id), text);
     }
 
-    /// A replica's removal is durable: what it left behind can go.
+    /// Deletes a replica's snapshot files, now that its removal is durable.
     pub(crate) fn group_removed(&mut self, group: GroupId, effects: &mut Vec<Effect>) {
         let files = self.hosting.leaving.remove(&group).unwrap_or_default();
         let drop = |number| Effect::DropSnapshot { group, number };
         effects.extend(files.into_iter().map(drop));
     }
 
-    /// Takes over what the shard manager's state says about replicas here.
+    /// Updates the candidacy of local replicas from the shard manager's state.
     fn follow(&mut self, cluster: &State) {
         for group in &mut self.groups {
             let shard = cluster.shards().get(&group.id);

@@ -1,35 +1,33 @@
-//! Replicas come and go, as the shard manager orders it.
+//! Adds and removes replicas on the shard manager's orders.
 //!
-//! - [`hosting`]: what a node does by itself: it makes replicas and deletes them;
-//! - `replica/leader/members.rs`: what a group does by its log: it takes replicas in and lets them go;
-//! - [`evidence`]: what became of an order, for the shard manager;
-//! - [`recovery`]: a group goes on with one replica, since the others are lost for good.
+//! - [`hosting`]: a node creates and deletes replicas;
+//! - `replica/leader/members.rs`: a group adds and removes members through its log;
+//! - [`evidence`]: the outcome of an order, for the shard manager;
+//! - [`recovery`]: a group continues with one replica, since the others are lost for good.
 //!
-//! # A replica is made once
+//! # A replica is created once
 //!
-//! Only an order makes one; a message of a group to a replica that is not here makes nothing. The node
-//! remembers, in its log, up to which number orders are over. What stands there is never carried out
-//! again:
-//! 1. "make replica 5" is carried out, and later "delete replica 5";
-//! 2. the node restarts, and somebody who was away for long tells it the first order again;
-//! 3. its number is below the last one: a replica 5 without a memory would vote for what the first one
-//!    voted against.
+//! Only an order creates a replica; a message to an absent replica does not. The node's log records the
+//! number up to which orders are finished, and these are never carried out again:
+//! 1. "create replica 5" is carried out, and later "delete replica 5";
+//! 2. the node restarts, and a node that was down for long sends it the first order again;
+//! 3. the node ignores it by its number. Otherwise a new replica 5, which remembers no votes, could
+//!    contradict the votes of the first.
 //!
-//! One number says it of all, since orders are given with growing numbers and carried out in their order.
+//! One number is enough, since orders are issued and carried out in increasing order.
 //!
 //! # A group changes its members once for each order
 //!
-//! Its primary writes into the log which order it takes, and only with that applied it proposes the
-//! change. So every change stands in the log behind the order that it belongs to, and a primary that comes
-//! later sees in its log both or neither. Orders with lower numbers are not taken any more. One that was
-//! withdrawn is refused through the log:
-//! 1. a primary took order 8, proposed the change, and fell;
-//! 2. the next one is told that order 8 is withdrawn. It has applied everything that was in the log
-//!    before it, and the change is there: it is done. Or it is not there, and never will be: it writes
-//!    "refused", and from there on nobody carries order 8 out.
+//! The primary logs which order it accepts, and proposes the change only once that entry is applied. So every
+//! change follows its order in the log, and a later primary never sees a change without its order. Orders
+//! with lower numbers are no longer accepted. A withdrawn order is refused through the log:
+//! 1. a primary accepted order 8, proposed the change, and failed;
+//! 2. the next primary learns that order 8 is withdrawn. It has applied all earlier entries. If they include
+//!    the change, the order is done. If not, they never will: it logs "refused", and from then on no primary
+//!    carries out order 8.
 //!
-//! A primary writes nothing about orders while a change or a word about an order is on its way: so what it
-//! knows when it writes is what is before it in the log.
+//! A primary logs no decision on an order while a change or another decision is unapplied. So each decision
+//! is based on all that precede it in the log.
 //!
 //! # From a new replica to a deleted one
 //!
@@ -41,8 +39,8 @@
 //!   without a state, since such a replica acknowledges entries as well as any.
 //! - A node with a full disk makes no replica until it has room, but still deletes replicas. It tells the
 //!   manager, which gives the change up and chooses another node.
-//! - A replica that was let go stops standing for election as soon as the manager tells it. It stays until
-//!   the order to delete it.
+//! - A removed replica stops standing for election as soon as the manager tells it. It stays until the order
+//!   to delete it.
 
 mod evidence;
 pub(crate) mod hosting;

@@ -1,20 +1,19 @@
-//! A group goes on with one replica, since an operator says that its majority is lost for good.
+//! A group continues with one replica after an operator declares that its majority is lost for good.
 //!
-//! For a shard it is an order like others, to the replica's node; for the shard manager, which cannot order
-//! anything without its own majority, the operator asks the node itself. Both come here, and both are
-//! refused while a majority of the voters is heard: nodes that answer are not lost. What then happens is
-//! consensus' business (`kvorum_raft`, `recovery.rs`): one entry, behind all that the replica has.
+//! For a shard, recovery is an ordinary order to the replica's node; for the shard manager, which cannot
+//! order anything without its own majority, the operator asks the node itself. Both come here, and both are
+//! refused while a majority of the voters is heard: nodes that answer are not lost. Raft does the rest
+//! (`kvorum_raft`, `recovery.rs`): it appends one entry to the replica's log.
 //!
 //! That entry is also the evidence. The group's primary tells the manager of it until the manager's state
 //! has it, whoever had asked; in the manager's own group applying the entry is the record.
 //!
-//! The manager then orders the other replicas deleted, keeps the recovery on record, and fills the group up.
-//! A recovered group 0 may have forgotten entries that nodes have acted on. So its counters skip many ids,
-//! and a state from before the recovery counts as older than any state from after it (`State::newness`).
+//! The manager then orders the other replicas deleted, keeps the recovery on record, and adds new replicas. A
+//! recovered group 0 may have forgotten entries that nodes have acted on. So its counters skip many ids, and
+//! a state from before the recovery counts as older than any state from after it (`State::newness`).
 //!
-//! Replicas that were let go may come back as a majority of their own and elect a primary. They serve the
-//! old state until any node of the cluster tells them of the recovery. Then they step down and delete their
-//! data.
+//! The excluded replicas may come back as a majority of their own and elect a primary. They serve the old
+//! state until any node of the cluster tells them of the recovery. Then they step down and delete their data.
 
 use kvorum_base::{GroupId, ReplicaId, Term};
 use kvorum_cluster::{Command, MANAGER, Refusal};
@@ -26,11 +25,11 @@ use crate::replica::Replica;
 use crate::replica::consensus::candidacy::hears_majority;
 use crate::store::Store;
 
-/// No term or id that an operator names is as high as two to this: one past the largest would wrap.
+/// Terms and ids from an operator must fit into this number of bits, so that incrementing them cannot wrap.
 const NUMBER_BITS: u32 = 60;
 
 impl Store {
-    /// The shard manager's group goes on with the replica here.
+    /// Recovers the shard manager's group from the local replica.
     pub(crate) fn recover_manager(&mut self, term: Term) -> Result<(), Refusal> {
         let group = self.group(MANAGER).and_then(Replica::summary);
         let manager = group.and_then(|state| state.header().manager.as_ref());
@@ -40,8 +39,8 @@ impl Store {
         self.recover_group(MANAGER, term, floor)
     }
 
-    /// A group goes on with the replica here. `term` is the highest that was seen at any of its replicas, and
-    /// ids below `floor` are let go.
+    /// Recovers a group from the local replica. `term` is the highest term seen at any of its replicas. Other
+    /// replicas with ids below `floor` are excluded.
     pub(super) fn recover_group(
         &mut self,
         id: GroupId,
@@ -77,7 +76,7 @@ impl Store {
         }
     }
 
-    /// What the logs here say of recoveries that the manager's state, as far as known here, does not show.
+    /// Commands that report the recoveries of local groups which the known state of the manager lacks.
     pub(crate) fn recoveries(&self) -> Vec<Command> {
         let Some(cluster) = &self.env.topology.cluster else {
             return Vec::new();

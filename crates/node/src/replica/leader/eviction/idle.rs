@@ -1,4 +1,4 @@
-//! Idle times for OBJECT IDLETIME while no policy evicts, in a fixed amount of memory for each replica.
+//! Idle times for `OBJECT IDLETIME` while no policy evicts, in a fixed amount of memory for each replica.
 //!
 //! A use writes the time into two cells that the key's hash chooses, and the older cell is the estimate, as
 //! in a count-min sketch. Other keys can only make it too short. That is the safe side: programs delete keys
@@ -15,14 +15,14 @@ use crate::format::eviction::UsageCell;
 
 /// 128 KiB. With 2,000 keys in use, about one idle key in a hundred looks used.
 const CELLS: usize = 1 << 15;
-/// A read this soon after the key's last use is not noted. OBJECT IDLETIME tells whole seconds.
+/// A read this soon after the key's last use is not recorded. `OBJECT IDLETIME` reports whole seconds.
 const RESOLUTION_TICKS: u32 = 50;
-/// Reads are told at this interval, so that they add few frames.
+/// Reads are reported at this interval, so that they add few frames.
 const TELL_TICKS: u64 = 20;
-/// So many reads of each interval are told at once, since their client may ask for the idle time next.
+/// Number of reads per interval that are reported at once, since their client may ask for the idle time next.
 const PROMPT_READS_MAX: usize = 8;
 
-/// Ticks wrap after 497 days, which also only shortens an estimate.
+/// A sketch of the keys' last uses. Ticks wrap after 497 days, which also only shortens an estimate.
 #[derive(Default, Debug)]
 pub(crate) struct IdleTimes {
     /// The tick of the last use in each cell. Empty until the first use.
@@ -31,7 +31,7 @@ pub(crate) struct IdleTimes {
     slots: Option<Arc<SlotSet>>,
     since_tick: u32,
     untold: Vec<UsageCell>,
-    /// The end of the present interval, and the reads that were told in it.
+    /// The end of the current interval, and the number of reads reported in it.
     next_tell_tick: u64,
     told_count: usize,
 }
@@ -57,7 +57,7 @@ impl IdleTimes {
         }
     }
 
-    /// Notes reads that this replica has served. Returns the reads to tell the other replicas now.
+    /// Records reads that this replica has served. Returns the reads to report to the other replicas now.
     pub(super) fn note_reads(&mut self, hashes: &[KeyHash], now_tick: u64) -> Vec<UsageCell> {
         for &hash in hashes {
             if self.ticks_since_touch(hash, now_tick) >= RESOLUTION_TICKS {

@@ -3,8 +3,9 @@
 //! A primary adds the names and versions of victims to its open batch, so eviction needs no commit of its
 //! own. Apply removes those that are unchanged and not locked. Nothing else here is a part of the state.
 //!
-//! - [`crate::eviction`]: policies and the use of keys; [`usage_transfer`]: how a node catches up on that;
-//! - [`pressure`]: how full the nodes are, and when writes wait; [`victims`]: which keys go;
+//! - [`crate::eviction`]: policies and the use of keys; [`usage_transfer`]: how a node learns of earlier
+//!   uses;
+//! - [`pressure`]: how full the nodes are, and when writes wait; [`victims`]: which keys to evict;
 //! - [`idle`]: rough idle times while no policy evicts.
 //!
 //! Every replica sees the writes. A replica that serves reads tells the others of them once a tick, so keys
@@ -39,29 +40,29 @@ const LFU_SELECTED: &str = "ERR An LFU maxmemory policy is selected, idle time n
 /// Redis gives a new key a frequency of 5.
 const FREQUENCY_OFFSET: u8 = 4;
 
-/// What a replica knows for eviction.
+/// A replica's eviction state.
 #[derive(Default, Debug)]
 pub(crate) struct Evictor {
     untold_reads: Vec<KeyHash>,
     idle_times: idle::IdleTimes,
     transfers: usage_transfer::UsageTransfers,
-    /// The mean size of its evictable keys, if it has others too.
+    /// The mean size of the evictable keys, if the shard also has other keys.
     mean_bytes: Option<u64>,
-    /// While its fullest node is over the limit: the least bytes that it has had, and when.
+    /// While the group's fullest node is over its limit: that node's lowest usage in bytes, and its tick.
     stall: Option<(u64, u64)>,
-    /// As primary, while eviction makes room for its writes.
+    /// Set on a primary while eviction can make room for its writes.
     room: Option<pressure::Room>,
-    /// The term in which it last measured `room` as primary.
+    /// The term in which this replica last measured `room` as primary.
     measured_term: Term,
     plan: victims::Plan,
-    /// Where the search for victims goes on.
+    /// The CLOCK hand: the position at which the search for victims resumes.
     hand: Position,
     /// The bytes of the victims in batches that have not been applied.
     chosen: VecDeque<(BatchNumber, u64)>,
 }
 
 impl Evictor {
-    /// Answers OBJECT FREQ or IDLETIME.
+    /// Answers `OBJECT FREQ` or `OBJECT IDLETIME`.
     pub(crate) fn tell_usage(
         &self,
         keyspace: &Keyspace,
@@ -133,7 +134,7 @@ impl Evictor {
         }
     }
 
-    /// Takes the uses of keys since the last call. Reads in the log count only at the primary.
+    /// Records the uses of keys since the last call. Reads in the log count only at the primary.
     #[inline]
     pub(crate) fn count_uses(
         &mut self,

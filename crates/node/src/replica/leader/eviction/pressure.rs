@@ -18,16 +18,16 @@ use crate::peers::Peers;
 use crate::replica::consensus::Consensus;
 use crate::replica::executor::Executor;
 
-/// The bytes of one node.
+/// The memory usage and limit of one node, in bytes.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Load {
     pub(crate) limit: u64,
     pub(crate) used: u64,
     pub(crate) replicas: u64,
-    /// Of the writes that primaries here have taken.
+    /// Bytes of the writes that local primaries have admitted and not yet applied.
     pub(crate) coming: u64,
     pub(crate) evictable: u64,
-    /// Of the groups that have a replica here too.
+    /// Evictable bytes of the groups that also have a local replica.
     pub(crate) evictable_here: u64,
 }
 
@@ -35,12 +35,12 @@ pub(crate) struct Load {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Room {
     load: Load,
-    /// A node is nearly out of memory, whatever its data counts for.
+    /// A node is nearly out of memory, regardless of the logical size of its data.
     is_blocked: bool,
 }
 
 impl Load {
-    /// The bytes to evict from a node that is above the mark.
+    /// The bytes to evict from a node that is above the eviction threshold.
     pub(crate) fn wanted_bytes(self) -> u64 {
         self.excess() as u64 + self.margin() / 4
     }
@@ -49,8 +49,7 @@ impl Load {
         (self.limit / EVICTION_MARGIN_DIVISOR).min(EVICTION_MARGIN_BYTES_MAX)
     }
 
-    /// By how much it is above the mark at which eviction begins. Writes on their way count only a little:
-    /// they may replace data.
+    /// Bytes above the eviction threshold. Writes in flight count only up to a cap: they may replace data.
     fn excess(self) -> i128 {
         i128::from(self.used) + i128::from(self.coming.min(2 * self.margin()) + self.margin())
             - i128::from(self.limit)

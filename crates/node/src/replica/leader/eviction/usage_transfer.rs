@@ -1,7 +1,8 @@
-//! Tells a node how keys were used before it had them. Otherwise it would take the hottest for the coldest.
+//! Transfers key usage to a node that is new to the keys. Otherwise it would mistake hot keys for cold ones.
 //!
-//! A replica asks its primary once, when it has its state, and does not ask to lead while the answer comes.
-//! A primary also briefs the nodes to which its slots move. A lost message only makes some choices worse.
+//! A replica asks its primary once, when it has its state, and does not ask to lead while the answer comes. A
+//! primary also sends usage to the nodes to which its slots move. A lost message only makes some choices
+//! worse.
 
 use kvorum_base::{MoveId, NodeId, SlotSet};
 use kvorum_kv::{Keyspace, Position};
@@ -18,9 +19,9 @@ use crate::replica::executor::Executor;
 
 #[derive(Default, Debug)]
 pub(super) struct UsageTransfers {
-    /// Until when the next message is waited for; `None` before this replica has asked.
+    /// Deadline for the next usage message; `None` before this replica has asked.
     awaited_until_tick: Option<u64>,
-    /// Those that this replica gives.
+    /// Outgoing transfers.
     giving: Vec<UsageTransfer>,
     last_move: MoveId,
 }

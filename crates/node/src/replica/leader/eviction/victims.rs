@@ -29,7 +29,7 @@ use crate::turn::Outbox;
 
 const RANKINGS: usize = Ranking::Ttl as usize + 1;
 
-/// What a sample has shown.
+/// Eviction thresholds and this shard's share of the victims, derived from a sample.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Plan {
     made_tick: u64,
@@ -84,7 +84,7 @@ impl Plan {
         plan
     }
 
-    /// How much a key deserved to go when the plan was made; `None` if its policy keeps it.
+    /// A key's ranking and coldness as of the plan's creation; `None` if its policy forbids eviction.
     #[inline]
     fn coldness(
         &self,
@@ -116,15 +116,15 @@ impl Plan {
 }
 
 impl Evictor {
-    /// Moves the hand on until it has victims of so many bytes, or their names have so many. Gives the
-    /// victims and their bytes.
+    /// Advances the hand until the victims total `wanted` bytes or their names `names_max` bytes. Returns the
+    /// victims and their total size.
     fn choose<'a>(
         &mut self,
         keyspace: &'a Keyspace,
         (eviction, now_tick): (&Eviction, u64),
         (wanted, names_max): (u64, usize),
     ) -> (Victims<'a>, u64) {
-        /// The length of a name and a version.
+        /// Encoded size of a name's length and a version.
         const NUMBERS_BYTES: usize = 13;
         let mut victims = Victims {
             catalog_version: eviction.catalog_version(),
@@ -171,8 +171,8 @@ impl Evictor {
         now_tick >= self.plan.until_tick
     }
 
-    /// Whether the full node has not shrunk for a while. Nodes know different uses, so each primary may take
-    /// the other's keys for colder.
+    /// Whether the full node has not shrunk for a while. Nodes have different usage data, so each primary may
+    /// consider another's keys colder.
     pub(crate) fn is_stalled(&self, now_tick: u64) -> bool {
         (self.stall).is_some_and(|(_, tick)| now_tick >= tick + EVICTION_STALL_TICKS)
     }

@@ -1,8 +1,8 @@
 //! Bursts that wait for keys. Their commands go to the lenders as trials ([`kvorum_kv::burst`]).
 //!
-//! The members of a burst have nothing to do with each other, and may be of several clients. So none should
-//! fail or wait long for another's key. A burst that meets any trouble is *dissolved*: it is refused, and the
-//! front end goes on with single commands, each of which gets its own wait or error.
+//! The members of a burst are independent, and may come from several clients. So none should fail or wait
+//! long for another's key. A burst that meets any trouble is *dissolved*: it is refused, and the front end
+//! goes on with single commands, each of which gets its own wait or error.
 
 use kvorum_kv::Command;
 use kvorum_kv::loans::{LoanId, Wants};
@@ -29,7 +29,7 @@ pub(super) struct Planned {
 }
 
 impl Primary<'_> {
-    /// Makes the trials of a burst, or keeps those that it has.
+    /// Splits a burst into the home's part and trials at lenders, reusing trial loans already requested.
     pub(super) fn plan_burst(
         &mut self,
         request: &Request,

@@ -3,9 +3,9 @@
 //! All requests of a home share its loans. A loan that one request needed is closed in the entry that runs
 //! the request. One that several needed, or a large one, is kept for a moment, unless its lender recalls it.
 //!
-//! A lender that offers a loan which is neither wanted nor in the state hears that nothing has changed. That
-//! is true for ever: a loan opens only in its own term, this primary forgets none that it has proposed, and
-//! it has applied all of earlier terms. About a later term it says nothing.
+//! A lender that offers a loan which is neither wanted nor in the state is told that nothing has changed.
+//! That is true for ever: a loan opens only in its own term, this primary forgets no loan that it has
+//! proposed, and it has applied all entries of earlier terms. An offer for a later term gets no answer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,21 +22,21 @@ use crate::limits::{
     LOAN_LOOK_TICKS, MANY_KEYS,
 };
 
-/// An ask is repeated a tick later for so many keys: both ends take that long to write and to read it.
+/// Number of keys that delay the retry of an ask by one tick: the time to encode and decode them.
 pub(super) const ASKED_KEYS_PER_TICK: u64 = 1000;
 
-/// How far a loan is, proposed steps included.
+/// The progress of a loan, including proposed steps.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Stage {
     Asked,
-    /// Refused. It stays for a moment, so that the same lender is not asked at once again.
+    /// Refused. The loan is kept briefly, so that the same lender is not asked again at once.
     NotHere,
     TooLarge,
-    /// Refused for large values. Its requests learn of them, and plan anew.
+    /// Refused because of large values. The loan's requests learn their sizes and plan again.
     Large,
-    /// A piece is proposed that is not the last.
+    /// A piece of the parcel is proposed, and more will follow.
     Arriving,
-    /// That piece is applied.
+    /// The proposed piece is applied, and the next one is awaited.
     AwaitsMore,
     /// A command that joins the open batch finds the keys.
     Held,
@@ -48,19 +48,19 @@ pub(super) struct Loan {
     pub(super) lender: GroupId,
     pub(super) stage: Stage,
     pub(super) wants: Arc<Wants>,
-    /// Whether large values are to come all the same, and those that the lender has named.
+    /// Whether the lender should send even large values. Otherwise it lists them, and `large` has the list.
     knows_sizes: bool,
     pub(super) large: Vec<(Name, u64)>,
-    /// For which age it was last asked, and when.
+    /// The request age and the tick of the last ask.
     asked: Option<(Age, u64)>,
-    /// The oldest request that waits for it at the lender.
+    /// The oldest request that waits for the loan's keys at the lender.
     recalled: Option<Age>,
-    /// The oldest request that needs it here, while the queue is served.
+    /// The oldest local request that needs the loan, during a pass over the queue.
     needed_by: Option<Age>,
-    /// The request that it was made for, and whether another has used it.
+    /// The request that the loan was made for, and whether another has used it.
     made_for: Age,
     is_shared: bool,
-    /// The bytes of its parcel that have arrived.
+    /// Bytes of the parcel received so far.
     pub(super) parcel_bytes: u64,
     /// The lender was asked more than once.
     is_slow: bool,
@@ -72,11 +72,11 @@ pub(super) struct Loan {
 pub(super) struct Home {
     last_number: u64,
     loans: BTreeMap<LoanId, Loan>,
-    /// The keys of those that can be shared.
+    /// The shareable loans, by key.
     by_key: ByName<LoanId>,
     /// Loans whose closing is proposed.
     closing: BTreeSet<LoanId>,
-    /// Closed loans that their lenders have taken back, and when it was proposed to forget each.
+    /// Closed loans that their lenders have taken back, and the tick at which `Forget` was proposed.
     returned: BTreeMap<LoanId, Option<u64>>,
 }
 
@@ -86,7 +86,7 @@ fn can_be_shared(wants: &Wants) -> bool {
 }
 
 impl Loan {
-    /// Whether it may be waiting for a key that a request does not want.
+    /// Whether this loan may be waiting for a key outside `wants`.
     pub(super) fn holds_up(&self, wants: &Wants) -> bool {
         self.is_slow
             && self.stage == Stage::Asked
@@ -137,13 +137,14 @@ impl Home {
             .is_some_and(|loan| loan.wants.has_remote_trial())
     }
 
-    /// Whether a loan was refused as too large, and was made for this request. Others try without its keys.
+    /// Whether a loan was refused as too large, and was made for this request. Other requests retry without
+    /// its keys.
     pub(super) fn is_too_large(&self, id: LoanId, age: Age) -> bool {
         self.loan(id)
             .is_some_and(|loan| loan.stage == Stage::TooLarge && loan.made_for == age)
     }
 
-    /// A request needs a loan beyond this pass over the queue.
+    /// Records that a request needs a loan beyond this pass over the queue.
     pub(super) fn need(&mut self, id: LoanId, age: Age) {
         if let Some(loan) = self.loans.get_mut(&id) {
             loan.needed_by.get_or_insert(age);
@@ -280,7 +281,7 @@ impl Primary<'_> {
                     .asked
                     .is_some_and(|(_, tick)| now_tick < tick + LOAN_LOOK_TICKS),
                 (Stage::TooLarge | Stage::Large, _) => false,
-                // At the same age the request itself waits there, for more than this loan has.
+                // At the same age the request itself waits at the lender, for more than this loan covers.
                 (_, Some(age)) => loan.recalled.is_none_or(|other| age < other),
                 (_, None) => loan.recalled.is_none() && loan.is_worth_keeping(now_tick),
             };
@@ -298,7 +299,7 @@ impl Primary<'_> {
         }
     }
 
-    /// A lender sends a piece of its keys, or asks what became of them.
+    /// Handles a lender's offer, which carries a piece of the parcel and also asks for the loan's outcome.
     pub(super) fn offered(
         &mut self,
         id: LoanId,
@@ -400,7 +401,7 @@ impl Primary<'_> {
         }
     }
 
-    /// Returns again what is not confirmed, and forgets what is. A retired lender had no lock left.
+    /// Resends unconfirmed returns, and forgets confirmed ones. A retired lender had no lock left.
     pub(super) fn look_at_borrowed(&mut self) {
         let (borrowed, mut forgotten) = (self.keyspace.loans().borrowed(), Vec::new());
         self.work

@@ -43,7 +43,8 @@ impl Primary<'_> {
         (bytes, large)
     }
 
-    /// Takes in what lenders have said of large values. Gives the refusal that sends the request to one.
+    /// Plans for the large values that lenders have reported. Returns a rejection if the request should run
+    /// at the largest value's shard instead.
     pub(super) fn plan_for_large(&mut self, request: &mut Request) -> Option<Rejection> {
         let named = request
             .loans
@@ -59,7 +60,7 @@ impl Primary<'_> {
             return Some(Rejection::run_at(self.env.ranges.slot_of(largest)));
         }
         if request.large.is_empty() && request.rounds.is_empty() {
-            // Time for the journey, also for the short try of a blocked client.
+            // Allow time for the transfer, even within a blocked client's short attempt.
             request.deadline_tick = request
                 .deadline_tick
                 .max(self.env.now_tick + self.env.config.deadline_ticks / 2);
@@ -82,8 +83,8 @@ impl Primary<'_> {
         None
     }
 
-    /// The value that drew a request here may be one that it does not name. Its slot stands for it, so that
-    /// each move goes to more bytes than the last.
+    /// The bytes that a request uses at this home. It may have moved here for a value that it does not name,
+    /// so that value's whole slot counts. Each move then leads to more bytes than the last.
     fn bytes_at_home(&self, request: &Request) -> u64 {
         let (slot, values) = (
             request.to.slot.get(),
@@ -133,7 +134,7 @@ impl Primary<'_> {
         wants.filter(|(_, wants)| !wants.trial.is_empty() && !wants.has_remote_trial())
     }
 
-    /// Whether the replies of all trials are in the state, as far as there are any.
+    /// Whether the replies of all the request's trials, if any, are applied.
     pub(super) fn has_trials_applied(&self, request: &Request) -> bool {
         let borrowed = self.keyspace.loans().borrowed();
         self.trials_of(request).all(|(id, _)| {
@@ -143,7 +144,7 @@ impl Primary<'_> {
         })
     }
 
-    /// A request's command with the replies of its trials; `None` if one has failed.
+    /// A request's command with the replies of its trials; `None` if a trial has failed.
     pub(super) fn with_trials(&self, request: &Request) -> Option<Vec<u8>> {
         let replies = self.trials_of(request).map(|(id, wants)| {
             Some((

@@ -18,16 +18,16 @@ use crate::format::NUMBER_MAX;
 use crate::format::loans::{Age, LoanNote, LoanStep};
 use crate::limits::{FEW_KEYS, LOAN_BYTES_MAX, LOAN_RETRY_TICKS, MANY_KEYS};
 
-/// A home's wish that waits for its turn.
+/// A home's request for a loan, waiting in the queue.
 #[derive(Debug)]
 struct Ask {
     age: Age,
     knows_sizes: bool,
     wants: Arc<Wants>,
     heard_tick: u64,
-    /// The locks in its way when its keys were last looked at, if it reserved them then.
+    /// The conflicting locks at the last check, if the ask reserved its keys then.
     met: Option<BTreeSet<LoanId>>,
-    /// It has let this shard's requests go first.
+    /// The ask has let this shard's requests go first.
     has_yielded: bool,
 }
 
@@ -37,9 +37,9 @@ pub(super) struct Lender {
     /// Locks that are proposed, and their keys.
     lending: BTreeMap<LoanId, Arc<Wants>>,
     lending_keys: ByName<LoanId>,
-    /// Locks of which a piece of the return is proposed, and whether it is the last.
+    /// Locks with a proposed piece of their return, and whether that piece is the last.
     returning: BTreeMap<LoanId, bool>,
-    /// For which age each lock was recalled, and when.
+    /// The request age and the tick of each lock's last recall.
     recalled: BTreeMap<LoanId, (Age, u64)>,
     /// When locks were last compared with the keys of blocked clients.
     awaited_tick: u64,
@@ -86,7 +86,7 @@ impl Primary<'_> {
         }
     }
 
-    /// It is an ask's turn in the queue.
+    /// Grants, refuses or requeues an ask when the pass over the queue reaches it.
     pub(super) fn serve_ask(&mut self, id: LoanId, reserved: &mut Reserved, reads_wait: bool) {
         let Some(mut ask) = self.work.lender.asks.remove(&id) else {
             return;
@@ -172,7 +172,8 @@ impl Primary<'_> {
             && lender.returning.get(&id) != Some(&true)
     }
 
-    /// A trial needs its level. And it writes, so it must not keep a move from catching up.
+    /// Whether the trial in `wants`, if any, may run. The shard's level must support it, and its writes must
+    /// not keep a move from catching up.
     fn may_try(&self, wants: &Wants) -> bool {
         let is_held_back = |name: &Name| {
             self.driver
@@ -264,7 +265,7 @@ impl Primary<'_> {
         self.send_parcel(id, (id.home, self.keyspace.loans().locks()[&id].since));
     }
 
-    /// A piece of a return has come.
+    /// Handles a piece of a returned parcel.
     pub(super) fn comes_back(&mut self, id: LoanId, since: LockedAt, piece: ParcelPiece) {
         if self.work.lender.returning.contains_key(&id) {
             return;

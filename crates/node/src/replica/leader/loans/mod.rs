@@ -1,15 +1,15 @@
 //! Requests whose keys lie in several shards, and requests that meet a lent key.
 //!
-//! The keys come to the request: its *home*, the shard of its first key, borrows the others. What is safe is
-//! decided by the logs alone ([`kvorum_kv::loans`], [`kvorum_shard`]). The rest is what primaries do to
-//! get there, and may be lost at any moment:
+//! The keys come to the request: its *home*, the shard of its first key, borrows the others. Safety depends
+//! on the logs alone ([`kvorum_kv::loans`], [`kvorum_shard`]). The state in this module only lets primaries
+//! make progress, and may be lost at any moment:
 //!
-//! - [`queue`]: who gets which keys next;
+//! - [`queue`]: which request gets which keys next;
 //! - [`requests`]: requests that wait at their home; [`reads`]: reads that wait for a lock;
 //! - [`home`] and [`lender`]: the two ends of a loan; [`large`]: values that should not travel;
 //! - [`remote`]: the rounds in which commands go to such values;
 //! - [`bursts`]: the commands of pipelines, which go to their keys;
-//! - [`primary`]: steps into the log and messages to the other end, again until they have arrived.
+//! - [`primary`]: proposes steps and sends messages to the other end, with retries.
 //!
 //! # Rules
 //!
@@ -22,7 +22,7 @@
 //! - Every request that meets a lock waits, reads too. A step that finds a lock or lacks a key only while it
 //!   runs is taken back and proposed again.
 //! - Slots with locks do not seal.
-//! - KEYS, SCAN, DBSIZE and FLUSHDB inside a step lock all other shards and ask each.
+//! - `KEYS`, `SCAN`, `DBSIZE` and `FLUSHDB` inside a step lock all other shards and ask each.
 //!
 //! # Choices
 //!
@@ -30,7 +30,7 @@
 //!   order of shards. A script learns its keys in any order, and kept loans need a recall anyway. [`queue`]
 //!   has the proof. Ages are counters, and decide only which request waits.
 //! - **A lock is known by the entry that made it**, instead of ended loans remembered above a floor. A late
-//!   Lend makes another lock, which no old Return fits. `crates/kv/tests/it/loan_walk.rs` walks all
+//!   `Lend` makes another lock, which no old `Return` fits. `crates/kv/tests/it/loan_walk.rs` walks all
 //!   interleavings, with the rule and without.
 //! - **A shard keeps its last slots until its loans are forgotten**, instead of evidence for the shard
 //!   manager. Only a shard without slots is retired, and such a shard cannot borrow. So a retired home owes
@@ -70,20 +70,20 @@ use primary::{Parcel, Proposed};
 /// A primary's loans and their queue. A follower has only the reads that wait for a lock.
 #[derive(Debug, Default)]
 pub(crate) struct LoanDriver {
-    /// The term that it leads.
+    /// The term that this replica leads, or zero.
     term: Term,
-    /// Rises with every request that begins to wait, and to that of every message.
+    /// A Lamport clock: it advances for each request that begins to wait, and to the stamp of each message.
     stamp: u64,
     pub(crate) requests: requests::WaitingRequests,
     reads: reads::LockedReads,
     home: home::Home,
     lender: lender::Lender,
     inbox: Vec<(NodeId, LoanMessage)>,
-    /// Steps whose batches have not come to an end, in order.
+    /// Proposed steps whose batches are not resolved yet, in order.
     proposed: VecDeque<(BatchNumber, Proposed, LoanId)>,
-    /// Parcels that it sends: offers of its locks, returns of its closed loans.
+    /// Parcels being sent: offers of this shard's locks, and returns of its closed loans.
     outgoing: BTreeMap<LoanId, Parcel>,
-    /// Slots that a move wants to seal or a mark wants calm, and until which tick.
+    /// Slots in which no loan may begin, because of a move's seal or a mark, and until which tick.
     sealing: Vec<(SlotSet, u64)>,
     /// Up to this entry and this batch there may be steps of an earlier term.
     inherited: (Index, BatchNumber),
@@ -99,12 +99,12 @@ impl LoanDriver {
     }
 
     #[inline]
-    /// Has all loans looked at in the next turn.
+    /// Schedules a check of all loans for the next turn.
     pub(crate) fn look_again(&mut self) {
         self.looked_tick = 0;
     }
 
-    /// The term that it leads, or zero.
+    /// The term that this replica leads, or zero.
     pub(crate) fn term(&self) -> Term {
         self.term
     }
@@ -122,8 +122,8 @@ impl LoanDriver {
             && self.lender.is_idle()
     }
 
-    /// Another primary says something about a loan. A replica that may not act for its group says nothing:
-    /// the sender repeats it.
+    /// Queues a loan message from another primary. A replica that may not act for its group drops the
+    /// message, and the sender retries.
     pub(crate) fn receive(
         &mut self,
         from: NodeId,
@@ -145,8 +145,7 @@ impl LoanDriver {
         }
     }
 
-    /// Forgets what belongs to a term that this replica does not lead. Requests that were never proposed go
-    /// elsewhere.
+    /// Resets the driver unless this replica still leads the same term. Redirects unproposed requests.
     pub(crate) fn follow_role(
         &mut self,
         raft: &Consensus,
@@ -176,13 +175,13 @@ impl LoanDriver {
         };
     }
 
-    /// Refuses the requests that wait for keys: nothing of them has happened.
+    /// Refuses the requests that wait for keys. They have had no effect.
     pub(crate) fn refuse_waiting(&mut self, raft: &Consensus, env: &Env, out: &mut Outbox) {
         let waiting = self.requests.take_unproposed();
         raft.redirect(&waiting, env, out);
     }
 
-    /// Takes a request that may need other shards; the command is encoded as for the log.
+    /// Queues a request that may need other shards; the command is encoded as for the log.
     pub(crate) fn begin(
         &mut self,
         to: ReplyTo,
@@ -238,8 +237,8 @@ impl LoanDriver {
         self.term != raft.term() || index > raft.applied() || batch > batches.resolved()
     }
 
-    /// A move wants to seal these slots: their loans come back, and no new ones begin. Says whether it may
-    /// now.
+    /// Prepares slots for a move's seal: recalls their loans and blocks new ones. Returns whether they can be
+    /// sealed now.
     pub(crate) fn clear_for_seal(
         &mut self,
         slots: &SlotSet,
@@ -259,8 +258,8 @@ impl LoanDriver {
             .is_some_and(|state| lender.is_lending_any_of(state, slots))
     }
 
-    /// For so many ticks no loan of these slots begins, and those under way are recalled. With all of its
-    /// slots the group borrows nothing either.
+    /// Blocks new loans of `slots` for `ticks`, and recalls the open ones. If these are all of the group's
+    /// slots, the group does not borrow either.
     pub(crate) fn calm(&mut self, slots: &SlotSet, now_tick: u64, ticks: u64) {
         let sealing = &mut self.sealing;
         sealing.retain(|(known, until_tick)| known != slots && *until_tick > now_tick);

@@ -1,9 +1,9 @@
 //! A primary at work on loans: it puts steps into its open batch, and talks to the other end.
 //!
-//! It acts only once it has applied an entry of its own term, so its state has all that earlier primaries
-//! decided. Nothing that it sends is sure to arrive. Each end repeats what its state asks for: a lock is
-//! offered until it is returned, and a closed loan is returned until the lender confirms. A long parcel goes
-//! piece by piece, the next one when the last is applied.
+//! It acts only once it has applied an entry of its own term, so its state has all decisions of earlier
+//! primaries. Any message may be lost, so each end retries according to its state: a lock is offered until it
+//! is returned, and a closed loan is returned until the lender confirms. A long parcel goes piece by piece,
+//! the next one when the last is applied.
 
 use bytes::Bytes;
 use kvorum_base::{GroupId, Index, NodeId, Term};
@@ -37,13 +37,13 @@ pub(super) enum Proposed {
     Return(LockedAt),
 }
 
-/// A parcel on its way out.
+/// A parcel being sent.
 #[derive(Debug)]
 pub(super) struct Parcel {
     to: GroupId,
     since: LockedAt,
     bytes: Bytes,
-    /// The piece that the receiver wants.
+    /// Offset of the piece that the receiver expects.
     offset: usize,
     sent_tick: u64,
 }
@@ -68,7 +68,7 @@ pub(crate) struct Primary<'a> {
 }
 
 impl Primary<'_> {
-    /// Goes on with what the log, the other primaries and the time have brought.
+    /// Handles resolved steps, received messages and timeouts, then serves the queue.
     pub(crate) fn drive(&mut self) {
         let resolved = self.batches.resolved();
         self.settle_requests(resolved);
@@ -87,7 +87,7 @@ impl Primary<'_> {
         }
         let inbox = std::mem::take(&mut self.work.inbox);
         if !self.log.writable() {
-            // The homes are not to hold other keys while they wait for these.
+            // Refuse the asks, so that their homes do not hold other keys while they wait.
             for (_, ask) in inbox
                 .iter()
                 .filter(|(_, message)| matches!(message.note, LoanNote::Ask(..)))
@@ -142,7 +142,7 @@ impl Primary<'_> {
         }
     }
 
-    /// Adds what `write` appends to the open batch.
+    /// Adds the command that `write` encodes to the open batch.
     pub(super) fn log(&mut self, to: ReplyTo, write: impl FnOnce(&mut Vec<u8>)) -> BatchNumber {
         self.batches.push(to, self.env.now_tick, write)
     }
@@ -267,12 +267,12 @@ impl Primary<'_> {
         command_bytes_max(&self.env.config) / 2
     }
 
-    /// A size from which on a value counts as large: less where the log has small entries.
+    /// Caps a threshold for large values at the step size, for logs with small entries.
     pub(super) fn scaled(&self, bytes: u64) -> u64 {
         bytes.min(self.step_bytes_max() as u64)
     }
 
-    /// Whether what was sent at this tick is to be sent again.
+    /// Whether a message sent at `sent_tick` is due for a retry.
     pub(super) fn is_overdue(&self, sent_tick: u64) -> bool {
         self.env.now_tick >= sent_tick + LOAN_RETRY_TICKS
     }
@@ -290,8 +290,8 @@ impl Primary<'_> {
             .is_some_and(|cluster| cluster.is_retired(group))
     }
 
-    /// The other shard that has a key, as far as known here. The replicas of other shards here know of
-    /// their moves even if the shard manager is not heard.
+    /// The other shard that has a key, as far as known here. Local replicas of other shards know of their
+    /// moves even if the shard manager is unreachable.
     pub(super) fn owner_of(&self, name: &[u8]) -> Option<GroupId> {
         let (topology, slot) = (&self.env.topology, self.env.ranges.slot_of(name));
         let is_news = |id| {

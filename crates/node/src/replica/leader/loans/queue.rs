@@ -1,17 +1,17 @@
-//! Who gets which keys next: the oldest request, in the whole cluster.
+//! The queue for keys: the oldest request in the whole cluster goes first.
 //!
-//! A primary goes over all that waits at its shard by age: its own requests, reads that met a lock, and the
-//! asks of other homes. What cannot go on reserves its keys, so no younger ask takes them, and recalls the
+//! A primary visits all waiters at its shard by age: its own requests, reads that met a lock, and the asks of
+//! other homes. A waiter that cannot proceed reserves its keys, so no younger ask takes them, and recalls the
 //! locks in its way. A home closes a recalled loan unless an older request of its own needs it.
 //!
 //! So there is no deadlock. The oldest request of all waits only for locks; each is recalled for an age that
 //! no holder beats, and comes back; and the request loses nothing that it has. A request keeps its age
-//! however often it must let go, and later ones are younger, so each becomes the oldest. This needs no order
-//! of shards, and holds for a script that learns its keys while it runs.
+//! however often it must release its loans, and later ones are younger, so each becomes the oldest. This
+//! needs no order of shards, and holds for a script that learns its keys while it runs.
 //!
 //! A request that waits for a shard without a primary reserves and holds nothing meanwhile.
 //!
-//! A pass goes over the keys of a large burst only when that may go on. Otherwise a long queue would leave
+//! A pass scans the keys of a large burst only when the burst may proceed. Otherwise a long queue would leave
 //! no time to serve it.
 
 use std::collections::BTreeSet;
@@ -62,7 +62,7 @@ enum Waiter<'a> {
 }
 
 impl Primary<'_> {
-    /// One pass over all that waits.
+    /// Makes one pass over all waiters, oldest first.
     pub(super) fn serve_queue(&mut self) {
         let locks = self.keyspace.loans().locks();
         for (slots, _) in self.work.sealing.clone() {

@@ -2,9 +2,9 @@
 //! return.
 //!
 //! They stay in their rounds and are tried again in every turn. At the primary they stand in the queue, or a
-//! hot key would be lent again before they see it. A follower has no say there, and soon sends them to the
-//! primary, those of its own front end at once. A read about all keys waits only for the locks that it found:
-//! later ones hide nothing that was answered before.
+//! hot key would be lent again before they see it. A follower has no queue, and soon sends them to the
+//! primary, at once if they come from its own front end. A read about all keys waits only for the locks that
+//! it found: later ones hide nothing that was answered before.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ use crate::replica::executor::queue::Queue;
 pub(crate) struct LockedRead {
     pub(super) age: Age,
     wants: Arc<Wants>,
-    /// Of a read about all keys: the last entry whose locks it waits for.
+    /// For a read of all keys: the last entry whose locks it waits for.
     upto: Option<Index>,
 }
 
@@ -46,13 +46,13 @@ pub(crate) struct LockedReads {
     before: BTreeMap<RequestKey, LockedRead>,
 }
 
-/// What became of a read that was checked.
+/// The result of checking a read against locks.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Checked {
-    /// It may run.
+    /// The read may run.
     Free,
     Waits,
-    /// It is answered, or goes through the log.
+    /// The read is answered, or goes through the log.
     Gone,
 }
 
@@ -86,8 +86,9 @@ impl LockedRead {
         }
     }
 
-    /// The other members of a burst should not wait long for the key of one. Nor should the requests behind a
-    /// blocked client's look on an ordered link: its front end sends it again.
+    /// How long a read may wait for locks. The other members of a burst should not wait long for the key of
+    /// one. Nor should the requests behind a blocked client's look on an ordered link: its front end sends it
+    /// again.
     fn patience_ticks(&self, spec: &Spec, keyspace: &Keyspace, env: &Env, peers: &Peers) -> u64 {
         if spec.keys != Keys::Burst && !std::ptr::eq(spec, &raw const kvorum_kv::LOOK) {
             env.deadline_ticks()
@@ -117,13 +118,13 @@ impl LockedRead {
 }
 
 impl LoanDriver {
-    /// The reads are about to be tried.
+    /// Starts a turn's pass over the reads.
     #[inline]
     pub(crate) fn begin_reads(&mut self) {
         std::mem::swap(&mut self.reads.now, &mut self.reads.before);
     }
 
-    /// Forgets those that wait no more; says whether the queue has changed.
+    /// Forgets the reads that no longer wait. Returns whether the queue has changed.
     #[inline]
     pub(crate) fn end_reads(&mut self) -> bool {
         if !self.reads.before.is_empty() {
@@ -133,7 +134,8 @@ impl LoanDriver {
         self.is_stirred
     }
 
-    /// Sees whether a read meets a lock, or needs another shard. One that finds its keys is run for that.
+    /// Checks whether a read meets a lock or needs another shard. A read that discovers its keys as it runs
+    /// is executed to find out.
     #[inline]
     pub(crate) fn check_read(
         &mut self,
@@ -247,7 +249,7 @@ fn bug_of(spec: &Spec, at: Reading<'_>) -> Bug {
     }
 }
 
-/// Runs a read as a step. `None`: it waits for a long step.
+/// Runs a read as a step. Returns `None` while it waits for a long step.
 fn run(
     keyspace: &Keyspace,
     to: ReplyTo,
@@ -291,7 +293,7 @@ fn is_step(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> bool {
 }
 
 impl Primary<'_> {
-    /// It is a read's turn in the queue. Gives what it reserves.
+    /// Recalls the locks that block a queued read. Returns the keys that the read reserves.
     pub(super) fn serve_read<'r>(&mut self, read: &'r LockedRead) -> Option<&'r Arc<Wants>> {
         let locks = match read.upto {
             Some(_) => read.locks(self.keyspace).collect(),

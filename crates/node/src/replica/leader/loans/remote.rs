@@ -1,7 +1,8 @@
 //! The rounds of a request with [remote keys](RemoteTrial), and when its values travel instead.
 //!
-//! Nobody knows how many rounds a script needs. So each round counts for some bytes, and the values travel
-//! once the rounds have cost as much as they would. That costs at most about twice the better choice.
+//! The number of rounds that a script needs is unknown in advance. So each round counts for some bytes, and
+//! the values travel once the rounds have cost as much as they would. That costs at most about twice the
+//! better choice.
 //!
 //! A trial serves one request, but a value that has travelled serves all requests of its home. So the rounds
 //! of other requests that wait for the same key count too. Only the first of them ask the lender: an ask
@@ -26,11 +27,11 @@ use crate::limits::{ASKING_RIVALS_MAX, LOAN_BYTES_MAX, ROUNDS_MAX, TRIAL_BYTES};
 pub(super) struct Rounds {
     /// The next round's trial, for all lenders together.
     trial: RemoteTrial,
-    /// The bytes that `trial` takes in a log. Each pass over the queue needs them.
+    /// The bytes that `trial` takes in a log. Each pass over the queue needs this size.
     trial_bytes: usize,
     /// The logical bytes of each key of `trial`.
     sizes: BTreeMap<Name, u64>,
-    /// Until its first run: the number of older requests here with the same largest remote key.
+    /// Until the request's first run: the number of older requests here with the same largest remote key.
     rivals: u64,
     /// The number of runs so far.
     runs: u64,
@@ -55,20 +56,20 @@ impl Rounds {
         Some(self.sizes.iter().max_by_key(|(_, bytes)| **bytes)?.0)
     }
 
-    /// Takes its number of rivals from the counts of a pass over the queue, which goes by age.
+    /// Sets `rivals` from the counts of the current pass, which has visited only older requests so far.
     pub(super) fn see_rivals(&mut self, counts: &BTreeMap<Name, u64>) {
         let count = self.largest().and_then(|name| counts.get(name));
         self.rivals = count.filter(|_| self.runs == 0).map_or(0, |count| *count);
     }
 
-    /// Adds the request to these counts.
+    /// Counts this request under its largest remote key.
     pub(super) fn count_as_rival(&self, counts: &mut BTreeMap<Name, u64>) {
         if let Some(largest) = self.largest() {
             *counts.entry(largest.clone()).or_default() += 1;
         }
     }
 
-    /// Counts a run whose trials have parcels of so many bytes. Returns its time and seed.
+    /// Counts a run and the bytes of its trials' parcels. Returns the run's time and seed.
     pub(super) fn begin_run(&mut self, parcel_bytes: u64) -> Fixed {
         self.runs += 1;
         self.parcel_bytes += parcel_bytes;
@@ -77,12 +78,13 @@ impl Rounds {
 }
 
 impl Primary<'_> {
-    /// Makes large values remote, unless the request's words show that they must travel.
+    /// Makes large values remote, unless the request's arguments show that they must travel.
     pub(super) fn add_remote(&mut self, request: &mut Request, mut large: BTreeMap<Name, u64>) {
         large.retain(|name, _| !request.rounds.has(name) && !request.large.contains_key(name));
         let (command, rounds) = (Command::decode(&request.command), &mut request.rounds);
         if rounds.is_empty() {
-            // The last three digits are the microseconds of TIME, and each script of a burst takes the next.
+            // The last three digits are the microseconds of `TIME`, and each script of a burst takes the
+            // next.
             let numbers = [
                 self.keyspace.clock().get(),
                 self.group.get(),
@@ -100,7 +102,7 @@ impl Primary<'_> {
         self.let_travel(request, |name| large.contains_key(name));
     }
 
-    /// Takes in what a run that was taken back says of its remote keys.
+    /// Prepares the next round from the `wants` of a run that was taken back.
     pub(super) fn end_round(&self, request: &mut Request, wants: &Wants) {
         if let Some(mut next) = RemoteTrial::of(wants) {
             request.rounds.trial.fixed = next.fixed;
@@ -125,7 +127,7 @@ impl Primary<'_> {
         }
     }
 
-    /// Whether a request asks for nothing yet, since older ones have the rounds on its key.
+    /// Whether a request must delay its asks, since older requests run rounds on its key.
     pub(super) fn waits_for_rivals(&self, rounds: &Rounds) -> bool {
         let home = &self.work.home;
         let comes = |name: &Name| {

@@ -1,9 +1,9 @@
 //! Requests that wait at their home for keys: those of other shards, or its own that are lent.
 //!
-//! A request is proposed when all keys will be there that it is known to need. If its step finds that it
-//! needs more, it is taken back, and waits again with its old age. While it waits nothing of it has happened.
+//! A request is proposed once all keys that it is known to need will be available. If its step finds that it
+//! needs more, it is taken back, and waits again with its old age. While it waits it has had no effect.
 //!
-//! Scripts can spoil each other's findings for ever:
+//! Scripts can invalidate each other's discovered keys for ever:
 //!
 //! 1. A script counts `id` up to 7, wants `job:7`, and is taken back.
 //! 2. While that key comes, another script takes the 7.
@@ -33,15 +33,16 @@ use crate::replica::requests::batch::BatchNumber;
 use crate::replica::requests::receipts::TOO_LATE;
 use crate::turn::Outbox;
 
-/// After so many runs that found new keys a request guards its keys, gets a fixed time and chance, and keeps
-/// all younger scripts back.
+/// Numbers of runs that found new keys after which a request guards its keys, gets a fixed time and seed, and
+/// blocks all younger scripts, respectively.
 const FINDINGS_TO_GUARD: u32 = 2;
 const FINDINGS_TO_FIX: u32 = 3;
 const FINDINGS_TO_EXCLUDE: u32 = 4;
-/// After so many rounds on remote keys it keeps them back too: scripts may write keys that they do not name.
+/// Number of rounds on remote keys after which a request also blocks all younger scripts: scripts may write
+/// keys that they do not name.
 const ROUNDS_TO_EXCLUDE: u64 = 16;
 
-/// What a request waits for.
+/// The reason why a request waits.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Obstacle {
     Others,
@@ -51,7 +52,7 @@ pub(crate) enum Obstacle {
 }
 
 impl Obstacle {
-    /// Said at the request's deadline.
+    /// The error that the request gets at its deadline.
     pub(crate) fn rejection(self) -> Rejection {
         let why = match self {
             Self::Others => "earlier requests need the same keys".to_owned(),
@@ -91,17 +92,17 @@ pub(super) struct Request {
     pub(super) rounds: Rounds,
     /// The slot of a value that travels although it is large enough for a trial.
     pub(super) hauled: Option<Slot>,
-    /// A large value has drawn it here.
+    /// The request moved its home here because of a large value.
     pub(super) has_moved: bool,
     finds_keys: bool,
-    /// How many of its runs have found new keys.
+    /// Number of runs that have found new keys.
     pub(super) findings: u32,
     is_burst: bool,
     planned: Option<Planned>,
     fixed: Option<Fixed>,
-    /// The loans with all that it wants of other shards, while none of them has ended.
+    /// The loans that cover all its keys in other shards. Valid until one of them ends.
     pub(super) loans: Vec<LoanId>,
-    /// The batch that it is in.
+    /// The batch that holds the request, once proposed.
     batch: Option<BatchNumber>,
     not_before_tick: u64,
     obstacle: Obstacle,
@@ -110,7 +111,7 @@ pub(super) struct Request {
 #[derive(Debug, Default)]
 pub(crate) struct WaitingRequests {
     all: BTreeMap<Age, Request>,
-    /// Those in batches, in order.
+    /// The proposed requests with their batches, in order.
     proposed: VecDeque<(BatchNumber, Age)>,
     pub(crate) unfinished: Vec<Unfinished>,
     guarded: Guarded,
@@ -124,7 +125,7 @@ pub(crate) struct WaitingRequests {
 #[derive(Debug, Default)]
 struct Guarded {
     keys: BTreeSet<Name>,
-    /// All younger scripts are kept back.
+    /// All younger scripts are blocked.
     is_all: bool,
 }
 
@@ -210,7 +211,7 @@ impl WaitingRequests {
             .map_or(0, |request| request.command.len());
     }
 
-    /// Forgets all; gives those that no batch will answer.
+    /// Drops all requests. Returns the clients that no batch will answer.
     pub(super) fn take_unproposed(&mut self) -> Vec<ReplyTo> {
         let Self {
             all, unfinished, ..
@@ -224,7 +225,7 @@ impl WaitingRequests {
             .collect()
     }
 
-    /// Refuses those that still wait at their deadline.
+    /// Refuses the unproposed requests whose deadline has passed.
     pub(crate) fn refuse_overdue(&mut self, env: &Env, out: &mut Outbox) {
         let is_overdue =
             |_: &Age, request: &mut Request| request.batch.is_none() && request.is_overdue(env);
@@ -247,7 +248,7 @@ impl WaitingRequests {
 }
 
 impl Primary<'_> {
-    /// Requests that were taken back wait again; the others in batches that have ended are answered.
+    /// Requeues the requests that were taken back. Removes the others of resolved batches: they are answered.
     pub(super) fn settle_requests(&mut self, resolved: BatchNumber) {
         if !self.work.requests.unfinished.is_empty() {
             self.wait_again();
@@ -264,7 +265,8 @@ impl Primary<'_> {
                 if !request.loans.is_empty() && !request.wants.is_all() {
                     let meetings = &mut self.co_access;
                     match request.is_burst {
-                        // Otherwise pipelines of random keys would pull all slots together.
+                        // Count each member separately, or pipelines of random keys would pull all slots
+                        // together.
                         true => Command::decode(&request.command)
                             .each_member(|names| meetings.count(names, None)),
                         false => meetings.count(request.names(), request.hauled),
@@ -292,7 +294,7 @@ impl Primary<'_> {
             wants,
         } in std::mem::take(&mut requests.unfinished)
         {
-            // A cluster client has one at most. Others wait at their front ends.
+            // A cluster client has at most one such request. Others can wait at their front ends.
             let has_room = to.origin == Origin::Client || requests.len() < WAITING_REQUESTS_MAX / 2;
             let age = match (ages.get(&to.key()), command) {
                 (Some(age), _) => *age,
@@ -324,7 +326,7 @@ impl Primary<'_> {
         (self.work.requests, self.work.is_stirred) = (requests, true);
     }
 
-    /// It is a request's turn in the queue. Gives what it reserves.
+    /// Proposes, refuses or keeps a request when the pass reaches it. Returns the keys that it reserves.
     pub(super) fn serve_request<'r>(
         &mut self,
         requests: &'r mut WaitingRequests,
@@ -410,8 +412,8 @@ impl Primary<'_> {
             .then_some(Rejection::TOO_LARGE)
     }
 
-    /// Sees to all keys of a request, and says what it still waits for. `Err`: that may take long, so it is
-    /// to hold nothing meanwhile.
+    /// Requests the loans and recalls the locks for a request's keys. Returns the remaining obstacle, if any.
+    /// `Err` means that the wait may be long, so the request must hold no keys meanwhile.
     fn gather(&mut self, request: &mut Request, age: Age) -> Result<Option<Obstacle>, Obstacle> {
         let is_leaving = self
             .work
@@ -421,7 +423,7 @@ impl Primary<'_> {
         if is_leaving || self.env.now_tick < request.not_before_tick {
             return Err(Obstacle::Move);
         }
-        // Its first turn has recalled the locks here, and it has reserved their keys since.
+        // The request's first pass has recalled the local locks, and it has reserved their keys since.
         let is_asked = |id: &LoanId| {
             self.work
                 .home
@@ -473,7 +475,7 @@ impl Primary<'_> {
         Ok(obstacle.or((!is_ready).then_some(Obstacle::Others)))
     }
 
-    /// The loans that a request needs: those that there are, and a new one at each lender for the rest.
+    /// The loans that a request needs: existing ones, and a new one at each lender for the rest.
     fn loans_for(&mut self, request: &Request, age: Age) -> Result<Vec<LoanId>, Obstacle> {
         let (wanted, mut loans) = match &request.planned {
             Some(planned) => (&planned.wants, planned.trials.clone()),
@@ -564,7 +566,7 @@ impl Primary<'_> {
         id
     }
 
-    /// Puts a request into the open batch; but if a trial has failed, it asks for the values.
+    /// Puts a request into the open batch. If a trial has failed, it asks for the values instead.
     fn run(&mut self, request: &mut Request, age: Age) -> Option<BatchNumber> {
         let (mut trials, tried) = if let Some(planned) = request.planned.take() {
             (planned.trials, Some(Some(planned.command)))

@@ -8,7 +8,7 @@
 //! room.
 //!
 //! If the target was retired before the source heard its decision, the source goes by the shard manager's
-//! state. The manager retires no group with open moves, and closes a move only on the target's word.
+//! state. The manager retires no group with open moves, and closes a move only on the target's report.
 
 mod source;
 mod target;
@@ -36,12 +36,12 @@ use crate::turn::Outbox;
 use source::OutgoingStream;
 use target::IncomingStream;
 
-/// What a primary remembers between two turns. Lost with the leadership.
+/// A primary's progress on its moves. Lost with the leadership.
 #[derive(Debug, Default)]
 pub(crate) struct MoveDriver {
     sources: BTreeMap<MoveId, OutgoingStream>,
     targets: BTreeMap<MoveId, IncomingStream>,
-    /// Not before this tick is the same proposed again.
+    /// Limits how often each step of a move is retried.
     paced: Pace<(MoveId, u8)>,
 }
 
@@ -60,7 +60,7 @@ pub(crate) struct Mover<'a> {
 }
 
 impl MoveDriver {
-    /// Checks that no stream outlives its move: it would hold all that was in the slots.
+    /// Checks that no stream outlives its move: it would keep the slots' old data in memory.
     ///
     /// # Panics
     /// If one does.
@@ -73,7 +73,6 @@ impl MoveDriver {
         }
     }
 
-    /// Whether nothing is going on.
     pub(crate) fn is_idle(&self) -> bool {
         self.sources.is_empty() && self.targets.is_empty()
     }
@@ -84,12 +83,12 @@ impl MoveDriver {
         sources.any(|source| source.holds_back(slot, now_tick))
     }
 
-    /// Whether this may be proposed now; if so, not again for a while.
+    /// Whether the step `what` of a move may be tried now. If so, starts its retry interval.
     fn is_due(&mut self, id: MoveId, what: u8, now_tick: u64) -> bool {
         self.paced.is_due((id, what), now_tick, MOVE_PROPOSE_TICKS)
     }
 
-    /// Forgets all streams, since the leadership is gone or new.
+    /// Forgets all streams, since the leadership has changed.
     pub(crate) fn reset(&mut self, executor: &mut Executor) {
         let streams: Vec<MoveId> = self.sources.keys().copied().collect();
         for id in streams {
@@ -107,7 +106,7 @@ impl Mover<'_> {
             .moves()
     }
 
-    /// Brings the moves of this group as far as they go; says whether anything was proposed.
+    /// Advances this group's moves as far as possible. Returns whether an entry was proposed.
     pub(crate) fn drive_moves(&mut self) -> bool {
         if !self.raft.may_drive(self.executor) || self.executor.is_away() {
             return false;
@@ -127,7 +126,7 @@ impl Mover<'_> {
         self.raft.last_index() != before
     }
 
-    /// Begins what was ordered, and ends what is ordered no more.
+    /// Starts newly ordered moves, and ends cancelled ones.
     fn follow_orders(&mut self) {
         let (id, now_tick) = (self.raft.group(), self.env.now_tick);
         let mut entries = Vec::new();
@@ -157,7 +156,7 @@ impl Mover<'_> {
                 });
             }
         }
-        // Staged for a move that is over, and was not received: it was cancelled at its source.
+        // A move that is over but still staged here was cancelled at its source.
         let given_up = moves
             .incoming
             .keys()
@@ -176,7 +175,7 @@ impl Mover<'_> {
         }
     }
 
-    /// Proposes an entry about a move; `false` if that cannot be now.
+    /// Proposes a move entry. Returns `false` if that is not possible now.
     fn propose_move(&mut self, entry: &MoveEntry<'_>) -> bool {
         if !self.log.writable() {
             return false;
@@ -187,7 +186,7 @@ impl Mover<'_> {
             .is_ok()
     }
 
-    /// How far a move has come here, for its source.
+    /// This target's progress on a move, as reported to the source.
     fn progress_of(&self, id: MoveId) -> Progress {
         let moves = self.moves();
         match (moves.ended.get(&id), moves.incoming.get(&id)) {
@@ -204,10 +203,10 @@ impl Mover<'_> {
         }
     }
 
-    /// A message about a move between this group and another, from the node that leads the other one.
+    /// Handles a message from the primary of a move's other group.
     pub(crate) fn move_message(&mut self, from: NodeId, message: &MoveMessage) {
         if !self.raft.may_drive(self.executor) {
-            // Whoever leads is asked again; to guess here would be an answer.
+            // The sender retries at the primary. A guess from here would be taken as authoritative.
             return;
         }
         match &message.note {
@@ -222,7 +221,7 @@ impl Mover<'_> {
         }
     }
 
-    /// Says something about a move to the other group of it.
+    /// Sends a message to the other group of a move.
     pub(crate) fn tell(&mut self, node: NodeId, to: GroupId, note: MoveNote) {
         let message = MoveMessage {
             from: self.raft.group(),

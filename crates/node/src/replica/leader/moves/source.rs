@@ -1,8 +1,8 @@
-//! The stream of a move, made by the primary of the group that has the slots.
+//! The source of a move: the primary of the group that owns the slots streams them.
 //!
-//! First everything, then what has changed since, and again, until a round was so small that the rest is
-//! worth a short pause: then the slots are sealed, and the last round says what changed until then. What
-//! changed is what differs between two views: nothing is noted while commands are applied.
+//! The first round sends all data, and each later round the changes since the previous one. Once a round is
+//! so small that the rest needs only a short pause, the slots are sealed and a last round sends the remaining
+//! changes. Changes are the difference between two views, so apply records nothing.
 //!
 //! A writer can be faster than the stream. After a few rounds that do not get smaller, writes to these slots
 //! wait at admission until they are sealed; nothing else waits.
@@ -29,31 +29,30 @@ use crate::moves::Moving;
 use crate::replica::executor::Executor;
 use crate::status::MoveStatus;
 
-/// One stream.
 #[derive(Debug)]
 pub(crate) struct OutgoingStream {
     attempt: u32,
     slots: SlotSet,
-    /// What is being streamed.
+    /// The changes that the current round streams.
     round: Option<Delta>,
-    /// Whether the slots were sealed when it began: then it is the last one.
+    /// Whether the slots were sealed when the current round began.
     round_is_last: bool,
     round_bytes: usize,
-    /// When it began.
+    /// The tick at which the current round began.
     round_tick: u64,
-    /// All pieces, once each, and since when.
+    /// Bytes of all pieces sent since `since_tick`, without retransmissions.
     sent_bytes: u64,
     since_tick: u64,
-    /// Encoded, and not in a piece yet.
+    /// Encoded changes that are not in a piece yet.
     stream: Vec<u8>,
     scratch: Vec<u8>,
-    /// What was streamed up to now. It is held while a round differs from it: whoever drops it last
-    /// frees all that was removed since, and that must happen in steps.
+    /// The view of the last completed round. It is held while the next round compares against it: the last
+    /// reference frees all data removed since, and that must happen incrementally.
     streamed: Option<Frozen>,
-    /// What was streamed before, to be let go of.
+    /// The view before `streamed`, waiting to be released.
     outdated: Option<Frozen>,
     rounds: u32,
-    /// All of the last round is in pieces.
+    /// The last round is completely cut into pieces.
     is_made: bool,
     /// The level of the source, and the number of the first piece that was made at it.
     level: u32,
@@ -62,7 +61,7 @@ pub(crate) struct OutgoingStream {
     next: u64,
     /// Pieces that the target has not confirmed, from number `next - unconfirmed.len()` on.
     unconfirmed: VecDeque<Bytes>,
-    /// When the target last said something, or got further.
+    /// When the target last answered, and when it last confirmed a piece.
     heard_tick: u64,
     progress_tick: u64,
     asked_tick: u64,
@@ -97,14 +96,15 @@ impl OutgoingStream {
         }
     }
 
-    /// Whether writes to a slot wait until it is sealed. Not for a target that is not there.
+    /// Whether writes to a slot wait until it is sealed. They never wait for a silent target.
     pub(super) fn holds_back(&self, slot: Slot, now_tick: u64) -> bool {
         let is_late = self.rounds >= MOVE_ROUNDS_FREE && !self.is_made;
         is_late && self.is_heard(now_tick) && self.slots.contains(slot)
     }
 
-    /// The first round waits for the budget. So does the second while it is far smaller: after a long first
-    /// round it would be a burst. Otherwise rounds would not get smaller, and so they hurry.
+    /// Whether the background budget allows another piece. The first round waits for the budget. So does the
+    /// second while it is far smaller, or it would be a load spike after a long first round. Other rounds
+    /// ignore the budget, or they would not shrink.
     fn fits(&self, background: &Background) -> bool {
         let before = self.sent_bytes.saturating_sub(self.round_bytes as u64);
         let has_time = MOVE_SEAL_BYTES as u64..before / MOVE_SHRINKING;
@@ -125,11 +125,11 @@ impl OutgoingStream {
         self.unconfirmed.is_empty() && self.next > 0
     }
 
-    /// Whether the rest would be a short pause, and the target is there to take it.
+    /// Whether the remaining changes need only a short pause, and the target is ready for them.
     fn may_seal(&self, now_tick: u64) -> bool {
         let is_small = self.round_bytes <= MOVE_SEAL_BYTES
             && self.unconfirmed.len() * MOVE_PIECE_BYTES <= MOVE_SEAL_BYTES;
-        // What has changed since the last round is more the longer it is ago.
+        // The older the last round, the more changes have accumulated.
         let is_fresh = now_tick - self.round_tick <= MOVE_HEARD_TICKS;
         // A target of a lower level answers and stages nothing: the slots would be sealed in vain.
         let is_staging = self.next - self.unconfirmed.len() as u64 > self.level_from;
@@ -137,7 +137,7 @@ impl OutgoingStream {
         self.rounds > 0 && self.is_round_over() && is_small && is_fresh && is_there
     }
 
-    /// The next piece of the stream, if there is anything to say.
+    /// The next piece of the stream, if there is anything to send.
     fn next_piece(
         &mut self,
         id: MoveId,
@@ -198,14 +198,14 @@ impl OutgoingStream {
             return Vec::new();
         }
         self.progress_tick = now_tick;
-        // Not in debt: a target that is down for an hour would leave one that stops all later moves.
+        // Charge only while there is room: a target that is down for an hour would leave a debt that stops
+        // all later moves.
         if bandwidth.has_room() {
             bandwidth.spend(bytes);
         }
         self.unconfirmed.iter().cloned().collect()
     }
 
-    /// The end of it: all views that it has.
     fn into_views(self) -> impl Iterator<Item = Frozen> {
         let unfinished = self.round.map(Delta::into_new);
         [self.outdated, self.streamed, unfinished]
@@ -223,7 +223,7 @@ impl OutgoingStream {
 }
 
 impl MoveDriver {
-    /// The stream of a move begins, or begins anew: its entry was applied, and was proposed by this primary.
+    /// Starts or restarts a move's stream, once the `Sending` entry that this primary proposed is applied.
     pub(crate) fn begin_stream(&mut self, id: MoveId, state: &mut Summary, now_tick: u64) {
         self.end_stream(id, Some(state));
         if let Some(out) = state.moves().outgoing.get(&id) {
@@ -232,7 +232,7 @@ impl MoveDriver {
         }
     }
 
-    /// Forgets a stream, if there is one. Its views may hold all of the slots, so they go in steps.
+    /// Drops a move's stream, if any. Its views may hold all data of the slots, so they are freed in steps.
     pub(crate) fn end_stream(&mut self, id: MoveId, state: Option<&mut Summary>) {
         if let Some(source) = self.sources.remove(&id)
             && let Some(state) = state
@@ -242,7 +242,7 @@ impl MoveDriver {
         }
     }
 
-    /// How far the moves from here are.
+    /// The progress of the outgoing moves.
     pub(crate) fn status(&self, executor: &Executor, env: &Env) -> Vec<MoveStatus> {
         let (now_tick, tick_ms) = (env.now_tick, env.config.tick_ms);
         let Some(state) = executor.summary() else {
@@ -268,7 +268,7 @@ impl MoveDriver {
 }
 
 impl Mover<'_> {
-    /// Goes on with one move.
+    /// Advances one outgoing move.
     pub(crate) fn drive_source(&mut self, id: MoveId) {
         let out = self.moves().outgoing[&id].clone();
         let source = self.driver.sources.get(&id);
@@ -314,7 +314,7 @@ impl Mover<'_> {
         self.driver.sources.insert(id, source);
     }
 
-    /// A stream that another primary began cannot be gone on with: it starts anew, under a higher number.
+    /// Restarts a stream under a higher attempt number. Another primary's stream cannot be resumed.
     fn restart_stream(&mut self, id: MoveId, out: &Outgoing) {
         if self.driver.is_due(id, 5, self.env.now_tick) {
             let entry = MoveEntry::Sending {
@@ -327,7 +327,7 @@ impl Mover<'_> {
         }
     }
 
-    /// Keeps the window full, and sends again what is not confirmed in time.
+    /// Keeps the window full, and resends pieces that are not confirmed in time.
     fn stream(&mut self, id: MoveId, out: &Outgoing, source: &mut OutgoingStream, node: NodeId) {
         let (shard, _) = self.executor.here().expect("moves wait for the shard");
         let keyspace = shard.keyspace_mut();
@@ -339,13 +339,13 @@ impl Mover<'_> {
             return;
         }
         let is_last = out.sealed.is_some();
-        // What writers wait for is never held up.
+        // Never throttle a round that writers wait for.
         let somebody_waits = is_last || source.rounds >= MOVE_ROUNDS_FREE;
         let bytes_max = match somebody_waits {
             true => MOVE_PIECE_BYTES,
             false => self.moving.bandwidth.piece_bytes_max(),
         };
-        // What goes around the bytes of a piece, the slots of the first one above all, has its room too.
+        // Leave room in the entry for the piece's header, above all the slot set of the first piece.
         let bytes_max = bytes_max.min(self.env.config.log.entry_bytes_max as usize / 2);
         let mut pieces = source.overdue(somebody_waits, self.env.now_tick, self.moving);
         while source.unconfirmed.len() < MOVE_WINDOW
@@ -377,14 +377,14 @@ impl Mover<'_> {
                 pieces.push(bytes);
             }
         }
-        // The level of now: a piece that was made at a lower one is understood at this one as well.
+        // Send the current level: a piece encoded at a lower level is valid at this one too.
         for bytes in pieces {
             self.out.counters.move_bytes += bytes.len() as u64;
             self.tell(node, out.to, MoveNote::Piece { level, room, bytes });
         }
     }
 
-    /// The slots are sealed, and all of them is with the target: it decides.
+    /// Asks the target for its decision, once it has confirmed the whole stream of the sealed slots.
     pub(crate) fn finish(
         &mut self,
         id: MoveId,
@@ -405,15 +405,15 @@ impl Mover<'_> {
         }
     }
 
-    /// A target that was retired can say nothing any more:
+    /// Ends a sealed move from A to B if B was retired and can no longer answer:
     ///
     /// 1. B refuses, tells the shard manager, which closes the move; A, which has sealed, has no primary.
     /// 2. B has no slots and is removed, and its replicas are deleted.
     /// 3. A has a primary again, and asks a group that is not there, for ever.
     ///
-    /// The manager has retired B after closing the move, and has closed it on B's own word: the slots are
-    /// B's, or whoever's B gave them to, or still A's. They cannot have come back to A meanwhile, whose log
-    /// takes no slots that it has not let go.
+    /// The manager retired B after closing the move, and closed it on B's own report. So the slots belong to
+    /// B, to a group that B gave them to, or still to A. They cannot have returned to A meanwhile, since A's
+    /// log accepts no slots that it has not released.
     fn end_without_target(&mut self, id: MoveId, out: &Outgoing) {
         let Some(cluster) = &self.env.topology.cluster else {
             return;
@@ -433,7 +433,7 @@ impl Mover<'_> {
         }
     }
 
-    /// The primary of the target has applied this much.
+    /// Handles a progress report from the target's primary.
     pub(crate) fn target_said(&mut self, id: MoveId, progress: Progress) {
         let Some(out) = self.moves().outgoing.get(&id) else {
             return;

@@ -1,7 +1,7 @@
-//! The primary of the group that is to have the slots: pieces into its log, answers to the source.
+//! The target of a move: its primary logs the pieces and answers the source.
 //!
-//! A piece is proposed only when it is the next one and the own writers leave room; whatever is not taken
-//! comes again. The source is told what was *applied*, never what was proposed.
+//! A piece is proposed only if it is next in order and the group's own writes leave room. The source resends
+//! all others. Reports to the source cover *applied* pieces, never merely proposed ones.
 
 use bytes::Bytes;
 use kvorum_base::{Bug, GroupId, Index, MoveId, NodeId, Reader};
@@ -11,15 +11,14 @@ use super::Mover;
 use crate::format::moves::{MoveEntry, MoveNote, Progress, StreamSummary, read_piece};
 use crate::limits::MOVE_UNCOMMITTED_BYTES;
 
-/// One stream that arrives here.
 #[derive(Debug)]
 pub(crate) struct IncomingStream {
     attempt: u32,
-    /// The piece to propose next, as far as what was proposed is not applied yet.
+    /// The number of the next piece to propose. Valid while `last` is not applied.
     proposed: u64,
-    /// The last entry about it.
+    /// The last entry proposed for this move.
     last: Index,
-    /// Who streams.
+    /// The node of the source's primary.
     node: NodeId,
     source: GroupId,
     told: Option<Progress>,
@@ -62,12 +61,12 @@ impl Mover<'_> {
         let own_level = self.executor.summary().map(|state| state.level());
         if Some(level) > own_level {
             self.peers.level_in_use = self.peers.level_in_use.max(level);
-            // Its own level is about to be raised, since all programs know it. Until then the piece comes
-            // again.
+            // This group's level will rise soon, since all programs support it. Until then the source resends
+            // the piece.
             return self.tell_progress(node, source, id);
         }
-        // What is staged is refused nothing when it is applied: it has to be what the source has. So it is
-        // looked at before each piece whether there is any room, since the slots grow while they are sent.
+        // Apply never refuses staged data, since it must equal the source's. So check for room before each
+        // piece: the slots grow while they are sent.
         let needed = if number == 0 { room } else { 0 };
         let has_room = self.has_room_for(needed, source);
         let entry = match has_room {
@@ -89,8 +88,8 @@ impl Mover<'_> {
         self.driver.targets.insert(id, target);
     }
 
-    /// Whether every node of this group can hold so many bytes more. One that also has the source gets them
-    /// back.
+    /// Whether every node of this group has room for `bytes` more. A node that also hosts the source may
+    /// exceed its limit a little, since it frees the source's copy afterwards.
     fn has_room_for(&self, bytes: u64, source: GroupId) -> bool {
         self.raft.membership().nodes.values().all(|node| {
             let has_both = self
@@ -120,7 +119,7 @@ impl Mover<'_> {
         }
     }
 
-    /// The source wants to know, and perhaps wants its slots back.
+    /// Answers the source's progress query. With `refuse`, the source wants its slots back.
     pub(crate) fn asked(&mut self, node: NodeId, source: GroupId, id: MoveId, refuse: bool) {
         let is_open = !matches!(self.progress_of(id), Progress::Received | Progress::Refused);
         if refuse && is_open && self.driver.is_due(id, 10, self.env.now_tick) {
@@ -130,7 +129,7 @@ impl Mover<'_> {
         self.tell_progress(node, source, id);
     }
 
-    /// Tells this source as soon as something is applied.
+    /// Registers the source for a report as soon as the move progresses.
     pub(crate) fn expect(&mut self, id: MoveId, node: NodeId, source: GroupId) {
         let last = self.raft.last_index();
         let target = self.driver.targets.entry(id).or_insert(IncomingStream {
@@ -149,7 +148,7 @@ impl Mover<'_> {
         self.tell(node, to, MoveNote::State { id, progress });
     }
 
-    /// Tells sources what was applied since they were last told.
+    /// Reports to each source any progress applied since the last report.
     pub(crate) fn answer_sources(&mut self) {
         let ids: Vec<MoveId> = self.driver.targets.keys().copied().collect();
         for id in ids {
