@@ -8,13 +8,12 @@
 //! | sorted set | score 8, member | - | of the score, then the member |
 //! | stream | id, or what [`stream`] says | fields with values | of the id, then all else |
 //!
-//! The hash is keyed with the cluster's secret, as that of keys is: so the order is the same on every
-//! replica, and a walk's cursor is a place in it that outlives failovers and moves; and nobody can make
-//! members of one place on purpose.
+//! Like the hash of keys, the hash of members is keyed with the cluster's secret. So the order is the same on
+//! every replica, a scan's cursor outlives failovers and moves, and no client can craft collisions.
 //!
-//! A sorted set that is not small has a second tree, from its members to their scores, in the order of a
-//! set. It is derived, so no snapshot has it. In a small one a look at every member does. A hash has a second
-//! tree as long as a field has a deadline ([`fields`]).
+//! A sorted set that is not small has a second tree, from its members to their scores, in the order of a set.
+//! That index is derived, so no snapshot has it. A small sorted set uses linear search instead. A hash has a
+//! second tree as long as a field has a deadline ([`fields`]).
 //!
 //! A collection that fits is one leaf, and lies beside its key like a short string. [`kind`] says how to add
 //! a type.
@@ -42,18 +41,18 @@ pub use fields::Fields;
 pub use kind::Kind;
 pub use order::Finder;
 
-/// A collection of more elements than this is not small, nor is one of more bytes than the next says. A
-/// small one is walked over in one step, whatever is asked for, and looked through where there is no order to
-/// go by: what Redis does with its compact encodings, up to the same number.
+/// The element limit of a small collection; `SMALL_BYTES_MAX` is the byte limit. A small collection is
+/// scanned in one step regardless of COUNT, and searched linearly where its order does not help. Redis treats
+/// its compact encodings the same way, up to the same number.
 pub const SMALL_ELEMENTS_MAX: u64 = 128;
 pub(crate) const SMALL_BYTES_MAX: u64 = 16 * 1024;
 
-/// A collection. Cloning it is a few counts.
+/// An owned collection. Cloning only increments reference counts.
 #[derive(Clone, Debug)]
 pub struct Collection {
     kind: Kind,
     elements: Tree,
-    /// Derived: of a sorted set that is not small from members to scores, of a hash its deadlines in order.
+    /// A derived index: members to scores for a sorted set that is not small, ordered deadlines for a hash.
     index: Option<Tree>,
 }
 
@@ -66,7 +65,7 @@ pub struct CollectionRef<'a> {
 }
 
 impl Collection {
-    /// One without elements: no key holds it for longer than a command, but in a slot that is on its way.
+    /// An empty collection. No key holds one for longer than a command, except in a slot that is moving.
     pub(crate) fn new(kind: Kind) -> Self {
         Self::of_leaf(kind, &[])
     }
@@ -83,7 +82,7 @@ impl Collection {
         self.kind
     }
 
-    /// The leaf, if it is no more than one.
+    /// The leaf, if the collection is a single leaf without an index.
     pub(crate) fn as_leaf(&self) -> Option<&[u8]> {
         let leaf = self.elements.as_leaf()?;
         self.index.is_none().then_some(leaf)
@@ -97,7 +96,7 @@ impl Collection {
         }
     }
 
-    /// How many steps it takes to free it.
+    /// The number of steps needed to free the collection.
     pub(crate) fn inner_nodes(&self) -> usize {
         let members = self.index.as_ref().map_or(0, Tree::inner_nodes);
         self.elements.inner_nodes() + members
@@ -158,7 +157,7 @@ impl<'a> CollectionRef<'a> {
         }
     }
 
-    /// One of these elements, which [`put`] wrote and [`Self::fits`] accepts.
+    /// Borrows a leaf as a collection. [`put`] must have written it, and [`Self::fits`] must accept it.
     pub const fn of_leaf(kind: Kind, leaf: &'a [u8]) -> Self {
         Self {
             kind,
@@ -185,7 +184,7 @@ impl<'a> CollectionRef<'a> {
         self.elements.is_empty()
     }
 
-    /// Whether enough of it has arrived for commands to use it.
+    /// Whether enough elements have arrived for commands to use the collection.
     pub(crate) fn is_whole(self) -> bool {
         (self.kind.layout().is_whole)(self)
     }
@@ -196,18 +195,18 @@ impl<'a> CollectionRef<'a> {
         self.elements
     }
 
-    /// The members of a sorted set with their scores in the order of a set, if it has them like that.
+    /// A sorted set's index from members to scores, in hash order, if it has one.
     pub fn members(self) -> Option<Row<'a>> {
         self.index.filter(|_| self.kind == Kind::SortedSet)
     }
 
-    /// Whether it is handed out at once: a matter of its elements, never of the tree's shape.
+    /// Whether a scan returns the whole collection. This depends on the elements, never on the tree's shape.
     pub fn is_small(self) -> bool {
         let sums = self.elements.sums();
         sums.count <= SMALL_ELEMENTS_MAX && sums.bytes <= SMALL_BYTES_MAX
     }
 
-    /// The bytes that it counts for in memory limits.
+    /// The size that counts towards memory limits.
     pub fn logical_bytes(self) -> u64 {
         self.weight().bytes
     }
@@ -238,7 +237,7 @@ impl<'a> CollectionRef<'a> {
         (splices(Row::EMPTY, self.row()), false)
     }
 
-    /// Whether elements from outside may replace `removed` others: they suit this kind, and keep the order.
+    /// Whether untrusted elements may replace `removed` others: they suit this kind, and keep the order.
     pub fn fits(self, locator: &Locator, place: u64, removed: u64, fresh: &[u8]) -> bool {
         let len = self.len();
         let Some(end) = place.checked_add(removed).filter(|end| *end <= len) else {
@@ -263,7 +262,7 @@ impl<'a> CollectionRef<'a> {
     }
 }
 
-/// Whether elements from outside are a whole stream: they are in order, and its parts agree with each other.
+/// Whether untrusted elements are a whole stream: ordered, and consistent with each other.
 pub fn is_stream(locator: &Locator, leaf: &[u8]) -> bool {
     if !CollectionRef::empty(Kind::Stream).fits(locator, 0, 0, leaf) {
         return false;

@@ -1,6 +1,6 @@
 //! Changing a collection.
 //!
-//! All changes are splices of its row of elements. The second tree follows here, and nowhere else.
+//! Every change is a splice of the elements. Only this module keeps the index in step with them.
 
 use std::collections::BTreeMap;
 
@@ -11,8 +11,8 @@ use crate::collection::tree::{Element, Elements, Node, Tree, put};
 use crate::limits::{PASSED_UNITS, PLACE_UNITS, SPLICE_UNITS};
 use crate::position::Locator;
 
-/// If more than one of so many members of a sorted set goes at once, its second tree is made anew: to put a
-/// member in takes about as long as to take it out.
+/// Removing more than `1 / REBUILD_PART` of a sorted set at once rebuilds its index: inserting a member takes
+/// about as long as removing one.
 const REBUILD_PART: u64 = 2;
 
 /// The deadline of a key or a field after its value is written.
@@ -42,9 +42,9 @@ impl Lifetime {
 pub struct Edit<'a> {
     collection: Collection,
     locator: &'a Locator,
-    /// Whether a listed collection takes new members in the order in which they come.
+    /// Whether a listed collection keeps insertion order.
     keeps_order: bool,
-    /// Fields whose deadlines this has passed are not there.
+    /// Fields that have expired at this time count as absent.
     clock: UnixMillis,
     finder: Finder,
     /// Large dropped subtrees.
@@ -68,8 +68,7 @@ impl<'a> Edit<'a> {
         }
     }
 
-    /// For a command: whether a listed collection takes new members in the order in which they come, and the
-    /// clock by which fields end.
+    /// Sets a command's context: whether listed collections keep insertion order, and the clock for expiry.
     pub(crate) fn of_command(self, keeps_order: bool, clock: UnixMillis) -> Self {
         Self {
             keeps_order,
@@ -98,13 +97,13 @@ impl<'a> Edit<'a> {
         self.collection.view()
     }
 
-    /// Counts it as changed whatever comes of it, where Redis does.
+    /// Marks the collection as changed, for commands that Redis counts as changes even without an effect.
     pub fn touch(&mut self) {
         self.is_changed = true;
     }
 
-    /// Takes out some elements from a place on and puts others there, as they lie in a leaf. Whoever
-    /// changes an ordered collection keeps the order.
+    /// Replaces `removed` elements at `place` by the leaf-encoded `fresh`. In an ordered collection the
+    /// caller must keep the order.
     pub fn splice(&mut self, place: u64, removed: u64, fresh: &[u8]) {
         if removed == 0 && fresh.is_empty() {
             return;
@@ -123,8 +122,8 @@ impl<'a> Edit<'a> {
         }
         let before = self.view();
         let (len, was_small) = (before.len(), before.is_small());
-        // Taken out of the other tree one by one a million members would take seconds. It is derived:
-        // without it one is made of what is left.
+        // Removing a million members from the index one by one would take seconds. The index is derived, so
+        // drop it and rebuild it from the remaining members.
         let is_much = removed > SMALL_ELEMENTS_MAX && removed > len / REBUILD_PART;
         if is_much && let Some(members) = self.collection.index.take() {
             members.into_garbage(&mut self.garbage);
@@ -151,7 +150,7 @@ impl<'a> Edit<'a> {
         if self.collection.kind == Kind::SortedSet {
             self.maybe_index();
             let after = self.view();
-            // By the elements alone: whether there was another tree is not the same on every replica.
+            // Charge by the elements alone: replicas may differ in whether they had an index.
             if !after.is_small() {
                 let added = after.len() + removed - len;
                 let is_new = was_small || is_much;
@@ -161,7 +160,7 @@ impl<'a> Edit<'a> {
         }
     }
 
-    /// Takes out the elements at these places, the last one first. Neighbours go together.
+    /// Removes the elements at these descending indexes. Adjacent elements share one splice.
     pub fn take_places(&mut self, falling: impl Iterator<Item = u64>) {
         let (mut first, mut count) = (0, 0);
         for place in falling {
@@ -176,7 +175,7 @@ impl<'a> Edit<'a> {
         self.splice(first, count, &[]);
     }
 
-    /// Gives a sorted set its second tree once it is not small, and takes it away long after.
+    /// Builds a sorted set's index once the set is not small, and drops it only well below that size.
     fn maybe_index(&mut self) {
         let view = self.collection.view();
         match (view.is_small(), view.members()) {
@@ -202,8 +201,7 @@ impl<'a> Edit<'a> {
         }
     }
 
-    /// Puts in a member of a set, or gives a field of a hash its value; says whether it is new.
-    /// The field loses its deadline.
+    /// Adds a set member, or sets a hash field and clears its deadline. Returns whether it is new.
     pub fn put(&mut self, member: &[u8], value: &[u8]) -> bool {
         self.put_field(member, value, Lifetime::Endless)
     }
@@ -244,7 +242,7 @@ impl<'a> Edit<'a> {
         place.is_err()
     }
 
-    /// Takes out a member of a set or a field of a hash; says whether it was there.
+    /// Removes a set member or hash field. Returns whether it existed.
     pub fn take_out(&mut self, member: &[u8]) -> bool {
         let Some(place) = self.place_of(&self.locator.member(member)) else {
             return false;
@@ -256,14 +254,14 @@ impl<'a> Edit<'a> {
         true
     }
 
-    /// A field of a hash, unless it is absent or has ended.
+    /// A field of a hash, unless it is absent or expired.
     pub fn field(&mut self, field: &[u8]) -> Option<Element<'_>> {
         self.count_places(1);
         let place = self.place_of(&self.locator.member(field))?;
         self.living(place)
     }
 
-    /// Sets or takes away the deadline of a field that is there.
+    /// Sets or clears the deadline of an existing field.
     pub fn set_deadline(&mut self, field: &[u8], deadline: Option<UnixMillis>) {
         let Some(found) = self.field(field) else {
             return;
@@ -293,8 +291,8 @@ impl<'a> Edit<'a> {
         found.filter(|field| !field.has_ended(self.clock))
     }
 
-    /// The deadline of a field that is about to be written. One that has ended is taken out, so that it comes
-    /// anew however far removal is.
+    /// The deadline of a field that is about to be written. An expired field is removed first, so that the
+    /// write creates it anew regardless of the progress of background removal.
     fn settled(&mut self, key: &[u8]) -> Option<UnixMillis> {
         let place = self.place_of(key)?;
         let found = self.living(place).map(|field| field.deadline);
@@ -321,7 +319,7 @@ impl<'a> Edit<'a> {
         self.count_places(len);
     }
 
-    /// Puts a list's elements at a place, the first one first.
+    /// Inserts list elements at `place`, in the given order.
     pub fn insert<'e>(&mut self, place: u64, elements: impl IntoIterator<Item = &'e [u8]>) {
         let mut fresh = Vec::new();
         for element in elements {
@@ -330,7 +328,7 @@ impl<'a> Edit<'a> {
         self.splice(place, 0, &fresh);
     }
 
-    /// Puts another element in the place of one of a list.
+    /// Replaces the list element at `place`.
     pub fn replace(&mut self, place: u64, element: &[u8]) {
         let mut fresh = Vec::with_capacity(element.len() + 8);
         put(&mut fresh, b"", element);
@@ -342,7 +340,7 @@ impl<'a> Edit<'a> {
         self.view().score_of(self.locator, member)
     }
 
-    /// Takes out a member of a sorted set; says whether it was there.
+    /// Removes a member of a sorted set. Returns whether it existed.
     pub fn take_scored(&mut self, member: &[u8]) -> bool {
         let Some(score) = self.score_of(member) else {
             return false;

@@ -2,10 +2,9 @@
 //!
 //! A deadline is a part of its element, so sums, snapshots, moves and loans carry it without knowing of it. A
 //! hash with such fields has a second tree, whose keys are `| deadline, 8 BE | key of the field |`. One
-//! search in it says how many fields have ended, so they are gone in every answer long before they are
-//! removed.
+//! search in it counts the expired fields, so replies omit them long before they are removed.
 //!
-//! Apply removes a few ended fields with each entry. The key ends with its last field.
+//! Apply removes a few expired fields with each entry. The key expires with its last field.
 #![allow(missing_docs, reason = "some names say it all")]
 
 use kvorum_base::UnixMillis;
@@ -16,7 +15,7 @@ use crate::limits::{ELEMENT_UNITS, PLACE_UNITS};
 
 const DEADLINE_BYTES: usize = 8;
 
-/// The fields that a hash has at a clock.
+/// The live fields of a hash at a given time.
 #[derive(Clone, Copy, Debug)]
 pub struct Fields<'a> {
     hash: CollectionRef<'a>,
@@ -24,7 +23,7 @@ pub struct Fields<'a> {
 }
 
 impl<'a> CollectionRef<'a> {
-    /// The fields of a hash that have not ended at this clock.
+    /// The fields of a hash that have not expired at `clock`.
     #[inline]
     pub fn fields(self, clock: UnixMillis) -> Fields<'a> {
         Fields { hash: self, clock }
@@ -45,7 +44,7 @@ impl<'a> CollectionRef<'a> {
         self.deadlines().get(0).map(deadline_of)
     }
 
-    /// When the last field ends, if all do.
+    /// The latest deadline, if all fields have one.
     pub(crate) fn last_deadline(self) -> Option<UnixMillis> {
         self.deadlines()
             .get(self.len().checked_sub(1)?)
@@ -71,7 +70,7 @@ impl<'a> Fields<'a> {
         self.len() == 0
     }
 
-    /// How many have ended and are not removed yet.
+    /// The number of expired fields that are not removed yet.
     #[inline]
     pub fn ended_len(self) -> u64 {
         if !self.hash.has_deadlines() {
@@ -91,7 +90,7 @@ impl<'a> Fields<'a> {
     /// The live fields with these indexes.
     pub fn numbered(self, numbers: &[u64]) -> impl Iterator<Item = Element<'a>> {
         let (row, ended) = (self.hash.row(), self.ended_places());
-        // How many fields stand before each one that has ended.
+        // The number of live fields before each expired one.
         let before: Vec<u64> = ended.iter().zip(0..).map(|(at, gone)| at - gone).collect();
         numbers.iter().filter_map(move |number| {
             row.get(number + before.partition_point(|fields| fields <= number) as u64)
@@ -103,7 +102,7 @@ impl<'a> Fields<'a> {
         (self.ended_len() * PLACE_UNITS).min(self.hash.len() * ELEMENT_UNITS)
     }
 
-    /// The keys of those that have ended, the earliest first.
+    /// The keys of the expired fields, the earliest first.
     pub(super) fn ended_keys(self) -> impl Iterator<Item = &'a [u8]> {
         let ended = self.hash.deadlines().range(0, self.ended_len());
         ended.map(|indexed| &indexed.key[DEADLINE_BYTES..])

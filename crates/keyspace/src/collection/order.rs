@@ -1,12 +1,12 @@
 //! The order of the members of a hash or a set, and how one is found.
 //!
-//! A small collection is *listed*: its members stand in the order in which they came, as programs know it
-//! from Redis, and a search begins at the front. A set of integers stands by their values. A larger
-//! collection is sorted by the keyed hash of its members.
+//! A small collection is *listed*: its members are in insertion order, as programs expect from Redis, and
+//! search is linear. A set of integers is sorted by value. A larger collection is sorted by the keyed hash of
+//! its members.
 //!
 //! The form follows from the number and the bytes of the elements alone, so no flag is stored or sent. A
-//! collection is sorted at the moment it outgrows the listed form. One that shrinks stays as it stands, since
-//! any order is good for a listed one; so does one that was made before [`Rule::MembersInOrder`] held.
+//! collection is sorted at the moment it outgrows the listed form. One that shrinks keeps its order, since
+//! any order is valid for a listed one; so does one that was made before [`Rule::MembersInOrder`] held.
 //!
 //! A listed collection has at most 512 members and 64 KiB. A move sends a collection whole if its form has
 //! changed between two rounds.
@@ -21,7 +21,7 @@ use super::{CollectionRef, HASH_BYTES, Kind};
 use crate::collection::tree::{Element, Elements};
 use crate::limits::{LISTED_BYTES_MAX, LISTED_MEMBERS_MAX};
 
-/// After so many searches from the front, an index costs less than further ones.
+/// The number of linear searches after which building an index is cheaper.
 const SEARCHES_BEFORE_INDEX: u32 = 16;
 
 fn are_listed(count: u64, bytes: u64) -> bool {
@@ -65,12 +65,12 @@ pub fn arranged(kind: Kind, mut elements: Vec<Element<'_>>, keeps_order: bool) -
 }
 
 impl CollectionRef<'_> {
-    /// Whether it is a hash or a set whose members may stand in any order.
+    /// Whether this is a hash or set small enough to keep its members in any order.
     pub fn is_listed(self) -> bool {
         matches!(self.kind, Kind::Hash | Kind::Set) && are_listed(self.len(), self.row().bytes())
     }
 
-    /// Where a new member of a listed collection goes: among rising integers in its turn, else to the end.
+    /// The index for a new member of a listed collection: by value among sorted integers, else at the end.
     pub(super) fn place_for(self, key: &[u8]) -> u64 {
         let among_integers = || {
             let new = integer_in(key).filter(|_| self.kind == Kind::Set)?;
@@ -100,8 +100,8 @@ impl CollectionRef<'_> {
     }
 }
 
-/// Finds members in one hash or set, for as long as none comes or goes. One request can name a million
-/// members, and to search a listed collection from the front for each would hold the node up for seconds.
+/// Finds members in one hash or set; valid until a member is added or removed. One request can name a million
+/// members, and a linear search of a listed collection for each would stall the node for seconds.
 #[derive(Default, Debug)]
 pub struct Finder {
     searches: Cell<u32>,

@@ -1,8 +1,8 @@
-//! Scores of sorted sets, as bytes in their order.
+//! An order-preserving byte encoding of sorted-set scores.
 //!
-//! A double's bits, read as a number, already rise with it while it is positive; so negative ones have all
-//! bits turned, and the others the first. Minus zero equals zero, and is kept as zero: Redis tells it apart
-//! only in large sorted sets.
+//! The bits of positive doubles already sort as integers. So negative scores have all bits inverted, and the
+//! others only the sign bit. Negative zero is stored as zero: Redis distinguishes it only in large sorted
+//! sets.
 
 use crate::collection::tree::Element;
 
@@ -11,7 +11,7 @@ pub const SCORE_BYTES: usize = 8;
 
 const SIGN: u64 = 1 << 63;
 
-/// A score as a number of the same order. It must be one.
+/// Maps a score to an integer, preserving order. The score must not be NaN.
 #[inline]
 pub fn rank(score: f64) -> u64 {
     // Minus zero plus zero is zero.
@@ -40,7 +40,7 @@ pub fn score_of(element: Element<'_>) -> f64 {
     score_in(&element.key[..SCORE_BYTES])
 }
 
-/// The score that has these bytes: those that an element's key begins with, or an index has.
+/// Decodes a score from the prefix of an element's key, or from a value of the index.
 #[inline]
 pub fn score_in(bytes: &[u8]) -> f64 {
     let mut rank = [0; SCORE_BYTES];
@@ -48,12 +48,12 @@ pub fn score_in(bytes: &[u8]) -> f64 {
     of_rank(u64::from_be_bytes(rank))
 }
 
-/// What the index has for an element's member.
+/// The encoded score that the index stores for an element's member.
 pub(crate) fn indexed(element: Element<'_>) -> &[u8] {
     &element.key[..SCORE_BYTES]
 }
 
-/// Whether an element from outside has a score in its one form.
+/// Whether an untrusted element has a canonical score.
 pub(crate) fn is_scored(element: Element<'_>) -> bool {
     if element.key.len() < SCORE_BYTES || !element.value.is_empty() {
         return false;

@@ -1,7 +1,7 @@
-//! Streams: entries in the order of their ids, and what groups of consumers know of them.
+//! Streams: entries in id order, and the state of their consumer groups.
 //!
-//! All of it is one row, so views, snapshots, moves and hashes need to know nothing of it. The first byte of
-//! a key says what its element is:
+//! A whole stream is one sequence of elements, so views, snapshots, moves and hashes need no special case.
+//! The first byte of a key gives the kind of element:
 //!
 //! | element | key | value |
 //! |---|---|---|
@@ -13,12 +13,12 @@
 //! | consumer's name | 3, group, 2, consumer | name |
 //! | pending entry of a consumer | 3, group, 2, consumer, id | - |
 //!
-//! So an entry's place in the row is its place in the stream, and whatever is counted is the distance of two
-//! places: nothing is counted twice, and a group of a million pending entries goes by two cuts. A stream has
-//! a head from its first moment on, and lives on without entries.
+//! So an entry's index in the tree is its index in the stream, and every count is the difference of two
+//! indexes. No count is kept twice, and two splices delete a group with a million pending entries. A stream
+//! has a head from its creation on, and can exist without entries.
 //!
-//! Numbers, of which an id is two, begin with how many bytes they have: so they are in their order among
-//! others, have one form, and an id of today takes eight bytes.
+//! Each number has a length prefix, and an id is two numbers. The encoding is canonical and preserves order,
+//! and a present-day id takes eight bytes.
 //!
 //! The ids of `*` and all times of consumers come from the logged clock.
 #![allow(missing_docs, reason = "some names say it all")]
@@ -40,16 +40,16 @@ const HEAD: u8 = 1;
 const GROUP: u8 = 2;
 const OF_GROUP: u8 = 3;
 
-/// No stream of ours has made so many groups, or a group so many consumers: one from outside that says so
-/// would soon count beyond all numbers.
+/// The limit on group and consumer numbers. No real stream reaches it, and an imported stream beyond it could
+/// overflow its counters.
 const COUNTED_MAX: u64 = 1 << 62;
 
-/// Behind the number of a group.
+/// The tags that follow a group's number in a key.
 const CONSUMER: u8 = 0;
 const PENDING: u8 = 1;
 const HELD: u8 = 2;
 
-/// What an entry is known by: milliseconds, and a number within them.
+/// An entry's id: milliseconds, and a sequence number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub struct Id {
     /// Milliseconds, by the logged clock unless the client chose them.
@@ -58,12 +58,12 @@ pub struct Id {
     pub sequence: u64,
 }
 
-/// What a stream remembers beside its entries.
+/// A stream's metadata.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Head {
     /// No new entry has this id or a smaller one.
     pub last: Id,
-    /// The largest id that was deleted by name; trimming does not count.
+    /// The largest id that was deleted explicitly; trimming does not count.
     pub deleted: Id,
     /// How many entries were ever added.
     pub added: u64,
@@ -71,21 +71,21 @@ pub struct Head {
     groups: u64,
 }
 
-/// An entry where it lies.
+/// A borrowed entry.
 #[derive(Clone, Copy, Debug)]
 pub struct Entry<'a> {
     pub id: Id,
     fields: &'a [u8],
 }
 
-/// A group of consumers, who share the entries among them.
+/// A consumer group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Group {
     /// Stands for its name in the elements that refer to it.
     pub number: u64,
-    /// Entries up to this one were delivered.
+    /// The last delivered id.
     pub last: Id,
-    /// How many entries that is, since the stream's first one ever, if it is known.
+    /// The number of entries ever added up to `last`, if known.
     pub read: Option<u64>,
 }
 
@@ -93,9 +93,9 @@ pub struct Group {
 pub struct Consumer {
     /// Stands for its name in the elements that refer to it.
     pub number: u64,
-    /// When it last asked for something, in milliseconds of the logged clock.
+    /// The time of the consumer's last request, in milliseconds of the logged clock.
     pub seen_ms: u64,
-    /// When it last got something.
+    /// The time of the last delivery to the consumer.
     pub active_ms: Option<u64>,
 }
 
@@ -110,7 +110,7 @@ pub struct Pending {
     pub times: u64,
 }
 
-/// A stream where it lies.
+/// A borrowed stream.
 #[derive(Clone, Copy, Debug)]
 pub struct StreamRef<'a> {
     row: Row<'a>,
@@ -223,7 +223,7 @@ fn and_one_or_zero(number: Option<u64>) -> u64 {
     number.map_or(0, |number| number.saturating_add(1))
 }
 
-/// Numbers behind what is there, each as how many bytes it has and these, the highest first.
+/// Appends numbers, each as a length byte and big-endian bytes.
 fn joined<const N: usize>(mut bytes: Vec<u8>, numbers: [u64; N]) -> Vec<u8> {
     for number in numbers {
         let zeros = number.leading_zeros() as usize / 8;
@@ -233,7 +233,7 @@ fn joined<const N: usize>(mut bytes: Vec<u8>, numbers: [u64; N]) -> Vec<u8> {
     bytes
 }
 
-/// The numbers that bytes begin with, and what is behind them; `None` if they have not their one form.
+/// Decodes `N` leading numbers, and returns the rest too; `None` unless they are canonical.
 fn first_numbers<const N: usize>(mut bytes: &[u8]) -> Option<([u64; N], &[u8])> {
     let mut numbers = [0; N];
     for number in &mut numbers {
@@ -249,20 +249,20 @@ fn first_numbers<const N: usize>(mut bytes: &[u8]) -> Option<([u64; N], &[u8])> 
     Some((numbers, bytes))
 }
 
-/// The numbers that these bytes are.
+/// Decodes exactly `N` numbers.
 fn numbers<const N: usize>(bytes: &[u8]) -> Option<[u64; N]> {
     let (numbers, rest) = first_numbers(bytes)?;
     rest.is_empty().then_some(numbers)
 }
 
-/// What all keys begin with that are about one thing of a group.
+/// The key prefix of one kind of a group's elements.
 fn of_group(group: u64, what: u8) -> Vec<u8> {
     let mut key = joined(vec![OF_GROUP], [group]);
     key.push(what);
     key
 }
 
-/// What the keys of a consumer's pending entries begin with: the key of its name.
+/// The key prefix of a consumer's pending entries, which is also the key of its name.
 fn of_consumer(group: u64, consumer: u64) -> Vec<u8> {
     joined(of_group(group, HELD), [consumer])
 }
@@ -272,7 +272,7 @@ fn with_id(mut key: Vec<u8>, id: Id) -> Vec<u8> {
     joined(key, [id.ms, id.sequence])
 }
 
-/// The first key behind all that begin like this one, which is never all ones.
+/// The first key after all keys with `prefix`, which is never all 0xff.
 fn behind(mut prefix: Vec<u8>) -> Vec<u8> {
     while prefix.last() == Some(&u8::MAX) {
         prefix.pop();
@@ -288,12 +288,12 @@ fn place_of(row: Row<'_>, key: &[u8]) -> u64 {
     row.search(key).unwrap_or_else(|place| place)
 }
 
-/// The places of all elements whose keys begin like this.
+/// The indexes of all elements whose keys have `prefix`.
 fn places_of(row: Row<'_>, prefix: Vec<u8>) -> Range<u64> {
     place_of(row, &prefix)..place_of(row, &behind(prefix))
 }
 
-/// The places of the elements with these ids behind what their keys begin with, both ends included.
+/// The indexes of the keys made of `prefix` and an id in `from..=to`.
 fn places_between(row: Row<'_>, prefix: &[u8], from: Id, to: Id) -> Range<u64> {
     let search = |id| row.search(&with_id(prefix.to_vec(), id));
     let start = search(from).unwrap_or_else(|place| place);
@@ -301,7 +301,7 @@ fn places_between(row: Row<'_>, prefix: &[u8], from: Id, to: Id) -> Range<u64> {
     start..end.max(start)
 }
 
-/// Whether an element from outside is one of a stream.
+/// Whether an untrusted element is valid in a stream.
 pub(super) fn is_element(element: Element<'_>) -> bool {
     let Element { key, value, .. } = element;
     let ids = |bytes: &[u8]| numbers::<2>(bytes).is_some();
@@ -336,14 +336,14 @@ impl<'a> Entry<'a> {
         Elements::new(self.fields)
     }
 
-    /// How many bytes they have.
+    /// The encoded size of the fields and values.
     pub fn bytes(self) -> u64 {
         self.fields.len() as u64
     }
 }
 
 impl<'a> CollectionRef<'a> {
-    /// The same as a stream, which it must be.
+    /// Views the collection as a stream. Panics for another kind.
     pub fn as_stream(self) -> StreamRef<'a> {
         assert!(self.kind == Kind::Stream, "the caller knows the type");
         StreamRef { row: self.elements }
@@ -354,17 +354,17 @@ impl<'a> StreamRef<'a> {
     /// Stands for an absent key.
     pub const EMPTY: StreamRef<'static> = StreamRef { row: Row::EMPTY };
 
-    /// How many entries it has.
+    /// The number of entries.
     pub fn len(self) -> u64 {
         place_of(self.row, &[HEAD])
     }
 
-    /// Whether it has no entry; it may still have groups.
+    /// Whether the stream has no entries; it may still have groups.
     pub fn is_empty(self) -> bool {
         self.len() == 0
     }
 
-    /// Whether it is a stream at all, and not what stands for an absent one.
+    /// Whether the stream exists, unlike [`Self::EMPTY`].
     pub fn has_head(self) -> bool {
         self.row.search(&[HEAD]).is_ok()
     }
@@ -380,7 +380,7 @@ impl<'a> StreamRef<'a> {
         places_between(self.row, &[ENTRY], from, to)
     }
 
-    /// The places of the entries behind an id.
+    /// The indexes of the entries after `id`.
     pub fn places_behind(self, id: Id) -> Range<u64> {
         match id.next() {
             Some(next) => self.places(next, Id::MAX),
@@ -484,11 +484,11 @@ impl<'a> StreamRef<'a> {
 
     /// How many entries are pending with a consumer.
     pub fn held_len(self, group: u64, consumer: u64) -> u64 {
-        // The first of them is its name.
+        // The first element is the consumer's name.
         len_of(&places_of(self.row, of_consumer(group, consumer))).saturating_sub(1)
     }
 
-    /// The ids of the entries that are pending with a consumer between two, both included.
+    /// The ids in `from..=to` that are pending with a consumer.
     pub fn held(self, group: u64, consumer: u64, from: Id, to: Id) -> impl Iterator<Item = Id> {
         let prefix = of_consumer(group, consumer);
         self.elements(places_between(self.row, &prefix, from, to))
@@ -505,7 +505,7 @@ impl<'a> StreamRef<'a> {
         assert!(self.is_sound(), "parts of a stream do not agree: {head:?}");
     }
 
-    /// Whether its parts agree, as they do unless somebody else has made them. O(n log n).
+    /// Whether the stream is consistent; only imported data can fail this. O(n log n).
     pub(crate) fn is_sound(self) -> bool {
         let head = self.head();
         let mut numbers: Vec<u64> = self.groups().map(|(_, group)| group.number).collect();
@@ -524,8 +524,7 @@ impl<'a> StreamRef<'a> {
         self.last_id() <= head.last && counted == Some(self.row.len())
     }
 
-    /// How many elements are about the consumers of a group, and what is pending; `None` if they do not
-    /// agree.
+    /// The number of elements for a group's consumers and pending entries; `None` if they are inconsistent.
     fn count_of_group(self, group: u64) -> Option<u64> {
         let prefix = of_group(group, HELD);
         let (mut names, mut held) = (Vec::new(), Vec::new());
@@ -536,7 +535,7 @@ impl<'a> StreamRef<'a> {
                 None => names.push((element.value, consumer)),
             }
         }
-        // A consumer's name stands before what it holds.
+        // A consumer's name precedes its pending entries.
         let known: BTreeSet<u64> = names.iter().map(|(_, consumer)| *consumer).collect();
         let are_known = held.iter().all(|(consumer, _)| known.contains(consumer));
         let are_few = known.last().is_none_or(|last| *last <= COUNTED_MAX);

@@ -1,4 +1,4 @@
-//! What a collection is made of: elements in a row, counted, shared with every view.
+//! The storage of a collection: an indexed sequence of elements (a *row*), shared with every view.
 //!
 //! ```text
 //! inner node ── sums of each child: elements, bytes, hash; and how its first key begins
@@ -6,17 +6,17 @@
 //!    └─ leaf: up to 64 elements or 2 KiB, side by side in one allocation
 //! ```
 //!
-//! It is a B+ tree (Comer 1979) whose nodes are counted and copied on write. Another holder of the whole is
-//! one count more, and a change under it copies one path: never a million members. Elements are found by
-//! their place in the row, since every node knows how many are below it, and in ordered collections by key.
-//! One change does it all: [`Tree::splice`] takes some neighbours out and puts others in their place.
+//! It is a B+ tree (Comer 1979) whose nodes are reference-counted and copied on write. A clone costs one
+//! increment, and a later change copies one path, never a million members. Every node counts the elements
+//! below it, so elements are found by index (*place*), and in ordered collections by key. The only mutation
+//! is [`Tree::splice`], which replaces a range of elements.
 //!
-//! Where the cuts between leaves lie depends on the history. So nothing that is told, hashed or kept may
-//! depend on them: sums are those of the row ([`Sums`]), and places are numbers in it. A difference finds
-//! what two trees share by their memory ([`splices`]).
+//! Leaf boundaries depend on the history, so no reply, hash or stored data may depend on them: [`Sums`] and
+//! indexes refer to the whole row. A diff finds the nodes that two trees share by their addresses
+//! ([`splices`]).
 //!
-//! Nodes may hold fewer elements than in a textbook's tree: two neighbours are joined once they are half of
-//! one together. All leaves are equally deep.
+//! Nodes may hold fewer elements than in a textbook's tree: two neighbours are merged once they together fill
+//! half a node. All leaves are equally deep.
 #![allow(missing_docs, reason = "some names say it all")]
 
 mod difference;
@@ -32,7 +32,7 @@ pub use leaf::{Element, Elements, put};
 pub(crate) use leaf::{are_elements, is_leaf};
 pub(crate) use sums::Sums;
 
-/// How many elements a leaf has at most: what a change writes anew.
+/// The most elements in a leaf, which a change rewrites whole.
 pub const LEAF_ELEMENTS_MAX: usize = 64;
 
 /// How many bytes a leaf has at most, unless it is one long element.
@@ -41,18 +41,18 @@ pub(crate) const LEAF_BYTES_MAX: usize = 2048;
 /// How many children an inner node has at most.
 const NODE_CHILDREN_MAX: usize = 64;
 
-/// A row of elements. Cloning it is one count.
+/// A sequence of elements. Cloning increments one reference count.
 #[derive(Clone, Debug)]
 pub(crate) struct Tree {
     root: Child,
 }
 
-/// A node, and what its parent knows of it.
+/// A node, with the summary that its parent keeps.
 #[derive(Clone, Debug)]
 pub(crate) struct Child {
     node: Node,
     sums: Sums,
-    /// How the first key below it begins: [`beginning_of`].
+    /// The prefix of the subtree's first key: see [`beginning_of`].
     beginning: u64,
 }
 
@@ -62,11 +62,11 @@ pub(crate) enum Node {
     Inner(Arc<Vec<Child>>),
 }
 
-/// A row of elements where it lies: a tree, or a leaf that is a part of something else.
+/// A borrowed sequence of elements: a tree, or a leaf stored elsewhere.
 #[derive(Clone, Copy, Debug)]
 pub struct Row<'a> {
     root: Part<'a>,
-    /// Of a leaf that is in no tree they are not known.
+    /// `None` for a leaf outside a tree.
     sums: Option<&'a Sums>,
 }
 
@@ -81,7 +81,7 @@ impl Tree {
         Self::of_leaf(&[])
     }
 
-    /// These elements, few enough for one leaf.
+    /// A tree of one leaf; the elements must fit.
     pub(crate) fn of_leaf(leaf: &[u8]) -> Self {
         Self {
             root: Child::of_leaf(leaf),
@@ -95,7 +95,7 @@ impl Tree {
         }
     }
 
-    /// The leaf, if it is no more than one.
+    /// The root, if it is a leaf.
     pub(crate) fn as_leaf(&self) -> Option<&[u8]> {
         match &self.root.node {
             Node::Leaf(leaf) => Some(leaf),
@@ -108,7 +108,7 @@ impl Tree {
         self.root.check();
     }
 
-    /// How many inner nodes it has: as many steps free it.
+    /// The number of inner nodes, which is the number of steps needed to free the tree.
     pub(crate) fn inner_nodes(&self) -> usize {
         self.root.inner_nodes()
     }
@@ -120,8 +120,8 @@ impl Tree {
     }
 }
 
-/// Frees some of what trees have left, one inner node at a step. A node that another tree shares takes no
-/// step: a copied path has dozens of them for each of its own.
+/// Frees garbage, one inner node at a step. A node that another tree shares takes no step: a copied path has
+/// dozens of them for each of its own.
 pub(crate) fn free(garbage: &mut Vec<Node>, mut steps: usize) {
     while steps > 0
         && let Some(node) = garbage.pop()
@@ -170,12 +170,12 @@ impl Child {
         let Node::Inner(children) = &self.node else {
             return 0;
         };
-        // All leaves are equally deep: where one is, there is nothing else.
+        // All leaves are equally deep, so a leaf's siblings are leaves.
         let inner = children.iter().take_while(|child| child.node.is_inner());
         1 + inner.map(Self::inner_nodes).sum::<usize>()
     }
 
-    /// Whether the first key below this is not above a key that begins like that.
+    /// Whether the subtree's first key is at most `key`, whose prefix is `beginning`.
     fn begins_by(&self, key: &[u8], beginning: u64) -> bool {
         match self.beginning.cmp(&beginning) {
             Ordering::Less => true,
@@ -195,7 +195,7 @@ fn beginning_of_leaf(leaf: &[u8]) -> u64 {
     first.map_or(0, |element| beginning_of(element.key))
 }
 
-/// The first eight bytes of a key as a number of the same order.
+/// The first eight bytes of a key as an order-preserving integer.
 fn beginning_of(key: &[u8]) -> u64 {
     let mut bytes = [0; 8];
     let len = key.len().min(bytes.len());
@@ -256,8 +256,7 @@ impl<'a> Row<'a> {
         matches!(self.root, Part::Leaf([]))
     }
 
-    /// The elements from a place on, as they lie in memory up to the end of their leaf; nothing behind
-    /// the last.
+    /// The encoded elements from `place` to the end of their leaf; empty past the last element.
     pub(crate) fn leaf_from(self, mut place: u64) -> &'a [u8] {
         let mut part = self.root;
         loop {
@@ -285,7 +284,7 @@ impl<'a> Row<'a> {
         (piece, Elements::new(piece).count() as u64)
     }
 
-    /// Appends the elements from a place on, as many as a leaf has room for, and says how many: a cut that
+    /// Appends as many elements from `place` on as fit in a leaf, and returns their number. The boundary
     /// depends on the elements alone.
     pub(crate) fn pack(self, place: u64, out: &mut Vec<u8>) -> u64 {
         let mut count = 0;
@@ -305,7 +304,7 @@ impl<'a> Row<'a> {
         Elements::new(self.leaf_from(place)).next()
     }
 
-    /// The elements from one place to before another.
+    /// The elements at the indexes `from..to`.
     pub fn range(self, from: u64, to: u64) -> Range<'a> {
         Range {
             row: self,
@@ -320,7 +319,7 @@ impl<'a> Row<'a> {
         self.range(0, u64::MAX)
     }
 
-    /// Where the element of this key is; if there is none, where it would be. In order of keys only.
+    /// The index of `key`, or its insertion point. The row must be sorted by key.
     pub fn search(self, key: &[u8]) -> Result<u64, u64> {
         let beginning = beginning_of(key);
         let (mut part, mut before) = (self.root, 0);
@@ -348,7 +347,7 @@ impl<'a> Row<'a> {
         }
     }
 
-    /// The element of this key. In order of keys only.
+    /// The element with `key`. The row must be sorted by key.
     pub(crate) fn find(self, key: &[u8]) -> Option<Element<'a>> {
         let place = self.search(key).ok()?;
         self.get(place)
@@ -400,7 +399,7 @@ impl<'a> Iterator for Range<'a> {
 }
 
 impl Child {
-    /// Gives how many levels are below it.
+    /// Checks the subtree, and returns its height.
     fn check(&self) -> usize {
         let again = match &self.node {
             Node::Leaf(leaf) => {

@@ -14,7 +14,7 @@ use super::{SlotState, own};
 pub(crate) struct KeyCounts {
     /// The keys of databases other than 0 in each slot. Copied on write, so that a clone is quick.
     by_slot: Arc<BTreeMap<(u8, Slot), u64>>,
-    /// The keys of those databases in all served slots.
+    /// The keys of databases other than 0 in all served slots.
     served: [u64; DATABASES as usize],
     /// The keys in hidden slots.
     hidden: u64,

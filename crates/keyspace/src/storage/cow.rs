@@ -1,4 +1,4 @@
-//! Copy on write for the counted parts of a keyspace.
+//! Copy on write for the reference-counted parts of a keyspace.
 
 use triomphe::Arc;
 

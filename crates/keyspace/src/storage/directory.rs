@@ -1,4 +1,4 @@
-//! The order of everything: buckets of at most 256 items behind one trie over positions.
+//! An ordered map: buckets of at most 256 items under one trie over positions.
 //!
 //! ```text
 //! root (bits 0..8) ── bucket, depth 5: 8 of the root's 256 places
@@ -11,15 +11,15 @@
 //! a million keys under one hash tag share 14 bits, and a flat table would double for each of them.
 //! So a bucket may cover many small slots, and a big slot has many buckets.
 //!
-//! Nodes and buckets are counted and copied on write. A consistent view of everything is one more
-//! count on the root; the first write under it copies the nodes on its path and one item ([`bucket`]).
-//! A map per slot would copy a million keys at once where they share a tag.
+//! Nodes and buckets are reference-counted and copied on write. A consistent view is one more reference to
+//! the root; the first write under it copies the nodes on its path and one item ([`bucket`]). A map per slot
+//! would copy a million keys at once where they share a tag.
 //!
 //! Items of a bucket are sorted by position, and by the caller's order where two hashes collide, so
 //! that neither the history of splits nor a reload changes the order in which anything comes out. A
 //! lookup guesses its place by interpolation (hashes are uniform) and steps from there.
 //!
-//! What it does not do: it knows nothing of keys, time or sessions; and it does not shrink eagerly.
+//! The directory knows nothing of keys, time or sessions, and does not shrink eagerly.
 
 mod bucket;
 mod difference;
@@ -180,7 +180,7 @@ impl<T: Clone> Directory<T> {
         }
     }
 
-    /// Puts in an item; false, and nothing changed, if one that the order calls equal is there.
+    /// Inserts an item. Returns `false`, and changes nothing, if an equal item exists.
     pub(crate) fn insert(
         &mut self,
         at: Position,
@@ -197,7 +197,7 @@ impl<T: Clone> Directory<T> {
         is_new
     }
 
-    /// Takes over items whose positions rise and lie behind all here. A bucket gets its share at once.
+    /// Bulk-loads sorted items whose positions follow all existing ones, a bucket at a time.
     pub(crate) fn append(&mut self, items: &mut Vec<Item<T>>) {
         self.len += items.len() as u64;
         let mut items = items.drain(..);
@@ -214,7 +214,7 @@ impl<T: Clone> Directory<T> {
         }
     }
 
-    /// Takes an item out. Copies nothing if it is not there.
+    /// Removes an item. Copies nothing if it is absent.
     pub(crate) fn remove(&mut self, at: Position, order: impl Fn(&T) -> Ordering) -> Option<T> {
         self.find(at, &order)?;
         let shift = u64::BITS - NODE_BITS;
@@ -256,7 +256,7 @@ impl<T: Clone> Directory<T> {
         self.between(first, last)
     }
 
-    /// Another directory with the same in it. O(1); what is written to either is copied first.
+    /// A copy-on-write clone, in O(1).
     pub(crate) fn share(&self) -> Self {
         Self {
             root: Arc::clone(&self.root),
@@ -273,12 +273,12 @@ impl<T: Clone> Directory<T> {
         }
     }
 
-    /// Becomes again what [`Self::share`] gave.
+    /// Rolls back to a clone from [`Self::share`].
     pub(crate) fn go_back_to(&mut self, earlier: Self) {
         (self.root, self.len) = (earlier.root, earlier.len);
     }
 
-    /// All that is in it, to be freed elsewhere or later.
+    /// All items, to be freed elsewhere or later.
     pub(crate) fn into_walk(self) -> Walk<T> {
         Walk {
             root: Some(self.root),
@@ -291,7 +291,7 @@ impl<T: Clone> Directory<T> {
         self.share().into_walk()
     }
 
-    /// Empties it; gives what was in it, to be freed elsewhere or later.
+    /// Empties the directory, and returns the items to be freed elsewhere or later.
     pub(crate) fn take(&mut self) -> Walk<T> {
         let walk = self.walk();
         self.go_back_to(Self::default());
@@ -303,7 +303,7 @@ impl<T: Clone> Directory<T> {
         self.take_range(first, last)
     }
 
-    /// Takes out everything from one position to another; gives it, to be freed elsewhere or later.
+    /// Removes the items in `first..=last`, and returns them to be freed elsewhere or later.
     pub(crate) fn take_range(&mut self, first: Position, last: Position) -> Walk<T> {
         let mut taken = Vec::new();
         let shift = u64::BITS - NODE_BITS;
@@ -335,7 +335,7 @@ impl<T: Clone> Directory<T> {
     }
 }
 
-/// The last position of the bucket that has this one.
+/// The last position of the bucket that contains `at`.
 fn last_in_bucket(at: Position, depth: u8) -> Position {
     Position(at.0 | u64::MAX.checked_shr(depth.into()).unwrap_or(0))
 }
@@ -380,7 +380,7 @@ fn unshared<T: Clone>(root: &mut Arc<Node<T>>, at: Position) -> Option<&mut Buck
     }
 }
 
-/// A borrowed walk in order.
+/// A borrowing iterator in position order.
 #[derive(Debug)]
 pub(crate) struct Range<'a, T> {
     stack: Vec<(&'a Node<T>, usize)>,
@@ -412,9 +412,9 @@ impl<'a, T> Iterator for Range<'a, T> {
     }
 }
 
-/// An owned walk in order over what the directory was when it began. It lets go of every node and
-/// bucket as it passes them: whoever drops the last count frees the memory, so a walk is best
-/// finished or dropped away from the thread that writes.
+/// An owning, ordered iterator over a view of the directory. It releases each node and bucket as it passes.
+/// Dropping the last reference frees the memory, so a walk is best finished or dropped away from the thread
+/// that writes.
 #[derive(Debug)]
 pub(crate) struct Walk<T> {
     root: Option<Arc<Node<T>>>,
@@ -436,8 +436,8 @@ impl<T: Clone> Walk<T> {
         }
     }
 
-    /// The next bucket that only this walk holds. It skips shared subtrees, so freeing a view takes time for
-    /// what was written under it, and none for the rest.
+    /// The next bucket that only this walk holds. It skips shared subtrees, so the time to free a view
+    /// depends only on the writes made under it.
     pub(crate) fn next_unshared(&mut self) -> Option<Arc<Bucket<T>>> {
         let unshared = |node: Arc<Node<T>>| node.is_unique().then(|| children_of(node));
         self.stack.extend(self.root.take().and_then(unshared));

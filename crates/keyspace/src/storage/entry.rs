@@ -1,14 +1,14 @@
-//! A key with its value, as it lies in memory.
+//! The memory layout of a key with its value.
 //!
-//! Short ones, which are nearly all, are one allocation:
+//! Nearly all entries are short, and take one allocation:
 //!
 //! ```text
 //! | version 6 | flags 1 | key length 1 | deadline 8, if flagged | key | value |
 //! ```
 //!
-//! so that a key of 16 bytes with a value of 100 fits the allocator's class of 128. The value is a string,
-//! or the one leaf of a small collection; the flags say which. They are copied with their bucket when a
-//! view holds it, which [`INLINE_BYTES_MAX`] bounds. Longer ones are counted and only shared then.
+//! so that a key of 16 bytes with a value of 100 fits the allocator's class of 128. The value is a string, or
+//! the one leaf of a small collection; the flags say which. Inline entries are copied with a bucket that a
+//! view holds, at a cost bounded by [`INLINE_BYTES_MAX`]. Longer entries are reference-counted and shared.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -32,7 +32,7 @@ const KEY_LENGTH: usize = FLAGS + 1;
 const HEADER_BYTES: usize = KEY_LENGTH + 1;
 const DEADLINE_BYTES: usize = 8;
 const HAS_DEADLINE: u8 = 1;
-/// The flags above this one are the number of a collection's kind; zero for a string.
+/// The flag bits from this one up hold a collection's kind; zero for a string.
 const KIND_SHIFT: u32 = 1;
 
 /// The largest version: six bytes. At a million changes a second to one slot, nine years away.
@@ -51,7 +51,7 @@ pub(crate) struct Large {
     version: u64,
     deadline: Option<UnixMillis>,
     value: Value,
-    /// Of a string: kept, since computing it reads the whole value. A collection knows its own.
+    /// The cached hash of a string, since computing it reads the whole value. A collection keeps its own.
     value_hash: u64,
 }
 
@@ -130,7 +130,7 @@ impl Entry {
         }
     }
 
-    /// Puts a collection in, whatever was there.
+    /// Stores a collection, replacing any value.
     pub(crate) fn put_collection(&mut self, collection: Collection, version: u64) {
         let is_small = |leaf: &[u8]| fits_inline(self.key(), leaf);
         if !collection.as_leaf().is_some_and(is_small)
@@ -221,7 +221,7 @@ impl Entry {
         }
     }
 
-    /// Where a short one begins, without reading there.
+    /// A reference to an inline entry's first byte, without reading it.
     #[inline]
     pub(crate) fn first_byte(&self) -> Option<&u8> {
         match self {
@@ -268,7 +268,7 @@ impl Entry {
         }
     }
 
-    /// When it ends, and its fields. A hash with such fields is never inline.
+    /// The deadlines of the key and its fields. A hash with field deadlines is never inline.
     #[inline(always)]
     pub(crate) fn due(&self) -> Due {
         let mut due = Due {
@@ -326,7 +326,7 @@ impl Entry {
         match (self, other) {
             (Self::Inline(one), Self::Inline(other)) => one == other,
             (Self::Large(one), Self::Large(other)) if Arc::ptr_eq(one, other) => true,
-            // Hardly ever equal, and cheaper to compare than what is a million elements long.
+            // Versions are rarely equal, and cheaper to compare than a million elements.
             _ => self.version() == other.version() && self.parts() == other.parts(),
         }
     }
@@ -357,8 +357,8 @@ impl Entry {
         }
     }
 
-    /// Writes over a short string of the same length that has no deadline. No size and no index changes then,
-    /// only the hash: it says by how much.
+    /// Overwrites an inline string of the same length that has no deadline. No size and no index changes
+    /// then, only the hash; returns its delta.
     #[inline]
     pub(crate) fn maybe_overwrite(
         &mut self,
@@ -443,7 +443,7 @@ impl Entry {
         }
     }
 
-    /// Writes into a string that has chunks, or gets them by this.
+    /// Writes into a chunked string, converting a flat one first.
     pub(crate) fn write_chunks(&mut self, offset: usize, bytes: &[u8]) {
         if let ValueRef::String(text) = self.value()
             && let Some(flat) = text.flat()
@@ -519,7 +519,7 @@ fn fits_inline(key: &[u8], text: &[u8]) -> bool {
     key.len() <= INLINE_KEY_BYTES_MAX && key.len() + text.len() <= INLINE_BYTES_MAX
 }
 
-/// A string, or the leaf of a collection of this kind.
+/// Encodes an inline entry for a string, or for the leaf of a collection.
 fn inline(
     key: &[u8],
     text: &[u8],
@@ -541,7 +541,7 @@ fn inline(
     bytes.into_boxed_slice()
 }
 
-/// What kind of collection it is; `None` for a string.
+/// The collection kind of an inline entry; `None` for a string.
 fn kind_of(bytes: &[u8]) -> Option<Kind> {
     Kind::of_number(bytes[FLAGS] >> KIND_SHIFT)
 }

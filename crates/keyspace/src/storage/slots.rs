@@ -1,7 +1,7 @@
-//! What is kept for each of the 16384 slots.
+//! The counters of each of the 16384 slots.
 //!
-//! Counters lie in pages of 64 slots, copied on write, so that a view takes them by one count and a
-//! write under it copies one page. A page exists once something in it was ever changed.
+//! Counters lie in pages of 64 slots, copied on write, so that a view takes one reference and a write under
+//! it copies one page. A page is allocated at its first change.
 
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{Slot, SlotSet};
@@ -21,10 +21,10 @@ const PAGES: usize = SLOT_COUNT as usize / PAGE_SLOTS;
 pub(crate) struct SlotState {
     /// How many changes were applied to the slot. A changed key takes it as its version.
     pub(crate) version: u64,
-    /// The version at the last removal of a key: what an absent key has. If it had none, a key that
-    /// was set and deleted between two looks would seem untouched.
+    /// The version at the last removal of a key, which is the version of every absent key. Without it, a key
+    /// that was set and deleted between two reads would seem untouched.
     pub(crate) last_removal: u64,
-    /// Keys, those included that are expired and not removed yet.
+    /// The number of keys, including expired keys that are not removed yet.
     pub(crate) keys: u64,
     /// Session rows.
     pub(crate) rows: u64,
@@ -91,7 +91,7 @@ impl Page {
     }
 }
 
-/// All slots. Cloning is one count.
+/// All slots. Cloning increments one reference count.
 #[derive(Clone, Debug)]
 pub(crate) struct Slots {
     pages: Arc<Vec<Option<Page>>>,
@@ -112,7 +112,7 @@ impl Slots {
         }
     }
 
-    /// Reads what a change of a slot will need, the count of its page too, and makes nothing of it.
+    /// Prefetches a slot's counters and its page's reference count. The result has no meaning.
     pub(crate) fn look(&self, slot: Slot) -> u64 {
         let (page, place) = place_of(slot);
         let look =

@@ -16,7 +16,7 @@ pub struct StoredKey<'a>(pub(crate) &'a Item<Entry>);
 #[derive(Debug)]
 pub struct KeyWalk(pub(crate) Walk<Entry>);
 
-/// Some neighbouring keys. Replicas cut their buckets differently, so no reply may depend on the cuts.
+/// A bucket of adjacent keys. Bucket boundaries differ between replicas, so no reply may depend on them.
 #[derive(Debug)]
 pub struct KeyBucket(Arc<Bucket<Entry>>);
 
@@ -82,7 +82,7 @@ impl KeyBucket {
     /// The key at an index.
     ///
     /// # Panics
-    /// If it has no such index.
+    /// If `at` is out of bounds.
     #[inline]
     pub fn key(&self, at: usize) -> StoredKey<'_> {
         StoredKey(self.0.item(at))

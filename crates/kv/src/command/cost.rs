@@ -13,7 +13,7 @@ use crate::limits::{COMMAND_UNITS, UNGUARDED_BYTES_MAX, UNGUARDED_WORDS_MAX};
 use crate::spec::{Cost, Flags, Group, Keys, Run, Spec};
 use Group::{Bitmap, Generic, Geo, Hyperloglog, Kvorum, Scripting, Server, String};
 
-/// To copy a value into a reply is so many times quicker than to work on it.
+/// How many times faster copying a value into a reply is than processing it.
 const COPIED_BYTES_PER_BYTE: u64 = 16;
 
 fn cost_of(spec: &Spec, args: Args<'_>) -> Cost {
@@ -75,7 +75,7 @@ fn weight_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, is_queued: bool) 
                     count += keys_of_applied(spec, args).count() as u64;
                 }
             });
-            // A command may meet all that those before it have written or copied.
+            // A command may process all bytes that earlier commands have written or copied.
             sum.saturating_add(args.payload_bytes() as u64)
                 .saturating_mul(count.max(1))
         }
@@ -104,8 +104,8 @@ fn weight_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, is_queued: bool) 
     }
 }
 
-/// The guard of a read or of a logged command, where a step has patience for so many units. A burst is never
-/// long: its members can run one by one.
+/// The guard of a read or of a logged command, given a budget of `patience` units for a step. A burst is
+/// never long: its members can run one by one.
 #[must_use]
 pub fn pace_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, patience: u64) -> Option<Pace> {
     let is_large =

@@ -20,8 +20,8 @@ fn look_at(keyspace: &Keyspace, name: &[u8]) -> Look {
     Some((found.version, found.deadline))
 }
 
-/// What the keys of a command are before it is applied, if somebody wants to know what it does. Those
-/// that consist of others are none: each of these is asked about.
+/// The state of a command's keys before apply, if events are wanted. `None` for compound commands, whose
+/// inner commands are observed one by one.
 pub(crate) fn look_before(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> Option<Vec<Look>> {
     let is_whole = || {
         !matches!(
@@ -34,12 +34,12 @@ pub(crate) fn look_before(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> O
     is_told.then(|| looks().collect())
 }
 
-/// Notes what a command has done to its keys.
+/// Records the events for a command's changes to its keys.
 pub(crate) fn note_changes(keyspace: &mut Keyspace, spec: &Spec, args: Args<'_>, before: &[Look]) {
     let keys = keys_of_applied(spec, args).zip(before).enumerate();
     let mut keys: Vec<(usize, (&[u8], &Look))> = keys.collect();
     if spec.split == Some(Split::ListMove) {
-        // An element is told to be there before it is told to be gone.
+        // The event for the destination comes before the event for the source.
         keys.reverse();
     }
     if matches!(spec.event, Event::Own) {

@@ -3,11 +3,10 @@
 //! 1. [`find`] takes a request to its [`Spec`], with Redis's own words where the name, the number of
 //!    arguments or a key's length is wrong.
 //! 2. A read is answered from the keyspace by [`read`].
-//! 3. A write is turned by [`resolve`] into an encoded command, which says facts and no wishes, and
-//!    goes through the log; every replica decodes it ([`Command::decode`]) and applies it
-//!    ([`Command::apply`]). Apply cannot fail: what is refused there is a reply, the same everywhere.
-//! 4. What is about the connection, the node or the cluster is the client layer's:
-//!    [`Run::Node`].
+//! 3. [`resolve`] encodes a write as a deterministic command, which goes through the log. Every replica
+//!    decodes it ([`Command::decode`]) and applies it ([`Command::apply`]). Apply cannot fail: a refusal
+//!    there is a reply, the same on every replica.
+//! 4. The front end handles commands about the connection, the node or the cluster: [`Run::Node`].
 
 pub(crate) mod admin;
 pub(crate) mod compound;
@@ -46,8 +45,7 @@ pub use crate::command::keys::dump::fuzz as fuzz_payload;
 pub(crate) use crate::command::server::introspect::access_of;
 pub use crate::encode::{Encoder, fuzz};
 
-/// The command of a request: the subcommand, where it has one. Name, number of arguments and lengths
-/// of keys are right.
+/// Finds the command or subcommand of a request, and validates its arity and key lengths.
 ///
 /// # Panics
 /// If the request is empty, which the protocol's parser does not deliver.
@@ -153,11 +151,10 @@ fn resolve_into(spec: &Spec, args: Args<'_>, out: &mut Encoder<'_>) -> Result<()
     }
 }
 
-/// For how many milliseconds a request waits at most where there is nothing for it, 0 for ever; `None` if it
-/// does not wait.
+/// The timeout of a blocking request in milliseconds, 0 for none; `None` if the request does not block.
 ///
 /// # Errors
-/// The reply to give instead, if anything is wrong with it: it would only be found out when it runs.
+/// The error reply for an invalid request, which would otherwise fail only when it runs.
 pub fn waits_ms(spec: &Spec, args: Args<'_>) -> Result<Option<u64>, Refusal> {
     let Some(waits) = spec.waits else {
         return Ok(None);
@@ -209,7 +206,7 @@ pub fn begin(spec: &Spec, args: Args<'_>, keyspace: &Keyspace) -> Option<Box<dyn
     }
 }
 
-/// Counts a command and announces its keys. Says whether the step goes on with it.
+/// Counts a command and announces its keys. Returns whether the step may run it.
 #[inline]
 fn prepare(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> bool {
     keyspace.meter().add(units_of(spec));
@@ -240,10 +237,9 @@ impl<'a> Command<'a> {
     /// Decodes a command.
     ///
     /// # Panics
-    /// If the bytes are not one, or of an operation that this version does not know. Entries carry a
-    /// checksum and a group's level keeps new operations out until every replica knows them, so this
-    /// is a broken invariant; and to skip the command would be to part from the other replicas
-    /// silently.
+    /// If the bytes are malformed, or have an operation that this version does not know. Entries carry a
+    /// checksum and a group's level keeps new operations out until every replica knows them, so this is a
+    /// broken invariant. A replica that skipped the command would diverge silently.
     #[must_use]
     #[inline]
     pub fn decode(bytes: &'a [u8]) -> Self {
@@ -252,7 +248,7 @@ impl<'a> Command<'a> {
         Self { spec, decoded }
     }
 
-    /// Becomes another command. Moving a new one here would cost as much as decoding it.
+    /// Decodes another command in place. Moving a new one here would cost as much as decoding it.
     ///
     /// # Panics
     /// As [`Command::decode`].
@@ -267,7 +263,7 @@ impl<'a> Command<'a> {
         self.spec
     }
 
-    /// Its keys, in order: of a session's command, those of the command in it.
+    /// The command's keys in order; for KVORUM.ONCE, the keys of the wrapped command.
     #[must_use]
     #[inline(always)]
     pub fn keys(&self) -> KeysOf<'_> {
@@ -279,7 +275,7 @@ impl<'a> Command<'a> {
         KeysOf::new(&spec.keys, args, name_of(spec))
     }
 
-    /// The slots that it is about as a whole, if it has them instead of keys.
+    /// The slots of a sweep; `None` for other commands.
     #[must_use]
     pub fn swept_slots(&self) -> Option<SlotSet> {
         let args = self.decoded.args();
@@ -289,7 +285,7 @@ impl<'a> Command<'a> {
         sweep::swept_slots(self.spec, args)?.ok()
     }
 
-    /// Whether it changes keys without naming them.
+    /// Whether the command changes keys without naming them.
     #[must_use]
     pub fn changes_all(&self) -> bool {
         self.spec().spread() == Spread::All
@@ -306,14 +302,14 @@ impl<'a> Command<'a> {
         })
     }
 
-    /// Begins it, if it is a read that may take long.
+    /// Begins the command, if it is a read that may take long.
     #[must_use]
     pub fn begin(&self, keyspace: &Keyspace) -> Option<Box<dyn Work>> {
         begin(self.spec, self.decoded.args(), keyspace)
     }
 
-    /// Applies it and writes its reply. A read leaves no trace, not even in what chance others have: replicas
-    /// where nobody waits for it leave it out.
+    /// Applies the command and writes its reply. A read changes no state, not even the random generator's,
+    /// since replicas without a waiting client skip it.
     pub fn apply(&self, keyspace: &mut Keyspace, replies: &mut Replies<'_>) {
         let args = self.decoded.args();
         match self.spec.is_read() {
@@ -390,7 +386,7 @@ pub fn apply(keyspace: &mut Keyspace, command: &[u8], replies: &mut Replies<'_>)
     Command::decode(command).apply(keyspace, replies);
 }
 
-/// The keys of one encoded command. Whoever also applies it decodes it once ([`Command`]).
+/// The keys of one encoded command. To apply it too, decode it once as a [`Command`].
 ///
 /// # Panics
 /// As [`Command::decode`].

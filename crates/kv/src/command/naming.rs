@@ -1,10 +1,10 @@
-//! Where clients come in: their keys become names ([`kvorum_base::name`]).
+//! Translates clients' keys into names, which include the database ([`kvorum_base::name`]).
 //!
-//! All that a command knows of databases is here and in the replies that tell keys. One about all keys names
-//! none: it gets a sign of the database behind its words, or a pattern that is a name.
+//! Commands deal with databases only here and in replies that list keys. A command about all keys names none:
+//! the sign of the database is appended to its arguments, or its pattern becomes a name.
 //!
-//! So every word that can tell a database passes here, inside other commands too. One that did not would let
-//! a client choose a database without the right to SELECT.
+//! So every argument that can select a database passes here, inside other commands too. Otherwise a client
+//! could choose a database without the right to SELECT.
 
 use kvorum_base::name::{is_its_own_name, name_of, sign_of};
 use kvorum_keyspace::{LEVEL_MAX, Rule};
@@ -18,8 +18,7 @@ use crate::limits::KEY_BYTES_MAX;
 use crate::refusal::{Refusal, key_too_long};
 use crate::spec::{AllKeys, Keys, NodeCommand, Run, Spec};
 
-/// A request of a client that has chosen this database, with names in the places of its keys; `None` if it is
-/// that already.
+/// Replaces the keys of a request by their names in `database`; `None` if that changes nothing.
 ///
 /// # Errors
 /// The reply to give instead, if its keys cannot be named.
@@ -44,7 +43,7 @@ pub(crate) fn named_at(
         && spec.takes(args.len())
         && scripts::check_count(script, args)? == 0
     {
-        // Nothing else tells the database.
+        // No other argument carries the database.
         let said = |at| at == 2 && database != 0;
         let count = format!("-{database}");
         let word = |(at, word)| if said(at) { count.as_bytes() } else { word };
@@ -71,8 +70,8 @@ fn named_inside(args: Args<'_>, at: usize, database: u8) -> Result<Option<ArgsBu
     Ok(inner.map(|inner| args.iter().take(at).chain(inner.as_args().iter()).collect()))
 }
 
-/// The name of a key that a client has sent. One that is too long would be in the way of every snapshot,
-/// and as a name it is longer than it was.
+/// The name of a client's key, with a length check: a name can be longer than its key, and an overlong name
+/// would obstruct every snapshot.
 pub(super) fn checked_name(database: u8, key: &[u8]) -> Result<Vec<u8>, Refusal> {
     match key.len() > KEY_BYTES_MAX {
         true => Err(key_too_long()),
@@ -105,13 +104,13 @@ fn about_all(level: u32, spec: &Spec, args: Args<'_>, database: u8) -> Option<Ar
                 words[at] = name_of(database, &words[at]).into_owned();
             }
             if matches.is_empty() && database != 0 {
-                // In front of the others, so that an incomplete one stays what it is.
+                // Before the other options, so that an incomplete last option stays incomplete.
                 let all = [b"MATCH".to_vec(), name_of(database, b"*").into_owned()];
                 words.splice(2..2, all);
             }
         }
         AllKeys::Count | AllKeys::Random if database != 0 => words.push(sign.to_vec()),
-        // Always: nobody else's last word is taken for it.
+        // Always appended, so that a client's last argument is never taken for the sign.
         AllKeys::FlushDatabase => words.push(sign.to_vec()),
         AllKeys::Count | AllKeys::Random | AllKeys::FlushAll => return None,
     }

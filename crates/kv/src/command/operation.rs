@@ -1,4 +1,4 @@
-//! What a shard is asked to do, with everything that guards it as fields.
+//! A parsed request to a shard, with its session, expected versions and fence as fields.
 //!
 //! Clients and links spell a session, expected versions and a fence as commands around commands: KVORUM.ONCE,
 //! KVORUM.EXEC, KVORUM.FENCEDSET. They are taken apart once, on the way to a group.
@@ -21,7 +21,7 @@ use crate::spec::{Flags, Keys, Spec};
 pub struct Operation<'a> {
     /// The command itself, without a session around it.
     pub spec: &'static Spec,
-    /// Its words, with names in the places of its keys.
+    /// The command's arguments, with names in place of keys.
     pub args: Args<'a>,
     /// The session and the sequence number under which it happens at most once.
     pub session: Option<Session>,
@@ -45,7 +45,7 @@ impl<'a> Operation<'a> {
         }
     }
 
-    /// Takes a request apart.
+    /// Parses a request, and unwraps its session, transaction or fence.
     #[inline]
     pub fn parse(spec: &'static Spec, args: Args<'a>) -> Result<Self, Refusal> {
         let mut operation = Self::plain(spec, args);
@@ -58,21 +58,21 @@ impl<'a> Operation<'a> {
         Ok(operation)
     }
 
-    /// The names of its keys, those that are watched first.
+    /// The names of the operation's keys, the watched ones first.
     #[must_use]
     #[inline]
     pub fn names(&self) -> KeysOf<'a> {
         KeysOf::new(&self.spec.keys, self.args, 0)
     }
 
-    /// Whether it is a burst.
+    /// Whether the operation is a burst.
     #[must_use]
     #[inline]
     pub fn is_burst(&self) -> bool {
         matches!(self.spec.keys, Keys::Burst)
     }
 
-    /// Whether a burst has such a member.
+    /// Whether any member of a burst satisfies `is_such`.
     pub fn has_member(&self, is_such: &dyn Fn(&Operation<'_>) -> bool) -> bool {
         let mut members = burst::members(self.args);
         members.any(|member| {
@@ -80,15 +80,15 @@ impl<'a> Operation<'a> {
         })
     }
 
-    /// Whether it goes through the log. A read in a session does.
+    /// Whether the operation goes through the log. A read in a session does.
     #[must_use]
     #[inline]
     pub fn is_write(&self) -> bool {
         self.session.is_some() || self.spec.is_write()
     }
 
-    /// Whether it can be refused at once where there is no memory. One of a session cannot: it may have been
-    /// run before, and only its place in the log knows.
+    /// Whether the operation can be refused at once when memory is full. In a session it cannot: it may have
+    /// run before, which only apply can tell.
     #[must_use]
     pub fn needs_memory(&self) -> bool {
         let grows = |spec: &Spec| spec.flags.has(Flags::DENYOOM);
@@ -124,7 +124,7 @@ impl<'a> Operation<'a> {
             }
     }
 
-    /// Appends it as it stands in the log.
+    /// Appends the logged form of the operation.
     ///
     /// # Errors
     /// The reply to give instead; then nothing was appended.

@@ -12,7 +12,7 @@ use crate::command::rights::carried::without_rights;
 use crate::command::{Command, keys_of_applied, table};
 use crate::spec::{Group, Keys, ONE_KEY, Script, Spec, Spread, Traits};
 
-/// Stands among reads for a request that a shard without loans refuses. Its one word is the error.
+/// A placeholder read for a request that a shard without loans refuses. Its one argument is the error.
 pub static REFUSAL: Spec = Spec::read(0, "refusal", 1, |_, words, replies| {
     replies.error_bytes(words.get(0));
 });
@@ -42,8 +42,8 @@ fn finds_keys_in_transaction(spec: &Spec) -> bool {
     finds_keys(spec) || is_about_all(spec)
 }
 
-/// Tells the running step which keys a command is about to use. One that consists of others leaves it to
-/// them.
+/// Tells the running step which keys a command is about to use. A compound command leaves that to its inner
+/// commands.
 #[inline]
 pub(crate) fn announce(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) {
     if keyspace.reach().is_some() {
@@ -64,7 +64,7 @@ fn announce_in_step(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) {
     }
 }
 
-/// Calls `each` for the plain commands in a logged one, and says whether they are in a transaction.
+/// Calls `each` with every plain command in a logged one, and with whether it is in a transaction.
 pub(super) fn each_plain(spec: &Spec, args: Args<'_>, each: &mut dyn FnMut(&Spec, Args<'_>, bool)) {
     match spec.keys {
         Keys::Wrapped { .. } => each_plain(session::wrapped(args).1, args.skip(1), each),
@@ -100,7 +100,7 @@ impl Command<'_> {
         wants
     }
 
-    /// Whether it may use keys that it does not name.
+    /// Whether the command may use keys that it does not name.
     #[must_use]
     pub fn finds_keys(&self) -> bool {
         let mut finds = false;
@@ -116,7 +116,7 @@ impl Command<'_> {
 }
 
 impl Operation<'_> {
-    /// Whether it may use keys that it does not name.
+    /// Whether the operation may use keys that it does not name.
     #[must_use]
     #[inline]
     pub fn finds_keys(&self) -> bool {

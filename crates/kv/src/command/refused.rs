@@ -1,11 +1,11 @@
-//! What Redis 8 or Valkey 9 has and kvorum has not, or has otherwise: for whoever sends it, and for
-//! docs/use/commands.md.
+//! The commands of Redis 8 and Valkey 9 that kvorum lacks or implements differently, for error replies and
+//! for docs/use/commands.md.
 //!
 //! A command that is in the table needs no reason any more; the table is looked at first.
 
 use crate::spec::Group;
 
-/// Commands that are not here for one reason.
+/// Commands that are unsupported for the same reason.
 #[derive(Clone, Copy, Debug)]
 pub struct Refused {
     /// Their page of Redis's manual.
@@ -31,7 +31,7 @@ const fn refused(
 const BY_CTL: &str = "the cluster looks after its replicas itself; see 'kvorum ctl'";
 const DURABLE: &str = "every acknowledged write is on the disks of a majority already";
 
-/// All of them.
+/// All unsupported commands.
 pub const REFUSED: &[Refused] = &[
     refused(
         Group::Generic.name(),
@@ -200,7 +200,7 @@ const SPLIT: &str = "Atomic over any keys, up to 32 MiB of arguments and 16 MiB 
 const IN_STEPS: &str = "On a long string the command runs in steps beside other commands, and answers \
      for the moment when it began.";
 
-/// Commands that are here and differ from Redis, and how.
+/// Supported commands that differ from Redis, and how.
 pub const DIFFERENT: &[(&[&str], &str)] = &[
     (&["del", "unlink", "exists", "touch", "mget", "mset"], SPLIT),
     (
@@ -533,7 +533,7 @@ pub fn difference(name: &str) -> Option<&'static str> {
     Some(how)
 }
 
-/// Why a command of Redis is not here, if it is one.
+/// Why a Redis command is unsupported; `None` if it is not listed.
 #[must_use]
 pub fn reason(name: &[u8]) -> Option<&'static str> {
     let is_it = |other: &&str| other.as_bytes().eq_ignore_ascii_case(name);

@@ -42,7 +42,7 @@ const OTHER_FAMILIES: &[&[Spec]] = &[
     server::SPECS,
 ];
 
-/// Places of the name index: a power of two, at least four times the number of commands.
+/// The size of the name index: a power of two, at least four times the number of commands.
 const NAME_PLACES: usize = 2048;
 
 /// The largest operation number, plus one.
@@ -105,7 +105,7 @@ pub const fn count() -> usize {
     COUNT
 }
 
-/// The command of this name, in any case of letters.
+/// Looks up a command by name, ignoring case.
 #[must_use]
 pub fn lookup(name: &[u8]) -> Option<&'static Spec> {
     NAMES[place_of(name)?]
@@ -156,7 +156,7 @@ pub fn numbered(number: u16) -> Option<&'static Spec> {
     }
 }
 
-/// The subcommand of this name, in any case of letters.
+/// Looks up a subcommand by name, ignoring case.
 #[must_use]
 pub fn lookup_subcommand(container: &'static Spec, name: &[u8]) -> Option<&'static Spec> {
     let prefix = container.name.len() + 1;

@@ -12,7 +12,7 @@ use crate::spec::{ALL_KEYS, Flags, Group, Keys, Spec, Split};
 use crate::types::lists::taken_of;
 use crate::types::streams::waiting as streams;
 
-/// Stands among the reads of a shard for a blocked client's look at some keys. The front end answers it.
+/// A placeholder read for a blocked client's look at some keys. The front end answers it.
 pub static LOOK: Spec = Spec::read(0, "kvorum.look", -2, |_, _, replies| replies.null_array())
     .keys(ALL_KEYS, &[])
     .flags(Flags::FAST);
@@ -68,7 +68,7 @@ pub struct Preview {
 pub struct Blocked<'a> {
     /// The command.
     pub spec: &'static Spec,
-    /// Its words.
+    /// The command's name and arguments.
     pub args: Args<'a>,
 }
 
@@ -104,7 +104,7 @@ impl<'a> Blocked<'a> {
         }
     }
 
-    /// How many elements it takes from one key at most.
+    /// The maximum number of elements that the command takes from one key.
     #[must_use]
     pub fn count(self) -> u64 {
         match self.spec.keys {

@@ -1,10 +1,9 @@
-//! What the commands on hashes, lists, sets and sorted sets share: finding the collection, random members,
-//! and walks.
+//! Code shared by the commands on hashes, lists, sets and sorted sets: lookup, random members, and scans.
 //!
-//! A walk's cursor is a member's hash, a place in an order that every replica has. So members that are there
-//! all the time come out exactly once, however the collection grows and shrinks meanwhile, and wherever it
-//! moves. Members of one hash come out together. A small collection comes out whole, as Redis does it, and
-//! so does what a listed one has behind the cursor.
+//! A scan's cursor is a member's hash, whose order is the same on every replica. So members that exist
+//! throughout are returned exactly once, however the collection grows, shrinks or moves. Members with one
+//! hash are returned together. A small collection is returned whole, as in Redis; a listed one returns all
+//! members from the cursor on.
 
 use std::collections::BTreeSet;
 
@@ -27,9 +26,9 @@ use crate::refusal::{
     SLOW_PATTERN, SYNTAX, WRONG_TYPE, fixed,
 };
 
-/// The most elements that Redis keeps in one piece of memory, in a hash, set or sorted set.
+/// The most elements of a hash, set or sorted set that Redis keeps as a listpack.
 const PACKED_ELEMENTS_MAX: u64 = 128;
-/// The longest part of one of them, in bytes.
+/// The longest member, field or value in such a listpack, in bytes.
 const PACKED_ELEMENT_BYTES_MAX: usize = 64;
 
 const TOO_MANY_DRAWS: Refusal = fixed("ERR one request is told at most 16384 random members");
@@ -42,8 +41,8 @@ pub(super) const TOO_MUCH_REMOVED: Refusal =
 const _: () = assert!(COMBINED_ELEMENTS_MAX == 2_000_000, "the texts say so");
 const _: () = assert!(SORTED_BYTES_MAX == 128 << 20, "the text says so");
 
-/// The collection of a key that was looked up; without elements if the key is absent. Another type is
-/// answered here, and gives `None`.
+/// The collection of a key that was looked up; empty if the key is absent. For another type, writes the error
+/// reply and returns `None`.
 pub(crate) fn held<'a>(
     found: Option<Found<'a>>,
     kind: Kind,
@@ -99,18 +98,18 @@ pub(crate) fn integer(text: &[u8]) -> Result<i64, Refusal> {
     parse_integer(text).ok_or(NOT_AN_INTEGER)
 }
 
-/// A number of things to be told.
+/// Parses a non-negative count.
 pub(super) fn amount(text: &[u8]) -> Result<u64, Refusal> {
     at_least(text, 0, MUST_BE_POSITIVE)
 }
 
-/// A number that is not below another; whatever is wrong with it has one text.
+/// Parses a number of at least `least`; every error gives `refusal`.
 pub(super) fn at_least(text: &[u8], least: u64, refusal: Refusal) -> Result<u64, Refusal> {
     let number = parse_integer(text).and_then(|number| u64::try_from(number).ok());
     number.filter(|number| *number >= least).ok_or(refusal)
 }
 
-/// HDEL and SREM: takes out the named fields or members that are there, and says how many.
+/// HDEL and SREM: removes the named fields or members, and replies how many existed.
 pub(super) fn take_out(
     keyspace: &mut Keyspace,
     args: Args<'_>,
@@ -131,13 +130,13 @@ pub(super) fn take_out(
     replies.integer(removed as i64);
 }
 
-/// Whether so many elements of so many may be taken out in one step. All of them go at once.
+/// Whether one step may remove `taken` of `len` elements. Removing all is exempt from the element limit.
 pub(super) fn may_take_out(keyspace: &Keyspace, taken: u64, len: u64) -> bool {
     keyspace.permits(taken <= COMBINED_ELEMENTS_MAX || taken == len, 0)
         && keyspace.has_time_for(taken * PLACE_UNITS)
 }
 
-/// Whether these collections may be combined  in one step.
+/// Checks that these collections may be combined in one step.
 pub(super) fn check_work<'a>(
     keyspace: &Keyspace,
     collections: impl ExactSizeIterator<Item = CollectionRef<'a>>,
@@ -163,14 +162,14 @@ pub(super) fn check_work<'a>(
     Ok(())
 }
 
-/// How a difference is found: by looking for each member of the first set in all others, or, if that takes
-/// longer than to go through the others, in what these have together. A key costs a few bytes of a request,
-/// so there may be very many others.
+/// Whether a difference should look up each member of the first set in every other set. If that costs more
+/// than iterating the others, their union is used instead. A key costs only a few bytes of a request, so
+/// there may be very many others.
 pub(super) fn is_looked_for(first: u64, others: impl ExactSizeIterator<Item = u64>) -> bool {
     first.saturating_mul(others.len() as u64) <= others.sum::<u64>()
 }
 
-/// A number that can change its sign.
+/// Parses an integer that can be negated without overflow.
 pub(crate) fn signed(text: &[u8]) -> Result<i64, Refusal> {
     let number = integer(text)?;
     number.checked_neg().ok_or(NOT_A_LONG)?;
@@ -189,8 +188,7 @@ pub(crate) enum Draws {
 }
 
 impl Draws {
-    /// Reads the count behind the key and, where there can be one, the word that asks for what belongs to
-    /// each member; says whether it is there.
+    /// Parses the count after the key, and whether `word` (WITHVALUES or WITHSCORES) follows.
     pub(crate) fn parse(args: Args<'_>, word: Option<&[u8]>) -> Result<(Self, bool), Refusal> {
         if args.len() == 2 {
             return Ok((Self::One, false));
@@ -214,8 +212,8 @@ impl Draws {
         Ok((draws, has_word))
     }
 
-    /// Places among so many elements. Of an absent key there are none, however many are asked for; else too
-    /// many are answered here, and give `None`.
+    /// Draws random indexes. An absent key gives none, whatever the count. Otherwise an excessive count gets
+    /// an error reply, and gives `None`.
     pub(crate) fn places(
         self,
         keyspace: &Keyspace,
@@ -373,7 +371,7 @@ fn walk(
     for element in row.range(from, row.len()) {
         let hash = if by_score { 0 } else { hash_in(element.key) };
         if is_listed && u64::from(hash) < cursor && !is_small {
-            // An earlier call told it, when the collection was larger.
+            // An earlier call returned this member, when the collection was larger.
             continue;
         }
         if looked_at >= count && last != Some(hash) {
@@ -407,7 +405,7 @@ fn walk(
     tell_found(&found, told_as, by_score, replies);
 }
 
-/// The members of a walk with what belongs to each. In a small sorted set elements lie by their scores.
+/// Replies the scanned members with their values or scores. A small sorted set is in score order.
 fn tell_found(
     found: &[(&[u8], Element<'_>)],
     kind: Kind,
@@ -466,7 +464,7 @@ mod tests {
                 times[place as usize] += 1;
             }
         }
-        // 3000 each is expected; 250 is more than five times what chance moves it by.
+        // 3000 each is expected; 250 is more than five standard deviations.
         assert!(
             times.iter().all(|times| times.abs_diff(3000) < 250),
             "{times:?}"

@@ -9,7 +9,7 @@ pub(crate) const ABSENT: i64 = -2;
 
 pub(crate) const ENDLESS: i64 = -1;
 
-/// How a time is said.
+/// The unit of an expiry time, and whether it is relative or absolute.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Unit {
     Seconds,
@@ -59,13 +59,13 @@ impl Unit {
 pub(crate) mod conditions {
     use kvorum_base::UnixMillis;
 
-    /// It has none.
+    /// Only without a deadline.
     pub(crate) const NX: u8 = 1;
-    /// It has one.
+    /// Only with a deadline.
     pub(crate) const XX: u8 = 2;
-    /// The new one is later; none is later than any.
+    /// Only if the new deadline is later; no deadline counts as infinite.
     pub(crate) const GT: u8 = 4;
-    /// The new one is earlier.
+    /// Only if the new deadline is earlier.
     pub(crate) const LT: u8 = 8;
 
     pub(crate) fn of(word: &[u8]) -> Option<u8> {

@@ -1,8 +1,7 @@
-//! For how long a blocking command waits. `blocked` says for what.
+//! The timeouts of blocking commands. The module `blocked` has the conditions that they wait for.
 //!
-//! A command that waits is a write or a read like any other here: run at once, it says that there is
-//! nothing. That is what it does in a transaction and in a session, too. To run it again later is the
-//! client layer's affair, which is told how by [`Waits`].
+//! In this crate a blocking command is an ordinary read or write: without data it replies at once with
+//! nothing, as it also does in a transaction or session. The front end retries it later, guided by [`Waits`].
 
 use kvorum_keyspace::Rule;
 use kvorum_resp::number::parse_integer;
@@ -42,7 +41,7 @@ pub fn waits_by_key(blocked: Blocked<'_>) -> Vec<ArgsBuf> {
     blocked.keys().enumerate().map(of_key).collect()
 }
 
-/// Whether the timeout of a write is one.
+/// Validates the timeout of a blocking write.
 pub(super) fn check_timeout(text: &[u8], out: &Encoder<'_>) -> Result<(), Refusal> {
     let is_hexadecimal = text.iter().any(|byte| byte.eq_ignore_ascii_case(&b'x'));
     if is_hexadecimal && !out.follows(Rule::HexTimeouts) {
@@ -83,12 +82,12 @@ fn milliseconds(text: &[u8]) -> Result<u64, Refusal> {
     }
 }
 
-/// The last argument says for how long.
+/// Parses the last argument as the timeout.
 fn last(args: Args<'_>) -> Result<Option<u64>, Refusal> {
     milliseconds(args.get(args.len() - 1)).map(Some)
 }
 
-/// The first argument says for how long.
+/// Parses the first argument as the timeout.
 fn first(args: Args<'_>) -> Result<Option<u64>, Refusal> {
     milliseconds(args.get(1)).map(Some)
 }

@@ -1,9 +1,9 @@
-//! What a node knows of backups, and when it makes one.
+//! The status of backups, and their schedule.
 //!
-//! Every backup notes how it ended in a row of the catalog, so all nodes know. The shard manager's primary
-//! keeps the schedule. Nothing rests on there being only one: two backups do not harm each other.
+//! Every backup records its outcome in a row of the catalog, so all nodes know it. The shard manager's
+//! primary runs the schedule. Two primaries at once are safe: two backups do not harm each other.
 //!
-//! The place is a setting of the node and not of `CONFIG SET`. So no Redis client chooses where a node
+//! The destination is a setting of the node and not of `CONFIG SET`. So no Redis client chooses where a node
 //! writes, and no restored copy writes over the original's backups.
 
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::config::Settings;
 use crate::control::discovery::survey::connector;
 use crate::control::http::auth::unix_ms;
 
-/// How often a node looks whether a backup is due.
+/// How often a node checks whether a backup is due.
 const LOOK: Duration = Duration::from_millis(250);
 /// A backup that failed is tried again after this time at the latest.
 const RETRY_MS: u64 = 60_000;
@@ -35,31 +35,31 @@ const WAIT: Duration = Duration::from_secs(60);
 pub struct Schedule {
     /// A folder or a URL.
     pub place: String,
-    /// From one backup to the next.
+    /// The interval between backups.
     pub every: Duration,
     /// Which backups stay.
     pub keep: Retention,
 }
 
-/// What a node says of backups.
+/// The backup section of a node's status.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Backups {
-    /// How the last ones ended.
+    /// The outcomes of the latest backups.
     #[serde(flatten)]
     pub record: Record,
-    /// The age of the last good one.
+    /// The age of the last successful backup.
     pub age_ms: Option<u64>,
     /// The time between two backups, if this node has a schedule.
     pub every_ms: Option<u64>,
 }
 
 impl Backups {
-    /// `None` if there is neither a schedule nor a try.
+    /// `None` if no backup is scheduled and none was attempted.
     #[must_use]
     pub fn of(catalog: &Catalog, shared: &Shared) -> Option<Self> {
         let (mut record, schedule) = (Record::of(catalog), shared.settings.backups.as_ref());
-        // A try that has not reached the cluster could not note its failure.
+        // An attempt that did not reach the cluster could not record its failure in the catalog.
         let good_ms = record.last.as_ref().map(|last| last.moment_ms);
         let own = lock(&shared.backup_failure).clone();
         record.failure = record
@@ -85,7 +85,7 @@ impl Schedule {
         self.every_ms().min(RETRY_MS)
     }
 
-    /// When the next backup is due. One in another place does not count.
+    /// When the next backup is due. A backup to another destination does not count.
     fn due_ms(&self, record: &Record) -> u64 {
         let last = record
             .last
@@ -111,7 +111,7 @@ pub fn start(shared: &Arc<Shared>) -> Result<(), String> {
 }
 
 fn follow(shared: &Shared, schedule: &Schedule) {
-    // The catalog may not hear how a try has ended.
+    // The outcome of an attempt may never reach the catalog.
     let mut not_before_ms = 0;
     loop {
         std::thread::sleep(LOOK);
@@ -143,7 +143,7 @@ fn follow(shared: &Shared, schedule: &Schedule) {
     }
 }
 
-/// Makes a backup, and says what it has done.
+/// Makes a backup, and returns a summary.
 fn back_up(settings: &Settings, schedule: &Schedule) -> Result<String, String> {
     let order = Order {
         to: schedule.place.clone().into(),

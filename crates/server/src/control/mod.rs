@@ -1,8 +1,8 @@
 //! The control thread: HTTP, signals, and the making of a cluster.
 //!
-//! It has a runtime of its own, so that a scrape of the metrics never stands in a lane's queue. What it
-//! knows of the lane is what the lane published, at most a second ago; what it wants from it goes through
-//! the lane's mailbox.
+//! The thread has its own runtime, so that a scrape of the metrics never queues in the event loop (lane). It
+//! reads the status that the event loop published at most a second ago, and sends requests through the event
+//! loop's mailbox.
 //!
 //! | module | subject |
 //! |---|---|
@@ -49,13 +49,13 @@ use overview::timeline;
 use overview::traffic::{History, LastTraffic};
 use status::{NodeStatus, vitals};
 
-/// A status that is not older than this is passed on; so however many ask, the lane is asked this often.
+/// How long a status is cached. This bounds the requests to the event loop, however many callers ask.
 const STATUS_AGE: Duration = Duration::from_millis(50);
-/// How often and how long a newer one is waited for.
+/// The interval and number of polls for a newer status.
 const STATUS_LOOK: Duration = Duration::from_millis(1);
 const STATUS_LOOKS: u32 = 50;
 
-/// What the control thread and the rest of the process share.
+/// The state that the control thread shares with the rest of the process.
 #[derive(Debug)]
 pub struct Shared {
     /// The settings.
@@ -69,28 +69,28 @@ pub struct Shared {
     phase: Mutex<Phase>,
     published: Mutex<Option<(Instant, Arc<NodeStatus>)>>,
     cluster: Mutex<Option<Arc<kvorum_cluster::State>>>,
-    /// What is kept for the next life; from when this node takes part.
+    /// Persists cluster state across restarts; set once this node is a member.
     memory: OnceLock<Memory>,
     moved: Mutex<Moved>,
-    /// What to tell the operator, once this node has learned that it was removed.
+    /// The message for the operator, once this node has learned that it was removed.
     removal: OnceLock<String>,
     /// Why the last scheduled backup of this node has failed, if it has.
     backup_failure: Mutex<Option<backups::Failure>>,
-    /// What went through this node lately.
+    /// This node's recent traffic samples.
     history: Mutex<History>,
-    /// What went through the cluster, as it was last asked for.
+    /// The cached traffic of the whole cluster.
     traffic: LastTraffic,
     poller: Poller,
     vitals: Mutex<vitals::Vitals>,
     timeline: Mutex<timeline::Notes>,
     last_timeline: timeline::LastTimeline,
-    /// Room for those who watch the cluster.
+    /// Permits for event streams.
     watchers: Arc<Semaphore>,
-    /// Room for those who read results of benchmarks, or the sizes of keys.
+    /// Permits for reading benchmark results or key sizes.
     readers: Places,
     orders: Mutex<Orders>,
     started: Sender<Manifest>,
-    /// What stops the process: the first message wins.
+    /// The shutdown state: the first request wins.
     stop: Mutex<StopState>,
 }
 
@@ -107,14 +107,14 @@ struct StopState {
     mailbox: Option<Mailbox>,
 }
 
-/// How far this process has come.
+/// The node's initialisation phase.
 #[derive(Clone, Debug)]
 pub enum Phase {
     /// A new node that belongs to no cluster.
     Uninitialised,
-    /// It has agreed to a plan and waits for the decision.
+    /// The node has agreed to a plan and waits for the decision.
     Prepared(Manifest),
-    /// It takes part.
+    /// The node is a member of a cluster.
     Started(Manifest),
 }
 
@@ -159,13 +159,13 @@ impl Shared {
         (Arc::new(shared), starts)
     }
 
-    /// How far the process has come.
+    /// The current initialisation phase.
     #[must_use]
     pub fn phase(&self) -> Phase {
         lock(&self.phase).clone()
     }
 
-    /// Publishes what the lane says of itself.
+    /// Publishes the event loop's status.
     pub fn publish(&self, mut status: NodeStatus, cluster: Option<&Arc<kvorum_cluster::State>>) {
         lock(&self.vitals).add_to(&mut status);
         if let (Some(memory), Some(cluster)) = (self.memory.get(), cluster) {
@@ -176,14 +176,14 @@ impl Shared {
         *lock(&self.published) = Some((Instant::now(), Arc::new(status)));
     }
 
-    /// Remembers the users and settings in this catalog for the next life.
+    /// Persists the users and settings in this catalog across restarts.
     pub fn remember(&self, catalog: &Arc<kvorum_kv::Catalog>) {
         if let Some(memory) = self.memory.get() {
             memory.keep_catalog(catalog);
         }
     }
 
-    /// What this node proves and accepts; a new node may have nothing.
+    /// The secrets that this node proves and accepts; a new node may have none.
     pub(crate) fn secrets(&self) -> Option<Arc<Secrets>> {
         let first = match self.phase() {
             Phase::Uninitialised => self.settings.secret.clone(),
@@ -192,10 +192,10 @@ impl Shared {
         crate::credentials::secrets().or_else(|| Some(Arc::new(Secrets::new(first?, None))))
     }
 
-    /// From now on this node remembers what is published of the cluster.
+    /// Starts persisting the published cluster state.
     ///
     /// # Errors
-    /// If it cannot.
+    /// If the writer thread cannot be started.
     pub fn begin_to_remember(&self) -> Result<(), String> {
         let memory = Memory::start(&self.dir);
         let memory = memory.map_err(|error| format!("cannot start a thread: {error}"))?;
@@ -203,19 +203,19 @@ impl Shared {
         Ok(())
     }
 
-    /// What the lane last published, and when.
+    /// The event loop's last published status, with its time.
     #[must_use]
     pub fn published(&self) -> Option<(Instant, Arc<NodeStatus>)> {
         lock(&self.published).clone()
     }
 
-    /// What the lane says of itself now, or said lately if it is busy.
+    /// The event loop's current status, or its last one if it is busy.
     pub async fn status_now(&self) -> Option<(Instant, Arc<NodeStatus>)> {
         self.status_not_older(STATUS_AGE).await
     }
 
-    /// The same, and nothing that was said before this call: whoever has just heard that an order was carried
-    /// out finds it so, at the node that did.
+    /// Like [`Self::status_now`], but waits for a status from after this call. A caller thus sees the effect
+    /// of an order at the node that has just executed it.
     pub async fn status_from_now(&self) -> Option<(Instant, Arc<NodeStatus>)> {
         self.status_not_older(Duration::ZERO).await
     }
@@ -236,7 +236,7 @@ impl Shared {
         self.published()
     }
 
-    /// Tells where the lane takes messages. If a stop was asked for meanwhile, it is passed on.
+    /// Registers the event loop's mailbox, and forwards any earlier request to stop.
     pub fn lane_runs(&self, mailbox: &Mailbox) {
         let mut stop = lock(&self.stop);
         stop.mailbox = Some(mailbox.clone());
@@ -245,13 +245,13 @@ impl Shared {
         }
     }
 
-    /// Passes an operator's request to the lane; says whether there is one with room for it.
+    /// Passes an operator's request to the event loop. Returns `false` if none runs or its mailbox is full.
     #[must_use]
     pub fn ask(&self, control: Control) -> bool {
         self.mail(Mail::Control(control))
     }
 
-    /// Sends the lane a message, or drops it if no lane has room; says whether it was sent.
+    /// Sends the event loop a message. Drops it and returns `false` if none runs or its mailbox is full.
     fn mail(&self, mail: Mail) -> bool {
         let stop = lock(&self.stop);
         stop.mailbox
@@ -259,7 +259,7 @@ impl Shared {
             .is_some_and(|mailbox| mailbox.try_send(mail))
     }
 
-    /// Asks the process to end; what it should do about it at once.
+    /// Requests a graceful shutdown.
     fn ask_to_stop(&self) -> Asked {
         let mut stop = lock(&self.stop);
         if std::mem::replace(&mut stop.asked, true) {
@@ -272,18 +272,18 @@ impl Shared {
     }
 }
 
-/// What came of asking the process to end.
+/// The outcome of a shutdown request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Asked {
-    /// The lane will hand over and end.
+    /// The event loop will hand over and end.
     Passed,
-    /// No lane runs: there is nothing to hand over.
+    /// No event loop runs: there is nothing to hand over.
     NothingRuns,
-    /// It was asked before.
+    /// Shutdown was already requested.
     Again,
 }
 
-/// What it guards, also if a thread died with it: then the process does.
+/// Locks `mutex` and ignores poisoning: a panic ends the process anyway.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -8,10 +8,10 @@ use super::{
 };
 use crate::collection::tree::put;
 
-/// A stream that is being made. Each step gives `None` if its part does not agree with the earlier ones.
+/// A stream builder. Each step returns `None` if its part contradicts the earlier ones.
 #[derive(Default, Debug)]
 pub struct Assembly {
-    /// The entries, as they lie in a leaf.
+    /// The entries, in leaf encoding.
     leaf: Vec<u8>,
     len: u64,
     last_entry: Option<Id>,
@@ -23,7 +23,7 @@ pub struct Assembly {
 }
 
 impl Assembly {
-    /// Adds an entry behind the others. `words` are its fields and values in turn.
+    /// Appends an entry. `words` are its fields and values in turn.
     pub fn entry(&mut self, id: Id, words: &[&[u8]]) -> Option<()> {
         let mut fields = Vec::new();
         for pair in words.chunks_exact(2) {
@@ -34,7 +34,7 @@ impl Assembly {
         (self.last_entry.replace(id) < Some(id) && !fields.is_empty()).then_some(())
     }
 
-    /// Says what the stream remembers beside its entries: see [`Head`].
+    /// Sets the stream's metadata: see [`Head`].
     pub fn counters(&mut self, last: Id, deleted: Id, added: u64) {
         (self.head.last, self.head.deleted, self.head.added) = (last, deleted, added);
     }
@@ -88,7 +88,7 @@ impl Assembly {
         Some(())
     }
 
-    /// The elements of the stream, as they lie in a leaf.
+    /// The elements of the stream, in leaf encoding.
     #[must_use]
     pub fn finish(mut self) -> Option<Vec<u8>> {
         let head = self.head;

@@ -32,7 +32,7 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
         self.edit.view().as_stream()
     }
 
-    /// Counts so many elements that were looked for without a change.
+    /// Charges for `count` lookups that changed nothing.
     pub fn count_places(&mut self, count: u64) {
         self.edit.count_places(count);
     }
@@ -53,7 +53,7 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
         }
     }
 
-    /// Takes out a key; says whether it was there.
+    /// Removes a key. Returns whether it existed.
     fn take(&mut self, key: &[u8]) -> bool {
         self.count_places(1);
         let place = self.view().row.search(key);
@@ -63,19 +63,18 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
         place.is_ok()
     }
 
-    /// Takes out all keys that begin like this.
+    /// Removes all keys with `prefix`.
     fn take_all(&mut self, prefix: Vec<u8>) {
         let places = places_of(self.view().row, prefix);
         self.edit
             .splice(places.start, places.end - places.start, &[]);
     }
 
-    /// Replaces what the stream remembers beside its entries.
     pub fn set_head(&mut self, head: Head) {
         self.put(&[HEAD], &head.value());
     }
 
-    /// Puts an entry behind the last one. Its id is larger than all that there were.
+    /// Appends an entry. `id` must exceed all earlier ids.
     pub fn add<'f>(&mut self, id: Id, fields: impl Iterator<Item = (&'f [u8], &'f [u8])>) {
         let row = self.view().row;
         let place = row.search(&[HEAD]);
@@ -96,17 +95,17 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
         self.edit.splice(place, removed, &fresh);
     }
 
-    /// Takes out so many entries from a place on.
+    /// Removes `count` entries from index `place` on.
     pub fn cut(&mut self, place: u64, count: u64) {
         self.edit.splice(place, count, &[]);
     }
 
-    /// Takes out an entry; says whether it was there.
+    /// Removes an entry. Returns whether it existed.
     pub fn delete(&mut self, id: Id) -> bool {
         self.take(&with_id(vec![ENTRY], id))
     }
 
-    /// Makes a group. There is none of its name.
+    /// Creates a group. The name must be unused.
     pub fn make_group(&mut self, name: &[u8], last: Id, read: Option<u64>) {
         let mut head = self.view().head();
         head.groups += 1;
@@ -119,7 +118,7 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
         self.put(&[&[GROUP], name].concat(), &group.value());
     }
 
-    /// Takes out a group with all that is about it.
+    /// Removes a group with its consumers and pending entries.
     pub fn drop_group(&mut self, name: &[u8], group: u64) {
         self.take_all(joined(vec![OF_GROUP], [group]));
         self.take(&[&[GROUP], name].concat());
@@ -131,7 +130,7 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
             return consumer;
         }
         self.made_consumer = true;
-        // One more than the largest number that is there: whoever had it before has left nothing.
+        // One more than the largest number in use. Reuse is safe: a deleted consumer leaves nothing.
         let row = self.view().row;
         let numbered = of_group(group, HELD);
         let places = places_of(row, numbered.clone());
@@ -159,7 +158,7 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
             .held(group, consumer, Id::MIN, Id::MAX)
             .collect();
         self.count_places(held.len() as u64);
-        // From the last one on, so that the places before stay; neighbours go together.
+        // Backwards, so that earlier indexes stay valid; adjacent entries share one splice.
         let mut run = 0..0;
         for id in held.into_iter().rev() {
             let key = with_id(of_group(group, PENDING), id);
@@ -202,7 +201,7 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
         }
     }
 
-    /// Makes an entry pending, or changes with whom and since when it is.
+    /// Makes an entry pending, or updates its consumer and delivery time.
     pub fn put_pending(&mut self, group: u64, id: Id, pending: Pending) {
         let old = self.view().pending_at(group, id);
         if let Some(old) = old.filter(|old| old.consumer != pending.consumer) {
@@ -212,7 +211,7 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
         self.put(&with_id(of_consumer(group, pending.consumer), id), b"");
     }
 
-    /// Makes an entry pending no more; says whether it was.
+    /// Removes an entry from the pending list. Returns whether it was pending.
     pub fn take_pending(&mut self, group: u64, id: Id) -> bool {
         self.count_places(1);
         let Some(old) = self.view().pending_at(group, id) else {

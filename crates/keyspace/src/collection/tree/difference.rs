@@ -1,19 +1,18 @@
-//! What became of a tree, as a few splices, without anybody having noted it.
+//! The diff of two versions of a tree, as a few splices, without change tracking.
 //!
-//! Two states of one collection share every node that was not written between them. So both are taken apart
-//! level by level, from the top: a node that both have is a stretch that is the same, with all that is below
-//! it, and is never opened; the others are opened into their children. In the end there are stretches that
-//! both have, in one order, and what lies between them differs. The work is that of the nodes that were
-//! written, whatever the size of the rest.
+//! Two versions of one collection share every node that was not written between them. So both are expanded
+//! level by level, from the top. A shared node is an unchanged range, and is never opened; other nodes are
+//! replaced by their children. The gaps between the shared ranges, taken in a common order, are the
+//! differences. The work is proportional to the written nodes, whatever the size of the rest.
 //!
-//! It relies on both states being held: memory that is held is neither changed in place nor given to another.
+//! Both versions must stay referenced, so that their memory is neither changed in place nor reused.
 
 use std::collections::VecDeque;
 
 use super::{Part, Row};
 
-/// Some neighbours of the old state that go, and how many of the new state are in their place. Places are
-/// those of the new state: what comes before it is as it shall be.
+/// The replacement of a range of old elements by new ones. `place` is an index in the new version, since
+/// earlier splices are already applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Splice {
     pub(crate) place: u64,
@@ -40,11 +39,11 @@ struct Shared {
     len: u64,
 }
 
-/// What makes the new state of the old one, in order.
+/// The splices that turn `old` into `new`, in order.
 pub(crate) fn splices(old: Row<'_>, new: Row<'_>) -> VecDeque<Splice> {
     let (old_len, new_len) = (old.len(), new.len());
     if old_len == 0 && new_len > 0 {
-        // All of it, without looking at any of it.
+        // Everything is new, so no element needs reading.
         return VecDeque::from([Splice {
             place: 0,
             removed: 0,
@@ -59,7 +58,7 @@ pub(crate) fn splices(old: Row<'_>, new: Row<'_>) -> VecDeque<Splice> {
     let (mut splices, mut old_at, mut new_at) = (VecDeque::new(), 0, 0);
     for shared in shared(old, new).into_iter().chain([end]) {
         if shared.old < old_at || shared.new < new_at {
-            // Not in one order with what came before: then it is sent.
+            // A shared range that is out of order is sent as a change.
             continue;
         }
         let gap = (old_at..shared.old, new_at..shared.new);
@@ -69,7 +68,7 @@ pub(crate) fn splices(old: Row<'_>, new: Row<'_>) -> VecDeque<Splice> {
     splices
 }
 
-/// The stretches that both have, in the order of the new state.
+/// The shared ranges, in the order of the new version.
 fn shared(old: Row<'_>, new: Row<'_>) -> Vec<Shared> {
     let mut found = Vec::new();
     let mut olds = vec![Placed::root(old)];
@@ -153,7 +152,7 @@ impl<'a> Placed<'a> {
         }
     }
 
-    /// One node has one address while both states are held. Nothing in a row has none of its own, and
+    /// Identifies a node while both versions are referenced. An empty row has no address of its own, but also
     /// nothing to share.
     fn address(&self) -> usize {
         match self.part {
@@ -163,7 +162,7 @@ impl<'a> Placed<'a> {
     }
 }
 
-/// A gap without the elements at its two ends that are the same; `None` if nothing is left.
+/// A gap without its common prefix and suffix; `None` if nothing is left.
 fn trimmed(
     (old, old_gap): (Row<'_>, std::ops::Range<u64>),
     (new, new_gap): (Row<'_>, std::ops::Range<u64>),

@@ -1,4 +1,4 @@
-//! Elements side by side in one piece of memory.
+//! The leaf encoding: elements packed into one buffer.
 //!
 //! ```text
 //! | length of the key, varint | length of the value, varint | key | value | the next element ...
@@ -26,7 +26,7 @@ pub struct Element<'a> {
     pub key: &'a [u8],
     /// The payload.
     pub value: &'a [u8],
-    /// When it ends; only a field of a hash can.
+    /// The expiry time; only a hash field can have one.
     pub deadline: Option<UnixMillis>,
 }
 
@@ -37,7 +37,7 @@ impl Element<'_> {
         self.deadline.is_some_and(|deadline| deadline < clock)
     }
 
-    /// Appends it.
+    /// Appends the element in leaf encoding.
     #[inline]
     pub fn put(self, out: &mut Vec<u8>) {
         if let Some(deadline) = self.deadline {
@@ -88,7 +88,7 @@ impl<'a> Iterator for Elements<'a> {
     }
 }
 
-/// Where the element behind so many others begins; the end, if there are no more.
+/// The byte offset after `count` elements, or the end of the leaf if it has fewer.
 pub(crate) fn offset(leaf: &[u8], count: u64) -> usize {
     let mut at = 0;
     for _ in 0..count {
@@ -136,7 +136,7 @@ fn length(leaf: &[u8], at: &mut usize) -> usize {
     }
 }
 
-/// Whether bytes from outside are elements without deadlines, each in its one form.
+/// Whether untrusted bytes are canonically encoded elements without deadlines.
 pub(crate) fn is_leaf(bytes: &[u8]) -> bool {
     are_elements(bytes, false)
 }

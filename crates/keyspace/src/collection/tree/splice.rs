@@ -1,8 +1,7 @@
-//! The one change of a tree: neighbours go, others come in their place.
+//! The only mutation of a tree: replacing a range of elements.
 //!
-//! It goes down to the leaves at both ends of what is taken out; what lies between them is let go as a
-//! whole. On the way back every node on the path gets its sums anew, a node with too much in it is cut, and
-//! neighbours with little in them are joined.
+//! A splice descends to the leaves at both ends of the removed range, and drops the subtrees between them
+//! whole. On the way back up it recomputes the sums, splits overfull nodes, and merges underfull neighbours.
 //!
 //! A leaf that is full stays as it is when something comes before its first or behind its last element:
 //! the newcomers get a leaf of their own. So a list that grows at its ends has full leaves, and one long
@@ -18,12 +17,11 @@ use super::{
 };
 
 impl Tree {
-    /// Takes out `removed` elements from a place on and puts others there, as they lie in a leaf. In an
-    /// ordered collection the caller keeps the order. What is large and let go is left as garbage, to be
-    /// freed in steps.
+    /// Replaces `removed` elements at `place` by leaf-encoded ones. In an ordered collection the caller keeps
+    /// the order. Large dropped subtrees become garbage, to be freed in steps.
     ///
     /// # Panics
-    /// If there are not as many.
+    /// If the removed range extends past the end.
     pub(crate) fn splice(
         &mut self,
         place: u64,
@@ -51,7 +49,7 @@ impl Tree {
     }
 }
 
-/// The nodes above these, as few as can be.
+/// Groups children under as few parents as possible.
 fn grouped(mut children: Vec<Child>) -> Vec<Child> {
     let nodes = children.len().div_ceil(NODE_CHILDREN_MAX);
     let size = children.len().div_ceil(nodes);
@@ -93,7 +91,7 @@ fn leaves(parts: [&[u8]; 3]) -> Vec<Child> {
 }
 
 impl Child {
-    /// The change, below this node. What has no room in it comes out as its next siblings.
+    /// Splices this subtree. Returns any overflow as new right siblings.
     fn splice(&mut self, from: u64, to: u64, fresh: &[u8], garbage: &mut Vec<Node>) -> Vec<Self> {
         match &mut self.node {
             Node::Leaf(_) => self.splice_leaf(from, to, fresh),
@@ -175,8 +173,7 @@ fn splice_children(
     fresh: &[u8],
     garbage: &mut Vec<Node>,
 ) -> Vec<Child> {
-    // Something that comes between two children goes behind the first; what is taken out begins in the
-    // second.
+    // At the boundary of two children, an insertion goes to the first, and a removal begins in the second.
     let (mut first, mut before) = (0, 0);
     while let Some(child) = children.get(first) {
         let end = before + child.sums.count;

@@ -1,4 +1,4 @@
-//! What is summed over a run of elements: how many there are, their bytes, and a hash that knows their order.
+//! Aggregates over a run of elements: their count, their bytes, and an order-sensitive hash.
 //!
 //! The hash of a run is a polynomial: the elements' hashes are its coefficients, the last one that of the
 //! zeroth power (Karp and Rabin, 1987). With the power of the base that belongs to each run, two runs are
@@ -20,7 +20,7 @@ const BASE: u64 = 0x0bd3_9e1f_4a27_c685;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Sums {
     pub(crate) count: u64,
-    /// Their bytes, as they lie in a leaf.
+    /// The size in leaf encoding.
     pub(crate) bytes: u64,
     /// Below [`MODULUS`].
     pub(crate) hash: u64,
@@ -68,7 +68,7 @@ fn hash_of(element: Element<'_>) -> u64 {
 
 fn times(left: u64, right: u64) -> u64 {
     let product = u128::from(left) * u128::from(right);
-    // Two to the power of 61 is one here.
+    // 2^61 is 1 modulo `MODULUS`.
     plus(product as u64 & MODULUS, (product >> 61) as u64)
 }
 

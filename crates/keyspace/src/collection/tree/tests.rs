@@ -29,7 +29,7 @@ fn value(prng: &mut Prng) -> Vec<u8> {
     vec![prng.below(256) as u8; len as usize]
 }
 
-/// Splices at random places, more in than out or the other way.
+/// Splices at random places, biased towards growing or shrinking.
 fn change(tree: &mut Tree, twin: &mut Twin, prng: &mut Prng, is_growing: bool) {
     let len = twin.len() as u64;
     let place = match prng.below(5) {
@@ -96,7 +96,7 @@ fn in_order_of_keys_it_is_a_map() {
         let (mut tree, mut twin) = (Tree::new(), std::collections::BTreeMap::new());
         let mut garbage = Vec::new();
         for step in 0..6000 {
-            // Many keys begin alike, some are the beginning of others.
+            // Many keys share a prefix, and some are prefixes of others.
             let number = prng.below(3000);
             let key = match prng.below(3) {
                 0 => format!("prefix:{number}").into_bytes(),

@@ -1,9 +1,9 @@
 //! A bucket: some hundred items in the order of their positions.
 //!
-//! A write to a bucket that a view holds must not copy it: that is two hundred allocations and as many waits
-//! for memory, for nearly every write while a snapshot is young. So the bucket becomes a *layer* over the one
-//! that the view holds, and owns only the items that were written. Once the view is gone the two become one
-//! again, by the next write or in the background.
+//! A write to a bucket that a view holds must not copy it: that is two hundred allocations and as many cache
+//! misses, for nearly every write while a snapshot is young. So the bucket becomes a *layer* over the one
+//! that the view holds, and owns only the items that were written. Once the view is gone the two are merged,
+//! by the next write or in the background.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -26,7 +26,7 @@ const LAYERED_ITEMS_MIN: usize = 4;
 /// At most [`BUCKET_ITEMS_MAX`] items (more only if they all share one position), sorted.
 #[derive(Clone, Debug)]
 pub(crate) struct Bucket<T> {
-    /// All of them; with a layer, the own ones in any order.
+    /// All items; with a layer, only the layer's own items, in any order.
     items: Vec<Item<T>>,
     layer: Option<Box<Layer<T>>>,
     pub(super) index: OnceLock<Index>,
@@ -39,7 +39,7 @@ struct Layer<T> {
     places: Vec<Source>,
 }
 
-/// Where the item of a place lies.
+/// An item's index in the base, or among the layer's own items.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Source {
     Base(u8),
@@ -48,14 +48,14 @@ enum Source {
 
 const _: () = assert!(BUCKET_ITEMS_MAX <= 256, "a place is one byte");
 
-/// What writes under views have left behind in a directory.
+/// A directory's copy-on-write bookkeeping.
 #[derive(Debug)]
 pub(super) struct Copies<T> {
     /// How many buckets were copied, or got a layer.
     pub(super) count: u64,
     /// A position in each bucket with a layer, and in some that had one.
     pub(super) layered: BTreeSet<Position>,
-    /// The one of them that was looked at last.
+    /// The position in `layered` that was checked last.
     pub(super) looked_at: Position,
     /// Replaced items out of bases. They may be large, so the owner frees them in steps.
     pub(super) replaced: Vec<T>,
@@ -118,7 +118,7 @@ impl<T> Bucket<T> {
         }
     }
 
-    /// What is in it that nobody else holds.
+    /// The values that no other bucket or view holds.
     pub(crate) fn into_values(bucket: Arc<Self>) -> impl Iterator<Item = T> {
         let if_last = |bucket| Arc::into_unique(bucket).map(UniqueArc::into_inner);
         let mut own = if_last(bucket);
@@ -156,7 +156,7 @@ impl<T> Bucket<T> {
         (0..self.len()).map(|place| self.item(place))
     }
 
-    /// How many of the first items have such a position.
+    /// The number of leading items whose position satisfies `holds`.
     pub(super) fn count_while(&self, holds: impl Fn(Position) -> bool) -> usize {
         let (mut low, mut high) = (0, self.len());
         while low < high {
@@ -180,7 +180,7 @@ impl<T> Bucket<T> {
             .is_some_and(|layer| Arc::strong_count(&layer.base) == 1)
     }
 
-    /// Where the item is, or where it belongs.
+    /// The item's index, or its insertion point.
     pub(super) fn search(
         &self,
         depth: u8,
@@ -200,7 +200,7 @@ impl<T> Bucket<T> {
         Err(place)
     }
 
-    /// Where the item is. A right guess saves the search.
+    /// The item's index. A correct guess saves the search.
     #[inline]
     pub(super) fn place_of(
         &self,
@@ -219,7 +219,7 @@ impl<T> Bucket<T> {
         last.is_none_or(|last| self.item(last).position < at)
     }
 
-    /// Where a position would stand if all were spread evenly.
+    /// The index of a position, assuming a uniform distribution.
     pub(super) fn interpolated(&self, depth: u8, at: Position) -> usize {
         let fraction = at.0.checked_shl(u32::from(depth)).unwrap_or(0);
         ((u128::from(fraction) * self.len() as u128) >> u64::BITS) as usize
@@ -243,7 +243,7 @@ impl<T> Bucket<T> {
         self.step_to(at, self.corrected(depth, at, self.interpolated(depth, at)))
     }
 
-    /// The same, from a guess.
+    /// As [`Self::first_at_least`], starting from a guess.
     #[inline(always)]
     pub(super) fn step_to(&self, at: Position, mut place: usize) -> usize {
         let len = self.len();
@@ -283,7 +283,7 @@ impl<T: Clone> Bucket<T> {
         &mut self.items[usize::from(at)].value
     }
 
-    /// Puts an item in; false if one that the order calls equal is there.
+    /// Inserts an item. Returns `false` if an equal item exists.
     pub(super) fn insert(
         &mut self,
         depth: u8,
@@ -315,7 +315,7 @@ impl<T: Clone> Bucket<T> {
             self.items.push(item);
             return true;
         }
-        // By an eighth and not twofold: half-empty tables are the largest overhead of a key.
+        // Grow by an eighth, not twofold: half-empty tables are the largest overhead of a key.
         if len == self.items.capacity() {
             self.items
                 .reserve_exact((len / 8).max(if is_last { 32 } else { 4 }));
@@ -348,7 +348,7 @@ impl<T: Clone> Bucket<T> {
         }
     }
 
-    /// All items, to be cut or joined. The index is lost.
+    /// All items, for a split or merge. Drops the index.
     pub(super) fn rearrange(&mut self, copies: &mut Copies<T>) -> &mut Vec<Item<T>> {
         self.flatten(copies);
         self.index.take();

@@ -1,7 +1,7 @@
-//! What differs between two states of one directory, without anybody having noted it.
+//! The diff of two states of a directory, without change tracking.
 //!
-//! Buckets and nodes are copied on write, so what was not written since is the same memory in both
-//! states. Two walks go through them side by side:
+//! Buckets and nodes are copied on write, so both states share the unwritten ones. Two walks go through the
+//! states side by side:
 //!
 //! ```text
 //! old  [ a ][ b       ][ c ][ node            ]
@@ -9,13 +9,13 @@
 //!       same  merged     same  only what differs inside it
 //! ```
 //!
-//! 1. Both stand at the same position: what is the same memory is passed unseen, a node with all that
-//!    is below it; what differs is opened on both sides, but a bucket waits for a node to come down to it.
-//! 2. Otherwise whichever is behind opens its next bucket, and the items are merged one by one. However
-//!    the cuts of the two differ (a split, a join), behind the wider bucket they are in step again.
+//! 1. If both are at the same position, a shared bucket or subtree is skipped. Differing children are opened
+//!    on both sides, but a bucket waits until the other side has descended to a bucket.
+//! 2. Otherwise the walk that is behind opens its next bucket, and the items are merged one by one. Even if
+//!    the bucket boundaries differ (a split, a join), the walks are in step again after the wider bucket.
 //!
-//! So the work is that of the buckets that were written, whatever the size of the rest. It relies on
-//! both states being held: memory that is held is neither changed in place nor given to another.
+//! So the work is proportional to the written buckets, whatever the size of the rest. Both states must stay
+//! referenced, so that their memory is neither changed in place nor reused.
 
 use std::cmp::Ordering;
 
@@ -24,14 +24,14 @@ use triomphe::Arc;
 use super::{Bucket, Child, Directory, Item, NODE_BITS, Walk, children_of};
 use crate::position::Position;
 
-/// Behind the last position.
+/// One past the last position.
 const END: u128 = 1 << u64::BITS;
 
 /// A view of the items between two positions, both included. It holds little else, so that writes elsewhere
 /// copy nothing for it.
 #[derive(Clone, Debug)]
 pub(crate) struct Span<T> {
-    /// What the node that the range parts in has there, in order.
+    /// The children that overlap the range, in order, from the deepest node that covers all of it.
     pub(super) children: Vec<Child<T>>,
     /// The first position of the first child, and how many bits the node's children leave open.
     low: u64,
@@ -45,7 +45,7 @@ pub(crate) struct Span<T> {
 pub(crate) enum Side {
     /// The last old item is gone.
     Old,
-    /// The last new item is new, or is not as it was.
+    /// The last new item was added or changed.
     New,
 }
 
@@ -55,7 +55,7 @@ pub(crate) struct Difference<T> {
     old: Passage<T>,
     new: Passage<T>,
     looked_at: u64,
-    /// Whether the last difference is about a thing that both have.
+    /// Whether the last difference is an item that exists in both states.
     is_changed: bool,
 }
 
@@ -70,30 +70,30 @@ struct Passage<T> {
     first: Position,
     last: Position,
     bucket: Option<Arc<Bucket<T>>>,
-    /// Of the bucket's items: the next one, and the one behind those of the range.
+    /// `next..until` are the bucket's remaining items within the range.
     next: usize,
     until: usize,
 }
 
-/// What a difference needs to know of the values.
+/// The comparisons that a diff needs.
 pub(crate) trait Compared: Clone {
     /// The order of two values at one position; equal ones are two states of the same thing.
     fn order(&self, other: &Self) -> Ordering;
     /// Whether two states of the same thing differ in nothing.
     fn is_same(&self, other: &Self) -> bool;
 
-    /// Has the processor fetch the values of a bucket that is about to be read whole.
+    /// Prefetches the values of a bucket that is about to be read whole.
     fn warm(_bucket: &Bucket<Self>) {}
 }
 
 impl<T: Clone> Directory<T> {
-    /// What lies from one position to another, as it is now. O(1) in the number of items.
+    /// A view of the items in `first..=last`. O(1) in the number of items.
     pub(crate) fn span(&self, first: Position, last: Position) -> Span<T> {
         let mut node = &*self.root;
         let mut shift = u64::BITS - NODE_BITS;
         loop {
             let from = node.child_at(first, shift);
-            // Where the ends part, everything between them is taken as it is.
+            // Descend until the paths to both ends diverge, then share all children between them.
             if let Child::Node(next) = &node.children[from]
                 && first.0 >> shift == last.0 >> shift
             {
@@ -115,7 +115,7 @@ impl<T: Clone> Directory<T> {
 }
 
 impl<T> Span<T> {
-    /// A walk over it, to let go of it in steps.
+    /// Converts the span to a walk, to release it in steps.
     pub(crate) fn into_walk(self) -> Walk<T> {
         Walk {
             root: None,
@@ -214,8 +214,8 @@ impl<T: Compared> Difference<T> {
         self.looked_at
     }
 
-    /// Both are through with their buckets: passes what they share, or opens what they do not. False at
-    /// the end.
+    /// Once both walks have finished their buckets, skips shared children or opens differing ones. Returns
+    /// `false` at the end.
     fn go_on(&mut self) -> bool {
         self.old.settle();
         self.new.settle();
@@ -288,7 +288,7 @@ impl<T: Clone> Passage<T> {
         Some((*shift, children.as_slice().first()?))
     }
 
-    /// Lets go of levels that are done and of what lies before the range; behind it is the end.
+    /// Drops finished levels and children before the range. Past the range, the walk ends.
     fn settle(&mut self) {
         loop {
             if self.low > u128::from(self.last.0) {
@@ -408,7 +408,7 @@ mod tests {
         }
     }
 
-    /// What differs, as the twins say it: gone or not, position, name, state.
+    /// The expected differences according to the models: side, position, name, state.
     fn expected(old: &Twin, new: &Twin, range: (u64, u64)) -> Vec<(Side, u64, Named)> {
         let mut all: Vec<_> = (old.keys().chain(new.keys()).copied())
             .filter(|(position, _)| (range.0..=range.1).contains(position))
@@ -516,7 +516,7 @@ mod tests {
         }
     }
 
-    /// Splits, levels that are put in, and joins: behind them both are in step again.
+    /// The walks get back in step after splits, added levels and joins.
     #[test]
     fn other_cuts_are_looked_at_where_they_are() {
         let (mut directory, _) = filled();

@@ -1,7 +1,7 @@
-//! Many lookups side by side, so that their waits for memory overlap ([`crate::keyspace::prefetch`]).
+//! Batched lookups, whose cache misses overlap ([`crate::keyspace::prefetch`]).
 //!
-//! The processor runs only a few hundred instructions ahead, and drops them at a branch that it guessed
-//! wrong. So one loop computes where each lookup reads next, and another one does nothing but read there.
+//! The processor runs only a few hundred instructions ahead, and discards them at a mispredicted branch. So
+//! one loop computes where each lookup reads next, and another one does nothing but read there.
 
 use std::hint::black_box;
 
@@ -14,10 +14,10 @@ pub const WARM_KEYS_MAX: usize = 32;
 
 const CACHE_LINE_BYTES: usize = 64;
 
-/// Most corrected guesses are off by no more places.
+/// Most corrected guesses are within this distance of the item.
 const NEAR_PLACES: usize = 2;
 
-/// Reads a number of each, and makes nothing of it.
+/// Prefetches each item by reading from it and discarding the result.
 #[inline]
 pub(crate) fn fetch<T>(all: &[Option<T>], read: impl Fn(&T) -> u64) {
     black_box(all.iter().flatten().fold(0, |seen, one| seen ^ read(one)));

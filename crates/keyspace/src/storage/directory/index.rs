@@ -1,12 +1,12 @@
 //! The index of keys: the places of each bucket in the order of their names.
 //!
-//! Buckets stand in the order of slots, so the names of a slot that begin alike are found by bisection in its
-//! few buckets. The index holds no name and costs one byte for each place. It is derived: a bucket gets one
-//! in the background after a scan has missed it, and writes keep it right from then on. A replica that
-//! nobody scans pays nothing, and no reply depends on whether a bucket has one.
+//! Buckets are in slot order, so a slot's names with a given prefix are found by binary search in its few
+//! buckets. The index holds no name and costs one byte for each item. It is derived: a bucket gets one in the
+//! background after a scan has missed it, and writes maintain it from then on. A replica that is never
+//! scanned pays nothing, and no reply depends on whether a bucket has an index.
 //!
-//! A write does not search for the rank of a new name: that is sixteen waits for memory in a row. New names
-//! stand at the end, where a scan looks at each. With too many of them the bucket loses its index.
+//! A write does not search for the rank of a new name: that is sixteen cache misses in a row. New names are
+//! appended unsorted, and a scan checks each. With too many of them the bucket loses its index.
 
 use super::{Bucket, fetch};
 use crate::limits::{BUCKET_ITEMS_MAX, INDEX_UNSORTED_MAX};
@@ -21,7 +21,7 @@ pub(super) struct Index {
 }
 
 impl Index {
-    /// An item is about to take a place among `len` others. False if that is the end of the index.
+    /// Prepares for an insertion at `place` among `len` items. Returns `false` if the index must be dropped.
     pub(super) fn insert(&mut self, len: usize, place: usize) -> bool {
         for other in &mut self.places[..len] {
             *other += u8::from(*other >= place as u8);
@@ -30,7 +30,7 @@ impl Index {
         len - self.sorted < INDEX_UNSORTED_MAX
     }
 
-    /// One of `len` items is about to leave its place.
+    /// Prepares for the removal of the item at `place` among `len` items.
     pub(super) fn remove(&mut self, len: usize, place: usize) {
         let rank = self
             .places
@@ -50,7 +50,7 @@ impl Bucket<Entry> {
         self.index.get().is_none() && self.len() <= BUCKET_ITEMS_MAX
     }
 
-    /// Only for one that [`Self::lacks_index`].
+    /// Call only if [`Self::lacks_index`].
     pub(crate) fn make_index(&self) {
         let mut named: Vec<_> = self.named(0..self.len()).collect();
         named.sort_unstable();
@@ -65,7 +65,7 @@ impl Bucket<Entry> {
         });
     }
 
-    /// The places of the names that begin so, in rising order.
+    /// The indexes of the names with `prefix`, in ascending order.
     pub(crate) fn places_with(&self, prefix: &[u8]) -> Vec<usize> {
         let if_found = |(name, place): (&[u8], usize)| name.starts_with(prefix).then_some(place);
         let Some(index) = self.index.get() else {
@@ -86,7 +86,7 @@ impl Bucket<Entry> {
         self.item(place).value.key()
     }
 
-    /// The names are fetched first, so that the processor waits for many of them at a time.
+    /// Prefetches the names, so that their cache misses overlap.
     fn named(
         &self,
         places: impl Iterator<Item = usize> + Clone,

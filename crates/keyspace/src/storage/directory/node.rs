@@ -85,7 +85,7 @@ impl<T: Clone> Node<T> {
         removed
     }
 
-    /// Moves what lies between two positions, both included, to `taken`; says how many items that were.
+    /// Moves the items between two positions, both included, to `taken`, and returns their number.
     /// `low` is the first position below this node.
     pub(super) fn take_range(
         &mut self,
@@ -132,7 +132,7 @@ impl<T: Clone> Node<T> {
                 }
             }
         }
-        // Joining changes the numbers of those behind, so from the last on.
+        // Backwards, since a join renumbers the later children.
         for child in (0..self.children.len()).rev() {
             if child < self.children.len() && matches!(self.children[child], Child::Bucket(..)) {
                 self.maybe_join(child, copies);

@@ -6,13 +6,13 @@
 //! KVORUM.CATALOG INSTALL catalog first last [...]       -> [[[first, last], ...], OK]
 //! ```
 //!
-//! A front end sends CHANGE to the shard manager's group, and then INSTALL for the slots that are left until
-//! all are covered. It does so after a refused change too: so a request that is repeated ends what a front
-//! end that died has left half done. AGAIN says that the client sends the same change to every primary, as
-//! cluster clients do; one that is made already succeeds then.
+//! A front end sends CHANGE to the shard manager's group, and then INSTALL for the remaining slots until all
+//! are covered. It does so after a refused change too, so a retry completes the work of a front end that died
+//! halfway. AGAIN means that the client sends the same change to every primary, as cluster clients do; a
+//! change that is already made then succeeds.
 //!
-//! PUT changes the rows of users, settings and backups. It does so if each is as the sender knew it; an
-//! empty value stands for no row. INSTALL follows if apply goes by one of them.
+//! PUT changes the rows of users, settings and backups if each has its expected value (compare-and-swap). An
+//! empty value stands for no row. INSTALL follows if apply depends on one of the rows.
 
 use bytes::Bytes;
 use kvorum_keyspace::catalog::{BACKUP_ROW, Catalog, is_of_front_ends};

@@ -1,14 +1,14 @@
-//! KVORUM.FENCE and KVORUM.FENCEDSET: writes that count only as long as nobody else was told to write.
+//! KVORUM.FENCE and KVORUM.FENCEDSET: fencing tokens, which stop the writes of a replaced writer.
 //!
 //! ```text
 //! KVORUM.FENCE RAISE name end number first last [first last ...]  -> [[[first, last], ...], OK]
 //! KVORUM.FENCEDSET key value name end number                      -> OK
 //! ```
 //!
-//! What a fence is for stands in [`kvorum_keyspace::fences`]. `end` is a time in milliseconds, and with the
-//! name what the fence is known by. RAISE names slots as the commands of [`sweep`](super::sweep) do, and is
-//! repeated for those that are left until all are covered; only then may the first write be sent. A refusal
-//! begins with `FENCED` and the number at which the fence stands.
+//! [`kvorum_keyspace::fences`] explains their purpose. `end` is a time in milliseconds; together with the
+//! name it identifies the fence. RAISE names slots as the commands of [`sweep`](super::sweep) do, and is
+//! repeated for the remaining slots until all are covered; only then may the first write be sent. A refusal
+//! begins with `FENCED` and the fence's current number.
 
 use kvorum_base::UnixMillis;
 use kvorum_keyspace::fences::{Fenced, is_name};
@@ -57,7 +57,7 @@ const FENCE: &[Spec] = &[
 pub struct Fence<'a> {
     /// Its name.
     pub name: &'a [u8],
-    /// When it ends; with the name, what it is known by.
+    /// The expiry time, which together with the name identifies the fence.
     pub end: UnixMillis,
     /// The writer's number.
     pub number: u64,

@@ -21,7 +21,7 @@
 //! 3. No key was lent at any BEGIN, so no transaction is half in the views.
 //!
 //! The rest only makes success likely. After CALM a primary neither lends nor borrows, after BEGIN it
-//! proposes no write; both last until END, or for so many milliseconds. Reads go on.
+//! proposes no write; both last until END, or for `ms` milliseconds. Reads go on.
 //!
 //! Keys that are lent to a shard without a primary do not come back. FORCE is a BEGIN that does not wait for
 //! them, and names their slots: 3 holds for all other slots.
@@ -89,27 +89,27 @@ const fn mark(spec: Spec) -> Spec {
 /// The primary's action on a request about a mark.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Wish {
-    /// It neither lends nor borrows.
+    /// Stop lending and borrowing.
     NoLoans {
-        /// For how long at most.
+        /// The timeout in milliseconds.
         ms: u64,
     },
-    /// It proposes no later command.
+    /// Stop proposing commands.
     NoWrites {
-        /// For how long at most.
+        /// The timeout in milliseconds.
         ms: u64,
     },
-    /// It ends both.
+    /// Resume loans and writes.
     GoOn,
 }
 
-/// Whether a command is one of these.
+/// Whether a command is a subcommand of KVORUM.MARK.
 #[must_use]
 pub fn is_of_marks(spec: &Spec) -> bool {
     (CALM..=FORCE).contains(&spec.operation)
 }
 
-/// Whether it is one that does not wait for lent keys.
+/// Whether a command is a subcommand of KVORUM.MARK that does not wait for lent keys.
 pub(crate) fn passes_locks(spec: &Spec) -> bool {
     matches!(spec.operation, CHECK | END | FORCE)
 }

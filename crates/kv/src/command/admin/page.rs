@@ -1,7 +1,7 @@
 //! Pages of a pinned view: its keys with all that a backup needs, in replies of a bounded size.
 //!
-//! A page is a row of records. A key is a [`Head`] and the parts behind it, which may go on in the next page.
-//! The reply says where that one begins, and every replica of the view goes on from there alike.
+//! A page is a sequence of records. A key is a [`Head`] followed by parts, which may continue in the next
+//! page. The reply gives the start of that page, which is valid on every replica of the view.
 //!
 //! | record | its bytes: numbers are varints, texts are blocks, an optional number is 0 or one more |
 //! |---|---|
@@ -38,15 +38,15 @@ const CONSUMER: u8 = 22;
 const PENDING: u8 = 23;
 const PIECE: u8 = 24;
 
-/// A slot counts as so many keys, however few it has.
+/// The fixed cost of a slot, in keys, however few it has.
 const SLOT_KEYS: u64 = 16;
 
-/// The beginning of a key.
+/// The first record of a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Head {
     /// Its database and key.
     pub name: Vec<u8>,
-    /// `None` if the earlier view has it and this one has not.
+    /// `None` if the key was deleted since the earlier view.
     pub kind: Option<Kind>,
     /// Whether fields of it have deadlines.
     pub is_timed: bool,
@@ -60,7 +60,7 @@ struct Beginning {
     cursor: u64,
     /// How many keys with this cursor are done.
     passed: u64,
-    /// In the next key, if its head was told.
+    /// The position within the next key, if its head was already sent.
     place: Option<Place>,
 }
 
@@ -96,7 +96,7 @@ struct Filling<'a> {
     from: Beginning,
     /// The key that comes next.
     at: Beginning,
-    /// Keys that were not passed.
+    /// The number of keys visited and not skipped.
     met: u64,
 }
 
@@ -220,7 +220,7 @@ pub(crate) fn dump(
     replies.bulk(&page.bytes);
 }
 
-/// Here a place counts bytes.
+/// Writes a string in pieces; `place` counts bytes.
 fn put_pieces(out: &mut Vec<u8>, text: Text<'_>, mut place: Place) -> Result<(), Place> {
     for piece in text.pieces(place.step as usize..text.len()) {
         if out.len() >= PAGE_BYTES {
@@ -339,7 +339,7 @@ pub fn read_head(reader: &mut Reader<'_>) -> Result<Head, Malformed> {
     })
 }
 
-/// Reads a part, and gives what `take` makes of it.
+/// Reads a part, and maps it with `take`.
 pub fn read_part<T>(
     reader: &mut Reader<'_>,
     take: impl FnOnce(Part<'_>) -> T,

@@ -1,10 +1,8 @@
-//! KVORUM.SLOTS: commands on all keys of some slots, for those who go over the whole keyspace of many
-//! shards piece by piece.
+//! KVORUM.SLOTS: commands on all keys of some slots, for callers that sweep the keyspace shard by shard.
 //!
-//! DBSIZE, FLUSHALL and SCAN of one shard are not enough for that. While slots move, a shard that is asked
-//! first may lose a slot to one that was asked before, or give one that is counted twice. So whoever goes
-//! over the keyspace names the slots that are still to be covered, and each reply says which of them it
-//! covers:
+//! DBSIZE, FLUSHALL and SCAN of one shard are not enough for that. A slot that moves between the requests to
+//! two shards may be missed or counted twice. So the caller names the slots that are still to be covered, and
+//! each reply lists the slots that it covers:
 //!
 //! ```text
 //! KVORUM.SLOTS COUNT [database] first last [...]        -> [[[first, last], ...], keys]
@@ -16,12 +14,12 @@
 //! KVORUM.SLOTS RANDOM chance [database] first last [...] -> [[[first, last], ...], [keys, some key or nil]]
 //! ```
 //!
-//! A database is given by its sign ([`kvorum_base::name`]); without one COUNT and FLUSH are about all. A
-//! pattern has that of its keys.
+//! A database is given by its sign ([`kvorum_base::name`]); without one, COUNT and FLUSH cover all databases.
+//! A pattern carries the sign of its keys' database.
 //!
-//! A node narrows the request to what the shard of the first named slot owns, before anything else
-//! ([`narrow_sweep`]); here they are all covered. A cursor is that of SCAN; 0 says that the covered slots
-//! are at their end.
+//! A node first narrows the request to the slots of the shard that owns the first named slot
+//! ([`narrow_sweep`]), so the commands here cover all their slots. Cursors are as in SCAN; 0 means that the
+//! covered slots are done.
 //!
 //! The keys of an ordered database walk from slot to slot. So a reply about one has a *seam* between the runs
 //! and the result, and a sweep counts only if its seams add up to zero ([`Keyspace::seam`]).
@@ -48,13 +46,13 @@ const KEYS: u16 = 250;
 const RANDOM: u16 = 251;
 const DATABASES: u16 = 254;
 
-/// A command that names slots, and where they stand in its request. Those that go through the log have them
-/// as their first argument there.
+/// A command that names slots, and their position in its request. In the log, the slots are the first
+/// argument.
 pub(crate) struct Sweeping {
     pub(crate) operation: u16,
     /// Where the runs begin, or the database before them.
     pub(crate) runs_at: usize,
-    /// How many there are at most; more arguments are the command's own.
+    /// Maximum number of runs; further arguments are the command's own.
     pub(crate) runs_max: usize,
 }
 
@@ -68,7 +66,6 @@ pub(super) const fn of_slots(operation: u16, runs_at: usize, runs_max: usize) ->
 
 const FLUSHING: Sweeping = of_slots(FLUSH, RUNS_AT, usize::MAX);
 
-/// All of them.
 const SWEEPING: &[Sweeping] = &[
     of_slots(COUNT, RUNS_AT, usize::MAX),
     FLUSHING,
@@ -142,10 +139,10 @@ const fn sweep(spec: Spec) -> Spec {
     spec.flags(Flags::ADMIN).categories(Categories::KEYSPACE)
 }
 
-/// The slots that a request names, if it is one of these commands.
+/// The slots that a request names, if it is a sweep.
 ///
 /// # Errors
-/// The text of the reply, if they are not runs of slots.
+/// The error reply, if the arguments are not runs of slots.
 #[must_use]
 pub fn swept_slots(spec: &Spec, args: Args<'_>) -> Option<Result<SlotSet, &'static str>> {
     let sweeping = sweeping(spec)?;
@@ -194,7 +191,7 @@ pub fn narrow_sweep(spec: &Spec, args: Args<'_>, owned: &SlotSet) -> Option<Args
     Some(narrowed)
 }
 
-/// Reads pairs of slots, at most so many.
+/// Parses up to `runs_max` pairs of slots.
 pub(super) fn parse_runs(args: Args<'_>, runs_max: usize) -> Option<SlotSet> {
     let mut set = SlotSet::none();
     let mut next = 0;
@@ -263,8 +260,7 @@ fn count_databases(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_
     }
 }
 
-/// Of these slots as many as one request can remove the keys from; `None` if the request does
-/// something else.
+/// The subset of the slots that one request can flush; `None` for any other request.
 #[must_use]
 pub fn flushed_at_once(
     spec: &Spec,
@@ -311,7 +307,7 @@ pub(crate) fn is_logged_sweep(spec: &Spec) -> bool {
     spec.is_write() && sweeping(spec).is_some()
 }
 
-/// The slots of such a command.
+/// The slots of a logged sweep.
 pub(crate) fn logged_slots(args: Args<'_>) -> SlotSet {
     let number = |bytes: &[u8]| u16::from_le_bytes([bytes[0], bytes[1]]);
     let runs = args.get(0).chunks_exact(4);
@@ -320,7 +316,7 @@ pub(crate) fn logged_slots(args: Args<'_>) -> SlotSet {
 
 fn apply_flush(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let database = args.iter().nth(1).map(|database| database[0]);
-    // There may be other databases, and keys in other slots, since it was let in.
+    // Other databases, and keys in other slots, may have appeared since admission.
     let slots = keyspace.removed_at_once(database, &logged_slots(args));
     match database {
         Some(database) => keyspace.clear_database(database, &slots),

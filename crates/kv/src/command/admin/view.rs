@@ -1,4 +1,4 @@
-//! KVORUM.VIEW: the keys of many shards as they were, read by many at once and at leisure.
+//! KVORUM.VIEW: point-in-time views of many shards, which many clients can read at their own pace.
 //!
 //! ```text
 //! KVORUM.VIEW PIN  name seconds first last [first last ...]  -> [[[first, last], ...], OK]
@@ -9,21 +9,20 @@
 //! KVORUM.VIEW DROP name                                      -> OK
 //! ```
 //!
-//! PIN names slots as the commands of [`sweep`](super::sweep) do: whoever owns the first of them takes a view
-//! of those that it owns, and says which they are. The rest is asked of others, under other names, until no
-//! slot is left. So every slot is in exactly one view, whatever moves meanwhile: it is never named again once
-//! it was covered, and one that is on its way is covered by whoever has it next. With an ordered
-//! database the replies have seams, and the views count only if these add up to zero.
+//! PIN names slots as the commands of [`sweep`](super::sweep) do: the owner of the first slot takes a view of
+//! the named slots that it owns, and lists them. The caller pins the rest at other shards, under other names,
+//! until no slot is left. So every slot is in exactly one view, even during moves: a covered slot is never
+//! named again, and a moving slot is covered by its next owner. With an ordered database the replies have
+//! seams, and the views count only if these add up to zero.
 //!
-//! DUMP tells everything that a backup needs, as a [`page`](super::page).
+//! DUMP returns everything that a backup needs, as a [`page`](super::page).
 //!
-//! READ and DUMP are answered by any node that has a replica of the view's group and took the view, at once:
-//! a view never changes, so nobody has to be asked whether it is fresh. KEEP and DROP go where the view is,
-//! too, wherever its slots are by then; both may be repeated.
+//! Any replica that took the view answers READ and DUMP at once: a view never changes, so it needs no
+//! freshness check. KEEP and DROP also go to the view's group, even if its slots have moved; both are
+//! idempotent.
 //!
-//! A value is given behind its type, as the type has it: a string as a string, a collection as an array of
-//! what is in it. Who does not know a type leaves it out. A collection that is too large to be told at once
-//! has no value.
+//! Each value follows its type: a string as a string, a collection as an array of its elements. Readers skip
+//! types that they do not know. A collection that is too large for one reply has no value.
 
 use kvorum_base::{Slot, UnixMillis};
 use kvorum_keyspace::collection::CollectionRef;
@@ -188,15 +187,15 @@ fn apply_drop(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
     replies.ok();
 }
 
-/// Said where nobody knows a view.
+/// The error for an unknown view.
 pub const NO_VIEW: &str =
     "NOVIEW there is no view of this name here: it has ended, or is at other nodes";
 
-/// Said where a view is known and cannot be shown.
+/// The error for a known view that this replica cannot serve.
 const NOT_SHOWN: &str =
     "NOVIEW this replica began after the view was taken, and cannot show it: ask another node";
 
-/// A view and what it shows; `Err` is the reply if this replica cannot show it.
+/// A view and its data; `Err` is the reply if this replica cannot serve it.
 pub(crate) fn shown<'a>(
     keyspace: &'a Keyspace,
     view: &[u8],
@@ -264,7 +263,7 @@ pub fn read_view(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>)
     }
 }
 
-/// A value as its type has it, at the clock of its view.
+/// Writes a value in its type's form, at the clock of its view.
 fn put_value(
     keyspace: &Keyspace,
     (value, clock): (ValueRef<'_>, UnixMillis),
@@ -280,8 +279,8 @@ fn put_value(
     }
 }
 
-/// Whether a collection can be told at once. A reply without end would cost its reader the connection, and
-/// the next one after that, since it asks again.
+/// Whether a collection fits in one reply. An oversized reply would cost the reader its connection, and again
+/// on every retry.
 fn is_short(collection: CollectionRef<'_>) -> bool {
     collection.len() <= VIEW_ELEMENTS_MAX && collection.logical_bytes() <= VALUE_BYTES_MAX as u64
 }

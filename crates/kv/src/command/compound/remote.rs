@@ -26,13 +26,13 @@ const NOTHING: &[u8] = b"*-1\r\n";
 /// How a command runs if a key of it is remote.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Plan<'a> {
-    /// It has one key, and goes there as it is.
+    /// Has one key, and goes to its lender unchanged.
     Whole,
-    /// It runs for each key, and the replies are added.
+    /// Runs for each key, and the replies are added.
     Sum,
-    /// It runs for one key after the other, until one has an element.
+    /// Runs for one key after the other, until one has an element.
     FirstFound,
-    /// It runs for each stream, with this consumer group, and the replies are joined.
+    /// Runs for each stream, with this consumer group, and the replies are joined.
     Streams(Option<&'a [u8]>),
     ListMove,
     SetMove,
@@ -40,7 +40,7 @@ enum Plan<'a> {
 
 /// `None` for a command that runs only at the home.
 fn plan_of<'a>(spec: &Spec, args: Args<'a>) -> Option<Plan<'a>> {
-    // These consist of other commands, or use state that does not stand still under a lock.
+    // These consist of other commands, or use state that can change under a lock.
     if spec.group == Group::Kvorum || finds_keys(spec) {
         return None;
     }

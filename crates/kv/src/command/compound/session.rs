@@ -1,9 +1,9 @@
-//! Sessions and versions: what Redis does not have.
+//! Sessions and versions: kvorum's extensions to Redis.
 //!
-//! `KVORUM.SESSION [seconds]` opens a session and replies its token. `KVORUM.ONCE <token> <number>
-//! <command...>` runs a command at most once and repeats its reply to whoever sends it again, over any
-//! connection; a read in it is run each time. `KVORUM.VERSIONS key...` tells what writes are guarded
-//! by.
+//! `KVORUM.SESSION [seconds]` opens a session and replies its token.
+//! `KVORUM.ONCE <token> <number> <command...>` runs a command at most once and repeats its reply to every
+//! retry, over any connection; a wrapped read is run each time. `KVORUM.VERSIONS key...` returns the versions
+//! that guard conditional writes.
 //!
 //! ```text
 //! ONCE in the log: | session 8 | end 8 | number 8 | command hash 8 | operation 2 | , then the
@@ -102,12 +102,12 @@ fn resolve_once(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
 pub struct Session {
     /// The session.
     pub token: Token,
-    /// The command's number in it.
+    /// The command's sequence number in the session.
     pub sequence: u64,
 }
 
 impl Session {
-    /// Takes a request of KVORUM.ONCE apart.
+    /// Parses a request of KVORUM.ONCE.
     pub(crate) fn unwrap(args: Args<'_>) -> Result<Operation<'_>, Refusal> {
         let token = Token::parse(args.get(1)).ok_or_else(wrong_token)?;
         let sequence = parse_integer(args.get(2)).ok_or(NOT_AN_INTEGER)?;
@@ -134,7 +134,7 @@ impl Session {
         })
     }
 
-    /// Has `inner` write a command with these words, behind the head of the session.
+    /// Writes the session header, then lets `inner` encode the wrapped command.
     pub(crate) fn encode(
         self,
         command: Args<'_>,
@@ -204,7 +204,7 @@ impl Head {
     }
 }
 
-/// The reply to whoever asks again for one that was too long.
+/// The reply to a retry whose original reply was too long to keep.
 const TOO_LONG_TO_KEEP: &str = "ERR it was done, and its reply was more than a session keeps";
 
 fn apply_once(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
@@ -240,7 +240,7 @@ fn apply_once(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
                 inner_args,
                 &mut Replies::stored(&mut stored),
             );
-            // The first to ask gets all of it: what was taken out is nowhere else any more.
+            // The first attempt gets the whole reply: removed elements exist nowhere else.
             replay(&stored, replies);
             keyspace.meter().add(stored.len() as u64);
             if stored.starts_with(b"-OOM ") && hash_if_full == Some(keyspace.state_hash()) {
@@ -265,7 +265,7 @@ fn apply_once(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
     }
 }
 
-/// A reply to be kept, without spare room; the commonest one takes none at all.
+/// Shrinks a reply for storage; the commonest reply needs no allocation.
 fn kept(stored: Vec<u8>) -> Bytes {
     const OK: &[u8] = b"+OK\r\n";
     if stored == OK {

@@ -1,18 +1,18 @@
-//! Transactions: several commands in one step, if nobody has changed what they rest on.
+//! Transactions: several commands in one step, if no watched key has changed.
 //!
-//! MULTI, WATCH and EXEC are about a connection, so the client layer gathers them. What it then sends through
-//! the log, once and whole, is one command:
+//! MULTI, WATCH and EXEC are connection state, so the front end gathers them. It then sends the whole
+//! transaction through the log as one command:
 //!
 //! ```text
 //! KVORUM.EXEC <keys> [<key> <version> ...] <commands> [<words> <word> ...] ...
 //! ```
 //!
-//! The versions are what `KVORUM.VERSIONS` told of the watched keys. They are compared when the command is
-//! applied, in its place among all writes of the slot: if one differs nothing is done, and the reply is
-//! that of no list. Otherwise the commands are run one after the other, and the reply is the list of their
-//! replies. A command that fails has its error there, and the others are run all the same, as in Redis. Keys
-//! of other shards, watched ones too, are borrowed first ([`kvorum_keyspace::loans`]). A transaction whose
-//! commands name no key runs in the shard that gets it, as such a command does alone.
+//! The versions of the watched keys come from `KVORUM.VERSIONS`. They are compared at apply, in log order
+//! with all writes of the slot: if one differs nothing is done, and the reply is a null array. Otherwise the
+//! commands run in order, and the reply is the array of their replies. A command that fails has its error
+//! there, and the others still run, as in Redis. Keys of other shards, watched ones too, are borrowed first
+//! ([`kvorum_keyspace::loans`]). A transaction whose commands name no key runs in the shard that gets it, as
+//! such a command does alone.
 //!
 //! All of it is one step on every replica. Memory is checked before the first command, and a step that passes
 //! a limit is taken back whole (`cost`). Before [`Rule::WholeSteps`] the commands behind
@@ -50,7 +50,7 @@ const EXEC: u16 = 163;
 /// In place of an operation: the reply is known already.
 const ANSWERED: u16 = 0;
 
-/// Said of a command for which a transaction has no time left.
+/// The error for a command that a transaction has no time left for.
 const TOO_MUCH: &str = "ERR this was not run: the commands before it in the transaction took all the time \
      that one may have";
 
@@ -104,13 +104,13 @@ const fn transaction(spec: Spec) -> Spec {
 /// One item of a transaction.
 #[derive(Clone, Copy, Debug)]
 pub enum Part<'a> {
-    /// Its words.
+    /// A command's name and arguments.
     Command(Args<'a>),
-    /// Its reply in the stored form.
+    /// A reply that is already known, in the stored form.
     Answered(&'a [u8]),
 }
 
-/// A request of KVORUM.EXEC, taken apart.
+/// A parsed request of KVORUM.EXEC.
 #[derive(Clone, Debug)]
 pub struct Transaction<'a> {
     /// The names of the watched keys, and the version that each must have.
@@ -120,7 +120,7 @@ pub struct Transaction<'a> {
 }
 
 impl<'a> Transaction<'a> {
-    /// The command that runs one.
+    /// The spec of KVORUM.EXEC.
     ///
     /// # Panics
     /// If it is not in the table, which any test would show.
@@ -146,7 +146,7 @@ impl<'a> Transaction<'a> {
             .map_or(Ok(()), |spec| Err(not_queued(spec)))
     }
 
-    /// Takes a request apart.
+    /// Parses a request of KVORUM.EXEC.
     ///
     /// # Errors
     /// The reply to give if the numbers do not fit the arguments.
@@ -179,7 +179,7 @@ impl<'a> Transaction<'a> {
         Ok(Self { versions, parts })
     }
 
-    /// The request that says it.
+    /// Encodes the transaction as a request of KVORUM.EXEC.
     #[must_use]
     pub fn words(&self) -> ArgsBuf {
         let mut words: ArgsBuf = [Self::spec().name, &self.versions.len().to_string()]
@@ -213,7 +213,7 @@ impl<'a> Transaction<'a> {
         })
     }
 
-    /// Its replies, if it needs no shard: all of it is answered, and nothing is watched.
+    /// The replies, if no shard is needed: all parts are answered, and nothing is watched.
     #[must_use]
     pub fn answers(&self) -> Option<Vec<&'a [u8]>> {
         let answers = self.parts.iter().map(|part| match part {
@@ -252,8 +252,8 @@ fn count(word: Args<'_>) -> Result<usize, Refusal> {
     count.ok_or_else(malformed)
 }
 
-/// The keys of a request, those that are watched first. None if it is malformed: then whoever resolves it
-/// refuses it.
+/// The keys of a request, the watched ones first. Empty for a malformed request, which is refused when it is
+/// resolved.
 pub(crate) fn keys_of_request(args: Args<'_>) -> Vec<&[u8]> {
     let Ok(parts) = Transaction::parse(args) else {
         return Vec::new();
@@ -276,7 +276,7 @@ pub(crate) fn keys_of_logged(args: Args<'_>) -> Vec<&[u8]> {
             Logged::Command(spec, decoded) => {
                 keys.extend(decoded.keys(spec.keys, name_of(spec)));
             }
-            // Behind the reply.
+            // The keys follow the reply.
             Logged::Answered(decoded) => keys.extend(decoded.keys(ALL_KEYS, 0)),
         }
     }
@@ -305,7 +305,7 @@ fn not_queued(spec: &Spec) -> Refusal {
     Refusal::new(format!("ERR '{}' cannot be in a transaction", spec.name))
 }
 
-/// Whether a logged command needs memory. One of a session is asked about once it is known to be new.
+/// Whether a logged command needs memory. A session's command is checked once it is known to be no retry.
 pub(crate) fn takes_memory(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> bool {
     let takes = |command| match Logged::of(command) {
         Logged::Command(spec, decoded) => takes_memory(keyspace, spec, decoded.args()),
@@ -314,7 +314,7 @@ pub(crate) fn takes_memory(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> 
     match spec.keys {
         Keys::Wrapped { .. } => false,
         Keys::Transaction => commands_of(args).iter().any(takes),
-        // COPY is logged as one that only gives another name.
+        // COPY is logged as RENAME, whose spec does not count as growing.
         _ => is_growing(spec) || is_copy(spec, args) || makes_consumer(keyspace, spec, args),
     }
 }
@@ -378,8 +378,8 @@ fn resolve_exec(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     Transaction::parse(args)?.encode(out)
 }
 
-/// A command as it would stand in the log alone. One whose arguments are wrong does not fail the others: its
-/// error is a fact, and is logged as one, with the keys, which say in which slot all of this is.
+/// Encodes a command as it would be logged alone. Invalid arguments do not fail the other commands: the error
+/// is logged instead, with the keys, which determine the transaction's slot.
 fn encode_part(part: Part<'_>, out: &mut Vec<u8>) -> Result<(), Refusal> {
     let words = match part {
         Part::Command(words) => words,
@@ -478,8 +478,9 @@ fn apply_exec(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
     }
 }
 
-/// Runs a command whose reply a session will keep, and gives the length of it. What the replies before it
-/// leave no room for is done and not kept: reads of large values would fill the memory of every replica.
+/// Runs a command whose reply a session will keep, and returns the reply's length. If earlier replies have
+/// used up the room, the command runs but its reply is dropped: reads of large values would fill the memory
+/// of every replica.
 fn run_to_keep(
     spec: &'static Spec,
     keyspace: &mut Keyspace,

@@ -37,7 +37,7 @@ pub fn run_trial(keyspace: &mut Keyspace, trial: &[u8]) -> Vec<u8> {
 }
 
 impl Command<'_> {
-    /// Its last arguments, if it is a transaction: the commands.
+    /// The commands of a transaction; `None` for any other command.
     fn parts(&self) -> Option<Args<'_>> {
         let args = self.decoded.args();
         match self.spec.keys {
@@ -59,7 +59,7 @@ impl Command<'_> {
             };
             let keys = || keys_of_applied(spec, decoded.args());
             if keys().any(|key| key == name) {
-                // Versions and fences do not stand still under a lock.
+                // Versions and fences can change under a lock.
                 let is_alone = keys().all(|key| key == name) && spec.group != Group::Kvorum;
                 is_alone.then(|| put_block(&mut trial, part))?;
             }

@@ -33,7 +33,7 @@ const ORDER: u8 = 4;
 /// The cursor behind all keys.
 const END: u64 = u64::MAX;
 
-/// As the most keys of a list: all, within the limits of a long step.
+/// The key limit that lists all keys, within the limits of a long step.
 const ALL: u64 = u64::MAX;
 
 const TOO_MANY: &str =
@@ -66,7 +66,7 @@ impl Listing<'_> {
         question
     }
 
-    /// How much work one shard does for it, and how many bytes of keys it lists.
+    /// One shard's limits for this listing: units of work, and bytes of keys.
     fn bounds(self, keyspace: &Keyspace) -> (u64, usize) {
         match self.most {
             ALL => (
@@ -81,7 +81,7 @@ impl Listing<'_> {
         }
     }
 
-    /// The stored keys among which it looks, with their cursors.
+    /// The candidate keys, with their cursors.
     fn stored<'k>(
         self,
         keyspace: &'k Keyspace,
@@ -96,7 +96,7 @@ impl Listing<'_> {
         Box::new(keyspace.keys_by_cursor(database, ranges.map(|(slot, _)| slot), from))
     }
 
-    /// The keys of this shard, but for those that are lent by name.
+    /// The keys of this shard, except keys lent by name.
     fn here<'k>(self, keyspace: &'k Keyspace, lent: &Wants) -> Page<'k> {
         let mut page = Page {
             keys: Vec::new(),
@@ -130,7 +130,7 @@ impl Listing<'_> {
         page
     }
 
-    /// The keys of the other shards, but for the borrowed ones.
+    /// The keys of the other shards, except borrowed keys.
     fn elsewhere(self, keyspace: &Keyspace) -> Page<'_> {
         let mut page = Page {
             keys: Vec::new(),

@@ -93,7 +93,7 @@ fn resolve_pexpireat(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusa
     encode_expire(Unit::UnixMilliseconds, "pexpireat", args, out)
 }
 
-/// Key, and conditions with the end.
+/// Logged as: key; conditions and deadline.
 fn encode_expire(
     unit: Unit,
     name: &str,
@@ -162,7 +162,7 @@ fn apply_persist(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<
     replies.integer(i64::from(ends));
 }
 
-/// Tells something of a key's deadline, or which of the two it lacks.
+/// Replies a value derived from a key's deadline, or the code for a missing key or deadline.
 fn tell(
     keyspace: &Keyspace,
     args: Args<'_>,

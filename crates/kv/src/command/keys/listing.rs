@@ -1,12 +1,12 @@
-//! KEYS and RANDOMKEY: requests about all keys that tell some of them.
+//! KEYS and RANDOMKEY.
 //!
-//! KEYS walks over the buckets as they are when it begins, and goes on in steps while writes go on. So it
-//! tells the keys of one moment, of one shard; over several shards each has its own.
+//! KEYS walks a view of the buckets in steps, while writes go on. So it returns each shard's keys at one
+//! moment, but the moments of shards differ.
 //!
-//! RANDOMKEY needs chance, and neither a keyspace nor a log has any of its own: whoever takes the request in
-//! puts a number behind its name.
+//! RANDOMKEY needs randomness, which neither a keyspace nor a log has. So a random number is appended to the
+//! request when it is received.
 //!
-//! A pattern is the name of one, as keys have names: it is for the keys of its database.
+//! A pattern carries its database as the name of a key does, and matches only keys of that database.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -52,13 +52,13 @@ fn keys(keyspace: &Keyspace, args: Args<'_>) -> Box<dyn Work> {
     Box::new(Matching::new(keyspace, args.get(1), None))
 }
 
-/// The longest pattern: as long as a key. A piece of it is looked at in one go.
+/// The longest pattern: as long as a key. Matching cannot pause within one piece of a pattern.
 const PATTERN_BYTES_MAX: usize = KEY_BYTES_MAX;
 
 const LONG_PATTERN: &str = "ERR the pattern is longer than 65536 bytes, the longest key";
 const _: () = assert!(PATTERN_BYTES_MAX == 65_536, "the text says so");
 
-/// Said to nobody: whoever asked is gone.
+/// The reply to an abandoned request. No client receives it.
 const GIVEN_UP: &str = "ERR nobody waits for it";
 
 /// The cost of matching and copying a key, or of finding a bucket.
@@ -71,12 +71,12 @@ const UNITS_PER_KEY_PASSED: u64 = 15;
 #[derive(Debug)]
 pub(crate) struct Matching {
     walk: KeyWalk,
-    /// The bucket at hand, its keys that are left to look at, and how far the pattern is with the first.
+    /// The current bucket and its remaining keys. `trial` holds the progress of matching the first of them.
     bucket: Option<(KeyBucket, VecDeque<usize>)>,
     trial: Trial,
-    /// The slots to look at; of those that were served when it began.
+    /// The slots to scan, among the slots served at the start.
     slots: Arc<SlotSet>,
-    /// Which were named, if some were: the reply says that it covers them, and with which seam.
+    /// The slots that a sweep named, and their seam; the reply reports both.
     named: Option<(SlotSet, Option<u64>)>,
     /// Keys that had expired at this time are left out.
     clock: UnixMillis,
@@ -87,8 +87,8 @@ pub(crate) struct Matching {
     /// The keys as they will be sent.
     found: Vec<u8>,
     count: usize,
-    /// Why it tells none, if so. What is left of the view is let go in steps: all that was written
-    /// meanwhile is there once more, and to free it at once would hold everybody up.
+    /// The error to reply, if any. The rest of the view is still released in steps: it holds an old copy of
+    /// everything written meanwhile, and freeing that at once would stall the node.
     refusal: Option<&'static str>,
     /// Upper bound of the work.
     units: u64,
@@ -96,7 +96,7 @@ pub(crate) struct Matching {
 }
 
 impl Matching {
-    /// Of these slots, or of all that are served.
+    /// Matches the keys of the `named` slots, or of all served slots.
     pub(crate) fn new(keyspace: &Keyspace, pattern: &[u8], named: Option<SlotSet>) -> Self {
         let slots = match &named {
             Some(named) => Arc::new(named.clone()),
@@ -146,7 +146,7 @@ impl Matching {
         Some((bucket, places.into()))
     }
 
-    /// Looks at a key; false if the units were not enough, and it is to be gone on with.
+    /// Matches one key; `false` if the budget ran out, and matching must resume later.
     fn look_at(&mut self, stored: StoredKey<'_>, left: &mut u64) -> bool {
         let slot = stored.position().slot();
         let has_ended = stored.is_expired_at(self.clock);
@@ -176,8 +176,8 @@ impl Matching {
     }
 }
 
-/// KEYS in a script or transaction. What it counts and where it ends is the same on every replica, however
-/// each has cut its directory.
+/// KEYS in a script or transaction. The counted work and the stopping point are the same on every replica,
+/// whatever its bucket boundaries.
 pub(crate) fn keys_at_once(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     keyspace.need_all_here();
     if !keyspace.affords(keyspace.stored_len() * UNITS_PER_KEY) {
@@ -272,7 +272,7 @@ fn randomkey(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     }
 }
 
-/// The number that a request was given to answer by.
+/// Parses the random number that was added to a request.
 pub(crate) fn chance_of(text: &[u8]) -> Result<u64, Refusal> {
     let digits = std::str::from_utf8(text).ok();
     let chance = digits.and_then(|digits| digits.parse().ok());

@@ -152,7 +152,7 @@ fn type_of(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     });
 }
 
-/// The database of a request about all keys of one: the sign behind its words, or 0.
+/// The database of a whole-database request: the sign after its arguments, or 0.
 pub(super) fn database(args: Args<'_>) -> u8 {
     by_sign(args.get(args.len() - 1)).unwrap_or(0)
 }
@@ -162,7 +162,7 @@ fn dbsize(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     if keyspace.reaches_others() {
         len += everywhere::count(keyspace, database(args));
     }
-    // Those that have expired and are not removed yet are counted one by one.
+    // Expired keys that are not removed yet are counted one by one.
     keyspace.meter().on_elements(keyspace.expired_len());
     replies.integer(len as i64);
 }

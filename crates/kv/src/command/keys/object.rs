@@ -1,7 +1,7 @@
 //! OBJECT and MEMORY: how values are kept.
 //!
-//! Redis tells by OBJECT ENCODING in which of its forms a value is. kvorum has forms of its own; tools expect
-//! Redis's names, so they are told what Redis would choose for a value that was set as a whole.
+//! OBJECT ENCODING names a value's internal form. kvorum has forms of its own, but tools expect Redis's
+//! names, so they get the encoding that Redis would choose for a value that was set as a whole.
 
 use kvorum_keyspace::{Keyspace, Rule, ValueRef};
 use kvorum_resp::number::parse_integer;
@@ -136,8 +136,8 @@ pub fn asks_for_frequency(spec: &Spec) -> bool {
     spec.operation == FREQ
 }
 
-/// Whether it is OBJECT FREQ or IDLETIME. The use of keys is no part of the state, so the node answers these
-/// itself, and only outside the log.
+/// Whether the command is OBJECT FREQ or IDLETIME. Access statistics are not replicated state, so the node
+/// answers these itself, and only outside the log.
 #[must_use]
 #[inline]
 pub fn asks_for_usage(spec: &Spec) -> bool {

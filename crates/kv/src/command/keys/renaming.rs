@@ -1,4 +1,4 @@
-//! RENAME, RENAMENX and COPY: what one key holds, under another.
+//! RENAME, RENAMENX and COPY.
 //!
 //! All three are one operation in the log.
 
@@ -59,11 +59,11 @@ fn refuse_swapdb(_: Args<'_>, replies: &mut Replies<'_>) {
 
 /// The flags of a logged RENAME, which choose its action and its reply.
 mod mode {
-    /// Only if the other key is absent; replies 1 or 0.
+    /// Only if the destination is absent; replies 1 or 0.
     pub(crate) const IF_ABSENT: u8 = 1;
-    /// The first key stays as it is; replies 1 or 0.
+    /// Keeps the source; replies 1 or 0.
     pub(crate) const COPY: u8 = 2;
-    /// Replies 0 if there is no first key.
+    /// Replies 0 if the source is absent.
     pub(crate) const IF_THERE: u8 = 4;
 }
 
@@ -106,7 +106,7 @@ pub(crate) fn parse_database(text: &[u8]) -> Result<u8, Refusal> {
     number.ok_or_else(|| Refusal::new("ERR DB index is out of range"))
 }
 
-/// The two keys, and how.
+/// Logged as: source, destination, mode.
 fn encode((from, to): (&[u8], &[u8]), mode: u8, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     if from == to && mode & (mode::COPY | mode::IF_THERE) != 0 {
         return Err(Refusal::new(
@@ -153,7 +153,7 @@ fn apply_rename(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'
         };
     };
     if let (ValueRef::String(text), true) = (found.value, is_copy) {
-        // Both share it, and the first of them that is changed copies it.
+        // Both keys share the value, with copy on write.
         let bytes = text.len();
         keyspace.meter().on_bytes(bytes);
     }

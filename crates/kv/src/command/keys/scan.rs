@@ -1,11 +1,11 @@
 //! SCAN: a walk over all keys in the order of their positions.
 //!
-//! The cursor names the position to go on from, the same on every replica and owner, so it outlives
-//! splits of buckets, failovers and moves. Keys that are there all the time come out exactly once;
-//! those of one cursor come out together, since none points between them.
+//! The cursor names the position to resume from, the same on every replica and owner, so it outlives splits
+//! of buckets, failovers and moves. Keys that exist throughout are returned exactly once. Keys that share a
+//! cursor are returned together, since no cursor points between them.
 //!
-//! A node serves stretches of slots, of several shards: whoever sends a walk from one to the next inserts
-//! `KVORUM.WITHIN <last slot> <cursor>`: how far it may go here, and what it goes on with.
+//! A node serves runs of slots from several shards. The caller that routes a scan between them inserts
+//! `KVORUM.WITHIN <last slot> <cursor>`: the last slot to scan here, and the cursor to return after it.
 
 use kvorum_base::Slot;
 use kvorum_base::name::{name_of, parts_of};
@@ -23,14 +23,13 @@ use crate::spec::{AllKeys, Categories, Clock, Group, Spec};
 
 const SCAN: u16 = 128;
 
-/// How many keys are looked at if the client does not say.
 const COUNT_DEFAULT: u64 = 10;
 
-/// The keys of the first stretch in which a call looks for the beginning of its pattern: about a bucket.
+/// The number of keys that a call first searches for its pattern's prefix: about a bucket.
 const SKIPPED_FIRST: u64 = 256;
 
-/// A page may have one key above COUNT for so many keys that it passes over. With ten rare keys to a page,
-/// the round trips would take longer than the search.
+/// The number of skipped keys that allow a page one key above COUNT. With ten rare keys to a page, the round
+/// trips would take longer than the search.
 const SKIPPED_PER_EXTRA_KEY: u64 = 512;
 
 pub(crate) const SPECS: &[Spec] = &[Spec::read(SCAN, "scan", -2, scan)
@@ -56,12 +55,12 @@ pub(crate) struct Request<'a> {
     pub(crate) type_name: Option<&'a [u8]>,
     /// The last slot to look at.
     pub(crate) last_slot: Slot,
-    /// The cursor for what comes after it.
+    /// The cursor to return after `last_slot`.
     pub(crate) beyond: u64,
 }
 
 impl From<Position> for Request<'_> {
-    /// All keys of database 0 from there on.
+    /// A scan of all keys of database 0, starting at `from`.
     fn from(from: Position) -> Self {
         Self {
             from,
@@ -92,7 +91,7 @@ pub fn scan_within(args: Args<'_>, cursor: u64, last: Slot, beyond: u64) -> Args
     let is_bounded = args.len() >= 5 && args.get(2).eq_ignore_ascii_case(WITHIN);
     let options = if is_bounded { 5 } else { 2 };
     let (cursor, last, beyond) = (cursor.to_string(), last.to_string(), beyond.to_string());
-    // In front of the other options, so that an incomplete one stays what it is.
+    // Before the other options, so that an incomplete last option stays incomplete.
     let bound = [WITHIN, last.as_bytes(), beyond.as_bytes()];
     let mut bounded = vec![args.get(0), cursor.as_bytes()];
     bounded.extend(bound.into_iter().chain(args.iter().skip(options)));
@@ -187,7 +186,7 @@ struct Page<'a> {
 }
 
 impl<'a> Page<'a> {
-    /// Looks at keys until it has looked at so many in all; gives the position of the first one that is left.
+    /// Examines keys up to the given total. Returns the position of the first remaining key.
     fn look_at(
         &mut self,
         keys: impl Iterator<Item = StoredKey<'a>>,
@@ -207,7 +206,7 @@ impl<'a> Page<'a> {
         Ok(None)
     }
 
-    /// Looks at COUNT keys. If too few match, it goes on among those that begin as the pattern does. Gives
+    /// Examines COUNT keys. If too few match, continues among the keys with the pattern's prefix. Returns
     /// where the next call begins.
     fn fill(&mut self) -> Result<Option<Position>, Refusal> {
         let (keyspace, request) = (self.keyspace, self.request);
@@ -221,7 +220,7 @@ impl<'a> Page<'a> {
         let fixed = glob::prefix_of(request.pattern.unwrap_or_default());
         let prefix = name_of(request.database, &fixed);
         let skips = keyspace.follows(Rule::ScanSkips) && !prefix.is_empty();
-        // Stretches grow, so that a script pays for about what it passes.
+        // The stretches grow, so that a script's cost is about proportional to the keys skipped.
         let mut skipped = 0;
         while skips
             && skipped < SCAN_SKIPPED_MAX

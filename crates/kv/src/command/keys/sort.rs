@@ -1,13 +1,12 @@
-//! SORT and SORT_RO: the elements of a list, a set or a sorted set in another order, or what other keys hold
-//! of them.
+//! SORT and SORT_RO, on lists, sets and sorted sets.
 //!
-//! The other keys are named by patterns: BY says what to sort by, GET what to tell. For a cluster client all
-//! keys that a pattern can mean must lie in the slot of the sorted one, so there is a hash tag before the
+//! Patterns name other keys: BY the sort weights, GET the values to return. For a cluster client all keys
+//! that a pattern can name must lie in the slot of the sorted key, so there is a hash tag before the
 //! pattern's star; since 7.4 a Redis Cluster has the same rule.
 //!
-//! A result can be kept, so replicas must agree on its order. Numbers that are equal are followed by the
-//! bytes of the elements, as in Redis; texts that other keys hold, by the order that the elements have in
-//! their key. Texts go by their bytes, whatever language a server is set to.
+//! A result can be stored, so replicas must agree on its order. Ties between numbers are broken by the bytes
+//! of the elements, as in Redis; ties between texts of other keys, by the elements' original order. Texts are
+//! compared bytewise, whatever the server's locale.
 
 use std::ops::Range;
 
@@ -92,7 +91,7 @@ const fn sorting(spec: Spec) -> Spec {
         .traits(Traits::KEY_PATTERNS)
 }
 
-/// A key, or a field of one, that an element names: it takes the place of the star.
+/// A BY or GET pattern. With an element in place of its star, it names a key or a hash field.
 #[derive(Clone, Copy, Debug)]
 struct Pattern<'a> {
     before: &'a [u8],
@@ -152,7 +151,7 @@ struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    /// Reads the key and what is behind it.
+    /// Parses the key and the options.
     fn parse(args: Args<'a>, may_store: bool, any_slot: bool) -> Result<Self, Refusal> {
         let slot = (!any_slot).then(|| slot_of(args.get(0)));
         let mut request = Self {
@@ -199,7 +198,7 @@ impl<'a> Request<'a> {
 
     fn sort_by(&mut self, pattern: &'a [u8], slot: Option<Slot>) -> Result<(), Refusal> {
         match Pattern::parse(pattern) {
-            // Once said, it holds, as in Redis.
+            // A later BY does not undo this, as in Redis.
             None => self.is_unsorted = true,
             Some(pattern) if slot.is_none_or(|slot| pattern.is_in(slot)) => self.by = Some(pattern),
             Some(_) => return Err(BY_ELSEWHERE),
@@ -207,7 +206,7 @@ impl<'a> Request<'a> {
         Ok(())
     }
 
-    /// The places among so many elements that are asked for.
+    /// The indexes that LIMIT selects among `len` elements.
     fn places(&self, len: u64) -> Range<u64> {
         let start = u64::try_from(self.offset).unwrap_or(0).min(len);
         let limit = u64::try_from(self.limit).unwrap_or(u64::MAX);
@@ -224,19 +223,19 @@ fn parse_get(pattern: &[u8], slot: Option<Slot>) -> Result<Get<'_>, Refusal> {
     }
 }
 
-/// Looks at what elements name.
+/// Looks up the keys that patterns name.
 struct Looker<'k> {
     keyspace: &'k Keyspace,
     /// How many elements and keys it has looked at, and their bytes.
     looked: (u64, usize),
-    /// Of the sorted key: those that patterns name are in the same.
+    /// The database of the sorted key, and of all keys that patterns name.
     database: u8,
-    /// The last key, for its memory.
+    /// A reusable buffer for key names.
     key: Vec<u8>,
 }
 
 impl<'k> Looker<'k> {
-    /// Counts what is to be looked at: some short words can ask for a lot.
+    /// Charges for lookups in advance: a short request can cause much work.
     fn spend(&mut self, looks: u64, bytes: usize) -> Result<(), Refusal> {
         self.looked = (self.looked.0 + looks, self.looked.1 + bytes);
         let is_small = self.looked.0 <= COMBINED_ELEMENTS_MAX && self.looked.1 <= SORTED_BYTES_MAX;
@@ -298,18 +297,17 @@ impl<'k> Looker<'k> {
     }
 }
 
-/// An element with what it is sorted by.
+/// An element with its sort key.
 #[derive(Clone, Copy)]
 struct Weighed<'a> {
-    /// A number of the order of what follows: that of the number, or the first bytes of the text.
+    /// An order-preserving integer form of the number, or of the first bytes of the text.
     rank: u64,
-    /// Nothing comes before everything.
+    /// `None` sorts first.
     text: Option<&'a [u8]>,
     element: &'a [u8],
 }
 
 impl<'a> Weighed<'a> {
-    /// By a text.
     fn by_text(text: Option<&'a [u8]>, element: &'a [u8]) -> Self {
         let mut first = [0; 8];
         let len = text.map_or(0, |text| text.len().min(first.len()));
@@ -335,8 +333,7 @@ impl<'a> Weighed<'a> {
     }
 }
 
-/// A number as `strtod` reads it of a C string. Nothing is zero; what is too large or too small for all
-/// digits is none.
+/// Parses a number as `strtod` reads a C string. Empty text is zero; overflow and underflow give `None`.
 fn parse_number(text: &[u8]) -> Option<f64> {
     let text = text.split(|byte| *byte == 0).next().unwrap_or_default();
     let text = std::str::from_utf8(text).ok()?;
@@ -421,7 +418,7 @@ fn sorted<'k>(
     Ok(asked.iter().map(|one| one.element).collect())
 }
 
-/// The whole result: the elements, or what is to be told of each.
+/// The whole result: the elements, or their GET values.
 fn results<'k>(
     keyspace: &'k Keyspace,
     key: &[u8],
@@ -563,7 +560,7 @@ mod tests {
         }
     }
 
-    /// The slot that a command is let into is that of the key it will write.
+    /// A command is admitted to the slot of the key that it will write.
     #[test]
     fn the_key_that_is_found_is_the_one_that_is_meant() {
         let words = [

@@ -108,7 +108,7 @@ impl Rights {
         out
     }
 
-    /// The rights of bytes from outside. Malformed ones allow nothing.
+    /// Decodes untrusted bytes. Malformed rights allow nothing.
     pub(crate) fn decode(bytes: &[u8]) -> Self {
         let mut reader = Reader::new(bytes);
         let user = reader.block("user").unwrap_or_default().to_vec();
@@ -146,7 +146,7 @@ fn put_list<'a>(
     }
 }
 
-/// A list; its inside is `None` if it stands for all.
+/// A decoded list; `None` stands for all.
 struct List(Option<Vec<(u16, Vec<u8>)>>);
 
 fn read_list(reader: &mut Reader<'_>) -> Option<List> {

@@ -1,8 +1,8 @@
-//! What a user may do: commands, keys and channels, as in Redis 7.
+//! ACL permissions on commands, keys and channels, as in Redis 7.
 //!
 //! A user has one *selector* or more, and a request is allowed if one of them allows all of it. A front end
-//! checks each request when it comes in. What a script calls is known only at apply, where nothing counts but
-//! the entry and the state, so the script takes its caller's rights along ([`carried`]).
+//! checks each request on arrival. A script's calls are known only at apply, which depends only on the entry
+//! and the state, so the script carries its caller's rights ([`carried`]).
 //!
 //! - [`rules`]: the words of `ACL SETUSER` that make a selector;
 //! - [`commands`]: sets of commands, and their numbers.
@@ -38,7 +38,7 @@ pub const IN_SCRIPT: &[u8] = b"ERR ACL failure in script: ";
 pub struct Rights {
     /// The user's name, for the texts of errors.
     pub user: Vec<u8>,
-    /// There is one at least.
+    /// Never empty.
     pub selectors: Vec<Selector>,
 }
 
@@ -47,7 +47,7 @@ pub struct Rights {
 pub enum Denial<'a> {
     /// The command of this name.
     Command(&'static str),
-    /// The key that is the request's first, second, and so on.
+    /// A key, with its index among the request's keys.
     Key(usize, &'a [u8]),
     /// A channel, with its position.
     Channel(usize, &'a [u8]),
@@ -74,7 +74,7 @@ impl Denial<'_> {
 }
 
 impl Denial<'static> {
-    /// The denial with whose sentence a text begins. No sentence for a script names its key or channel.
+    /// Parses the denial at the start of an error text. A script's denial never names its key or channel.
     #[must_use]
     pub fn of_text(text: &[u8], user: &[u8]) -> Option<Self> {
         let after_user = text.get(b"User ".len() + user.len()..).unwrap_or_default();
@@ -95,7 +95,7 @@ impl Rights {
         self.selectors.iter().any(Selector::allows_all)
     }
 
-    /// Checks a request that has names in the places of its keys. One that wraps others is checked by them.
+    /// Checks a request that has names in place of keys. A wrapper is judged by the commands inside it.
     pub fn check<'a>(&self, spec: &'static Spec, args: Args<'a>) -> Result<(), Denial<'a>> {
         self.check_within(spec, args, &mut { STEPS_MAX })
     }
@@ -246,7 +246,7 @@ fn is_filtered(spec: &Spec) -> bool {
     matches!(spec.run, Run::Node(NodeCommand::HotKeys))
 }
 
-/// Whether it is one of those that only tools and front ends send. No category grants it.
+/// Whether only tools and front ends send this command. No category grants such a command.
 fn is_of_tools(spec: &Spec) -> bool {
     reaches_all_keys(spec) && !spec.is(NodeCommand::Range)
 }

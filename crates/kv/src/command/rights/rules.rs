@@ -32,12 +32,12 @@ pub struct Selector {
     pub(super) first_arguments: Vec<(u16, Vec<u8>)>,
     /// The rules that made the commands, from the last `+@all` or `-@all` on.
     pub(super) command_rules: Vec<Vec<u8>>,
-    /// Patterns, each with what it allows; `None` for all keys.
+    /// Key patterns, each with the access that it grants; `None` for all keys.
     pub(super) keys: Option<Vec<(u8, Vec<u8>)>>,
     pub(super) channels: Option<Vec<Vec<u8>>>,
 }
 
-/// One that allows nothing.
+/// A selector that allows nothing.
 impl Default for Selector {
     fn default() -> Self {
         Self {
@@ -54,7 +54,7 @@ impl Selector {
     /// Applies one rule.
     ///
     /// # Errors
-    /// If it is none; then nothing has changed.
+    /// If the rule is invalid; then nothing has changed.
     pub fn apply(&mut self, rule: &[u8]) -> Result<(), WrongRule> {
         let lower = rule.to_ascii_lowercase();
         match &lower[..] {
@@ -162,7 +162,7 @@ impl Selector {
         }
     }
 
-    /// A command takes its subcommands along.
+    /// Allows or forbids a command with all its subcommands.
     fn set(&mut self, spec: &Spec, allows: bool) {
         for number in std::iter::once(spec).chain(spec.subcommands).map(number_of) {
             self.commands.set(number, allows);
@@ -205,7 +205,7 @@ impl Selector {
         (self.channels.as_ref()).map_or_else(all, |channels| channels.iter().map(rule).collect())
     }
 
-    /// The rules that make it anew.
+    /// The rules that rebuild this selector.
     #[must_use]
     pub fn rules(&self) -> Vec<Vec<u8>> {
         let mut rules = self.key_rules();

@@ -1,7 +1,7 @@
 //! Scripts: EVAL and its relatives.
 //!
-//! What runs them is in `script`. A script is known by the hash of its text once somebody has sent
-//! it: whoever has the connections keeps the texts, and makes an EVAL of each EVALSHA before it gets here.
+//! The module `script` runs them. Once a client has sent a script, it is known by the hash of its text: the
+//! front end keeps the texts, and rewrites each EVALSHA to EVAL before it gets here.
 //!
 //! ```text
 //! in the log: as in the request. In place of no key there may be a number below 0: the database.
@@ -27,7 +27,7 @@ const EVALSHA: u16 = 486;
 const EVAL_RO: u16 = 487;
 const EVALSHA_RO: u16 = 488;
 
-/// Said of a hash that nobody has sent the script of. Clients send it then.
+/// The error for an unknown hash. Clients then send the script.
 pub(crate) const NO_SCRIPT: Refusal = fixed("NOSCRIPT No matching script. Please use EVAL.");
 pub(crate) const TOO_LONG: Refusal = fixed("ERR a script has at most 262144 bytes");
 const _: () = assert!(SCRIPT_TEXT_BYTES_MAX == 262_144, "the text says so");
@@ -138,7 +138,7 @@ pub(crate) const fn scripting(spec: Spec) -> Spec {
     spec.categories(Categories::SCRIPTING)
 }
 
-/// How many keys a request has, as a client may say it.
+/// Validates the number of keys in a client's request.
 pub(crate) fn check_count(script: Script, args: Args<'_>) -> Result<usize, Refusal> {
     let no_number = if script == Script::Function {
         NO_COUNT
@@ -170,7 +170,7 @@ fn resolve_eval(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Takes a request apart, from its script on.
+/// Parses a request, from its script on.
 pub(crate) fn asked<'a>(
     keyspace: &Keyspace,
     mut args: impl Iterator<Item = &'a [u8]>,

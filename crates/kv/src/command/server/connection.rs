@@ -1,5 +1,5 @@
-//! Commands about the connection, the node and the cluster: answered by the client layer, and in the
-//! table for their arity, their flags and COMMAND.
+//! Commands about the connection, the node and the cluster. The front end answers them; they are in the table
+//! for their arity, their flags and COMMAND.
 
 use kvorum_keyspace::Rule;
 use kvorum_resp::{Args, Replies};

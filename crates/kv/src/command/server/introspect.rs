@@ -1,4 +1,4 @@
-//! COMMAND: the table, told to clients. They place keys, choose replicas and print help by it.
+//! COMMAND: describes the table to clients, which use it to find keys, choose replicas and print help.
 
 use kvorum_resp::{Args, Replies};
 
@@ -78,7 +78,7 @@ fn info(args: Args<'_>, replies: &mut Replies<'_>) {
 fn describe(spec: &Spec, replies: &mut Replies<'_>) {
     let (first, last, step) = match spec.keys {
         Keys::Range { first, last, step } => (first, last, step),
-        // Only one is at a fixed place.
+        // Only one key has a fixed position.
         Keys::Counted {
             has_target: true, ..
         }
@@ -120,19 +120,19 @@ fn names(names: impl Iterator<Item = &'static str> + Clone, replies: &mut Replie
     }
 }
 
-/// Where some of a command's keys are, seen from their first one or from their number.
+/// How a key specification finds its keys, relative to the first key or to the key count.
 #[derive(Clone, Copy)]
 enum Found {
-    /// The last one, and the distance of two; a negative last counts from the end.
+    /// The last key and the step between keys; a negative last counts from the end.
     Range {
         last: i32,
         step: i32,
     },
-    /// The first of them is their number; they have this distance.
+    /// A key count, followed by keys with this step.
     Counted(i32),
-    /// Half of what is behind a word that is looked for.
+    /// The first half of the arguments after a keyword.
     Halved,
-    /// Behind this word.
+    /// The argument after this keyword.
     Behind(&'static str),
     Unknown,
 }
@@ -314,7 +314,7 @@ fn list(args: Args<'_>, replies: &mut Replies<'_>) {
     }
 }
 
-/// The names, subcommands' among them, that a filter leaves; `None` if there is no such filter.
+/// The command and subcommand names that pass a filter; `None` for an unknown filter.
 fn filtered(filter: &[u8], value: &[u8]) -> Option<Vec<&'static str>> {
     let is = |name: &[u8]| filter.eq_ignore_ascii_case(name);
     let every = table::with_subcommands();
@@ -366,8 +366,8 @@ fn getkeysandflags(args: Args<'_>, replies: &mut Replies<'_>) {
     }
 }
 
-/// What this very request does with its key at this place. SET reads the old value only if it is asked to
-/// tell it, and BITFIELD may only read.
+/// The access flags of key `at` in this particular request. SET reads the old value only if it is asked to
+/// return it, and BITFIELD may only read.
 pub(crate) fn access_of(spec: &Spec, at: usize, request: Args<'_>) -> &'static [&'static str] {
     if at == 0 && !spec.first_access.is_empty() {
         return spec.first_access;

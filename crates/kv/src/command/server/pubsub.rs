@@ -1,5 +1,5 @@
-//! Messages to whoever listens. They are no affair of the keyspace: the client layer has them, and they are
-//! in the table for their arity, their flags and COMMAND.
+//! Pub/Sub commands. The front end handles them without the keyspace; they are in the table for their arity,
+//! their flags and COMMAND.
 
 use crate::command::server::introspect::help;
 use crate::spec::{ALL_KEYS, Flags, Group, Keys, ListenCommand, NodeCommand, ONE_KEY, Spec};
@@ -7,7 +7,7 @@ use crate::spec::{ALL_KEYS, Flags, Group, Keys, ListenCommand, NodeCommand, ONE_
 const LOADING_STALE: Flags = Flags::LOADING.with(Flags::STALE);
 const LISTENS: Flags = Flags::NOSCRIPT.with(LOADING_STALE);
 
-/// Channels of a shard have a slot as keys have, and are none.
+/// Shard channels hash to slots, but are not keys.
 const NOT_KEYS: &[&str] = &["not_key"];
 
 const PER_CHANNEL: &str = "O(N) in the number of channels";

@@ -1,18 +1,18 @@
-//! Cells of the earth, and scores that say in which one a place lies.
+//! Geohash cells, and their encoding as scores.
 //!
-//! A map of the earth, cut into halves again and again, east from west and north from south by turns, gives a
-//! place one bit for each cut (Niemeyer's geohash; the bits of the two numbers take turns as Morton's do).
-//! After 26 cuts each way these are 52 bits, which a score holds exactly. Places near each other mostly have
-//! scores near each other: what begins with the same bits is one cell, and one run of a sorted set.
+//! Bisecting a map of the earth repeatedly, by longitude and latitude in turn, gives a location one bit for
+//! each cut (Niemeyer's geohash, with bits interleaved in Morton order). 26 cuts each way make 52 bits, which
+//! a score holds exactly. Nearby locations mostly have nearby scores: a common bit prefix is one cell, and
+//! one range of a sorted set.
 //!
-//! All of it is computed step by step as Redis does it, since the last digits are told.
+//! The arithmetic follows Redis step by step, since replies show the last digits.
 
 use std::f64::consts::PI;
 use std::ops::Range;
 
 use crate::trigonometry::{arcsine, cosine, sine};
 
-/// The cuts each way of a score.
+/// The bits for each coordinate in a score.
 pub(super) const CUTS_MAX: u32 = 26;
 
 /// The width of a map of the earth in meters, from its middle; it decides how large the cells of a search
@@ -24,13 +24,11 @@ const RADIANS: f64 = PI / 180.0;
 /// A place in degrees.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) struct Coordinates {
-    /// To the east.
     pub(super) longitude: f64,
-    /// To the north.
     pub(super) latitude: f64,
 }
 
-/// The least and the largest of some numbers.
+/// A numeric interval.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) struct Span {
     pub(super) least: f64,
@@ -46,12 +44,12 @@ impl Span {
         self.most - self.least
     }
 
-    /// In which of so many equal parts a number lies.
+    /// The index of the subinterval that contains `number`, among `parts` equal ones.
     fn part_of(self, number: f64, parts: u32) -> u32 {
         ((number - self.least) / self.length() * f64::from(parts)) as u32
     }
 
-    /// One of so many equal parts.
+    /// Subinterval `at` of `parts` equal ones.
     fn part(self, at: u32, parts: u32) -> Self {
         let edge = |at: u32| self.least + f64::from(at) / f64::from(parts) * self.length();
         Self {
@@ -65,7 +63,7 @@ impl Span {
     }
 }
 
-/// A part of a map: degrees to the east and to the north.
+/// A bounding box in degrees.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) struct Map {
     pub(super) longitudes: Span,
@@ -99,10 +97,10 @@ impl Map {
     }
 }
 
-/// One cell of a map that is cut so many times each way.
+/// One cell of a map that is bisected `cuts` times each way.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Cell {
-    /// The bits of both numbers by turns, that of the longitude first.
+    /// The interleaved bits of both coordinates, longitude first.
     pub(super) bits: u64,
     cuts: u32,
 }
@@ -111,7 +109,7 @@ impl Cell {
     /// The cell of a place on the map.
     pub(super) fn of(place: Coordinates, map: Map, cuts: u32) -> Self {
         let parts = 1 << cuts;
-        // At the upper edges they are one more than there are, as in Redis.
+        // At the upper edges the index is one past the last cell, as in Redis.
         let east = map.longitudes.part_of(place.longitude, parts);
         let north = map.latitudes.part_of(place.latitude, parts);
         Self::new(east, north, cuts)
@@ -134,7 +132,7 @@ impl Cell {
         }
     }
 
-    /// The cell so many farther to the east and to the north; behind an edge the other one begins.
+    /// The cell at this offset, wrapping around at the edges.
     fn beside(self, by_east: i32, by_north: i32) -> Self {
         let moved = |at: u32, by: i32| match by {
             0 => at,
@@ -151,7 +149,7 @@ impl Cell {
     }
 }
 
-/// The bits of a number, each with room before it.
+/// Spreads the bits of a number to the even positions.
 fn spread(number: u32) -> u64 {
     const STEPS: [(u32, u64); 5] = [
         (16, 0x0000_ffff_0000_ffff),
@@ -184,8 +182,8 @@ pub(super) fn score_of(place: Coordinates) -> f64 {
     Cell::of(place, SQUARE, CUTS_MAX).bits as f64
 }
 
-/// The place that a score means: the middle of its cell. A sorted set may have any scores, so for what is
-/// none of a place it is one at an edge of the map, where the processors that Redis mostly runs on put it.
+/// The centre of a score's cell. A sorted set may have any scores: an invalid geohash maps to an edge of the
+/// map, as it does in Redis on common processors.
 pub(super) fn place_of(score: f64) -> Coordinates {
     const TWO_TO_63: f64 = 9_223_372_036_854_775_808.0;
     let bits = if score < TWO_TO_63 {
@@ -218,7 +216,7 @@ fn meters_north(one: f64, other: f64) -> f64 {
     RADIUS_METERS * (other * RADIANS - one * RADIANS).abs()
 }
 
-/// How far two places are from each other, in meters, on a ball (the haversine formula).
+/// The distance between two places on a sphere, in meters (the haversine formula).
 pub(super) fn meters(one: Coordinates, other: Coordinates) -> f64 {
     let (east, other_east) = (one.longitude * RADIANS, other.longitude * RADIANS);
     let across = sine((other_east - east) / 2.0);
@@ -281,7 +279,7 @@ impl Shape {
         cuts.clamp(1, CUTS_MAX as i32) as u32
     }
 
-    /// The part of the map that it is in. Not for one of a quarter of the earth or more.
+    /// The shape's bounding box. Not valid for a shape of a quarter of the earth or more.
     fn bounds(self, middle: Coordinates) -> Map {
         let (width, height) = match self {
             Self::Circle { radius } => (radius, radius),

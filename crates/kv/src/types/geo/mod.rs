@@ -1,7 +1,7 @@
-//! Places on the earth: members of sorted sets whose scores are cells of a map.
+//! Geospatial commands: locations are members of sorted sets, with geohashes as scores.
 //!
-//! So all that can be done with a sorted set can be done with them. A place is known to less than a meter,
-//! and distances are those on a ball.
+//! So all commands on sorted sets work on them. Locations are accurate to less than a meter, and distances
+//! assume a sphere.
 
 use kvorum_keyspace::Keyspace;
 use kvorum_keyspace::collection::{CollectionRef, Kind};
@@ -120,14 +120,14 @@ fn find_place(keyspace: &Keyspace, set: CollectionRef<'_>, member: &[u8]) -> Opt
     set.score_of(keyspace.locator(), member).map(place_of)
 }
 
-/// A distance with four digits behind the point.
+/// Replies a distance with four decimals.
 fn tell_distance(distance: f64, replies: &mut Replies<'_>) {
     let parts = (distance * 10_000.0).round_ties_even() as u64;
     let text = format!("{}.{:04}", parts / 10_000, parts % 10_000);
     replies.bulk(text.as_bytes());
 }
 
-/// Both numbers of a place, each to its last digit but zeros.
+/// Replies both coordinates at full precision, without trailing zeros.
 fn tell_place(place: Coordinates, replies: &mut Replies<'_>) {
     replies.array(2);
     for number in [place.longitude, place.latitude] {

@@ -1,8 +1,7 @@
 //! Looking for places in an area: GEOSEARCH, and the GEORADIUS family before it.
 //!
-//! The area is covered by up to nine cells, and each cell is a run of the sorted set. What lies in them is
-//! looked at place by place. Redis looks at the key before it looks at the arguments, so these are read when
-//! a command is applied.
+//! Up to nine cells cover the area. Each is a range of the sorted set, whose members are tested one by one.
+//! Redis checks the key before the arguments, so the arguments are parsed at apply.
 
 use std::ops::Range;
 
@@ -39,14 +38,14 @@ const TOO_MANY_PLACES: Refusal =
     fixed("ERR more than 2000000 places lie around there: search a smaller area");
 const _: () = assert!(COMBINED_ELEMENTS_MAX == 2_000_000, "the text says so");
 
-/// Where a search begins, and what it may do with what it finds.
+/// The syntax of a search command.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Form {
     /// GEORADIUS: around a place that is named first.
     Radius,
     /// GEORADIUSBYMEMBER: around a member.
     RadiusByMember,
-    /// GEOSEARCH: options say all.
+    /// GEOSEARCH: options give the centre and the shape.
     Search,
 }
 
@@ -148,21 +147,21 @@ const fn behind(word: &'static str, from: i32) -> KeyHint {
 #[derive(Default)]
 struct Request {
     middle: Option<Coordinates>,
-    /// Whether options have said where the middle is, by a member or by numbers.
+    /// Whether FROMMEMBER gave the centre; `has_place` is for FROMLONLAT.
     has_member: bool,
     has_place: bool,
     shape: Option<Shape>,
-    /// How many meters the unit has that distances are told in.
+    /// Meters per unit of the replied distances.
     unit: f64,
     is_falling: Option<bool>,
     /// How many members at most; zero: all.
     count: u64,
-    /// Whether any of them will do, not only the nearest.
+    /// ANY: accept any matches, not only the nearest.
     is_any: bool,
     with_distance: bool,
     with_score: bool,
     with_place: bool,
-    /// Whether something is kept, and whether with its distance as the score.
+    /// Whether the result is stored; with `stores_distance`, the distances become its scores.
     stores: bool,
     stores_distance: bool,
 }
@@ -194,7 +193,7 @@ struct Asked<'a, 'k> {
 }
 
 impl Asked<'_, '_> {
-    /// The place of a member. Of no member, if there is no set: then nothing will be found.
+    /// The coordinates of a member; `None` if the set is absent, so that the search finds nothing.
     fn place_of(&self, member: &[u8]) -> Result<Option<Coordinates>, Refusal> {
         if self.set.is_empty() {
             return Ok(None);
@@ -493,7 +492,7 @@ fn search<'k>(
     searched.map_err(|refusal| refusal.reply(replies)).ok()
 }
 
-/// Tells what a search finds.
+/// Runs a search and replies its results.
 fn read(keyspace: &Keyspace, args: Args<'_>, form: Form, name: &[u8], replies: &mut Replies<'_>) {
     let way = Way {
         form,
@@ -515,7 +514,7 @@ fn georadiusbymember_ro(keyspace: &Keyspace, args: Args<'_>, replies: &mut Repli
 
 fn geosearch(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let name: &[u8] = match args.get(0) {
-        // In the log it has none.
+        // A logged command has no name.
         b"" => b"geosearch",
         name => name,
     };
@@ -562,7 +561,7 @@ fn apply_georadiusbymember(keyspace: &mut Keyspace, args: Args<'_>, replies: &mu
     apply_old(keyspace, Form::RadiusByMember, args, replies);
 }
 
-/// As it is, with the name behind it: an error repeats how it was written.
+/// Logs the arguments followed by the command's name, whose spelling an error repeats.
 fn resolve_geosearchstore(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     out.begin(GEOSEARCHSTORE, args.len()).arguments(args, 1);
     out.argument(args.get(0));

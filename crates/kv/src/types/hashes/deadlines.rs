@@ -1,4 +1,4 @@
-//! When the fields of a hash end, and the commands that read or write fields together with that.
+//! The commands for the expiry of hash fields.
 //!
 //! Writes are logged as they were requested: Redis looks at the type of the key before it looks at the
 //! arguments.
@@ -111,7 +111,7 @@ const fn telling(operation: u16, name: &'static str, read: Read) -> Spec {
         .docs(Group::Hash, "7.4.0")
 }
 
-/// The name of a command that sets deadlines, and how it says a time.
+/// The name and time unit of a command that sets deadlines.
 const fn named(operation: u16) -> (&'static str, Unit) {
     match operation {
         HEXPIRE => ("hexpire", Unit::Seconds),
@@ -121,8 +121,8 @@ const fn named(operation: u16) -> (&'static str, Unit) {
     }
 }
 
-/// Settles the hash of a logged command, and reads what stands behind its key. What is wrong is answered
-/// here.
+/// Looks up the hash of a logged command for writing, and parses the arguments after its key. Writes the
+/// error reply on failure.
 fn begin<'a, R>(
     keyspace: &mut Keyspace,
     args: Args<'a>,
@@ -159,7 +159,7 @@ fn note(keyspace: &mut Keyspace, at: Located<'_>, event: &str) {
     }
 }
 
-/// Gives a field that is there a deadline, or removes it if that is not to come. Gives the event.
+/// Sets an existing field's deadline, or removes the field if that is not in the future. Returns the event.
 fn end_at(
     hash: &mut Edit<'_>,
     field: &[u8],
@@ -289,7 +289,7 @@ fn apply_hsetex(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'
     replies.integer(is_met.into());
 }
 
-/// Tells something of the deadline of each field, or which of the two it lacks.
+/// Replies a value derived from each field's deadline, or the code for a missing field or deadline.
 fn tell_each(
     keyspace: &Keyspace,
     args: Args<'_>,

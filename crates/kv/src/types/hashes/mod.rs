@@ -174,7 +174,7 @@ fn resolve_hmset(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     }
 }
 
-/// Puts in all pairs behind the key; says how many fields are new.
+/// Sets all pairs after the key. Returns the number of new fields.
 fn put_pairs(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -> Option<usize> {
     let (at, _) = settle(keyspace, args.get(0), Kind::Hash, replies)?;
     let new = keyspace.edit_collection(at, Kind::Hash, |hash| {
@@ -222,7 +222,7 @@ fn resolve_hincrby(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal>
     Ok(())
 }
 
-/// Gives a field the value that comes of its old one, and replies it; or refuses.
+/// Computes a field's new value from its old one, and replies the value or an error.
 fn change_field(
     keyspace: &mut Keyspace,
     args: Args<'_>,

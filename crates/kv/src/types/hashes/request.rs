@@ -81,13 +81,13 @@ impl<'a> Expire<'a> {
 
 /// The arguments of HGETEX or HSETEX.
 pub(super) struct Change<'a> {
-    /// `None` if it does not say.
+    /// `None` without an expiry option.
     pub(super) ends: Option<Ends>,
     /// Whether all fields must be there, or none.
     pub(super) needs_fields: Option<bool>,
     /// Whether the key must be there, or must not.
     pub(super) needs_key: Option<bool>,
-    /// Of HSETEX each with its value.
+    /// The fields; for HSETEX, each followed by its value.
     pub(super) fields: Args<'a>,
 }
 
@@ -143,7 +143,7 @@ impl<'a> Change<'a> {
     }
 }
 
-/// Notes one of some options that exclude each other. It may be said twice.
+/// Records one of several mutually exclusive options. The same option may be repeated.
 fn choose<T: Copy + Eq>(chosen: &mut Option<T>, one: T, refusal: &Refusal) -> Result<(), Refusal> {
     match chosen.replace(one) {
         Some(other) if other != one => Err(refusal.clone()),

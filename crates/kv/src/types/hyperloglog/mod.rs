@@ -1,10 +1,9 @@
-//! HyperLogLog: how many different elements there were, of any number, in 12 KiB at most.
+//! HyperLogLog: estimates the number of distinct elements, in 12 KiB at most.
 //!
-//! An element's hash chooses one of 16384 registers and a count; a register holds the largest it was given.
-//! How large they are on the whole tells how many different elements came, to about a percent (Flajolet and
-//! others 2007; the estimate is Ertl's of 2017). What they hold is a string in Redis's format, so it can be
-//! taken from there with GET and SET. One thing differs: Redis keeps its last estimate in the string when it
-//! is asked for one, and here a question changes nothing.
+//! An element's hash chooses one of 16384 registers and a count; a register keeps the largest count. Together
+//! the registers give the cardinality to about a percent (Flajolet and others 2007; the estimator is Ertl's
+//! of 2017). They are stored as a string in Redis's format, so GET and SET can copy them from Redis. One
+//! thing differs: PFCOUNT in Redis caches its estimate in the string, and here it changes nothing.
 //!
 //! ```text
 //! in the log: key | for each element that can raise a register: register, 2 LE | count 1 |
@@ -139,8 +138,8 @@ fn apply_pfadd(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_
     replies.integer(1);
 }
 
-/// The counter with some registers raised; `None` if it is there and all were as high. Then what it took, in
-/// units of about a nanosecond.
+/// The counter with some registers raised, or `None` if it exists and is unchanged; and the work, in units of
+/// about a nanosecond.
 fn raised(old: Option<Text<'_>>, raises: &[u8]) -> Result<(Option<Counter>, u64), Refusal> {
     let raises = raises.chunks_exact(RAISE_BYTES).map(|raise| {
         let register = u16::from_le_bytes([raise[0], raise[1]]);
@@ -151,7 +150,7 @@ fn raised(old: Option<Text<'_>>, raises: &[u8]) -> Result<(Option<Counter>, u64)
         None => (Counter::new(count), true),
         Some(text) => {
             let registers = text.flat().and_then(Registers::of).ok_or(NO_COUNTER)?;
-            // Of a counter that has seen much, most elements change nothing: then nothing is copied.
+            // Most elements do not change a well-filled counter, and then nothing is copied.
             if registers.are_as_high(raises.clone()) {
                 return Ok((None, count as u64));
             }
@@ -165,7 +164,7 @@ fn raised(old: Option<Text<'_>>, raises: &[u8]) -> Result<(Option<Counter>, u64)
     Ok((is_changed.then_some(counter), units))
 }
 
-/// The largest that each register is in some counters, and whether one of them is of the long form.
+/// The maximum of each register over several counters, and whether any counter is dense.
 fn merged<'a>(
     keyspace: &Keyspace,
     keys: impl Iterator<Item = &'a [u8]>,
@@ -257,7 +256,7 @@ mod tests {
 
     #[test]
     fn elements_have_the_hashes_that_redis_gives_them() {
-        // Read off what PFADD does there, by PFDEBUG GETREG.
+        // Observed in Redis with PFADD and PFDEBUG GETREG.
         for (element, register, count) in [
             ("", 5938, 2),
             ("a", 12711, 2),

@@ -10,13 +10,12 @@
 //!                1vvvvvnn           n + 1 of v + 1
 //! ```
 //!
-//! A counter begins in the short form, and has the long one for good once the short one cannot say a value or
-//! would have more than 3000 bytes. Runs are cut and joined exactly as Redis does it: so the same elements in
-//! the same order make the same string.
+//! A counter begins in the short (sparse) form. It changes to the long (dense) form for good once the sparse
+//! form cannot hold a value or would exceed 3000 bytes. Runs are split and merged exactly as in Redis, so the
+//! same elements in the same order make the same string.
 //!
-//! Any client can SET such a string, so nothing about it is believed.
+//! Any client can SET such a string, so its content is untrusted.
 
-/// How many registers there are.
 pub(super) const REGISTERS: usize = 1 << 14;
 
 const MARK: &[u8] = b"HYLL";
@@ -25,22 +24,22 @@ const ESTIMATE: usize = 8;
 const HEADER_BYTES: usize = 16;
 const REGISTER_BITS: usize = 6;
 const DENSE_BYTES: usize = HEADER_BYTES + REGISTERS * REGISTER_BITS / 8;
-/// The longest string of the short form: Redis's default.
+/// The longest sparse string: Redis's default.
 const SPARSE_BYTES_MAX: usize = 3000;
-/// The largest value that the short form can say.
+/// The largest register value in the sparse form.
 const SPARSE_VALUE_MAX: u8 = 32;
-/// More elements than this at once, each good for a register, would not leave it short: so it is made long
-/// before, since each takes a walk over the runs.
+/// More updates at once would outgrow the sparse form. The counter is then made dense first, since each
+/// sparse update scans the runs.
 const SPARSE_RAISES_MAX: usize = 4096;
-/// The most registers of one run that are zeros and take one byte, and of one that are not.
+/// The longest one-byte run of zeros; `EQUALS_MAX` is the longest run of another value.
 const ZEROS_MAX: usize = 64;
 const EQUALS_MAX: usize = 4;
 
-/// Bytes that look like a counter and are none.
+/// A string with a counter's header but invalid content.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Corrupt;
 
-/// A counter where it lies.
+/// A borrowed counter.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Registers<'a> {
     text: &'a [u8],
@@ -54,7 +53,7 @@ pub(super) struct Counter {
     passed: u64,
 }
 
-/// Some neighbours that are equal, in the short form.
+/// Adjacent equal registers in the sparse form.
 #[derive(Clone, Copy, Debug)]
 struct Run {
     value: u8,
@@ -63,7 +62,7 @@ struct Run {
 }
 
 impl Run {
-    /// The first one in these bytes.
+    /// Decodes the first run of `bytes`.
     fn first(bytes: &[u8]) -> Result<Self, Corrupt> {
         let first = *bytes.first().ok_or(Corrupt)?;
         let low = usize::from(first & 0x3f);
@@ -97,7 +96,7 @@ impl Run {
     }
 }
 
-/// A register of the long form: which byte it begins in, at which bit, and what it and the next byte hold.
+/// Locates a dense register: its byte index, its bit offset, and the two bytes from that index on.
 fn window(registers: &[u8], register: usize) -> (usize, usize, u16) {
     let bit = register * REGISTER_BITS;
     let (byte, shift) = (bit / 8, bit % 8);
@@ -120,7 +119,7 @@ fn set_dense(registers: &mut [u8], register: usize, value: u8) {
 }
 
 impl<'a> Registers<'a> {
-    /// The counter that a string is, by its header and its length.
+    /// Interprets a string as a counter, checking only its header and length.
     pub(super) fn of(text: &'a [u8]) -> Option<Self> {
         let is_counter = text.len() >= HEADER_BYTES && text.starts_with(MARK);
         let is_of_form = || match text[FORM] {
@@ -134,7 +133,7 @@ impl<'a> Registers<'a> {
         self.text[FORM] == 0
     }
 
-    /// The estimate that a Redis has left in it.
+    /// The estimate that Redis has cached in the header.
     pub(super) fn known_estimate(self) -> Option<i64> {
         let mut bytes = [0; 8];
         bytes.copy_from_slice(&self.text[ESTIMATE..HEADER_BYTES]);
@@ -148,7 +147,7 @@ impl<'a> Registers<'a> {
         self.is_dense() && raises.all(|(register, count)| dense_value(registers, register) >= count)
     }
 
-    /// Raises each of these to what it is here.
+    /// Merges this counter into `highest`, keeping the maximum of each register.
     pub(super) fn raise_all(self, highest: &mut [u8]) -> Result<(), Corrupt> {
         let mut rest = &self.text[HEADER_BYTES..];
         if self.is_dense() {
@@ -178,7 +177,7 @@ impl<'a> Registers<'a> {
 }
 
 impl Counter {
-    /// One that has seen nothing, about to be raised so many times.
+    /// An empty counter, prepared for `raises` updates.
     pub(super) fn new(raises: usize) -> Self {
         let mut text = [MARK, &[1]].concat();
         text.resize(HEADER_BYTES, 0);
@@ -191,7 +190,7 @@ impl Counter {
         Self { text, passed: 0 }
     }
 
-    /// A copy of one, about to be raised so many times.
+    /// A copy of `registers`, prepared for `raises` updates.
     pub(super) fn of(registers: Registers<'_>, raises: usize) -> Result<Self, Corrupt> {
         // No run has less than a register, nor more than two bytes.
         if registers.text.len() > HEADER_BYTES + 2 * REGISTERS {
@@ -210,13 +209,13 @@ impl Counter {
         self.passed
     }
 
-    /// Its string: what a Redis has estimated is out of date.
+    /// The counter's string, with the cached estimate marked as stale.
     pub(super) fn into_text(mut self) -> Vec<u8> {
         self.text[HEADER_BYTES - 1] |= 0x80;
         self.text
     }
 
-    /// Raises a register to a count; says whether it was lower.
+    /// Raises a register to `count`. Returns whether it was lower.
     pub(super) fn raise(&mut self, register: usize, count: u8) -> Result<bool, Corrupt> {
         if self.text[FORM] == 1 {
             if count <= SPARSE_VALUE_MAX
@@ -285,7 +284,7 @@ impl Counter {
         }
     }
 
-    /// Gives it the long form, if it has not.
+    /// Converts the counter to the dense form, if it is sparse.
     pub(super) fn lengthen(&mut self) -> Result<(), Corrupt> {
         let short = Registers { text: &self.text };
         if short.is_dense() {
@@ -304,9 +303,9 @@ impl Counter {
     }
 }
 
-/// About how many different elements these registers have seen (Ertl, "New cardinality estimation algorithms
-/// for HyperLogLog sketches", algorithm 6). Registers that no element can make may mean more than any number;
-/// then it is the one that Redis says.
+/// Estimates the cardinality (Ertl, "New cardinality estimation algorithms for HyperLogLog sketches",
+/// algorithm 6). Register values that no element can produce may overflow the estimate; the result then
+/// matches Redis's.
 pub(super) fn estimate(registers: &[u8]) -> i64 {
     /// The largest count of an element.
     const COUNT_MAX: usize = 51;

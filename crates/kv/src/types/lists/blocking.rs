@@ -1,7 +1,6 @@
 //! BLPOP and the other blocking commands on lists.
 //!
-//! In the log there is nothing of the waiting: a command that moves or counts is logged as its sibling that
-//! does not wait.
+//! Blocking is not logged: a command that moves or counts is logged as its non-blocking variant.
 
 use kvorum_base::name::key_of;
 use kvorum_keyspace::Keyspace;

@@ -1,4 +1,4 @@
-//! Lists: elements in the order in which they were put, by their places.
+//! Lists: elements in insertion order, addressed by index.
 
 use std::ops::Range;
 
@@ -31,7 +31,7 @@ const LSET: u16 = 135;
 const LTRIM: u16 = 136;
 const LREM: u16 = 137;
 const LINSERT: u16 = 138;
-// 139 and 140 are those of moving.
+// Operations 139 and 140 are in `moving.rs`.
 const LLEN: u16 = 141;
 const LINDEX: u16 = 142;
 const LRANGE: u16 = 143;
@@ -240,7 +240,7 @@ fn apply_pop<const IS_TAIL: bool>(
     }
 }
 
-/// Takes elements off an end of a list that is there, and tells them: one, or a list of so many.
+/// Pops from one end of an existing list, and replies one element or, with a count, an array.
 pub(crate) fn pop<const IS_TAIL: bool>(
     keyspace: &mut Keyspace,
     key: &[u8],
@@ -267,8 +267,7 @@ pub(crate) fn pop<const IS_TAIL: bool>(
     keyspace.edit_collection(at, Kind::List, |list| list.splice(from, taken, &[]));
 }
 
-/// Counts what it takes to compare so many elements of a list with a value: only those that are as long as it
-/// are looked at.
+/// Charges for comparing `elements` list elements with a value. Only elements of the same length are read.
 fn count_search(keyspace: &Keyspace, list: CollectionRef<'_>, elements: u64, value: &[u8]) {
     let bytes = elements.saturating_mul(value.len() as u64);
     keyspace.meter().on_elements(elements);
@@ -282,8 +281,7 @@ fn values<'a>(list: CollectionRef<'a>, places: Range<u64>) -> impl Iterator<Item
     elements.map(|element| element.value)
 }
 
-/// The places, of these, at which an element is, as they are found: from the first on, or from the last one
-/// back.
+/// Lazily yields the indexes in `places` that hold an element, forwards or backwards.
 fn places_with<'a>(
     list: CollectionRef<'a>,
     places: Range<u64>,
@@ -297,7 +295,7 @@ fn places_with<'a>(
     if !is_from_end {
         return Box::new(within(places));
     }
-    // Elements are read forwards only: so a few, and then those before them.
+    // Elements can only be read forwards, so go backwards in chunks.
     let ends = (places.start + 1..=places.end).rev();
     Box::new(ends.step_by(LEAF_ELEMENTS_MAX).flat_map(move |end| {
         let start = end.saturating_sub(LEAF_ELEMENTS_MAX as u64);
@@ -313,7 +311,7 @@ fn apply_lset(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
     if len == 0 {
         return NO_SUCH_KEY.reply(replies);
     }
-    // Only now: Redis looks at the index of a list that is there.
+    // Parsed late: Redis checks the index only if the list exists.
     let place = integer(args.get(1)).and_then(|index| place_of(index, len).ok_or(NO_SUCH_PLACE));
     match place {
         Ok(place) => {
@@ -342,7 +340,7 @@ fn apply_ltrim(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_
     if len > 0 {
         let kept = places_of(start, end, len);
         keyspace.edit_collection(at, Kind::List, |list| {
-            // Whoever watches the list is told of it, even if all of it is kept.
+            // WATCH sees a change, even if nothing is trimmed.
             list.touch();
             list.splice(kept.end, len - kept.end, &[]);
             list.splice(0, kept.start, &[]);
@@ -351,7 +349,7 @@ fn apply_ltrim(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_
     replies.ok();
 }
 
-/// How many are meant; zero is all.
+/// Converts a count to a limit; zero means all.
 fn as_most(count: u64) -> usize {
     match usize::try_from(count) {
         Ok(0) | Err(_) => usize::MAX,
@@ -458,9 +456,9 @@ fn lrange(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
 struct Wanted {
     /// The first match that counts, from 1 on; negative: from the end.
     rank: i64,
-    /// How many, zero for all; `None`: one, not in a list.
+    /// COUNT: the number of matches, zero for all; `None` for a single match outside an array.
     count: Option<u64>,
-    /// How many elements are looked at; zero: all.
+    /// MAXLEN: the number of elements to compare; zero for all.
     most: u64,
 }
 

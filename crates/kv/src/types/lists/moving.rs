@@ -46,7 +46,7 @@ pub(super) const SPECS: &[Spec] = &[
         .complexity("O(N) in the numbers of keys and of elements told"),
 ];
 
-/// Whether a word means the end of a list.
+/// Parses LEFT or RIGHT; `true` for the tail.
 pub(super) fn is_tail(word: &[u8]) -> Result<bool, Refusal> {
     if word.eq_ignore_ascii_case(b"right") {
         Ok(TAIL)
@@ -66,7 +66,7 @@ fn resolve_rpoplpush(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusa
     encode_move(args, [TAIL, !TAIL], out)
 }
 
-/// Both keys, and for each whether it is about its end.
+/// Logged as both keys, and for each whether its tail is used.
 pub(super) fn encode_move(
     args: Args<'_>,
     ends: [bool; 2],
@@ -114,7 +114,7 @@ pub(super) fn apply_lmove(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut
     replies.bulk(&element);
 }
 
-/// Counted keys, and what is behind them: a word that says what to take, and how many.
+/// Parses counted keys, followed by the end to pop from and the count.
 pub(crate) fn taken_of<'a>(
     args: Args<'a>,
     check: impl Fn(&[u8]) -> Result<bool, Refusal>,

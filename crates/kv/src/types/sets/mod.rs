@@ -1,4 +1,4 @@
-//! Sets: members, each once. A small result of several has its members in the order that Redis gives it.
+//! Sets. A small union, intersection or difference has its members in the same order as in Redis.
 
 mod description;
 
@@ -179,7 +179,7 @@ const SPECS: &[Spec] = &[
         .complexity("O(COUNT) for a call"),
 ];
 
-/// A command that tells what becomes of several sets.
+/// A command that replies a combination of sets.
 const fn combine(operation: u16, name: &'static str, arity: i32, run: Read) -> Spec {
     Spec::read(operation, name, arity, run)
         .keys(ALL_KEYS, TELLS)
@@ -303,9 +303,9 @@ fn scard(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     }
 }
 
-/// All of these sets, each once, however often it is named; of a difference, the others: a set without itself
-/// is empty. `None`, and the reply is written, if one key holds something else, or all are too much at
-/// once; a single one that is only told never is.
+/// Looks up the input sets, without duplicates. A difference deduplicates only the subtracted sets, since a
+/// set minus itself is empty. Writes an error and returns `None` for a wrong type or too much work. A single
+/// set that is only replied is never too much.
 fn sets<'a>(
     keyspace: &'a Keyspace,
     keys: Args<'_>,
@@ -336,7 +336,7 @@ fn sets<'a>(
     Some(sets)
 }
 
-/// The elements' keys of what becomes of several sets; of an intersection no more than so many.
+/// The element keys of a union, intersection or difference. Only an intersection stops at the limit.
 fn combined<'a>(
     keyspace: &Keyspace,
     sets: &[CollectionRef<'a>],
@@ -381,7 +381,7 @@ fn combined<'a>(
         }
     };
     if keeps_order(&found) {
-        // As if they were added one by one: integers stand by their values until another member comes.
+        // As if added one by one: integers are sorted by value until the first other member.
         let integers = found.iter().map_while(|key| integer_in(key)).count();
         found[..integers].sort_by_cached_key(|key| integer_in(key));
     }

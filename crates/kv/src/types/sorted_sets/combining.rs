@@ -155,9 +155,9 @@ impl<'a> Source<'a> {
         })
     }
 
-    /// No number for an infinity of no weight: what becomes of it is up to whoever aggregates.
+    /// NaN for an infinity with weight zero, which the aggregation handles.
     fn weighed(&self, score: f64) -> f64 {
-        // Plus zero, since minus zero is none.
+        // Adding zero normalises negative zero.
         self.weight * score + 0.0
     }
 

@@ -109,7 +109,7 @@ fn run(
     (start, first((start + offset).min(len), len, is_late))
 }
 
-/// The first step from one on for which something holds: one by one in a small set, else by halving.
+/// The first index from `from` on that satisfies `holds`: linear search in a small set, else binary search.
 fn first(mut from: u64, len: u64, holds: impl Fn(u64) -> bool) -> u64 {
     let mut to = len;
     while from < to {

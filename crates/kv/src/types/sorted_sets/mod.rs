@@ -147,7 +147,7 @@ const fn popping<const OPERATION: u16>(name: &'static str, apply: Apply) -> Spec
         .complexity("O(N log M) for N of M members")
 }
 
-/// How ZADD goes about it.
+/// The option flags of ZADD.
 pub(crate) mod how {
     /// Only members that are not there.
     pub(crate) const NX: u8 = 1;
@@ -157,13 +157,13 @@ pub(crate) mod how {
     pub(crate) const GT: u8 = 4;
     /// Only to a lower score.
     pub(crate) const LT: u8 = 8;
-    /// Count what changed, not what is new.
+    /// Count changed members, not only new ones.
     pub(crate) const CH: u8 = 16;
-    /// Add to the score, and tell it.
+    /// Add to the score, and reply the result.
     pub(crate) const INCR: u8 = 32;
 }
 
-/// A score as a client writes it: finite, or an infinity by name. No number of the sixteen's notation.
+/// Parses a score: finite, or an infinity by name. Hexadecimal notation is refused.
 pub(super) fn parse_score(text: &[u8]) -> Option<f64> {
     let text = std::str::from_utf8(text).ok()?;
     let score: f64 = text.parse().ok()?;
@@ -242,7 +242,7 @@ struct Done {
     is_not_a_number: bool,
 }
 
-/// The key, how to go about it, then scores and members in turn.
+/// The logged arguments are the key, the flags, then scores and members in turn.
 pub(super) fn apply_zadd(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let flags = args.get(1)[0];
     let has = |flag: u8| flags & flag != 0;
@@ -333,7 +333,7 @@ fn apply_pop<const IS_MAX: bool>(
     if count.is_some() {
         tell_pairs(&popped, replies);
     } else {
-        // One member is told flat in either version.
+        // A single member is a flat array in both RESP2 and RESP3.
         replies.array(popped.len() * 2);
         for (member, score) in popped {
             replies.bulk(&member);
@@ -352,7 +352,7 @@ fn tell_pairs<M: AsRef<[u8]>>(pairs: &[(M, f64)], replies: &mut Replies<'_>) {
     }
 }
 
-/// Takes out so many members from one end.
+/// Pops members from one end.
 fn pop(
     keyspace: &mut Keyspace,
     key: &[u8],

@@ -1,6 +1,6 @@
-//! Parts of a sorted set: by places, by scores, or by the bytes of members ([`super::lex`]).
+//! Ranges of a sorted set: by rank, by score, or by the bytes of members ([`super::lex`]).
 //!
-//! Whatever is asked for is one run of places, which the tree finds by its two ends.
+//! Every query is one contiguous range of ranks, which the tree finds by its two ends.
 
 use std::ops::Range;
 
@@ -170,7 +170,7 @@ enum Ends<'a> {
 }
 
 impl Score {
-    /// A number as `strtod` reads it, perhaps behind a bracket; nothing is zero.
+    /// Parses a number as `strtod` does, after an optional `(`; empty text is zero.
     fn parse(text: &[u8]) -> Result<Self, Refusal> {
         let (is_outside, text) = match text {
             [b'(', rest @ ..] => (true, rest),
@@ -250,7 +250,7 @@ struct Request<'a> {
 }
 
 impl<'a> Request<'a> {
-    /// Reads what stands behind a key: two ends, then options.
+    /// Parses the arguments after the key: two bounds, then options.
     fn parse(
         args: Args<'a>,
         mut by: u8,

@@ -18,9 +18,9 @@ const LIMIT_OF_EXACT: Refusal =
     fixed("ERR syntax error, LIMIT cannot be used without the special ~ option");
 const NO_WAY: Refusal = fixed("ERR syntax error, XTRIM must be called with a trimming strategy");
 
-/// How many entries go together where it need not be exact: as many as Redis has in a node.
+/// The granularity of approximate trimming: the entries in one node of Redis.
 const TOGETHER: u64 = 100;
-/// How many go at most then, if nobody says.
+/// The default LIMIT of approximate trimming.
 const LIMIT: u64 = 100 * TOGETHER;
 
 /// The id that an entry shall have.
@@ -30,7 +30,7 @@ pub(super) enum Wanted {
     Next,
     /// Any in this millisecond.
     Within(u64),
-    /// This one.
+    /// An explicit id.
     This(Id),
 }
 
@@ -47,14 +47,14 @@ enum Kept {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Options {
     pub(super) id: Option<Wanted>,
-    /// Whether the stream must be there.
+    /// NOMKSTREAM: the stream must exist.
     pub(super) is_for_old: bool,
     kept: Option<Kept>,
     references: Option<References>,
     is_rough: bool,
-    /// How many entries go at most where it is rough; zero: all.
+    /// The most entries that approximate trimming removes; zero for no limit.
     limit: u64,
-    /// How many arguments these are, the id included.
+    /// The number of parsed arguments, including the id.
     pub(super) len: usize,
 }
 
@@ -140,7 +140,7 @@ impl Options {
         }
     }
 
-    /// Takes out the entries that need not stay; says how many.
+    /// Trims the stream, and returns the number of removed entries.
     pub(super) fn trim(&self, stream: &mut StreamEdit<'_, '_>) -> u64 {
         let surplus = self.surplus(stream.view());
         let Some(references) = self.minded_references().filter(|_| surplus > 0) else {

@@ -1,4 +1,4 @@
-//! Entries that were delivered to a consumer and are pending: acknowledged, told, and claimed by others.
+//! The commands on pending entries: XACK, XPENDING, XCLAIM and XAUTOCLAIM.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -29,9 +29,9 @@ const NO_TIME: Refusal = fixed("ERR Invalid TIME option argument for XCLAIM");
 const NO_TIMES: Refusal = fixed("ERR Invalid RETRYCOUNT option argument for XCLAIM");
 const NO_COUNT: Refusal = fixed("ERR COUNT must be > 0");
 
-/// XAUTOCLAIM looks at so many entries for each that it may claim.
+/// The entries that XAUTOCLAIM examines for each one that it may claim.
 const LOOKS_EACH: u64 = 10;
-/// Redis counts these looks in bytes of ids, and refuses what has no room in a number.
+/// Redis refuses a COUNT whose ids' size in bytes would overflow.
 const COUNT_MAX: i64 = i64::MAX / 16;
 
 pub(super) const SPECS: &[Spec] = &[
@@ -77,7 +77,7 @@ pub(super) const SPECS: &[Spec] = &[
     .complexity("O(COUNT) for a call"),
 ];
 
-/// The group that is named behind the key; what is wrong is answered here.
+/// Looks up the group named after the key. Writes the error reply on failure.
 fn settled_group(
     keyspace: &mut Keyspace,
     args: Args<'_>,
@@ -122,7 +122,7 @@ struct Range<'a> {
 }
 
 impl<'a> Range<'a> {
-    /// Reads what stands behind the group.
+    /// Parses the arguments after the group.
     fn parse(mut args: Args<'a>) -> Result<Self, Refusal> {
         if !(3..=6).contains(&args.len()) {
             return Err(SYNTAX);
@@ -147,13 +147,13 @@ impl<'a> Range<'a> {
 }
 
 impl Range<'_> {
-    /// Whether an entry is pending for as long as is asked for.
+    /// Whether an entry has reached the minimum idle time.
     fn has_idle(&self, pending: &Pending, now_ms: u64) -> bool {
         now_ms.saturating_sub(pending.delivered_ms) >= self.idle_ms
     }
 }
 
-/// A number of which negative ones are zero.
+/// Parses an integer, and clamps it at zero.
 fn not_below_zero(text: &[u8], refusal: Refusal) -> Result<u64, Refusal> {
     let number = integer(text).map_err(|_| refusal)?;
     Ok(number.max(0).unsigned_abs())
@@ -256,8 +256,7 @@ fn find_in_group(
     found
 }
 
-/// What a range has of a consumer's pending entries: each is looked for, unless it takes longer than to pass
-/// all of the group.
+/// A consumer's pending entries in a range. Each is looked up, unless scanning the whole group is cheaper.
 fn find_of_consumer(
     keyspace: &Keyspace,
     stream: StreamRef<'_>,
@@ -281,11 +280,11 @@ fn find_of_consumer(
         .collect()
 }
 
-/// The pending entries of a group that have been idle for so long and are still in the stream, the longest
-/// idle first: what XREADGROUP claims.
+/// The entries that XREADGROUP claims: pending, idle for the minimum time, and still in the stream. The
+/// longest idle comes first.
 ///
-/// They lie in the order of their ids, so only the first ones are looked at: as many as by one XAUTOCLAIM,
-/// shared among the `streams` of the request. Those were as a rule delivered first.
+/// Pending entries are in id order, so only the first ones are examined: as many as by one XAUTOCLAIM, shared
+/// among the `streams` of the request. The lowest ids were usually delivered first.
 pub(super) fn longest_idle<'a>(
     keyspace: &'a Keyspace,
     stream: StreamRef<'a>,
@@ -330,7 +329,7 @@ impl Claim {
     fn parse(args: Args<'_>, now_ms: u64) -> Result<Self, Refusal> {
         let now = i64::try_from(now_ms).unwrap_or(i64::MAX);
         let idle_ms = not_below_zero(args.get(0), NO_IDLE)?;
-        // Up to the first that is none.
+        // The ids end at the first argument that is not an id.
         let ids: Vec<Id> = args
             .iter()
             .skip(1)
@@ -365,7 +364,7 @@ impl Claim {
                 } else {
                     ms
                 };
-                // Whatever cannot be is the present: clients have clocks of their own.
+                // An impossible time becomes the current time: clients have clocks of their own.
                 let delivered = u64::try_from(delivered).ok();
                 claim.delivered_ms = delivered.filter(|ms| *ms <= now_ms).unwrap_or(now_ms);
             } else if is(b"retrycount") {
@@ -422,7 +421,7 @@ fn apply_xclaim(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'
     tell_claimed(keyspace, key, &claimed, claim.is_only_ids, replies);
 }
 
-/// Claims what can be claimed, as long as there is room to tell it.
+/// Claims the eligible entries while the reply has room.
 fn claim_all(
     stream: &mut StreamEdit<'_, '_>,
     group: u64,
@@ -437,7 +436,7 @@ fn claim_all(
         stream.count_places(2);
         let place = stream.view().place(*id);
         let Some(entry) = place.and_then(|place| stream.view().entry(place)) else {
-            // Nobody can work on what is gone.
+            // A deleted entry cannot be processed.
             stream.take_pending(group, *id);
             continue;
         };

@@ -1,4 +1,4 @@
-//! XDELEX and XACKDEL, and what becomes of groups' references to an entry that goes, in trimming too.
+//! XDELEX and XACKDEL, and the handling of groups' references to deleted or trimmed entries.
 //!
 //! A group *refers* to an entry that is pending in it, or that it has not read yet.
 
@@ -58,11 +58,11 @@ pub(super) const SPECS: &[Spec] = &[
 /// How the groups' references to an entry affect its removal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum References {
-    /// Nothing: it stays pending (KEEPREF).
+    /// The deleted entry stays pending (KEEPREF).
     Kept,
-    /// They go with it (DELREF).
+    /// The references are deleted with the entry (DELREF).
     Deleted,
-    /// It stays as long as there is one (ACKED).
+    /// The entry stays while any group refers to it (ACKED).
     Awaited,
 }
 
@@ -98,8 +98,8 @@ impl References {
         true
     }
 
-    /// Takes out at most so many of the first entries, none behind `last`; says how many. What lies between
-    /// two pending entries is one cut.
+    /// Removes up to `most` of the oldest entries, none after `last`, and returns their number. The entries
+    /// between two pending ones take one splice.
     pub(super) fn trim(self, stream: &mut StreamEdit<'_, '_>, most: u64, mut last: Id) -> u64 {
         let groups = self.groups(stream.view());
         if self == Self::Awaited {
@@ -133,7 +133,7 @@ impl References {
     }
 }
 
-/// Reads what stands behind the key, and the group.
+/// Parses the arguments after the key and any group.
 fn parse(args: Args<'_>) -> Result<(References, Args<'_>), Refusal> {
     let (mut references, mut ids, mut at) = (None, None, 0);
     while at < args.len() {
@@ -173,7 +173,7 @@ fn apply<const ACKNOWLEDGES: bool>(
     }
 }
 
-/// Deletes entries; with a group only those that it can acknowledge. Says what became of each.
+/// Deletes entries; with a group, only entries that it can acknowledge. Reports each id's outcome.
 fn delete(
     keyspace: &mut Keyspace,
     key: &[u8],

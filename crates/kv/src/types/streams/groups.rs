@@ -1,4 +1,4 @@
-//! XGROUP: groups of consumers, made, set and taken away.
+//! XGROUP: creates, updates and destroys consumer groups.
 
 use kvorum_base::name::key_of;
 use kvorum_keyspace::collection::Kind;
@@ -121,7 +121,7 @@ struct Options {
 }
 
 impl Options {
-    /// `None` if there is something else.
+    /// `None` for an unknown option.
     fn parse(args: Args<'_>, is_create: bool) -> Result<Option<Self>, Refusal> {
         let mut options = Self::default();
         let mut rest = args.iter();
@@ -227,7 +227,7 @@ fn apply_setid(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_
     }
 }
 
-/// The group that a subcommand is about; what is wrong is answered here.
+/// Looks up a subcommand's group. Writes the error reply on failure.
 fn settled_group(
     keyspace: &mut Keyspace,
     args: Args<'_>,
@@ -261,8 +261,8 @@ fn apply_destroy(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<
     replies.integer(i64::from(group.is_some()));
 }
 
-/// Whether a logged command makes a consumer by the way, which needs memory as XGROUP CREATECONSUMER does.
-/// Those that are there may read on where there is none, or nobody could empty a stream.
+/// Whether a logged command creates a consumer implicitly, which needs memory as XGROUP CREATECONSUMER does.
+/// Existing consumers may read when memory is full, or no client could drain a stream.
 pub(crate) fn makes_consumer(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> bool {
     let is_new = |key: &[u8], group: &[u8], name: &[u8]| {
         let found = keyspace.found(keyspace.locate(key));

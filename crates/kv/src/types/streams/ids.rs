@@ -17,7 +17,7 @@ pub(super) fn number(text: &[u8]) -> Result<u64, Refusal> {
         .ok_or(INVALID_ID)
 }
 
-/// Milliseconds, and perhaps a number within them, which is zero otherwise.
+/// Parses `ms` or `ms-sequence`; the sequence defaults to zero.
 pub(super) fn parse_id(text: &[u8]) -> Result<Id, Refusal> {
     with_default(text, 0)
 }
@@ -29,7 +29,7 @@ fn with_default(text: &[u8], sequence: u64) -> Result<Id, Refusal> {
     Ok(Id { ms, sequence })
 }
 
-/// An id, or the smallest or the largest by its sign.
+/// Parses an id, or `-` or `+` for the smallest or largest.
 pub(super) fn parse_any(text: &[u8], sequence: u64) -> Result<Id, Refusal> {
     match text {
         b"-" => Ok(Id::MIN),

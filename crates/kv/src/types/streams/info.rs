@@ -1,4 +1,4 @@
-//! XINFO: what a stream is, its groups and their consumers.
+//! XINFO: describes a stream, its groups and their consumers.
 
 use kvorum_keyspace::Keyspace;
 use kvorum_keyspace::collection::stream::{Consumer, Group, Id, StreamRef};
@@ -17,7 +17,7 @@ const STREAM: u16 = 285;
 const GROUPS: u16 = 286;
 const CONSUMERS: u16 = 287;
 
-/// How many entries FULL tells, of the stream and of what is pending, if nobody says.
+/// The default COUNT of FULL, for both entries and pending entries.
 const COUNT: u64 = 10;
 
 /// How many entries Redis has in a node of its tree.
@@ -56,7 +56,7 @@ const fn info(operation: u16, name: &'static str, arity: i32, run: Read) -> Spec
     Spec::read(operation, name, arity, run).keys(SECOND_KEY, TELLS)
 }
 
-/// The stream that a subcommand is about; what is wrong is answered here.
+/// Looks up a subcommand's stream. Writes the error reply on failure.
 fn look_up<'a>(
     keyspace: &'a Keyspace,
     key: &[u8],
@@ -75,7 +75,7 @@ fn number(title: &str, value: u64, replies: &mut Replies<'_>) {
     replies.integer(value as i64);
 }
 
-/// A number, or nothing if it cannot be told.
+/// Writes a named number, or null if it is unknown.
 fn known(title: &str, value: Option<i64>, replies: &mut Replies<'_>) {
     replies.bulk(title.as_bytes());
     match value {
@@ -89,7 +89,7 @@ fn id(title: &str, id: Id, replies: &mut Replies<'_>) {
     tell_id(id, replies);
 }
 
-/// `None`: not in full. Otherwise how many entries; zero: all.
+/// `None` without FULL. Otherwise the number of entries; zero for all.
 fn parse_stream(args: Args<'_>) -> Result<Option<u64>, Refusal> {
     let is = |at: usize, word: &[u8]| args.get(at).eq_ignore_ascii_case(word);
     match args.len() {

@@ -1,10 +1,10 @@
-//! Streams: entries that are put behind the last one, under ids that rise.
+//! Streams: entries appended under increasing ids.
 //!
 //! `*` stands for the clock of the log, which every replica reads alike; where the last entry is not before
 //! it, the next id follows that one. So ids never step back, wherever a stream moves.
 //!
-//! What one request tells of streams is bounded ([`Room`]): whoever reads on asks again from where it was
-//! left. Trimming is one cut, however many entries go.
+//! The size of a reply is bounded ([`Room`]): a client continues from the last id that it got. Trimming is
+//! one splice, however many entries it removes.
 
 use kvorum_base::name::key_of;
 use kvorum_keyspace::collection::Kind;
@@ -123,7 +123,7 @@ const SPECS: &[Spec] = &[
         .complexity(OF_PART),
 ];
 
-/// How much of streams one request is still told. The first entry has room, however long it is.
+/// The remaining reply budget of a request. The first entry always fits, however long it is.
 #[derive(Clone, Copy, Debug)]
 struct Room {
     entries: u64,
@@ -140,7 +140,7 @@ impl Room {
         self.entries == 0 || self.bytes == 0
     }
 
-    /// Takes the room for an entry of so many bytes; says whether there was any.
+    /// Reserves room for an entry of `bytes` bytes. Returns whether there was any.
     fn take(&mut self, bytes: u64) -> bool {
         let is_full = self.is_full();
         self.entries = self.entries.saturating_sub(1);
@@ -149,7 +149,7 @@ impl Room {
     }
 }
 
-/// The stream of a key whose type was looked at; one without anything if the key is absent.
+/// The stream of a key whose type was checked; empty if the key is absent.
 fn stream_of<'a>(keyspace: &'a Keyspace, key: &[u8]) -> StreamRef<'a> {
     match keyspace
         .found(keyspace.locate(key))
@@ -243,7 +243,7 @@ fn apply_xdel(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
     if len == 0 {
         return replies.integer(0);
     }
-    // All or nothing, and only now: Redis looks at the ids for a stream that is there.
+    // Parse all ids before deleting any, but only now: Redis checks them only if the stream exists.
     let ids: Result<Vec<Id>, Refusal> = args.iter().skip(1).map(parse_id).collect();
     let ids = match ids {
         Ok(ids) => ids,
@@ -292,7 +292,7 @@ struct Marks {
 }
 
 impl Marks {
-    /// Reads what stands behind the key.
+    /// Parses the arguments after the key.
     fn parse(args: Args<'_>) -> Result<Self, Refusal> {
         let mut marks = Self {
             last: parse_id(args.get(0))?,

@@ -12,7 +12,7 @@ use super::ids::{parse_end, parse_start};
 use crate::refusal::{Refusal, SYNTAX};
 use crate::types::collections::{self, integer};
 
-/// The stream of a key, without anything if the key is absent; another type is answered here.
+/// The stream of a key; empty if the key is absent. Writes the error reply for another type.
 pub(super) fn look<'a>(
     keyspace: &'a Keyspace,
     key: &[u8],
@@ -30,7 +30,7 @@ pub(super) fn tell_id(id: Id, replies: &mut Replies<'_>) {
     replies.bulk(&text);
 }
 
-/// An entry, or that there is none of this id any more.
+/// Replies an entry, or its id without fields if it was deleted.
 pub(super) fn tell_entry(
     keyspace: &Keyspace,
     id: Id,
@@ -83,7 +83,7 @@ struct Request {
 }
 
 impl Request {
-    /// Reads what stands behind the key.
+    /// Parses the arguments after the key.
     fn parse(args: Args<'_>, is_reverse: bool) -> Result<Self, Refusal> {
         let (first, second) = (args.get(0), args.get(1));
         let (from, to) = if is_reverse {

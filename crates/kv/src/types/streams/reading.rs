@@ -1,8 +1,8 @@
-//! XREAD and XREADGROUP: what is behind the entries that a client, or a group of consumers, knows.
+//! XREAD and XREADGROUP: the entries after the last one that a client or consumer group has seen.
 //!
 //! XREAD changes nothing. XREADGROUP hands each entry to one consumer of the group, so it goes through the
-//! log: the group moves on, and the entries are pending until they are acknowledged. What changes there are
-//! groups and never entries, so first all streams are changed in their order, and then all is told.
+//! log: the group advances, and the entries are pending until they are acknowledged. It changes only groups
+//! and never entries, so it first updates all streams in order, and then writes the reply.
 
 use std::ops::Range;
 
@@ -54,7 +54,7 @@ const LAST_OF_GROUP: Refusal = fixed(
      result set.",
 );
 
-/// BLOCK of one who waits already, and has to know behind which entries it stands.
+/// The internal form of BLOCK for a blocked client whose `$` must be resolved to ids.
 pub(super) const PINNING: &[u8] = b"KVORUM.BLOCK";
 
 const PER_ENTRY: &str = "O(log N + M) for each stream, of whose N entries M are told";
@@ -109,22 +109,22 @@ pub(crate) fn is_well_formed(args: Args<'_>) -> bool {
 pub(super) struct Request<'a> {
     /// The names of the group and the consumer; of XREAD there are none.
     pub(super) reader: Option<(&'a [u8], &'a [u8])>,
-    /// For how many milliseconds it waits if there is nothing, 0 for ever.
+    /// The BLOCK timeout in milliseconds; 0 waits for ever.
     pub(super) wait_ms: Option<u64>,
-    /// Whether it is to be told behind which entries it stands if there is nothing.
+    /// Whether a read that finds nothing replies the resolved ids: see [`PINNING`].
     is_pinning: bool,
     /// How many entries of each stream at most.
     pub(super) count: u64,
-    /// Whether what is delivered counts as acknowledged.
+    /// NOACK: delivered entries count as acknowledged.
     is_forgotten: bool,
-    /// With CLAIM: pending entries that have been idle for so long come before the new ones.
+    /// The minimum idle time of CLAIM. Claimed entries come before new ones.
     pub(super) idle_ms: Option<u64>,
     pub(super) keys: Args<'a>,
     ids: Args<'a>,
 }
 
 impl<'a> Request<'a> {
-    /// Reads what stands behind the name.
+    /// Parses the arguments after the command name.
     pub(super) fn parse(args: Args<'a>, is_group: bool) -> Result<Self, Refusal> {
         Self::parse_with(args, is_group, true)
     }
@@ -298,7 +298,7 @@ pub(crate) fn group_reading_apart(args: Args<'_>) -> Option<&[u8]> {
         .map(|(group, _)| group)
 }
 
-/// The entries that are told of one stream: each id, and its place if it is still there.
+/// The entries to reply from one stream: each id, with its index unless it was deleted.
 type Told = Vec<(Id, Option<u64>)>;
 
 /// The entries of one stream that a consumer gets.
@@ -423,7 +423,7 @@ fn take_over(
     }
 }
 
-/// Hands a consumer what it wants of one stream; `None` if the stream is not told of.
+/// Delivers one stream's entries to a consumer; `None` if the reply omits the stream.
 fn deliver(
     stream: &mut StreamEdit<'_, '_>,
     request: &Request<'_>,

@@ -1,10 +1,9 @@
-//! BLOCK: who reads streams and finds nothing new waits for the next entry.
+//! BLOCK: a stream reader that finds nothing new waits for the next entry.
 //!
-//! `$` stands for the last entry as it was when the client began to wait, not when it is tried again, perhaps
-//! by another primary. So what is tried for one who waits behind `$` says `KVORUM.BLOCK` instead of `BLOCK`
-//! ([`begin_waiting`]). Where that finds nothing its reply is the ids that it stands behind, in one simple
-//! string, and they take the places of those in the request ([`go_on_waiting`]). `+` is as `$` if the stream
-//! is empty.
+//! `$` means the last entry when the client began to wait, not at a retry, perhaps on another primary. So a
+//! request with `$` is first tried with `KVORUM.BLOCK` instead of `BLOCK` ([`begin_waiting`]). If that finds
+//! nothing, it replies the resolved ids in one simple string, and they replace the ids in the request
+//! ([`go_on_waiting`]). On an empty stream, `+` acts like `$`.
 
 use kvorum_keyspace::collection::Kind;
 use kvorum_keyspace::collection::stream::{Consumer, Id, StreamRef};
@@ -22,12 +21,12 @@ use crate::types::blocked::{Blocked, Demand, Preview};
 const BLOCK: &[u8] = b"BLOCK";
 const NAME: &[u8] = b"xread";
 
-/// For an entry behind those that the client knows: XREAD.
+/// XREAD waits for an entry after the client's ids.
 pub(super) const FOR_ENTRIES: Waits = Waits {
     for_ms: |args| for_ms(args, false),
 };
 
-/// For an entry that no consumer of the group had: XREADGROUP.
+/// XREADGROUP waits for an entry not yet delivered to the group.
 pub(super) const FOR_NEW_ENTRIES: Waits = Waits {
     for_ms: |args| for_ms(args, true),
 };
@@ -138,7 +137,7 @@ pub(crate) fn note_poll(blocked: Blocked<'_>, keyspace: &Keyspace) {
     }
 }
 
-/// A request as it is first tried for one who waits, if that is not the request itself.
+/// Rewrites a blocking request for its first attempt; `None` if it needs no change.
 #[must_use]
 pub fn begin_waiting(args: Args<'_>) -> Option<ArgsBuf> {
     let ids = ids_at(args)?;
@@ -146,7 +145,7 @@ pub fn begin_waiting(args: Args<'_>) -> Option<ArgsBuf> {
     is_open.then(|| renamed(args, BLOCK, PINNING).collect())
 }
 
-/// A request as it is to be tried again, if the reply to it says behind which entries it stands.
+/// Rewrites a request for its retries, if the reply contains resolved ids.
 #[must_use]
 pub fn go_on_waiting(args: Args<'_>, stored_reply: &[u8]) -> Option<ArgsBuf> {
     let ids = ids_at(args)?;

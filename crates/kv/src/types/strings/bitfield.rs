@@ -54,9 +54,9 @@ enum Verb {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Overflow {
-    /// Its lowest bits are kept.
+    /// Keeps the lowest bits.
     Wrap = 0,
-    /// It becomes the nearest one that fits.
+    /// Clamps to the nearest value that fits.
     Saturate = 1,
     /// Nothing is written.
     Fail = 2,
@@ -67,7 +67,7 @@ struct Step {
     verb: Verb,
     overflow: Overflow,
     is_signed: bool,
-    /// 1 to 64; of an unsigned one to 63.
+    /// 1 to 64 bits; at most 63 if unsigned.
     width: u8,
     /// The first bit.
     offset: u32,
@@ -104,14 +104,14 @@ impl Step {
         }
     }
 
-    /// The bytes that it touches: the first, and the one behind the last.
+    /// The half-open range of bytes that the step touches.
     fn bytes(self) -> (usize, usize) {
         let last = self.offset as usize + usize::from(self.width) - 1;
         (self.offset as usize / 8, last / 8 + 1)
     }
 
-    /// Runs it on bytes that begin at this one; what lies behind them is zeros. The reply is a number, or
-    /// nothing if it did not fit and was to fail.
+    /// Runs the step on `text`, which starts at byte `begin` and is treated as zero-padded. Returns `None` on
+    /// overflow with FAIL.
     fn run(self, text: &mut [u8], begin: usize) -> Option<i64> {
         let offset = self.offset as usize - begin * 8;
         let old = self.signed(read(text, offset, self.width));
@@ -152,7 +152,7 @@ impl Step {
     }
 }
 
-/// The most bytes that a number lies in: 64 bits that do not begin with a byte.
+/// The most bytes that a field spans: 64 unaligned bits.
 const SPAN_BYTES: usize = 9;
 
 /// The bytes around a number, from its first on, as one large number.
@@ -260,7 +260,7 @@ fn apply_bitfield(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies
         .map(Step::take)
         .collect();
     let at = keyspace.locate(args.get(0));
-    // What lies between two numbers of a long string is not to be copied.
+    // Avoid copying the bytes between two fields of a long string.
     let is_long = reach(&steps).end > VALUE_BYTES_MAX && keyspace.follows(Rule::LongStrings);
     let runs = steps.chunks(if is_long { 1 } else { usize::MAX });
     runs.clone()
@@ -282,7 +282,7 @@ fn run_together(keyspace: &mut Keyspace, at: Located<'_>, steps: &[Step]) -> Vec
         text(keyspace.found(at)).ok().flatten().unwrap_or_default(),
     );
     let writes = steps.iter().filter(|step| step.verb != Verb::Get);
-    // The string reaches as far as anything is to be written, also if then nothing is.
+    // The string grows to cover every write, even one that fails.
     let len = writes.map(|step| step.bytes().1).max();
     let (mut window, begin) = (window(&reach, old), reach.start);
     let results: Vec<_> = (steps.iter())
@@ -352,7 +352,7 @@ mod tests {
 
     use super::*;
 
-    /// A number against its bits, one by one.
+    /// Compares with a bit-by-bit model.
     #[test]
     fn what_is_written_is_read_and_nothing_else_changes() {
         let mut prng = Prng::new(1);

@@ -1,7 +1,7 @@
-//! Strings as rows of bits: the first bit of a string is the highest of its first byte.
+//! Strings as bitmaps: bit 0 is the most significant bit of the first byte.
 //!
-//! What is not there counts as zeros: a bit behind the end, the shorter ones of several strings, an absent
-//! key. Only BITPOS tells an absent key from an empty string, as Redis does.
+//! Missing bits count as zeros: past the end, in the shorter of several strings, and in an absent key. Only
+//! BITPOS distinguishes an absent key from an empty string, as in Redis.
 
 use kvorum_keyspace::{Keyspace, Rule, Text, Value};
 use kvorum_resp::number::parse_integer;
@@ -66,7 +66,7 @@ const TARGET_AND_SOURCES: Keys = Keys::range(2, -1, 1);
 
 pub(super) const WRONG_OFFSET: &str = "ERR bit offset is not an integer or out of range";
 
-/// Where a bit is. `#N` is N times so many bits, where that may be said.
+/// Parses a bit offset. `#N`, where allowed, is N times the field width.
 pub(super) fn parse_offset(
     text: &[u8],
     width: Option<u8>,
@@ -144,8 +144,8 @@ const WHOLE: Part = Part {
 };
 
 impl Part {
-    /// Reads them from this argument on: start, end, and what they count. Redis looks at the unit of BITPOS
-    /// before the end, and at that of BITCOUNT behind it.
+    /// Parses start, end and unit from argument `at` on. Redis checks the unit before the end for BITPOS, and
+    /// after it for BITCOUNT.
     fn parse(args: Args<'_>, at: usize, unit_first: bool) -> Result<Self, Refusal> {
         let number = |at: usize| parse_integer(args.get(at)).ok_or(NOT_AN_INTEGER);
         let has = |at: usize| args.len() > at;
@@ -170,7 +170,7 @@ impl Part {
         })
     }
 
-    /// The first and the last bit of it in a string of so many bytes; `None` if it is empty.
+    /// The range's first and last bit in a string of `len` bytes; `None` if the range is empty.
     fn within(self, len: usize) -> Option<(usize, usize)> {
         let total = len as i64 * if self.is_of_bits { 8 } else { 1 };
         let from_end = |position: i64| match position {
@@ -192,13 +192,13 @@ impl Part {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Wanted {
-    /// How many are set.
+    /// Count the set bits.
     Count,
-    /// The first that is set, or is not.
+    /// Find the first set or clear bit.
     First { set: bool },
 }
 
-/// A look at some bits of a string, byte by byte.
+/// An incremental scan over a range of bits.
 #[derive(Debug)]
 struct Look {
     string: Value,
@@ -207,7 +207,7 @@ struct Look {
     /// The next byte.
     at: usize,
     wanted: Wanted,
-    /// The count, or the place of the bit; what is replied if nothing is found.
+    /// The count or bit position; initially the reply for no match.
     result: i64,
 }
 
@@ -224,7 +224,7 @@ impl Look {
             result: otherwise,
         };
         if wanted == Wanted::Count {
-            // Whole bytes are counted; what of the first and the last is outside is taken off here.
+            // Whole bytes are counted, so subtract the bits of the first and last byte outside the range.
             let (first, last) = (bits.0 / 8, bits.1 / 8);
             let edges = if first == last {
                 &[first][..]
@@ -326,7 +326,7 @@ impl Work for Look {
     }
 
     fn bytes(&self) -> u64 {
-        // Of chunks it keeps only those alive that are written meanwhile.
+        // The scan keeps only the chunks alive that are overwritten meanwhile.
         self.string.text().len().min(VALUE_BYTES_MAX) as u64
     }
 }
@@ -398,7 +398,7 @@ fn bitpos(keyspace: &Keyspace, args: Args<'_>) -> Box<dyn Work> {
     let Some(bits) = part.within(len) else {
         return Box::new(Known(-1));
     };
-    // Behind an end that nobody has set there are zeros.
+    // Without an explicit end, the string counts as zero-padded.
     let otherwise = match (set, part.end) {
         (false, None) => len as i64 * 8,
         _ => -1,
@@ -468,7 +468,7 @@ fn apply_bitop(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_
     replies.integer(len as i64);
 }
 
-/// Combines a string with what others, none of them longer, have together.
+/// Combines `first` with the union of `others`, none of which is longer.
 fn against_others(operation: u8, mut first: Vec<u8>, others: &[&[u8]]) -> Vec<u8> {
     let (mut any, mut several) = (vec![0; first.len()], vec![0; first.len()]);
     for other in others {
@@ -522,7 +522,7 @@ fn combined(keyspace: &Keyspace, operation: u8, keys: Args<'_>) -> Result<Vec<u8
     Ok(result)
 }
 
-/// BITOP takes so many bytes of each string at a time.
+/// The bytes of each string that BITOP processes at a time.
 const COMBINED_BYTES: usize = 64 << 10;
 
 fn combined_parts(operation: u8, texts: &[&[u8]], len: usize) -> Vec<u8> {

@@ -1,4 +1,4 @@
-//! Writes of strings that depend on what keys hold: comparisons, DELEX, DELIFEQ, DIGEST and MSETEX.
+//! Conditional writes of strings: comparisons, DELEX, DELIFEQ, DIGEST and MSETEX.
 
 use kvorum_keyspace::{Fresh, Keyspace, Text};
 use kvorum_resp::{Args, Replies};
@@ -104,7 +104,7 @@ impl Comparison {
         }
     }
 
-    /// Whether it holds for what a key has. An absent key is equal to nothing.
+    /// Whether the comparison holds for a key's value. An absent key equals no operand.
     pub(crate) fn holds(
         self,
         keyspace: &Keyspace,
@@ -147,7 +147,7 @@ fn resolve_delex(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     }
 }
 
-/// Removes a key if it is there and `is_meant` says so; that gets its string, if it has one.
+/// Removes an existing key if `is_meant` agrees. The predicate gets the key's string, if it holds one.
 fn remove_if(
     keyspace: &mut Keyspace,
     key: &[u8],
@@ -182,8 +182,7 @@ fn apply_delifeq(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<
     });
 }
 
-/// Reads what stands behind the name of MSETEX: the pairs, whether their keys must be there, and when they
-/// end.
+/// Parses the arguments of MSETEX: the pairs, whether their keys must exist, and the expiry.
 fn parse_msetex(args: Args<'_>) -> Result<(Args<'_>, Option<bool>, Ends), Refusal> {
     let count = i32::try_from(at_least(args.get(0), 1, NO_COUNT)?).map_err(|_| NO_COUNT)?;
     let pairs = args.part(1, 2 * count as usize).ok_or(TOO_FEW_PAIRS)?;

@@ -1,7 +1,7 @@
 //! INCR and its relatives.
 //!
 //! A counter's increment is in the log, not its result: the proposer of pipelined entries does not
-//! know the value. So what can go wrong with the value is a reply of apply.
+//! know the value. So errors that depend on the value are replies of apply.
 
 use kvorum_keyspace::{Fresh, Keyspace, Lifetime};
 use kvorum_resp::number::{parse_integer, put_integer};
@@ -55,7 +55,7 @@ const fn counting(spec: Spec) -> Spec {
         .keys(ONE_KEY, READ_WRITE)
 }
 
-/// Another way to say INCRBY; it is encoded as one.
+/// A command that is logged as INCRBY.
 const fn alias(name: &'static str, arity: i32, resolve: Resolve) -> Spec {
     Spec::write(0, name, arity, resolve, apply_incrby)
 }

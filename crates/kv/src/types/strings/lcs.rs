@@ -1,9 +1,9 @@
-//! LCS: the longest common subsequence of two strings, by the table of all their beginnings.
+//! LCS: the longest common subsequence of two strings, by dynamic programming.
 //!
-//! `length[i][j]` is the longest for the first i and j bytes. One row follows from the one before it, so two
-//! are kept, and of the others a bit each: which way back it is from a place. From the last place the way
-//! back passes all bytes that both have in common. Where several subsequences are as long, this finds the one
-//! that Redis finds.
+//! `length[i][j]` is the LCS length of the first i and j bytes. Each row follows from the previous one, so
+//! only two are kept, plus one bit for each cell with the direction for backtracking. Backtracking from the
+//! last cell yields the common bytes. Among subsequences of equal length, this finds the one that Redis
+//! finds.
 
 use bytes::Bytes;
 use kvorum_keyspace::Keyspace;
@@ -30,7 +30,7 @@ pub(super) const SPECS: &[Spec] = &[Spec::long(LCS, "lcs", -3, lcs)
 struct Options {
     /// Only the length.
     length: bool,
-    /// Where the runs are that both have.
+    /// IDX: the positions of the matching runs.
     places: bool,
     with_lengths: bool,
     /// Shorter runs are left out.
@@ -75,14 +75,14 @@ struct Table {
     options: Options,
     /// The next pair of bytes: a place in the first string, and one in the second.
     next: [usize; 2],
-    /// Lengths for each beginning of the second string: those of this row up to the next pair, behind it
-    /// those of the row before. Made with the first step: one that is only begun costs nothing.
+    /// Lengths for each prefix of the second string: the current row up to the next pair, then the previous
+    /// row. Allocated in the first step, so that merely beginning the work costs nothing.
     lengths: Vec<u32>,
     /// The cell of the table that lies diagonally before the next pair.
     corner: u32,
-    /// For each pair of bytes that differ whether the way back leaves the first string's out.
+    /// For each pair of differing bytes, whether backtracking skips the byte of the first string.
     leaves_first: Vec<bool>,
-    /// How far the way back is, and the common bytes on it so far.
+    /// The backtracking position; `run_len` counts the common bytes of the current run.
     back: [usize; 2],
     run_len: usize,
     /// The matching runs found so far, the last one first.
@@ -142,8 +142,8 @@ impl Table {
         self.texts[0].len() * self.texts[1].len()
     }
 
-    /// Fills the table on from the next pair, at most so many; says how many they were. A row may have
-    /// millions, so a step ends anywhere in one.
+    /// Fills up to `most` further cells, and returns their number. A row may have millions, so a step can end
+    /// within a row.
     fn fill(&mut self, most: usize) -> usize {
         let [row, start] = self.next;
         let [first, second] = &self.texts;
@@ -171,7 +171,7 @@ impl Table {
         end - start
     }
 
-    /// Goes so many steps back from the last place; says whether it has come to a beginning.
+    /// Backtracks up to `most` steps. Returns whether it has reached the start of a string.
     fn go_back(&mut self, most: usize) -> bool {
         let [first, second] = &self.texts;
         let [mut i, mut j] = self.back;

@@ -37,7 +37,7 @@ const MSET: u16 = 6;
 const MSETNX: u16 = 7;
 const APPEND: u16 = 8;
 const STRLEN: u16 = 9;
-// 10 and 11 are those of counting.
+// Operations 10 and 11 are in `counters.rs`.
 const GETRANGE: u16 = 12;
 const SETRANGE: u16 = 13;
 const SUBSTR: u16 = 14;
@@ -176,7 +176,7 @@ const SPECS: &[Spec] = &[
         .complexity("O(N) in the length of the result"),
 ];
 
-/// Another way to say SET; it is encoded as one.
+/// A command that is logged as SET.
 const fn alias(name: &'static str, arity: i32, resolve: crate::spec::Resolve) -> Spec {
     Spec::write(0, name, arity, resolve, apply_set)
 }
@@ -217,7 +217,7 @@ pub(crate) fn reply_text(text: Option<Text<'_>>, replies: &mut Replies<'_>) {
     }
 }
 
-/// Makes a key hold a string that was made for it, and is not copied if it is long.
+/// Stores an owned string, without a copy if it is long.
 pub(super) fn put_made(keyspace: &mut Keyspace, at: Located<'_>, text: Vec<u8>) {
     let value = Value::String(text.into());
     keyspace.put(at, Fresh::Value(&value), Lifetime::Endless);
@@ -290,11 +290,11 @@ fn part(len: usize, start: i64, end: i64) -> std::ops::Range<usize> {
     start as usize..end as usize + 1
 }
 
-/// When a key is to be written, and what is replied.
+/// The condition and reply flags of a logged SET.
 mod set_flags {
     /// Only if the key is absent.
     pub(crate) const IF_ABSENT: u8 = 1;
-    /// Only if it is there.
+    /// Only if the key exists.
     pub(super) const IF_PRESENT: u8 = 2;
     /// Reply the old value.
     pub(super) const TELL_OLD: u8 = 4;
@@ -345,7 +345,7 @@ pub(crate) struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
-    /// Reads them all before any number in them, so that errors come in Redis's order.
+    /// Parses all options before their numbers, so that errors come in Redis's order.
     pub(crate) fn parse(args: Args<'a>, from: usize, taker: Taker) -> Result<Self, Refusal> {
         let (mut options, is_set) = (Self::default(), taker != Taker::Getex);
         let mut rest = args.iter().skip(from);
@@ -383,7 +383,7 @@ impl<'a> Options<'a> {
         Ok(options)
     }
 
-    /// When a key ends that this command writes.
+    /// The expiry of the keys that this command writes.
     pub(crate) fn ends(&self, command: &str) -> Result<Ends, Refusal> {
         match self.time {
             Some((unit, value)) => unit.ends_of(value, command),
@@ -508,13 +508,13 @@ pub(crate) fn lifetime(keyspace: &Keyspace, ends: Ends) -> Lifetime {
 
 /// The actions of a logged GETEX on the deadline.
 mod getex {
-    /// The key ends at another time from now on, which follows.
+    /// Set the deadline, which follows.
     pub(crate) const CHANGE: u8 = 1;
     /// The time that was given is no number.
     pub(super) const NO_NUMBER: u8 = 2;
 }
 
-/// Key, and (empty to change nothing) when it is to end from now on; `Never` for PERSIST.
+/// Logged as the key and the new expiry: empty for no change, `Never` for PERSIST.
 fn resolve_getex(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     let options = Options::parse(args, 2, Taker::Getex)?;
     let mut change = Vec::new();

@@ -1,9 +1,8 @@
-//! The shard manager over HTTP: what it knows, and orders to it.
+//! The shard manager over HTTP: its state, and operators' orders.
 //!
-//! Any node answers. What is shown is the newest state that this node holds, which may be a moment old; an
-//! order goes to the shard manager's primary, wherever that is, and its answer comes back. Without an answer
-//! in time nobody knows whether it was carried out; but one that has an issuer can be given again, and is
-//! carried out once.
+//! Any node answers. A read returns the node's newest state, which may be slightly stale. An order is
+//! forwarded to the shard manager's primary. After a timeout its outcome is unknown, but an order with an
+//! issuer can be retried, and is executed only once.
 
 pub mod recover;
 pub mod secret;
@@ -28,46 +27,46 @@ use super::{Shared, lock};
 use shares::{Shares, length, shards_of};
 use together::TogetherPicture;
 
-/// How long an order may take. The core gives it up sooner.
+/// The timeout of an order. The core times out sooner.
 const ORDER_PATIENCE: Duration = Duration::from_secs(30);
-/// A drained node that has been silent for so long is removed without waiting for it.
+/// The silence after which a drained node is removed without waiting for it.
 const SILENT_MS_MIN: u64 = 2000;
 
-/// What an operator can order.
+/// An operator's command to the shard manager.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(tag = "order", rename_all = "kebab-case")]
 pub enum Order {
-    /// Add shards; slots move to them by and by.
+    /// Add shards; slots move to them gradually.
     AddShards {
-        /// Their names; made up where there is none.
+        /// The names of the new shards; `None` gets a generated name.
         names: Vec<Option<String>>,
         /// Replicas of each, on different nodes.
         replicas: u8,
     },
     /// Take a shard away; it serves until all its slots have moved.
     RemoveShard {
-        /// Its name or number.
+        /// The shard's name or number.
         shard: String,
     },
-    /// Want slots in a shard, until the next change of the shards.
+    /// Assign slots to a shard, until the next change of the shards.
     MoveSlots {
-        /// The first and the last of each run.
+        /// The first and last slot of each run.
         slots: Vec<(u16, u16)>,
-        /// Its name or number.
+        /// The target shard's name or number.
         shard: String,
     },
     /// Even the slots out.
     Rebalance,
-    /// Say whether slots are brought together that are used together.
+    /// Enable or disable the bundling of slots that are used together.
     SetTogether {
-        /// Whether they are.
+        /// Whether bundling is enabled.
         on: bool,
     },
-    /// Let all slots go back that were brought together.
+    /// Dissolve all bundles, so that their slots can move back.
     ForgetTogether,
     /// Cancel a move, if it is not too late.
     CancelMove {
-        /// Its number.
+        /// The move's id.
         id: u64,
     },
     /// Put a node's replicas elsewhere, or let it have some again.
@@ -84,67 +83,67 @@ pub enum Order {
     },
     /// Set how many replicas a shard should have.
     SetReplicas {
-        /// Its name or number.
+        /// The shard's name or number.
         shard: String,
-        /// How many.
+        /// The target number of replicas.
         replicas: u8,
     },
     /// Hand a shard's primary over, and keep it there.
     TransferPrimary {
-        /// Its name or number.
+        /// The shard's name or number.
         shard: String,
         /// The node.
         node: u64,
     },
-    /// Have a shard go on with one replica, since its majority is lost for good.
+    /// Recover a shard from one replica, after the permanent loss of its majority.
     Recover {
-        /// Its name or number.
+        /// The shard's name or number.
         shard: String,
         /// The node that has the replica.
         node: u64,
         /// The highest term that was seen at any replica.
         term: u64,
     },
-    /// Set how much may go on at once.
+    /// Set the concurrency limits.
     Configure {
-        /// Moves.
+        /// Maximum number of concurrent moves.
         moves: Option<u32>,
-        /// Groups that change their replicas.
+        /// Maximum number of groups that change their replicas at once.
         changes: Option<u32>,
     },
 }
 
-/// An order as it is sent.
+/// The request body of an order.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Given {
-    /// Whose it is: of one issuer one order is carried out, once, and whoever repeats it hears what was
-    /// said to it. Without an issuer an order that is repeated is carried out again.
+    /// The idempotency token. Only one order is executed for each issuer, and a retry gets the original
+    /// reply. Without an issuer, a repeated order is executed again.
     pub issuer: Option<u64>,
     /// The order.
     #[serde(flatten)]
     pub order: Order,
 }
 
-/// Somebody who may give one order.
+/// An idempotency token for one order.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Issuer {
-    /// To be given with it.
+    /// The value for [`Given::issuer`].
     pub issuer: u64,
 }
 
-/// What was said to an order.
+/// The reply to an executed order.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Carried {
-    /// In words.
+    /// The message for the operator.
     pub text: String,
 }
 
-/// Why an order has not the answer that was wanted.
+/// Why an order failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Failure {
-    /// It was refused, and would be again.
+    /// The order was refused, and a retry would be too.
     Refused(String),
-    /// It was not carried out, or nobody knows.
+    /// The order was not executed, or its outcome is unknown.
     Unanswered(String),
 }
 
@@ -161,7 +160,7 @@ impl Order {
         changes: Some(cluster::Settings::PER_NODE.changes_open_max),
     };
 
-    /// The command that it is, decided on what this node knows.
+    /// Translates the order into a command, using this node's copy of the state.
     fn command(&self, state: &State) -> Result<Command, String> {
         Ok(match self {
             Self::AddShards { names, replicas } => Command::Join {
@@ -211,7 +210,7 @@ impl Order {
     }
 }
 
-/// Slots that there are. Others would stand in the manager's log and could not be read back.
+/// Validates runs of slots. An invalid run would enter the manager's log and could not be decoded.
 fn sound_slots(runs: &[(u16, u16)]) -> Result<SlotRuns, String> {
     let sound = |(first, last): &(u16, u16)| first <= last && *last < SLOT_COUNT;
     match runs.iter().all(sound) && !runs.is_empty() {
@@ -252,7 +251,7 @@ fn new_shards(
     Ok(shards.collect())
 }
 
-/// A shard as people name it: its name, or its number.
+/// Parses a shard's name or number.
 fn shard_ref(text: &str) -> ShardRef {
     match text.parse() {
         Ok(number) => ShardRef::Group(GroupId(number)),
@@ -289,7 +288,7 @@ impl Shared {
     /// Gives an order and waits for the answer.
     ///
     /// # Errors
-    /// If it was refused, not done, or nobody knows.
+    /// If the order was refused or not executed, or its outcome is unknown.
     pub async fn carry_out(self: &Arc<Self>, given: &Given) -> Result<Carried, Failure> {
         let state = self
             .cluster()
@@ -338,10 +337,10 @@ impl Shared {
         Ok(())
     }
 
-    /// Has the shard manager know somebody who may give one order.
+    /// Registers a new issuer with the shard manager.
     ///
     /// # Errors
-    /// If it cannot be asked.
+    /// If the shard manager is unreachable.
     pub async fn open_issuer(&self) -> Result<Issuer, Failure> {
         match self.manage(Command::OpenIssuer).await? {
             Reply::Issuer(id) => Ok(Issuer { issuer: id.get() }),
@@ -356,7 +355,7 @@ impl Shared {
             .await
     }
 
-    /// Asks the core for something that it answers.
+    /// Sends the core a control request, and waits for the reply.
     pub(super) async fn answer_to(
         &self,
         control: impl FnOnce(u64) -> Control,
@@ -388,10 +387,10 @@ impl Shared {
         }
     }
 
-    /// The core has an answer.
+    /// Delivers the core's answer to the request that waits under `token`.
     pub fn managed(&self, token: u64, answer: Answer) {
         if let Some(waiting) = lock(&self.orders).waiting.remove(&token) {
-            // Whoever asked may be gone.
+            // The requester may be gone.
             let _ = waiting.send(answer);
         }
     }
@@ -417,9 +416,9 @@ fn text_of(reply: &Reply) -> String {
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Picture {
-    /// The last entry in it.
+    /// The applied index of this state.
     pub applied: u64,
-    /// The version of what clients are shown.
+    /// The version of the topology that clients see.
     pub epoch: u64,
     /// The newest config.
     pub config: u64,
@@ -433,24 +432,24 @@ pub struct Picture {
     pub moves: Vec<MovePicture>,
     /// Orders that are outstanding, in words.
     pub orders: Vec<String>,
-    /// Groups whose majority was lost for good and that went on with one replica, the newest last.
+    /// Groups that were recovered from one replica after losing their majority, the newest last.
     pub recoveries: Vec<RecoveryPicture>,
     /// The slots that are kept together.
     pub together: TogetherPicture,
-    /// The zones without any one of which a shard or the shard manager has no majority.
+    /// Each zone whose loss would leave a shard or the shard manager without a majority.
     pub vital_zones: Vec<String>,
-    /// The same for hosts.
+    /// Each host whose loss would leave a shard or the shard manager without a majority.
     pub vital_hosts: Vec<String>,
 }
 
-/// A group that went on with one replica.
+/// A group that was recovered from one replica.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RecoveryPicture {
     /// The shard; 0 for the shard manager.
     pub shard: u64,
     /// The node of the replica.
     pub node: u64,
-    /// The entry of its log from which on it decided alone.
+    /// The log index from which the replica was the only voter.
     pub at: u64,
 }
 
@@ -461,7 +460,7 @@ pub struct NodePicture {
     pub node: u64,
     /// `in`, `draining`, `dead` or `damaged`.
     pub state: String,
-    /// Where clients reach it.
+    /// The address for clients.
     pub client: String,
     /// Its HTTP interface.
     pub http: String,
@@ -482,22 +481,22 @@ pub struct ShardPicture {
     pub state: String,
     /// How many slots it has.
     pub slots: u32,
-    /// Their runs.
+    /// The first and last slot of each run.
     pub runs: Vec<(u16, u16)>,
-    /// How many it should have.
+    /// The target number of slots.
     pub slots_wanted: u32,
     /// How many replicas it should have.
     pub replicas_wanted: u8,
     /// The nodes of its replicas.
     pub nodes: Vec<u64>,
-    /// Where its primary should be.
+    /// The preferred node for the primary.
     pub preferred: Option<u64>,
 }
 
-/// Which config is wanted.
+/// The query parameters that select a config.
 #[derive(Clone, Copy, Default, Debug, Deserialize)]
 pub struct ConfigQuery {
-    /// Its number; the newest without one.
+    /// The config's number; `None` for the newest.
     pub number: Option<u64>,
 }
 
@@ -514,7 +513,7 @@ impl ConfigPicture {
     /// The config with this number, or the newest.
     ///
     /// # Errors
-    /// If it is not kept, or not there yet.
+    /// If the config is no longer kept, or does not exist yet.
     pub fn of(state: &State, number: Option<u64>) -> Result<Self, String> {
         let number = number.map_or(state.newest().number, cluster::ConfigNumber);
         let config = state.configs().query(number).map_err(|no| no.to_string())?;
@@ -532,20 +531,20 @@ impl ConfigPicture {
 /// An open move.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct MovePicture {
-    /// Its number.
+    /// The move's id.
     pub id: u64,
-    /// From this shard.
+    /// The source shard.
     pub from: Option<u64>,
-    /// To this one.
+    /// The target shard.
     pub to: u64,
-    /// So many slots.
+    /// The number of slots.
     pub slots: u32,
-    /// Whether it was asked to end.
+    /// Whether cancellation was requested.
     pub cancelled: bool,
 }
 
 impl Picture {
-    /// Orders pictures by age. After a recovery the shard manager may have fewer entries than before.
+    /// A sort key for recency. After a recovery the shard manager may have fewer entries than before.
     #[must_use]
     pub fn newness(&self) -> (usize, u64) {
         (self.recoveries.len(), self.applied)

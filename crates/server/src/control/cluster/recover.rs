@@ -1,8 +1,7 @@
-//! The shard manager is recovered: the one order that it cannot give itself.
+//! Recovery of the shard manager: the one order that cannot go through its log.
 //!
-//! It goes to the node whose replica is to go on, and names it, so that no other takes it for its own. It
-//! also names the term in which that replica was looked at: given again later, when the replica has gone on,
-//! it is refused.
+//! The request names the node of the surviving replica, so that no other node executes it. It also names the
+//! observed term, so that a replay is refused once the replica has moved on.
 
 use kvorum_base::Term;
 use kvorum_cluster::Reply;
@@ -12,23 +11,23 @@ use serde::{Deserialize, Serialize};
 use crate::control::Shared;
 use crate::control::cluster::{Carried, Failure, unexpected};
 
-/// The path for it.
+/// The HTTP path of [`RecoverManager`].
 pub const PATH: &str = "/api/v1/admin/recover-manager";
 
-/// The shard manager is to go on with one replica alone.
+/// A request to recover the shard manager from one replica.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RecoverManager {
-    /// The node that has it.
+    /// The node of the surviving replica.
     pub node: u64,
     /// The highest term that was seen at any replica.
     pub term: u64,
 }
 
 impl Shared {
-    /// Has the replica of the shard manager here go on alone. It has when it leads.
+    /// Recovers the shard manager from the local replica. Recovery is complete once that replica leads.
     ///
     /// # Errors
-    /// If it cannot be, or need not be.
+    /// If recovery is impossible or unnecessary.
     pub async fn recover_manager(&self, asked: &RecoverManager) -> Result<Carried, Failure> {
         let status = self.status_now().await;
         let own = status.map(|(_, status)| status.node);

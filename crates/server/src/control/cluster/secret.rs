@@ -11,33 +11,33 @@ use crate::control::{Shared, lock};
 use crate::credentials;
 use crate::secrets::{Secrets, Step, fingerprint};
 
-/// Where the order is taken.
+/// The HTTP path of [`Order`].
 pub const PATH: &str = "/api/v1/admin/secret";
 
-/// How often and how long the lane is waited for.
+/// The interval and number of polls while waiting for the event loop.
 const LOOK: Duration = Duration::from_millis(20);
 const LOOKS: u32 = 250;
 
-/// The secrets that the lane uses, and who has a link to it by another one than the current.
+/// The event loop's secrets, and the processes whose links use another secret than the current one.
 static AT_LANE: Mutex<Option<(Secrets, Vec<String>)>> = Mutex::new(None);
 
-/// The order. It may be given twice.
+/// An idempotent request for one step of a secret rotation.
 #[derive(Serialize, Deserialize, Debug)]
 pub struct Order {
-    /// What to do.
+    /// The step to take.
     pub step: Step,
     /// Names the new secret.
     pub fingerprint: String,
-    /// Whether it gives up a change to another secret that is under way.
+    /// Whether to abandon an ongoing rotation to another secret.
     pub overrides: bool,
-    /// Its digits, where they can travel safely. Otherwise the node reads a file.
+    /// The new secret's digits, if they can be sent safely. Otherwise the node reads a file.
     pub secret: Option<String>,
 }
 
 /// The answer: the step is on the node's disk, and in force.
 #[derive(Serialize, Deserialize, Debug)]
 pub struct Taken {
-    /// Who has a link to this node that has proved another secret than the node does.
+    /// The processes whose links to this node authenticated with another secret than its current one.
     pub outdated: Vec<String>,
 }
 

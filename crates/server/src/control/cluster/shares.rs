@@ -1,24 +1,22 @@
-//! What shards and nodes have by the shard manager's state, counted in one walk: there may be a thousand
-//! shards, and to go over all slots for each of them would hold the control thread up.
+//! The slots of each shard and the replicas of each node, counted in one pass. There may be a thousand
+//! shards, and a scan of all slots for each would stall the control thread.
 
 use std::collections::BTreeMap;
 
 use kvorum_base::{GroupId, NodeId};
 use kvorum_cluster::{self as cluster, MANAGER, State};
 
-/// What all of them have.
 #[derive(Debug, Default)]
 pub(crate) struct Shares {
     /// The runs of slots that each shard has.
     pub(crate) runs: BTreeMap<GroupId, Vec<(u16, u16)>>,
-    /// How many slots it should have.
+    /// The target number of slots of each shard.
     pub(crate) wanted: BTreeMap<GroupId, u32>,
     /// How many replicas each node has, those of the shard manager not counted.
     pub(crate) replicas: BTreeMap<NodeId, usize>,
 }
 
 impl Shares {
-    /// Counts them.
     pub(crate) fn of(state: &State) -> Self {
         let mut shares = Self::default();
         for (first, last, owner) in state.owners() {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::control::Shared;
 use crate::control::cluster::Failure;
 
-/// A new cluster begins to bring slots together a moment after it is ready. An order waits so long for that.
+/// How long an order waits for bundling to begin, which happens shortly after a new cluster is ready.
 const BEGIN_PATIENCE: Duration = Duration::from_secs(5);
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
 
@@ -18,11 +18,11 @@ const LOOK_PAUSE: Duration = Duration::from_millis(50);
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TogetherPicture {
-    /// Whether more are brought together; `None` until all nodes are upgraded.
+    /// Whether bundling is enabled; `None` until all nodes are upgraded.
     pub on: Option<bool>,
     /// The bundles; the one that grew last is the last.
     pub bundles: Vec<BundlePicture>,
-    /// How many slots they may have together.
+    /// Maximum number of slots in all bundles.
     pub slots_max: u32,
     /// The runs of slots that stay where operators have placed them.
     pub placed: Vec<(u16, u16)>,
@@ -36,11 +36,11 @@ pub struct BundlePicture {
     pub slots: Vec<u16>,
     /// Their shard.
     pub shard: Option<u64>,
-    /// Whether all of them are there.
+    /// Whether all slots have arrived at the shard.
     pub arrived: bool,
     /// `often` or `large`.
     pub reason: String,
-    /// With `often`: how many requests in a second used two of them together.
+    /// With `often`: requests per second that used two of the slots together.
     pub per_second: Option<u32>,
 }
 

@@ -12,10 +12,10 @@ use serde::{Deserialize, Serialize};
 use super::viewer::{Viewer, each, value};
 use super::{Refusal, escaped, shown, unavailable};
 
-/// A page of keys ends when it has so many, or after so many calls of SCAN.
+/// A page of keys ends at this number of keys, or after `SCANS_MAX` calls of SCAN.
 const PAGE_KEYS: usize = 50;
 const SCANS_MAX: usize = 50;
-/// A page of a collection asks for so many elements, or for fewer if they would have more bytes.
+/// Elements requested for a page of a collection; fewer if they would exceed `PAGE_BYTES`.
 const PAGE_ELEMENTS: i64 = 100;
 const PAGE_BYTES: i64 = 1 << 20;
 /// Bytes in a page of a string.
@@ -25,15 +25,15 @@ const STRING_BYTES: i64 = 16 << 10;
 #[serde(default)]
 pub(super) struct Wanted {
     database: u8,
-    /// Of a list: the pattern of SCAN.
+    /// The SCAN pattern, when listing keys.
     pattern: String,
-    /// Of a value: its key.
+    /// The key in hexadecimal, when reading a value.
     hex: String,
     /// The field `next` of the page before.
     cursor: Option<String>,
 }
 
-/// A key. A fact is absent if the user may not ask for it.
+/// A key's metadata. A field is `None` if the user may not read it.
 #[derive(Serialize)]
 struct Key {
     key: String,
@@ -128,7 +128,7 @@ pub(super) async fn list(
     }))
 }
 
-/// The facts of those of these keys that exist.
+/// The metadata of `keys`, skipping missing keys.
 async fn describe(viewer: &Viewer, database: u8, keys: &[Vec<u8>]) -> Result<Vec<Key>, Refusal> {
     let mut commands: Vec<Vec<&[u8]>> = Vec::new();
     for key in keys {
@@ -219,7 +219,7 @@ fn text(reply: &mut Elements<'_>) -> Option<String> {
     reply.text().map(shown)
 }
 
-/// The bytes that a parameter has in hexadecimal digits.
+/// Decodes a hexadecimal parameter.
 pub(super) fn bytes_of(hex: &str) -> Result<Vec<u8>, Refusal> {
     let bytes = (0..hex.len())
         .step_by(2)

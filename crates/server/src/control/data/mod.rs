@@ -46,7 +46,7 @@ fn escaped(bytes: &[u8]) -> String {
     text_of(bytes).replace("\\\"", "\"").replace("\\'", "'")
 }
 
-/// The same for the first bytes, with a note about the others.
+/// Like [`escaped`], but truncates long input and notes the number of omitted bytes.
 fn shown(bytes: &[u8]) -> String {
     match bytes.split_at_checked(SHOWN_BYTES_MAX) {
         Some((start, rest @ [_, ..])) => {

@@ -30,19 +30,19 @@ use crate::mail::{Inspection, Mail};
 
 pub(super) const PATH: &str = "/api/v1/top/sizes";
 
-/// Both are for all shards of a node together.
+/// This limit and `SAMPLED_MAX` cover all shards of a node together.
 const EXAMINED_MAX: u64 = 5_000_000;
 const SAMPLED_MAX: u64 = 50_000;
 /// The first keys that pass the filter are all sampled, so a narrow filter gets exact figures.
 const EXACT_KEYS: u64 = 5000;
 /// Prefixes that a node reports: the largest ones.
 const PREFIXES_MAX: usize = 1000;
-/// A prefix ends within so many bytes.
+/// Maximum bytes searched for the end of a prefix.
 const SEGMENT_BYTES_MAX: usize = 64;
 
 #[derive(Deserialize)]
 pub(super) struct Wanted {
-    /// Numbers with commas between them.
+    /// Comma-separated shard numbers.
     shards: String,
     prefix: String,
     /// The user whose rights count, in hexadecimal digits.
@@ -107,7 +107,7 @@ pub(super) async fn measure(
         .ok_or_else(|| unavailable(BUSY))
 }
 
-/// Takes the views, and gives the work for the other thread.
+/// Takes the views, and returns a closure that scans them on another thread.
 fn walk(keyspaces: &[&Keyspace], filter: Filter) -> impl FnOnce() -> Top + use<> {
     let keys: u64 = keyspaces.iter().map(|one| one.stored_len()).sum();
     let bytes: u64 = keyspaces.iter().map(|one| one.stored_bytes()).sum();
@@ -232,7 +232,7 @@ impl Tally {
     }
 }
 
-/// A key up to its first separator behind `known` bytes. Colons and slashes go before other separators.
+/// A key up to its first separator after `known` bytes. Colons and slashes take precedence.
 fn prefix_of(key: &[u8], known: usize) -> &[u8] {
     let end = |separators: &[u8]| {
         (known + 1..key.len())

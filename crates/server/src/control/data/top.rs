@@ -55,7 +55,7 @@ pub struct HotKey {
     pub requests: u64,
 }
 
-/// A key with the bytes that it counts for.
+/// A key with its accounted size.
 #[allow(missing_docs, reason = "the names say it all")]
 #[derive(Debug, Serialize, Deserialize)]
 pub struct LargeKey {
@@ -84,7 +84,7 @@ pub(super) struct Wanted {
     prefix: String,
 }
 
-/// The path for so many rows about the keys that begin with `prefix`.
+/// The HTTP path for `count` rows about the keys that begin with `prefix`.
 #[must_use]
 pub fn path(count: usize, prefix: &str) -> String {
     format!("{PATH}?count={count}&prefix={}", percent_encoded(prefix))

@@ -1,11 +1,11 @@
-//! Asking another process of the cluster from the control thread, which must not stand still meanwhile.
+//! HTTP requests to other processes of the cluster, without blocking the control thread.
 //!
-//! One connection for each question, as everywhere between our processes: questions are few, and one that is
-//! kept open would have to be watched.
+//! Each request has its own connection, as everywhere between our processes: requests are rare, and a
+//! persistent connection would need monitoring.
 //!
-//! Whoever answers there may be anybody: who says to be a router chooses the port that is asked. So no more
-//! is read than the answer can have, and nothing of one that is not understood is shown. Otherwise a node
-//! would fetch for strangers what they cannot reach themselves.
+//! The responder is untrusted: any client that claims to be a router chooses the port to poll. So responses
+//! are limited in size, and one that does not parse is never shown. Otherwise a node would fetch pages for
+//! strangers who cannot reach them (server-side request forgery).
 
 use std::io;
 use std::time::Duration;
@@ -15,25 +15,24 @@ use kvorum_client::http::{Failure, Request, Response};
 use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
 
-/// How long an answer may take. A process that is stopped takes connections and never answers; with this and
-/// the time between two looks it is seen within two seconds.
+/// The response timeout. A suspended process accepts connections and never answers; this timeout plus the
+/// poll interval detects it within two seconds.
 const PATIENCE: Duration = Duration::from_millis(700);
 
-/// A page of other processes.
+/// A GET request to other processes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Question<'a> {
-    /// Its path.
     pub(crate) path: &'a str,
-    /// Most bytes of an answer.
+    /// The size limit of the response.
     pub(crate) bytes_max: u64,
     /// Whether a certificate for any name will do.
     pub(crate) takes_any_name: bool,
 }
 
-/// An address, and what came of asking there: an answer, or in words for people why there is none.
+/// An address with its response, or with a readable error.
 pub(crate) type Answer<T> = (String, Result<T, String>);
 
-/// Asks all of these at once. The answers are in the order of the addresses' names.
+/// Queries all addresses concurrently. The answers are sorted by address.
 pub(crate) async fn ask_all<T: DeserializeOwned + Send + 'static>(
     addresses: impl IntoIterator<Item = String>,
     question: Question<'_>,

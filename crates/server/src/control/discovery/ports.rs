@@ -1,4 +1,4 @@
-//! From one port of a process to another.
+//! Finds a process's HTTP port from its client port, and the reverse.
 //!
 //! A node or a router has a port for clients and a port for HTTP. Every tool accepts both, and finds the one
 //! that it needs here. The HTTP interface names the port for clients in its status. A node's port for clients
@@ -18,7 +18,7 @@ pub use kvorum_client::ports::{STATUS_PATH, client_address};
 /// How far the default HTTP port is from the port for clients: a node's, a router's.
 const HTTP_OFFSETS: [u16; 2] = [HTTP_PORT_OFFSET, 1];
 
-/// What answers on that page.
+/// The response at `STATUS_PATH`.
 #[derive(Deserialize)]
 #[serde(untagged, expecting = "the server is not a kvorum node or router")]
 enum Process {

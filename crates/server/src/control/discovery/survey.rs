@@ -34,14 +34,14 @@ pub struct Answer {
     pub http: String,
     /// The node's id, if it is known.
     pub node: Option<u64>,
-    /// What the process says of itself.
+    /// The status that the process reports.
     #[serde(flatten)]
     pub status: Option<ProcessStatus>,
     /// Why there is no status.
     pub error: Option<String>,
 }
 
-/// What all nodes of a cluster say.
+/// The statuses of all nodes of a cluster.
 #[derive(Default)]
 pub struct Survey {
     /// The cluster of the first named node that has one.
@@ -69,7 +69,7 @@ impl<'a> Group<'a> {
         leading.max_by_key(|one| one.term).copied()
     }
 
-    /// The replica that knows most.
+    /// The primary, or else the replica with the highest applied index.
     pub fn newest(&self) -> Option<&'a GroupStatus> {
         let furthest = self.replicas.iter().max_by_key(|one| one.applied);
         self.primary().or(furthest.copied())
@@ -262,7 +262,7 @@ impl Survey {
         self.members.values().chain(&self.outsiders)
     }
 
-    /// What the members that answer say.
+    /// The statuses of the members that answer.
     pub fn running(&self) -> impl Iterator<Item = &ProcessStatus> {
         self.members.values().flat_map(|member| &member.status)
     }
@@ -296,7 +296,7 @@ impl Survey {
             && self.known(node).is_some_and(|known| known.replicas == 0)
     }
 
-    /// For how long no other node has heard this one, in seconds, if they tell.
+    /// Seconds since any other node heard from `node`, if they report that.
     pub fn silent_s(&self, node: u64) -> Option<u64> {
         last_heard(node, self.running()).map(|peer| peer.silent_ms / 1000)
     }
@@ -401,7 +401,7 @@ impl Survey {
     }
 }
 
-/// The way of a backup, a restore or an export to the cluster that has these nodes or routers.
+/// Connects a backup, a restore or an export to the cluster that has these nodes or routers.
 pub fn connector(named: &[String], login: Login) -> Connector {
     let named = named.to_vec();
     Connector::new(login, move || {
@@ -430,14 +430,14 @@ fn ask_until_found(addresses: &[&str]) -> Vec<Answer> {
             break;
         }
     }
-    // The operator has not named them, so an address without a process is no news.
+    // The operator has not named these addresses, so one without a process is not worth reporting.
     if answers.iter().any(|answer| answer.status.is_some()) {
         answers.retain(|answer| answer.status.is_some());
     }
     answers
 }
 
-/// Asks many at a time, so that nodes that hang cost their timeout once.
+/// Runs `ask` in parallel, so that the timeouts of hanging nodes overlap.
 pub fn at_once<T: Sync, A: Send>(all: &[T], ask: impl Fn(&T) -> A + Sync) -> Vec<A> {
     let mut answers = Vec::new();
     for some in all.chunks(ASKED_MAX) {
@@ -449,7 +449,7 @@ pub fn at_once<T: Sync, A: Send>(all: &[T], ask: impl Fn(&T) -> A + Sync) -> Vec
                     .map_err(|_| one)
             };
             let threads: Vec<_> = some.iter().map(start).collect();
-            // A node makes backups too, and must not end where the system has no further thread.
+            // A node makes backups too, and must survive a failure to spawn a thread.
             answers.extend(threads.into_iter().map(|thread| match thread {
                 Ok(thread) => thread.join().expect("asking does not panic"),
                 Err(one) => ask(one),

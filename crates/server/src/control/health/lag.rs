@@ -15,16 +15,16 @@ use crate::control::status::{GroupStatus, NodeStatus};
 
 /// A voter is behind if it needs longer than this to reach a milestone.
 pub const LAG_MAX: Duration = Duration::from_secs(5);
-/// A voter is also behind if its primary has reported a catch-up for so long.
+/// The duration of a reported catch-up after which a voter also counts as behind.
 const CATCH_UP_MS_MAX: u64 = 10_000;
-/// A new replica begins behind. That is a fault only if it does not gain after so long.
+/// A new replica begins behind. That is a fault only if it is not gaining after this time.
 const JOINING_MS_MAX: u64 = 120_000;
 
 /// By node and group, the index that a voter has yet to apply.
 #[derive(Clone, Default, Debug)]
 pub struct Milestones(BTreeMap<(u64, u64), u64>);
 
-/// The milestones of an observer that looks again and again, the oldest first.
+/// The milestones of successive polls, the oldest first.
 #[derive(Default, Debug)]
 pub(crate) struct MilestoneHistory(VecDeque<(Instant, Milestones)>);
 
@@ -51,12 +51,12 @@ impl Milestones {
 }
 
 impl MilestoneHistory {
-    /// Notes the milestones of a look that ended at `now`.
+    /// Records the milestones of a poll that ended at `now`.
     pub(crate) fn push(&mut self, now: Instant, milestones: Milestones) {
         self.0.push_back((now, milestones));
     }
 
-    /// The newest milestones that a look from `now` on must find reached.
+    /// The newest milestones that replicas must have reached by `now`.
     pub(crate) fn due(&mut self, now: Instant) -> Milestones {
         let count = self.0.partition_point(|(noted, _)| *noted + LAG_MAX <= now);
         let Some(newest) = count.checked_sub(1) else {
@@ -68,7 +68,7 @@ impl MilestoneHistory {
 }
 
 impl Facts<'_> {
-    /// The milestones of the voters of which only a later look can tell whether they keep up.
+    /// The milestones of the voters whose lag only a later poll can judge.
     #[must_use]
     pub fn milestones(&self) -> Milestones {
         let open = self.followers().filter(|(node, replica, primary)| {

@@ -1,5 +1,5 @@
 //! The health of a cluster. [`Facts::faults`] decides it for `kvorum ctl status`, the dashboard and the
-//! metrics, from what the nodes say of themselves.
+//! metrics, from the statuses of the nodes.
 //!
 //! - `kinds`: the table of faults;
 //! - `service`: groups and processes that do not serve;
@@ -33,10 +33,10 @@ use crate::metrics::{self, Page};
 /// Most nodes or shards that a summary names.
 const NAMED_MAX: usize = 8;
 
-/// What is known of a cluster at one moment.
+/// The observed state of a cluster at one moment.
 #[derive(Default, Debug)]
 pub struct Facts<'a> {
-    /// That moment, in Unix milliseconds.
+    /// The time of the observation, in Unix milliseconds.
     pub now_ms: u64,
     /// The shard manager's state, if a node knows it.
     pub picture: Option<&'a Picture>,

@@ -8,7 +8,7 @@ use crate::control::status::NodeStatus;
 
 const MEMORY_LOW_PERCENT: u64 = 80;
 const MEMORY_FULL_PERCENT: u64 = 99;
-/// The warning comes at least so far above a disk's reserve, unless that is over a tenth of the disk.
+/// The minimum margin between the warning and a disk's reserve, capped at a tenth of the disk.
 const DISK_MARGIN_BYTES: u64 = 1 << 30;
 /// A node that has just started has no room in its log until its first segment is made.
 const START_MS: u64 = 2000;

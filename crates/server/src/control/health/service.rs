@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::{Facts, Fault, Kind, named};
 use crate::control::status::{GroupStatus, last_heard};
 
-/// A replica that its primary has not heard for so long is not in step.
+/// The silence towards its primary after which a replica counts as out of sync.
 pub const SILENT_MS: u64 = 1000;
 
 const MANAGER: u64 = kvorum_cluster::MANAGER.0;

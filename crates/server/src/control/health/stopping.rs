@@ -1,7 +1,7 @@
 //! Whether a node can stop: every group must keep a majority of voters that are up to date.
 //!
 //! Under steady writes no replica ever has the newest entry. So a replica is up to date if it has stored and
-//! applied all that was committed at an earlier look. A replica of which that is not known does not count.
+//! applied all entries committed at an earlier poll. A replica whose progress is unknown does not count.
 
 use super::service::leader;
 use super::{Facts, SILENT_MS, group_name};

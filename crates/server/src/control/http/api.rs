@@ -1,10 +1,10 @@
-//! What anybody may read of the cluster over HTTP, through any of its nodes.
+//! The read-only HTTP API of the cluster, served by every node.
 //! `docs/reference/http-api.md` describes it.
 //!
-//! Nothing here changes anything, and an anonymous caller sees no key, value or secret: so a login is asked
-//! for only with `--http-login`. Browsers keep it from pages of other origins, since no answer allows that;
-//! but not from a page whose own name leads here. Nobody can tell such a name from those that operators and
-//! proxies have for a node.
+//! These routes change nothing, and an anonymous caller sees no key, value or secret, so they need a login
+//! only with `--http-login`. No response allows cross-origin reads, so browsers block other sites, unless a
+//! site's own name resolves to this node (DNS rebinding). A node cannot tell such a name from the names that
+//! operators and proxies use.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -25,16 +25,15 @@ use crate::control::overview::{MoveView, NodeView, ShardView, SlotsView, timelin
 use crate::control::{Shared, lock};
 use crate::credentials::Caller;
 
-/// Most event streams at a time: each has half a second's work done for it, and a connection.
+/// Maximum concurrent event streams: each costs a connection, and work every half second.
 pub(crate) const WATCHERS_MAX: usize = 64;
-/// Most readings of benchmarks, or of the sizes of keys, at a time.
+/// Maximum concurrent reads of benchmark results or key sizes.
 pub(crate) const READERS_MAX: usize = 4;
-/// Between two events.
+/// The interval between events.
 const PACE: Duration = Duration::from_millis(500);
 
 type App = State<Arc<Shared>>;
 
-/// All of them.
 pub(crate) fn routes() -> Router<Arc<Shared>> {
     Router::new()
         .route("/api/v1/overview", get(overview))
@@ -89,7 +88,7 @@ async fn notes(State(shared): App) -> Json<timeline::Notes> {
 
 async fn benchmarks(State(shared): App) -> Response {
     let dir = super::benchmarks::directory(&shared.dir);
-    // Files, and this thread answers health checks.
+    // File I/O must not block this thread, which answers health checks.
     let results = shared.readers.run(move || super::benchmarks::results(&dir));
     match results.await {
         Some(results) => Json(results).into_response(),
@@ -97,7 +96,7 @@ async fn benchmarks(State(shared): App) -> Response {
     }
 }
 
-/// The overview again and again, until whoever watches goes.
+/// Streams overviews until the client disconnects.
 async fn events(State(shared): App, caller: Caller) -> Response {
     let Ok(place) = shared.watchers.clone().try_acquire_owned() else {
         let reason = "too many watch this node: try another\n";

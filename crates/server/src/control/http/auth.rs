@@ -1,4 +1,4 @@
-//! Who may give orders over HTTP: whoever sits on this machine, or knows the cluster's secret.
+//! Authorisation of orders over HTTP: the caller must be local, or know the cluster's secret.
 //!
 //! The secret itself never travels. A request from elsewhere carries a proof over its path, its body and
 //! the time:
@@ -7,12 +7,12 @@
 //! x-kvorum-proof: <unix milliseconds>:<64 hexadecimal digits>    MAC("kvorum admin", path, time, body)
 //! ```
 //!
-//! A proof is good for five minutes. Within them it could be sent again by someone who listens: so every
-//! order is one that may be given twice, or has an issuer and is carried out once.
+//! A proof is valid for five minutes, during which an eavesdropper could replay it. So every order is
+//! idempotent, or has an issuer and is executed once.
 //!
-//! What comes from this machine needs no proof, but only if it is *direct*: sent to an address, by no web
-//! page and through no proxy (`http.rs`). Else it may have come from anywhere. A proof that is wrong is as
-//! good as none, here too: otherwise any text in that header would let in who is not direct.
+//! A local request needs no proof, but only if it is *direct*: sent to an address, by no web page and through
+//! no proxy (`is_direct` in `mod.rs`). Otherwise it may have come from anywhere. A wrong proof counts as none
+//! for local requests too, or any text in that header would admit an indirect request.
 
 use std::net::IpAddr;
 use std::time::{SystemTime, UNIX_EPOCH};

@@ -1,7 +1,7 @@
 //! Results of `kvorum bench scale`, for the dashboard to draw.
 //!
-//! They are looked for in the directory `bench` beside the node's own: for nodes of `kvorum up` that is
-//! `kvorum-data/bench`. What a file says is passed on as it is, so that the chart shows what was measured.
+//! The files are in the directory `bench` beside the node's own: for nodes of `kvorum up` that is
+//! `kvorum-data/bench`. They are served unchanged, so that the chart shows the measurements.
 
 use std::fs::File;
 use std::io::Read;
@@ -11,11 +11,11 @@ use serde_json::Value;
 
 /// The directory's name.
 pub const DIRECTORY: &str = "bench";
-/// What a result says that it is.
+/// The tag that identifies a result file.
 const KIND: &str = "kvorum-scale";
 /// Most results that are shown: the newest.
 const RESULTS_MAX: usize = 50;
-/// Longest file that can be one.
+/// The size limit of a result file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// Where the results are, for a node with this data directory.
@@ -24,7 +24,7 @@ pub(crate) fn directory(node: &Path) -> PathBuf {
     node.parent().unwrap_or(&node).join(DIRECTORY)
 }
 
-/// The results in a directory, the newest first. What is none is passed over.
+/// The results in a directory, the newest first. Other files are skipped.
 pub(crate) fn results(dir: &Path) -> Vec<Value> {
     let files = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let mut results: Vec<Value> = files.filter_map(|file| result(&file.path())).collect();

@@ -1,26 +1,25 @@
-//! Work of the control thread that waits, for files or for the store: on threads beside it, few at a time.
+//! Runs the control thread's blocking work, on files or the store, on a limited number of other threads.
 //!
-//! It goes on when whoever asked has gone. So it is the work that has a place here, not the question: who
-//! asks and breaks off, again and again, would otherwise take all threads that there can be.
+//! The work continues after its client disconnects, so the work holds the permit, not the request. Otherwise
+//! a client that repeatedly asks and disconnects would exhaust the threads.
 
 use std::sync::Arc;
 
 use tokio::sync::Semaphore;
 
-/// Said where all places are taken.
+/// The response when no permit is free.
 pub(crate) const BUSY: &str = "this node is serving too many of these requests: try again\n";
 
-/// Places for such work.
+/// Permits for blocking work.
 #[derive(Clone, Debug)]
 pub(crate) struct Places(Arc<Semaphore>);
 
 impl Places {
-    /// So many.
     pub(crate) fn new(count: usize) -> Self {
         Self(Arc::new(Semaphore::new(count)))
     }
 
-    /// Does it and waits for it; nothing if all places are taken.
+    /// Runs `work` on another thread and awaits its result; `None` if no permit is free.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -30,7 +29,7 @@ impl Places {
             let _place = place;
             work()
         };
-        // A panic in there ends the process.
+        // A panic in `work` ends the process.
         tokio::task::spawn_blocking(work).await.ok()
     }
 }

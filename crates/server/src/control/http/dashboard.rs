@@ -1,8 +1,8 @@
 //! The dashboard: files that are part of the program.
 //!
 //! They are built from `dashboard/` and kept in its `dist`, so that building the program needs nothing but a
-//! Rust compiler; CI builds them again and compares. The page talks to the node that it comes from and to
-//! nobody else, and the browser is told so: whatever got into the page could send nothing anywhere.
+//! Rust compiler; CI builds them again and compares. The content security policy lets the page talk only to
+//! the node that served it, so injected code could not send data elsewhere.
 //!
 //! The sources are React and TypeScript. `npm run dev` shows a cluster that `kvorum up` has started. The
 //! server's tests make the samples in `docs/api`, and the dashboard's tests read them.
@@ -18,11 +18,11 @@ use kvorum_base::crc::crc32c;
 
 use crate::control::Shared;
 
-/// What the page may do: run and load what this server has, and ask it.
+/// The content security policy: the page may load from and connect to this server only.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
                       connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// A file: where it is found, its type, and what it holds.
+/// A file's URL path, content type and content.
 struct Embedded {
     path: &'static str,
     kind: &'static str,
@@ -48,7 +48,6 @@ static FILES: &[Embedded] = embedded! {
     "/licences.md" = "licences.md", "text/plain; charset=utf-8";
 };
 
-/// All of them.
 pub(crate) fn routes() -> Router<Arc<Shared>> {
     FILES.iter().fold(Router::new(), |routes, file| {
         let answer = move |headers: HeaderMap| async move { file.answer(&headers) };
@@ -57,7 +56,7 @@ pub(crate) fn routes() -> Router<Arc<Shared>> {
 }
 
 impl Embedded {
-    /// The file, unless the browser has it: it asks every time, since another version may run here by now.
+    /// Serves the file unless it is cached. Browsers always revalidate, since the node's version may change.
     fn answer(&self, headers: &HeaderMap) -> Response {
         let tag = format!("\"{:08x}\"", crc32c(self.bytes));
         let known = headers.get(header::IF_NONE_MATCH);

@@ -1,5 +1,5 @@
-//! Jobs of MapReduce over HTTP. Their records are in the store, and what they mean is not known here: whoever
-//! starts the node hands in a function that reads them.
+//! MapReduce jobs over HTTP. This crate does not know the format of their records in the store, so the code
+//! that starts the node passes in a function that reads them.
 
 use std::sync::Arc;
 
@@ -13,21 +13,20 @@ use serde_json::Value;
 use super::blocking::{BUSY, Places};
 use crate::credentials::Caller;
 
-/// Reads the jobs, or with a name that one, as JSON: `None` if there is none of this name, an error if the
-/// store does not answer. It may wait for the store, on a thread for that.
+/// Reads all jobs, or the named one, as JSON: `None` for an unknown name, an error if the store does not
+/// answer. The function runs on a separate thread and may block.
 pub type ReadJobs = dyn Fn(Option<&str>) -> Result<Option<String>, String> + Send + Sync;
 
-/// Most questions at a time. They wait for each other, and each for a second if the store is away.
+/// Maximum concurrent requests. They run in turn, and each waits a second if the store is unreachable.
 const QUESTIONS_MAX: usize = 8;
 
-/// Who reads the jobs, and how many may ask him.
+/// The reader of jobs, and its concurrency limit.
 #[derive(Clone)]
 struct Desk {
     read: Arc<ReadJobs>,
     places: Places,
 }
 
-/// The pages.
 pub(crate) fn pages(read: Arc<ReadJobs>) -> Router {
     let places = Places::new(QUESTIONS_MAX);
     Router::new()
@@ -109,7 +108,7 @@ mod tests {
         }
     }
 
-    /// A store that does not answer until it is told to. Those who ask break off, and ask again.
+    /// The store blocks until the test releases it. Clients disconnect and retry meanwhile.
     #[test]
     fn who_asks_and_goes_takes_no_more_threads() {
         let runtime = tokio::runtime::Builder::new_current_thread().build();
@@ -118,7 +117,7 @@ mod tests {
         let answered = Mutex::new(answered);
         let read: Arc<ReadJobs> = Arc::new(move |_: Option<&str>| {
             asked.send(()).expect("the test waits");
-            // It ends when the test lets the sender go.
+            // Returns when the test drops the sender.
             let _ = answered.lock().expect("sound").recv();
             Ok(Some("[]".to_owned()))
         });
@@ -136,7 +135,7 @@ mod tests {
             let refused = answer(desk.clone(), None, Caller::Trusted).await;
             assert_eq!(refused.status(), StatusCode::SERVICE_UNAVAILABLE);
             drop(answers);
-            // Places are free as soon as the threads are.
+            // The permits are released when the threads finish.
             while answer(desk.clone(), None, Caller::Trusted).await.status() != StatusCode::OK {
                 std::thread::yield_now();
             }

@@ -43,11 +43,11 @@ use crate::web;
 use auth::{PROOF_HEADER, authorise};
 use jobs::ReadJobs;
 
-/// A lane that has published nothing for so long is stuck.
+/// The time without a published status after which the event loop counts as stuck.
 const LANE_SILENCE_MAX: Duration = Duration::from_secs(5);
 /// How long handing over and flushing may take before the process ends anyway.
 const STOP_PATIENCE: Duration = Duration::from_secs(20);
-/// What proxies add to what they pass on, if they say at all that they do.
+/// Headers that reveal a proxy. Not every proxy adds one.
 const ADDED_BY_PROXIES: [&str; 4] = ["forwarded", "via", "x-forwarded-for", "x-real-ip"];
 
 type App = State<Arc<Shared>>;
@@ -91,7 +91,7 @@ fn router(shared: Arc<Shared>) -> Router {
         .with_state(shared)
 }
 
-/// Whether the process does its work, whatever that is at present.
+/// The liveness probe, for every phase of the process.
 async fn healthz(State(shared): App) -> Response {
     match shared.published() {
         Some((when, _)) if when.elapsed() > LANE_SILENCE_MAX => {
@@ -185,7 +185,6 @@ async fn status(State(shared): App, caller: Caller) -> Response {
     (challenge, axum::Json(process)).into_response()
 }
 
-/// What this process says of itself.
 pub(super) async fn process_status(shared: &Shared) -> ProcessStatus {
     let published = shared
         .status_now()
@@ -213,8 +212,7 @@ pub(super) async fn process_status(shared: &Shared) -> ProcessStatus {
     }
 }
 
-/// The nodes of the cluster: those that the shard manager has, or, before anything is heard of it, those that
-/// there were when this node came.
+/// The members in the shard manager's state or, until that is known, the members when this node joined.
 pub(crate) fn members(
     state: Option<&Arc<kvorum_cluster::State>>,
     plan: Option<Plan>,
@@ -319,7 +317,7 @@ async fn secret(
 #[derive(Serialize)]
 struct Done {}
 
-/// An order that needs no more said.
+/// The body of an order without parameters.
 #[derive(Deserialize)]
 struct Nothing {}
 
@@ -333,7 +331,7 @@ fn answer<A: Serialize>(outcome: Result<A, impl Into<Failure>>) -> Response {
     }
 }
 
-/// An order that may be given: who gives it has shown that he may.
+/// An order from an authorised caller.
 struct Admitted<T> {
     from: IpAddr,
     what: T,
@@ -380,7 +378,7 @@ impl FromRequestParts<Arc<Shared>> for ThisMachine {
     }
 }
 
-/// The order that a request is, if it may be given.
+/// Authorises a request, and parses its order.
 fn admit<T: DeserializeOwned>(
     shared: &Shared,
     from: IpAddr,
@@ -411,8 +409,8 @@ fn admit<T: DeserializeOwned>(
 }
 
 /// Whether a request was sent to an address, not to a name, by no web page and through no proxy. A page whose
-/// name leads to this machine, for as long as its owner likes, would be allowed to send whatever it wants
-/// here; and a proxy on this machine makes everybody come from it.
+/// owner points its name at this machine (DNS rebinding) could otherwise send any request, and a local proxy
+/// makes every caller look local.
 pub(super) fn is_direct(uri: &Uri, headers: &HeaderMap) -> bool {
     let named = headers.get(header::HOST).map(|host| host.to_str());
     let host = match (named, uri.host()) {

@@ -1,7 +1,7 @@
-//! What the HTTP interface says, as files: `docs/api`. The dashboard's tests read them, and so do people.
+//! Golden files of the HTTP responses, in `docs/api`, for the dashboard's tests and for readers.
 //!
-//! They are made here, by the code that answers, of a cluster that is always the same. Where an answer has
-//! changed on purpose: `KVORUM_BLESS=1 cargo test -p kvorum-server samples` writes them anew.
+//! The production code generates them from a fixed cluster. After an intended change,
+//! `KVORUM_BLESS=1 cargo test -p kvorum-server samples` rewrites them.
 
 use std::path::Path;
 
@@ -21,7 +21,7 @@ use crate::testing::TempDir;
 
 const AT_MS: u64 = 1_766_000_000_000;
 
-/// Holds an answer against its file.
+/// Compares a response with its golden file.
 fn compare(name: &str, answer: &impl Serialize) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../../docs/api")
@@ -81,7 +81,7 @@ fn state() -> State {
     state
 }
 
-/// A replica; node 3 is dead, and node 1 has taken over what it was primary of.
+/// A replica's status. Node 3 is dead, and node 1 leads in its place.
 fn replica(group: u64, node: u64) -> GroupStatus {
     let primary = if group == 2 { 2 } else { 1 };
     let follower = |node: u64| FollowerStatus {
@@ -214,7 +214,7 @@ fn an_overview() {
     compare("overview.json", &sources.overview(Default::default()).0);
 }
 
-/// It is cut off from the node that is asked, or busy, and serves clients all the same.
+/// The primary is busy or cut off from the queried node, but still serves clients.
 #[test]
 fn a_primary_that_does_not_answer_here_is_known_by_its_followers() {
     let state = state();

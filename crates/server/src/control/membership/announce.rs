@@ -1,4 +1,4 @@
-//! A node that is reached elsewhere than the cluster knows says so.
+//! A node announces its changed addresses to the cluster.
 //!
 //! After a restart with other addresses, or another memory limit, the links may lead nowhere: nodes with
 //! lower ids dial this one, at its old address. So it asks the other nodes over HTTP, whose addresses it
@@ -19,12 +19,12 @@ use crate::control::cluster::{Failure, unexpected};
 use crate::control::{Shared, client};
 use crate::identity::Manifest;
 
-/// The path for it.
+/// The HTTP path of [`Announcement`].
 pub(crate) const PATH: &str = "/api/v1/admin/announce";
-/// Between two looks at what the cluster knows.
+/// The interval between checks of the cluster's record of this node.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// Where a node is reached, and what it takes.
+/// A node's addresses and memory limit.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Announcement {
     /// Its cluster's name, from 0.3.0 on: a copy of a cluster has the same secret and the same nodes.
@@ -33,24 +33,24 @@ pub struct Announcement {
     pub node: u64,
     /// The number of its directory.
     pub directory: u64,
-    /// Where it is reached.
+    /// The node's advertised addresses.
     pub addresses: Advertised,
-    /// The most bytes of data that it takes; 0 for no limit.
+    /// The node's data limit in bytes; 0 for no limit.
     pub memory: u64,
 }
 
-/// The shard manager has it, or never will.
+/// The shard manager's final answer to an announcement.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Announced {
-    /// Why it refuses.
+    /// The reason, if the announcement was refused.
     pub refused: Option<String>,
 }
 
 impl Shared {
-    /// Has the shard manager note where a node is.
+    /// Records a node's announcement with the shard manager.
     ///
     /// # Errors
-    /// If nobody knows whether it has.
+    /// If the outcome is unknown.
     pub async fn note_announced(&self, said: &Announcement) -> Result<Announced, Failure> {
         let own = self.init_state().plan.map(|plan| plan.cluster_name());
         if said.cluster.is_some() && said.cluster != own {
@@ -72,7 +72,7 @@ impl Shared {
         }
     }
 
-    /// Watches that the cluster knows where this node is, on a thread of its own, until the process ends.
+    /// Starts a thread that keeps the cluster's record of this node current until the process ends.
     pub fn announce_itself(self: &Arc<Self>, manifest: &Manifest) -> Result<(), String> {
         let Some(member) = manifest.plan.member(manifest.node) else {
             return Ok(());
@@ -123,7 +123,7 @@ impl Shared {
             }
             let others = state.nodes().iter().filter(|(id, _)| **id != node);
             let others = others.map(|(_, known)| known.addresses.http.to_string());
-            // By the links that there are, and then by others'.
+            // Try this node's own links first, then the other nodes.
             let asked: Vec<String> = [said.addresses.http.clone()]
                 .into_iter()
                 .chain(others)
@@ -154,7 +154,7 @@ impl Shared {
     }
 }
 
-/// What a node can hold that takes so many bytes of data; 0 for no limit.
+/// The capacity of a node with this data limit; 0 for no limit.
 pub(crate) fn capacity(memory_bytes: u64) -> Capacity {
     Capacity {
         memory_bytes,

@@ -1,4 +1,4 @@
-//! What keeps a copy of a data directory away from a cluster that runs from the original.
+//! Keeps a copy of a data directory out of a cluster that runs from the original.
 //!
 //! Two processes with one id could vote twice in a term, and an older copy lacks entries that the node has
 //! acknowledged. So a node asks over HTTP before it speaks to any peer. It starts at a new address only as
@@ -35,8 +35,8 @@ pub(super) fn already_runs(manifest: &Manifest, other: &ProcessStatus) -> String
 }
 
 impl Shared {
-    /// Checks that this process may be the node, which its directory takes to be among `nodes`. If it has
-    /// moved, gives what the other nodes say.
+    /// Checks that this process may run as the manifest's node. `nodes` are the members that its directory
+    /// records. If the node has moved, returns the statuses of the other nodes.
     pub(crate) fn check_place(
         &self,
         manifest: &Manifest,
@@ -104,7 +104,7 @@ impl Shared {
         lock(&self.moved).0.contains_key(&node)
     }
 
-    /// A state with those addresses, so that tools and this node never turn to the old ones.
+    /// `state` with the operator's new addresses, so that tools and this node never use the old ones.
     pub(crate) fn with_moved(&self, state: &Arc<State>) -> Arc<State> {
         let moved = lock(&self.moved);
         match moved.0.is_empty() {
@@ -113,7 +113,7 @@ impl Shared {
         }
     }
 
-    /// Forgets those that the remembered state has.
+    /// Drops the address overrides that the persisted state already contains.
     pub(super) fn forget_recorded(&self, manifest: &Manifest) -> Result<(), String> {
         let moved = lock(&self.moved).clone();
         if !moved.0.is_empty()

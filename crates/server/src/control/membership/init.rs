@@ -17,26 +17,26 @@ use crate::config::Advertised;
 use crate::control::{Phase, Shared, lock};
 use crate::identity::{Manifest, Plan, State};
 
-/// What a node says about itself to whoever wants to make a cluster.
+/// A node's initialisation state, as reported to `kvorum ctl init`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct InitState {
     /// `uninitialised`, `prepared` or `started`.
     pub state: String,
-    /// Where others reach it.
+    /// The node's advertised addresses.
     pub addresses: Advertised,
     /// Whether the operator gave it the cluster's secret.
     pub has_secret: bool,
     /// Which node of the plan it is, if it has agreed to one.
     pub node: Option<u64>,
-    /// The plan that it has agreed to. Of one that was carried out only what everybody may know: no key of
-    /// the hash, and no numbers of directories.
+    /// The plan that the node has agreed to. Once committed, it omits the hash key and the directory numbers,
+    /// which are not public.
     pub plan: Option<Plan>,
 }
 
-/// Asks a node to agree.
+/// Asks a node to agree to a plan.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Prepare {
-    /// Which of the plan's nodes it is to be.
+    /// The recipient's node id in the plan.
     pub node: u64,
     /// The plan.
     pub plan: Plan,
@@ -59,7 +59,7 @@ pub struct Commit {
 }
 
 impl Shared {
-    /// What the node says about itself.
+    /// This node's initialisation state.
     #[must_use]
     pub fn init_state(&self) -> InitState {
         let (state, manifest) = match self.phase() {
@@ -135,7 +135,7 @@ impl Shared {
     /// The secret of a half-made cluster, so that the rest of its nodes can be given the same.
     ///
     /// # Errors
-    /// If this node is not half way into that cluster, or has its secret from the operator.
+    /// If this node is not prepared for that cluster, or has its secret from the operator.
     pub fn drawn_secret(&self, request: &Commit) -> Result<DrawnSecret, String> {
         match self.phase() {
             Phase::Prepared(manifest)
@@ -149,7 +149,7 @@ impl Shared {
         }
     }
 
-    /// Takes part from now on, durably.
+    /// Commits the prepared plan durably, which lets the node start.
     ///
     /// # Errors
     /// With the reason for the refusal; nothing has changed then.

@@ -36,19 +36,19 @@ use crate::identity::{Manifest, Plan, PlannedNode};
 
 /// Name of the file with the directory's number, until there is a manifest.
 pub(crate) const NUMBER_FILE: &str = "JOINING";
-/// Between two tries.
+/// The pause between attempts to join.
 const RETRY: Duration = Duration::from_secs(1);
 /// How long a restart waits to hear of which cluster the nodes of `--join` are. All of them may be down.
 const CHECK_PATIENCE: Duration = Duration::from_secs(3);
 
-/// A new node asks to be taken in.
+/// A new node's request to join.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Join {
     /// The number of its directory.
     pub directory: u64,
-    /// Where it is reached.
+    /// The node's advertised addresses.
     pub addresses: Advertised,
-    /// The most bytes of data that it takes; 0 for no limit.
+    /// The node's data limit in bytes; 0 for no limit.
     pub memory: u64,
     /// Whether it has no secret of its own.
     pub needs_secret: bool,
@@ -57,10 +57,10 @@ pub struct Join {
     pub level_max: u32,
 }
 
-/// It is taken in.
+/// The reply to a successful [`Join`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Joined {
-    /// Its id.
+    /// The new node's id.
     pub node: u64,
     /// The cluster as it was made, with the nodes that it has now.
     pub plan: Plan,
@@ -69,10 +69,10 @@ pub struct Joined {
 }
 
 impl Shared {
-    /// Takes a new node in.
+    /// Registers a new node with the cluster.
     ///
     /// # Errors
-    /// With the reason why not, or why that is not known.
+    /// If the node is refused, or the outcome is unknown.
     pub async fn take_in(&self, from: IpAddr, join: &Join) -> Result<Joined, Failure> {
         let Phase::Started(manifest) = self.phase() else {
             let reason = "this node belongs to no cluster yet".to_owned();
@@ -121,11 +121,11 @@ impl Shared {
         })
     }
 
-    /// Asks nodes of a cluster to be taken in, until one does, and takes part. Stops asking when `kvorum ctl
-    /// init` makes this node part of a new cluster.
+    /// Sends join requests to `nodes` until one succeeds, then starts as a member. Stops asking when
+    /// `kvorum ctl init` makes this node part of a new cluster.
     ///
     /// # Errors
-    /// If the directory cannot be written, or what was said cannot be believed.
+    /// If the directory cannot be written, or the reply is invalid.
     pub fn join(&self, nodes: &[String]) -> Result<(), String> {
         let directory = directory_number(&self.dir)
             .map_err(|error| format!("cannot write to {}: {error}", self.dir.display()))?;
@@ -191,7 +191,7 @@ impl Shared {
         member.is_some_and(|member| Some(member.directory) == number)
     }
 
-    /// Takes part in the cluster that has taken this node in.
+    /// Starts as a member of the cluster that has accepted this node.
     ///
     /// # Errors
     /// If the directory cannot be written.

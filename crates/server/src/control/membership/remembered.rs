@@ -1,14 +1,14 @@
-//! What a node remembers of its cluster from one life to the next: the newest state of the shard manager, in
-//! the file `CLUSTER`, and the newest catalog, with users and settings, in the file `CATALOG`.
+//! The cluster state that a node keeps across restarts: the newest state of the shard manager, in the file
+//! `CLUSTER`, and the newest catalog, with users and settings, in the file `CATALOG`.
 //!
-//! A manifest knows the nodes that there were when the node came. Were that all, then:
+//! A manifest lists only the members at the time when the node joined. With only that list:
 //!
 //! 1. Node 4 joins three nodes; nodes 1 and 2 are drained and removed.
 //! 2. Nodes 3 and 4 end at once and are started again. 3 knows 1 and 2 alone, and 4 does not dial nodes
 //!    with lower ids: they never meet.
 //!
-//! Nothing rests on the file. What it says was true once, as if somebody told it late, and whatever is newer
-//! takes its place; one that cannot be read is as good as none.
+//! Safety does not depend on the file. Its content was true once, like a delayed message, and any newer state
+//! replaces it. An unreadable file counts as missing.
 
 use std::io;
 use std::path::Path;
@@ -23,12 +23,12 @@ use kvorum_kv::Catalog;
 
 use crate::disk::replace_file;
 
-/// Name of the file.
+/// The file that holds the shard manager's state.
 pub const CLUSTER_FILE: &str = "CLUSTER";
 
 const CATALOG_FILE: &str = "CATALOG";
 
-/// The catalog that was remembered. The file ends with its CRC32C.
+/// Loads the persisted catalog. The file ends with its CRC32C.
 #[must_use]
 pub fn recall_catalog(dir: &Path) -> Option<Arc<Catalog>> {
     let path = dir.join(CATALOG_FILE);
@@ -49,7 +49,7 @@ pub fn recall_catalog(dir: &Path) -> Option<Arc<Catalog>> {
     catalog.map(Arc::new)
 }
 
-/// The state that was remembered, if it is one of this cluster.
+/// Loads the persisted state, if it belongs to this cluster.
 #[must_use]
 pub fn recall(dir: &Path, cluster: ClusterId) -> Option<Arc<State>> {
     let path = dir.join(CLUSTER_FILE);
@@ -77,7 +77,7 @@ pub fn recall(dir: &Path, cluster: ClusterId) -> Option<Arc<State>> {
     }
 }
 
-/// Writes down what is to be remembered, on a thread of its own.
+/// Persists states and catalogs on a background thread.
 #[derive(Debug)]
 pub(crate) struct Memory {
     /// The epoch of the last state that was handed over.
@@ -94,7 +94,6 @@ enum News {
 }
 
 impl Memory {
-    /// For this directory.
     pub(crate) fn start(dir: &Path) -> io::Result<Self> {
         let (news, next) = channel();
         let dir = dir.to_owned();
@@ -109,7 +108,7 @@ impl Memory {
         })
     }
 
-    /// Remembers this state, if it shows something new.
+    /// Persists `state` if its epoch is newer.
     pub(crate) fn keep(&self, state: &Arc<State>) {
         let epoch = state.epoch().get();
         if self.epoch.fetch_max(epoch, Ordering::Relaxed) < epoch {

@@ -15,9 +15,9 @@ use crate::control::status::ProcessStatus;
 use crate::control::{Shared, client};
 use crate::identity::Manifest;
 
-/// What this process is to its cluster.
+/// This process's membership status.
 pub(crate) enum Standing {
-    /// The node, as far as is known.
+    /// This process is the node, as far as it knows.
     Member,
     /// The node was removed.
     Removed,
@@ -31,7 +31,7 @@ impl Shared {
         self.removal.get().cloned().map_or(Ok(()), Err)
     }
 
-    /// Finds out what this process is to the cluster; `state` is the newest that the links have brought.
+    /// Determines this process's membership; `state` is the newest that the links have brought.
     pub(crate) fn standing(&self, state: Option<&State>, manifest: &Manifest) -> Standing {
         let Some(state) = state else {
             return self.standing_of_newcomer(manifest);
@@ -51,7 +51,7 @@ impl Shared {
         duplicate.map_or(Standing::Member, Standing::Duplicate)
     }
 
-    /// The same for a node that has seen no state with itself in it. It cannot tell a state before its
+    /// The membership of a node that has seen no state with itself in it. It cannot tell a state before its
     /// joining from one after its removal, so it believes only a primary that has applied its whole log.
     fn standing_of_newcomer(&self, manifest: &Manifest) -> Standing {
         if self.metrics.peer_links.get() > 0 {
@@ -75,7 +75,7 @@ impl Shared {
     fn maybe_ask_others(&self, state: &State, manifest: &Manifest) -> Option<Picture> {
         let nodes = state.nodes().iter();
         let mut others = nodes.filter(|(node, _)| node.get() != manifest.node);
-        // There are two links to each.
+        // There are two links to each peer.
         if self.metrics.peer_links.get() >= others.clone().count() as u64 {
             return None;
         }
@@ -100,7 +100,7 @@ impl Shared {
         Standing::Removed
     }
 
-    /// What to tell the operator if another process answers as this node at an address.
+    /// The message for the operator, if another process answers as this node at `http`.
     fn duplicate_at(&self, http: &str, manifest: &Manifest) -> Option<String> {
         let own = &self.settings.advertised;
         if http == own.http {

@@ -1,9 +1,8 @@
 //! The whole cluster at one moment: the JSON of `/api/v1/overview`, and what the dashboard draws.
 //!
-//! Two sources are put together. The shard manager's state says what there should be: nodes, shards, who has
-//! which slot. What nodes and routers say of themselves says how it is: who leads, who is behind, who is
-//! silent. Neither is enough: a node that is dead says nothing, and the shard manager calls it dead only
-//! after minutes.
+//! The overview joins two sources. The shard manager has the desired state: nodes, shards and slot owners.
+//! Nodes and routers report the actual state: leaders, lag and silence. Neither is enough: a dead node
+//! reports nothing, and the shard manager declares it dead only after minutes.
 
 pub(super) mod poller;
 mod routers;
@@ -25,18 +24,18 @@ use crate::control::status::catch_up::CatchUp;
 use crate::control::status::ranges::RangePicture;
 use crate::router::http::RouterReport;
 
-/// Most characters of a reason that a router gives. It may be anybody's.
+/// Maximum characters of a router's reason, which is untrusted text.
 const REASON_CHARS_MAX: usize = 200;
 
 /// The cluster.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Overview {
-    /// When it was put together, in milliseconds since 1970, by the clock of the node that was asked.
+    /// The time of the overview in Unix milliseconds, by the queried node's clock.
     pub at_ms: u64,
-    /// How far that node has come: `uninitialised`, `prepared`, `starting` or `started`.
+    /// The queried node's phase: `uninitialised`, `prepared`, `starting` or `started`.
     pub state: String,
-    /// Its version.
+    /// The queried node's version.
     pub version: String,
     /// The cluster's id.
     pub cluster: Option<String>,
@@ -56,7 +55,7 @@ pub struct Overview {
     pub shards: Vec<ShardView>,
     /// The nodes.
     pub nodes: Vec<NodeView>,
-    /// All slots in order, by runs that are alike.
+    /// All slots in order, in runs with the same owner and move target.
     pub slots: Vec<SlotsView>,
     /// The ranges of all ordered databases, in order.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -79,7 +78,7 @@ pub struct RouterView {
     pub port: u16,
     /// Whether requests get to nodes through it.
     pub ready: bool,
-    /// Why not.
+    /// Why the router is not ready.
     pub reason: Option<String>,
     /// Clients connected to it.
     pub clients: u64,
@@ -97,21 +96,21 @@ pub struct RouterView {
 pub struct NodeView {
     /// Its id.
     pub node: u64,
-    /// What it is to the shard manager: `in`, `draining`, `dead` or `damaged`.
+    /// The node's state at the shard manager: `in`, `draining`, `dead` or `damaged`.
     pub state: String,
     /// Whether it answers the node that was asked.
     pub answers: bool,
-    /// For how long it has not, in milliseconds.
+    /// How long the node has not answered, in milliseconds.
     pub silent_ms: u64,
     /// Whether clients get answers there; a node that is meant to hold no data redirects them.
     pub ready: bool,
     /// Why it does not answer, or clients get no answers.
     pub reason: Option<String>,
-    /// Where clients reach it.
+    /// The address for clients.
     pub client: String,
     /// Its HTTP interface, with a dashboard of the same cluster.
     pub http: String,
-    /// Its process.
+    /// The process id.
     pub pid: u32,
     /// Milliseconds since its start.
     pub uptime_ms: u64,
@@ -125,7 +124,7 @@ pub struct NodeView {
     pub errors: BTreeMap<String, u64>,
 }
 
-/// What a node uses, and its limits. A limit is 0 if there is none, or if it is not known.
+/// A node's resource usage and limits. A limit is 0 if there is none, or if it is not known.
 #[allow(missing_docs, reason = "the fields are those of the node's status")]
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
@@ -167,7 +166,7 @@ pub struct GroupView {
     pub term: u64,
     /// The last entry that is committed.
     pub commit: u64,
-    /// Whether it once went on with one replica, since its majority was lost.
+    /// Whether the group was ever recovered from one replica after losing its majority.
     pub recovered: bool,
     /// Its replicas, in the order of their making.
     pub replicas: Vec<ReplicaView>,
@@ -204,7 +203,7 @@ pub struct ShardView {
     pub state: String,
     /// How many slots it has.
     pub slots: u32,
-    /// How many it should have.
+    /// The target number of slots.
     pub slots_wanted: u32,
     /// Keys.
     pub keys: u64,
@@ -219,13 +218,13 @@ pub struct ShardView {
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SlotsView {
-    /// The first.
+    /// The first slot.
     pub first: u16,
-    /// The last.
+    /// The last slot, inclusive.
     pub last: u16,
-    /// The shard that has them.
+    /// The shard that owns the slots.
     pub shard: Option<u64>,
-    /// The shard that they are moving to.
+    /// The target shard, if the slots are moving.
     pub moving_to: Option<u64>,
 }
 
@@ -233,17 +232,17 @@ pub struct SlotsView {
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MoveView {
-    /// Its number.
+    /// The move's id.
     pub id: u64,
-    /// From this shard.
+    /// The source shard.
     pub from: Option<u64>,
-    /// To this one.
+    /// The target shard.
     pub to: u64,
-    /// So many slots.
+    /// The number of slots.
     pub slots: u32,
     /// `waiting`, `sending` or `sealed`.
     pub phase: String,
-    /// Whether it was asked to end.
+    /// Whether cancellation was requested.
     pub cancelled: bool,
     /// Bytes sent.
     pub sent_bytes: u64,
@@ -251,38 +250,38 @@ pub struct MoveView {
     pub bytes: u64,
     /// Bytes sent in a second, as a mean since the stream began.
     pub bytes_per_second: u64,
-    /// Seconds until all is sent once, if that can be told.
+    /// Estimated seconds until all data is sent once.
     pub left_s: Option<u64>,
 }
 
-/// What came of asking a process.
+/// The result of polling a process.
 #[derive(Clone, Debug)]
 pub struct Heard<T> {
     /// Its HTTP interface.
     pub http: String,
-    /// What it said, or why there is no answer.
+    /// The response, or why there is none.
     pub answer: Result<T, String>,
-    /// For how long it has not answered, as far as anybody has looked, in milliseconds.
+    /// How long the process has failed to answer polls, in milliseconds.
     pub silent_ms: u64,
 }
 
-/// What an overview is made of.
+/// The inputs of an overview.
 #[derive(Clone, Debug)]
 pub struct Sources<'a> {
     /// The time, in milliseconds since 1970.
     pub at_ms: u64,
-    /// What the node that was asked says of itself.
+    /// The queried node's own status.
     pub own: &'a ProcessStatus,
-    /// What it knows of the shard manager's state.
+    /// The queried node's copy of the shard manager's state.
     pub manager: Option<&'a State>,
-    /// What came of asking the nodes, its own word among them.
+    /// The poll results of all nodes, including the queried one.
     pub nodes: &'a [Heard<ProcessStatus>],
-    /// What came of asking the routers.
+    /// The poll results of the routers.
     pub routers: &'a [Heard<RouterReport>],
 }
 
 impl Sources<'_> {
-    /// Puts it together, and gives the milestones for a later overview. `due` are those of an earlier one.
+    /// Builds the overview, and the milestones for a later one. `due` are the milestones of an earlier one.
     #[must_use]
     pub fn overview(&self, due: Milestones) -> (Overview, Milestones) {
         let own = self.own;
@@ -336,8 +335,8 @@ impl Sources<'_> {
         (overview, milestones)
     }
 
-    /// The routers, each once. One beside a node that goes by a name is met twice: under that name by who
-    /// heard of it there, and under its address by all others.
+    /// The routers, deduplicated. A router on the machine of a node with a host name is found twice: under
+    /// that name through that node, and under its IP address through all others.
     fn routers(&self) -> Vec<RouterView> {
         let mut seen = BTreeSet::new();
         let routers = self.routers.iter().filter(|router| match &router.answer {
@@ -404,14 +403,14 @@ pub fn address_taken(by: &ProcessStatus, cluster: Option<&str>) -> String {
     }
 }
 
-/// What the nodes that answer say, by what it is about: there may be a thousand shards.
+/// The nodes' reports, indexed by node, group and move: there may be a thousand shards.
 #[derive(Debug, Default)]
 struct Said<'a> {
-    /// What each node says of itself. Another process at its old address is another node.
+    /// Statuses by node id. Another process at a node's old address is another node.
     nodes: BTreeMap<u64, &'a ProcessStatus>,
     /// The nodes of which two processes answer.
     twice: Vec<u64>,
-    /// Of each group, what its replicas say, with their nodes.
+    /// The statuses of each group's replicas, with their nodes.
     replicas: BTreeMap<u64, Vec<(u64, &'a GroupStatus)>>,
     /// Of each move the newest stream: a primary that was deposed may still show the one that it had.
     moves: BTreeMap<u64, &'a MoveStatus>,
@@ -456,20 +455,20 @@ impl<'a> Said<'a> {
         }
     }
 
-    /// A group, and the replica of it that knows most.
+    /// A group's view, and the status of its most up-to-date replica.
     fn group(&self, state: &State, id: GroupId) -> (GroupView, Option<&'a GroupStatus>) {
         let reports = self.replicas.get(&id.get()).map_or(&[][..], Vec::as_slice);
-        // A deposed primary may not know it yet: the one with the highest term is.
+        // A deposed primary may not know it yet: the highest term wins.
         let leading = reports.iter().filter(|(_, group)| group.role == "leader");
         let leader = leading.max_by_key(|(_, group)| group.term).copied();
-        // One that does not answer here may well serve clients: those that follow it know.
+        // A primary that does not answer this node may still serve clients: its followers know.
         let followed = || {
             let last = reports
                 .iter()
                 .max_by_key(|(_, group)| (group.term, group.primary));
             last.and_then(|(_, group)| group.primary)
         };
-        // One that is loading leads only to hand over.
+        // A replica that is loading leads only to hand over.
         let serves = |node: &u64| {
             !reports
                 .iter()

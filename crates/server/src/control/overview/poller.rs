@@ -1,12 +1,12 @@
-//! Looking at the whole cluster from one node.
+//! Polls the whole cluster from one node.
 //!
-//! Any node can show all of them: it knows their addresses from the shard manager's state and asks each over
-//! HTTP, and the routers that have links to them. It does so only while somebody looks, and then at most
-//! twice a second, however many look: whoever comes between gets what the last look has seen.
+//! Any node can show all nodes: it takes their addresses from the shard manager's state, and polls them and
+//! their routers over HTTP. It polls only on demand, and at most twice a second: callers in between get the
+//! cached result.
 //!
-//! `overview.rs` joins the answers with the shard manager's state, which says what there should be. A router
-//! tells its HTTP address when it opens a link (`routers.rs`). Each node keeps samples of its own counters,
-//! which are added up on request (`traffic.rs`).
+//! `mod.rs` joins the answers with the shard manager's desired state. A router reports its HTTP address when
+//! it opens a link (`routers.rs`). Each node keeps samples of its own counters, which are added up on request
+//! (`traffic.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,9 +26,9 @@ use crate::control::{Shared, http};
 use crate::credentials::Caller;
 use crate::router::http::RouterReport;
 
-/// What is not older is passed on.
+/// How long the result of a poll is cached.
 const AGE: Duration = Duration::from_millis(450);
-/// After a longer time in which nobody has looked, nobody knows who was silent meanwhile.
+/// A longer gap between polls resets the silence times: a process may have answered meanwhile.
 const GAP_MAX: Duration = Duration::from_secs(10);
 
 const OF_NODES: Question<'static> = Question {
@@ -36,7 +36,7 @@ const OF_NODES: Question<'static> = Question {
     bytes_max: 16 << 20,
     takes_any_name: false,
 };
-/// A router says less: a few hundred bytes of each command that it has seen.
+/// A router's status is smaller: a few hundred bytes for each command that it has seen.
 const OF_ROUTERS: Question<'static> = Question {
     path: STATUS_PATH,
     bytes_max: 512 << 10,
@@ -44,7 +44,7 @@ const OF_ROUTERS: Question<'static> = Question {
     takes_any_name: true,
 };
 
-/// The cluster as it was seen, and the same as JSON: written once, for all who look.
+/// The overview from one poll, with its JSON, which is serialised once for all callers.
 #[derive(Debug)]
 pub(crate) struct Look {
     /// With redacted ranges.
@@ -56,7 +56,7 @@ pub(crate) struct Look {
 
 impl Look {
     fn new(mut overview: Overview) -> Self {
-        // An overview is always JSON.
+        // Serialising an overview cannot fail.
         let json_of = |overview: &Overview| serde_json::to_string(overview).unwrap_or_default();
         let json = json_of(&overview);
         overview.ranges.iter_mut().for_each(RangePicture::redact);
@@ -76,25 +76,25 @@ impl Look {
     }
 }
 
-/// What was seen last.
+/// The state kept between polls.
 #[derive(Debug, Default)]
 pub(crate) struct Poller(Mutex<Seen>);
 
 #[derive(Debug, Default)]
 struct Seen {
-    /// The last look, and when it ended.
+    /// The last poll, and when it ended.
     last: Option<(Instant, Arc<Look>)>,
     silent: Silent,
     routers: Routers,
     milestones: MilestoneHistory,
 }
 
-/// Who does not answer, and since when.
+/// The addresses that do not answer, and since when.
 #[derive(Debug, Default)]
 struct Silent(BTreeMap<String, Instant>);
 
 impl Shared {
-    /// The cluster as it is now, or was by a look that ended at most half a second ago.
+    /// Polls the cluster, or reuses a poll that ended at most half a second ago.
     pub(crate) async fn look(self: &Arc<Self>) -> Arc<Look> {
         let mut seen = self.poller.0.lock().await;
         if let Some(look) = seen.begin(Instant::now()) {
@@ -114,8 +114,8 @@ impl Shared {
         let (overview, milestones) = sources.overview(due);
         seen.milestones.push(Instant::now(), milestones);
         let look = Arc::new(Look::new(overview));
-        // As of the end: while somebody does not answer a look takes longer than it is good for, and all who
-        // wait would look again, one after the other.
+        // The age counts from the end of the poll. With a silent process a poll takes longer than `AGE`, and
+        // every waiting caller would otherwise poll again in turn.
         seen.last = Some((Instant::now(), look.clone()));
         look
     }
@@ -139,7 +139,7 @@ impl Shared {
 }
 
 impl Seen {
-    /// Somebody looks: the last look, if it is good enough for him.
+    /// Returns the cached poll, if it is fresh.
     fn begin(&mut self, now: Instant) -> Option<Arc<Look>> {
         let (when, look) = self.last.as_ref()?;
         let age = now.saturating_duration_since(*when);
@@ -167,8 +167,7 @@ impl Seen {
             silent_ms: 0,
         });
         self.routers.meet(&nodes, now);
-        // Those that nodes have just told of are asked with the next look; only who looks for the first time
-        // waits for them.
+        // Newly discovered routers are left to the next poll; only the first poll waits for them.
         let routers = match is_first {
             true => ask_all(self.routers.addresses(), OF_ROUTERS).await,
             false => routers,
@@ -184,7 +183,7 @@ impl Seen {
 }
 
 impl Silent {
-    /// Says of each how long it has not answered, now that it was asked once more.
+    /// Updates the silence time of each address, and attaches it to the answer.
     fn hear<T>(&mut self, answers: Vec<Answer<T>>, asked: Instant, now: Instant) -> Vec<Heard<T>> {
         let heard = answers.into_iter().map(|(http, answer)| {
             let since = match answer {
@@ -209,7 +208,7 @@ impl Silent {
 mod tests {
     use super::*;
 
-    /// What a look says of a node that does not answer it, in seconds.
+    /// The seconds of silence that a poll reports for a node that does not answer.
     fn silence(seen: &mut Seen, now: Instant) -> u64 {
         assert!(seen.begin(now).is_none(), "the last look is too old");
         let answers = vec![("a:1".to_owned(), Err::<(), _>("silent".to_owned()))];
@@ -227,7 +226,7 @@ mod tests {
         assert_eq!(silence(&mut seen, at(0)), 0);
         assert_eq!(silence(&mut seen, at(5)), 5);
         assert!(seen.begin(at(5)).is_some(), "it was just looked at");
-        // Nobody looks for nine hours, in which it answers whoever else asks.
+        // No poll for nine hours, during which the node may have been up.
         assert_eq!(silence(&mut seen, at(32_400)), 0);
         assert_eq!(silence(&mut seen, at(32_403)), 3);
         let answers = vec![("a:1".to_owned(), Ok(()))];

@@ -1,8 +1,8 @@
-//! The routers that have links to nodes, and where they are asked.
+//! The HTTP addresses of the routers that have links to nodes.
 //!
-//! A router says on its link at which port it can be asked, and so can anybody who may send commands. Nodes
-//! then ask that port of the machine that he comes from, as often as somebody looks. So there are few of each
-//! machine, and few in all: who comes with many makes room first, and what was known before stays.
+//! A router announces its HTTP port on its link, and so can any client that may send commands. Nodes then
+//! query that port on the sender's host at every poll. So the routers are limited for each host and in total.
+//! A host with many entries loses one first, and older entries stay.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -12,18 +12,18 @@ use crate::control::overview::Heard;
 use crate::control::status::ProcessStatus;
 use crate::identity::split_address;
 
-/// A router that nobody has a link of any more is shown for so long, as one that does not answer.
+/// How long a router without links is still shown, as not answering.
 const FAREWELL: Duration = Duration::from_secs(60);
-/// Most routers that are asked.
+/// Maximum number of polled routers.
 const ROUTERS_MAX: usize = 32;
-/// Most of them on one machine.
+/// Maximum number of polled routers on one host.
 const OF_HOST_MAX: usize = 8;
 
-/// By their addresses.
+/// The known routers, by HTTP address.
 #[derive(Debug, Default)]
 pub(crate) struct Routers(BTreeMap<String, Met>);
 
-/// When a node said that it has a link of a router.
+/// When a node first and last reported a link from a router.
 #[derive(Clone, Copy, Debug)]
 struct Met {
     first: Instant,
@@ -31,17 +31,15 @@ struct Met {
 }
 
 impl Routers {
-    /// Where they are asked.
     pub(crate) fn addresses(&self) -> Vec<String> {
         self.0.keys().cloned().collect()
     }
 
-    /// Whether one is asked there.
     pub(crate) fn has(&self, address: &str) -> bool {
         self.0.contains_key(address)
     }
 
-    /// Learns them from what nodes say of their links, and forgets those that have had none for a while.
+    /// Learns routers from the links that nodes report, and forgets routers without a recent link.
     pub(crate) fn meet(&mut self, nodes: &[Heard<ProcessStatus>], now: Instant) {
         let is_known = |met: &Met| now.saturating_duration_since(met.last) < FAREWELL;
         self.0.retain(|_, met| is_known(met));
@@ -75,7 +73,7 @@ impl Routers {
         }
     }
 
-    /// How many are on the machine of this address.
+    /// The number of known routers on the host of `address`.
     fn beside(&self, address: &str) -> usize {
         let host = host_of(address);
         let all = self.0.keys();
@@ -87,8 +85,8 @@ fn host_of(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |(host, _)| host)
 }
 
-/// A router that shares a machine with a node comes from that machine's own address, which means another one
-/// here.
+/// Replaces a router's loopback address by the host of the node that reported it. At this node, loopback may
+/// mean another machine.
 fn as_seen_from_here(router: &str, node_http: &str) -> Option<String> {
     let (host, port) = split_address(router).ok()?;
     let is_local = host.parse::<IpAddr>().ok()?.to_canonical().is_loopback();
@@ -126,7 +124,7 @@ mod tests {
             routers.note(format!("10.0.0.66:{port}"), at(1));
         }
         assert_eq!(routers.0.len(), 1 + OF_HOST_MAX);
-        // Real ones, each on a machine of its own, come behind him.
+        // Real routers, each on its own host, arrive after the flood.
         for host in 2..=ROUTERS_MAX {
             routers.note(format!("10.0.0.{host}:7380"), at(2));
         }
@@ -137,7 +135,7 @@ mod tests {
             ROUTERS_MAX - 1,
             "he has one left: {routers:?}"
         );
-        // One machine more for each of his ports: what was known before stays.
+        // A flood from many hosts does not displace older entries.
         for host in 1..=100 {
             routers.note(format!("10.6.6.{host}:1"), at(3));
         }

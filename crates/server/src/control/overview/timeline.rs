@@ -21,7 +21,7 @@ use crate::control::{Shared, http, lock};
 pub(crate) const NOTES_PATH: &str = "/api/v1/timeline/notes";
 /// Events that a node keeps, and that an answer has.
 const EVENTS_MAX: usize = 200;
-/// Moves between two shards are one event, unless so much time lies between them.
+/// Moves between two shards are merged into one event if they are closer than this.
 const MOVES_APART_MS: u64 = 300_000;
 /// However many callers ask, the other nodes are asked once in this time.
 const AGE: Duration = Duration::from_secs(1);

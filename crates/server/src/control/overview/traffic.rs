@@ -1,12 +1,10 @@
-//! What went through the cluster in the last ten minutes: the JSON of `/api/v1/traffic`.
+//! The cluster's traffic in the last ten minutes: the JSON of `/api/v1/traffic`.
 //!
-//! Each node keeps what its own counters said, a sample every two seconds, whether anybody looks or not: so a
-//! page that was just opened has a past to show. Whoever is asked for the cluster's traffic asks all nodes
-//! for their samples and adds them up.
+//! Each node always samples its counters every two seconds, so a newly opened page has a history to show. The
+//! queried node fetches the samples of all nodes and adds them up.
 //!
-//! The nodes take their samples at different moments, and by different clocks. So a sample is sent with its
-//! age, and what a counter said between two of them is taken to lie on the line between them. That way every
-//! command is counted once, whatever the moments are.
+//! The nodes sample at different moments, and by different clocks. So a sample is sent with its age, and
+//! counters are interpolated linearly between samples. That way every command is counted once.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,54 +19,54 @@ use crate::control::{Shared, http, lock};
 
 /// The path of a node's own samples.
 pub(crate) const SAMPLES_PATH: &str = "/api/v1/traffic/samples";
-/// Between two samples, and between two points.
+/// The interval between samples, and between points.
 const STEP: Duration = Duration::from_secs(2);
-/// A lane publishes every second, give or take a tick: this makes every second time one.
+/// The event loop publishes every second, give or take a tick, so this samples every other status.
 const STEP_LEAST: Duration = Duration::from_millis(1500);
 /// How many samples are kept: ten minutes.
 const SAMPLES_MAX: usize = 300;
-/// What is told of the past, whatever others say that they know.
+/// The longest history reported, even if other nodes send older samples.
 const PAST_MS: u64 = SAMPLES_MAX as u64 * STEP.as_millis() as u64;
-/// All samples of a node, and no more.
+/// Enough for all samples of one node.
 const ANSWER_BYTES_MAX: u64 = 1 << 20;
-/// What is not older is passed on: however many ask, nodes are asked for their samples twice in this time.
+/// How long the sum is cached. However many callers ask, nodes are polled at most twice in this time.
 const AGE: Duration = Duration::from_secs(1);
-/// A node whose newest sample is older has a lane that is stuck; the others are not held up for it.
+/// A node whose newest sample is older has a stuck event loop, and does not hold back the sum.
 const LATE_MAX_MS: u64 = 6000;
 
-/// What only ever grows: reads, writes, replicated commands, latencies, and error replies.
+/// Monotonic counters: reads, writes, replicated commands, latencies, and error replies.
 type Totals = Vec<u64>;
 
-/// Places in it.
+/// Indexes into `Totals`.
 const READS: usize = 0;
 const WRITES: usize = 1;
 const REPLICATED: usize = 2;
 const READ_LATENCY: usize = 3;
 const WRITE_LATENCY: usize = READ_LATENCY + LATENCY_BUCKETS;
 const ERRORS: usize = WRITE_LATENCY + LATENCY_BUCKETS;
-/// Bucket *i* has what took less than 2^i microseconds and not less than half of that.
+/// Bucket *i* counts latencies below 2^i microseconds and not below half of that.
 const LATENCY_BUCKETS: usize = 25;
 
-/// What a node's counters said at one moment.
+/// A node's counters at one moment.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Sample {
-    /// How long ago that was, in milliseconds.
+    /// The sample's age, in milliseconds.
     pub age_ms: u64,
     /// The counters, in an order that only nodes of one version need to agree on.
     pub totals: Totals,
 }
 
-/// Which points are wanted.
+/// The query parameters that select points.
 #[derive(Clone, Copy, Default, Debug, Deserialize)]
 pub struct Since {
-    /// Only those behind this time, in milliseconds since 1970.
+    /// Selects the points after this time, in Unix milliseconds.
     pub after_ms: Option<u64>,
 }
 
-/// Which samples are wanted.
+/// The query parameters that select samples.
 #[derive(Clone, Copy, Default, Debug, Deserialize)]
 pub struct Ages {
-    /// Only those that are not older, and the one before them.
+    /// Selects the samples up to this age, and the one before them.
     pub age_ms: Option<u64>,
 }
 
@@ -77,7 +75,7 @@ pub struct Ages {
 pub struct Traffic {
     /// Milliseconds from one point to the next.
     pub step_ms: u64,
-    /// How many nodes it is added up from: those that answer.
+    /// The number of nodes that answered, and so are included.
     pub nodes: usize,
     /// The oldest first.
     pub points: Vec<Point>,
@@ -103,17 +101,17 @@ pub struct Point {
     pub write_latency: Option<Percentiles>,
 }
 
-/// How long something took, in microseconds; told from buckets, so about that.
+/// Latency percentiles in microseconds, estimated from histogram buckets.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Percentiles {
-    /// Half of them took no longer.
+    /// The median.
     pub p50_us: u64,
-    /// 99 in 100 took no longer.
+    /// The 99th percentile.
     pub p99_us: u64,
 }
 
-/// What a node's counters said in the last ten minutes. The lane waits for whoever looks at it: so that is
-/// done when the pointers are copied.
+/// A node's samples of the last ten minutes. A reader's lock blocks the event loop, so readers only copy
+/// pointers while they hold it.
 #[derive(Debug, Default)]
 pub(crate) struct History {
     samples: VecDeque<(Instant, Arc<Totals>)>,
@@ -126,7 +124,7 @@ pub(crate) struct LastTraffic(tokio::sync::Mutex<Option<AddedUp>>);
 #[derive(Debug)]
 struct AddedUp {
     when: Instant,
-    /// It has all points behind this time.
+    /// `traffic` has all points after this time.
     after_ms: u64,
     traffic: Traffic,
 }
@@ -143,7 +141,7 @@ impl History {
         }
     }
 
-    /// The ages of those that are wanted, in milliseconds, and what was counted.
+    /// The selected samples: age in milliseconds, and counters.
     fn samples(&self, now: Instant, wanted: Ages) -> Vec<(u64, Arc<Totals>)> {
         let age_of = |when: Instant| now.saturating_duration_since(when).as_millis() as u64;
         let is_old = |(when, _): &(Instant, Arc<Totals>)| Some(age_of(*when)) > wanted.age_ms;
@@ -243,12 +241,12 @@ impl Shared {
 }
 
 impl AddedUp {
-    /// What is newer than this; or, if that cannot be told from here, from when on to add up anew.
+    /// The cached points after `after_ms`. On a cache miss, the error is the time from which to recompute.
     fn behind(&self, after_ms: u64, now: Instant) -> Result<Traffic, u64> {
         if now.saturating_duration_since(self.when) >= AGE {
             Err(after_ms)
         } else if after_ms < self.after_ms {
-            // Everything: then it can be told whoever comes next.
+            // Recompute everything, so that the cache can serve any later caller.
             Err(0)
         } else {
             Ok(self.traffic.behind(after_ms))
@@ -257,7 +255,7 @@ impl AddedUp {
 }
 
 impl Traffic {
-    /// What is newer.
+    /// The points after `after_ms`.
     fn behind(&self, after_ms: u64) -> Self {
         let points = self.points.iter().filter(|point| point.at_ms > after_ms);
         Self {
@@ -298,17 +296,17 @@ fn points(series: &[Vec<Sample>], now_ms: u64, after_ms: u64) -> Vec<Point> {
         .collect()
 }
 
-/// Adds what a node's counters said so long ago.
+/// Adds a node's counters, interpolated at `age_ms`, to `sum`.
 fn add_at(sum: &mut [f64], samples: &[Sample], age_ms: u64) {
     let next = samples.partition_point(|sample| sample.age_ms > age_ms);
     let (before, after) = match (next.checked_sub(1), samples.get(next)) {
         (Some(before), Some(after)) => (&samples[before], after),
-        // Before the first sample the node was not there, and behind the last nothing is known.
+        // Before the first sample the node did not run, and after the last nothing is known.
         (Some(last), None) => (&samples[last], &samples[last]),
         (None, Some(first)) => (first, first),
         (None, None) => return,
     };
-    // Another node may say anything: also that it got older meanwhile.
+    // Another node's samples are untrusted: their ages may be out of order.
     let span = before.age_ms.saturating_sub(after.age_ms).max(1) as f64;
     let part = before.age_ms.saturating_sub(age_ms) as f64 / span;
     let values = before.totals.iter().zip(&after.totals);
@@ -338,14 +336,14 @@ fn point(at_ms: u64, before: &[f64], after: &[f64]) -> Point {
 
 fn percentiles(buckets: &[f64]) -> Option<Percentiles> {
     let count: f64 = buckets.iter().sum();
-    // What is left of a command between two steps is none.
+    // Interpolation can leave a fraction of a command, which does not count.
     (count >= 0.5).then(|| Percentiles {
         p50_us: percentile(buckets, 0.5 * count),
         p99_us: percentile(buckets, 0.99 * count),
     })
 }
 
-/// The time within which so many were done, if those of a bucket are spread evenly over it.
+/// The latency at rank `wanted`, assuming a uniform distribution within each bucket.
 fn percentile(buckets: &[f64], wanted: f64) -> u64 {
     let mut below = 0.0;
     for (bucket, count) in buckets.iter().enumerate() {
@@ -359,7 +357,7 @@ fn percentile(buckets: &[f64], wanted: f64) -> u64 {
     1 << (buckets.len() - 1)
 }
 
-/// Some seconds of two nodes, for the samples.
+/// A few seconds of traffic on two nodes, for the golden files.
 #[cfg(test)]
 pub(crate) fn sample(now_ms: u64) -> Traffic {
     let of = |node: u64| {

@@ -1,4 +1,4 @@
-//! What a node says of itself over HTTP: the JSON of `/api/v1/status`.
+//! A node's report on itself: the JSON of `/api/v1/status`.
 
 pub mod catch_up;
 pub mod ranges;
@@ -67,20 +67,20 @@ pub struct NodeStatus {
     pub node_links: u64,
     /// Commands in the last full second.
     pub commands_per_second: u64,
-    /// What was counted of commands.
+    /// Command counts and latencies.
     #[serde(flatten)]
     pub statistics: Statistics,
-    /// What its one-Redis port passes on.
+    /// The routing status of the one-Redis port.
     pub routing: Routing,
     /// How large the batches of writes were that this node proposed.
     pub batches: BatchSizes,
-    /// What waits.
+    /// Queue lengths.
     pub queues: Queues,
-    /// What the process uses.
+    /// Memory and processor usage.
     pub process: ProcessUsage,
     /// Most bytes of keys and values; 0 for no limit.
     pub memory_max_bytes: u64,
-    /// When the last snapshot was stored in this life, in Unix milliseconds; 0 for never.
+    /// When this process last stored a snapshot, in Unix milliseconds; 0 for never.
     pub last_snapshot_ms: u64,
     /// Backups, if there is a schedule or one was tried.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -88,7 +88,7 @@ pub struct NodeStatus {
     /// The highest level that its program can apply.
     #[serde(default = "level_first")]
     pub level_max: u32,
-    /// What it has heard from the other nodes.
+    /// The other nodes, as this node sees them.
     pub peers: Vec<PeerStatus>,
     /// Moves from shards that this node leads.
     pub moves: Vec<MoveStatus>,
@@ -99,11 +99,11 @@ pub struct NodeStatus {
     /// The ranges of all ordered databases in order, as far as it has heard of them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ranges: Vec<RangePicture>,
-    /// What only ever grows, by name.
+    /// Monotonic counters, by name.
     pub counters: BTreeMap<String, u64>,
 }
 
-/// What a node has heard from another node.
+/// One node's view of another.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PeerStatus {
@@ -145,7 +145,7 @@ pub struct BatchSizes {
     pub bytes: Spread,
 }
 
-/// What waits in a node.
+/// The lengths of a node's queues.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Queues {
@@ -163,7 +163,7 @@ pub struct Queues {
     pub log_bytes: u64,
 }
 
-/// What a process uses.
+/// The memory and processor usage of a process.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ProcessUsage {
@@ -179,17 +179,17 @@ pub struct ProcessUsage {
     pub cores: u64,
 }
 
-/// A move of slots, as the node knows it that sends them.
+/// A move of slots, as the sending node sees it.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MoveStatus {
-    /// Its number.
+    /// The move's id.
     pub id: u64,
-    /// From this shard.
+    /// The source shard.
     pub from: u64,
-    /// To this one.
+    /// The target shard.
     pub to: u64,
-    /// So many slots.
+    /// The number of slots.
     pub slots: u32,
     /// The number of the stream: each primary begins one.
     pub attempt: u32,
@@ -231,7 +231,7 @@ impl MoveStatus {
         self.sent_bytes * 1000 / self.since_ms.max(1)
     }
 
-    /// Seconds until all is sent once, at that rate; nothing while there is none.
+    /// Seconds until all data is sent once at the mean rate; `None` while that rate is 0.
     #[must_use]
     pub fn left_s(&self) -> Option<u64> {
         let left = self.bytes.saturating_sub(self.sent_bytes);
@@ -267,11 +267,11 @@ pub struct GroupStatus {
     pub applied: u64,
     /// The last index of the log.
     pub last: u64,
-    /// The term of the entry there.
+    /// The term of the last entry.
     pub last_term: u64,
     /// The nodes of its voters, as its log has them.
     pub voters: Vec<u64>,
-    /// Whether it once went on with one replica, since its majority was lost.
+    /// Whether the group was ever recovered from one replica after losing its majority.
     pub recovered: bool,
     /// Keys.
     pub keys: u64,
@@ -287,7 +287,7 @@ pub struct GroupStatus {
     pub waiting_requests: u64,
     /// The shards that have keys of this one, each with the number of its loans.
     pub lent: Vec<(u64, u64)>,
-    /// Those of them whose primary is not heard here.
+    /// The shards in `lent` whose primary this node does not hear.
     pub stuck_at: Vec<u64>,
     /// The shards of which this one has keys, each with the number of loans.
     pub borrowed: Vec<(u64, u64)>,
@@ -303,11 +303,11 @@ pub struct GroupStatus {
     pub state_hash: String,
     /// The last entry that the newest durable snapshot covers.
     pub snapshot_index: u64,
-    /// If it leads: the others.
+    /// The other replicas, if this one leads.
     pub followers: Vec<FollowerStatus>,
 }
 
-/// What a primary knows of another replica.
+/// A follower's progress, as its primary sees it.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FollowerStatus {
@@ -478,7 +478,7 @@ impl From<&kvorum_node::status::GroupStatus> for GroupStatus {
 }
 
 impl GroupStatus {
-    /// What this primary knows of the replica on a node.
+    /// The progress of this primary's follower on `node`.
     #[must_use]
     pub fn follower(&self, node: u64) -> Option<&FollowerStatus> {
         self.followers.iter().find(|follower| follower.node == node)
@@ -523,7 +523,7 @@ impl NodeStatus {
                 .is_none_or(|primary| group.loading && primary == self.node)
         };
         match self.groups.iter().find(is_unled) {
-            // A start writes what it found once more before it promises anything.
+            // A starting node rewrites the state that it recovered before it promises anything.
             Some(_) if self.disk_full => Err("the disk is full".to_owned()),
             Some(group) => Err(format!("shard {} has no primary", group.group)),
             None => Ok(()),
@@ -544,19 +544,19 @@ pub struct ProcessStatus {
     pub cluster: Option<String>,
     /// All nodes of the cluster.
     pub members: Vec<Member>,
-    /// Where this one is reached.
+    /// This node's advertised addresses.
     pub addresses: Advertised,
     /// The address of its one-Redis port, if it has one.
     #[serde(default)]
     pub redis: Option<String>,
     /// Whether clients get answers here, and all its replicas are loaded.
     pub ready: bool,
-    /// If not, why.
+    /// Why the node is not ready.
     pub reason: Option<String>,
     /// Whether it has learned that it was removed from the cluster.
     #[serde(default)]
     pub removed: bool,
-    /// What the lane last said of itself.
+    /// The event loop's last published status.
     pub status: Option<NodeStatus>,
 }
 
@@ -592,6 +592,6 @@ impl ProcessStatus {
 pub struct Member {
     /// Its id.
     pub node: u64,
-    /// Where it is reached.
+    /// The node's advertised addresses.
     pub addresses: Advertised,
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// How many characters of a bound a label has at most.
 const LABEL_CHARS_MAX: usize = 24;
 
-/// A range, as its primary last told it.
+/// A range, as its primary last reported it.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RangePicture {
@@ -16,9 +16,9 @@ pub struct RangePicture {
     pub database: u8,
     /// A short name for readers: `i-p`, or `user:1..user:5`.
     pub label: String,
-    /// Its first key, with escapes for what is no text.
+    /// The inclusive lower bound, with unprintable bytes escaped.
     pub from: String,
-    /// The first key behind it, likewise; empty if there is none.
+    /// The exclusive upper bound, escaped; empty if unbounded.
     pub to: String,
     /// The first key in hexadecimal digits, which compare as keys do.
     pub from_hex: String,

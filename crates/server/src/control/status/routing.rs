@@ -1,4 +1,4 @@
-//! What a front end passes on to nodes, as JSON: in the status of a router and of a node.
+//! A front end's routing status as JSON, for both routers and nodes.
 
 use std::collections::BTreeMap;
 
@@ -13,13 +13,13 @@ pub struct Routing {
     pub slots_known: usize,
     /// Requests without an answer yet.
     pub requests_waiting: usize,
-    /// Their bytes.
+    /// The bytes of the waiting requests.
     pub requests_waiting_bytes: usize,
     /// Clients that wait for keys.
     pub clients_blocked: usize,
     /// The nodes that it knows.
     pub nodes: Vec<NodeReport>,
-    /// What only ever grows, by name.
+    /// Monotonic counters, by name.
     pub counters: BTreeMap<String, u64>,
 }
 
@@ -30,7 +30,7 @@ pub struct NodeReport {
     pub address: String,
     /// Links to it that are up.
     pub links: usize,
-    /// Requests on them without a reply.
+    /// Requests on the links without a reply.
     pub unanswered: usize,
 }
 

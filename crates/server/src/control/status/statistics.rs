@@ -1,4 +1,4 @@
-//! What was counted of commands, by a node or a router, as JSON and for Prometheus.
+//! The command statistics of a node or router, as JSON and for Prometheus.
 
 use std::collections::BTreeMap;
 
@@ -11,15 +11,15 @@ use crate::metrics::{Kind, Page};
 /// Bounds of latencies that Prometheus gets: 32 us to 8 s.
 const LATENCY_PLACES: (usize, usize) = (5, 23);
 
-/// How often numbers were how large.
+/// A histogram with power-of-two buckets.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Spread {
-    /// How many there were.
+    /// The number of values.
     pub count: u64,
-    /// All of them added.
+    /// The sum of the values.
     pub sum: u64,
-    /// At place `i` those that were at most `2^i` and more than half of that; the last place has the rest.
+    /// Bucket `i` counts values up to `2^i` and above half of that; the last bucket has the rest.
     pub buckets: Vec<u64>,
 }
 
@@ -52,17 +52,17 @@ impl Spread {
 pub struct CommandStatistics {
     /// `read`, `write` or `other`.
     pub class: String,
-    /// How often it was done.
+    /// Completed calls.
     pub ok: u64,
-    /// How often it was refused: it did not happen.
+    /// Refused calls, which had no effect.
     pub refused: u64,
-    /// How often nobody knew whether it had happened.
+    /// Calls with an unknown outcome.
     pub unknown: u64,
-    /// How long it took where it was done, in microseconds.
+    /// The latencies of completed calls, in microseconds.
     pub latency_us: Spread,
 }
 
-/// All commands that were asked for.
+/// The statistics of all commands that were called.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Statistics {
@@ -105,7 +105,7 @@ impl From<&Status> for Statistics {
 }
 
 impl Statistics {
-    /// Writes them for Prometheus, under names that begin so.
+    /// Writes Prometheus metrics whose names begin with `prefix`.
     pub(crate) fn write(&self, prefix: &str, page: &mut Page) {
         let name = format!("{prefix}_commands_total");
         let help = "Commands answered, by name and outcome: ok, refused (did not happen), unknown.";

@@ -12,9 +12,9 @@ use crate::control::status::NodeStatus;
 use crate::control::{Shared, lock};
 
 const INTERVAL: Duration = Duration::from_millis(500);
-/// The processor's load is an average over at least so long.
+/// The minimum window over which the processor's load is averaged.
 const LOAD_MS: u64 = 1500;
-/// For so long after an OOM reply a node says that it refuses writes.
+/// How long after an OOM reply a node reports that it refuses writes.
 const REFUSAL_MS: u64 = 10_000;
 
 /// Times are the node's uptime.

@@ -37,11 +37,11 @@ const WALK: u16 = 497;
 const PART: u16 = 498;
 const PAGE: u16 = 499;
 
-/// Said by a shard that does not have the range of a request. Nothing was done.
+/// The error from a shard that does not own the request's range. Nothing was done.
 pub const NOT_IN_RANGES: &str =
     "TRYAGAIN the range of this key is in another shard; nothing was done";
 
-/// The first word of what a client is told that looks for the keys of an ordered database by their slots.
+/// The error code for a client that looks for the keys of an ordered database by slot.
 pub const ORDERED: &str = "ORDERED";
 
 pub(crate) const SPECS: &[Spec] = &[
@@ -115,14 +115,14 @@ const fn admin(spec: Spec) -> Spec {
 pub enum Step {
     /// Begin a range at the place.
     Split,
-    /// Join the ranges that meet there.
+    /// Join the ranges that meet at the place.
     Join,
-    /// Take so many keys out of its range.
+    /// Move up to this number of keys out of the place's range.
     Walk(u64),
 }
 
 impl Step {
-    /// Appends the command for it, as it stands in the log.
+    /// Appends the step as a logged command.
     pub fn encode(self, place: Place<'_>, out: &mut Vec<u8>) {
         let (operation, keys) = match self {
             Self::Split => (SPLIT, 1),
@@ -173,7 +173,7 @@ pub fn place_of<'a>(spec: &Spec, args: Args<'a>) -> Option<Place<'a>> {
     }
 }
 
-/// Said of a database that is not ordered.
+/// The error for a database that is not ordered.
 fn not_ordered(database: u8) -> String {
     format!(
         "ERR database {database} is not ordered: start with 'kvorum up --keys ordered', or run 'kvorum ctl \
@@ -210,7 +210,7 @@ fn resolve<const OPERATION: u16>(args: Args<'_>, out: &mut Encoder<'_>) -> Resul
     Ok(())
 }
 
-/// The place, whether an operator asks, and how many keys walk at most.
+/// Encodes the place, whether an operator asked, and the maximum number of keys to move.
 fn encode(operation: u16, place: Place<'_>, (is_fixed, keys): (bool, u64), out: &mut Encoder<'_>) {
     out.begin(operation, 3)
         .argument(&[place.database, u8::from(is_fixed)])

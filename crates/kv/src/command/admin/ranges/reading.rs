@@ -1,4 +1,4 @@
-//! What one shard adds to KVORUM.RANGE, and to a page of SCAN in an ordered database.
+//! One shard's part of KVORUM.RANGE, and of a page of SCAN in an ordered database.
 //!
 //! ```text
 //! KVORUM.RANGES PART database from to [REV] [LIMIT count] [WITHVALUES]
@@ -7,9 +7,9 @@
 //!                       -> [[[first, last], ...], seam, [next cursor or 0, [cursor, key, ...]]]
 //! ```
 //!
-//! A part says itself how far it went: the front end's table may be older than the boundaries. A page has all
-//! matching keys of the covered slots from its cursor to the next one. The front end asks every shard, and
-//! keeps what lies before the lowest next cursor. The type is `-` for any, or stands behind `+`.
+//! A part reports how far it went, since the front end's table may be older than the boundaries. A page has
+//! all matching keys of the covered slots from its cursor to the next one. The front end asks every shard,
+//! and keeps the keys before the lowest next cursor. The type is `-` for any, or `+` followed by its name.
 
 use kvorum_base::name::{name_of, parts_of};
 use kvorum_base::{Bug, Slot, SlotSet};
@@ -37,15 +37,15 @@ pub(crate) const PAGING: Sweeping = of_slots(PAGE, 6, usize::MAX);
 /// The arguments of KVORUM.RANGE.
 #[derive(Clone, Copy, Debug)]
 pub struct Query<'a> {
-    /// The first key.
+    /// The inclusive lower bound.
     pub from: &'a [u8],
-    /// The first key behind them; empty for the end.
+    /// The exclusive upper bound; empty if unbounded.
     pub to: &'a [u8],
     /// Whether the last key comes first.
     pub is_reversed: bool,
     /// How many keys at most.
     pub limit: u64,
-    /// Whether each key has its value behind it.
+    /// Whether each key is followed by its value.
     pub has_values: bool,
 }
 
@@ -79,7 +79,7 @@ impl<'a> Query<'a> {
         Ok(query)
     }
 
-    /// Where it begins.
+    /// The place where the query begins.
     #[must_use]
     pub fn beginning(&self, database: u8) -> Place<'a> {
         match self.is_reversed {
@@ -130,7 +130,7 @@ struct Part<'a> {
 }
 
 impl<'a> Part<'a> {
-    /// Takes keys of a range until it is full. Then it says where the next part goes on.
+    /// Takes keys of a range until the part is full, then returns where the next part begins.
     fn take(
         &mut self,
         (keyspace, slot): (&'a Keyspace, Slot),
@@ -163,7 +163,7 @@ impl<'a> Part<'a> {
             || self.bytes >= RANGE_PART_BYTES
     }
 
-    /// Goes from range to range while this shard has the next one. Says where the next part goes on.
+    /// Reads consecutive ranges while this shard owns them. Returns where the next part begins.
     fn fill(
         &mut self,
         keyspace: &'a Keyspace,
@@ -225,7 +225,7 @@ pub(super) fn part(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_
     }
 }
 
-/// The database of a request of SCAN, and the words of PAGE for it before the slots; `None` if it is wrong.
+/// The database of a SCAN, and the matching PAGE request up to its slots; `None` if the SCAN is invalid.
 #[must_use]
 pub fn scan_of_ranges(args: Args<'_>) -> Option<(u8, ArgsBuf)> {
     let request = Request::parse(args.skip(1)).ok()?;
@@ -246,8 +246,8 @@ pub fn scan_of_ranges(args: Args<'_>) -> Option<(u8, ArgsBuf)> {
 /// The matching keys with their cursors, and the next cursor or 0.
 type Page<'a> = (Vec<(u64, &'a [u8])>, u64);
 
-/// Few keys with the pattern's beginning are found in order, and all come in one page. Many are found among
-/// the others of their ranges, in long pages.
+/// If few keys have the pattern's prefix, they are found in key order and returned in one page. Otherwise
+/// their ranges are scanned, in long pages.
 fn page_of<'a>(
     keyspace: &'a Keyspace,
     request: &Request<'_>,
@@ -284,7 +284,7 @@ fn page_of<'a>(
     )
 }
 
-/// Looks at so many keys, and at those that share the cursor of the last.
+/// Examines the given number of keys, plus any that share the last key's cursor.
 fn look_at<'a>(
     keyspace: &Keyspace,
     request: &Request<'_>,

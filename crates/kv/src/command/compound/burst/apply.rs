@@ -283,14 +283,14 @@ impl<'a, Rest: Iterator<Item = Logged<'a>>> AtHome<'a, Rest> {
 }
 
 impl Command<'_> {
-    /// Whether it is a burst.
+    /// Whether the command is a burst.
     #[must_use]
     #[inline]
     pub fn is_burst(&self) -> bool {
         self.decoded.operation == OPERATION
     }
 
-    /// For how many commands it stands.
+    /// The number of client commands that this command stands for.
     #[must_use]
     #[inline]
     pub fn count(&self) -> u64 {

@@ -1,7 +1,7 @@
 //! Bursts: many commands of pipelines as one request to a shard.
 //!
-//! The *members* of a burst run in their order, at one moment. Unlike in a transaction, they owe each other
-//! nothing else: a burst ends early when it has done enough for one step, and the front end sends the rest
+//! The *members* of a burst run in their order, at one moment. Unlike a transaction, a burst is not
+//! all-or-nothing: it ends early when it has done enough for one step, and the front end sends the rest
 //! again.
 //!
 //! ```text
@@ -46,7 +46,7 @@ const OPERATION: u16 = 164;
 /// The position of the home among the words. The members follow it.
 const HOME: usize = 2;
 
-/// A script's text is compared with so many earlier ones of its burst.
+/// The number of earlier scripts of a burst that are searched for a duplicate text.
 const SCRIPTS_COMPARED: usize = 16;
 
 /// Set beside the [`Wish`] of a burst with a read that may be long.
@@ -69,23 +69,23 @@ pub static READS: Spec = Spec::read(0, "kvorum.reads", -5, read)
 /// How a member of a burst uses its keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Role {
-    /// It reads the keys that it names.
+    /// Reads the keys that it names.
     Read,
-    /// It changes them.
+    /// Changes the keys that it names.
     Write,
-    /// It is a transaction of such commands.
+    /// A transaction of such reads and writes.
     Transaction {
-        /// Whether its commands had better go to their keys. A few strings had better travel: a home keeps
-        /// the loan of a hot counter, and then needs one commit.
+        /// Whether to send the commands to their keys. A few strings are better borrowed: a home keeps the
+        /// loan of a hot counter, and then needs one commit.
         splits: bool,
     },
-    /// It may use keys that it does not name, as a script does.
+    /// May use keys that it does not name, as a script does.
     Finding,
 }
 
 impl Role {
-    /// That of a request; `None` if it cannot be a member. Sessions and fences belong to the shard of their
-    /// key, and a long read needs more than one turn.
+    /// The role of a request; `None` if it cannot be a member. Sessions and fences belong to the shard of
+    /// their key, and a long read needs more than one turn.
     #[must_use]
     pub fn of(spec: &Spec, args: Args<'_>) -> Option<Self> {
         match (spec.keys, spec.run) {
@@ -230,7 +230,7 @@ impl<'a> Answers<'a> {
     }
 }
 
-/// Ends a reply that has places for so many members.
+/// Ends a reply in which `ran` of `places` members have run.
 fn end_reply(replies: &mut Replies<'_>, (ran, places): (usize, usize), versions: &[u8]) {
     (ran..places).for_each(|_| replies.null());
     replies.integer(ran as i64);
@@ -249,7 +249,7 @@ pub fn only_removes(spec: &Spec) -> bool {
     spec.has(Traits::ONLY_REMOVES)
 }
 
-/// The text that a member has this offset for.
+/// The script text at a member's offset.
 fn text_at<'a>(args: Args<'a>, offset: &[u8]) -> Option<&'a [u8]> {
     let offset = usize::try_from(u64::from_le_bytes(offset.try_into().ok()?)).ok()?;
     Reader::new(args.get(args.len() - 1).get(offset..)?)
@@ -291,13 +291,13 @@ pub struct Member<'a> {
 }
 
 impl Member<'_> {
-    /// Its words; those of a script without its text.
+    /// The member's arguments, without a script's text.
     #[must_use]
     pub fn args(&self) -> Args<'_> {
         self.decoded.args()
     }
 
-    /// Its words as its client sent them.
+    /// The member's arguments as its client sent them.
     #[must_use]
     pub fn spelled_out(&self, burst: Args<'_>) -> ArgsBuf {
         match has_text(self.spec) {
@@ -372,7 +372,7 @@ impl Budget {
     }
 }
 
-/// The versions of keys, as a burst of reads tells them; `None` if the shard does not serve all.
+/// The versions of keys, encoded for a burst of reads; `None` if the shard does not serve all.
 #[must_use]
 pub fn versions(keyspace: &Keyspace, names: &[&[u8]]) -> Option<Vec<u8>> {
     let mut versions = Vec::with_capacity(names.len() * size_of::<u64>());

@@ -80,7 +80,7 @@ impl Parts {
                     .iter()
                     .for_each(|command| self.add(command));
             }
-            // Versions do not stand still under a lock, so no lender tries them.
+            // Versions can change under a lock, so no lender tries them.
             _ if spec.group == Group::Kvorum => self.all.push(member),
             Some(Split::Each(Merge::Ok)) => self.split((spec, args), Marker::Ok, 2),
             Some(Split::Each(Merge::Sum)) => self.split((spec, args), Marker::Sum, 1),
@@ -89,7 +89,7 @@ impl Parts {
         }
     }
 
-    /// Adds one command for each key, which has so many words.
+    /// Adds one command for each key; a key takes `words` arguments.
     fn split(&mut self, (spec, args): (&Spec, Args<'_>), marker: Marker, words: usize) {
         let head = usize::from(spec.is_read());
         self.push(|out| marker.put((args.len() - head) / words, out));
@@ -128,7 +128,7 @@ fn lenders(
     for part in parts {
         let mut owners = keys_of_member(part).map(lender_of);
         let first = owners.next().flatten();
-        // Versions do not stand still under a lock.
+        // Versions can change under a lock.
         let is_plain = matches!(part, Logged::Command(spec, _) if spec.group != Group::Kvorum);
         let has_one_owner = is_plain && owners.all(|owner| owner == first);
         if !has_one_owner {

@@ -1,4 +1,4 @@
-//! The payloads of the first level. DUMP tells them there, and RESTORE takes them at every level.
+//! The payloads of the first level. DUMP produces them at that level, and RESTORE accepts them at all levels.
 //!
 //! ```text
 //! payload      "kvorum" 6 | version 1 | type 1 | value | CRC32C of all before it, 4 LE
@@ -10,9 +10,8 @@
 //! stream       what it is made of, key and value of each element, likewise, by rising keys
 //! ```
 //!
-//! No keyed hash is in it, so a payload is good in any cluster. That members rise also proves that none comes
-//! twice, before anything is made of them: a payload may come from anybody. The type is
-//! [`ValueRef::type_number`].
+//! A payload has no keyed hash, so it is valid in any cluster. Payloads are untrusted, and the ascending
+//! order rules out duplicate members before a value is built. The type is [`ValueRef::type_number`].
 
 use kvorum_base::Malformed;
 use kvorum_base::crc::crc32c;
@@ -100,8 +99,8 @@ fn collection_of(kind: u8) -> Option<Kind> {
     Kind::of_number(kind.checked_sub(1)?).filter(|kind| ValueType::stored_as(*kind).rule.is_none())
 }
 
-/// What a payload holds: its type and the bytes of the value. A level that takes no payloads of Redis tells
-/// them from damage, since a client that sends one wants to move from there.
+/// Validates a payload, and returns its type and the bytes of its value. A level that accepts no Redis
+/// payloads distinguishes them from corruption, since their sender is trying to migrate.
 pub(super) fn checked(payload: &[u8], names_redis: bool) -> Result<(u8, &[u8]), Refusal> {
     let content = payload.strip_prefix(MARK).and_then(|rest| {
         let (content, crc) = rest.split_last_chunk::<CRC_BYTES>()?;
@@ -139,7 +138,7 @@ pub(super) fn restored<'a>(keyspace: &Keyspace, kind: u8, value: &'a [u8]) -> Re
     })
 }
 
-/// Reads one element: its member or itself, and what belongs to it.
+/// Reads one element or member, with its value or score.
 fn read<'a>(kind: Kind, reader: &mut Reader<'a>) -> Result<(&'a [u8], &'a [u8]), Malformed> {
     let member = reader.block("element")?;
     let more: &[u8] = match kind {
@@ -175,14 +174,14 @@ fn is_valid(kind: Kind, bytes: &[u8]) -> bool {
     is_collection && (kind != Kind::Stream || is_stream(bytes))
 }
 
-/// Whether elements of a stream in their order are a whole one: their parts tell of each other.
+/// Whether ordered elements form a consistent stream: its parts refer to each other.
 fn is_stream(bytes: &[u8]) -> bool {
     let locator = Locator::new([0; 16]);
     let leaf = elements(Kind::Stream, bytes, &locator, false);
     collection::is_stream(&locator, &leaf)
 }
 
-/// The elements of bytes that are valid, as they lie in a leaf.
+/// Converts validated bytes to leaf encoding.
 fn elements(kind: Kind, bytes: &[u8], locator: &Locator, keeps_order: bool) -> Vec<u8> {
     let mut reader = Reader::new(bytes);
     let mut elements: Vec<(Vec<u8>, &[u8])> = Vec::new();
@@ -212,8 +211,7 @@ fn elements(kind: Kind, bytes: &[u8], locator: &Locator, keeps_order: bool) -> V
     leaf
 }
 
-/// Any bytes either are refused or make a sound value, which has the same bytes. For fuzzing; panics on a
-/// find.
+/// Fuzz target: panics unless the input is refused, or makes a valid value that dumps to the same bytes.
 pub(super) fn fuzz(data: &[u8]) {
     let Ok((kind, value)) = checked(data, true) else {
         return;
@@ -262,7 +260,7 @@ mod tests {
         }
     }
 
-    /// Bytes that nobody's DUMP has told, with a right checksum.
+    /// Payloads with a valid checksum that DUMP cannot produce.
     #[test]
     fn what_is_no_collection_is_refused() {
         for (kind, value) in [

@@ -1,4 +1,4 @@
-//! DUMP and RESTORE: what a key holds as bytes to keep or to carry elsewhere.
+//! DUMP and RESTORE: serialising a key's value.
 //!
 //! A payload has the format of Redis ([`redis`]); at the first level it has kvorum's own ([`first`]). The
 //! proposer checks only the checksum of a payload of Redis and logs it as it came. Apply reads it: there the
@@ -25,7 +25,7 @@ use crate::types::strings::lifetime;
 const DUMP: u16 = 74;
 const RESTORE: u16 = 75;
 
-/// Said of bytes that are no payload.
+/// The error for an invalid payload.
 pub(crate) const NO_PAYLOAD: Refusal = fixed("ERR DUMP payload version or checksum are wrong");
 const BAD_DATA: Refusal = fixed("ERR Bad data format");
 const TOO_LARGE: Refusal = fixed(
@@ -62,7 +62,7 @@ pub(crate) const SPECS: &[Spec] = &[
 /// The value in a payload.
 enum Restored<'a> {
     String(Cow<'a, [u8]>),
-    /// With its elements as they lie in a leaf.
+    /// The elements, in leaf encoding.
     Collection(Kind, Vec<u8>),
 }
 
@@ -97,8 +97,7 @@ fn dump(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
 mod restore {
     /// Whatever the key holds is replaced.
     pub(crate) const REPLACE: u8 = 1;
-    /// The request is wrong in a way that Redis only tells if the key is absent; the text is in the
-    /// place of the value.
+    /// The request has an error that Redis reports only if the key is absent; its text replaces the value.
     pub(crate) const REFUSED: u8 = 2;
     /// A whole payload of Redis is in the place of the value, and the type means nothing.
     pub(super) const OF_REDIS: u8 = 4;
@@ -108,7 +107,7 @@ fn is_payload_known(_: &Spec, level: u32, args: Args<'_>) -> bool {
     Rule::PayloadsOfRedis.holds_at(level) || !kvorum_rdb::is_payload(args.get(3))
 }
 
-/// Key; flags, type and end; value.
+/// Logged as: key; flags, type and deadline; value.
 fn resolve_restore(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     let (replaces, is_absolute) = parse_options(args)?;
     let flags = if replaces { restore::REPLACE } else { 0 };
@@ -136,8 +135,8 @@ fn resolve_restore(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal>
     Ok(())
 }
 
-/// Whether it replaces, and whether its time is that of the clock. Ages are checked and not kept: nothing is
-/// evicted by them.
+/// Returns whether REPLACE and ABSTTL are set. IDLETIME and FREQ are validated and dropped: eviction does not
+/// use them.
 fn parse_options(args: Args<'_>) -> Result<(bool, bool), Refusal> {
     let (mut replaces, mut is_absolute, mut age) = (false, false, None);
     let mut rest = args.iter().skip(4);
@@ -164,7 +163,7 @@ fn parse_options(args: Args<'_>) -> Result<(bool, bool), Refusal> {
     Ok((replaces, is_absolute))
 }
 
-/// When the key ends: in so many milliseconds, or at that time; 0 is never.
+/// Parses the TTL, in relative or absolute milliseconds; 0 means no expiry.
 fn ends_of(text: &[u8], is_absolute: bool) -> Result<Ends, Refusal> {
     match parse_integer(text).ok_or(NOT_AN_INTEGER)? {
         ..0 => Err(Refusal::new("ERR Invalid TTL value, must be >= 0")),
@@ -214,7 +213,7 @@ fn put(keyspace: &mut Keyspace, at: Located<'_>, value: Restored<'_>, lifetime: 
         }
         Restored::Collection(kind, elements) => {
             keyspace.put_elements(at, kind, &elements);
-            // They were sorted for it.
+            // Charge for sorting the elements.
             let len = keyspace.collection_len(at);
             keyspace.meter().on_places(len);
             if let Lifetime::Until(deadline) = lifetime {
@@ -224,8 +223,7 @@ fn put(keyspace: &mut Keyspace, at: Located<'_>, value: Restored<'_>, lifetime: 
     }
 }
 
-/// Any bytes either are refused or make a sound value, whose own payload makes the same value. For fuzzing;
-/// panics on a find.
+/// Fuzz target: panics unless the input is refused, or makes a valid value that survives DUMP and RESTORE.
 pub fn fuzz(data: &[u8]) {
     first::fuzz(data);
     // A fuzzer does not find a checksum, so the bytes get theirs here.

@@ -1,8 +1,8 @@
 //! Values as payloads of Redis. [`kvorum_rdb`] knows the bytes; each type turns elements into parts and back.
 //!
-//! A payload may come from anybody, and every replica reads it in one step. So both ways count the same
-//! [`Size`] and stop at the same limits: RESTORE takes whatever DUMP tells. Both also count their work when
-//! they refuse, or a script could repeat that for nothing.
+//! Payloads are untrusted, and every replica reads one in a single step. So DUMP and RESTORE count the same
+//! [`Size`] and stop at the same limits: RESTORE accepts every output of DUMP. Both also count their work
+//! when they refuse, or a script could repeat that for free.
 
 use std::io;
 
@@ -18,10 +18,10 @@ use crate::types::rdb::{Place, Source, is_timed, save};
 /// Bytes of a payload around a long string: code, length, version and checksum.
 pub(super) const AROUND_STRING_BYTES: usize = 16;
 
-/// DUMP searches a stream so often for each of its groups.
+/// The searches that DUMP makes in a stream for each consumer group.
 const SEARCHES_PER_GROUP: u64 = 8;
 
-/// How much the parts of a value have been so far.
+/// The running size of a value's parts.
 #[derive(Default)]
 struct Size {
     elements: u64,

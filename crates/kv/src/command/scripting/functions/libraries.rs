@@ -27,12 +27,12 @@ pub(super) fn text<'a>(rows: &'a Rows, library: &[u8]) -> Option<&'a [u8]> {
         .map(|text| &text[..])
 }
 
-/// All functions, each behind the name of its library.
+/// All functions, each with the name of its library.
 pub(super) fn functions(rows: &Rows) -> impl Iterator<Item = (&[u8], Function)> {
     rows_of(rows, FUNCTION_ROW).filter_map(|(_, row)| read_function(row))
 }
 
-/// The function of a name in any case of letters, and the text of its library.
+/// Looks up a function, ignoring case. Also returns the text of its library.
 pub(super) fn function<'a>(rows: &'a Rows, name: &[u8]) -> Option<(Function, &'a [u8])> {
     let (library, function) =
         read_function(rows.get(&row_name(FUNCTION_ROW, &name.to_ascii_lowercase()))?)?;
@@ -50,7 +50,7 @@ fn read_function(row: &[u8]) -> Option<(&[u8], Function)> {
     Some((library, function))
 }
 
-/// Takes a library out with its functions; says whether it was there.
+/// Removes a library and its functions. Returns whether it existed.
 pub(super) fn remove(rows: &mut Rows, library: &[u8]) -> bool {
     if rows.remove(&row_name(LIBRARY_ROW, library)).is_none() {
         return false;
@@ -64,7 +64,7 @@ pub(super) fn clear(rows: &mut Rows) {
     rows.retain(|name, _| !matches!(name.first(), Some(&(LIBRARY_ROW | FUNCTION_ROW))));
 }
 
-/// Runs a library and puts it in with its functions. After an error the rows are of no use.
+/// Runs a library and adds it with its functions. After an error `rows` must be discarded.
 pub(super) fn add(keyspace: &Keyspace, rows: &mut Rows, text: &[u8]) -> Result<(), Vec<u8>> {
     let name = library::name_of(text)?;
     if rows

@@ -1,8 +1,8 @@
 //! Functions: FUNCTION, FCALL and FCALL_RO.
 //!
-//! Libraries are rows of the catalog. The shard manager's group applies what changes them
-//! (`catalog`); a shard answers all else from its copy. FCALL is logged as EVAL is, with
-//! the name of a function in place of a text.
+//! Libraries are rows of the catalog. The shard manager's group applies changes to them (`admin::catalog`); a
+//! shard answers all else from its copy. FCALL is logged as EVAL is, with the name of a function in place of
+//! a text.
 
 mod libraries;
 
@@ -208,7 +208,7 @@ fn add_all(
             .then_some(())
             .ok_or(TOO_SLOW)
     };
-    // All go first: a function may have moved from one library to another.
+    // Remove all old libraries first: a function may have moved from one library to another.
     for text in texts {
         in_time()?;
         let name = library::name_of(text)?;

@@ -1,8 +1,8 @@
-//! What scripts find under the name `redis`.
+//! The Lua table `redis`.
 //!
-//! A script can run what a transaction could, on any key, since programs make names of keys in their scripts.
-//! A cluster client's script has only the keys of its shard: another key is refused as a cluster of Redis
-//! refuses it, and so is what is about all keys, unless one shard has them all.
+//! A script can run the same commands as a transaction, on any key, since programs compute key names in their
+//! scripts. A cluster client's script has only the keys of its shard. Another key is refused as in a Redis
+//! Cluster, and so is a command about all keys, unless one shard has them all.
 
 use std::collections::BTreeSet;
 
@@ -67,7 +67,7 @@ const BLOCKING: &[&str] = &[
 /// Work with which the interpreter ends a script at its next call or loop. No script can catch that.
 const BEYOND_ANY_LIMIT: u64 = 1 << 62;
 
-/// The library.
+/// The entries of the table `redis`.
 pub(super) fn library(keyspace: &Keyspace) -> Vec<(&'static str, &'static str, Value)> {
     let functions = FUNCTIONS.iter().enumerate();
     let functions = functions.map(|(at, name)| (*name, Value::Native(Native::Host(at as u16))));
@@ -102,15 +102,15 @@ pub(super) struct Calls<'a> {
     access: Access<'a>,
     database: u8,
     only_reads: bool,
-    /// Of a caller who may not do everything.
+    /// `None` if the caller is unrestricted.
     rights: Option<Rights>,
     version: Version,
     /// The keys that its request names.
     named: BTreeSet<&'a [u8]>,
     /// The work of the script's commands so far.
     spent: u64,
-    /// Microseconds within the millisecond of the log's clock. They tell scripts on keys of one slot apart:
-    /// programs make names of the time.
+    /// Microseconds within the millisecond of the log's clock. They differ between scripts on one slot, since
+    /// programs derive unique names from the time.
     us: u64,
     /// Only for a request that was taken back several times, or has remote keys.
     guesses: Option<Guesses>,
@@ -153,7 +153,7 @@ impl<'a> Calls<'a> {
         self.spent
     }
 
-    /// Runs one of the functions.
+    /// Dispatches a call to one of [`FUNCTIONS`].
     pub(super) fn call(&mut self, call: HostCall<'_>) -> Result<Value, Value> {
         let HostCall {
             function,
@@ -356,7 +356,7 @@ impl<'a> Calls<'a> {
                 let unnamed = keys_of(spec, words).filter(|key| !self.named.contains(key));
                 let unnamed: Vec<Vec<u8>> = unnamed.map(<[u8]>::to_vec).collect();
                 keyspace.aftermath_mut().touched.extend(unnamed);
-                // What is told of it goes by the command that it became.
+                // Events follow the logged command, not the requested one.
                 let was_full = keyspace.is_full();
                 command::apply(keyspace, &encoded, replies);
                 // As in Redis, only the first write can be refused for memory.
@@ -391,7 +391,7 @@ impl<'a> Calls<'a> {
         }
     }
 
-    /// Answers what is about no key.
+    /// Answers a command without keys.
     fn answer(
         &mut self,
         command: NodeCommand,
@@ -432,7 +432,7 @@ impl<'a> Calls<'a> {
                 if let Access::Everything(keyspace) = &mut self.access {
                     keyspace.aftermath_mut().messages.push(words.clone());
                 }
-                // Who hears it is known when the script is done.
+                // The subscribers are known only after the script has ended.
                 replies.integer(0);
             }
         }
@@ -514,15 +514,14 @@ pub(crate) fn may_call(spec: &Spec) -> bool {
                 )
         }
         Run::Container => false,
-        // What else needs no keyspace tells of the program, and replicas may run two versions of it.
+        // Other pure commands describe the program, and replicas may run different versions.
         Run::Pure(_) => spec.has(Traits::SAME_IN_ALL_RELEASES),
         _ => spec.group != Group::Kvorum,
     };
     is_known_here && !spec.flags.has(Flags::NOSCRIPT)
 }
 
-/// Whether it reads streams and says how long to wait for them. Where an option before that one is wrong it
-/// is left to the command to say so.
+/// Whether a stream read has BLOCK. An invalid earlier option is left for the command to report.
 fn wants_to_wait(spec: &Spec, words: Args<'_>) -> bool {
     if !matches!(spec.keys, Keys::Streams { .. }) {
         return false;
@@ -546,7 +545,7 @@ pub(super) fn error(text: &str, heap: &mut Heap) -> Value {
     heap.new_record("err", format!("ERR {text}").into())
 }
 
-/// A table that stands for an error: with a word in capitals in front, as all of them have.
+/// Builds an error table. Like every error, its text begins with an upper-case code.
 fn error_reply(text: &[u8], heap: &mut Heap) -> Value {
     let text = text.strip_prefix(b"-").unwrap_or(text);
     let text = match text.contains(&b' ') {

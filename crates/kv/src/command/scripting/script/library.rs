@@ -1,6 +1,6 @@
 //! A library: a text with a name in its first line, which registers functions when it is run.
 //!
-//! While it does that it has no commands, so what it registers does not depend on keys.
+//! A library cannot call commands while it registers, so its functions do not depend on keys.
 
 use std::collections::BTreeMap;
 
@@ -159,7 +159,7 @@ fn named(id: TableId, heap: &Heap) -> Result<(Function, Value), &'static str> {
 }
 
 fn flags_in(list: &Value, heap: &Heap) -> Result<u8, &'static str> {
-    /// More are not looked at: a long list could be given again and again.
+    /// Further flags are ignored: a long list could be passed again and again.
     const LISTED_MAX: usize = 32;
     let Value::Table(id) = list else {
         return Err(

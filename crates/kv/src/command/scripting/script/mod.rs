@@ -1,18 +1,17 @@
-//! Scripts in Lua (EVAL): several commands, and what is decided between them, in one step.
+//! Lua scripts (EVAL): several commands and the logic between them, in one step.
 //!
-//! A script is in the log as its client sent it, and every replica runs it when its turn comes. Nothing in it
-//! may hang on the machine, therefore, and nothing does: the language is that of [`kvorum_lua`], the time is
-//! that of the log, and chance is drawn from the state. What a script may do is bounded as a transaction is,
-//! since nothing else happens meanwhile.
+//! A script is logged as its client sent it, and every replica runs it at apply. So execution must be
+//! deterministic: the interpreter is [`kvorum_lua`], the time is the log's clock, and randomness comes from
+//! the state. A script's work is bounded like a transaction's, since nothing else happens meanwhile.
 //!
-//! - here: how a script is read, kept, run and ended;
-//! - [`calls`]: what it finds under the name `redis`, and which commands it may run on which keys;
+//! - here: how a script is parsed, cached, run and ended;
+//! - [`calls`]: the table `redis`, and which commands a script may run on which keys;
 //! - [`library`]: a text that registers functions, of which FCALL runs one;
-//! - [`guesses`]: what it is told of keys that are not here yet;
+//! - [`guesses`]: speculative replies for keys that are not here yet;
 //! - [`values`]: from replies to values of Lua, and from these to a reply.
 //!
-//! Scripts that were read are kept, for the next run of the same text. That, and everything else in
-//! [`Interpreter`], is no part of the state.
+//! Parsed scripts are cached by their text. That cache, like everything else in [`Interpreter`], is no part
+//! of the replicated state.
 //!
 //! The alternative is that the primary runs the script and logs its effects. Then all other writes to the
 //! script's keys would have to wait, and the values that it read would have to hold until its writes are
@@ -48,8 +47,8 @@ use crate::limits::{
 #[cfg(test)]
 pub(crate) use crate::command::scripting::script::calls::may_call;
 
-/// The version of Redis that HELLO, INFO and scripts tell: the latest whose commands on data are all here,
-/// since clients decide by it what they send. Scripts can store it, so another one needs a level.
+/// The Redis version that HELLO, INFO and scripts report: the latest whose data commands are all supported,
+/// since clients choose their commands by it. Scripts can store it, so a change needs a level.
 pub const REDIS_VERSION: &str = "8.4.0";
 
 /// The cost of finding an element of a reply, writing it and reading it again.
@@ -73,16 +72,16 @@ impl Form {
 
 #[derive(Default, Debug)]
 struct Interpreter {
-    /// One for each form, with the level that it was made for: what it has under `redis` depends on both.
+    /// One machine for each form, with its level: the table `redis` depends on both.
     machines: [Option<(u32, Machine)>; 2],
-    /// For each form, the texts that were read. To compare a long text takes far less than to hash it.
+    /// The parsed scripts of each form, by text. Comparing a long text is far cheaper than hashing it.
     read: [BTreeMap<Box<[u8]>, Kept>; 2],
 }
 
 #[derive(Clone, Debug)]
 struct Kept {
     script: Script,
-    /// Whether it has said that it changes nothing.
+    /// Whether the script declares `no-writes`.
     only_reads: bool,
 }
 
@@ -115,13 +114,13 @@ impl Access<'_> {
 }
 
 impl Interpreter {
-    /// The script of a text: read now, or before.
+    /// Parses a script, or takes it from the cache.
     fn script_of(&mut self, keyspace: &Keyspace, form: Form, text: &[u8]) -> Result<Kept, String> {
         let read = &mut self.read;
         if let Some(kept) = read[form as usize].get(text) {
             return Ok(kept.clone());
         }
-        // Another replica may have read it before.
+        // Another replica may have the script cached.
         keyspace.meter().on_own_copy(text.len() * 100);
         let (script, only_reads) = match form {
             Form::Script => parse(text)?,
@@ -162,7 +161,7 @@ impl Interpreter {
     }
 }
 
-/// A script, and whether it says that it only reads.
+/// Parses a script. Also returns whether it declares `no-writes`.
 fn parse(text: &[u8]) -> Result<(Script, bool), String> {
     let only_reads = says_it_only_reads(text)?;
     let script = Script::parse(text, Form::Script.chunk())
@@ -170,7 +169,7 @@ fn parse(text: &[u8]) -> Result<(Script, bool), String> {
     Ok((script, only_reads))
 }
 
-/// Whether a text is a script.
+/// Checks the syntax of a script.
 pub fn check_script(text: &[u8]) -> Result<(), String> {
     if text.len() > SCRIPT_TEXT_BYTES_MAX {
         return Err(String::from_utf8_lossy(TOO_LONG.text()).into_owned());
@@ -185,7 +184,7 @@ pub fn digest(text: &[u8]) -> String {
     hash.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Reads the first line of a script, if it is one of `#!`. Of its flags one matters here.
+/// Parses a script's `#!` line, if any. Only the flag `no-writes` matters here.
 fn says_it_only_reads(text: &[u8]) -> Result<bool, String> {
     let line = text.split(|byte| *byte == b'\n').next().unwrap_or_default();
     let Some(line) = line.strip_prefix(b"#!") else {
@@ -227,7 +226,7 @@ fn limits(keyspace: &Keyspace, seed: u64) -> Limits {
     }
 }
 
-/// Runs a script or a function, and replies what it gives back.
+/// Runs a script or a function, and replies its return value.
 pub(crate) fn run(mut access: Access<'_>, asked: &Asked<'_>, replies: &mut Replies<'_>) {
     let mut interpreter: Box<Interpreter> = access.keyspace().begin_script();
     let form = asked.function.map_or(Form::Script, |_| Form::Library);
@@ -252,8 +251,8 @@ pub(crate) fn run(mut access: Access<'_>, asked: &Asked<'_>, replies: &mut Repli
     let mut calls = Calls::new(access, asked, only_reads, slot);
     let (reply, spent) = execute(machine, (&kept.script, asked), limits, &mut calls);
     let (keyspace, by_commands) = (calls.keyspace(), calls.spent());
-    // What commands did is counted already.
-    // What it asked for and was refused may be any number.
+    // The work of commands is counted already. Work that the script requested and was refused may be
+    // arbitrarily large.
     keyspace
         .meter()
         .add(spent.saturating_sub(by_commands).min(limits.units + 1));

@@ -1,9 +1,8 @@
-//! From replies to values of Lua and back, as Redis has it.
+//! Converts replies to Lua values and back, as Redis does.
 //!
-//! A script sees replies in version 2 of the protocol unless it asks for version 3 (`redis.setresp`). What it
-//! gives back is a number without what is behind its point, a string, a list up to its first nil, or a table
-//! with one field that says what it stands for: `ok`, `err`, `double`, `map`, `set`, `big_number` or
-//! `verbatim_string`.
+//! A script sees replies in RESP2 unless it asks for RESP3 (`redis.setresp`). It returns a number (truncated
+//! to an integer), a string, a list up to its first nil, or a table with one field that names the reply type:
+//! `ok`, `err`, `double`, `map`, `set`, `big_number` or `verbatim_string`.
 
 use kvorum_lua::{Heap, Table, TableId, Value};
 use kvorum_resp::number::parse_integer;
@@ -170,10 +169,10 @@ impl Failed {
     }
 }
 
-/// Appends what a script gave back as a stored reply, and says of how many elements it is.
+/// Appends a script's return value as a stored reply, and returns its number of elements.
 ///
 /// # Errors
-/// If it is too long or lies too deep in itself.
+/// If the value is too long or too deeply nested.
 pub(super) fn reply(
     value: &Value,
     heap: &Heap,
@@ -318,18 +317,17 @@ impl Writer<'_> {
     }
 }
 
-/// A number as C makes an integer of it.
+/// Converts a number to an integer as a C cast does.
 fn whole(number: f64) -> i64 {
     match number.abs() < 9_223_372_036_854_775_808.0 {
         true => number as i64,
-        // What does not fit, and what is no number.
+        // Out of range, or NaN.
         false => i64::MIN,
     }
 }
 
-/// An error as a script may say it: on one line, no longer than one may be, and not in the words by which
-/// nodes say that a request was not done, or that nobody knows. Whoever reads those would send the script
-/// again.
+/// Sanitises a script's error: one line, of limited length, and never a text by which nodes report a refusal
+/// or an unknown outcome. Such a text would make the receiver send the script again.
 pub(super) fn as_own(text: &[u8]) -> Vec<u8> {
     let is_line_end = |byte: &u8| matches!(byte, b'\r' | b'\n');
     let len = text.iter().rposition(|byte| !is_line_end(byte));
@@ -342,7 +340,7 @@ pub(super) fn as_own(text: &[u8]) -> Vec<u8> {
     }
 }
 
-/// What is told as one line, which others read as a whole.
+/// The text for a single-line reply, which receivers read as a whole.
 fn on_one_line(text: &[u8]) -> Result<String, Failed> {
     if text.len() > SCRIPT_LINE_BYTES_MAX {
         let text =
