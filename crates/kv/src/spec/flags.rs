@@ -139,6 +139,8 @@ bits! {
         NO_TOUCH,
         /// The command only removes its keys, and replies how many existed.
         ONLY_REMOVES,
+        /// The command may write a key of another database, whose full name is not among its arguments.
+        HIDES_TARGET,
         /// A pure command that scripts may call: replicas of different releases reply alike.
         SAME_IN_ALL_RELEASES,
         /// A keyless command of kvorum's own that reaches no key and no user.

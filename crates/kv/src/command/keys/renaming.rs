@@ -37,6 +37,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(Flags::DENYOOM)
         .keys(TWO_KEYS, &["OW", "update"])
         .first_key(&["RO", "access"])
+        .traits(Traits::HIDES_TARGET)
         .docs(Group::Generic, "6.2.0")
         .summary("Makes another key hold the same.")
         .complexity("O(N) in the size of what it holds"),
@@ -44,6 +45,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .categories(Categories::KEYSPACE)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "access", "update"])
+        .traits(Traits::HIDES_TARGET)
         .docs(Group::Generic, "1.0.0")
         .summary("Gives a key to another database if no key there has its name."),
     Spec::pure("swapdb", 3, refuse_swapdb)
