@@ -15,8 +15,7 @@ use crate::limits::{SESSION_COUNT_BITS, SESSION_LIFE_MS_MAX, SESSION_ROWS_MAX, S
 use crate::position::{Locator, Position};
 use crate::storage::{Directory, SlotState, Slots};
 
-pub(crate) use row::SessionRow;
-pub use row::{Recorded, Token};
+pub use row::{Recorded, SessionRow, Token};
 
 /// Ends are rounded up to this, so that counting open sessions by end takes little room.
 const END_STEP_MS: u64 = 1000;

@@ -41,11 +41,15 @@ pub struct Recorded {
 /// The recent replies of a session in one slot. Invariants: `replies` is sorted by sequence number, ends
 /// with `last_sequence`, and holds no number at or below `last_sequence - SESSION_WINDOW`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct SessionRow {
-    pub(crate) session: SessionId,
-    pub(crate) end: UnixMillis,
-    pub(crate) last_sequence: u64,
-    pub(crate) replies: Vec<Recorded>,
+pub struct SessionRow {
+    /// The session.
+    pub session: SessionId,
+    /// When the session ends.
+    pub end: UnixMillis,
+    /// The largest sequence number seen in this slot.
+    pub last_sequence: u64,
+    /// The replies that may be asked for again.
+    pub replies: Vec<Recorded>,
 }
 
 /// A session as its token says it: `<id>-<end in ms>`.

@@ -33,9 +33,9 @@ use kvorum_base::{SessionId, Slot, UnixMillis};
 use crate::collection::tree::Splice;
 use crate::fences::Fences;
 use crate::limits::SPLICE_REMOVED_MAX;
-use crate::sessions::{Recorded, SessionRow};
+use crate::sessions::SessionRow;
 use crate::snapshot::frozen::{Frozen, Stretch};
-use crate::snapshot::view::{KeyItem, SessionItem, SlotItem, key_item, session_item, slot_item};
+use crate::snapshot::view::{KeyItem, SlotItem, key_item, slot_item};
 use crate::storage::{Difference, Entry, Side, Slots};
 use crate::value::chunks::Chunks;
 use crate::value::{Text, ValueRef};
@@ -46,7 +46,7 @@ pub enum Change<'a> {
     /// The new versions of a slot. The receiver computes counts and hash itself.
     Slot(SlotItem),
     /// A session's row in a slot that is new or changed, as it is now.
-    Session(SessionChange<'a>),
+    Session(Slot, Cow<'a, SessionRow>),
     SessionGone {
         slot: Slot,
         session: SessionId,
@@ -86,18 +86,6 @@ pub enum Change<'a> {
     Catalog(&'a [u8]),
     /// The ordered databases, and the ranges that are new or changed, encoded.
     Ranges(&'a [u8]),
-}
-
-/// A session's row, with its slot.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct SessionChange<'a> {
-    pub slot: Slot,
-    pub session: SessionId,
-    pub end: UnixMillis,
-    /// The largest sequence number seen in this slot.
-    pub last_sequence: u64,
-    /// The replies that may be asked for again, by rising sequence number.
-    pub replies: Cow<'a, [Recorded]>,
 }
 
 /// The changes from one view of some slots to a later one. It can be sent to another thread, and is
@@ -236,7 +224,7 @@ impl Delta {
                 let (slot, session) = (item.position.slot(), item.value.session);
                 match side {
                     Side::Old => Change::SessionGone { slot, session },
-                    Side::New => Change::Session(session_change(slot, &item.value)),
+                    Side::New => Change::Session(slot, Cow::Borrowed(&item.value)),
                 }
             }
             Found::Key(side) => {
@@ -349,21 +337,5 @@ fn kept(entry: &Entry) -> Change<'_> {
         key: entry.key(),
         deadline: entry.deadline(),
         version: entry.version(),
-    }
-}
-
-fn session_change(slot: Slot, row: &SessionRow) -> SessionChange<'_> {
-    let SessionItem {
-        session,
-        end,
-        last_sequence,
-        replies,
-    } = session_item(row);
-    SessionChange {
-        slot,
-        session,
-        end,
-        last_sequence,
-        replies: Cow::Borrowed(replies),
     }
 }

@@ -16,7 +16,7 @@ use crate::level::{LEVEL_FIRST, LEVEL_MAX};
 use crate::limits::BUCKET_ITEMS_MAX;
 use crate::position::Position;
 use crate::sessions::{SessionRow, Sessions};
-use crate::snapshot::view::{Item, KeyItem, MetaItem, SessionItem, SlotItem};
+use crate::snapshot::view::{Item, KeyItem, MetaItem, SlotItem};
 use crate::storage::{Entry, directory};
 use crate::value::ValueRef;
 
@@ -171,20 +171,8 @@ impl Loader {
         Ok(())
     }
 
-    fn load_session(&mut self, item: SessionItem<'_>) -> Result<(), LoadError> {
-        let SessionItem {
-            session,
-            end,
-            last_sequence,
-            replies,
-        } = item;
-        let slot = self.open_slot()?.slot;
-        let row = SessionRow {
-            session,
-            end,
-            last_sequence,
-            replies: replies.to_vec(),
-        };
+    fn load_session(&mut self, row: &SessionRow) -> Result<(), LoadError> {
+        let (slot, session) = (self.open_slot()?.slot, row.session);
         if !row.is_holdable() {
             return refuse(format!("the row of session {session} in slot {slot}"));
         }
@@ -192,7 +180,9 @@ impl Loader {
             return refuse(format!("two rows of session {session} in slot {slot}"));
         }
         let (slots, served) = (&mut self.keyspace.slots, &self.keyspace.served);
-        self.keyspace.sessions.insert(slot, row, slots, served);
+        self.keyspace
+            .sessions
+            .insert(slot, row.clone(), slots, served);
         Ok(())
     }
 

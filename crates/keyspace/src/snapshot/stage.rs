@@ -19,7 +19,7 @@ use kvorum_base::{Slot, SlotSet, UnixMillis};
 use crate::keyspace::Keyspace;
 use crate::position::Located;
 use crate::sessions::SessionRow;
-use crate::snapshot::delta::{Change, SessionChange};
+use crate::snapshot::delta::Change;
 use crate::snapshot::view::{KeyItem, SlotItem};
 
 impl Keyspace {
@@ -36,7 +36,7 @@ impl Keyspace {
         };
         match change {
             Change::Slot(item) => takes(item.slot) && self.stage_slot(item),
-            Change::Session(session) => takes(session.slot) && self.stage_row(session),
+            Change::Session(slot, row) => takes(slot) && self.stage_row(slot, row.into_owned()),
             Change::SessionGone { slot, session } => {
                 let removed =
                     takes(slot).then(|| self.sessions.remove(slot, session, &mut self.slots));
@@ -113,20 +113,7 @@ impl Keyspace {
         fits && found.is_some()
     }
 
-    fn stage_row(&mut self, change: SessionChange<'_>) -> bool {
-        let SessionChange {
-            slot,
-            session,
-            end,
-            last_sequence,
-            replies,
-        } = change;
-        let row = SessionRow {
-            session,
-            end,
-            last_sequence,
-            replies: replies.into_owned(),
-        };
+    fn stage_row(&mut self, slot: Slot, row: SessionRow) -> bool {
         let fits = row.is_holdable();
         if fits {
             self.sessions

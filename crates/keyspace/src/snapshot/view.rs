@@ -24,7 +24,7 @@ use crate::fences::Fences;
 use crate::keyspace::Keyspace;
 use crate::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::ranges::RangeTable;
-use crate::sessions::{Recorded, SessionRow};
+use crate::sessions::SessionRow;
 use crate::storage::{Bucket, Compared, Entry, SlotState, Slots, VERSION_MAX, Walk};
 use crate::value::chunks::Chunks;
 use crate::value::{Fresh, Text, ValueRef};
@@ -42,7 +42,7 @@ pub enum Item<'a> {
     Ranges(&'a [u8]),
     Slot(SlotItem),
     /// A session's row in the last slot.
-    Session(SessionItem<'a>),
+    Session(&'a SessionRow),
     /// A key of the last slot.
     Key(KeyItem<'a>),
     /// The next elements of the last key's collection: few, or one that is long.
@@ -82,17 +82,6 @@ pub struct SlotItem {
     pub keys: u64,
     /// The sum of the hashes of them all.
     pub hash: u64,
-}
-
-/// A session's row in one slot.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct SessionItem<'a> {
-    pub session: SessionId,
-    pub end: UnixMillis,
-    /// The largest sequence number seen in this slot.
-    pub last_sequence: u64,
-    /// The replies that may be asked for again, by rising sequence number.
-    pub replies: &'a [Recorded],
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -279,7 +268,7 @@ impl View {
         }
         if self.sessions_due > 0 {
             self.sessions_due -= 1;
-            return Some(Item::Session(session_item(self.rows.advance())));
+            return Some(Item::Session(self.rows.advance()));
         }
         if !self.elements.is_empty() {
             let place = self.elements.start;
@@ -336,21 +325,6 @@ pub(super) fn slot_item(slot: Slot, state: &SlotState) -> SlotItem {
         sessions: rows,
         keys,
         hash: keys_hash.wrapping_add(rows_hash),
-    }
-}
-
-pub(super) fn session_item(row: &SessionRow) -> SessionItem<'_> {
-    let SessionRow {
-        session,
-        end,
-        last_sequence,
-        replies,
-    } = row;
-    SessionItem {
-        session: *session,
-        end: *end,
-        last_sequence: *last_sequence,
-        replies,
     }
 }
 

@@ -6,7 +6,7 @@ use kvorum_base::{SessionId, Slot, UnixMillis};
 use kvorum_kv::limits::VALUE_BYTES_MAX;
 use kvorum_kv::{
     Item, KeyItem, Keyspace, LEVEL_FIRST, LEVEL_MAX, LoadError, Loader, MetaItem, Recorded,
-    SessionItem, SlotItem, Text, Token, ValueRef,
+    SessionRow, SlotItem, Text, Token, ValueRef,
 };
 
 use crate::support::{SECRET, keyspace_at, keyspace_of_level, request, view_and_load};
@@ -22,7 +22,7 @@ fn small() -> Keyspace {
 
 /// Loads the items of the small keyspace, each changed or left out first.
 fn load(
-    mut change: impl FnMut(&mut MetaItem, &mut SlotItem, &mut SessionItem<'_>, &mut KeyItem<'_>),
+    mut change: impl FnMut(&mut MetaItem, &mut SlotItem, &mut SessionRow, &mut KeyItem<'_>),
     order: &[usize],
 ) -> Result<Keyspace, LoadError> {
     let recorded = [Recorded {
@@ -51,11 +51,11 @@ fn load(
         ..one
     });
     let mut slot = slot.expect("a slot");
-    let mut session = SessionItem {
+    let mut session = SessionRow {
         session: SessionId(1),
         end: UnixMillis(10_000),
         last_sequence: 1,
-        replies: &recorded,
+        replies: recorded.into(),
     };
     let mut key = KeyItem {
         key: b"k",
@@ -67,7 +67,7 @@ fn load(
     let items = [
         Item::Meta(&meta),
         Item::Slot(slot),
-        Item::Session(session),
+        Item::Session(&session),
         Item::Key(key),
     ];
     let mut loader = Loader::new(SECRET);
@@ -88,7 +88,7 @@ fn the_items_as_they_are_load() {
 
 #[test]
 fn every_field_counts() {
-    type Change = fn(&mut MetaItem, &mut SlotItem, &mut SessionItem<'_>, &mut KeyItem<'_>);
+    type Change = fn(&mut MetaItem, &mut SlotItem, &mut SessionRow, &mut KeyItem<'_>);
     let changes: &[(&str, Change)] = &[
         ("slot", |_, slot, _, _| slot.slot = Slot(1)),
         ("no such slot", |_, slot, _, _| slot.slot = Slot(16384)),
@@ -101,7 +101,7 @@ fn every_field_counts() {
         ("session", |_, _, row, _| row.session = SessionId(2)),
         ("end", |_, _, row, _| row.end = UnixMillis(1)),
         ("last sequence", |_, _, row, _| row.last_sequence = 2),
-        ("replies", |_, _, row, _| row.replies = &[]),
+        ("replies", |_, _, row, _| row.replies.clear()),
         ("key", |_, _, _, key| key.key = b"l"),
         ("value", |_, _, _, key| {
             key.value = ValueRef::String(Text::Inline(b"w"));

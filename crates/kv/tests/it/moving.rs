@@ -165,7 +165,7 @@ fn rounds_of_differences_end_in_the_same_slots() {
         let mut all = Delta::new(None, last);
         while let Some(change) = all.next_change() {
             keys += u64::from(matches!(change, Change::Key(_)));
-            rows += u64::from(matches!(change, Change::Session(_)));
+            rows += u64::from(matches!(change, Change::Session(..)));
         }
 
         // Both show the slots at one clock, and are the same slots to every command and to time.
@@ -318,7 +318,7 @@ fn one_change_that_is_lost_shows_in_the_hash() {
             }
             lost[match change {
                 Change::Slot(_) => 0,
-                Change::Session(_) => 1,
+                Change::Session(..) => 1,
                 Change::SessionGone { .. } => 2,
                 Change::Key(_) => 3,
                 Change::KeyGone { .. } => 4,
@@ -446,8 +446,7 @@ fn what_is_not_for_a_hidden_slot_changes_nothing() {
         })
     };
     let row = |slot| {
-        Change::Session(kvorum_kv::SessionChange {
-            slot,
+        let row = kvorum_kv::SessionRow {
             session: SessionId(1),
             end: UnixMillis(5),
             last_sequence: 1,
@@ -455,9 +454,9 @@ fn what_is_not_for_a_hidden_slot_changes_nothing() {
                 sequence: 1,
                 command_hash: 1,
                 reply: bytes::Bytes::from_static(b"+OK\r\n"),
-            }]
-            .into(),
-        })
+            }],
+        };
+        Change::Session(slot, std::borrow::Cow::Owned(row))
     };
     let session = SessionId(1);
     let gone = Change::KeyGone { key: b"key" };
@@ -495,21 +494,21 @@ fn what_is_not_for_a_hidden_slot_changes_nothing() {
         target.check();
     }
     let hash = target.state_hash();
-    let Change::Session(no_reply) = row(slot) else {
+    let Change::Session(_, no_reply) = row(slot) else {
         panic!("made above");
     };
     let mut no_reply = no_reply;
-    no_reply.replies.to_mut()[0].reply = bytes::Bytes::from_static(b"?");
+    no_reply.to_mut().replies[0].reply = bytes::Bytes::from_static(b"?");
     let mut no_number = no_reply.clone();
-    no_number.last_sequence = 2;
+    no_number.to_mut().last_sequence = 2;
     for refused in [
         key(6),
         key(1 << 50),
         slot_as(4, 2),
         slot_as(6, 7),
         slot_as(1 << 50, 0),
-        Change::Session(no_reply),
-        Change::Session(no_number),
+        Change::Session(slot, no_reply),
+        Change::Session(slot, no_number),
     ] {
         assert!(
             !target.stage(&SlotSet::all(), refused.clone()),

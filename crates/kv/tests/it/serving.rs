@@ -116,7 +116,7 @@ fn what_is_frozen_of_slots_is_them_and_nothing_else() {
             match change {
                 Change::Slot(item) => seen.push((item.slot, item.keys, item.hash)),
                 Change::Key(item) => *keys.entry(slot_of(item.key)).or_default() += 1,
-                Change::Session(item) => assert!(slots.contains(item.slot)),
+                Change::Session(slot, _) => assert!(slots.contains(slot)),
                 gone => panic!("{gone:?} of what never was"),
             }
         }

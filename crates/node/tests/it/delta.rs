@@ -1,11 +1,13 @@
 //! Changes as bytes: golden ones, any ones, and a slot that moves by way of them.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 use kvorum_base::{Prng, Reader, SessionId, Slot, SlotSet, UnixMillis};
 use kvorum_kv::value::Text;
 use kvorum_kv::{
-    Change, CollectionRef, Delta, Frozen, KeyItem, Keyspace, Kind, Recorded, SessionChange,
-    SlotItem, ValueRef,
+    Change, CollectionRef, Delta, Frozen, KeyItem, Keyspace, Kind, Recorded, SessionRow, SlotItem,
+    ValueRef,
 };
 use kvorum_node::format::delta::{self, put_change, read_change};
 
@@ -60,25 +62,26 @@ fn changes() -> Vec<(Change<'static>, &'static str)> {
             "03 fb30 ac02 02 01 8101 0807060504030201",
         ),
         (
-            Change::Session(SessionChange {
+            Change::Session(
                 slot,
-                session: SessionId(7),
-                end: UnixMillis(1000),
-                last_sequence: 5,
-                replies: vec![
-                    Recorded {
-                        sequence: 3,
-                        command_hash: 9,
-                        reply: Bytes::from_static(b"+OK\r\n"),
-                    },
-                    Recorded {
-                        sequence: 5,
-                        command_hash: 10,
-                        reply: Bytes::from_static(b":1\r\n"),
-                    },
-                ]
-                .into(),
-            }),
+                Cow::Owned(SessionRow {
+                    session: SessionId(7),
+                    end: UnixMillis(1000),
+                    last_sequence: 5,
+                    replies: vec![
+                        Recorded {
+                            sequence: 3,
+                            command_hash: 9,
+                            reply: Bytes::from_static(b"+OK\r\n"),
+                        },
+                        Recorded {
+                            sequence: 5,
+                            command_hash: 10,
+                            reply: Bytes::from_static(b":1\r\n"),
+                        },
+                    ],
+                }),
+            ),
             "04 07 e807 05 02
              03 0900000000000000 05 2b4f4b0d0a
              05 0a00000000000000 04 3a310d0a

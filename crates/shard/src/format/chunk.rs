@@ -44,7 +44,7 @@ use kvorum_base::{GroupId, Index, Malformed, Reader, SessionId, Slot, Term, Unix
 use kvorum_kv::value::Text;
 use kvorum_kv::{
     CollectionRef, Item, KeyItem, Keyspace, Kind, LEVEL_FIRST, Loader, MetaItem, Recorded,
-    SessionItem, SlotItem, ValueRef, View,
+    SessionRow, SlotItem, ValueRef, View,
 };
 use kvorum_raft::Membership;
 
@@ -54,7 +54,7 @@ use super::membership::{put_membership, read_membership};
 use super::moves::{put_moves, read_moves};
 use super::patch::Patching;
 use super::pieces::{ChunkError, ItemReader, PieceWriter};
-use super::{put_slots, put_version, read_slots, read_version};
+use super::{put_numbers, put_slots, put_version, read_slots, read_version};
 use crate::moves::Moves;
 use crate::orders::Taken;
 
@@ -243,9 +243,7 @@ pub(super) fn put_item(out: &mut Vec<u8>, item: Item<'_>) {
         }) => {
             out.push(3);
             out.extend_from_slice(&slot.get().to_le_bytes());
-            for number in [version, last_removal, sessions, keys] {
-                put_varint(out, number);
-            }
+            put_numbers(out, &[version, last_removal, sessions, keys]);
             out.extend_from_slice(&hash.to_le_bytes());
         }
         Item::Session(item) => put_session(out, item),
@@ -294,22 +292,16 @@ fn put_key(out: &mut Vec<u8>, item: KeyItem<'_>) {
     }
 }
 
-fn put_session(out: &mut Vec<u8>, item: SessionItem<'_>) {
-    let SessionItem {
+fn put_session(out: &mut Vec<u8>, row: &SessionRow) {
+    let SessionRow {
         session,
         end,
         last_sequence,
         replies,
-    } = item;
+    } = row;
     out.push(4);
-    for number in [
-        session.get(),
-        end.get(),
-        last_sequence,
-        replies.len() as u64,
-    ] {
-        put_varint(out, number);
-    }
+    put_numbers(out, &[session.get(), end.get(), *last_sequence]);
+    put_varint(out, replies.len() as u64);
     for Recorded {
         sequence,
         command_hash,
@@ -462,11 +454,7 @@ impl Building {
             }
             2 => self.read_meta(&mut reader)?,
             3 => self.read_slot(&mut reader)?,
-            4 => {
-                let (session, replies) = read_session(&mut reader)?;
-                let replies = &replies;
-                self.take(Item::Session(SessionItem { replies, ..session }))?;
-            }
+            4 => self.take(Item::Session(&read_session(&mut reader)?))?,
             5 | 6 => self.take(Item::Key(read_string(&mut reader, kind == 6)?))?,
             10 | 11 => self.take(Item::Key(read_collection(&mut reader, kind == 11)?))?,
             17 => self.take(Item::Catalog(reader.block("catalog")?))?,
@@ -549,25 +537,21 @@ pub(super) fn read_slot(reader: &mut Reader<'_>) -> Result<SlotItem, Malformed> 
     })
 }
 
-/// Reads a session. Its replies are returned separately, since the item only borrows them.
-pub(super) fn read_session(
-    reader: &mut Reader<'_>,
-) -> Result<(SessionItem<'static>, Vec<Recorded>), Malformed> {
-    let session = SessionItem {
+pub(super) fn read_session(reader: &mut Reader<'_>) -> Result<SessionRow, Malformed> {
+    let mut row = SessionRow {
         session: SessionId(reader.varint("session")?),
         end: UnixMillis(reader.varint("session end")?),
         last_sequence: reader.varint("last sequence")?,
-        replies: &[],
+        replies: Vec::new(),
     };
-    let mut replies = Vec::new();
     for _ in 0..reader.varint("reply count")? {
-        replies.push(Recorded {
+        row.replies.push(Recorded {
             sequence: reader.varint("sequence")?,
             command_hash: reader.u64("command hash")?,
             reply: Bytes::copy_from_slice(reader.block("reply")?),
         });
     }
-    Ok((session, replies))
+    Ok(row)
 }
 
 /// The fields of a string, with a deadline or without.
@@ -601,9 +585,6 @@ pub(super) fn read_collection<'a>(
 }
 
 /// Fuzz target: any bytes decode or are refused, and a decoded snapshot survives a round trip.
-///
-/// # Panics
-/// If the round trip fails.
 pub fn fuzz(bytes: &[u8]) {
     const SECRET: [u8; 16] = [3; 16];
     // The checksum would reject nearly all inputs, so also try the bytes wrapped in one valid piece.

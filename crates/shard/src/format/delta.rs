@@ -31,7 +31,7 @@ use std::borrow::Cow;
 use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{Malformed, Reader, SessionId, Slot, UnixMillis};
-use kvorum_kv::{Change, Item, SessionChange, SessionItem, SlotItem};
+use kvorum_kv::{Change, Item, SlotItem};
 
 use super::chunk::{put_item, read_collection, read_session, read_slot, read_string};
 use super::{put_version, read_version};
@@ -40,20 +40,8 @@ use super::{put_version, read_version};
 pub fn put_change(out: &mut Vec<u8>, change: &Change<'_>) {
     match change {
         Change::Slot(item) => put_item(out, Item::Slot(*item)),
-        Change::Session(SessionChange {
-            slot,
-            session,
-            end,
-            last_sequence,
-            replies,
-        }) => {
-            let item = SessionItem {
-                session: *session,
-                end: *end,
-                last_sequence: *last_sequence,
-                replies,
-            };
-            put_item(out, Item::Session(item));
+        Change::Session(slot, row) => {
+            put_item(out, Item::Session(row));
             out.extend_from_slice(&slot.get().to_le_bytes());
         }
         Change::SessionGone { slot, session } => {
@@ -90,10 +78,7 @@ pub fn put_change(out: &mut Vec<u8>, change: &Change<'_>) {
             out.push(8);
             put_block(out, key);
         }
-        Change::Catalog(catalog) => {
-            out.push(17);
-            put_block(out, catalog);
-        }
+        Change::Catalog(catalog) => put_item(out, Item::Catalog(catalog)),
         Change::Ranges(ranges) => put_item(out, Item::Ranges(ranges)),
         Change::Fence { end, name, number } => {
             out.push(16);
@@ -105,9 +90,6 @@ pub fn put_change(out: &mut Vec<u8>, change: &Change<'_>) {
 }
 
 /// Reads one change, and leaves the following bytes in the reader.
-///
-/// # Errors
-/// If no change starts here.
 pub fn read_change<'a>(reader: &mut Reader<'a>) -> Result<Change<'a>, Malformed> {
     let kind = reader.clone();
     match reader.u8("kind of change")? {
@@ -117,20 +99,8 @@ pub fn read_change<'a>(reader: &mut Reader<'a>) -> Result<Change<'a>, Malformed>
             Ok(Change::Slot(SlotItem { slot, ..item }))
         }
         4 => {
-            let (item, replies) = read_session(reader)?;
-            let SessionItem {
-                session,
-                end,
-                last_sequence,
-                replies: _,
-            } = item;
-            Ok(Change::Session(SessionChange {
-                slot: read_slot_number(reader)?,
-                session,
-                end,
-                last_sequence,
-                replies: Cow::Owned(replies),
-            }))
+            let row = read_session(reader)?;
+            Ok(Change::Session(read_slot_number(reader)?, Cow::Owned(row)))
         }
         timed @ (5 | 6) => Ok(Change::Key(read_string(reader, timed == 6)?)),
         timed @ (10 | 11) => Ok(Change::Key(read_collection(reader, timed == 11)?)),
@@ -185,9 +155,6 @@ fn checked(slot: Slot, reader: &Reader<'_>) -> Result<Slot, Malformed> {
 }
 
 /// Fuzz target: any bytes decode or are refused, and decoded changes encode to the same bytes.
-///
-/// # Panics
-/// If the round trip fails.
 pub fn fuzz(bytes: &[u8]) {
     let mut reader = Reader::new(bytes);
     let mut out = Vec::new();
