@@ -2,13 +2,14 @@
 //!
 //! The *place* of a key is its position among the keys that the command waits for.
 
+use kvorum_keyspace::Keyspace;
 use kvorum_keyspace::collection::Kind;
 use kvorum_keyspace::collection::stream::Id;
-use kvorum_keyspace::{Keyspace, ValueRef};
 use kvorum_resp::{Args, ArgsBuf};
 
 use crate::spec::keys::keys_at;
 use crate::spec::{ALL_KEYS, Flags, Group, Keys, Spec, Split};
+use crate::types::collections::peek;
 use crate::types::lists::taken_of;
 use crate::types::streams::waiting as streams;
 
@@ -41,14 +42,7 @@ impl Demand {
             Self::UnreadBy(group) => return Some(streams::unread(keyspace, key, group)),
             Self::After(id) => return streams::supply_after(keyspace, key, *id),
         };
-        match keyspace
-            .found(keyspace.locate(key))
-            .map(|found| found.value)
-        {
-            None => Some(0),
-            Some(ValueRef::Collection(found)) if found.kind() == kind => Some(found.len()),
-            Some(_) => None,
-        }
+        peek(keyspace, key, kind).map(|found| found.len())
     }
 }
 

@@ -10,12 +10,13 @@ use std::collections::BTreeSet;
 use kvorum_base::Prng;
 use kvorum_keyspace::collection::order::hash_in;
 use kvorum_keyspace::collection::{
-    CollectionRef, Element, Finder, HASH_BYTES, Kind, SMALL_ELEMENTS_MAX, score,
+    CollectionRef, Edit, Element, Finder, HASH_BYTES, Kind, SMALL_ELEMENTS_MAX, score,
 };
 use kvorum_keyspace::{Found, Keyspace, Located, Rule, ValueRef};
 use kvorum_resp::number::{parse_integer, put_double};
 use kvorum_resp::{Args, Replies};
 
+use crate::encode::{Encoder, as_it_is};
 use crate::glob;
 use crate::limits::{
     COMBINED_ELEMENTS_MAX, ELEMENT_UNITS, PASSED_UNITS, PLACE_UNITS, RANDOM_MEMBERS_MAX,
@@ -48,13 +49,19 @@ pub(crate) fn held<'a>(
     kind: Kind,
     replies: &mut Replies<'_>,
 ) -> Option<CollectionRef<'a>> {
+    let collection = of_kind(found, kind);
+    if collection.is_none() {
+        WRONG_TYPE.reply(replies);
+    }
+    collection
+}
+
+#[inline]
+fn of_kind(found: Option<Found<'_>>, kind: Kind) -> Option<CollectionRef<'_>> {
     match found.map(|found| found.value) {
         None => Some(CollectionRef::empty(kind)),
         Some(ValueRef::Collection(collection)) if collection.kind() == kind => Some(collection),
-        Some(_) => {
-            WRONG_TYPE.reply(replies);
-            None
-        }
+        Some(_) => None,
     }
 }
 
@@ -66,6 +73,16 @@ pub(crate) fn look<'a>(
     replies: &mut Replies<'_>,
 ) -> Option<CollectionRef<'a>> {
     held(keyspace.get(key), kind, replies)
+}
+
+/// The collection of a key, without counting a hit or a miss; empty if the key is absent, `None` for another
+/// type.
+pub(super) fn peek<'a>(
+    keyspace: &'a Keyspace,
+    key: &[u8],
+    kind: Kind,
+) -> Option<CollectionRef<'a>> {
+    of_kind(keyspace.found(keyspace.locate(key)), kind)
 }
 
 /// Looks up a collection for a write, as [`held`] does. Returns its location and its length.
@@ -104,12 +121,33 @@ pub(super) fn amount(text: &[u8]) -> Result<u64, Refusal> {
 }
 
 /// Parses a number of at least `least`; every error gives `refusal`.
-pub(super) fn at_least(text: &[u8], least: u64, refusal: Refusal) -> Result<u64, Refusal> {
+pub(crate) fn at_least(text: &[u8], least: u64, refusal: Refusal) -> Result<u64, Refusal> {
     let number = parse_integer(text).and_then(|number| u64::try_from(number).ok());
     number.filter(|number| *number >= least).ok_or(refusal)
 }
 
-/// HDEL and SREM: removes the named fields or members, and replies how many existed.
+/// Converts a count to a limit; zero means all.
+pub(super) fn as_most(count: u64) -> usize {
+    match usize::try_from(count) {
+        Ok(0) | Err(_) => usize::MAX,
+        Ok(count) => count,
+    }
+}
+
+/// Resolves SPOP, ZPOPMIN or ZPOPMAX, which may have a count behind the key.
+pub(super) fn resolve_counted_pop<const OPERATION: u16>(
+    args: Args<'_>,
+    out: &mut Encoder<'_>,
+) -> Result<(), Refusal> {
+    match args.len() {
+        2 => {}
+        3 => drop(amount(args.get(2))?),
+        _ => return Err(SYNTAX),
+    }
+    as_it_is::<OPERATION>(args, out)
+}
+
+/// HDEL, SREM and ZREM: removes the named fields or members, and replies how many existed.
 pub(super) fn take_out(
     keyspace: &mut Keyspace,
     args: Args<'_>,
@@ -123,8 +161,12 @@ pub(super) fn take_out(
         0
     } else {
         keyspace.edit_collection(at, kind, |collection| {
+            let take = match kind {
+                Kind::SortedSet => Edit::take_scored,
+                _ => Edit::take_out,
+            };
             let members = args.iter().skip(1);
-            members.filter(|member| collection.take_out(member)).count()
+            members.filter(|member| take(collection, member)).count()
         })
     };
     replies.integer(removed as i64);
@@ -178,7 +220,7 @@ pub(crate) fn signed(text: &[u8]) -> Result<i64, Refusal> {
 
 /// The count in a request for random members.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Draws {
+enum Draws {
     /// One member, not in a list.
     One,
     /// Up to this many distinct members.
@@ -188,8 +230,13 @@ pub(crate) enum Draws {
 }
 
 impl Draws {
-    /// Parses the count after the key, and whether `word` (WITHVALUES or WITHSCORES) follows.
-    pub(crate) fn parse(args: Args<'_>, word: Option<&[u8]>) -> Result<(Self, bool), Refusal> {
+    /// Parses the count after the key, and whether WITHVALUES or WITHSCORES follows.
+    fn parse(args: Args<'_>, kind: Kind) -> Result<(Self, bool), Refusal> {
+        let word = match kind {
+            Kind::Hash => Some(b"withvalues"),
+            Kind::SortedSet => Some(b"withscores"),
+            _ => None,
+        };
         if args.len() == 2 {
             return Ok((Self::One, false));
         }
@@ -214,7 +261,7 @@ impl Draws {
 
     /// Draws random indexes. An absent key gives none, whatever the count. Otherwise an excessive count gets
     /// an error reply, and gives `None`.
-    pub(crate) fn places(
+    fn places(
         self,
         keyspace: &Keyspace,
         len: u64,
@@ -262,6 +309,56 @@ pub(crate) fn member_of(element: Element<'_>) -> &[u8] {
     &element.key[HASH_BYTES..]
 }
 
+/// The bytes of an element as a client sees them: of a hash, the field.
+pub(crate) fn element_of(kind: Kind, element: Element<'_>) -> &[u8] {
+    match kind {
+        Kind::List => element.value,
+        Kind::SortedSet => score::member_of(element),
+        Kind::Set | Kind::Hash | Kind::Stream => member_of(element),
+    }
+}
+
+/// HRANDFIELD, SRANDMEMBER and ZRANDMEMBER.
+pub(super) fn tell_random(
+    keyspace: &Keyspace,
+    args: Args<'_>,
+    kind: Kind,
+    replies: &mut Replies<'_>,
+) {
+    let (draws, with_values) = match Draws::parse(args, kind) {
+        Ok(request) => request,
+        Err(refusal) => return refusal.reply(replies),
+    };
+    let Some(collection) = look(keyspace, args.get(1), kind, replies) else {
+        return;
+    };
+    let mut chance = keyspace.chance(keyspace.locate(args.get(1)).slot());
+    // Only the fields of a hash expire: of a set these are all members.
+    let live = collection.fields(keyspace.expiry_clock());
+    let Some(places) = draws.places(keyspace, live.len(), &mut chance, replies) else {
+        return;
+    };
+    keyspace.meter().on_places(places.len() as u64);
+    keyspace.meter().add(live.numbering_units());
+    match draws {
+        Draws::One if places.is_empty() => replies.null(),
+        Draws::One => {}
+        _ if with_values => replies.pairs(places.len()),
+        _ => replies.array(places.len()),
+    }
+    for element in live.numbered(&places) {
+        if with_values {
+            replies.pair();
+        }
+        replies.bulk(element_of(kind, element));
+        match kind {
+            Kind::Hash if with_values => replies.bulk(element.value),
+            Kind::SortedSet if with_values => replies.double(score::score_of(element)),
+            _ => {}
+        }
+    }
+}
+
 /// HSCAN, SSCAN, ZSCAN: the cursor, the collection, then the options, in the order in which Redis looks
 /// at them.
 pub(crate) fn scan(keyspace: &Keyspace, args: Args<'_>, kind: Kind, replies: &mut Replies<'_>) {
@@ -272,28 +369,21 @@ pub(crate) fn scan(keyspace: &Keyspace, args: Args<'_>, kind: Kind, replies: &mu
     let Some(collection) = look(keyspace, args.get(1), kind, replies) else {
         return;
     };
-    let options = if collection.is_empty() {
-        Ok(Options::default())
-    } else {
-        Options::parse(
-            args.skip(3),
-            kind == Kind::Hash && keyspace.follows(Rule::NewerCommands),
-        )
+    let knows_novalues = kind == Kind::Hash && keyspace.follows(Rule::NewerCommands);
+    let options = match Options::parse(args.skip(3), knows_novalues) {
+        _ if collection.is_empty() => Options::default(),
+        Ok(options) => options,
+        Err(refusal) => return refusal.reply(replies),
     };
-    match options {
-        Ok(options) => {
-            let is_listed = keyspace.follows(Rule::MembersInOrder) && collection.is_listed();
-            let looked_at = match is_listed {
-                true => collection.len(),
-                false => options.count.clamp(SMALL_ELEMENTS_MAX, SCAN_COUNT_MAX),
-            };
-            keyspace
-                .meter()
-                .on_elements(looked_at.min(collection.len()));
-            walk((keyspace, collection), is_listed, cursor, &options, replies);
-        }
-        Err(refusal) => refusal.reply(replies),
-    }
+    let is_listed = keyspace.follows(Rule::MembersInOrder) && collection.is_listed();
+    let looked_at = match is_listed {
+        true => collection.len(),
+        false => options.count.clamp(SMALL_ELEMENTS_MAX, SCAN_COUNT_MAX),
+    };
+    keyspace
+        .meter()
+        .on_elements(looked_at.min(collection.len()));
+    walk((keyspace, collection), is_listed, cursor, &options, replies);
 }
 
 struct Options<'a> {
@@ -419,15 +509,12 @@ fn tell_found(
         match kind {
             Kind::Hash => replies.bulk(element.value),
             Kind::SortedSet => {
+                let score = match by_score {
+                    true => score::score_of(*element),
+                    false => score::score_in(element.value),
+                };
                 text.clear();
-                put_double(
-                    &mut text,
-                    if by_score {
-                        score::score_of(*element)
-                    } else {
-                        score::score_in(element.value)
-                    },
-                );
+                put_double(&mut text, score);
                 replies.bulk(&text);
             }
             Kind::Set | Kind::List | Kind::Stream => {}

@@ -18,14 +18,15 @@ const OUT_OF_RANGE: Refusal = fixed("ERR timeout is out of range");
 
 /// The arguments of WAIT: how many replicas, and for how many milliseconds.
 pub fn wait_numbers(args: Args<'_>) -> Result<(u64, u64), &'static str> {
-    /// With any clock of the next hundred years added, Redis's end of the wait is still an `i64`.
-    const TIMEOUT_MS_MAX: i64 = i64::MAX - (1 << 42);
     let wanted = parse_integer(args.get(1)).ok_or("ERR value is not an integer or out of range")?;
-    let timeout =
-        parse_integer(args.get(2)).ok_or("ERR timeout is not an integer or out of range")?;
-    match timeout {
+    Ok((wanted.max(0) as u64, whole_milliseconds(args.get(2))?))
+}
+
+/// Parses the timeout of WAIT, or of the option BLOCK.
+pub(super) fn whole_milliseconds(text: &[u8]) -> Result<u64, &'static str> {
+    match parse_integer(text).ok_or("ERR timeout is not an integer or out of range")? {
         ..0 => Err("ERR timeout is negative"),
-        0..=TIMEOUT_MS_MAX => Ok((wanted.max(0) as u64, timeout as u64)),
+        ms @ 0..=RELATIVE_MS_MAX => Ok(ms as u64),
         _ => Err("ERR timeout is out of range"),
     }
 }
@@ -82,21 +83,15 @@ fn milliseconds(text: &[u8]) -> Result<u64, Refusal> {
     }
 }
 
-/// Parses the last argument as the timeout.
-fn last(args: Args<'_>) -> Result<Option<u64>, Refusal> {
-    milliseconds(args.get(args.len() - 1)).map(Some)
-}
-
-/// Parses the first argument as the timeout.
-fn first(args: Args<'_>) -> Result<Option<u64>, Refusal> {
-    milliseconds(args.get(1)).map(Some)
-}
-
 /// The timeout is the last argument: BLPOP, BLMOVE, BZPOPMIN and their like.
-pub(super) const TIMEOUT_LAST: Waits = Waits { for_ms: last };
+pub(super) const TIMEOUT_LAST: Waits = Waits {
+    for_ms: |args| milliseconds(args.get(args.len() - 1)).map(Some),
+};
 
 /// The timeout is the first argument: BLMPOP, BZMPOP.
-pub(super) const TIMEOUT_FIRST: Waits = Waits { for_ms: first };
+pub(super) const TIMEOUT_FIRST: Waits = Waits {
+    for_ms: |args| milliseconds(args.get(1)).map(Some),
+};
 
 /// Resolves a pop whose last argument is its timeout.
 pub(super) fn resolve_pop<const OPERATION: u16>(

@@ -37,11 +37,7 @@ const TOO_LARGE: &str =
 const NO_CATALOG: Refusal = fixed("ERR this is no catalog, or one of a time that is far ahead");
 
 /// INSTALL, as a command on some slots.
-pub(super) const INSTALLING: Sweeping = Sweeping {
-    operation: INSTALL,
-    runs_at: 3,
-    runs_max: usize::MAX,
-};
+pub(super) const INSTALLING: Sweeping = sweep::of_slots(INSTALL, 3, usize::MAX);
 
 pub(crate) const SPECS: &[Spec] = &[Spec::container("kvorum.catalog", CATALOG)
     .traits(Traits::GRANTS_RIGHTS)

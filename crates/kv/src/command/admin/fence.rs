@@ -13,7 +13,6 @@
 use kvorum_base::UnixMillis;
 use kvorum_keyspace::fences::{Fenced, is_name};
 use kvorum_keyspace::{Fresh, Keyspace, Lifetime};
-use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
 use crate::command::admin::sweep::{self, Sweeping};
@@ -21,16 +20,13 @@ use crate::encode::{Encoder, number};
 use crate::limits::{FENCE_LIFE_MS_MAX, FENCE_NAME_BYTES_MAX, FENCES_MAX, VALUE_BYTES_MAX};
 use crate::refusal::{NOT_AN_INTEGER, Refusal, STRING_TOO_LONG};
 use crate::spec::{Categories, Flags, Group, ONE_KEY, Spec};
+use crate::types::collections::at_least;
 
 const RAISE: u16 = 483;
 const SET: u16 = 484;
 
 /// RAISE, as a command on some slots.
-pub(super) const RAISING: Sweeping = Sweeping {
-    operation: RAISE,
-    runs_at: 5,
-    runs_max: usize::MAX,
-};
+pub(super) const RAISING: Sweeping = sweep::of_slots(RAISE, 5, usize::MAX);
 
 pub(crate) const SPECS: &[Spec] = &[
     Spec::container("kvorum.fence", FENCE)
@@ -81,11 +77,7 @@ impl<'a> Fence<'a> {
                 "ERR the name of a fence has 1 to {FENCE_NAME_BYTES_MAX} bytes"
             )));
         }
-        let number = |at| {
-            parse_integer(args.get(at))
-                .and_then(|number| u64::try_from(number).ok())
-                .ok_or(NOT_AN_INTEGER)
-        };
+        let number = |at| at_least(args.get(at), 0, NOT_AN_INTEGER);
         Ok(Self {
             name,
             end: UnixMillis(number(at + 1)?),

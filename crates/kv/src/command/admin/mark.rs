@@ -57,22 +57,10 @@ pub(crate) const SPECS: &[Spec] = &[Spec::container("kvorum.mark", MARKS)
 const MARKS: &[Spec] = &[
     mark(Spec::read(CALM, "kvorum.mark|calm", -5, calm))
         .summary("For backups: holds requests over shards back for a moment."),
-    mark(Spec::write(
-        BEGIN,
-        "kvorum.mark|begin",
-        -6,
-        resolve::<BEGIN>,
-        apply::<BEGIN>,
-    ))
-    .summary("For backups: takes a view, and holds writes back for a moment."),
-    mark(Spec::write(
-        FORCE,
-        "kvorum.mark|force",
-        -6,
-        resolve::<FORCE>,
-        apply::<FORCE>,
-    ))
-    .summary("For backups: begins although keys are lent, and names their slots."),
+    beginning::<BEGIN>("kvorum.mark|begin")
+        .summary("For backups: takes a view, and holds writes back for a moment."),
+    beginning::<FORCE>("kvorum.mark|force")
+        .summary("For backups: begins although keys are lent, and names their slots."),
     mark(Spec::read(CHECK, "kvorum.mark|check", -5, check))
         .summary("For backups: tells whether nothing was written since the view."),
     mark(Spec::read(END, "kvorum.mark|end", -4, end))
@@ -84,6 +72,11 @@ const fn mark(spec: Spec) -> Spec {
         .categories(Categories::KEYSPACE)
         .needs(Rule::Marks)
         .docs(Group::Kvorum, "kvorum")
+}
+
+const fn beginning<const OPERATION: u16>(name: &'static str) -> Spec {
+    let (resolve, apply) = (resolve::<OPERATION>, apply::<OPERATION>);
+    mark(Spec::write(OPERATION, name, -6, resolve, apply))
 }
 
 /// The primary's action on a request about a mark.

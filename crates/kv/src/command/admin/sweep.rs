@@ -98,7 +98,6 @@ pub(crate) const SPECS: &[Spec] = &[Spec::container("kvorum.slots", SWEEPS)
 
 const SWEEPS: &[Spec] = &[
     sweep(Spec::read(COUNT, "kvorum.slots|count", -4, count))
-        .docs(Group::Kvorum, "kvorum")
         .summary("Counts the keys of slots.")
         .complexity("O(N) in the number of slots"),
     sweep(Spec::read(
@@ -107,7 +106,6 @@ const SWEEPS: &[Spec] = &[
         -4,
         count_databases,
     ))
-    .docs(Group::Kvorum, "kvorum")
     .summary("Counts the keys of slots by database.")
     .complexity("O(N) in the number of slots"),
     sweep(Spec::write(
@@ -118,25 +116,23 @@ const SWEEPS: &[Spec] = &[
         apply_flush,
     ))
     .categories(Categories::DANGEROUS)
-    .docs(Group::Kvorum, "kvorum")
     .summary("Removes all keys of slots.")
     .complexity("O(N) in the number of keys; in that of slots where nothing else is held"),
     sweep(Spec::long(KEYS, "kvorum.slots|keys", -5, keys))
-        .docs(Group::Kvorum, "kvorum")
         .summary("Lists the keys of slots that match a pattern.")
         .complexity("O(N) in the number of all keys"),
     sweep(Spec::read(RANDOM, "kvorum.slots|random", -5, random))
-        .docs(Group::Kvorum, "kvorum")
         .summary("Counts the keys of slots and tells some one of them.")
         .complexity("O(N) in the number of slots"),
     sweep(Spec::read(SCAN, "kvorum.slots|scan", -5, scan_slots))
-        .docs(Group::Kvorum, "kvorum")
         .summary("Walks over the keys of slots, some at a time.")
         .complexity("O(COUNT) for a call"),
 ];
 
 const fn sweep(spec: Spec) -> Spec {
-    spec.flags(Flags::ADMIN).categories(Categories::KEYSPACE)
+    spec.flags(Flags::ADMIN)
+        .categories(Categories::KEYSPACE)
+        .docs(Group::Kvorum, "kvorum")
 }
 
 /// The slots that a request names, if it is a sweep.
@@ -371,10 +367,7 @@ fn random(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     covers_ranges(&slots, keyspace.seam(Some(database), &slots), replies);
     replies.array(2);
     replies.integer(i64::try_from(keys).unwrap_or(i64::MAX));
-    match key {
-        Some(key) => replies.bulk(key),
-        None => replies.null(),
-    }
+    replies.bulk_or_null(key);
 }
 
 /// The cursor at which a walk enters a slot.

@@ -52,11 +52,7 @@ const READ_SLOTS_AT: usize = 3;
 const READ_CURSOR_AT: usize = READ_SLOTS_AT + 2;
 
 /// PIN, as a command on all keys of some slots.
-pub(crate) const PINNING: Sweeping = Sweeping {
-    operation: PIN,
-    runs_at: 4,
-    runs_max: usize::MAX,
-};
+pub(crate) const PINNING: Sweeping = sweep::of_slots(PIN, 4, usize::MAX);
 
 pub(crate) const SPECS: &[Spec] = &[Spec::container("kvorum.view", VIEWS)
     .docs(Group::Kvorum, "kvorum")
@@ -71,16 +67,13 @@ const VIEWS: &[Spec] = &[
         apply_pin,
     ))
     .flags(Flags::DENYOOM)
-    .docs(Group::Kvorum, "kvorum")
     .summary("Keeps the keys of slots as they are now, under a name."),
     view(Spec::node("kvorum.view|read", -6, NodeCommand::ViewRead))
         .flags(Flags::READONLY)
-        .docs(Group::Kvorum, "kvorum")
         .summary("Walks over keys and values of a view, some at a time.")
         .complexity("O(COUNT) for a call"),
     view(Spec::node("kvorum.view|dump", -7, NodeCommand::ViewRead))
         .flags(Flags::READONLY)
-        .docs(Group::Kvorum, "kvorum")
         .summary("For backups: tells the keys of a view, or what differs from an earlier view."),
     view(Spec::write(
         KEEP,
@@ -89,7 +82,6 @@ const VIEWS: &[Spec] = &[
         resolve_keep,
         apply_keep,
     ))
-    .docs(Group::Kvorum, "kvorum")
     .summary("Has a view end later."),
     view(Spec::write(
         DROP,
@@ -98,12 +90,13 @@ const VIEWS: &[Spec] = &[
         resolve_drop,
         apply_drop,
     ))
-    .docs(Group::Kvorum, "kvorum")
     .summary("Lets a view go."),
 ];
 
 const fn view(spec: Spec) -> Spec {
-    spec.flags(Flags::ADMIN).categories(Categories::KEYSPACE)
+    spec.flags(Flags::ADMIN)
+        .categories(Categories::KEYSPACE)
+        .docs(Group::Kvorum, "kvorum")
 }
 
 /// The view that a request names, if it must go where that view is.

@@ -30,19 +30,19 @@
 //! ```
 
 use kvorum_base::Bug;
-use kvorum_base::name::{DATABASES, by_sign, is_its_own_name};
+use kvorum_base::name::{by_sign, is_its_own_name};
 use kvorum_keyspace::{Keyspace, Rule};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, ArgsBuf, Replies, is_one_reply, replay};
 
-use crate::command::keys::renaming::is_copy;
+use crate::command::keys::renaming::{is_copy, parse_database};
 use crate::command::naming::{self, checked_name};
 use crate::command::reach::is_about_all;
 use crate::command::{KeysOf, find, name_of, resolve, run, table};
 use crate::encode::{Decoded, Encoder, number};
 use crate::limits::{KEPT_REPLY_BYTES_MAX, TRANSACTION_COMMANDS_MAX, TRANSACTION_UNITS_MAX};
 use crate::refusal::{NOT_AN_INTEGER, Refusal};
-use crate::spec::{ALL_KEYS, Categories, Flags, Group, Keys, NodeCommand, Run, Spec};
+use crate::spec::{ALL_KEYS, Categories, Flags, Group, Keys, NodeCommand, Spec};
 use crate::types::streams::makes_consumer;
 
 const EXEC: u16 = 163;
@@ -297,10 +297,6 @@ fn is_keyed(spec: &Spec) -> bool {
     spec.may_be_queued() && spec.is_of_shards()
 }
 
-fn is_select(spec: &Spec) -> bool {
-    matches!(spec.run, Run::Node(NodeCommand::Select))
-}
-
 fn not_queued(spec: &Spec) -> Refusal {
     Refusal::new(format!("ERR '{}' cannot be in a transaction", spec.name))
 }
@@ -314,13 +310,10 @@ pub(crate) fn takes_memory(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> 
     match spec.keys {
         Keys::Wrapped { .. } => false,
         Keys::Transaction => commands_of(args).iter().any(takes),
+        _ if spec.flags.has(Flags::DENYOOM) => true,
         // COPY is logged as RENAME, whose spec does not count as growing.
-        _ => is_growing(spec) || is_copy(spec, args) || makes_consumer(keyspace, spec, args),
+        _ => is_copy(spec, args) || makes_consumer(keyspace, spec, args),
     }
-}
-
-fn is_growing(spec: &Spec) -> bool {
-    spec.flags.has(Flags::DENYOOM)
 }
 
 /// The commands of a logged transaction.
@@ -340,10 +333,8 @@ pub(crate) fn named(args: Args<'_>, database: u8) -> Result<Option<ArgsBuf>, Ref
         Part::Command(words) => match find(*words)? {
             spec if is_keyed(spec) => naming::named(spec, *words, selected),
             // It stays in the request, where the user's right to it is checked.
-            spec if is_select(spec) => {
-                let number = parse_integer(words.get(1)).ok_or(NOT_AN_INTEGER)?;
-                let known = u8::try_from(number).ok().filter(|known| *known < DATABASES);
-                selected = known.ok_or_else(|| Refusal::new("ERR DB index is out of range"))?;
+            spec if spec.is(NodeCommand::Select) => {
+                selected = parse_database(words.get(1))?;
                 Ok(None)
             }
             _ => Ok(None),
@@ -389,10 +380,8 @@ fn encode_part(part: Part<'_>, out: &mut Vec<u8>) -> Result<(), Refusal> {
         }
     };
     let spec = Transaction::spec_of(words)?;
-    if is_select(spec) {
-        let mut reply = Vec::new();
-        Replies::stored(&mut reply).ok();
-        put_answer(&reply, &[], out);
+    if spec.is(NodeCommand::Select) {
+        put_answer(b"+OK\r\n", &[], out);
         return Ok(());
     }
     if !is_keyed(spec) {

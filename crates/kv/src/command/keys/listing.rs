@@ -265,10 +265,7 @@ fn randomkey(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
         Ok(_) if keyspace.reaches_others() => {
             replies.bulk_or_null(everywhere::some_key(keyspace, database));
         }
-        Ok(chance) => match keyspace.some_key(database, keyspace.served(), chance) {
-            Some(key) => replies.bulk(key),
-            None => replies.null(),
-        },
+        Ok(chance) => replies.bulk_or_null(keyspace.some_key(database, keyspace.served(), chance)),
     }
 }
 

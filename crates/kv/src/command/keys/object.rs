@@ -40,13 +40,9 @@ pub(crate) const SPECS: &[Spec] = &[
 
 const OBJECT: &[Spec] = &[
     object(Spec::read(ENCODING, "object|encoding", 3, encoding))
-        .clock(Clock::Unused)
-        .cost(|_| Cost::Reply)
         .docs(Group::Generic, "2.2.3")
         .summary("Tells the form in which Redis would keep a value."),
     object(Spec::read(FREQ, "object|freq", 3, freq))
-        .clock(Clock::Unused)
-        .cost(|_| Cost::Reply)
         .docs(Group::Generic, "4.0.0")
         .summary("Tells how often a key is used, under an LFU policy."),
     Spec::pure("object|help", 2, help)
@@ -55,13 +51,9 @@ const OBJECT: &[Spec] = &[
         .docs(Group::Generic, "6.2.0")
         .summary("Lists the subcommands."),
     object(Spec::read(IDLETIME, "object|idletime", 3, idletime))
-        .clock(Clock::Unused)
-        .cost(|_| Cost::Reply)
         .docs(Group::Generic, "2.2.3")
         .summary("Tells for how many seconds a key was not used, unless the policy is LFU."),
     object(Spec::read(REFCOUNT, "object|refcount", 3, refcount))
-        .clock(Clock::Unused)
-        .cost(|_| Cost::Reply)
         .docs(Group::Generic, "2.2.3")
         .summary("Tells how many share a value: always one."),
 ];
@@ -70,6 +62,8 @@ const fn object(spec: Spec) -> Spec {
     spec.categories(Categories::KEYSPACE)
         .keys(SECOND_KEY, &["RO"])
         .tips(&["nondeterministic_output"])
+        .clock(Clock::Unused)
+        .cost(|_| Cost::Reply)
         .traits(Traits::NO_TOUCH)
 }
 
@@ -86,7 +80,7 @@ const MEMORY: &[Spec] = &[
         .tips(PER_SHARD)
         .docs(Group::Server, "4.0.0")
         .summary("Says that the allocator has none to tell."),
-    Spec::pure("memory|purge", 2, purge)
+    Spec::pure("memory|purge", 2, |_, replies| replies.ok())
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
         .docs(Group::Server, "4.0.0")
         .summary("Does nothing: the allocator gives memory back by itself."),
@@ -187,8 +181,4 @@ fn doctor(_: Args<'_>, replies: &mut Replies<'_>) {
 
 fn malloc_stats(_: Args<'_>, replies: &mut Replies<'_>) {
     replies.bulk(b"Stats not supported for the current allocator");
-}
-
-fn purge(_: Args<'_>, replies: &mut Replies<'_>) {
-    replies.ok();
 }

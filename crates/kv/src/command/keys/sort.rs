@@ -13,16 +13,16 @@ use std::ops::Range;
 use kvorum_base::Slot;
 use kvorum_base::name::{database_of, name_of};
 use kvorum_base::slot::{slot_of, slot_of_key};
-use kvorum_keyspace::collection::{CollectionRef, Element, Finder, Kind, put, score};
+use kvorum_keyspace::collection::{CollectionRef, Finder, Kind, put, score};
 use kvorum_keyspace::{Keyspace, Reach, Rule, Text, ValueRef};
 use kvorum_resp::{Args, Replies};
 
 use crate::encode::{Encoder, as_it_is};
 use crate::limits::{COMBINED_ELEMENTS_MAX, KEY_BYTES_MAX, PLACE_UNITS, SORTED_BYTES_MAX};
-use crate::refusal::{Refusal, SYNTAX, WRONG_TYPE, fixed};
+use crate::refusal::{Refusal, SYNTAX, WRONG_TYPE, fixed, printed};
 use crate::spec::keys::stored_key;
 use crate::spec::{Categories, Event, Flags, Group, KeyHint, Keys, ONE_KEY, Spec, Traits};
-use crate::types::collections::{find_member, integer, member_of};
+use crate::types::collections::{element_of, find_member, integer};
 use crate::types::strings::reply_text;
 
 const SORT: u16 = 205;
@@ -163,35 +163,22 @@ impl<'a> Request<'a> {
             offset: 0,
             limit: -1,
         };
-        let mut at = 1;
-        while at < args.len() {
-            let left = args.len() - at - 1;
-            let word = args.get(at).to_ascii_lowercase();
-            at += match word.as_slice() {
-                b"asc" | b"desc" => {
-                    request.is_falling = word == b"desc";
-                    1
+        let mut rest = args.iter().skip(1);
+        while let Some(word) = rest.next() {
+            let mut value = || rest.next().ok_or(SYNTAX);
+            match word.to_ascii_lowercase().as_slice() {
+                b"asc" => request.is_falling = false,
+                b"desc" => request.is_falling = true,
+                b"alpha" => request.is_text = true,
+                b"limit" => {
+                    let (offset, limit) = (value()?, value()?);
+                    (request.offset, request.limit) = (integer(offset)?, integer(limit)?);
                 }
-                b"alpha" => {
-                    request.is_text = true;
-                    1
-                }
-                b"limit" if left >= 2 => {
-                    request.offset = integer(args.get(at + 1))?;
-                    request.limit = integer(args.get(at + 2))?;
-                    3
-                }
-                b"store" if left >= 1 && may_store => 2,
-                b"by" if left >= 1 => {
-                    request.sort_by(args.get(at + 1), slot)?;
-                    2
-                }
-                b"get" if left >= 1 => {
-                    request.gets.push(parse_get(args.get(at + 1), slot)?);
-                    2
-                }
+                b"store" if may_store => _ = value()?,
+                b"by" => request.sort_by(value()?, slot)?,
+                b"get" => request.gets.push(parse_get(value()?, slot)?),
                 _ => return Err(SYNTAX),
-            };
+            }
         }
         Ok(request)
     }
@@ -335,8 +322,7 @@ impl<'a> Weighed<'a> {
 
 /// Parses a number as `strtod` reads a C string. Empty text is zero; overflow and underflow give `None`.
 fn parse_number(text: &[u8]) -> Option<f64> {
-    let text = text.split(|byte| *byte == 0).next().unwrap_or_default();
-    let text = std::str::from_utf8(text).ok()?;
+    let text = std::str::from_utf8(printed(text)).ok()?;
     if text.is_empty() {
         return Some(0.0);
     }
@@ -347,15 +333,6 @@ fn parse_number(text: &[u8]) -> Option<f64> {
     let is_zero = number == 0.0 && !mantissa.contains(|digit| matches!(digit, '1'..='9'));
     let is_named = number.is_infinite() && text.contains(['n', 'N']);
     (number.is_normal() || is_zero || is_named).then_some(number)
-}
-
-/// The bytes of an element as a client sees them.
-fn element_of(kind: Kind, element: Element<'_>) -> &[u8] {
-    match kind {
-        Kind::List => element.value,
-        Kind::SortedSet => score::member_of(element),
-        Kind::Set | Kind::Hash | Kind::Stream => member_of(element),
-    }
 }
 
 /// The elements that are asked for, in the order that they have in their key.

@@ -16,7 +16,7 @@ use kvorum_base::cursor::{Reader, put_block, put_varint};
 use kvorum_resp::{Args, ArgsBuf};
 
 use super::commands::{Commands, LASTING_BYTES};
-use super::{Rights, Selector, each_command, transaction_of, wrapped};
+use super::{Rights, Selector, each_command, wrapped};
 use crate::command::compound::transaction::{Part, Transaction};
 use crate::limits::CARRIED_RIGHTS_BYTES_MAX;
 use crate::spec::{Group, Keys, Spec};
@@ -55,7 +55,7 @@ impl Rights {
                 Some(args.iter().take(at).chain(inner.as_args().iter()).collect())
             }
             Keys::Transaction => {
-                let Transaction { versions, parts } = transaction_of(spec, args).ok()?;
+                let Transaction { versions, parts } = Transaction::parse(args).ok()?;
                 let carry = |part: &Part<'_>| match part {
                     Part::Command(words) => {
                         self.before_script(Transaction::spec_of(*words).ok()?, *words)

@@ -117,7 +117,9 @@ impl Rights {
         args: Args<'a>,
         steps: &mut u64,
     ) -> Result<(), Denial<'a>> {
-        if let (Keys::Transaction, Ok(transaction)) = (spec.keys, transaction_of(spec, args)) {
+        if spec.keys == Keys::Transaction
+            && let Ok(transaction) = Transaction::parse(args)
+        {
             for (at, (name, _)) in transaction.versions.iter().enumerate() {
                 let mut selectors = self.selectors.iter();
                 if !selectors.any(|selector| selector.allows_key(key_of(name), 0, steps)) {
@@ -194,14 +196,6 @@ impl Rights {
     }
 }
 
-/// The transaction of a request of KVORUM.EXEC.
-fn transaction_of<'a>(spec: &Spec, args: Args<'a>) -> Result<Transaction<'a>, ()> {
-    match spec.keys {
-        Keys::Transaction => Transaction::parse(args).map_err(drop),
-        _ => Err(()),
-    }
-}
-
 /// The command that a request wraps. One that wraps another in turn is refused when it is taken apart.
 fn wrapped<'a>(spec: &Spec, args: Args<'a>) -> Option<(&'static Spec, Args<'a>)> {
     let Keys::Wrapped { at } = spec.keys else {
@@ -223,7 +217,7 @@ fn each_command<'a, E>(
             wrapped(spec, args).map_or(Ok(()), |(spec, args)| each_command(spec, args, visit))
         }
         Keys::Transaction => {
-            let transaction = transaction_of(spec, args).ok();
+            let transaction = Transaction::parse(args).ok();
             let mut commands = transaction.iter().flat_map(Transaction::commands);
             commands.try_for_each(|words| match Transaction::spec_of(words) {
                 Ok(spec) if spec.may_be_queued() || spec.is(NodeCommand::Select) => {

@@ -15,7 +15,7 @@ use kvorum_resp::{Args, Replies};
 use crate::command::rights::carried::{self, without_rights};
 use crate::command::scripting::script::{self, Access, Asked};
 use crate::command::server::introspect::help;
-use crate::encode::Encoder;
+use crate::encode::{Encoder, as_it_is};
 use crate::limits::SCRIPT_TEXT_BYTES_MAX;
 use crate::refusal::{NOT_AN_INTEGER, Refusal, fixed};
 use crate::spec::{
@@ -166,8 +166,7 @@ fn resolve_eval(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
         return Err(TOO_LONG);
     }
     check_named(Script::Text, args)?;
-    out.begin(EVAL, args.len() - 1).arguments(args, 1);
-    Ok(())
+    as_it_is::<EVAL>(args, out)
 }
 
 /// Parses a request, from its script on.
@@ -209,13 +208,9 @@ fn eval_to_read(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) 
     if asked.text.len() > SCRIPT_TEXT_BYTES_MAX {
         return TOO_LONG.reply(replies);
     }
-    match parse_integer(args.get(2)) {
-        Some(..0) => {}
-        _ => {
-            if let Err(refusal) = check_count(Script::Text, args) {
-                return refusal.reply(replies);
-            }
-        }
+    let has_database = matches!(parse_integer(args.get(2)), Some(..0));
+    if !has_database && let Err(refusal) = check_count(Script::Text, args) {
+        return refusal.reply(replies);
     }
     script::run(Access::Reads(keyspace), &asked, replies);
 }

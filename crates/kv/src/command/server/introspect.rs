@@ -99,9 +99,7 @@ fn describe(spec: &Spec, replies: &mut Replies<'_>) {
     replies.integer(i64::from(step));
     names(spec.all_categories().names(), replies);
     replies.set(spec.tips.len());
-    for tip in spec.tips {
-        replies.bulk(tip.as_bytes());
-    }
+    replies.texts(spec.tips);
     describe_keys(spec, replies);
     if spec.subcommands.is_empty() {
         replies.set(0);
@@ -140,18 +138,15 @@ enum Found {
 /// The key specifications. The first key has one of its own if something else is done with it.
 fn describe_keys(spec: &Spec, replies: &mut Replies<'_>) {
     let one = Found::Range { last: 0, step: 1 };
+    let has_first = !spec.first_access.is_empty();
     let begin = match spec.keys {
         Keys::Range { first, .. } => first,
         _ => 1,
     };
     let rest = match spec.keys {
         Keys::None => return replies.set(0),
-        Keys::Range { first, last, step } if spec.first_access.is_empty() => {
-            let last = if last < 0 { last } else { last - first };
-            (first, Found::Range { last, step })
-        }
         Keys::Range { first, last, step } => {
-            let first = first + step;
+            let first = if has_first { first + step } else { first };
             let last = if last < 0 { last } else { last - first };
             (first, Found::Range { last, step })
         }
@@ -161,7 +156,6 @@ fn describe_keys(spec: &Spec, replies: &mut Replies<'_>) {
         Keys::Storing { .. } => (1, one),
         Keys::Wrapped { .. } | Keys::Transaction | Keys::Burst => (0, Found::Unknown),
     };
-    let has_first = !spec.first_access.is_empty();
     let has_rest = !matches!(spec.keys, Keys::Storing { .. });
     replies.set(usize::from(has_first) + usize::from(has_rest) + spec.hints.len());
     if has_first {
@@ -182,83 +176,61 @@ fn describe_part(
     (first, found): (i32, Found),
     replies: &mut Replies<'_>,
 ) {
-    let field = |replies: &mut Replies<'_>, name: &str, value: i32| {
-        replies.bulk(name.as_bytes());
-        replies.integer(i64::from(value));
-    };
-    let typed = |replies: &mut Replies<'_>, name: &str, fields: usize| {
-        replies.map(2);
-        replies.bulk(b"type");
-        replies.bulk(name.as_bytes());
-        replies.bulk(b"spec");
-        replies.map(fields);
-    };
     replies.map(3 + usize::from(!notes.is_empty()));
     if !notes.is_empty() {
-        replies.bulk(b"notes");
-        replies.bulk(notes.as_bytes());
+        replies.texts(&["notes", notes]);
     }
     replies.bulk(b"flags");
     names(access.iter().copied(), replies);
     replies.bulk(b"begin_search");
+    let start = [("startfrom", first)];
     match found {
-        Found::Unknown => typed(replies, "unknown", 0),
-        Found::Halved | Found::Behind(_) => {
-            let word = match found {
-                Found::Behind(word) => word,
-                _ => "STREAMS",
-            };
-            typed(replies, "keyword", 2);
-            replies.bulk(b"keyword");
-            replies.bulk(word.as_bytes());
-            field(replies, "startfrom", first);
-        }
+        Found::Unknown => describe_search("unknown", None, &[], replies),
+        Found::Halved => describe_search("keyword", Some("STREAMS"), &start, replies),
+        Found::Behind(word) => describe_search("keyword", Some(word), &start, replies),
         Found::Range { .. } | Found::Counted(_) => {
-            typed(replies, "index", 1);
-            field(replies, "index", first);
+            describe_search("index", None, &[("index", first)], replies);
         }
     }
     replies.bulk(b"find_keys");
+    let range = |last, step, limit| [("lastkey", last), ("keystep", step), ("limit", limit)];
+    let counted = |step| [("keynumidx", 0), ("firstkey", 1), ("keystep", step)];
     match found {
-        Found::Unknown => typed(replies, "unknown", 0),
-        Found::Range { .. } | Found::Behind(_) => {
-            let (last, step) = match found {
-                Found::Range { last, step } => (last, step),
-                _ => (0, 1),
-            };
-            typed(replies, "range", 3);
-            field(replies, "lastkey", last);
-            field(replies, "keystep", step);
-            field(replies, "limit", 0);
+        Found::Unknown => describe_search("unknown", None, &[], replies),
+        Found::Range { last, step } => {
+            describe_search("range", None, &range(last, step, 0), replies);
         }
-        Found::Halved => {
-            typed(replies, "range", 3);
-            field(replies, "lastkey", -1);
-            field(replies, "keystep", 1);
-            field(replies, "limit", 2);
-        }
-        Found::Counted(step) => {
-            typed(replies, "keynum", 3);
-            field(replies, "keynumidx", 0);
-            field(replies, "firstkey", 1);
-            field(replies, "keystep", step);
-        }
+        Found::Behind(_) => describe_search("range", None, &range(0, 1, 0), replies),
+        Found::Halved => describe_search("range", None, &range(-1, 1, 2), replies),
+        Found::Counted(step) => describe_search("keynum", None, &counted(step), replies),
+    }
+}
+
+/// Writes the value of `begin_search` or `find_keys`.
+fn describe_search(
+    kind: &str,
+    keyword: Option<&str>,
+    numbers: &[(&str, i32)],
+    replies: &mut Replies<'_>,
+) {
+    replies.map(2);
+    replies.texts(&["type", kind, "spec"]);
+    replies.map(usize::from(keyword.is_some()) + numbers.len());
+    if let Some(keyword) = keyword {
+        replies.texts(&["keyword", keyword]);
+    }
+    for (name, number) in numbers {
+        replies.bulk(name.as_bytes());
+        replies.integer(i64::from(*number));
     }
 }
 
 fn docs(args: Args<'_>, replies: &mut Replies<'_>) {
-    if args.len() == 2 {
-        replies.map(table::count());
-        for spec in table::all() {
-            document(spec, replies);
-        }
-        return;
-    }
-    let known: Vec<&Spec> = args
-        .iter()
-        .skip(2)
-        .filter_map(table::by_full_name)
-        .collect();
+    let names = args.iter().skip(2);
+    let known: Vec<&Spec> = match args.len() {
+        2 => table::all().collect(),
+        _ => names.filter_map(table::by_full_name).collect(),
+    };
     replies.map(known.len());
     for spec in known {
         document(spec, replies);
@@ -270,22 +242,12 @@ fn document(spec: &Spec, replies: &mut Replies<'_>) {
     let subcommands = usize::from(!spec.subcommands.is_empty());
     let deprecated = if spec.deprecated.is_some() { 3 } else { 0 };
     replies.map(4 + deprecated + subcommands);
-    for (title, text) in [
-        ("summary", spec.summary),
-        ("since", spec.since),
-        ("group", spec.group.name()),
-        ("complexity", spec.complexity),
-    ] {
-        replies.bulk(title.as_bytes());
-        replies.bulk(text.as_bytes());
-    }
+    replies.texts(&["summary", spec.summary, "since", spec.since]);
+    replies.texts(&["group", spec.group.name(), "complexity", spec.complexity]);
     if let Some((since, replaced_by)) = spec.deprecated {
         replies.bulk(b"doc_flags");
         names(std::iter::once("deprecated"), replies);
-        replies.bulk(b"deprecated_since");
-        replies.bulk(since.as_bytes());
-        replies.bulk(b"replaced_by");
-        replies.bulk(replaced_by.as_bytes());
+        replies.texts(&["deprecated_since", since, "replaced_by", replaced_by]);
     }
     if !spec.subcommands.is_empty() {
         replies.bulk(b"subcommands");
@@ -309,9 +271,7 @@ fn list(args: Args<'_>, replies: &mut Replies<'_>) {
         _ => return SYNTAX.reply(replies),
     };
     replies.array(wanted.len());
-    for name in wanted {
-        replies.bulk(name.as_bytes());
-    }
+    replies.texts(&wanted);
 }
 
 /// The command and subcommand names that pass a filter; `None` for an unknown filter.

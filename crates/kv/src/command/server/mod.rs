@@ -31,7 +31,7 @@ pub(super) const SPECS: &[Spec] = &[
         .flags(ANYTIME.with(Flags::ADMIN))
         .docs(Group::Server, "1.0.0")
         .summary("Shows all requests of all clients as they come."),
-    Spec::pure("asking", 1, asking)
+    Spec::pure("asking", 1, |_, replies| replies.ok())
         .flags(Flags::FAST)
         .categories(Categories::CONNECTION)
         .docs(Group::Cluster, "3.0.0")
@@ -96,20 +96,12 @@ const MODULE: &[Spec] = &[
         .flags(LOADING_STALE)
         .docs(Group::Server, "5.0.0")
         .summary("Lists the subcommands."),
-    Spec::pure("module|list", 2, nothing)
+    Spec::pure("module|list", 2, |_, replies| replies.array(0))
         .flags(Flags::ADMIN.with(Flags::NOSCRIPT))
         .tips(&["nondeterministic_output_order"])
         .docs(Group::Server, "4.0.0")
         .summary("Lists the modules: there is none."),
 ];
-
-fn asking(_: Args<'_>, replies: &mut Replies<'_>) {
-    replies.ok();
-}
-
-fn nothing(_: Args<'_>, replies: &mut Replies<'_>) {
-    replies.array(0);
-}
 
 /// ACL CAT: the categories, or the commands of one, subcommands as `container|name`.
 fn categories(args: Args<'_>, replies: &mut Replies<'_>) {
@@ -134,9 +126,7 @@ fn categories(args: Args<'_>, replies: &mut Replies<'_>) {
             });
             let wanted: Vec<&str> = wanted.map(|spec| spec.name).collect();
             replies.array(wanted.len());
-            for name in wanted {
-                replies.bulk(name.as_bytes());
-            }
+            replies.texts(&wanted);
         }
         _ => wrong_subcommand(args).reply(replies),
     }

@@ -197,17 +197,11 @@ pub(super) fn place_of(score: f64) -> Coordinates {
         bits,
         cuts: CUTS_MAX,
     };
-    let (
-        area,
-        Map {
-            longitudes,
-            latitudes,
-        },
-    ) = (cell.area(), SQUARE);
+    let area = cell.area();
     let within = |span: Span, middle: f64| middle.clamp(span.least, span.most);
     Coordinates {
-        longitude: within(longitudes, area.longitudes.middle()),
-        latitude: within(latitudes, area.latitudes.middle()),
+        longitude: within(SQUARE.longitudes, area.longitudes.middle()),
+        latitude: within(SQUARE.latitudes, area.latitudes.middle()),
     }
 }
 

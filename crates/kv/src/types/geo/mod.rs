@@ -60,17 +60,15 @@ pub(crate) const SPECS: &[Spec] = &[
 
 /// Longitude and latitude, as a client gives them.
 fn parse_place(longitude: &[u8], latitude: &[u8]) -> Result<Coordinates, Refusal> {
+    let longitude = parse_score(longitude).ok_or(NOT_A_FLOAT)?;
+    let latitude = parse_score(latitude).ok_or(NOT_A_FLOAT)?;
     let place = Coordinates {
-        longitude: parse_score(longitude).ok_or(NOT_A_FLOAT)?,
-        latitude: parse_score(latitude).ok_or(NOT_A_FLOAT)?,
+        longitude,
+        latitude,
     };
     if SQUARE.has(place) {
         return Ok(place);
     }
-    let Coordinates {
-        longitude,
-        latitude,
-    } = place;
     Err(Refusal::new(format!(
         "ERR invalid longitude,latitude pair {longitude:.6},{latitude:.6}"
     )))

@@ -16,7 +16,7 @@ use crate::limits::{COMBINED_ELEMENTS_MAX, PLACE_UNITS};
 use crate::refusal::{Refusal, SYNTAX, fixed, printed};
 use crate::spec::keys::stored_key;
 use crate::spec::{Clock, Event, Flags, Group, KeyHint, Keys, ONE_KEY, Spec, TWO_KEYS, Traits};
-use crate::types::collections::{integer, look};
+use crate::types::collections::{as_most, integer, look};
 use crate::types::sorted_sets::parse_score;
 
 const GEORADIUS: u16 = 213;
@@ -268,42 +268,27 @@ impl Request {
         let args = asked.args;
         let left = args.len() - at - 1;
         let word = args.get(at).to_ascii_lowercase();
-        let used = match word.as_slice() {
-            b"withdist" => {
-                self.with_distance = true;
-                0
-            }
-            b"withhash" => {
-                self.with_score = true;
-                0
-            }
-            b"withcoord" => {
-                self.with_place = true;
-                0
-            }
-            b"any" => {
-                self.is_any = true;
-                0
-            }
-            b"asc" | b"desc" => {
-                self.is_falling = Some(word == b"desc");
-                0
-            }
+        match word.as_slice() {
+            b"withdist" => self.with_distance = true,
+            b"withhash" => self.with_score = true,
+            b"withcoord" => self.with_place = true,
+            b"any" => self.is_any = true,
+            b"asc" | b"desc" => self.is_falling = Some(word == b"desc"),
             b"count" if left >= 1 => {
                 let count = integer(args.get(at + 1))?;
                 let count = u64::try_from(count).ok().filter(|count| *count > 0);
                 self.count = count.ok_or(COUNT_TOO_LOW)?;
-                1
+                return Ok(1);
             }
             _ if asked.way.form == Form::Search => return self.parse_area(asked, at, &word),
             b"store" | b"storedist" if left >= 1 && asked.way.may_store => {
                 self.stores = true;
                 self.stores_distance = word == b"storedist";
-                1
+                return Ok(1);
             }
             _ => return Err(SYNTAX),
-        };
-        Ok(used)
+        }
+        Ok(0)
     }
 
     /// Parses the options that only GEOSEARCH has.
@@ -411,10 +396,7 @@ impl Request {
                 meters,
             })
         });
-        let most = match self.count {
-            0 => usize::MAX,
-            count => usize::try_from(count).unwrap_or(usize::MAX),
-        };
+        let most = as_most(self.count);
         let mut found: Vec<Found<'_>> = if self.is_any {
             within.take(most).collect()
         } else {

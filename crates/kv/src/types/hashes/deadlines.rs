@@ -9,7 +9,7 @@ use kvorum_keyspace::{Keyspace, Located};
 use kvorum_resp::{Args, Replies};
 
 use super::request::{Change, Expire, only_fields};
-use super::{GROWS, PER_FIELD, RANDOM, TELLS, tell};
+use super::{GROWS, PER_FIELD, RANDOM, TELLS};
 use crate::encode::{Encoder, Ends, as_it_is};
 use crate::refusal::Refusal;
 use crate::spec::{Clock, Event, Flags, Group, ONE_KEY, Read, Spec};
@@ -90,19 +90,13 @@ const fn on_fields(spec: Spec) -> Spec {
 }
 
 const fn expiring<const OPERATION: u16>(summary: &'static str) -> Spec {
-    let (name, resolve) = (named(OPERATION).0, as_it_is::<OPERATION>);
-    on_fields(Spec::write(
-        OPERATION,
-        name,
-        -6,
-        resolve,
-        apply_hexpire::<OPERATION>,
-    ))
-    .keys(ONE_KEY, UPDATES)
-    .docs(Group::Hash, "7.4.0")
-    .summary(summary)
-    .clock(Clock::Used)
-    .event(Event::Own)
+    let (name, apply) = (named(OPERATION).0, apply_hexpire::<OPERATION>);
+    on_fields(Spec::verbatim::<OPERATION>(name, -6, apply))
+        .keys(ONE_KEY, UPDATES)
+        .docs(Group::Hash, "7.4.0")
+        .summary(summary)
+        .clock(Clock::Used)
+        .event(Event::Own)
 }
 
 const fn telling(operation: u16, name: &'static str, read: Read) -> Spec {
@@ -223,7 +217,7 @@ fn apply_hgetdel(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<
         return;
     };
     change_each(keyspace, request, replies, |hash, field, replies| {
-        tell(hash.field(field).map(|found| found.value), replies);
+        replies.bulk_or_null(hash.field(field).map(|found| found.value));
         hash.take_out(field).then_some("hdel")
     });
 }
@@ -240,7 +234,7 @@ fn apply_hgetex(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'
         replies,
         |hash, field, replies| {
             let found = hash.field(field);
-            tell(found.map(|found| found.value), replies);
+            replies.bulk_or_null(found.map(|found| found.value));
             let old = found?.deadline;
             if let Some(deadline) = request.ends?.deadline(clock) {
                 return Some(end_at(hash, field, deadline, clock));

@@ -14,7 +14,7 @@ use crate::encode::{Encoder, as_it_is, number};
 use crate::refusal::{NAN_OR_INFINITY, NOT_A_FLOAT, OVERFLOW, Refusal, fixed, wrong_arity};
 use crate::spec::{Clock, Cost, Event, Flags, Group, ONE_KEY, Read, Spec};
 use crate::types::collections::{
-    Draws, find_member, integer, look, member_of, scan, settle, take_out,
+    find_member, integer, look, member_of, scan, settle, take_out, tell_random,
 };
 use crate::types::strings::READ_WRITE;
 
@@ -287,16 +287,9 @@ fn value_of<'a>(keyspace: &Keyspace, hash: CollectionRef<'a>, field: &[u8]) -> O
     found.map(|element| element.value)
 }
 
-fn tell(value: Option<&[u8]>, replies: &mut Replies<'_>) {
-    match value {
-        Some(value) => replies.bulk(value),
-        None => replies.null(),
-    }
-}
-
 fn hget(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     if let Some(hash) = look(keyspace, args.get(1), Kind::Hash, replies) {
-        tell(value_of(keyspace, hash, args.get(2)), replies);
+        replies.bulk_or_null(value_of(keyspace, hash, args.get(2)));
     }
 }
 
@@ -306,7 +299,7 @@ fn hmget(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
         let finder = Finder::default();
         for field in args.iter().skip(2) {
             let found = find_member(keyspace, &finder, hash, field);
-            tell(found.map(|element| element.value), replies);
+            replies.bulk_or_null(found.map(|element| element.value));
         }
     }
 }
@@ -368,35 +361,7 @@ fn hvals(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
 }
 
 fn hrandfield(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    let (draws, with_values) = match Draws::parse(args, Some(b"withvalues")) {
-        Ok(request) => request,
-        Err(refusal) => return refusal.reply(replies),
-    };
-    let Some(hash) = look(keyspace, args.get(1), Kind::Hash, replies) else {
-        return;
-    };
-    let mut chance = keyspace.chance(keyspace.locate(args.get(1)).slot());
-    let fields = hash.fields(keyspace.expiry_clock());
-    let Some(places) = draws.places(keyspace, fields.len(), &mut chance, replies) else {
-        return;
-    };
-    keyspace.meter().on_places(places.len() as u64);
-    keyspace.meter().add(fields.numbering_units());
-    let drawn = fields.numbered(&places);
-    if let Draws::One = draws {
-        return tell(drawn.map(member_of).next(), replies);
-    }
-    if with_values {
-        replies.pairs(places.len());
-        for element in drawn {
-            replies.pair();
-            replies.bulk(member_of(element));
-            replies.bulk(element.value);
-        }
-    } else {
-        replies.array(places.len());
-        drawn.for_each(|element| replies.bulk(member_of(element)));
-    }
+    tell_random(keyspace, args, Kind::Hash, replies);
 }
 
 fn hscan(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {

@@ -93,19 +93,10 @@ pub(super) struct Change<'a> {
 
 impl<'a> Change<'a> {
     pub(super) fn parse(args: Args<'a>, is_set: bool) -> Result<Self, Refusal> {
-        let (name, width, timeless, two_times) = match is_set {
-            true => (
-                "hsetex",
-                2,
-                (&b"keepttl"[..], Ends::AsBefore),
-                TWO_TIMES_OF_SET,
-            ),
-            false => (
-                "hgetex",
-                1,
-                (&b"persist"[..], Ends::Never),
-                TWO_TIMES_OF_GET,
-            ),
+        let (name, width) = if is_set { ("hsetex", 2) } else { ("hgetex", 1) };
+        let (timeless, two_times) = match is_set {
+            true => ((b"keepttl", Ends::AsBefore), TWO_TIMES_OF_SET),
+            false => ((b"persist", Ends::Never), TWO_TIMES_OF_GET),
         };
         let (mut ends, mut needs_fields, mut needs_key) = (None, None, None);
         let (mut unit, mut fields, mut at) = (None, None, 0);

@@ -14,7 +14,7 @@ use kvorum_resp::{Args, Replies};
 
 use crate::encode::Encoder;
 use crate::limits::BITOP_BYTES_MAX;
-use crate::refusal::{Refusal, WRONG_TYPE, fixed};
+use crate::refusal::{Refusal, fixed};
 use crate::spec::{ALL_KEYS, Clock, Event, Flags, Group, ONE_KEY, Spec};
 use crate::types::strings::{text, text_or_reply};
 use registers::{Corrupt, Counter, REGISTERS, Registers, estimate};
@@ -172,7 +172,7 @@ fn merged<'a>(
     let (mut highest, mut is_dense, mut bytes) = (vec![0; REGISTERS], false, 0);
     keyspace.meter().add(REGISTERS as u64);
     for key in keys {
-        let Some(text) = text(keyspace.get(key)).map_err(|_| WRONG_TYPE)? else {
+        let Some(text) = text(keyspace.get(key))? else {
             continue;
         };
         let registers = text.flat().and_then(Registers::of).ok_or(NO_COUNTER)?;
@@ -201,7 +201,7 @@ fn pfcount(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
 }
 
 fn counted(keyspace: &Keyspace, key: &[u8]) -> Result<i64, Refusal> {
-    let Some(text) = text(keyspace.get(key)).map_err(|_| WRONG_TYPE)? else {
+    let Some(text) = text(keyspace.get(key))? else {
         return Ok(0);
     };
     let registers = text.flat().and_then(Registers::of).ok_or(NO_COUNTER)?;

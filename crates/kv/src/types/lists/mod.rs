@@ -10,7 +10,7 @@ use kvorum_resp::{Args, Replies};
 use crate::encode::{Encoder, as_it_is};
 use crate::refusal::{Refusal, SYNTAX, fixed, wrong_arity};
 use crate::spec::{Apply, Clock, Cost, Event, Flags, Group, ONE_KEY, Spec};
-use crate::types::collections::{amount, integer, look, settle, signed};
+use crate::types::collections::{amount, as_most, integer, look, settle, signed};
 
 pub(super) use description::TYPE;
 
@@ -349,14 +349,6 @@ fn apply_ltrim(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_
     replies.ok();
 }
 
-/// Converts a count to a limit; zero means all.
-fn as_most(count: u64) -> usize {
-    match usize::try_from(count) {
-        Ok(0) | Err(_) => usize::MAX,
-        Ok(count) => count,
-    }
-}
-
 fn resolve_lrem(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     signed(args.get(2))?;
     as_it_is::<LREM>(args, out)
@@ -430,11 +422,8 @@ fn lindex(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     match integer(args.get(2)) {
         Err(refusal) => refusal.reply(replies),
         Ok(index) => {
-            let place = place_of(index, list.len());
-            match place.and_then(|place| list.row().get(place)) {
-                Some(element) => replies.bulk(element.value),
-                None => replies.null(),
-            }
+            let element = place_of(index, list.len()).and_then(|place| list.row().get(place));
+            replies.bulk_or_null(element.map(|element| element.value));
         }
     }
 }

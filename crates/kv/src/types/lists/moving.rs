@@ -145,9 +145,7 @@ pub(super) fn resolve_lmpop(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(),
 }
 
 pub(super) fn apply_lmpop(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    let Ok((keys, word, count)) = taken_of(args, is_tail) else {
-        panic!("checked before it was logged");
-    };
+    let (keys, word, count) = taken_of(args, is_tail).expect("checked before it was logged");
     for key in keys.iter() {
         let Some((_, len)) = settle(keyspace, key, Kind::List, replies) else {
             return;

@@ -9,16 +9,15 @@ use kvorum_keyspace::collection::{CollectionRef, Element, Finder, HASH_BYTES, Ki
 use kvorum_keyspace::{Keyspace, Rule};
 use kvorum_resp::{Args, Replies};
 
-use crate::encode::{Encoder, as_it_is};
 use crate::limits::LISTED_MEMBERS_MAX;
 use crate::refusal::{Refusal, SYNTAX, fixed};
 use crate::spec::{
-    ALL_KEYS, Apply, COUNTED_KEYS, Clock, Cost, Event, Flags, Group, ONE_KEY, Read, Resolve, Spec,
-    Split, TWO_KEYS, Traits,
+    ALL_KEYS, Apply, COUNTED_KEYS, Clock, Cost, Event, Flags, Group, ONE_KEY, Read, Spec, Split,
+    TWO_KEYS, Traits,
 };
 use crate::types::collections::{
-    Draws, TOO_MUCH_REMOVED, amount, at_least, check_work, distinct, find_member, is_looked_for,
-    look, may_take_out, member_of, scan, settle, take_out,
+    TOO_MUCH_REMOVED, amount, as_most, at_least, check_work, distinct, find_member, is_looked_for,
+    look, may_take_out, member_of, resolve_counted_pop, scan, settle, take_out, tell_random,
 };
 use crate::types::lists::NUMKEYS;
 
@@ -71,7 +70,7 @@ const SPECS: &[Spec] = &[
         .docs(Group::Set, "1.0.0")
         .summary("Takes members out of a set.")
         .complexity(PER_MEMBER),
-    Spec::write(SPOP, "spop", -2, resolve_spop, apply_spop)
+    Spec::write(SPOP, "spop", -2, resolve_counted_pop::<SPOP>, apply_spop)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "access", "delete"])
         .tips(RANDOM)
@@ -89,34 +88,13 @@ const SPECS: &[Spec] = &[
         .event(Event::Chosen(|_, key| ["srem", "sadd"][key]))
         .docs(Group::Set, "1.0.0")
         .summary("Moves a member from one set to another."),
-    store(
-        SINTERSTORE,
-        "sinterstore",
-        as_it_is::<SINTERSTORE>,
-        apply_store::<INTERSECTION>,
-    )
-    .first_key(&["RW", "update"])
-    .docs(Group::Set, "1.0.0")
-    .summary("Keeps the members that several sets have in common.")
-    .complexity(ALL_MEMBERS),
-    store(
-        SUNIONSTORE,
-        "sunionstore",
-        as_it_is::<SUNIONSTORE>,
-        apply_store::<UNION>,
-    )
-    .docs(Group::Set, "1.0.0")
-    .summary("Keeps the members of several sets in one.")
-    .complexity(ALL_MEMBERS),
-    store(
-        SDIFFSTORE,
-        "sdiffstore",
-        as_it_is::<SDIFFSTORE>,
-        apply_store::<DIFFERENCE>,
-    )
-    .docs(Group::Set, "1.0.0")
-    .summary("Keeps the members that only the first of several sets has.")
-    .complexity(ALL_MEMBERS),
+    store::<SINTERSTORE>("sinterstore", apply_store::<INTERSECTION>)
+        .first_key(&["RW", "update"])
+        .summary("Keeps the members that several sets have in common."),
+    store::<SUNIONSTORE>("sunionstore", apply_store::<UNION>)
+        .summary("Keeps the members of several sets in one."),
+    store::<SDIFFSTORE>("sdiffstore", apply_store::<DIFFERENCE>)
+        .summary("Keeps the members that only the first of several sets has."),
     Spec::read(SISMEMBER, "sismember", 3, sismember)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
@@ -139,21 +117,14 @@ const SPECS: &[Spec] = &[
     combine(SMEMBERS, "smembers", 2, tell::<UNION>)
         .keys(ONE_KEY, TELLS)
         .cost(|_| Cost::Reply)
-        .docs(Group::Set, "1.0.0")
         .summary("Tells all members of a set.")
         .complexity("O(N) in the number of members"),
     combine(SINTER, "sinter", -2, tell::<INTERSECTION>)
-        .docs(Group::Set, "1.0.0")
-        .summary("Tells the members that several sets have in common.")
-        .complexity(ALL_MEMBERS),
+        .summary("Tells the members that several sets have in common."),
     combine(SUNION, "sunion", -2, tell::<UNION>)
-        .docs(Group::Set, "1.0.0")
-        .summary("Tells the members of several sets, each once.")
-        .complexity(ALL_MEMBERS),
+        .summary("Tells the members of several sets, each once."),
     combine(SDIFF, "sdiff", -2, tell::<DIFFERENCE>)
-        .docs(Group::Set, "1.0.0")
-        .summary("Tells the members that only the first of several sets has.")
-        .complexity(ALL_MEMBERS),
+        .summary("Tells the members that only the first of several sets has."),
     Spec::read(SINTERCARD, "sintercard", -3, sintercard)
         .flags(Flags::MOVABLEKEYS)
         .keys(COUNTED_KEYS, TELLS)
@@ -185,16 +156,20 @@ const fn combine(operation: u16, name: &'static str, arity: i32, run: Read) -> S
         .keys(ALL_KEYS, TELLS)
         .tips(ANY_ORDER)
         .clock(Clock::Unused)
+        .docs(Group::Set, "1.0.0")
+        .complexity(ALL_MEMBERS)
 }
 
 /// A command that stores a combination of sets under its first key.
-const fn store(operation: u16, name: &'static str, resolve: Resolve, apply: Apply) -> Spec {
-    Spec::write(operation, name, -3, resolve, apply)
+const fn store<const OPERATION: u16>(name: &'static str, apply: Apply) -> Spec {
+    Spec::verbatim::<OPERATION>(name, -3, apply)
         .flags(Flags::DENYOOM)
         .keys(ALL_KEYS, TELLS)
         .first_key(TARGET)
         .clock(Clock::Unused)
         .traits(Traits::ONLY_DEL_EVENT)
+        .docs(Group::Set, "1.0.0")
+        .complexity(ALL_MEMBERS)
 }
 
 fn apply_sadd(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
@@ -209,15 +184,6 @@ fn apply_sadd(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
 
 fn apply_srem(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     take_out(keyspace, args, Kind::Set, replies);
-}
-
-fn resolve_spop(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    match args.len() {
-        2 => {}
-        3 => drop(amount(args.get(2))?),
-        _ => return Err(SYNTAX),
-    }
-    as_it_is::<SPOP>(args, out)
 }
 
 fn apply_spop(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
@@ -448,31 +414,11 @@ fn keys_and_limit(args: Args<'_>) -> Result<(Args<'_>, usize), Refusal> {
         }
         limit = at_least(value, 0, LIMIT_NEGATIVE)?;
     }
-    let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-    Ok((keys, if limit == 0 { usize::MAX } else { limit }))
+    Ok((keys, as_most(limit)))
 }
 
 fn srandmember(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    let draws = match Draws::parse(args, None) {
-        Ok((draws, _)) => draws,
-        Err(refusal) => return refusal.reply(replies),
-    };
-    let Some(set) = look(keyspace, args.get(1), Kind::Set, replies) else {
-        return;
-    };
-    let mut chance = keyspace.chance(keyspace.locate(args.get(1)).slot());
-    let Some(places) = draws.places(keyspace, set.len(), &mut chance, replies) else {
-        return;
-    };
-    keyspace.meter().on_places(places.len() as u64);
-    match draws {
-        Draws::One if places.is_empty() => return replies.null(),
-        Draws::One => {}
-        _ => replies.array(places.len()),
-    }
-    for element in places.iter().filter_map(|place| set.row().get(*place)) {
-        replies.bulk(member_of(element));
-    }
+    tell_random(keyspace, args, Kind::Set, replies);
 }
 
 fn sscan(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {

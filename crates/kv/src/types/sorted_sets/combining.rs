@@ -12,10 +12,8 @@ use kvorum_resp::{Args, Replies};
 use super::{TELLS, parse_score, tell_pairs};
 use crate::encode::{Encoder, as_it_is};
 use crate::refusal::{Refusal, SYNTAX, WRONG_TYPE, fixed};
-use crate::spec::{
-    Apply, COUNTED_KEYS, Clock, Flags, Group, Read, Resolve, Spec, TARGET_AND_COUNTED_KEYS, Traits,
-};
-use crate::types::collections::{at_least, check_work, integer, is_looked_for, member_of};
+use crate::spec::{COUNTED_KEYS, Clock, Flags, Group, Read, Spec, TARGET_AND_COUNTED_KEYS, Traits};
+use crate::types::collections::{as_most, at_least, check_work, integer, is_looked_for, member_of};
 use crate::types::sets::LIMIT_NEGATIVE;
 
 const ZUNIONSTORE: u16 = 183;
@@ -31,30 +29,15 @@ const WEIGHT_NO_FLOAT: Refusal = fixed("ERR weight value is not a float");
 const ALL_MEMBERS: &str = "O(N log N) in the number of members of all sets";
 
 pub(super) const SPECS: &[Spec] = &[
-    store(
-        ZUNIONSTORE,
-        "zunionstore",
-        resolve::<ZUNIONSTORE>,
-        apply_store::<ZUNIONSTORE>,
-    )
-    .docs(Group::SortedSet, "2.0.0")
-    .summary("Keeps the members of several sorted sets in one."),
-    store(
-        ZINTERSTORE,
-        "zinterstore",
-        resolve::<ZINTERSTORE>,
-        apply_store::<ZINTERSTORE>,
-    )
-    .docs(Group::SortedSet, "2.0.0")
-    .summary("Keeps the members that several sorted sets have in common."),
-    store(
-        ZDIFFSTORE,
-        "zdiffstore",
-        resolve::<ZDIFFSTORE>,
-        apply_store::<ZDIFFSTORE>,
-    )
-    .docs(Group::SortedSet, "6.2.0")
-    .summary("Keeps the members that only the first of several sorted sets has."),
+    store::<ZUNIONSTORE>("zunionstore")
+        .docs(Group::SortedSet, "2.0.0")
+        .summary("Keeps the members of several sorted sets in one."),
+    store::<ZINTERSTORE>("zinterstore")
+        .docs(Group::SortedSet, "2.0.0")
+        .summary("Keeps the members that several sorted sets have in common."),
+    store::<ZDIFFSTORE>("zdiffstore")
+        .docs(Group::SortedSet, "6.2.0")
+        .summary("Keeps the members that only the first of several sorted sets has."),
     combine(ZUNION, "zunion", tell::<ZUNION>)
         .docs(Group::SortedSet, "6.2.0")
         .summary("Tells the members of several sorted sets, each once."),
@@ -69,8 +52,9 @@ pub(super) const SPECS: &[Spec] = &[
         .summary("Counts the members that several sorted sets have in common."),
 ];
 
-const fn store(operation: u16, name: &'static str, resolve: Resolve, apply: Apply) -> Spec {
-    Spec::write(operation, name, -4, resolve, apply)
+const fn store<const OPERATION: u16>(name: &'static str) -> Spec {
+    let apply = apply_store::<OPERATION>;
+    Spec::write(OPERATION, name, -4, resolve::<OPERATION>, apply)
         .flags(Flags::DENYOOM.with(Flags::MOVABLEKEYS))
         .keys(TARGET_AND_COUNTED_KEYS, TELLS)
         .first_key(&["OW", "update"])
@@ -114,20 +98,9 @@ impl Aggregate {
             // An infinity and its opposite.
             Self::Sum if (one + other).is_nan() => 0.0,
             Self::Sum => one + other,
-            Self::Least => {
-                if other < one {
-                    other
-                } else {
-                    one
-                }
-            }
-            Self::Most => {
-                if other > one {
-                    other
-                } else {
-                    one
-                }
-            }
+            Self::Least if other < one => other,
+            Self::Most if other > one => other,
+            Self::Least | Self::Most => one,
         }
     }
 }
@@ -295,20 +268,13 @@ impl<'a> Request<'a> {
             _ => {
                 self.sources.sort_by_key(|source| source.set.len());
                 let (first, others) = (&self.sources[0], &self.sources[1..]);
-                let most = if self.limit == 0 {
-                    u64::MAX
-                } else {
-                    self.limit
-                };
                 let common = first.members().filter_map(|(member, score)| {
                     let mut scores = others.iter().map(|source| source.score_of(locator, member));
                     let sum =
                         scores.try_fold(score, |sum, score| Some(self.aggregate.of(sum, score?)));
                     Some((member, sum?))
                 });
-                common
-                    .take(usize::try_from(most).unwrap_or(usize::MAX))
-                    .collect()
+                common.take(as_most(self.limit)).collect()
             }
         };
         found.sort_by_cached_key(|(member, score)| score::key(*score, member));

@@ -9,7 +9,8 @@ use crate::encode::{Encoder, as_it_is, number};
 use crate::refusal::{NOT_A_FLOAT, Refusal, SYNTAX, fixed, wrong_arity};
 use crate::spec::{Apply, COUNTED_KEYS, Clock, Cost, Event, Flags, Group, ONE_KEY, Spec, Split};
 use crate::types::collections::{
-    Draws, TOO_MUCH_REMOVED, amount, look, may_take_out, pops_from, scan, settle,
+    TOO_MUCH_REMOVED, amount, look, may_take_out, pops_from, resolve_counted_pop, scan, settle,
+    take_out, tell_random,
 };
 use crate::types::lists::taken_of;
 
@@ -138,7 +139,7 @@ const SPECS: &[Spec] = &[
 ];
 
 const fn popping<const OPERATION: u16>(name: &'static str, apply: Apply) -> Spec {
-    Spec::write(OPERATION, name, -2, resolve_pop::<OPERATION>, apply)
+    Spec::write(OPERATION, name, -2, resolve_counted_pop::<OPERATION>, apply)
         .flags(Flags::FAST)
         .keys(ONE_KEY, TAKES)
         .clock(Clock::Unused)
@@ -205,12 +206,7 @@ fn encode_zadd(args: Args<'_>, mut flags: u8, out: &mut Encoder<'_>) -> Result<(
     if has(how::NX) && has(how::XX) {
         return Err(NX_AND_XX);
     }
-    if [how::GT, how::LT, how::NX]
-        .into_iter()
-        .filter(|flag| has(*flag))
-        .count()
-        > 1
-    {
+    if (flags & (how::GT | how::LT | how::NX)).count_ones() > 1 {
         return Err(GT_LT_NX);
     }
     if has(how::INCR) && pairs.len() > 2 {
@@ -225,11 +221,6 @@ fn encode_zadd(args: Args<'_>, mut flags: u8, out: &mut Encoder<'_>) -> Result<(
             .argument(pairs.get(at + 1));
     }
     Ok(())
-}
-
-/// Whether a logged ZADD adds to a score.
-fn is_increment(args: Args<'_>) -> bool {
-    args.get(1)[0] & how::INCR != 0
 }
 
 /// The outcome of a ZADD.
@@ -295,27 +286,7 @@ fn tell_score(score: Option<f64>, replies: &mut Replies<'_>) {
 }
 
 fn apply_zrem(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    let Some((at, len)) = settle(keyspace, args.get(0), Kind::SortedSet, replies) else {
-        return;
-    };
-    let removed = if len == 0 {
-        0
-    } else {
-        keyspace.edit_collection(at, Kind::SortedSet, |set| {
-            let members = args.iter().skip(1);
-            members.filter(|member| set.take_scored(member)).count()
-        })
-    };
-    replies.integer(removed as i64);
-}
-
-fn resolve_pop<const OPERATION: u16>(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    match args.len() {
-        2 => {}
-        3 => drop(amount(args.get(2))?),
-        _ => return Err(SYNTAX),
-    }
-    as_it_is::<OPERATION>(args, out)
+    take_out(keyspace, args, Kind::SortedSet, replies);
 }
 
 fn apply_pop<const IS_MAX: bool>(
@@ -398,9 +369,7 @@ fn resolve_zmpop(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
 }
 
 fn apply_zmpop(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    let Ok((keys, word, count)) = taken_of(args, is_max) else {
-        panic!("checked before it was logged");
-    };
+    let (keys, word, count) = taken_of(args, is_max).expect("checked before it was logged");
     for key in keys.iter() {
         let Some((_, len)) = settle(keyspace, key, Kind::SortedSet, replies) else {
             return;
@@ -498,27 +467,7 @@ fn tell_elements(elements: &[Element<'_>], with_scores: bool, replies: &mut Repl
 }
 
 fn zrandmember(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    let (draws, with_scores) = match Draws::parse(args, Some(b"withscores")) {
-        Ok(request) => request,
-        Err(refusal) => return refusal.reply(replies),
-    };
-    let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) else {
-        return;
-    };
-    let mut chance = keyspace.chance(keyspace.locate(args.get(1)).slot());
-    let Some(places) = draws.places(keyspace, set.len(), &mut chance, replies) else {
-        return;
-    };
-    keyspace.meter().on_places(places.len() as u64);
-    let drawn: Vec<_> = places
-        .iter()
-        .filter_map(|place| set.row().get(*place))
-        .collect();
-    match (draws, drawn.first()) {
-        (Draws::One, None) => replies.null(),
-        (Draws::One, Some(element)) => replies.bulk(score::member_of(*element)),
-        _ => tell_elements(&drawn, with_scores, replies),
-    }
+    tell_random(keyspace, args, Kind::SortedSet, replies);
 }
 
 fn zscan(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
@@ -526,7 +475,8 @@ fn zscan(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
 }
 
 fn zadd_event(args: Args<'_>, _: usize) -> &'static str {
-    if is_increment(args) { "zincr" } else { "zadd" }
+    let is_increment = args.get(1)[0] & how::INCR != 0;
+    if is_increment { "zincr" } else { "zadd" }
 }
 
 fn zmpop_event(args: Args<'_>, _: usize) -> &'static str {

@@ -13,7 +13,7 @@ use super::{TELLS, tell_elements};
 use crate::encode::{Encoder, as_it_is};
 use crate::limits::{COMBINED_ELEMENTS_MAX, PLACE_UNITS};
 use crate::refusal::{Refusal, SYNTAX, fixed};
-use crate::spec::{Clock, Cost, Flags, Group, ONE_KEY, Read, Resolve, Spec, TWO_KEYS, Traits};
+use crate::spec::{Clock, Cost, Flags, Group, ONE_KEY, Read, Spec, TWO_KEYS, Traits};
 use crate::types::collections::{
     TOO_MUCH_AT_ONCE, TOO_MUCH_REMOVED, integer, look, may_take_out, settle,
 };
@@ -107,30 +107,15 @@ pub(super) const SPECS: &[Spec] = &[
         .docs(Group::SortedSet, "2.8.9")
         .summary("Counts the members between two of one score.")
         .complexity("O(log N) in the number of members"),
-    removal(
-        ZREMRANGEBYRANK,
-        "zremrangebyrank",
-        resolve::<ZREMRANGEBYRANK, PLACES>,
-        PLACES,
-    )
-    .docs(Group::SortedSet, "2.0.0")
-    .summary("Takes out the members between two places."),
-    removal(
-        ZREMRANGEBYSCORE,
-        "zremrangebyscore",
-        resolve::<ZREMRANGEBYSCORE, SCORES>,
-        SCORES,
-    )
-    .docs(Group::SortedSet, "1.2.0")
-    .summary("Takes out the members between two scores."),
-    removal(
-        ZREMRANGEBYLEX,
-        "zremrangebylex",
-        resolve::<ZREMRANGEBYLEX, BYTES>,
-        BYTES,
-    )
-    .docs(Group::SortedSet, "2.8.9")
-    .summary("Takes out the members between two of one score."),
+    removal::<ZREMRANGEBYRANK, PLACES>("zremrangebyrank")
+        .docs(Group::SortedSet, "2.0.0")
+        .summary("Takes out the members between two places."),
+    removal::<ZREMRANGEBYSCORE, SCORES>("zremrangebyscore")
+        .docs(Group::SortedSet, "1.2.0")
+        .summary("Takes out the members between two scores."),
+    removal::<ZREMRANGEBYLEX, BYTES>("zremrangebylex")
+        .docs(Group::SortedSet, "2.8.9")
+        .summary("Takes out the members between two of one score."),
 ];
 
 const fn range_read(operation: u16, name: &'static str, read: Read) -> Spec {
@@ -141,13 +126,9 @@ const fn range_read(operation: u16, name: &'static str, read: Read) -> Spec {
         .complexity(OF_PART)
 }
 
-const fn removal(operation: u16, name: &'static str, resolve: Resolve, by: u8) -> Spec {
-    let apply = match by {
-        PLACES => apply_removal::<PLACES>,
-        SCORES => apply_removal::<SCORES>,
-        _ => apply_removal::<BYTES>,
-    };
-    Spec::write(operation, name, 4, resolve, apply)
+const fn removal<const OPERATION: u16, const BY: u8>(name: &'static str) -> Spec {
+    let apply = apply_removal::<BY>;
+    Spec::write(OPERATION, name, 4, resolve::<OPERATION, BY>, apply)
         .keys(ONE_KEY, &["RW", "delete"])
         .complexity(REMOVED)
         .clock(Clock::Unused)
@@ -348,9 +329,8 @@ fn resolve_zrangestore(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refu
 }
 
 fn apply_zrangestore(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    let Ok(request) = Request::parse(args.skip(2), ANY, false, true) else {
-        panic!("checked before it was logged");
-    };
+    let request =
+        Request::parse(args.skip(2), ANY, false, true).expect("checked before it was logged");
     let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) else {
         return;
     };
@@ -391,9 +371,7 @@ fn resolve<const OPERATION: u16, const BY: u8>(
 }
 
 fn apply_removal<const BY: u8>(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    let Ok(ends) = Ends::parse(BY, args.get(1), args.get(2)) else {
-        panic!("checked before it was logged");
-    };
+    let ends = Ends::parse(BY, args.get(1), args.get(2)).expect("checked before it was logged");
     let Some((at, _)) = settle(keyspace, args.get(0), Kind::SortedSet, replies) else {
         return;
     };

@@ -144,9 +144,7 @@ impl<'a> Range<'a> {
             consumer: args.iter().nth(3),
         })
     }
-}
 
-impl Range<'_> {
     /// Whether an entry has reached the minimum idle time.
     fn has_idle(&self, pending: &Pending, now_ms: u64) -> bool {
         now_ms.saturating_sub(pending.delivered_ms) >= self.idle_ms
@@ -315,6 +313,7 @@ pub(super) fn longest_idle<'a>(
 }
 
 /// The arguments of XCLAIM behind the consumer.
+#[derive(Default)]
 struct Claim {
     idle_ms: u64,
     ids: Vec<Id>,
@@ -340,10 +339,7 @@ impl Claim {
             idle_ms,
             ids,
             delivered_ms: now_ms,
-            times: None,
-            is_forced: false,
-            is_only_ids: false,
-            last: Id::MIN,
+            ..Self::default()
         };
         while let Some(word) = rest.next() {
             let is = |option: &[u8]| word.eq_ignore_ascii_case(option);
@@ -488,12 +484,8 @@ impl AutoClaim {
         let mut request = Self {
             claim: Claim {
                 idle_ms: not_below_zero(args.get(0), NO_IDLE_AUTO)?,
-                ids: Vec::new(),
                 delivered_ms: now_ms,
-                times: None,
-                is_forced: false,
-                is_only_ids: false,
-                last: Id::MIN,
+                ..Claim::default()
             },
             from: parse_start(args.get(1))?,
             count: 100,
@@ -530,9 +522,7 @@ struct Claimed {
 
 fn apply_xautoclaim(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let now_ms = keyspace.clock().get();
-    let Ok(request) = AutoClaim::parse(args.skip(3), now_ms) else {
-        panic!("checked before it was logged");
-    };
+    let request = AutoClaim::parse(args.skip(3), now_ms).expect("checked before it was logged");
     let Some(group) = settled_group(keyspace, args, replies) else {
         return;
     };

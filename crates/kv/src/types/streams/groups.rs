@@ -3,17 +3,18 @@
 use kvorum_base::name::key_of;
 use kvorum_keyspace::collection::Kind;
 use kvorum_keyspace::collection::stream::{Group, Id};
-use kvorum_keyspace::{Keyspace, Rule, ValueRef};
+use kvorum_keyspace::{Keyspace, Rule};
 use kvorum_resp::{Args, Replies};
 
 use super::claiming::{XAUTOCLAIM, XCLAIM};
 use super::ids::{parse_any, parse_id};
 use super::reading::{Request, XREADGROUP};
+use super::waiting::stream_at;
 use super::{edit, stream_of};
 use crate::encode::{Encoder, as_it_is};
 use crate::limits::{PENDING_LET_GO_MAX, PLACE_UNITS};
 use crate::refusal::{Refusal, fixed, shown, wrong_subcommand};
-use crate::spec::{Apply, Clock, Event, Flags, Group as Page, Resolve, SECOND_KEY, Spec};
+use crate::spec::{Apply, Clock, Event, Flags, Group as Page, SECOND_KEY, Spec};
 use crate::types::collections::{integer, settle};
 
 const CREATE: u16 = 268;
@@ -38,78 +39,43 @@ pub(super) const SPECS: &[Spec] = &[Spec::container("xgroup", XGROUP)
     .summary("Commands about groups of consumers.")];
 
 const XGROUP: &[Spec] = &[
-    group(
-        CREATE,
-        "xgroup|create",
-        -5,
-        resolve::<CREATE>,
-        apply_create,
-        &["RW", "insert"],
-    )
-    .flags(Flags::DENYOOM)
-    .docs(Page::Stream, "5.0.0")
-    .summary("Makes a group."),
-    group(
-        CREATECONSUMER,
-        "xgroup|createconsumer",
-        5,
-        as_it_is::<CREATECONSUMER>,
-        apply_createconsumer,
-        &["RW", "insert"],
-    )
-    .flags(Flags::DENYOOM)
-    .event(Event::Own)
-    .docs(Page::Stream, "6.2.0")
-    .summary("Makes a consumer."),
-    group(
-        DELCONSUMER,
-        "xgroup|delconsumer",
-        5,
-        as_it_is::<DELCONSUMER>,
-        apply_delconsumer,
-        &["RW", "delete"],
-    )
-    .docs(Page::Stream, "5.0.0")
-    .summary("Takes away a consumer with what is pending.")
-    .complexity("O(M log N) for M pending entries"),
-    group(
-        DESTROY,
-        "xgroup|destroy",
-        4,
-        as_it_is::<DESTROY>,
-        apply_destroy,
-        &["RW", "delete"],
-    )
-    .docs(Page::Stream, "5.0.0")
-    .summary("Takes away a group with what is pending.")
-    .complexity("O(log N) in the number of pending entries; memory is freed later"),
+    group::<CREATE>("xgroup|create", -5, apply_create)
+        .keys(SECOND_KEY, &["RW", "insert"])
+        .flags(Flags::DENYOOM)
+        .docs(Page::Stream, "5.0.0")
+        .summary("Makes a group."),
+    group::<CREATECONSUMER>("xgroup|createconsumer", 5, apply_createconsumer)
+        .keys(SECOND_KEY, &["RW", "insert"])
+        .flags(Flags::DENYOOM)
+        .event(Event::Own)
+        .docs(Page::Stream, "6.2.0")
+        .summary("Makes a consumer."),
+    group::<DELCONSUMER>("xgroup|delconsumer", 5, apply_delconsumer)
+        .keys(SECOND_KEY, &["RW", "delete"])
+        .docs(Page::Stream, "5.0.0")
+        .summary("Takes away a consumer with what is pending.")
+        .complexity("O(M log N) for M pending entries"),
+    group::<DESTROY>("xgroup|destroy", 4, apply_destroy)
+        .keys(SECOND_KEY, &["RW", "delete"])
+        .docs(Page::Stream, "5.0.0")
+        .summary("Takes away a group with what is pending.")
+        .complexity("O(log N) in the number of pending entries; memory is freed later"),
     Spec::pure("xgroup|help", 2, |_, replies| SPECS[0].help(replies))
         .flags(Flags::LOADING.with(Flags::STALE))
         .docs(Page::Stream, "5.0.0")
         .summary("Lists the subcommands."),
-    group(
-        SETID,
-        "xgroup|setid",
-        -5,
-        resolve::<SETID>,
-        apply_setid,
-        &["RW", "update"],
-    )
-    .docs(Page::Stream, "5.0.0")
-    .summary("Sets what a group counts as delivered."),
+    group::<SETID>("xgroup|setid", -5, apply_setid)
+        .keys(SECOND_KEY, &["RW", "update"])
+        .docs(Page::Stream, "5.0.0")
+        .summary("Sets what a group counts as delivered."),
 ];
 
-const fn group(
-    operation: u16,
-    name: &'static str,
-    arity: i32,
-    resolve: Resolve,
-    apply: Apply,
-    access: &'static [&'static str],
-) -> Spec {
-    Spec::write(operation, name, arity, resolve, apply)
-        .keys(SECOND_KEY, access)
-        .clock(Clock::Used)
+const fn group<const OPERATION: u16>(name: &'static str, arity: i32, apply: Apply) -> Spec {
+    let resolve = match OPERATION {
+        CREATE | SETID => resolve::<OPERATION>,
+        _ => as_it_is::<OPERATION>,
+    };
+    Spec::write(OPERATION, name, arity, resolve, apply).clock(Clock::Used)
 }
 
 /// The options of XGROUP CREATE and SETID.
@@ -162,10 +128,8 @@ fn resolve<const OPERATION: u16>(args: Args<'_>, out: &mut Encoder<'_>) -> Resul
 }
 
 fn options_of(args: Args<'_>, is_create: bool) -> Options {
-    match Options::parse(args.skip(4), is_create) {
-        Ok(Some(options)) => options,
-        _ => panic!("checked before it was logged"),
-    }
+    let options = Options::parse(args.skip(4), is_create).ok().flatten();
+    options.expect("checked before it was logged")
 }
 
 /// The error for a stream that exists and lacks the group.
@@ -265,11 +229,7 @@ fn apply_destroy(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<
 /// Existing consumers may read when memory is full, or no client could drain a stream.
 pub(crate) fn makes_consumer(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> bool {
     let is_new = |key: &[u8], group: &[u8], name: &[u8]| {
-        let found = keyspace.found(keyspace.locate(key));
-        let Some(ValueRef::Collection(found)) = found.map(|found| found.value) else {
-            return false;
-        };
-        let stream = (found.kind() == Kind::Stream).then(|| found.as_stream());
+        let stream = stream_at(keyspace, key);
         let group = stream.and_then(|stream| Some((stream, stream.group(group)?)));
         group.is_some_and(|(stream, group)| stream.consumer(group.number, name).is_none())
     };

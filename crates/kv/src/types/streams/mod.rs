@@ -9,7 +9,7 @@
 use kvorum_base::name::key_of;
 use kvorum_keyspace::collection::Kind;
 use kvorum_keyspace::collection::stream::{Id, StreamEdit, StreamRef};
-use kvorum_keyspace::{Keyspace, Located, Rule, ValueRef};
+use kvorum_keyspace::{Keyspace, Located, Rule};
 use kvorum_resp::{Args, Replies};
 
 use crate::encode::{Encoder, as_it_is};
@@ -151,13 +151,7 @@ impl Room {
 
 /// The stream of a key whose type was checked; empty if the key is absent.
 fn stream_of<'a>(keyspace: &'a Keyspace, key: &[u8]) -> StreamRef<'a> {
-    match keyspace
-        .found(keyspace.locate(key))
-        .map(|found| found.value)
-    {
-        Some(ValueRef::Collection(stream)) => stream.as_stream(),
-        _ => StreamRef::EMPTY,
-    }
+    waiting::stream_at(keyspace, key).unwrap_or(StreamRef::EMPTY)
 }
 
 /// The error for a missing key or group. Some commands add to its text.
@@ -203,10 +197,8 @@ fn resolve_xadd(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
 }
 
 fn apply_xadd(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    let options = Options::parse(args.skip(1), true, true).ok();
-    let Some((options, wanted)) = options.and_then(|options| Some((options, options.id?))) else {
-        panic!("checked before it was logged");
-    };
+    let options = Options::parse(args.skip(1), true, true).expect("checked before it was logged");
+    let wanted = options.id.expect("checked before it was logged");
     let Some((at, len)) = settle(keyspace, args.get(0), Kind::Stream, replies) else {
         return;
     };
@@ -270,9 +262,7 @@ fn resolve_xtrim(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
 }
 
 fn apply_xtrim(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    let Ok(options) = Options::parse(args.skip(1), false, true) else {
-        panic!("checked before it was logged");
-    };
+    let options = Options::parse(args.skip(1), false, true).expect("checked before it was logged");
     let Some((at, len)) = settle(keyspace, args.get(0), Kind::Stream, replies) else {
         return;
     };
@@ -337,9 +327,7 @@ fn resolve_xsetid(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> 
 }
 
 fn apply_xsetid(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    let Ok(marks) = Marks::parse(args.skip(1)) else {
-        panic!("checked before it was logged");
-    };
+    let marks = Marks::parse(args.skip(1)).expect("checked before it was logged");
     let Some((at, len)) = settle(keyspace, args.get(0), Kind::Stream, replies) else {
         return;
     };

@@ -18,18 +18,16 @@ use super::progress::Progress;
 use super::ranges::{look, tell_entries, tell_entry, tell_id_and_fields};
 use super::waiting::{FOR_ENTRIES, FOR_NEW_ENTRIES};
 use super::{Room, TELLS, edit, no_group, stream_of};
-use crate::encode::{Encoder, RELATIVE_MS_MAX, as_it_is};
+use crate::encode::{Encoder, as_it_is};
 use crate::refusal::{Refusal, SYNTAX, fixed};
 use crate::spec::keys::{keys_at, words_of};
 use crate::spec::{Clock, Cost, Event, Flags, Group as Page, Keys, Spec, Split};
 use crate::types::collections::{integer, settle};
+use crate::types::timeouts::whole_milliseconds;
 
 pub(super) const XREADGROUP: u16 = 264;
 const XREAD: u16 = 283;
 
-const NO_TIMEOUT: Refusal = fixed("ERR timeout is not an integer or out of range");
-const TIMEOUT_NEGATIVE: Refusal = fixed("ERR timeout is negative");
-const TIMEOUT_TOO_LONG: Refusal = fixed("ERR timeout is out of range");
 const UNBALANCED: Refusal = fixed(
     "ERR Unbalanced 'xread' list of streams: for each stream key an ID or '$' must be specified.",
 );
@@ -138,7 +136,7 @@ impl<'a> Request<'a> {
             let left = args.len() - at - 1;
             if (is(b"block") || !is_group && is(PINNING)) && left > 0 {
                 is_pinning = is(PINNING);
-                wait_ms = Some(timeout(args.get(at + 1))?);
+                wait_ms = Some(whole_milliseconds(args.get(at + 1)).map_err(fixed)?);
             } else if is(b"count") && left > 0 {
                 count = match integer(args.get(at + 1))? {
                     ..=0 => u64::MAX,
@@ -193,15 +191,6 @@ impl<'a> Request<'a> {
 
     pub(super) fn streams(&self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + use<'a> {
         self.keys.iter().zip(self.ids.iter())
-    }
-}
-
-/// For how long a client waits for an entry.
-fn timeout(text: &[u8]) -> Result<u64, Refusal> {
-    match integer(text).map_err(|_| NO_TIMEOUT)? {
-        ..0 => Err(TIMEOUT_NEGATIVE),
-        ms @ 0..=RELATIVE_MS_MAX => Ok(ms.unsigned_abs()),
-        _ => Err(TIMEOUT_TOO_LONG),
     }
 }
 
@@ -310,13 +299,8 @@ struct Share<'a> {
 }
 
 fn apply_xreadgroup(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    let request = Request::parse(args, true).ok();
-    let Some((request, reader)) = request.and_then(|request| {
-        let reader = request.reader?;
-        Some((request, reader))
-    }) else {
-        panic!("checked before it was logged");
-    };
+    let request = Request::parse(args, true).expect("checked before it was logged");
+    let reader = request.reader.expect("checked before it was logged");
     let mut wanted = Vec::new();
     for (key, id) in request.streams() {
         if settle(keyspace, key, Kind::Stream, replies).is_none() {

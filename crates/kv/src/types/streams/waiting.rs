@@ -5,9 +5,9 @@
 //! nothing, it replies the resolved ids in one simple string, and they replace the ids in the request
 //! ([`go_on_waiting`]). On an empty stream, `+` acts like `$`.
 
+use kvorum_keyspace::Keyspace;
 use kvorum_keyspace::collection::Kind;
 use kvorum_keyspace::collection::stream::{Consumer, Id, StreamRef};
-use kvorum_keyspace::{Keyspace, ValueRef};
 use kvorum_resp::{Args, ArgsBuf};
 
 use super::ids::parse_id;
@@ -17,6 +17,7 @@ use crate::refusal::Refusal;
 use crate::spec::Waits;
 use crate::spec::keys::keys_at;
 use crate::types::blocked::{Blocked, Demand, Preview};
+use crate::types::collections::peek;
 
 const BLOCK: &[u8] = b"BLOCK";
 const NAME: &[u8] = b"xread";
@@ -36,16 +37,8 @@ fn for_ms(args: Args<'_>, is_group: bool) -> Result<Option<u64>, Refusal> {
 }
 
 /// The stream of a key; an empty one if the key is absent, none if it holds something else.
-fn stream_at<'a>(keyspace: &'a Keyspace, key: &[u8]) -> Option<StreamRef<'a>> {
-    match keyspace.found(keyspace.locate(key)) {
-        None => Some(StreamRef::EMPTY),
-        Some(found) => match found.value {
-            ValueRef::Collection(stream) if stream.kind() == Kind::Stream => {
-                Some(stream.as_stream())
-            }
-            _ => None,
-        },
-    }
+pub(super) fn stream_at<'a>(keyspace: &'a Keyspace, key: &[u8]) -> Option<StreamRef<'a>> {
+    Some(peek(keyspace, key, Kind::Stream)?.as_stream())
 }
 
 fn request_of(blocked: Blocked<'_>) -> Request<'_> {

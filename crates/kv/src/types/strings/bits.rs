@@ -9,7 +9,7 @@ use kvorum_resp::{Args, Replies};
 
 use crate::encode::{Encoder, number};
 use crate::limits::{BITOP_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX, WRONG_TYPE};
+use crate::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX};
 use crate::spec::{Clock, Cost, Event, Flags, Group, Keys, ONE_KEY, Spec, Traits};
 use crate::types::strings::{put_made, string_bytes_max, text, text_or_reply};
 use crate::work::Work;
@@ -113,11 +113,6 @@ fn apply_setbit(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'
     replies.integer(i64::from(byte.unwrap_or(0) & mask != 0));
 }
 
-fn bit_of(text: &[u8], offset: u64) -> bool {
-    let byte = text.get((offset / 8) as usize).copied().unwrap_or(0);
-    byte & 0x80 >> (offset % 8) != 0
-}
-
 fn getbit(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let offset = match parse_offset(args.get(2), None, keyspace.follows(Rule::LongStrings)) {
         Ok(offset) => offset,
@@ -125,7 +120,8 @@ fn getbit(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     };
     if let Some(text) = text_or_reply(keyspace.get(args.get(1)), replies) {
         let piece = text.unwrap_or_default().piece_at((offset / 8) as usize);
-        replies.integer(i64::from(bit_of(piece, offset % 8)));
+        let byte = piece.first().copied().unwrap_or(0);
+        replies.integer(i64::from(byte & 0x80 >> (offset % 8) != 0));
     }
 }
 
@@ -355,7 +351,7 @@ fn bitcount(keyspace: &Keyspace, args: Args<'_>) -> Box<dyn Work> {
         4 | 5 => Part::parse(args, 2, false),
         _ => Err(SYNTAX),
     };
-    let (part, text) = match part.and_then(|part| Ok((part, string(keyspace, args)?))) {
+    let (part, text) = match part.and_then(|part| Ok((part, text(keyspace.get(args.get(1)))?))) {
         Ok(found) => found,
         Err(refusal) => return Box::new(refusal),
     };
@@ -370,11 +366,6 @@ fn bitcount(keyspace: &Keyspace, args: Args<'_>) -> Box<dyn Work> {
     }
 }
 
-/// The string of the key in a request.
-fn string<'a>(keyspace: &'a Keyspace, args: Args<'_>) -> Result<Option<Text<'a>>, Refusal> {
-    text(keyspace.get(args.get(1))).map_err(|_| WRONG_TYPE)
-}
-
 fn bitpos(keyspace: &Keyspace, args: Args<'_>) -> Box<dyn Work> {
     let wanted = match parse_integer(args.get(2)) {
         Some(bit @ 0..=1) => Ok(bit == 1),
@@ -386,7 +377,7 @@ fn bitpos(keyspace: &Keyspace, args: Args<'_>) -> Box<dyn Work> {
         4..=6 => Ok((set, Part::parse(args, 3, true)?)),
         _ => Err(SYNTAX),
     });
-    let found = part.and_then(|(set, part)| Ok((set, part, string(keyspace, args)?)));
+    let found = part.and_then(|(set, part)| Ok((set, part, text(keyspace.get(args.get(1)))?)));
     let (set, part, text) = match found {
         Ok(found) => found,
         Err(refusal) => return Box::new(refusal),
@@ -490,7 +481,7 @@ fn against_others(operation: u8, mut first: Vec<u8>, others: &[&[u8]]) -> Vec<u8
 
 fn combined(keyspace: &Keyspace, operation: u8, keys: Args<'_>) -> Result<Vec<u8>, Refusal> {
     let texts = keys.iter().map(|key| {
-        let text = text(keyspace.get(key)).map_err(|_| WRONG_TYPE)?;
+        let text = text(keyspace.get(key))?;
         Ok(text.unwrap_or_default())
     });
     let mut texts = texts.collect::<Result<Vec<Text<'_>>, Refusal>>()?;

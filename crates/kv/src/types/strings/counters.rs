@@ -8,7 +8,7 @@ use kvorum_resp::number::{parse_integer, put_integer};
 use kvorum_resp::{Args, Replies};
 
 use crate::decimal::Decimal;
-use crate::encode::{Encoder, number};
+use crate::encode::{Encoder, as_it_is, number};
 use crate::refusal::{
     DECREMENT_OVERFLOW, NAN_OR_INFINITY, NOT_A_FLOAT, NOT_AN_INTEGER, OVERFLOW, Refusal,
 };
@@ -107,9 +107,7 @@ fn apply_incrby(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'
 fn resolve_incrbyfloat(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     // An infinite one is refused at apply: Redis looks at the old value before.
     Decimal::parse(args.get(2)).ok_or(NOT_A_FLOAT)?;
-    out.begin(INCRBYFLOAT, 2);
-    out.arguments(args, 1);
-    Ok(())
+    as_it_is::<INCRBYFLOAT>(args, out)
 }
 
 fn apply_incrbyfloat(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {

@@ -12,11 +12,11 @@ use kvorum_keyspace::{Found, Fresh, Keyspace, Lifetime, Located, Rule, Text, Val
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
-use crate::encode::{Encoder, Ends, number};
+use crate::encode::{Encoder, Ends, as_it_is, number};
 use crate::limits::VALUE_BYTES_MAX;
 use crate::refusal::{
-    NOT_AN_INTEGER, OFFSET_OUT_OF_RANGE, Refusal, STRING_TOO_LONG, SYNTAX, invalid_expire,
-    wrong_arity,
+    NOT_AN_INTEGER, OFFSET_OUT_OF_RANGE, Refusal, STRING_TOO_LONG, SYNTAX, WRONG_TYPE,
+    invalid_expire, wrong_arity,
 };
 use crate::spec::{
     ALL_KEYS, Clock, Cost, Event, Flags, Group, KEYS_AND_VALUES, Merge, ONE_KEY, Spec, Split,
@@ -181,16 +181,12 @@ const fn alias(name: &'static str, arity: i32, resolve: crate::spec::Resolve) ->
     Spec::write(0, name, arity, resolve, apply_set)
 }
 
-/// The key holds something that is no string.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct WrongType;
-
 /// The string of a key that was looked up; nothing if it is absent.
-pub(crate) fn text(found: Option<Found<'_>>) -> Result<Option<Text<'_>>, WrongType> {
+pub(crate) fn text(found: Option<Found<'_>>) -> Result<Option<Text<'_>>, Refusal> {
     match found.map(|found| found.value) {
         None => Ok(None),
         Some(ValueRef::String(text)) => Ok(Some(text)),
-        Some(ValueRef::Collection(_)) => Err(WrongType),
+        Some(ValueRef::Collection(_)) => Err(WRONG_TYPE),
     }
 }
 
@@ -199,13 +195,7 @@ pub(super) fn text_or_reply<'a>(
     found: Option<Found<'a>>,
     replies: &mut Replies<'_>,
 ) -> Option<Option<Text<'a>>> {
-    match text(found) {
-        Ok(text) => Some(text),
-        Err(WrongType) => {
-            crate::refusal::WRONG_TYPE.reply(replies);
-            None
-        }
-    }
+    text(found).map_err(|refusal| refusal.reply(replies)).ok()
 }
 
 pub(crate) fn reply_text(text: Option<Text<'_>>, replies: &mut Replies<'_>) {
@@ -580,28 +570,21 @@ fn apply_getdel(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'
 }
 
 fn resolve_mset(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    encode_pairs(MSET, "mset", args, out)
+    check_pairs(args, "mset")?;
+    as_it_is::<MSET>(args, out)
 }
 
 fn resolve_msetnx(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    encode_pairs(MSETNX, "msetnx", args, out)
+    check_pairs(args, "msetnx")?;
+    as_it_is::<MSETNX>(args, out)
 }
 
-fn encode_pairs(
-    operation: u16,
-    name: &str,
-    args: Args<'_>,
-    out: &mut Encoder<'_>,
-) -> Result<(), Refusal> {
+fn check_pairs(args: Args<'_>, name: &str) -> Result<(), Refusal> {
     if args.len().is_multiple_of(2) {
         return Err(wrong_arity(name));
     }
-    for value in args.iter().skip(2).step_by(2) {
-        check_len(value.len())?;
-    }
-    out.begin(operation, args.len() - 1);
-    out.arguments(args, 1);
-    Ok(())
+    let mut values = args.iter().skip(2).step_by(2);
+    values.try_for_each(|value| check_len(value.len()))
 }
 
 fn apply_mset(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
@@ -629,9 +612,7 @@ fn put_pairs(keyspace: &mut Keyspace, args: Args<'_>) {
 
 fn resolve_append(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     check_len(args.get(2).len())?;
-    out.begin(APPEND, 2);
-    out.arguments(args, 1);
-    Ok(())
+    as_it_is::<APPEND>(args, out)
 }
 
 fn apply_append(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {

@@ -74,30 +74,10 @@ const RANGES: &[Spec] = &[
         apply_order,
     ))
     .summary("Has an empty database keep its keys in order."),
-    admin(Spec::write(
-        SPLIT,
-        "kvorum.ranges|split",
-        4,
-        resolve::<SPLIT>,
-        apply::<SPLIT>,
-    ))
-    .summary("Makes a key the beginning of a range."),
-    admin(Spec::write(
-        JOIN,
-        "kvorum.ranges|join",
-        4,
-        resolve::<JOIN>,
-        apply::<JOIN>,
-    ))
-    .summary("Joins the two ranges that meet at a key."),
-    admin(Spec::write(
-        WALK,
-        "kvorum.ranges|walk",
-        4,
-        resolve::<WALK>,
-        apply::<WALK>,
-    ))
-    .summary("For primaries: takes one step of a split or a join."),
+    of_boundary::<SPLIT>("kvorum.ranges|split").summary("Makes a key the beginning of a range."),
+    of_boundary::<JOIN>("kvorum.ranges|join").summary("Joins the two ranges that meet at a key."),
+    of_boundary::<WALK>("kvorum.ranges|walk")
+        .summary("For primaries: takes one step of a split or a join."),
     admin(Spec::read(PART, "kvorum.ranges|part", -5, reading::part))
         .summary("For front ends: answers one shard's part of KVORUM.RANGE."),
     admin(Spec::read(PAGE, "kvorum.ranges|page", -8, reading::page))
@@ -108,6 +88,11 @@ const fn admin(spec: Spec) -> Spec {
     spec.flags(Flags::ADMIN.with(Flags::NOSCRIPT))
         .needs(Rule::Ranges)
         .docs(Group::Kvorum, "kvorum")
+}
+
+const fn of_boundary<const OPERATION: u16>(name: &'static str) -> Spec {
+    let (resolve, apply) = (resolve::<OPERATION>, apply::<OPERATION>);
+    admin(Spec::write(OPERATION, name, 4, resolve, apply))
 }
 
 /// A move of a boundary that a primary proposes by itself.

@@ -30,6 +30,7 @@ use crate::limits::{
 use crate::refusal::{
     INVALID_CURSOR, MUST_BE_POSITIVE, NOT_AN_INTEGER, Refusal, SLOW_PATTERN, SYNTAX, key_too_long,
 };
+use crate::types::collections::at_least;
 
 /// PAGE, as a command on all keys of some slots.
 pub(crate) const PAGING: Sweeping = of_slots(PAGE, 6, usize::MAX);
@@ -311,15 +312,15 @@ fn look_at<'a>(
 }
 
 fn request_of(args: Args<'_>) -> Result<Request<'_>, Refusal> {
-    let number =
-        |at: usize| parse_integer(args.get(at)).and_then(|number| u64::try_from(number).ok());
     let (database, pattern) = parts_of(args.get(4));
+    let count = at_least(args.get(3), 0, NOT_AN_INTEGER)?;
+    let cursor = at_least(args.get(2), 0, INVALID_CURSOR)?;
     Ok(Request {
         database,
         pattern: (pattern != b"*").then_some(pattern),
-        count: number(3).ok_or(NOT_AN_INTEGER)?.clamp(1, SCAN_COUNT_MAX),
+        count: count.clamp(1, SCAN_COUNT_MAX),
         type_name: args.get(5).strip_prefix(b"+"),
-        ..Request::from(Position::of_cursor(number(2).ok_or(INVALID_CURSOR)?))
+        ..Request::from(Position::of_cursor(cursor))
     })
 }
 

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use kvorum_base::name::{DATABASES, key_of};
+use kvorum_base::name::key_of;
 use kvorum_base::{Slot, SlotSet};
 use kvorum_keyspace::{Keyspace, Reach, Rule};
 use kvorum_lua::{Heap, HostCall, Native, Value, number};
@@ -14,6 +14,7 @@ use kvorum_resp::number::{parse_integer, put_double};
 use kvorum_resp::{Args, ArgsBuf, Replies, Version};
 
 use crate::command::keys::listing;
+use crate::command::keys::renaming::parse_database;
 use crate::command::rights::{IN_SCRIPT, Rights};
 use crate::command::scripting::script::guesses::Guesses;
 use crate::command::scripting::script::{Access, Asked, REDIS_VERSION, digest, values};
@@ -340,8 +341,7 @@ impl<'a> Calls<'a> {
         replies: &mut Replies<'_>,
     ) -> Result<(), Vec<u8>> {
         let level = self.keyspace().level();
-        let named = naming::named_at(level, spec, words.as_args(), self.database);
-        let named = named.map_err(|refusal| refusal.text().to_vec())?;
+        let named = naming::named_at(level, spec, words.as_args(), self.database)?;
         let words = named.as_ref().unwrap_or(words).as_args();
         self.check_keys(spec, words)?;
         match (&mut self.access, spec.run) {
@@ -351,8 +351,7 @@ impl<'a> Calls<'a> {
             }
             (Access::Reads(keyspace), _) => command::read(spec, words, keyspace, replies),
             (Access::Everything(keyspace), Run::Write { .. }) => {
-                let encoded = command::resolve_at(keyspace.level(), spec, words)
-                    .map_err(|refusal| refusal.text().to_vec())?;
+                let encoded = command::resolve_at(keyspace.level(), spec, words)?;
                 let unnamed = keys_of(spec, words).filter(|key| !self.named.contains(key));
                 let unnamed: Vec<Vec<u8>> = unnamed.map(<[u8]>::to_vec).collect();
                 keyspace.aftermath_mut().touched.extend(unnamed);
@@ -419,13 +418,7 @@ impl<'a> Calls<'a> {
                 replies.integer(0);
             }
             NodeCommand::Select => {
-                let database = parse_integer(words.as_args().get(1));
-                let database =
-                    database.ok_or(&b"ERR value is not an integer or out of range"[..])?;
-                let database = u8::try_from(database)
-                    .ok()
-                    .filter(|number| *number < DATABASES);
-                self.database = database.ok_or(&b"ERR DB index is out of range"[..])?;
+                self.database = parse_database(words.as_args().get(1))?;
                 replies.ok();
             }
             _ => {
