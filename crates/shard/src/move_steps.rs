@@ -220,14 +220,8 @@ impl Moves {
     }
 
     fn drop_given(&mut self, keyspace: &mut Keyspace, id: MoveId) -> bool {
-        if self
-            .outgoing
-            .get(&id)
-            .is_none_or(|out| out.sealed.is_none())
-        {
-            return false;
-        }
-        let Some(out) = self.outgoing.remove(&id) else {
+        let is_sealed = |_: &MoveId, out: &mut Outgoing| out.sealed.is_some();
+        let Some((_, out)) = self.outgoing.extract_if(id..=id, is_sealed).next() else {
             return false;
         };
         drop_all(keyspace, &out.slots);

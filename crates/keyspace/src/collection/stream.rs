@@ -151,14 +151,9 @@ impl Head {
     }
 
     fn value(self) -> Vec<u8> {
-        let Self {
-            last,
-            deleted,
-            added,
-            groups,
-        } = self;
+        let Self { last, deleted, .. } = self;
         let ids = [last.ms, last.sequence, deleted.ms, deleted.sequence];
-        joined(joined(Vec::new(), ids), [added, groups])
+        joined(joined(Vec::new(), ids), [self.added, self.groups])
     }
 }
 
@@ -190,12 +185,8 @@ impl Consumer {
     }
 
     fn value(self) -> Vec<u8> {
-        let Self {
-            number,
-            seen_ms,
-            active_ms,
-        } = self;
-        joined(Vec::new(), [number, seen_ms, and_one_or_zero(active_ms)])
+        let active = and_one_or_zero(self.active_ms);
+        joined(Vec::new(), [self.number, self.seen_ms, active])
     }
 }
 
@@ -210,12 +201,7 @@ impl Pending {
     }
 
     fn value(self) -> Vec<u8> {
-        let Self {
-            consumer,
-            delivered_ms,
-            times,
-        } = self;
-        joined(Vec::new(), [consumer, delivered_ms, times])
+        joined(Vec::new(), [self.consumer, self.delivered_ms, self.times])
     }
 }
 

@@ -75,15 +75,8 @@ impl Keyspace {
     pub fn chance_of_write(&self, slot: Slot) -> Prng {
         // The slot of a borrowed key has the same version here in every step.
         let is_borrowed = self.reach().is_some() && !self.served.contains(slot);
-        self.drawn(
-            slot,
-            1 << 62
-                | if is_borrowed {
-                    self.local.rng.logged
-                } else {
-                    0
-                },
-        )
+        let count = u64::from(is_borrowed) * self.local.rng.logged;
+        self.drawn(slot, 1 << 62 | count)
     }
 
     fn drawn(&self, slot: Slot, count: u64) -> Prng {

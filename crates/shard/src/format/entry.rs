@@ -508,9 +508,6 @@ pub fn unpinned(slice: Bytes, backing: usize) -> Bytes {
 }
 
 /// Fuzz target: any bytes decode or are refused, and a decoded entry encodes to the same bytes.
-///
-/// # Panics
-/// If the round trip fails.
 pub fn fuzz(bytes: &[u8]) {
     let Ok(entry) = decode(Bytes::copy_from_slice(bytes)) else {
         return;

@@ -327,9 +327,6 @@ pub fn read_message(reader: &mut Reader<'_>) -> Result<LoanMessage, Malformed> {
 }
 
 /// Fuzz target: any bytes decode or are refused, and a decoded step or message encodes to the same bytes.
-///
-/// # Panics
-/// If the round trip fails.
 pub fn fuzz(bytes: &[u8]) {
     let (marked, mut again) = ([&MARK, bytes].concat(), Vec::new());
     if let Ok(step) = read_step(&marked) {

@@ -68,9 +68,6 @@ fn is_role(role: u8) -> bool {
 }
 
 /// Reads a membership with at least one voter.
-///
-/// # Errors
-/// If the bytes are not such a membership.
 pub fn read_membership(reader: &mut Reader<'_>) -> Result<Membership, Malformed> {
     let membership = read_base_membership(reader)?;
     if membership.voters.is_empty() {
@@ -80,9 +77,6 @@ pub fn read_membership(reader: &mut Reader<'_>) -> Result<Membership, Malformed>
 }
 
 /// Reads the membership at the base of a log, which may also be wholly empty.
-///
-/// # Errors
-/// If the bytes are not a membership.
 pub fn read_base_membership(reader: &mut Reader<'_>) -> Result<Membership, Malformed> {
     let mut membership = Membership {
         id: super::read_index(reader)?,

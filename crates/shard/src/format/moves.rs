@@ -51,7 +51,7 @@ use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{GroupId, Malformed, MoveId, Reader, Slot, SlotSet, UnixMillis};
 use kvorum_kv::LEVEL_FIRST;
 
-use super::{put_slots, read_flag, read_slots};
+use super::{put_numbers, put_slots, read_flag, read_slots};
 use crate::moves::{Ended, Incoming, Moves, Outgoing, Sealed};
 
 /// A piece of the stream from the source to the target.
@@ -64,7 +64,6 @@ pub struct Piece<'a> {
     pub attempt: u32,
     /// The number of the piece in the stream, from 0.
     pub number: u64,
-    /// The source group.
     pub from: GroupId,
     /// The slots of the move; only in the first piece.
     pub slots: Option<SlotSet>,
@@ -92,20 +91,14 @@ pub enum MoveEntry<'a> {
     /// The source streams the slots to the target.
     Sending {
         id: MoveId,
-        /// The attempt number of the stream.
         attempt: u32,
-        /// The target group.
         to: GroupId,
         slots: SlotSet,
     },
     /// The target stages a piece.
     Stage(Piece<'a>),
     /// The source stops serving the slots.
-    Sealed {
-        id: MoveId,
-        /// The attempt number of the stream.
-        attempt: u32,
-    },
+    Sealed { id: MoveId, attempt: u32 },
     /// The target serves the slots, if all of the stream is there.
     Received(StreamSummary),
     /// The target will never get the slots by this move.
@@ -123,12 +116,6 @@ pub enum MoveEntry<'a> {
     },
 }
 
-fn put_numbers(out: &mut Vec<u8>, numbers: &[u64]) {
-    for number in numbers {
-        put_varint(out, *number);
-    }
-}
-
 /// Appends an entry's payload.
 pub fn put_entry(out: &mut Vec<u8>, entry: &MoveEntry<'_>) {
     match entry {
@@ -143,12 +130,7 @@ pub fn put_entry(out: &mut Vec<u8>, entry: &MoveEntry<'_>) {
             put_slots(out, slots);
         }
         MoveEntry::Stage(piece) => {
-            if piece.level == LEVEL_FIRST {
-                out.push(2);
-            } else {
-                out.push(10);
-                put_varint(out, u64::from(piece.level));
-            }
+            put_kind_and_level(out, (2, 10), piece.level);
             put_piece(out, piece);
         }
         MoveEntry::Sealed { id, attempt } => {
@@ -170,6 +152,14 @@ pub fn put_entry(out: &mut Vec<u8>, entry: &MoveEntry<'_>) {
 fn put_lone(out: &mut Vec<u8>, kind: u8, id: MoveId) {
     out.push(kind);
     put_varint(out, id.0);
+}
+
+/// A piece of the first level has a kind of its own, and no level.
+fn put_kind_and_level(out: &mut Vec<u8>, (first, later): (u8, u8), level: u32) {
+    match level {
+        LEVEL_FIRST => out.push(first),
+        _ => put_numbers(out, &[later.into(), level.into()]),
+    }
 }
 
 fn put_whole(out: &mut Vec<u8>, whole: &StreamSummary) {
@@ -214,9 +204,6 @@ pub fn put_piece(out: &mut Vec<u8>, piece: &Piece<'_>) {
 }
 
 /// Reads a piece of a source with this level, up to the reader's end.
-///
-/// # Errors
-/// If the bytes are not a piece.
 pub fn read_piece<'a>(reader: &mut Reader<'a>, level: u32) -> Result<Piece<'a>, Malformed> {
     let id = read_move(reader)?;
     let attempt = read_attempt(reader)?;
@@ -256,9 +243,6 @@ fn read_attempt(reader: &mut Reader<'_>) -> Result<u32, Malformed> {
 }
 
 /// Reads an entry's payload, up to the reader's end.
-///
-/// # Errors
-/// If the bytes are not a move entry.
 pub fn read_entry<'a>(reader: &mut Reader<'a>) -> Result<MoveEntry<'a>, Malformed> {
     Ok(match reader.u8("kind of a move's entry")? {
         1 => MoveEntry::Sending {
@@ -304,9 +288,7 @@ fn read_clock(reader: &mut Reader<'_>) -> Result<UnixMillis, Malformed> {
 /// A message between the primaries of a move's two groups.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MoveMessage {
-    /// The sending group.
     pub from: GroupId,
-    /// The receiving group.
     pub to: GroupId,
     pub note: MoveNote,
 }
@@ -346,16 +328,12 @@ pub enum Progress {
     Unknown,
     /// Pieces are staged.
     Staging {
-        /// The attempt number of the stream.
         attempt: u32,
         /// The number of the next expected piece.
         next: u64,
     },
     /// A whole stream was staged and does not match the source's data.
-    Broken {
-        /// The attempt number of the stream.
-        attempt: u32,
-    },
+    Broken { attempt: u32 },
     /// The target has the slots.
     Received,
     /// The target will never accept this move.
@@ -377,12 +355,7 @@ pub fn put_message(out: &mut Vec<u8>, message: &MoveMessage) {
     put_numbers(out, &[message.from.0, message.to.0]);
     match &message.note {
         MoveNote::Piece { level, room, bytes } => {
-            if *level == LEVEL_FIRST {
-                out.push(1);
-            } else {
-                out.push(5);
-                put_varint(out, u64::from(*level));
-            }
+            put_kind_and_level(out, (1, 5), *level);
             put_varint(out, *room);
             put_block(out, bytes);
         }
@@ -414,9 +387,6 @@ pub fn put_message(out: &mut Vec<u8>, message: &MoveMessage) {
 }
 
 /// Reads a message.
-///
-/// # Errors
-/// If the bytes are not a move message.
 pub fn read_message(reader: &mut Reader<'_>) -> Result<MoveMessage, Malformed> {
     let from = GroupId(reader.varint("source of the message")?);
     let to = GroupId(reader.varint("target of the message")?);
@@ -593,9 +563,6 @@ fn read_map<K: Ord + Copy, V>(
 }
 
 /// Reads all moves of a group.
-///
-/// # Errors
-/// If the bytes are malformed.
 pub fn read_moves(reader: &mut Reader<'_>) -> Result<Moves, Malformed> {
     Ok(Moves {
         outgoing: read_map(reader, read_outgoing)?,
@@ -609,9 +576,6 @@ pub fn read_moves(reader: &mut Reader<'_>) -> Result<Moves, Malformed> {
 
 /// Fuzz target: any bytes decode as an entry, a message or a group's moves, or are refused. A decoded value
 /// encodes to the same bytes.
-///
-/// # Panics
-/// If the round trip fails.
 pub fn fuzz(bytes: &[u8]) {
     let mut reader = Reader::new(bytes);
     if let Ok(entry) = read_entry(&mut reader) {

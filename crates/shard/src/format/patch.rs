@@ -12,7 +12,6 @@
 //! merely say where to look: a wrong guess costs bytes, never data. So each patch also proves that the base
 //! is still readable. A collection that changed is written whole.
 
-use kvorum_base::cursor::put_varint;
 use kvorum_base::{Malformed, Reader, Slot};
 use kvorum_kv::{Versions, View};
 
@@ -145,9 +144,7 @@ impl PatchWriter {
 
 fn item_of(kind: u8, numbers: &[u64]) -> Vec<u8> {
     let mut item = vec![kind];
-    numbers
-        .iter()
-        .for_each(|number| put_varint(&mut item, *number));
+    super::put_numbers(&mut item, numbers);
     item
 }
 

@@ -158,20 +158,10 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
             .held(group, consumer, Id::MIN, Id::MAX)
             .collect();
         self.count_places(held.len() as u64);
-        // Backwards, so that earlier indexes stay valid; adjacent entries share one splice.
-        let mut run = 0..0;
-        for id in held.into_iter().rev() {
-            let key = with_id(of_group(group, PENDING), id);
-            let Ok(place) = self.view().row.search(&key) else {
-                continue;
-            };
-            if place + 1 != run.start {
-                self.edit.splice(run.start, run.end - run.start, &[]);
-                run.end = place + 1;
-            }
-            run.start = place;
-        }
-        self.edit.splice(run.start, run.end - run.start, &[]);
+        let row = self.view().row;
+        let place_of = |id| row.search(&with_id(of_group(group, PENDING), id)).ok();
+        let places: Vec<u64> = held.into_iter().filter_map(place_of).collect();
+        self.edit.take_places(places.into_iter().rev());
         self.take_all(of_consumer(group, consumer));
         self.take(&[&of_group(group, CONSUMER)[..], name].concat());
     }
