@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{ClusterId, GroupId, Index, NodeId, ReplicaId};
 use kvorum_cluster::{
-    Address, Addresses, Capacity, Command, Hearsay, NewShard, Plan, PlannedGroup, PlannedNode,
-    Settings, ShardRef, SlotRuns, State, next_commands, place,
+    Address, Addresses, Capacity, Command, NewShard, Plan, PlannedGroup, PlannedNode,
+    ReportedState, Settings, ShardRef, SlotRuns, State, next_commands, place,
 };
 
 const ROUNDS: u32 = 20;
@@ -104,9 +104,9 @@ fn report(what: &str, state: &State) {
         shards: vec![ShardRef::Group(GroupId(2))],
     };
     println!("  leave {:?}", apply(state, &leave));
-    let hearsay = Hearsay::default();
-    println!("  plan {:?}", least(|| next_commands(state, &hearsay)));
-    if let Some(open) = next_commands(state, &hearsay).pop() {
+    let reported = ReportedState::default();
+    println!("  plan {:?}", least(|| next_commands(state, &reported)));
+    if let Some(open) = next_commands(state, &reported).pop() {
         println!("  open a move {:?}", apply(state, &open));
     }
     println!("  encode {:?}", least(|| state.encode()));

@@ -34,9 +34,9 @@ use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::{Malformed, Reader, Slot};
 
 use crate::command::Request;
-use crate::hearsay::Hearsay;
 use crate::plan::next_commands;
 use crate::reply::Reply;
+use crate::reported::ReportedState;
 use crate::runs::{SlotRuns, SlotTable};
 use crate::state::State;
 
@@ -146,12 +146,12 @@ pub fn fuzz(bytes: &[u8]) {
     }
     one::<Request>(bytes);
     one::<Reply>(bytes);
-    one::<Hearsay>(bytes);
+    one::<ReportedState>(bytes);
     if let Some(state) = one::<State>(bytes)
         && state.check().is_ok()
     {
         // What is believed can be asked and planned with.
-        let commands = next_commands(&state, &Hearsay::default());
+        let commands = next_commands(&state, &ReportedState::default());
         let index = state.applied().next();
         for command in commands {
             let mut next = state.clone();

@@ -5,33 +5,33 @@
 //! divide evenly among the nodes. If that is not the cause, it moves a heavy slot to a shard that the node
 //! does not have.
 //!
-//! A cluster that [grows](Hearsay::grows) gets a shard for each node, once it has more nodes than replicas.
-//! It also gets as many as keep their mean size within [`SHARD_BYTES_TARGET`].
+//! A cluster that [grows](ReportedState::grows) gets a shard for each node, once it has more nodes than
+//! replicas. It also gets as many as keep their mean size within [`SHARD_BYTES_TARGET`].
 
 use crate::command::{Command, NewShard, ShardRef};
-use crate::hearsay::Hearsay;
 use crate::limits::{RELIEF_PERCENT_MIN, SHARD_BYTES_TARGET};
 use crate::placement::place;
+use crate::reported::ReportedState;
 use crate::room::Room;
 use crate::runs::SlotRuns;
 use crate::state::State;
 
 /// To be asked only when the plan has nothing else to do.
-pub(crate) fn next_step(state: &State, hearsay: &Hearsay) -> Option<Command> {
-    let room = Room::new(state, hearsay);
-    let is_needed = hearsay.grows || !room.nearly_full().is_empty();
-    (is_needed && is_at_rest(state, hearsay)).then_some(())?;
+pub(crate) fn next_step(state: &State, reported: &ReportedState) -> Option<Command> {
+    let room = Room::new(state, reported);
+    let is_needed = reported.grows || !room.nearly_full().is_empty();
+    (is_needed && is_at_rest(state, reported)).then_some(())?;
     // Slots that are still wanted elsewhere wait for room, which the move of a heavy slot may make.
     let owners = state.slots().cells().iter().map(|owned| &owned.owner);
     let is_in_place = owners.eq(state.newest().slots.cells());
     is_in_place
-        .then(|| more_shards(state, hearsay))
+        .then(|| more_shards(state, reported))
         .flatten()
-        .or_else(|| heavy_slot_move(state, hearsay, &room))
+        .or_else(|| heavy_slot_move(state, reported, &room))
 }
 
 /// Whether nothing is ordered, and all nodes work: a node that replaces another adds no room.
-fn is_at_rest(state: &State, hearsay: &Hearsay) -> bool {
+fn is_at_rest(state: &State, reported: &ReportedState) -> bool {
     let mut replicas = state
         .shards()
         .values()
@@ -39,13 +39,13 @@ fn is_at_rest(state: &State, hearsay: &Hearsay) -> bool {
     state.orders().is_empty()
         && state.moves().is_empty()
         && replicas.all(|replica| state.nodes()[&replica.node].is_in())
-        && !hearsay
+        && !reported
             .silent
             .iter()
             .any(|node| state.nodes().get(node).is_some_and(|node| node.is_in()))
 }
 
-fn more_shards(state: &State, hearsay: &Hearsay) -> Option<Command> {
+fn more_shards(state: &State, reported: &ReportedState) -> Option<Command> {
     let members = &state.newest().shards;
     let wanted = members
         .keys()
@@ -54,10 +54,10 @@ fn more_shards(state: &State, hearsay: &Hearsay) -> Option<Command> {
     let nodes = state.nodes().values().filter(|node| node.is_in()).count();
     let bytes: u64 = members
         .keys()
-        .filter_map(|group| hearsay.group_bytes.get(group))
+        .filter_map(|group| reported.group_bytes.get(group))
         .sum();
     let by_size = usize::try_from(bytes.div_ceil(SHARD_BYTES_TARGET)).ok()?;
-    let least = match hearsay.grows {
+    let least = match reported.grows {
         true if nodes > wanted.into() => members.len().max(by_size).max(nodes),
         true => members.len().max(by_size),
         false => members.len(),
@@ -81,7 +81,7 @@ fn more_shards(state: &State, hearsay: &Hearsay) -> Option<Command> {
     })
 }
 
-fn heavy_slot_move(state: &State, hearsay: &Hearsay, room: &Room<'_>) -> Option<Command> {
+fn heavy_slot_move(state: &State, reported: &ReportedState, room: &Room<'_>) -> Option<Command> {
     let is_bundled = |slot| {
         state
             .together()
@@ -90,7 +90,7 @@ fn heavy_slot_move(state: &State, hearsay: &Hearsay, room: &Room<'_>) -> Option<
             .any(|bundle| bundle.slots.contains(slot))
     };
     room.nearly_full().into_iter().find_map(|(percent, node)| {
-        let steps = hearsay.slot_bytes.iter().filter_map(|(slot, bytes)| {
+        let steps = reported.slot_bytes.iter().filter_map(|(slot, bytes)| {
             let from = state.owner(*slot).filter(|from| {
                 room.hosts(node, *from) && state.wanted(*slot) == Some(*from) && !is_bundled(*slot)
             })?;

@@ -11,7 +11,6 @@ use kvorum_base::{ClusterId, Epoch, GroupId, Index, Malformed, NodeId, Reader, R
 use crate::codec::Wire;
 use crate::command::{Command, NewShard, Request, Settings, ShardRef, Witness};
 use crate::config::{Config, ConfigChange, Configs, Founding};
-use crate::hearsay::{Hearsay, Phase, Primary, Progress};
 use crate::issuers::{Issuer, Issuers};
 use crate::maps::{Evidence, Move, Owned};
 use crate::nodes::{Address, Addresses, Capacity, Health, Node};
@@ -19,6 +18,7 @@ use crate::numbers::{ConfigNumber, IssuerId, MoveId, OrderNumber};
 use crate::orders::{Addressee, Order, Outcome, Task};
 use crate::recovery::Recovery;
 use crate::reply::{Refusal, Reply};
+use crate::reported::{Phase, Primary, Progress, ReportedState};
 use crate::shards::{Change, Members, Replica, Role, Shard, Stage};
 use crate::state::{Counters, State};
 use crate::together::{Bundle, Mode, Reason, Together};
@@ -113,7 +113,7 @@ fields! {
     }
     Witness { group, node }
 
-    Hearsay { primaries, moves, group_bytes, slot_bytes, full, silent, meetings, memory_limits, grows }
+    ReportedState { primaries, moves, group_bytes, slot_bytes, full, silent, meetings, memory_limits, grows }
     Primary { term, node }
     Progress { attempt, phase, slots_done, bytes_done, bytes_total }
 }

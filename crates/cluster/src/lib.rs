@@ -26,7 +26,7 @@
 //! 2. Apply entries by [`State::apply`], in order. It is deterministic and cannot fail; compare
 //!    [`State::hash`] at checkpoints.
 //! 3. As primary, propose what [`next_commands`] says whenever the state has changed, and now and then.
-//!    What it was told by nodes beside the log it keeps as [`Hearsay`].
+//!    What it was told by nodes beside the log it keeps as [`ReportedState`].
 //! 4. As primary of any group, take [`State::orders_for`] it in the order of their numbers, write the
 //!    highest into the group's log, refuse lower ones, and propose [`Command::CloseOrder`] with what the
 //!    group committed. Moves have an order to begin them and are closed by [`Command::CloseMove`].
@@ -79,7 +79,7 @@
 //! let (order, _) = state.orders_for_node(NodeId(1)).next().expect("one order");
 //! let made = Command::CloseOrder { order, outcome: Outcome::Created };
 //! assert_eq!(state.apply(Index(2), &made.into()), Reply::Done);
-//! let plan = next_commands(&state, &Hearsay::default());
+//! let plan = next_commands(&state, &ReportedState::default());
 //! assert_eq!(state.apply(Index(3), &plan[0].clone().into()), Reply::MoveOpened(MoveId(3)));
 //!
 //! // The target's log has the slots: that, and nothing else, makes it their owner.
@@ -93,10 +93,10 @@
 //!
 //! - [`config`], `rebalance.rs`: who should have which slot; [`maps`], `moving.rs`: who has it;
 //! - [`nodes`], `registry.rs`; [`shards`], `replicas.rs`; [`orders`];
-//! - `together.rs`, `meetings.rs`: slots that are used together, and so kept on one shard;
+//! - `together.rs`, `co_access.rs`: slots that are used together, and so kept on one shard;
 //! - `recovery.rs`: what is done when a majority is lost for good;
 //! - [`command`], [`reply`], `state.rs`: the way in, the way out, and all that is kept;
-//! - `plan.rs`, `placement.rs`, `primaries.rs`: what should be done next, from state and [`hearsay`];
+//! - `plan.rs`, `placement.rs`, `primaries.rs`: what should be done next, from state and [`reported`];
 //! - `check.rs`: the invariants; `codec.rs`, `layout.rs`: the bytes; [`limits`].
 //!
 //! # Not built
@@ -105,17 +105,16 @@
 //! What a group does to carry an order out is the group's business, and not here.
 
 mod check;
+mod co_access;
 mod codec;
 pub mod command;
 pub mod config;
 mod growth;
-pub mod hearsay;
 mod initial;
 mod issuers;
 mod layout;
 pub mod limits;
 pub mod maps;
-mod meetings;
 mod moving;
 pub mod nodes;
 mod numbers;
@@ -128,6 +127,7 @@ mod recovery;
 mod registry;
 mod replicas;
 pub mod reply;
+pub mod reported;
 mod room;
 mod runs;
 mod sharding;
@@ -139,7 +139,6 @@ mod zones;
 pub use codec::{VERSION, fuzz};
 pub use command::{Command, NewShard, Request, Settings, ShardRef, Witness};
 pub use config::{Config, Configs, Founding, NoConfig};
-pub use hearsay::{Hearsay, Phase, Primary, Progress};
 pub use initial::{Plan, PlannedGroup, PlannedNode};
 pub use maps::{Evidence, Move, Owned};
 pub use nodes::{Address, Addresses, Capacity, Health, Node, NodeState};
@@ -151,6 +150,7 @@ pub use primaries::preferred_primaries;
 pub use rebalance::{rebalance, shares};
 pub use recovery::Recovery;
 pub use reply::{Refusal, Reply};
+pub use reported::{Phase, Primary, Progress, ReportedState};
 pub use room::{Room, reported_slot_bytes};
 pub use runs::{SlotRuns, SlotTable};
 pub use shards::{Change, MANAGER, Members, Replica, Role, Shard, Stage};

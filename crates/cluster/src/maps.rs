@@ -33,7 +33,7 @@ pub struct Owned {
     pub open: MoveId,
 }
 
-/// An open move. How far it is, is hearsay (`hearsay.rs`).
+/// An open move. How far it is, is only reported (`reported.rs`).
 ///
 /// Invariant: the slots belong to `from` in the actual map, and name this move as open.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -18,10 +18,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use kvorum_base::{GroupId, NodeId, ReplicaId};
 
 use crate::command::{Command, Settings};
-use crate::hearsay::Hearsay;
 use crate::limits::{NEARLY_FULL_PERCENT, NEW_REPLICAS_PER_NODE, RELIEF_PERCENT_MIN};
 use crate::nodes::{Node, NodeState};
 use crate::orders::{Addressee, Task};
+use crate::reported::ReportedState;
 use crate::room::Room;
 use crate::shards::{MANAGER, Shard, Stage};
 use crate::state::State;
@@ -31,7 +31,7 @@ use crate::zones::{Crowding, far_apart};
 /// first of each the one that is preferred primary of the fewest shards. Fewer if there are not so many.
 #[must_use]
 pub fn place(state: &State, shards: usize, replicas: usize) -> Vec<Vec<NodeId>> {
-    let nothing = Hearsay::default();
+    let nothing = ReportedState::default();
     let mut board = Board::new(state, &nothing);
     let mut leading: BTreeMap<NodeId, usize> = BTreeMap::new();
     for (_, shard) in state
@@ -68,8 +68,8 @@ pub fn place(state: &State, shards: usize, replicas: usize) -> Vec<Vec<NodeId>> 
 }
 
 /// The changes of replicas that should begin or be given up now.
-pub(crate) fn replica_changes(state: &State, hearsay: &Hearsay) -> Vec<Command> {
-    let mut board = Board::new(state, hearsay);
+pub(crate) fn replica_changes(state: &State, reported: &ReportedState) -> Vec<Command> {
+    let mut board = Board::new(state, reported);
     board.give_up();
     board.empty_a_node();
     board.fill_up();
@@ -85,7 +85,7 @@ pub(crate) fn replica_changes(state: &State, hearsay: &Hearsay) -> Vec<Command> 
 /// The state with what is being planned.
 struct Board<'a> {
     state: &'a State,
-    hearsay: &'a Hearsay,
+    reported: &'a ReportedState,
     /// Replicas of shards on each node that is in, as they will be.
     load: BTreeMap<NodeId, usize>,
     memory: Room<'a>,
@@ -103,13 +103,13 @@ struct Board<'a> {
 }
 
 impl<'a> Board<'a> {
-    fn new(state: &'a State, hearsay: &'a Hearsay) -> Self {
+    fn new(state: &'a State, reported: &'a ReportedState) -> Self {
         let is_in = |(id, node): (&NodeId, &Node)| node.is_in().then_some((*id, 0));
         let mut board = Self {
             state,
-            hearsay,
+            reported,
             load: state.nodes().iter().filter_map(is_in).collect(),
-            memory: Room::new(state, hearsay),
+            memory: Room::new(state, reported),
             taken: BTreeSet::new(),
             changing: BTreeSet::new(),
             room: (state.settings().changes_open_max as usize).saturating_sub(state.changes_open()),
@@ -173,7 +173,7 @@ impl<'a> Board<'a> {
     }
 
     fn may_host(&self, node: NodeId, group: GroupId) -> bool {
-        let is_full = self.hearsay.full.contains(&node);
+        let is_full = self.reported.full.contains(&node);
         !is_full && !self.taken.contains(&(node, group)) && self.percent_with(node, group) <= 100
     }
 
@@ -198,7 +198,7 @@ impl<'a> Board<'a> {
             .filter(|(node, _)| self.may_host(**node, group))
             .min_by_key(|(node, load)| {
                 (
-                    self.hearsay.silent.contains(node),
+                    self.reported.silent.contains(node),
                     self.crowding(**node, group, leaving),
                     self.percent_with(**node, group).max(NEARLY_FULL_PERCENT),
                     **load,
@@ -259,7 +259,7 @@ impl<'a> Board<'a> {
             let added = change.add.and_then(|id| shard.replicas.get(&id));
             let lost = added.is_some_and(|replica| {
                 let node = replica.node;
-                !self.load.contains_key(&node) || self.hearsay.full.contains(&node)
+                !self.load.contains_key(&node) || self.reported.full.contains(&node)
             });
             let order = self.state.orders().get(&change.order);
             if lost && order.is_some_and(|order| !order.withdrawn) {
@@ -352,7 +352,7 @@ impl<'a> Board<'a> {
                     .filter(|now| *now > (0, 0))?;
                 let to = self
                     .candidate(group, Some(*id))
-                    .filter(|to| !self.hearsay.silent.contains(to))?;
+                    .filter(|to| !self.reported.silent.contains(to))?;
                 let rank = (
                     now,
                     *self.load.get(&replica.node)?,
@@ -390,7 +390,7 @@ impl<'a> Board<'a> {
                         group != MANAGER && self.percent_with(from, group) > percent + 1
                     })?;
                     let targets = self.load.keys().filter(|to| {
-                        !self.hearsay.silent.contains(to)
+                        !self.reported.silent.contains(to)
                             && self.may_move((group, replica), from, **to)
                     });
                     let (after, to) = targets

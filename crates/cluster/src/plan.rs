@@ -1,27 +1,27 @@
 //! What should be proposed next: from the state, and what was heard, to commands.
 //!
 //! Only the shard manager's primary plans. A plan is a proposal: it is made outside the log, so it may use
-//! hearsay and may change with the program, and every command of it is checked again when it is
+//! reports and may change with the program, and every command of it is checked again when it is
 //! applied. A stale or doubled plan is refused and nothing worse. So nothing here has to be
 //! replicated, and a new primary simply plans from what the state says.
 //!
 //! A plan moves the state towards four aims: the actual map equals the desired one, every group has its
 //! replicas on living nodes, all is even and fits, and slots that meet are on one shard. Where nothing can be
-//! done, it proposes nothing, and [`State::under_replicated`] says so. The same state and hearsay give the
+//! done, it proposes nothing, and [`State::under_replicated`] says so. The same state and reports give the
 //! same plan.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_base::{GroupId, NodeId, Slot};
 
+use crate::co_access::bringing_together;
 use crate::command::{Command, Settings};
 use crate::growth;
-use crate::hearsay::Hearsay;
 use crate::limits::{MOVE_BYTES_MAX, MOVE_SLOTS_MAX, MOVES_PER_NODE};
-use crate::meetings::bringing_together;
 use crate::numbers::MoveId;
 use crate::placement::replica_changes;
 use crate::primaries::transfers;
+use crate::reported::ReportedState;
 use crate::room::Room;
 use crate::runs::SlotRuns;
 use crate::shards::{MANAGER, Stage};
@@ -31,22 +31,22 @@ use crate::state::State;
 /// is as it should be or has been ordered. To be asked again when the state has changed, and now
 /// and then, for what was refused or came to nothing.
 #[must_use]
-pub fn next_commands(state: &State, hearsay: &Hearsay) -> Vec<Command> {
-    let mut commands = replica_changes(state, hearsay);
+pub fn next_commands(state: &State, reported: &ReportedState) -> Vec<Command> {
+    let mut commands = replica_changes(state, reported);
     commands.extend(retirements(state));
-    commands.extend(moves(state, hearsay));
-    commands.extend(transfers(state, hearsay));
-    commands.extend(bringing_together(state, hearsay));
+    commands.extend(moves(state, reported));
+    commands.extend(transfers(state, reported));
+    commands.extend(bringing_together(state, reported));
     if commands.is_empty() {
-        commands.extend(growth::next_step(state, hearsay));
+        commands.extend(growth::next_step(state, reported));
     }
     commands
 }
 
 /// Why slots that have to move do not, if no move is open and that is for lack of room.
 #[must_use]
-pub fn wait_for_room(state: &State, hearsay: &Hearsay) -> Option<String> {
-    let room = Room::new(state, hearsay);
+pub fn wait_for_room(state: &State, reported: &ReportedState) -> Option<String> {
+    let room = Room::new(state, reported);
     let mut waiting = state
         .moves()
         .is_empty()
@@ -55,7 +55,7 @@ pub fn wait_for_room(state: &State, hearsay: &Hearsay) -> Option<String> {
     waiting.find_map(|((from, to), slots)| {
         let (from, count) = (from?, slots.len());
         let (bytes, node) = room.for_move(from, to)?;
-        let what = if hearsay.full.contains(&node) {
+        let what = if reported.full.contains(&node) {
             "disk space"
         } else {
             "memory"
@@ -131,14 +131,14 @@ impl OpenMoves {
 
 /// Moves to be opened: of those shards first that have the fewest open, so that many work at once; each
 /// in the order of the slots, so that runs stay long.
-fn moves(state: &State, hearsay: &Hearsay) -> Vec<Command> {
+fn moves(state: &State, reported: &ReportedState) -> Vec<Command> {
     let max = state.settings().moves_open_max as usize;
     let count = max.saturating_sub(state.moves_at_work());
     if count == 0 {
         return Vec::new();
     }
     let mut busy = OpenMoves::default();
-    let mut room = Room::new(state, hearsay);
+    let mut room = Room::new(state, reported);
     for open in state.moves().values() {
         if let Some(from) = open.from {
             room.add_to_shard(
@@ -165,7 +165,7 @@ fn moves(state: &State, hearsay: &Hearsay) -> Vec<Command> {
         };
         let slots = waiting.get_mut(&(from, to)).expect("it was found there");
         let taken = match from {
-            Some(from) => take((from, to), slots, hearsay, &mut room),
+            Some(from) => take((from, to), slots, reported, &mut room),
             None => SlotRuns::of_slots(slots.drain(..).rev()),
         };
         if slots.is_empty() {
@@ -215,7 +215,7 @@ fn misplaced(state: &State) -> Waiting {
 fn take(
     (from, to): (GroupId, GroupId),
     slots: &mut Vec<Slot>,
-    hearsay: &Hearsay,
+    reported: &ReportedState,
     room: &mut Room<'_>,
 ) -> SlotRuns {
     let (free, bytes_max_of) = (
@@ -226,7 +226,7 @@ fn take(
     while taken.len() < MOVE_SLOTS_MAX as usize
         && let Some(slot) = slots.last().copied()
     {
-        let known = hearsay.slot_bytes.get(&slot).copied().unwrap_or(0);
+        let known = reported.slot_bytes.get(&slot).copied().unwrap_or(0);
         let fits = bytes_max + bytes_max_of(slot) < free;
         if !taken.is_empty() && (!fits || bytes + known > MOVE_BYTES_MAX) {
             break;

@@ -18,19 +18,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use kvorum_base::{GroupId, NodeId, ReplicaId};
 
 use crate::command::Command;
-use crate::hearsay::Hearsay;
 use crate::nodes::NodeState;
 use crate::orders::Task;
+use crate::reported::ReportedState;
 use crate::shards::{MANAGER, Shard, Stage};
 use crate::state::State;
 
 /// The hand-overs that should be ordered now.
-pub(crate) fn transfers(state: &State, hearsay: &Hearsay) -> Vec<Command> {
-    let mut leaders = preferred_primaries(state, hearsay);
+pub(crate) fn transfers(state: &State, reported: &ReportedState) -> Vec<Command> {
+    let mut leaders = preferred_primaries(state, reported);
     leaders.retain(|group, to| {
         let shard = &state.shards()[group];
         let target = shard.replicas[to].node;
-        let leads = hearsay.primary(*group);
+        let leads = reported.primary(*group);
         leads.is_some_and(|leads| leads != target && may_hand_over(state, *group, shard, leads))
     });
     leaders
@@ -51,10 +51,13 @@ fn may_hand_over(state: &State, group: GroupId, shard: &Shard, leads: NodeId) ->
 
 /// The voter of each shard that should lead, where any can.
 #[must_use]
-pub fn preferred_primaries(state: &State, hearsay: &Hearsay) -> BTreeMap<GroupId, ReplicaId> {
+pub fn preferred_primaries(
+    state: &State,
+    reported: &ReportedState,
+) -> BTreeMap<GroupId, ReplicaId> {
     let mut board = Board::default();
     for (id, node) in state.nodes() {
-        if node.is_in() && !hearsay.silent.contains(id) {
+        if node.is_in() && !reported.silent.contains(id) {
             board.leading.insert(*id, BTreeSet::new());
         }
     }
@@ -74,7 +77,7 @@ pub fn preferred_primaries(state: &State, hearsay: &Hearsay) -> BTreeMap<GroupId
         let place = shard
             .preferred_node()
             .filter(|node| able.contains_key(node))
-            .or(hearsay
+            .or(reported
                 .primary(*group)
                 .filter(|node| able.contains_key(node)));
         board.able.insert(*group, able);

@@ -1,17 +1,18 @@
 //! How full the nodes' memory is, and whether slots fit where they are wanted.
 //!
-//! All sizes are hearsay, about a second old. A target checks again when a move begins, but a refused move
-//! would be planned again and again. So the plan counts a slot of unknown size as the largest that it can be.
+//! All sizes are reported ones, about a second old. A target checks again when a move begins, but a refused
+//! move would be planned again and again. So the plan counts a slot of unknown size as the largest that it
+//! can be.
 
 use std::collections::BTreeMap;
 
 use kvorum_base::{GroupId, NodeId, Slot};
 
-use crate::hearsay::Hearsay;
 use crate::limits::{
     MOVE_BYTES_MAX, MOVE_OVERDRAFT_DIVISOR, MOVE_SLOTS_MAX, NEARLY_FULL_PERCENT,
     REPORTED_SLOT_FACTOR,
 };
+use crate::reported::ReportedState;
 use crate::state::State;
 
 /// The size above which a primary reports a slot that has to move, in a shard of so many bytes and slots.
@@ -25,17 +26,17 @@ pub fn reported_slot_bytes(bytes: u64, slots: u64) -> u64 {
 #[derive(Debug)]
 pub struct Room<'a> {
     state: &'a State,
-    hearsay: &'a Hearsay,
+    reported: &'a ReportedState,
     bytes: BTreeMap<NodeId, u64>,
 }
 
 impl<'a> Room<'a> {
     /// As the shards' primaries have told.
     #[must_use]
-    pub fn new(state: &'a State, hearsay: &'a Hearsay) -> Self {
+    pub fn new(state: &'a State, reported: &'a ReportedState) -> Self {
         let mut room = Self {
             state,
-            hearsay,
+            reported,
             bytes: BTreeMap::new(),
         };
         for group in state.shards().keys() {
@@ -45,7 +46,7 @@ impl<'a> Room<'a> {
     }
 
     pub(crate) fn size(&self, group: GroupId) -> u64 {
-        self.hearsay.group_bytes.get(&group).copied().unwrap_or(0)
+        self.reported.group_bytes.get(&group).copied().unwrap_or(0)
     }
 
     fn nodes_of(&self, group: GroupId) -> impl Iterator<Item = NodeId> + use<'a> {
@@ -71,7 +72,7 @@ impl<'a> Room<'a> {
     fn usage(&self, node: NodeId) -> Option<(u64, u64)> {
         let capacity = self.state.nodes().get(&node)?.capacity;
         let memory = self
-            .hearsay
+            .reported
             .memory_limits
             .get(&node)
             .map_or(capacity.memory_bytes, |limit| *limit);
@@ -109,7 +110,7 @@ impl<'a> Room<'a> {
         };
         let full = self
             .nodes_of(to)
-            .filter(|node| self.hearsay.full.contains(node));
+            .filter(|node| self.reported.full.contains(node));
         full.map(|node| (0, node))
             .chain(self.nodes_of(to).filter_map(room_at))
             .min()
@@ -140,7 +141,7 @@ impl<'a> Room<'a> {
             0 => 0,
             bytes => reported_slot_bytes(bytes, self.state.slots_of(group).len().into()),
         };
-        let known = &self.hearsay.slot_bytes;
+        let known = &self.reported.slot_bytes;
         move |slot| known.get(&slot).copied().unwrap_or(unreported)
     }
 }

@@ -1,6 +1,6 @@
 //! Slots that are used together are kept on one shard, as a *bundle*.
 //!
-//! `meetings.rs` plans which. Here is what the state remembers, and it is why slots do not swing: bundles
+//! `co_access.rs` plans which. Here is what the state remembers, and it is why slots do not swing: bundles
 //! only grow and merge, and each is wanted on one shard. So every [`Command::BringTogether`] leaves fewer
 //! pieces than it found, however the homes pull. Only an operator takes a bundle apart.
 //!

@@ -50,7 +50,7 @@ impl Context {
         if let Some(client) = self.clients.get_mut(asked.conn) {
             client.request_bytes += request.args.memory_bytes();
             // The others are read here, in version 2.
-            if !matches!(owner, Owner::Sweep | Owner::InOrder | Owner::Survey(_)) {
+            if !matches!(owner, Owner::Sweep | Owner::InOrder | Owner::Broadcast(_)) {
                 request.version = client.connection.version(asked.seq);
             }
             request.is_tracked = client.tracker.is_some()

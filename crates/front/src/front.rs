@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use kvorum_base::{ConnId, NodeId};
-use kvorum_kv::{Aftermath, Catalog, KeyEvent, ScriptCall};
+use kvorum_kv::{Catalog, KeyEvent, ScriptCall, SideEffects};
 use kvorum_resp::{OutBuf, Scratch};
 
 use crate::acl::Acl;
@@ -161,7 +161,7 @@ impl Front {
     pub fn groups_changed(&mut self) {
         self.cx.clients.retries_held = true;
         self.cx.router.remote.want_map();
-        self.cx.router.wait_queues.stir_all();
+        self.cx.router.wait_queues.signal_all_ready();
         self.cx.router.wake_all();
     }
 
@@ -187,24 +187,27 @@ impl Front {
 
     /// An entry may have put something into these keys.
     #[inline]
-    pub fn stir<'a, Keys: Iterator<Item = &'a [u8]>>(&mut self, keys: impl FnOnce() -> Keys) {
+    pub fn signal_ready<'a, Keys: Iterator<Item = &'a [u8]>>(
+        &mut self,
+        keys: impl FnOnce() -> Keys,
+    ) {
         if self.has_waiters() {
-            self.cx.router.wait_queues.stir(keys());
+            self.cx.router.wait_queues.signal_ready(keys());
         }
     }
 
     /// Another thread has given a keyspace back.
     pub fn keys_are_back(&mut self) {
-        self.cx.router.wait_queues.stir_hidden();
+        self.cx.router.wait_queues.signal_hidden_ready();
     }
 
     /// Wakes the clients that wait for keys which scripts have changed. A primary sends the scripts'
     /// messages.
-    pub fn see_to(&mut self, left: &Aftermath, is_primary: bool) {
+    pub fn apply_side_effects(&mut self, left: &SideEffects, is_primary: bool) {
         if left.removed_unnamed {
-            self.cx.router.wait_queues.stir_all();
+            self.cx.router.wait_queues.signal_all_ready();
         }
-        self.stir(|| left.touched.iter().map(|name| &name[..]));
+        self.signal_ready(|| left.touched.iter().map(|name| &name[..]));
         for words in left.messages.iter().filter(|_| is_primary) {
             self.pubsub
                 .publish(&mut self.cx, Message::of(words.as_args()));

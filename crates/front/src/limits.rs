@@ -80,10 +80,10 @@ pub const WAITS_MAP_TICKS: u64 = 100;
 pub const STILL_TICKS: u64 = 3000;
 
 /// Ticks between two questions whether the node is there that tells the router of messages.
-pub const EAR_PING_TICKS: u64 = 100;
+pub const SUBSCRIPTION_PING_TICKS: u64 = 100;
 
 /// Ticks without an answer after which another node is listened to.
-pub const EAR_SILENCE_TICKS: u64 = 50;
+pub const SUBSCRIPTION_SILENCE_TICKS: u64 = 50;
 
 /// Bytes that may wait to be sent to one who listens when another message comes. Beyond it its connection is
 /// closed, as by Redis: what is said goes on, and nobody else should wait for one who does not read.
@@ -119,7 +119,7 @@ pub(crate) const UNUSED_LINK_SILENCE_TICKS: u64 = 150;
 pub const LINK_DOUBT_TICKS: u64 = 50;
 
 /// Ticks that a request waits for what the nodes know. Then it is run without that.
-pub const SURVEY_TICKS_MAX: u64 = 100;
+pub const BROADCAST_TICKS_MAX: u64 = 100;
 
 /// Unknown scripts of one request that the nodes are asked for. The others count as unknown.
 pub const SURVEYED_SCRIPTS_MAX: usize = 1024;
@@ -271,21 +271,21 @@ pub(crate) const LARGE_REQUEST_TICKS: u64 = 400;
 pub(crate) const LED_INDEX_TICKS: u64 = 10;
 
 /// Ticks that a node waits for its routers' rows about their clients. A silent router is left out.
-pub(crate) const RELAY_TICKS_MAX: u64 = SURVEY_TICKS_MAX / 2;
+pub(crate) const RELAY_TICKS_MAX: u64 = BROADCAST_TICKS_MAX / 2;
 
 /// Milliseconds between two reports of subscriber counts to a node, if nothing changes.
-pub(crate) const CENSUS_HEARTBEAT_MS: u64 = 500;
+pub(crate) const COUNTS_HEARTBEAT_MS: u64 = 500;
 
 /// For how many milliseconds a report allows its receiver to filter messages. One heartbeat may be late.
-pub(crate) const CENSUS_LEASE_MS: u64 = 1_200;
+pub(crate) const COUNTS_LEASE_MS: u64 = 1_200;
 
 /// The most milliseconds that SUBSCRIBE waits for the other nodes: a lease, and the time that the last report
 /// may have travelled. A node that has been silent for so long is not waited for.
-pub const CONFIRMATION_MS_MAX: u64 = CENSUS_LEASE_MS + 300;
+pub const CONFIRMATION_MS_MAX: u64 = COUNTS_LEASE_MS + 300;
 
 /// Milliseconds without a report after which PUBLISH no longer counts a node's subscribers. Programs before
 /// level 4 report once a second.
-pub(crate) const CENSUS_FORGET_MS: u64 = 2_500;
+pub(crate) const COUNTS_FORGET_MS: u64 = 2_500;
 
 /// A message of so many bytes gets a frame of its own, which all its receivers share. Among other messages it
 /// might be copied for each of them.
@@ -302,7 +302,7 @@ pub(crate) const ROUTED_MESSAGES_PER_TURN: usize = 32 << 10;
 pub(crate) const MESSAGE_BACKLOG_BYTES_MAX: usize = 256 << 20;
 
 /// Bytes of names in one message about listeners. More go in further messages.
-pub(crate) const CENSUS_MESSAGE_BYTES: usize = 256 << 10;
+pub(crate) const COUNTS_MESSAGE_BYTES: usize = 256 << 10;
 
 /// Arguments of a request in the slow log, as in Redis. The last one then says how many are left out.
 pub(crate) const SLOW_ARGUMENTS_MAX: usize = 32;

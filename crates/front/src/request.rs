@@ -82,7 +82,7 @@ pub(crate) enum Cause {
     /// For a primary, or for room in a group that last got on at this tick.
     Group(u64),
     /// For a node to confirm a router's subscription.
-    Ear,
+    SubscriptionLink,
     /// For the users to be known here. At its deadline it is judged without them.
     Users,
     /// For the shards to report their changes, which ends by itself.
@@ -96,7 +96,7 @@ pub(crate) enum Cause {
     /// For the end of the parallel steps that hide their keys.
     Keys,
     /// For what other nodes know, before it is even queued in a transaction.
-    Survey,
+    Broadcast,
 }
 
 /// A request is answered or on its way; or it must wait, and nothing of it has happened.

@@ -4,7 +4,8 @@
 //! the texts, and spells out each EVALSHA as the EVAL that it stands for. A text may be forgotten at any
 //! time; clients are told so (`NOSCRIPT`) and send it again.
 //!
-//! For a one-Redis client the front end first asks all nodes for a text that it lacks (`fanout/survey.rs`).
+//! For a one-Redis client the front end first asks all nodes for a text that it lacks
+//! (`fanout/broadcast.rs`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -8,7 +8,7 @@ use kvorum_kv::catalog::RequestLimits;
 use crate::backend::Via;
 use crate::backend::local::Groups;
 use crate::backend::remote::life::Heard;
-use crate::backend::remote::{EAR, wire};
+use crate::backend::remote::{SUBSCRIPTION_LINK, wire};
 use crate::blocking::End;
 use crate::connection::profile::Profile;
 use crate::context::Context;
@@ -184,7 +184,7 @@ impl Front {
         match heard {
             Heard::Nothing => return,
             Heard::Outcome(ticket, outcome) => self.attempt_ended(ticket, &outcome),
-            Heard::Opened if link.index == EAR => self.pubsub.hear_anew(&mut self.cx),
+            Heard::Opened if link.index == SUBSCRIPTION_LINK => self.pubsub.hear_anew(&mut self.cx),
             Heard::Opened => self.cx.router.wake_all(),
             Heard::Map { has_changed } => self.cx.router.follow_map(&self.cx.env, has_changed),
             Heard::Ready(number) => {
@@ -289,8 +289,8 @@ impl Front {
         self.answer_spread(self.cx.env.now_tick);
         self.acl.tick_first_users(&mut self.cx);
         self.blocking.tick_waits(&mut self.cx);
-        self.pubsub.tick_census(&self.cx.env);
-        self.pubsub.tick_ear(&mut self.cx);
+        self.pubsub.tick_counts(&self.cx.env);
+        self.pubsub.tick_subscription_link(&mut self.cx);
         self.sources.tick(&self.cx.env);
         self.feeds.tick(&mut self.cx, self.stopping.is_some());
         self.fanout.tick_relays(&mut self.cx);

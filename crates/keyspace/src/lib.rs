@@ -15,7 +15,7 @@
 //! - keep the keys of a database in order ([`ranges`]);
 //! - find what belongs to the whole cluster ([`catalog`]);
 //! - count their work ([`Meter`]), draw random numbers, and ask which [`Rule`] holds at the keyspace's level;
-//! - leave a [`KeyEvent`], a [`ScriptCall`] or an [`Aftermath`] for the node.
+//! - leave a [`KeyEvent`], a [`ScriptCall`] or an [`SideEffects`] for the node.
 //!
 //! A node uses it to:
 //!
@@ -67,7 +67,7 @@ mod views;
 
 pub use budget::Meter;
 pub use collection::Lifetime;
-pub use keyspace::effects::{Aftermath, Changed, Changes, KeyEvent};
+pub use keyspace::effects::{Changed, Changes, KeyEvent, SideEffects};
 pub use keyspace::eviction::Resident;
 pub use keyspace::scripts::ScriptCall;
 pub use keyspace::step::{Limit, Pace, Reach, TakenBack, Terms};

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kvorum_base::name::database_of;
 use kvorum_base::slot::{SLOT_COUNT, slot_of};
 use kvorum_base::{NodeId, Slot};
-use kvorum_cluster::{Hearsay, MANAGER, Mode, Reason, State};
+use kvorum_cluster::{MANAGER, Mode, Reason, ReportedState, State};
 use kvorum_kv::ranges::is_among;
 
 use crate::env::Env;
@@ -153,7 +153,7 @@ impl CoAccess {
 
     /// Adds what nodes have told since this tick. A pair of large values waits until all sizes are newer than
     /// it is: the values may just have been written, and their slot would be moved as if it were empty.
-    pub(crate) fn add_to(&self, hearsay: &mut Hearsay, since_tick: u64, sizes_tick: u64) {
+    pub(crate) fn add_to(&self, reported: &mut ReportedState, since_tick: u64, sizes_tick: u64) {
         let fresh = self.told.values().filter(|(_, tick)| *tick >= since_tick);
         for (pair, reason) in fresh.flat_map(|(meetings, _)| meetings) {
             if self
@@ -161,7 +161,7 @@ impl CoAccess {
                 .get(pair)
                 .is_none_or(|tick| *tick < sizes_tick)
             {
-                hearsay.hear_meeting(*pair, *reason);
+                reported.hear_meeting(*pair, *reason);
             }
         }
     }
@@ -308,9 +308,9 @@ mod tests {
             meetings.hear(NodeId(1), vec![(pair("a", "b"), Reason::Large)], now_tick);
         }
         for (sizes_tick, count) in [(100, 0), (101, 1)] {
-            let mut hearsay = Hearsay::default();
-            meetings.add_to(&mut hearsay, 0, sizes_tick);
-            assert_eq!(hearsay.meetings.len(), count);
+            let mut reported = ReportedState::default();
+            meetings.add_to(&mut reported, 0, sizes_tick);
+            assert_eq!(reported.meetings.len(), count);
         }
     }
 

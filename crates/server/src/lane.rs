@@ -35,7 +35,7 @@ use crate::peers::handshake::Identity;
 use crate::peers::mesh::Mesh;
 use crate::sockets::accept::{Bound, accept_clients};
 use crate::sockets::{
-    Bell, Host, Keeper, Options, Sockets, TICK, relay_input, run_driver, runtime, tick,
+    Host, Keeper, Options, Sockets, TICK, Wakeup, relay_input, run_driver, runtime, tick,
 };
 use crate::step_threads::StepThreads;
 
@@ -91,7 +91,7 @@ pub struct Parts {
 pub(crate) struct Lane {
     core: RefCell<Core>,
     /// Wakes the driver.
-    bell: Rc<Bell>,
+    wakeup: Rc<Wakeup>,
     metrics: Arc<Metrics>,
 }
 
@@ -155,7 +155,7 @@ impl Lane {
         let (node, effects) = (parts.started.node, parts.started.effects);
         let steps = StepThreads::new(parts.sockets.threads, parts.mailbox);
         let sockets = Sockets::new(node, effects, parts.sockets, parts.metrics.sockets.clone())?;
-        let bell = sockets.bell.clone();
+        let wakeup = sockets.wakeup.clone();
 
         let core = Core {
             sockets,
@@ -180,7 +180,7 @@ impl Lane {
         };
         let lane = Rc::new(Self {
             core: RefCell::new(core),
-            bell,
+            wakeup,
             metrics: parts.metrics,
         });
         lane.core().publish();
@@ -213,7 +213,7 @@ impl Lane {
     /// The driver: a turn for each wake-up, until the end.
     async fn drive(self: &Rc<Self>) -> End {
         loop {
-            self.bell.wait().await;
+            self.wakeup.wait().await;
             if let Some(end) = self.core().turn(self) {
                 return end;
             }
@@ -221,7 +221,7 @@ impl Lane {
                 // A wake-up that is there already would be taken without a pause: no socket would be read
                 // and no tick come before all is done, and a primary with much to apply be voted out.
                 tokio::task::yield_now().await;
-                self.bell.ring();
+                self.wakeup.notify();
             }
         }
     }
@@ -231,7 +231,7 @@ impl Lane {
 async fn relay(lane: Rc<Lane>, mail_wake: Arc<Notify>) {
     loop {
         mail_wake.notified().await;
-        lane.bell.ring();
+        lane.wakeup.notify();
     }
 }
 
@@ -271,7 +271,7 @@ impl Core {
     /// Hands an event to the node and has the driver run.
     pub(crate) fn step(&mut self, event: Event<'_>) {
         self.hand_in(event);
-        self.sockets.bell.ring();
+        self.sockets.wakeup.notify();
     }
 
     /// Hands in the frames that the first `len` bytes of the scratch complete.
@@ -284,7 +284,7 @@ impl Core {
         self.metrics.peer_bytes_in.add(len as u64);
         let sockets = &mut self.sockets;
         sockets.awake();
-        sockets.bell.ring();
+        sockets.wakeup.notify();
         frames.feed(&sockets.scratch[..len], |frame| {
             self.metrics.peer_frames_in.one();
             sockets

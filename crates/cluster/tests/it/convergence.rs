@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_base::{GroupId, NodeId, Prng, ReplicaId};
 use kvorum_cluster::{
-    Command, Hearsay, NewShard, NodeState, PlannedGroup, Reply, ShardRef, State, Witness, place,
-    preferred_primaries,
+    Command, NewShard, NodeState, PlannedGroup, Reply, ReportedState, ShardRef, State, Witness,
+    place, preferred_primaries,
 };
 
 use crate::support::{World, plan, register, spread};
@@ -196,7 +196,7 @@ fn no_choice_of_primaries_is_more_even() {
             able.push(places.into_iter().map(|place| place as usize).collect());
         }
         let state = State::initial(&planned).expect("a plan");
-        let chosen = preferred_primaries(&state, &Hearsay::default());
+        let chosen = preferred_primaries(&state, &ReportedState::default());
         assert_eq!(chosen.len(), able.len());
         let mut counts: BTreeMap<NodeId, usize> =
             (1..=nodes).map(|node| (NodeId(node), 0)).collect();
@@ -216,10 +216,10 @@ fn no_choice_of_primaries_is_more_even() {
 #[test]
 fn a_silent_node_is_preferred_by_no_shard() {
     let state = World::new(&plan(1000, 4, 8, 3)).state;
-    let mut hearsay = Hearsay::default();
+    let mut reported = ReportedState::default();
     for silent in 1..=4 {
-        hearsay.silent = BTreeSet::from([NodeId(silent)]);
-        let chosen = preferred_primaries(&state, &hearsay);
+        reported.silent = BTreeSet::from([NodeId(silent)]);
+        let chosen = preferred_primaries(&state, &reported);
         assert_eq!(chosen.len(), 8);
         for (group, replica) in chosen {
             let node = state.shards()[&group].replicas[&replica].node;

@@ -3,8 +3,9 @@
 use kvorum_base::crc::crc32c;
 use kvorum_base::{GroupId, Index, NodeId, Prng, Term};
 use kvorum_cluster::{
-    Capacity, Command, Evidence, Hearsay, IssuerId, MoveId, NewShard, Outcome, Phase, Progress,
-    Reason, Refusal, Reply, Request, ShardRef, SlotRuns, State, VERSION, fuzz, next_commands,
+    Capacity, Command, Evidence, IssuerId, MoveId, NewShard, Outcome, Phase, Progress, Reason,
+    Refusal, Reply, ReportedState, Request, ShardRef, SlotRuns, State, VERSION, fuzz,
+    next_commands,
 };
 
 use crate::support::{World, plan, register};
@@ -36,7 +37,7 @@ fn busy() -> World {
         slots: SlotRuns::of_runs([(0, 20), (40, 44)]),
         shard: ShardRef::Name("s3".to_owned()),
     });
-    for command in next_commands(&world.state, &world.hearsay) {
+    for command in next_commands(&world.state, &world.reported) {
         world.apply(command);
     }
     let id = *world.state.moves().keys().next().expect("open");
@@ -99,8 +100,8 @@ fn everything_comes_back() {
     let decoded = State::decode(&world.state.encode()).expect("it was encoded");
     assert_eq!(decoded, world.state);
     assert_eq!(decoded.hash(), world.state.hash());
-    let mut hearsay = world.hearsay;
-    hearsay.hear_primary(GroupId(1), Term(99), NodeId(2));
+    let mut reported = world.reported;
+    reported.hear_primary(GroupId(1), Term(99), NodeId(2));
     let progress = Progress {
         attempt: 2,
         phase: Phase::Sealed,
@@ -108,9 +109,9 @@ fn everything_comes_back() {
         bytes_done: 4,
         bytes_total: 5,
     };
-    hearsay.hear_progress(MoveId(1), progress);
-    hearsay.hear_sizes(GroupId(1), 6, [(kvorum_base::Slot(7), 8)]);
-    assert_eq!(Hearsay::decode(&hearsay.encode()), Ok(hearsay));
+    reported.hear_progress(MoveId(1), progress);
+    reported.hear_sizes(GroupId(1), 6, [(kvorum_base::Slot(7), 8)]);
+    assert_eq!(ReportedState::decode(&reported.encode()), Ok(reported));
 }
 
 /// Every way to change the state a little changes its bytes and its hash.

@@ -219,12 +219,12 @@ fn the_next_move_of_a_slot_begins_when_the_last_was_closed() {
     let id = opened(&open(&mut world, A, B, 0, 9));
     // Now they are wanted in C, while they are on their way to B.
     wish(&mut world, 0, 9, C);
-    assert_eq!(next_commands(&world.state, &world.hearsay), []);
+    assert_eq!(next_commands(&world.state, &world.reported), []);
     let refusal = Refusal::SlotMoving(Slot(0));
     assert_eq!(open(&mut world, A, C, 0, 9), Reply::Refused(refusal));
     let evidence = received(B);
     world.apply(Command::CloseMove { id, evidence });
-    let next = next_commands(&world.state, &world.hearsay);
+    let next = next_commands(&world.state, &world.reported);
     let expected = Command::OpenMove {
         from: Some(B),
         to: C,
@@ -246,8 +246,8 @@ fn moves_are_small_and_no_more_than_may_be_open() {
     // One slot has 40 MB and goes alone; the others have 10 MB each, so three go together.
     let megabytes = |slot: u16| if slot == 4 { 40 } else { 10 };
     let sizes = (0..300).map(|slot| (Slot(slot), megabytes(slot) << 20));
-    world.hearsay.hear_sizes(A, 1 << 30, sizes);
-    let plan = next_commands(&world.state, &world.hearsay);
+    world.reported.hear_sizes(A, 1 << 30, sizes);
+    let plan = next_commands(&world.state, &world.reported);
     let planned: Vec<(GroupId, String)> = plan
         .iter()
         .map(|command| match command {
@@ -267,10 +267,10 @@ fn moves_are_small_and_no_more_than_may_be_open() {
     for command in plan {
         assert!(matches!(world.apply(command), Reply::MoveOpened(_)));
     }
-    assert_eq!(next_commands(&world.state, &world.hearsay), []);
+    assert_eq!(next_commands(&world.state, &world.reported), []);
     assert_eq!(open(&mut world, A, B, 4, 4), Reply::Refused(Refusal::Busy));
     world.receive();
-    let next = next_commands(&world.state, &world.hearsay);
+    let next = next_commands(&world.state, &world.reported);
     assert!(matches!(&next[0], Command::OpenMove { slots, .. } if slots.to_string() == "4"));
 }
 
@@ -279,7 +279,7 @@ fn without_sizes_a_move_takes_64_slots_over_gaps() {
     let mut world = three();
     wish(&mut world, 0, 9, B);
     wish(&mut world, 20, 99, B);
-    let plan = next_commands(&world.state, &world.hearsay);
+    let plan = next_commands(&world.state, &world.reported);
     let slots: Vec<String> = plan
         .iter()
         .map(|command| match command {
@@ -306,7 +306,7 @@ fn a_slot_is_granted_without_a_source_only_if_nobody_ever_had_it() {
     assert_eq!(world.state.owner(Slot(0)), None);
     while world.obey() {}
     world.elect();
-    let plan = next_commands(&world.state, &world.hearsay);
+    let plan = next_commands(&world.state, &world.reported);
     let grant = Command::OpenMove {
         from: None,
         to: A,
@@ -372,12 +372,12 @@ fn what_is_over_is_forgotten() {
         phase: Phase::Sending,
         ..Progress::default()
     };
-    world.hearsay.hear_progress(id, progress);
-    world.hearsay.forget_what_is_over(&world.state);
-    assert_eq!(world.hearsay.moves.len(), 1);
+    world.reported.hear_progress(id, progress);
+    world.reported.forget_what_is_over(&world.state);
+    assert_eq!(world.reported.moves.len(), 1);
     world.receive();
-    world.hearsay.forget_what_is_over(&world.state);
-    assert_eq!(world.hearsay.moves.len(), 0);
-    assert!(world.hearsay.primary(A).is_some());
+    world.reported.forget_what_is_over(&world.state);
+    assert_eq!(world.reported.moves.len(), 0);
+    assert!(world.reported.primary(A).is_some());
     assert!(State::is_shard(A));
 }

@@ -307,7 +307,7 @@ fn a_change_towards_a_node_that_dies_is_given_up_and_made_elsewhere() {
         );
         for _ in 0..20 {
             world.elect();
-            for command in kvorum_cluster::next_commands(&world.state, &world.hearsay) {
+            for command in kvorum_cluster::next_commands(&world.state, &world.reported) {
                 world.apply(command);
             }
             // A step that the dead node has a part in is refused by the group, since it was withdrawn.

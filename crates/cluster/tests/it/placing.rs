@@ -109,7 +109,7 @@ fn a_dead_node_is_replaced_and_none_else_at_the_same_time() {
             .collect();
         assert!(leaving.len() <= 1, "{leaving:?}");
         world.elect();
-        let commands = next_commands(&world.state, &world.hearsay);
+        let commands = next_commands(&world.state, &world.reported);
         for command in commands {
             assert!(!matches!(world.apply(command), Reply::Refused(_)));
         }
@@ -188,7 +188,7 @@ fn a_node_that_is_full_gets_nothing() {
     }
     assert_eq!(world.apply(small), Reply::Node(NodeId(4)));
     for group in 1..=3 {
-        world.hearsay.hear_sizes(GroupId(group), 600, []);
+        world.reported.hear_sizes(GroupId(group), 600, []);
     }
     world.settle();
     assert_eq!(world.load()[&NodeId(4)], 1, "one shard fits");
@@ -208,7 +208,7 @@ fn a_change_towards_a_full_disk_ends_and_others_go_on() {
     world.settle();
     world.apply(register(1, "full"));
     kill(&mut world, 1);
-    let begun = next_commands(&world.state, &world.hearsay);
+    let begun = next_commands(&world.state, &world.reported);
     let towards = |command: &Command| {
         matches!(
             command,
@@ -223,8 +223,8 @@ fn a_change_towards_a_full_disk_ends_and_others_go_on() {
     for command in begun {
         world.apply(command);
     }
-    world.hearsay.full.insert(NodeId(4));
-    let plan = next_commands(&world.state, &world.hearsay);
+    world.reported.full.insert(NodeId(4));
+    let plan = next_commands(&world.state, &world.reported);
     let given_up = |command: &Command| matches!(command, Command::AbandonChange { .. });
     assert!(plan.iter().any(given_up), "{plan:?}");
     world.apply(register(2, "roomy"));

@@ -10,21 +10,21 @@ const SLOTS: u16 = 1024;
 
 /// Gives the bytes of the fullest node. Slots have a thousand bytes, unless another size was heard.
 fn weigh(world: &mut World) -> u64 {
-    let (state, hearsay) = (&world.state, &mut world.hearsay);
+    let (state, reported) = (&world.state, &mut world.reported);
     for group in state.shards().keys() {
         let bytes = state
             .slots_of(*group)
             .slots()
-            .map(|slot| hearsay.slot_bytes.get(&slot).unwrap_or(&1000))
+            .map(|slot| reported.slot_bytes.get(&slot).unwrap_or(&1000))
             .sum();
-        hearsay.group_bytes.insert(*group, bytes);
+        reported.group_bytes.insert(*group, bytes);
     }
     let on = |node: &NodeId| {
         let shards = state
             .shards()
             .iter()
             .filter(|(_, shard)| shard.replica_on(*node).is_some());
-        shards.map(|(group, _)| hearsay.group_bytes[group]).sum()
+        shards.map(|(group, _)| reported.group_bytes[group]).sum()
     };
     state.nodes().keys().map(on).max().unwrap()
 }
@@ -33,7 +33,7 @@ fn settle(world: &mut World) -> u64 {
     for _ in 0..2000 {
         world.elect();
         let fullest = weigh(world);
-        let commands = next_commands(&world.state, &world.hearsay);
+        let commands = next_commands(&world.state, &world.reported);
         let has_planned = !commands.is_empty();
         commands
             .into_iter()
@@ -48,7 +48,7 @@ fn settle(world: &mut World) -> u64 {
 /// Sets all limits to what the fullest node has.
 fn fill(world: &mut World) -> u64 {
     let limit = settle(world);
-    world.hearsay.memory_limits = (1..20).map(|node| (NodeId(node), limit)).collect();
+    world.reported.memory_limits = (1..20).map(|node| (NodeId(node), limit)).collect();
     limit
 }
 
@@ -74,7 +74,7 @@ fn one_more_node_brings_room_to_every_node() {
 #[test]
 fn heavy_slots_leave_a_full_node() {
     let mut world = World::new(&plan(SLOTS, 4, 4, 3));
-    world.hearsay.slot_bytes = (0..20).map(|slot| (Slot(slot), 1 << 20)).collect();
+    world.reported.slot_bytes = (0..20).map(|slot| (Slot(slot), 1 << 20)).collect();
     let limit = fill(&mut world);
     assert!(settle(&mut world) < limit * 85 / 100);
 }
@@ -83,14 +83,14 @@ fn heavy_slots_leave_a_full_node() {
 fn heavy_slots_make_room_for_slots_that_wait() {
     for to in 2..=4 {
         let mut world = World::new(&plan(SLOTS, 4, 4, 3));
-        world.hearsay.slot_bytes = (0..20).map(|slot| (Slot(slot), 1 << 20)).collect();
+        world.reported.slot_bytes = (0..20).map(|slot| (Slot(slot), 1 << 20)).collect();
         let limit = fill(&mut world);
         world.apply(Command::Assign {
             slots: SlotRuns::of_runs([(256, SLOTS - 1)]),
             shard: ShardRef::Group(GroupId(to)),
         });
         assert!(settle(&mut world) < limit, "to shard {to}");
-        assert_eq!(wait_for_room(&world.state, &world.hearsay), None);
+        assert_eq!(wait_for_room(&world.state, &world.reported), None);
     }
 }
 
@@ -102,18 +102,18 @@ fn slots_that_do_not_fit_wait_and_the_plan_says_why() {
         slots: SlotRuns::of_runs([(0, 9)]),
         shard: ShardRef::Group(GroupId(2)),
     });
-    assert_eq!(next_commands(&world.state, &world.hearsay), []);
+    assert_eq!(next_commands(&world.state, &world.reported), []);
     let why = "node 2 lacks the memory for 10 slots that move from shard 1 to shard 2";
     assert_eq!(
-        wait_for_room(&world.state, &world.hearsay).as_deref(),
+        wait_for_room(&world.state, &world.reported).as_deref(),
         Some(why)
     );
-    world.hearsay.memory_limits.clear();
+    world.reported.memory_limits.clear();
     settle(&mut world);
     assert_eq!(
         (
             world.state.owner(Slot(9)),
-            wait_for_room(&world.state, &world.hearsay)
+            wait_for_room(&world.state, &world.reported)
         ),
         (Some(GroupId(2)), None)
     );
@@ -123,7 +123,7 @@ fn slots_that_do_not_fit_wait_and_the_plan_says_why() {
 fn only_a_cluster_that_is_to_grow_gets_shards_while_it_has_room() {
     for (grows, counts) in [(false, [1, 1, 1]), (true, [1, 4, 5])] {
         let mut world = World::new(&plan(SLOTS, 3, 1, 3));
-        world.hearsay.grows = grows;
+        world.reported.grows = grows;
         for (directory, count) in (777..).zip(counts) {
             settle(&mut world);
             assert_eq!(world.state.newest().shards.len(), count);
@@ -136,8 +136,8 @@ fn only_a_cluster_that_is_to_grow_gets_shards_while_it_has_room() {
 fn a_cluster_that_is_to_grow_gets_shards_for_its_size() {
     for (grows, gibibytes, count) in [(true, 4, 1), (true, 10, 3), (false, 10, 1)] {
         let mut world = World::new(&plan(SLOTS, 3, 1, 3));
-        world.hearsay.grows = grows;
-        world.hearsay.slot_bytes = (0..SLOTS)
+        world.reported.grows = grows;
+        world.reported.slot_bytes = (0..SLOTS)
             .map(|slot| (Slot(slot), gibibytes << 20))
             .collect();
         settle(&mut world);
@@ -158,7 +158,7 @@ fn a_larger_cluster_moves_more_at_once() {
             world.apply(Command::Assign { slots, shard });
         }
         for _ in 0..2 {
-            for command in next_commands(&world.state, &world.hearsay) {
+            for command in next_commands(&world.state, &world.reported) {
                 world.apply(command);
             }
         }
@@ -176,7 +176,7 @@ fn each_new_node_receives_a_few_replicas_at_once() {
             world.apply(register(directory + 777, &format!("host-{directory}")));
         }
         for _ in 0..2 {
-            for command in next_commands(&world.state, &world.hearsay) {
+            for command in next_commands(&world.state, &world.reported) {
                 world.apply(command);
             }
         }

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_base::{ClusterId, GroupId, Index, NodeId, ReplicaId, Term};
 use kvorum_cluster::{
-    Address, Addresses, Capacity, Command, Evidence, Hearsay, Members, MoveId, OrderNumber,
-    Outcome, Plan, PlannedGroup, PlannedNode, Reply, Request, Settings, Stage, State, Task,
+    Address, Addresses, Capacity, Command, Evidence, Members, MoveId, OrderNumber, Outcome, Plan,
+    PlannedGroup, PlannedNode, Reply, ReportedState, Request, Settings, Stage, State, Task,
     next_commands,
 };
 
@@ -83,7 +83,7 @@ struct Obedient {
 
 pub(crate) struct World {
     pub(crate) state: State,
-    pub(crate) hearsay: Hearsay,
+    pub(crate) reported: ReportedState,
     groups: BTreeMap<GroupId, Obedient>,
     terms: u64,
 }
@@ -93,7 +93,7 @@ impl World {
         let state = State::initial(plan).expect("a plan");
         let mut world = Self {
             state,
-            hearsay: Hearsay::default(),
+            reported: ReportedState::default(),
             groups: BTreeMap::new(),
             terms: 0,
         };
@@ -152,7 +152,7 @@ impl World {
                 .voters()
                 .map(|(_, node)| node)
                 .collect();
-            let leads = self.hearsay.primary(group);
+            let leads = self.reported.primary(group);
             let able = |node: &NodeId| voters.contains(node) && self.works(*node);
             if self.decides(group)
                 && !leads.as_ref().is_some_and(able)
@@ -165,7 +165,7 @@ impl World {
 
     fn lead(&mut self, group: GroupId, node: NodeId) {
         self.terms += 1;
-        self.hearsay.hear_primary(group, Term(self.terms), node);
+        self.reported.hear_primary(group, Term(self.terms), node);
     }
 
     fn group(&mut self, group: GroupId) -> &mut Obedient {
@@ -307,7 +307,7 @@ impl World {
         for _ in 0..100_000 {
             self.elect();
             let mut any = false;
-            for command in next_commands(&self.state, &self.hearsay) {
+            for command in next_commands(&self.state, &self.reported) {
                 let reply = self.apply(command.clone());
                 assert!(
                     !matches!(reply, Reply::Refused(_)),
@@ -354,7 +354,7 @@ impl World {
             .keys()
             .filter(|group| State::is_shard(**group))
         {
-            let node = self.hearsay.primary(*group).expect("it has a primary");
+            let node = self.reported.primary(*group).expect("it has a primary");
             *leads.get_mut(&node).expect("led from a node that is in") += 1;
         }
         leads

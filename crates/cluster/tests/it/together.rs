@@ -28,7 +28,7 @@ fn begun(plan: &Plan) -> World {
 fn hear(world: &mut World, pairs: &[(u16, u16)]) {
     for (one, other) in pairs {
         let pair = (Slot(*one), Slot(*other));
-        world.hearsay.hear_meeting(pair, OFTEN);
+        world.reported.hear_meeting(pair, OFTEN);
     }
 }
 
@@ -96,7 +96,7 @@ fn homes_that_pull_in_opposite_directions_end_on_one_shard() {
     let reason = world.state.together().bundles[0].reason;
     assert_eq!(reason, Reason::Often { per_second: 100 });
     // Slots that are together meet no more. The bundle remembers, and follows as a whole.
-    world.hearsay.meetings.clear();
+    world.reported.meetings.clear();
     meet(&mut world, &[(210, 410)]);
     assert_eq!(owners(&world, [10, 210, 220, 410, 420]), [3; 5]);
     assert_eq!(bundles(&world).len(), 1);
@@ -119,7 +119,7 @@ fn small_slots_go_to_a_large_one_unless_its_shard_has_too_many_bytes() {
     for (shard_bytes, expected) in [(200 << 20, [3, 3, 3]), (2 << 30, [1, 1, 1])] {
         let mut world = world();
         let large = [(Slot(410), 200 << 20)];
-        world.hearsay.hear_sizes(GroupId(3), shard_bytes, large);
+        world.reported.hear_sizes(GroupId(3), shard_bytes, large);
         meet(&mut world, &[(10, 20), (20, 410)]);
         assert_eq!(owners(&world, [10, 20, 410]), expected);
     }
@@ -134,7 +134,7 @@ fn slots_stay_apart_where_the_nodes_have_no_room() {
     let mut world = begun(&plan);
     for (shard, slot) in [(1, 10), (2, 210)] {
         let large = [(Slot(slot), 200 << 20)];
-        world.hearsay.hear_sizes(GroupId(shard), 200 << 20, large);
+        world.reported.hear_sizes(GroupId(shard), 200 << 20, large);
     }
     meet(&mut world, &[(10, 210)]);
     assert_eq!(owners(&world, [10, 210]), [1, 2]);
@@ -160,7 +160,7 @@ fn a_slot_whose_move_was_cancelled_stays() {
     let mut world = world();
     hear(&mut world, &[(10, 20), (20, 410)]);
     while world.state.moves().is_empty() {
-        for command in next_commands(&world.state, &world.hearsay) {
+        for command in next_commands(&world.state, &world.reported) {
             world.apply(command);
         }
     }
@@ -249,7 +249,7 @@ fn however_many_slots_meet_the_map_and_the_shards_stay_within_their_limits() {
 fn rest(world: &mut World) {
     for _ in 0..1000 {
         world.elect();
-        let plan = next_commands(&world.state, &world.hearsay);
+        let plan = next_commands(&world.state, &world.reported);
         for command in &plan {
             let is_refused = matches!(world.apply(command.clone()), Reply::Refused(_));
             assert!(

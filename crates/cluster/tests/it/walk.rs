@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_base::{ClusterId, Epoch, GroupId, Index, NodeId, Prng, ReplicaId, Slot, Term};
 use kvorum_cluster::{
-    Address, Capacity, Command, Config, Evidence, Hearsay, IssuerId, Members, MoveId, NewShard,
-    NodeState, OrderNumber, Outcome, Reply, Request, Settings, ShardRef, SlotRuns, State, Witness,
-    next_commands,
+    Address, Capacity, Command, Config, Evidence, IssuerId, Members, MoveId, NewShard, NodeState,
+    OrderNumber, Outcome, Reply, ReportedState, Request, Settings, ShardRef, SlotRuns, State,
+    Witness, next_commands,
 };
 
 use crate::support::{CLUSTER, World, addresses, plan};
@@ -419,7 +419,7 @@ impl Walker {
             16 => Command::OpenIssuer,
             // What somebody planned, now or long ago.
             17 | 18 if self.prng.chance(2, 3) => {
-                let planned = next_commands(&self.world.state, &self.world.hearsay);
+                let planned = next_commands(&self.world.state, &self.world.reported);
                 self.stale.extend(planned.iter().take(3).cloned());
                 self.prng
                     .pick(&planned)
@@ -612,7 +612,7 @@ const REFUSALS: &[&str] = &[
 ];
 
 #[test]
-fn no_hearsay_no_harm() {
+fn no_reports_no_harm() {
     let world = World::new(&plan(128, 4, 2, 3));
-    assert_eq!(next_commands(&world.state, &Hearsay::default()), []);
+    assert_eq!(next_commands(&world.state, &ReportedState::default()), []);
 }

@@ -11,7 +11,8 @@
 //! be faster, as if it had come before. A waiter that does not come in time loses its place. Its front end
 //! may be frozen with many more, so several are then woken in its stead, until the key is empty.
 //!
-//! The end of a claim has its key looked at again (*stirred*). Otherwise an element could stay for ever:
+//! The end of a claim has its key looked at again (*signalled as ready*). Otherwise an element could stay for
+//! ever:
 //!
 //! 1. Two clients wait for `a`; the first also for `b`. `a` gets an element, and the first is woken.
 //! 2. `b` gets an element before that try is applied, and the first takes that.
@@ -115,8 +116,8 @@ pub(crate) struct WaitQueues {
     tries: BTreeMap<(ConnId, u32), Waiter>,
     /// When woken waiters lose their places; they may have come since.
     woken: BTreeSet<(u64, Waiter)>,
-    stirred: BTreeSet<Vec<u8>>,
-    /// Stirred keys that another thread has.
+    ready_keys: BTreeSet<Vec<u8>>,
+    /// Ready keys that another thread has.
     hidden: BTreeSet<Vec<u8>>,
     planted: Planted,
 }
@@ -183,7 +184,7 @@ impl WaitQueues {
     fn wait_on(&mut self, waiter: Waiter) {
         self.set_state(waiter, State::Waiting);
         let keys = self.entries[&waiter].blocked().keys();
-        self.stirred.extend(keys.map(<[u8]>::to_vec));
+        self.ready_keys.extend(keys.map(<[u8]>::to_vec));
     }
 
     /// Marks a waiter as woken, with a claim on the key at this place.
@@ -211,7 +212,7 @@ impl WaitQueues {
             let (key, demand) = entry.wants().nth(place).expect("a place of its command");
             queue_of(&mut self.queues, key, demand).claimed -= size;
             if !self.planted.has(Bug::WakeNotPassedOn) {
-                self.stirred.insert(key.to_vec());
+                self.ready_keys.insert(key.to_vec());
             }
         }
     }
@@ -320,15 +321,16 @@ impl WaitQueues {
                 }
                 if queues.is_empty() {
                     self.queues.remove(key);
-                    self.stirred.remove(key);
+                    self.ready_keys.remove(key);
                 }
             }
         }
     }
 
-    /// Whether a waiter is queued and was not woken. If so its keys are stirred: nothing is missed for long.
+    /// Whether a waiter is queued and was not woken. If so its keys are signalled: nothing is missed for
+    /// long.
     pub(crate) fn still_waits(&mut self, waiter: Waiter) -> bool {
-        // A router of the first release sets no posts, so a waiter for several slots is tried again.
+        // A router of the first release sets no registrations, so a waiter for several slots is tried again.
         let has_one_shard = |entry: &Entry| {
             entry.has_looked || slot_of_keys(keys_of(entry.spec, entry.args.as_args())).is_ok()
         };
@@ -359,7 +361,7 @@ impl WaitQueues {
     }
 
     /// Queues a waiter without a try, if its key is led here. Gives the reply of a try that found nothing.
-    pub(crate) fn post(
+    pub(crate) fn register(
         &mut self,
         waiter: Waiter,
         call: &Call<'_>,
@@ -377,34 +379,34 @@ impl WaitQueues {
         Outcome::Done(b"*-1\r\n")
     }
 
-    pub(crate) fn stir<'a>(&mut self, keys: impl Iterator<Item = &'a [u8]>) {
+    pub(crate) fn signal_ready<'a>(&mut self, keys: impl Iterator<Item = &'a [u8]>) {
         let awaited = keys.filter(|key| self.queues.contains_key(*key));
-        self.stirred.extend(awaited.map(<[u8]>::to_vec));
+        self.ready_keys.extend(awaited.map(<[u8]>::to_vec));
     }
 
-    pub(crate) fn stir_all(&mut self) {
-        self.stirred.extend(self.queues.keys().cloned());
+    pub(crate) fn signal_all_ready(&mut self) {
+        self.ready_keys.extend(self.queues.keys().cloned());
     }
 
-    pub(crate) fn stir_hidden(&mut self) {
-        self.stirred.append(&mut self.hidden);
+    pub(crate) fn signal_hidden_ready(&mut self) {
+        self.ready_keys.append(&mut self.hidden);
     }
 
-    pub(crate) fn is_stirred(&self) -> bool {
-        !self.stirred.is_empty()
+    pub(crate) fn has_ready_keys(&self) -> bool {
+        !self.ready_keys.is_empty()
     }
 
     /// The waiters that can be served now, and those whose shard is led elsewhere.
     pub(crate) fn take_woken(&mut self, env: &Env, groups: &dyn Groups) -> Vec<Wake> {
         self.hidden
-            .extend(self.stirred.extract_if(.., |key| groups.hides(key)));
+            .extend(self.ready_keys.extract_if(.., |key| groups.hides(key)));
         self.wake(env, |key, demand| groups.supply(key, demand))
     }
 
-    /// Wakes waiters of the stirred keys. Gives them in the order of their arrival.
+    /// Wakes waiters of the signalled keys. Gives them in the order of their arrival.
     fn wake(&mut self, env: &Env, supply_of: impl Fn(&[u8], &Demand) -> Option<u64>) -> Vec<Wake> {
         let mut woken = BTreeMap::new();
-        for key in std::mem::take(&mut self.stirred) {
+        for key in std::mem::take(&mut self.ready_keys) {
             let mut chosen = BTreeMap::new();
             for (demand, queue) in self.queues.get_mut(&key).into_iter().flatten() {
                 if queue.spare > 0 && supply_of(&key, demand) == Some(0) {
@@ -455,7 +457,7 @@ impl WaitQueues {
     fn to_send_away(&self, queue: &Queue, key: &[u8], env: &Env) -> Vec<Wake> {
         let must_go = |entry: &Entry| match entry.has_looked {
             true => !self.planted.has(Bug::LookOutlivesLead),
-            // A try is queued for the slot of its first key, and posts watch the others.
+            // A try is queued for the slot of its first key, and registrations watch the others.
             false => env
                 .ranges
                 .stay_together(key, entry.blocked().keys().next().unwrap_or_default()),

@@ -230,7 +230,7 @@ impl Blocking {
         }
     }
 
-    /// Has a client wait with [`super::posts`], since a node of an older release knows no looks.
+    /// Has a client wait with [`super::registrations`], since a node of an older release knows no looks.
     fn stop_looking(&mut self, cx: &mut Context, conn: ConnId) {
         let wait = self.clients.get_mut(&conn).expect("a client that waits");
         for (number, part) in std::mem::take(&mut wait.parts) {

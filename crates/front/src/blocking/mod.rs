@@ -23,10 +23,10 @@
 //! clients that wait for work that does not come cost no entry. For keys of several slots:
 //!
 //! - [`looks`]: how clients wait without locks; [`shared`]: how their tries share loans;
-//! - [`posts`]: how they wait at nodes of older releases.
+//! - [`registrations`]: how they wait at nodes of older releases.
 
 mod looks;
-mod posts;
+mod registrations;
 mod shared;
 mod wait;
 
@@ -46,7 +46,7 @@ use crate::outcome::{Outcome, Reason};
 use crate::request::{Asked, Call, Ran};
 use crate::router::table::{Owner, SubRequest};
 use looks::{Part, Parts};
-use posts::Posts;
+use registrations::Registrations;
 use shared::SharedTries;
 use wait::Wait;
 
@@ -146,7 +146,7 @@ impl Blocking {
             again_ticks: claimed_idle_ms(call.spec, call.args).map(|ms| {
                 (ms / cx.env.config.tick_ms / 10).clamp(WAITS_MAP_TICKS / 10, WAITS_MAP_TICKS)
             }),
-            posts: Posts::new(),
+            registrations: Registrations::new(),
             is_tried: false,
             at: None,
             nothing_tick: None,
@@ -193,7 +193,7 @@ impl Blocking {
         number: u64,
         outcome: &Outcome<'_>,
     ) {
-        // A try at another home enters no queue, and posts stand at all of its keys.
+        // A try at another home enters no queue, and registrations stand at all of its keys.
         let (conn, at) = (
             sub_request.asked.conn,
             sub_request.via().filter(|_| sub_request.home.is_none()),
@@ -223,7 +223,7 @@ impl Blocking {
             cx.router.wait_queues.leave((conn, number));
         }
         if is_nothing && !is_over && !looks {
-            self.set_posts(cx, sub_request);
+            self.register_at_keys(cx, sub_request);
         } else if is_nothing || was_not_tried && (is_over || sub_request.mode == PortMode::Redis) {
             self.try_failed(cx, conn);
         } else {
@@ -275,7 +275,7 @@ impl Blocking {
             part.wake(via, offer);
             self.go_on(cx, conn);
         } else if wait.number != number {
-            self.post_woken(cx, conn, number);
+            self.registration_woken(cx, conn, number);
         } else if wait.at == Some(via) {
             self.go_on(cx, conn);
         }

@@ -7,7 +7,7 @@ use kvorum_resp::ArgsBuf;
 
 use super::End;
 use super::looks::Parts;
-use super::posts::Posts;
+use super::registrations::Registrations;
 use crate::backend::Via;
 use crate::backend::wait_queues::is_nothing;
 use crate::context::Context;
@@ -32,7 +32,7 @@ pub(super) struct Wait {
     pub(super) has_run: bool,
     /// How many bursts with its try were refused in a row.
     pub(super) refusals: u32,
-    pub(super) posts: Posts,
+    pub(super) registrations: Registrations,
     pub(super) until_tick: u64,
     /// The ticks between the tries that it gets without being woken.
     pub(super) again_ticks: Option<u64>,
@@ -142,19 +142,22 @@ impl Wait {
     /// Each number under which it may be queued, and where.
     pub(super) fn registrations(&self) -> impl Iterator<Item = (u64, Option<Via>)> {
         let parts = self.parts.iter().map(|(number, part)| (*number, part.at));
-        let posts = self.posts.iter().map(|(number, post)| (*number, post.at));
+        let registrations = self
+            .registrations
+            .iter()
+            .map(|(number, registration)| (*number, registration.at));
         std::iter::once((self.number, self.at))
             .chain(parts)
-            .chain(posts)
+            .chain(registrations)
     }
 
     /// The keys for which it is queued under this number.
     pub(super) fn keys_under(&self, number: u64) -> Vec<&[u8]> {
         let Some(part) = self.parts.get(&number) else {
             return vec![
-                self.posts
+                self.registrations
                     .get(&number)
-                    .map_or(self.first_key(), |post| post.key()),
+                    .map_or(self.first_key(), |registration| registration.key()),
             ];
         };
         let keys: Vec<&[u8]> = self.blocked().keys().collect();

@@ -20,7 +20,7 @@ use crate::sentinel::commands::is_common;
 use crate::settings::{LOADING, RESTORER};
 use crate::statistics::Stamp;
 
-const NO_EAR: &str = "CLUSTERDOWN no node of the cluster has confirmed that it sends messages to \
+const NO_SUBSCRIPTION_LINK: &str = "CLUSTERDOWN no node of the cluster has confirmed that it sends messages to \
      this router; try again";
 
 /// Whether a request is a line of HTTP that a web page can make a browser send, with commands behind
@@ -219,7 +219,7 @@ impl Front {
     #[inline]
     fn prepare(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
         if call.mode == PortMode::Redis {
-            self.fanout.survey(&mut self.cx, call, &self.scripts)?;
+            self.fanout.broadcast(&mut self.cx, call, &self.scripts)?;
         }
         let spelled_out = self.scripts.spelled_out(call.spec, call.args);
         let spelled_out = spelled_out.as_ref();
@@ -284,7 +284,7 @@ impl Front {
     /// Goes on with a client's held requests, then with its input. Unless `all` is set, only requests are
     /// tried that a reply can have freed.
     pub(crate) fn resume(&mut self, conn: ConnId, all: bool, groups: &mut dyn Groups) {
-        let is_due = |cause| all || matches!(cause, Cause::Earlier | Cause::Survey);
+        let is_due = |cause| all || matches!(cause, Cause::Earlier | Cause::Broadcast);
         while let Some(client) = self.cx.clients.touch(conn)
             && let Some(&Held { asked, cause, .. }) = client.held.front()
         {
@@ -305,7 +305,7 @@ impl Front {
         let deadline_ticks = self.cx.env.config.deadline_ticks;
         if matches!(
             held.cause,
-            Cause::Pause | Cause::Earlier | Cause::Survey | Cause::Keys | Cause::Messages
+            Cause::Pause | Cause::Earlier | Cause::Broadcast | Cause::Keys | Cause::Messages
         ) {
             // What it has waited for so far was not its own time.
             held.deadline_tick = self.cx.env.now_tick + deadline_ticks;
@@ -326,13 +326,13 @@ impl Front {
         };
         held.cause = match held.cause {
             // CLIENT KILL has dropped the transaction that it may belong to.
-            Cause::Survey if self.cx.clients[held.asked.conn].connection.is_closing() => {
+            Cause::Broadcast if self.cx.clients[held.asked.conn].connection.is_closing() => {
                 self.cx
                     .clients
                     .reply_error(held.asked, "ERR the connection is being closed");
                 return None;
             }
-            Cause::Survey => self.prepare(&call, groups).err()?,
+            Cause::Broadcast => self.prepare(&call, groups).err()?,
             _ => self.run(&call, groups).err()?,
         };
         let refusal = match held.cause {
@@ -341,10 +341,10 @@ impl Front {
                 held.deadline_tick = held.deadline_tick.max(tick + deadline_ticks);
                 Rejection::NO_PRIMARY
             }
-            Cause::Ear => Rejection::unavailable(NO_EAR),
+            Cause::SubscriptionLink => Rejection::unavailable(NO_SUBSCRIPTION_LINK),
             Cause::Pause
             | Cause::Earlier
-            | Cause::Survey
+            | Cause::Broadcast
             | Cause::Users
             | Cause::Feeds
             | Cause::Messages

@@ -189,9 +189,9 @@ impl Front {
                 .clients
                 .reply(asked, |replies| replies.integer(waits.into()));
         }
-        let is_post = args.len() > 1 && args.get(0).eq_ignore_ascii_case(b"post");
+        let is_registration = args.len() > 1 && args.get(0).eq_ignore_ascii_case(b"post");
         let is_look = args.len() > 1 && args.get(0).eq_ignore_ascii_case(b"look");
-        let args = args.skip((is_post || is_look).into());
+        let args = args.skip((is_registration || is_look).into());
         let waits =
             kvorum_kv::find(args).and_then(|spec| Ok((spec, kvorum_kv::waits_ms(spec, args)?)));
         let (clients, queues) = (&mut self.cx.clients, &mut self.cx.router.wait_queues);
@@ -204,8 +204,8 @@ impl Front {
             Ok((_, None)) => return clients.reply_error(asked, "ERR this command does not wait"),
             Err(refusal) => return clients.reply_error(asked, refusal.text()),
         };
-        if is_post {
-            clients.conclude(asked, &queues.post(waiter, &call, groups));
+        if is_registration {
+            clients.conclude(asked, &queues.register(waiter, &call, groups));
         } else if is_look {
             let keys = queues.begin_look(waiter, asked.seq, &call);
             self.run_or_hold(&call.with(&LOOK, &keys), groups);

@@ -32,7 +32,7 @@ impl Front {
         } else if args.payload_bytes() > MESSAGE_BYTES_MAX {
             self.cx.clients.reply_error(asked, TOO_LONG);
         } else if self.pubsub.would_overtake_subscription(args) {
-            return Err(Cause::Ear);
+            return Err(Cause::SubscriptionLink);
         } else if self
             .cx
             .env

@@ -190,12 +190,14 @@ impl Front {
             Owner::Feed => self.feeds.answered(cx, request.slot, outcome),
             Owner::Copies => self.fanout.copies_answered(cx, request, outcome),
             Owner::InOrder => self.fanout.range_answered(cx, request, outcome),
-            Owner::Survey(_) => {
+            Owner::Broadcast(_) => {
                 self.fanout
-                    .survey_answered(cx, request, outcome, &mut self.scripts);
+                    .broadcast_answered(cx, request, outcome, &mut self.scripts);
             }
             Owner::Wait(number) => self.blocking.wait_answered(cx, request, number, outcome),
-            Owner::Post(number) => self.blocking.post_answered(cx, request, number, outcome),
+            Owner::Registration(number) => self
+                .blocking
+                .registration_answered(cx, request, number, outcome),
             Owner::Look(number) => self.blocking.look_answered(cx, request, number, outcome),
             Owner::Tries(number) => self.blocking.tries_answered(cx, number, outcome),
             Owner::Manager(_) => self.manager_answered(request, outcome),

@@ -14,7 +14,7 @@ use kvorum_resp::{Args, ArgsBuf, Replies};
 use super::Fanout;
 use crate::backend::remote::wire::read_slots;
 use crate::context::Context;
-use crate::limits::SURVEY_TICKS_MAX;
+use crate::limits::BROADCAST_TICKS_MAX;
 use crate::outcome::Outcome;
 use crate::request::{Call, Ran};
 use crate::router::table::{Owner, SubRequest};
@@ -89,7 +89,7 @@ fn ask(cx: &mut Context, call: &Call<'_>, (slot, [group, index]): (Slot, [i64; 2
     let spec = kvorum_kv::find(words.as_args()).expect("a command of the table");
     let call = Call {
         spec,
-        deadline_tick: cx.env.now_tick + SURVEY_TICKS_MAX,
+        deadline_tick: cx.env.now_tick + BROADCAST_TICKS_MAX,
         ..*call
     };
     let mut request = SubRequest::new(&call, words, slot, Owner::Copies);

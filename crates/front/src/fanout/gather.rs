@@ -5,6 +5,10 @@
 //! versions again. After three tries in which a version has changed, the read goes to one shard, which
 //! borrows the keys.
 //!
+//! The parts are plain commands, which bursts of reads cannot replace: every release answers them, and they
+//! wait for locks in the order of age. Borrowing at once would need a disk with room, and would lock the keys
+//! of healthy shards while one has no primary.
+//!
 //! A write is split only during an upgrade, or if it is too large for one step. Then it is not one step. It
 //! is refused only if every part was, and is otherwise `-UNKNOWN` with the keys that are not known to be
 //! done: a client that was told "refused" would believe that nothing had happened.

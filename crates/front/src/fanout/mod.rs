@@ -1,14 +1,14 @@
 //! Requests that need the answers of several shards or nodes.
 //!
 //! - [`gather`]: keys of several slots; [`sweeps`]: all keys; [`in_order`]: a range of ordered keys;
-//! - [`survey`]: what all nodes know; [`rows`]: what nodes and routers know of their clients;
+//! - [`broadcast`]: what all nodes know; [`rows`]: what nodes and routers know of their clients;
 //! - [`copies`]: how many disks have the logs of all shards.
 
+mod broadcast;
 mod copies;
 pub(crate) mod gather;
 mod in_order;
 pub(crate) mod rows;
-mod survey;
 pub(crate) mod sweeps;
 
 use std::collections::BTreeMap;
@@ -17,9 +17,9 @@ use kvorum_base::crc::crc32c;
 use kvorum_base::{ConnId, Prng};
 
 use crate::config::Config;
+use broadcast::{Findings, Totals};
 use gather::Gathers;
 use in_order::InOrder;
-use survey::{Findings, Totals};
 use sweeps::Sweep;
 
 #[derive(Default, Debug)]

@@ -1,8 +1,9 @@
 //! What other processes say about their clients, for CLIENT, PUBSUB, SLOWLOG and KVORUM.HOTKEYS.
 //!
-//! Each process runs the command on its own clients, and answers with *rows*. A [survey](super::survey) asks
-//! the nodes. Nobody dials a router, but each has a link to every node. So one node *relays* the command to
-//! the routers, as a push. PUBSUB needs no relay: a router's listeners are counted by the node that it hears.
+//! Each process runs the command on its own clients, and answers with *rows*. A [broadcast](super::broadcast)
+//! asks the nodes. Nobody dials a router, but each has a link to every node. So one node *relays* the command
+//! to the routers, as a push. PUBSUB needs no relay: a router's listeners are counted by the node that it
+//! hears.
 
 use std::collections::{BTreeMap, BTreeSet};
 

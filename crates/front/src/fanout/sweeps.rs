@@ -281,7 +281,7 @@ impl Fanout {
         Ok(())
     }
 
-    /// Counts the keys of all databases, for a survey.
+    /// Counts the keys of all databases, for a broadcast.
     pub(super) fn count_databases(&mut self, cx: &mut Context, call: &Call<'_>) {
         self.begin_sweep(cx, call, Kind::Databases(BTreeMap::new()), SlotSet::all());
     }

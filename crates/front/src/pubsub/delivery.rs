@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use kvorum_base::NodeId;
 
-use super::census::Census;
 use super::listeners::Message;
+use super::subscriber_counts::SubscriberCounts;
 use super::{INTERNAL, LARGE_REQUEST};
 use crate::env::Env;
 use crate::limits::{MESSAGE_STEPS_PER_TURN, SHARED_MESSAGE_BYTES_MIN};
@@ -47,7 +47,7 @@ impl Delivery {
 /// Appends the deliveries of the first messages, as many as a turn has time for. Returns their number.
 pub(super) fn route(
     env: &Env,
-    census: &Census,
+    subscriber_counts: &SubscriberCounts,
     peers: &[Peer],
     messages: &[Message],
     out: &mut Vec<Delivery>,
@@ -55,10 +55,10 @@ pub(super) fn route(
     if messages.is_empty() {
         return 0;
     }
-    let (steps_max, mut count) = (census.steps() + MESSAGE_STEPS_PER_TURN, 0);
+    let (steps_max, mut count) = (subscriber_counts.steps() + MESSAGE_STEPS_PER_TURN, 0);
     let (filtered, unfiltered): (Vec<&Peer>, Vec<&Peer>) = peers
         .iter()
-        .partition(|peer| peer.is_current && census.may_filter(env, peer.node));
+        .partition(|peer| peer.is_current && subscriber_counts.may_filter(env, peer.node));
     let is_small =
         |message: &Message| message.channel.len() + message.text.len() < SHARED_MESSAGE_BYTES_MIN;
     for run in messages.chunk_by(|one, next| is_small(one) && is_small(next)) {
@@ -67,7 +67,7 @@ pub(super) fn route(
         for (at, message) in run
             .iter()
             .enumerate()
-            .take_while(|_| census.steps() < steps_max)
+            .take_while(|_| subscriber_counts.steps() < steps_max)
         {
             count += 1;
             let mut add = |node: NodeId| {
@@ -83,7 +83,7 @@ pub(super) fn route(
                 continue;
             }
             unfiltered.iter().for_each(|peer| add(peer.node));
-            census
+            subscriber_counts
                 .nodes_for(message)
                 .filter(|node| {
                     filtered

@@ -1,12 +1,13 @@
 //! PUBLISH, SUBSCRIBE and their relatives, and keyspace notifications.
 //!
 //! A node tells a message to its own listeners, and sends it once to each node that may have one
-//! ([`delivery`]). A router sends it to a node, and hears it back ([`ear`]). No process keeps or repeats a
-//! message. Channels of shards are treated alike, so a listener need not follow a slot that moves.
+//! ([`delivery`]). A router sends it to a node, and hears it back ([`subscription_link`]). No process keeps
+//! or repeats a message. Channels of shards are treated alike, so a listener need not follow a slot that
+//! moves.
 //!
-//! Each node reports its subscribers to all others ([`reporter`], [`report`]), which keep a [`census`] of
-//! them. SUBSCRIBE is confirmed once the live nodes know of it ([`confirmations`]), so no later message
-//! misses it.
+//! Each node reports its subscribers to all others ([`reporter`], [`report`]), which keep the
+//! [`subscriber_counts`] of them. SUBSCRIBE is confirmed once the live nodes know of it ([`confirmations`]),
+//! so no later message misses it.
 //!
 //! A message waits until the earlier requests of its connection are answered, and one in a transaction until
 //! that is applied. Otherwise a listener that is told of a write could read the old value.
@@ -21,16 +22,16 @@
 //! messages.
 
 mod backlog;
-mod census;
 mod confirmations;
 pub(crate) mod delivery;
-mod ear;
 mod early;
 pub mod listeners;
 mod names;
 mod patterns;
 mod report;
 mod reporter;
+mod subscriber_counts;
+mod subscription_link;
 #[cfg(test)]
 mod tests;
 
@@ -47,7 +48,7 @@ use crate::context::Context;
 use crate::env::Env;
 use crate::event::PortMode;
 use crate::limits::{
-    CENSUS_HEARTBEAT_MS, KEY_EVENTS_TICKS, MESSAGE_STEPS_PER_RECEIVER, MESSAGE_STEPS_PER_TURN,
+    COUNTS_HEARTBEAT_MS, KEY_EVENTS_TICKS, MESSAGE_STEPS_PER_RECEIVER, MESSAGE_STEPS_PER_TURN,
     ROUTED_MESSAGES_PER_TURN,
 };
 use crate::pause::Stall;
@@ -57,12 +58,12 @@ use crate::scripts::Scripts;
 use crate::sentinel::Sentinel;
 use crate::settings::notifications::Notifications;
 use backlog::Backlog;
-use census::Census;
 use confirmations::Confirmations;
 use delivery::{Delivery, Peer};
-use ear::Ear;
 use listeners::{Kind, Listeners, Message, TOO_MUCH, Weight};
 use reporter::Reporter;
+use subscriber_counts::SubscriberCounts;
+use subscription_link::SubscriptionLink;
 
 /// The channels on which nodes tell each other. No client hears that, or can send it.
 const WANTS_KEY_EVENTS: &[u8] = b"__kvorum__:wants-key-events";
@@ -70,18 +71,18 @@ const BUSY: &[u8] = b"__kvorum__:busy";
 const SCRIPT_LOADED: &[u8] = b"__kvorum__:script-loaded";
 const SCRIPTS_FLUSHED: &[u8] = b"__kvorum__:scripts-flushed";
 const SENTINEL_HELLO: &[u8] = b"__kvorum__:sentinel";
-const CENSUS: &[u8] = b"__kvorum__:listeners";
-const WANTS_CENSUS: &[u8] = b"__kvorum__:wants-listeners";
+const COUNTS: &[u8] = b"__kvorum__:listeners";
+const WANTS_COUNTS: &[u8] = b"__kvorum__:wants-listeners";
 /// From level 4 on. An older program would pass these on to its clients, and lets them publish there.
-const LEASED_CENSUS: &[u8] = b"__kvorum__:leased-listeners";
-const CENSUS_ACKNOWLEDGED: &[u8] = b"__kvorum__:knows-listeners";
+const LEASED_COUNTS: &[u8] = b"__kvorum__:leased-listeners";
+const COUNTS_ACKNOWLEDGED: &[u8] = b"__kvorum__:knows-listeners";
 const LARGE_REQUEST: &[u8] = b"__kvorum__:large-request";
 const INTERNAL: [&[u8]; 10] = [
-    LEASED_CENSUS,
-    CENSUS_ACKNOWLEDGED,
+    LEASED_COUNTS,
+    COUNTS_ACKNOWLEDGED,
     LARGE_REQUEST,
-    CENSUS,
-    WANTS_CENSUS,
+    COUNTS,
+    WANTS_COUNTS,
     WANTS_KEY_EVENTS,
     BUSY,
     SCRIPT_LOADED,
@@ -92,8 +93,8 @@ const INTERNAL: [&[u8]; 10] = [
 #[derive(Default, Debug)]
 pub(crate) struct PubSub {
     listeners: Listeners,
-    ear: Ear,
-    census: Census,
+    subscription_link: SubscriptionLink,
+    subscriber_counts: SubscriberCounts,
     reporter: Reporter,
     confirmations: Confirmations,
     /// The messages of transactions that are on their way.
@@ -157,7 +158,7 @@ impl PubSub {
                 .get(call.asked.conn)
                 .is_some_and(Client::is_current_link)
         {
-            return self.listeners.reached(words) + self.census.reached(words);
+            return self.listeners.reached(words) + self.subscriber_counts.reached(words);
         }
         let mut reached = 0;
         self.listeners.each(&Message::of(words), |conn, _| {
@@ -180,7 +181,7 @@ impl PubSub {
             return Ok(());
         }
         if begins && cx.env.is_router() && !self.hears_all(cx, (conn, seq), kind, args.skip(1)) {
-            return Err(Cause::Ear);
+            return Err(Cause::SubscriptionLink);
         }
         let client = &cx.clients[conn];
         let weight = match client.profile.mode {
@@ -239,7 +240,7 @@ impl PubSub {
     pub(crate) fn stop_listening(&mut self, cx: &mut Context, conn: ConnId) {
         let left = self.listeners.leave(conn);
         match cx.env.is_router() {
-            true => self.stop_hearing(cx, conn, self.ear.names_of(conn)),
+            true => self.stop_hearing(cx, conn, self.subscription_link.names_of(conn)),
             false => self.reporter.note(left),
         }
     }
@@ -289,7 +290,7 @@ impl PubSub {
 
     /// All work for messages so far.
     fn steps(&self) -> u64 {
-        self.delivery_steps + self.listeners.steps() + self.census.steps()
+        self.delivery_steps + self.listeners.steps() + self.subscriber_counts.steps()
     }
 
     fn has_time(&self) -> bool {
@@ -323,7 +324,13 @@ impl PubSub {
         if self.reporter.is_due() || !self.unrouted.is_empty() {
             let (peers, messages) = (Vec::from_iter(peers), self.unrouted.make_contiguous());
             let messages = &messages[..messages.len().min(ROUTED_MESSAGES_PER_TURN)];
-            let count = delivery::route(&cx.env, &self.census, &peers, messages, &mut deliveries);
+            let count = delivery::route(
+                &cx.env,
+                &self.subscriber_counts,
+                &peers,
+                messages,
+                &mut deliveries,
+            );
             self.unrouted.drain(..count);
             self.has_routing_left = !self.unrouted.is_empty();
             if !self.has_routing_left {
@@ -347,20 +354,20 @@ impl PubSub {
     }
 
     /// With each heartbeat a node also asks for the full lists of which it has missed a report.
-    pub(crate) fn tick_census(&mut self, env: &Env) {
-        let is_heartbeat_due = env.ms_since(0) % CENSUS_HEARTBEAT_MS < env.config.tick_ms;
+    pub(crate) fn tick_counts(&mut self, env: &Env) {
+        let is_heartbeat_due = env.ms_since(0) % COUNTS_HEARTBEAT_MS < env.config.tick_ms;
         self.reporter.tick(is_heartbeat_due);
         if is_heartbeat_due {
-            self.census.forget_silent(env);
+            self.subscriber_counts.forget_silent(env);
             let ask = |(node, incarnation): (NodeId, u64)| {
-                Delivery::brief(node, WANTS_CENSUS, &incarnation.to_le_bytes())
+                Delivery::brief(node, WANTS_COUNTS, &incarnation.to_le_bytes())
             };
-            self.answers.extend(self.census.gaps().map(ask));
+            self.answers.extend(self.subscriber_counts.gaps().map(ask));
         }
     }
 
     pub(crate) fn peer_reset(&mut self, node: NodeId) {
-        self.census.end_lease(node);
+        self.subscriber_counts.end_lease(node);
     }
 
     /// Another node has sent this message.
@@ -379,13 +386,13 @@ impl PubSub {
             WANTS_KEY_EVENTS => self.wanted_until_tick = cx.env.now_tick + KEY_EVENTS_TICKS,
             SCRIPT_LOADED => drop(scripts.learn(text)),
             SCRIPTS_FLUSHED => scripts.forget(),
-            CENSUS => self.hear_report(&cx.env, from.node, text, false),
-            LEASED_CENSUS if from.is_current => self.hear_report(&cx.env, from.node, text, true),
-            CENSUS_ACKNOWLEDGED if from.is_current && text.starts_with(&own()) => {
+            COUNTS => self.hear_report(&cx.env, from.node, text, false),
+            LEASED_COUNTS if from.is_current => self.hear_report(&cx.env, from.node, text, true),
+            COUNTS_ACKNOWLEDGED if from.is_current && text.starts_with(&own()) => {
                 let round = Reader::new(&text[own().len()..]).u64("round");
                 self.reporter.acknowledge(from.node, round.unwrap_or(0));
             }
-            WANTS_CENSUS if text == own() => self.reporter.list_for(from.node),
+            WANTS_COUNTS if text == own() => self.reporter.list_for(from.node),
             SENTINEL_HELLO => {
                 if let Some(sentinel) = sentinel {
                     sentinel.hear(text, cx.env.wall.get());
@@ -394,7 +401,7 @@ impl PubSub {
             // An older node does not say why it is busy.
             BUSY => cx.env.pause.hear_node(from.node, ticks(), !from.is_current),
             LARGE_REQUEST if from.is_current => cx.env.pause.hear_node(from.node, ticks(), true),
-            LEASED_CENSUS | CENSUS_ACKNOWLEDGED | WANTS_CENSUS | LARGE_REQUEST => {}
+            LEASED_COUNTS | COUNTS_ACKNOWLEDGED | WANTS_COUNTS | LARGE_REQUEST => {}
             _ if self.may_deliver() => self.deliver(cx, message),
             _ => self.backlog.push_from_peer(&mut cx.env, message),
         }
@@ -403,11 +410,13 @@ impl PubSub {
     /// An unreadable report counts as lost. An acknowledgement is the incarnation and the round, 8 bytes
     /// each.
     fn hear_report(&mut self, env: &Env, from: NodeId, report: &[u8], has_lease: bool) {
-        if let Ok(Some((incarnation, round))) = self.census.hear(env, from, report, has_lease) {
+        if let Ok(Some((incarnation, round))) =
+            self.subscriber_counts.hear(env, from, report, has_lease)
+        {
             let text = [incarnation, round].map(u64::to_le_bytes);
             self.answers.push(Delivery::brief(
                 from,
-                CENSUS_ACKNOWLEDGED,
+                COUNTS_ACKNOWLEDGED,
                 text.as_flattened(),
             ));
         }
@@ -447,12 +456,12 @@ impl PubSub {
     pub(crate) fn wants_key_events(&self, cx: &Context) -> bool {
         cx.env.now_tick < self.wanted_until_tick
             || self.listeners.hears_of_keys()
-            || self.census.wants_key_events()
+            || self.subscriber_counts.wants_key_events()
     }
 
     pub(crate) fn set_notifications(&mut self, notifications: Notifications) {
         self.listeners.set_notifications(notifications);
-        self.census.set_notifications(notifications);
+        self.subscriber_counts.set_notifications(notifications);
     }
 
     pub(crate) fn ask_for_key_events(&mut self, cx: &Context) {

@@ -1,11 +1,12 @@
 //! Tells the other nodes how many subscribers this one has, and learns when all of them know.
 //!
 //! Each node gets its own numbered stream of reports: the changed counts at the end of a turn, and an empty
-//! report every [`crate::limits::CENSUS_HEARTBEAT_MS`]. Reports may be lost. A node that finds a gap asks for
+//! report every [`crate::limits::COUNTS_HEARTBEAT_MS`]. Reports may be lost. A node that finds a gap asks for
 //! the full list, and gets one piece of it in each tick.
 //!
 //! Reports to a live node of level 4 carry a *lease*, under which that node sends only the messages that have
-//! a subscriber here ([`super::census`]). So a subscription must be known there before it is confirmed:
+//! a subscriber here ([`super::subscriber_counts`]). So a subscription must be known there before it is
+//! confirmed:
 //!
 //! 1. A client subscribes here, and is told so at once. The report is still on its way.
 //! 2. The client tells another client, which publishes at another node.
@@ -21,9 +22,9 @@ use kvorum_base::NodeId;
 use super::delivery::{Delivery, Peer};
 use super::listeners::{Listeners, Message, Name};
 use super::report::{self, Header, Lease};
-use super::{CENSUS, LEASED_CENSUS};
+use super::{COUNTS, LEASED_COUNTS};
 use crate::env::Env;
-use crate::limits::CENSUS_MESSAGE_BYTES;
+use crate::limits::COUNTS_MESSAGE_BYTES;
 
 /// The state of the reports to one node.
 #[derive(Default, Debug)]
@@ -168,7 +169,7 @@ impl Stream {
         let mut counts = Vec::new();
         for (kind, name, count) in listeners.counts_after(after.as_ref()) {
             report::put_count(&mut counts, (kind, name, count));
-            if counts.len() > CENSUS_MESSAGE_BYTES {
+            if counts.len() > COUNTS_MESSAGE_BYTES {
                 self.listing = Listing::After((kind, name.to_vec()));
                 break;
             }
@@ -203,7 +204,7 @@ impl Stream {
                 lease,
             };
             Message::new(
-                lease.map_or(CENSUS, |_| LEASED_CENSUS),
+                lease.map_or(COUNTS, |_| LEASED_COUNTS),
                 &report::encode(header, counts),
             )
         });
@@ -217,7 +218,7 @@ fn encode_changes(names: BTreeSet<Name>, listeners: &Listeners) -> Vec<Vec<u8>> 
     for (kind, name) in names {
         if bodies
             .last()
-            .is_none_or(|body| body.len() > CENSUS_MESSAGE_BYTES)
+            .is_none_or(|body| body.len() > COUNTS_MESSAGE_BYTES)
         {
             bodies.push(Vec::new());
         }

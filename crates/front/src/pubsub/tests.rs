@@ -1,16 +1,16 @@
-//! One node's reports and another's census, with each loss by hand.
+//! One node's reports and another's counts of them, with each loss by hand.
 
 use kvorum_base::{ConnId, NodeId};
 use kvorum_resp::{ArgsBuf, Replies};
 
-use super::LEASED_CENSUS;
-use super::census::Census;
+use super::LEASED_COUNTS;
 use super::delivery::{self, Delivery, Peer};
 use super::listeners::{Kind, Listeners, Message, Weight};
 use super::reporter::Reporter;
+use super::subscriber_counts::SubscriberCounts;
 use crate::env::Env;
 use crate::limits::{
-    CENSUS_FORGET_MS, CENSUS_LEASE_MS, CENSUS_MESSAGE_BYTES, SHARED_MESSAGE_BYTES_MIN,
+    COUNTS_FORGET_MS, COUNTS_LEASE_MS, COUNTS_MESSAGE_BYTES, SHARED_MESSAGE_BYTES_MIN,
 };
 
 const NODE: NodeId = NodeId(1);
@@ -21,7 +21,7 @@ struct Pair {
     env: Env,
     listeners: Listeners,
     reporter: Reporter,
-    census: Census,
+    subscriber_counts: SubscriberCounts,
     is_older: bool,
 }
 
@@ -59,11 +59,11 @@ impl Pair {
 
     fn hear(&mut self, reports: &[Message]) {
         for report in reports {
-            let heard = self.census.hear(
+            let heard = self.subscriber_counts.hear(
                 &self.env,
                 NODE,
                 &report.text,
-                report.channel == LEASED_CENSUS,
+                report.channel == LEASED_COUNTS,
             );
             if let Some((_, round)) = heard.expect("a report") {
                 self.reporter.acknowledge(NODE, round);
@@ -82,12 +82,12 @@ impl Pair {
     }
 
     fn reached(&self, channel: &str) -> u64 {
-        self.census
+        self.subscriber_counts
             .reached(ArgsBuf::from_iter(["PUBLISH", channel, "x"]).as_args())
     }
 
     fn filters(&self) -> bool {
-        self.census.may_filter(&self.env, NODE)
+        self.subscriber_counts.may_filter(&self.env, NODE)
     }
 }
 
@@ -108,7 +108,7 @@ fn a_lost_report_ends_filtering_until_it_is_made_up_for() {
     pair.hear(&early);
     assert_eq!(pair.reporter.acknowledged_round(), Some(round));
     assert_eq!((pair.filters(), pair.reached("news")), (false, 2));
-    assert_eq!(Vec::from_iter(pair.census.gaps()), [(NODE, 7)]);
+    assert_eq!(Vec::from_iter(pair.subscriber_counts.gaps()), [(NODE, 7)]);
 
     pair.reporter.list_for(NODE);
     pair.heartbeat();
@@ -116,7 +116,7 @@ fn a_lost_report_ends_filtering_until_it_is_made_up_for() {
         (
             pair.filters(),
             pair.reached("news"),
-            pair.census.gaps().count()
+            pair.subscriber_counts.gaps().count()
         ),
         (true, 3, 0)
     );
@@ -125,7 +125,7 @@ fn a_lost_report_ends_filtering_until_it_is_made_up_for() {
 #[test]
 fn a_list_in_pieces_counts_only_when_it_is_whole() {
     let mut pair = Pair::new();
-    let names = ["a", "b", "c"].map(|letter| letter.repeat(CENSUS_MESSAGE_BYTES));
+    let names = ["a", "b", "c"].map(|letter| letter.repeat(COUNTS_MESSAGE_BYTES));
     for (kind, name) in [Kind::Channel, Kind::Channel, Kind::Shard]
         .into_iter()
         .zip(&names)
@@ -147,7 +147,7 @@ fn a_list_in_pieces_counts_only_when_it_is_whole() {
     assert!(pair.filters());
     for (command, name) in ["PUBLISH", "PUBLISH", "SPUBLISH"].into_iter().zip(&names) {
         assert_eq!(
-            pair.census
+            pair.subscriber_counts
                 .reached(ArgsBuf::from_iter([command, name, "x"]).as_args()),
             1
         );
@@ -157,9 +157,9 @@ fn a_list_in_pieces_counts_only_when_it_is_whole() {
 #[test]
 fn a_lease_ends_with_silence_a_stall_a_broken_link_or_a_report_without_one() {
     let ends: [fn(&mut Pair); 4] = [
-        |pair| pair.env.now_tick += CENSUS_LEASE_MS / 10,
-        |pair| pair.env.now_us += CENSUS_LEASE_MS * 1000,
-        |pair| pair.census.end_lease(NODE),
+        |pair| pair.env.now_tick += COUNTS_LEASE_MS / 10,
+        |pair| pair.env.now_us += COUNTS_LEASE_MS * 1000,
+        |pair| pair.subscriber_counts.end_lease(NODE),
         |pair| {
             pair.is_older = true;
             pair.heartbeat();
@@ -174,8 +174,8 @@ fn a_lease_ends_with_silence_a_stall_a_broken_link_or_a_report_without_one() {
         end(&mut pair);
         assert_eq!((pair.filters(), pair.reached("news")), (false, 1));
     }
-    pair.env.now_tick += CENSUS_FORGET_MS / 10 + 1;
-    pair.census.forget_silent(&pair.env);
+    pair.env.now_tick += COUNTS_FORGET_MS / 10 + 1;
+    pair.subscriber_counts.forget_silent(&pair.env);
     assert_eq!(pair.reached("news"), 0);
 }
 
@@ -209,7 +209,13 @@ fn nodes_with_the_same_messages_share_a_delivery_and_a_large_message_has_its_own
     ];
     let messages = messages.map(|(channel, text)| Message::new(channel, text));
     let mut deliveries = Vec::new();
-    delivery::route(&pair.env, &pair.census, &peers, &messages, &mut deliveries);
+    delivery::route(
+        &pair.env,
+        &pair.subscriber_counts,
+        &peers,
+        &messages,
+        &mut deliveries,
+    );
     let expected = [
         (&[1][..], &messages[..1]),
         (&[2, 3], &messages[..2]),
@@ -228,7 +234,7 @@ fn a_report_that_was_held_up_gives_no_lease() {
     let mut pair = Pair::new();
     pair.reporter.tick(true);
     let late = pair.take_reports();
-    pair.env.now_us += 2 * CENSUS_LEASE_MS * 1000;
+    pair.env.now_us += 2 * COUNTS_LEASE_MS * 1000;
     pair.hear(&late);
     assert!(!pair.filters());
     pair.heartbeat();

@@ -50,7 +50,7 @@ impl Router {
             .find(|led| match (asked, request.owner) {
                 (Some(group), _) => led.leadership.group == group,
                 (_, Owner::Manager(_)) => led.leadership.group == MANAGER,
-                (_, Owner::Survey(_)) => false,
+                (_, Owner::Broadcast(_)) => false,
                 _ => led.slots.contains(request.target()),
             });
         let correction = request.correction.take().map(|right| *right);

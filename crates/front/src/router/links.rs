@@ -47,7 +47,7 @@ impl Router {
     /// The table of ranges has changed.
     pub(crate) fn follow_ranges(&mut self) {
         self.wake_all();
-        self.wait_queues.stir_all();
+        self.wait_queues.signal_all_ready();
         self.routes_changed = true;
     }
 
@@ -69,7 +69,7 @@ impl Router {
         {
             if let Some(request) = self.table.holder(ticket)
                 && (!is_handed || request.is_harmless())
-                && !matches!(request.owner, Owner::Survey(_))
+                && !matches!(request.owner, Owner::Broadcast(_))
                 && self.remote.map.owner(request.target()) != Some(link.node)
             {
                 self.table.recall(ticket.id);

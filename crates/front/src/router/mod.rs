@@ -92,7 +92,7 @@ impl Router {
     }
 
     pub(crate) fn has_work(&self) -> bool {
-        self.table.has_due() || self.routes_changed || self.wait_queues.is_stirred()
+        self.table.has_due() || self.routes_changed || self.wait_queues.has_ready_keys()
     }
 
     /// How many sub-requests there are.

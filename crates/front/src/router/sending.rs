@@ -52,7 +52,7 @@ impl Router {
                     self.remote[link.index].backlog.push_back(ticket);
                     self.pump_link(env, link.index);
                 }
-                Err(rejection) if matches!(owner, Owner::Survey(_)) => self.end(id, rejection),
+                Err(rejection) if matches!(owner, Owner::Broadcast(_)) => self.end(id, rejection),
                 Err(rejection) => self.try_later(env, id, rejection),
             }
         }
@@ -63,7 +63,7 @@ impl Router {
         let (request, now_tick) = (&mut self.table[id], env.now_tick);
         request.range = env.ranges.range_of(request.spec, request.args.as_args());
         let kind = (Way::of(request.spec), request.version);
-        if let Owner::Survey(node) = request.owner {
+        if let Owner::Broadcast(node) = request.owner {
             return self.remote.link_to(node, kind, now_tick).map(Via::Link);
         }
         if request.open_question().is_some() {
@@ -135,8 +135,8 @@ impl Router {
             );
         }
         let keys;
-        let outcome = if let Owner::Post(number) = request.owner {
-            self.wait_queues.post((conn, number), &call, groups)
+        let outcome = if let Owner::Registration(number) = request.owner {
+            self.wait_queues.register((conn, number), &call, groups)
         } else {
             let seq = self.at_groups.push(ticket);
             let to = ReplyTo::new(Asked { seq, ..call.asked }, Origin::SubRequest);
@@ -237,7 +237,7 @@ impl Router {
                 _ if let Some(question) = request.open_question() => &words_of(question),
                 (Some(home), _) => &args.behind(&["KVORUM.LINK", "AT", &home.to_string()]),
                 (_, Owner::Wait(number)) => &args.behind(&["KVORUM.AWAIT", &number.to_string()]),
-                (_, Owner::Post(number)) => {
+                (_, Owner::Registration(number)) => {
                     &args.behind(&["KVORUM.AWAIT", &number.to_string(), "POST"])
                 }
                 (_, Owner::Look(number)) => {

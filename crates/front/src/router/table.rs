@@ -62,11 +62,11 @@ pub(crate) enum Owner {
     /// A change of the catalog, and the node that was named as the shard manager's primary.
     Manager(Option<NodeAt>),
     /// A question to all nodes, as its part for this one.
-    Survey(NodeAt),
+    Broadcast(NodeAt),
     /// The client that waits for keys under this number.
     Wait(u64),
-    /// Its post of this number at a key of another slot.
-    Post(u64),
+    /// Its registration of this number at a key of another slot.
+    Registration(u64),
     /// The look of this number, at the keys that a client waits for in one shard.
     Look(u64),
     /// The blocked clients whose tries are in the burst of this number.
@@ -137,7 +137,7 @@ impl SubRequest {
     pub(crate) fn new(call: &Call<'_>, args: ArgsBuf, slot: Slot, owner: Owner) -> Self {
         let class = match call.spec.keys {
             Keys::Wrapped { .. } => Class::Once,
-            _ if matches!(owner, Owner::Post(_) | Owner::Look(_))
+            _ if matches!(owner, Owner::Registration(_) | Owner::Look(_))
                 || kvorum_kv::is_repeatable(call.spec) =>
             {
                 Class::Read

@@ -93,7 +93,7 @@ impl Hello {
 pub(crate) struct Sentinel {
     name: String,
     own: Hello,
-    /// With the time at which each came, or at which its node was last down.
+    /// The last hello of each other node, with the time at which it came or the node was last seen down.
     others: BTreeMap<NodeId, (Hello, u64)>,
     /// Those of them that are heard.
     up: Vec<NodeId>,

@@ -212,7 +212,8 @@ impl World {
                 }),
             }
         }
-        self.front.stir(|| self.awaited.iter().map(Vec::as_slice));
+        self.front
+            .signal_ready(|| self.awaited.iter().map(Vec::as_slice));
         self.step(Event::EndOfTurn);
     }
 

@@ -17,7 +17,7 @@ use crate::position::{KeyHash, Located, Name};
 
 /// The side effects that the node cannot derive from a request's keys.
 #[derive(Default, Debug)]
-pub struct Aftermath {
+pub struct SideEffects {
     /// Messages of scripts, as requests of PUBLISH and SPUBLISH.
     pub messages: Vec<ArgsBuf>,
     /// The names of changed keys that no request named: those of scripts, and streams that have expired.
@@ -49,7 +49,7 @@ pub type Changes = Vec<Changed>;
 
 #[derive(Default, Debug)]
 pub(super) struct Effects {
-    aftermath: Aftermath,
+    side_effects: SideEffects,
     events: Option<Events>,
     changes: Option<Changes>,
     uses: Option<Uses>,
@@ -101,9 +101,9 @@ impl Effects {
             events: self.events.as_ref().map_or(0, |events| events.noted.len()),
             calls: scripts.noted_len(),
             changes: self.changes.as_ref().map_or(0, Vec::len),
-            messages: self.aftermath.messages.len(),
-            touched: self.aftermath.touched.len(),
-            removed_unnamed: self.aftermath.removed_unnamed,
+            messages: self.side_effects.messages.len(),
+            touched: self.side_effects.touched.len(),
+            removed_unnamed: self.side_effects.removed_unnamed,
             lookups: self.lookups.get(),
         };
     }
@@ -116,21 +116,21 @@ impl Effects {
             changes.truncate(self.savepoint.changes);
         }
         scripts.forget_from(self.savepoint.calls);
-        self.aftermath.messages.truncate(self.savepoint.messages);
-        self.aftermath.touched.truncate(self.savepoint.touched);
-        self.aftermath.removed_unnamed = self.savepoint.removed_unnamed;
+        self.side_effects.messages.truncate(self.savepoint.messages);
+        self.side_effects.touched.truncate(self.savepoint.touched);
+        self.side_effects.removed_unnamed = self.savepoint.removed_unnamed;
         self.lookups.set(self.savepoint.lookups);
     }
 }
 
 impl Keyspace {
-    pub fn aftermath_mut(&mut self) -> &mut Aftermath {
-        &mut self.local.effects.aftermath
+    pub fn side_effects_mut(&mut self) -> &mut SideEffects {
+        &mut self.local.effects.side_effects
     }
 
     /// The side effects since the last call, if there are any.
-    pub fn take_aftermath(&mut self) -> Option<Aftermath> {
-        let left = &mut self.local.effects.aftermath;
+    pub fn take_side_effects(&mut self) -> Option<SideEffects> {
+        let left = &mut self.local.effects.side_effects;
         let is_any = !left.messages.is_empty() || !left.touched.is_empty() || left.removed_unnamed;
         is_any.then(|| std::mem::take(left))
     }

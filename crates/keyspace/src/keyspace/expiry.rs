@@ -114,7 +114,7 @@ impl Keyspace {
     pub(crate) fn wake_readers_of_stream(&mut self, at: Located<'_>) {
         let held = self.entry(at).and_then(Entry::collection);
         if held.is_some_and(|held| held.kind() == Kind::Stream) {
-            self.aftermath_mut().touched.push(at.key.to_vec());
+            self.side_effects_mut().touched.push(at.key.to_vec());
         }
     }
 

@@ -168,7 +168,7 @@ impl Keyspace {
                 None => drop(self.run_trial((id, tried_at), &wants.trial, run)),
             }
             let names = wants.keys.keys().map(|name| name.to_vec());
-            self.aftermath_mut().touched.extend(names);
+            self.side_effects_mut().touched.extend(names);
         }
         if let Some(slots) = returning.slots.filter(|_| returning.flushed != 0) {
             self.flush_returned(returning.flushed, &slots);
@@ -182,7 +182,7 @@ impl Keyspace {
     }
 
     fn flush_returned(&mut self, databases: u16, slots: &SlotSet) {
-        self.aftermath_mut().removed_unnamed = true;
+        self.side_effects_mut().removed_unnamed = true;
         if databases == u16::MAX {
             return self.clear_in(slots);
         }
@@ -206,7 +206,7 @@ impl Keyspace {
                 self.put_new(at, entry);
             }
         }
-        self.aftermath_mut().touched.push(name.to_vec());
+        self.side_effects_mut().touched.push(name.to_vec());
     }
 
     /// The lender has taken a closed loan back. Only in apply.

@@ -210,6 +210,6 @@ impl Keyspace {
         self.ranges
             .found(founding, &self.locator, keys, slots, &served);
         // Clients that wait for its keys are to go to their ranges.
-        self.aftermath_mut().removed_unnamed = true;
+        self.side_effects_mut().removed_unnamed = true;
     }
 }

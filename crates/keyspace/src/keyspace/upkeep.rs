@@ -10,7 +10,7 @@ const LOOKS_AT_ONCE: usize = 256;
 
 impl Keyspace {
     /// Does a fraction of a millisecond of upkeep. Returns the units of work; 0 if there was none.
-    pub fn keep_up(&mut self) -> u64 {
+    pub fn do_upkeep(&mut self) -> u64 {
         let most = GARBAGE_BUCKETS_AT_ONCE;
         let flattened = self.keys.flatten_some(most) + self.sessions.flatten_some(most);
         let freed = if self.has_garbage() { most } else { 0 };

@@ -348,7 +348,7 @@ pub(crate) fn run(spec: &Spec, keyspace: &mut Keyspace, args: Args<'_>, replies:
                 events::note_changes(keyspace, spec, args, &before);
             }
             if matches!(spec.keys, Keys::None) {
-                keyspace.aftermath_mut().removed_unnamed |=
+                keyspace.side_effects_mut().removed_unnamed |=
                     spec.spread() == Spread::All || sweep::is_logged_sweep(spec);
             }
         }

@@ -41,7 +41,7 @@ fn rare_keys_come_in_few_pages_with_and_without_the_index() {
     found.sort();
     let wanted = (0..200).map(|number| format!("key:{number:06}"));
     assert_eq!(found, wanted.collect::<Vec<_>>());
-    while keyspace.keep_up() > 0 {}
+    while keyspace.do_upkeep() > 0 {}
     assert_eq!(pages(&mut keyspace, "key:000[0-1]*"), unindexed);
     assert_eq!(pages(&mut keyspace, "key:0001*"), rare);
 }

@@ -74,7 +74,7 @@ fn traces(keyspace: &mut Keyspace) -> (u64, Vec<KeyEvent>, String) {
     (
         keyspace.state_hash(),
         keyspace.take_events(),
-        format!("{:?}", keyspace.take_aftermath()),
+        format!("{:?}", keyspace.take_side_effects()),
     )
 }
 

@@ -45,7 +45,7 @@ pub struct Led {
     pub bytes: u64,
 }
 
-/// What a node tells the primary now and then. Hearsay, except for what the sender itself holds.
+/// What a node tells the primary now and then. It may be stale, except for what the sender itself holds.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Report {
     /// How new the state is that it holds; 0 for none.

@@ -141,8 +141,10 @@ impl Applying<'_> {
     /// Passes events and messages on to the clients that listen or wait.
     fn tell_clients(&mut self, keyspace: &mut Keyspace) {
         self.clients.front.tell_of_keys(keyspace.take_events());
-        if let Some(left) = keyspace.take_aftermath() {
-            self.clients.front.see_to(&left, self.is_primary);
+        if let Some(left) = keyspace.take_side_effects() {
+            self.clients
+                .front
+                .apply_side_effects(&left, self.is_primary);
         }
     }
 
@@ -219,7 +221,7 @@ impl Applying<'_> {
         if let Some(command) = &logged.command {
             self.out.counters.commands_applied += command.count();
             if command.spec().is_write() {
-                self.clients.front.stir(|| command.keys());
+                self.clients.front.signal_ready(|| command.keys());
             }
         }
         match (executed, &logged.command) {

@@ -200,7 +200,7 @@ impl Replica {
                     .saturating_sub(RECEIPT_DEADLINES * env.deadline_ticks()),
             );
             self.propose_clock(env, shared);
-            self.executor.keep_up(&mut shared.background);
+            self.executor.do_upkeep(&mut shared.background);
         }
     }
 

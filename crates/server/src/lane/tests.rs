@@ -179,7 +179,7 @@ fn many_events_cause_no_empty_turn() {
     let turns = || rig.lane.metrics.sockets.turns.get();
     let turns_for_three_events = |_| {
         let before = turns();
-        (0..3).for_each(|_| rig.lane.bell.ring());
+        (0..3).for_each(|_| rig.lane.wakeup.notify());
         rig.run_until("a turn", |_| turns() > before);
         turns() - before
     };

@@ -75,11 +75,11 @@ pub(crate) fn run(
 impl Hub {
     /// A turn for each wake-up, until the end.
     async fn drive(self: &Rc<Self>) {
-        let bell = self.sockets().bell.clone();
+        let wakeup = self.sockets().wakeup.clone();
         let mut published = self.publish(&mut self.sockets());
         let mut stopped = false;
         while !stopped {
-            bell.wait().await;
+            wakeup.wait().await;
             let mut sockets = self.sockets();
             sockets.begin_turn();
             if sockets.maybe_tick() && published.elapsed() >= PUBLISH_INTERVAL {

@@ -25,8 +25,8 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::{AbortHandle, JoinSet, spawn_local, yield_now};
 use tokio::time::timeout;
 
-use super::bell::Bell;
 use super::runtime::{run_driver, runtime};
+use super::wakeup::Wakeup;
 use super::wire::{CLOSE_PATIENCE, SCRATCH_BYTES, write_all};
 
 /// Bytes of a client that may be read before the event loop has taken them.
@@ -102,7 +102,7 @@ struct Connections {
     /// The tasks that write the last output of closed connections.
     closing: JoinSet<()>,
     batch: Reports,
-    bell: Rc<Bell>,
+    wakeup: Rc<Wakeup>,
 }
 
 impl IoThread {
@@ -127,15 +127,15 @@ impl IoThread {
 }
 
 async fn serve(mut ordered: UnboundedReceiver<Orders>, reports: UnboundedSender<Reports>) {
-    let bell = Rc::<Bell>::default();
+    let wakeup = Rc::<Wakeup>::default();
     let shared = Rc::new(RefCell::new(Connections {
         open: Vec::new(),
         scratch: vec![0; SCRATCH_BYTES].into_boxed_slice(),
         closing: JoinSet::new(),
         batch: Reports::default(),
-        bell: bell.clone(),
+        wakeup: wakeup.clone(),
     }));
-    spawn_local(report(shared.clone(), bell, reports));
+    spawn_local(report(shared.clone(), wakeup, reports));
     let mut batches = Vec::new();
     while ordered.recv_many(&mut batches, usize::MAX).await > 0 {
         for (conn, order) in batches.drain(..).flatten() {
@@ -152,11 +152,11 @@ async fn serve(mut ordered: UnboundedReceiver<Orders>, reports: UnboundedSender<
 /// wake-up, which takes as long as several requests.
 async fn report(
     shared: Rc<RefCell<Connections>>,
-    bell: Rc<Bell>,
+    wakeup: Rc<Wakeup>,
     reports: UnboundedSender<Reports>,
 ) {
     loop {
-        bell.wait().await;
+        wakeup.wait().await;
         let mut seen = 0;
         while let count @ ..REPORTS_ENOUGH = { shared.borrow().batch.reports.len() }
             && count > seen
@@ -219,7 +219,7 @@ impl Connections {
     fn report(&mut self, at: usize, report: Report) {
         let conn = self.get(at).conn;
         self.batch.reports.push((conn, report));
-        self.bell.ring();
+        self.wakeup.notify();
     }
 
     /// Reads until the connection ends.

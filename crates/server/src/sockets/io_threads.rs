@@ -139,7 +139,7 @@ impl<H: Host> Sockets<H> {
                         handed.writable_bytes += len;
                         if *blocked {
                             self.write_on(id);
-                            self.bell.ring();
+                            self.wakeup.notify();
                         }
                     }
                 }

@@ -13,7 +13,6 @@
 
 pub mod accept;
 pub(crate) mod access;
-mod bell;
 mod dial;
 mod greet;
 pub(crate) mod internal;
@@ -23,6 +22,7 @@ mod read;
 mod runtime;
 pub(crate) mod table;
 mod time;
+mod wakeup;
 mod wire;
 mod write;
 
@@ -40,7 +40,6 @@ use crate::metrics::front::SocketMetrics;
 use crate::secrets::Secrets;
 use crate::usage;
 pub(crate) use access::link_keys;
-pub(crate) use bell::Bell;
 use io_thread::Order;
 use io_threads::IoThreads;
 pub(crate) use io_threads::relay_input;
@@ -49,6 +48,7 @@ use table::{Place, SocketId, Table};
 use time::Clocks;
 pub use time::TICK;
 pub(crate) use time::tick;
+pub(crate) use wakeup::Wakeup;
 use wire::SCRATCH_BYTES;
 
 /// How clients are served.
@@ -90,7 +90,7 @@ pub(crate) struct Sockets<H: Host> {
     pub(crate) table: Table,
     pub(crate) io: IoThreads,
     /// Wakes the driver.
-    pub(crate) bell: Rc<Bell>,
+    pub(crate) wakeup: Rc<Wakeup>,
     clocks: Clocks,
     metrics: Arc<SocketMetrics>,
     /// The limit in force: what CONFIG SET has given, or else the settings.
@@ -128,7 +128,7 @@ impl<H: Host> Sockets<H> {
             scratch: vec![0; SCRATCH_BYTES].into_boxed_slice(),
             table: Table::default(),
             io: IoThreads::start(threads)?,
-            bell: Rc::default(),
+            wakeup: Rc::default(),
             clocks: Clocks::new(),
             metrics,
             max_clients,
@@ -155,7 +155,7 @@ impl<H: Host> Sockets<H> {
     /// Hands an event to the host and has the driver run.
     pub(crate) fn step(&mut self, event: Event<'_>) {
         self.tell(event);
-        self.bell.ring();
+        self.wakeup.notify();
     }
 
     /// Carries out one effect of the front end.

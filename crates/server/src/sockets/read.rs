@@ -81,7 +81,7 @@ impl<H: Host> Sockets<H> {
             },
         };
         self.host.hear(event, &mut self.effects);
-        self.bell.ring();
+        self.wakeup.notify();
     }
 
     pub(super) fn count_read(&self, len: usize) {

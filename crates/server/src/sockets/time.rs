@@ -46,7 +46,7 @@ pub(crate) async fn tick(keeper: Rc<impl Keeper>) {
         interval.tick().await;
         let mut sockets = keeper.sockets();
         sockets.clocks.tick_due = true;
-        sockets.bell.ring();
+        sockets.wakeup.notify();
     }
 }
 

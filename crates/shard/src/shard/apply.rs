@@ -220,12 +220,12 @@ impl Host for Unobserved {
             let executed = runner.execute_to_draft(keyspace, logged, false);
             !matches!(executed, Executed::Long) && commands.next().is_some()
         });
-        keyspace.take_aftermath();
+        keyspace.take_side_effects();
         keyspace.reset_lookups(lookups);
     }
 
     fn expired(&mut self, keyspace: &mut Keyspace, _: u64) {
-        keyspace.take_aftermath();
+        keyspace.take_side_effects();
     }
 
     fn moved(&mut self, _: &mut Summary, _: &MoveEntry<'_>, _: bool) {}

@@ -5,7 +5,7 @@ use kvorum_resp::answer::Elements;
 
 use super::link::{Awaited, State};
 use super::wire::Tag;
-use super::{EAR, Remote, wire};
+use super::{Remote, SUBSCRIPTION_LINK, wire};
 use crate::backend::{Ticket, legacy};
 use crate::env::Env;
 use crate::event::{Effect, LinkId};
@@ -88,7 +88,7 @@ impl Remote {
         let provable = key.zip(challenge);
         let proof = provable.map(|(key, challenge)| proof(&key, challenge));
         // Subscriptions are answered by pushes, which have no numbers.
-        let is_numbered = proof.is_some() && index != EAR;
+        let is_numbered = proof.is_some() && index != SUBSCRIPTION_LINK;
         let mut words: Vec<&[u8]> = match &proof {
             Some(proof) if is_numbered => vec![b"KVORUM.LINK", b"NUMBERED", proof],
             Some(proof) => vec![b"KVORUM.LINK", b"ORDERED", proof],

@@ -33,7 +33,7 @@ use link::{Awaited, Link, State, Way};
 use map::{Map, NodeAt, parse_slots};
 
 /// The first link is that over which a router listens. Each node has one for each way and version behind it.
-pub(crate) const EAR: u32 = 0;
+pub(crate) const SUBSCRIPTION_LINK: u32 = 0;
 const LINKS_PER_NODE: u32 = 6;
 /// The link that is always there, and on which an answer is soon to come.
 const MAIN: (Way, Version) = (Way::Quick, Version::Resp2);
@@ -208,7 +208,7 @@ impl Remote {
     }
 
     /// The other nodes, except those that are known to be away.
-    pub(crate) fn to_survey(&self, now_tick: u64) -> Vec<NodeAt> {
+    pub(crate) fn to_broadcast(&self, now_tick: u64) -> Vec<NodeAt> {
         let is_there =
             |link: &&Link| link.failures == 0 && !link.is_silent(now_tick, LINK_DOUBT_TICKS);
         let there = self.main_links().filter(is_there);

@@ -54,12 +54,12 @@ fn as_many_are_woken_as_can_be_served_from_the_front() {
     let mut queues = WaitQueues::default();
     (0..4).for_each(|number| waits(&mut queues, number, "BLPOP a 0"));
     assert_eq!(woken(&mut queues, |_, _| 2), [0, 1]);
-    queues.stir_all();
+    queues.signal_all_ready();
     assert_eq!(woken(&mut queues, |_, _| 2), []);
     // The first was too late, and stands in front again. The second still claims one element.
     waits(&mut queues, 0, "BLPOP a 0");
     assert_eq!(woken(&mut queues, |_, _| 1), []);
-    queues.stir_all();
+    queues.signal_all_ready();
     assert_eq!(woken(&mut queues, |_, _| 2), [0]);
     queues.closed(ConnId::default());
     assert!(queues.queues.is_empty());
@@ -75,7 +75,7 @@ fn a_waiter_that_wants_another_type_is_passed_over() {
 }
 
 #[test]
-fn the_end_of_a_try_stirs_the_queues_that_it_stood_in() {
+fn the_end_of_a_try_signals_the_queues_that_it_stood_in() {
     let mut queues = WaitQueues::default();
     waits(&mut queues, 0, "BLPOP a b 0");
     waits(&mut queues, 1, "BLPOP a 0");
@@ -104,6 +104,6 @@ fn many_frozen_waiters_hold_a_job_up_for_few_lapses() {
         queues.drop_absent(5 + COMES_AGAIN_TICKS);
     }
     assert_eq!(woken(&mut queues, |_, _| 0), []);
-    queues.stir_all();
+    queues.signal_all_ready();
     assert_eq!(woken(&mut queues, |_, _| 1), [85]);
 }

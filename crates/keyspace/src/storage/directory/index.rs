@@ -134,7 +134,7 @@ mod tests {
             match prng.below(100) {
                 0 => views.push(keyspace.view()),
                 1 => views.clear(),
-                2..20 => drop(keyspace.keep_up()),
+                2..20 => drop(keyspace.do_upkeep()),
                 _ => {}
             }
             check_scan(&keyspace, &name[..=prng.index(name.len())]);
@@ -145,7 +145,7 @@ mod tests {
     fn many_new_keys_end_the_index_and_a_scan_brings_it_back() {
         let mut keyspace = Keyspace::new([1; 16]);
         let has_index = |keyspace: &mut Keyspace| {
-            while keyspace.keep_up() > 0 {}
+            while keyspace.do_upkeep() > 0 {}
             !keyspace.keys.bucket_at(Position(0)).0.lacks_index()
         };
         for round in 0..2 {

@@ -186,12 +186,12 @@ impl Executor {
         self.awaits_whole = awaits;
     }
 
-    fn stands_still(&self) -> bool {
+    fn is_held_for_snapshot(&self) -> bool {
         self.awaits_whole && self.whole().is_some()
     }
 
     pub(crate) fn may_apply(&self) -> bool {
-        !self.stands_still() && !self.is_away() && !self.queue.holds_up_apply()
+        !self.is_held_for_snapshot() && !self.is_away() && !self.queue.holds_up_apply()
     }
 
     /// Notes that an entry was applied, whole or in part.
@@ -222,14 +222,14 @@ impl Executor {
     }
 
     /// Frees memory and indexes keys, as far as clients leave time for it.
-    pub(crate) fn keep_up(&mut self, background: &mut Background) {
+    pub(crate) fn do_upkeep(&mut self, background: &mut Background) {
         let Some((shard, _)) = self.here() else {
             return;
         };
         for _ in 0..UPKEEP_STEPS_PER_TICK {
             match background
                 .has_room(Chore::Upkeep)
-                .then(|| shard.keyspace_mut().keep_up())
+                .then(|| shard.keyspace_mut().do_upkeep())
             {
                 None | Some(0) => return,
                 Some(units) => background.spend(Chore::Upkeep, units),
@@ -247,7 +247,10 @@ impl Executor {
     ) -> Option<Box<LongStep>> {
         let Queue { jobs, results, .. } = &self.queue;
         let only_applies = jobs.read.is_none() && jobs.parcel.is_none();
-        if only_applies && jobs.apply.is_none() || results.apply.is_some() || self.stands_still() {
+        if only_applies && jobs.apply.is_none()
+            || results.apply.is_some()
+            || self.is_held_for_snapshot()
+        {
             return None;
         }
         let State::Here(shard) = std::mem::take(&mut self.state) else {
@@ -310,7 +313,7 @@ impl Executor {
     }
 
     /// Whether the shard's level guarantees that the primary understands a read index request with a term.
-    pub(crate) fn names_term(&self) -> bool {
+    pub(crate) fn asks_with_term(&self) -> bool {
         self.summary()
             .is_some_and(|state| state.follows(Rule::AsksInTerm))
     }

@@ -87,11 +87,11 @@ impl Load {
 }
 
 impl RangeDriver {
-    /// Counts an admitted request in this slot's range, with the weight `stands_for`.
-    fn count(&mut self, (slot, name): (Slot, &[u8]), stands_for: u64, limits: &RangeLimits) {
+    /// Counts an admitted request in this slot's range, with the weight `weight`.
+    fn count(&mut self, (slot, name): (Slot, &[u8]), weight: u64, limits: &RangeLimits) {
         let load = self.loads.entry(slot).or_default();
-        load.count += stands_for;
-        if load.count % limits.requests_per_sample() < stands_for {
+        load.count += weight;
+        if load.count % limits.requests_per_sample() < weight {
             if load.samples.len() == RANGE_SAMPLES {
                 load.samples.remove(0);
             }

@@ -50,7 +50,7 @@ impl Requests {
     pub(crate) fn follows_closely(&self, raft: &Consensus, executor: &Executor, env: &Env) -> bool {
         raft.follows(env.config.node, executor)
             && env.config.announces_replicas
-            && executor.names_term()
+            && executor.asks_with_term()
             && env.now_tick >= self.read_index.lags_until_tick
             && raft
                 .leader()
@@ -143,7 +143,7 @@ impl Requests {
             replica: raft.id(),
             incarnation: peers.incarnation(),
             number: self.read_index.number,
-            term: (wish == Wish::ReadIndex && executor.names_term()).then(|| raft.term()),
+            term: (wish == Wish::ReadIndex && executor.asks_with_term()).then(|| raft.term()),
         };
         peers.push(primary, Link::Urgent, PeerMessage::Asked(ask, wish));
     }

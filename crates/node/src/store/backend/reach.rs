@@ -11,7 +11,10 @@ use kvorum_base::{Bug, SlotSet};
 use kvorum_front::{
     Admission, Origin, Reason, Rejection, ReplyTo, Request, not_for_cluster_clients,
 };
-use kvorum_kv::{LOOK, Operation, REFUSAL, Rule, keys_of_encoded, meets_all_locks, names_all_keys};
+use kvorum_kv::spec::Traits;
+use kvorum_kv::{
+    LOOK, Operation, REFUSAL, Rule, Spec, keys_of_encoded, meets_all_locks, names_all_keys,
+};
 use kvorum_resp::ArgsBuf;
 use kvorum_shard::Summary;
 
@@ -178,12 +181,12 @@ impl Store {
 /// Whether an operation includes `COPY` or `MOVE`. Their arguments lack the full name of a target key in
 /// another database.
 pub(super) fn hides_key(operation: &Operation<'_>) -> bool {
-    let is_one = |words: kvorum_resp::Args<'_>| {
-        let mut names = [b"copy", b"move"].iter();
-        names.any(|name| words.get(0).eq_ignore_ascii_case(*name))
-    };
+    let is_one = |spec: &Spec| spec.has(Traits::HIDES_TARGET);
     let queued = (operation.transaction.iter()).flat_map(|transaction| transaction.commands());
-    queued.chain([operation.args]).any(is_one)
+    is_one(operation.spec)
+        || queued
+            .filter_map(|words| kvorum_kv::find(words).ok())
+            .any(is_one)
 }
 
 /// Whether a request that goes into the log must be the only one of its connection. `has_reads`: unanswered

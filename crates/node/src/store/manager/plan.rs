@@ -5,7 +5,7 @@
 
 use kvorum_base::NodeId;
 use kvorum_cluster::{
-    Command, Health, Hearsay, MANAGER, Mode, Reply, Room, State, Witness, next_commands,
+    Command, Health, MANAGER, Mode, Reply, ReportedState, Room, State, Witness, next_commands,
     wait_for_room,
 };
 use kvorum_kv::Rule;
@@ -81,13 +81,13 @@ impl Store {
             return;
         }
         let mut commands = self.health_commands(&cluster, since);
-        let hearsay = self.hearsay(&cluster);
-        commands.extend(next_commands(&cluster, &hearsay));
+        let reported = self.reported(&cluster);
+        commands.extend(next_commands(&cluster, &reported));
         let limits = self.env.range_limits();
         let planner = &mut self.manager.planner;
         planner.wait = commands
             .is_empty()
-            .then(|| wait_for_room(&cluster, &hearsay))
+            .then(|| wait_for_room(&cluster, &reported))
             .flatten();
         if !commands.is_empty() || !cluster.moves().is_empty() {
             planner.busy_tick = now;
@@ -95,7 +95,7 @@ impl Store {
             planner.busy_tick = now;
             commands.extend(balance::command(
                 &cluster,
-                &Room::new(&cluster, &hearsay),
+                &Room::new(&cluster, &reported),
                 &self.env.ranges,
                 &limits,
             ));
@@ -125,17 +125,17 @@ impl Store {
     }
 
     /// The state that the nodes have reported, as input for the plan.
-    fn hearsay(&self, cluster: &State) -> Hearsay {
-        let mut hearsay = Hearsay::default();
+    fn reported(&self, cluster: &State) -> ReportedState {
+        let mut reported = ReportedState::default();
         for (node, (report, _)) in &self.manager.reports {
             for led in &report.led {
-                if hearsay.hear_primary(led.group, led.term, *node) {
-                    hearsay.hear_sizes(led.group, led.bytes, []);
+                if reported.hear_primary(led.group, led.term, *node) {
+                    reported.hear_sizes(led.group, led.bytes, []);
                 }
             }
-            hearsay.slot_bytes.extend(report.slots.iter().copied());
+            reported.slot_bytes.extend(report.slots.iter().copied());
             if report.is_full {
-                hearsay.full.insert(*node);
+                reported.full.insert(*node);
             }
         }
         let (peers, now) = (&self.shared.peers, self.env.now_tick);
@@ -144,7 +144,7 @@ impl Store {
             .keys()
             .filter(|node| **node != self.env.config.node);
         let silent = others.filter(|node| peers.silent_ticks(**node, now) >= 2 * REPORT_TICKS);
-        hearsay.silent.extend(silent);
+        reported.silent.extend(silent);
         let limit_of = |node: &NodeId| {
             let (lasting, limit) = peers.memory_at(*node)?;
             let hosted = cluster
@@ -152,25 +152,25 @@ impl Store {
                 .iter()
                 .filter(|(_, shard)| shard.replicas.values().any(|replica| replica.node == *node));
             let bytes: u64 = hosted
-                .filter_map(|(group, _)| hearsay.group_bytes.get(group))
+                .filter_map(|(group, _)| reported.group_bytes.get(group))
                 .sum();
             // Evictable bytes count as free memory.
             let evictable = bytes.saturating_sub(lasting)
                 * u64::from(limit > 0 && self.shared.eviction.is_on());
             Some((*node, limit.saturating_add(evictable)))
         };
-        hearsay.memory_limits = cluster.nodes().keys().filter_map(limit_of).collect();
-        hearsay.grows = self.env.config.adds_shards;
+        reported.memory_limits = cluster.nodes().keys().filter_map(limit_of).collect();
+        reported.grows = self.env.config.adds_shards;
         let since_tick = now.saturating_sub(2 * self.env.config.meeting_ticks);
         let meetings = &self.shared.co_access;
         let reports = self.manager.reports.iter();
         let heard = reports.filter(|(node, _)| {
-            cluster.nodes().contains_key(node) && !hearsay.silent.contains(node)
+            cluster.nodes().contains_key(node) && !reported.silent.contains(node)
         });
         let sizes_tick = heard.map(|(_, (_, tick))| *tick).min().unwrap_or(0);
-        meetings.add_to(&mut hearsay, since_tick, sizes_tick);
-        hearsay.forget_what_is_over(cluster);
-        hearsay
+        meetings.add_to(&mut reported, since_tick, sizes_tick);
+        reported.forget_what_is_over(cluster);
+        reported
     }
 
     /// Commands that report nodes as dead, alive again, or damaged.

@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use kvorum_cluster::{Command, Hearsay, Reason, ShardRef, SlotRuns, State, next_commands};
+use kvorum_cluster::{Command, Reason, ReportedState, ShardRef, SlotRuns, State, next_commands};
 use serde::Serialize;
 
 use super::benchmarks;
@@ -67,7 +67,7 @@ fn state() -> State {
         shard: ShardRef::Name("shard-2".to_owned()),
     };
     apply(&mut state, assign);
-    for command in next_commands(&state, &Hearsay::default()) {
+    for command in next_commands(&state, &ReportedState::default()) {
         apply(&mut state, command);
     }
     assert_eq!(state.moves().len(), 1);

@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use kvorum_base::{Epoch, GroupId, NodeId, Prng, ReplicaId};
 use kvorum_cluster::{
-    Command, Hearsay, MANAGER, Order, OrderNumber, Outcome, Reply, Shard, Stage, State, Task,
+    Command, MANAGER, Order, OrderNumber, Outcome, Reply, ReportedState, Shard, Stage, State, Task,
     next_commands,
 };
 use kvorum_node::Control;
@@ -183,7 +183,7 @@ impl Manager {
     fn what_is_open(&self) -> String {
         let state = self.state.borrow();
         let (moves, orders) = (state.moves(), state.orders());
-        let planned = next_commands(&state, &Hearsay::default());
+        let planned = next_commands(&state, &ReportedState::default());
         format!("manager: open are {moves:?}, {orders:?}; next would be {planned:?}")
     }
 

@@ -5,8 +5,8 @@ use std::rc::Rc;
 
 use kvorum_base::{GroupId, NodeId, Prng, ReplicaId};
 use kvorum_cluster::{
-    Capacity, Command, Health, Hearsay, MANAGER, NewShard, Shard, ShardRef, Stage, State, Task,
-    next_commands,
+    Capacity, Command, Health, MANAGER, NewShard, ReportedState, Shard, ShardRef, Stage, State,
+    Task, next_commands,
 };
 
 use super::{Manager, machine};
@@ -70,7 +70,7 @@ impl Manager {
             Command::Retire { .. } => true,
             _ => false,
         };
-        let planned = next_commands(&state, &Hearsay::default()).into_iter();
+        let planned = next_commands(&state, &ReportedState::default()).into_iter();
         commands.extend(planned.filter(|command| is_repair(command) && self.may(&state, command)));
         for command in commands {
             self.apply(&command);
@@ -116,7 +116,7 @@ impl Manager {
     /// What the real plan would propose next.
     fn planned(&self, prng: &mut Prng) -> Option<Command> {
         let state = self.state.borrow();
-        let planned = next_commands(&state, &Hearsay::default()).into_iter();
+        let planned = next_commands(&state, &ReportedState::default()).into_iter();
         let allowed: Vec<Command> = planned
             .filter(|command| self.may(&state, command))
             .collect();

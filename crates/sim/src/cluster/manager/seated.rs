@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use kvorum_base::{MoveId, Term};
 use kvorum_cluster::{
-    Command, Hearsay, IssuerId, MANAGER, Refusal, Reply, Request, Task, next_commands,
+    Command, IssuerId, MANAGER, Refusal, Reply, ReportedState, Request, Task, next_commands,
 };
 use kvorum_node::format::manager::Answer;
 
@@ -70,7 +70,7 @@ impl Manager {
     /// Whether anything is asked, or is still to be done by what is wanted.
     pub(super) fn is_asking(&self) -> bool {
         let is_free = self.seat.free.borrow().len() == OPERATORS as usize;
-        let plan = || next_commands(&self.state.borrow(), &Hearsay::default());
+        let plan = || next_commands(&self.state.borrow(), &ReportedState::default());
         self.cluster.options.seats() && !(is_free && plan().is_empty())
     }
 

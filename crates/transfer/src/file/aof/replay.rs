@@ -283,7 +283,7 @@ impl Replay {
         self.keyspace
             .step(Reach::Cluster, None, run)
             .expect("a step with all slots and no guard is not taken back");
-        self.keyspace.take_aftermath();
+        self.keyspace.take_side_effects();
         while self.keyspace.has_garbage() {
             self.keyspace.free_garbage();
         }

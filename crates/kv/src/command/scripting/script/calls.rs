@@ -354,7 +354,7 @@ impl<'a> Calls<'a> {
                 let encoded = command::resolve_at(keyspace.level(), spec, words)?;
                 let unnamed = keys_of(spec, words).filter(|key| !self.named.contains(key));
                 let unnamed: Vec<Vec<u8>> = unnamed.map(<[u8]>::to_vec).collect();
-                keyspace.aftermath_mut().touched.extend(unnamed);
+                keyspace.side_effects_mut().touched.extend(unnamed);
                 // Events follow the logged command, not the requested one.
                 let was_full = keyspace.is_full();
                 command::apply(keyspace, &encoded, replies);
@@ -423,7 +423,7 @@ impl<'a> Calls<'a> {
             }
             _ => {
                 if let Access::Everything(keyspace) = &mut self.access {
-                    keyspace.aftermath_mut().messages.push(words.clone());
+                    keyspace.side_effects_mut().messages.push(words.clone());
                 }
                 // The subscribers are known only after the script has ended.
                 replies.integer(0);

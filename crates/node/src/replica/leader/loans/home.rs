@@ -286,7 +286,7 @@ impl Primary<'_> {
                 (_, None) => loan.recalled.is_none() && loan.is_worth_keeping(now_tick),
             };
             if !goes_on {
-                self.work.is_stirred |= needed_by.is_some() && loan.stage != Stage::Asked;
+                self.work.needs_pass |= needed_by.is_some() && loan.stage != Stage::Asked;
                 ended.push((*id, loan.stage));
             }
         }

@@ -145,7 +145,7 @@ impl Primary<'_> {
             return false;
         }
         let is_first_pass = !std::mem::replace(&mut ask.has_yielded, true);
-        self.work.is_stirred |= is_first_pass;
+        self.work.needs_pass |= is_first_pass;
         let is_returning = |name: &Name| self.keyspace.loans().lock_on(name).is_some();
         is_first_pass || reads_wait && ask.wants.keys.keys().any(is_returning)
     }

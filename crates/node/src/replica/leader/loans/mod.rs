@@ -88,7 +88,7 @@ pub(crate) struct LoanDriver {
     /// Up to this entry and this batch there may be steps of an earlier term.
     inherited: (Index, BatchNumber),
     /// Something has changed since the queue was last served.
-    is_stirred: bool,
+    needs_pass: bool,
     looked_tick: u64,
 }
 
@@ -111,7 +111,7 @@ impl LoanDriver {
 
     /// Notes that the queue needs no further pass.
     pub(crate) fn mark_served(&mut self) {
-        self.is_stirred = false;
+        self.needs_pass = false;
     }
 
     pub(crate) fn is_idle(&self) -> bool {
@@ -196,7 +196,7 @@ impl LoanDriver {
             (command, kvorum_kv::Reach::Cluster),
             (request.deadline_tick, request.home.is_some()),
         );
-        self.is_stirred = true;
+        self.needs_pass = true;
     }
 
     /// Whether a command that joins the open batch now may find any lock when it is applied.
@@ -264,6 +264,6 @@ impl LoanDriver {
         let sealing = &mut self.sealing;
         sealing.retain(|(known, until_tick)| known != slots && *until_tick > now_tick);
         sealing.extend((ticks > 0).then(|| (slots.clone(), now_tick + ticks)));
-        self.is_stirred = true;
+        self.needs_pass = true;
     }
 }

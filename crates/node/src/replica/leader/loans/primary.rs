@@ -77,7 +77,7 @@ impl Primary<'_> {
             .proposed
             .pop_front_if(|(batch, ..)| *batch <= resolved)
         {
-            self.work.is_stirred = true;
+            self.work.needs_pass = true;
             match step {
                 Proposed::Lend => self.lend_ended(id),
                 Proposed::Borrow => self.borrow_ended(id),
@@ -101,14 +101,14 @@ impl Primary<'_> {
         }
         let now_tick = self.env.now_tick;
         if now_tick >= self.work.looked_tick + LOAN_LOOK_TICKS {
-            (self.work.looked_tick, self.work.is_stirred) = (now_tick, true);
+            (self.work.looked_tick, self.work.needs_pass) = (now_tick, true);
             self.work.sealing.retain(|(slots, until_tick)| {
                 *until_tick > now_tick && self.keyspace.served().meets(slots)
             });
             self.look_at_locks();
             self.look_at_borrowed();
         }
-        while std::mem::take(&mut self.work.is_stirred) {
+        while std::mem::take(&mut self.work.needs_pass) {
             self.serve_queue();
         }
     }
@@ -125,7 +125,7 @@ impl Primary<'_> {
         }: LoanMessage,
     ) {
         self.work.stamp = self.work.stamp.max(stamp);
-        self.work.is_stirred |= !matches!(note, LoanNote::Returned(_));
+        self.work.needs_pass |= !matches!(note, LoanNote::Returned(_));
         if from == id.home && node != self.env.config.node && matches!(note, LoanNote::Ask(..)) {
             self.peers.heard_of_primary(from, (id.term, node));
         }

@@ -129,9 +129,9 @@ impl LoanDriver {
     pub(crate) fn end_reads(&mut self) -> bool {
         if !self.reads.before.is_empty() {
             self.reads.before.clear();
-            self.is_stirred = true;
+            self.needs_pass = true;
         }
-        self.is_stirred
+        self.needs_pass
     }
 
     /// Checks whether a read meets a lock or needs another shard. A read that discovers its keys as it runs
@@ -188,7 +188,7 @@ impl LoanDriver {
         (env, peers, clients, queue): (&Env, &Peers, &mut Clients, &mut Queue),
     ) -> Checked {
         let (keyspace, known) = (at.state.keyspace(), self.reads.before.remove(&to.key()));
-        let was_stirred = std::mem::replace(&mut self.is_stirred, true);
+        let needed_pass = std::mem::replace(&mut self.needs_pass, true);
         let mut is_news = known.is_none();
         let mut read = known.unwrap_or_else(|| {
             LockedRead::new(self.next_age(at.group), spec, args, at.state.applied())
@@ -232,7 +232,7 @@ impl LoanDriver {
             clients.front.refuse(to, obstacle.rejection());
         } else {
             self.reads.now.insert(to.key(), read);
-            self.is_stirred = was_stirred || is_news;
+            self.needs_pass = needed_pass || is_news;
             return Checked::Waits;
         }
         Checked::Gone

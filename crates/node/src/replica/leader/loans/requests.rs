@@ -258,7 +258,7 @@ impl Primary<'_> {
             .proposed
             .pop_front_if(|(batch, _)| *batch <= resolved)
         {
-            self.work.is_stirred = true;
+            self.work.needs_pass = true;
             if let Some(request) = requests.all.get(&age)
                 && request.batch == Some(batch)
             {
@@ -323,7 +323,7 @@ impl Primary<'_> {
             (request.batch, request.loans) = (None, Vec::new());
             self.out.counters.taken_back += 1;
         }
-        (self.work.requests, self.work.is_stirred) = (requests, true);
+        (self.work.requests, self.work.needs_pass) = (requests, true);
     }
 
     /// Proposes, refuses or keeps a request when the pass reaches it. Returns the keys that it reserves.
@@ -577,7 +577,7 @@ impl Primary<'_> {
         };
         if tried == Some(None) {
             request.large.values_mut().for_each(|trial| *trial = None);
-            (request.loans, self.work.is_stirred) = (Vec::new(), true);
+            (request.loans, self.work.needs_pass) = (Vec::new(), true);
             return None;
         }
         let command = tried.iter().flatten().next().unwrap_or(&request.command);

@@ -23,7 +23,7 @@ use crate::backend::remote::map::NodeAt;
 use crate::connection::client::Client;
 use crate::context::Context;
 use crate::info::{field, number, sections};
-use crate::limits::{SURVEY_TICKS_MAX, SURVEYED_SCRIPTS_MAX};
+use crate::limits::{BROADCAST_TICKS_MAX, SURVEYED_SCRIPTS_MAX};
 use crate::outcome::Outcome;
 use crate::request::{Asked, Call, Cause, Ran};
 use crate::router::table::{Owner, SubRequest};
@@ -159,7 +159,12 @@ impl Needs {
 impl Fanout {
     /// Holds a request until the nodes have said what it needs.
     #[inline]
-    pub(crate) fn survey(&mut self, cx: &mut Context, call: &Call<'_>, scripts: &Scripts) -> Ran {
+    pub(crate) fn broadcast(
+        &mut self,
+        cx: &mut Context,
+        call: &Call<'_>,
+        scripts: &Scripts,
+    ) -> Ran {
         let spec = call.spec;
         let may_need = spec.group == Group::Scripting
             || needs_routers(spec).is_some()
@@ -175,7 +180,7 @@ impl Fanout {
             );
         match !may_need || self.is_surveyed(cx, call, scripts) {
             true => Ok(()),
-            false => Err(Cause::Survey),
+            false => Err(Cause::Broadcast),
         }
     }
 
@@ -189,18 +194,20 @@ impl Fanout {
         if needs == Needs::default() || cx.clients.after_earlier(call.asked).is_err() {
             return needs == Needs::default();
         }
-        let deadline_tick = call.deadline_tick.min(cx.env.now_tick + SURVEY_TICKS_MAX);
+        let deadline_tick = call
+            .deadline_tick
+            .min(cx.env.now_tick + BROADCAST_TICKS_MAX);
         let call = Call {
             deadline_tick,
             ..*call
         };
         let (questions, nodes) = (
             needs.questions(),
-            cx.router.remote.to_survey(cx.env.now_tick),
+            cx.router.remote.to_broadcast(cx.env.now_tick),
         );
         for question in &questions {
             for node in &nodes {
-                cx.ask(&call, question, Slot::default(), Owner::Survey(*node));
+                cx.ask(&call, question, Slot::default(), Owner::Broadcast(*node));
             }
         }
         if needs.keys {
@@ -239,7 +246,7 @@ impl Fanout {
                 call,
                 &call.args.behind(&["KVORUM.LINK", "CLIENTS", whose]),
                 Slot::default(),
-                Owner::Survey(*node),
+                Owner::Broadcast(*node),
             );
         }
         if needs_routers && !cx.env.is_router() {
@@ -248,7 +255,7 @@ impl Fanout {
         }
     }
 
-    pub(crate) fn survey_answered(
+    pub(crate) fn broadcast_answered(
         &mut self,
         cx: &mut Context,
         sub_request: &SubRequest,

@@ -13,8 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use kvorum_base::{GroupId, NodeId, Slot};
 
 use crate::command::Command;
-use crate::hearsay::Hearsay;
 use crate::limits::{BUNDLE_SLOTS_MAX, BYTES_OVER_MEAN_DIVISOR, BYTES_OVER_MEAN_FREE};
+use crate::reported::ReportedState;
 use crate::runs::SlotRuns;
 use crate::shards::Stage;
 use crate::state::State;
@@ -37,8 +37,8 @@ struct Circles<'a> {
 }
 
 /// The command that brings the most urgent circle together, of those that can be.
-pub(crate) fn bringing_together(state: &State, hearsay: &Hearsay) -> Option<Command> {
-    if state.together().mode != Mode::On || hearsay.meetings.is_empty() {
+pub(crate) fn bringing_together(state: &State, reported: &ReportedState) -> Option<Command> {
+    if state.together().mode != Mode::On || reported.meetings.is_empty() {
         return None;
     }
     let mut circles = Circles {
@@ -49,7 +49,7 @@ pub(crate) fn bringing_together(state: &State, hearsay: &Hearsay) -> Option<Comm
     for bundle in &state.together().bundles {
         circles.add(bundle.slots.slots().collect());
     }
-    let mut meetings: Vec<_> = hearsay.meetings.iter().collect();
+    let mut meetings: Vec<_> = reported.meetings.iter().collect();
     meetings.sort_by_key(|(_, reason)| Reverse(**reason));
     for (pair, reason) in meetings {
         circles.join(*pair, *reason);
@@ -57,7 +57,7 @@ pub(crate) fn bringing_together(state: &State, hearsay: &Hearsay) -> Option<Comm
     circles.all.sort_by_key(|circle| Reverse(circle.reason));
     circles.all.into_iter().find_map(|circle| {
         let (reason, slots) = (circle.reason?, SlotRuns::of_slots(circle.slots));
-        let to = shard_for(state, hearsay, &slots)?;
+        let to = shard_for(state, reported, &slots)?;
         Some(Command::BringTogether { slots, to, reason })
     })
 }
@@ -102,7 +102,7 @@ impl Circles<'_> {
 }
 
 /// Where these slots can come together now. While some of them move, what is heard of them is old.
-fn shard_for(state: &State, hearsay: &Hearsay, slots: &SlotRuns) -> Option<GroupId> {
+fn shard_for(state: &State, reported: &ReportedState, slots: &SlotRuns) -> Option<GroupId> {
     let shards: Option<BTreeSet<GroupId>> = slots.slots().map(|slot| state.wanted(slot)).collect();
     let shards = shards?;
     let works = |group: &GroupId| {
@@ -117,12 +117,12 @@ fn shard_for(state: &State, hearsay: &Hearsay, slots: &SlotRuns) -> Option<Group
         slots.filter(move |slot| state.wanted(*slot) != Some(to))
     };
     let cost = |to: &GroupId| {
-        let large = moving(*to).filter_map(|slot| hearsay.slot_bytes.get(&slot));
+        let large = moving(*to).filter_map(|slot| reported.slot_bytes.get(&slot));
         let bytes = large.fold(0, |sum: u64, bytes| sum.saturating_add(*bytes));
         (bytes, moving(*to).count(), state.bundled_on(*to))
     };
     let able = shards.into_iter().filter(|to| {
-        state.may_bring(slots, *to).is_ok() && has_room(state, hearsay, *to, moving(*to))
+        state.may_bring(slots, *to).is_ok() && has_room(state, reported, *to, moving(*to))
     });
     let to = able.min_by_key(cost)?;
     // The sizes of shards do not show yet what is on its way to them.
@@ -133,15 +133,15 @@ fn shard_for(state: &State, hearsay: &Hearsay, slots: &SlotRuns) -> Option<Group
 /// Whether a shard stays near the mean with the bytes of these slots, and its nodes can hold them.
 fn has_room(
     state: &State,
-    hearsay: &Hearsay,
+    reported: &ReportedState,
     to: GroupId,
     slots: impl Iterator<Item = Slot>,
 ) -> bool {
-    let size = |group: &GroupId| u128::from(hearsay.group_bytes.get(group).copied().unwrap_or(0));
+    let size = |group: &GroupId| u128::from(reported.group_bytes.get(group).copied().unwrap_or(0));
     let members = &state.newest().shards;
     let all: u128 = members.keys().map(size).sum();
     let usual = all / u128::from(state.slots().slot_count());
-    let told = |slot| hearsay.slot_bytes.get(&slot).copied();
+    let told = |slot| reported.slot_bytes.get(&slot).copied();
     let more: u128 = slots.map(|slot| told(slot).map_or(usual, u128::from)).sum();
     let mean = all / members.len() as u128;
     let most = mean + mean / u128::from(BYTES_OVER_MEAN_DIVISOR) + u128::from(BYTES_OVER_MEAN_FREE);
@@ -152,7 +152,7 @@ fn has_room(
         let capacity = state.nodes()[&node].capacity;
         let limits = [capacity.memory_bytes, capacity.disk_bytes];
         let is_below = |limit: &u64| *limit == 0 || after < u128::from(*limit);
-        !hearsay.full.contains(&node) && limits.iter().all(is_below)
+        !reported.full.contains(&node) && limits.iter().all(is_below)
     };
     let mut replicas = state.shards()[&to].replicas.values();
     size(&to) + more <= most && replicas.all(|replica| holds(replica.node))

@@ -7,17 +7,17 @@ use std::cell::Cell;
 use std::future::poll_fn;
 use std::task::{Poll, Waker};
 
-/// Wakes one task of the same thread: once, however often it was rung before that task runs.
+/// Wakes one task of the same thread: once, however often it was notified before that task runs.
 #[derive(Default)]
-pub(crate) struct Bell {
-    has_rung: Cell<bool>,
+pub(crate) struct Wakeup {
+    is_notified: Cell<bool>,
     waiter: Cell<Option<Waker>>,
 }
 
-impl Bell {
+impl Wakeup {
     #[inline]
-    pub(crate) fn ring(&self) {
-        self.has_rung.set(true);
+    pub(crate) fn notify(&self) {
+        self.is_notified.set(true);
         if let Some(waiter) = self.waiter.take() {
             waiter.wake();
         }
@@ -26,7 +26,7 @@ impl Bell {
     /// Waits until it has rung since the last wait ended.
     pub(crate) fn wait(&self) -> impl Future<Output = ()> {
         poll_fn(|context| {
-            if self.has_rung.take() {
+            if self.is_notified.take() {
                 return Poll::Ready(());
             }
             self.waiter.set(Some(context.waker().clone()));

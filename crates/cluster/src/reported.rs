@@ -1,4 +1,4 @@
-//! Hearsay: what nodes have said and what may be late, lost or over by now.
+//! The reported state: what nodes have said and what may be late, lost or over by now.
 //!
 //! Who is primary, how far a move is, how large a shard is: useful for showing and planning, and never
 //! for deciding. None of it is in the state, in its hash or in the log; every node keeps what it heard.
@@ -54,7 +54,7 @@ pub struct Progress {
 
 /// What was heard.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Hearsay {
+pub struct ReportedState {
     /// Who leads which group.
     pub primaries: BTreeMap<GroupId, Primary>,
     /// How far open moves are.
@@ -75,7 +75,7 @@ pub struct Hearsay {
     pub grows: bool,
 }
 
-impl Hearsay {
+impl ReportedState {
     /// Hears who leads a group; says whether it is news.
     pub fn hear_primary(&mut self, group: GroupId, term: Term, node: NodeId) -> bool {
         let said = Primary { term, node };
@@ -172,31 +172,31 @@ mod tests {
 
     #[test]
     fn the_highest_term_wins() {
-        let mut hearsay = Hearsay::default();
-        assert!(hearsay.hear_primary(GroupId(1), Term(4), NodeId(1)));
-        assert!(!hearsay.hear_primary(GroupId(1), Term(3), NodeId(2)));
-        assert!(!hearsay.hear_primary(GroupId(1), Term(4), NodeId(1)));
-        assert_eq!(hearsay.primary(GroupId(1)), Some(NodeId(1)));
-        let mut other = Hearsay::default();
+        let mut reported = ReportedState::default();
+        assert!(reported.hear_primary(GroupId(1), Term(4), NodeId(1)));
+        assert!(!reported.hear_primary(GroupId(1), Term(3), NodeId(2)));
+        assert!(!reported.hear_primary(GroupId(1), Term(4), NodeId(1)));
+        assert_eq!(reported.primary(GroupId(1)), Some(NodeId(1)));
+        let mut other = ReportedState::default();
         other.hear_primary(GroupId(1), Term(5), NodeId(3));
-        hearsay.merge(&other);
-        assert_eq!(hearsay.primary(GroupId(1)), Some(NodeId(3)));
+        reported.merge(&other);
+        assert_eq!(reported.primary(GroupId(1)), Some(NodeId(3)));
     }
 
     #[test]
     fn a_later_attempt_begins_again() {
-        let mut hearsay = Hearsay::default();
+        let mut reported = ReportedState::default();
         let at = |attempt, phase, bytes_done| Progress {
             attempt,
             phase,
             bytes_done,
             ..Progress::default()
         };
-        hearsay.hear_progress(MoveId(1), at(1, Phase::Sealed, 900));
-        hearsay.hear_progress(MoveId(1), at(1, Phase::Sending, 500));
-        assert_eq!(hearsay.moves[&MoveId(1)], at(1, Phase::Sealed, 900));
-        hearsay.hear_progress(MoveId(1), at(2, Phase::Sending, 100));
-        assert_eq!(hearsay.moves[&MoveId(1)], at(2, Phase::Sending, 100));
-        assert_eq!(Hearsay::decode(&hearsay.encode()), Ok(hearsay));
+        reported.hear_progress(MoveId(1), at(1, Phase::Sealed, 900));
+        reported.hear_progress(MoveId(1), at(1, Phase::Sending, 500));
+        assert_eq!(reported.moves[&MoveId(1)], at(1, Phase::Sealed, 900));
+        reported.hear_progress(MoveId(1), at(2, Phase::Sending, 100));
+        assert_eq!(reported.moves[&MoveId(1)], at(2, Phase::Sending, 100));
+        assert_eq!(ReportedState::decode(&reported.encode()), Ok(reported));
     }
 }

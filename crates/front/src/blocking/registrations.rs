@@ -1,11 +1,11 @@
 //! Waiting in several slots during an upgrade, while a primary knows no [looks](super::looks).
 //!
-//! The client is tried first, and then has a *post* at each key outside the slot of the first. In an ordered
-//! database any two keys may come apart, so it has one at each further key.
+//! The client is tried first, and then has a *registration* at each key outside the slot of the first. In an
+//! ordered database any two keys may come apart, so it has one at each further key.
 //!
-//! A post is a place in the wait queue of that key, at its primary. It is never tried. The primary says its
-//! number when the key has something, also if that came before the post, and then the whole request is tried
-//! at its home. If that finds nothing, the post is set again.
+//! A registration (`POST` on a link) is a place in the wait queue of that key, at its primary. It is never
+//! tried. The primary says its number when the key has something, also if that came before the registration,
+//! and then the whole request is tried at its home. If that finds nothing, the registration is set again.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ use crate::request::Call;
 use crate::router::table::{Owner, SubRequest};
 
 #[derive(Debug)]
-pub(super) struct Post {
+pub(super) struct Registration {
     spec: &'static Spec,
     args: ArgsBuf,
     /// Whether its key is always in the shard of the first.
@@ -35,10 +35,10 @@ pub(super) struct Post {
     is_on_its_way: bool,
 }
 
-/// The posts of one client, by their numbers.
-pub(super) type Posts = BTreeMap<u64, Post>;
+/// The registrations of one client, by their numbers.
+pub(super) type Registrations = BTreeMap<u64, Registration>;
 
-impl Post {
+impl Registration {
     pub(super) fn key(&self) -> &[u8] {
         keys_of(self.spec, self.args.as_args())
             .next()
@@ -48,13 +48,20 @@ impl Post {
 
 impl Blocking {
     /// A try of a client's request has found nothing.
-    pub(super) fn set_posts(&mut self, cx: &mut Context, tried: &SubRequest) {
+    pub(super) fn register_at_keys(&mut self, cx: &mut Context, tried: &SubRequest) {
         let conn = tried.asked.conn;
         let Some(wait) = self.clients.get_mut(&conn) else {
             return;
         };
-        let has_others = wait.posts.values().any(|post| !post.is_with_first);
-        let has_first = wait.at.is_some() || wait.posts.values().any(|post| post.is_with_first);
+        let has_others = wait
+            .registrations
+            .values()
+            .any(|registration| !registration.is_with_first);
+        let has_first = wait.at.is_some()
+            || wait
+                .registrations
+                .values()
+                .any(|registration| registration.is_with_first);
         if !(has_others && has_first) && keys_of(wait.spec, wait.args.as_args()).nth(1).is_some() {
             for args in waits_by_key(wait.blocked()) {
                 let spec = table::of_request(args.as_args()).expect("a command of the table");
@@ -63,7 +70,7 @@ impl Blocking {
                 if !(if is_with_first { has_first } else { has_others }) {
                     self.last_number += 1;
                     self.numbers.insert(self.last_number, conn);
-                    let post = Post {
+                    let registration = Registration {
                         spec,
                         args,
                         is_with_first,
@@ -71,14 +78,23 @@ impl Blocking {
                         is_due: true,
                         is_on_its_way: false,
                     };
-                    wait.posts.insert(self.last_number, post);
+                    wait.registrations.insert(self.last_number, registration);
                 }
             }
         }
         let mut due = Vec::new();
-        for (number, post) in wait.posts.iter_mut().filter(|(_, post)| post.is_due) {
-            (post.is_due, post.is_on_its_way) = (false, true);
-            due.push((*number, post.spec, post.args.clone(), slot_of(post.key())));
+        for (number, registration) in wait
+            .registrations
+            .iter_mut()
+            .filter(|(_, registration)| registration.is_due)
+        {
+            (registration.is_due, registration.is_on_its_way) = (false, true);
+            due.push((
+                *number,
+                registration.spec,
+                registration.args.clone(),
+                slot_of(registration.key()),
+            ));
         }
         for (number, spec, args, slot) in due {
             let deadline_tick = cx.env.deadline_tick();
@@ -89,12 +105,12 @@ impl Blocking {
                     ..tried.call(&args)
                 },
                 slot,
-                Owner::Post(number),
+                Owner::Registration(number),
             );
         }
     }
 
-    pub(crate) fn post_answered(
+    pub(crate) fn registration_answered(
         &mut self,
         cx: &mut Context,
         sub_request: &SubRequest,
@@ -105,30 +121,33 @@ impl Blocking {
             sub_request.asked.conn,
             sub_request.via().filter(|_| outcome.value().is_ok()),
         );
-        let Some(post) = self
+        let Some(registration) = self
             .clients
             .get_mut(&conn)
-            .and_then(|wait| wait.posts.get_mut(&number))
+            .and_then(|wait| wait.registrations.get_mut(&number))
         else {
             return cx.router.leave_queue(&cx.env, at, conn, number);
         };
-        post.is_on_its_way = false;
-        let before = std::mem::replace(&mut post.at, at).filter(|before| Some(*before) != at);
+        registration.is_on_its_way = false;
+        let before =
+            std::mem::replace(&mut registration.at, at).filter(|before| Some(*before) != at);
         cx.router.leave_queue(&cx.env, before, conn, number);
-        // A node of the first release replies an error, and needs no post: its one shard has all keys.
+        // A node of the first release replies an error, and needs no registration: its one shard has all
+        // keys.
         if !outcome.is_definite() {
-            self.post_woken(cx, conn, number);
+            self.registration_woken(cx, conn, number);
         }
     }
 
-    /// A post's key has something, or the post is lost.
-    pub(super) fn post_woken(&mut self, cx: &mut Context, conn: ConnId, number: u64) {
-        let post = self
+    /// A registration's key has something, or the registration is lost.
+    pub(super) fn registration_woken(&mut self, cx: &mut Context, conn: ConnId, number: u64) {
+        let registration = self
             .clients
             .get_mut(&conn)
-            .and_then(|wait| wait.posts.get_mut(&number));
-        if let Some(post) = post.filter(|post| !post.is_on_its_way) {
-            post.is_due = true;
+            .and_then(|wait| wait.registrations.get_mut(&number));
+        if let Some(registration) = registration.filter(|registration| !registration.is_on_its_way)
+        {
+            registration.is_due = true;
             self.go_on(cx, conn);
         }
     }

@@ -13,13 +13,13 @@ use kvorum_resp::answer::Elements;
 use super::PubSub;
 use super::early::EarlyMessages;
 use super::listeners::{Kind, Message, Name};
-use crate::backend::remote::EAR;
+use crate::backend::remote::SUBSCRIPTION_LINK;
 use crate::backend::remote::link::Awaited;
 use crate::context::Context;
-use crate::limits::{EAR_PING_TICKS, EAR_SILENCE_TICKS};
+use crate::limits::{SUBSCRIPTION_PING_TICKS, SUBSCRIPTION_SILENCE_TICKS};
 
 #[derive(Default, Debug)]
-pub(crate) struct Ear {
+pub(crate) struct SubscriptionLink {
     /// What the node was asked to tell for each client, with its place among the subscriptions on this link.
     places: BTreeMap<ConnId, BTreeMap<Name, u64>>,
     /// For how many clients each name was asked for.
@@ -32,7 +32,7 @@ pub(crate) struct Ear {
     early: EarlyMessages,
 }
 
-impl Ear {
+impl SubscriptionLink {
     /// The names that a client listens to, or waits to.
     pub(super) fn names_of(&self, conn: ConnId) -> Vec<Name> {
         self.places
@@ -53,7 +53,7 @@ impl Ear {
             .or_insert_with_key(|name| {
                 cx.router
                     .remote
-                    .touch(EAR)
+                    .touch(SUBSCRIPTION_LINK)
                     .say([name.0.word(true).as_bytes(), &name.1].into_iter());
                 *self.counts.entry(name.clone()).or_default() += 1;
                 self.asked += 1;
@@ -71,19 +71,20 @@ impl PubSub {
         kind: Kind,
         names: Args<'_>,
     ) -> bool {
-        if !cx.router.remote[EAR].is_up() {
-            self.maybe_dial_ear(cx);
+        if !cx.router.remote[SUBSCRIPTION_LINK].is_up() {
+            self.maybe_dial_subscription_link(cx);
             return false;
         }
-        let places = names
-            .iter()
-            .map(|name| self.ear.subscribe(cx, conn, (kind, name.to_vec())));
-        let is_confirmed = places.max() <= Some(self.ear.confirmed);
+        let places = names.iter().map(|name| {
+            self.subscription_link
+                .subscribe(cx, conn, (kind, name.to_vec()))
+        });
+        let is_confirmed = places.max() <= Some(self.subscription_link.confirmed);
         if !is_confirmed {
             let new = names
                 .iter()
                 .filter(|name| !self.listeners.has(conn, kind, name));
-            self.ear.early.begin((conn, seq), kind, new);
+            self.subscription_link.early.begin((conn, seq), kind, new);
         }
         is_confirmed
     }
@@ -92,13 +93,13 @@ impl PubSub {
     /// reading that confirmation, and the message would reach its node before the report of the first
     /// subscriber.
     pub(crate) fn would_overtake_subscription(&self, args: Args<'_>) -> bool {
-        self.ear.early.awaits(args) && self.listeners.reached(args) == 0
+        self.subscription_link.early.awaits(args) && self.listeners.reached(args) == 0
     }
 
     /// A client's request is confirmed: it gets the messages that have come for it meanwhile.
     pub(super) fn tell_early_messages(&mut self, cx: &mut Context, (conn, seq): (ConnId, u32)) {
         let pending = self
-            .ear
+            .subscription_link
             .early
             .end(conn)
             .filter(|pending| pending.seq == seq);
@@ -110,13 +111,13 @@ impl PubSub {
 
     /// The link is up: the node is asked for everything.
     pub(crate) fn hear_anew(&mut self, cx: &mut Context) {
-        self.ear = Ear {
-            turn: self.ear.turn,
-            ..Ear::default()
+        self.subscription_link = SubscriptionLink {
+            turn: self.subscription_link.turn,
+            ..SubscriptionLink::default()
         };
         for name in self.listeners.all() {
             for conn in self.listeners.of(name.0, &name.1) {
-                self.ear.subscribe(cx, conn, name.clone());
+                self.subscription_link.subscribe(cx, conn, name.clone());
             }
         }
         cx.clients.retries_held = true;
@@ -124,7 +125,7 @@ impl PubSub {
 
     /// A client no longer listens to these names.
     pub(crate) fn stop_hearing(&mut self, cx: &mut Context, conn: ConnId, names: Vec<Name>) {
-        let Some(mut places) = self.ear.places.remove(&conn) else {
+        let Some(mut places) = self.subscription_link.places.remove(&conn) else {
             return;
         };
         for name in names
@@ -132,16 +133,21 @@ impl PubSub {
             .filter(|name| places.remove(name).is_some())
         {
             let (link, left) = (
-                cx.router.remote.touch(EAR),
-                self.ear.counts.remove(&name).map_or(0, |count| count - 1),
+                cx.router.remote.touch(SUBSCRIPTION_LINK),
+                self.subscription_link
+                    .counts
+                    .remove(&name)
+                    .map_or(0, |count| count - 1),
             );
             // A node before 0.3.0 does not count subscriptions: it would stop for all clients.
             if link.is_up() && (left == 0 || link.led.is_some()) {
                 link.say([name.0.word(false).as_bytes(), &name.1].into_iter());
             }
-            self.ear.counts.extend((left > 0).then_some((name, left)));
+            self.subscription_link
+                .counts
+                .extend((left > 0).then_some((name, left)));
         }
-        self.ear
+        self.subscription_link
             .places
             .extend((!places.is_empty()).then_some((conn, places)));
     }
@@ -159,14 +165,14 @@ impl PubSub {
             b"smessage" => (Kind::Shard, name),
             b"pmessage" => (Kind::Pattern, rest.text()?),
             _ => {
-                self.ear.confirmed += u64::from(Kind::of(word)?.1);
+                self.subscription_link.confirmed += u64::from(Kind::of(word)?.1);
                 cx.clients.retries_held = true;
                 return Some(());
             }
         };
         let mut message = Message::new(channel, rest.text()?);
         message.is_of_shard = kind == Kind::Shard;
-        self.ear.early.keep(kind, name, &message);
+        self.subscription_link.early.keep(kind, name, &message);
         let pattern = (kind == Kind::Pattern).then_some(name);
         for conn in self.listeners.of(kind, name) {
             cx.clients
@@ -175,42 +181,50 @@ impl PubSub {
         Some(())
     }
 
-    fn maybe_dial_ear(&mut self, cx: &mut Context) {
-        if cx.router.remote[EAR].may_dial(cx.env.now_tick)
-            && let Some(node) = cx.router.remote.usable_node(self.ear.turn, cx.env.now_tick)
+    fn maybe_dial_subscription_link(&mut self, cx: &mut Context) {
+        if cx.router.remote[SUBSCRIPTION_LINK].may_dial(cx.env.now_tick)
+            && let Some(node) = cx
+                .router
+                .remote
+                .usable_node(self.subscription_link.turn, cx.env.now_tick)
         {
-            self.ear.turn += 1;
-            cx.router.remote[EAR].node = node;
-            cx.router.remote.maybe_dial(EAR, cx.env.now_tick);
+            self.subscription_link.turn += 1;
+            cx.router.remote[SUBSCRIPTION_LINK].node = node;
+            cx.router
+                .remote
+                .maybe_dial(SUBSCRIPTION_LINK, cx.env.now_tick);
         }
     }
 
     /// Nothing is outstanding on the link, so the node is asked whether it is there.
-    pub(crate) fn tick_ear(&mut self, cx: &mut Context) {
+    pub(crate) fn tick_subscription_link(&mut self, cx: &mut Context) {
         let now_tick = cx.env.now_tick;
         let waits = |conn| {
             cx.clients
                 .get(conn)
                 .is_some_and(|client| !client.held.is_empty())
         };
-        self.ear.early.retain(waits);
-        if cx.router.remote[EAR].is_silent(now_tick, EAR_SILENCE_TICKS) {
+        self.subscription_link.early.retain(waits);
+        if cx.router.remote[SUBSCRIPTION_LINK].is_silent(now_tick, SUBSCRIPTION_SILENCE_TICKS) {
             cx.router.hang_up(
                 &mut cx.env,
-                EAR,
+                SUBSCRIPTION_LINK,
                 "the node that sends messages to this router is silent",
             );
         }
-        if !cx.env.is_router() || self.listeners.is_empty() && self.ear.places.is_empty() {
+        if !cx.env.is_router()
+            || self.listeners.is_empty() && self.subscription_link.places.is_empty()
+        {
             return;
         }
-        if !cx.router.remote[EAR].is_up() {
-            self.maybe_dial_ear(cx);
-        } else if now_tick.is_multiple_of(EAR_PING_TICKS) {
-            cx.router
-                .remote
-                .touch(EAR)
-                .put_text(&["PING"], Awaited::Nobody, now_tick);
+        if !cx.router.remote[SUBSCRIPTION_LINK].is_up() {
+            self.maybe_dial_subscription_link(cx);
+        } else if now_tick.is_multiple_of(SUBSCRIPTION_PING_TICKS) {
+            cx.router.remote.touch(SUBSCRIPTION_LINK).put_text(
+                &["PING"],
+                Awaited::Nobody,
+                now_tick,
+            );
         }
     }
 }

@@ -5,7 +5,7 @@
 //!
 //! - Its last report had a lease, by which it promises to confirm no SUBSCRIBE that this node has not
 //!   acknowledged, until the lease has run out ([`super::reporter`]).
-//! - That report is younger than [`CENSUS_LEASE_MS`], and no link to the node has broken since. The time
+//! - That report is younger than [`COUNTS_LEASE_MS`], and no link to the node has broken since. The time
 //!   counts for which it has waited behind entries, or for this process.
 //! - No report is missing since the last full list. After a gap this node asks for a new list.
 
@@ -18,7 +18,7 @@ use super::listeners::Message;
 use super::names::Names;
 use super::report;
 use crate::env::Env;
-use crate::limits::{CENSUS_FORGET_MS, CENSUS_LEASE_MS};
+use crate::limits::{COUNTS_FORGET_MS, COUNTS_LEASE_MS};
 use crate::settings::notifications::Notifications;
 
 /// The state of the reports from one node.
@@ -27,7 +27,7 @@ struct Source {
     incarnation: u64,
     /// The number of its last report.
     number: u64,
-    /// The number of its entries in [`Census::names`].
+    /// The number of its entries in [`SubscriberCounts::names`].
     name_count: usize,
     /// Whether every report has arrived since one that replaced all earlier ones.
     is_gapless: bool,
@@ -65,13 +65,13 @@ impl Source {
 }
 
 #[derive(Default, Debug)]
-pub(super) struct Census {
+pub(super) struct SubscriberCounts {
     /// For each name, the number of subscribers at each node that has any.
     names: Names<BTreeMap<NodeId, u64>>,
     sources: BTreeMap<NodeId, Source>,
 }
 
-impl Census {
+impl SubscriberCounts {
     /// Takes a report in. Returns the sender's incarnation and a round, if it wants that acknowledged.
     ///
     /// A round is acknowledged after a gap too: the sender then gets all messages.
@@ -129,7 +129,7 @@ impl Census {
     /// Drops the counts of the nodes that no longer report.
     pub(super) fn forget_silent(&mut self, env: &Env) {
         self.sources.retain(|node, source| {
-            let is_heard = env.ms_since(source.heard_tick) <= CENSUS_FORGET_MS;
+            let is_heard = env.ms_since(source.heard_tick) <= COUNTS_FORGET_MS;
             if !is_heard {
                 remove_counts(&mut self.names, *node, source);
             }
@@ -146,7 +146,7 @@ impl Census {
     /// Whether the node may be spared the messages for which it has reported no subscriber.
     pub(super) fn may_filter(&self, env: &Env, node: NodeId) -> bool {
         self.sources.get(&node).is_some_and(|source| {
-            let is_fresh = source.silent_ms(env) + source.delay_ms < CENSUS_LEASE_MS
+            let is_fresh = source.silent_ms(env) + source.delay_ms < COUNTS_LEASE_MS
                 || env.config.planted_in_nodes.has(Bug::StaleCensusTrusted);
             source.has_lease && source.is_gapless && is_fresh
         })
