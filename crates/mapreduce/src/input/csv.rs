@@ -32,6 +32,11 @@ pub(crate) struct Parser {
     is_in_place: bool,
 }
 
+/// Whether a cell may begin with a quote that is a part of its text: programs write such tables unquoted.
+pub(crate) fn allows_bare_quotes(separator: u8) -> bool {
+    matches!(separator, b'\t' | b'|')
+}
+
 impl Parser {
     pub(crate) fn new(separator: u8) -> Self {
         Self {
@@ -144,7 +149,7 @@ impl Parser {
 
     /// Whether the quote that begins a cell is a part of its text.
     fn has_literal_quotes(&self, bytes: &[u8]) -> bool {
-        if !matches!(self.separator, b'\t' | b'|') {
+        if !allows_bare_quotes(self.separator) {
             return false;
         }
         let len = memchr::memchr2(self.separator, b'\n', bytes).unwrap_or(bytes.len());

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::{Error, Result, warn};
 use crate::host::Request;
 use crate::host::plan::{TASKS_PER_WORKER, files};
+use crate::input::csv;
 use crate::input::split::{self, Piece, Split};
 use crate::job::Job;
 use crate::keys::moment::Moments;
@@ -51,7 +52,7 @@ impl TableJob {
         let has_quotes = arguments.any(|text| text.contains(['"', '\'']));
         let pieces = splits.iter().flat_map(|split| &split.0);
         let has_bare_quotes = pieces.flat_map(|piece| &piece.layout).any(
-            |layout| matches!(&layout.syntax, Syntax::Csv(shape) if b"\t|".contains(&shape.separator)),
+            |layout| matches!(&layout.syntax, Syntax::Csv(shape) if csv::allows_bare_quotes(shape.separator)),
         );
         u32::from(has_new_cells || has_quotes || has_bare_quotes || self.query.skip_totals)
     }
