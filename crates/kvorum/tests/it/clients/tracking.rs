@@ -5,9 +5,10 @@ use std::process::Command;
 use crate::clients::libraries::{converse, node_js_with, python, with_script};
 use crate::differential::start_redis;
 use crate::requests::one_view::{cluster, say};
-use crate::support::nodes::{cluster_of, primary, wait_for_newest_level};
+use crate::support::nodes::{Node, cluster_of, primary, wait_for_newest_level};
 use crate::support::process::{TempDir, free_port, wait_for};
 use crate::support::resp::{Client, Reply, ok, request};
+use crate::topology::bundles::bring_together;
 use crate::topology::moves::{orders, wait_until_settled};
 
 /// In each scene a tracking client sends the lines with `>`, and another client those with `!`. The other
@@ -206,25 +207,40 @@ fn tracking_client(port: u16) -> Client {
 }
 
 #[test]
-fn a_failover_and_a_move_invalidate_keys_by_name() {
+fn bundles_moves_failovers_and_restarts_invalidate_keys_by_name() {
     let dir = TempDir::new();
     let (mut nodes, _routers, ports) = cluster(&dir);
     let victim = primary(&nodes);
-    for is_move in [true, false] {
-        let mut clients = [ports[0], nodes[(victim + 1) % 3].redis_port()].map(tracking_client);
+    for event in ["bundle", "move", "failover", "restart"] {
+        // Only a router's connections outlive the restart of all nodes.
+        let other = match event {
+            "restart" => ports[1],
+            _ => nodes[(victim + 1) % 3].redis_port(),
+        };
+        let mut clients = [ports[0], other].map(tracking_client);
         for client in &mut clients {
             assert_eq!(shown(say(client, "MGET a b c")), "nil nil nil");
         }
-        if is_move {
-            orders(&nodes, &["shards", "move", "0-3000", "2"]);
-            wait_until_settled(&nodes);
-        } else {
-            nodes[victim].kill();
+        match event {
+            "bundle" => bring_together(&nodes),
+            "move" => {
+                orders(&nodes, &["shards", "move", "0-3000", "2"]);
+                wait_until_settled(&nodes);
+            }
+            "failover" => nodes[victim].kill(),
+            _ => {
+                nodes.iter_mut().for_each(Node::kill);
+                nodes.iter_mut().for_each(Node::restart);
+            }
         }
         for client in &mut clients {
             let mut told = [(); 3].map(|()| shown(client.reply().unwrap()));
             told.sort();
-            assert_eq!(told, ["invalidate a", "invalidate b", "invalidate c"]);
+            assert_eq!(
+                told,
+                ["invalidate a", "invalidate b", "invalidate c"],
+                "{event}"
+            );
         }
     }
 }

@@ -56,6 +56,14 @@ fn work_until(nodes: &[Node], what: &str, is_so: impl Fn() -> bool + Sync) {
     println!("{what}: {:.1?}", begin.elapsed());
 }
 
+/// Works until the slots of `a`, `b` and `c` are a bundle. These keys themselves are not written.
+pub(crate) fn bring_together(nodes: &[Node]) {
+    work_until(nodes, "one shard", || {
+        shards_of(nodes, &["a", "b", "c"]).len() == 1
+    });
+    wait_until_settled(nodes);
+}
+
 fn work_a_while(nodes: &[Node]) {
     let begin = Instant::now();
     work_until(nodes, "a while", || begin.elapsed() > WHILE);
@@ -85,8 +93,7 @@ fn a_job_queue_comes_to_one_shard_and_stays_there() {
     let mut nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
     let keys = ["a", "b", "c"];
     assert_eq!(shards_of(&nodes, &keys).len(), 3);
-    work_until(&nodes, "one shard", || shards_of(&nodes, &keys).len() == 1);
-    wait_until_settled(&nodes);
+    bring_together(&nodes);
     let listed = orders(&nodes, &["together", "list"]);
     assert!(
         listed.contains("slots 3300,7365,15495  on shard-"),

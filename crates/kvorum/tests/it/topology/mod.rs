@@ -2,7 +2,7 @@
 
 mod addresses;
 mod bandwidth;
-mod bundles;
+pub(crate) mod bundles;
 mod churn;
 pub(crate) mod cluster;
 mod init;
