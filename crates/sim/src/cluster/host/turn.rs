@@ -232,9 +232,11 @@ impl Host {
         state.level = state.level.max(level);
     }
 
-    /// Most long steps take a moment, and some longer than an election.
+    /// Most long steps take a moment, and some longer than an election. None does while the cost of waking a
+    /// worker is counted: its offer would lapse, and more workers would rightly be woken.
     fn run_later(self: &Rc<Self>, state: &mut State, mut step: Box<kvorum_node::LongStep>) {
-        let most_us = if !step.is_parallel() && state.prng.chance(1, 200) {
+        let counts_costs = self.cluster().options.has_workers && self.cluster().is_calm.get();
+        let most_us = if !step.is_parallel() && state.prng.chance(1, 200) && !counts_costs {
             1_500_000
         } else {
             2_000
