@@ -101,8 +101,8 @@ bugs! {
     SealedCancelled = "sealed-cancelled",
     /// A follower answers a read from its state as it is.
     FollowerReadsUnasked = "follower-reads-unasked",
-/// A primary takes itself and an asking follower for a majority, also of five.
-AskerIsMajority = "asker-is-majority",
+    /// A primary takes itself and an asking follower for a majority, also of five.
+    AskerIsMajority = "asker-is-majority",
     /// An order that was refused, or is below one that was taken, is carried out.
     StaleOrderExecuted = "stale-order-executed",
     /// A learner becomes a voter whatever it holds.
@@ -225,6 +225,20 @@ AskerIsMajority = "asker-is-majority",
     FeedGapIgnored = "feed-gap-ignored",
     /// A change of a borrowed key is not reported to tracking clients.
     BorrowedChangeUntold = "borrowed-change-untold",
+    /// A replica without a state stops asking for one once a piece has come.
+    StateAskedOnce = "state-asked-once",
+    /// A node counts the replicas of a retired shard until the next change of slots.
+    RetiredShardKept = "retired-shard-kept",
+    /// A primary refuses a request for its level without asking whether it still leads.
+    LevelRefusalUnconfirmed = "level-refusal-unconfirmed",
+    /// Admission ignores a level that is in the log and not yet applied.
+    LevelInLogIgnored = "level-in-log-ignored",
+    /// A home learns of moves between other shards only from the shard manager.
+    OtherMovesIgnored = "other-moves-ignored",
+    /// A primary evicts nothing for as long as the keys of another shard look colder.
+    StalledEvictionWaits = "stalled-eviction-waits",
+    /// A new primary answers OOM before it knows whether eviction makes room.
+    RoomUnknownRefused = "room-unknown-refused",
 }
 
 /// Which bug one has, if any: a replica one of these, others one of their own kinds.

@@ -86,7 +86,7 @@ impl Shared {
         let known = env.topology.cluster.as_ref();
         if known.is_none_or(|known| known.newness() < cluster.newness()) {
             self.moving.orders = MoveOrders::of(cluster);
-            if env.topology.learn(cluster) {
+            if env.topology.learn(cluster, env.config.planted) {
                 self.learn_nodes(cluster, env);
             }
         }

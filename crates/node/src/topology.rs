@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kvorum_base::{Epoch, GroupId, NodeId, ReplicaId, SlotSet};
+use kvorum_base::{Bug, Epoch, GroupId, NodeId, Planted, ReplicaId, SlotSet};
 use kvorum_cluster::{MANAGER, Stage};
 use kvorum_raft::Raft;
 
@@ -58,11 +58,12 @@ impl Topology {
     }
 
     /// Takes a newer state of the shard manager; says whether nodes may have changed.
-    pub(crate) fn learn(&mut self, cluster: &Arc<kvorum_cluster::State>) -> bool {
+    pub(crate) fn learn(&mut self, cluster: &Arc<kvorum_cluster::State>, planted: Planted) -> bool {
         self.cluster = Some(Arc::clone(cluster));
         let is_new = std::mem::replace(&mut self.learnt_epoch, cluster.epoch()) != cluster.epoch();
         // Retiring a shard begins no epoch: no slot changes its owner.
-        if is_new || self.shards.keys().any(|group| is_retired(cluster, *group)) {
+        let has_retired = self.shards.keys().any(|group| is_retired(cluster, *group));
+        if is_new || has_retired && !planted.has(Bug::RetiredShardKept) {
             self.learn_shards(cluster);
         }
         is_new

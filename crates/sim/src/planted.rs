@@ -122,7 +122,8 @@ fn meant_for_loans(bug: Bug) -> &'static [&'static str] {
         Bug::SubscribeConfirmedEarly | Bug::CensusGapIgnored | Bug::StaleCensusTrusted => {
             &[subscriptions::CHECKER]
         }
-        Bug::HigherTermIgnored => &["failover"],
+        Bug::HigherTermIgnored | Bug::OtherMovesIgnored => &["failover"],
+        Bug::StalledEvictionWaits => &["eviction"],
         Bug::PopSkipsQueues => &[workers::ORDER],
         Bug::WakeNotPassedOn | Bug::LookOutlivesLead => &[workers::WAKES],
         Bug::PushWakesAll => &[workers::COST],
@@ -211,7 +212,8 @@ fn themes(bug: Bug) -> &'static [Theme] {
 
 /// Whether whole nodes come to do harm by it often enough. One wants a snapshot to be sent in the very moment
 /// of a change of members: it is hunted by the walks over `kvorum-raft`, which have nothing else to do. Three
-/// need rare pairs of commands or deadlines on remote keys, and are hunted by the tests of `kvorum-kv`.
+/// need rare pairs of commands or deadlines on remote keys, and are hunted by the tests of `kvorum-kv`. Five
+/// need rare moments of an upgrade, a restart or a repair, which the tests of `kvorum-node` stage.
 #[cfg(any(debug_assertions, feature = "planted"))]
 fn can_do_harm(bug: &Bug) -> bool {
     !matches!(
@@ -220,6 +222,11 @@ fn can_do_harm(bug: &Bug) -> bool {
             | Bug::RemoteWriteUnseen
             | Bug::TrialOutlivesKey
             | Bug::FixedClockRevives
+            | Bug::RetiredShardKept
+            | Bug::LevelRefusalUnconfirmed
+            | Bug::LevelInLogIgnored
+            | Bug::RoomUnknownRefused
+            | Bug::StateAskedOnce
     )
 }
 
@@ -244,6 +251,7 @@ fn drills(bug: Bug) -> Option<&'static [Drill]> {
         Bug::NewOwnerAsked => &[Drill::LostAnswers],
         Bug::ReceiptsTakenForComplete | Bug::UnknownBurstRepeated => &[Drill::LostReceipts],
         Bug::HigherTermIgnored => &[Drill::Freeze],
+        Bug::OtherMovesIgnored => &[Drill::LateWrites; 4],
         _ => return None,
     })
 }
@@ -268,10 +276,18 @@ fn options_for_tracking(drawn: Options, bug: Bug) -> Options {
 pub fn options(seed: u64, bug: Bug) -> Options {
     let mut options = Options::draw(seed);
     if let Some(drills) = drills(bug) {
+        options.has_deaf_node = bug == Bug::OtherMovesIgnored;
         return options.about_drills(drills);
     }
     if let [workers::COST | workers::ORDER | workers::WAKES] = meant_for(bug) {
         return options.about_workers();
+    }
+    if bug == Bug::StalledEvictionWaits {
+        return Options {
+            evicts: true,
+            shards: 2,
+            ..options.about_caches()
+        };
     }
     if meant_for(bug) == ["catch-up"] {
         return options.about_healing();

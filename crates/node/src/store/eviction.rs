@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_base::{NodeId, Prng, SlotSet};
+use kvorum_base::{Bug, NodeId, Prng, SlotSet};
 use kvorum_front::Front;
 use kvorum_shard::Summary;
 
@@ -169,7 +169,8 @@ impl Store {
             return;
         }
         let plan = own.evictor.needs_plan(now_tick).then(|| {
-            let is_alone = own.evictor.is_stalled(now_tick);
+            let is_alone = own.evictor.is_stalled(now_tick)
+                && !self.env.config.planted.has(Bug::StalledEvictionWaits);
             let shares = |group: &&Replica| {
                 group.id == own.id
                     || !is_alone

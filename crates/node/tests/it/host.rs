@@ -8,6 +8,8 @@ mod followers;
 mod loading;
 mod messages;
 mod parallel;
+mod races;
+mod reads;
 mod scripts;
 mod tracking;
 
@@ -20,6 +22,7 @@ use kvorum_base::{
     ClusterId, ConnId, GroupId, Index, NodeId, Planted, ReplicaId, Slot, SlotSet, Term, UnixMillis,
 };
 use kvorum_cluster as cluster;
+use kvorum_front::policy::Policies;
 use kvorum_front::{self as front, LinkKeys, PortMode};
 use kvorum_node::format::chunk::{ChunkReader, Loaded};
 use kvorum_node::format::entry::{self, EntryBuilder};
@@ -92,6 +95,8 @@ pub(crate) struct Bench {
     pub(crate) is_patient: bool,
     /// A second shard has this slot.
     pub(crate) second_shard: Option<Slot>,
+    policies: Policies,
+    planted: Planted,
     pub(crate) trace: String,
 }
 
@@ -129,7 +134,7 @@ pub(crate) fn config(node: NodeId, nodes: u64, snapshot_after: u64, cache: u64) 
         known: None,
         buffer_bytes: u64::MAX,
         adds_shards: false,
-        policies: kvorum_front::policy::Policies::default(),
+        policies: Policies::default(),
         moved: Default::default(),
         node_dead_ticks: 1000,
         meeting_ticks: kvorum_node::limits::MEETING_TICKS,
@@ -286,6 +291,8 @@ impl Bench {
             turn_units: kvorum_node::limits::TURN_UNITS,
             is_patient: false,
             second_shard: None,
+            policies: Policies::default(),
+            planted: Planted::default(),
             trace: String::new(),
         }
     }
@@ -327,6 +334,8 @@ impl Bench {
             parallel_units_min: self.parallel_units_min,
             level_max: self.program,
             chunk_bytes: self.chunk_bytes,
+            policies: self.policies,
+            planted: self.planted,
             ..config(id, nodes, self.snapshot_after, self.cache)
         };
         config.groups[0].preferred = self.preferred;
@@ -505,22 +514,22 @@ impl Bench {
     }
 
     fn deliver_one(&mut self) -> bool {
-        let Some((from, to, _, pieces)) = self.network.pop_front() else {
-            return false;
-        };
-        let cut = self.cut.contains(&(from, to));
-        if !cut && self.hosts[&to].node.is_some() {
-            let frame: Vec<u8> = pieces.concat();
-            self.event(
-                to,
-                Event::Peer {
-                    from,
-                    frame: Bytes::from(frame).slice(4..),
-                },
-            );
+        let has_frame = !self.network.is_empty();
+        if let Some(to) = self.hand_in_frame() {
             self.turn(to);
         }
-        true
+        has_frame
+    }
+
+    /// Takes the next frame off the network, and ends no turn. Gives the node that got it, if one did.
+    fn hand_in_frame(&mut self) -> Option<NodeId> {
+        let (from, to, _, pieces) = self.network.pop_front()?;
+        if self.cut.contains(&(from, to)) || self.hosts[&to].node.is_none() {
+            return None;
+        }
+        let frame = Bytes::from(pieces.concat()).slice(4..);
+        self.event(to, Event::Peer { from, frame });
+        Some(to)
     }
 
     pub(crate) fn tick(&mut self, count: u64) {

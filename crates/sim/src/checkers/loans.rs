@@ -180,3 +180,52 @@ fn look_at_locks(group: &mut Group, term: Term, keyspace: &Keyspace) -> Result<(
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use kvorum_base::{SessionId, SlotSet};
+    use kvorum_kv::LEVEL_MAX;
+    use kvorum_kv::loans::{ParcelPiece, Wants};
+
+    use super::*;
+
+    /// With parallel steps a primary may be seen only in the middle of entries. A follower then shows the
+    /// newest whole state, with a loan that the primary has closed and the lender has taken back.
+    #[test]
+    fn an_open_loan_without_a_lock_is_a_failure_unless_its_home_has_closed_it_since() {
+        let [mut lender, unlocked, mut home] = [(0, 8191), (0, 8191), (8192, 16383)].map(|run| {
+            let mut keyspace = Keyspace::serving([7; 16], SlotSet::of_runs([run]), SessionId(1));
+            keyspace.raise_level(LEVEL_MAX);
+            keyspace
+        });
+        let since = (Term(1), Index(1));
+        let id = LoanId {
+            home: GroupId(2),
+            term: Term(1),
+            number: 1,
+        };
+        let mut wants = Wants::default();
+        wants.add(b"b", true);
+        lender.lend(id, since, wants, kvorum_kv::run_trial);
+        let piece = ParcelPiece {
+            stream: Term(1),
+            offset: 0,
+            is_last: true,
+            bytes: lender.pack_lent(&lender.loans().locks()[&id], |_| Vec::new()),
+        };
+        home.borrow(id, (GroupId(1), since), &piece);
+
+        for (newest, is_open, is_right) in [(0, false, false), (9, true, false), (9, false, true)] {
+            let mut loans = Loans::default();
+            let group = loans.groups.entry(id.home).or_default();
+            group.unfinished_after = Index(newest);
+            group.open_while_unfinished.extend(is_open.then_some(id));
+            assert_eq!(
+                loans.observe(GroupId(1), (Term(1), Index(2)), &unlocked),
+                Ok(())
+            );
+            let verdict = loans.observe(id.home, (Term(1), Index(5)), &home);
+            assert_eq!(verdict.is_ok(), is_right, "{newest} {is_open}: {verdict:?}");
+        }
+    }
+}

@@ -166,8 +166,8 @@ marks! {
     TakenBack = "steps taken back",
     /// A state left the event loop.
     LongSteps = "long steps",
-/// It did so for commands that are not long.
-ParallelSteps = "parallel steps",
+    /// It did so for commands that are not long.
+    ParallelSteps = "parallel steps",
     /// A script was taken back for good.
     LimitsPassed = "scripts stopped at a limit",
     /// The shard manager brought slots together that requests had used together.

@@ -210,6 +210,8 @@ pub struct Options {
     pub is_healing: bool,
     /// Whether the seed is about workers that wait for queues of all shards.
     pub has_workers: bool,
+    /// Whether the first node hears nothing from the shard manager until the calm.
+    pub has_deaf_node: bool,
     /// Bytes of entries kept in memory.
     pub log_cache_bytes: u64,
     /// How long a request waits before it is refused or unknown.
@@ -283,6 +285,7 @@ impl Options {
             log_read_max: ms(10),
             is_healing: false,
             has_workers: false,
+            has_deaf_node: false,
             deadline_ms: prng.range(1_000, 5_000),
             big_value_max: u64::from(segment_bytes) / 24,
             planted: Planted::default(),

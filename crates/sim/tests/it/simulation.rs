@@ -20,6 +20,12 @@ fn passes(options: Options) {
     );
 }
 
+/// A seed from this one on fails with the bug, and passes without it.
+fn is_caught(bug: Bug, first_seed: u64) {
+    let hunted = planted::hunt(bug.name(), first_seed, 1, |line| println!("{line}"));
+    assert_eq!(hunted, Ok(()));
+}
+
 #[test]
 fn nothing_goes_wrong() {
     on_seeds(3, |seed| {
@@ -138,19 +144,6 @@ fn power_fails_everywhere_again_and_again() {
 }
 
 #[test]
-fn a_state_is_asked_for_again_when_its_sender_fell() {
-    passes(planted::options(6, Bug::ForeignChunkResumed));
-}
-
-#[test]
-fn a_dead_node_of_a_retired_shard_holds_no_upgrade_up() {
-    passes(Options {
-        themes: &[],
-        ..Options::draw(9_000_432)
-    });
-}
-
-#[test]
 fn the_same_seed_gives_the_same_course() {
     let course = || {
         let coverage = run(Options::draw(77), false).coverage;
@@ -160,30 +153,16 @@ fn the_same_seed_gives_the_same_course() {
 }
 
 #[test]
-fn a_deposed_primary_refuses_nothing_for_its_old_level() {
-    passes(Options::draw(9_200_160));
-}
-
-/// It had not applied the level yet and could not hear all nodes, so it logged a script as one that may not
-/// borrow. The script failed after its first write.
-#[test]
-fn a_new_primary_admits_scripts_by_the_level_in_its_log() {
-    passes(Options::draw(201_781));
-}
-
-#[test]
 fn clients_do_not_notice_a_failover() {
     on_seeds(3, |seed| {
         passes(Options::draw(seed).about_drills(Drill::FAILOVERS));
     });
 }
 
-/// In these seeds a node hears no shard manager for seconds, while a key moves between two other shards.
+/// A node hears no shard manager, while a key moves between two other shards.
 #[test]
 fn a_home_finds_a_moved_key_without_the_shard_manager() {
-    for seed in [543_031, 543_070] {
-        passes(Options::draw(seed).about_drills(Drill::FAILOVERS));
-    }
+    is_caught(Bug::OtherMovesIgnored, 1);
 }
 
 #[test]
@@ -204,6 +183,13 @@ fn workers_get_their_jobs_in_order_through_failovers_and_moves() {
 }
 
 #[test]
+fn a_job_wakes_one_worker_while_pops_run_as_long_steps() {
+    let report = run(Options::draw(483_471).about_workers(), false);
+    assert_eq!(report.failure, None);
+    assert!(report.coverage.count(Mark::LongSteps) > 0);
+}
+
+#[test]
 fn each_rule_of_waiting_is_needed() {
     for bug in [
         Bug::PopSkipsQueues,
@@ -211,10 +197,7 @@ fn each_rule_of_waiting_is_needed() {
         Bug::PushWakesAll,
         Bug::LookOutlivesLead,
     ] {
-        assert_eq!(
-            planted::hunt(bug.name(), 1, 1, |line| println!("{line}")),
-            Ok(())
-        );
+        is_caught(bug, 1);
     }
 }
 
@@ -227,10 +210,7 @@ fn each_rule_of_receipts_is_needed() {
         Bug::ReceiptsTakenForComplete,
         Bug::HigherTermIgnored,
     ] {
-        assert_eq!(
-            planted::hunt(bug.name(), 1, 1, |line| println!("{line}")),
-            Ok(())
-        );
+        is_caught(bug, 1);
     }
 }
 
@@ -254,16 +234,13 @@ fn each_rule_of_tracking_is_needed() {
         Bug::FeedGapIgnored,
         Bug::BorrowedChangeUntold,
     ] {
-        assert_eq!(
-            planted::hunt(bug.name(), 1, 1, |line| println!("{line}")),
-            Ok(())
-        );
+        is_caught(bug, 1);
     }
 }
 
 #[test]
 fn primaries_that_disagree_on_the_coldest_keys_still_evict() {
-    passes(Options::draw(64).about_caches());
+    is_caught(Bug::StalledEvictionWaits, 67);
 }
 
 #[test]
@@ -284,27 +261,9 @@ fn writers_stay_slowed_until_the_entries_in_memory_are_enough() {
     assert!(report.coverage.count(Mark::Throttled) > 0);
 }
 
-/// A follower showed a loan as open that the primary had closed, unseen, between two parallel steps.
-#[test]
-fn a_loan_that_only_a_late_replica_shows_is_no_failure() {
-    assert_eq!(run(Options::draw(60), false).failure, None);
-}
-
 #[test]
 fn endless_snapshots_are_noticed() {
     for bug in [Bug::OldEntriesNotRead, Bug::ReceiverOutrun] {
-        assert_eq!(
-            planted::hunt(bug.name(), 1, 1, |line| println!("{line}")),
-            Ok(())
-        );
+        is_caught(bug, 1);
     }
-}
-
-/// A node led a full shard before its first tick, which put the policy in force, and answered `OOM`.
-#[test]
-fn a_full_cache_evicts_right_after_a_restart() {
-    assert_eq!(
-        run(Options::draw(433_444).about_caches(), false).failure,
-        None
-    );
 }

@@ -10,6 +10,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kvorum_base::Bug;
 use kvorum_raft::{Membership, SnapshotId};
 use kvorum_shard::Shard;
 
@@ -85,7 +86,9 @@ impl Snapshots {
     ) {
         let asked = self.state_wanted_tick;
         let pause = u64::from(env.config.election_ticks_max);
-        let has_one = executor.has_state() || executor.is_loading();
+        let has_one = executor.has_state()
+            || executor.is_loading()
+            || self.is_receiving() && env.config.planted.has(Bug::StateAskedOnce);
         if has_one || asked.is_some_and(|tick| env.now_tick < tick + pause) {
             return;
         }

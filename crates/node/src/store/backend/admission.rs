@@ -124,7 +124,10 @@ impl Store {
         }
         let way = match way {
             Ok(way) => way,
-            Err(Admission::Refused(rejection)) if request.is_routed => {
+            Err(Admission::Refused(rejection))
+                if request.is_routed
+                    && !self.env.config.planted.has(Bug::LevelRefusalUnconfirmed) =>
+            {
                 return self.refuse_for_level(at, ReplyTo { slot, ..request.to }, &rejection);
             }
             Err(admission) => return admission,

@@ -171,9 +171,9 @@ impl Store {
             .env
             .has_just_begun()
             .then_some(self.env.config.level_max));
-        let level = level
-            .map(u32::from)
-            .max(group.raft.level_ahead(&group.executor));
+        let ahead = group.raft.level_ahead(&group.executor);
+        let ahead = ahead.filter(|_| !self.env.config.planted.has(Bug::LevelInLogIgnored));
+        let level = level.map(u32::from).max(ahead);
         level.is_some_and(|level| Rule::Loans.holds_at(level))
     }
 }

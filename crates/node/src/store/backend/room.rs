@@ -9,6 +9,7 @@
 //!
 //! The front end of a one-Redis client keeps the order itself, so a link is told `TRYAGAIN` at once.
 
+use kvorum_base::Bug;
 use kvorum_front::{Admission, Origin, Request};
 use kvorum_kv::{OUT_OF_MEMORY, Operation};
 
@@ -91,7 +92,9 @@ impl Store {
 
     /// Delays or refuses a write while a node is full and nothing is evicted. `None` if it may proceed.
     fn without_memory(&self, group: &Replica, operation: &Operation<'_>) -> Option<Admission> {
-        if !self.knows_room(group) && may_add_data(operation) {
+        let waits =
+            !self.knows_room(group) && !self.env.config.planted.has(Bug::RoomUnknownRefused);
+        if waits && may_add_data(operation) {
             return Some(Admission::Later(ROOM_UNKNOWN, 0));
         }
         if self.shared.backlogs.concern(&group.raft) && may_add_data(operation) {

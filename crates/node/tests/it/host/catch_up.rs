@@ -1,7 +1,7 @@
 //! What it costs a replica to catch up, counted. Each node keeps far less log in memory than the follower
 //! misses.
 
-use kvorum_base::NodeId;
+use kvorum_base::{Bug, NodeId, Planted};
 use kvorum_node::limits::CATCH_UP_PATIENCE_SECONDS;
 use kvorum_node::status::CatchUpStatus;
 use kvorum_node::{Control, Event, LEVEL_MAX};
@@ -209,6 +209,27 @@ fn a_state_that_made_room_for_a_snapshot_is_loaded_again_when_that_breaks_off() 
     assert!(bench.hosts[&receiver].disk.arriving.is_empty());
     others.for_each(|id| bench.start(id));
     assert_eq!(bench.installs_until_equal(receiver), 1);
+}
+
+/// With the planted bug the replica waits for further pieces, which shows that it had some.
+#[test]
+fn a_replica_without_a_state_asks_again_when_its_sender_falls() {
+    let keys = [Planted::default(), Planted::with(Bug::StateAskedOnce)].map(|planted| {
+        let mut bench = Bench::filled(None);
+        let (sender, receiver) = (bench.leader(), bench.some_follower());
+        bench.store_snapshots();
+        bench.stop(receiver, true);
+        let disk = &mut bench.hosts.get_mut(&receiver).expect("a host").disk;
+        disk.snapshots.values_mut().for_each(|file| file[2000] ^= 1);
+        bench.planted = planted;
+        bench.start(receiver);
+        bench.receive_pieces(receiver, 5);
+        bench.stop(sender, true);
+        bench.start(sender);
+        bench.tick(400);
+        bench.status_of(receiver).groups[0].keys
+    });
+    assert_eq!(keys, [KEYS, 0]);
 }
 
 #[test]

@@ -1,19 +1,15 @@
 //! Expired data goes as fast as it comes, and before any write is refused.
 
-use kvorum_base::slot::slot_of;
-
 use super::*;
 use crate::budget::NODES;
 
 /// Three nodes with so much memory. The first leads both shards, and the second shard has the tag `{b}`.
 fn bench(memory: u64) -> Bench {
     let mut bench = Bench::new();
-    (bench.second_shard, bench.preferred) = (Some(slot_of(b"b")), Some(NODES[0]));
     (bench.program, bench.memory) = (kvorum_node::LEVEL_MAX, Some(memory));
     // The removals of one entry take several turns.
     bench.turn_units = 500_000;
-    bench.make(3);
-    bench.tick(300);
+    bench.make_two_shards();
     bench
 }
 

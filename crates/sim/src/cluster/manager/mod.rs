@@ -319,7 +319,8 @@ impl Manager {
         while past.len() > PAST {
             past.pop_front();
         }
-        for host in self.cluster.hosts() {
+        let skips_first = self.cluster.options.has_deaf_node && !self.cluster.is_calm.get();
+        for host in self.cluster.hosts().into_iter().skip(skips_first.into()) {
             let mut prng = self.prng.borrow_mut();
             let is_deaf = self.is_deaf(host.index(), &mut prng);
             if prng.chance(1, 5) || (is_deaf && prng.chance(3, 4)) {

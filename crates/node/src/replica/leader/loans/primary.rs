@@ -6,7 +6,7 @@
 //! the next one when the last is applied.
 
 use bytes::Bytes;
-use kvorum_base::{GroupId, Index, NodeId, Term};
+use kvorum_base::{Bug, GroupId, Index, NodeId, Term};
 use kvorum_front::ReplyTo;
 use kvorum_kv::Keyspace;
 use kvorum_kv::loans::{LoanId, LockedAt, ParcelPiece};
@@ -304,6 +304,7 @@ impl Primary<'_> {
             .moving
             .decided
             .iter()
+            .filter(|_| !self.env.config.planted.has(Bug::OtherMovesIgnored))
             .filter_map(|moves| moves.given_away(slot));
         let newest = others
             .chain(self.moves.whereabouts(slot))

@@ -1,0 +1,146 @@
+//! Races that the simulator meets once in thousands of seeds, staged. Each also runs with the planted bug
+//! that loses the race, which shows that the scene still has it.
+
+use kvorum_base::Bug;
+use kvorum_base::slot::slot_of;
+use kvorum_cluster::{Command, NewShard, Outcome, Reply, ShardRef};
+use kvorum_node::LEVEL_MAX;
+
+use super::*;
+use crate::budget::NODES;
+
+/// The results of a scene without the bug, and with it.
+fn both_ways<T>(bug: Bug, scene: impl Fn(Bench) -> T) -> [T; 2] {
+    [Planted::default(), Planted::with(bug)].map(|planted| {
+        scene(Bench {
+            planted,
+            ..Bench::new()
+        })
+    })
+}
+
+impl Bench {
+    /// Three nodes. The first leads both shards, and the second shard has the tag `{b}`.
+    pub(super) fn make_two_shards(&mut self) {
+        (self.second_shard, self.preferred) = (Some(slot_of(b"b")), Some(NODES[0]));
+        self.make(3);
+        self.tick(300);
+    }
+
+    fn restart(&mut self, id: NodeId, program: u16) {
+        self.stop(id, true);
+        self.program = program;
+        self.start(id);
+    }
+
+    fn tell(&mut self, manager: &Manager) {
+        for id in NODES {
+            let state = manager.0.clone().into();
+            self.event(id, Event::Control(Control::Cluster(state)));
+        }
+    }
+}
+
+/// The others may have elected a primary that has raised the level, and an `MSET` would be split needlessly.
+#[test]
+fn a_cut_off_primary_refuses_nothing_for_its_old_level() {
+    let splits = both_ways(Bug::LevelRefusalUnconfirmed, |mut bench| {
+        bench.make_two_shards();
+        bench.cut = vec![(NODES[0], NODES[1]), (NODES[0], NODES[2])];
+        assert_eq!(bench.exchange("redis-c", NODES[0], "MSET a 1 b 1"), "");
+        let splits = bench.status_of(NODES[0]).front.counters.splits;
+        bench.cut.clear();
+        bench.tick(30);
+        assert_eq!(bench.trace, "redis-c: +OK\n");
+        splits
+    });
+    assert_eq!(splits, [0, 1]);
+}
+
+/// The script is applied after the level has risen, so it must be logged as one that may borrow keys.
+#[test]
+fn a_primary_admits_scripts_by_the_level_in_its_log() {
+    let [right, wrong] = both_ways(Bug::LevelInLogIgnored, |mut bench| {
+        bench.make_two_shards();
+        for id in [NODES[0], NODES[1]] {
+            bench.restart(id, LEVEL_MAX);
+            bench.tick(300);
+        }
+        // The level is proposed, and before it commits the last node goes back to the older program.
+        (bench.stalled, bench.cut) = (vec![NODES[1]], vec![(NODES[0], NODES[2])]);
+        for program in [LEVEL_MAX, 1] {
+            bench.restart(NODES[2], program);
+            bench.tick(110);
+        }
+        let script = r#"EVAL "redis.call('SET', 'a', 1) return redis.call('INCR', 'b')" 1 a"#;
+        assert_eq!(bench.exchange("redis-c", NODES[0], script), "");
+        bench.stalled.clear();
+        bench.tick(50);
+        bench.trace
+    });
+    assert!(right.contains("redis-c: :1\n"), "{right}");
+    assert!(wrong.contains("redis-c: -"), "{wrong}");
+}
+
+#[test]
+fn a_dead_node_of_a_retired_shard_holds_no_upgrade_up() {
+    let levels = both_ways(Bug::RetiredShardKept, |mut bench| {
+        let dead = NodeId(4);
+        let replicas = NODES.map(|id| (ReplicaId(id.get()), id));
+        let mut manager = Manager::with_shard(4, replicas.into());
+        let shards = vec![NewShard {
+            name: "second".to_owned(),
+            nodes: vec![dead],
+            wanted: 1,
+        }];
+        let Reply::Joined { groups, .. } = manager.apply(Command::Join { shards }) else {
+            panic!("the shard joins");
+        };
+        let (order, _) = manager.0.orders_for_node(dead).next().expect("an order");
+        manager.close(order, Outcome::Created);
+        let shards = vec![ShardRef::Group(groups[0])];
+        manager.apply(Command::Leave { shards });
+
+        (bench.program, bench.cut) = (LEVEL_MAX, NODES.map(|id| (id, dead)).into());
+        bench.make(3);
+        bench.tell(&manager);
+        bench.tick(1100);
+        assert_eq!(bench.status_of(NODES[0]).groups[0].level, 1);
+        manager.apply(Command::Retire { group: groups[0] });
+        bench.tell(&manager);
+        bench.tick(30);
+        bench.status_of(NODES[0]).groups[0].level
+    });
+    assert_eq!(levels, [u32::from(LEVEL_MAX), 1]);
+}
+
+#[test]
+fn a_full_cache_evicts_right_after_a_restart() {
+    let [right, wrong] = both_ways(Bug::RoomUnknownRefused, |mut bench| {
+        bench.policies.default = "allkeys-lru".parse().expect("a policy");
+        (bench.program, bench.preferred) = (LEVEL_MAX, Some(NODES[0]));
+        bench.make(3);
+        bench.tick(300);
+        for number in 0..100 {
+            bench.ask(&[&format!("SETRANGE k{number} 1000 x")]);
+        }
+        bench.event(NODES[0], Event::Control(Control::Snapshot { group: GROUP }));
+        bench.tick(30);
+        bench.memory = Some(50_000);
+        for id in NODES {
+            bench.restart(id, LEVEL_MAX);
+        }
+        // The write comes in the same turn as the deciding vote.
+        while !bench.status_of(NODES[0]).groups[0].leading {
+            NODES.into_iter().for_each(|id| bench.turn(id));
+            if !bench.sync_all() && bench.hand_in_frame().is_none() {
+                bench.event(NODES[0], Event::Tick);
+            }
+        }
+        bench.send("c", NODES[0], &["SET new 1".to_owned()]);
+        bench.tick(300);
+        bench.trace
+    });
+    assert!(right.contains("c: +OK\n"), "{right}");
+    assert!(wrong.contains("c: -OOM"), "{wrong}");
+}
