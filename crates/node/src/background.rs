@@ -79,7 +79,7 @@ struct Measure {
 }
 
 /// The budget.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Background {
     /// The least bytes a second, as the operator has set it.
     floor: u64,
@@ -100,13 +100,7 @@ impl Background {
     pub(crate) fn new(floor: u64) -> Self {
         Self {
             floor,
-            rate: None,
-            accounts: Default::default(),
-            calm_us: VecDeque::new(),
-            measure: Measure::default(),
-            idle_windows: 0,
-            unwritten_windows: 0,
-            applied_before: 0,
+            ..Self::default()
         }
     }
 

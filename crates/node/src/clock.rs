@@ -15,17 +15,11 @@ use std::collections::BTreeMap;
 
 use kvorum_base::{NodeId, UnixMillis};
 
-/// What was last heard of one node's wall clock.
-#[derive(Clone, Copy, Debug)]
-struct Reading {
-    wall: UnixMillis,
-    at_tick: u64,
-}
-
 /// The wall clocks of this node and its peers, read at known ticks.
 #[derive(Debug)]
 pub(crate) struct Clocks {
-    readings: BTreeMap<NodeId, Reading>,
+    /// Each node's last known wall clock, and the tick at which it was heard.
+    readings: BTreeMap<NodeId, (UnixMillis, u64)>,
     tick_ms: u64,
     /// Older readings count as unknown.
     keep_ticks: u64,
@@ -43,21 +37,15 @@ impl Clocks {
     /// A node said what its wall clock shows.
     pub(crate) fn heard(&mut self, node: NodeId, wall: UnixMillis, now_tick: u64) {
         if wall > UnixMillis::ZERO {
-            self.readings.insert(
-                node,
-                Reading {
-                    wall,
-                    at_tick: now_tick,
-                },
-            );
+            self.readings.insert(node, (wall, now_tick));
         }
     }
 
     /// What that node's wall clock should show now, if it was heard lately.
     pub(crate) fn of(&self, node: NodeId, now_tick: u64) -> Option<UnixMillis> {
-        let reading = self.readings.get(&node)?;
-        let age = now_tick.saturating_sub(reading.at_tick);
-        (age <= self.keep_ticks).then(|| reading.wall + age * self.tick_ms)
+        let &(wall, heard_tick) = self.readings.get(&node)?;
+        let age = now_tick.saturating_sub(heard_tick);
+        (age <= self.keep_ticks).then(|| wall + age * self.tick_ms)
     }
 
     /// The median of these nodes' clocks, if a majority of them is known.

@@ -35,7 +35,7 @@ impl Node {
     /// What the replica of a group on this node holds, if there is one.
     #[must_use]
     pub fn inspect(&self, group: GroupId) -> Option<Inspection<'_>> {
-        let group = self.store.groups.iter().find(|own| own.id == group)?;
+        let group = self.store.group(group)?;
         let state = group.summary();
         Some(Inspection {
             raft: &group.raft,

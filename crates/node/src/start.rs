@@ -38,11 +38,10 @@ impl Node {
             "node {} is no member",
             config.node
         );
-        let groups = recovered
-            .as_mut()
-            .map(|recovered| std::mem::take(&mut recovered.groups));
-        let over = recovered.as_ref().map(|recovered| recovered.orders);
-        let (groups, over) = (groups.unwrap_or_default(), over.unwrap_or_default());
+        let (groups, over) = match &mut recovered {
+            Some(found) => (std::mem::take(&mut found.groups), found.orders),
+            None => Default::default(),
+        };
         let log = match recovered {
             Some(recovered) => Log::restart(config.log.clone(), recovered),
             None => Log::create(config.log.clone()),

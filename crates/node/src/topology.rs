@@ -18,13 +18,6 @@ pub(crate) struct KnownShard {
     pub(crate) replicas: BTreeMap<ReplicaId, NodeId>,
 }
 
-impl KnownShard {
-    /// A node to be asked about it.
-    pub(crate) fn node(&self) -> Option<NodeId> {
-        self.replicas.values().next().copied()
-    }
-}
-
 #[derive(Debug)]
 pub(crate) struct Topology {
     /// The shard manager's state, the newest that was heard of.

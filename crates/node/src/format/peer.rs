@@ -352,19 +352,13 @@ fn put_body(head: &mut Vec<u8>, pieces: &mut Vec<Bytes>, body: &Body) {
         Body::PreVote {
             last_index,
             last_term,
-        } => {
-            head.push(1);
-            put_numbers(head, &[last_index.0, last_term.0]);
-        }
+        } => put_kind(head, 1, &[last_index.0, last_term.0]),
         Body::PreVoteReply { granted } => head.push(2 + u8::from(*granted)),
         Body::Vote {
             last_index,
             last_term,
             transfer,
-        } => {
-            head.push(4 + u8::from(*transfer));
-            put_numbers(head, &[last_index.0, last_term.0]);
-        }
+        } => put_kind(head, 4 + u8::from(*transfer), &[last_index.0, last_term.0]),
         Body::VoteReply { granted } => head.push(6 + u8::from(*granted)),
         Body::Append {
             prev_index,
@@ -372,8 +366,7 @@ fn put_body(head: &mut Vec<u8>, pieces: &mut Vec<Bytes>, body: &Body) {
             entries,
             commit,
         } => {
-            head.push(8);
-            put_numbers(head, &[prev_index.0, prev_term.0, commit.0]);
+            put_kind(head, 8, &[prev_index.0, prev_term.0, commit.0]);
             put_varint(head, entries.len() as u64);
             for entry in entries {
                 put_varint(head, entry.data.len() as u64);
@@ -384,23 +377,13 @@ fn put_body(head: &mut Vec<u8>, pieces: &mut Vec<Bytes>, body: &Body) {
             prev_index,
             outcome,
         } => match outcome {
-            AppendOutcome::Matched(index) => {
-                head.push(9);
-                put_numbers(head, &[prev_index.0, index.0]);
-            }
+            AppendOutcome::Matched(index) => put_kind(head, 9, &[prev_index.0, index.0]),
             AppendOutcome::Conflict { index, term } => {
-                head.push(10);
-                put_numbers(head, &[prev_index.0, index.0, term.0]);
+                put_kind(head, 10, &[prev_index.0, index.0, term.0]);
             }
         },
-        Body::Heartbeat { commit, read } => {
-            head.push(11);
-            put_numbers(head, &[commit.0, *read]);
-        }
-        Body::HeartbeatReply { read } => {
-            head.push(12);
-            put_varint(head, *read);
-        }
+        Body::Heartbeat { commit, read } => put_kind(head, 11, &[commit.0, *read]),
+        Body::HeartbeatReply { read } => put_kind(head, 12, &[*read]),
         Body::TimeoutNow => head.push(13),
         Body::Chunk(chunk) => {
             head.push(14 + u8::from(chunk.last));
@@ -417,14 +400,8 @@ fn put_body(head: &mut Vec<u8>, pieces: &mut Vec<Bytes>, body: &Body) {
     }
 }
 
-fn put_snapshot(head: &mut Vec<u8>, snapshot: &SnapshotId) {
-    let SnapshotId {
-        index,
-        term,
-        sender,
-        number,
-    } = snapshot;
-    put_numbers(head, &[index.0, term.0, sender.0, *number]);
+fn put_snapshot(head: &mut Vec<u8>, id: &SnapshotId) {
+    put_numbers(head, &[id.index.0, id.term.0, id.sender.0, id.number]);
 }
 
 /// How long the frame that starts here is, prefix included; `None` while the prefix is not there yet.
@@ -452,10 +429,8 @@ pub fn decode(frame: &Bytes) -> Result<(PeerHeader, Vec<PeerMessage>), Malformed
     let mut reader = Reader::new(frame);
     let checksum = reader.u32("frame checksum")?;
     let checked = reader.rest();
-    let (version, oldest) = (
-        reader.u8("frame version")?,
-        reader.u8("oldest frame version")?,
-    );
+    let version = reader.u8("frame version")?;
+    let oldest = reader.u8("oldest frame version")?;
     if version != VERSION || oldest != OLDEST {
         return Err(reader.malformed("frame version"));
     }
@@ -503,7 +478,7 @@ impl FrameBody<'_> {
 fn read_message(head: &mut Reader<'_>, body: &mut FrameBody<'_>) -> Result<PeerMessage, Malformed> {
     Ok(match head.u8("message kind")? {
         1 => PeerMessage::Raft {
-            group: GroupId(head.varint("group")?),
+            group: group(head)?,
             from: ReplicaId(head.varint("sender")?),
             to: ReplicaId(head.varint("receiver")?),
             message: Message {
@@ -513,27 +488,27 @@ fn read_message(head: &mut Reader<'_>, body: &mut FrameBody<'_>) -> Result<PeerM
         },
         2 => PeerMessage::Lost,
         3 => PeerMessage::Gone {
-            group: GroupId(head.varint("group")?),
+            group: group(head)?,
             replica: ReplicaId(head.varint("replica")?),
         },
         4 => PeerMessage::Hash {
-            group: GroupId(head.varint("group")?),
+            group: group(head)?,
             replica: ReplicaId(head.varint("replica")?),
             index: index(head)?,
             hash: head.u64("hash")?,
         },
         5 => PeerMessage::StateWanted {
-            group: GroupId(head.varint("group")?),
+            group: group(head)?,
             replica: ReplicaId(head.varint("replica")?),
         },
         6 => PeerMessage::Diverged {
-            group: GroupId(head.varint("group")?),
+            group: group(head)?,
             replica: ReplicaId(head.varint("replica")?),
             index: index(head)?,
             hash: head.u64("hash")?,
         },
         7 => PeerMessage::Leads {
-            group: GroupId(head.varint("group")?),
+            group: group(head)?,
             term: term(head)?,
         },
         8 => PeerMessage::Move(moves::read_message(head)?),
@@ -546,21 +521,18 @@ fn read_message(head: &mut Reader<'_>, body: &mut FrameBody<'_>) -> Result<PeerM
             text: Bytes::copy_from_slice(head.block("message")?),
         }),
         14 => PeerMessage::Loan(loans::read_message(head)?),
-        15 => PeerMessage::Storing(GroupId(head.varint("group")?)),
-        21 => PeerMessage::LogFloor(GroupId(head.varint("group")?), Index(head.varint("index")?)),
+        15 => PeerMessage::Storing(group(head)?),
+        21 => PeerMessage::LogFloor(group(head)?, Index(head.varint("index")?)),
         16 => PeerMessage::ShortOfDisk,
         17 => PeerMessage::Hint(Hint::read(head)?),
-        20 => PeerMessage::RangeRead(
-            GroupId(head.varint("group")?),
-            Bytes::copy_from_slice(head.block("key")?),
-        ),
+        20 => PeerMessage::RangeRead(group(head)?, Bytes::copy_from_slice(head.block("key")?)),
         _ => return Err(head.malformed("message kind")),
     })
 }
 
 fn read_ask(head: &mut Reader<'_>, has_term: bool) -> Result<Ask, Malformed> {
     Ok(Ask {
-        group: GroupId(head.varint("group")?),
+        group: group(head)?,
         replica: ReplicaId(head.varint("replica")?),
         incarnation: head.u64("incarnation")?,
         number: head.varint("number")?,
@@ -575,6 +547,10 @@ fn read_wish(head: &mut Reader<'_>) -> Result<Wish, Malformed> {
         2 => Ok(Wish::Home),
         _ => Err(head.malformed("wish")),
     }
+}
+
+fn group(head: &mut Reader<'_>) -> Result<GroupId, Malformed> {
+    head.varint("group").map(GroupId)
 }
 
 fn term(head: &mut Reader<'_>) -> Result<Term, Malformed> {

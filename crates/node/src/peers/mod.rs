@@ -52,7 +52,7 @@ struct Peer {
 }
 
 /// All other nodes.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Peers {
     own: NodeId,
     peers: BTreeMap<NodeId, Peer>,
@@ -86,14 +86,8 @@ impl Peers {
                 memory_used: 0,
                 incarnation,
             },
-            was_any_full: false,
-            published: Vec::new(),
-            loopback: Vec::new(),
-            primaries: BTreeMap::new(),
-            local_primaries: BTreeMap::new(),
             level_in_use: LEVEL_FIRST,
-            frames_sent: 0,
-            heartbeats_sent: 0,
+            ..Self::default()
         }
     }
 
@@ -474,13 +468,13 @@ pub(crate) fn level_of(message: &PeerMessage) -> u32 {
             | ManagerMessage::Catalog(_)
             | ManagerMessage::Ranges(_),
         ) => Some(LEVEL_FIRST + 1),
-        PeerMessage::Hint(Hint::ExpiryBacklog(_)) => Some(LEVEL_SCALED),
+        PeerMessage::Hint(Hint::ExpiryBacklog(_))
+        | PeerMessage::LogFloor(..)
+        | PeerMessage::Manager(ManagerMessage::StateChanges { .. } | ManagerMessage::WantsState) => {
+            Some(LEVEL_SCALED)
+        }
         PeerMessage::ShortOfDisk | PeerMessage::Hint(_) | PeerMessage::RangeRead(..) => {
             Some(LEVEL_FIRST + 2)
-        }
-        PeerMessage::LogFloor(..) => Some(LEVEL_SCALED),
-        PeerMessage::Manager(ManagerMessage::StateChanges { .. } | ManagerMessage::WantsState) => {
-            Some(LEVEL_SCALED)
         }
         PeerMessage::Asked(ask, _) | PeerMessage::ReadIndex(ask, _) => {
             ask.term.map(|_| LEVEL_FIRST + 2)

@@ -336,9 +336,8 @@ impl Applying<'_> {
     fn refuse(&mut self, refusal: &NotServed, to: Option<ReplyTo>) {
         self.out.counters.refused_at_apply += 1;
         if let Some(to) = to {
-            self.clients
-                .front
-                .refuse(to, rejection_of(refusal, to, &self.env.config, self.peers));
+            let rejection = rejection_of(refusal, to, &self.env.config, self.peers);
+            self.clients.front.refuse(to, rejection);
         }
     }
 }

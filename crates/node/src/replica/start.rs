@@ -63,18 +63,10 @@ impl<'a> Hosted<'a> {
             replica,
             slots: Arc::clone(&spec.slots),
             preferred: spec.preferred,
-            membership: Arc::new(membership_of(spec)),
+            membership: Arc::new(Membership::initial(spec.replicas.clone())),
             recovered: None,
         }
     }
-}
-
-fn membership_of(spec: &GroupSpec) -> Membership {
-    Membership::initial(
-        spec.replicas
-            .iter()
-            .map(|(replica, node)| (*replica, *node)),
-    )
 }
 
 /// Builds a replica from its recovered log and its snapshot, if any.

@@ -13,6 +13,7 @@ impl Replica {
     pub(crate) fn status(&self) -> GroupStatus {
         let raft = self.raft.status();
         let summary = self.summary();
+        let lent = summary.into_iter().flat_map(Summary::lent);
         let borrowed = summary.into_iter().flat_map(Summary::borrowed);
         let nodes = &self.raft.membership().nodes;
         let followers = raft.peers.iter().map(|peer| FollowerStatus {
@@ -55,12 +56,7 @@ impl Replica {
             sessions: summary.map_or(0, Summary::session_rows),
             waiting_reads: self.requests.reads.len() as u64,
             waiting_requests: self.loans.requests.len() as u64,
-            lent: counted(
-                summary
-                    .into_iter()
-                    .flat_map(Summary::lent)
-                    .map(|id| id.home),
-            ),
+            lent: counted(lent.map(|id| id.home)),
             stuck_at: Vec::new(),
             borrowed: counted(borrowed.map(|(_, lender, _)| lender)),
             unproposed_bytes: self.requests.batches.unproposed_bytes() as u64,

@@ -21,10 +21,7 @@ impl Store {
             .filter(|node| self.env.topology.has_replicas_on(*node))
             .partition(|node| silent_ms(*node) <= down_after_ms);
         let own = self
-            .env
-            .topology
-            .cluster
-            .as_ref()
+            .cluster()
             .and_then(|cluster| cluster.nodes().get(&config.node));
         // Nodes at the first level send no frames while idle, so their silence proves nothing.
         let health = if heard.len() < down.len() && shared.peers.level_in_use > LEVEL_FIRST {

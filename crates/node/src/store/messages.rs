@@ -183,8 +183,8 @@ impl Store {
     }
 
     pub(crate) fn move_message(&mut self, from: NodeId, message: &MoveMessage) {
-        let (groups, shared) = (&mut self.groups, &mut self.shared);
-        if let Some(group) = groups.iter_mut().find(|group| group.id == message.to) {
+        let shared = &mut self.shared;
+        if let Some(group) = replica_of(&mut self.groups, message.to) {
             group.mover(&self.env, shared).move_message(from, message);
         }
     }

@@ -28,6 +28,7 @@ use crate::long_step::LongStep;
 use crate::replica::Replica;
 use crate::shared::Shared;
 use crate::status::{GroupStatus, Status};
+use crate::topology::KnownShard;
 use backend::cluster_commands::{EncodedMaps, ShardFacts};
 use backend::wait_command::Wait;
 use holdings::Holdings;
@@ -116,12 +117,7 @@ impl Store {
             return;
         }
         for group in &mut self.groups {
-            let members = group.raft.membership().nodes.iter();
-            let there: Vec<_> = members
-                .filter(|(_, on)| **on == node)
-                .map(|(replica, _)| *replica)
-                .collect();
-            for replica in there {
+            for replica in Vec::from_iter(replicas_on(group, node)) {
                 group.raft.link_reset(replica);
             }
         }
@@ -241,8 +237,8 @@ impl Store {
         self.env.now_tick += 1;
         self.shared.moving.bandwidth.tick(&self.env.config);
         self.shared.background.tick(self.env.config.tick_ms);
-        let states = self.groups.iter().flat_map(Replica::summary);
-        self.shared.moving.decided = states.map(|state| Arc::clone(state.moves())).collect();
+        let moves = self.summaries().map(|state| Arc::clone(state.moves()));
+        self.shared.moving.decided = moves.collect();
         self.tick_eviction();
         let share = self.env.config.buffer_bytes / self.shards().count().max(1) as u64;
         self.env.buffer_bytes = share.max(2 * ENTRY_BYTES_TARGET as u64);
@@ -318,11 +314,7 @@ impl Store {
             self.set_can_vote(false);
         }
         let full = self.shared.log.is_full();
-        self.full_since_tick = if full {
-            self.full_since_tick.or(Some(now))
-        } else {
-            None
-        };
+        self.full_since_tick = full.then(|| self.full_since_tick.unwrap_or(now));
         let long_full = self
             .full_since_tick
             .is_some_and(|since| now - since >= u64::from(self.env.config.election_ticks_max));
@@ -372,13 +364,7 @@ impl Store {
         match control {
             Control::Transfer { group, to } => {
                 if let Some(group) = replica_of(&mut self.groups, *group) {
-                    let nodes = &group.raft.membership().nodes;
-                    let replica = to.and_then(|to| {
-                        nodes
-                            .iter()
-                            .find(|(_, on)| **on == to)
-                            .map(|(replica, _)| *replica)
-                    });
+                    let replica = to.and_then(|to| replicas_on(group, to).next());
                     // A refusal changes nothing; whether it worked shows in the status.
                     let _ = group.raft.transfer(replica);
                 }
@@ -425,14 +411,10 @@ impl Store {
         self.shared.peers.flush(wall, effects);
         let before = effects.len();
         self.shared.log.seal(effects);
-        self.note_append(&effects[before..]);
-    }
-
-    fn note_append(&mut self, sealed: &[Effect]) {
         if self.shared.log.waits_for_segment() {
             self.append_since_tick.get_or_insert(self.env.now_tick);
         }
-        for effect in sealed {
+        for effect in &effects[before..] {
             if let Effect::Append { frame, .. } = effect {
                 self.shared.out.counters.log_batches += 1;
                 self.shared.out.counters.log_bytes += frame.len() as u64;
@@ -453,27 +435,20 @@ impl Store {
             applied: group.summary().map_or(0, |state| state.applied().get()),
             term: group.raft.term().get(),
         });
-        let known = self.env.topology.shards.iter();
-        let elsewhere =
-            known
-                .filter(|(group, _)| !self.has_state_of(**group))
-                .map(|(group, shard)| {
-                    let term = self
-                        .shared
-                        .peers
-                        .announced_primary(*group)
-                        .map(|(term, _)| term);
-                    let primary = self.shared.peers.primary_of(*group);
-                    ShardFacts {
-                        group: *group,
-                        slots: Arc::clone(&shard.slots),
-                        replicas: shard.replicas.clone(),
-                        primary: primary.or(shard.node()),
-                        primary_known: primary.is_some(),
-                        applied: 0,
-                        term: term.map_or(0, Term::get),
-                    }
-                });
+        let peers = &self.shared.peers;
+        let elsewhere = self.shards_elsewhere().map(|(group, shard)| {
+            let term = peers.announced_primary(*group).map(|(term, _)| term);
+            let primary = peers.primary_of(*group);
+            ShardFacts {
+                group: *group,
+                slots: Arc::clone(&shard.slots),
+                replicas: shard.replicas.clone(),
+                primary: primary.or(shard.replicas.values().next().copied()),
+                primary_known: primary.is_some(),
+                applied: 0,
+                term: term.map_or(0, Term::get),
+            }
+        });
         let mut facts: Vec<_> = here.chain(elsewhere).collect();
         facts.sort_by_key(|shard| shard.group);
         facts
@@ -482,6 +457,16 @@ impl Store {
     /// The groups that have keys: all but the shard manager's.
     pub(crate) fn shards(&self) -> impl Iterator<Item = &Replica> {
         self.groups.iter().filter(|group| group.id != MANAGER)
+    }
+
+    /// The replicas that lead their groups.
+    fn leaders(&self) -> impl Iterator<Item = &Replica> {
+        self.groups.iter().filter(|group| group.leading())
+    }
+
+    /// The newest known state of the shard manager.
+    fn cluster(&self) -> Option<&kvorum_cluster::State> {
+        self.env.topology.cluster.as_deref()
     }
 
     fn summaries(&self) -> impl Iterator<Item = &Summary> {
@@ -501,23 +486,12 @@ impl Store {
         self.groups.iter().find(|group| group.id == id)
     }
 
-    fn has_group(&self, id: GroupId) -> bool {
-        self.group(id).is_some()
-    }
-
-    /// Whether a local replica has the group's state. A new replica that still waits for it knows less about
-    /// its group than a node without a replica.
-    fn has_state_of(&self, id: GroupId) -> bool {
-        self.group(id)
-            .is_some_and(|group| group.executor.has_state())
-    }
-
-    /// The owner of a slot according to the shard manager, unless that shard has a state on this node.
-    fn shard_elsewhere(&self, slot: Slot) -> Option<GroupId> {
+    /// The shards whose state no local replica has, as the shard manager knows them. A new replica that still
+    /// waits for the state knows less about its group than a node without a replica.
+    fn shards_elsewhere(&self) -> impl Iterator<Item = (&GroupId, &KnownShard)> {
+        let has_state = |group: &Replica| group.executor.has_state();
         let known = self.env.topology.shards.iter();
-        let mut elsewhere = known.filter(|(group, _)| !self.has_state_of(**group));
-        let (group, _) = elsewhere.find(|(_, shard)| shard.slots.contains(slot))?;
-        Some(*group)
+        known.filter(move |(id, _)| !self.group(**id).is_some_and(has_state))
     }
 
     /// The other node to ask about a shard. Without a known primary, any node with a replica knows more than
@@ -526,10 +500,7 @@ impl Store {
         let own = self.env.config.node;
         let primary = self.shared.peers.primary_of(group);
         let member = || self.env.topology.nodes_of(group).next();
-        let node = match self.has_group(group) {
-            true => primary,
-            false => primary.or_else(member),
-        };
+        let node = primary.or_else(|| member().filter(|_| self.group(group).is_none()));
         node.filter(|node| *node != own)
     }
 
@@ -588,9 +559,7 @@ impl Store {
             peers: peers.status(self.env.now_tick),
             counters,
             moves: self
-                .groups
-                .iter()
-                .filter(|group| group.leading())
+                .leaders()
                 .flat_map(|group| group.moves.status(&group.executor, &self.env))
                 .collect(),
             manager: self.group(MANAGER).map(status_of),
@@ -604,6 +573,12 @@ impl Store {
         let (log, disk_space) = (&self.shared.log, &self.env.disk_space);
         !log.writable() || log.lacks_room() || disk_space.is_short()
     }
+}
+
+/// The members of a group that live on a node.
+fn replicas_on(group: &Replica, node: NodeId) -> impl Iterator<Item = kvorum_base::ReplicaId> {
+    let members = group.raft.membership().nodes.iter();
+    members.filter_map(move |(replica, on)| (*on == node).then_some(*replica))
 }
 
 fn replica_of(groups: &mut [Replica], id: GroupId) -> Option<&mut Replica> {

@@ -57,7 +57,7 @@ impl Store {
 
     /// The slot of the range at a place. A primary here knows better than the table.
     pub(crate) fn slot_at(&self, place: Place<'_>) -> Option<Slot> {
-        let led = self.groups.iter().filter(|group| group.leading());
+        let led = self.leaders();
         let mut found = led.filter_map(|group| group.summary()?.range_at(place));
         (found.next().map(|(_, slot)| slot)).or_else(|| self.env.ranges.slot_at(place))
     }

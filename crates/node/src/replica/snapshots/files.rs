@@ -74,12 +74,8 @@ impl Files {
     ) -> (Form, SnapshotWriter) {
         let pays =
             |base: &&Base| config.always_patches || !is_small && base.content.is_most_of(keyspace);
-        match self
-            .base
-            .as_ref()
-            .filter(|_| keyspace.level() > LEVEL_FIRST)
-            .filter(pays)
-        {
+        let base = self.base.as_ref();
+        match base.filter(|base| keyspace.level() > LEVEL_FIRST && pays(base)) {
             Some(base) => {
                 let over = (base.number, base.content.versions.clone());
                 let writer = PatchWriter::new(header, keyspace.view(), SNAPSHOT_PIECE_BYTES, over);

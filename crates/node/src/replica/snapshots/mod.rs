@@ -110,10 +110,9 @@ impl Snapshots {
         (bytes, base): (u64, Option<u64>),
         executor: &Executor,
     ) {
-        let files = &mut self.files;
-        files.found(number, base);
+        self.files.found(number, base);
         if executor.has_state() {
-            (files.index, files.bytes) = (index, bytes);
+            (self.files.index, self.files.bytes) = (index, bytes);
         }
     }
 

@@ -46,19 +46,16 @@ impl Snapshots {
 
     /// Whether a state from the primary is arriving, or waits for its file.
     pub(crate) fn is_receiving(&self) -> bool {
-        self.receiver.is_some()
-            || self
-                .storing
-                .as_ref()
-                .is_some_and(|storing| storing.install.is_some())
+        self.receiver.is_some() || self.install().is_some()
+    }
+
+    fn install(&self) -> Option<&Install> {
+        self.storing.as_ref()?.install.as_ref()
     }
 
     /// Estimated memory of the state being received.
     pub(crate) fn received_bytes(&self) -> u64 {
-        let install = self
-            .storing
-            .as_ref()
-            .and_then(|storing| storing.install.as_ref());
+        let install = self.install();
         self.receiver.as_ref().map_or(0, Receiver::bytes)
             + install.map_or(0, |install| install.state.logical_bytes())
     }

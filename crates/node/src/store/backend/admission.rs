@@ -124,10 +124,7 @@ impl Store {
         }
         let way = match way {
             Ok(way) => way,
-            Err(Admission::Refused(rejection))
-                if request.is_routed
-                    && !self.env.config.planted.has(Bug::LevelRefusalUnconfirmed) =>
-            {
+            Err(Admission::Refused(rejection)) if request.is_routed => {
                 return self.refuse_for_level(at, ReplyTo { slot, ..request.to }, &rejection);
             }
             Err(admission) => return admission,
@@ -278,20 +275,21 @@ impl Store {
 
     /// Locates a slot that no local group serves.
     pub(super) fn elsewhere(&self, slot: Slot) -> Elsewhere {
-        let states = self.groups.iter().filter_map(Replica::summary);
+        let states = self.summaries();
         let known = states.filter_map(|state| state.moves().whereabouts(slot));
         // The local logs do not know where later owners have moved the slot.
-        let cluster = self.env.topology.cluster.as_ref();
+        let cluster = self.cluster();
         let told = cluster.map_or(MoveId::ZERO, |cluster| cluster.brought_by(slot));
         let newest = known.max().filter(|(id, _)| *id >= told);
         let own = self.env.config.node;
         let primary_of = |group| self.shared.peers.primary_of(group);
+        let mut others = self.shards_elsewhere();
         let node = match newest.map(|(_, whose)| whose) {
             Some(Whereabouts::Moving) => None,
             // If the new owner's primary is local, it has not applied the move yet, but soon will.
             Some(Whereabouts::At(group)) => primary_of(group).filter(|node| *node != own),
-            None => match self.shard_elsewhere(slot) {
-                Some(group) => self.node_to_ask(group),
+            None => match others.find(|(_, shard)| shard.slots.contains(slot)) {
+                Some((group, _)) => self.node_to_ask(*group),
                 None => return Elsewhere::Nowhere,
             },
         };

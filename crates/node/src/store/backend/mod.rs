@@ -49,11 +49,10 @@ impl Groups for Store {
 
     fn follows_closely(&self, slot: Slot) -> bool {
         self.slot_table.group_of(slot).is_some_and(|at| {
-            self.groups[at].requests.follows_closely(
-                &self.groups[at].raft,
-                &self.groups[at].executor,
-                &self.env,
-            )
+            let group = &self.groups[at];
+            group
+                .requests
+                .follows_closely(&group.raft, &group.executor, &self.env)
         })
     }
 

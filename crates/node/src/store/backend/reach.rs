@@ -126,6 +126,9 @@ impl Store {
         to: ReplyTo,
         rejection: &Rejection,
     ) -> Admission {
+        if self.env.config.planted.has(Bug::LevelRefusalUnconfirmed) {
+            return Admission::Refused(rejection.clone());
+        }
         // An empty text stands for the one rejection after which a front end splits the request.
         let text = (*rejection.reason() != Reason::CrossSlot).then(|| rejection.text());
         let (words, now_tick): (ArgsBuf, _) = (
@@ -163,14 +166,9 @@ impl Store {
 
     /// Whether a group's level is being raised, or may be as soon as the other nodes are heard.
     fn is_about_to_lend(&self, group: &Replica) -> bool {
-        let shared = &self.shared;
-        let level = self
-            .env
-            .common_level(&group.raft.membership().nodes, &shared.peers);
-        let level = level.or(self
-            .env
-            .has_just_begun()
-            .then_some(self.env.config.level_max));
+        let (env, peers) = (&self.env, &self.shared.peers);
+        let level = env.common_level(&group.raft.membership().nodes, peers);
+        let level = level.or(env.has_just_begun().then_some(env.config.level_max));
         let ahead = group.raft.level_ahead(&group.executor);
         let ahead = ahead.filter(|_| !self.env.config.planted.has(Bug::LevelInLogIgnored));
         let level = level.map(u32::from).max(ahead);
@@ -199,24 +197,18 @@ pub(super) fn must_go_alone(group: &Replica, request: &Request<'_>, has_reads: b
     if kvorum_kv::asks_for_usage(request.operation.spec) {
         return true;
     }
-    if !group
-        .loans
-        .may_have_locks(&group.raft, &group.executor, &group.requests.batches)
-        || group.executor.has_planted(Bug::PipelinePassesLock)
+    let (raft, executor, batches) = (&group.raft, &group.executor, &group.requests.batches);
+    if !group.loans.may_have_locks(raft, executor, batches)
+        || executor.has_planted(Bug::PipelinePassesLock)
     {
         return false;
     }
     let may_meet_lock = |operation: &Operation<'_>| {
         operation.finds_keys()
             || meets_all_locks(operation.spec)
-            || operation.names().any(|name| {
-                group.loans.may_be_locked(
-                    name,
-                    &group.raft,
-                    &group.executor,
-                    &group.requests.batches,
-                )
-            })
+            || operation
+                .names()
+                .any(|name| group.loans.may_be_locked(name, raft, executor, batches))
             || hides_key(operation)
     };
     may_meet_lock(request.operation)

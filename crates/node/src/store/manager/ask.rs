@@ -81,14 +81,8 @@ impl Asks {
 
     /// Handles another node's answer to a forwarded request.
     pub(super) fn answered(&mut self, from: NodeId, number: u64, answer: Answer) {
-        if self
-            .handed
-            .get(&number)
-            .is_none_or(|(asked, _)| *asked != from)
-        {
-            return;
-        }
-        let Some((_, held)) = self.handed.remove(&number) else {
+        let is_asked = |_: &u64, (asked, _): &mut (NodeId, WaitingRequest)| *asked == from;
+        let Some((_, (_, held))) = self.handed.extract_if(number..=number, is_asked).next() else {
             return;
         };
         match answer {

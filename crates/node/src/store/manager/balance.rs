@@ -59,21 +59,11 @@ fn choose(
         let has_room = loads[&to] + note.load < loads[&note.group].max(limits.busy_per_second);
         !note.may_join && (is_quiet || has_room)
     };
-    even_out(
-        notes,
-        shards,
-        (|note| note.load, limits.busy_per_second),
-        |_, _| true,
-    )
-    .or_else(|| {
-        even_out(
-            notes,
-            shards,
-            (|note| note.bytes, limits.bytes_max / 4 * 3),
-            keeps_loads,
-        )
-    })
-    .or_else(|| gather(notes, shards))
+    let by_load: (Measure, u64) = (|note| note.load, limits.busy_per_second);
+    let by_bytes: (Measure, u64) = (|note| note.bytes, limits.bytes_max / 4 * 3);
+    even_out(notes, shards, by_load, |_, _| true)
+        .or_else(|| even_out(notes, shards, by_bytes, keeps_loads))
+        .or_else(|| gather(notes, shards))
 }
 
 type Measure = fn(&RangeNote) -> u64;

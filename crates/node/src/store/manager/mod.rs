@@ -70,14 +70,9 @@ impl Store {
             self.push_state();
             self.ask_held();
         }
-        let held = self
-            .env
-            .topology
-            .cluster
-            .as_ref()
-            .map(|cluster| cluster.newness());
+        let held = self.cluster().map(kvorum_cluster::State::newness);
         // A node with a replica of the manager is not sent states, so it need not acknowledge them.
-        let watches = self.groups.iter().all(|group| group.id != MANAGER);
+        let watches = self.group(MANAGER).is_none();
         let is_news = watches && held.unwrap_or_default() != self.manager.reported;
         if now.is_multiple_of(REPORT_TICKS) || is_news {
             self.report();
@@ -110,8 +105,7 @@ impl Store {
                     self.peer_lost(*node);
                 }
                 self.maybe_pass_state_on(from, report.held);
-                let reports = &mut self.manager.reports;
-                reports.insert(from, (report, now));
+                self.manager.reports.insert(from, (report, now));
             }
             ManagerMessage::Meetings(meetings) => {
                 self.shared.co_access.hear(from, meetings, now);

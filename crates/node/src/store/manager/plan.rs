@@ -177,30 +177,21 @@ impl Store {
     fn health_commands(&self, cluster: &State, since: u64) -> Vec<Command> {
         let (now, config) = (self.env.now_tick, &self.env.config);
         let mut commands = Vec::new();
-        for (id, node) in cluster.nodes().iter().filter(|(id, _)| **id != config.node) {
-            let (node_id, directory) = (*id, node.directory);
-            if self.shared.peers.is_lost(*id) && node.health != Health::Damaged {
-                commands.push(Command::ReportDamaged {
-                    node: node_id,
-                    directory,
-                });
+        for (&node, known) in cluster.nodes().iter().filter(|(id, _)| **id != config.node) {
+            let directory = known.directory;
+            if self.shared.peers.is_lost(node) && known.health != Health::Damaged {
+                commands.push(Command::ReportDamaged { node, directory });
                 continue;
             }
-            let silent = self.shared.peers.silent_ticks(*id, now).min(now - since);
-            match node.health {
+            let silent = self.shared.peers.silent_ticks(node, now).min(now - since);
+            match known.health {
                 Health::Dead if silent < 2 * REPORT_TICKS && now - since >= 2 * REPORT_TICKS => {
-                    commands.push(Command::ReportAlive {
-                        node: node_id,
-                        directory,
-                    });
+                    commands.push(Command::ReportAlive { node, directory });
                 }
                 Health::Alive if silent >= config.node_dead_ticks => {
-                    let mut witnesses = self.witnesses(*id);
-                    witnesses.extend(self.speaks_for(cluster, *id, since));
-                    commands.push(Command::ReportDead {
-                        node: node_id,
-                        witnesses,
-                    });
+                    let mut witnesses = self.witnesses(node);
+                    witnesses.extend(self.speaks_for(cluster, node, since));
+                    commands.push(Command::ReportDead { node, witnesses });
                 }
                 _ => {}
             }
@@ -223,11 +214,7 @@ impl Store {
             **group != MANAGER && is_there && silents * 2 > shard.voters().count()
         });
         let node = config.node;
-        let speaks = shards.map(|(group, _)| Witness {
-            group: *group,
-            node,
-        });
-        speaks.collect()
+        shards.map(|(&group, _)| Witness { group, node }).collect()
     }
 
     /// The primaries that have not heard from a node for long enough to declare it dead.

@@ -58,10 +58,8 @@ impl Watchers {
 impl Store {
     /// Adopts the state that the manager's local replica has applied.
     pub(super) fn learn_from_own_replica(&mut self) {
-        let mut groups = self.groups.iter();
-        let state = groups
-            .find(|group| group.id == MANAGER)
-            .and_then(|group| group.summary());
+        let group = self.groups.iter().find(|group| group.id == MANAGER);
+        let state = group.and_then(|group| group.summary());
         if let Some(manager) = state.and_then(|state| state.header().manager.as_ref()) {
             self.shared.learn(manager, &mut self.env);
         }
@@ -120,7 +118,7 @@ impl Store {
         (old, new): (Index, Index),
         changes: &[u8],
     ) {
-        let held = self.env.topology.cluster.as_ref();
+        let held = self.cluster();
         if held.is_some_and(|held| held.newness() >= new) {
             return;
         }
@@ -148,10 +146,7 @@ impl Store {
                 let message = ManagerMessage::Report(report);
                 self.shared.peers.send_manager(node, message);
             }
-            _ => {
-                let reports = &mut self.manager.reports;
-                reports.insert(own, (report, now));
-            }
+            _ => drop(self.manager.reports.insert(own, (report, now))),
         }
     }
 
@@ -176,35 +171,24 @@ impl Store {
 
     /// Sends the state to a node that holds an older one and reports here although the primary is elsewhere.
     pub(super) fn maybe_pass_state_on(&mut self, to: NodeId, held: Index) {
-        let shared = &mut self.shared;
-        let primary = shared.peers.primary_of(MANAGER);
+        let primary = self.shared.peers.primary_of(MANAGER);
         if primary.is_some_and(|primary| primary != self.env.config.node)
-            && let Some(state) = self
-                .env
-                .topology
-                .cluster
-                .as_ref()
-                .filter(|state| state.newness() > held)
+            && let Some(state) = self.cluster().filter(|state| state.newness() > held)
         {
             let message = ManagerMessage::State(state.encode().into());
-            shared.peers.send_manager(to, message);
+            self.shared.peers.send_manager(to, message);
         }
     }
 
     fn own_report(&self) -> Report {
         let (shared, tick_ms) = (&self.shared, self.env.config.tick_ms);
-        let held = self
-            .env
-            .topology
-            .cluster
-            .as_ref()
-            .map(|cluster| cluster.newness());
+        let held = self.cluster().map(State::newness);
         let mut report = Report {
             held: held.unwrap_or_default(),
             ..Report::default()
         };
         let mut silent = BTreeMap::new();
-        for group in self.groups.iter().filter(|group| group.leading()) {
+        for group in self.leaders() {
             let state = group.summary().expect("a primary has a state");
             report.led.push(Led {
                 group: group.id,
@@ -232,7 +216,7 @@ impl Store {
         };
         let mut large = Vec::new();
         let wanted = &cluster.newest().slots;
-        for group in self.groups.iter().filter(|group| group.leading()) {
+        for group in self.leaders() {
             let id = Some(group.id);
             let mut leaving = SlotSet::none();
             for (first, last, _) in wanted.runs().filter(|(_, _, wanted)| **wanted != id) {
@@ -263,7 +247,7 @@ impl Store {
     /// brought together, the others should go to them. A full node gives them away first.
     fn heavy_slots(&self) -> Vec<(Slot, u64)> {
         let mut heavy = Vec::new();
-        for group in self.groups.iter().filter(|group| group.leading()) {
+        for group in self.leaders() {
             let state = group.summary().expect("a primary has a state");
             let (bytes, served) = (state.logical_bytes(), group.served());
             if bytes > LARGE {

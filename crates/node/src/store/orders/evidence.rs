@@ -11,13 +11,7 @@ use crate::store::Store;
 impl Store {
     /// The outstanding orders whose outcome this node can prove, each with that outcome.
     pub(crate) fn evidence(&self) -> Vec<(OrderNumber, Outcome)> {
-        let Some(cluster) = self
-            .env
-            .topology
-            .cluster
-            .as_ref()
-            .filter(|_| self.serving())
-        else {
+        let Some(cluster) = self.cluster().filter(|_| self.serving()) else {
             return Vec::new();
         };
         let here = cluster.orders_for_node(self.env.config.node);
@@ -28,12 +22,10 @@ impl Store {
         for group in &self.groups {
             let orders = cluster.orders_for(group.id);
             evidence.extend(orders.filter_map(|(number, order)| {
-                Some((
-                    number,
-                    group
-                        .members
-                        .outcome(number, order, &group.raft, &group.executor)?,
-                ))
+                let outcome = group
+                    .members
+                    .outcome(number, order, &group.raft, &group.executor);
+                Some((number, outcome?))
             }));
         }
         evidence
@@ -55,9 +47,7 @@ impl Store {
             _ => None,
         }
     }
-}
 
-impl Store {
     /// Whether the replica here knows of a recovery with this floor.
     fn has_floor(&self, group: GroupId, floor: ReplicaId) -> bool {
         self.group(group)

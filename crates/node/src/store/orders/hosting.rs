@@ -39,22 +39,18 @@ impl Store {
                 return;
             }
             // Creating a replica or a recovery entry needs disk space. Deleting a replica frees some.
-            let writes = matches!(
-                order.task,
-                Task::CreateReplica { .. } | Task::Recover { .. }
-            );
-            if writes && (!self.shared.log.writable() || self.shared.log.lacks_room()) {
+            let makes = matches!(order.task, Task::CreateReplica { .. });
+            let recovers = matches!(order.task, Task::Recover { .. });
+            if (makes || recovers) && (!self.shared.log.writable() || self.shared.log.lacks_room())
+            {
                 return;
             }
             let is_loading = |group: &Replica| group.executor.is_loading();
-            if matches!(order.task, Task::Recover { .. })
-                && self.group(order.group).is_some_and(is_loading)
-            {
+            if recovers && self.group(order.group).is_some_and(is_loading) {
                 return;
             }
             // Create the replica before marking the order finished: the outcome is reported as soon as that
             // mark is durable.
-            let makes = matches!(order.task, Task::CreateReplica { .. });
             if makes {
                 self.carry_out_order(order);
             }
@@ -112,7 +108,7 @@ impl Store {
     ) {
         let own = self.env.config.node;
         let is_odd = !founders.is_empty() && founders.get(&replica) != Some(&own);
-        if self.has_group(group) || is_odd {
+        if self.group(group).is_some() || is_odd {
             return;
         }
         let members = founders.iter().map(|(replica, node)| (*replica, *node));
