@@ -44,9 +44,7 @@ impl Logs {
     /// If no thread can be started.
     pub fn start(level: LogLevel, format: LogFormat) -> std::io::Result<Self> {
         let (queue, lines) = sync_channel(QUEUE_LINES);
-        std::thread::Builder::new()
-            .name("kvorum-logs".to_owned())
-            .spawn(move || write_lines(&lines))?;
+        crate::threads::spawn("kvorum-logs", move || write_lines(&lines))?;
         let level = match level {
             LogLevel::Error => tracing::Level::ERROR,
             LogLevel::Warn => tracing::Level::WARN,

@@ -20,7 +20,9 @@ use tokio::sync::Notify;
 
 use crate::addresses::known_nodes;
 use crate::allocator::Allocator;
-use crate::config::{Advertised, NodeOptions, RedisListen, Settings, warn_of_placeholder};
+use crate::config::{
+    Advertised, LogFormat, LogLevel, NodeOptions, RedisListen, Settings, warn_of_placeholder,
+};
 use crate::control::backups::{self, Backups};
 use crate::control::http::jobs::ReadJobs;
 use crate::control::membership::copies::check_not_stale;
@@ -58,37 +60,39 @@ pub fn run_node(
         Ok(settings) => settings,
         Err(error) => return refuse(&error),
     };
+    run_logged(settings.log_level, settings.log_format, |logs| {
+        warn_of_settings(warnings, settings.password.as_deref());
+        let jobs = jobs(&settings);
+        match start(settings, logs, jobs)? {
+            End::Shutdown => Ok(()),
+            End::Broken(text) => {
+                tracing::error!("{text}");
+                Err(text)
+            }
+        }
+    })
+}
+
+/// Starts the log of a node or a router, runs the process, and reports how it ended.
+pub(crate) fn run_logged(
+    level: LogLevel,
+    format: LogFormat,
+    process: impl FnOnce(&Logs) -> Result<(), String>,
+) -> ExitCode {
     die_of_panics();
-    let logs = match Logs::start(settings.log_level, settings.log_format) {
+    let logs = match Logs::start(level, format) {
         Ok(logs) => logs,
         Err(error) => return refuse(&format!("cannot start a thread: {error}")),
     };
-    warn_of_settings(warnings, settings.password.as_deref());
-    let jobs = jobs(&settings);
-    let end = start(settings, &logs, jobs);
-    let code = match end {
-        Ok(End::Shutdown) => {
-            tracing::info!("stopped");
-            ExitCode::SUCCESS
-        }
-        Ok(End::Broken(text)) => {
-            tracing::error!("{text}");
-            logs.flush();
-            refuse(&text)
-        }
-        Err(error) => {
-            logs.flush();
-            refuse(&error)
-        }
-    };
+    let end = process(&logs).inspect(|()| tracing::info!("stopped"));
     logs.flush();
-    code
+    end.map_or_else(|error| refuse(&error), |()| ExitCode::SUCCESS)
 }
 
 /// A broken invariant ends the process, on whatever thread and in whatever task it shows. A runtime
 /// that catches the panic of a task would go on with a core that stopped between two statements, and
 /// which then votes and acknowledges.
-pub(crate) fn die_of_panics() {
+fn die_of_panics() {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         report(panic);

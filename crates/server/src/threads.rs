@@ -1,4 +1,4 @@
-//! How many cores a process keeps busy.
+//! Starts threads, and decides how many cores a process keeps busy.
 
 /// The most threads that an operator can ask for.
 const THREADS_MAX: u16 = 256;
@@ -22,4 +22,10 @@ pub fn settle(given: Option<u16>, processes: u32) -> Result<u16, String> {
             "--threads {threads}: give a number from 1 to {THREADS_MAX}, or leave it out to use all cores"
         )),
     }
+}
+
+/// Starts a thread that nobody joins.
+pub(crate) fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
+    let thread = std::thread::Builder::new().name(name.to_owned());
+    thread.spawn(run).map(drop)
 }

@@ -100,10 +100,7 @@ pub(crate) fn start(
         logs.flush();
         std::process::exit(1);
     };
-    std::thread::Builder::new()
-        .name("kvorum-control".to_owned())
-        .spawn(run)
-        .map(drop)
+    crate::threads::spawn("kvorum-control", run)
 }
 
 /// Since when a connection has waited for a request; nothing while one is worked on.

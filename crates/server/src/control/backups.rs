@@ -103,10 +103,7 @@ pub fn start(shared: &Arc<Shared>) -> Result<(), String> {
     let (shared, Some(schedule)) = (Arc::clone(shared), shared.settings.backups.clone()) else {
         return Ok(());
     };
-    let thread = std::thread::Builder::new().name("kvorum-backups".to_owned());
-    let started = thread.spawn(move || follow(&shared, &schedule));
-    started
-        .map(drop)
+    crate::threads::spawn("kvorum-backups", move || follow(&shared, &schedule))
         .map_err(|error| format!("cannot start a thread: {error}"))
 }
 

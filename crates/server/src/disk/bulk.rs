@@ -35,9 +35,10 @@ use super::pace::{Limits, Pace};
 use super::pages::Pages;
 use super::removal::Remover;
 use super::space::{keep_ballast, maybe_drop_ballast};
-use super::{make_dir, spawn, sync_dir};
+use super::{make_dir, sync_dir};
 use crate::mail::{DiskReport, Mail, Mailbox};
 use crate::metrics::Metrics;
+use crate::threads::spawn;
 
 /// Name of the directory of snapshot files.
 pub const SNAPSHOT_DIR: &str = "snapshots";

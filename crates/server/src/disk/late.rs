@@ -12,9 +12,9 @@ use kvorum_node::replay::{Replay, leave_for_later, needed_snapshots};
 use super::bulk::bytes_of;
 use super::direct::{Aligned, read_whole};
 use super::segments::SegmentFiles;
-use super::spawn;
 use super::startup::{is_unneeded, load_snapshots};
 use crate::mail::{DiskReport, Mail, Mailbox};
+use crate::threads::spawn;
 
 /// Beside a busy thread of usual priority the loading gets a quarter of a processor. With less, the entries
 /// that arrive meanwhile would fill the memory.

@@ -48,6 +48,7 @@ use crate::config::SyncMode;
 use crate::identity::KeptManifest;
 use crate::mail::{DiskReport, Mail, Mailbox};
 use crate::metrics::Metrics;
+use crate::threads::spawn;
 use faults::Faults;
 use segments::SegmentFiles;
 use sync_policy::{SyncPolicy, Turn, Where};
@@ -293,13 +294,6 @@ pub struct DiskOptions {
     pub snapshot_bandwidth: u64,
     /// What goes wrong on purpose, in tests.
     pub faults: Faults,
-}
-
-fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> io::Result<()> {
-    std::thread::Builder::new()
-        .name(name.to_owned())
-        .spawn(run)
-        .map(drop)
 }
 
 fn run_segments(files: &SegmentFiles, jobs: &Receiver<SegmentJob>, mailbox: &Mailbox) {

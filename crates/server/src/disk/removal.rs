@@ -16,7 +16,8 @@ use std::time::{Duration, Instant};
 
 use rustix::fs::fstatvfs;
 
-use super::{above, spawn, sync_dir};
+use super::{above, sync_dir};
+use crate::threads::spawn;
 
 /// Freed at once.
 const STEP_BYTES: u64 = 4 << 20;

@@ -18,7 +18,7 @@ use kvorum_secret::Secret;
 
 use crate::credentials;
 use crate::logs::Logs;
-use crate::process::{die_of_panics, install_tls, raise_descriptors, refuse, warn_of_settings};
+use crate::process::{install_tls, raise_descriptors, refuse, run_logged, warn_of_settings};
 use crate::secrets::{Secrets, fingerprint};
 use crate::sockets::accept::bind;
 use crate::sockets::{Options, TICK, link_keys};
@@ -33,20 +33,10 @@ pub fn run_router(options: RouterOptions, warnings: &[String]) -> ExitCode {
         Ok(settings) => settings,
         Err(error) => return refuse(&error),
     };
-    die_of_panics();
-    let logs = match Logs::start(settings.log_level, settings.log_format) {
-        Ok(logs) => logs,
-        Err(error) => return refuse(&format!("cannot start a thread: {error}")),
-    };
-    warn_of_settings(warnings, settings.password.as_deref());
-    let end = start(&settings, &logs);
-    if let Err(error) = end {
-        logs.flush();
-        return refuse(&error);
-    }
-    tracing::info!("stopped");
-    logs.flush();
-    ExitCode::SUCCESS
+    run_logged(settings.log_level, settings.log_format, |logs| {
+        warn_of_settings(warnings, settings.password.as_deref());
+        start(&settings, logs)
+    })
 }
 
 fn start(settings: &RouterSettings, logs: &Logs) -> Result<(), String> {
@@ -117,10 +107,7 @@ fn follow_secret(mut current: Secret, file: PathBuf) -> std::io::Result<()> {
             }
         }
     };
-    std::thread::Builder::new()
-        .name("kvorum-secret".to_owned())
-        .spawn::<_, ()>(look)
-        .map(drop)
+    crate::threads::spawn("kvorum-secret", look)
 }
 
 /// A name for INFO that no other process has had: the time of the start, and the process's number.

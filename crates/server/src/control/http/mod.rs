@@ -96,10 +96,9 @@ async fn healthz(State(shared): App) -> Response {
     match shared.published() {
         Some((when, _)) if when.elapsed() > LANE_SILENCE_MAX => {
             let silence = when.elapsed().as_secs();
-            text(
-                StatusCode::SERVICE_UNAVAILABLE,
-                format!("the node's event loop has not responded for {silence} s\n"),
-            )
+            unavailable(&format!(
+                "the node's event loop has not responded for {silence} s"
+            ))
         }
         _ => text(StatusCode::OK, "ok\n".to_owned()),
     }
@@ -129,7 +128,7 @@ async fn readyz(State(shared): App, uri: Uri) -> Response {
     }
     match readiness(&shared) {
         Ok(()) => text(StatusCode::OK, "ready\n".to_owned()),
-        Err(reason) => text(StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
+        Err(reason) => unavailable(&reason),
     }
 }
 
@@ -154,12 +153,8 @@ async fn metrics(State(shared): App) -> Response {
     let look = shared.look().await;
     shared.status_now().await;
     let mut page = Page::default();
-    page.family(
-        "kvorum_ready",
-        "1 if clients get answers here.",
-        Kind::Gauge,
-    );
-    page.sample("kvorum_ready", &[], u8::from(readiness(&shared).is_ok()));
+    let (help, ready) = ("1 if clients get answers here.", readiness(&shared).is_ok());
+    page.single("kvorum_ready", help, Kind::Gauge, u8::from(ready));
     health::write_metrics(&look.overview.faults, &mut page);
     shared.metrics.write(&mut page);
     if let Some((_, status)) = shared.published() {
@@ -237,7 +232,7 @@ pub(crate) fn members(
 async fn cluster(State(shared): App) -> Response {
     match current_state(&shared).await {
         Ok(state) => axum::Json(Picture::from(&*state)).into_response(),
-        Err(reason) => text(StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
+        Err(reason) => unavailable(&reason),
     }
 }
 
@@ -245,7 +240,7 @@ async fn cluster(State(shared): App) -> Response {
 async fn config(State(shared): App, Query(wanted): Query<ConfigQuery>) -> Response {
     let state = match current_state(&shared).await {
         Ok(state) => state,
-        Err(reason) => return text(StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
+        Err(reason) => return unavailable(&reason),
     };
     match ConfigPicture::of(&state, wanted.number) {
         Ok(config) => axum::Json(config).into_response(),
@@ -325,9 +320,7 @@ fn answer<A: Serialize>(outcome: Result<A, impl Into<Failure>>) -> Response {
     match outcome.map_err(Into::into) {
         Ok(answer) => axum::Json(answer).into_response(),
         Err(Failure::Refused(reason)) => text(StatusCode::CONFLICT, format!("{reason}\n")),
-        Err(Failure::Unanswered(reason)) => {
-            text(StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n"))
-        }
+        Err(Failure::Unanswered(reason)) => unavailable(&reason),
     }
 }
 
@@ -423,6 +416,10 @@ pub(super) fn is_direct(uri: &Uri, headers: &HeaderMap) -> bool {
         .iter()
         .any(|name| headers.contains_key(*name));
     (is_number || name == "localhost") && !headers.contains_key(header::ORIGIN) && !is_proxied
+}
+
+fn unavailable(reason: &str) -> Response {
+    text(StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n"))
 }
 
 fn text(status: StatusCode, body: String) -> Response {

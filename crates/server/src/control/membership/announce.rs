@@ -86,11 +86,10 @@ impl Shared {
         };
         let addresses = said.addresses.to_cluster()?;
         let (shared, manifest) = (Arc::clone(self), manifest.clone());
-        std::thread::Builder::new()
-            .name("kvorum-announce".to_owned())
-            .spawn(move || shared.keep_announcing(&manifest, &said, &addresses))
-            .map(drop)
-            .map_err(|error| format!("cannot start a thread: {error}"))
+        crate::threads::spawn("kvorum-announce", move || {
+            shared.keep_announcing(&manifest, &said, &addresses);
+        })
+        .map_err(|error| format!("cannot start a thread: {error}"))
     }
 
     fn keep_announcing(&self, manifest: &Manifest, said: &Announcement, addresses: &Addresses) {

@@ -82,6 +82,14 @@ impl Shared {
         }
     }
 
+    fn store_manifest(&self, manifest: &Manifest, state: &str) -> Result<(), String> {
+        let stored = manifest.store(&self.dir);
+        stored.map_err(|error| format!("cannot write the manifest: {error}"))?;
+        let (cluster, node) = (manifest.plan.cluster_name(), manifest.node);
+        tracing::info!(cluster, node, "{state}");
+        Ok(())
+    }
+
     /// Agrees to a plan, durably.
     ///
     /// # Errors
@@ -120,14 +128,7 @@ impl Shared {
             (None, None) => return Err("this node has no secret and was given none".to_owned()),
         };
         let manifest = Manifest::prepared(request.node, request.plan, &secret);
-        manifest
-            .store(&self.dir)
-            .map_err(|error| format!("cannot write the manifest: {error}"))?;
-        tracing::info!(
-            cluster = manifest.plan.cluster_name(),
-            node = manifest.node,
-            "prepared"
-        );
+        self.store_manifest(&manifest, "prepared")?;
         *phase = Phase::Prepared(manifest);
         Ok(())
     }
@@ -173,14 +174,7 @@ impl Shared {
                     state: State::Started,
                     ..manifest.clone()
                 };
-                manifest
-                    .store(&self.dir)
-                    .map_err(|error| format!("cannot write the manifest: {error}"))?;
-                tracing::info!(
-                    cluster = manifest.plan.cluster_name(),
-                    node = manifest.node,
-                    "started"
-                );
+                self.store_manifest(&manifest, "started")?;
                 let _ = self.started.send(manifest.clone());
                 *phase = Phase::Started(manifest);
                 Ok(())

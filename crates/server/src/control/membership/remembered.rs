@@ -97,9 +97,7 @@ impl Memory {
     pub(crate) fn start(dir: &Path) -> io::Result<Self> {
         let (news, next) = channel();
         let dir = dir.to_owned();
-        std::thread::Builder::new()
-            .name("kvorum-remember".to_owned())
-            .spawn(move || write_down(&dir, &next))?;
+        crate::threads::spawn("kvorum-remember", move || write_down(&dir, &next))?;
         let (epoch, version) = (AtomicU64::new(0), AtomicU64::new(0));
         Ok(Self {
             epoch,

@@ -69,8 +69,7 @@ impl Vitals {
 
 /// Starts the thread.
 pub(crate) fn start(shared: Arc<Shared>) -> std::io::Result<()> {
-    let thread = std::thread::Builder::new().name("kvorum-vitals".to_owned());
-    thread.spawn(move || watch(&shared)).map(drop)
+    crate::threads::spawn("kvorum-vitals", move || watch(&shared))
 }
 
 fn watch(shared: &Shared) {
