@@ -71,7 +71,6 @@ pub struct Status {
 /// What a node has heard from another node.
 #[derive(Clone, Copy, Debug)]
 pub struct PeerStatus {
-    /// The other node.
     pub node: NodeId,
     /// Ticks since it was last heard; if never, since it is known here.
     pub silent_ticks: u64,
@@ -120,9 +119,7 @@ pub struct Counters {
     pub commands_applied: u64,
     /// Of these, those applied by replicas here that do not lead: copies of what others acknowledge.
     pub replicated: u64,
-    /// Log batches written.
     pub log_batches: u64,
-    /// Log bytes written.
     pub log_bytes: u64,
     /// Terms that began while this node ran, over all groups.
     pub elections: u64,
@@ -232,9 +229,7 @@ pub struct GroupStatus {
     /// The level by which it applies entries.
     pub level: u32,
     pub term: u64,
-    /// The commit index.
     pub commit: u64,
-    /// The applied index.
     pub applied: u64,
     /// The last index of the log.
     pub last: u64,

@@ -4,6 +4,8 @@
 //! forwarded to the shard manager's primary. After a timeout its outcome is unknown, but an order with an
 //! issuer can be retried, and is executed only once.
 
+#![allow(missing_docs, reason = "some names say it all")]
+
 pub mod recover;
 pub mod secret;
 mod shares;
@@ -65,34 +67,25 @@ pub enum Order {
     /// Dissolve all bundles, so that their slots can move back.
     ForgetTogether,
     /// Cancel a move, if it is not too late.
-    CancelMove {
-        /// The move's id.
-        id: u64,
-    },
+    CancelMove { id: u64 },
     /// Put a node's replicas elsewhere, or let it have some again.
     DrainNode {
-        /// The node.
         node: u64,
         /// Whether it should be empty.
         draining: bool,
     },
     /// Forget a node that has no replicas any more.
-    RemoveNode {
-        /// The node.
-        node: u64,
-    },
+    RemoveNode { node: u64 },
     /// Set how many replicas a shard should have.
     SetReplicas {
         /// The shard's name or number.
         shard: String,
-        /// The target number of replicas.
         replicas: u8,
     },
     /// Hand a shard's primary over, and keep it there.
     TransferPrimary {
         /// The shard's name or number.
         shard: String,
-        /// The node.
         node: u64,
     },
     /// Recover a shard from one replica, after the permanent loss of its majority.
@@ -424,9 +417,7 @@ pub struct Picture {
     pub config: u64,
     /// Whether every slot is where it should be and every shard has its replicas.
     pub settled: bool,
-    /// The nodes.
     pub nodes: Vec<NodePicture>,
-    /// The shards.
     pub shards: Vec<ShardPicture>,
     /// Moves that are open.
     pub moves: Vec<MovePicture>,
@@ -456,7 +447,6 @@ pub struct RecoveryPicture {
 /// A node.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct NodePicture {
-    /// Its id.
     pub node: u64,
     /// `in`, `draining`, `dead` or `damaged`.
     pub state: String,
@@ -466,16 +456,13 @@ pub struct NodePicture {
     pub http: String,
     /// Replicas on it, those of the shard manager not counted.
     pub replicas: usize,
-    /// Its zone.
     pub zone: Option<String>,
 }
 
 /// A shard.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ShardPicture {
-    /// Its number.
     pub shard: u64,
-    /// Its name.
     pub name: String,
     /// `founding`, `serving`, `leaving` or `retired`.
     pub state: String,
@@ -503,7 +490,6 @@ pub struct ConfigQuery {
 /// A numbered config: which shard should have which slots.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ConfigPicture {
-    /// Its number.
     pub number: u64,
     /// Its shards: name, and runs of slots.
     pub shards: Vec<(String, Vec<(u16, u16)>)>,
@@ -531,7 +517,6 @@ impl ConfigPicture {
 /// An open move.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct MovePicture {
-    /// The move's id.
     pub id: u64,
     /// The source shard.
     pub from: Option<u64>,

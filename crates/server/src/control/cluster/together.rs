@@ -32,9 +32,7 @@ pub struct TogetherPicture {
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BundlePicture {
-    /// The slots.
     pub slots: Vec<u16>,
-    /// Their shard.
     pub shard: Option<u64>,
     /// Whether all slots have arrived at the shard.
     pub arrived: bool,

@@ -4,6 +4,8 @@
 //! Nodes and routers report the actual state: leaders, lag and silence. Neither is enough: a dead node
 //! reports nothing, and the shard manager declares it dead only after minutes.
 
+#![allow(missing_docs, reason = "some names say it all")]
+
 pub(super) mod poller;
 mod routers;
 pub(super) mod timeline;
@@ -37,7 +39,6 @@ pub struct Overview {
     pub state: String,
     /// The queried node's version.
     pub version: String,
-    /// The cluster's id.
     pub cluster: Option<String>,
     /// The node that was asked.
     pub node: Option<u64>,
@@ -51,9 +52,7 @@ pub struct Overview {
     pub routers: Vec<RouterView>,
     /// The shard manager's own group.
     pub manager: GroupView,
-    /// The shards.
     pub shards: Vec<ShardView>,
-    /// The nodes.
     pub nodes: Vec<NodeView>,
     /// All slots in order, in runs with the same owner and move target.
     pub slots: Vec<SlotsView>,
@@ -94,7 +93,6 @@ pub struct RouterView {
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeView {
-    /// Its id.
     pub node: u64,
     /// The node's state at the shard manager: `in`, `draining`, `dead` or `damaged`.
     pub state: String,
@@ -110,7 +108,6 @@ pub struct NodeView {
     pub client: String,
     /// Its HTTP interface, with a dashboard of the same cluster.
     pub http: String,
-    /// The process id.
     pub pid: u32,
     /// Milliseconds since its start.
     pub uptime_ms: u64,
@@ -162,7 +159,6 @@ pub struct GroupView {
     pub primary: Option<u64>,
     /// The level by which it applies entries, if a replica answers.
     pub level: Option<u32>,
-    /// The term.
     pub term: u64,
     /// The last entry that is committed.
     pub commit: u64,
@@ -176,7 +172,6 @@ pub struct GroupView {
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ReplicaView {
-    /// Its node.
     pub node: u64,
     /// `primary`, `replica`, or `joining`.
     pub role: String,
@@ -195,9 +190,7 @@ pub struct ReplicaView {
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ShardView {
-    /// Its number.
     pub shard: u64,
-    /// Its name.
     pub name: String,
     /// `founding`, `serving`, `leaving` or `retired`.
     pub state: String,
@@ -205,7 +198,6 @@ pub struct ShardView {
     pub slots: u32,
     /// The target number of slots.
     pub slots_wanted: u32,
-    /// Keys.
     pub keys: u64,
     /// Bytes of keys and values.
     pub bytes: u64,
@@ -218,7 +210,6 @@ pub struct ShardView {
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SlotsView {
-    /// The first slot.
     pub first: u16,
     /// The last slot, inclusive.
     pub last: u16,
@@ -232,7 +223,6 @@ pub struct SlotsView {
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MoveView {
-    /// The move's id.
     pub id: u64,
     /// The source shard.
     pub from: Option<u64>,
@@ -244,7 +234,6 @@ pub struct MoveView {
     pub phase: String,
     /// Whether cancellation was requested.
     pub cancelled: bool,
-    /// Bytes sent.
     pub sent_bytes: u64,
     /// Bytes of the slots.
     pub bytes: u64,

@@ -1,5 +1,7 @@
 //! A node's report on itself: the JSON of `/api/v1/status`.
 
+#![allow(missing_docs, reason = "some names say it all")]
+
 pub mod catch_up;
 pub mod ranges;
 pub mod routing;
@@ -27,7 +29,6 @@ const HOLDS_NO_DATA: &str = "this node holds no data: it is drained or has just 
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeStatus {
-    /// Its id.
     pub node: u64,
     /// How often it was started.
     pub incarnation: u64,
@@ -107,7 +108,6 @@ pub struct NodeStatus {
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PeerStatus {
-    /// The other node.
     pub node: u64,
     /// Milliseconds since it was last heard; if never, since it is known here.
     pub silent_ms: u64,
@@ -183,7 +183,6 @@ pub struct ProcessUsage {
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MoveStatus {
-    /// The move's id.
     pub id: u64,
     /// The source shard.
     pub from: u64,
@@ -243,11 +242,8 @@ impl MoveStatus {
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct GroupStatus {
-    /// The group.
     pub group: u64,
-    /// This replica.
     pub replica: u64,
-    /// Its role.
     pub role: String,
     /// Whether the node still loads this replica's state from its disk.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -259,21 +255,16 @@ pub struct GroupStatus {
     /// The level by which it applies entries.
     #[serde(default = "level_first")]
     pub level: u32,
-    /// The term.
     pub term: u64,
-    /// The commit index.
     pub commit: u64,
-    /// The applied index.
     pub applied: u64,
     /// The last index of the log.
     pub last: u64,
-    /// The term of the last entry.
     pub last_term: u64,
     /// The nodes of its voters, as its log has them.
     pub voters: Vec<u64>,
     /// Whether the group was ever recovered from one replica after losing its majority.
     pub recovered: bool,
-    /// Keys.
     pub keys: u64,
     /// Keys with a time to live.
     pub expiring_keys: u64,
@@ -311,9 +302,7 @@ pub struct GroupStatus {
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FollowerStatus {
-    /// The replica.
     pub replica: u64,
-    /// Its node.
     pub node: u64,
     /// The last entry known to be on its disk.
     pub matched: u64,
@@ -536,9 +525,7 @@ impl NodeStatus {
 pub struct ProcessStatus {
     /// `uninitialised`, `prepared`, `starting` or `started`.
     pub state: String,
-    /// The version of the program.
     pub version: String,
-    /// The process id.
     pub pid: u32,
     /// The cluster's id, if it belongs to one.
     pub cluster: Option<String>,
@@ -590,7 +577,6 @@ impl ProcessStatus {
 /// One node of the cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Member {
-    /// Its id.
     pub node: u64,
     /// The node's advertised addresses.
     pub addresses: Advertised,

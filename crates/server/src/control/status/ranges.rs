@@ -12,7 +12,6 @@ const LABEL_CHARS_MAX: usize = 24;
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RangePicture {
-    /// Its database.
     pub database: u8,
     /// A short name for readers: `i-p`, or `user:1..user:5`.
     pub label: String,
@@ -26,7 +25,6 @@ pub struct RangePicture {
     pub slot: u16,
     /// The shard that has the slot.
     pub shard: u64,
-    /// Keys.
     pub keys: u64,
     /// Bytes of keys and values.
     pub bytes: u64,

@@ -17,7 +17,6 @@ const LATENCY_PLACES: (usize, usize) = (5, 23);
 pub struct Spread {
     /// The number of values.
     pub count: u64,
-    /// The sum of the values.
     pub sum: u64,
     /// Bucket `i` counts values up to `2^i` and above half of that; the last bucket has the rest.
     pub buckets: Vec<u64>,
