@@ -72,7 +72,8 @@ pub(super) enum Moves {
 
 #[derive(Subcommand)]
 pub(super) enum Primary {
-    /// Transfer a shard's primary to a node, and keep the primary there
+    /// Transfer a shard's primary to a node. It stays there unless that node then leads two shards
+    /// more than another
     Transfer {
         /// Name or number of the shard
         shard: String,
