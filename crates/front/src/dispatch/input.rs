@@ -20,8 +20,8 @@ use crate::sentinel::commands::is_common;
 use crate::settings::{LOADING, RESTORER};
 use crate::statistics::Stamp;
 
-const NO_SUBSCRIPTION_LINK: &str = "CLUSTERDOWN no node of the cluster has confirmed that it sends messages to \
-     this router; try again";
+const NO_SUBSCRIPTION_LINK: &str = "CLUSTERDOWN no node of the cluster has confirmed that it sends \
+     messages to this router; try again";
 
 /// Whether a request is a line of HTTP that a web page can make a browser send, with commands behind
 /// it. As in Redis, such a connection ends without a word.

@@ -27,7 +27,7 @@ impl Front {
         // A node names itself until it has heard the others. That is no news for the log.
         let has_settled =
             self.cx.env.now_tick * self.cx.env.config.tick_ms > 2 * seen.down_after_ms;
-        let was_cut_off = sentinel.is_cut_off();
+        let (was_cut_off, was_given_up) = (sentinel.is_cut_off(), sentinel.is_given_up());
         for (channel, text) in sentinel.observe(seen, self.cx.env.wall.get()) {
             self.pubsub
                 .tell_sentinel_clients(&mut self.cx, channel, &text);
@@ -42,9 +42,12 @@ impl Front {
         if !self.cx.env.is_upgrading {
             self.pubsub.send_sentinel_hello(&sentinel.hello());
         }
+        let is_given_up = sentinel.is_given_up();
         if sentinel.is_cut_off() && !was_cut_off {
             // Most clients ask for the master only when they connect.
             self.close_redis_clients();
+        }
+        if is_given_up && !was_given_up {
             // Clients try the next Sentinel after a closed connection, but some give up at a nil or an error.
             let clients = self
                 .cx

@@ -9,6 +9,12 @@
 //! 1. A node is being cut off. It misses the master first, and the third node a moment later.
 //! 2. In between it counts as healthy, and announces itself.
 //! 3. Its subscribers leave a healthy master for a node that cannot serve.
+//!
+//! A healthy master keeps its role until it steps back, and it does that only for a lasting claim. Otherwise:
+//!
+//! 1. The master is cut off. Until it notices, its hellos wait in the sockets.
+//! 2. The others name a new master. The partition heals, and the old hellos arrive.
+//! 3. The old master looks the eldest until its next hello, and all clients move there and back.
 
 pub(crate) mod commands;
 #[cfg(test)]
@@ -100,6 +106,10 @@ pub(crate) struct Sentinel {
     master: Hello,
     seen: Observation,
     seen_at_ms: u64,
+    /// When this node last knew no other one that was healthy for longer.
+    eldest_at_ms: u64,
+    /// When this node was last not cut off.
+    connected_at_ms: u64,
 }
 
 /// A node that is heard, but sends no hello, was restarted without a Sentinel port. Full links drop hellos,
@@ -137,6 +147,8 @@ impl Sentinel {
                 down_after_ms: 0,
             },
             seen_at_ms: 0,
+            eldest_at_ms: 0,
+            connected_at_ms: 0,
         }
     }
 
@@ -201,6 +213,9 @@ impl Sentinel {
             .unwrap_or(now_ms);
         self.own.healthy_since_ms = (seen.health == Health::Healthy).then_some(since_ms);
         (self.seen, self.seen_at_ms) = (seen, now_ms);
+        if !self.is_cut_off() {
+            self.connected_at_ms = now_ms;
+        }
         self.others
             .retain(|node, _| self.seen.silent_ms.contains_key(node));
         for (node, (hello, heard_ms)) in &mut self.others {
@@ -218,13 +233,36 @@ impl Sentinel {
             .chain([&self.own])
             .filter(|node| node.healthy_since_ms.is_some());
         let eldest = healthy.min_by_key(|node| (node.healthy_since_ms, node.node));
-        let next = eldest.unwrap_or(&self.own).clone();
+        let eldest = eldest.unwrap_or(&self.own).clone();
+        if eldest.node == self.own.node {
+            self.eldest_at_ms = now_ms;
+        }
+        let next = self.master_that_stays(now_ms).cloned().unwrap_or(eldest);
         self.own.vote = Some(next.node);
         // A node names itself from its start, and needs no majority to step back.
         let is_free = [next.node, self.own.node].contains(&self.master.node);
         if !self.is_cut_off() && (is_free || self.has_majority_against_master()) {
             self.master = next;
         }
+    }
+
+    /// The present master, if it is healthy and does not step back. A node that has just become healthy steps
+    /// back at once.
+    fn master_that_stays(&self, now_ms: u64) -> Option<&Hello> {
+        if self.master.node != self.own.node {
+            let (master, _) = self.others.get(&self.master.node)?;
+            let stays = master.healthy_since_ms.is_some() && master.vote == Some(master.node);
+            return stays.then_some(master);
+        }
+        let is_recent = |ms: u64| now_ms.saturating_sub(ms) < self.seen.down_after_ms;
+        (!is_recent(self.own.healthy_since_ms?) && is_recent(self.eldest_at_ms))
+            .then_some(&self.own)
+    }
+
+    /// Whether this node has been cut off for so long that the others name another master. A client that
+    /// asked them earlier would be sent back here, and rueidis then waits for its unanswered writes.
+    pub(crate) fn is_given_up(&self) -> bool {
+        self.seen_at_ms.saturating_sub(self.connected_at_ms) > self.seen.down_after_ms / 2
     }
 
     /// Whether most voters were heard just now, and do not vote for the present master.

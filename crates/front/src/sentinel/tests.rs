@@ -36,8 +36,13 @@ impl Three {
 
     /// Two seconds, in which a node without health is frozen. Gives what the third node publishes.
     fn run(&mut self, health: [Option<Health>; 3]) -> Vec<String> {
+        self.run_for(60, health)
+    }
+
+    /// The same for so many steps of 33 ms.
+    fn run_for(&mut self, steps: usize, health: [Option<Health>; 3]) -> Vec<String> {
         let mut switches = Vec::new();
-        for at in (0..3).cycle().take(60) {
+        for at in (0..3).cycle().take(steps) {
             self.now_ms += 33;
             let Some(health) = health[at] else { continue };
             let others = [(at + 1) % 3, (at + 2) % 3];
@@ -80,6 +85,39 @@ fn a_master_is_replaced_once_and_does_not_come_back() {
         assert_eq!(three.run([trouble, HEALTHY, HEALTHY]), ["m ::1 1 ::1 2"]);
         assert_eq!(three.run([HEALTHY; 3]), [""; 0]);
         assert_eq!(three.masters(), [2; 3]);
+    }
+}
+
+#[test]
+fn a_late_hello_of_a_replaced_master_moves_no_client() {
+    let mut three = Three::new();
+    let late = three.nodes[0].hello();
+    assert_eq!(three.run([None, HEALTHY, HEALTHY]), ["m ::1 1 ::1 2"]);
+    for at in [1, 2] {
+        three.heard_ms[at][0] = three.now_ms;
+        three.nodes[at].hear(late.as_bytes(), three.now_ms);
+    }
+    assert_eq!(three.run_for(9, [None, HEALTHY, HEALTHY]), [""; 0]);
+    assert_eq!(three.masters()[1..], [2; 2]);
+    assert_eq!(three.run([HEALTHY; 3]), [""; 0]);
+    assert_eq!(three.masters(), [2; 3]);
+}
+
+#[test]
+fn a_master_steps_back_for_an_elder_that_has_noticed_nothing() {
+    let mut three = Three::new();
+    three.run([None, HEALTHY, HEALTHY]);
+    three.nodes[0].seen_at_ms = three.now_ms;
+    assert_eq!(three.run([HEALTHY; 3]), ["m ::1 2 ::1 1"]);
+    assert_eq!(three.masters(), [1; 3]);
+}
+
+#[test]
+fn a_cut_off_node_gives_the_others_time_to_switch() {
+    let mut three = Three::new();
+    for (steps, is_given_up) in [(9, false), (12, true)] {
+        three.run_for(steps, [Some(Health::CutOff), HEALTHY, HEALTHY]);
+        assert_eq!(three.nodes[0].is_given_up(), is_given_up);
     }
 }
 
