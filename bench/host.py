@@ -64,6 +64,10 @@ def thread_seconds(pid: int) -> defaultdict[str, float]:
     return seconds
 
 
+def resident_bytes(pid: int) -> int:
+    return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+
+
 def peak_memory_bytes(pid: int) -> int:
     """The most resident memory of a process since its start or `reset_peak_memory`; 0 if the process has ended."""
     with suppress(FileNotFoundError, ProcessLookupError):

@@ -1,12 +1,16 @@
 //! Hashes, lists, sets, sorted sets and streams: five ways to use one tree.
 //!
-//! | type | an element's key | its value | order |
+//! | type | an element's [encoded](encoding) key | its value | order |
 //! |---|---|---|---|
 //! | list | - | the element | as the client made it |
 //! | set | hash 4, member | - | as they came ([`order`]); if many, of the hash, then the member |
 //! | hash | hash 4, field | the value, perhaps with a deadline | likewise |
 //! | sorted set | score 8, member | - | of the score, then the member |
 //! | stream | id, or what [`stream`] says | fields with values | of the id, then all else |
+//!
+//! The encoding is a stored format, and decides hashes and logical sizes. In memory the elements are *packed*
+//! instead: integers as numbers, no hashes in small collections, and a stream's names once for each leaf.
+//! Commands see neither, but [`Element`]s.
 //!
 //! Like the hash of keys, the hash of members is keyed with the cluster's secret. So the order is the same on
 //! every replica, a scan's cursor outlives failovers and moves, and no client can craft collisions.
@@ -20,32 +24,46 @@
 #![allow(missing_docs, reason = "some names say it all")]
 
 mod edit;
+mod element;
+pub mod encoding;
 mod fields;
 mod kind;
+mod members;
 pub mod order;
 pub mod score;
 pub mod stream;
 pub(crate) mod tree;
+mod word;
 
 use std::collections::VecDeque;
 use std::fmt;
 
-use crate::collection::tree::{Node, Splice, Tree, splices};
 use crate::hash::{self, Weight};
 use crate::position::Locator;
+use encoding::Records;
+use tree::{Node, Splice, Sums, Tree, splices};
 
-pub use crate::collection::tree::{Element, Elements, LEAF_ELEMENTS_MAX, Range, Row, put};
 pub use crate::position::HASH_BYTES;
 pub use edit::{Edit, Lifetime};
+pub use element::{Element, Rank};
+pub use encoding::put;
 pub use fields::Fields;
 pub use kind::Kind;
 pub use order::Finder;
+pub use tree::{PIECE_ELEMENTS_MAX, Range, Row};
+pub use word::{Word, WordBytes};
 
 /// The element limit of a small collection; `SMALL_BYTES_MAX` is the byte limit. A small collection is
 /// scanned in one step regardless of COUNT, and searched linearly where its order does not help. Redis treats
 /// its compact encodings the same way, up to the same number.
 pub const SMALL_ELEMENTS_MAX: u64 = 128;
 pub(crate) const SMALL_BYTES_MAX: u64 = 16 * 1024;
+
+/// What stands before the leaf of a collection that lies beside its key: `| hash 8 | count 1 | bytes 2 |`.
+const INLINE_SUMS_BYTES: usize = 11;
+
+/// The memory that holds the trees of any other collection, beyond that of an inline one.
+const HOLDER_BYTES: u64 = 256;
 
 /// An owned collection. Cloning only increments reference counts.
 #[derive(Clone, Debug)]
@@ -60,20 +78,32 @@ pub struct Collection {
 #[derive(Clone, Copy)]
 pub struct CollectionRef<'a> {
     kind: Kind,
-    elements: Row<'a>,
-    index: Option<Row<'a>>,
+    stored: Stored<'a>,
+}
+
+#[derive(Clone, Copy)]
+enum Stored<'a> {
+    /// The parts from [`Collection::as_inline`], or nothing.
+    Inline(&'a [u8]),
+    Trees(&'a Collection),
 }
 
 impl Collection {
     /// An empty collection. No key holds one for longer than a command, except in a slot that is moving.
     pub(crate) fn new(kind: Kind) -> Self {
-        Self::of_leaf(kind, &[])
-    }
-
-    pub(crate) fn of_leaf(kind: Kind, leaf: &[u8]) -> Self {
         Self {
             kind,
-            elements: Tree::of_leaf(leaf),
+            elements: Tree::new(kind.layout().form),
+            index: None,
+        }
+    }
+
+    /// Copies a collection that lies beside its key.
+    pub(crate) fn of_inline(kind: Kind, inline: &[u8]) -> Self {
+        let elements = Tree::of_row(CollectionRef::of_inline(kind, inline).row());
+        Self {
+            kind,
+            elements,
             index: None,
         }
     }
@@ -82,17 +112,22 @@ impl Collection {
         self.kind
     }
 
-    /// The leaf, if the collection is a single leaf without an index.
-    pub(crate) fn as_leaf(&self) -> Option<&[u8]> {
-        let leaf = self.elements.as_leaf()?;
-        self.index.is_none().then_some(leaf)
+    /// The sums and the leaf of a collection that is nothing else.
+    pub(crate) fn as_inline(&self) -> Option<([u8; INLINE_SUMS_BYTES], &[u8])> {
+        let is_plain = self.index.is_none() && self.elements.form() == self.kind.layout().form;
+        let leaf = self.elements.as_leaf().filter(|_| is_plain)?;
+        let (sums, mut head) = (self.elements.row().sums(), [0; INLINE_SUMS_BYTES]);
+        head[..8].copy_from_slice(&sums.hash.to_le_bytes());
+        head[8] = sums.count.try_into().ok()?;
+        head[9..].copy_from_slice(&u16::try_from(sums.bytes).ok()?.to_le_bytes());
+        Some((head, leaf))
     }
 
+    #[inline]
     pub(crate) fn view(&self) -> CollectionRef<'_> {
         CollectionRef {
             kind: self.kind,
-            elements: self.elements.row(),
-            index: self.index.as_ref().map(Tree::row),
+            stored: Stored::Trees(self),
         }
     }
 
@@ -111,27 +146,24 @@ impl Collection {
 
     /// Verifies the invariants; O(n), for tests.
     pub(crate) fn check(&self, locator: &Locator, must_be_whole: bool) {
-        self.elements.check();
-        let view = self.view();
+        self.elements.check(locator);
+        let (view, mut encoded) = (self.view(), Vec::new());
         if must_be_whole {
             assert!(view.is_whole(), "a part of a collection");
             (self.kind.layout().check)(view);
         }
-        assert!(view.fits(locator, 0, view.len(), &[]));
-        if view.is_listed() {
-            assert!(view.stays_sound(0, 0, &[]), "a member twice");
-        } else if let Some(in_order) = self.kind.layout().in_order {
-            let is_ordered = (view.elements.iter()).is_sorted_by(|one, next| in_order(*one, *next));
-            assert!(is_ordered, "the order of keys");
-        }
-        self.index.iter().for_each(Tree::check);
-        view.check_deadlines();
+        view.row().encode(0, view.len(), locator, &mut encoded);
+        assert_eq!(encoded.len() as u64, view.row().bytes());
+        assert!(CollectionRef::empty(self.kind).fits(locator, 0, 0, &encoded));
+        let is_by_hash = matches!(self.kind, Kind::Hash | Kind::Set) && !view.is_listed();
+        assert!(!is_by_hash || self.elements.form().has_hashes());
+        self.index.iter().for_each(|index| index.check(locator));
+        view.check_deadlines(locator);
         if let Some(members) = view.members() {
             assert_eq!(members.len(), view.len());
-            for element in view.elements.iter() {
-                let member = locator.member(score::member_of(element));
-                let found = members.find(&member).expect("a member of the index");
-                assert_eq!(found.value, score::indexed(element));
+            for element in view.row().iter() {
+                let found = view.score_of(locator, &element.member());
+                assert_eq!(found, Some(score::score_of(&element)));
             }
         }
         let needs_members = self.kind == Kind::SortedSet && !view.is_small();
@@ -150,20 +182,14 @@ impl Eq for Collection {}
 impl<'a> CollectionRef<'a> {
     #[must_use]
     pub const fn empty(kind: Kind) -> CollectionRef<'static> {
-        CollectionRef {
-            kind,
-            elements: Row::EMPTY,
-            index: None,
-        }
+        CollectionRef::of_inline(kind, &[])
     }
 
-    /// Borrows a leaf as a collection. [`put`] must have written it, and [`Self::fits`] must accept it.
-    pub const fn of_leaf(kind: Kind, leaf: &'a [u8]) -> Self {
-        Self {
-            kind,
-            elements: Row::of_leaf(leaf),
-            index: None,
-        }
+    /// Borrows the parts from [`Collection::as_inline`], one behind the other.
+    #[inline]
+    pub(crate) const fn of_inline(kind: Kind, inline: &'a [u8]) -> Self {
+        let stored = Stored::Inline(inline);
+        Self { kind, stored }
     }
 
     #[must_use]
@@ -175,13 +201,13 @@ impl<'a> CollectionRef<'a> {
     #[must_use]
     #[inline]
     pub fn len(self) -> u64 {
-        self.elements.len()
+        self.row().len()
     }
 
     #[must_use]
     #[inline]
     pub fn is_empty(self) -> bool {
-        self.elements.is_empty()
+        self.row().is_empty()
     }
 
     /// Whether enough elements have arrived for commands to use the collection.
@@ -192,32 +218,68 @@ impl<'a> CollectionRef<'a> {
     /// The elements in order.
     #[inline]
     pub fn row(self) -> Row<'a> {
-        self.elements
+        let inline = match self.stored {
+            Stored::Trees(collection) => return collection.elements.row(),
+            Stored::Inline(inline) => inline,
+        };
+        let (sums, leaf) = match inline.split_first_chunk::<INLINE_SUMS_BYTES>() {
+            Some((&[hash @ .., count, low, high], leaf)) => {
+                let sums = Sums {
+                    count: count.into(),
+                    bytes: u16::from_le_bytes([low, high]).into(),
+                    hash: u64::from_le_bytes(hash),
+                };
+                (sums, leaf)
+            }
+            None => (Sums::NONE, inline),
+        };
+        Row::of_leaf(self.kind.layout().form, leaf, sums)
+    }
+
+    #[inline]
+    fn index(self) -> Option<Row<'a>> {
+        match self.stored {
+            Stored::Trees(collection) => collection.index.as_ref().map(Tree::row),
+            Stored::Inline(_) => None,
+        }
     }
 
     /// A sorted set's index from members to scores, in hash order, if it has one.
     pub fn members(self) -> Option<Row<'a>> {
-        self.index.filter(|_| self.kind == Kind::SortedSet)
+        self.index().filter(|_| self.kind == Kind::SortedSet)
     }
 
     /// Whether a scan returns the whole collection. This depends on the elements, never on the tree's shape.
+    #[inline]
     pub fn is_small(self) -> bool {
-        let sums = self.elements.sums();
+        let sums = self.row().sums();
         sums.count <= SMALL_ELEMENTS_MAX && sums.bytes <= SMALL_BYTES_MAX
     }
 
-    /// The size that counts towards memory limits.
+    /// The size that is the same on every replica: see `Keyspace::logical_bytes`.
     pub fn logical_bytes(self) -> u64 {
         self.weight().bytes
     }
 
     /// The collection's share of the hash and the bytes of its key.
     pub(crate) fn weight(self) -> Weight {
-        let sums = self.elements.sums();
+        let sums = self.row().sums();
         let has_members = self.kind == Kind::SortedSet && !self.is_small();
+        let bytes = sums.bytes * if has_members { 2 } else { 1 } + self.deadlines().bytes();
+        let memory_bytes = match self.stored {
+            Stored::Inline(inline) => inline.len() as u64,
+            Stored::Trees(Collection {
+                elements, index, ..
+            }) => {
+                HOLDER_BYTES
+                    + elements.memory_bytes()
+                    + index.as_ref().map_or(0, Tree::memory_bytes)
+            }
+        };
         Weight {
             hash: hash::numbers([sums.count, sums.hash]),
-            bytes: sums.bytes * if has_members { 2 } else { 1 } + self.deadlines().bytes(),
+            bytes,
+            saved_bytes: bytes.saturating_sub(memory_bytes),
         }
     }
 
@@ -243,38 +305,40 @@ impl<'a> CollectionRef<'a> {
         let Some(end) = place.checked_add(removed).filter(|end| *end <= len) else {
             return false;
         };
-        if !crate::collection::tree::are_elements(fresh, self.kind == Kind::Hash) {
+        if !encoding::are_elements(fresh, self.kind == Kind::Hash) {
             return false;
         }
         let layout = self.kind.layout();
-        if !Elements::new(fresh).all(|element| (layout.is_element)(locator, element)) {
+        if !Records::new(fresh).all(|record| (layout.is_element)(locator, record)) {
             return false;
         }
         let Some(in_order) = layout.in_order else {
             return true;
         };
         if self.is_listed() {
-            return self.stays_sound(place, end, fresh);
+            return self.stays_sound(locator, place, end, fresh);
         }
-        let before = (place.checked_sub(1)).and_then(|place| self.elements.get(place));
-        let elements = before.into_iter().chain(Elements::new(fresh));
-        (elements.chain(self.elements.get(end))).is_sorted_by(|one, next| in_order(*one, *next))
+        let (row, mut before, mut behind) = (self.row(), Vec::new(), Vec::new());
+        row.encode(place.saturating_sub(1), place, locator, &mut before);
+        row.encode(end, end + 1, locator, &mut behind);
+        let parts = [&before[..], fresh, &behind[..]].into_iter();
+        (parts.flat_map(Records::new)).is_sorted_by(|one, next| in_order(*one, *next))
     }
 }
 
 /// Whether untrusted elements are a whole stream: ordered, and consistent with each other.
-pub fn is_stream(locator: &Locator, leaf: &[u8]) -> bool {
-    if !CollectionRef::empty(Kind::Stream).fits(locator, 0, 0, leaf) {
+pub fn is_stream(locator: &Locator, encoded: &[u8]) -> bool {
+    if !CollectionRef::empty(Kind::Stream).fits(locator, 0, 0, encoded) {
         return false;
     }
     let mut edit = Edit::new(Collection::new(Kind::Stream), locator);
-    edit.splice(0, 0, leaf);
+    edit.splice(0, 0, encoded);
     edit.view().as_stream().is_sound()
 }
 
 impl PartialEq for CollectionRef<'_> {
     fn eq(&self, other: &Self) -> bool {
-        self.kind == other.kind && self.elements == other.elements
+        self.kind == other.kind && self.row() == other.row()
     }
 }
 
@@ -282,15 +346,18 @@ impl Eq for CollectionRef<'_> {}
 
 impl fmt::Debug for CollectionRef<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut list = f.debug_list();
-        for element in self.elements.iter() {
-            list.entry(&(
-                element.key.escape_ascii().to_string(),
-                element.value.escape_ascii().to_string(),
-                element.deadline,
-            ));
-        }
-        list.finish()
+        let shown = |one: Element<'_>| {
+            let (name, value) = (one.member(), one.value.bytes());
+            // Equal collections look alike, whether or not they store hashes.
+            let rank = match one.rank {
+                Rank::Hash(_) => Rank::None,
+                rank => rank,
+            };
+            format!("{rank:?} {name:?} {value:?} {:?}", one.deadline)
+        };
+        f.debug_list()
+            .entries(self.row().iter().map(shown))
+            .finish()
     }
 }
 

@@ -3,7 +3,7 @@
 //! A key is expired exactly when the logged clock has passed its deadline. Every read, scan, count and
 //! version makes that comparison, so replicas agree. The same holds for the fields of a hash.
 
-use std::collections::BTreeMap;
+mod moments;
 
 use kvorum_base::name::{DATABASES, database_of};
 use kvorum_base::{Slot, UnixMillis};
@@ -11,6 +11,7 @@ use kvorum_base::{Slot, UnixMillis};
 use crate::limits::CLOCK_WAVER_MS_MAX;
 use crate::position::Position;
 use crate::storage::{Directory, Due, Entry, Item, StoredKey};
+use moments::Moments;
 
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Clock {
@@ -56,9 +57,6 @@ impl Clock {
     }
 }
 
-/// The number of keys for each deadline and position: more than one only if hashes collide.
-type Moments = BTreeMap<(UnixMillis, Position), u32>;
-
 /// The deadlines of the served, unlocked keys. Derived, so no snapshot has it.
 #[derive(Default, PartialEq, Eq, Debug)]
 pub(crate) struct Deadlines {
@@ -86,13 +84,13 @@ impl Deadlines {
 
     /// The earliest deadline of any key or field.
     pub(crate) fn next(&self) -> Option<UnixMillis> {
-        let firsts = [self.at.first_key_value(), self.fields.first_key_value()];
-        firsts.iter().flatten().map(|((end, _), _)| *end).min()
+        let firsts = [self.at.first(), self.fields.first()];
+        firsts.iter().flatten().map(|(end, _)| *end).min()
     }
 
     #[inline]
     pub(crate) fn any_expired(&self, clock: UnixMillis) -> bool {
-        (self.at.first_key_value()).is_some_and(|((deadline, _), _)| *deadline < clock)
+        (self.at.first()).is_some_and(|(deadline, _)| deadline < clock)
     }
 
     /// The key that expired first.
@@ -130,10 +128,10 @@ impl Deadlines {
 
     /// The first deadline of any key from a moment on, and the first of any field.
     pub(crate) fn next_from(&self, moment: UnixMillis) -> Due {
-        let next = self.at.range((moment, Position(0))..).next();
+        let next = self.at.first_from((moment, Position(0)));
         Due {
-            key: next.map(|((deadline, _), _)| *deadline),
-            first_field: self.fields.keys().next().map(|(deadline, _)| *deadline),
+            key: next.map(|(deadline, _)| deadline),
+            first_field: self.fields.first().map(|(deadline, _)| deadline),
             last_field: None,
         }
     }
@@ -141,11 +139,8 @@ impl Deadlines {
     /// The number of expired keys at matching positions. O(expired keys), which removal keeps small unless
     /// very many keys end at once.
     pub(crate) fn passed_where(&self, clock: UnixMillis, is_in: impl Fn(Position) -> bool) -> u64 {
-        self.at
-            .range(..(clock, Position(0)))
-            .filter(|((_, at), _)| is_in(*at))
-            .map(|(_, &count)| u64::from(count))
-            .sum()
+        let passed = self.at.iter().take_while(|(end, _)| *end < clock);
+        passed.filter(|(_, at)| is_in(*at)).count() as u64
     }
 
     pub(crate) fn change(&mut self, at: Position, name: &[u8], old: Due, new: Due) {
@@ -157,15 +152,12 @@ impl Deadlines {
 
     /// Frees up to `limit` items of an index that is garbage.
     pub(crate) fn discard(&mut self, limit: usize) {
-        for _ in 0..limit {
-            if self.at.pop_first().is_none() && self.fields.pop_first().is_none() {
-                break;
-            }
-        }
+        self.at.discard(limit);
+        self.fields.discard(limit);
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.at.is_empty() && self.fields.is_empty()
+        self.at.first().is_none() && self.fields.first().is_none()
     }
 }
 
@@ -174,16 +166,11 @@ fn shift(moments: &mut Moments, at: Position, old: Option<UnixMillis>, new: Opti
         return;
     }
     if let Some(deadline) = old {
-        let count = moments.get_mut(&(deadline, at)).unwrap_or_else(|| {
-            panic!("the deadline {deadline} at {at:?} is not in the index");
-        });
-        *count -= 1;
-        if *count == 0 {
-            moments.remove(&(deadline, at));
-        }
+        let was_there = moments.remove((deadline, at));
+        assert!(was_there, "{deadline} at {at:?} is not in the index");
     }
     if let Some(deadline) = new {
-        *moments.entry((deadline, at)).or_insert(0) += 1;
+        moments.insert((deadline, at));
     }
 }
 
@@ -194,7 +181,7 @@ fn first_due<'a>(
     clock: UnixMillis,
     deadline_of: fn(Due) -> Option<UnixMillis>,
 ) -> Option<StoredKey<'a>> {
-    let (deadline, at) = *moments.keys().next().filter(|(end, _)| *end < clock)?;
+    let (deadline, at) = moments.first().filter(|(end, _)| *end < clock)?;
     let found = (keys.between(at, at)).find(|item| deadline_of(item.value.due()) == Some(deadline));
     assert!(found.is_some(), "no key at {at:?} is due");
     found.map(StoredKey)

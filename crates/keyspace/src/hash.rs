@@ -20,14 +20,28 @@ const KEYS: [u64; 4] = [
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Weight {
     pub(crate) hash: u64,
+    /// The logical size.
     pub(crate) bytes: u64,
+    /// By how much it is smaller in memory. Replicas may differ in this.
+    pub(crate) saved_bytes: u64,
 }
 
 impl Weight {
+    /// For data that is not packed.
+    #[inline]
+    pub(crate) fn of(hash: u64, bytes: u64) -> Self {
+        Self {
+            hash,
+            bytes,
+            saved_bytes: 0,
+        }
+    }
+
     pub(crate) fn plus(self, other: Self) -> Self {
         Self {
             hash: self.hash.wrapping_add(other.hash),
             bytes: self.bytes + other.bytes,
+            saved_bytes: self.saved_bytes + other.saved_bytes,
         }
     }
 }

@@ -65,6 +65,8 @@ pub enum Rule {
     RemoteKeys,
     /// An entry removes expired data before its commands, and then as much as they have added.
     ExpiryKeepsPace,
+    /// Memory limits count collections at their packed size.
+    PackedSizes,
 }
 
 impl Rule {
@@ -92,7 +94,7 @@ impl Rule {
             | Self::Receipts
             | Self::Eviction
             | Self::AsksInTerm => 3,
-            Self::RemoteKeys | Self::ExpiryKeepsPace => 4,
+            Self::RemoteKeys | Self::ExpiryKeepsPace | Self::PackedSizes => 4,
         };
         level >= since
     }

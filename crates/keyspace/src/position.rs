@@ -13,7 +13,7 @@ use siphasher::sip::SipHasher13;
 /// The name of a key: its database and the key itself.
 pub type Name = std::sync::Arc<[u8]>;
 
-/// How many bytes of an element's key are its member's hash.
+/// How many bytes of a record's key are its member's hash.
 pub const HASH_BYTES: usize = 4;
 
 /// How many low bits of a position are hash; the others are the slot.
@@ -110,13 +110,14 @@ impl Locator {
         }
     }
 
-    /// A member of a collection as it stands there: its hash, then itself.
+    /// The hash that orders the members of a large collection.
+    pub fn member_hash(&self, member: &[u8]) -> u32 {
+        (self.hasher.hash(member) >> (u64::BITS - u32::BITS)) as u32
+    }
+
+    /// The key of a member's record: its hash, then itself.
     pub fn member(&self, member: &[u8]) -> Vec<u8> {
-        let hash = (self.hasher.hash(member) >> (u64::BITS - u32::BITS)) as u32;
-        let mut key = Vec::with_capacity(HASH_BYTES + member.len());
-        key.extend_from_slice(&hash.to_be_bytes());
-        key.extend_from_slice(member);
-        key
+        [&self.member_hash(member).to_be_bytes(), member].concat()
     }
 
     /// A number that nobody can foresee without the secret.

@@ -1,15 +1,22 @@
 //! Changing a collection.
 //!
 //! Every change is a splice of the elements. Only this module keeps the index in step with them.
-
-use std::collections::BTreeMap;
+//!
+//! The counted work decides where a script is stopped. So it follows from the encoded elements alone, never
+//! from how they are stored.
 
 use kvorum_base::UnixMillis;
 
-use super::{Collection, CollectionRef, Finder, Kind, SMALL_ELEMENTS_MAX, fields, order, score};
-use crate::collection::tree::{Element, Elements, Node, Tree, put};
-use crate::limits::{PASSED_UNITS, PLACE_UNITS, SPLICE_UNITS};
+use super::encoding::{DEADLINE_BYTES, Records, encoded_len};
+use super::stream::packing;
+use super::tree::{Elements, Form, Node, Tools};
+use super::{Collection, CollectionRef, Element, Finder, HASH_BYTES, Kind, Rank, Word};
+use super::{SMALL_ELEMENTS_MAX, fields, members, score};
+use crate::limits::{LISTED_BYTES_MAX, PASSED_UNITS, PLACE_UNITS, SPLICE_UNITS};
 use crate::position::Locator;
+
+/// How many new elements are unpacked at a time: one splice may bring millions.
+const ELEMENTS_AT_ONCE: usize = 4096;
 
 /// Removing more than `1 / REBUILD_PART` of a sorted set at once rebuilds its index: inserting a member takes
 /// about as long as removing one.
@@ -41,14 +48,12 @@ impl Lifetime {
 #[derive(Debug)]
 pub struct Edit<'a> {
     collection: Collection,
-    locator: &'a Locator,
+    tools: Tools<'a>,
     /// Whether a listed collection keeps insertion order.
     keeps_order: bool,
     /// Fields that have expired at this time count as absent.
     clock: UnixMillis,
     finder: Finder,
-    /// Large dropped subtrees.
-    garbage: Vec<Node>,
     is_changed: bool,
     /// The work of the changes, in units of about a nanosecond.
     spent: u64,
@@ -58,11 +63,10 @@ impl<'a> Edit<'a> {
     pub(crate) fn new(collection: Collection, locator: &'a Locator) -> Self {
         Self {
             collection,
-            locator,
+            tools: Tools::new(locator),
             keeps_order: false,
             clock: UnixMillis::ZERO,
             finder: Finder::default(),
-            garbage: Vec::new(),
             is_changed: false,
             spent: 0,
         }
@@ -88,7 +92,7 @@ impl<'a> Edit<'a> {
 
     /// The collection, its garbage, and whether anything changed.
     pub(crate) fn finish(self) -> (Collection, Vec<Node>, bool) {
-        (self.collection, self.garbage, self.is_changed)
+        (self.collection, self.tools.garbage, self.is_changed)
     }
 
     /// The collection with the changes so far.
@@ -102,61 +106,121 @@ impl<'a> Edit<'a> {
         self.is_changed = true;
     }
 
-    /// Replaces `removed` elements at `place` by the leaf-encoded `fresh`. In an ordered collection the
-    /// caller must keep the order.
+    /// Replaces `removed` elements at `place` by [encoded](super::encoding) ones. In an ordered collection
+    /// the caller must keep the order.
     pub fn splice(&mut self, place: u64, removed: u64, fresh: &[u8]) {
-        if removed == 0 && fresh.is_empty() {
-            return;
+        let (form, bytes) = (self.collection.elements.form(), fresh.len() as u64);
+        if fresh.is_empty() {
+            self.splice_elements(place, removed, &[], 0);
+        } else if form == Form::Stream {
+            let packed = packing::packed(fresh);
+            self.splice_many(place, removed, Elements::new(form, &packed), bytes);
+        } else {
+            let elements = Records::new(fresh).map(|record| form.decode(record));
+            self.splice_many(place, removed, elements, bytes);
         }
+    }
+
+    /// As [`Self::splice`], with elements whose encoding has so many bytes.
+    pub(super) fn splice_elements(
+        &mut self,
+        place: u64,
+        removed: u64,
+        fresh: &[Element<'_>],
+        bytes: u64,
+    ) {
+        if removed > 0 || !fresh.is_empty() {
+            let before = self.begin(removed);
+            self.apply(place, removed, fresh);
+            self.end(before, removed, bytes);
+        }
+    }
+
+    fn splice_many<'e>(
+        &mut self,
+        place: u64,
+        removed: u64,
+        mut fresh: impl Iterator<Item = Element<'e>>,
+        bytes: u64,
+    ) {
+        let before = self.begin(removed);
+        let (mut some, mut at) = (Vec::with_capacity(SMALL_ELEMENTS_MAX as usize), place);
+        loop {
+            some.clear();
+            some.extend(fresh.by_ref().take(ELEMENTS_AT_ONCE));
+            self.apply(at, if at == place { removed } else { 0 }, &some);
+            at += some.len() as u64;
+            if some.len() < ELEMENTS_AT_ONCE {
+                return self.end(before, removed, bytes);
+            }
+        }
+    }
+
+    /// Begins a splice. Returns the length, and whether an index will count as new.
+    #[inline]
+    fn begin(&mut self, removed: u64) -> (u64, bool) {
         self.is_changed = true;
         self.finder = Finder::default();
-        if self.collection.kind == Kind::Hash {
-            let Collection {
-                elements, index, ..
-            } = &mut self.collection;
-            let gone = elements.row().range(place, place + removed);
-            let indexed = fields::follow(index, gone, fresh, &mut self.garbage);
-            elements.splice(place, removed, fresh, &mut self.garbage);
-            self.spent += (1 + indexed) * SPLICE_UNITS + fresh.len() as u64;
-            return;
-        }
-        let before = self.view();
-        let (len, was_small) = (before.len(), before.is_small());
+        let (len, was_small) = (self.view().len(), self.view().is_small());
         // Removing a million members from the index one by one would take seconds. The index is derived, so
         // drop it and rebuild it from the remaining members.
         let is_much = removed > SMALL_ELEMENTS_MAX && removed > len / REBUILD_PART;
-        if is_much && let Some(members) = self.collection.index.take() {
-            members.into_garbage(&mut self.garbage);
+        if is_much
+            && self.collection.kind == Kind::SortedSet
+            && let Some(members) = self.collection.index.take()
+        {
+            members.into_garbage(&mut self.tools.garbage);
         }
-        if let Some(members) = &mut self.collection.index {
+        (len, was_small || is_much)
+    }
+
+    fn apply(&mut self, place: u64, removed: u64, fresh: &[Element<'_>]) {
+        let Collection {
+            kind,
+            elements,
+            index,
+        } = &mut self.collection;
+        let gone = elements.row().range(place, place + removed);
+        if *kind == Kind::Hash {
+            self.spent += fields::follow(index, gone, fresh, &mut self.tools) * SPLICE_UNITS;
+        } else if let Some(index) = index {
+            members::follow(index, gone, fresh, &mut self.tools);
+        }
+        elements.splice(place, removed, fresh, &mut self.tools);
+        if matches!(kind, Kind::Hash | Kind::Set) {
+            self.maybe_repack();
+        }
+    }
+
+    /// Stores the hashes of members once the collection is not listed, and drops them well below that size.
+    fn maybe_repack(&mut self) {
+        let (row, form) = (self.view().row(), self.collection.elements.form());
+        let is_short = row.len() <= SMALL_ELEMENTS_MAX && row.bytes() <= LISTED_BYTES_MAX / 2;
+        let needs_hashes = !self.view().is_listed() || form.has_hashes() && !is_short;
+        if needs_hashes != form.has_hashes() {
+            (self.collection.elements).repack(form.with_hashes(needs_hashes), &mut self.tools);
+        }
+    }
+
+    #[inline]
+    fn end(&mut self, (len, is_index_new): (u64, bool), removed: u64, bytes: u64) {
+        self.spent += SPLICE_UNITS + bytes;
+        if self.collection.kind != Kind::SortedSet {
+            return;
+        }
+        let (after, is_small) = (self.view().len(), self.view().is_small());
+        // The index is built once the set is not small, and dropped only well below that size.
+        if !is_small && self.collection.index.is_none() {
             let row = self.collection.elements.row();
-            for element in row.range(place, place + removed) {
-                let member = self.locator.member(score::member_of(element));
-                if let Ok(at) = members.row().search(&member) {
-                    members.splice(at, 1, &[], &mut self.garbage);
-                }
-            }
-            for element in Elements::new(fresh) {
-                let member = self.locator.member(score::member_of(element));
-                let mut indexed = Vec::new();
-                put(&mut indexed, &member, score::indexed(element));
-                let (Ok(at) | Err(at)) = members.row().search(&member);
-                members.splice(at, 0, &indexed, &mut self.garbage);
-            }
+            self.collection.index = Some(members::index_of(row, &mut self.tools));
+        } else if is_small && after <= SMALL_ELEMENTS_MAX / 2 {
+            self.collection.index = None;
         }
-        let elements = &mut self.collection.elements;
-        elements.splice(place, removed, fresh, &mut self.garbage);
-        self.spent += SPLICE_UNITS + fresh.len() as u64;
-        if self.collection.kind == Kind::SortedSet {
-            self.maybe_index();
-            let after = self.view();
-            // Charge by the elements alone: replicas may differ in whether they had an index.
-            if !after.is_small() {
-                let added = after.len() + removed - len;
-                let is_new = was_small || is_much;
-                let indexed = if is_new { after.len() } else { removed + added };
-                self.spent += indexed * SPLICE_UNITS;
-            }
+        // Charge by the elements alone: replicas may differ in whether they had an index.
+        if !is_small {
+            let added = after + removed - len;
+            let indexed = if is_index_new { after } else { removed + added };
+            self.spent += indexed * SPLICE_UNITS;
         }
     }
 
@@ -175,32 +239,6 @@ impl<'a> Edit<'a> {
         self.splice(first, count, &[]);
     }
 
-    /// Builds a sorted set's index once the set is not small, and drops it only well below that size.
-    fn maybe_index(&mut self) {
-        let view = self.collection.view();
-        match (view.is_small(), view.members()) {
-            (false, None) => {
-                let pairs: BTreeMap<Vec<u8>, &[u8]> = (view.row().iter())
-                    .map(|element| {
-                        let member = self.locator.member(score::member_of(element));
-                        (member, score::indexed(element))
-                    })
-                    .collect();
-                let mut indexed = Vec::new();
-                for (member, score) in pairs {
-                    put(&mut indexed, &member, score);
-                }
-                let mut members = Tree::new();
-                members.splice(0, 0, &indexed, &mut self.garbage);
-                self.collection.index = Some(members);
-            }
-            (true, Some(_)) if view.len() <= SMALL_ELEMENTS_MAX / 2 => {
-                self.collection.index = None;
-            }
-            _ => {}
-        }
-    }
-
     /// Adds a set member, or sets a hash field and clears its deadline. Returns whether it is new.
     pub fn put(&mut self, member: &[u8], value: &[u8]) -> bool {
         self.put_field(member, value, Lifetime::Endless)
@@ -208,33 +246,34 @@ impl<'a> Edit<'a> {
 
     /// As [`Self::put`], with a choice of the field's deadline.
     pub fn put_field(&mut self, member: &[u8], value: &[u8], lifetime: Lifetime) -> bool {
-        let key = self.locator.member(member);
-        let old = self.view().has_deadlines().then(|| self.settled(&key));
+        let (hash, name) = (self.tools.locator.member_hash(member), Word::of(member));
+        let old = (self.view().has_deadlines()).then(|| self.settled(member, hash));
         let deadline = lifetime.deadline(old.flatten());
         let is_listed = self.keeps_order && self.view().is_listed();
         let place = match is_listed {
-            true => (self.place_of(&key)).ok_or_else(|| self.view().place_for(&key)),
-            false => self.view().row().search(&key),
+            true => {
+                let place = self.seek(member, hash).map(|(place, _)| place);
+                place.ok_or_else(|| self.view().place_for(name))
+            }
+            false => (self.view()).search_by_hash(self.tools.locator, hash, member),
         };
         if place.is_ok() && self.collection.kind == Kind::Set {
             return false;
         }
-        let mut fresh = Vec::with_capacity(key.len() + value.len() + 8);
-        let key = &key[..];
-        Element {
-            key,
-            value,
+        let fresh = [Element {
             deadline,
-        }
-        .put(&mut fresh);
+            ..Element::new(Rank::Hash(hash), name, Word::of(value))
+        }];
+        let bytes = encoded_len(HASH_BYTES + member.len(), value.len())
+            + deadline.map_or(0, |_| DEADLINE_BYTES as u64);
         match place {
             Ok(place) => {
                 // All members stay in their places.
                 let finder = std::mem::take(&mut self.finder);
-                self.splice(place, 1, &fresh);
+                self.splice_elements(place, 1, &fresh, bytes);
                 self.finder = finder;
             }
-            Err(place) => self.splice(place, 0, &fresh),
+            Err(place) => self.splice_elements(place, 0, &fresh, bytes),
         }
         if is_listed && !self.view().is_listed() {
             self.sort();
@@ -244,12 +283,11 @@ impl<'a> Edit<'a> {
 
     /// Removes a set member or hash field. Returns whether it existed.
     pub fn take_out(&mut self, member: &[u8]) -> bool {
-        let Some(place) = self.place_of(&self.locator.member(member)) else {
+        let (hash, clock) = (self.tools.locator.member_hash(member), self.clock);
+        let found = self.seek(member, hash);
+        let Some((place, _)) = found.filter(|(_, field)| !field.has_ended(clock)) else {
             return false;
         };
-        if self.view().has_deadlines() && self.living(place).is_none() {
-            return false;
-        }
         self.splice(place, 1, &[]);
         true
     }
@@ -257,8 +295,9 @@ impl<'a> Edit<'a> {
     /// A field of a hash, unless it is absent or expired.
     pub fn field(&mut self, field: &[u8]) -> Option<Element<'_>> {
         self.count_places(1);
-        let place = self.place_of(&self.locator.member(field))?;
-        self.living(place)
+        let (hash, clock) = (self.tools.locator.member_hash(field), self.clock);
+        let (_, found) = self.seek(field, hash)?;
+        (!found.has_ended(clock)).then_some(found)
     }
 
     /// Sets or clears the deadline of an existing field.
@@ -270,106 +309,121 @@ impl<'a> Edit<'a> {
         if found.deadline == deadline {
             return self.touch();
         }
-        let value = found.value.to_vec();
+        let value = found.value.bytes().to_vec();
         let lifetime = deadline.map_or(Lifetime::Endless, Lifetime::Until);
         self.put_field(field, &value, lifetime);
     }
 
     /// Removes up to `limit` expired fields, the earliest first, and returns their number.
     pub(crate) fn take_ended(&mut self, limit: usize) -> usize {
-        let ended = self.view().fields(self.clock).ended_keys().take(limit);
-        let ended: Vec<Vec<u8>> = ended.map(<[u8]>::to_vec).collect();
-        for key in &ended {
-            let place = self.place_of(key).expect("a field of the index");
+        let ended = self.view().fields(self.clock).ended().take(limit);
+        let ended = Vec::from_iter(ended.map(|(hash, field)| (hash, field.to_vec())));
+        for (hash, field) in &ended {
+            let (place, _) = self.seek(field, *hash).expect("a field of the index");
             self.splice(place, 1, &[]);
         }
         ended.len()
     }
 
-    fn living(&self, place: u64) -> Option<Element<'_>> {
-        let found = self.view().row().get(place);
-        found.filter(|field| !field.has_ended(self.clock))
-    }
-
     /// The deadline of a field that is about to be written. An expired field is removed first, so that the
     /// write creates it anew regardless of the progress of background removal.
-    fn settled(&mut self, key: &[u8]) -> Option<UnixMillis> {
-        let place = self.place_of(key)?;
-        let found = self.living(place).map(|field| field.deadline);
-        if found.is_none() {
-            self.splice(place, 1, &[]);
+    fn settled(&mut self, field: &[u8], hash: u32) -> Option<UnixMillis> {
+        let clock = self.clock;
+        let (place, found) = self.seek(field, hash)?;
+        if !found.has_ended(clock) {
+            return found.deadline;
         }
-        found.flatten()
+        self.splice(place, 1, &[]);
+        None
     }
 
-    fn place_of(&mut self, key: &[u8]) -> Option<u64> {
+    fn seek(&mut self, member: &[u8], hash: u32) -> Option<(u64, Element<'_>)> {
         if self.keeps_order && self.view().is_listed() {
             self.spent += self.view().len() * PASSED_UNITS;
         }
-        self.finder.place(self.view(), key)
+        self.finder.seek(self.view(), member, || hash)
     }
 
     /// Sorts a hash or set that has just outgrown the listed form.
     fn sort(&mut self) {
-        let (row, len) = (self.view().row(), self.view().len());
-        if !row.iter().is_sorted_by_key(|element| element.key) {
-            let sorted = order::arranged(self.collection.kind, row.iter().collect(), false);
-            self.splice(0, len, &sorted);
+        let unsorted = self.collection.elements.clone();
+        let (row, mut all) = (unsorted.row(), Vec::from_iter(unsorted.row().iter()));
+        if !all.is_sorted_by_key(|element| (element.rank, element.member())) {
+            all.sort_unstable_by_key(|element| (element.rank, element.member()));
+            self.splice_elements(0, row.len(), &all, row.bytes());
         }
-        self.count_places(len);
+        self.count_places(row.len());
     }
 
     /// Inserts list elements at `place`, in the given order.
-    pub fn insert<'e>(&mut self, place: u64, elements: impl IntoIterator<Item = &'e [u8]>) {
-        let mut fresh = Vec::new();
-        for element in elements {
-            put(&mut fresh, b"", element);
+    pub fn insert<'e>(&mut self, place: u64, values: impl IntoIterator<Item = &'e [u8]>) {
+        let mut values = values.into_iter().peekable();
+        let Some(first) = values.next() else {
+            return;
+        };
+        let bytes = encoded_len(0, first.len());
+        if values.peek().is_none() {
+            return self.splice_elements(place, 0, &[item(first)], bytes);
         }
-        self.splice(place, 0, &fresh);
+        let mut more = 0;
+        let values = values.inspect(|value| more += encoded_len(0, value.len()));
+        self.splice_many(place, 0, [first].into_iter().chain(values).map(item), bytes);
+        self.spent += more;
     }
 
     /// Replaces the list element at `place`.
-    pub fn replace(&mut self, place: u64, element: &[u8]) {
-        let mut fresh = Vec::with_capacity(element.len() + 8);
-        put(&mut fresh, b"", element);
-        self.splice(place, 1, &fresh);
+    pub fn replace(&mut self, place: u64, value: &[u8]) {
+        self.splice_elements(place, 1, &[item(value)], encoded_len(0, value.len()));
     }
 
     /// The score of a member of a sorted set.
     pub fn score_of(&self, member: &[u8]) -> Option<f64> {
-        self.view().score_of(self.locator, member)
+        self.view().score_of(self.tools.locator, member)
     }
 
     /// Removes a member of a sorted set. Returns whether it existed.
     pub fn take_scored(&mut self, member: &[u8]) -> bool {
-        let Some(score) = self.score_of(member) else {
-            return false;
-        };
-        let place = self.view().row().search(&score::key(score, member));
-        self.splice(place.expect("a member has an element of its score"), 1, &[]);
-        true
+        let score = self.score_of(member);
+        if let Some(score) = score {
+            self.splice(self.place_of_scored(score, member), 1, &[]);
+        }
+        score.is_some()
     }
 
-    /// Gives a member of a sorted set its score.
-    pub fn set_score(&mut self, member: &[u8], new: f64) {
-        self.take_scored(member);
-        let key = score::key(new, member);
-        let (Ok(place) | Err(place)) = self.view().row().search(&key);
-        let mut fresh = Vec::with_capacity(key.len() + 8);
-        put(&mut fresh, &key, b"");
-        self.splice(place, 0, &fresh);
+    /// Gives a member of a sorted set a new score. `old` is what [`Self::score_of`] has returned.
+    pub fn set_score(&mut self, member: &[u8], old: Option<f64>, new: f64) {
+        let rank = Rank::Score(score::rank(new));
+        let fresh = [Element::new(rank, Word::of(member), Word::EMPTY)];
+        let bytes = encoded_len(score::SCORE_BYTES + member.len(), 0);
+        let old_place = old.map(|old| self.place_of_scored(old, member));
+        let Collection {
+            elements, index, ..
+        } = &mut self.collection;
+        if let (Some(place), Some(index)) = (old_place, index)
+            && elements.row().len() > SMALL_ELEMENTS_MAX + 1
+        {
+            // The member keeps its place in the index. The work counts as a removal and an insertion.
+            members::put(index, &fresh[0], &mut self.tools);
+            elements.splice(place, 1, &[], &mut self.tools);
+            let place = elements.row().lower_bound(rank, member);
+            elements.splice(place, 0, &fresh, &mut self.tools);
+            self.spent += 4 * SPLICE_UNITS + bytes;
+            return self.touch();
+        }
+        if let Some(place) = old_place {
+            self.splice(place, 1, &[]);
+        }
+        let place = self.view().row().lower_bound(rank, member);
+        self.splice_elements(place, 0, &fresh, bytes);
+    }
+
+    fn place_of_scored(&self, score: f64, member: &[u8]) -> u64 {
+        let place = (self.view().row()).search(Rank::Score(score::rank(score)), member);
+        place.expect("a member has an element of its score")
     }
 }
 
-impl CollectionRef<'_> {
-    /// The score of a member of a sorted set.
-    pub fn score_of(self, locator: &Locator, member: &[u8]) -> Option<f64> {
-        if let Some(members) = self.index {
-            let found = members.find(&locator.member(member))?;
-            return Some(score::score_in(found.value));
-        }
-        let mut elements = self.elements.iter();
-        let found = elements.find(|element| score::member_of(*element) == member)?;
-        Some(score::score_of(found))
-    }
+#[inline]
+fn item(value: &[u8]) -> Element<'_> {
+    Element::new(Rank::None, Word::EMPTY, Word::of(value))
 }

@@ -1,7 +1,7 @@
 //! Fields of a hash that have deadlines.
 //!
 //! A deadline is a part of its element, so sums, snapshots, moves and loans carry it without knowing of it. A
-//! hash with such fields has a second tree, whose keys are `| deadline, 8 BE | key of the field |`. One
+//! hash with such fields has a second tree, whose keys are `| deadline, 8 BE | hash 4 | field |`. One
 //! search in it counts the expired fields, so replies omit them long before they are removed.
 //!
 //! Apply removes a few expired fields with each entry. The key expires with its last field.
@@ -9,9 +9,10 @@
 
 use kvorum_base::UnixMillis;
 
-use super::{CollectionRef, Finder, Kind};
-use crate::collection::tree::{Element, Elements, Node, Range, Row, Tree, put};
+use super::tree::{Form, Range, Row, Tools, Tree};
+use super::{CollectionRef, Element, Finder, Kind, Rank, Word};
 use crate::limits::{ELEMENT_UNITS, PLACE_UNITS};
+use crate::position::Locator;
 
 const DEADLINE_BYTES: usize = 8;
 
@@ -32,11 +33,11 @@ impl<'a> CollectionRef<'a> {
     /// Whether it is a hash in which a field has a deadline.
     #[inline]
     pub fn has_deadlines(self) -> bool {
-        self.kind == Kind::Hash && self.index.is_some()
+        self.kind == Kind::Hash && self.index().is_some()
     }
 
     pub(super) fn deadlines(self) -> Row<'a> {
-        let index = self.index.filter(|_| self.kind == Kind::Hash);
+        let index = self.index().filter(|_| self.kind == Kind::Hash);
         index.unwrap_or(Row::EMPTY)
     }
 
@@ -52,11 +53,17 @@ impl<'a> CollectionRef<'a> {
     }
 
     /// Verifies the second tree; O(n log n), for tests.
-    pub(super) fn check_deadlines(self) {
-        let mut wanted: Vec<Vec<u8>> = self.elements.iter().filter_map(indexed).collect();
+    pub(super) fn check_deadlines(self, locator: &Locator) {
+        let keys = self.row().iter().filter_map(|one| indexed(&one, locator));
+        let mut wanted: Vec<Vec<u8>> = keys.collect();
         wanted.sort_unstable();
         assert_eq!(self.has_deadlines(), !wanted.is_empty());
-        assert!(self.deadlines().iter().map(|one| one.key).eq(&wanted));
+        assert!(
+            self.deadlines()
+                .iter()
+                .map(|one| one.name.text())
+                .eq(&wanted)
+        );
     }
 }
 
@@ -76,9 +83,7 @@ impl<'a> Fields<'a> {
         if !self.hash.has_deadlines() {
             return 0;
         }
-        let (Ok(place) | Err(place)) =
-            (self.hash.deadlines()).search(&self.clock.get().to_be_bytes());
-        place
+        (self.hash.deadlines()).lower_bound(Rank::None, &self.clock.get().to_be_bytes())
     }
 
     #[inline]
@@ -102,10 +107,13 @@ impl<'a> Fields<'a> {
         (self.ended_len() * PLACE_UNITS).min(self.hash.len() * ELEMENT_UNITS)
     }
 
-    /// The keys of the expired fields, the earliest first.
-    pub(super) fn ended_keys(self) -> impl Iterator<Item = &'a [u8]> {
+    /// The hashes and names of the expired fields, the earliest first.
+    pub(super) fn ended(self) -> impl Iterator<Item = (u32, &'a [u8])> {
         let ended = self.hash.deadlines().range(0, self.ended_len());
-        ended.map(|indexed| &indexed.key[DEADLINE_BYTES..])
+        ended.filter_map(|indexed| {
+            let (hash, field) = indexed.name.text()[DEADLINE_BYTES..].split_first_chunk()?;
+            Some((u32::from_be_bytes(*hash), field))
+        })
     }
 
     fn ended_places(self) -> Vec<u64> {
@@ -115,8 +123,8 @@ impl<'a> Fields<'a> {
             return ended.map(|(_, place)| place).collect();
         }
         let finder = Finder::default();
-        let places = (self.ended_keys()).filter_map(|key| finder.place(self.hash, key));
-        let mut places: Vec<u64> = places.collect();
+        let found = (self.ended()).filter_map(|(hash, name)| finder.seek(self.hash, name, || hash));
+        let mut places: Vec<u64> = found.map(|(place, _)| place).collect();
         places.sort_unstable();
         places
     }
@@ -124,12 +132,20 @@ impl<'a> Fields<'a> {
 
 /// The key of a field in the second tree, if it has a deadline.
 #[inline]
-fn indexed(field: Element<'_>) -> Option<Vec<u8>> {
-    Some([&field.deadline?.get().to_be_bytes(), field.key].concat())
+fn indexed(field: &Element<'_>, locator: &Locator) -> Option<Vec<u8>> {
+    let deadline = field.deadline?.get().to_be_bytes();
+    Some(
+        [
+            &deadline[..],
+            &field.hash(locator).to_be_bytes(),
+            &field.member(),
+        ]
+        .concat(),
+    )
 }
 
 fn deadline_of(indexed: Element<'_>) -> UnixMillis {
-    let deadline = indexed.key.first_chunk().expect("a deadline in front");
+    let deadline = (indexed.name.text().first_chunk()).expect("a deadline in front");
     UnixMillis(u64::from_be_bytes(*deadline))
 }
 
@@ -137,27 +153,26 @@ fn deadline_of(indexed: Element<'_>) -> UnixMillis {
 pub(super) fn follow(
     index: &mut Option<Tree>,
     gone: Range<'_>,
-    fresh: &[u8],
-    garbage: &mut Vec<Node>,
+    fresh: &[Element<'_>],
+    tools: &mut Tools<'_>,
 ) -> u64 {
-    let mut new: Vec<Vec<u8>> = Elements::new(fresh).filter_map(indexed).collect();
+    let locator = tools.locator;
+    let mut new = Vec::from_iter(fresh.iter().filter_map(|one| indexed(one, locator)));
     if index.is_none() && new.is_empty() {
         return 0;
     }
-    let (mut tree, mut changes) = (index.take().unwrap_or_else(Tree::new), new.len() as u64);
-    for key in gone.filter_map(indexed) {
-        let place = tree.row().search(&key).expect("a deadline of the index");
-        tree.splice(place, 1, &[], garbage);
+    let mut tree = index.take().unwrap_or_else(|| Tree::new(Form::Keys));
+    let mut changes = new.len() as u64;
+    for key in gone.filter_map(|one| indexed(&one, locator)) {
+        let place = tree.row().search(Rank::None, &key);
+        tree.splice(place.expect("a deadline of the index"), 1, &[], tools);
         changes += 1;
     }
     new.sort_unstable();
-    // RESTORE brings a million at once.
-    let at_once = if tree.row().is_empty() { new.len() } else { 1 };
-    for keys in new.chunks(at_once.max(1)) {
-        let mut leaf = Vec::new();
-        keys.iter().for_each(|key| put(&mut leaf, key, b""));
-        let (Ok(place) | Err(place)) = tree.row().search(&keys[0]);
-        tree.splice(place, 0, &leaf, garbage);
+    for key in &new {
+        let place = tree.row().lower_bound(Rank::None, key);
+        let element = Element::new(Rank::None, Word::Text(key), Word::EMPTY);
+        tree.splice(place, 0, &[element], tools);
     }
     *index = (!tree.row().is_empty()).then_some(tree);
     changes

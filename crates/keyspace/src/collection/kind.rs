@@ -3,7 +3,8 @@
 //! To add a value type, give it a variant of [`Kind`] and a row of [`LAYOUTS`]. Its commands then splice
 //! elements through [`Edit`](super::Edit). Undo, hashes, snapshots, moves and loans need no further code.
 
-use super::tree::Element;
+use super::encoding::Record;
+use super::tree::Form;
 use super::{CollectionRef, HASH_BYTES, score, stream};
 use crate::position::Locator;
 
@@ -26,10 +27,12 @@ pub enum Kind {
 pub(super) struct Layout {
     kind: Kind,
     name: &'static str,
+    /// How the elements of a small collection are packed.
+    pub(super) form: Form,
     /// Validates an element from a snapshot or another shard.
-    pub(super) is_element: fn(&Locator, Element<'_>) -> bool,
+    pub(super) is_element: fn(&Locator, Record<'_>) -> bool,
     /// Whether two elements may be neighbours, unless they are [listed](super::order). `None` allows any.
-    pub(super) in_order: Option<fn(Element<'_>, Element<'_>) -> bool>,
+    pub(super) in_order: Option<fn(Record<'_>, Record<'_>) -> bool>,
     /// Whether enough has arrived for commands to use the collection.
     pub(super) is_whole: fn(CollectionRef<'_>) -> bool,
     /// Asserts further invariants of a whole collection, for tests.
@@ -40,17 +43,23 @@ pub(super) struct Layout {
 const LAYOUTS: &[Layout] = &[
     Layout {
         in_order: None,
-        ..by_key(Kind::List, "list", |_, item| item.key.is_empty())
+        ..by_key(Kind::List, "list", Form::Values, |_, item| {
+            item.key.is_empty()
+        })
     },
-    by_key(Kind::Set, "set", |locator, member| {
+    by_key(Kind::Set, "set", Form::Members, |locator, member| {
         member.value.is_empty() && is_member(locator, member)
     }),
-    by_key(Kind::SortedSet, "zset", |_, item| score::is_scored(item)),
-    by_key(Kind::Hash, "hash", is_member),
+    by_key(Kind::SortedSet, "zset", Form::Scored, |_, item| {
+        score::is_scored(item)
+    }),
+    by_key(Kind::Hash, "hash", Form::Fields, is_member),
     Layout {
         is_whole: |stream| stream.as_stream().has_head(),
         check: |stream| stream.as_stream().check(),
-        ..by_key(Kind::Stream, "stream", |_, item| stream::is_element(item))
+        ..by_key(Kind::Stream, "stream", Form::Stream, |_, item| {
+            stream::is_element(item)
+        })
     },
 ];
 
@@ -58,11 +67,13 @@ const LAYOUTS: &[Layout] = &[
 const fn by_key(
     kind: Kind,
     name: &'static str,
-    is_element: fn(&Locator, Element<'_>) -> bool,
+    form: Form,
+    is_element: fn(&Locator, Record<'_>) -> bool,
 ) -> Layout {
     Layout {
         kind,
         name,
+        form,
         is_element,
         in_order: Some(|one, next| one.key < next.key),
         is_whole: |collection| !collection.is_empty(),
@@ -71,9 +82,9 @@ const fn by_key(
 }
 
 /// Whether the key of an element begins with the hash of its other bytes.
-fn is_member(locator: &Locator, element: Element<'_>) -> bool {
-    let member = element.key.get(HASH_BYTES..);
-    member.is_some_and(|member| locator.member(member) == element.key)
+fn is_member(locator: &Locator, element: Record<'_>) -> bool {
+    let parts = element.key.split_first_chunk::<HASH_BYTES>();
+    parts.is_some_and(|(hash, member)| locator.member_hash(member).to_be_bytes() == *hash)
 }
 
 impl Kind {
@@ -96,6 +107,7 @@ impl Kind {
         self.layout().name
     }
 
+    #[inline]
     pub(super) fn layout(self) -> &'static Layout {
         &LAYOUTS[self as usize]
     }

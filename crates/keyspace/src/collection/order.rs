@@ -2,7 +2,7 @@
 //!
 //! A small collection is *listed*: its members are in insertion order, as programs expect from Redis, and
 //! search is linear. A set of integers is sorted by value. A larger collection is sorted by the keyed hash of
-//! its members.
+//! its members, and only that stores the hashes.
 //!
 //! The form follows from the number and the bytes of the elements alone, so no flag is stored or sent. A
 //! collection is sorted at the moment it outgrows the listed form. One that shrinks keeps its order, since
@@ -14,69 +14,56 @@
 //! [`Rule::MembersInOrder`]: crate::level::Rule::MembersInOrder
 
 use std::cell::{Cell, OnceCell};
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
 
 use kvorum_resp::number::parse_integer;
 
-use super::{CollectionRef, HASH_BYTES, Kind};
-use crate::collection::tree::{Element, Elements};
+use super::encoding::{Record, Records};
+use super::{CollectionRef, Element, HASH_BYTES, Kind, Rank, Word};
 use crate::limits::{LISTED_BYTES_MAX, LISTED_MEMBERS_MAX};
+use crate::position::Locator;
 
 /// The number of linear searches after which building an index is cheaper.
-const SEARCHES_BEFORE_INDEX: u32 = 16;
+const SEARCHES_BEFORE_INDEX: u32 = 64;
 
 fn are_listed(count: u64, bytes: u64) -> bool {
     count <= LISTED_MEMBERS_MAX && bytes <= LISTED_BYTES_MAX
 }
 
-/// The keyed hash in front of a member.
-pub fn hash_in(key: &[u8]) -> u32 {
-    let hash = key.first_chunk().expect("a member has a hash in front");
-    u32::from_be_bytes(*hash)
+fn encoded_len(records: &[Record<'_>]) -> u64 {
+    records.iter().map(|record| record.encoded_len()).sum()
 }
 
-/// The value of a member, if it is an integer.
-pub fn integer_in(key: &[u8]) -> Option<i64> {
-    parse_integer(&key[HASH_BYTES..])
-}
-
-/// Encodes elements as a leaf.
-fn packed(elements: &[Element<'_>]) -> Vec<u8> {
-    let mut leaf = Vec::new();
-    for element in elements {
-        element.put(&mut leaf);
+/// Encodes a whole hash or set in the order of its form. With `keeps_order` false all are sorted.
+pub fn arranged(kind: Kind, mut records: Vec<Record<'_>>, keeps_order: bool) -> Vec<u8> {
+    let integer_in = |record: &Record<'_>| parse_integer(&record.key[HASH_BYTES..]);
+    let bytes = encoded_len(&records);
+    if !keeps_order || !are_listed(records.len() as u64, bytes) {
+        records.sort_unstable_by_key(|record| record.key);
+    } else if kind == Kind::Set && records.iter().all(|one| integer_in(one).is_some()) {
+        records.sort_by_cached_key(integer_in);
     }
-    leaf
-}
-
-/// The elements of a whole hash or set in the order of its form. With `keeps_order` false all are sorted.
-pub fn arranged(kind: Kind, mut elements: Vec<Element<'_>>, keeps_order: bool) -> Vec<u8> {
-    let count = elements.len() as u64;
-    if keeps_order && count <= LISTED_MEMBERS_MAX {
-        if kind == Kind::Set && elements.iter().all(|one| integer_in(one.key).is_some()) {
-            elements.sort_by_cached_key(|element| integer_in(element.key));
-        }
-        let leaf = packed(&elements);
-        if are_listed(count, leaf.len() as u64) {
-            return leaf;
-        }
-    }
-    elements.sort_unstable_by_key(|element| element.key);
-    packed(&elements)
+    let mut encoded = Vec::with_capacity(bytes as usize);
+    records.iter().for_each(|record| record.put(&mut encoded));
+    encoded
 }
 
 impl CollectionRef<'_> {
     /// Whether this is a hash or set small enough to keep its members in any order.
+    #[inline]
     pub fn is_listed(self) -> bool {
-        matches!(self.kind, Kind::Hash | Kind::Set) && are_listed(self.len(), self.row().bytes())
+        let row = self.row();
+        matches!(self.kind, Kind::Hash | Kind::Set) && are_listed(row.len(), row.bytes())
     }
 
     /// The index for a new member of a listed collection: by value among sorted integers, else at the end.
-    pub(super) fn place_for(self, key: &[u8]) -> u64 {
+    pub(super) fn place_for(self, member: Word<'_>) -> u64 {
         let among_integers = || {
-            let new = integer_in(key).filter(|_| self.kind == Kind::Set)?;
+            let new = member.integer().filter(|_| self.kind == Kind::Set)?;
             let (mut last, mut place) = (None, 0);
             for element in self.row().iter() {
-                let value = integer_in(element.key).filter(|value| last < Some(*value))?;
+                let value = (element.name.integer()).filter(|value| last < Some(*value))?;
                 place += u64::from(value < new);
                 last = Some(value);
             }
@@ -85,16 +72,34 @@ impl CollectionRef<'_> {
         among_integers().unwrap_or_else(|| self.len())
     }
 
+    /// The index of a member with this hash, or its insertion point, among members that are sorted by hash.
+    pub fn search_by_hash(self, locator: &Locator, hash: u32, member: &[u8]) -> Result<u64, u64> {
+        let row = self.members().unwrap_or(self.row());
+        if row.form().has_hashes() {
+            return row.search(Rank::Hash(hash), member);
+        }
+        // Only before the rule of order: such a collection is small, and has not stored its hashes.
+        let (mut low, mut high) = (0u64, row.len());
+        while let Some(middle) = row.get(low.midpoint(high)).filter(|_| low < high) {
+            match (middle.hash(locator), &*middle.member()).cmp(&(hash, member)) {
+                Ordering::Less => low = low.midpoint(high) + 1,
+                Ordering::Equal => return Ok(low.midpoint(high)),
+                Ordering::Greater => high = low.midpoint(high),
+            }
+        }
+        Err(low)
+    }
+
     /// Whether a listed collection is sound after a splice from outside: it has no member twice, and is
     /// sorted if it has outgrown the form.
-    pub(super) fn stays_sound(self, place: u64, end: u64, fresh: &[u8]) -> bool {
-        let row = self.row();
-        let all = row.range(0, place).chain(Elements::new(fresh));
-        let mut all: Vec<Element<'_>> = all.chain(row.range(end, u64::MAX)).collect();
-        let removed: Vec<Element<'_>> = row.range(place, end).collect();
-        let bytes = row.bytes() + fresh.len() as u64 - packed(&removed).len() as u64;
-        if are_listed(all.len() as u64, bytes) {
-            all.sort_unstable_by_key(|element| element.key);
+    pub(super) fn stays_sound(self, locator: &Locator, place: u64, end: u64, fresh: &[u8]) -> bool {
+        let (mut before, mut behind) = (Vec::new(), Vec::new());
+        self.row().encode(0, place, locator, &mut before);
+        self.row().encode(end, u64::MAX, locator, &mut behind);
+        let parts = [&before[..], fresh, &behind[..]];
+        let mut all: Vec<Record<'_>> = parts.into_iter().flat_map(Records::new).collect();
+        if are_listed(all.len() as u64, encoded_len(&all)) {
+            all.sort_unstable_by_key(|record| record.key);
         }
         all.is_sorted_by(|one, next| one.key < next.key)
     }
@@ -105,37 +110,50 @@ impl CollectionRef<'_> {
 #[derive(Default, Debug)]
 pub struct Finder {
     searches: Cell<u32>,
-    /// Hashes with their places, sorted.
-    index: OnceCell<Vec<(u32, u32)>>,
+    places: OnceCell<BTreeMap<Box<[u8]>, u64>>,
 }
 
 impl Finder {
-    /// The element with this key.
-    pub fn find<'a>(&self, within: CollectionRef<'a>, key: &[u8]) -> Option<Element<'a>> {
-        within.row().get(self.place(within, key)?)
+    /// The element of a member. `hash` gives the member's keyed hash, which a small collection does not need.
+    #[inline]
+    pub fn find<'a>(
+        &self,
+        within: CollectionRef<'a>,
+        member: &[u8],
+        hash: impl FnOnce() -> u32,
+    ) -> Option<Element<'a>> {
+        match within.is_listed() {
+            true => self.seek_listed(within, member).map(|(_, found)| found),
+            false => within.row().find(Rank::Hash(hash()), member),
+        }
     }
 
-    /// The place of the element with this key.
-    pub fn place(&self, within: CollectionRef<'_>, key: &[u8]) -> Option<u64> {
-        let row = within.row();
-        if !within.is_listed() {
-            return row.search(key).ok();
+    /// As [`Self::find`], with the element's place.
+    #[inline]
+    pub(super) fn seek<'a>(
+        &self,
+        within: CollectionRef<'a>,
+        member: &[u8],
+        hash: impl FnOnce() -> u32,
+    ) -> Option<(u64, Element<'a>)> {
+        match within.is_listed() {
+            true => self.seek_listed(within, member),
+            false => within.row().seek(Rank::Hash(hash()), member).ok(),
         }
-        let hash = hash_in(key);
+    }
+
+    fn seek_listed<'a>(
+        &self,
+        within: CollectionRef<'a>,
+        member: &[u8],
+    ) -> Option<(u64, Element<'a>)> {
+        let row = within.row();
         if self.searches.get() < SEARCHES_BEFORE_INDEX {
             self.searches.set(self.searches.get() + 1);
-            let is_it = |element: Element<'_>| hash_in(element.key) == hash && element.key == key;
-            return row.iter().position(is_it).map(|place| place as u64);
+            return row.find_name(member);
         }
-        let index = self.index.get_or_init(|| {
-            let hashes = row.iter().map(|element| hash_in(element.key));
-            let mut index: Vec<(u32, u32)> = hashes.zip(0..).collect();
-            index.sort_unstable();
-            index
-        });
-        let from = index.partition_point(|(other, _)| *other < hash);
-        let alike = index[from..].iter().take_while(|(other, _)| *other == hash);
-        let mut places = alike.map(|(_, place)| u64::from(*place));
-        places.find(|place| row.get(*place).is_some_and(|element| element.key == key))
+        let names = || row.iter().map(|element| (*element.member()).into());
+        let place = *(self.places.get_or_init(|| names().zip(0..).collect())).get(member)?;
+        Some((place, row.get(place)?))
     }
 }

@@ -4,10 +4,12 @@
 //! others only the sign bit. Negative zero is stored as zero: Redis distinguishes it only in large sorted
 //! sets.
 
-use crate::collection::tree::Element;
+use super::element::{Element, Rank};
+use super::encoding::Record;
+use super::word::Word;
 
-/// How many bytes of an element's key are its score.
-pub const SCORE_BYTES: usize = 8;
+/// How many bytes of a record's key are its score.
+pub(super) const SCORE_BYTES: usize = 8;
 
 const SIGN: u64 = 1 << 63;
 
@@ -23,43 +25,55 @@ fn of_rank(rank: u64) -> f64 {
     f64::from_bits(if rank & SIGN == 0 { !rank } else { rank ^ SIGN })
 }
 
-/// The key of an element.
+/// The key of a record.
 pub fn key(score: f64, member: &[u8]) -> Vec<u8> {
     [&rank(score).to_be_bytes()[..], member].concat()
 }
 
-/// An element's member.
+/// The score of an element of a sorted set, or of its index.
+#[must_use]
 #[inline]
-pub fn member_of(element: Element<'_>) -> &[u8] {
-    &element.key[SCORE_BYTES..]
+pub fn score_of(element: &Element<'_>) -> f64 {
+    of_rank(match element.rank {
+        Rank::Score(rank) => rank,
+        _ => rank_in(element.value),
+    })
 }
 
-/// An element's score.
+/// The word that stores a rank: the score if that is an integer, else the rank's bytes.
 #[inline]
-pub fn score_of(element: Element<'_>) -> f64 {
-    score_in(&element.key[..SCORE_BYTES])
+pub(super) fn word(rank: u64, bytes: &mut [u8; SCORE_BYTES]) -> Word<'_> {
+    let integer = of_rank(rank) as i64;
+    *bytes = rank.to_be_bytes();
+    match self::rank(integer as f64) == rank {
+        true => Word::Integer(integer),
+        false => Word::Text(bytes),
+    }
 }
 
-/// Decodes a score from the prefix of an element's key, or from a value of the index.
+/// The inverse of [`word`].
 #[inline]
-pub fn score_in(bytes: &[u8]) -> f64 {
-    let mut rank = [0; SCORE_BYTES];
-    rank.copy_from_slice(bytes);
-    of_rank(u64::from_be_bytes(rank))
+pub(super) fn rank_in(word: Word<'_>) -> u64 {
+    match word {
+        Word::Integer(score) => rank(score as f64),
+        Word::Text(bytes) => u64::from_be_bytes(bytes.try_into().expect("the bytes of a rank")),
+    }
 }
 
-/// The encoded score that the index stores for an element's member.
-pub(crate) fn indexed(element: Element<'_>) -> &[u8] {
-    &element.key[..SCORE_BYTES]
+/// Divides the key of a record into its score and its member.
+#[must_use]
+pub fn parts_of(key: &[u8]) -> (f64, &[u8]) {
+    let (rank, member) = key.split_first_chunk().expect("a score in front");
+    (of_rank(u64::from_be_bytes(*rank)), member)
 }
 
-/// Whether an untrusted element has a canonical score.
-pub(crate) fn is_scored(element: Element<'_>) -> bool {
-    if element.key.len() < SCORE_BYTES || !element.value.is_empty() {
+/// Whether an untrusted record has a canonical score.
+pub(crate) fn is_scored(record: Record<'_>) -> bool {
+    if record.key.len() < SCORE_BYTES || !record.value.is_empty() {
         return false;
     }
-    let score = score_of(element);
-    !score.is_nan() && indexed(element) == rank(score).to_be_bytes()
+    let (score, _) = parts_of(record.key);
+    !score.is_nan() && record.key.starts_with(&rank(score).to_be_bytes())
 }
 
 #[cfg(test)]
@@ -70,7 +84,15 @@ mod tests {
     fn the_order_of_bytes_is_that_of_scores() {
         let mut prng = kvorum_base::Prng::new(1);
         let mut scores = vec![f64::NEG_INFINITY, f64::MIN, -1.0, -f64::MIN_POSITIVE, 0.0];
-        scores.extend([5e-324, 1.0, 1.5, 2.0, f64::MAX, f64::INFINITY]);
+        scores.extend([
+            5e-324,
+            1.0,
+            1.5,
+            2.0,
+            2f64.powi(63),
+            f64::MAX,
+            f64::INFINITY,
+        ]);
         for _ in 0..2000 {
             let score = f64::from_bits(prng.next_u64());
             scores.extend(Some(score).filter(|score| !score.is_nan()));
@@ -79,13 +101,14 @@ mod tests {
         let keys: Vec<Vec<u8>> = scores.iter().map(|score| key(*score, b"")).collect();
         assert!(keys.is_sorted());
         for (score, key) in scores.iter().zip(&keys) {
-            let element = Element {
+            let record = Record {
                 key,
                 value: b"",
                 deadline: None,
             };
-            assert_eq!(score_of(element).to_bits(), score.to_bits());
-            assert!(is_scored(element));
+            assert_eq!(parts_of(key).0.to_bits(), score.to_bits());
+            assert!(is_scored(record));
+            assert_eq!(rank_in(word(rank(*score), &mut [0; 8])), rank(*score));
         }
     }
 
@@ -96,7 +119,7 @@ mod tests {
         let not_a_number = f64::NAN.to_bits() | SIGN;
         for rank in [minus_zero, not_a_number] {
             let key = &rank.to_be_bytes();
-            assert!(!is_scored(Element {
+            assert!(!is_scored(Record {
                 key,
                 value: b"",
                 deadline: None

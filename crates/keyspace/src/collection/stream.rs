@@ -5,7 +5,7 @@
 //!
 //! | element | key | value |
 //! |---|---|---|
-//! | entry | 0, id | fields with their values, as a leaf has keys with theirs |
+//! | entry | 0, id | fields with their values, encoded like keys with theirs |
 //! | head | 1 | last id, largest deleted id, entries ever added, groups ever made |
 //! | group | 2, name | number, last id delivered, entries read and one, or zero |
 //! | consumer | 3, group, 0, name | number, when it was seen, when it was active and one, or zero |
@@ -25,12 +25,13 @@
 
 mod assembly;
 mod edit;
+pub(super) mod packing;
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use super::{CollectionRef, Kind};
-use crate::collection::tree::{Element, Elements, Row, is_leaf};
+use super::encoding::{Record, are_plain, encoded_len};
+use super::{CollectionRef, Element, Kind, Rank, Row, Word};
 
 pub use assembly::Assembly;
 pub use edit::StreamEdit;
@@ -75,7 +76,7 @@ pub struct Head {
 #[derive(Clone, Copy, Debug)]
 pub struct Entry<'a> {
     pub id: Id,
-    fields: &'a [u8],
+    element: Element<'a>,
 }
 
 /// A consumer group.
@@ -134,6 +135,12 @@ impl Id {
         }
     }
 
+    /// The length of the encoded key of its entry.
+    fn key_len(self) -> usize {
+        let zeros = self.ms.leading_zeros() / 8 + self.sequence.leading_zeros() / 8;
+        1 + 2 * 9 - zeros as usize
+    }
+
     const fn of([ms, sequence]: [u64; 2]) -> Self {
         Self { ms, sequence }
     }
@@ -153,7 +160,10 @@ impl Head {
     fn value(self) -> Vec<u8> {
         let Self { last, deleted, .. } = self;
         let ids = [last.ms, last.sequence, deleted.ms, deleted.sequence];
-        joined(joined(Vec::new(), ids), [self.added, self.groups])
+        joined(
+            joined(Vec::with_capacity(54), ids),
+            [self.added, self.groups],
+        )
     }
 }
 
@@ -210,12 +220,17 @@ fn and_one_or_zero(number: Option<u64>) -> u64 {
 }
 
 /// Appends numbers, each as a length byte and big-endian bytes.
-fn joined<const N: usize>(mut bytes: Vec<u8>, numbers: [u64; N]) -> Vec<u8> {
+fn put_numbers<const N: usize>(bytes: &mut Vec<u8>, numbers: [u64; N]) {
+    bytes.reserve(9 * N);
     for number in numbers {
         let zeros = number.leading_zeros() as usize / 8;
         bytes.push(8 - zeros as u8);
         bytes.extend_from_slice(&number.to_be_bytes()[zeros..]);
     }
+}
+
+fn joined<const N: usize>(mut bytes: Vec<u8>, numbers: [u64; N]) -> Vec<u8> {
+    put_numbers(&mut bytes, numbers);
     bytes
 }
 
@@ -253,8 +268,7 @@ fn of_consumer(group: u64, consumer: u64) -> Vec<u8> {
     joined(of_group(group, HELD), [consumer])
 }
 
-fn with_id(mut key: Vec<u8>, id: Id) -> Vec<u8> {
-    key.reserve_exact(18);
+fn with_id(key: Vec<u8>, id: Id) -> Vec<u8> {
     joined(key, [id.ms, id.sequence])
 }
 
@@ -269,9 +283,18 @@ fn behind(mut prefix: Vec<u8>) -> Vec<u8> {
     prefix
 }
 
-/// The place of a key, or where it would be.
+/// The key and the value of an element that is no entry.
+fn record_of(element: Element<'_>) -> Record<'_> {
+    Record {
+        key: element.name.text(),
+        value: element.value.text(),
+        deadline: None,
+    }
+}
+
+/// The place of a key that is no entry's, or where it would be.
 fn place_of(row: Row<'_>, key: &[u8]) -> u64 {
-    row.search(key).unwrap_or_else(|place| place)
+    row.lower_bound(Rank::None, key)
 }
 
 /// The indexes of all elements whose keys have `prefix`.
@@ -281,18 +304,21 @@ fn places_of(row: Row<'_>, prefix: Vec<u8>) -> Range<u64> {
 
 /// The indexes of the keys made of `prefix` and an id in `from..=to`.
 fn places_between(row: Row<'_>, prefix: &[u8], from: Id, to: Id) -> Range<u64> {
-    let search = |id| row.search(&with_id(prefix.to_vec(), id));
+    let search = |id| match prefix {
+        [ENTRY] => row.search(Rank::Id(id), &[]),
+        _ => row.search(Rank::None, &with_id(prefix.to_vec(), id)),
+    };
     let start = search(from).unwrap_or_else(|place| place);
     let end = search(to).map_or_else(|place| place, |place| place + 1);
     start..end.max(start)
 }
 
 /// Whether an untrusted element is valid in a stream.
-pub(super) fn is_element(element: Element<'_>) -> bool {
-    let Element { key, value, .. } = element;
+pub(super) fn is_element(record: Record<'_>) -> bool {
+    let Record { key, value, .. } = record;
     let ids = |bytes: &[u8]| numbers::<2>(bytes).is_some();
     match key.split_first() {
-        Some((&ENTRY, id)) => ids(id) && !value.is_empty() && is_leaf(value),
+        Some((&ENTRY, id)) => ids(id) && !value.is_empty() && are_plain(value),
         Some((&HEAD, [])) => Head::read(value).is_some(),
         Some((&GROUP, _)) => Group::read(value).is_some(),
         Some((&OF_GROUP, rest)) => match first_numbers::<1>(rest) {
@@ -311,20 +337,23 @@ pub(super) fn is_element(element: Element<'_>) -> bool {
 
 impl<'a> Entry<'a> {
     fn read(element: Element<'a>) -> Option<Self> {
-        Some(Self {
-            id: Id::of(numbers(element.key.strip_prefix(&[ENTRY])?)?),
-            fields: element.value,
-        })
+        match element.rank {
+            Rank::Id(id) => Some(Self { id, element }),
+            _ => None,
+        }
     }
 
-    /// Its fields as keys, with their values.
-    pub fn fields(self) -> Elements<'a> {
-        Elements::new(self.fields)
+    /// Its fields with their values.
+    pub fn fields(self) -> impl Iterator<Item = (Word<'a>, Word<'a>)> + Clone {
+        packing::fields_of(&self.element)
     }
 
-    /// The encoded size of the fields and values.
+    /// The encoded size of the fields and values. It takes as long as reading them.
     pub fn bytes(self) -> u64 {
-        self.fields.len() as u64
+        let len_of = |(name, value): (Word<'_>, Word<'_>)| {
+            encoded_len(name.bytes().len(), value.bytes().len())
+        };
+        self.fields().map(len_of).sum()
     }
 }
 
@@ -332,7 +361,7 @@ impl<'a> CollectionRef<'a> {
     /// Views the collection as a stream. Panics for another kind.
     pub fn as_stream(self) -> StreamRef<'a> {
         assert!(self.kind == Kind::Stream, "the caller knows the type");
-        StreamRef { row: self.elements }
+        StreamRef { row: self.row() }
     }
 }
 
@@ -352,11 +381,11 @@ impl<'a> StreamRef<'a> {
 
     /// Whether the stream exists, unlike [`Self::EMPTY`].
     pub fn has_head(self) -> bool {
-        self.row.search(&[HEAD]).is_ok()
+        self.find(&[HEAD]).is_some()
     }
 
     pub fn head(self) -> Head {
-        let head = self.row.find(&[HEAD]);
+        let head = self.find(&[HEAD]);
         head.and_then(|element| Head::read(element.value))
             .unwrap_or_default()
     }
@@ -376,7 +405,7 @@ impl<'a> StreamRef<'a> {
 
     /// The place of the entry with this id.
     pub fn place(self, id: Id) -> Option<u64> {
-        self.row.search(&with_id(vec![ENTRY], id)).ok()
+        self.row.search(Rank::Id(id), &[]).ok()
     }
 
     /// The entry at a place; the oldest is at 0.
@@ -413,7 +442,7 @@ impl<'a> StreamRef<'a> {
     }
 
     pub fn group(self, name: &[u8]) -> Option<Group> {
-        let found = self.row.find(&[&[GROUP], name].concat())?;
+        let found = self.find(&[&[GROUP], name].concat())?;
         Group::read(found.value)
     }
 
@@ -433,11 +462,11 @@ impl<'a> StreamRef<'a> {
 
     pub fn consumer(self, group: u64, name: &[u8]) -> Option<Consumer> {
         let key = [&of_group(group, CONSUMER)[..], name].concat();
-        Consumer::read(self.row.find(&key)?.value)
+        Consumer::read(self.find(&key)?.value)
     }
 
     pub fn consumer_name(self, group: u64, consumer: u64) -> &'a [u8] {
-        let found = self.row.find(&of_consumer(group, consumer));
+        let found = self.find(&of_consumer(group, consumer));
         found.map_or(&[], |element| element.value)
     }
 
@@ -458,13 +487,13 @@ impl<'a> StreamRef<'a> {
     pub fn last_pending(self, group: u64) -> Option<Id> {
         let prefix = of_group(group, PENDING);
         let Range { start, end } = places_of(self.row, prefix.clone());
-        let last = self.row.get(end.checked_sub(1)?.max(start))?;
+        let last = record_of(self.row.get(end.checked_sub(1)?.max(start))?);
         Some(Id::of(numbers(last.key.strip_prefix(&prefix[..])?)?))
     }
 
     /// The delivery of an entry in a group, unless it was acknowledged.
     pub fn pending_at(self, group: u64, id: Id) -> Option<Pending> {
-        let found = self.row.find(&with_id(of_group(group, PENDING), id))?;
+        let found = self.find(&with_id(of_group(group, PENDING), id))?;
         Pending::read(found.value)
     }
 
@@ -481,8 +510,12 @@ impl<'a> StreamRef<'a> {
             .filter_map(move |element| Some(Id::of(numbers(&element.key[prefix.len()..])?)))
     }
 
-    fn elements(self, places: Range<u64>) -> impl Iterator<Item = Element<'a>> {
-        self.row.range(places.start, places.end)
+    fn find(self, key: &[u8]) -> Option<Record<'a>> {
+        self.row.find(Rank::None, key).map(record_of)
+    }
+
+    fn elements(self, places: Range<u64>) -> impl Iterator<Item = Record<'a>> {
+        self.row.range(places.start, places.end).map(record_of)
     }
 
     /// Verifies that its parts agree; O(n log n), for tests.
@@ -560,6 +593,7 @@ mod tests {
         assert_eq!(numbers::<1>(&[9, 1, 1, 1, 1, 1, 1, 1, 1, 1]), None);
         let of_today = Id::of([1_700_000_000_000, 0]);
         assert_eq!(with_id(Vec::new(), of_today).len(), 8);
+        assert_eq!(of_today.key_len(), 9);
     }
 
     #[test]

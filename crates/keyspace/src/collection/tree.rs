@@ -3,7 +3,7 @@
 //! ```text
 //! inner node ── sums of each child: elements, bytes, hash; and how its first key begins
 //!    ├─ inner node ── ...
-//!    └─ leaf: up to 64 elements or 2 KiB, side by side in one allocation
+//!    └─ leaf: a few dozen elements or 2 KiB, packed side by side in one allocation
 //! ```
 //!
 //! It is a B+ tree (Comer 1979) whose nodes are reference-counted and copied on write. A clone costs one
@@ -17,26 +17,30 @@
 //!
 //! Nodes may hold fewer elements than in a textbook's tree: two neighbours are merged once they together fill
 //! half a node. All leaves are equally deep.
-#![allow(missing_docs, reason = "some names say it all")]
 
 mod difference;
+mod form;
 mod leaf;
+mod row;
 mod splice;
 mod sums;
 
-use std::cmp::Ordering;
-use std::sync::Arc;
+use triomphe::Arc;
+
+use super::element::{Element, Rank};
+use super::word::Word;
+use crate::position::Locator;
+use leaf::{LEAF_BYTES_MAX, Leaf};
 
 pub(crate) use difference::{Splice, splices};
-pub use leaf::{Element, Elements, put};
-pub(crate) use leaf::{are_elements, is_leaf};
+pub(crate) use form::Form;
+pub(crate) use leaf::Elements;
+pub use row::{PIECE_ELEMENTS_MAX, Range, Row};
+pub(crate) use splice::Tools;
 pub(crate) use sums::Sums;
 
-/// The most elements in a leaf, which a change rewrites whole.
-pub const LEAF_ELEMENTS_MAX: usize = 64;
-
-/// How many bytes a leaf has at most, unless it is one long element.
-pub(crate) const LEAF_BYTES_MAX: usize = 2048;
+/// The most elements in a tree of one leaf. No other leaf has more.
+const ROOT_ELEMENTS_MAX: u64 = 128;
 
 /// How many children an inner node has at most.
 const NODE_CHILDREN_MAX: usize = 64;
@@ -45,6 +49,7 @@ const NODE_CHILDREN_MAX: usize = 64;
 #[derive(Clone, Debug)]
 pub(crate) struct Tree {
     root: Child,
+    form: Form,
 }
 
 /// A node, with the summary that its parent keeps.
@@ -54,22 +59,17 @@ pub(crate) struct Child {
     sums: Sums,
     /// The prefix of the subtree's first key: see [`beginning_of`].
     beginning: u64,
+    /// What the subtree and this summary take in memory. It depends on the history.
+    memory_bytes: u64,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) enum Node {
-    Leaf(Arc<[u8]>),
+    Leaf(Leaf),
     Inner(Arc<Vec<Child>>),
 }
 
-/// A borrowed sequence of elements: a tree, or a leaf stored elsewhere.
-#[derive(Clone, Copy, Debug)]
-pub struct Row<'a> {
-    root: Part<'a>,
-    /// `None` for a leaf outside a tree.
-    sums: Option<&'a Sums>,
-}
-
+/// A borrowed node.
 #[derive(Clone, Copy, Debug)]
 enum Part<'a> {
     Leaf(&'a [u8]),
@@ -77,35 +77,51 @@ enum Part<'a> {
 }
 
 impl Tree {
-    pub(crate) fn new() -> Self {
-        Self::of_leaf(&[])
+    pub(crate) fn new(form: Form) -> Self {
+        let root = Child::empty();
+        Self { root, form }
     }
 
-    /// A tree of one leaf; the elements must fit.
-    pub(crate) fn of_leaf(leaf: &[u8]) -> Self {
-        Self {
-            root: Child::of_leaf(leaf),
-        }
+    /// A tree with the elements of a row. Only the root is copied.
+    pub(crate) fn of_row(row: Row<'_>) -> Self {
+        let (form, root) = match row.root {
+            Part::Leaf(packed) => (row.form, Child::of_leaf(row.form, packed, row.sums)),
+            Part::Inner(children) => (row.form, Child::of_children(children.to_vec())),
+        };
+        Self { root, form }
     }
 
+    #[inline]
+    pub(crate) fn form(&self) -> Form {
+        self.form
+    }
+
+    #[inline]
     pub(crate) fn row(&self) -> Row<'_> {
         Row {
+            form: self.form,
             root: self.root.node.part(),
-            sums: Some(&self.root.sums),
+            sums: self.root.sums,
         }
     }
 
-    /// The root, if it is a leaf.
+    /// The packed elements, if they are one leaf.
+    #[inline]
     pub(crate) fn as_leaf(&self) -> Option<&[u8]> {
         match &self.root.node {
-            Node::Leaf(leaf) => Some(leaf),
+            Node::Leaf(leaf) => Some(leaf.packed()),
             Node::Inner(_) => None,
         }
     }
 
+    #[inline]
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        self.root.memory_bytes
+    }
+
     /// Verifies the invariants; O(n), for tests.
-    pub(crate) fn check(&self) {
-        self.root.check();
+    pub(crate) fn check(&self, locator: &Locator) {
+        self.root.check(self.form, &mut Tools::new(locator));
     }
 
     /// The number of inner nodes, which is the number of steps needed to free the tree.
@@ -141,28 +157,61 @@ impl Node {
         matches!(self, Self::Inner(_))
     }
 
+    #[inline]
     fn part(&self) -> Part<'_> {
         match self {
-            Self::Leaf(leaf) => Part::Leaf(leaf),
+            Self::Leaf(leaf) => Part::Leaf(leaf.packed()),
             Self::Inner(children) => Part::Inner(children),
         }
     }
 }
 
 impl Child {
-    fn of_leaf(leaf: &[u8]) -> Self {
+    fn empty() -> Self {
+        Self::of_leaf(Form::Values, &[], Sums::NONE)
+    }
+
+    fn of_leaf(form: Form, packed: &[u8], sums: Sums) -> Self {
+        let leaf = Leaf::of([packed, &[], &[]]);
         Self {
-            sums: Sums::of(leaf),
-            beginning: beginning_of_leaf(leaf),
-            node: Node::Leaf(leaf.into()),
+            sums,
+            beginning: beginning_of_leaf(form, packed),
+            memory_bytes: Self::memory_with(&leaf),
+            node: Node::Leaf(leaf),
         }
     }
 
     fn of_children(children: Vec<Self>) -> Self {
-        Self {
-            sums: sums_of(&children),
-            beginning: children.first().map_or(0, |child| child.beginning),
+        let mut parent = Self {
             node: Node::Inner(Arc::new(children)),
+            sums: Sums::NONE,
+            beginning: 0,
+            memory_bytes: 0,
+        };
+        parent.recount();
+        parent
+    }
+
+    /// Computes the summary of an inner node from its children.
+    fn recount(&mut self) {
+        if let Node::Inner(children) = &self.node {
+            self.sums = sums_of(children);
+            self.beginning = children.first().map_or(0, |child| child.beginning);
+            let below = children.iter().map(|child| child.memory_bytes);
+            self.memory_bytes = 2 * size_of::<Self>() as u64 + below.sum::<u64>();
+        }
+    }
+
+    #[inline]
+    fn memory_with(leaf: &Leaf) -> u64 {
+        (size_of::<Self>() + leaf.memory_bytes()) as u64
+    }
+
+    /// The elements of the subtree's first leaf.
+    fn elements(&self, form: Form) -> Elements<'_> {
+        match &self.node {
+            Node::Leaf(leaf) => Elements::new(form, leaf.packed()),
+            Node::Inner(children) => children[0].elements(form),
         }
     }
 
@@ -175,13 +224,34 @@ impl Child {
         1 + inner.map(Self::inner_nodes).sum::<usize>()
     }
 
-    /// Whether the subtree's first key is at most `key`, whose prefix is `beginning`.
-    fn begins_by(&self, key: &[u8], beginning: u64) -> bool {
-        match self.beginning.cmp(&beginning) {
-            Ordering::Less => true,
-            Ordering::Greater => false,
-            Ordering::Equal => self.node.part().first_key() <= key,
-        }
+    /// Checks the subtree, and returns its height.
+    fn check(&self, form: Form, tools: &mut Tools<'_>) -> usize {
+        let (sums, beginning, memory_bytes, height) = match &self.node {
+            Node::Leaf(leaf) => {
+                let (sums, len) = (
+                    tools.sums_of(form, self.elements(form)),
+                    leaf.packed().len(),
+                );
+                assert!(sums.count <= ROOT_ELEMENTS_MAX, "{sums:?}");
+                assert!(len <= LEAF_BYTES_MAX || sums.count == 1, "{len}: {sums:?}");
+                let beginning = beginning_of_leaf(form, leaf.packed());
+                (sums, beginning, Self::memory_with(leaf), 0)
+            }
+            Node::Inner(children) => {
+                assert!(children.len() <= NODE_CHILDREN_MAX);
+                assert!(children.iter().all(|child| child.sums.count > 0));
+                let mut depths = children.iter().map(|child| child.check(form, tools));
+                let first = depths.next().expect("a node has a child");
+                assert!(depths.all(|depth| depth == first), "leaves of one depth");
+                let again = Self::of_children(children.to_vec());
+                (again.sums, again.beginning, again.memory_bytes, first + 1)
+            }
+        };
+        assert_eq!(
+            (sums, beginning, memory_bytes),
+            (self.sums, self.beginning, self.memory_bytes)
+        );
+        height
     }
 }
 
@@ -190,241 +260,46 @@ fn sums_of(children: &[Child]) -> Sums {
     sums.fold(Sums::NONE, Sums::then)
 }
 
-fn beginning_of_leaf(leaf: &[u8]) -> u64 {
-    let first = Elements::new(leaf).next();
-    first.map_or(0, |element| beginning_of(element.key))
+/// The index of the child that has a place, and the number of elements before that child. The children have
+/// `len` elements, and are counted from the nearer end.
+#[inline]
+fn child_at(children: &[Child], len: u64, place: u64) -> (usize, u64) {
+    if place < len / 2 {
+        let (mut at, mut before) = (0, 0);
+        while before + children[at].sums.count <= place {
+            (at, before) = (at + 1, before + children[at].sums.count);
+        }
+        return (at, before);
+    }
+    let (mut at, mut before) = (children.len(), len);
+    while before > place {
+        (at, before) = (at - 1, before - children[at - 1].sums.count);
+    }
+    (at, before)
 }
 
-/// The first eight bytes of a key as an order-preserving integer.
-fn beginning_of(key: &[u8]) -> u64 {
-    let mut bytes = [0; 8];
-    let len = key.len().min(bytes.len());
-    bytes[..len].copy_from_slice(&key[..len]);
-    u64::from_be_bytes(bytes)
+fn beginning_of_leaf(form: Form, packed: &[u8]) -> u64 {
+    let beginning = |first: Element<'_>| match first.name {
+        Word::Text(name) => beginning_of(first.rank, name),
+        Word::Integer(_) => beginning_of(first.rank, &[]),
+    };
+    Elements::new(form, packed).next().map_or(0, beginning)
 }
 
-impl<'a> Part<'a> {
-    fn first_key(self) -> &'a [u8] {
-        match self {
-            Self::Leaf(leaf) => Elements::new(leaf)
-                .next()
-                .map_or(&[], |element| element.key),
-            Self::Inner(children) => children
-                .first()
-                .map_or(&[], |child| child.node.part().first_key()),
+/// Eight bytes of a sort key, as an integer that does not fall when the key rises.
+#[inline]
+fn beginning_of(rank: Rank, name: &[u8]) -> u64 {
+    match rank {
+        // The other keys of a stream do not begin with a zero.
+        Rank::Id(id) => id.ms.min(u64::MAX >> 8),
+        Rank::Hash(hash) => hash.into(),
+        Rank::Score(rank) => rank,
+        Rank::None => {
+            let mut bytes = [0; 8];
+            let len = name.len().min(bytes.len());
+            bytes[..len].copy_from_slice(&name[..len]);
+            u64::from_be_bytes(bytes)
         }
-    }
-}
-
-impl<'a> Row<'a> {
-    pub(crate) const EMPTY: Row<'static> = Row::of_leaf(&[]);
-
-    /// The elements of a leaf that lies elsewhere.
-    pub(crate) const fn of_leaf(leaf: &'a [u8]) -> Self {
-        Self {
-            root: Part::Leaf(leaf),
-            sums: None,
-        }
-    }
-
-    pub(crate) fn sums(self) -> Sums {
-        match (self.sums, self.root) {
-            (Some(sums), _) => *sums,
-            (None, Part::Leaf(leaf)) => Sums::of(leaf),
-            (None, Part::Inner(children)) => sums_of(children),
-        }
-    }
-
-    #[inline]
-    pub fn len(self) -> u64 {
-        match (self.sums, self.root) {
-            (Some(sums), _) => sums.count,
-            (None, Part::Leaf(leaf)) => Elements::new(leaf).count() as u64,
-            (None, Part::Inner(children)) => children.iter().map(|child| child.sums.count).sum(),
-        }
-    }
-
-    pub fn bytes(self) -> u64 {
-        match (self.sums, self.root) {
-            (Some(sums), _) => sums.bytes,
-            (None, Part::Leaf(leaf)) => leaf.len() as u64,
-            (None, Part::Inner(children)) => children.iter().map(|child| child.sums.bytes).sum(),
-        }
-    }
-
-    pub fn is_empty(self) -> bool {
-        matches!(self.root, Part::Leaf([]))
-    }
-
-    /// The encoded elements from `place` to the end of their leaf; empty past the last element.
-    pub(crate) fn leaf_from(self, mut place: u64) -> &'a [u8] {
-        let mut part = self.root;
-        loop {
-            match part {
-                Part::Leaf(leaf) => return &leaf[leaf::offset(leaf, place)..],
-                Part::Inner(children) => {
-                    let child = children.iter().find(|child| {
-                        let is_below = place < child.sums.count;
-                        place -= if is_below { 0 } else { child.sums.count };
-                        is_below
-                    });
-                    match child {
-                        Some(child) => part = child.node.part(),
-                        None => return &[],
-                    }
-                }
-            }
-        }
-    }
-
-    /// Up to `most` elements from a place on that lie in one leaf, and their number.
-    pub(crate) fn piece(self, place: u64, most: u64) -> (&'a [u8], u64) {
-        let leaf = self.leaf_from(place);
-        let piece = &leaf[..leaf::offset(leaf, most)];
-        (piece, Elements::new(piece).count() as u64)
-    }
-
-    /// Appends as many elements from `place` on as fit in a leaf, and returns their number. The boundary
-    /// depends on the elements alone.
-    pub(crate) fn pack(self, place: u64, out: &mut Vec<u8>) -> u64 {
-        let mut count = 0;
-        for element in self.range(place, place + LEAF_ELEMENTS_MAX as u64) {
-            let len = out.len();
-            element.put(out);
-            if count > 0 && out.len() > LEAF_BYTES_MAX {
-                out.truncate(len);
-                break;
-            }
-            count += 1;
-        }
-        count
-    }
-
-    pub fn get(self, place: u64) -> Option<Element<'a>> {
-        Elements::new(self.leaf_from(place)).next()
-    }
-
-    /// The elements at the indexes `from..to`.
-    pub fn range(self, from: u64, to: u64) -> Range<'a> {
-        Range {
-            row: self,
-            next: from,
-            end: to,
-            leaf: Elements::new(&[]),
-        }
-    }
-
-    #[inline]
-    pub fn iter(self) -> Range<'a> {
-        self.range(0, u64::MAX)
-    }
-
-    /// The index of `key`, or its insertion point. The row must be sorted by key.
-    pub fn search(self, key: &[u8]) -> Result<u64, u64> {
-        let beginning = beginning_of(key);
-        let (mut part, mut before) = (self.root, 0);
-        loop {
-            match part {
-                Part::Inner(children) => {
-                    // The first child is right for whatever comes before its first key, too.
-                    let later = children.get(1..).unwrap_or_default();
-                    let at = later.partition_point(|child| child.begins_by(key, beginning));
-                    let passed = children[..at].iter().map(|child| child.sums.count);
-                    before += passed.sum::<u64>();
-                    part = children[at].node.part();
-                }
-                Part::Leaf(leaf) => {
-                    for element in Elements::new(leaf) {
-                        match element.key.cmp(key) {
-                            Ordering::Less => before += 1,
-                            Ordering::Equal => return Ok(before),
-                            Ordering::Greater => break,
-                        }
-                    }
-                    return Err(before);
-                }
-            }
-        }
-    }
-
-    /// The element with `key`. The row must be sorted by key.
-    pub(crate) fn find(self, key: &[u8]) -> Option<Element<'a>> {
-        let place = self.search(key).ok()?;
-        self.get(place)
-    }
-}
-
-impl PartialEq for Row<'_> {
-    fn eq(&self, other: &Self) -> bool {
-        self.root.is_same_memory(other.root) || self.iter().eq(other.iter())
-    }
-}
-
-impl Eq for Row<'_> {}
-
-impl Part<'_> {
-    fn is_same_memory(self, other: Part<'_>) -> bool {
-        match (self, other) {
-            (Part::Leaf(one), Part::Leaf(other)) => std::ptr::eq(one, other),
-            (Part::Inner(one), Part::Inner(other)) => std::ptr::eq(one, other),
-            _ => false,
-        }
-    }
-}
-
-/// An iterator over neighbouring elements.
-#[derive(Clone, Debug)]
-pub struct Range<'a> {
-    row: Row<'a>,
-    next: u64,
-    end: u64,
-    leaf: Elements<'a>,
-}
-
-impl<'a> Iterator for Range<'a> {
-    type Item = Element<'a>;
-
-    #[inline]
-    fn next(&mut self) -> Option<Element<'a>> {
-        if self.next >= self.end {
-            return None;
-        }
-        let element = self.leaf.next().or_else(|| {
-            self.leaf = Elements::new(self.row.leaf_from(self.next));
-            self.leaf.next()
-        });
-        self.next += 1;
-        element
-    }
-}
-
-impl Child {
-    /// Checks the subtree, and returns its height.
-    fn check(&self) -> usize {
-        let again = match &self.node {
-            Node::Leaf(leaf) => {
-                let count = Elements::new(leaf).count();
-                assert!(count <= LEAF_ELEMENTS_MAX, "a leaf of {count} elements");
-                let len = leaf.len();
-                assert!(
-                    len <= LEAF_BYTES_MAX || count == 1,
-                    "{count} in {len} bytes"
-                );
-                Self::of_leaf(leaf)
-            }
-            Node::Inner(children) => {
-                assert!(children.len() <= NODE_CHILDREN_MAX);
-                assert!(children.iter().all(|child| child.sums.count > 0));
-                let mut depths = children.iter().map(Self::check);
-                let first = depths.next().expect("a node has a child");
-                assert!(depths.all(|depth| depth == first), "leaves of one depth");
-                let again = Self::of_children(children.to_vec());
-                assert_eq!((again.sums, again.beginning), (self.sums, self.beginning));
-                return first + 1;
-            }
-        };
-        assert_eq!((again.sums, again.beginning), (self.sums, self.beginning));
-        0
     }
 }
 

@@ -5,7 +5,7 @@ use kvorum_base::Slot;
 use super::Keyspace;
 use crate::expiry::Deadlines;
 use crate::fences;
-use crate::hash;
+use crate::hash::{self, Weight};
 use crate::position::Position;
 use crate::storage::{Due, KeyCounts, Slots};
 
@@ -58,11 +58,10 @@ impl Keyspace {
                 collection.check(&self.locator, is_served);
             }
             counts.added(name, slot, is_served);
-            counts.resized(0, weight.bytes);
+            counts.resized(Weight::default(), weight);
             let state = again.get_mut(slot);
             state.keys += 1;
-            state.bytes += weight.bytes;
-            state.keys_hash = state.keys_hash.wrapping_add(weight.hash);
+            state.weigh(Weight::default(), weight);
             let version = self.slot_version(slot);
             assert!(entry.version() <= version, "a key is newer than its slot");
             if is_served && !self.loans.locks.names().contains_key(name) {

@@ -147,7 +147,8 @@ impl Keyspace {
             self.counts.forget(slot, state, true);
             state.version += 1;
             state.last_removal = state.version;
-            (state.keys, state.bytes, state.keys_hash) = (0, 0, 0);
+            (state.keys, state.keys_hash) = (0, 0);
+            (state.bytes, state.saved_bytes) = (0, 0);
             self.ranges
                 .clear_slot(slot, state.version, &mut self.garbage);
         }

@@ -37,12 +37,18 @@ impl<'a> Resident<'a> {
         self.entry.deadline()
     }
 
-    pub fn version_and_bytes(self) -> (u64, u64) {
-        (self.entry.version(), self.entry.weight_with(0).bytes)
+    pub fn version(self) -> u64 {
+        self.entry.version()
     }
 }
 
 impl Keyspace {
+    /// A key's share in [`Self::memory_bytes`].
+    pub fn memory_of(&self, key: Resident<'_>) -> u64 {
+        let weight = key.entry.weight_with(0);
+        weight.bytes - self.counted_savings(weight.saved_bytes)
+    }
+
     /// For each database: how many keys of served slots it has, and how many of them have a deadline.
     pub fn residents(&self) -> [(u64, u64); DATABASES as usize] {
         let all = self.counts.served(self.keys.len());

@@ -141,7 +141,9 @@ impl Keyspace {
     pub fn pack_returned(&self, loan: Option<&Borrowed>) -> Bytes {
         let nothing = Parcel::default();
         let parcel = loan.map_or(&nothing, |loan| &loan.parcel);
-        parcel.pack(self.clock(), |key| key.as_lent.as_ref()).into()
+        parcel
+            .pack(self.clock(), &self.locator, |key| key.as_lent.as_ref())
+            .into()
     }
 
     /// Takes in a piece of a home's parcel; the last one shows all changes and unlocks. Only in apply.

@@ -3,6 +3,9 @@
 //! The proposer writes into each entry how many logical bytes the keyspace may have. Replicas have the same
 //! count at the same place in the log, so they refuse the same commands. A command, a transaction or a script
 //! is admitted below that ceiling, and may then exceed it.
+//!
+//! Collections take less memory than their logical size. The proposer's limit goes by that smaller count: it
+//! adds the free memory to the logical bytes. So the count need not be the same on all replicas.
 
 use super::Keyspace;
 use crate::budget::Meter;
@@ -72,11 +75,25 @@ impl Keyspace {
         usize::try_from(room).unwrap_or(usize::MAX)
     }
 
-    /// The bytes that memory limits are judged by: a function of the state, never of the allocator.
+    /// The size by which apply judges ceilings: a function of the state, never of how it is stored. It is
+    /// also about the size of a snapshot.
     #[must_use]
     #[inline]
     pub fn logical_bytes(&self) -> u64 {
         self.counts.bytes() + self.sessions.bytes()
+    }
+
+    /// The bytes that count against a node's memory limit. Replicas may differ a little in this.
+    #[must_use]
+    #[inline]
+    pub fn memory_bytes(&self) -> u64 {
+        self.logical_bytes() - self.counted_savings(self.counts.saved_bytes())
+    }
+
+    /// Packing saves nothing while an older program may have a replica.
+    #[inline]
+    pub(crate) fn counted_savings(&self, saved_bytes: u64) -> u64 {
+        saved_bytes * u64::from(self.follows(Rule::PackedSizes))
     }
 
     /// How many buckets were copied because a view held them.

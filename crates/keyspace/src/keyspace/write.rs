@@ -157,11 +157,10 @@ impl Keyspace {
     /// Adds new keys of one slot to the sums.
     #[inline]
     pub(crate) fn count_new(&mut self, slot: Slot, keys: u64, weight: Weight) {
-        self.counts.resized(0, weight.bytes);
+        self.counts.resized(Weight::default(), weight);
         let state = self.slots.get_mut(slot);
         state.keys += keys;
-        state.bytes += weight.bytes;
-        state.keys_hash = state.keys_hash.wrapping_add(weight.hash);
+        state.weigh(Weight::default(), weight);
     }
 
     /// Keeps the index of deadlines in step with a key.
@@ -192,11 +191,8 @@ impl Keyspace {
 
     pub(crate) fn weigh(&mut self, at: Located<'_>, before: Weight, after: Weight) {
         self.ranges.resized(at, before.bytes, after.bytes);
-        let state = self.slots.get_mut(at.slot());
-        let change = after.hash.wrapping_sub(before.hash);
-        state.keys_hash = state.keys_hash.wrapping_add(change);
-        state.bytes = state.bytes - before.bytes + after.bytes;
-        self.counts.resized(before.bytes, after.bytes);
+        self.slots.get_mut(at.slot()).weigh(before, after);
+        self.counts.resized(before, after);
     }
 
     /// Changes a key as a snapshot or a move says, without counting a change. `None` if the key is absent.

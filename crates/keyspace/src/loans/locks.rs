@@ -99,7 +99,7 @@ impl Lock {
                 is_hollow,
                 ..LentKey::default()
             };
-            parcel::put_key(&mut out, name, &key, None);
+            parcel::put_key(&mut out, (name, &key), None, locator);
         }
         out.into()
     }

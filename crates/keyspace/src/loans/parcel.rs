@@ -29,7 +29,7 @@ use kvorum_base::{Malformed, Reader, SlotSet, Term, UnixMillis};
 
 use super::ByName;
 use crate::budget::Meter;
-use crate::collection::{Collection, CollectionRef, Edit, Kind, Lifetime};
+use crate::collection::{Collection, CollectionRef, Edit, Kind, Lifetime, Word};
 use crate::garbage::Garbage;
 use crate::hash;
 use crate::limits::{LENT_KEY_UNITS, LOAN_BYTES_MAX};
@@ -119,7 +119,11 @@ impl LentKey {
         let size = match entry.value() {
             _ if !self.is_hollow => return entry.weight().bytes,
             ValueRef::String(text) => text.piece_at(0),
-            ValueRef::Collection(hash) => hash.row().get(0).map_or(&[][..], |field| field.value),
+            ValueRef::Collection(hash) => &hash
+                .row()
+                .get(0)
+                .map_or(Word::EMPTY, |field| field.value)
+                .bytes(),
         };
         Reader::new(size).u64("bytes").unwrap_or(0)
     }
@@ -185,7 +189,12 @@ pub(super) fn put_answer(out: &mut Vec<u8>, question: &[u8], answer: &[u8]) {
 }
 
 /// Appends a key; of a collection only what differs from one that the receiver has.
-pub(super) fn put_key(out: &mut Vec<u8>, name: &[u8], key: &LentKey, known: Option<&Entry>) {
+pub(super) fn put_key(
+    out: &mut Vec<u8>,
+    (name, key): (&[u8], &LentKey),
+    known: Option<&Entry>,
+    locator: &Locator,
+) {
     let mut put = |form: u8, text: &[u8]| {
         put_record(out, KEY, |out| {
             put_block(out, name);
@@ -211,12 +220,12 @@ pub(super) fn put_key(out: &mut Vec<u8>, name: &[u8], key: &LentKey, known: Opti
     }
     for mut splice in splices {
         while splice.removed + splice.added > 0 {
-            let (elements, count) = collection.row().piece(splice.place, splice.added);
+            let mut count = 0;
             put_record(out, SPLICE, |out| {
                 put_block(out, name);
                 put_varint(out, splice.place);
                 put_varint(out, splice.removed);
-                out.extend_from_slice(elements);
+                count = (collection.row()).encode_piece((splice.place, splice.added), locator, out);
             });
             (splice.place, splice.removed, splice.added) =
                 (splice.place + count, 0, splice.added - count);
@@ -350,7 +359,12 @@ impl Parcel {
     }
 
     /// Encodes all that has arrived, with this clock. `known` returns a value that the receiver already has.
-    pub(crate) fn pack(&self, clock: UnixMillis, known: fn(&LentKey) -> Option<&Entry>) -> Vec<u8> {
+    pub(crate) fn pack(
+        &self,
+        clock: UnixMillis,
+        locator: &Locator,
+        known: fn(&LentKey) -> Option<&Entry>,
+    ) -> Vec<u8> {
         let Self {
             clock: _,
             room,
@@ -377,7 +391,7 @@ impl Parcel {
             .iter()
             .for_each(|(question, answer)| put_answer(&mut out, question, answer));
         keys.iter()
-            .for_each(|(name, key)| put_key(&mut out, name, key, known(key)));
+            .for_each(|(name, key)| put_key(&mut out, (name, key), known(key), locator));
         out.extend_from_slice(partial);
         out
     }

@@ -63,11 +63,11 @@ impl Loans {
         })
     }
 
-    pub(crate) fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self, locator: &Locator) -> Vec<u8> {
         let mut out = Vec::new();
         for (head, parcel) in self.parts() {
             out.extend(head);
-            put_block(&mut out, &parcel.pack(parcel.clock, |_| None));
+            put_block(&mut out, &parcel.pack(parcel.clock, locator, |_| None));
         }
         out
     }

@@ -140,15 +140,15 @@ impl SessionRow {
 
     /// The weight without that of the replies, which may be long.
     pub(crate) fn head_weight(&self, slot: Slot) -> Weight {
-        Weight {
-            hash: hash::numbers([
+        Weight::of(
+            hash::numbers([
                 u64::from(slot.get()),
                 self.session.get(),
                 self.end.get(),
                 self.last_sequence,
             ]),
-            bytes: ROW_OVERHEAD_BYTES,
-        }
+            ROW_OVERHEAD_BYTES,
+        )
     }
 
     /// The weight of one reply of this session, held now or not.
@@ -158,16 +158,16 @@ impl SessionRow {
             command_hash,
             reply,
         } = recorded;
-        Weight {
-            hash: hash::numbers([
+        Weight::of(
+            hash::numbers([
                 u64::from(slot.get()),
                 self.session.get(),
                 *sequence,
                 *command_hash,
                 hash::value(reply),
             ]),
-            bytes: ROW_OVERHEAD_BYTES + reply.len() as u64,
-        }
+            ROW_OVERHEAD_BYTES + reply.len() as u64,
+        )
     }
 
     pub(crate) fn is_valid(&self) -> bool {

@@ -106,6 +106,8 @@ pub struct Delta {
     passages: VecDeque<Passage>,
     /// The remaining splices of the last key's collection.
     splices: VecDeque<Splice>,
+    /// The elements of the last splice that was returned.
+    encoded: Vec<u8>,
     /// The offsets of the remaining chunks of the last key's string.
     chunks: VecDeque<usize>,
     /// Items looked at in runs that were passed.
@@ -154,6 +156,7 @@ impl Delta {
                 fences: _,
                 catalog: _,
                 ranges: _,
+                locator: _,
             }) => {
                 let runs = |stretches: &[Stretch]| {
                     let runs = stretches.iter().map(|one| (one.first, one.last));
@@ -176,6 +179,7 @@ impl Delta {
             old_slots,
             passages: passages.collect(),
             splices: VecDeque::new(),
+            encoded: Vec::new(),
             chunks: VecDeque::new(),
             new,
             fences,
@@ -273,7 +277,8 @@ impl Delta {
         let removed = splice.removed.min(SPLICE_REMOVED_MAX);
         splice.removed -= removed;
         let most = if splice.removed > 0 { 0 } else { splice.added };
-        let (elements, count) = row.piece(place, most);
+        self.encoded.clear();
+        let count = row.encode_piece((place, most), &self.new.locator, &mut self.encoded);
         splice.place += count;
         splice.added -= count;
         if (splice.removed, splice.added) == (0, 0) {
@@ -283,7 +288,7 @@ impl Delta {
             key,
             place,
             removed,
-            elements,
+            elements: &self.encoded,
         })
     }
 

@@ -12,7 +12,7 @@ use crate::catalog::Catalog;
 use crate::expiry::Deadlines;
 use crate::fences::Fences;
 use crate::keyspace::Keyspace;
-use crate::position::Position;
+use crate::position::{Locator, Position};
 use crate::ranges::RangeTable;
 use crate::sessions::SessionRow;
 use crate::storage::{Entry, SlotState, Slots, Span};
@@ -28,6 +28,7 @@ pub struct Frozen {
     pub(super) catalog: Arc<Catalog>,
     /// The ranges of all slots.
     pub(super) ranges: Arc<RangeTable>,
+    pub(super) locator: Locator,
 }
 
 /// Slots in a row, and what is in them.
@@ -59,6 +60,7 @@ impl Keyspace {
             fences: Arc::clone(&self.fences),
             catalog: Arc::clone(&self.catalog),
             ranges: Arc::clone(self.ranges.table()),
+            locator: self.locator.clone(),
         }
     }
 
@@ -81,13 +83,18 @@ impl Keyspace {
     /// The logical bytes of these slots: what keys and session rows are charged with. O(slots).
     #[must_use]
     pub fn slots_bytes(&self, slots: &SlotSet) -> u64 {
-        self.bytes_by_slot(slots).map(|(_, bytes)| bytes).sum()
+        let touched = self.touched_of(slots);
+        touched
+            .map(|(_, state)| state.bytes + state.row_bytes)
+            .sum()
     }
 
-    /// The logical bytes of each of these slots that holds something.
-    pub fn bytes_by_slot(&self, slots: &SlotSet) -> impl Iterator<Item = (Slot, u64)> {
-        self.touched_of(slots)
-            .map(|(slot, state)| (slot, state.bytes + state.row_bytes))
+    /// The share in [`Self::memory_bytes`] of each of these slots that holds something.
+    pub fn memory_by_slot(&self, slots: &SlotSet) -> impl Iterator<Item = (Slot, u64)> {
+        self.touched_of(slots).map(|(slot, state)| {
+            let saved = self.counted_savings(state.saved_bytes);
+            (slot, state.bytes + state.row_bytes - saved)
+        })
     }
 
     fn touched_of(&self, slots: &SlotSet) -> impl Iterator<Item = (Slot, &SlotState)> {

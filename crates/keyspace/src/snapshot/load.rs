@@ -75,6 +75,13 @@ impl Loader {
         }
     }
 
+    /// The memory of the keyspace so far.
+    #[must_use]
+    pub fn memory_bytes(&self) -> u64 {
+        self.keyspace.memory_bytes() + self.run_weight.bytes
+            - self.keyspace.counted_savings(self.run_weight.saved_bytes)
+    }
+
     /// Loads the next item. Fails if no view has such an item here; the loader is then unusable.
     pub fn load(&mut self, item: Item<'_>) -> Result<(), LoadError> {
         if let Item::Elements(elements) = item {

@@ -23,6 +23,7 @@ use crate::collection::Collection;
 use crate::fences::Fences;
 use crate::keyspace::Keyspace;
 use crate::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::position::Locator;
 use crate::ranges::RangeTable;
 use crate::sessions::SessionRow;
 use crate::storage::{Bucket, Compared, Entry, SlotState, Slots, VERSION_MAX, Walk};
@@ -149,11 +150,12 @@ pub struct View {
     /// Of the last key's collection: the places of the elements that are still to come.
     elements: std::ops::Range<u64>,
     /// Some of them, as they are handed out.
-    packed: Vec<u8>,
+    encoded: Vec<u8>,
     /// The offsets of the last key's chunks that are still to come.
     chunks: std::vec::IntoIter<usize>,
     rows: Passage<Arc<SessionRow>>,
     keys: Passage<Entry>,
+    locator: Locator,
     planted: Planted,
 }
 
@@ -211,7 +213,7 @@ impl Keyspace {
             loans,
             ranges,
             planted,
-            locator: _,
+            locator,
             counts: _,
             deadlines: _,
             garbage: _,
@@ -228,7 +230,7 @@ impl Keyspace {
                 served: Arc::clone(served),
                 pinned: views.items().cloned().collect(),
                 fences: Arc::clone(fences),
-                loans: loans.encode(),
+                loans: loans.encode(locator),
             },
             meta_is_due: true,
             catalog: Arc::clone(catalog),
@@ -239,10 +241,11 @@ impl Keyspace {
             sessions_due: 0,
             keys_due: 0,
             elements: 0..0,
-            packed: Vec::new(),
+            encoded: Vec::new(),
             chunks: Vec::new().into_iter(),
             rows: Passage::new(sessions.rows().walk()),
             keys: Passage::new(keys.walk()),
+            locator: locator.clone(),
             planted: *planted,
         }
     }
@@ -263,8 +266,8 @@ impl View {
             return Some(Item::Catalog(self.catalog.encoded()));
         }
         if let Some(ranges) = self.ranges.take() {
-            self.packed = ranges.encode(|_, _| true);
-            return Some(Item::Ranges(&self.packed));
+            self.encoded = ranges.encode(|_, _| true);
+            return Some(Item::Ranges(&self.encoded));
         }
         if self.sessions_due > 0 {
             self.sessions_due -= 1;
@@ -274,9 +277,13 @@ impl View {
             let place = self.elements.start;
             let collection = self.keys.current().and_then(Entry::collection);
             let collection = collection.expect("the last key has elements");
-            self.packed.clear();
-            self.elements.start += collection.row().pack(place, &mut self.packed);
-            return Some(Item::Elements(&self.packed));
+            self.encoded.clear();
+            self.elements.start += (collection.row()).encode_piece(
+                (place, u64::MAX),
+                &self.locator,
+                &mut self.encoded,
+            );
+            return Some(Item::Elements(&self.encoded));
         }
         if let Some(offset) = self.chunks.next() {
             let chunks = self.keys.current()?.chunks()?;
@@ -314,6 +321,7 @@ pub(super) fn slot_item(slot: Slot, state: &SlotState) -> SlotItem {
         keys,
         rows,
         bytes: _,
+        saved_bytes: _,
         row_bytes: _,
         keys_hash,
         rows_hash,

@@ -9,6 +9,7 @@ use kvorum_base::name::{DATABASES, database_of};
 use triomphe::Arc;
 
 use super::{SlotState, own};
+use crate::hash::Weight;
 
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(crate) struct KeyCounts {
@@ -20,6 +21,8 @@ pub(crate) struct KeyCounts {
     hidden: u64,
     /// The logical bytes of all keys.
     bytes: u64,
+    /// By how much they are smaller in memory.
+    saved_bytes: u64,
 }
 
 impl KeyCounts {
@@ -30,6 +33,11 @@ impl KeyCounts {
     #[inline]
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    #[inline]
+    pub(crate) fn saved_bytes(&self) -> u64 {
+        self.saved_bytes
     }
 
     pub(crate) fn has_only_database_0(&self) -> bool {
@@ -85,13 +93,15 @@ impl KeyCounts {
     }
 
     #[inline]
-    pub(crate) fn resized(&mut self, before: u64, after: u64) {
-        self.bytes = self.bytes - before + after;
+    pub(crate) fn resized(&mut self, before: Weight, after: Weight) {
+        self.bytes = self.bytes - before.bytes + after.bytes;
+        self.saved_bytes = self.saved_bytes - before.saved_bytes + after.saved_bytes;
     }
 
     /// Subtracts all keys of a slot.
     pub(crate) fn forget(&mut self, slot: Slot, state: &SlotState, is_served: bool) {
         self.bytes -= state.bytes;
+        self.saved_bytes -= state.saved_bytes;
         self.hidden -= if is_served { 0 } else { state.keys };
         if self.has_only_database_0() {
             return;

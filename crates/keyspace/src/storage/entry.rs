@@ -7,8 +7,9 @@
 //! ```
 //!
 //! so that a key of 16 bytes with a value of 100 fits the allocator's class of 128. The value is a string, or
-//! the one leaf of a small collection; the flags say which. Inline entries are copied with a bucket that a
-//! view holds, at a cost bounded by [`INLINE_BYTES_MAX`]. Longer entries are reference-counted and shared.
+//! the sums and the one leaf of a small collection; the flags say which. Inline entries are copied with a
+//! bucket that a view holds, at a cost bounded by [`INLINE_BYTES_MAX`]. Longer entries are reference-counted
+//! and shared.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -74,7 +75,7 @@ impl Entry {
             }
         };
         if fits_inline(key, text) {
-            return Self::Inline(inline(key, text, None, deadline, version));
+            return Self::Inline(inline(key, [text, &[]], None, deadline, version));
         }
         let value = match fresh {
             _ if text.len() > VALUE_BYTES_MAX => Value::Chunked(Box::new(Chunks::of(0, text))),
@@ -101,10 +102,10 @@ impl Entry {
         version: u64,
     ) -> Self {
         assert!(version <= VERSION_MAX, "version {version} of a key");
-        let leaf = collection.as_leaf().filter(|leaf| fits_inline(key, leaf));
-        if let Some(leaf) = leaf {
+        let parts = (collection.as_inline()).filter(|(_, leaf)| fits_inline(key, leaf));
+        if let Some((sums, leaf)) = parts {
             let kind = Some(collection.kind());
-            return Self::Inline(inline(key, leaf, kind, deadline, version));
+            return Self::Inline(inline(key, [&sums, leaf], kind, deadline, version));
         }
         let value = Value::Collection(Box::new(collection));
         Self::large(key, value, deadline, version)
@@ -118,7 +119,7 @@ impl Entry {
         match self {
             Self::Inline(bytes) => {
                 let kind = kind_of(bytes).expect("the caller knows the type");
-                Collection::of_leaf(kind, &bytes[value_start(bytes)..])
+                Collection::of_inline(kind, &bytes[value_start(bytes)..])
             }
             Self::Large(large) => match &mut Arc::make_mut(large).value {
                 Value::Collection(collection) => {
@@ -132,8 +133,8 @@ impl Entry {
 
     /// Stores a collection, replacing any value.
     pub(crate) fn put_collection(&mut self, collection: Collection, version: u64) {
-        let is_small = |leaf: &[u8]| fits_inline(self.key(), leaf);
-        if !collection.as_leaf().is_some_and(is_small)
+        let is_small = |(_, leaf): (_, &[u8])| fits_inline(self.key(), leaf);
+        if !collection.as_inline().is_some_and(is_small)
             && let Self::Large(large) = &mut *self
             && let Some(large) = Arc::get_mut(large)
             && let Value::Collection(place) = &mut large.value
@@ -196,7 +197,7 @@ impl Entry {
                 match kind_of(bytes) {
                     None => Self::new(key, Fresh::Text(value), deadline, version),
                     Some(kind) => {
-                        let collection = Collection::of_leaf(kind, value);
+                        let collection = Collection::of_inline(kind, value);
                         Self::of_collection(key, collection, deadline, version)
                     }
                 }
@@ -297,7 +298,7 @@ impl Entry {
                 let value = &bytes[value_start(bytes)..];
                 match kind_of(bytes) {
                     None => ValueRef::String(Text::Inline(value)),
-                    Some(kind) => ValueRef::Collection(CollectionRef::of_leaf(kind, value)),
+                    Some(kind) => ValueRef::Collection(CollectionRef::of_inline(kind, value)),
                 }
             }
             Self::Large(large) => large.value(),
@@ -324,7 +325,7 @@ impl Entry {
     /// Whether another entry of the same key is the same in everything that is replicated.
     pub(crate) fn is_same_state(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Inline(one), Self::Inline(other)) => one == other,
+            (Self::Inline(one), Self::Inline(other)) if one == other => true,
             (Self::Large(one), Self::Large(other)) if Arc::ptr_eq(one, other) => true,
             // Versions are rarely equal, and cheaper to compare than a million elements.
             _ => self.version() == other.version() && self.parts() == other.parts(),
@@ -340,20 +341,20 @@ impl Entry {
     pub(crate) fn weight_with(&self, key_hash: u64) -> Weight {
         let held = self.value();
         let value = match (self, held) {
-            (Self::Large(large), ValueRef::String(text)) => Weight {
-                hash: large.value_hash,
-                bytes: text.len() as u64,
-            },
-            (Self::Inline(_), ValueRef::String(text)) => Weight {
-                hash: hash::value(text.flat().unwrap_or_default()),
-                bytes: text.len() as u64,
-            },
+            (Self::Large(large), ValueRef::String(text)) => {
+                Weight::of(large.value_hash, text.len() as u64)
+            }
+            (Self::Inline(_), ValueRef::String(text)) => Weight::of(
+                hash::value(text.flat().unwrap_or_default()),
+                text.len() as u64,
+            ),
             (_, ValueRef::Collection(collection)) => collection.weight(),
         };
         let typed = value.hash ^ held.type_number();
         Weight {
             hash: hash_of(key_hash, typed, self.deadline(), self.version()),
             bytes: KEY_OVERHEAD_BYTES + self.key().len() as u64 + value.bytes,
+            saved_bytes: value.saved_bytes,
         }
     }
 
@@ -431,7 +432,7 @@ impl Entry {
             Self::Inline(bytes) => {
                 let (start, end) = (key_start(bytes), value_start(bytes));
                 let (key, value) = (&bytes[start..end], &bytes[end..]);
-                *bytes = inline(key, value, kind_of(bytes), deadline, version);
+                *bytes = inline(key, [value, &[]], kind_of(bytes), deadline, version);
             }
         }
     }
@@ -519,16 +520,17 @@ fn fits_inline(key: &[u8], text: &[u8]) -> bool {
     key.len() <= INLINE_KEY_BYTES_MAX && key.len() + text.len() <= INLINE_BYTES_MAX
 }
 
-/// Encodes an inline entry for a string, or for the leaf of a collection.
+/// Encodes an inline entry for a string or a collection, given in two parts.
 fn inline(
     key: &[u8],
-    text: &[u8],
+    [text, more]: [&[u8]; 2],
     kind: Option<Kind>,
     deadline: Option<UnixMillis>,
     version: u64,
 ) -> Box<[u8]> {
     let deadline_len = deadline.map_or(0, |_| DEADLINE_BYTES);
-    let mut bytes = Vec::with_capacity(HEADER_BYTES + deadline_len + key.len() + text.len());
+    let len = HEADER_BYTES + deadline_len + key.len() + text.len() + more.len();
+    let mut bytes = Vec::with_capacity(len);
     bytes.extend_from_slice(&version.to_le_bytes()[..VERSION_BYTES]);
     let kind = kind.map_or(0, Kind::number) << KIND_SHIFT;
     bytes.push(kind | deadline.map_or(0, |_| HAS_DEADLINE));
@@ -538,6 +540,7 @@ fn inline(
     }
     bytes.extend_from_slice(key);
     bytes.extend_from_slice(text);
+    bytes.extend_from_slice(more);
     bytes.into_boxed_slice()
 }
 

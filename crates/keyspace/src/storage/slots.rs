@@ -7,33 +7,35 @@ use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{Slot, SlotSet};
 use triomphe::Arc;
 
-use crate::hash;
+use crate::hash::{self, Weight};
 use crate::storage::cow::own;
 
 const PAGE_SLOTS: usize = u64::BITS as usize;
 const PAGES: usize = SLOT_COUNT as usize / PAGE_SLOTS;
 
-/// One slot's counters, in one cache line.
+/// One slot's counters. Those that every write changes come first, so that they mostly share a cache line.
 ///
 /// Invariants: `last_removal <= version`; every version of a key in the slot is at most `version`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[repr(align(64))]
+#[repr(C)]
 pub(crate) struct SlotState {
     /// How many changes were applied to the slot. A changed key takes it as its version.
     pub(crate) version: u64,
+    /// The sum of the keys' hashes.
+    pub(crate) keys_hash: u64,
+    /// The number of keys, including expired keys that are not removed yet.
+    pub(crate) keys: u64,
+    /// Logical bytes of the keys.
+    pub(crate) bytes: u64,
+    /// By how much the keys are smaller in memory. Not replicated.
+    pub(crate) saved_bytes: u64,
     /// The version at the last removal of a key, which is the version of every absent key. Without it, a key
     /// that was set and deleted between two reads would seem untouched.
     pub(crate) last_removal: u64,
-    /// The number of keys, including expired keys that are not removed yet.
-    pub(crate) keys: u64,
     /// Session rows.
     pub(crate) rows: u64,
-    /// Logical bytes of the keys.
-    pub(crate) bytes: u64,
     /// Logical bytes of the session rows.
     pub(crate) row_bytes: u64,
-    /// The sum of the keys' hashes.
-    pub(crate) keys_hash: u64,
     /// The sum of the session rows' hashes.
     pub(crate) rows_hash: u64,
 }
@@ -44,12 +46,21 @@ const UNTOUCHED: SlotState = SlotState {
     keys: 0,
     rows: 0,
     bytes: 0,
+    saved_bytes: 0,
     row_bytes: 0,
     keys_hash: 0,
     rows_hash: 0,
 };
 
 impl SlotState {
+    /// Follows a change of keys in the sums.
+    #[inline]
+    pub(crate) fn weigh(&mut self, before: Weight, after: Weight) {
+        self.keys_hash = (self.keys_hash).wrapping_add(after.hash.wrapping_sub(before.hash));
+        self.bytes = self.bytes - before.bytes + after.bytes;
+        self.saved_bytes = self.saved_bytes - before.saved_bytes + after.saved_bytes;
+    }
+
     /// The hash of the slot: its counters, keys and session rows.
     pub(crate) fn hash(&self, slot: Slot) -> u64 {
         hash::numbers([
@@ -115,8 +126,10 @@ impl Slots {
     /// Prefetches a slot's counters and its page's reference count. The result has no meaning.
     pub(crate) fn look(&self, slot: Slot) -> u64 {
         let (page, place) = place_of(slot);
-        let look =
-            |page: &Page| Arc::strong_count(&page.states) as u64 ^ page.states[place].version;
+        let look = |page: &Page| {
+            let state = &page.states[place];
+            Arc::strong_count(&page.states) as u64 ^ state.version ^ state.saved_bytes
+        };
         self.pages[page].as_ref().map_or(0, look)
     }
 

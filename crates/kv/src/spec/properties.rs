@@ -5,7 +5,7 @@
 
 use kvorum_resp::Args;
 
-use super::{Group, Keys, Spec, Traits};
+use super::{Categories, Flags, Group, Keys, Run, Spec, Traits};
 
 /// A write at a larger offset may make a large value from a short request.
 const GAP_BYTES_MAX: u64 = 4096;
@@ -141,6 +141,20 @@ impl Spec {
     #[must_use]
     pub const fn tells_time(&self) -> bool {
         matches!(self.clock, Some(Clock::Told))
+    }
+
+    /// Whether `local-reads` applies: the command only reads the values of the keys that it names.
+    #[must_use]
+    #[inline]
+    pub fn may_read_locally(&self) -> bool {
+        let is_of_values = match self.group {
+            Group::Generic => self.flags.has(Flags::FAST),
+            group => group.category() != Categories::NONE,
+        };
+        matches!((&self.run, self.clock), (Run::Read(_), Some(Clock::Unused)))
+            && is_of_values
+            && !matches!(self.keys, Keys::None)
+            && self.waits.is_none()
     }
 
     /// Whether a logged command may store or report a time that it takes from the clock.

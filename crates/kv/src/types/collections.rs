@@ -8,9 +8,8 @@
 use std::collections::BTreeSet;
 
 use kvorum_base::Prng;
-use kvorum_keyspace::collection::order::hash_in;
 use kvorum_keyspace::collection::{
-    CollectionRef, Edit, Element, Finder, HASH_BYTES, Kind, SMALL_ELEMENTS_MAX, score,
+    CollectionRef, Edit, Element, Finder, Kind, SMALL_ELEMENTS_MAX, WordBytes, score,
 };
 use kvorum_keyspace::{Found, Keyspace, Located, Rule, ValueRef};
 use kvorum_resp::number::{parse_integer, put_double};
@@ -107,7 +106,7 @@ pub(crate) fn find_member<'a>(
     if keyspace.follows(Rule::MembersInOrder) && within.is_listed() {
         keyspace.meter().add(within.len() * PASSED_UNITS);
     }
-    let found = finder.find(within, &keyspace.locator().member(member));
+    let found = finder.find(within, member, || keyspace.locator().member_hash(member));
     found.filter(|element| !element.has_ended(keyspace.expiry_clock()))
 }
 
@@ -304,17 +303,11 @@ pub(super) fn distinct(len: u64, count: u64, prng: &mut Prng) -> Vec<u64> {
     chosen.into_iter().collect()
 }
 
-/// The member of an element of a set, or the field of one of a hash.
-pub(crate) fn member_of(element: Element<'_>) -> &[u8] {
-    &element.key[HASH_BYTES..]
-}
-
 /// The bytes of an element as a client sees them: of a hash, the field.
-pub(crate) fn element_of(kind: Kind, element: Element<'_>) -> &[u8] {
+pub(crate) fn element_of<'a>(kind: Kind, element: &Element<'a>) -> WordBytes<'a> {
     match kind {
-        Kind::List => element.value,
-        Kind::SortedSet => score::member_of(element),
-        Kind::Set | Kind::Hash | Kind::Stream => member_of(element),
+        Kind::List => element.value.bytes(),
+        _ => element.member(),
     }
 }
 
@@ -350,10 +343,10 @@ pub(super) fn tell_random(
         if with_values {
             replies.pair();
         }
-        replies.bulk(element_of(kind, element));
+        replies.bulk(&element_of(kind, &element));
         match kind {
-            Kind::Hash if with_values => replies.bulk(element.value),
-            Kind::SortedSet if with_values => replies.double(score::score_of(element)),
+            Kind::Hash if with_values => replies.bulk(&element.value.bytes()),
+            Kind::SortedSet if with_values => replies.double(score::score_of(&element)),
             _ => {}
         }
     }
@@ -445,9 +438,9 @@ fn walk(
         .unwrap_or(collection.row());
     let from = match u32::try_from(cursor) {
         _ if is_whole => 0,
-        Ok(hash) => row
-            .search(&hash.to_be_bytes())
-            .unwrap_or_else(|place| place),
+        Ok(hash) => {
+            (collection.search_by_hash(keyspace.locator(), hash, &[])).unwrap_or_else(|place| place)
+        }
         Err(_) => row.len(),
     };
     let count = if is_whole {
@@ -456,10 +449,13 @@ fn walk(
         options.count.min(SCAN_COUNT_MAX)
     };
     let (mut next, mut last, mut looked_at) = (0, None, 0);
-    let mut found: Vec<(&[u8], Element<'_>)> = Vec::new();
+    let mut found = Vec::new();
     let mut steps = glob::STEPS_AT_ONCE;
     for element in row.range(from, row.len()) {
-        let hash = if by_score { 0 } else { hash_in(element.key) };
+        let hash = match is_small || is_whole && cursor == 0 {
+            true => 0,
+            false => element.hash(keyspace.locator()),
+        };
         if is_listed && u64::from(hash) < cursor && !is_small {
             // An earlier call returned this member, when the collection was larger.
             continue;
@@ -469,18 +465,13 @@ fn walk(
             break;
         }
         (looked_at, last) = (looked_at + 1, Some(hash));
-        let member = if by_score {
-            score::member_of(element)
-        } else {
-            member_of(element)
-        };
         let is_match = match options.pattern {
             _ if element.has_ended(keyspace.expiry_clock()) => Some(false),
-            Some(pattern) => glob::matches_within(pattern, member, &mut steps),
+            Some(pattern) => glob::matches_within(pattern, &element.member(), &mut steps),
             None => Some(true),
         };
         match is_match {
-            Some(true) => found.push((member, element)),
+            Some(true) => found.push(element),
             Some(false) => {}
             None => return SLOW_PATTERN.stopping(keyspace).reply(replies),
         }
@@ -492,29 +483,20 @@ fn walk(
     } else {
         Kind::Set
     };
-    tell_found(&found, told_as, by_score, replies);
+    tell_found(&found, told_as, replies);
 }
 
 /// Replies the scanned members with their values or scores. A small sorted set is in score order.
-fn tell_found(
-    found: &[(&[u8], Element<'_>)],
-    kind: Kind,
-    by_score: bool,
-    replies: &mut Replies<'_>,
-) {
+fn tell_found(found: &[Element<'_>], kind: Kind, replies: &mut Replies<'_>) {
     replies.array(found.len() * if kind == Kind::Set { 1 } else { 2 });
     let mut text = Vec::new();
-    for (member, element) in found {
-        replies.bulk(member);
+    for element in found {
+        replies.bulk(&element.member());
         match kind {
-            Kind::Hash => replies.bulk(element.value),
+            Kind::Hash => replies.bulk(&element.value.bytes()),
             Kind::SortedSet => {
-                let score = match by_score {
-                    true => score::score_of(*element),
-                    false => score::score_in(element.value),
-                };
                 text.clear();
-                put_double(&mut text, score);
+                put_double(&mut text, score::score_of(element));
                 replies.bulk(&text);
             }
             Kind::Set | Kind::List | Kind::Stream => {}
@@ -530,9 +512,9 @@ pub(super) fn pops_from(args: Args<'_>, end: &[u8]) -> bool {
 }
 
 /// Whether Redis would keep a hash, set or sorted set as a listpack.
-pub(super) fn is_packed(collection: CollectionRef<'_>, member: fn(Element<'_>) -> &[u8]) -> bool {
+pub(super) fn is_packed(collection: CollectionRef<'_>) -> bool {
     let row = collection.row();
-    let mut parts = row.iter().flat_map(|one| [member(one), one.value]);
+    let mut parts = row.iter().flat_map(|one| [one.member(), one.value.bytes()]);
     row.len() <= PACKED_ELEMENTS_MAX && parts.all(|part| part.len() <= PACKED_ELEMENT_BYTES_MAX)
 }
 #[cfg(test)]

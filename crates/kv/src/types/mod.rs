@@ -73,7 +73,7 @@ pub(crate) struct CollectionType {
     pub(crate) reply: fn(&Keyspace, CollectionRef<'_>, UnixMillis, &mut Replies<'_>),
     /// Emits the RDB parts of a value: see [`rdb::save`].
     pub(crate) save: fn(CollectionRef<'_>, UnixMillis, &mut Place, Sink<'_>) -> Option<()>,
-    /// Makes a leaf of elements from RDB parts; `None` if they are not a valid value.
+    /// Makes encoded elements from RDB parts; `None` if they are not a valid value.
     pub(crate) load: fn(&Keyspace, Source<'_>) -> Option<Vec<u8>>,
 }
 

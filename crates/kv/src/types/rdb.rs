@@ -2,6 +2,7 @@
 
 use kvorum_base::UnixMillis;
 use kvorum_keyspace::ValueRef;
+use kvorum_keyspace::collection::encoding::Record;
 use kvorum_keyspace::collection::{CollectionRef, Element, Fields, Kind, order, score};
 use kvorum_rdb::Part;
 
@@ -67,14 +68,14 @@ pub(super) fn load_members(
 ) -> Option<Vec<u8>> {
     let mut members = Vec::new();
     source(&mut |part| member_of(part).map(|member| members.push(member)))?;
-    let elements = members.iter().map(|(key, value, deadline)| Element {
+    let elements = members.iter().map(|(key, value, deadline)| Record {
         key,
         value,
         deadline: *deadline,
     });
     let is_scored = kind == Kind::SortedSet;
     let mut names = Vec::from_iter(elements.clone().map(|one| match is_scored {
-        true => score::member_of(one),
+        true => score::parts_of(one.key).1,
         false => one.key,
     }));
     names.sort_unstable();

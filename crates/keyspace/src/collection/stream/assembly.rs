@@ -6,13 +6,13 @@ use super::{
     CONSUMER, Consumer, ENTRY, GROUP, Group, HEAD, Head, Id, PENDING, Pending, of_consumer,
     of_group, with_id,
 };
-use crate::collection::tree::put;
+use crate::collection::encoding::put;
 
 /// A stream builder. Each step returns `None` if its part contradicts the earlier ones.
 #[derive(Default, Debug)]
 pub struct Assembly {
-    /// The entries, in leaf encoding.
-    leaf: Vec<u8>,
+    /// The entries.
+    encoded: Vec<u8>,
     len: u64,
     last_entry: Option<Id>,
     head: Head,
@@ -29,7 +29,7 @@ impl Assembly {
         for pair in words.chunks_exact(2) {
             put(&mut fields, pair[0], pair[1]);
         }
-        put(&mut self.leaf, &with_id(vec![ENTRY], id), &fields);
+        put(&mut self.encoded, &with_id(vec![ENTRY], id), &fields);
         self.len += 1;
         (self.last_entry.replace(id) < Some(id) && !fields.is_empty()).then_some(())
     }
@@ -88,7 +88,7 @@ impl Assembly {
         Some(())
     }
 
-    /// The elements of the stream, in leaf encoding.
+    /// The encoded elements of the stream.
     #[must_use]
     pub fn finish(mut self) -> Option<Vec<u8>> {
         let head = self.head;
@@ -98,10 +98,10 @@ impl Assembly {
             && self.last_entry <= Some(head.last)
             && head.deleted <= head.last
             && self.len <= head.added;
-        put(&mut self.leaf, &[HEAD], &head.value());
+        put(&mut self.encoded, &[HEAD], &head.value());
         for (key, value) in &self.of_groups {
-            put(&mut self.leaf, key, value);
+            put(&mut self.encoded, key, value);
         }
-        is_sound.then_some(self.leaf)
+        is_sound.then_some(self.encoded)
     }
 }

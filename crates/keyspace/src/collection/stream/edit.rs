@@ -1,13 +1,13 @@
 //! Changing a stream: few splices for each change, however long it is.
 #![allow(missing_docs, reason = "some names say it all")]
 
+use super::packing::PackedFields;
 use super::{
-    CONSUMER, Consumer, ENTRY, GROUP, Group, HEAD, HELD, Head, Id, OF_GROUP, PENDING, Pending,
-    StreamRef, first_numbers, joined, of_consumer, of_group, place_of, places_between, places_of,
-    with_id,
+    CONSUMER, Consumer, GROUP, Group, HEAD, HELD, Head, Id, OF_GROUP, PENDING, Pending, StreamRef,
+    first_numbers, joined, of_consumer, of_group, place_of, places_between, places_of, with_id,
 };
-use crate::collection::Edit;
-use crate::collection::tree::put;
+use crate::collection::encoding::{encoded_len, put};
+use crate::collection::{Edit, Element, Rank, Word};
 
 /// A stream that a command is changing.
 #[derive(Debug)]
@@ -39,24 +39,23 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
 
     fn put(&mut self, key: &[u8], value: &[u8]) {
         self.count_places(1);
-        let row = self.view().row;
-        let place = row.search(key);
-        let old = place.ok().and_then(|place| row.get(place));
-        if old.is_some_and(|old| old.value == value) {
-            return;
-        }
-        let mut fresh = Vec::with_capacity(key.len() + value.len() + 8);
-        put(&mut fresh, key, value);
-        match place {
-            Ok(place) => self.edit.splice(place, 1, &fresh),
-            Err(place) => self.edit.splice(place, 0, &fresh),
-        }
+        let (place, removed) = match self.view().row.seek(Rank::None, key) {
+            Ok((_, old)) if old.value.text() == value => return,
+            Ok((place, _)) => (place, 1),
+            Err(place) => (place, 0),
+        };
+        let bytes = encoded_len(key.len(), value.len());
+        (self.edit).splice_elements(place, removed, &[element_of(key, value)], bytes);
     }
 
     /// Removes a key. Returns whether it existed.
     fn take(&mut self, key: &[u8]) -> bool {
+        self.take_at(Rank::None, key)
+    }
+
+    fn take_at(&mut self, rank: Rank, key: &[u8]) -> bool {
         self.count_places(1);
-        let place = self.view().row.search(key);
+        let place = self.view().row.search(rank, key);
         if let Ok(place) = place {
             self.edit.splice(place, 1, &[]);
         }
@@ -76,23 +75,20 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
 
     /// Appends an entry. `id` must exceed all earlier ids.
     pub fn add<'f>(&mut self, id: Id, fields: impl Iterator<Item = (&'f [u8], &'f [u8])>) {
-        let row = self.view().row;
-        let place = row.search(&[HEAD]);
-        let old = place.ok().and_then(|place| row.get(place));
-        let mut head = old
-            .and_then(|old| Head::read(old.value))
-            .unwrap_or_default();
-        let removed = u64::from(old.is_some());
-        let (mut value, mut fresh) = (Vec::new(), Vec::new());
-        for (field, content) in fields {
-            put(&mut value, field, content);
-        }
+        let (place, removed, old) = match self.view().row.seek(Rank::None, &[HEAD]) {
+            Ok((place, old)) => (place, 1, Head::read(old.value.text())),
+            Err(place) => (place, 0, None),
+        };
+        let mut head = old.unwrap_or_default();
         (head.last, head.added) = (id, head.added.wrapping_add(1));
-        put(&mut fresh, &with_id(vec![ENTRY], id), &value);
+        let (mut packed, mut fields_len, head) = (PackedFields::default(), 0, head.value());
+        let fields = fields.inspect(|(name, value)| {
+            fields_len += encoded_len(name.len(), value.len()) as usize;
+        });
         // The head is right behind the entries: one splice changes both.
-        put(&mut fresh, &[HEAD], &head.value());
-        let (Ok(place) | Err(place)) = place;
-        self.edit.splice(place, removed, &fresh);
+        let fresh = [packed.entry(id, fields), element_of(&[HEAD], &head)];
+        let bytes = encoded_len(id.key_len(), fields_len) + encoded_len(1, head.len());
+        self.edit.splice_elements(place, removed, &fresh, bytes);
     }
 
     /// Removes `count` entries from index `place` on.
@@ -102,7 +98,7 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
 
     /// Removes an entry. Returns whether it existed.
     pub fn delete(&mut self, id: Id) -> bool {
-        self.take(&with_id(vec![ENTRY], id))
+        self.take_at(Rank::Id(id), &[])
     }
 
     /// Creates a group. The name must be unused.
@@ -135,7 +131,8 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
         let numbered = of_group(group, HELD);
         let places = places_of(row, numbered.clone());
         let last = (places.end.checked_sub(1)).filter(|last| *last >= places.start);
-        let last = last.and_then(|last| first_numbers(&row.get(last)?.key[numbered.len()..]));
+        let last =
+            last.and_then(|last| first_numbers(&row.get(last)?.name.text()[numbered.len()..]));
         let consumer = Consumer {
             number: last.map_or(0, |([last], _)| last) + 1,
             seen_ms: now_ms,
@@ -159,7 +156,8 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
             .collect();
         self.count_places(held.len() as u64);
         let row = self.view().row;
-        let place_of = |id| row.search(&with_id(of_group(group, PENDING), id)).ok();
+        let key_of = |id| with_id(of_group(group, PENDING), id);
+        let place_of = |id| row.search(Rank::None, &key_of(id)).ok();
         let places: Vec<u64> = held.into_iter().filter_map(place_of).collect();
         self.edit.take_places(places.into_iter().rev());
         self.take_all(of_consumer(group, consumer));
@@ -210,4 +208,8 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
         self.take(&with_id(of_consumer(group, old.consumer), id));
         self.take(&with_id(of_group(group, PENDING), id))
     }
+}
+
+fn element_of<'a>(key: &'a [u8], value: &'a [u8]) -> Element<'a> {
+    Element::new(Rank::None, Word::Text(key), Word::Text(value))
 }

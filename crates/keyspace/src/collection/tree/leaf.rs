@@ -1,71 +1,193 @@
-//! The leaf encoding: elements packed into one buffer.
+//! A leaf: packed elements side by side in one allocation.
 //!
 //! ```text
-//! | length of the key, varint | length of the value, varint | key | value | the next element ...
+//! | bytes in use, 4 LE | in a stream, what the entries share | element | element | ... | spare bytes |
 //! ```
 //!
-//! An element of a list has no key; one of a set has no value. There is no count and no index: a leaf is
-//! short, and walking over it takes less than a cache miss. These are also the bytes that travel and lie
-//! in snapshots.
-//!
-//! A field of a hash that has a deadline has ten bytes in front: `| 0x80 0x00 | deadline, 8 LE |`. No length
-//! is written like that, so elements without a deadline pay nothing for it.
+//! There is no count and no index: a leaf is short, and walking over it takes less than a cache miss. The
+//! spare bytes are those that the allocator would add anyway. So most changes happen in place, unless a view
+//! shares the leaf.
 
-use kvorum_base::cursor::put_varint;
-use kvorum_base::{Reader, UnixMillis};
+use std::cmp::Ordering;
+use std::ops::Range;
 
-/// Stands before a deadline.
-const DEADLINE_MARK: [u8; 2] = [0x80, 0x00];
-/// The mark and the deadline.
-const DEADLINE_BYTES: usize = 10;
+use triomphe::Arc;
 
-/// A borrowed element.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Element<'a> {
-    /// The sort key; empty in a list.
-    pub key: &'a [u8],
-    /// The payload.
-    pub value: &'a [u8],
-    /// The expiry time; only a hash field can have one.
-    pub deadline: Option<UnixMillis>,
+use super::Form;
+use crate::collection::element::{Element, Rank};
+use crate::collection::stream::packing::{self, Shared};
+use crate::collection::word::Word;
+
+const LEN_BYTES: usize = 4;
+const REFERENCE_COUNT_BYTES: usize = size_of::<usize>();
+const ALLOCATION_BYTES_MAX: usize = 2048;
+
+/// How many packed bytes a leaf has at most, unless it is one long element.
+pub(super) const LEAF_BYTES_MAX: usize = ALLOCATION_BYTES_MAX - REFERENCE_COUNT_BYTES - LEN_BYTES;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Leaf(Arc<[u8]>);
+
+/// The size of the allocation for so many packed bytes. The allocator has four sizes for each doubling.
+fn allocation_for(len: usize) -> usize {
+    let bytes = REFERENCE_COUNT_BYTES + LEN_BYTES + len;
+    match bytes {
+        ..=ALLOCATION_BYTES_MAX => bytes.next_multiple_of((bytes.next_power_of_two() / 8).max(16)),
+        _ => bytes,
+    }
 }
 
-impl Element<'_> {
-    /// Whether this clock has passed its deadline.
-    #[inline]
-    pub fn has_ended(self, clock: UnixMillis) -> bool {
-        self.deadline.is_some_and(|deadline| deadline < clock)
-    }
-
-    /// Appends the element in leaf encoding.
-    #[inline]
-    pub fn put(self, out: &mut Vec<u8>) {
-        if let Some(deadline) = self.deadline {
-            out.extend_from_slice(&DEADLINE_MARK);
-            out.extend_from_slice(&deadline.get().to_le_bytes());
+impl Leaf {
+    /// A leaf with these packed bytes, one part behind the other.
+    pub(super) fn of(parts: [&[u8]; 3]) -> Self {
+        static ZEROS: [u8; ALLOCATION_BYTES_MAX] = [0; ALLOCATION_BYTES_MAX];
+        let len: usize = parts.iter().map(|part| part.len()).sum();
+        let used = u32::try_from(len).expect("a request is shorter than 4 GiB");
+        let parts = [&used.to_le_bytes(), parts[0], parts[1], parts[2]];
+        let Some(room) = ZEROS.get(..allocation_for(len) - REFERENCE_COUNT_BYTES) else {
+            return Self(parts.concat()[..].into());
+        };
+        let mut leaf = Arc::<[u8]>::from(room);
+        let mut rest = Arc::get_mut(&mut leaf).expect("a new leaf");
+        for part in parts {
+            let (taken, behind) = rest.split_at_mut(part.len());
+            taken.copy_from_slice(part);
+            rest = behind;
         }
-        put(out, self.key, self.value);
+        Self(leaf)
     }
-}
 
-/// Appends an element without a deadline.
-#[inline]
-pub fn put(out: &mut Vec<u8>, key: &[u8], value: &[u8]) {
-    put_varint(out, key.len() as u64);
-    put_varint(out, value.len() as u64);
-    out.extend_from_slice(key);
-    out.extend_from_slice(value);
+    #[inline]
+    pub(super) fn packed(&self) -> &[u8] {
+        let (len, room) = self.0.split_first_chunk().expect("a length in front");
+        &room[..u32::from_le_bytes(*len) as usize]
+    }
+
+    #[inline]
+    pub(super) fn memory_bytes(&self) -> usize {
+        REFERENCE_COUNT_BYTES + self.0.len()
+    }
+
+    /// Replaces a range of the packed bytes.
+    pub(super) fn replace(&mut self, gone: Range<usize>, fresh: &[u8]) {
+        let old_len = self.packed().len();
+        let len = old_len - gone.len() + fresh.len();
+        // A leaf that loses a little keeps its allocation, or a queue would change it with each element.
+        let wanted = allocation_for(len);
+        let suits = (wanted..wanted + wanted / 2).contains(&self.memory_bytes());
+        match Arc::get_mut(&mut self.0).filter(|_| suits) {
+            Some(leaf) => {
+                let (used, room) = leaf.split_at_mut(LEN_BYTES);
+                used.copy_from_slice(&(len as u32).to_le_bytes());
+                if len != old_len {
+                    room.copy_within(gone.end..old_len, gone.start + fresh.len());
+                }
+                room[gone.start..][..fresh.len()].copy_from_slice(fresh);
+            }
+            None => {
+                let old = self.packed();
+                *self = Self::of([&old[..gone.start], fresh, &old[gone.end..]]);
+            }
+        }
+    }
 }
 
 /// The elements of a leaf in order.
 #[derive(Clone, Debug)]
-pub struct Elements<'a> {
-    rest: &'a [u8],
+pub(crate) struct Elements<'a> {
+    form: Form,
+    pub(super) shared: Shared<'a>,
+    /// The packed elements that are still to come.
+    pub(super) rest: &'a [u8],
+}
+
+/// Runs a loop over packed elements in a copy of its own for each frequent form.
+macro_rules! by_form {
+    ($form:expr, $name:ident => $body:expr) => {
+        by_form!($form, $name => $body; Values, Members, Fields, HashedMembers, HashedFields, Scored,
+            Stream, Scores, Keys)
+    };
+    ($form:expr, $name:ident => $body:expr; $($each:ident),*) => {
+        match $form {
+            $(Form::$each => {
+                let $name = Form::$each;
+                $body
+            })*
+        }
+    };
 }
 
 impl<'a> Elements<'a> {
-    pub(crate) fn new(leaf: &'a [u8]) -> Self {
-        Self { rest: leaf }
+    #[inline]
+    pub(crate) fn new(form: Form, mut packed: &'a [u8]) -> Self {
+        let shared = match form {
+            Form::Stream if !packed.is_empty() => Shared::unpack(&mut packed),
+            _ => Shared::default(),
+        };
+        Self {
+            form,
+            shared,
+            rest: packed,
+        }
+    }
+
+    /// Skips so many elements, or all if there are fewer.
+    pub(super) fn pass(mut self, count: u64) -> Self {
+        by_form!(self.form, form => {
+            for _ in 0..count {
+                if self.rest.is_empty() {
+                    break;
+                }
+                self.rest = &self.rest[form.len_of_first(self.rest)..];
+            }
+        });
+        self
+    }
+
+    /// The index and the element of a sort key, or its insertion point. The elements must be sorted.
+    pub(super) fn search(mut self, rank: Rank, name: &[u8]) -> Result<(u64, Element<'a>), u64> {
+        let mut place = self.pass_lower(rank);
+        for element in self {
+            match element.compare(rank, name) {
+                Ordering::Less => place += 1,
+                Ordering::Equal => return Ok((place, element)),
+                Ordering::Greater => break,
+            }
+        }
+        Err(place)
+    }
+
+    /// Skips the elements of lower ranks without unpacking them, and returns their number.
+    fn pass_lower(&mut self, rank: Rank) -> u64 {
+        let (mut passed, mut rest) = (0, self.rest);
+        by_form!(self.form, form => {
+            while !rest.is_empty() {
+                let is_lower = match form {
+                    Form::Stream => packing::is_lower(self.shared, rest, rank),
+                    _ => form.unpack_rank(&mut &*rest) < rank,
+                };
+                if !is_lower {
+                    break;
+                }
+                (passed, rest) = (passed + 1, &rest[form.len_of_first(rest)..]);
+            }
+        });
+        self.rest = rest;
+        passed
+    }
+
+    /// The index and the element of a member or field; without one, the number of elements.
+    pub(super) fn find_name(mut self, name: Word<'_>) -> Result<(u64, Element<'a>), u64> {
+        let (form, mut place) = (self.form, 0);
+        while !self.rest.is_empty() {
+            let mut packed = self.rest;
+            form.unpack_rank(&mut packed);
+            if Word::unpack(&mut packed) == name {
+                return Ok((place, form.unpack(self.shared, &mut self.rest)));
+            }
+            (place, self.rest) = (place + 1, &self.rest[form.len_of_first(self.rest)..]);
+        }
+        Err(place)
     }
 }
 
@@ -74,143 +196,6 @@ impl<'a> Iterator for Elements<'a> {
 
     #[inline]
     fn next(&mut self) -> Option<Element<'a>> {
-        if self.rest.is_empty() {
-            return None;
-        }
-        let (key_at, value_at, end) = bounds(self.rest);
-        let element = Element {
-            key: &self.rest[key_at..value_at],
-            value: &self.rest[value_at..end],
-            deadline: deadline_in(&self.rest[..key_at]),
-        };
-        self.rest = &self.rest[end..];
-        Some(element)
-    }
-}
-
-/// The byte offset after `count` elements, or the end of the leaf if it has fewer.
-pub(crate) fn offset(leaf: &[u8], count: u64) -> usize {
-    let mut at = 0;
-    for _ in 0..count {
-        if at == leaf.len() {
-            break;
-        }
-        at += bounds(&leaf[at..]).2;
-    }
-    at
-}
-
-/// Where the first element's key and value begin, and where it ends.
-#[inline]
-fn bounds(leaf: &[u8]) -> (usize, usize, usize) {
-    if let [key_len @ ..0x80, value_len @ ..0x80, ..] = *leaf {
-        let value_at = 2 + usize::from(key_len);
-        return (2, value_at, value_at + usize::from(value_len));
-    }
-    let mut at = DEADLINE_BYTES * usize::from(leaf.starts_with(&DEADLINE_MARK));
-    let key_len = length(leaf, &mut at);
-    let value_len = length(leaf, &mut at);
-    (at, at + key_len, at + key_len + value_len)
-}
-
-/// The deadline among the bytes before a key, if there is one.
-#[inline]
-fn deadline_in(head: &[u8]) -> Option<UnixMillis> {
-    let [0x80, 0x00, deadline @ ..] = *head.first_chunk::<DEADLINE_BYTES>()? else {
-        return None;
-    };
-    Some(UnixMillis(u64::from_le_bytes(deadline)))
-}
-
-#[inline]
-fn length(leaf: &[u8], at: &mut usize) -> usize {
-    let (mut length, mut shift) = (0, 0);
-    loop {
-        let byte = leaf[*at];
-        *at += 1;
-        length |= usize::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return length;
-        }
-        shift += 7;
-    }
-}
-
-/// Whether untrusted bytes are canonically encoded elements without deadlines.
-pub(crate) fn is_leaf(bytes: &[u8]) -> bool {
-    are_elements(bytes, false)
-}
-
-/// As [`is_leaf`], but the elements may have deadlines.
-pub(crate) fn are_elements(bytes: &[u8], may_end: bool) -> bool {
-    let mut reader = Reader::new(bytes);
-    while !reader.is_empty() {
-        let has_deadline = may_end && bytes[reader.position()..].starts_with(&DEADLINE_MARK);
-        if has_deadline && reader.take(DEADLINE_BYTES, "deadline").is_err() {
-            return false;
-        }
-        let (Ok(key), Ok(value)) = (reader.varint("key"), reader.varint("value")) else {
-            return false;
-        };
-        let rest = reader.remaining() as u64;
-        let fits = key <= rest && value <= rest - key;
-        if !fits || reader.take((key + value) as usize, "element").is_err() {
-            return false;
-        }
-    }
-    true
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn elements_come_back() {
-        let long = vec![b'x'; 300];
-        let all: [(&[u8], &[u8]); 4] = [(b"", b""), (b"k", b"v"), (&long, b""), (b"", &long)];
-        let mut leaf = Vec::new();
-        for (key, value) in all {
-            put(&mut leaf, key, value);
-        }
-        let read: Vec<_> = Elements::new(&leaf)
-            .map(|element| (element.key, element.value))
-            .collect();
-        assert_eq!(read, all);
-        assert_eq!(Elements::new(&leaf[offset(&leaf, 2)..]).count(), 2);
-        assert_eq!(offset(&leaf, 4), leaf.len());
-        assert_eq!(offset(&leaf, 9), leaf.len());
-        assert!(is_leaf(&leaf));
-        for end in 1..leaf.len() {
-            let is_end = (0..4).any(|count| offset(&leaf, count) == end);
-            assert_eq!(is_leaf(&leaf[..end]), is_end, "cut at {end}");
-        }
-    }
-
-    #[test]
-    fn an_element_with_a_deadline_has_these_bytes() {
-        let element = Element {
-            key: b"k",
-            value: b"v",
-            deadline: Some(UnixMillis(0x0102)),
-        };
-        let mut leaf = Vec::new();
-        element.put(&mut leaf);
-        assert_eq!(leaf, b"\x80\0\x02\x01\0\0\0\0\0\0\x01\x01kv");
-        assert_eq!(Elements::new(&leaf).collect::<Vec<_>>(), [element]);
-        assert!(are_elements(&leaf, true) && !is_leaf(&leaf));
-        assert!((1..leaf.len()).all(|end| !are_elements(&leaf[..end], true)));
-        assert!(!are_elements(&[&leaf[..10], &leaf].concat(), true));
-    }
-
-    #[test]
-    fn lengths_from_outside_are_not_believed() {
-        assert!(!is_leaf(&[0xff; 12]));
-        assert!(!is_leaf(&[0x80, 0x00, 0x00]), "a length has one form");
-        let mut huge = Vec::new();
-        put_varint(&mut huge, u64::MAX);
-        put_varint(&mut huge, 2);
-        huge.push(0);
-        assert!(!is_leaf(&huge));
+        (!self.rest.is_empty()).then(|| self.form.unpack(self.shared, &mut self.rest))
     }
 }

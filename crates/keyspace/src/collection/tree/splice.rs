@@ -1,24 +1,76 @@
 //! The only mutation of a tree: replacing a range of elements.
 //!
-//! A splice descends to the leaves at both ends of the removed range, and drops the subtrees between them
-//! whole. On the way back up it recomputes the sums, splits overfull nodes, and merges underfull neighbours.
+//! Most splices stay within one leaf. They move its bytes, and correct the sums on its path. Any other
+//! descends to the leaves at both ends of the removed range, and drops the subtrees between them whole. On
+//! the way back up it splits overfull nodes, merges underfull neighbours, and computes the sums anew.
 //!
 //! A leaf that is full stays as it is when something comes before its first or behind its last element:
 //! the newcomers get a leaf of their own. So a list that grows at its ends has full leaves, and one long
-//! element is not copied because of its neighbours.
+//! element is not copied because of its neighbours. A stream grows in front of its head, and is cut there.
 
 use std::mem::{replace, take};
-use std::sync::Arc;
 
-use super::leaf::{Elements, offset};
-use super::{
-    Child, LEAF_BYTES_MAX, LEAF_ELEMENTS_MAX, NODE_CHILDREN_MAX, Node, Sums, Tree,
-    beginning_of_leaf, sums_of,
-};
+use triomphe::Arc;
+
+use super::leaf::{Elements, LEAF_BYTES_MAX};
+use super::sums::Side;
+use super::{Child, Form, NODE_CHILDREN_MAX, Node, ROOT_ELEMENTS_MAX, Sums, Tree};
+use super::{beginning_of_leaf, child_at, sums_of};
+use crate::collection::element::{Element, Rank};
+use crate::collection::stream::packing::Shared;
+use crate::position::Locator;
+
+/// Enough for most elements, so that a buffer is allocated once.
+const BUFFER_BYTES: usize = 256;
+
+/// What splices need besides their tree.
+#[derive(Debug)]
+pub(crate) struct Tools<'a> {
+    pub(crate) locator: &'a Locator,
+    /// Large dropped subtrees, to be freed in steps.
+    pub(crate) garbage: Vec<Node>,
+    packed: Vec<u8>,
+    scratch: Vec<u8>,
+}
+
+/// One splice on its way down a tree.
+struct Splicing<'t, 'a> {
+    tools: &'t mut Tools<'a>,
+    form: Form,
+    leaf_elements_max: u64,
+}
+
+impl<'a> Tools<'a> {
+    pub(crate) fn new(locator: &'a Locator) -> Self {
+        Self {
+            locator,
+            garbage: Vec::new(),
+            packed: Vec::new(),
+            scratch: Vec::new(),
+        }
+    }
+
+    pub(super) fn sums_of<'e>(
+        &mut self,
+        form: Form,
+        elements: impl Iterator<Item = Element<'e>>,
+    ) -> Sums {
+        if !form.is_summed() {
+            return Sums::counting(elements.count() as u64);
+        }
+        self.scratch.clear();
+        self.scratch.reserve(BUFFER_BYTES);
+        let mut sums = Sums::NONE;
+        for element in elements {
+            let buffers = (self.locator, &mut self.scratch);
+            sums = sums.then(form.with_record(&element, buffers, Sums::of));
+        }
+        sums
+    }
+}
 
 impl Tree {
-    /// Replaces `removed` elements at `place` by leaf-encoded ones. In an ordered collection the caller keeps
-    /// the order. Large dropped subtrees become garbage, to be freed in steps.
+    /// Replaces `removed` elements at `place`. In an ordered collection the caller keeps the order.
     ///
     /// # Panics
     /// If the removed range extends past the end.
@@ -26,14 +78,23 @@ impl Tree {
         &mut self,
         place: u64,
         removed: u64,
-        fresh: &[u8],
-        garbage: &mut Vec<Node>,
+        fresh: &[Element<'_>],
+        tools: &mut Tools<'_>,
     ) {
-        let (len, end) = (self.root.sums.count, place + removed);
+        let (form, len, end) = (self.form, self.root.sums.count, place + removed);
         assert!(end <= len, "{removed} elements at {place} of {len}");
-        let mut level = self.root.splice(place, end, fresh, garbage);
+        let leaf_elements_max = match self.root.node {
+            Node::Leaf(_) => ROOT_ELEMENTS_MAX,
+            Node::Inner(_) => form.leaf_elements_max(),
+        };
+        let splicing = &mut Splicing {
+            tools,
+            form,
+            leaf_elements_max,
+        };
+        let mut level = splicing.splice(&mut self.root, place, end, fresh);
         if !level.is_empty() {
-            level.insert(0, replace(&mut self.root, Child::of_leaf(&[])));
+            level.insert(0, replace(&mut self.root, Child::empty()));
             while level.len() > 1 {
                 level = grouped(level);
             }
@@ -43,9 +104,14 @@ impl Tree {
         while let Node::Inner(children) = &self.root.node
             && children.len() < 2
         {
-            let only = children.first().cloned();
-            self.root = only.unwrap_or_else(|| Child::of_leaf(&[]));
+            self.root = children.first().cloned().unwrap_or_else(Child::empty);
         }
+    }
+
+    /// Packs all elements anew, in another form with the same encoding.
+    pub(crate) fn repack(&mut self, form: Form, tools: &mut Tools<'_>) {
+        let old = replace(self, Self::new(form));
+        self.splice(0, 0, &Vec::from_iter(old.row().iter()), tools);
     }
 }
 
@@ -56,96 +122,239 @@ fn grouped(mut children: Vec<Child>) -> Vec<Child> {
     let mut level = Vec::with_capacity(nodes);
     while !children.is_empty() {
         let rest = children.split_off(size.min(children.len()));
+        children.shrink_to_fit();
         level.push(Child::of_children(replace(&mut children, rest)));
     }
     level
 }
 
-/// Leaves of about equal size with these elements.
-fn leaves(parts: [&[u8]; 3]) -> Vec<Child> {
-    let count: usize = parts.iter().map(|part| Elements::new(part).count()).sum();
-    let bytes: usize = parts.iter().map(|part| part.len()).sum();
-    let pieces = count
-        .div_ceil(LEAF_ELEMENTS_MAX)
-        .max(bytes.div_ceil(LEAF_BYTES_MAX))
-        .max(1);
-    let (count_each, bytes_each) = (count.div_ceil(pieces), bytes.div_ceil(pieces));
-    let (mut leaves, mut leaf, mut held) = (Vec::new(), Vec::new(), 0);
-    for mut part in parts {
-        while !part.is_empty() {
-            let (element, rest) = part.split_at(offset(part, 1));
-            part = rest;
-            let is_full = held >= count_each
-                || leaf.len() >= bytes_each
-                || leaf.len() + element.len() > LEAF_BYTES_MAX;
-            if held > 0 && is_full {
-                leaves.push(Child::of_leaf(&take(&mut leaf)));
-                held = 0;
-            }
-            leaf.extend_from_slice(element);
-            held += 1;
-        }
-    }
-    leaves.push(Child::of_leaf(&leaf));
-    leaves
-}
-
-impl Child {
-    /// Splices this subtree. Returns any overflow as new right siblings.
-    fn splice(&mut self, from: u64, to: u64, fresh: &[u8], garbage: &mut Vec<Node>) -> Vec<Self> {
-        match &mut self.node {
-            Node::Leaf(_) => self.splice_leaf(from, to, fresh),
-            Node::Inner(children) => {
-                let children = Arc::make_mut(children);
-                let more = splice_children(children, from, to, fresh, garbage);
-                self.sums = sums_of(children);
-                self.beginning = children.first().map_or(0, |child| child.beginning);
-                more
-            }
-        }
-    }
-
-    fn splice_leaf(&mut self, from: u64, to: u64, fresh: &[u8]) -> Vec<Self> {
-        let Node::Leaf(old) = &mut self.node else {
-            unreachable!("the caller looked");
+impl Splicing<'_, '_> {
+    /// Splices a subtree. Returns any overflow as new right siblings.
+    fn splice(
+        &mut self,
+        child: &mut Child,
+        from: u64,
+        to: u64,
+        fresh: &[Element<'_>],
+    ) -> Vec<Child> {
+        let Node::Inner(children) = &mut child.node else {
+            return match self.splice_within(child, from, to, fresh) {
+                true => Vec::new(),
+                false => self.rebuild(child, from, to, fresh),
+            };
         };
-        let start = offset(old, from);
-        let end = start + offset(&old[start..], to - from);
-        let count = self.sums.count - (to - from) + Elements::new(fresh).count() as u64;
-        let bytes = old.len() - (end - start) + fresh.len();
-        if count <= LEAF_ELEMENTS_MAX as u64 && (bytes <= LEAF_BYTES_MAX || count == 1) {
-            if fresh.len() == end - start
-                && let Some(leaf) = Arc::get_mut(old)
-            {
-                leaf[start..end].copy_from_slice(fresh);
-                self.sums = Sums::of(leaf);
-                self.beginning = beginning_of_leaf(leaf);
-            } else {
-                *self = Self::of_leaf(&[&old[..start], fresh, &old[end..]].concat());
-            }
-            return Vec::new();
-        }
-        let is_at_an_end = from == to && (start == 0 || start == old.len()) && !old.is_empty();
-        if is_at_an_end && start == old.len() {
-            return leaves([fresh, &[], &[]]);
-        }
-        if is_at_an_end {
-            let mut more = leaves([fresh, &[], &[]]);
-            let first = more.remove(0);
-            more.push(replace(self, first));
+        let children = Arc::make_mut(children);
+        // Between two children, an insertion goes to the first, and a removal begins in the second.
+        let place = from.saturating_sub((from == to).into());
+        let (at, before) = child_at(children, child.sums.count, place);
+        let (old, old_memory) = (children[at].sums, children[at].memory_bytes);
+        let end = before + old.count;
+        let more = self.splice(
+            &mut children[at],
+            from - before,
+            to.min(end) - before,
+            fresh,
+        );
+        let new = children[at].sums;
+        let is_underfull = new.count < old.count
+            && (new.count == 0 || self.can_join(children, at) || self.can_join(children, at + 1));
+        if !more.is_empty() || to > end || is_underfull {
+            let more = self.rearrange(children, (at, more), to.saturating_sub(end));
+            child.recount();
             return more;
         }
-        let mut more = leaves([&old[..start], fresh, &old[end..]]);
-        *self = more.remove(0);
-        more
+        child.sums = child.sums.replaced(before, (old, new), |side| match side {
+            _ if !self.form.is_summed() => Sums::NONE,
+            Side::Before => sums_of(&children[..at]),
+            Side::Behind => sums_of(&children[at + 1..]),
+        });
+        child.memory_bytes = child.memory_bytes - old_memory + children[at].memory_bytes;
+        if at == 0 {
+            child.beginning = children[0].beginning;
+        }
+        Vec::new()
     }
 
-    fn can_join(&self, next: &Self) -> bool {
-        match (&self.node, &next.node) {
-            (Node::Leaf(_), Node::Leaf(_)) => {
-                let count = self.sums.count + next.sums.count;
-                let bytes = self.sums.bytes + next.sums.bytes;
-                count <= LEAF_ELEMENTS_MAX as u64 / 2 && bytes <= LEAF_BYTES_MAX as u64 / 2
+    /// Splices a leaf without unpacking the elements that stay. Returns `false`, and changes nothing, if the
+    /// result is not one leaf that begins as before.
+    fn splice_within(
+        &mut self,
+        child: &mut Child,
+        from: u64,
+        to: u64,
+        fresh: &[Element<'_>],
+    ) -> bool {
+        let (form, tools, len) = (self.form, &mut *self.tools, child.sums.count);
+        let Node::Leaf(leaf) = &mut child.node else {
+            unreachable!("the caller looked");
+        };
+        let count = len - (to - from) + fresh.len() as u64;
+        let is_entry = |element: &Element<'_>| matches!(element.rank, Rank::Id(_));
+        let begins_anew = from == 0 && (to == len || to > 0 && fresh.first().is_some_and(is_entry));
+        let is_long = |element: &Element<'_>| form.packed_len(element) > LEAF_BYTES_MAX;
+        if begins_anew || count > self.leaf_elements_max.max(len) || fresh.iter().any(is_long) {
+            return false;
+        }
+        let all = Elements::new(form, leaf.packed());
+        tools.packed.clear();
+        tools.packed.reserve(BUFFER_BYTES * fresh.len().min(1));
+        for element in fresh {
+            form.pack(element, (all.shared, tools.locator), &mut tools.packed);
+        }
+        let removed = match from == len {
+            true => Elements::new(form, &[]),
+            false => all.clone().pass(from),
+        };
+        let behind = removed.clone().pass(to - from);
+        let bytes = leaf.packed().len();
+        let gone = bytes - removed.rest.len()..bytes - behind.rest.len();
+        if !fresh.is_empty() && bytes - gone.len() + tools.packed.len() > LEAF_BYTES_MAX {
+            return false;
+        }
+        let old = tools.sums_of(form, removed.take((to - from) as usize));
+        let new = tools.sums_of(form, fresh.iter().copied());
+        child.sums = child.sums.replaced(from, (old, new), |side| match side {
+            _ if !form.is_summed() => Sums::NONE,
+            Side::Before => tools.sums_of(form, all.take(from as usize)),
+            Side::Behind => tools.sums_of(form, behind.take((len - to) as usize)),
+        });
+        leaf.replace(gone, &tools.packed);
+        child.memory_bytes = Child::memory_with(leaf);
+        if from == 0 {
+            child.beginning = beginning_of_leaf(form, leaf.packed());
+        }
+        true
+    }
+
+    /// Splices a leaf by making new ones. Returns all but the first.
+    fn rebuild(
+        &mut self,
+        child: &mut Child,
+        from: u64,
+        to: u64,
+        fresh: &[Element<'_>],
+    ) -> Vec<Child> {
+        let (len, all) = (child.sums.count, child.elements(self.form));
+        let behind = all.clone().pass(to);
+        let is_cut = from == len || self.form == Form::Stream && 2 * from >= len;
+        if from > 0 && is_cut {
+            let more = self.leaves(&Vec::from_iter(fresh.iter().copied().chain(behind)));
+            if from < len {
+                self.splice_within(child, from, len, &[]);
+            }
+            return more;
+        }
+        let mut leaves = match to {
+            0 => self.leaves(fresh),
+            _ => {
+                let before = all.take(from as usize).chain(fresh.iter().copied());
+                self.leaves(&Vec::from_iter(before.chain(behind)))
+            }
+        };
+        let first = (!leaves.is_empty()).then(|| leaves.remove(0));
+        let old = replace(child, first.unwrap_or_else(Child::empty));
+        if to == 0 && len > 0 {
+            leaves.push(old);
+        }
+        leaves
+    }
+
+    /// Leaves of about equal size with these elements; in a stream, full ones.
+    fn leaves(&mut self, mut elements: &[Element<'_>]) -> Vec<Child> {
+        let (form, count) = (self.form, elements.len());
+        let count_max = match count as u64 <= self.leaf_elements_max {
+            true => self.leaf_elements_max as usize,
+            false => form.leaf_elements_max() as usize,
+        };
+        let bytes: usize = elements.iter().map(|one| form.packed_len(one)).sum();
+        let pieces = (count.div_ceil(count_max).max(1)).max(bytes.div_ceil(LEAF_BYTES_MAX));
+        let (count_each, bytes_each) = match form {
+            Form::Stream => (count_max, LEAF_BYTES_MAX),
+            _ => (count.div_ceil(pieces), bytes.div_ceil(pieces)),
+        };
+        let mut leaves = Vec::with_capacity(pieces);
+        while let Some(first) = elements.first() {
+            let (shared, packed) = (Shared::of(first), &mut self.tools.packed);
+            packed.clear();
+            packed.reserve(bytes.min(LEAF_BYTES_MAX));
+            if form == Form::Stream {
+                shared.pack(packed);
+            }
+            let mut taken = 0;
+            for element in elements.iter().take(count_each) {
+                let is_full = packed.len() >= bytes_each
+                    || packed.len() + form.packed_len(element) > LEAF_BYTES_MAX;
+                if taken > 0 && is_full {
+                    break;
+                }
+                form.pack(element, (shared, self.tools.locator), packed);
+                taken += 1;
+            }
+            let sums = self.tools.sums_of(form, elements[..taken].iter().copied());
+            leaves.push(Child::of_leaf(form, &self.tools.packed, sums));
+            elements = &elements[taken..];
+        }
+        leaves
+    }
+
+    /// Finishes a splice that began in the child at `first` and gave it `more` siblings: removes the
+    /// following `removed` elements, and restores the sizes of nodes. Returns the overflow.
+    fn rearrange(
+        &mut self,
+        children: &mut Vec<Child>,
+        (first, more): (usize, Vec<Child>),
+        mut removed: u64,
+    ) -> Vec<Child> {
+        let mut touched = first..first + more.len() + 1;
+        if removed > 0 {
+            let mut last = first + 1;
+            while children[last].sums.count < removed {
+                removed -= children[last].sums.count;
+                last += 1;
+            }
+            let none = self.splice(&mut children[last], 0, removed, &[]);
+            assert!(none.is_empty(), "taking out needs no room");
+            let between = children.drain(first + 1..last).map(|child| child.node);
+            self.tools.garbage.extend(between.filter(Node::is_inner));
+            touched.end += 1;
+        }
+        // Spare room in a node would cost as much as the summaries of its leaves.
+        children.reserve_exact(more.len());
+        children.splice(first + 1..first + 1, more);
+        for at in touched.clone().rev() {
+            if children[at].sums.count == 0 {
+                children.remove(at);
+            }
+        }
+        for at in (touched.start..=touched.end).rev() {
+            if self.can_join(children, at)
+                && let Some(both) = self.joined(&children[at - 1], &children[at])
+            {
+                children[at - 1] = both;
+                children.remove(at);
+            }
+        }
+        if children.len() <= NODE_CHILDREN_MAX {
+            return Vec::new();
+        }
+        let mut nodes = grouped(take(children));
+        let Node::Inner(kept) = nodes.remove(0).node else {
+            unreachable!("a group is an inner node");
+        };
+        *children = Arc::unwrap_or_clone(kept);
+        nodes
+    }
+
+    /// Whether a child and the one before it together fill at most half a node.
+    #[inline]
+    fn can_join(&self, children: &[Child], at: usize) -> bool {
+        let Some([one, next]) = children.get(at.wrapping_sub(1)..=at) else {
+            return false;
+        };
+        match (&one.node, &next.node) {
+            (Node::Leaf(left), Node::Leaf(right)) => {
+                one.sums.count + next.sums.count <= self.form.leaf_elements_max() / 2
+                    && left.packed().len() + right.packed().len() <= LEAF_BYTES_MAX / 2
             }
             (Node::Inner(one), Node::Inner(next)) => {
                 one.len() + next.len() <= NODE_CHILDREN_MAX / 2
@@ -154,68 +363,13 @@ impl Child {
         }
     }
 
-    fn join(&mut self, next: Self) {
-        self.sums = self.sums.then(next.sums);
-        match (&mut self.node, next.node) {
-            (Node::Leaf(one), Node::Leaf(next)) => *one = [&one[..], &next[..]].concat().into(),
-            (Node::Inner(one), Node::Inner(next)) => {
-                Arc::make_mut(one).extend(next.iter().cloned());
-            }
-            _ => panic!("two nodes of different depths"),
+    /// `None` for leaves of a stream that need more room together, since they share other names.
+    fn joined(&mut self, one: &Child, next: &Child) -> Option<Child> {
+        if let (Node::Inner(one), Node::Inner(next)) = (&one.node, &next.node) {
+            return Some(Child::of_children([&one[..], &next[..]].concat()));
         }
+        let both = one.elements(self.form).chain(next.elements(self.form));
+        let [leaf] = self.leaves(&Vec::from_iter(both)).try_into().ok()?;
+        Some(leaf)
     }
-}
-
-fn splice_children(
-    children: &mut Vec<Child>,
-    from: u64,
-    to: u64,
-    fresh: &[u8],
-    garbage: &mut Vec<Node>,
-) -> Vec<Child> {
-    // At the boundary of two children, an insertion goes to the first, and a removal begins in the second.
-    let (mut first, mut before) = (0, 0);
-    while let Some(child) = children.get(first) {
-        let end = before + child.sums.count;
-        if end > from || (end == from && from == to) {
-            break;
-        }
-        (first, before) = (first + 1, end);
-    }
-    let (mut last, mut last_start) = (first, before);
-    while last_start + children[last].sums.count < to {
-        last_start += children[last].sums.count;
-        last += 1;
-    }
-    let first_end = before + children[first].sums.count;
-    let more = children[first].splice(from - before, to.min(first_end) - before, fresh, garbage);
-    let mut touched = first..first + more.len() + 1;
-    if last > first {
-        let none = children[last].splice(0, to - last_start, &[], garbage);
-        assert!(none.is_empty(), "taking out needs no room");
-        let between = children.drain(first + 1..last).map(|child| child.node);
-        garbage.extend(between.filter(Node::is_inner));
-        touched.end += 1;
-    }
-    children.splice(first + 1..first + 1, more);
-    for at in touched.clone().rev() {
-        if children[at].sums.count == 0 {
-            children.remove(at);
-        }
-    }
-    for at in (touched.start.saturating_sub(1)..touched.end).rev() {
-        if at + 1 < children.len() && children[at].can_join(&children[at + 1]) {
-            let next = children.remove(at + 1);
-            children[at].join(next);
-        }
-    }
-    if children.len() <= NODE_CHILDREN_MAX {
-        return Vec::new();
-    }
-    let mut nodes = grouped(take(children));
-    let Node::Inner(kept) = nodes.remove(0).node else {
-        unreachable!("a group is an inner node");
-    };
-    *children = Arc::unwrap_or_clone(kept);
-    nodes
 }

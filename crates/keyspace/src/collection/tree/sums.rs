@@ -1,104 +1,200 @@
-//! Aggregates over a run of elements: their count, their bytes, and an order-sensitive hash.
+//! Aggregates over a run of elements: their count, their encoded bytes, and an order-sensitive hash.
 //!
 //! The hash of a run is a polynomial: the elements' hashes are its coefficients, the last one that of the
-//! zeroth power (Karp and Rabin, 1987). With the power of the base that belongs to each run, two runs are
-//! put together by one multiplication. So the hash is a matter of the elements alone: however a tree cuts
-//! them into leaves, it comes out the same, and a change costs the sums on its path.
+//! zeroth power (Karp and Rabin, 1987). Two runs are put together by one multiplication with a power of the
+//! base. So the hash is a matter of the elements alone: however a tree cuts and packs them, it comes out the
+//! same, and a change costs some of the sums on its path.
 
 use kvorum_base::UnixMillis;
 
-use crate::collection::tree::leaf::{Element, Elements};
+use crate::collection::encoding::Record;
 use crate::hash;
 
-/// A prime, so that every power of the base can be told from every other.
+/// A prime, so that every power of the base can be told from every other, and has an inverse.
 const MODULUS: u64 = (1 << 61) - 1;
 
 /// Any number that is not small.
 const BASE: u64 = 0x0bd3_9e1f_4a27_c685;
 
+/// The powers of a number, for each value of each byte of an exponent below 2^48.
+type Powers = [[u64; 256]; 6];
+
+static POWERS: Powers = powers_of(BASE);
+static INVERSE_POWERS: Powers = powers_of(inverse_of(BASE));
+
 /// The sums over some elements in their order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Sums {
     pub(crate) count: u64,
-    /// The size in leaf encoding.
+    /// The size of their [encoding](crate::collection::encoding).
     pub(crate) bytes: u64,
     /// Below [`MODULUS`].
     pub(crate) hash: u64,
-    /// The base to the power of `count`.
-    power: u64,
+}
+
+/// The elements on one side of a change.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Side {
+    Before,
+    Behind,
 }
 
 impl Sums {
-    pub(crate) const NONE: Self = Self {
-        count: 0,
-        bytes: 0,
-        hash: 0,
-        power: 1,
-    };
+    pub(crate) const NONE: Self = Self::counting(0);
 
-    pub(crate) fn of(leaf: &[u8]) -> Self {
-        let mut sums = Self {
-            bytes: leaf.len() as u64,
-            ..Self::NONE
-        };
-        for element in Elements::new(leaf) {
-            sums.count += 1;
-            sums.hash = plus(times(sums.hash, BASE), hash_of(element));
-            sums.power = times(sums.power, BASE);
+    /// For elements whose bytes and hashes do not matter.
+    pub(super) const fn counting(count: u64) -> Self {
+        Self {
+            count,
+            bytes: 0,
+            hash: 0,
         }
-        sums
+    }
+
+    #[inline]
+    pub(super) fn of(record: Record<'_>) -> Self {
+        let plain = hash::numbers([hash::bytes(record.key), hash::value(record.value)]);
+        let with = |deadline: UnixMillis| hash::numbers([plain, deadline.get()]);
+        Self {
+            count: 1,
+            bytes: record.encoded_len(),
+            hash: record.deadline.map_or(plain, with) % MODULUS,
+        }
     }
 
     /// The sums of these elements followed by the next ones.
-    pub(crate) fn then(self, next: Self) -> Self {
+    #[inline]
+    pub(super) fn then(self, next: Self) -> Self {
         Self {
             count: self.count + next.count,
             bytes: self.bytes + next.bytes,
-            hash: plus(times(self.hash, next.power), next.hash),
-            power: times(self.power, next.power),
+            hash: plus(times(self.hash, power(&POWERS, next.count)), next.hash),
+        }
+    }
+
+    /// The sums after `new` has replaced `old`, which had `before` elements in front of it. If that moves
+    /// elements, it asks for the sums of the shorter side, and solves for the other.
+    #[inline]
+    pub(super) fn replaced(
+        self,
+        before: u64,
+        (old, new): (Self, Self),
+        sums_of: impl FnOnce(Side) -> Self,
+    ) -> Self {
+        let behind = self.count - before - old.count;
+        let shifted = |hash| times(hash, power(&POWERS, behind));
+        let change = minus(new.hash, old.hash);
+        let hash = if old.count == new.count || before == 0 {
+            plus(self.hash, shifted(change))
+        } else if before <= behind {
+            let moved = minus(power(&POWERS, new.count), power(&POWERS, old.count));
+            let front = times(sums_of(Side::Before).hash, moved);
+            plus(self.hash, shifted(plus(front, change)))
+        } else {
+            let back = sums_of(Side::Behind).hash;
+            let front = minus(self.hash, plus(shifted(old.hash), back));
+            let moved = times(power(&POWERS, new.count), power(&INVERSE_POWERS, old.count));
+            plus(times(front, moved), plus(shifted(new.hash), back))
+        };
+        Self {
+            count: before + new.count + behind,
+            bytes: self.bytes - old.bytes + new.bytes,
+            hash,
         }
     }
 }
 
-fn hash_of(element: Element<'_>) -> u64 {
-    let plain = hash::numbers([hash::bytes(element.key), hash::value(element.value)]);
-    let with = |deadline: UnixMillis| hash::numbers([plain, deadline.get()]);
-    element.deadline.map_or(plain, with) % MODULUS
+#[inline]
+fn power(powers: &Powers, mut exponent: u64) -> u64 {
+    let (mut product, mut byte) = (powers[0][exponent as usize % 256], 0);
+    while exponent >= 256 {
+        (exponent, byte) = (exponent / 256, byte + 1);
+        product = times(product, powers[byte][exponent as usize % 256]);
+    }
+    product
 }
 
-fn times(left: u64, right: u64) -> u64 {
-    let product = u128::from(left) * u128::from(right);
+const fn powers_of(mut base: u64) -> Powers {
+    let (mut powers, mut byte) = ([[1; 256]; 6], 0);
+    while byte < powers.len() {
+        let mut value = 1;
+        while value < 256 {
+            powers[byte][value] = times(powers[byte][value - 1], base);
+            value += 1;
+        }
+        base = times(powers[byte][255], base);
+        byte += 1;
+    }
+    powers
+}
+
+/// By Fermat's little theorem.
+const fn inverse_of(mut square: u64) -> u64 {
+    let (mut product, mut exponent) = (1, MODULUS - 2);
+    while exponent > 0 {
+        if exponent % 2 == 1 {
+            product = times(product, square);
+        }
+        (square, exponent) = (times(square, square), exponent / 2);
+    }
+    product
+}
+
+#[inline]
+const fn times(left: u64, right: u64) -> u64 {
+    let product = left as u128 * right as u128;
     // 2^61 is 1 modulo `MODULUS`.
     plus(product as u64 & MODULUS, (product >> 61) as u64)
 }
 
-fn plus(left: u64, right: u64) -> u64 {
+#[inline]
+const fn plus(left: u64, right: u64) -> u64 {
     let sum = left + right;
     if sum >= MODULUS { sum - MODULUS } else { sum }
+}
+
+#[inline]
+fn minus(left: u64, right: u64) -> u64 {
+    plus(left, MODULUS - right)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::collection::tree::leaf;
 
-    fn packed(words: &[&str]) -> Vec<u8> {
-        let mut out = Vec::new();
-        for word in words {
-            leaf::put(&mut out, b"", word.as_bytes());
-        }
-        out
+    fn sums_of(words: &[&str]) -> Sums {
+        let each = words.iter().map(|word| {
+            Sums::of(Record {
+                key: b"",
+                value: word.as_bytes(),
+                deadline: None,
+            })
+        });
+        each.fold(Sums::NONE, Sums::then)
     }
 
     #[test]
     fn where_a_run_is_cut_does_not_show() {
-        let words: Vec<String> = (0..40).map(|number| format!("{}", number % 7)).collect();
-        let words: Vec<&str> = words.iter().map(String::as_str).collect();
-        let whole = Sums::of(&packed(&words));
-        for cut in 0..=words.len() {
+        let words = ["a", "b", "c", "d", "e", "f", "g"].repeat(100);
+        for cut in (0..=words.len()).step_by(25) {
             let (left, right) = words.split_at(cut);
-            let sums = Sums::of(&packed(left)).then(Sums::of(&packed(right)));
-            assert_eq!(sums, whole);
+            assert_eq!(sums_of(left).then(sums_of(right)), sums_of(&words));
+        }
+    }
+
+    #[test]
+    fn a_replacement_gives_the_sums_of_its_result() {
+        let words = ["a", "b", "c", "d", "e", "f", "g"];
+        for (from, to) in (0..=7).flat_map(|from| (from..=7).map(move |to| (from, to))) {
+            for fresh in [&[][..], &["x"], &["x", "y", "z"]] {
+                let (before, behind) = (&words[..from], &words[to..]);
+                let change = (sums_of(&words[from..to]), sums_of(fresh));
+                let sums = sums_of(&words).replaced(from as u64, change, |side| match side {
+                    Side::Before => sums_of(before),
+                    Side::Behind => sums_of(behind),
+                });
+                assert_eq!(sums, sums_of(&[before, fresh, behind].concat()));
+            }
         }
     }
 
@@ -114,7 +210,7 @@ mod tests {
             &["a", "a"],
         ]
         .iter()
-        .map(|words| Sums::of(&packed(words)).hash)
+        .map(|words| sums_of(words).hash)
         .collect();
         assert_eq!(hashes.len(), 7);
     }
@@ -122,7 +218,7 @@ mod tests {
     #[test]
     fn the_hash_is_fixed_for_ever() {
         // Replicas of different builds compare it.
-        assert_eq!(Sums::of(&packed(&["one", "two", "three"])).hash, GOLDEN);
+        assert_eq!(sums_of(&["one", "two", "three"]).hash, GOLDEN);
     }
 
     const GOLDEN: u64 = 590_591_956_934_787_931;

@@ -1,32 +1,112 @@
-//! The tree against a vector, which is too simple to be wrong.
+//! The tree against a vector of encoded elements, which is too simple to be wrong.
 
-use kvorum_base::Prng;
+use std::collections::BTreeMap;
+
+use kvorum_base::{Prng, UnixMillis};
 
 use super::*;
+use crate::collection::encoding::{Record, Records, put};
+use crate::collection::score;
+use crate::collection::stream::packing;
 
-type Twin = Vec<(Vec<u8>, Vec<u8>)>;
+/// Each element in its encoding.
+type Twin = Vec<Vec<u8>>;
 
-fn packed(elements: &[(Vec<u8>, Vec<u8>)]) -> Vec<u8> {
-    let mut out = Vec::new();
-    for (key, value) in elements {
-        put(&mut out, key, value);
-    }
-    out
+const FORMS: [Form; 8] = [
+    Form::Values,
+    Form::Members,
+    Form::Fields,
+    Form::HashedMembers,
+    Form::HashedFields,
+    Form::Scored,
+    Form::Stream,
+    Form::Keys,
+];
+
+fn locator() -> Locator {
+    Locator::new([3; 16])
 }
 
-fn read(row: Row<'_>, from: u64, to: u64) -> Twin {
-    row.range(from, to)
-        .map(|element| (element.key.to_vec(), element.value.to_vec()))
-        .collect()
+fn splice(tree: &mut Tree, place: u64, removed: u64, encoded: &[u8]) {
+    let (form, locator) = (tree.form, locator());
+    let packed;
+    let fresh: Vec<Element<'_>> = match form {
+        Form::Stream => {
+            packed = packing::packed(encoded);
+            Elements::new(form, &packed).collect()
+        }
+        _ => Records::new(encoded).map(|one| form.decode(one)).collect(),
+    };
+    let tools = &mut Tools::new(&locator);
+    tree.splice(place, removed, &fresh, tools);
+    free(&mut tools.garbage, usize::MAX);
 }
 
-fn value(prng: &mut Prng) -> Vec<u8> {
+fn read(row: Row<'_>, from: u64, to: u64) -> Vec<u8> {
+    let mut encoded = Vec::new();
+    row.encode(from, to, &locator(), &mut encoded);
+    encoded
+}
+
+fn word(prng: &mut Prng) -> Vec<u8> {
     let len = match prng.below(60) {
         0 => 5000,
         1..5 => prng.below(900),
+        5..30 => {
+            return (prng.next_u64() as i64 >> prng.below(64))
+                .to_string()
+                .into();
+        }
         _ => prng.below(12),
     };
     vec![prng.below(256) as u8; len as usize]
+}
+
+fn entry_key(ms: u64, sequence: u64) -> Vec<u8> {
+    let mut key = vec![0];
+    for number in [ms, sequence] {
+        let zeros = number.leading_zeros() as usize / 8;
+        key.push(8 - zeros as u8);
+        key.extend_from_slice(&number.to_be_bytes()[zeros..]);
+    }
+    key
+}
+
+fn element(form: Form, prng: &mut Prng) -> Vec<u8> {
+    let (name, value, mut deadline) = (word(prng), word(prng), None);
+    let (key, value) = match form {
+        Form::Values => (Vec::new(), value),
+        Form::Keys => (name, Vec::new()),
+        Form::Members | Form::HashedMembers => (locator().member(&name), Vec::new()),
+        Form::Scored => {
+            let score = prng.below(4000) as f64 / 4.0 - 50.0;
+            (score::key(score, &name), Vec::new())
+        }
+        Form::Stream if prng.chance(1, 5) => ([&[2], &name[..]].concat(), value),
+        Form::Stream => {
+            let mut fields = Vec::new();
+            put(
+                &mut fields,
+                if prng.chance(1, 6) { &name } else { b"usual" },
+                &value,
+            );
+            put(&mut fields, b"7", b"");
+            let ms = prng.next_u64() >> [0, 23, 60][prng.index(3)];
+            (entry_key(ms, prng.below(3).wrapping_sub(1)), fields)
+        }
+        _ => {
+            deadline = prng.chance(1, 5).then(|| UnixMillis(prng.next_u64()));
+            (locator().member(&name), value)
+        }
+    };
+    let (key, value, mut encoded) = (&key, &value, Vec::new());
+    let record = Record {
+        key,
+        value,
+        deadline,
+    };
+    record.put(&mut encoded);
+    encoded
 }
 
 /// Splices at random places, biased towards growing or shrinking.
@@ -48,91 +128,94 @@ fn change(tree: &mut Tree, twin: &mut Twin, prng: &mut Prng, is_growing: bool) {
     } else {
         0
     };
-    let fresh: Twin = (0..added).map(|_| (Vec::new(), value(prng))).collect();
-    let mut garbage = Vec::new();
-    tree.splice(place, removed, &packed(&fresh), &mut garbage);
-    free(&mut garbage, usize::MAX);
+    let fresh: Twin = (0..added).map(|_| element(tree.form, prng)).collect();
+    splice(tree, place, removed, &fresh.concat());
     let (place, removed) = (place as usize, removed as usize);
     twin.splice(place..place + removed, fresh);
 }
 
 #[test]
-fn it_is_a_vector() {
-    for seed in 0..40 {
-        let mut prng = Prng::new(seed);
-        let (mut tree, mut twin) = (Tree::new(), Twin::new());
+fn it_is_a_vector_in_every_form() {
+    for seed in 0..32 {
+        let (mut prng, form) = (Prng::new(seed), FORMS[seed as usize % FORMS.len()]);
+        let (mut tree, mut twin) = (Tree::new(form), Twin::new());
         let mut views: Vec<(Tree, Twin)> = Vec::new();
         for step in 0..600 {
             let is_growing = step % 200 < 120;
             change(&mut tree, &mut twin, &mut prng, is_growing);
-            if prng.chance(1, 30) {
+            if prng.chance(1, 100) {
                 views.push((tree.clone(), twin.clone()));
             }
-            if prng.chance(1, 20) {
-                tree.check();
-                let row = tree.row();
-                assert_eq!(row.len(), twin.len() as u64);
-                let from = prng.range(0, row.len());
-                let to = prng.range(from, row.len());
-                assert_eq!(
-                    read(row, from, to),
-                    twin[from as usize..to as usize],
-                    "seed {seed}"
-                );
-                assert_eq!(row.sums(), Sums::of(&packed(&twin)), "seed {seed}");
+            if prng.chance(1, 50) {
+                tree.check(&locator());
+                let (row, from) = (tree.row(), prng.range(0, twin.len() as u64));
+                let to = prng.range(from, twin.len() as u64);
+                let wanted = twin[from as usize..to as usize].concat();
+                assert!(read(row, from, to) == wanted, "seed {seed}");
+                let sums = twin.iter().flat_map(|one| Records::new(one)).map(Sums::of);
+                assert_eq!(row.sums(), sums.fold(Sums::NONE, Sums::then), "seed {seed}");
             }
         }
         for (view, before) in views {
-            view.check();
-            assert_eq!(read(view.row(), 0, u64::MAX), before, "a view changed");
+            view.check(&locator());
+            assert!(
+                read(view.row(), 0, u64::MAX) == before.concat(),
+                "a view changed"
+            );
         }
     }
 }
 
 #[test]
 fn in_order_of_keys_it_is_a_map() {
-    for seed in 0..20 {
+    let forms = [Form::HashedFields, Form::Scored, Form::Stream, Form::Keys];
+    for (seed, form) in (0..12).zip(forms.into_iter().cycle()) {
         let mut prng = Prng::new(seed);
-        let (mut tree, mut twin) = (Tree::new(), std::collections::BTreeMap::new());
-        let mut garbage = Vec::new();
+        let (mut tree, mut twin) = (Tree::new(form), BTreeMap::new());
         for step in 0..6000 {
             // Many keys share a prefix, and some are prefixes of others.
             let number = prng.below(3000);
-            let key = match prng.below(3) {
+            let name = match prng.below(3) {
                 0 => format!("prefix:{number}").into_bytes(),
                 1 => vec![0; (number % 30) as usize],
-                _ => (number as u16).to_be_bytes().to_vec(),
+                _ => number.to_string().into_bytes(),
             };
-            let mut fresh = Vec::new();
-            put(&mut fresh, &key, &[step as u8]);
-            match (tree.row().search(&key), step % 3000 < 1800) {
-                (Ok(place), true) => tree.splice(place, 1, &fresh, &mut garbage),
-                (Err(place), true) => tree.splice(place, 0, &fresh, &mut garbage),
-                (Ok(place), false) => tree.splice(place, 1, &[], &mut garbage),
-                (Err(_), false) => {}
-            }
+            let key = match form {
+                Form::HashedFields => locator().member(&name),
+                Form::Scored => score::key((number % 7) as f64 / 2.0, &name),
+                Form::Stream if number.is_multiple_of(2) => {
+                    entry_key((number / 200) << 52, number % 200)
+                }
+                _ => [&[2], &name[..]].concat(),
+            };
+            let (mut fresh, mut alone) = (Vec::new(), Tree::new(form));
+            let has_value = matches!(form, Form::HashedFields | Form::Stream);
+            let value = [1, 1, b'f', step as u8];
+            put(&mut fresh, &key, if has_value { &value } else { &[] });
+            splice(&mut alone, 0, 0, &fresh);
+            let wanted = alone.row().get(0).unwrap();
+            let found = tree.row().search(wanted.rank, &wanted.member());
+            let before = twin.range(..key.clone()).count() as u64;
+            assert_eq!(found, twin.get(&key).map(|_| before).ok_or(before));
+            let is_there = tree.row().find(wanted.rank, &wanted.member()).is_some();
+            assert_eq!(is_there, found.is_ok());
             if step % 3000 < 1800 {
-                twin.insert(key, vec![step as u8]);
-            } else {
-                twin.remove(&key);
+                splice(&mut tree, before, is_there.into(), &fresh);
+                twin.insert(key, fresh);
+            } else if twin.remove(&key).is_some() {
+                splice(&mut tree, before, 1, &[]);
             }
         }
-        tree.check();
-        assert!(read(tree.row(), 0, u64::MAX).into_iter().eq(twin.clone()));
-        for (key, value) in &twin {
-            let element = tree.row().find(key).expect("it is there");
-            assert_eq!((element.key, element.value), (&key[..], &value[..]));
-            let missing = [&key[..], b"x"].concat();
-            assert!(tree.row().search(&missing).is_err());
-        }
+        tree.check(&locator());
+        assert!(read(tree.row(), 0, u64::MAX) == Vec::from_iter(twin.into_values()).concat());
     }
 }
 
 #[test]
 fn a_difference_makes_the_new_state_of_the_old_one() {
-    for seed in 0..60 {
+    for seed in 0..32 {
         let mut prng = Prng::new(seed);
-        let (mut tree, mut twin) = (Tree::new(), Twin::new());
+        let (mut tree, mut twin) = (Tree::new(FORMS[seed as usize % FORMS.len()]), Twin::new());
         for _ in 0..prng.below(400) {
             change(&mut tree, &mut twin, &mut prng, true);
         }
@@ -142,42 +225,45 @@ fn a_difference_makes_the_new_state_of_the_old_one() {
                 let is_growing = prng.chance(1, 2);
                 change(&mut tree, &mut twin, &mut prng, is_growing);
             }
-            let (mut target, mut garbage) = (old.clone(), Vec::new());
-            for splice in splices(old.row(), tree.row()) {
-                let end = splice.place + splice.added;
-                let fresh = packed(&read(tree.row(), splice.place, end));
-                target.splice(splice.place, splice.removed, &fresh, &mut garbage);
+            let mut target = old.clone();
+            for one in splices(old.row(), tree.row()) {
+                let fresh = read(tree.row(), one.place, one.place + one.added);
+                splice(&mut target, one.place, one.removed, &fresh);
             }
-            target.check();
-            assert_eq!(target.row(), tree.row(), "seed {seed}");
-            assert_eq!(target.row().sums(), tree.row().sums());
+            target.check(&locator());
+            assert!(target.row() == tree.row(), "seed {seed}");
         }
     }
 }
 
+fn item(number: u64) -> Vec<u8> {
+    let mut out = Vec::new();
+    put(&mut out, b"", &number.to_le_bytes());
+    out
+}
+
 #[test]
 fn a_small_change_of_a_large_tree_is_a_small_difference() {
-    let mut prng = Prng::new(3);
-    let (mut tree, mut garbage) = (Tree::new(), Vec::new());
-    let element = |number: u64| {
-        let mut out = Vec::new();
-        put(&mut out, b"", &number.to_le_bytes());
-        out
-    };
+    let (mut tree, mut prng) = (Tree::new(Form::Values), Prng::new(3));
     for number in 0..200_000 {
-        tree.splice(number, 0, &element(number), &mut garbage);
+        splice(&mut tree, number, 0, &item(number));
     }
-    tree.check();
-    // Full leaves: a list that grows at its end takes no more than its elements.
+    tree.check(&locator());
+    // Full leaves: a list that grows at its end takes little more than its elements.
+    assert!(
+        tree.memory_bytes() < 200_000 * 11,
+        "{}",
+        tree.memory_bytes()
+    );
     let old = tree.clone();
     for changes in [1, 2, 7] {
         let before = tree.clone();
         for _ in 0..changes {
             let place = prng.below(199_000);
             match prng.below(3) {
-                0 => tree.splice(place, 1, &[], &mut garbage),
-                1 => tree.splice(place, 0, &element(1 << 40), &mut garbage),
-                _ => tree.splice(place, 1, &element(1 << 41), &mut garbage),
+                0 => splice(&mut tree, place, 1, &[]),
+                1 => splice(&mut tree, place, 0, &item(1 << 40)),
+                _ => splice(&mut tree, place, 1, &item(1 << 41)),
             }
         }
         let found = splices(before.row(), tree.row());
@@ -185,28 +271,39 @@ fn a_small_change_of_a_large_tree_is_a_small_difference() {
         let sent: u64 = found.iter().map(|splice| splice.added).sum();
         assert!(sent <= changes as u64, "{sent} for {changes}: {found:?}");
     }
-    tree.splice(1000, 150_000, &[], &mut garbage);
-    tree.check();
+    splice(&mut tree, 1000, 150_000, &[]);
+    tree.check(&locator());
     let found = splices(old.row(), tree.row());
     let sent: u64 = found.iter().map(|splice| splice.added).sum();
     assert!(sent < 1000, "{sent} elements for a cut");
 }
 
 #[test]
-fn what_is_large_is_freed_in_steps() {
-    let mut tree = Tree::new();
-    let mut fresh = Vec::new();
-    for _ in 0..100_000 {
-        put(&mut fresh, b"", b"element");
-    }
-    let mut garbage = Vec::new();
-    tree.splice(0, 0, &fresh, &mut garbage);
+fn a_change_stays_in_its_leaf_unless_a_view_shares_that() {
+    let mut tree = Tree::new(Form::Values);
+    splice(&mut tree, 0, 0, &item(1).repeat(100));
+    let address = |tree: &Tree| tree.as_leaf().unwrap().as_ptr();
+    let before = address(&tree);
+    splice(&mut tree, 50, 1, &[]);
+    splice(&mut tree, 20, 0, &item(2));
+    assert_eq!(address(&tree), before);
     let view = tree.clone();
-    tree.splice(10, 99_000, &[], &mut garbage);
+    splice(&mut tree, 20, 1, &item(3));
+    assert_ne!(address(&tree), before);
+    assert_eq!(read(view.row(), 20, 21), item(2));
+}
+
+#[test]
+fn what_is_large_is_freed_in_steps() {
+    let (mut tree, locator) = (Tree::new(Form::Values), locator());
+    splice(&mut tree, 0, 0, &item(1).repeat(100_000));
+    let (view, mut tools) = (tree.clone(), Tools::new(&locator));
+    tree.splice(10, 99_000, &[], &mut tools);
+    let mut garbage = tools.garbage;
     assert!(!garbage.is_empty(), "not freed in the change");
     free(&mut garbage, usize::MAX);
     drop(tree);
-    view.check();
+    view.check(&locator);
     assert_eq!(view.row().len(), 100_000);
     view.into_garbage(&mut garbage);
     let mut steps = 0;

@@ -64,8 +64,7 @@ impl Keyspace {
         result
     }
 
-    /// Replaces the value of a key with elements in the encoding of a leaf. Removes the key if there are
-    /// none.
+    /// Replaces the value of a key with encoded elements. Removes the key if there are none.
     pub fn put_elements(&mut self, at: Located<'_>, kind: Kind, elements: &[u8]) {
         if elements.is_empty() {
             self.remove(at);

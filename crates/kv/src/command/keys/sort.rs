@@ -13,7 +13,7 @@ use std::ops::Range;
 use kvorum_base::Slot;
 use kvorum_base::name::{database_of, name_of};
 use kvorum_base::slot::{slot_of, slot_of_key};
-use kvorum_keyspace::collection::{CollectionRef, Finder, Kind, put, score};
+use kvorum_keyspace::collection::{CollectionRef, Finder, Kind, WordBytes, put, score};
 use kvorum_keyspace::{Keyspace, Reach, Rule, Text, ValueRef};
 use kvorum_resp::{Args, Replies};
 
@@ -210,6 +210,23 @@ fn parse_get(pattern: &[u8], slot: Option<Slot>) -> Result<Get<'_>, Refusal> {
     }
 }
 
+/// A string of the result, or one to sort by.
+#[derive(Clone, Copy)]
+enum Told<'k> {
+    Key(Text<'k>),
+    Element(WordBytes<'k>),
+}
+
+impl<'k> Told<'k> {
+    /// [`Looker::look`] refuses the strings that lie in chunks.
+    fn bytes(self) -> WordBytes<'k> {
+        match self {
+            Self::Key(text) => WordBytes::Borrowed(text.flat().unwrap_or_default()),
+            Self::Element(bytes) => bytes,
+        }
+    }
+}
+
 /// Looks up the keys that patterns name.
 struct Looker<'k> {
     keyspace: &'k Keyspace,
@@ -238,7 +255,7 @@ impl<'k> Looker<'k> {
     }
 
     /// The string at the key that a pattern names for an element.
-    fn look(&mut self, pattern: Pattern<'_>, element: &[u8]) -> Result<Option<Text<'k>>, Refusal> {
+    fn look(&mut self, pattern: Pattern<'_>, element: &[u8]) -> Result<Option<Told<'k>>, Refusal> {
         self.spend(1, pattern.len() + element.len())?;
         if pattern.before.len() + element.len() + pattern.after.len() > KEY_BYTES_MAX {
             return Ok(None);
@@ -251,30 +268,30 @@ impl<'k> Looker<'k> {
         self.keyspace.need(&name, true);
         let value = self.keyspace.get(&name).map(|found| found.value);
         let found = match (value, pattern.field) {
-            (Some(ValueRef::String(text)), None) => Some(text),
+            (Some(ValueRef::String(text)), None) => Some(Told::Key(text)),
             (Some(ValueRef::Collection(hash)), Some(field)) if hash.kind() == Kind::Hash => {
                 let element = find_member(self.keyspace, &Finder::default(), hash, field);
-                element.map(|element| Text::Inline(element.value))
+                element.map(|element| Told::Element(element.value.bytes()))
             }
             _ => None,
         };
-        if let Some(Text::Chunked(_)) = found {
+        if let Some(Told::Key(Text::Chunked(_))) = found {
             return Err(
                 fixed("ERR SORT meets a string of more than 32 MiB").stopping(self.keyspace)
             );
         }
-        let len = found.map_or(0, Text::len);
+        let len = found.map_or(0, |found| found.bytes().len());
         self.spend(0, len)?;
         Ok(found)
     }
 
     /// The result of a GET option for an element.
-    fn get(&mut self, get: Get<'_>, element: &'k [u8]) -> Result<Option<Text<'k>>, Refusal> {
+    fn get(&mut self, get: Get<'_>, element: WordBytes<'k>) -> Result<Option<Told<'k>>, Refusal> {
         match get {
-            Get::Of(pattern) => self.look(pattern, element),
+            Get::Of(pattern) => self.look(pattern, &element),
             Get::Itself => {
                 self.spend(1, element.len())?;
-                Ok(Some(Text::Inline(element)))
+                Ok(Some(Told::Element(element)))
             }
             Get::Nothing => {
                 self.spend(1, 0)?;
@@ -290,15 +307,15 @@ struct Weighed<'a> {
     /// An order-preserving integer form of the number, or of the first bytes of the text.
     rank: u64,
     /// `None` sorts first.
-    text: Option<&'a [u8]>,
-    element: &'a [u8],
+    text: Option<WordBytes<'a>>,
+    element: WordBytes<'a>,
 }
 
 impl<'a> Weighed<'a> {
-    fn by_text(text: Option<&'a [u8]>, element: &'a [u8]) -> Self {
+    fn by_text(text: Option<WordBytes<'a>>, element: WordBytes<'a>) -> Self {
         let mut first = [0; 8];
         let len = text.map_or(0, |text| text.len().min(first.len()));
-        first[..len].copy_from_slice(&text.unwrap_or_default()[..len]);
+        first[..len].copy_from_slice(&text.as_deref().unwrap_or_default()[..len]);
         Self {
             rank: u64::from_be_bytes(first),
             text,
@@ -307,7 +324,7 @@ impl<'a> Weighed<'a> {
     }
 
     /// By a number, then by the element.
-    fn by_number(number: f64, element: &'a [u8]) -> Self {
+    fn by_number(number: f64, element: WordBytes<'a>) -> Self {
         Self {
             rank: score::rank(number),
             text: Some(element),
@@ -315,8 +332,8 @@ impl<'a> Weighed<'a> {
         }
     }
 
-    fn weight(&self) -> (u64, Option<&'a [u8]>) {
-        (self.rank, self.text)
+    fn weight(&self) -> (u64, Option<&[u8]>) {
+        (self.rank, self.text.as_deref())
     }
 }
 
@@ -340,7 +357,7 @@ fn unsorted<'k>(
     request: &Request<'_>,
     source: CollectionRef<'k>,
     looker: &mut Looker<'k>,
-) -> Result<Vec<&'k [u8]>, Refusal> {
+) -> Result<Vec<WordBytes<'k>>, Refusal> {
     let (kind, row) = (source.kind(), source.row());
     let Range { start, end } = request.places(row.len());
     looker.spend(end - start, 0)?;
@@ -349,7 +366,7 @@ fn unsorted<'k>(
         true => row.range(row.len() - end, row.len() - start),
         false => row.range(start, end),
     };
-    let mut elements: Vec<&[u8]> = range.map(|element| element_of(kind, element)).collect();
+    let mut elements = Vec::from_iter(range.map(|element| element_of(kind, &element)));
     if is_falling {
         elements.reverse();
     }
@@ -363,21 +380,21 @@ fn sorted<'k>(
     request: &Request<'_>,
     source: CollectionRef<'k>,
     looker: &mut Looker<'k>,
-) -> Result<Vec<&'k [u8]>, Refusal> {
+) -> Result<Vec<WordBytes<'k>>, Refusal> {
     let (kind, row) = (source.kind(), source.row());
     let len = row.len();
     let bytes = usize::try_from(row.bytes()).unwrap_or(usize::MAX);
     looker.spend(len, bytes)?;
     let (mut weighed, mut are_numbers) = (Vec::with_capacity(len as usize), true);
-    for element in row.iter().map(|element| element_of(kind, element)) {
+    for element in row.iter().map(|element| element_of(kind, &element)) {
         let text = match request.by {
             None => Some(element),
-            Some(pattern) => looker.look(pattern, element)?.and_then(Text::flat),
+            Some(pattern) => looker.look(pattern, &element)?.map(Told::bytes),
         };
         weighed.push(if request.is_text {
             Weighed::by_text(text, element)
         } else {
-            let number = text.map_or(Some(0.0), parse_number);
+            let number = text.as_deref().map_or(Some(0.0), parse_number);
             are_numbers &= number.is_some();
             Weighed::by_number(number.unwrap_or(0.0), element)
         });
@@ -401,7 +418,7 @@ fn results<'k>(
     key: &[u8],
     mut request: Request<'_>,
     stores: bool,
-) -> Result<Vec<Option<Text<'k>>>, Refusal> {
+) -> Result<Vec<Option<Told<'k>>>, Refusal> {
     let source = match keyspace.get(key).map(|found| found.value) {
         None => return Ok(Vec::new()),
         Some(ValueRef::Collection(source))
@@ -427,7 +444,7 @@ fn results<'k>(
         false => sorted(&request, source, &mut looker)?,
     };
     if request.gets.is_empty() {
-        let itself = |element| Some(Text::Inline(element));
+        let itself = |element| Some(Told::Element(element));
         return Ok(elements.into_iter().map(itself).collect());
     }
     let mut results = Vec::new();
@@ -439,9 +456,14 @@ fn results<'k>(
     Ok(results)
 }
 
-fn tell(results: &[Option<Text<'_>>], replies: &mut Replies<'_>) {
+fn tell(results: &[Option<Told<'_>>], replies: &mut Replies<'_>) {
     replies.array(results.len());
-    results.iter().for_each(|text| reply_text(*text, replies));
+    for told in results {
+        match told {
+            Some(Told::Key(text)) => reply_text(Some(*text), replies),
+            _ => replies.bulk_or_null(told.map(Told::bytes).as_deref()),
+        }
+    }
 }
 
 fn sort_ro(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
@@ -475,7 +497,11 @@ fn apply_sort(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
     };
     let (mut elements, count) = (Vec::new(), results.len());
     for text in results {
-        put(&mut elements, b"", &text.unwrap_or_default().whole());
+        put(
+            &mut elements,
+            b"",
+            text.map(Told::bytes).as_deref().unwrap_or_default(),
+        );
     }
     let at = keyspace.locate(target);
     keyspace.put_elements(at, Kind::List, &elements);

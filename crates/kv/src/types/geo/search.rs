@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use kvorum_keyspace::Keyspace;
-use kvorum_keyspace::collection::{CollectionRef, Kind, put, score};
+use kvorum_keyspace::collection::{CollectionRef, Kind, Rank, WordBytes, put, score};
 use kvorum_resp::{Args, Replies};
 
 use super::cells::{Coordinates, Shape, place_of};
@@ -168,7 +168,7 @@ struct Request {
 
 /// A member in the area.
 struct Found<'a> {
-    member: &'a [u8],
+    member: WordBytes<'a>,
     score: f64,
     place: Coordinates,
     meters: f64,
@@ -370,10 +370,7 @@ impl Request {
             return Ok(Vec::new());
         };
         let row = set.row();
-        let place_in_row = |score: f64| {
-            let beginning = score::key(score, b"");
-            row.search(&beginning).unwrap_or_else(|place| place)
-        };
+        let place_in_row = |score: f64| row.lower_bound(Rank::Score(score::rank(score)), &[]);
         let runs: Vec<Range<u64>> = (shape.cells(middle).into_iter())
             .map(|cell| cell.scores())
             .map(|scores| place_in_row(scores.start)..place_in_row(scores.end))
@@ -386,11 +383,11 @@ impl Request {
         let mut looked_at = 0;
         let within = elements.filter_map(|element| {
             looked_at += 1;
-            let score = score::score_of(element);
+            let score = score::score_of(&element);
             let place = place_of(score);
             let meters = shape.meters_within(middle, place)?;
             Some(Found {
-                member: score::member_of(element),
+                member: element.member(),
                 score,
                 place,
                 meters,
@@ -424,7 +421,7 @@ impl Request {
             if options > 0 {
                 replies.array(1 + options);
             }
-            replies.bulk(one.member);
+            replies.bulk(&one.member);
             if self.with_distance {
                 tell_distance(one.meters / self.unit, replies);
             }
@@ -437,12 +434,12 @@ impl Request {
         }
     }
 
-    /// The found members as a leaf to store.
+    /// The found members as encoded elements to store.
     fn elements(&self, found: &[Found<'_>]) -> Vec<u8> {
         let mut keys: Vec<Vec<u8>> = (found.iter())
             .map(|one| match self.stores_distance {
-                true => score::key(one.meters / self.unit, one.member),
-                false => score::key(one.score, one.member),
+                true => score::key(one.meters / self.unit, &one.member),
+                false => score::key(one.score, &one.member),
             })
             .collect();
         keys.sort_unstable();

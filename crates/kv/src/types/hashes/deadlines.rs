@@ -217,7 +217,8 @@ fn apply_hgetdel(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<
         return;
     };
     change_each(keyspace, request, replies, |hash, field, replies| {
-        replies.bulk_or_null(hash.field(field).map(|found| found.value));
+        let value = hash.field(field).map(|found| found.value.bytes());
+        replies.bulk_or_null(value.as_deref());
         hash.take_out(field).then_some("hdel")
     });
 }
@@ -234,7 +235,7 @@ fn apply_hgetex(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'
         replies,
         |hash, field, replies| {
             let found = hash.field(field);
-            replies.bulk_or_null(found.map(|found| found.value));
+            replies.bulk_or_null(found.map(|found| found.value.bytes()).as_deref());
             let old = found?.deadline;
             if let Some(deadline) = request.ends?.deadline(clock) {
                 return Some(end_at(hash, field, deadline, clock));

@@ -8,7 +8,7 @@ use kvorum_resp::Replies;
 
 use super::deadlines;
 use crate::types::client::{Browsing, Copying, is_last_word};
-use crate::types::collections::{is_packed, member_of};
+use crate::types::collections::is_packed;
 use crate::types::rdb::{Place, Sink, Source, load_members, save_each};
 use crate::types::{CollectionType, ValueType};
 
@@ -18,7 +18,7 @@ pub(crate) static TYPE: ValueType = ValueType {
     commands: &[super::SPECS, deadlines::SPECS],
     collection: Some(CollectionType {
         kind: Kind::Hash,
-        encoding: |hash| match is_packed(hash, member_of) {
+        encoding: |hash| match is_packed(hash) {
             true if hash.has_deadlines() => "listpackex",
             true => "listpack",
             false => "hashtable",
@@ -52,8 +52,8 @@ fn reply(_: &Keyspace, hash: CollectionRef<'_>, clock: UnixMillis, replies: &mut
     let fields = hash.fields(clock);
     replies.array(2 * fields.len() as usize);
     for field in fields.iter() {
-        replies.bulk(member_of(field));
-        replies.bulk(field.value);
+        replies.bulk(&field.member());
+        replies.bulk(&field.value.bytes());
     }
 }
 
@@ -68,7 +68,7 @@ fn save(
             return Some(());
         }
         let deadline = field.deadline.map(|ms| ms.get() as i64);
-        sink(Part::Field(member_of(field), field.value, deadline))
+        sink(Part::Field(&field.member(), &field.value.bytes(), deadline))
     })
 }
 

@@ -4,7 +4,7 @@ mod deadlines;
 mod description;
 mod request;
 
-use kvorum_keyspace::collection::{CollectionRef, Element, Finder, Kind};
+use kvorum_keyspace::collection::{CollectionRef, Element, Finder, Kind, Word, WordBytes};
 use kvorum_keyspace::{Keyspace, Lifetime};
 use kvorum_resp::number::{parse_integer, put_integer};
 use kvorum_resp::{Args, Replies};
@@ -13,9 +13,7 @@ use crate::decimal::Decimal;
 use crate::encode::{Encoder, as_it_is, number};
 use crate::refusal::{NAN_OR_INFINITY, NOT_A_FLOAT, OVERFLOW, Refusal, fixed, wrong_arity};
 use crate::spec::{Clock, Cost, Event, Flags, Group, ONE_KEY, Read, Spec};
-use crate::types::collections::{
-    find_member, integer, look, member_of, scan, settle, take_out, tell_random,
-};
+use crate::types::collections::{find_member, integer, look, scan, settle, take_out, tell_random};
 use crate::types::strings::READ_WRITE;
 
 pub(super) use description::TYPE;
@@ -232,7 +230,7 @@ fn change_field(
     let (key, field) = (args.get(0), args.get(1));
     let (at, _) = settle(keyspace, key, Kind::Hash, replies)?;
     let old = look(keyspace, key, Kind::Hash, replies)?;
-    match change(value_of(keyspace, old, field)) {
+    match change(value_of(keyspace, old, field).as_deref()) {
         Ok(new) => {
             keyspace.edit_collection(at, Kind::Hash, |hash| {
                 hash.put_field(field, &new, Lifetime::AsBefore)
@@ -282,14 +280,18 @@ fn apply_hincrbyfloat(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Rep
     }
 }
 
-fn value_of<'a>(keyspace: &Keyspace, hash: CollectionRef<'a>, field: &[u8]) -> Option<&'a [u8]> {
+fn value_of<'a>(
+    keyspace: &Keyspace,
+    hash: CollectionRef<'a>,
+    field: &[u8],
+) -> Option<WordBytes<'a>> {
     let found = find_member(keyspace, &Finder::default(), hash, field);
-    found.map(|element| element.value)
+    found.map(|element| element.value.bytes())
 }
 
 fn hget(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     if let Some(hash) = look(keyspace, args.get(1), Kind::Hash, replies) {
-        replies.bulk_or_null(value_of(keyspace, hash, args.get(2)));
+        replies.bulk_or_null(value_of(keyspace, hash, args.get(2)).as_deref());
     }
 }
 
@@ -299,7 +301,7 @@ fn hmget(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
         let finder = Finder::default();
         for field in args.iter().skip(2) {
             let found = find_member(keyspace, &finder, hash, field);
-            replies.bulk_or_null(found.map(|element| element.value));
+            replies.bulk_or_null(found.map(|element| element.value.bytes()).as_deref());
         }
     }
 }
@@ -330,8 +332,8 @@ fn hgetall(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
         let fields = hash.fields(keyspace.expiry_clock());
         replies.map(fields.len() as usize);
         for element in fields.iter() {
-            replies.bulk(member_of(element));
-            replies.bulk(element.value);
+            replies.bulk(&element.member());
+            replies.bulk(&element.value.bytes());
         }
     }
 }
@@ -340,20 +342,20 @@ fn tell_all(
     keyspace: &Keyspace,
     args: Args<'_>,
     replies: &mut Replies<'_>,
-    part: impl Fn(Element<'_>) -> &[u8],
+    part: impl Fn(Element<'_>) -> Word<'_>,
 ) {
     if let Some(hash) = look(keyspace, args.get(1), Kind::Hash, replies) {
         keyspace.meter().on_elements(hash.len());
         let fields = hash.fields(keyspace.expiry_clock());
         replies.array(fields.len() as usize);
         for element in fields.iter() {
-            replies.bulk(part(element));
+            replies.bulk(&part(element).bytes());
         }
     }
 }
 
 fn hkeys(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    tell_all(keyspace, args, replies, member_of);
+    tell_all(keyspace, args, replies, |element| element.name);
 }
 
 fn hvals(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {

@@ -52,21 +52,21 @@ pub(crate) static TYPE: ValueType = ValueType {
 
 fn reply(_: &Keyspace, list: CollectionRef<'_>, _: UnixMillis, replies: &mut Replies<'_>) {
     replies.array(list.len() as usize);
-    list.row().iter().for_each(|one| replies.bulk(one.value));
+    (list.row().iter()).for_each(|one| replies.bulk(&one.value.bytes()));
 }
 
 fn save(list: CollectionRef<'_>, _: UnixMillis, place: &mut Place, sink: Sink<'_>) -> Option<()> {
-    save_each(list, place, |one| sink(Part::Text(one.value)))
+    save_each(list, place, |one| sink(Part::Text(&one.value.bytes())))
 }
 
 fn load(_: &Keyspace, source: Source<'_>) -> Option<Vec<u8>> {
-    let mut leaf = Vec::new();
+    let mut encoded = Vec::new();
     source(&mut |part| {
         let Part::Text(text) = part else { return None };
-        put(&mut leaf, &[], text);
+        put(&mut encoded, &[], text);
         Some(())
     })?;
-    Some(leaf)
+    Some(encoded)
 }
 
 fn rows(page: &mut Page<'_>, reply: &mut Elements<'_>) -> Option<Rows> {

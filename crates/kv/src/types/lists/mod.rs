@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use kvorum_keyspace::Keyspace;
-use kvorum_keyspace::collection::{CollectionRef, Kind, LEAF_ELEMENTS_MAX};
+use kvorum_keyspace::collection::{CollectionRef, Kind, PIECE_ELEMENTS_MAX, Word};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
@@ -253,15 +253,15 @@ pub(crate) fn pop<const IS_TAIL: bool>(
     let taken = count.unwrap_or(1).min(list.len());
     let from = if IS_TAIL { list.len() - taken } else { 0 };
     keyspace.meter().on_elements(taken);
-    let mut elements: Vec<&[u8]> = values(list, from..from + taken).collect();
-    if IS_TAIL {
-        elements.reverse();
-    }
     if count.is_some() {
-        replies.array(elements.len());
+        replies.array(taken as usize);
     }
-    for element in elements {
-        replies.bulk(element);
+    let (elements, tell) = (values(list, from..from + taken), |value: Word<'_>| {
+        replies.bulk(&value.bytes());
+    });
+    match IS_TAIL && taken > 1 {
+        true => Vec::from_iter(elements).into_iter().rev().for_each(tell),
+        false => elements.for_each(tell),
     }
     let at = keyspace.locate(key);
     keyspace.edit_collection(at, Kind::List, |list| list.splice(from, taken, &[]));
@@ -276,7 +276,7 @@ fn count_search(keyspace: &Keyspace, list: CollectionRef<'_>, elements: u64, val
         .on_bytes(bytes.min(list.row().bytes()) as usize);
 }
 
-fn values<'a>(list: CollectionRef<'a>, places: Range<u64>) -> impl Iterator<Item = &'a [u8]> {
+fn values<'a>(list: CollectionRef<'a>, places: Range<u64>) -> impl Iterator<Item = Word<'a>> {
     let elements = list.row().range(places.start, places.end);
     elements.map(|element| element.value)
 }
@@ -288,6 +288,7 @@ fn places_with<'a>(
     wanted: &'a [u8],
     is_from_end: bool,
 ) -> Box<dyn Iterator<Item = u64> + 'a> {
+    let wanted = Word::of(wanted);
     let within = move |places: Range<u64>| {
         let found = values(list, places.clone()).zip(places);
         found.filter_map(move |(value, place)| (value == wanted).then_some(place))
@@ -297,8 +298,8 @@ fn places_with<'a>(
     }
     // Elements can only be read forwards, so go backwards in chunks.
     let ends = (places.start + 1..=places.end).rev();
-    Box::new(ends.step_by(LEAF_ELEMENTS_MAX).flat_map(move |end| {
-        let start = end.saturating_sub(LEAF_ELEMENTS_MAX as u64);
+    Box::new(ends.step_by(PIECE_ELEMENTS_MAX).flat_map(move |end| {
+        let start = end.saturating_sub(PIECE_ELEMENTS_MAX as u64);
         let found: Vec<u64> = within(start.max(places.start)..end).collect();
         found.into_iter().rev()
     }))
@@ -397,11 +398,11 @@ fn apply_linsert(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<
         return;
     };
     count_search(keyspace, list, len, args.get(2));
-    let Some(pivot) = values(list, 0..len).position(|value| value == args.get(2)) else {
+    let Some(pivot) = places_with(list, 0..len, args.get(2), false).next() else {
         return replies.integer(-1);
     };
     let is_behind = args.get(1).eq_ignore_ascii_case(b"after");
-    let place = pivot as u64 + u64::from(is_behind);
+    let place = pivot + u64::from(is_behind);
     keyspace.edit_collection(at, Kind::List, |list| list.insert(place, [args.get(3)]));
     replies.integer(len as i64 + 1);
 }
@@ -423,7 +424,7 @@ fn lindex(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
         Err(refusal) => refusal.reply(replies),
         Ok(index) => {
             let element = place_of(index, list.len()).and_then(|place| list.row().get(place));
-            replies.bulk_or_null(element.map(|element| element.value));
+            replies.bulk_or_null(element.map(|element| element.value.bytes()).as_deref());
         }
     }
 }
@@ -437,7 +438,7 @@ fn lrange(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
         let places = places_of(start, end, list.len());
         keyspace.meter().on_elements(places.end - places.start);
         replies.array((places.end - places.start) as usize);
-        values(list, places).for_each(|value| replies.bulk(value));
+        values(list, places).for_each(|value| replies.bulk(&value.bytes()));
     }
 }
 

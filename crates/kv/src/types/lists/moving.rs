@@ -95,11 +95,8 @@ pub(super) fn apply_lmove(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut
         return;
     };
     let place = if from_tail { len - 1 } else { 0 };
-    let element = list
-        .row()
-        .get(place)
-        .map_or(&b""[..], |element| element.value);
-    let element = element.to_vec();
+    let element = list.row().get(place);
+    let element = element.map_or(Vec::new(), |element| element.value.bytes().to_vec());
     if source == target {
         keyspace.edit_collection(from, Kind::List, |list| {
             list.splice(place, 1, &[]);

@@ -5,10 +5,9 @@ use kvorum_keyspace::Keyspace;
 use kvorum_keyspace::collection::{CollectionRef, Kind};
 use kvorum_rdb::Part;
 use kvorum_resp::Replies;
-use kvorum_resp::number::parse_integer;
 
 use crate::types::client::{Browsing, Copying};
-use crate::types::collections::{is_packed, member_of};
+use crate::types::collections::is_packed;
 use crate::types::rdb::{Place, Sink, Source, load_members, save_each};
 use crate::types::{CollectionType, ValueType};
 
@@ -48,10 +47,10 @@ pub(crate) static TYPE: ValueType = ValueType {
 };
 
 fn encoding(set: CollectionRef<'_>) -> &'static str {
-    let mut members = set.row().iter().map(member_of);
-    if set.row().len() <= INTEGERS_MAX && members.all(|member| parse_integer(member).is_some()) {
+    let mut members = set.row().iter();
+    if set.row().len() <= INTEGERS_MAX && members.all(|member| member.name.integer().is_some()) {
         "intset"
-    } else if is_packed(set, member_of) {
+    } else if is_packed(set) {
         "listpack"
     } else {
         "hashtable"
@@ -61,12 +60,12 @@ fn encoding(set: CollectionRef<'_>) -> &'static str {
 fn reply(_: &Keyspace, set: CollectionRef<'_>, _: UnixMillis, replies: &mut Replies<'_>) {
     replies.array(set.len() as usize);
     for one in set.row().iter() {
-        replies.bulk(member_of(one));
+        replies.bulk(&one.member());
     }
 }
 
 fn save(set: CollectionRef<'_>, _: UnixMillis, place: &mut Place, sink: Sink<'_>) -> Option<()> {
-    save_each(set, place, |one| sink(Part::Text(member_of(one))))
+    save_each(set, place, |one| sink(Part::Text(&one.member())))
 }
 
 fn load(keyspace: &Keyspace, source: Source<'_>) -> Option<Vec<u8>> {

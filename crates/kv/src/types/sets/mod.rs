@@ -4,9 +4,11 @@ mod description;
 
 use std::collections::BTreeSet;
 
-use kvorum_keyspace::collection::order::{arranged, integer_in};
-use kvorum_keyspace::collection::{CollectionRef, Element, Finder, HASH_BYTES, Kind};
+use kvorum_keyspace::collection::encoding::Records;
+use kvorum_keyspace::collection::order::arranged;
+use kvorum_keyspace::collection::{CollectionRef, Finder, Kind, WordBytes, put};
 use kvorum_keyspace::{Keyspace, Rule};
+use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
 use crate::limits::LISTED_MEMBERS_MAX;
@@ -17,7 +19,7 @@ use crate::spec::{
 };
 use crate::types::collections::{
     TOO_MUCH_REMOVED, amount, as_most, at_least, check_work, distinct, find_member, is_looked_for,
-    look, may_take_out, member_of, resolve_counted_pop, scan, settle, take_out, tell_random,
+    look, may_take_out, resolve_counted_pop, scan, settle, take_out, tell_random,
 };
 use crate::types::lists::NUMKEYS;
 
@@ -207,7 +209,7 @@ fn apply_spop(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
         None => {}
     }
     for element in places.iter().filter_map(|place| set.row().get(*place)) {
-        replies.bulk(member_of(element));
+        replies.bulk(&element.member());
     }
     if places.is_empty() {
         return;
@@ -302,26 +304,32 @@ fn sets<'a>(
     Some(sets)
 }
 
-/// The element keys of a union, intersection or difference. Only an intersection stops at the limit.
+/// A member behind its keyed hash, which orders large results.
+type Key<'a> = (u32, WordBytes<'a>);
+
+/// The members of a union, intersection or difference. Only an intersection stops at the limit.
 fn combined<'a>(
     keyspace: &Keyspace,
     sets: &[CollectionRef<'a>],
     operation: u8,
     most: usize,
-) -> Vec<&'a [u8]> {
+) -> Vec<Key<'a>> {
     let Some((first, others)) = sets.split_first() else {
         return Vec::new();
     };
     let finders: Vec<Finder> = sets.iter().map(|_| Finder::default()).collect();
-    let has = |at: usize, key: &[u8]| finders[at].place(sets[at], key).is_some();
-    let keys = |set: &CollectionRef<'a>| set.row().iter().map(|element| element.key);
-    let keeps_order = |found: &[&[u8]]| {
+    let has = |at: usize, key: &Key<'_>| finders[at].find(sets[at], &key.1, || key.0).is_some();
+    let keys = |set: &CollectionRef<'a>| {
+        let elements = set.row().iter();
+        elements.map(|element| (element.hash(keyspace.locator()), element.member()))
+    };
+    let keeps_order = |found: &[Key<'_>]| {
         keyspace.follows(Rule::MembersInOrder) && found.len() as u64 <= LISTED_MEMBERS_MAX
     };
-    let mut found: Vec<&[u8]> = match operation {
+    let mut found: Vec<Key<'_>> = match operation {
         UNION if others.is_empty() => return keys(first).collect(),
         UNION => {
-            let mut all: Vec<&[u8]> = sets.iter().flat_map(keys).collect();
+            let mut all: Vec<Key<'_>> = sets.iter().flat_map(keys).collect();
             all.sort_unstable();
             all.dedup();
             if !keeps_order(&all) {
@@ -335,9 +343,9 @@ fn combined<'a>(
             .filter(|key| !(1..sets.len()).any(|at| has(at, key)))
             .collect(),
         DIFFERENCE => {
-            let mut taken: Vec<&[u8]> = others.iter().flat_map(keys).collect();
+            let mut taken: Vec<Key<'_>> = others.iter().flat_map(keys).collect();
             taken.sort_unstable();
-            let is_left = |key: &&[u8]| taken.binary_search(key).is_err();
+            let is_left = |key: &Key<'a>| taken.binary_search(key).is_err();
             keys(first).filter(is_left).collect()
         }
         _ => {
@@ -348,20 +356,23 @@ fn combined<'a>(
     };
     if keeps_order(&found) {
         // As if added one by one: integers are sorted by value until the first other member.
-        let integers = found.iter().map_while(|key| integer_in(key)).count();
-        found[..integers].sort_by_cached_key(|key| integer_in(key));
+        let integers = found.iter().map_while(|key| parse_integer(&key.1)).count();
+        found[..integers].sort_by_cached_key(|key| parse_integer(&key.1));
     }
     found
 }
 
 fn tell<const OPERATION: u8>(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    if let Some(sets) = sets(keyspace, args.skip(1), (OPERATION, true), replies) {
-        let found = combined(keyspace, &sets, OPERATION, usize::MAX);
-        replies.set(found.len());
-        for key in found {
-            replies.bulk(&key[HASH_BYTES..]);
-        }
+    let Some(sets) = sets(keyspace, args.skip(1), (OPERATION, true), replies) else {
+        return;
+    };
+    if let ([alone], UNION) = (&sets[..], OPERATION) {
+        replies.set(alone.len() as usize);
+        return (alone.row().iter()).for_each(|element| replies.bulk(&element.member()));
     }
+    let found = combined(keyspace, &sets, OPERATION, usize::MAX);
+    replies.set(found.len());
+    found.iter().for_each(|(_, member)| replies.bulk(member));
 }
 
 fn apply_store<const OPERATION: u8>(
@@ -373,14 +384,12 @@ fn apply_store<const OPERATION: u8>(
         return;
     };
     let found = combined(keyspace, &sets, OPERATION, usize::MAX);
-    let count = found.len();
-    let elements = found.into_iter().map(|key| Element {
-        key,
-        value: b"",
-        deadline: None,
-    });
+    let (count, mut encoded) = (found.len(), Vec::new());
+    for (hash, member) in found {
+        put(&mut encoded, &[&hash.to_be_bytes(), &*member].concat(), b"");
+    }
     let keeps_order = keyspace.follows(Rule::MembersInOrder);
-    let elements = arranged(Kind::Set, elements.collect(), keeps_order);
+    let elements = arranged(Kind::Set, Records::new(&encoded).collect(), keeps_order);
     let at = keyspace.locate(args.get(0));
     keyspace.put_elements(at, Kind::Set, &elements);
     replies.integer(count as i64);

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_keyspace::collection::{CollectionRef, Finder, Kind, put, score};
+use kvorum_keyspace::collection::{CollectionRef, Finder, Kind, WordBytes, put, score};
 use kvorum_keyspace::{Keyspace, Locator, ValueRef};
 use kvorum_resp::{Args, Replies};
 
@@ -13,7 +13,7 @@ use super::{TELLS, parse_score, tell_pairs};
 use crate::encode::{Encoder, as_it_is};
 use crate::refusal::{Refusal, SYNTAX, WRONG_TYPE, fixed};
 use crate::spec::{COUNTED_KEYS, Clock, Flags, Group, Read, Spec, TARGET_AND_COUNTED_KEYS, Traits};
-use crate::types::collections::{as_most, at_least, check_work, integer, is_looked_for, member_of};
+use crate::types::collections::{as_most, at_least, check_work, integer, is_looked_for};
 use crate::types::sets::LIMIT_NEGATIVE;
 
 const ZUNIONSTORE: u16 = 183;
@@ -113,13 +113,13 @@ struct Source<'a> {
 }
 
 impl<'a> Source<'a> {
-    fn members(&self) -> impl Iterator<Item = (&'a [u8], f64)> {
+    fn members(&self) -> impl Iterator<Item = (WordBytes<'a>, f64)> {
         let is_scored = self.set.kind() == Kind::SortedSet;
         let scored = self.set.row().iter().map(move |element| {
             if is_scored {
-                (score::member_of(element), score::score_of(element))
+                (element.member(), score::score_of(&element))
             } else {
-                (member_of(element), 1.0)
+                (element.member(), 1.0)
             }
         });
         scored.map(move |(member, score)| {
@@ -139,7 +139,7 @@ impl<'a> Source<'a> {
             let score = self.set.score_of(locator, member);
             return score.map(|score| self.weighed(score));
         }
-        let found = self.finder.place(self.set, &locator.member(member));
+        let found = (self.finder).find(self.set, member, || locator.member_hash(member));
         found.map(|_| self.weighed(1.0))
     }
 }
@@ -234,7 +234,7 @@ impl<'a> Request<'a> {
     }
 
     /// The members that only the first set has.
-    fn difference(&self, locator: &Locator) -> Vec<(&'a [u8], f64)> {
+    fn difference(&self, locator: &Locator) -> Vec<(WordBytes<'a>, f64)> {
         let (first, others) = (&self.sources[0], &self.sources[1..]);
         if is_looked_for(first.set.len(), others.iter().map(|other| other.set.len())) {
             let has = |other: &Source<'_>, member: &[u8]| other.score_of(locator, member).is_some();
@@ -244,22 +244,22 @@ impl<'a> Request<'a> {
                 .collect();
         }
         let others = others.iter().flat_map(|other| other.members());
-        let mut taken: Vec<&[u8]> = others.map(|(member, _)| member).collect();
+        let mut taken: Vec<WordBytes<'_>> = others.map(|(member, _)| member).collect();
         taken.sort_unstable();
-        let is_left = |member: &&[u8]| taken.binary_search(member).is_err();
+        let is_left = |member: &WordBytes<'a>| taken.binary_search(member).is_err();
         (first.members())
             .filter(|(member, _)| is_left(member))
             .collect()
     }
 
     /// The members with their scores, in the order of a sorted set.
-    fn combined(mut self, locator: &Locator, operation: u16) -> Vec<(&'a [u8], f64)> {
-        let mut found: Vec<(&[u8], f64)> = match operation {
+    fn combined(mut self, locator: &Locator, operation: u16) -> Vec<(WordBytes<'a>, f64)> {
+        let mut found: Vec<(WordBytes<'_>, f64)> = match operation {
             ZUNION | ZUNIONSTORE => {
                 self.sources.sort_by_key(|source| source.set.len());
                 let mut all = BTreeMap::new();
                 for (member, score) in self.sources.iter().flat_map(|source| source.members()) {
-                    let sum = all.get(member).map(|old| self.aggregate.of(*old, score));
+                    let sum = all.get(&member).map(|old| self.aggregate.of(*old, score));
                     all.insert(member, sum.unwrap_or(score));
                 }
                 all.into_iter().collect()
@@ -269,7 +269,9 @@ impl<'a> Request<'a> {
                 self.sources.sort_by_key(|source| source.set.len());
                 let (first, others) = (&self.sources[0], &self.sources[1..]);
                 let common = first.members().filter_map(|(member, score)| {
-                    let mut scores = others.iter().map(|source| source.score_of(locator, member));
+                    let mut scores = others
+                        .iter()
+                        .map(|source| source.score_of(locator, &member));
                     let sum =
                         scores.try_fold(score, |sum, score| Some(self.aggregate.of(sum, score?)));
                     Some((member, sum?))
@@ -277,7 +279,7 @@ impl<'a> Request<'a> {
                 common.take(as_most(self.limit)).collect()
             }
         };
-        found.sort_by_cached_key(|(member, score)| score::key(*score, member));
+        found.sort_unstable_by_key(|(member, score)| (score::rank(*score), *member));
         found
     }
 }
@@ -323,7 +325,7 @@ fn apply_store<const OPERATION: u16>(
     let found = request.combined(keyspace.locator(), OPERATION);
     let (mut elements, count) = (Vec::new(), found.len());
     for (member, score) in found {
-        put(&mut elements, &score::key(score, member), b"");
+        put(&mut elements, &score::key(score, &member), b"");
     }
     let at = keyspace.locate(args.get(0));
     keyspace.put_elements(at, Kind::SortedSet, &elements);

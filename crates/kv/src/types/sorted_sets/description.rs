@@ -23,7 +23,7 @@ pub(crate) static TYPE: ValueType = ValueType {
     ],
     collection: Some(CollectionType {
         kind: Kind::SortedSet,
-        encoding: |set| match is_packed(set, score::member_of) {
+        encoding: |set| match is_packed(set) {
             true => "listpack",
             false => "skiplist",
         },
@@ -55,14 +55,14 @@ pub(crate) static TYPE: ValueType = ValueType {
 fn reply(_: &Keyspace, set: CollectionRef<'_>, _: UnixMillis, replies: &mut Replies<'_>) {
     replies.array(2 * set.len() as usize);
     for one in set.row().iter() {
-        replies.bulk(score::member_of(one));
-        replies.double(score::score_of(one));
+        replies.bulk(&one.member());
+        replies.double(score::score_of(&one));
     }
 }
 
 fn save(set: CollectionRef<'_>, _: UnixMillis, place: &mut Place, sink: Sink<'_>) -> Option<()> {
     save_each(set, place, |one| {
-        sink(Part::Scored(score::member_of(one), score::score_of(one)))
+        sink(Part::Scored(&one.member(), score::score_of(&one)))
     })
 }
 

@@ -4,7 +4,7 @@
 //! get the members between the ends. Where members do not rise, the range is one run of such members: in a
 //! small set the one that Redis finds.
 
-use kvorum_keyspace::collection::{Row, SMALL_ELEMENTS_MAX, score};
+use kvorum_keyspace::collection::{Rank, Row, SMALL_ELEMENTS_MAX, Word};
 
 use crate::refusal::{Refusal, fixed};
 
@@ -47,15 +47,13 @@ impl<'a> Bytes<'a> {
             Self::First => 0,
             Self::Last => row.len(),
             Self::Member { member, is_outside } => {
-                let first = row
-                    .get(0)
-                    .map_or(&[][..], |first| &first.key[..score::SCORE_BYTES]);
-                let mut key = [first, member].concat();
+                let rank = row.get(0).map_or(Rank::None, |first| first.rank);
+                let mut member = member.to_vec();
                 if is_outside != is_end {
                     // The next member that there can be.
-                    key.push(0);
+                    member.push(0);
                 }
-                row.search(&key).unwrap_or_else(|place| place)
+                row.lower_bound(rank, &member)
             }
         }
     }
@@ -63,7 +61,7 @@ impl<'a> Bytes<'a> {
 
 /// Whether a sorted set has more than one score.
 pub(super) fn scores_differ(row: Row<'_>) -> bool {
-    let score_at = |place| Some(&row.get(place)?.key[..score::SCORE_BYTES]);
+    let score_at = |place| Some(row.get(place)?.rank);
     score_at(0) != score_at(row.len().saturating_sub(1))
 }
 
@@ -76,9 +74,9 @@ pub(super) fn over_scores(
     offset: u64,
 ) -> (u64, u64) {
     let len = row.len();
-    let member = |place| row.get(place).map_or(&[][..], score::member_of);
-    let is_below = |place| low.is_behind(member(place), false);
-    let is_above = |place| !high.is_behind(member(place), true);
+    let member = |place| row.get(place).map_or(Word::EMPTY, |one| one.name).bytes();
+    let is_below = |place| low.is_behind(&member(place), false);
+    let is_above = |place| !high.is_behind(&member(place), true);
     if is_below(len - 1) || is_above(0) {
         return (0, 0);
     }

@@ -2,7 +2,7 @@
 
 use kvorum_base::name::key_of;
 use kvorum_keyspace::Keyspace;
-use kvorum_keyspace::collection::{CollectionRef, Element, Kind, score};
+use kvorum_keyspace::collection::{CollectionRef, Element, Kind, Rank, score};
 use kvorum_resp::{Args, Replies};
 
 use crate::encode::{Encoder, as_it_is, number};
@@ -164,10 +164,22 @@ pub(crate) mod how {
     pub(crate) const INCR: u8 = 32;
 }
 
+const OPTIONS: [(&[u8], u8); 6] = [
+    (b"nx", how::NX),
+    (b"xx", how::XX),
+    (b"gt", how::GT),
+    (b"lt", how::LT),
+    (b"ch", how::CH),
+    (b"incr", how::INCR),
+];
+
 /// Parses a score: finite, or an infinity by name. Hexadecimal notation is refused.
 pub(super) fn parse_score(text: &[u8]) -> Option<f64> {
     let text = std::str::from_utf8(text).ok()?;
     let score: f64 = text.parse().ok()?;
+    if score.is_normal() {
+        return Some(score);
+    }
     let mantissa = text.split(['e', 'E']).next().unwrap_or_default();
     let is_named = text.contains(['n', 'N']);
     let is_lost = score == 0.0 && mantissa.contains(|digit| matches!(digit, '1'..='9'));
@@ -187,15 +199,11 @@ fn resolve_zincrby(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal>
 fn encode_zadd(args: Args<'_>, mut flags: u8, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     let mut first = 2;
     while first < args.len() {
-        flags |= match args.get(first).to_ascii_lowercase().as_slice() {
-            b"nx" => how::NX,
-            b"xx" => how::XX,
-            b"gt" => how::GT,
-            b"lt" => how::LT,
-            b"ch" => how::CH,
-            b"incr" => how::INCR,
-            _ => break,
+        let is_given = |(name, _): &&(&[u8], u8)| args.get(first).eq_ignore_ascii_case(name);
+        let Some((_, flag)) = OPTIONS.iter().find(is_given) else {
+            break;
         };
+        flags |= flag;
         first += 1;
     }
     let has = |flag: u8| flags & flag != 0;
@@ -263,7 +271,7 @@ pub(super) fn apply_zadd(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut 
             }
             done.score = Some(new);
             if old != Some(new) {
-                set.set_score(member, new);
+                set.set_score(member, old, new);
                 done.added += i64::from(old.is_none());
                 done.updated += i64::from(old.is_some());
             }
@@ -341,7 +349,7 @@ fn pop(
     keyspace.meter().on_elements(taken);
     let elements = set.row().range(from, from + taken);
     let mut popped: Vec<_> = elements
-        .map(|element| (score::member_of(element).to_vec(), score::score_of(element)))
+        .map(|element| (element.member().to_vec(), score::score_of(&element)))
         .collect();
     if is_max {
         popped.reverse();
@@ -418,7 +426,8 @@ fn zmscore(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
 /// The place of a member by rising scores, and its score.
 fn place_of(keyspace: &Keyspace, set: CollectionRef<'_>, member: &[u8]) -> Option<(u64, f64)> {
     let score = set.score_of(keyspace.locator(), member)?;
-    let place = set.row().search(&score::key(score, member)).ok()?;
+    let rank = Rank::Score(score::rank(score));
+    let place = set.row().search(rank, member).ok()?;
     Some((place, score))
 }
 
@@ -459,9 +468,9 @@ fn tell_elements(elements: &[Element<'_>], with_scores: bool, replies: &mut Repl
         if with_scores {
             replies.pair();
         }
-        replies.bulk(score::member_of(*element));
+        replies.bulk(&element.member());
         if with_scores {
-            replies.double(score::score_of(*element));
+            replies.double(score::score_of(element));
         }
     }
 }

@@ -4,7 +4,7 @@
 
 use std::ops::Range;
 
-use kvorum_keyspace::collection::{Element, Kind, Row, SMALL_ELEMENTS_MAX, put, score};
+use kvorum_keyspace::collection::{Element, Kind, Rank, Row, SMALL_ELEMENTS_MAX, score};
 use kvorum_keyspace::{Keyspace, Rule};
 use kvorum_resp::{Args, Replies};
 
@@ -175,8 +175,7 @@ impl Score {
     /// Where the range begins, or before which place it ends.
     fn place(self, row: Row<'_>, is_end: bool) -> u64 {
         let rank = self.rank + u64::from(self.is_outside != is_end);
-        row.search(&rank.to_be_bytes())
-            .unwrap_or_else(|place| place)
+        row.lower_bound(Rank::Score(rank), &[])
     }
 }
 
@@ -343,9 +342,7 @@ fn apply_zrangestore(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Repl
     }
     keyspace.meter().on_elements(end - start);
     let mut kept = Vec::new();
-    for Element { key, value, .. } in set.row().range(start, end) {
-        put(&mut kept, key, value);
-    }
+    set.row().encode(start, end, keyspace.locator(), &mut kept);
     let at = keyspace.locate(args.get(0));
     keyspace.put_elements(at, Kind::SortedSet, &kept);
     replies.integer((end - start) as i64);

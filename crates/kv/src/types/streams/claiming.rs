@@ -436,12 +436,11 @@ fn claim_all(
             stream.take_pending(group, *id);
             continue;
         };
-        let bytes = entry.bytes();
         let old = stream.view().pending_at(group, *id);
         let Some(pending) = claim.claimed(old, consumer.number, now_ms) else {
             continue;
         };
-        if !claim.is_only_ids && !room.take(bytes) {
+        if !claim.is_only_ids && !room.take(entry.bytes()) {
             break;
         }
         stream.put_pending(group, *id, pending);
@@ -566,13 +565,12 @@ fn claim_in_order(
             gone.push(id);
             continue;
         };
-        let bytes = entry.bytes();
         let claimed = (request.claim).claimed(Some(old), consumer.number, now_ms);
         let Some(pending) = claimed else {
             continue;
         };
         if !request.claim.is_only_ids {
-            room.take(bytes);
+            room.take(entry.bytes());
         }
         stream.put_pending(group, id, pending);
         consumer.active_ms = Some(now_ms);

@@ -65,8 +65,14 @@ fn save(
     let stream = collection.as_stream();
     let len = stream.len();
     for entry in stream.entries(place.step.min(len)..len) {
-        let words = entry.fields().flat_map(|field| [field.key, field.value]);
-        each(Part::Entry(saved(entry.id), &words.collect::<Vec<_>>()))?;
+        let words = entry
+            .fields()
+            .flat_map(|(name, value)| [name.bytes(), value.bytes()]);
+        let words = Vec::from_iter(words);
+        each(Part::Entry(
+            saved(entry.id),
+            &Vec::from_iter(words.iter().map(|word| &**word)),
+        ))?;
         place.step += 1;
     }
     if place.step == len {

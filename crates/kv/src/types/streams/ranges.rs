@@ -56,9 +56,9 @@ pub(super) fn tell_id_and_fields(
     let words = 2 * entry.fields().count();
     keyspace.meter().on_elements(words as u64);
     replies.array(words);
-    for field in entry.fields() {
-        replies.bulk(field.key);
-        replies.bulk(field.value);
+    for (name, value) in entry.fields() {
+        replies.bulk(&name.bytes());
+        replies.bulk(&value.bytes());
     }
 }
 

@@ -16,7 +16,8 @@
 use kvorum_base::Malformed;
 use kvorum_base::crc::crc32c;
 use kvorum_base::cursor::{Reader, put_block};
-use kvorum_keyspace::collection::{self, CollectionRef, Element, Kind, order, put, score};
+use kvorum_keyspace::collection::encoding::{Record, Records};
+use kvorum_keyspace::collection::{self, CollectionRef, HASH_BYTES, Kind, order, put, score};
 use kvorum_keyspace::{Keyspace, Locator, Rule, ValueRef};
 
 use super::{BAD_DATA, NO_PAYLOAD, Restored};
@@ -24,12 +25,13 @@ use crate::encode::number;
 use crate::limits::{COMBINED_ELEMENTS_MAX, VALUE_BYTES_MAX};
 use crate::refusal::{Refusal, fixed};
 use crate::types::ValueType;
-use crate::types::collections::member_of;
 
 const MARK: &[u8] = b"kvorum";
 const VERSION: u8 = 1;
 const CRC_BYTES: usize = 4;
 const SCORE_BYTES: usize = 8;
+/// A payload lacks an element's hash and deadline, and may save some of its lengths.
+const OMITTED_BYTES_MAX: u64 = 16;
 
 /// Bytes of a payload besides its value.
 pub(super) const AROUND_BYTES: usize = MARK.len() + 2 + CRC_BYTES;
@@ -49,7 +51,13 @@ pub(super) fn dumped(keyspace: &Keyspace, value: ValueRef<'_>) -> Option<Vec<u8>
         ValueRef::Collection(collection) => {
             let len = collection.len().min(COMBINED_ELEMENTS_MAX);
             keyspace.meter().on_places(len);
-            bytes_of(collection, VALUE_BYTES_MAX - AROUND_BYTES).map(|bytes| sealed(&bytes))
+            let (row, mut encoded) = (collection.row(), Vec::new());
+            if row.len() > len || row.bytes() > VALUE_BYTES_MAX as u64 + len * OMITTED_BYTES_MAX {
+                return None;
+            }
+            row.encode(0, len, keyspace.locator(), &mut encoded);
+            let bytes = bytes_of(collection.kind(), &encoded);
+            (bytes.len() <= VALUE_BYTES_MAX - AROUND_BYTES).then(|| sealed(&bytes))
         }
     }
 }
@@ -60,17 +68,13 @@ fn payload_of(kind: u8, value: &[u8]) -> Vec<u8> {
     payload
 }
 
-/// The bytes of a collection; `None` if they or its elements are more than RESTORE takes.
-fn bytes_of(collection: CollectionRef<'_>, bytes_max: usize) -> Option<Vec<u8>> {
-    if collection.len() > COMBINED_ELEMENTS_MAX {
-        return None;
-    }
-    let kind = collection.kind();
-    let mut elements: Vec<(&[u8], Element<'_>)> = (collection.row().iter())
+/// The bytes of a collection with these encoded elements.
+fn bytes_of(kind: Kind, encoded: &[u8]) -> Vec<u8> {
+    let mut elements: Vec<(&[u8], Record<'_>)> = Records::new(encoded)
         .map(|element| match kind {
             Kind::List => (element.value, element),
-            Kind::Set | Kind::Hash => (member_of(element), element),
-            Kind::SortedSet => (score::member_of(element), element),
+            Kind::Set | Kind::Hash => (&element.key[HASH_BYTES..], element),
+            Kind::SortedSet => (score::parts_of(element.key).1, element),
             _ => (element.key, element),
         })
         .collect();
@@ -83,15 +87,12 @@ fn bytes_of(collection: CollectionRef<'_>, bytes_max: usize) -> Option<Vec<u8>> 
         match kind {
             Kind::List | Kind::Set => {}
             Kind::SortedSet => {
-                bytes.extend_from_slice(&score::score_of(element).to_bits().to_le_bytes());
+                bytes.extend_from_slice(&score::parts_of(element.key).0.to_bits().to_le_bytes());
             }
             _ => put_block(&mut bytes, element.value),
         }
-        if bytes.len() > bytes_max {
-            return None;
-        }
     }
-    Some(bytes)
+    bytes
 }
 
 /// The collection of a type number; `None` for a string, and for a type that the first level lacks.
@@ -177,11 +178,11 @@ fn is_valid(kind: Kind, bytes: &[u8]) -> bool {
 /// Whether ordered elements form a consistent stream: its parts refer to each other.
 fn is_stream(bytes: &[u8]) -> bool {
     let locator = Locator::new([0; 16]);
-    let leaf = elements(Kind::Stream, bytes, &locator, false);
-    collection::is_stream(&locator, &leaf)
+    let encoded = elements(Kind::Stream, bytes, &locator, false);
+    collection::is_stream(&locator, &encoded)
 }
 
-/// Converts validated bytes to leaf encoding.
+/// Converts validated bytes to encoded elements.
 fn elements(kind: Kind, bytes: &[u8], locator: &Locator, keeps_order: bool) -> Vec<u8> {
     let mut reader = Reader::new(bytes);
     let mut elements: Vec<(Vec<u8>, &[u8])> = Vec::new();
@@ -194,7 +195,7 @@ fn elements(kind: Kind, bytes: &[u8], locator: &Locator, keeps_order: bool) -> V
         });
     }
     if matches!(kind, Kind::Hash | Kind::Set) {
-        let elements = elements.iter().map(|(key, value)| Element {
+        let elements = elements.iter().map(|(key, value)| Record {
             key,
             value,
             deadline: None,
@@ -204,11 +205,11 @@ fn elements(kind: Kind, bytes: &[u8], locator: &Locator, keeps_order: bool) -> V
     if kind != Kind::List {
         elements.sort_unstable();
     }
-    let mut leaf = Vec::with_capacity(bytes.len());
+    let mut encoded = Vec::with_capacity(bytes.len());
     for (key, value) in elements {
-        put(&mut leaf, &key, value);
+        put(&mut encoded, &key, value);
     }
-    leaf
+    encoded
 }
 
 /// Fuzz target: panics unless the input is refused, or makes a valid value that dumps to the same bytes.
@@ -219,11 +220,10 @@ pub(super) fn fuzz(data: &[u8]) {
     assert_eq!(payload_of(kind, value), data, "a payload has one form");
     if let Some(kind) = collection_of(kind) {
         let locator = Locator::new([7; 16]);
-        let leaf = elements(kind, value, &locator, true);
-        let is_sound = CollectionRef::empty(kind).fits(&locator, 0, 0, &leaf);
+        let encoded = elements(kind, value, &locator, true);
+        let is_sound = CollectionRef::empty(kind).fits(&locator, 0, 0, &encoded);
         assert!(is_sound, "elements of a {kind:?} in order");
-        let again = bytes_of(CollectionRef::of_leaf(kind, &leaf), usize::MAX);
-        assert_eq!(again.as_deref(), Some(value), "a {kind:?} has one form");
+        assert_eq!(bytes_of(kind, &encoded), value, "a {kind:?} has one form");
     }
 }
 

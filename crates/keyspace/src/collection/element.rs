@@ -1,0 +1,91 @@
+//! One element of a collection, as commands see it.
+
+use std::cmp::Ordering;
+
+use kvorum_base::UnixMillis;
+
+use super::stream::Id;
+use super::word::{Word, WordBytes};
+use crate::position::Locator;
+
+/// What orders elements before their names do.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Rank {
+    /// The id of a stream's entry. Entries come before the other elements of their stream.
+    Id(Id),
+    /// The keyed hash of a member or field. Small collections do not store it.
+    Hash(u32),
+    /// A score, as [`score::rank`](super::score::rank) maps it.
+    Score(u64),
+    /// Only the name orders the element, or nothing does.
+    None,
+}
+
+/// A borrowed element. The parts that its type does not use are empty.
+#[derive(Clone, Copy, Debug)]
+pub struct Element<'a> {
+    /// The first part of the sort key.
+    pub rank: Rank,
+    /// The member or the field.
+    pub name: Word<'a>,
+    /// The value of a field, or the element of a list.
+    pub value: Word<'a>,
+    /// The expiry time; only a hash field can have one.
+    pub deadline: Option<UnixMillis>,
+}
+
+impl<'a> Element<'a> {
+    #[inline]
+    pub(crate) fn new(rank: Rank, name: Word<'a>, value: Word<'a>) -> Self {
+        Self {
+            rank,
+            name,
+            value,
+            deadline: None,
+        }
+    }
+
+    /// The bytes of the member or the field.
+    #[must_use]
+    #[inline]
+    pub fn member(&self) -> WordBytes<'a> {
+        self.name.bytes()
+    }
+
+    /// The keyed hash of the member or the field.
+    #[must_use]
+    #[inline]
+    pub fn hash(&self, locator: &Locator) -> u32 {
+        match self.rank {
+            Rank::Hash(hash) => hash,
+            _ => locator.member_hash(&self.member()),
+        }
+    }
+
+    /// Whether this clock has passed its deadline.
+    #[must_use]
+    #[inline]
+    pub fn has_ended(&self, clock: UnixMillis) -> bool {
+        self.deadline.is_some_and(|deadline| deadline < clock)
+    }
+
+    /// Compares the element with a sort key.
+    #[inline]
+    pub(super) fn compare(&self, rank: Rank, name: &[u8]) -> Ordering {
+        self.rank.cmp(&rank).then_with(|| match rank {
+            Rank::Id(_) => Ordering::Equal,
+            _ => (*self.member()).cmp(name),
+        })
+    }
+}
+
+impl PartialEq for Element<'_> {
+    /// A hash follows from the name, so it does not matter which of the two has stored it.
+    fn eq(&self, other: &Self) -> bool {
+        let is_hash = |rank| matches!(rank, Rank::Hash(_));
+        (self.rank == other.rank || is_hash(self.rank) || is_hash(other.rank))
+            && (self.name, self.value, self.deadline) == (other.name, other.value, other.deadline)
+    }
+}
+
+impl Eq for Element<'_> {}

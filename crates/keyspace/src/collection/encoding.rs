@@ -1,0 +1,214 @@
+//! The encoding of elements in snapshots, moves and loans. Hashes and logical sizes are defined by it too.
+//!
+//! ```text
+//! | length of the key, varint | length of the value, varint | key | value | the next record ...
+//! ```
+//!
+//! An element of a list has no key; one of a set has no value. The [module](super) has the keys of all types.
+//!
+//! A field of a hash that has a deadline has ten bytes in front: `| 0x80 0x00 | deadline, 8 LE |`. No length
+//! is written like that, so elements without a deadline pay nothing for it.
+
+use kvorum_base::cursor::put_varint;
+use kvorum_base::{Reader, UnixMillis};
+
+/// Stands before a deadline.
+const DEADLINE_MARK: [u8; 2] = [0x80, 0x00];
+/// The mark and the deadline.
+pub(super) const DEADLINE_BYTES: usize = 10;
+
+/// An element as it is encoded.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Record<'a> {
+    /// The sort key; empty in a list.
+    pub key: &'a [u8],
+    /// The payload.
+    pub value: &'a [u8],
+    /// The expiry time; only a hash field can have one.
+    pub deadline: Option<UnixMillis>,
+}
+
+impl Record<'_> {
+    /// The bytes that [`Self::put`] appends.
+    #[inline]
+    pub(crate) fn encoded_len(self) -> u64 {
+        let deadline = self.deadline.map_or(0, |_| DEADLINE_BYTES as u64);
+        deadline + encoded_len(self.key.len(), self.value.len())
+    }
+
+    /// Appends the record.
+    #[inline]
+    pub fn put(self, out: &mut Vec<u8>) {
+        if let Some(deadline) = self.deadline {
+            out.extend_from_slice(&DEADLINE_MARK);
+            out.extend_from_slice(&deadline.get().to_le_bytes());
+        }
+        put(out, self.key, self.value);
+    }
+}
+
+/// Appends an element without a deadline.
+#[inline]
+pub fn put(out: &mut Vec<u8>, key: &[u8], value: &[u8]) {
+    put_varint(out, key.len() as u64);
+    put_varint(out, value.len() as u64);
+    out.extend_from_slice(key);
+    out.extend_from_slice(value);
+}
+
+/// The bytes that [`put`] appends for a key and a value of these lengths.
+#[inline]
+pub(crate) fn encoded_len(key_len: usize, value_len: usize) -> u64 {
+    let with_length = |len: usize| len as u64 + u64::from((len | 1).ilog2() / 7 + 1);
+    with_length(key_len) + with_length(value_len)
+}
+
+/// An iterator over encoded elements.
+#[derive(Clone, Debug)]
+pub struct Records<'a> {
+    rest: &'a [u8],
+}
+
+impl<'a> Records<'a> {
+    /// Reads bytes that [`put`] or [`Record::put`] has written.
+    #[must_use]
+    pub fn new(encoded: &'a [u8]) -> Self {
+        Self { rest: encoded }
+    }
+}
+
+impl<'a> Iterator for Records<'a> {
+    type Item = Record<'a>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Record<'a>> {
+        if self.rest.is_empty() {
+            return None;
+        }
+        let (key_at, value_at, end) = bounds(self.rest);
+        let element = Record {
+            key: &self.rest[key_at..value_at],
+            value: &self.rest[value_at..end],
+            deadline: deadline_in(&self.rest[..key_at]),
+        };
+        self.rest = &self.rest[end..];
+        Some(element)
+    }
+}
+
+/// Where the first element's key and value begin, and where it ends.
+#[inline]
+fn bounds(encoded: &[u8]) -> (usize, usize, usize) {
+    if let [key_len @ ..0x80, value_len @ ..0x80, ..] = *encoded {
+        let value_at = 2 + usize::from(key_len);
+        return (2, value_at, value_at + usize::from(value_len));
+    }
+    let mut at = DEADLINE_BYTES * usize::from(encoded.starts_with(&DEADLINE_MARK));
+    let key_len = length(encoded, &mut at);
+    let value_len = length(encoded, &mut at);
+    (at, at + key_len, at + key_len + value_len)
+}
+
+/// The deadline among the bytes before a key, if there is one.
+#[inline]
+fn deadline_in(head: &[u8]) -> Option<UnixMillis> {
+    let [0x80, 0x00, deadline @ ..] = *head.first_chunk::<DEADLINE_BYTES>()? else {
+        return None;
+    };
+    Some(UnixMillis(u64::from_le_bytes(deadline)))
+}
+
+#[inline]
+fn length(encoded: &[u8], at: &mut usize) -> usize {
+    let (mut length, mut shift) = (0, 0);
+    loop {
+        let byte = encoded[*at];
+        *at += 1;
+        length |= usize::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return length;
+        }
+        shift += 7;
+    }
+}
+
+/// Whether untrusted bytes are canonically encoded elements without deadlines.
+pub(crate) fn are_plain(bytes: &[u8]) -> bool {
+    are_elements(bytes, false)
+}
+
+/// As [`are_plain`], but the elements may have deadlines.
+pub(crate) fn are_elements(bytes: &[u8], may_end: bool) -> bool {
+    let mut reader = Reader::new(bytes);
+    while !reader.is_empty() {
+        let has_deadline = may_end && bytes[reader.position()..].starts_with(&DEADLINE_MARK);
+        if has_deadline && reader.take(DEADLINE_BYTES, "deadline").is_err() {
+            return false;
+        }
+        let (Ok(key), Ok(value)) = (reader.varint("key"), reader.varint("value")) else {
+            return false;
+        };
+        let rest = reader.remaining() as u64;
+        let fits = key <= rest && value <= rest - key;
+        if !fits || reader.take((key + value) as usize, "element").is_err() {
+            return false;
+        }
+    }
+    true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn elements_come_back() {
+        let long = vec![b'x'; 300];
+        let all: [(&[u8], &[u8]); 4] = [(b"", b""), (b"k", b"v"), (&long, b""), (b"", &long)];
+        let mut encoded = Vec::new();
+        for (key, value) in all {
+            put(&mut encoded, key, value);
+        }
+        let read: Vec<_> = Records::new(&encoded)
+            .map(|element| (element.key, element.value))
+            .collect();
+        assert_eq!(read, all);
+        let offset = |count| -> u64 {
+            let before = Records::new(&encoded).take(count);
+            before.map(Record::encoded_len).sum()
+        };
+        assert_eq!(offset(4), encoded.len() as u64);
+        assert!(are_plain(&encoded));
+        for end in 1..encoded.len() {
+            let is_end = (0..4).any(|count| offset(count) == end as u64);
+            assert_eq!(are_plain(&encoded[..end]), is_end, "cut at {end}");
+        }
+    }
+
+    #[test]
+    fn an_element_with_a_deadline_has_these_bytes() {
+        let element = Record {
+            key: b"k",
+            value: b"v",
+            deadline: Some(UnixMillis(0x0102)),
+        };
+        let mut encoded = Vec::new();
+        element.put(&mut encoded);
+        assert_eq!(encoded, b"\x80\0\x02\x01\0\0\0\0\0\0\x01\x01kv");
+        assert_eq!(Records::new(&encoded).collect::<Vec<_>>(), [element]);
+        assert!(are_elements(&encoded, true) && !are_plain(&encoded));
+        assert!((1..encoded.len()).all(|end| !are_elements(&encoded[..end], true)));
+        assert!(!are_elements(&[&encoded[..10], &encoded].concat(), true));
+    }
+
+    #[test]
+    fn lengths_from_outside_are_not_believed() {
+        assert!(!are_plain(&[0xff; 12]));
+        assert!(!are_plain(&[0x80, 0x00, 0x00]), "a length has one form");
+        let mut huge = Vec::new();
+        put_varint(&mut huge, u64::MAX);
+        put_varint(&mut huge, 2);
+        huge.push(0);
+        assert!(!are_plain(&huge));
+    }
+}

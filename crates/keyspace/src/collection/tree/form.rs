@@ -1,0 +1,200 @@
+//! What the elements of a tree consist of: how they are packed in its leaves, and how they are encoded.
+//!
+//! A packed element has only the parts of its form, one behind the other. A hash takes four bytes, and each
+//! other part is a [word](crate::collection::word).
+
+use crate::collection::element::{Element, Rank};
+use crate::collection::encoding::Record;
+use crate::collection::score;
+use crate::collection::stream::packing::{self, Shared};
+use crate::collection::word::{self, PACKED_DEADLINE_BYTES, Word};
+use crate::position::{HASH_BYTES, Locator};
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Form {
+    /// A value.
+    Values,
+    /// A name. The encoding has its hash too.
+    Members,
+    /// A name and a value, perhaps with a deadline. The encoding has the name's hash too.
+    Fields,
+    /// The hash, then as `Members`.
+    HashedMembers,
+    /// The hash, then as `Fields`.
+    HashedFields,
+    /// A score and a name.
+    Scored,
+    /// One word, which [`packing`] divides.
+    Stream,
+    /// The index of a sorted set: a hash, a name, and the score as its value. It is never encoded.
+    Scores,
+    /// A name that is never stored as a number.
+    Keys,
+}
+
+impl Form {
+    /// The form with or without stored hashes, if there are both.
+    pub(crate) fn with_hashes(self, has_hashes: bool) -> Self {
+        match (self, has_hashes) {
+            (Self::Members, true) => Self::HashedMembers,
+            (Self::Fields, true) => Self::HashedFields,
+            (Self::HashedMembers, false) => Self::Members,
+            (Self::HashedFields, false) => Self::Fields,
+            _ => self,
+        }
+    }
+
+    #[inline(always)]
+    pub(crate) fn has_hashes(self) -> bool {
+        matches!(
+            self,
+            Self::HashedMembers | Self::HashedFields | Self::Scores
+        )
+    }
+
+    #[inline(always)]
+    fn has_name_and_value(self) -> bool {
+        matches!(self, Self::Fields | Self::HashedFields | Self::Scores)
+    }
+
+    /// Whether a tree keeps the bytes and the hash of its elements.
+    #[inline(always)]
+    pub(super) fn is_summed(self) -> bool {
+        self != Self::Scores
+    }
+
+    /// The most elements that a leaf below an inner node takes. A change in the middle of a leaf hashes up
+    /// to half of them, so leaves are short where changes fall anywhere.
+    #[inline]
+    pub(super) fn leaf_elements_max(self) -> u64 {
+        match self {
+            Self::HashedMembers | Self::HashedFields | Self::Scored | Self::Keys => 32,
+            Self::Values | Self::Members | Self::Fields | Self::Stream | Self::Scores => 64,
+        }
+    }
+
+    /// The packed length of the first element.
+    #[inline(always)]
+    pub(super) fn len_of_first(self, packed: &[u8]) -> usize {
+        let mut len = if self.has_hashes() { HASH_BYTES } else { 0 };
+        len += word::len_of_first(&packed[len..]);
+        if self.has_name_and_value() || self == Self::Scored {
+            len += word::len_of_first(&packed[len..]);
+        }
+        len
+    }
+
+    /// The packed length of an element; in a stream, an upper bound.
+    #[inline]
+    pub(super) fn packed_len(self, element: &Element<'_>) -> usize {
+        let (name, value) = (element.name.packed_len(), element.value.packed_len());
+        let hash = if self.has_hashes() { HASH_BYTES } else { 0 };
+        match (self, element.rank) {
+            (Self::Values, _) => value,
+            (Self::Stream, _) => name + value + packing::AROUND_BYTES_MAX,
+            (Self::Scored, Rank::Score(rank)) => name + score::word(rank, &mut [0; 8]).packed_len(),
+            _ if !self.has_name_and_value() => hash + name,
+            _ => hash + name + element.deadline.map_or(0, |_| PACKED_DEADLINE_BYTES) + value,
+        }
+    }
+
+    #[inline]
+    pub(super) fn pack(
+        self,
+        element: &Element<'_>,
+        (shared, locator): (Shared<'_>, &Locator),
+        out: &mut Vec<u8>,
+    ) {
+        match (self, element.rank) {
+            (Self::Values, _) => return element.value.pack(out),
+            (Self::Stream, _) => return shared.pack_element(element, out),
+            (Self::Scored, Rank::Score(rank)) => score::word(rank, &mut [0; 8]).pack(out),
+            _ if self.has_hashes() => out.extend_from_slice(&element.hash(locator).to_le_bytes()),
+            _ => {}
+        }
+        element.name.pack(out);
+        if self.has_name_and_value() {
+            if let Some(deadline) = element.deadline {
+                word::pack_deadline(deadline, out);
+            }
+            element.value.pack(out);
+        }
+    }
+
+    /// Takes the rank off the first element. Not for streams.
+    #[inline(always)]
+    pub(super) fn unpack_rank(self, packed: &mut &[u8]) -> Rank {
+        if self == Self::Scored {
+            return Rank::Score(score::rank_in(Word::unpack(packed)));
+        }
+        match packed.split_first_chunk() {
+            Some((hash, rest)) if self.has_hashes() => {
+                *packed = rest;
+                Rank::Hash(u32::from_le_bytes(*hash))
+            }
+            _ => Rank::None,
+        }
+    }
+
+    /// Takes the first element off packed bytes.
+    #[inline(always)]
+    pub(super) fn unpack<'a>(self, shared: Shared<'a>, packed: &mut &'a [u8]) -> Element<'a> {
+        let (rank, word) = (self.unpack_rank(packed), Word::unpack(packed));
+        match self {
+            Self::Values => Element::new(rank, Word::EMPTY, word),
+            Self::Stream => shared.unpack_element(word.text()),
+            _ if !self.has_name_and_value() => Element::new(rank, word, Word::EMPTY),
+            _ => Element {
+                rank,
+                name: word,
+                deadline: word::unpack_deadline(packed),
+                value: Word::unpack(packed),
+            },
+        }
+    }
+
+    /// The element that a valid record stands for. Not for streams: see [`packing::packed`].
+    #[inline]
+    pub(crate) fn decode(self, record: Record<'_>) -> Element<'_> {
+        let (rank, name) = match self {
+            Self::Values | Self::Keys | Self::Stream => (Rank::None, Word::Text(record.key)),
+            Self::Scored => {
+                let (rank, member) = record.key.split_first_chunk().expect("a score in front");
+                (Rank::Score(u64::from_be_bytes(*rank)), Word::of(member))
+            }
+            _ => {
+                let (hash, member) = record.key.split_first_chunk().expect("a hash in front");
+                (Rank::Hash(u32::from_be_bytes(*hash)), Word::of(member))
+            }
+        };
+        Element {
+            rank,
+            name,
+            value: Word::of(record.value),
+            deadline: record.deadline,
+        }
+    }
+
+    /// Shows the record of an element to `look`. `scratch` holds the bytes that no leaf has.
+    #[inline]
+    pub(crate) fn with_record<R>(
+        self,
+        element: &Element<'_>,
+        (locator, scratch): (&Locator, &mut Vec<u8>),
+        look: impl FnOnce(Record<'_>) -> R,
+    ) -> R {
+        scratch.clear();
+        match (self, element.rank) {
+            (_, Rank::Id(id)) => return look(packing::record_of(id, element, scratch)),
+            (_, Rank::Score(rank)) => scratch.extend_from_slice(&rank.to_be_bytes()),
+            (Self::Values | Self::Keys | Self::Stream, _) => {}
+            _ => scratch.extend_from_slice(&element.hash(locator).to_be_bytes()),
+        }
+        scratch.extend_from_slice(&element.member());
+        look(Record {
+            key: scratch,
+            value: &element.value.bytes(),
+            deadline: element.deadline,
+        })
+    }
+}

@@ -1,0 +1,247 @@
+//! Reading a tree: by place, by sort key, by name, and as encoded pieces.
+#![allow(missing_docs, reason = "some names say it all")]
+
+use std::cmp::Ordering;
+
+use super::{Child, Elements, Form, Part, Sums, beginning_of, child_at};
+use crate::collection::element::{Element, Rank};
+use crate::collection::word::Word;
+use crate::position::Locator;
+
+/// The most elements in a piece of a snapshot, a move or a loan.
+pub const PIECE_ELEMENTS_MAX: usize = 64;
+
+/// The most encoded bytes in such a piece, unless it is one long element.
+const PIECE_BYTES_MAX: u64 = 2048;
+
+/// A borrowed sequence of elements: a tree, or a leaf stored elsewhere.
+#[derive(Clone, Copy, Debug)]
+pub struct Row<'a> {
+    pub(super) form: Form,
+    pub(super) root: Part<'a>,
+    pub(super) sums: Sums,
+}
+
+impl<'a> Row<'a> {
+    pub(crate) const EMPTY: Row<'static> = Row::of_leaf(Form::Values, &[], Sums::NONE);
+
+    /// The elements of a leaf that lies elsewhere.
+    pub(crate) const fn of_leaf(form: Form, packed: &'a [u8], sums: Sums) -> Self {
+        let root = Part::Leaf(packed);
+        Self { form, root, sums }
+    }
+
+    #[inline]
+    pub(crate) fn form(self) -> Form {
+        self.form
+    }
+
+    #[inline]
+    pub(crate) fn sums(self) -> Sums {
+        self.sums
+    }
+
+    #[inline]
+    pub fn len(self) -> u64 {
+        self.sums.count
+    }
+
+    /// The size of the encoded elements.
+    #[inline]
+    pub fn bytes(self) -> u64 {
+        self.sums.bytes
+    }
+
+    #[inline]
+    pub fn is_empty(self) -> bool {
+        self.len() == 0
+    }
+
+    /// The elements from `place` to the end of their leaf; none past the last element.
+    fn leaf_from(self, mut place: u64) -> Elements<'a> {
+        let (mut part, mut len) = (self.root, self.len());
+        if place >= len {
+            return Elements::new(self.form, &[]);
+        }
+        loop {
+            match part {
+                Part::Leaf(packed) => return Elements::new(self.form, packed).pass(place),
+                Part::Inner(children) => {
+                    let (at, before) = child_at(children, len, place);
+                    (part, len) = (children[at].node.part(), children[at].sums.count);
+                    place -= before;
+                }
+            }
+        }
+    }
+
+    pub fn get(self, place: u64) -> Option<Element<'a>> {
+        self.leaf_from(place).next()
+    }
+
+    /// The elements at the indexes `from..to`.
+    #[inline]
+    pub fn range(self, from: u64, to: u64) -> Range<'a> {
+        Range {
+            row: self,
+            next: from,
+            end: to.min(self.len()),
+            leaf: Elements::new(self.form, &[]),
+        }
+    }
+
+    #[inline]
+    pub fn iter(self) -> Range<'a> {
+        self.range(0, u64::MAX)
+    }
+
+    /// The index of a sort key, or its insertion point. The row must be sorted.
+    #[inline]
+    pub fn search(self, rank: Rank, name: &[u8]) -> Result<u64, u64> {
+        self.seek(rank, name).map(|(place, _)| place)
+    }
+
+    /// The index of the first element that is not below a sort key. The row must be sorted.
+    #[inline]
+    pub fn lower_bound(self, rank: Rank, name: &[u8]) -> u64 {
+        self.search(rank, name).unwrap_or_else(|place| place)
+    }
+
+    /// As [`Self::search`], with the element that it finds.
+    pub(crate) fn seek(self, rank: Rank, name: &[u8]) -> Result<(u64, Element<'a>), u64> {
+        let (mut part, mut len, mut before) = (self.root, self.len(), 0);
+        loop {
+            match part {
+                Part::Inner(children) => {
+                    let at = self.child_with(children, rank, name);
+                    let count = |some: &[Child]| some.iter().map(|one| one.sums.count).sum::<u64>();
+                    before += match at < children.len() / 2 {
+                        true => count(&children[..at]),
+                        false => len - count(&children[at..]),
+                    };
+                    (part, len) = (children[at].node.part(), children[at].sums.count);
+                }
+                Part::Leaf(packed) => {
+                    return match Elements::new(self.form, packed).search(rank, name) {
+                        Ok((place, element)) => Ok((before + place, element)),
+                        Err(place) => Err(before + place),
+                    };
+                }
+            }
+        }
+    }
+
+    /// The element with a sort key. The row must be sorted.
+    pub(crate) fn find(self, rank: Rank, name: &[u8]) -> Option<Element<'a>> {
+        let mut part = self.root;
+        loop {
+            match part {
+                Part::Inner(children) => {
+                    part = children[self.child_with(children, rank, name)].node.part();
+                }
+                Part::Leaf(packed) => {
+                    let found = Elements::new(self.form, packed).search(rank, name);
+                    return found.ok().map(|(_, element)| element);
+                }
+            }
+        }
+    }
+
+    /// The index of the last child that begins by a sort key, or of the first.
+    #[inline]
+    fn child_with(self, children: &[Child], rank: Rank, name: &[u8]) -> usize {
+        let beginning = beginning_of(rank, name);
+        children[1..].partition_point(|child| match child.beginning.cmp(&beginning) {
+            Ordering::Less => true,
+            Ordering::Greater => false,
+            Ordering::Equal => (child.elements(self.form).next())
+                .is_some_and(|first| first.compare(rank, name).is_le()),
+        })
+    }
+
+    /// The index and the element of a member or field, by a search from the front.
+    pub(crate) fn find_name(self, name: &[u8]) -> Option<(u64, Element<'a>)> {
+        let (name, mut before) = (Word::of(name), 0);
+        while before < self.len() {
+            match self.leaf_from(before).find_name(name) {
+                Ok((place, element)) => return Some((before + place, element)),
+                Err(count) => before += count,
+            }
+        }
+        None
+    }
+
+    /// Appends the [encoding](crate::collection::encoding) of the elements at the indexes `from..to`.
+    pub fn encode(self, from: u64, to: u64, locator: &Locator, out: &mut Vec<u8>) {
+        let mut scratch = Vec::new();
+        for element in self.range(from, to) {
+            (self.form).with_record(&element, (locator, &mut scratch), |record| record.put(out));
+        }
+    }
+
+    /// Appends up to `most` encoded elements from `place` on, as many as fit in a piece, and returns their
+    /// number. The boundary depends on the elements alone.
+    pub(crate) fn encode_piece(
+        self,
+        (place, most): (u64, u64),
+        locator: &Locator,
+        out: &mut Vec<u8>,
+    ) -> u64 {
+        let (mut count, mut bytes, mut scratch) = (0, 0, Vec::with_capacity(128));
+        for element in self.range(place, place + most.min(PIECE_ELEMENTS_MAX as u64)) {
+            let is_put = (self.form).with_record(&element, (locator, &mut scratch), |record| {
+                bytes += record.encoded_len();
+                (count == 0 || bytes <= PIECE_BYTES_MAX).then(|| record.put(out))
+            });
+            if is_put.is_none() {
+                break;
+            }
+            count += 1;
+        }
+        count
+    }
+}
+
+impl PartialEq for Row<'_> {
+    fn eq(&self, other: &Self) -> bool {
+        let is_same_memory = match (self.root, other.root) {
+            (Part::Leaf(one), Part::Leaf(other)) => std::ptr::eq(one, other),
+            (Part::Inner(one), Part::Inner(other)) => std::ptr::eq(one, other),
+            _ => false,
+        };
+        is_same_memory || self.sums == other.sums && self.iter().eq(other.iter())
+    }
+}
+
+impl Eq for Row<'_> {}
+
+/// An iterator over neighbouring elements.
+#[derive(Clone, Debug)]
+pub struct Range<'a> {
+    row: Row<'a>,
+    next: u64,
+    end: u64,
+    leaf: Elements<'a>,
+}
+
+impl<'a> Iterator for Range<'a> {
+    type Item = Element<'a>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Element<'a>> {
+        if self.next >= self.end {
+            return None;
+        }
+        if self.leaf.rest.is_empty() {
+            self.leaf = self.row.leaf_from(self.next);
+        }
+        self.next += 1;
+        self.leaf.next()
+    }
+
+    #[inline]
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        let len = self.end.saturating_sub(self.next) as usize;
+        (len, Some(len))
+    }
+}
