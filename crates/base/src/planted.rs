@@ -239,6 +239,24 @@ bugs! {
     StalledEvictionWaits = "stalled-eviction-waits",
     /// A new primary answers OOM before it knows whether eviction makes room.
     RoomUnknownRefused = "room-unknown-refused",
+    /// The outcome of a write leaves no stamp for local reads.
+    WriteUnstamped = "write-unstamped",
+    /// A script stamps only the keys that it declares.
+    UndeclaredUnstamped = "undeclared-unstamped",
+    /// A read that another node has answered leaves no stamp.
+    RemoteReadUnstamped = "remote-read-unstamped",
+    /// A delivered message leaves no stamp.
+    MessageUnstamped = "message-unstamped",
+    /// A round of reads stays valid when a replica's slots, role or state change.
+    RoundOutlivesChange = "round-outlives-change",
+    /// The age of a round is counted in ticks only.
+    RoundAgesByTicks = "round-ages-by-ticks",
+    /// A local read passes the lock on its key.
+    LocalReadPassesLock = "local-read-passes-lock",
+    /// The reads of a tracking client are local too.
+    TrackedReadsLocally = "tracked-reads-locally",
+    /// The reads that come over a link are local too.
+    LinkReadsLocally = "link-reads-locally",
 }
 
 /// Which bug one has, if any: a replica one of these, others one of their own kinds.

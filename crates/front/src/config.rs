@@ -3,6 +3,7 @@
 use std::fmt;
 
 use crate::planted::Planted;
+use crate::staleness::Staleness;
 
 /// The settings of a front end.
 #[derive(Clone, Default, Debug)]
@@ -31,6 +32,8 @@ pub struct Config {
     pub client_ids_above: u64,
     /// While unanswered requests have more bytes, each client may have only a few; `None` for any number.
     pub buffer_bytes: Option<usize>,
+    /// The flag `--local-reads`.
+    pub staleness: Staleness,
     /// Its bug, in a build for tests.
     pub planted: Planted,
     /// The bug of all nodes, in a build for the simulator.

@@ -1,8 +1,8 @@
 //! What the parts above the router work with: they send sub-requests, and answer clients.
 
-use kvorum_base::Slot;
-use kvorum_kv::Keys;
+use kvorum_base::{Bug, Slot};
 use kvorum_kv::command::table;
+use kvorum_kv::{Keys, keys_of, names_all_keys};
 use kvorum_resp::ArgsBuf;
 
 use crate::connection::Clients;
@@ -72,11 +72,50 @@ impl Context {
         self.router.push(request, self.env.now_tick);
     }
 
-    /// A sub-request has ended, so its client has room for more.
+    /// A sub-request has ended, so its client has room for more. Its client is told afterwards.
     #[inline]
     pub(crate) fn release(&mut self, request: &SubRequest) {
         if let Some(client) = self.clients.touch(request.asked.conn) {
             client.request_bytes -= request.args.memory_bytes();
+        }
+        if self.clients.stamps.is_on() && !request.is_read_here {
+            self.stamp(request);
+        }
+    }
+
+    /// Keeps later local reads from showing less than the outcome of a sub-request.
+    fn stamp(&mut self, request: &SubRequest) {
+        let (spec, args) = (request.spec, request.args.as_args());
+        let planted = self.env.config.planted_in_nodes;
+        let shows_keys = !matches!(
+            request.owner,
+            Owner::Message { .. }
+                | Owner::Feed
+                | Owner::Copies
+                | Owner::Manager(_)
+                | Owner::Broadcast(_)
+        );
+        let bug = if spec.is_write() {
+            Bug::WriteUnstamped
+        } else {
+            Bug::RemoteReadUnstamped
+        };
+        if !shows_keys || planted.has(bug) {
+            return;
+        }
+        let mut names = keys_of(spec, args).peekable();
+        let is_sweep = matches!(request.owner, Owner::Sweep | Owner::InOrder);
+        let are_all = !is_sweep && names.peek().is_some() && names_all_keys(spec, args);
+        match are_all || planted.has(Bug::UndeclaredUnstamped) {
+            true => self.clients.stamps.stamp(names),
+            false => self.clients.stamps.stamp_all(),
+        }
+    }
+
+    /// Another replica may now answer for a key, or the same one with an older state.
+    pub(crate) fn void_rounds(&mut self) {
+        if !(self.env.config.planted_in_nodes).has(Bug::RoundOutlivesChange) {
+            self.clients.stamps.stamp_all();
         }
     }
 }

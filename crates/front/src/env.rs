@@ -9,6 +9,7 @@ use crate::config::Config;
 use crate::event::{Effect, Process};
 use crate::ranges::RangeTable;
 use crate::settings::Tuning;
+use crate::staleness::Staleness;
 use crate::statistics::counters::Counters;
 
 #[derive(Default, Debug)]
@@ -19,10 +20,14 @@ pub(crate) struct Env {
     pub(crate) now_us: u64,
     pub(crate) pause: crate::pause::Pause,
     pub(crate) wall: UnixMillis,
+    /// The last [`crate::Event::Arrival`], likewise.
+    pub(crate) arrival: (u64, UnixMillis),
     pub(crate) process: Process,
     /// The newest that was heard of, and what follows from it.
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) tuning: Tuning,
+    /// The bounds of local reads that are in force.
+    pub(crate) staleness: Staleness,
     pub(crate) is_restoring: bool,
     pub(crate) ranges: Arc<RangeTable>,
     /// The cluster is known to take no bursts yet.
@@ -34,6 +39,12 @@ pub(crate) struct Env {
 impl Env {
     pub(crate) fn is_router(&self) -> bool {
         self.config.own_address.is_none()
+    }
+
+    /// A time of the shell's clock that is not before the last moment, without its wrapping.
+    #[inline]
+    pub(crate) fn unwrapped(&self, now_us: u32) -> u64 {
+        self.now_us + u64::from(now_us.wrapping_sub(self.now_us as u32))
     }
 
     pub(crate) fn has_passed(&self, deadline_tick: u64) -> bool {

@@ -106,6 +106,9 @@ pub enum Event<'a> {
     /// commands and round trips take. Sent when a wait for sockets is over, before what they delivered, and
     /// when the replies of a turn are written.
     Moment(u32),
+    /// What both clocks say after a client's socket was read, and before its [`Event::Bytes`]. Needed only
+    /// while [`crate::Front::has_local_reads`]: the process may have been stopped since the last moment.
+    Arrival(u32, UnixMillis),
     /// What the wall clock says now, for TIME.
     Wall(UnixMillis),
     /// What the shell knows of the process, for INFO; about once a second.

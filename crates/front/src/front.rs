@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kvorum_base::{ConnId, NodeId};
+use kvorum_base::{Bug, ConnId, NodeId};
 use kvorum_kv::{Catalog, KeyEvent, ScriptCall, SideEffects};
 use kvorum_resp::{OutBuf, Scratch};
 
@@ -27,7 +27,7 @@ use crate::request::ReplyTo;
 use crate::router::Router;
 use crate::scripts::Scripts;
 use crate::sentinel::Sentinel;
-use crate::settings::Tuning;
+use crate::settings::{LOCAL_READS, Tuning, row_in};
 use crate::statistics::counters::Rates;
 use crate::users::Users;
 
@@ -48,6 +48,8 @@ pub struct Front {
     pub(crate) changes: Changes,
     pub(crate) rates: Rates,
     pub(crate) scratch: Scratch,
+    /// Whether the last request was a read that was answered at once.
+    pub(crate) has_read_locally: bool,
     /// The log of a group that is led here has grown since the links were told.
     pub(crate) has_untold_index: bool,
     /// Since when it finishes what it has taken.
@@ -58,7 +60,7 @@ impl Front {
     /// A front end without clients.
     #[must_use]
     pub fn new(config: Config) -> Self {
-        Self {
+        let mut front = Self {
             fanout: Fanout::new(&config),
             acl: Acl::new(&config),
             cx: Context {
@@ -70,7 +72,31 @@ impl Front {
                 },
             },
             ..Self::default()
-        }
+        };
+        front.follow_staleness();
+        front
+    }
+
+    /// Puts the bounds of local reads in force: those of CONFIG SET, or else those of the flag.
+    pub(crate) fn follow_staleness(&mut self) {
+        let Context { env, clients, .. } = &mut self.cx;
+        let row = row_in(&env.catalog, LOCAL_READS).and_then(|text| str::from_utf8(text).ok());
+        env.staleness = (row.and_then(|text| text.parse().ok())).unwrap_or(env.config.staleness);
+        (clients.stamps).switch(env.staleness.is_on() && !env.is_router());
+        clients.stamps.ignores_messages = env.config.planted_in_nodes.has(Bug::MessageUnstamped);
+    }
+
+    /// Whether the shell must send [`crate::Event::Arrival`].
+    #[must_use]
+    #[inline]
+    pub fn has_local_reads(&self) -> bool {
+        self.cx.clients.stamps.is_on()
+    }
+
+    /// Whether it finishes its last requests.
+    #[must_use]
+    pub fn is_stopping(&self) -> bool {
+        self.stopping.is_some()
     }
 
     /// What the shell is to do, in order.
@@ -159,6 +185,7 @@ impl Front {
 
     /// A primary or the owner of a slot has changed: everything that waits is tried again.
     pub fn groups_changed(&mut self) {
+        self.cx.void_rounds();
         self.cx.clients.retries_held = true;
         self.cx.router.remote.want_map();
         self.cx.router.wait_queues.signal_all_ready();
@@ -203,12 +230,12 @@ impl Front {
 
     /// Wakes the clients that wait for keys which scripts have changed. A primary sends the scripts'
     /// messages.
-    pub fn apply_side_effects(&mut self, left: &SideEffects, is_primary: bool) {
-        if left.removed_unnamed {
+    pub fn apply_side_effects(&mut self, effects: &SideEffects, is_primary: bool) {
+        if effects.removed_unnamed {
             self.cx.router.wait_queues.signal_all_ready();
         }
-        self.signal_ready(|| left.touched.iter().map(|name| &name[..]));
-        for words in left.messages.iter().filter(|_| is_primary) {
+        self.signal_ready(|| effects.touched.iter().map(|name| &name[..]));
+        for words in effects.messages.iter().filter(|_| is_primary) {
             self.pubsub
                 .publish(&mut self.cx, Message::of(words.as_args()));
         }

@@ -15,7 +15,8 @@
 //! | `env`, `catalog`, `users`, `scripts`, `sentinel` | what is known of the process and the cluster |
 //! | `request`, `outcome`, `ranges`, `settings` | values |
 //! | `statistics`, `pause`, `pacer`, `config` | counts and start-up settings |
-//! | `event`, `receipt`, `limits`, `planted`, `proof`, `merge`, `info`, `policy` | the ground |
+//! | `policy`, `staleness` | settings that are lists |
+//! | `event`, `receipt`, `limits`, `planted`, `proof`, `merge`, `info` | the ground |
 //!
 //! A one-Redis client is promised this:
 //!
@@ -62,6 +63,7 @@ mod router_core;
 mod scripts;
 mod sentinel;
 mod settings;
+mod staleness;
 mod statistics;
 pub mod status;
 mod turn;
@@ -69,7 +71,7 @@ mod users;
 
 pub use acl::first::FirstUsers;
 pub use backend::legacy::outcome_of;
-pub use backend::local::{Admission, Groups, Order, Request};
+pub use backend::local::{Admission, Groups, LocalRead, Order, Request};
 pub use backend::remote::wire::put_slots;
 pub use backend::wait_queues::is_nothing;
 pub use config::{Config, LinkKeys, address};
@@ -89,6 +91,7 @@ pub use request::{Origin, ReplyTo, RequestKey};
 pub use router_core::RouterCore;
 pub use sentinel::{Health, Observation, SentinelConfig};
 pub use settings::{RESTORER, RESTORING_ROW, Setting, Tuning};
+pub use staleness::Staleness;
 pub use statistics::Stamp;
 pub use status::Status;
 pub use users::Users;

@@ -370,3 +370,7 @@ pub const ROUND_TRIP_WINDOW_US: u64 = 5_000_000;
 
 /// Shared bursts may overlap if the quickest takes so many microseconds. Each costs every shard two entries.
 pub const FAR_BURST_US: u64 = 3_000;
+
+/// The longest that `local-reads` lets a read lag, in milliseconds. Rounds renew while reads continue, so
+/// more would only keep a cut-off node answering. Refused with an error reply, or at the start.
+pub const STALENESS_MS_MAX: u32 = 60_000;

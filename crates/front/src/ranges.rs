@@ -58,7 +58,7 @@ pub struct RangeTable {
     /// By database, then by the first key.
     notes: [BTreeMap<Bytes, RangeNote>; DATABASES as usize],
     /// How often a key has got another slot.
-    pub(crate) changes: u64,
+    pub changes: u64,
 }
 
 impl RangeNote {

@@ -28,6 +28,7 @@ const _: () = assert!(!kvorum_node::PLANTED || cfg!(debug_assertions));
 /// `kvorum up` starts a whole cluster on this machine; `redis-cli -p 7379` talks to it.
 #[derive(Parser)]
 #[command(name = "kvorum", version, about, long_about)]
+#[command(after_help = concat!("Build: ", env!("BUILD_NAME")))]
 struct Arguments {
     #[command(subcommand)]
     command: Command,

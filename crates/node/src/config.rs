@@ -93,6 +93,8 @@ pub struct Config {
     pub adds_shards: bool,
     /// Which keys are evicted, unless CONFIG SET says otherwise.
     pub policies: kvorum_front::policy::Policies,
+    /// The bounds of local reads, until CONFIG SET gives others.
+    pub staleness: kvorum_front::Staleness,
     /// How many bytes of moves are sent in a tick by all groups here; `None` for as many as clients leave.
     pub move_bytes_per_tick: Option<u64>,
     /// Replaces [`crate::limits::BACKGROUND_BYTES_MIN`], unless CONFIG SET says otherwise.
@@ -131,6 +133,7 @@ impl Config {
             incarnation: u64::from_le_bytes(std::array::from_fn(|at| drawn[at])),
             client_ids_above: self.node.0 * CLIENT_IDS_PER_NODE,
             buffer_bytes: usize::try_from(self.buffer_bytes).ok(),
+            staleness: self.staleness,
             planted_in_nodes: self.planted,
             ..kvorum_front::Config::default()
         }

@@ -33,9 +33,15 @@ pub const EXPIRY_LATE_MS_MAX: u64 = 20;
 /// reads go on where no entry can be committed.
 pub const EXPIRY_WAIT_MS_MAX: u64 = 1000;
 
-/// Entries kept in memory for followers, in bytes. A follower further behind gets them from the disk. A
-/// follower with as many bytes to apply lets its leader wait.
+/// Entries that a leader keeps in memory for followers that lack them, in bytes. A follower further behind
+/// gets them from the disk. A follower with as many bytes to apply lets its leader wait.
 pub const LOG_CACHE_BYTES: u64 = 64 << 20;
+
+/// The latest entries that every replica keeps in memory, in bytes: for the followers of its next term.
+pub const LOG_RECENT_BYTES: u64 = 1 << 20;
+
+/// A node that loads states has room for at least its memory limit divided by this.
+pub(crate) const LOADING_ROOM_DIVISOR: u64 = 16;
 
 /// Long reads of a node that are on their way: all share the time that a turn has for them. Beyond it others
 /// wait, and at their deadline are refused with TRYAGAIN; at once where they cannot wait.
@@ -314,6 +320,7 @@ pub const SNAPSHOT_AFTER_LOG_BYTES: u64 = 256 << 20;
 pub const CARRY_BYTES_MAX: u64 = 1 << 20;
 
 const _: () = assert!(ENTRY_BYTES_TARGET <= ENTRY_BYTES_MAX);
+const _: () = assert!(CARRY_BYTES_MAX <= LOG_RECENT_BYTES);
 const _: () = assert!(BATCH_BYTES_EAGER < ENTRY_BYTES_TARGET);
 const _: () = assert!(ENTRY_BYTES_MAX as u64 <= UNCOMMITTED_BYTES_MAX);
 const _: () = assert!(
@@ -474,3 +481,12 @@ pub const PARALLEL_UNITS_MIN: u64 = 100_000;
 
 /// For how many ticks summaries show the keys, after somebody has wanted to list them.
 pub(crate) const SHOWN_KEYS_TICKS: u64 = 50;
+
+/// The confirmed rounds of reads that a replica remembers until their indexes are applied.
+pub(crate) const RECENT_ROUNDS_MAX: usize = 32;
+
+/// Local reads begin a round when the last one is as old as their bound divided by this.
+pub(crate) const RENEWAL_DIVISOR: u64 = 3;
+
+/// The local reads of one replica may take a turn's time divided by this. Further ones wait in a round.
+pub(crate) const LOCAL_READS_TURN_DIVISOR: u64 = 4;

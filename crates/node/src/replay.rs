@@ -19,6 +19,7 @@ use kvorum_shard::Shard;
 use crate::config::{Config, preferred_node};
 use crate::format::chunk::Loaded;
 use crate::format::entry;
+use crate::limits::LOG_RECENT_BYTES;
 use crate::log::{Recovered, RecoveredGroup, SegmentId, entries_in};
 use crate::replica::loading::WRONG_INDEX;
 use crate::replica::start::{Hosted, empty_state, is_of};
@@ -29,7 +30,7 @@ pub use crate::reload::Reload;
 /// The bytes of entries that each group keeps in the first reading, for followers that are a little behind.
 #[must_use]
 pub fn kept_bytes(config: &Config) -> u64 {
-    config.log_cache_bytes.min(config.buffer_bytes) / 8
+    (config.log_cache_bytes.min(config.buffer_bytes) / 8).min(LOG_RECENT_BYTES)
 }
 
 /// Marks the replicas whose states are loaded after the start, and gives what a [`Replay`] needs of them.

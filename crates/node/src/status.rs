@@ -247,6 +247,8 @@ pub struct GroupStatus {
     pub expiring_keys: u64,
     /// Bytes of keys and values.
     pub logical_bytes: u64,
+    /// What they count against the memory limit.
+    pub memory_bytes: u64,
     /// How often reads found a key, and how often they did not.
     pub lookups: (u64, u64),
     /// Sessions that have a record here.

@@ -1,6 +1,6 @@
 //! What a turn may still do, and what it hands to the shell at its end.
 
-use kvorum_base::{GroupId, Index, Term};
+use kvorum_base::{GroupId, Index, Term, UnixMillis};
 use kvorum_cluster::Reply;
 use kvorum_front::{Front, Outcome, ReplyTo};
 use kvorum_kv::Spec;
@@ -10,10 +10,11 @@ use crate::effect::{Discarded, Effect, Level, Note};
 use crate::status::{self, Counters};
 
 /// When a turn happens: in ticks for timeouts, and in microseconds for round trips.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Now {
     pub(crate) tick: u64,
     pub(crate) us: u64,
+    pub(crate) wall: UnixMillis,
 }
 
 /// The time that the states of all groups have together, in units of about a nanosecond.

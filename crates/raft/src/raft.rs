@@ -291,6 +291,16 @@ impl Raft {
         self.history.compact(self.log.base_index());
     }
 
+    /// The last entry that all followers of a leader are known to have; otherwise the last entry.
+    #[must_use]
+    pub fn matched_by_all(&self) -> Index {
+        let Role::Leader(leader) = &self.role else {
+            return self.last_index();
+        };
+        let others = leader.peers.iter().filter(|(id, _)| **id != self.config.id);
+        (others.map(|(_, peer)| peer.matched)).fold(self.last_index(), Index::min)
+    }
+
     /// Moves the effects so far to the end of `effects`, in the order in which they must be carried
     /// out.
     pub fn effects(&mut self, effects: &mut Vec<Effect>) {

@@ -12,6 +12,7 @@
 //! - [`replies`], [`reason`], [`stored`], [`number`], [`outbuf`]: from calls to bytes, in either version;
 //! - [`connection`], [`transaction`]: order, versions, CLIENT REPLY, pushes, the end, the queue;
 //! - [`request`], [`answer`]: the other end, for those who are clients themselves;
+//! - [`peek`]: the keys of requests that are still to come;
 //! - [`limits`]: everything that a client could make too large.
 //!
 //! The shape follows from three wishes. *A request costs tens of nanoseconds*: so nothing is
@@ -35,6 +36,7 @@ pub mod number;
 pub mod outbuf;
 mod oversize;
 mod parse;
+pub mod peek;
 pub mod reason;
 pub mod replies;
 pub mod request;

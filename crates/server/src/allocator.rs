@@ -6,7 +6,7 @@
 //! up to tens of milliseconds.
 //!
 //! So a node keeps what it frees while clients use it, within a bound. A thread of its own gives the memory
-//! back beyond that bound, and when the node rests.
+//! back beyond that bound, beyond a tighter one when the clients pause, and all of it when the node rests.
 //!
 //! Views and fragments are not counted as data, and can take as much again. So near the end of what the
 //! system gives the process, the thread tells the node to take no more data: `OOM` is better than being
@@ -36,6 +36,9 @@ const BUSY_COMMANDS: u64 = 100;
 /// A node rests after so many quiet seconds. The system takes minutes to join the huge pages again, so a
 /// shorter pause between two bursts of writes must not count.
 const REST_SECONDS: u32 = 300;
+/// After so many quiet seconds, the process keeps only an eighth more than its states, and this.
+const PAUSE_SECONDS: u32 = 2;
+const PAUSE_SLACK_BYTES: u64 = 24 << 20;
 /// With so many percent of the available memory the process keeps nothing that is free, and takes no more
 /// data.
 const TIGHT_PERCENT: u64 = 75;
@@ -98,7 +101,7 @@ impl Allocator {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Demand {
             commands: status.counters.commands + status.counters.commands_applied,
             replicas: status.groups.len() as u64,
-            state_bytes: status.groups.iter().map(|group| group.logical_bytes).sum(),
+            state_bytes: status.groups.iter().map(|group| group.memory_bytes).sum(),
             state_bytes_max: status.memory_bytes_max,
         };
     }
@@ -135,7 +138,10 @@ impl Policy {
         };
         // A small machine has only twice the limit for the whole process (`memory.rs`).
         let slack = SLACK_BYTES.min(demand.state_bytes_max.unwrap_or(u64::MAX) / 4);
-        let bound = demand.state_bytes / 2 * 3 + demand.replicas * LOG_CACHE_BYTES + slack;
+        let bound = match REST_SECONDS - self.seconds_until_rest {
+            PAUSE_SECONDS.. => demand.state_bytes / 8 * 9 + PAUSE_SLACK_BYTES,
+            _ => demand.state_bytes / 2 * 3 + demand.replicas * LOG_CACHE_BYTES + slack,
+        };
         self.seconds_until_rest == 0 || resident_bytes > bound
     }
 }
@@ -161,6 +167,18 @@ mod tests {
         assert!(gives_back(1000, None, 1757));
         assert!(!gives_back(128, Some(128), 288));
         assert!(gives_back(128, Some(128), 289));
+    }
+
+    #[test]
+    fn a_pause_gives_back_what_a_fill_has_left() {
+        let mut policy = Policy::default();
+        let demand = Demand {
+            commands: BUSY_COMMANDS,
+            state_bytes: 800 * MIB,
+            ..Demand::default()
+        };
+        let answers = [1000, 1000, 1000, 925, 924].map(|mib| policy.gives_back(demand, mib * MIB));
+        assert_eq!(answers, [false, false, true, true, false]);
     }
 
     #[test]

@@ -75,10 +75,14 @@ pub struct Settings {
     pub max_clients: u32,
     /// How many cores it keeps busy; at least 1.
     pub threads: u16,
+    /// Nobody has named that number, so I/O threads work only while they help.
+    pub threads_on_demand: bool,
     /// Most bytes of data; `None` for any number.
     pub max_memory: Option<u64>,
     /// Which keys are evicted at that limit.
     pub policies: kvorum_front::policy::Policies,
+    /// The bounds of local reads.
+    pub staleness: kvorum_front::Staleness,
     /// How many nodes share this machine's memory and disk.
     pub nodes_here: u32,
     /// Shortest election timeout, in milliseconds.

@@ -328,6 +328,7 @@ fn run_lane(
         sockets: crate::sockets::Options {
             max_clients,
             threads: settings.threads,
+            threads_on_demand: settings.threads_on_demand,
             aclfile: settings.aclfile.clone(),
         },
         identity: Identity {

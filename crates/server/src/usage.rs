@@ -8,6 +8,7 @@ use rustix::process::{Resource, getrlimit};
 
 /// Linux tells user space hundredths of a second, whatever it counts in itself.
 const TICKS_PER_SECOND: u64 = 100;
+const MICROSECONDS_PER_TICK: u64 = 1_000_000 / TICKS_PER_SECOND;
 
 /// Memory and processor time of this process.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -32,6 +33,26 @@ pub(crate) struct DetailedUsage {
     pub(crate) open_files_max: u64,
     /// When it began, in Unix time.
     pub(crate) start_seconds: f64,
+}
+
+/// Processor times since their beginnings, in microseconds.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Times {
+    /// Of the calling thread.
+    pub(crate) thread_us: u64,
+    pub(crate) process_us: u64,
+    /// For how long the cores of the machine had nothing to do.
+    pub(crate) idle_us: Option<u64>,
+}
+
+pub(crate) fn times() -> Times {
+    let read = |path| fs::read_to_string(path).unwrap_or_default();
+    let used = |path| processor_times(&read(path)).map_or(0, |(user, system)| user + system);
+    Times {
+        thread_us: used("/proc/thread-self/stat"),
+        process_us: used("/proc/self/stat"),
+        idle_us: idle_time(&read("/proc/stat")),
+    }
 }
 
 /// What is used now.
@@ -95,10 +116,16 @@ fn fields(stat: &str) -> Option<impl Iterator<Item = &str>> {
 
 /// Fields 14 and 15.
 fn processor_times(stat: &str) -> Option<(u64, u64)> {
-    const MICROSECONDS_PER_TICK: u64 = 1_000_000 / TICKS_PER_SECOND;
     let mut fields = fields(stat)?.skip(11);
     let mut time = || Some(fields.next()?.parse::<u64>().ok()? * MICROSECONDS_PER_TICK);
     Some((time()?, time()?))
+}
+
+/// The fourth and the fifth time of all cores: idle, and idle while a disk works.
+fn idle_time(machine: &str) -> Option<u64> {
+    let mut times = line_of(machine, "cpu ")?.split_whitespace().skip(3);
+    let mut time = || times.next()?.parse::<u64>().ok();
+    Some((time()? + time()?) * MICROSECONDS_PER_TICK)
 }
 
 /// The system's start, and field 22: ticks from there to the start of the process.
@@ -119,6 +146,7 @@ mod tests {
         let stat = "7 (a b) c) S 1 7 7 0 -1 4194560 1 2 3 4 250 31 0 0 20 0 1 0 550 6 7";
         assert_eq!(processor_times(stat), Some((2_500_000, 310_000)));
         assert_eq!(processor_times("7 (x) S 1"), None);
+        assert_eq!(idle_time("cpu  9 0 8 70 6 0\ncpu0 1"), Some(760_000));
         assert_eq!(start_seconds("cpu 1\nbtime 1000\n", stat), Some(1005.5));
     }
 

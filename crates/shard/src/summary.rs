@@ -60,6 +60,8 @@ impl Summary {
         fn other_databases() -> Vec<(u8, u64)>;
         fn residents() -> [(u64, u64); DATABASES as usize];
         fn logical_bytes() -> u64;
+        fn memory_bytes() -> u64;
+        fn memory_of(key: Resident<'_>) -> u64;
         fn slots_bytes(slots: &SlotSet) -> u64;
         fn lookups() -> (u64, u64);
         fn shows(view: &[u8]) -> Option<bool>;
@@ -123,9 +125,9 @@ impl Summary {
         self.keyspace.sample_residents(spacing, prng)
     }
 
-    /// See [`Keyspace::bytes_by_slot`].
-    pub fn bytes_by_slot<'a>(&'a self, slots: &'a SlotSet) -> impl Iterator<Item = (Slot, u64)> {
-        self.keyspace.bytes_by_slot(slots)
+    /// See [`Keyspace::memory_by_slot`].
+    pub fn memory_by_slot<'a>(&'a self, slots: &'a SlotSet) -> impl Iterator<Item = (Slot, u64)> {
+        self.keyspace.memory_by_slot(slots)
     }
 
     /// See [`kvorum_kv::flushed_at_once`].

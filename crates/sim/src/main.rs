@@ -35,6 +35,7 @@ kvorum-sim --marks ...                                      either, with marks f
 kvorum-sim --ranges ...                                     either, with ordered databases
 kvorum-sim --failovers ...                                  either, with single faults and no error allowed
 kvorum-sim --caches ...                                     either, with client tracking and eviction
+kvorum-sim --local-reads ...                                either, with reads of bounded staleness
 kvorum-sim --workers ...                                    either, with blocked workers on many queues
 kvorum-sim --healing ...                                    either, with writers that never stop
 kvorum-sim --seed S --dangers-of NAME [--trace]             one seed as that bug is hunted, without the bug
@@ -62,6 +63,7 @@ impl Args {
             (_, " --ranges") => Options::draw(seed).about_ranges(),
             (_, " --failovers") => Options::draw(seed).about_drills(Drill::FAILOVERS),
             (_, " --caches") => Options::draw(seed).about_caches(),
+            (_, " --local-reads") => Options::draw(seed).about_local_reads(),
             (_, " --workers") => Options::draw(seed).about_workers(),
             (_, " --healing") => Options::draw(seed).about_healing(),
             _ => Options::draw(seed),
@@ -77,6 +79,7 @@ impl Args {
         };
         let about = match mark {
             Mark::MarksCounted | Mark::MarksSpoiled => " --marks",
+            Mark::StaleReads => " --local-reads",
             _ if Mark::OF_CACHES.contains(&mark) => " --caches",
             _ if Mark::OF_HEALING.contains(&mark) => " --healing",
             _ => "",
@@ -107,6 +110,7 @@ fn parse() -> Result<Args, String> {
             " --ranges",
             " --failovers",
             " --caches",
+            " --local-reads",
             " --workers",
             " --healing",
         ]

@@ -5,6 +5,7 @@
 
 use kvorum_base::Bug;
 
+use crate::checkers::staleness;
 use crate::cluster::drills::Drill;
 use crate::cluster::options::{Danger, Options};
 use crate::cluster::spans::Theme;
@@ -124,6 +125,15 @@ fn meant_for_loans(bug: Bug) -> &'static [&'static str] {
         }
         Bug::HigherTermIgnored | Bug::OtherMovesIgnored => &["failover"],
         Bug::StalledEvictionWaits => &["eviction"],
+        Bug::WriteUnstamped
+        | Bug::UndeclaredUnstamped
+        | Bug::RemoteReadUnstamped
+        | Bug::MessageUnstamped
+        | Bug::RoundOutlivesChange
+        | Bug::RoundAgesByTicks
+        | Bug::LocalReadPassesLock
+        | Bug::TrackedReadsLocally
+        | Bug::LinkReadsLocally => &[staleness::CHECKER],
         Bug::PopSkipsQueues => &[workers::ORDER],
         Bug::WakeNotPassedOn | Bug::LookOutlivesLead => &[workers::WAKES],
         Bug::PushWakesAll => &[workers::COST],
@@ -226,6 +236,7 @@ fn can_do_harm(bug: &Bug) -> bool {
             | Bug::LevelRefusalUnconfirmed
             | Bug::LevelInLogIgnored
             | Bug::RoomUnknownRefused
+            | Bug::RoundOutlivesChange
             | Bug::StateAskedOnce
     )
 }
@@ -287,6 +298,12 @@ pub fn options(seed: u64, bug: Bug) -> Options {
             evicts: true,
             shards: 2,
             ..options.about_caches()
+        };
+    }
+    if meant_for(bug) == [staleness::CHECKER] {
+        return Options {
+            nodes: 3,
+            ..options.about_local_reads()
         };
     }
     if meant_for(bug) == ["catch-up"] {

@@ -11,6 +11,7 @@
 
 use std::io::{self, IoSlice, Read, Write};
 use std::mem::MaybeUninit;
+use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
@@ -20,6 +21,7 @@ use rustls::{ClientConfig, ServerConfig};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -256,6 +258,19 @@ impl Stream {
                 socket: write,
                 session,
             },
+        }
+    }
+
+    /// Has another runtime watch the socket. No task may still wait for it. If the process has no descriptor
+    /// left, the old runtime keeps watching, which only costs time.
+    pub fn move_to(&mut self, runtime: &Handle) {
+        let _there = runtime.enter();
+        let copy = self.writer.socket().as_fd().try_clone_to_owned();
+        if let Ok(socket) = copy.and_then(|copy| TcpStream::from_std(copy.into())) {
+            let (read, write) = socket.into_split();
+            self.reader.socket = read;
+            // Dropping this half would end the connection.
+            std::mem::replace(&mut self.writer.socket, write).forget();
         }
     }
 

@@ -23,6 +23,8 @@ pub struct Topology {
     pub lacks_primary: bool,
     /// The bytes that `--max-memory` counts for one replica of each shard.
     pub memory_bytes: u64,
+    /// Their size before packing, which is about that of their files.
+    pub logical_bytes: u64,
     /// The ordered databases.
     pub ordered: Vec<u8>,
 }

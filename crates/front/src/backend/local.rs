@@ -4,12 +4,13 @@
 //! the reply straight into the connection. It ends each request that it took with `answer`, `refuse` or
 //! `give_back` of [`crate::Front`].
 
-use kvorum_base::{GroupId, Slot, SlotSet};
-use kvorum_kv::{Demand, NodeCommand, Operation};
+use kvorum_base::{GroupId, Slot, SlotSet, UnixMillis};
+use kvorum_kv::{Demand, Keyspace, NodeCommand, Operation, Spec};
 use kvorum_resp::{Args, Replies};
 
 use crate::event::{PortMode, Process};
 use crate::outcome::Rejection;
+use crate::ranges::RangeTable;
 use crate::receipt::ReceiptId;
 use crate::request::ReplyTo;
 
@@ -41,6 +42,25 @@ pub struct Request<'a> {
     pub is_alone: bool,
     /// When it is given up.
     pub deadline_tick: u64,
+}
+
+/// A read that the front end would run at once, without asking other nodes.
+#[derive(Clone, Copy, Debug)]
+pub struct LocalRead<'a> {
+    /// The command.
+    pub spec: &'static Spec,
+    /// Its words, with names in the places of its keys.
+    pub args: Args<'a>,
+    /// How old a round may be, in milliseconds. With 0 only a sole voter may answer.
+    pub age_ms_max: u32,
+    /// The round must have begun after this time of [`crate::Front::now_us`].
+    pub stamp_us: u64,
+    /// That clock and the wall clock, no earlier than the read came.
+    pub now: (u64, UnixMillis),
+    /// The ranges that the stamps take into account.
+    pub ranges: &'a RangeTable,
+    /// See [`crate::Front::told_bytes`].
+    pub told_bytes: u64,
 }
 
 /// What the groups did with a request.
@@ -98,6 +118,19 @@ pub trait Groups {
     fn lacks(&self, _name: &[u8]) -> bool {
         false
     }
+
+    /// Whether a replica here is the only voter of its group.
+    fn has_sole_voter(&self) -> bool {
+        false
+    }
+
+    /// The state in which a read may run now; `None` if it needs a round of its own.
+    fn state_for(&mut self, _read: &LocalRead<'_>) -> Option<&Keyspace> {
+        None
+    }
+
+    /// Prefetches keys that local reads are about to ask for. It changes no result.
+    fn warm(&self, _names: &[&[u8]]) {}
 
     /// Hands a request over; that of a cluster client with the order of its connection.
     fn submit(&mut self, request: &Request<'_>, order: Option<&mut Order>) -> Admission;

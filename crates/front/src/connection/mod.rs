@@ -11,6 +11,7 @@ pub(crate) mod handshake;
 pub(crate) mod held;
 pub(crate) mod profile;
 pub(crate) mod replies;
+mod stamps;
 mod tracked;
 pub(crate) mod tracking;
 pub(crate) mod tracking_options;
@@ -35,6 +36,7 @@ use replies::Answered;
 /// All clients. The shell numbers them and uses numbers again; one that is out of date finds no client.
 #[derive(Default, Debug)]
 pub(crate) struct Clients {
+    pub(crate) stamps: stamps::Stamps,
     table: Vec<Option<Box<Client>>>,
     /// How many there are, and how many there have been.
     pub(crate) count: u64,
@@ -172,6 +174,12 @@ impl Clients {
     /// Tells a client something that it has not asked for. One that does not read what it was told before is
     /// closed.
     pub(crate) fn notice(&mut self, conn: ConnId, write: impl FnOnce(&mut Replies<'_>)) {
+        self.stamps.stamp_message();
+        self.push(conn, write);
+    }
+
+    /// The same without a stamp: for lines of MONITOR, which come before their commands have run.
+    pub(crate) fn push(&mut self, conn: ConnId, write: impl FnOnce(&mut Replies<'_>)) {
         let limits = self.output_limits;
         let Some(client) = self.touch(conn).filter(|client| !client.is_deaf) else {
             return;

@@ -527,6 +527,7 @@ impl Clients {
             replies.array(keys.len());
             keys.iter().for_each(|key| replies.bulk(key));
         };
+        self.stamps.stamp_message();
         let limits = self.output_limits;
         let is_own = |client: &&mut Client| {
             to == conn && takes_pushes(client) && client.has_room_for_push(&limits)

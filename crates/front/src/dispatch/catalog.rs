@@ -219,6 +219,7 @@ impl Front {
             && std::mem::replace(&mut self.cx.env.ranges, Arc::clone(table)).changes
                 != table.changes
         {
+            self.cx.void_rounds();
             self.cx.router.follow_ranges();
             self.tell_routers_of_ranges();
         }

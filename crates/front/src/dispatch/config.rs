@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_base::name::DATABASES;
-use kvorum_kv::catalog::{RequestLimits, SETTING_ROW, rows_of};
+use kvorum_kv::catalog::{RequestLimits, SETTING_ROW};
 use kvorum_kv::glob::matches;
 use kvorum_kv::printed;
 use kvorum_resp::{Args, Replies};
@@ -20,8 +20,8 @@ use crate::request::Call;
 use crate::settings::notifications::Notifications;
 use crate::settings::output_limits::OutputLimits;
 use crate::settings::{
-    DATABASE_POLICIES, NOTIFICATIONS, OF_NODES, OUTPUT_LIMITS, PIPELINE_ORDERS, POLICY, SETTINGS,
-    Setting, Tuning, UNSET, row_of,
+    DATABASE_POLICIES, LOCAL_READS, NOTIFICATIONS, OF_NODES, OUTPUT_LIMITS, PIPELINE_ORDERS,
+    POLICY, SETTINGS, Setting, Tuning, UNSET, row_in, row_of, row_of_staleness,
 };
 use crate::statistics::slow;
 use crate::users::DEFAULT;
@@ -35,6 +35,14 @@ const FIXED: [(&str, &str); 4] = [
     ("appendonly", "yes"),
     ("latency-monitor-threshold", "0"),
     ("save", ""),
+];
+
+const IMMUTABLE: [&str; 5] = [
+    "cluster-enabled",
+    "cluster-node-timeout",
+    "databases",
+    "port",
+    "proto-max-bulk-len",
 ];
 
 type Settings = BTreeMap<&'static str, String>;
@@ -83,6 +91,7 @@ impl Front {
                 "maxclients",
                 self.cx.env.process.connections_max.to_string(),
             ),
+            (LOCAL_READS, self.cx.env.staleness.to_string()),
             ("maxmemory", "0".to_owned()),
             (POLICY, Policy::default().to_string()),
             (DATABASE_POLICIES, String::new()),
@@ -171,6 +180,9 @@ impl Front {
                         .to_string(),
                 };
                 change.put(SETTING_ROW, name.as_bytes(), before, after.into());
+            } else if name == LOCAL_READS {
+                let after = row_of_staleness(value).map_err(|why| failed(&why))?;
+                change.put(SETTING_ROW, name.as_bytes(), before, after);
             } else if let Some((_, only)) = fixed {
                 if !value.eq_ignore_ascii_case(only.as_bytes()) {
                     return Err(failed(&format!("in kvorum it is always '{only}'")));
@@ -187,14 +199,7 @@ impl Front {
                 ];
                 self.acl
                     .set_user(&self.cx, DEFAULT, (rules.into_iter(), false), change)?;
-            } else if matches!(
-                &*name,
-                "cluster-enabled"
-                    | "cluster-node-timeout"
-                    | "databases"
-                    | "port"
-                    | "proto-max-bulk-len"
-            ) {
+            } else if IMMUTABLE.contains(&&*name) {
                 return Err(failed("can't set immutable config"));
             } else {
                 return Err([UNKNOWN, given, b"'"].concat());
@@ -205,10 +210,7 @@ impl Front {
 
     /// The stored value of a setting; empty if it has none.
     fn row_of_setting(&self, name: &str) -> &[u8] {
-        let mut rows = rows_of(self.cx.env.catalog.rows(), SETTING_ROW);
-        rows.find(|(known, _)| *known == name.as_bytes())
-            .unwrap_or_default()
-            .1
+        row_in(&self.cx.env.catalog, name).unwrap_or_default()
     }
 
     /// CONFIG SET in a transaction, which cannot wait for the shard manager. Programs rely on setting
@@ -243,6 +245,12 @@ impl Front {
             .unwrap_or_default();
         if std::mem::replace(&mut self.cx.clients.output_limits, limits) != limits {
             let text = format!("CONFIG SET has set {OUTPUT_LIMITS} to {limits}");
+            self.cx.env.effects.push(Effect::Note(text));
+        }
+        let before = self.cx.env.staleness;
+        self.follow_staleness();
+        if before != self.cx.env.staleness {
+            let text = format!("{LOCAL_READS} is now '{}'", self.cx.env.staleness);
             self.cx.env.effects.push(Effect::Note(text));
         }
         let letters = tuning.get(Setting::Notifications).unwrap_or(0);

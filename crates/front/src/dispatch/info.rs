@@ -254,6 +254,7 @@ impl Front {
             "Stats" => info_lines!(text,
                 "total_connections_received": self.cx.clients.opened,
                 "total_commands_processed": self.cx.env.counters.commands,
+                "local_reads": self.cx.env.counters.local_reads,
                 "instantaneous_ops_per_sec": commands,
                 "total_net_input_bytes": self.cx.env.counters.input_bytes,
                 "total_net_output_bytes": self.cx.env.process.output_bytes,

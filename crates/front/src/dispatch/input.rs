@@ -6,6 +6,7 @@ use kvorum_kv::spec::{AllKeys, Flags, Group};
 use kvorum_kv::{Keys, NodeCommand, Run, Spec};
 use kvorum_resp::{Args, ArgsBuf, Request, is_before};
 
+use super::local_reads::warm_next;
 use crate::backend::local::Groups;
 use crate::connection::held::Held;
 use crate::event::PortMode;
@@ -85,7 +86,7 @@ impl Front {
             .config
             .buffer_bytes
             .is_some_and(|most| bytes > most);
-        let mut scratch = std::mem::take(&mut self.scratch);
+        let (mut scratch, mut warm_requests) = (std::mem::take(&mut self.scratch), 0usize);
         while !data.is_empty() {
             let client = &mut self.cx.clients[conn];
             if client.must_wait() {
@@ -108,6 +109,11 @@ impl Front {
                 self.permit(conn, &request, groups);
             }
             self.settle();
+            warm_requests = warm_requests.saturating_sub(1);
+            if std::mem::take(&mut self.has_read_locally) && warm_requests == 0 && !data.is_empty()
+            {
+                warm_requests = warm_next(data, self.cx.clients[conn].database(), groups);
+            }
         }
         self.scratch = scratch;
         let (connection, env) = (&mut self.cx.clients[conn].connection, &mut self.cx.env);

@@ -25,6 +25,9 @@ const OF_NODES: &str =
 impl Front {
     #[inline]
     pub(super) fn run_on_keys(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
+        if self.maybe_read_locally(call, groups) {
+            return Ok(());
+        }
         if call.spec.waits.is_some() && !self.cx.clients.is_link(call.asked.conn) {
             match kvorum_kv::waits_ms(call.spec, call.args) {
                 Ok(None) => {}

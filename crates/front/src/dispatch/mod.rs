@@ -3,6 +3,7 @@
 //! - [`input`]: from bytes to a permitted request; then [`Front::run`] chooses among:
 //! - [`keys`]: commands for shards; [`transaction`], [`messages`], [`catalog`], [`config`], [`users`],
 //!   [`info`], [`clients`], [`tracking`] and [`local`]: the others;
+//! - [`local_reads`]: reads that need no round;
 //! - [`link`]: what other front ends send; [`topology`]: what they are told;
 //! - [`sentinel`]: what a Sentinel port answers in their place;
 //! - [`outcomes`]: the way back.
@@ -15,6 +16,7 @@ mod input;
 mod keys;
 mod link;
 mod local;
+pub(crate) mod local_reads;
 mod messages;
 mod outcomes;
 mod sentinel;

@@ -1,7 +1,7 @@
 //! Which back end a sub-request goes to, and how it gets there.
 
 use kvorum_base::ConnId;
-use kvorum_kv::{Keys, LOOK, Operation, Spec, burst};
+use kvorum_kv::{Keys, LOOK, Operation, Spec, burst, keys_of, names_all_keys};
 use kvorum_resp::{Args, Version};
 
 use super::Router;
@@ -45,6 +45,9 @@ impl Router {
                 continue;
             }
             let via = self.back_end_for(env, id, groups);
+            self.table[id].is_read_here = clients.stamps.is_on()
+                && via == Ok(Via::Groups)
+                && reads_one_replica(&self.table[id], groups);
             match via.map_err(|why| Rejection::new(Reason::Unavailable, why)) {
                 Ok(Via::Groups) => self.send_to_groups(env, clients, id, groups),
                 Ok(via @ Via::Link(link)) => {
@@ -264,6 +267,15 @@ impl Router {
             _ => {}
         }
     }
+}
+
+/// Whether a request only reads keys that one replica here serves.
+fn reads_one_replica(request: &SubRequest, groups: &dyn Groups) -> bool {
+    let (spec, args) = (request.spec, request.args.as_args());
+    let mut replicas = keys_of(spec, args).map(|name| groups.replica_of(groups.slot_of(name)));
+    spec.is_read()
+        && names_all_keys(spec, args)
+        && (replicas.next().flatten()).is_some_and(|first| replicas.all(|one| one == Some(first)))
 }
 
 /// Whether a read may tell a time to live or an idle time. Transactions tell them by the primary's clock, and

@@ -110,6 +110,8 @@ pub(crate) struct SubRequest {
     pub(crate) replica: Replica,
     /// It is the request of one tracking client.
     pub(crate) is_tracked: bool,
+    /// Its last attempt reads only one replica in this process. Known only while there are local reads.
+    pub(crate) is_read_here: bool,
     pub(crate) deadline_tick: u64,
     pub(super) stage: Stage,
     attempt: u64,
@@ -159,6 +161,7 @@ impl SubRequest {
             range: None,
             replica: Replica::Primary,
             is_tracked: false,
+            is_read_here: false,
             deadline_tick: call.deadline_tick,
             stage: Stage::Due,
 

@@ -16,6 +16,7 @@ use kvorum_resp::number::parse_integer;
 
 use crate::limits::DENIALS_MAX;
 use crate::policy::{DatabasePolicies, Policies, Policy};
+use crate::staleness::Staleness;
 use notifications::Notifications;
 
 /// The row of the catalog that is there while a backup is being restored. Its value names the backup.
@@ -27,6 +28,7 @@ pub(crate) const LOADING: &[u8] =
 
 pub(crate) const NOTIFICATIONS: &str = "notify-keyspace-events";
 pub(crate) const OUTPUT_LIMITS: &str = "client-output-buffer-limit";
+pub(crate) const LOCAL_READS: &str = "local-reads";
 pub(crate) const POLICY: &str = "maxmemory-policy";
 pub(crate) const DATABASE_POLICIES: &str = "maxmemory-db-policies";
 /// The settings whose flags only the nodes know.
@@ -227,6 +229,24 @@ impl Tuning {
     }
 }
 
+/// The stored value of a setting, if CONFIG SET has given one.
+pub(crate) fn row_in<'a>(catalog: &'a Catalog, name: &str) -> Option<&'a [u8]> {
+    let mut rows = rows_of(catalog.rows(), SETTING_ROW);
+    rows.find_map(|(known, value)| (known == name.as_bytes()).then_some(value))
+}
+
+/// The row of `local-reads`; empty for none. No bound at all is a value too, since it overrides the flag.
+pub(crate) fn row_of_staleness(value: &[u8]) -> Result<Vec<u8>, String> {
+    if value.eq_ignore_ascii_case(UNSET.as_bytes()) {
+        return Ok(Vec::new());
+    }
+    let staleness: Staleness = String::from_utf8_lossy(value).parse()?;
+    Ok(match staleness.is_on() {
+        true => staleness.to_string().into(),
+        false => b"0=0".into(),
+    })
+}
+
 /// A size as Redis reads it: `1k` is 1,000 bytes and `1kb` is 1,024.
 fn parse_size(text: &[u8]) -> Option<i64> {
     let (digits, unit) =
@@ -288,7 +308,7 @@ pub(crate) fn row_of(
 /// Whether the client's next write counts on all nodes having this row, so that the reply waits for them.
 pub(crate) fn must_spread([row, before, after]: &[Vec<u8>; 3]) -> bool {
     let is_row_of = |name: &str| row.strip_prefix(&[SETTING_ROW]) == Some(name.as_bytes());
-    is_row_of("maxmemory") || is_row_of(NOTIFICATIONS) && before != after
+    is_row_of("maxmemory") || is_row_of(LOCAL_READS) || is_row_of(NOTIFICATIONS) && before != after
 }
 
 /// Whether apply goes by the setting of this row, so that every shard needs a copy.

@@ -13,6 +13,8 @@ pub struct Counters {
     pub sent: u64,
     /// Those of them that went to replicas.
     pub at_replicas: u64,
+    /// Reads that were answered under `local-reads`, without a round of their own.
+    pub local_reads: u64,
     /// Redirects followed.
     pub redirects: u64,
     /// Times that a request had to wait after a refusal, or for a node that cannot be reached.

@@ -109,3 +109,16 @@ fn the_page_of_commands_is_current() {
         "docs/use/commands.md is not what the table says ({other:?}): run this test with KVORUM_BLESS=1"
     );
 }
+
+#[test]
+fn the_page_of_local_reads_lists_their_commands() {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/use/local-reads.md");
+    let page = std::fs::read_to_string(&path).expect("the page");
+    let (_, section) = page.split_once("## Commands").expect("the section");
+    let mut listed = Vec::from_iter(section.split('`').skip(1).step_by(2).map(str::to_lowercase));
+    let local = table::with_subcommands().filter(|spec| spec.may_read_locally());
+    let mut names = Vec::from_iter(local.map(|spec| spec.name.replace('|', " ")));
+    listed.sort();
+    names.sort();
+    assert_eq!(listed, names);
+}

@@ -6,7 +6,7 @@ mod stalls;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kvorum_base::{GroupId, NodeId, ReplicaId};
+use kvorum_base::{GroupId, NodeId, ReplicaId, UnixMillis};
 
 use crate::clock::Clocks;
 use crate::config::{Config, RangeLimits};
@@ -24,11 +24,15 @@ pub(crate) struct Env {
     pub(crate) now_tick: u64,
     /// See [`kvorum_front::Front::now_us`].
     pub(crate) now_us: u64,
+    /// This machine's wall clock, as the shell last told it.
+    pub(crate) wall: UnixMillis,
     /// Ticks by which deadlines are extended because shards were busy.
     pub(crate) paused_ticks: u64,
     stalls: Stalls,
     /// Until when the summaries of parallel steps show the keys, since a client wants to list them.
     pub(crate) shows_keys_until_tick: u64,
+    /// A replica here was the only voter of its shard at the last tick.
+    pub(crate) has_sole_voter: bool,
     pub(crate) disk_space: DiskSpace,
     /// The process has used nearly all the memory that the system allows it.
     pub(crate) is_memory_exhausted: bool,
@@ -47,9 +51,11 @@ impl Env {
         Self {
             now_tick: 0,
             now_us: 0,
+            wall: UnixMillis::ZERO,
             paused_ticks: 0,
             stalls: Stalls::default(),
             shows_keys_until_tick: 0,
+            has_sole_voter: false,
             disk_space: DiskSpace::default(),
             is_memory_exhausted: false,
             lacks_room_for_received: false,
@@ -70,6 +76,7 @@ impl Env {
         Now {
             tick: self.now_tick,
             us: self.now_us,
+            wall: self.wall,
         }
     }
 

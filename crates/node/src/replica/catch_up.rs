@@ -42,7 +42,9 @@ impl Replica {
         env: &Env,
         shared: &mut Shared,
     ) {
-        let (planted, state_bytes) = (env.config.planted, self.executor.logical_bytes());
+        // A new leader has few entries in memory. A snapshot would also cost the follower its receipts.
+        let state_bytes = self.executor.logical_bytes().max(env.log_cache_bytes());
+        let planted = env.config.planted;
         if planted.has(Bug::ReceiverOutrun) {
             self.catch_ups = CatchUps::default();
         }
@@ -179,6 +181,9 @@ impl Replica {
 
     /// Retains the log entries that other members need. Called once a second.
     pub(crate) fn retain_log(&mut self, allowance: Allowance, env: &Env, shared: &mut Shared) {
+        if self.executor.whole().is_some() {
+            self.raft.trim_idle_log(env.log_cache_bytes());
+        }
         let Some(index) = shared.log.entry_index(self.id) else {
             return;
         };

@@ -240,6 +240,9 @@ impl Replica {
         env: &Env,
         shared: &mut Shared,
     ) {
+        if self.requests.local_reads_since.take().is_some() {
+            self.count_uses(true, env, shared);
+        }
         if self.executor.has_missed_tick() {
             self.tick_state(env, shared);
         }

@@ -1,9 +1,12 @@
-//! Runs the reads whose index is confirmed and applied.
+//! Runs the reads whose index is confirmed and applied, and admits those that need no round of their own.
 
-use kvorum_base::{Index, UnixMillis};
-use kvorum_front::{Front, Rejection, ReplyTo, put_slots};
+use kvorum_base::name::database_of;
+use kvorum_base::{Bug, Index, UnixMillis};
+use kvorum_front::{Front, LocalRead, Rejection, ReplyTo, put_slots};
 use kvorum_kv::spec::Flags;
-use kvorum_kv::{Blocked, Keyspace, LOOK, REFUSAL, Rule, Run, Spec, asks_for_usage, keys_of};
+use kvorum_kv::{
+    Blocked, Keyspace, LOOK, REFUSAL, Rule, Run, Spec, asks_for_usage, keys_of, pace_of,
+};
 use kvorum_raft::Raft;
 use kvorum_resp::Args;
 
@@ -12,10 +15,66 @@ use super::leader::loans::reads::{Checked, Reading};
 use super::requests::reads::Attempt;
 use crate::clients::{Clients, number_at};
 use crate::env::Env;
-use crate::limits::{EXPIRY_LATE_MS_MAX, EXPIRY_WAIT_MS_MAX};
+use crate::limits::{
+    EXPIRY_LATE_MS_MAX, EXPIRY_WAIT_MS_MAX, LOCAL_READS_TURN_DIVISOR, TOLD_BYTES_PER_UNIT,
+};
+use crate::peers::Peers;
 use crate::shared::Shared;
 
 impl Replica {
+    pub(crate) fn is_sole_voter(&self) -> bool {
+        self.raft.is_leader() && self.raft.membership().voters.len() == 1
+    }
+
+    /// Whether a read may run in the present state, without a round. The rules are those of the front end's
+    /// `dispatch/local_reads.rs`.
+    pub(crate) fn admit_local_read(
+        &mut self,
+        read: &LocalRead<'_>,
+        env: &Env,
+        peers: &mut Peers,
+    ) -> bool {
+        let (spec, args) = (read.spec, read.args);
+        let is_current = self.is_sole_voter()
+            && self.raft.is_quorum_with(self.raft.id())
+            && self.raft.applied() == self.raft.commit()
+            && self.may_drive();
+        let Some((shard, _)) = self.executor.here() else {
+            return false;
+        };
+        let (keyspace, reads) = (shard.keyspace(), &mut self.requests.reads);
+        if !is_current && (read.age_ms_max == 0 || !reads.recent.allow(read, shard.applied(), env))
+        {
+            return false;
+        }
+        let is_locked = |name| {
+            keyspace.loans().lock_on(name).is_some()
+                && !keyspace.has_planted(Bug::LocalReadPassesLock)
+        };
+        let now = self.raft.entry_clock(env);
+        let total = keyspace.spent() + read.told_bytes / TOLD_BYTES_PER_UNIT;
+        let spent = total.saturating_sub(*self.requests.local_reads_since.get_or_insert(total));
+        if !keys_of(spec, args).all(|name| keyspace.serves(name) && !is_locked(name))
+            || is_clock_late(keyspace, now)
+                && shows_ended(keyspace, (spec, args), now, env.now_tick, env)
+            || !spec.flags.has(Flags::FAST) && pace_of(keyspace, spec, args, 0).is_some()
+            || spent > env.config.turn_units / LOCAL_READS_TURN_DIVISOR
+        {
+            return false;
+        }
+        if !is_current && reads.recent.need_renewal(read, env) {
+            reads.renew(env.now_tick);
+        }
+        if keyspace.ordered() != 0
+            && let Some(name) = keys_of(spec, args).next()
+            && keyspace.is_ordered(database_of(name))
+            && self.raft.is_leader()
+        {
+            (self.ranges).count_request(name, &self.raft, &self.executor, env, peers);
+        }
+        true
+    }
+
     pub(crate) fn run_reads(&mut self, clients: &mut Clients, env: &Env, shared: &mut Shared) {
         let Some((shard, queue)) = self.executor.here() else {
             return;
@@ -33,8 +92,7 @@ impl Replica {
         let since_clock_ms = now.get().saturating_sub(keyspace.clock().get());
         keyspace.set_since_clock(since_clock_ms);
         keyspace.note_calls(clients.front.wants_calls());
-        let is_clock_late = since_clock_ms > EXPIRY_LATE_MS_MAX
-            && (keyspace.next_deadline()).is_some_and(|deadline| deadline < now);
+        let is_clock_late = is_clock_late(keyspace, now);
         self.run_ready_reads((now, is_clock_late), clients, env, shared);
         if let Some((shard, _)) = self.executor.here() {
             // A feed may have begun, and a long step may be next.
@@ -126,6 +184,13 @@ fn answer_try(
     } else {
         clients.front.give_back(to, spec, args, since_tick);
     }
+}
+
+/// Whether something has expired that the logged clock is late to show.
+#[inline]
+fn is_clock_late(keyspace: &Keyspace, now: UnixMillis) -> bool {
+    now - keyspace.clock() > EXPIRY_LATE_MS_MAX
+        && (keyspace.next_deadline()).is_some_and(|deadline| deadline < now)
 }
 
 /// Whether a read would show a key or field whose deadline had passed when the read came. Only the logged

@@ -65,7 +65,7 @@ impl Store {
             .sum();
         let limit = self.env.config.memory_bytes_max.unwrap_or(u64::MAX);
         self.env.lacks_room_for_received = received > 0
-            && (self.env.is_memory_exhausted || self.logical_bytes() + received > limit);
+            && (self.env.is_memory_exhausted || self.memory_bytes() + received > limit);
     }
 
     pub(crate) fn piece_stored(&mut self, id: GroupId, number: u64) {

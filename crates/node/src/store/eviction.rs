@@ -96,7 +96,7 @@ impl Store {
             for node in group.raft.membership().nodes.values() {
                 let load = loads.entry(*node).or_default();
                 // A loading replica knows only the size of an old file.
-                load.used += group.summary().map_or(0, Summary::logical_bytes);
+                load.used += group.summary().map_or(0, Summary::memory_bytes);
                 load.coming += u64::from(group.leading()) * group.coming_bytes();
                 load.evictable_here += evictable;
             }

@@ -31,7 +31,7 @@ impl Store {
     /// A process that is nearly out of memory says that it has no room. It also lowers its limit by an eighth
     /// of its cache, repeatedly until the shortage ends.
     pub(super) fn tell_memory(&mut self) {
-        let (used, evictable) = (self.logical_bytes(), self.evictable_bytes());
+        let (used, evictable) = (self.memory_bytes(), self.evictable_bytes());
         let (shared, groups) = (&mut self.shared, &self.groups);
         let (lowered, now_tick) = (&mut self.holdings.lowered_limit, self.env.now_tick);
         lowered.take_if(|(_, tick)| evictable == 0 || now_tick >= *tick + LOWERED_LIMIT_TICKS);
@@ -57,7 +57,7 @@ impl Store {
                     .iter()
                     .filter(|group| group.raft.has_replica_on(node));
                 let lasting = hosted.map(|group| {
-                    group.executor.logical_bytes() - group.evictable_bytes(&shared.eviction)
+                    group.executor.memory_bytes() - group.evictable_bytes(&shared.eviction)
                 });
                 shared.peers.assume_memory_used(node, lasting.sum());
             }
@@ -86,7 +86,7 @@ impl Store {
         let sizes = |group: &Replica| {
             (
                 group.id,
-                group.executor.logical_bytes(),
+                group.executor.memory_bytes(),
                 group.evictable_bytes(eviction),
             )
         };

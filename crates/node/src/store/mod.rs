@@ -22,7 +22,9 @@ use crate::effect::{Discarded, Effect, Level};
 use crate::env::Env;
 use crate::event::Control;
 use crate::format::chunk::Loaded;
-use crate::limits::{ENTRY_BYTES_TARGET, LOAN_RETRY_TICKS, SKEWED_SECONDS_MIN};
+use crate::limits::{
+    ENTRY_BYTES_TARGET, LOADING_ROOM_DIVISOR, LOAN_RETRY_TICKS, SKEWED_SECONDS_MIN,
+};
 use crate::log::{BatchSeq, Durable};
 use crate::long_step::LongStep;
 use crate::replica::Replica;
@@ -222,6 +224,7 @@ impl Store {
 
     pub(crate) fn wall(&mut self, wall: UnixMillis) {
         let (node, now_tick) = (self.env.config.node, self.env.now_tick);
+        self.env.wall = wall;
         self.env.clocks.heard(node, wall, now_tick);
         #[cfg(any(debug_assertions, feature = "planted"))]
         for state in self
@@ -240,6 +243,8 @@ impl Store {
         let moves = self.summaries().map(|state| Arc::clone(state.moves()));
         self.shared.moving.decided = moves.collect();
         self.tick_eviction();
+        let has_sole_voter = self.shards().any(Replica::is_sole_voter);
+        self.env.has_sole_voter = has_sole_voter;
         let share = self.env.config.buffer_bytes / self.shards().count().max(1) as u64;
         self.env.buffer_bytes = share.max(2 * ENTRY_BYTES_TARGET as u64);
         let (bytes, shared) = (self.logical_bytes(), &mut self.shared);
@@ -473,7 +478,20 @@ impl Store {
         self.groups.iter().filter_map(Replica::summary)
     }
 
-    /// The bytes that count against the memory limit.
+    /// The bytes that count against the memory limit. The file of a state that is loading can be several
+    /// times its size in memory, so that estimate never makes a node full.
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        let loaded: u64 = self.summaries().map(Summary::memory_bytes).sum();
+        let loading = self
+            .groups
+            .iter()
+            .filter_map(|group| group.executor.loading());
+        let all = loaded + loading.map(|loading| loading.bytes).sum::<u64>();
+        let limit = self.env.config.memory_bytes_max.unwrap_or(u64::MAX);
+        loaded.max(all.min(limit - limit / LOADING_ROOM_DIVISOR))
+    }
+
+    /// About the size of snapshots of all replicas.
     pub(crate) fn logical_bytes(&self) -> u64 {
         self.groups
             .iter()

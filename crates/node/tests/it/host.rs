@@ -6,6 +6,8 @@ mod disk_space;
 mod expiry;
 mod followers;
 mod loading;
+mod local_reads;
+mod memory;
 mod messages;
 mod parallel;
 mod races;
@@ -96,6 +98,7 @@ pub(crate) struct Bench {
     /// A second shard has this slot.
     pub(crate) second_shard: Option<Slot>,
     policies: Policies,
+    staleness: kvorum_front::Staleness,
     planted: Planted,
     pub(crate) trace: String,
 }
@@ -135,6 +138,7 @@ pub(crate) fn config(node: NodeId, nodes: u64, snapshot_after: u64, cache: u64) 
         buffer_bytes: u64::MAX,
         adds_shards: false,
         policies: Policies::default(),
+        staleness: kvorum_front::Staleness::default(),
         moved: Default::default(),
         node_dead_ticks: 1000,
         meeting_ticks: kvorum_node::limits::MEETING_TICKS,
@@ -292,6 +296,7 @@ impl Bench {
             is_patient: false,
             second_shard: None,
             policies: Policies::default(),
+            staleness: kvorum_front::Staleness::default(),
             planted: Planted::default(),
             trace: String::new(),
         }
@@ -335,6 +340,7 @@ impl Bench {
             level_max: self.program,
             chunk_bytes: self.chunk_bytes,
             policies: self.policies,
+            staleness: self.staleness,
             planted: self.planted,
             ..config(id, nodes, self.snapshot_after, self.cache)
         };

@@ -174,6 +174,11 @@ pub struct NodeOptions {
     #[arg(long, env = "KVORUM_MAXMEMORY_DB_POLICIES", value_name = "LIST")]
     pub maxmemory_db_policies: Option<String>,
 
+    /// Databases whose reads may lag, with the bound in milliseconds, such as 0=100. Such reads need no
+    /// round trip to other nodes
+    #[arg(long, env = "KVORUM_LOCAL_READS", value_name = "LIST")]
+    pub local_reads: Option<String>,
+
     /// Number of nodes that one parent process has started on this machine; they share memory and cores
     #[arg(long, hide = true)]
     #[serde(skip)]
@@ -305,6 +310,8 @@ impl NodeOptions {
         let secret = options.secret_file.as_deref().map(Secret::read);
         let advertised = options.advertised([&listen, &replica_listen, &peer_listen, &http])?;
         let (backups, policies) = (options.schedule()?, options.policies()?);
+        let staleness = options.local_reads.as_deref().unwrap_or_default().parse();
+        let staleness = staleness.map_err(|why| format!("--local-reads: {why}"))?;
         let sentinel = SentinelPort::of(&options, &listen)?;
         let files = [options.tls_ca, options.tls_cert, options.tls_key];
         let tls = kvorum_tls::settings::for_server(files, options.tls_mode)?;
@@ -338,6 +345,8 @@ impl NodeOptions {
                 None => memory::share(options.nodes_here.unwrap_or(1)),
             },
             policies,
+            staleness,
+            threads_on_demand: options.threads.is_none(),
             nodes_here: options.nodes_here.unwrap_or(1).max(1),
             election_ms: options.election_ms.unwrap_or(500),
             join: options.join,
@@ -433,6 +442,7 @@ impl NodeOptions {
             threads: self.threads.or(file.threads),
             max_memory: self.max_memory.or(file.max_memory),
             maxmemory_policy: self.maxmemory_policy.or(file.maxmemory_policy),
+            local_reads: self.local_reads.or(file.local_reads),
             maxmemory_db_policies: self.maxmemory_db_policies.or(file.maxmemory_db_policies),
             nodes_here: self.nodes_here,
             election_ms: self.election_ms.or(file.election_ms),

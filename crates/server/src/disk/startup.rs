@@ -333,6 +333,7 @@ fn node_config(
         buffer_bytes: crate::memory::buffer_bytes(settings.nodes_here),
         adds_shards: manifest.plan.grows,
         policies: settings.policies,
+        staleness: settings.staleness,
         append_bytes_max: kvorum_node::limits::ENTRY_BYTES_TARGET,
         chunk_bytes: kvorum_node::limits::CHUNK_BYTES,
         log_cache_bytes: kvorum_node::limits::LOG_CACHE_BYTES,

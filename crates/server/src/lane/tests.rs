@@ -1,6 +1,7 @@
 //! The shape of the loop, counted. The clients are on the same thread as the lane: they write while it
 //! stands still, so that what is ready together does not depend on how threads are scheduled.
 
+use std::cell::Cell;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream as StdStream};
 
@@ -19,7 +20,7 @@ use crate::identity::{KeptManifest, Manifest, Plan, Shape};
 use crate::metrics::front::SocketMetrics;
 use crate::sockets::TICK;
 use crate::sockets::accept::bind;
-use crate::sockets::table::SocketId;
+use crate::sockets::table::{Place, Socket, SocketId};
 use crate::testing::TempDir;
 use kvorum_secret::Secret;
 
@@ -94,6 +95,7 @@ fn rig_in(dir: TempDir, (max_clients, threads): (u32, u16), segment_bytes: u32) 
         sockets: Options {
             max_clients,
             threads,
+            threads_on_demand: false,
             aclfile: None,
         },
         identity: Identity {
@@ -340,6 +342,48 @@ fn a_blocked_client_gets_everything_later() {
         writer.join().expect("written");
         reader.join().expect("read");
     });
+}
+
+#[test]
+fn sockets_change_their_thread_under_traffic() {
+    const ECHOES: u32 = 100_000;
+    let rig = rig_in(TempDir::new("lane"), (10, 3), 1 << 20);
+    let echo = |client: StdStream| {
+        let mut writer = client.try_clone().expect("a clone");
+        let writing = std::thread::spawn(move || {
+            for first in (0..ECHOES).step_by(500) {
+                let lines = (first..first + 500).map(|number| format!("ECHO {number:06}\r\n"));
+                let lines = String::from_iter(lines);
+                writer.write_all(lines.as_bytes()).expect("sent");
+                std::thread::sleep(Duration::from_millis(1));
+            }
+        });
+        std::thread::spawn(move || {
+            let (mut reader, mut reply) = (std::io::BufReader::new(client), [0; 12]);
+            for number in 0..ECHOES {
+                reader.read_exact(&mut reply).expect("a reply");
+                assert_eq!(reply, format!("$6\r\n{number:06}\r\n").as_bytes());
+            }
+            writing.join().expect("written");
+        })
+    };
+    let clients = Vec::from_iter(rig.connect(3).into_iter().map(echo));
+    let (wants_threads, moves) = (Cell::new(true), Cell::new(0));
+    rig.run_until("all echoes", |_| {
+        let sockets = &mut rig.lane.core().sockets;
+        let is_there =
+            |first: &mut Socket| matches!(first.place, Place::Thread(_)) == wants_threads.get();
+        if sockets.table.get(FIRST).is_some_and(is_there) {
+            wants_threads.set(!wants_threads.get());
+            moves.set(moves.get() + 1);
+        }
+        sockets.place_sockets(wants_threads.get());
+        clients.iter().all(std::thread::JoinHandle::is_finished)
+    });
+    for client in clients {
+        client.join().expect("every reply in its order");
+    }
+    assert!(moves.get() >= 3, "{moves:?}");
 }
 
 /// In one turn a client asks for more than may wait for it, so the core decides on a pause; then the socket

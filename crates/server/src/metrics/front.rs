@@ -76,6 +76,11 @@ const TOTALS: &[(&str, &str, &str)] = &[
         "at_replicas",
         "Those of them that went to replicas.",
     ),
+    (
+        "local_reads",
+        "local_reads",
+        "Reads that were answered under local-reads, without asking another node.",
+    ),
     ("redirects", "redirects", "Redirects followed."),
     (
         "waits",

@@ -216,9 +216,11 @@ const OF_SHARDS: &[Figure<GroupStatus>] = &[
         |shard| shard.applied as f64,
     ),
     ("kvorum_shard_keys", "Keys.", |shard| shard.keys as f64),
-    ("kvorum_shard_bytes", "Bytes of keys and values.", |shard| {
-        shard.logical_bytes as f64
-    }),
+    (
+        "kvorum_shard_bytes",
+        "Bytes of keys and values, as the memory limit counts them.",
+        |shard| shard.counted_bytes() as f64,
+    ),
     (
         "kvorum_shard_sessions",
         "Sessions that have a record here.",

@@ -80,6 +80,7 @@ fn start(settings: &RouterSettings, logs: &Logs) -> Result<(), String> {
         Options {
             max_clients,
             threads: settings.threads,
+            threads_on_demand: settings.threads_on_demand,
             aclfile: settings.aclfile.clone(),
         },
         shared,

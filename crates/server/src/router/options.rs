@@ -155,6 +155,8 @@ pub struct RouterSettings {
     pub max_clients: u32,
     /// How many cores it keeps busy; at least 1.
     pub threads: u16,
+    /// Nobody has named that number, so I/O threads work only while they help.
+    pub threads_on_demand: bool,
     /// Least important log lines to write.
     pub log_level: LogLevel,
     /// How they look.
@@ -219,6 +221,7 @@ impl RouterOptions {
             splits_transactions: self.split_transactions,
             max_clients: self.max_clients.max(1),
             threads: crate::threads::settle(self.threads, 1)?,
+            threads_on_demand: self.threads.is_none(),
             log_level: self.log_level.unwrap_or(LogLevel::Info),
             log_format: self.log_format.unwrap_or(LogFormat::Text),
             stop_with_stdin: self.stop_with_stdin,

@@ -55,6 +55,7 @@ impl<H: Host> Sockets<H> {
             mode: PortMode::Redis,
         });
         self.host.front().mark_internal(conn, is_trusted);
+        self.tell_arrival();
         self.tell(Event::Bytes {
             conn,
             data: &requests,

@@ -50,10 +50,12 @@ pub(super) enum Order {
     Read(usize),
     /// Write what waits, and close.
     Close,
+    /// Give the socket back to the event loop, unless output waits.
+    Recall,
 }
 
 /// What has happened at a connection.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(super) enum Report {
     /// The next so many bytes of the batch came.
     Read(usize),
@@ -62,6 +64,8 @@ pub(super) enum Report {
     /// The socket has taken so many more bytes.
     Written(usize),
     Failed,
+    /// The answer to [`Order::Recall`]; `None` if the thread keeps the socket.
+    Recalled(Option<Box<Stream>>),
 }
 
 #[derive(Default, Debug)]
@@ -83,13 +87,14 @@ pub(super) struct IoThread {
 
 struct Connection {
     conn: ConnId,
+    reader: Reader,
     writer: Writer,
     /// End the task that reads, and the one that writes while the socket is full.
     reading: AbortHandle,
     writing: Option<AbortHandle>,
     /// What is left of the input window, and the task that waits for more.
     readable_bytes: usize,
-    reader: Option<Waker>,
+    waiting_reader: Option<Waker>,
     out: OutBuf,
     unreported_bytes: usize,
 }
@@ -175,21 +180,38 @@ impl Connections {
     fn carry_out(&mut self, shared: &Rc<RefCell<Self>>, conn: ConnId, order: Order) {
         let at = conn.index as usize;
         match order {
-            Order::Open(Stream { mut reader, writer }) => {
+            Order::Open(Stream { reader, writer }) => {
                 let shared = shared.clone();
-                let read =
-                    poll_fn(move |context| shared.borrow_mut().poll_read(at, &mut reader, context));
+                let read = poll_fn(move |context| shared.borrow_mut().poll_read(at, context));
                 self.open.resize_with(self.open.len().max(at + 1), || None);
                 self.open[at] = Some(Box::new(Connection {
                     conn,
+                    reader,
                     writer,
                     reading: spawn_local(read).abort_handle(),
                     writing: None,
                     readable_bytes: INPUT_WINDOW_BYTES,
-                    reader: None,
+                    waiting_reader: None,
                     out: OutBuf::new(),
                     unreported_bytes: 0,
                 }));
+            }
+            // Such orders were sent before the event loop knew that it has the socket again.
+            _ if !matches!(self.open.get(at), Some(Some(open)) if open.conn == conn) => {}
+            Order::Recall if self.get(at).writing.is_some() => {
+                self.report(at, Report::Recalled(None));
+            }
+            Order::Recall => {
+                let Connection {
+                    reader,
+                    writer,
+                    reading,
+                    ..
+                } = *self.open[at].take().expect("an open connection");
+                reading.abort();
+                let stream = Some(Box::new(Stream { reader, writer }));
+                self.batch.reports.push((conn, Report::Recalled(stream)));
+                self.wakeup.notify();
             }
             Order::Write(out) if self.get(at).writing.is_some() => self.get(at).out.append(out),
             Order::Write(out) => {
@@ -202,7 +224,11 @@ impl Connections {
             }
             Order::Read(bytes) => {
                 self.get(at).readable_bytes += bytes;
-                self.get(at).reader.take().into_iter().for_each(Waker::wake);
+                self.get(at)
+                    .waiting_reader
+                    .take()
+                    .into_iter()
+                    .for_each(Waker::wake);
             }
             Order::Close => self.open[at]
                 .take()
@@ -211,7 +237,7 @@ impl Connections {
         }
     }
 
-    /// Only an order closes a connection, and its tasks end with it.
+    /// Only an order takes a connection away, and its tasks end with it.
     fn get(&mut self, at: usize) -> &mut Connection {
         self.open[at].as_mut().expect("an open connection")
     }
@@ -223,15 +249,16 @@ impl Connections {
     }
 
     /// Reads until the connection ends.
-    fn poll_read(&mut self, at: usize, reader: &mut Reader, context: &mut Context<'_>) -> Poll<()> {
+    fn poll_read(&mut self, at: usize, context: &mut Context<'_>) -> Poll<()> {
         let end = loop {
             let room = self.get(at).readable_bytes;
             if room == 0 {
-                self.get(at).reader = Some(context.waker().clone());
+                self.get(at).waiting_reader = Some(context.waker().clone());
                 return Poll::Pending;
             }
             let mut buffer = ReadBuf::new(&mut self.scratch[..room]);
-            let len = match ready!(Pin::new(&mut *reader).poll_read(context, &mut buffer)) {
+            let reader = &mut self.open[at].as_mut().expect("an open connection").reader;
+            let len = match ready!(Pin::new(reader).poll_read(context, &mut buffer)) {
                 Err(_) => break Report::Failed,
                 Ok(()) if buffer.filled().is_empty() => break Report::Ended,
                 Ok(()) => buffer.filled().len(),

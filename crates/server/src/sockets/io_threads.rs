@@ -7,16 +7,22 @@ use kvorum_base::ConnId;
 use kvorum_front::Event;
 use kvorum_tls::stream::Stream;
 use tokio::net::TcpStream;
+use tokio::runtime::Handle;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
+use super::demand::Demand;
 use super::io_thread::{
     IoThread, OUTPUT_WINDOW_BYTES, Order, Orders, Report, Reports, WINDOW_STEP_BYTES,
 };
+use super::read::read;
 use super::table::{Handed, Place, Socket, SocketId};
 use super::{Host, Keeper, Sockets};
 
 /// So many bring more requests than one event loop can serve. Further ones would only make batches smaller.
 const IO_THREADS_MAX: usize = 8;
+
+/// So many sockets change their thread in a second: each costs the event loop two system calls.
+const MOVED_AT_ONCE: usize = 2000;
 
 /// All I/O threads of a process: none if it uses one core. The windows of the connections bound the channels.
 pub(crate) struct IoThreads {
@@ -28,11 +34,14 @@ pub(crate) struct IoThreads {
     last: usize,
     /// Clients whose pause has ended in this turn.
     pub(super) resumed: Vec<ConnId>,
+    /// `None` if the threads are always used.
+    demand: Option<Demand>,
+    is_wanted: bool,
 }
 
 impl IoThreads {
     /// Starts one for each core but that of the event loop.
-    pub(super) fn start(cores: u16) -> io::Result<Self> {
+    pub(super) fn start(cores: u16, is_on_demand: bool) -> io::Result<Self> {
         let (sender, reports) = unbounded_channel();
         let start = |number| Ok((IoThread::start(number, sender.clone())?, Orders::new()));
         Ok(Self {
@@ -43,11 +52,19 @@ impl IoThreads {
             reports: Some(reports),
             last: 0,
             resumed: Vec::new(),
+            demand: (is_on_demand && cores > 1).then(|| Demand::new(cores)),
+            is_wanted: !is_on_demand,
         })
     }
 
+    /// Whether clients belong to the threads now.
     pub(crate) fn is_on(&self) -> bool {
-        !self.threads.is_empty()
+        !self.threads.is_empty() && self.is_wanted
+    }
+
+    fn next_thread(&mut self) -> usize {
+        self.last = (self.last + 1) % self.threads.len();
+        self.last
     }
 
     /// Chooses the thread of a new client, which watches its socket from now on.
@@ -55,9 +72,9 @@ impl IoThreads {
         if !self.is_on() {
             return Ok((socket, None));
         }
-        self.last = (self.last + 1) % self.threads.len();
-        let _there = self.threads[self.last].0.runtime.enter();
-        Ok((TcpStream::from_std(socket.into_std()?)?, Some(self.last)))
+        let thread = self.next_thread();
+        let _there = self.threads[thread].0.runtime.enter();
+        Ok((TcpStream::from_std(socket.into_std()?)?, Some(thread)))
     }
 
     /// Has that thread read and write it.
@@ -70,6 +87,20 @@ impl IoThreads {
         };
         self.order(&handed, Order::Open(stream));
         Socket::at(Place::Thread(handed))
+    }
+
+    /// Moves a socket of the event loop to a thread.
+    fn take_over(&mut self, conn: ConnId, socket: &mut Socket) {
+        let thread = self.next_thread();
+        let Place::Here(own) =
+            std::mem::replace(&mut socket.place, Place::Thread(Handed::default()))
+        else {
+            unreachable!("the caller looked");
+        };
+        let (reader, writer) = (own.reader.expect("the caller looked"), own.writer);
+        let mut stream = Stream { reader, writer };
+        stream.move_to(&self.threads[thread].0.runtime);
+        *socket = self.hand_over(conn, stream, thread);
     }
 
     #[inline]
@@ -111,7 +142,7 @@ pub(crate) async fn relay_input(keeper: Rc<impl Keeper>) {
     while reported.recv_many(&mut batches, usize::MAX).await > 0 {
         batches
             .drain(..)
-            .for_each(|batch| keeper.sockets().take_reports(&batch));
+            .for_each(|batch| keeper.sockets().take_reports(&keeper, batch));
         // The driver comes first; then ticks and the loop's own sockets, which a stream of reports would
         // starve.
         tokio::task::yield_now().await;
@@ -119,9 +150,76 @@ pub(crate) async fn relay_input(keeper: Rc<impl Keeper>) {
 }
 
 impl<H: Host> Sockets<H> {
-    fn take_reports(&mut self, batch: &Reports) {
+    /// Moves sockets to the I/O threads or back, as the load demands. Called about once a second.
+    pub(super) fn follow_demand(&mut self) {
+        // A socket that is on its way back at the end would not get its last replies.
+        if !self.host.front().is_stopping()
+            && let Some(wants_threads) = self.io.demand.as_mut().map(Demand::measure)
+        {
+            self.place_sockets(wants_threads);
+        }
+    }
+
+    /// Moves the sockets that are calm now.
+    pub(crate) fn place_sockets(&mut self, wants_threads: bool) {
+        self.io.is_wanted = wants_threads;
+        let is_on = self.io.is_on();
+        let misplaced = self.table.client_ids().filter(|(_, socket)| {
+            let is_calm = !(socket.paused || socket.blocked || socket.closing);
+            match &socket.place {
+                Place::Here(own) => is_on && is_calm && own.reader.is_some(),
+                Place::Thread(handed) => !is_on && is_calm && !handed.is_recalled,
+            }
+        });
+        for conn in Vec::from_iter(misplaced.map(|(conn, _)| conn).take(MOVED_AT_ONCE)) {
+            let socket = self.table.get(SocketId::Client(conn)).expect("just seen");
+            if let Place::Thread(handed) = &mut socket.place {
+                handed.is_recalled = true;
+                self.io.order(handed, Order::Recall);
+            } else {
+                self.io.take_over(conn, socket);
+            }
+        }
+        self.io.send_orders();
+    }
+
+    /// Takes a socket that its thread has given back.
+    fn take_back(&mut self, keeper: &Rc<impl Keeper>, conn: ConnId, stream: Option<Box<Stream>>) {
+        let id = SocketId::Client(conn);
+        let Some(socket) = self.table.get(id) else {
+            return;
+        };
+        let Place::Thread(handed) = &mut socket.place else {
+            unreachable!("only a thread's socket is recalled");
+        };
+        handed.is_recalled = false;
+        let Some(mut stream) = stream else {
+            if socket.blocked {
+                self.write_on(id);
+            }
+            return self.wakeup.notify();
+        };
+        stream.move_to(&Handle::current());
+        let Stream { reader, writer } = *stream;
+        let unread = std::mem::take(&mut handed.unread);
+        socket.place = Socket::here(writer, read(keeper.clone(), id, reader)).place;
+        if std::mem::take(&mut socket.blocked) {
+            self.output(keeper, id);
+        }
+        // The end of the input is read again.
+        if !unread.is_empty() {
+            self.tell_arrival();
+            self.tell(Event::Bytes {
+                conn,
+                data: &unread,
+            });
+        }
+        self.wakeup.notify();
+    }
+
+    fn take_reports(&mut self, keeper: &Rc<impl Keeper>, batch: Reports) {
         let mut bytes = &batch.bytes[..];
-        for &(conn, report) in &batch.reports {
+        for (conn, report) in batch.reports {
             let id = SocketId::Client(conn);
             match report {
                 Report::Read(len) => {
@@ -144,6 +242,7 @@ impl<H: Host> Sockets<H> {
                     }
                 }
                 Report::Failed => self.close(id, ""),
+                Report::Recalled(stream) => self.take_back(keeper, conn, stream),
             }
         }
     }
@@ -170,7 +269,7 @@ impl<H: Host> Sockets<H> {
             self.io.order(handed, Order::Read(bytes));
         }
         if !data.is_empty() {
-            self.awake();
+            self.tell_arrival();
             self.step(Event::Bytes { conn, data });
         }
         if has_ended {

@@ -8,11 +8,13 @@
 //! the turn, and carries out the effects. So a turn carries what all clients sent meanwhile, and writes once
 //! to each socket.
 //!
-//! With several threads, the accepted sockets belong to I/O threads (`io_threads`). Dialled links stay here:
-//! each carries a whole turn in one write, so another thread would save little and delay all.
+//! While this loop is the limit (`demand`), the accepted sockets belong to I/O threads (`io_threads`).
+//! Dialled links stay here: each carries a whole turn in one write, so another thread would save little and
+//! delay all.
 
 pub mod accept;
 pub(crate) mod access;
+mod demand;
 mod dial;
 mod greet;
 pub(crate) mod internal;
@@ -58,6 +60,8 @@ pub struct Options {
     pub max_clients: u32,
     /// How many cores the process keeps busy.
     pub threads: u16,
+    /// Whether I/O threads work only while they help.
+    pub threads_on_demand: bool,
     /// The file of ACL LOAD and ACL SAVE.
     pub aclfile: Option<PathBuf>,
 }
@@ -118,6 +122,7 @@ impl<H: Host> Sockets<H> {
         Options {
             max_clients,
             threads,
+            threads_on_demand,
             aclfile,
         }: Options,
         metrics: Arc<SocketMetrics>,
@@ -127,7 +132,7 @@ impl<H: Host> Sockets<H> {
             effects,
             scratch: vec![0; SCRATCH_BYTES].into_boxed_slice(),
             table: Table::default(),
-            io: IoThreads::start(threads)?,
+            io: IoThreads::start(threads, threads_on_demand)?,
             wakeup: Rc::default(),
             clocks: Clocks::new(),
             metrics,
@@ -202,6 +207,7 @@ impl<H: Host> Sockets<H> {
 
     /// Tells the host what the process uses.
     pub(crate) fn tell_process(&mut self) {
+        self.follow_demand();
         let usage = usage::now();
         self.tell(Event::Process(Process {
             id: std::process::id(),

@@ -1,4 +1,4 @@
-//! Reading from the event loop's own sockets: links, and clients if there are no I/O threads.
+//! Reading from the event loop's own sockets: links, and the clients that no I/O thread has.
 //!
 //! One task for each connection, and one buffer for all of them: a read borrows the shared scratch only
 //! within its poll, and the core takes from it what it needs. Reading with `poll_read` matters: a read
@@ -19,8 +19,11 @@ use super::table::{Place, SocketId};
 use super::{Host, Keeper, Sockets};
 
 /// Reads until the connection ends.
-pub(super) async fn read(keeper: Rc<impl Keeper>, id: SocketId, mut reader: Reader) {
-    while poll_fn(|context| keeper.sockets().poll_read(id, &mut reader, context)).await {
+pub(super) async fn read(keeper: Rc<impl Keeper>, id: SocketId, reader: Reader) {
+    if let Some(Place::Here(own)) = keeper.sockets().table.get(id).map(|one| &mut one.place) {
+        own.reader = Some(reader);
+    }
+    while poll_fn(|context| keeper.sockets().poll_read(id, context)).await {
         // The driver comes first, which may pause it; then ticks and the sockets that are ready by now.
         tokio::task::yield_now().await;
     }
@@ -28,21 +31,17 @@ pub(super) async fn read(keeper: Rc<impl Keeper>, id: SocketId, mut reader: Read
 
 impl<H: Host> Sockets<H> {
     /// Reads until the scratch was full or the connection has ended; says whether more may be waiting.
-    fn poll_read(
-        &mut self,
-        id: SocketId,
-        reader: &mut Reader,
-        context: &mut Context<'_>,
-    ) -> Poll<bool> {
-        while let Some(socket) = self.table.get(id) {
-            if socket.paused
-                && let Place::Here(own) = &mut socket.place
-            {
+    fn poll_read(&mut self, id: SocketId, context: &mut Context<'_>) -> Poll<bool> {
+        while let Some(socket) = self.table.get(id)
+            && let Place::Here(own) = &mut socket.place
+            && let Some(reader) = &mut own.reader
+        {
+            if socket.paused {
                 own.paused_reader = Some(context.waker().clone());
                 return Poll::Pending;
             }
             let mut buffer = ReadBuf::new(&mut self.scratch);
-            if let Err(error) = ready!(Pin::new(&mut *reader).poll_read(context, &mut buffer)) {
+            if let Err(error) = ready!(Pin::new(reader).poll_read(context, &mut buffer)) {
                 self.close(id, &error.to_string());
                 break;
             }
@@ -65,7 +64,7 @@ impl<H: Host> Sockets<H> {
 
     /// Hands the first `len` bytes of the scratch to the host.
     fn hand_in(&mut self, id: SocketId, len: usize) {
-        self.awake();
+        self.tell_arrival();
         let event = match id {
             SocketId::Client(conn) => {
                 self.count_read(len);

@@ -5,7 +5,7 @@ use std::task::Waker;
 
 use kvorum_base::ConnId;
 use kvorum_front::LinkId;
-use kvorum_tls::stream::Writer;
+use kvorum_tls::stream::{Reader, Writer};
 use tokio::task::AbortHandle;
 
 /// Names a socket.
@@ -20,7 +20,7 @@ pub(crate) enum SocketId {
 /// One socket.
 #[derive(Debug)]
 pub(crate) struct Socket {
-    pub(super) place: Place,
+    pub(crate) place: Place,
     /// The front end has asked not to read on.
     pub(crate) paused: bool,
     /// The socket took less than everything; the rest is written when it has room.
@@ -31,24 +31,25 @@ pub(crate) struct Socket {
 
 /// Which thread reads and writes a socket.
 #[derive(Debug)]
-pub(super) enum Place {
+pub(crate) enum Place {
     Here(Own),
     Thread(Handed),
 }
 
 /// A socket of the event loop. It closes when it is dropped.
 #[derive(Debug)]
-pub(super) struct Own {
+pub(crate) struct Own {
     pub(super) writer: Writer,
-    /// Ends the task that reads.
-    reader: AbortHandle,
+    /// `None` until the task that reads has begun.
+    pub(super) reader: Option<Reader>,
+    _reading: Task,
     /// The reading task, waiting for the end of a pause.
     pub(super) paused_reader: Option<Waker>,
 }
 
 /// A socket of an I/O thread.
 #[derive(Default, Debug)]
-pub(super) struct Handed {
+pub(crate) struct Handed {
     pub(super) conn: ConnId,
     pub(super) thread: usize,
     /// What is left of the output window.
@@ -58,6 +59,8 @@ pub(super) struct Handed {
     /// What came during a pause, and whether the end of the input did.
     pub(super) unread: Vec<u8>,
     pub(super) has_ended: bool,
+    /// The thread was asked to give the socket back, and gets no output until it answers.
+    pub(super) is_recalled: bool,
 }
 
 impl Socket {
@@ -74,15 +77,20 @@ impl Socket {
     pub(super) fn here(writer: Writer, read: impl Future<Output = ()> + 'static) -> Self {
         Self::at(Place::Here(Own {
             writer,
-            reader: tokio::task::spawn_local(read).abort_handle(),
+            reader: None,
+            _reading: Task(tokio::task::spawn_local(read).abort_handle()),
             paused_reader: None,
         }))
     }
 }
 
-impl Drop for Own {
+/// A task that ends when this is dropped.
+#[derive(Debug)]
+struct Task(AbortHandle);
+
+impl Drop for Task {
     fn drop(&mut self) {
-        self.reader.abort();
+        self.0.abort();
     }
 }
 
@@ -136,6 +144,14 @@ impl Table {
 
     pub(super) fn insert_link(&mut self, link: LinkId, socket: Socket) {
         self.links.insert(link, socket);
+    }
+
+    /// The ids of all clients that have a socket.
+    pub(super) fn client_ids(&self) -> impl Iterator<Item = (ConnId, &Socket)> {
+        (self.rows.iter().zip(0..)).filter_map(|(row, index)| {
+            let generation = row.generation;
+            Some((ConnId { index, generation }, row.socket.as_ref()?))
+        })
     }
 
     /// The socket, if it is still there.

@@ -36,6 +36,10 @@ impl Clocks {
             wall: UnixMillis::ZERO,
         }
     }
+
+    fn now_us(&self) -> u32 {
+        self.began.elapsed().as_micros() as u32
+    }
 }
 
 /// Wakes the driver for every tick.
@@ -55,6 +59,17 @@ impl<H: Host> Sockets<H> {
     pub(crate) fn awake(&mut self) {
         if !std::mem::replace(&mut self.clocks.is_awake, true) {
             self.tell_moment();
+            // A read may be answered at once, and must not show a key that expired during a stall.
+            self.tell_wall();
+        }
+    }
+
+    /// To be called after a client's socket was read, and before its bytes are handed in.
+    #[inline]
+    pub(super) fn tell_arrival(&mut self) {
+        self.awake();
+        if self.host.front().has_local_reads() {
+            self.tell(Event::Arrival(self.clocks.now_us(), UnixMillis(unix_ms())));
         }
     }
 
@@ -92,6 +107,6 @@ impl<H: Host> Sockets<H> {
 
     /// How late it is, for how long commands and round trips take: twice a turn, however much is in it.
     fn tell_moment(&mut self) {
-        self.tell(Event::Moment(self.clocks.began.elapsed().as_micros() as u32));
+        self.tell(Event::Moment(self.clocks.now_us()));
     }
 }

@@ -63,7 +63,11 @@ impl<H: Host> Sockets<H> {
         socket.blocked = match &mut socket.place {
             Place::Here(own) => !write_all(&own.writer, out, count)?,
             Place::Thread(handed) => {
-                let part = out.take_front(handed.writable_bytes);
+                let part = out.take_front(if handed.is_recalled {
+                    0
+                } else {
+                    handed.writable_bytes
+                });
                 if !part.is_empty() {
                     count(part.len());
                     handed.writable_bytes -= part.len();

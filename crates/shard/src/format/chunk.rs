@@ -368,6 +368,12 @@ impl ChunkReader {
         }
     }
 
+    /// The memory of the state so far.
+    #[must_use]
+    pub fn memory_bytes(&self) -> u64 {
+        self.state.loader.memory_bytes()
+    }
+
     /// Takes the next bytes: a piece, or a part of a file, wherever it was cut.
     ///
     /// # Errors

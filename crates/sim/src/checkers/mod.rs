@@ -19,6 +19,7 @@ pub mod promises;
 pub mod replicas;
 pub mod serializable;
 pub mod sessions;
+pub mod staleness;
 pub mod state_machine;
 pub mod strings;
 pub mod tracking;

@@ -32,6 +32,8 @@ marks! {
     Elections = "elections",
     /// Uncommitted entries were replaced by a newer leader's.
     Truncations = "conflicting truncations",
+    /// A local read showed less than a strict one would have.
+    StaleReads = "stale local reads",
     /// A snapshot file was stored.
     SnapshotsStored = "snapshots stored",
     /// A leader's snapshot was installed.

@@ -63,6 +63,7 @@ mod healing;
 pub mod host;
 mod jobs;
 pub mod judge;
+mod local_reads;
 pub mod manager;
 mod neighbours;
 mod operator;

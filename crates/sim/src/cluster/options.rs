@@ -156,6 +156,8 @@ pub struct Options {
     pub orders_by_key: bool,
     /// Whether there are clients that track keys and cache them.
     pub has_caches: bool,
+    /// The bound of a database with local reads; 0 for none.
+    pub staleness_ms: u64,
     /// Whether memory is short, and the database of those clients evicts.
     pub evicts: bool,
     /// Whether even single commands are worth a parallel step, which takes up to two milliseconds.
@@ -251,6 +253,7 @@ impl Options {
             is_ordered,
             orders_by_key: seed % 11 < 2,
             has_caches: false,
+            staleness_ms: 0,
             is_exact: false,
             has_threads: seed % 5 < 2,
             has_remote_keys: matches!(seed % 7, 1 | 3 | 5),
@@ -377,6 +380,17 @@ impl Options {
             themes: &[],
             // The keys that cannot be evicted must fit into memory.
             big_value_max: 1_300,
+            ..self.about_loans()
+        }
+    }
+
+    /// The same seed with a short storm in which one database has local reads.
+    #[must_use]
+    pub fn about_local_reads(self) -> Self {
+        Self {
+            staleness_ms: [60, 250, 1_000, 250][self.seed as usize % 4],
+            routers: 1,
+            themes: &[],
             ..self.about_loans()
         }
     }
@@ -509,6 +523,7 @@ impl Options {
             buffer_bytes: u64::MAX,
             adds_shards: false,
             policies: eviction::policies(self),
+            staleness: super::local_reads::staleness(self),
             moved: Default::default(),
             node_dead_ticks: NODE_DEAD_MS / self.tick_ms,
             move_bytes_per_tick: None,

@@ -18,7 +18,7 @@ use super::coverage::Coverage;
 use super::judge::Failure;
 use super::manager::Manager;
 use super::options::Options;
-use super::{Cluster, schedule, spans, subscriptions, workload};
+use super::{Cluster, local_reads, schedule, spans, subscriptions, workload};
 use crate::checkers::expiry::LoggedStrings;
 use crate::checkers::liveness::{has_converged, position};
 use crate::checkers::strings::check_keys;
@@ -89,6 +89,7 @@ async fn play(cluster: Rc<Cluster>) {
     }
     let mut clients = workload::start(&cluster);
     clients.extend(spans::start(&cluster));
+    clients.extend(local_reads::start(&cluster));
     let caches = Caches::start(&cluster);
     clients.extend(caches.iter().flat_map(Caches::run_clients));
     schedule::start(&cluster);

@@ -183,7 +183,13 @@ fn back_up(
     let written = nodes.keeping(&held, |nodes| {
         let name = backup.name();
         folder.place.begin(&name)?;
-        let filled = fill(&mut backup, nodes, (&folder.place, order), parent);
+        let filled = fill(
+            &mut backup,
+            nodes,
+            (&folder.place, order),
+            parent,
+            topology.logical_bytes,
+        );
         // The first failure is the one to tell.
         filled.inspect_err(|_| drop(folder.place.remove(&name)))?;
         folder.publish(backup.clone(), &order.scratch)
@@ -297,6 +303,7 @@ fn fill(
     nodes: &mut Nodes<'_>,
     (place, order): (&Place, &Order),
     parent: Option<&Backup>,
+    logical_bytes: u64,
 ) -> Result<()> {
     let catalog = nodes.put_rows(&[])?;
     let rows = catalog
@@ -316,8 +323,7 @@ fn fill(
         rows_of(catalog.rows(), LIBRARY_ROW).for_each(|(_, source)| dump.add_library(source));
         Ok(())
     })?;
-    let slots_max =
-        (u64::from(SLOT_COUNT) * FILE_BYTES / backup.memory_bytes.max(FILE_BYTES)).max(1);
+    let slots_max = (u64::from(SLOT_COUNT) * FILE_BYTES / logical_bytes.max(FILE_BYTES)).max(1);
     for view in &backup.views {
         let slots: Vec<u16> = view.slots().iter().map(|slot| slot.get()).collect();
         for slots in slots.chunks(slots_max as usize) {

@@ -48,7 +48,7 @@ CONFIG SET maxmemory default
 The command needs the shard manager, and works once no node runs 0.1.0. It reads sizes as Redis does: `1kb`
 is 1,024 bytes and `1k` is 1,000. The cluster places new replicas by `--max-memory`, not by `maxmemory`.
 
-Other processes follow a change within a second. The reply to a change of `maxmemory` or
+Other processes follow a change within a second. The reply to a change of `maxmemory`, `local-reads` or
 `notify-keyspace-events` waits 0.2 s for them.
 
 | setting | values | without it | meaning |
@@ -56,13 +56,19 @@ Other processes follow a change within a second. The reply to a change of `maxme
 ";
 
 /// The settings that take words: name, values, default and meaning. A node must take the quoted values.
-const WORDED: [[&str; 4]; 5] = [
+const WORDED: [[&str; 4]; 6] = [
     [
         "client-output-buffer-limit",
         "such as `pubsub 64mb 16mb 60`",
         "32 MiB for subscribers",
         "Unread output that closes a client: class, hard limit, soft limit, seconds. \
          A size of 0 leaves only the fixed limit. The class `replica` has no effect",
+    ],
+    [
+        "local-reads",
+        "such as `0=100,2=500`",
+        "`--local-reads`",
+        "Milliseconds by which the [reads of a database may lag](../use/local-reads.md)",
     ],
     [
         "maxmemory-db-policies",

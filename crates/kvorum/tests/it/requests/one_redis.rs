@@ -8,7 +8,7 @@ use kvorum_server::control::overview::Overview;
 use crate::operations::node_states::wait_for_status;
 use crate::support::nodes::{Node, cluster, cluster_of, primary};
 use crate::support::process::{TempDir, free_port, refused, succeeds, wait_for};
-use crate::support::resp::{Client, bulk, ok};
+use crate::support::resp::{Client, Reply, ask, bulk, ok};
 use crate::topology::cluster::{Up, eventually};
 use crate::topology::membership::join;
 
@@ -115,4 +115,46 @@ fn a_request_that_is_passed_on_counts_once_and_a_link_is_no_client() {
         let clients: u64 = overview.nodes.iter().map(|node| node.clients).sum();
         (clients == 1 && overview.routers.is_empty()).then_some(())
     });
+}
+
+#[test]
+fn local_reads_are_set_for_the_cluster_and_show_the_writes_of_a_pool() {
+    let (dir, port) = (TempDir::new(), free_port(4));
+    let up = Up::launch_in(&[("KVORUM_LOCAL_READS", "1=200")], &dir, port, 3, &[]);
+    let [first, second] = [151, 152].map(|offset| port + offset);
+    let setting = |port| eventually(port, &["CONFIG", "GET", "local-reads"]);
+    let is = |value| Reply::List(vec![bulk("local-reads"), bulk(value)]);
+    assert_eq!(setting(second), is("1=200"));
+    let refusal = ask(first, &["CONFIG", "SET", "local-reads", "yes"]);
+    assert!(
+        format!("{refusal:?}").contains("as in 0=100"),
+        "{refusal:?}"
+    );
+    let set = ["CONFIG", "SET", "local-reads", "0=60000"];
+    assert_eq!(eventually(first, &set), ok());
+    wait_for("the setting", || {
+        (setting(second) == is("0=60000")).then_some(())
+    });
+
+    let connect = || Client::connect(second).expect("a connection");
+    let (mut writer, mut reader) = (connect(), connect());
+    for number in 0..30 {
+        let (key, value) = (format!("k{}", number % 6), number.to_string());
+        assert_eq!(writer.ask(&["SET", &key, &value]).expect("a reply"), ok());
+        for _ in 0..5 {
+            assert_eq!(reader.ask(&["GET", &key]).expect("a reply"), bulk(&value));
+        }
+    }
+    let Ok(Reply::Bulk(Some(info))) = reader.ask(&["INFO", "stats"]) else {
+        panic!("no text");
+    };
+    let count = info
+        .lines()
+        .find_map(|line| line.strip_prefix("local_reads:"));
+    let count: u32 = count.expect("a count").parse().expect("a number");
+    assert!(
+        (1..=120).contains(&count),
+        "the first read of each value asks: {count}"
+    );
+    up.interrupt();
 }

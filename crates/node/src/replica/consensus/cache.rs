@@ -4,7 +4,7 @@ use kvorum_base::Index;
 use kvorum_raft::Entry;
 
 use super::Consensus;
-use crate::limits::CARRY_BYTES_MAX;
+use crate::limits::{CARRY_BYTES_MAX, LOG_RECENT_BYTES};
 use crate::replica::executor::{Executor, LoadPhase};
 
 #[derive(Debug)]
@@ -51,34 +51,45 @@ impl Consensus {
         (count_to_carry(entries())? == last - first + 1).then(|| entries().cloned().collect())
     }
 
-    /// Drops old entries from memory once the cache exceeds `limit` bytes.
+    /// Drops old entries from memory. The latest stay, and at a leader those that a follower lacks, up to
+    /// `limit` bytes in all.
     pub(crate) fn trim_log(&mut self, limit: u64) {
+        let recent = limit.min(LOG_RECENT_BYTES);
         let may_trim =
             self.cache.cached_bytes > self.cache.trim_above || self.cache.applied_bytes > limit / 8;
-        if self.cache.cached_bytes <= limit || !may_trim {
+        if self.cache.cached_bytes <= recent || !may_trim {
             return;
         }
         self.cache.applied_bytes = 0;
         let (base, applied) = (self.raft.base_index(), self.raft.applied());
-        let durable = applied.min(self.raft.persisted_index());
+        let (durable, matched) = (
+            applied.min(self.raft.persisted_index()),
+            self.raft.matched_by_all(),
+        );
         let all = self.raft.entries(base.next()..=self.raft.last_index());
         let mut bytes: u64 = all.map(|entry| entry.data.len() as u64).sum();
         // Trim to a quarter below the limit, so that not every entry causes a trim.
-        let wanted = limit / 4 * 3;
+        let wanted = if bytes > limit { limit / 4 * 3 } else { limit };
         let mut upto = base;
         for entry in self.raft.entries(base.next()..=durable) {
-            if bytes <= wanted {
+            let rest = bytes - entry.data.len() as u64;
+            if bytes <= wanted && (entry.index > matched || rest < recent) {
                 break;
             }
-            bytes -= entry.data.len() as u64;
-            upto = entry.index;
+            (bytes, upto) = (rest, entry.index);
         }
         self.cache.cached_bytes = bytes;
         // If little could be dropped, recounting after every entry would be wasted work.
-        self.cache.trim_above = bytes + limit / 8;
+        self.cache.trim_above = bytes + bytes.clamp(recent, limit) / 8;
         if upto > base {
             self.raft.compact(upto);
         }
+    }
+
+    /// As [`Self::trim_log`], once a second: followers catch up also while nothing is applied.
+    pub(crate) fn trim_idle_log(&mut self, limit: u64) {
+        self.cache.trim_above = 0;
+        self.trim_log(limit);
     }
 }
 

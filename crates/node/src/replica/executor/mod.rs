@@ -159,6 +159,11 @@ impl Executor {
         self.queue.has_read(request) || self.step().is_some_and(|step| step.read == Some(request))
     }
 
+    /// The memory of the state; 0 while it loads.
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        self.summary().map_or(0, Summary::memory_bytes)
+    }
+
     /// The logical size of the state, or an estimate while it loads.
     pub(crate) fn logical_bytes(&self) -> u64 {
         let loading = || self.loading().map_or(0, |loading| loading.bytes);

@@ -5,6 +5,7 @@ mod gathering;
 mod read_index;
 pub(crate) mod reads;
 pub(crate) mod receipts;
+mod recent;
 
 use kvorum_front::{Outcome, Rejection, ReplyTo};
 use kvorum_raft::Entry;
@@ -32,6 +33,8 @@ pub(crate) struct Requests {
     pub(super) receipts: Receipts,
     pub(crate) refusals: Refusals,
     read_index: ReadIndexRequests,
+    /// The keyspace's work before the local reads of this turn, if there were any.
+    pub(super) local_reads_since: Option<u64>,
 }
 
 impl Requests {
@@ -42,6 +45,7 @@ impl Requests {
             receipts: Receipts::default(),
             refusals: Refusals::default(),
             read_index: ReadIndexRequests::default(),
+            local_reads_since: None,
         }
     }
 

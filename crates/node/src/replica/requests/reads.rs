@@ -22,6 +22,7 @@ use kvorum_kv::{Keyspace, Spec, WARM_KEYS_MAX, keys_of};
 use kvorum_resp::Args;
 
 use super::gathering::Gathering;
+use super::recent::RecentRounds;
 use crate::clients::long::Pipeline;
 use crate::format::peer::Ask;
 use crate::limits::{FAR_READ_US, LAGGING_TICKS, READS_BYTES_MAX};
@@ -58,6 +59,10 @@ pub(crate) struct Round {
     since_tick: u64,
     /// When the oldest of its reads came.
     oldest_tick: u64,
+    /// Local reads want the round, even if no read waits for it.
+    is_renewal: bool,
+    /// When its confirmation was asked for.
+    asked_at: Now,
 }
 
 /// All reads of a group that are not answered.
@@ -70,6 +75,7 @@ pub(crate) struct Reads {
     asked: VecDeque<(By, u64, Round)>,
     /// Confirmed rounds. Each may run once its index is applied.
     confirmed: VecDeque<(Index, Round)>,
+    pub(crate) recent: RecentRounds,
     spare: Vec<Round>,
     /// The bytes of the arguments of all rounds.
     bytes: usize,
@@ -98,7 +104,7 @@ impl Round {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.reads.is_empty() && self.asks.is_empty()
+        self.reads.is_empty() && self.asks.is_empty() && !self.is_renewal
     }
 
     fn args(&self, read: &Read) -> Args<'_> {
@@ -157,6 +163,7 @@ impl Round {
     fn clear(&mut self) {
         self.reads.clear();
         self.asks.clear();
+        self.is_renewal = false;
         self.bytes.clear();
         self.ranges.clear();
     }
@@ -200,6 +207,14 @@ impl Reads {
         self.open.asks.push((node, ask));
     }
 
+    /// Has a round begin soon, for the local reads to come.
+    pub(crate) fn renew(&mut self, now_tick: u64) {
+        if self.open.is_empty() {
+            self.open.begin(now_tick);
+            self.open.is_renewal = true;
+        }
+    }
+
     /// Whether the gathered reads should start a round now: no other round is unconfirmed, or rounds overlap,
     /// or they have waited for a tick. The last condition does not apply at a follower: its primary may be
     /// unreachable, and one request per tick would pile up.
@@ -222,7 +237,9 @@ impl Reads {
         self.pacer.sent(number, now.us);
         self.gathering.closed(self.open.reads.len());
         let next = self.spare.pop().unwrap_or_default();
-        let round = std::mem::replace(&mut self.open, next);
+        let mut round = std::mem::replace(&mut self.open, next);
+        (round.asked_at, round.is_renewal) = (now, false);
+        self.recent.began(now);
         self.asked.push_back((by, number, round));
     }
 
@@ -244,6 +261,7 @@ impl Reads {
             let (_, number, mut round) = self.asked.pop_front().expect("a front");
             self.pacer.answered(number..=number, now.us);
             round.since_tick = now.tick;
+            self.recent.confirmed(index, round.asked_at);
             for (node, ask) in round.asks.drain(..) {
                 tell(node, ask);
             }
@@ -415,7 +433,11 @@ mod tests {
 
     use super::*;
 
-    const NOW: Now = Now { tick: 5, us: 0 };
+    const NOW: Now = Now {
+        tick: 5,
+        us: 0,
+        wall: kvorum_base::UnixMillis::ZERO,
+    };
 
     /// Adds a client's read that arrives in tick 5.
     fn push(reads: &mut Reads, (index, seq): (u32, u32), text: &str) {

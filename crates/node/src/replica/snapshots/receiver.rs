@@ -44,7 +44,6 @@ pub(crate) struct Receiver {
     reader: ChunkReader,
     pieces: u64,
     stored_pieces: u64,
-    bytes: u64,
     /// When a piece last arrived, or went to the disk.
     progress_tick: u64,
 }
@@ -62,7 +61,6 @@ impl Receiver {
             reader: ChunkReader::new(group, hash_key),
             pieces: 0,
             stored_pieces: 0,
-            bytes: 0,
             progress_tick: 0,
         }
     }
@@ -79,7 +77,6 @@ impl Receiver {
         }
         self.reader.feed(piece).map_err(Unreadable::Damaged)?;
         self.pieces += 1;
-        self.bytes += piece.len() as u64;
         self.progress_tick = now_tick;
         Ok(())
     }
@@ -126,9 +123,9 @@ impl Receiver {
         self.file_number
     }
 
-    /// Bytes received so far, which approximate the size of the new state.
-    pub(crate) fn bytes(&self) -> u64 {
-        self.bytes
+    /// The memory of the new state so far.
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        self.reader.memory_bytes()
     }
 
     /// Whether further pieces should wait for the disk.

@@ -56,8 +56,8 @@ impl Snapshots {
     /// Estimated memory of the state being received.
     pub(crate) fn received_bytes(&self) -> u64 {
         let install = self.install();
-        self.receiver.as_ref().map_or(0, Receiver::bytes)
-            + install.map_or(0, |install| install.state.logical_bytes())
+        self.receiver.as_ref().map_or(0, Receiver::memory_bytes)
+            + install.map_or(0, |install| install.state.memory_bytes())
     }
 
     /// Abandons the snapshot of the local state. A file being written is deleted when the write ends.

@@ -23,7 +23,7 @@ impl Store {
         let snapshot = &self.last_snapshot;
         let groups = || self.shards().map(Replica::status);
         let lookups = || self.summaries().map(|state| state.lookups());
-        let (dataset, resident) = (self.logical_bytes(), process.memory_bytes);
+        let (dataset, resident) = (self.memory_bytes(), process.memory_bytes);
         match section {
             "Memory" => info_lines!(text,
                 "used_memory": dataset,

@@ -18,8 +18,8 @@ mod slot_stats;
 pub(crate) mod wait_command;
 
 use kvorum_base::Slot;
-use kvorum_front::{Admission, Groups, Order, PortMode, Process, Rejection, Request};
-use kvorum_kv::{Demand, NO_VIEW, NodeCommand, Run};
+use kvorum_front::{Admission, Groups, LocalRead, Order, PortMode, Process, Rejection, Request};
+use kvorum_kv::{Demand, Keyspace, NO_VIEW, NodeCommand, Run, WARM_KEYS_MAX, keys_of};
 use kvorum_resp::{Args, Replies};
 use kvorum_shard::Summary;
 
@@ -75,6 +75,46 @@ impl Groups for Store {
             .is_some_and(|keyspace| {
                 keyspace.serves(name) && keyspace.found(keyspace.locate(name)).is_none()
             })
+    }
+
+    fn has_sole_voter(&self) -> bool {
+        self.env.has_sole_voter
+    }
+
+    fn state_for(&mut self, read: &LocalRead<'_>) -> Option<&Keyspace> {
+        // The front end voids the rounds when it learns of new ranges, which may be a tick later.
+        if !self.serving() || self.lost.is_some() || read.ranges.changes != self.env.ranges.changes
+        {
+            return None;
+        }
+        let first = keys_of(read.spec, read.args).next()?;
+        let at = self.slot_table.group_of(self.slot_of_key(first))?;
+        let (group, peers) = (&mut self.groups[at], &mut self.shared.peers);
+        if !group.admit_local_read(read, &self.env, peers) {
+            return None;
+        }
+        self.shared.out.counters.count_request(false);
+        let keyspace = group.keys()?;
+        if read.args.len() > 2 && keys_of(read.spec, read.args).nth(1).is_some() {
+            keyspace.warm([read.args], |args| keys_of(read.spec, args));
+        }
+        Some(keyspace)
+    }
+
+    fn warm(&self, names: &[&[u8]]) {
+        let places: [_; WARM_KEYS_MAX] = std::array::from_fn(|at| match self.groups.len() {
+            1 => Some(0),
+            _ => self.slot_table.group_of(self.slot_of_key(names.get(at)?)),
+        });
+        for (at, group) in self.groups.iter().enumerate() {
+            if let Some(keyspace) = group.keys().filter(|_| places.contains(&Some(at))) {
+                let own = names
+                    .iter()
+                    .zip(places)
+                    .filter(|(_, place)| *place == Some(at));
+                keyspace.warm(own, |(name, _)| Some(*name));
+            }
+        }
     }
 
     fn submit(&mut self, request: &Request<'_>, order: Option<&mut Order>) -> Admission {
@@ -144,7 +184,7 @@ impl Groups for Store {
     fn dataset(&self) -> (u64, u64) {
         (
             self.summaries().map(Summary::len).sum(),
-            self.logical_bytes(),
+            self.memory_bytes(),
         )
     }
 

@@ -166,7 +166,7 @@ impl Store {
     fn memory_is_full(&self, group: &Replica) -> bool {
         let own = self.env.config.memory_bytes_max;
         let mut members = group.raft.membership().nodes.values();
-        own.is_some_and(|limit| self.logical_bytes() >= limit)
+        own.is_some_and(|limit| self.memory_bytes() >= limit)
             || self.shared.peers.may_lack_room()
                 && members.any(|node| self.shared.peers.room_at(*node) == Some(0))
     }

@@ -193,7 +193,7 @@ impl Store {
             report.led.push(Led {
                 group: group.id,
                 term: group.raft.term(),
-                bytes: state.logical_bytes(),
+                bytes: state.memory_bytes(),
             });
             for node in group.raft.membership().nodes.values() {
                 let ticks = shared.peers.silent_ticks(*node, self.env.now_tick);
@@ -229,8 +229,8 @@ impl Store {
                 continue;
             }
             let state = group.summary().expect("a primary has a state");
-            let sizes = state.bytes_by_slot(&leaving);
-            let least = reported_slot_bytes(state.logical_bytes(), group.served().len().into());
+            let sizes = state.memory_by_slot(&leaving);
+            let least = reported_slot_bytes(state.memory_bytes(), group.served().len().into());
             large.extend(sizes.filter(|(_, bytes)| *bytes > least));
         }
         large.sort_unstable();
@@ -249,10 +249,10 @@ impl Store {
         let mut heavy = Vec::new();
         for group in self.leaders() {
             let state = group.summary().expect("a primary has a state");
-            let (bytes, served) = (state.logical_bytes(), group.served());
+            let (bytes, served) = (state.memory_bytes(), group.served());
             if bytes > LARGE {
                 let least = LARGE.max(2 * bytes / served.len().max(1) as u64);
-                let sizes = state.bytes_by_slot(served);
+                let sizes = state.memory_by_slot(served);
                 heavy.extend(sizes.filter(|(_, bytes)| *bytes > least));
             }
         }

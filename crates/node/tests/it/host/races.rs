@@ -10,7 +10,7 @@ use super::*;
 use crate::budget::NODES;
 
 /// The results of a scene without the bug, and with it.
-fn both_ways<T>(bug: Bug, scene: impl Fn(Bench) -> T) -> [T; 2] {
+pub(super) fn both_ways<T>(bug: Bug, scene: impl Fn(Bench) -> T) -> [T; 2] {
     [Planted::default(), Planted::with(bug)].map(|planted| {
         scene(Bench {
             planted,

@@ -394,6 +394,10 @@ impl Survey {
                 .any(|group| group.primary().is_none()),
             memory_bytes: groups
                 .values()
+                .filter_map(|group| Some(group.newest()?.counted_bytes()))
+                .sum(),
+            logical_bytes: groups
+                .values()
                 .filter_map(|group| Some(group.newest()?.logical_bytes))
                 .sum(),
             ordered: ordered.into_iter().collect(),

@@ -187,7 +187,7 @@ fn disk_fault(node: &NodeStatus) -> Option<Kind> {
     }
     // The log and the next snapshots each grow to about the size of the data. A small disk gets a smaller
     // margin, but always one that covers the snapshots: each takes its room at once when it is finished.
-    let data = node.data_bytes();
+    let data = node.logical_bytes();
     let margin = DISK_MARGIN_BYTES
         .max(data.saturating_mul(2))
         .min(data.saturating_add(node.disk_total_bytes / 10));

@@ -270,6 +270,8 @@ pub struct GroupStatus {
     pub expiring_keys: u64,
     /// Bytes of keys and values.
     pub logical_bytes: u64,
+    /// What they count against the memory limit. Nodes before 0.4.0 count `logical_bytes`.
+    pub memory_bytes: Option<u64>,
     /// Sessions that have a record here.
     pub sessions: u64,
     /// Reads that wait for a majority.
@@ -449,6 +451,7 @@ impl From<&kvorum_node::status::GroupStatus> for GroupStatus {
             keys: group.keys,
             expiring_keys: group.expiring_keys,
             logical_bytes: group.logical_bytes,
+            memory_bytes: Some(group.memory_bytes),
             sessions: group.sessions,
             waiting_reads: group.waiting_reads,
             waiting_requests: group.waiting_requests,
@@ -467,6 +470,12 @@ impl From<&kvorum_node::status::GroupStatus> for GroupStatus {
 }
 
 impl GroupStatus {
+    /// The bytes that count against the node's memory limit.
+    #[must_use]
+    pub fn counted_bytes(&self) -> u64 {
+        self.memory_bytes.unwrap_or(self.logical_bytes)
+    }
+
     /// The progress of this primary's follower on `node`.
     #[must_use]
     pub fn follower(&self, node: u64) -> Option<&FollowerStatus> {
@@ -483,6 +492,12 @@ impl NodeStatus {
     /// The bytes that count against `memory_max_bytes`.
     #[must_use]
     pub fn data_bytes(&self) -> u64 {
+        self.replicas().map(GroupStatus::counted_bytes).sum()
+    }
+
+    /// About the size of snapshots of all replicas.
+    #[must_use]
+    pub fn logical_bytes(&self) -> u64 {
         self.replicas().map(|group| group.logical_bytes).sum()
     }
 

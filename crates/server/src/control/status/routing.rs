@@ -46,6 +46,7 @@ impl From<&Status> for Routing {
             ("commands", counters.commands),
             ("sent", counters.sent),
             ("at_replicas", counters.at_replicas),
+            ("local_reads", counters.local_reads),
             ("redirects", counters.redirects),
             ("waits", counters.parked),
             ("splits", counters.splits),

@@ -55,7 +55,7 @@ pub(super) fn check_memory(cluster: &Cluster) {
             let states = node
                 .hosted()
                 .filter_map(|group| node.inspect(group)?.summary);
-            states.map(|state| state.logical_bytes()).sum::<u64>()
+            states.map(|state| state.memory_bytes()).sum::<u64>()
         });
         if let Some(bytes) = bytes.filter(|bytes| *bytes > MEMORY_BYTES_MAX) {
             cluster.fail(

@@ -48,8 +48,7 @@ impl Host {
             return;
         }
         let mut effects = Vec::new();
-        let moment = kvorum_front::Event::Moment(cluster.world.now().0 as u32);
-        process.node.step(Event::Front(moment), &mut effects);
+        process.tell_time(cluster.world.now().0 as u32, wall, &mut effects);
         for incoming in std::mem::take(&mut process.inbox) {
             process.take_in(incoming, wall, &mut effects);
         }
@@ -333,6 +332,16 @@ impl State {
 }
 
 impl Process {
+    fn tell_time(&mut self, now_us: u32, wall: UnixMillis, effects: &mut Vec<Effect>) {
+        let moment = kvorum_front::Event::Moment(now_us);
+        self.node.step(Event::Front(moment), effects);
+        if self.node.front().has_local_reads() {
+            let arrival = kvorum_front::Event::Arrival(now_us, wall);
+            self.node.step(Event::Front(arrival), effects);
+            self.node.step(Event::Wall(wall), effects);
+        }
+    }
+
     fn take_in(&mut self, incoming: Incoming, wall: UnixMillis, effects: &mut Vec<Effect>) {
         let event = match incoming {
             Incoming::Socket(ref arrival) => match self.sockets.event(arrival) {

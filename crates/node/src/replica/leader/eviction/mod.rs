@@ -101,7 +101,7 @@ impl Evictor {
         let keys @ 1.. = eviction.evictable_keys(state) else {
             return 0;
         };
-        let (bytes, all) = (state.logical_bytes(), state.stored_len());
+        let (bytes, all) = (state.memory_bytes(), state.stored_len());
         let mean = self
             .mean_bytes
             .filter(|_| keys < all)
@@ -120,7 +120,7 @@ impl Evictor {
         }
         let mut sample = state.sample_visible(state.stored_len().div_ceil(EVICTION_SAMPLES), prng);
         sample.retain(|key| eviction.ranking_of(*key).is_some());
-        let bytes: u64 = sample.iter().map(|key| key.version_and_bytes().1).sum();
+        let bytes: u64 = sample.iter().map(|key| state.memory_of(*key)).sum();
         self.mean_bytes = bytes.checked_div(sample.len() as u64);
     }
 

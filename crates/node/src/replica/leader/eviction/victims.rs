@@ -157,9 +157,8 @@ impl Evictor {
                     && keyspace.served().contains(key.position.slot())
                     && keyspace.loans().lock_on(key.name()).is_none()
                 {
-                    let (version, key_bytes) = key.version_and_bytes();
-                    victims.keys.push((key.name(), version));
-                    bytes += key_bytes;
+                    victims.keys.push((key.name(), key.version()));
+                    bytes += keyspace.memory_of(key);
                     names_bytes += key.name().len() + NUMBERS_BYTES;
                 }
             }

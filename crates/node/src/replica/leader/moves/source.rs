@@ -331,7 +331,8 @@ impl Mover<'_> {
     fn stream(&mut self, id: MoveId, out: &Outgoing, source: &mut OutgoingStream, node: NodeId) {
         let (shard, _) = self.executor.here().expect("moves wait for the shard");
         let keyspace = shard.keyspace_mut();
-        let (room, level) = (keyspace.slots_bytes(&out.slots), keyspace.level());
+        let sizes = keyspace.memory_by_slot(&out.slots).map(|(_, bytes)| bytes);
+        let (room, level) = (sizes.sum(), keyspace.level());
         if level != source.level {
             (source.level, source.level_from) = (level, source.next);
         }

@@ -1,0 +1,65 @@
+//! The rounds of reads that a replica has had confirmed lately, on which local reads rest.
+//!
+//! A round's index covers every write that was acknowledged before the round *began*. That stays true
+//! whatever happens to the replica afterwards, so only the round's age limits its use.
+
+use std::collections::VecDeque;
+
+use kvorum_base::{Bug, Index, UnixMillis};
+use kvorum_front::LocalRead;
+
+use crate::env::Env;
+use crate::limits::{RECENT_ROUNDS_MAX, RENEWAL_DIVISOR};
+use crate::turn::Now;
+
+#[derive(Default, Debug)]
+pub(crate) struct RecentRounds {
+    /// When the newest round began that is known to be applied.
+    applied: Option<Now>,
+    /// Newer confirmed rounds with their indexes, the oldest first.
+    confirmed: VecDeque<(Index, Now)>,
+    /// When the newest round began, confirmed or not.
+    newest: Now,
+}
+
+/// The largest of three clocks. A stopped process misses its ticks, and a suspended machine its microseconds.
+fn age_us(began: Now, (us, wall): (u64, UnixMillis), env: &Env) -> u64 {
+    // The first tick may have come a moment after the round began.
+    let by_ticks = (env.now_tick - began.tick).saturating_sub(1) * env.config.tick_ms * 1000;
+    if env.config.planted.has(Bug::RoundAgesByTicks) {
+        return by_ticks;
+    }
+    let by_wall = (wall - began.wall).saturating_mul(1000);
+    by_ticks.max(us.saturating_sub(began.us)).max(by_wall)
+}
+
+impl RecentRounds {
+    pub(super) fn began(&mut self, now: Now) {
+        self.newest = now;
+    }
+
+    pub(super) fn confirmed(&mut self, index: Index, began: Now) {
+        if self.confirmed.len() == RECENT_ROUNDS_MAX {
+            self.confirmed.pop_back();
+        }
+        self.confirmed.push_back((index, began));
+    }
+
+    /// Whether a state with this applied index is new enough for a read.
+    #[inline]
+    pub(crate) fn allow(&mut self, read: &LocalRead<'_>, applied: Index, env: &Env) -> bool {
+        while let Some((_, began)) = self.confirmed.pop_front_if(|(index, _)| *index <= applied) {
+            self.applied = Some(began);
+        }
+        self.applied.is_some_and(|began| {
+            began.us > read.stamp_us
+                && age_us(began, read.now, env) < u64::from(read.age_ms_max) * 1000
+        })
+    }
+
+    /// Whether a further round should begin, so that the next reads need not wait for one.
+    #[inline]
+    pub(crate) fn need_renewal(&self, read: &LocalRead<'_>, env: &Env) -> bool {
+        age_us(self.newest, read.now, env) * RENEWAL_DIVISOR >= u64::from(read.age_ms_max) * 1000
+    }
+}
