@@ -14,7 +14,8 @@ from generators import redis_benchmark
 from resp import Client, encode, key
 
 VALUE = "x" * 100
-RANDOM_KEY = "key:__rand_int__"
+RANDOM = "__rand_int__"
+RANDOM_KEY = f"key:{RANDOM}"
 # With 100,000 keys, each replica of the large values would grow towards 10 GB.
 LARGE_VALUE_KEYS = 1000
 # A placeholder in a pipeline, which each batch replaces with a new number of the same length.
@@ -104,6 +105,8 @@ class Load:
     filled: bool = False
     # The data grows with every request. It is flushed before each run, or the faster server would carry more of it.
     grows: bool = False
+    # A command that runs for each number below that of the keys, before the first run.
+    preparation: Callable[[int], bytes] | None = None
     # The cluster moves two of the load's slots to one shard after a few seconds: see docs/operate/together.md.
     forms_bundle: bool = False
 
@@ -146,7 +149,16 @@ def counting_scripts(_keys: int) -> list[bytes]:
     return [b"".join(encode(*evalsha(SET_AND_COUNT, 2, name, "counter", VALUE)) for name in names)]
 
 
-LOADS = [
+def into_collection(name: str, *command: str) -> Load:
+    """Writes random members of one collection, which has them all before the first run."""
+
+    def add(number: int) -> bytes:
+        return encode(*(word.replace(RANDOM, f"{number:012}") for word in command))
+
+    return Load(name, f"{command[0]} into one large key, c50 P16", Repeated([*command], 50, 16), preparation=add)
+
+
+EVERYDAY = [
     Load("set-c1", "SET, c1", Repeated(["SET", RANDOM_KEY, VALUE], 1), filled=True),
     Load("set-c50", "SET, c50", Repeated(["SET", RANDOM_KEY, VALUE], 50), filled=True),
     Load("set-p16", "SET, c50 P16", Repeated(["SET", RANDOM_KEY, VALUE], 50, 16), filled=True),
@@ -206,3 +218,9 @@ LOADS = [
         grows=True,
     ),
 ]
+COLLECTIONS = [
+    into_collection("large-zadd", "ZADD", "board", RANDOM, f"member:{RANDOM}"),
+    into_collection("large-hset", "HSET", "table", f"field:{RANDOM}", RANDOM),
+    into_collection("large-sadd", "SADD", "members", f"member:{RANDOM}"),
+]
+LOADS = EVERYDAY + COLLECTIONS

@@ -5,10 +5,11 @@ from dataclasses import dataclass
 from statistics import geometric_mean, median
 
 from alternation import Round, by_side
+from everyday_loads import COLLECTIONS
 from everyday_runs import Run
 from summary import number, print_header, print_row, ratios, with_range
 
-REDIS = "Redis"
+REDIS, THREE_REDIS, ONE_NODE = "Redis", "three Redis", "one node"
 
 
 @dataclass(frozen=True)
@@ -19,6 +20,8 @@ class Figures:
     # The rate over that of Redis: the median, and each round.
     share: float
     shares: list[float]
+    # The same over the rate of three Redis, for three nodes.
+    shares_of_three: list[float]
     commits_per_request: float
     processor_us_per_request: float
     generator_cores: float
@@ -45,6 +48,7 @@ class Overall:
 
 def summarise(rounds: Sequence[Round[Run]]) -> dict[str, Figures]:
     sides, figures = by_side(rounds), {}
+    of_three = [run.rate for run in sides.get(THREE_REDIS, [])]
     for server, runs in sides.items():
         rates, requests = [run.rate for run in runs], sum(run.requests for run in runs)
         shares = ratios(rates, [run.rate for run in sides[REDIS]])
@@ -52,6 +56,7 @@ def summarise(rounds: Sequence[Round[Run]]) -> dict[str, Figures]:
             rate=median(rates),
             share=median(shares),
             shares=shares,
+            shares_of_three=ratios(rates, of_three) if of_three and not server.startswith(ONE_NODE) else [],
             commits_per_request=sum(run.commits for run in runs) / requests,
             processor_us_per_request=1e6 * sum(run.server_processor_seconds for run in runs) / requests,
             generator_cores=median(run.generator_processor_seconds / run.seconds for run in runs),
@@ -62,37 +67,60 @@ def summarise(rounds: Sequence[Round[Run]]) -> dict[str, Figures]:
 
 
 def overall(results: Sequence[Result]) -> dict[str, Overall]:
-    clusters = {}
-    for name in results[0].servers:
-        if name != REDIS:
-            shares = [(result.servers[name].share, result.title) for result in results]
-            clusters[name] = Overall(geometric_mean(share for share, _ in shares), *min(shares))
-    return clusters
+    """Each cluster beside one Redis, and those of three nodes also beside three."""
+    comparisons = {}
+    for name in clusters_of(results):
+        comparisons[name] = [(result.servers[name].share, result.title) for result in results]
+        if results[0].servers[name].shares_of_three:
+            shares = [(median(result.servers[name].shares_of_three), result.title) for result in results]
+            comparisons[f"{name} beside {THREE_REDIS}"] = shares
+    return {
+        name: Overall(geometric_mean(share for share, _ in shares), *min(shares))
+        for name, shares in comparisons.items()
+    }
+
+
+def clusters_of(results: Sequence[Result]) -> list[str]:
+    return [name for name in results[0].servers if name not in (REDIS, THREE_REDIS)]
 
 
 def print_table(results: Sequence[Result], rounds: int) -> None:
-    clusters = overall(results)
-    titles = (title for name in clusters for title in (f"{name}: share", "commits", "CPU us"))
+    titles, clusters = [], clusters_of(results)
+    for name in clusters:
+        of_three = ["of three"] if results[0].servers[name].shares_of_three else []
+        titles += [f"{name}: share", *of_three, "commits", "CPU us"]
     print_header("load", "Redis: requests/s", "CPU us", "generator", *titles)
-    for result in results:
-        redis = result.servers[REDIS]
-        cells = [number(redis.rate), number(redis.processor_us_per_request), f"{100 * redis.generator_cores:.0f} %"]
-        for name in clusters:
-            own = result.servers[name]
-            cells += [with_range(own.shares), number(own.commits_per_request), number(own.processor_us_per_request)]
-        print_row(result.title, *cells)
-    means = (cell for total in clusters.values() for cell in (f"**{number(total.geometric_mean)}**", "", ""))
-    print_row("**geometric mean**", "", "", "", *means)
+    apart = {load.name for load in COLLECTIONS}
+    everyday = [result for result in results if result.name not in apart]
+    print_rows(everyday, everyday, "geometric mean")
+    print_rows(results[len(everyday) :], results, "geometric mean of all")
     print()
-    for name, total in clusters.items():
+    for name, total in overall(results).items():
         print(f"- Weakest load with {name}: {number(total.weakest_share)}, {total.weakest_load}.")
     for result in results:
         if len(result.rounds) < rounds:
             print(f"- The time limit allowed {len(result.rounds)} of {rounds} rounds for {result.title}.")
 
 
+def print_rows(results: Sequence[Result], averaged: Sequence[Result], title_of_mean: str) -> None:
+    if not results:
+        return
+    for result in results:
+        redis = result.servers[REDIS]
+        cells = [number(redis.rate), number(redis.processor_us_per_request), f"{100 * redis.generator_cores:.0f} %"]
+        for own in (result.servers[name] for name in clusters_of(results)):
+            cells += [with_range(own.shares), *([number(median(own.shares_of_three))] if own.shares_of_three else [])]
+            cells += [number(own.commits_per_request), number(own.processor_us_per_request)]
+        print_row(result.title, *cells)
+    totals, means = overall(averaged), []
+    for name in clusters_of(results):
+        names = (name, f"{name} beside {THREE_REDIS}")
+        means += [*(f"**{number(totals[name].geometric_mean)}**" for name in names if name in totals), "", ""]
+    print_row(f"**{title_of_mean}**", "", "", "", *means)
+
+
 def print_latencies(results: Sequence[Result]) -> None:
-    clusters = overall(results)
+    clusters = clusters_of(results)
     print_header("load", *(title for name in clusters for title in (f"{name}: requests/s", "median", "p99")))
     for result in results:
         figures = (result.servers[name] for name in clusters)

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 from everyday_loads import Load
 from host import own_processor_seconds, processor_seconds
-from resp import call, fill
+from resp import Client, call, fill
 from servers import Cluster, Redis
 
 # A tiny run says little about the rate, so the next one is at most this many times as large.
@@ -43,13 +43,16 @@ class Runner:
     def __init__(self, server: Cluster | Redis, load: Load, keys: int, seconds: float) -> None:
         self._cluster = server if isinstance(server, Cluster) else None
         self._port = server.one_redis_port if isinstance(server, Cluster) else server.port
-        self._pids = server.process.pids()
+        self._pids = server.process.pids() if isinstance(server, Cluster) else server.pids()
         self._load, self._keys, self._seconds = load, keys, seconds
         self._batches = 1
 
     def warm_up(self) -> None:
         if self._load.filled:
             fill(self._port, range(self._keys))
+        if self._load.preparation:
+            with Client(self._port) as client:
+                client.pipe(map(self._load.preparation, range(self._keys)))
         if self._load.script:
             call(self._port, "SCRIPT", "LOAD", self._load.script)
         # The first run pays for new connections between the nodes, so its length does not end the calibration.

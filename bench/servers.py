@@ -4,7 +4,7 @@ import json
 import shutil
 import urllib.request
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -32,7 +32,7 @@ def http(port: int, path: str, body: bytes | None = None) -> str:
 
 def documented_memory_bytes(groups: Any) -> int:
     """The most memory that a node with these replicas should need."""
-    data_bytes = sum(group["logical_bytes"] for group in groups)
+    data_bytes = sum(group["memory_bytes"] for group in groups)
     return int(MEMORY_PER_DATA_BYTE * data_bytes) + MEMORY_PER_REPLICA_BYTES * len(groups) + MEMORY_OF_PROCESS_BYTES
 
 
@@ -158,6 +158,10 @@ class Redis(NamedTuple):
     process: Daemon
     directory: Path
     port: int
+    replicas: Sequence[Daemon] = ()
+
+    def pids(self) -> list[int]:
+        return [pid for process in (self.process, *self.replicas) for pid in process.pids()]
 
 
 @contextmanager
@@ -168,3 +172,21 @@ def redis_server(port: int, parent: str | None, settings: Sequence[object] = DUR
         with daemon(command, directory / "redis.log", [port]) as process:
             process.wait_for_log("Ready to accept connections")
             yield Redis(process, directory, port)
+
+
+@contextmanager
+def three_redis(port: int, parent: str | None) -> Iterator[Redis]:
+    """A Redis and two replicas on the next ports. All sync each write, but the master does not wait for the others."""
+    with ExitStack() as stack:
+        master = stack.enter_context(redis_server(port, parent, [*DURABLE, "--repl-diskless-sync-delay", 0]))
+        following = [*DURABLE, "--replicaof", "127.0.0.1", port]
+        replicas = [stack.enter_context(redis_server(port + number, parent, following)).process for number in (1, 2)]
+        for replica in replicas:
+            replica.wait_for_log("Background AOF rewrite finished successfully")
+        yield master._replace(replicas=replicas)
+
+
+def describe_build(binary: str) -> str:
+    """The version, and the last line of the help if that names the build."""
+    version, last_line = run(binary, "--version").strip(), run(binary, "--help").splitlines()[-1]
+    return f"{version} ({last_line.removeprefix('Build: ')} build)" if last_line.startswith("Build: ") else version

@@ -3,7 +3,7 @@
 import unittest
 
 from alternation import Round
-from everyday_report import REDIS, Result, overall, summarise
+from everyday_report import ONE_NODE, REDIS, THREE_REDIS, Result, overall, summarise
 from everyday_runs import GROWTH_MAX, Run, next_batches
 
 
@@ -24,6 +24,13 @@ class EverydayTest(unittest.TestCase):
         total = overall([result("fast", (100, 100)), result("slow", (100, 1))])["ours"]
         self.assertAlmostEqual(total.geometric_mean, 0.1)
         self.assertEqual((total.weakest_share, total.weakest_load), (0.01, "slow"))
+
+    def test_only_three_nodes_are_compared_with_three_redis(self) -> None:
+        rates = {REDIS: 100, THREE_REDIS: 50, "ours": 40, ONE_NODE: 110}
+        rounds = [Round({name: Run(rate, 1, 0, 1, 0) for name, rate in rates.items()}, 0)]
+        totals = overall([Result("load", "load", summarise(rounds), rounds)])
+        shares = {name: total.weakest_share for name, total in totals.items()}
+        self.assertEqual(shares, {"ours": 0.4, "ours beside three Redis": 0.8, ONE_NODE: 1.1})
 
     def test_runs_follow_the_rate_within_bounds(self) -> None:
         self.assertEqual(next_batches(100, 4, 1), 25)
