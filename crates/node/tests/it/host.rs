@@ -73,6 +73,8 @@ pub(crate) struct Bench {
     /// Frames on their way.
     network: VecDeque<(NodeId, NodeId, Link, Vec<Bytes>)>,
     cut: Vec<(NodeId, NodeId)>,
+    /// The hints in frames do not arrive.
+    loses_hints: bool,
     /// Nodes whose disks do not answer.
     stalled: Vec<NodeId>,
     /// Nodes whose next segments are not made.
@@ -280,6 +282,7 @@ impl Bench {
             hosts: BTreeMap::new(),
             network: VecDeque::new(),
             cut: Vec::new(),
+            loses_hints: false,
             stalled: Vec::new(),
             unready: Vec::new(),
             wall: 1_000_000,
@@ -533,7 +536,13 @@ impl Bench {
         if self.cut.contains(&(from, to)) || self.hosts[&to].node.is_none() {
             return None;
         }
-        let frame = Bytes::from(pieces.concat()).slice(4..);
+        let mut frame = Bytes::from(pieces.concat()).slice(peer::PREFIX_BYTES..);
+        if self.loses_hints {
+            let (header, mut messages) = peer::decode(&frame).expect("a frame");
+            messages.retain(|message| !matches!(message, PeerMessage::Hint(_)));
+            let pieces = peer::encode(&header, &messages);
+            frame = Bytes::from(pieces.concat()).slice(peer::PREFIX_BYTES..);
+        }
         self.event(to, Event::Peer { from, frame });
         Some(to)
     }

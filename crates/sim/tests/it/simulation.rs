@@ -250,11 +250,6 @@ fn each_rule_of_tracking_is_needed() {
 }
 
 #[test]
-fn primaries_that_disagree_on_the_coldest_keys_still_evict() {
-    is_caught(Bug::StalledEvictionWaits, 67);
-}
-
-#[test]
 fn replicas_catch_up_and_moves_end_while_the_writers_never_stop() {
     on_seeds(4, |seed| {
         let report = run(Options::draw(seed).about_healing(), false);

@@ -144,3 +144,42 @@ fn a_full_cache_evicts_right_after_a_restart() {
     assert!(right.contains("c: +OK\n"), "{right}");
     assert!(wrong.contains("c: -OOM"), "{wrong}");
 }
+
+/// Each primary knows only of its own reads, so it takes the other shard's keys for the coldest.
+#[test]
+fn primaries_that_disagree_on_the_coldest_keys_still_evict() {
+    let keeps_limit = both_ways(Bug::StalledEvictionWaits, |mut bench| {
+        bench.policies.default = "allkeys-lru".parse().expect("a policy");
+        (bench.program, bench.memory) = (LEVEL_MAX, Some(100_000));
+        bench.second_shard = Some(slot_of(b"b"));
+        bench.make(3);
+        bench.tick(300);
+        for (group, to) in [(GROUP, Some(NODES[0])), (GroupId(2), Some(NODES[1]))] {
+            for id in NODES {
+                bench.event(id, Event::Control(Control::Transfer { group, to }));
+            }
+        }
+        bench.tick(30);
+        bench.loses_hints = true;
+        let names = |tag| (0..40).map(move |number| format!("{{{tag}}}{number}"));
+        let shards = [(NODES[0], "a"), (NODES[1], "b")];
+        for (id, tag) in shards {
+            for name in names(tag) {
+                bench.exchange(tag, id, &format!("SETRANGE {name} 1000 x"));
+            }
+        }
+        let read_for_two_seconds = |bench: &mut Bench| {
+            for (id, tag) in (0..20).flat_map(|_| shards) {
+                let reads = Vec::from_iter(names(tag).map(|name| format!("STRLEN {name}")));
+                bench.exchange(tag, id, &reads.join("; "));
+                bench.tick(5);
+            }
+        };
+        read_for_two_seconds(&mut bench);
+        bench.exchange("c", NODES[0], "SETRANGE {a}large 17000 x");
+        read_for_two_seconds(&mut bench);
+        let groups = bench.status_of(NODES[0]).groups;
+        groups.iter().map(|group| group.memory_bytes).sum::<u64>() <= 100_000
+    });
+    assert_eq!(keeps_limit, [true, false]);
+}
