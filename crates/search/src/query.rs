@@ -10,7 +10,7 @@ mod probe;
 mod score;
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::ops::RangeInclusive;
 
@@ -46,13 +46,15 @@ pub(crate) enum Node {
     Weighted(f64, Box<Node>),
     /// A position in [`Query::terms`].
     Text(usize),
-    Tag(FieldId, Pattern),
+    /// Any of these tags. Programs list thousands of ids.
+    Tags(FieldId, BTreeSet<Vec<u8>>),
+    TagPattern(FieldId, Pattern),
     Numeric(FieldId, RangeInclusive<f64>),
     Geo(FieldId, Circle),
     Missing(FieldId),
     /// A position in [`Query::probes`].
     VectorRange(usize),
-    Key(Vec<u8>),
+    Keys(BTreeSet<Vec<u8>>),
 }
 
 /// A condition on the words, or on the stems, of some text fields.

@@ -82,7 +82,11 @@ impl Planner<'_> {
                         .map(|field| self.pattern(class(*field), &term.pattern)),
                 )
             }
-            Node::Tag(field, pattern) => self.pattern(Class::Value(*field), pattern),
+            Node::Tags(field, tags) => Lookup::union(
+                tags.iter()
+                    .map(|tag| self.term(&Class::Value(*field).term(tag))),
+            ),
+            Node::TagPattern(field, pattern) => self.pattern(Class::Value(*field), pattern),
             Node::Numeric(_, range) if range.is_empty() => Lookup::of(None),
             Node::Numeric(field, range) => {
                 let [low, high] =
@@ -101,7 +105,9 @@ impl Planner<'_> {
             Node::Missing(field) => self.class(Class::Missing(*field)),
             Node::VectorRange(_) => self.class(Class::Valid).exact_if(false),
             // A document that has failed has a key too.
-            Node::Key(key) => self.term(&Term::of_key(key)).exact_if(false),
+            Node::Keys(keys) => {
+                Lookup::union(keys.iter().map(|key| self.term(&Term::of_key(key)))).exact_if(false)
+            }
         }
     }
 

@@ -113,9 +113,8 @@ impl<'a> Arguments<'a> {
             "INKEYS" => {
                 let keys = words.counted(option)?.rest();
                 check_limit(keys.len(), CLAUSES_MAX, "keys in INKEYS")?;
-                self.filters.push(Node::Or(
-                    keys.iter().map(|key| Node::Key(key.to_vec())).collect(),
-                ));
+                self.filters
+                    .push(Node::Keys(keys.iter().map(|key| key.to_vec()).collect()));
             }
             _ => return Err(Error::unsupported("argument", option)),
         }

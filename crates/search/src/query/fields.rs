@@ -1,5 +1,6 @@
 //! The conditions on one field that contain no further query: tags, numbers, places, and patterns.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use super::{Node, Parameters};
@@ -17,7 +18,7 @@ pub(super) fn tags(
     scanner: &mut Scanner<'_>,
     field: Option<KnownField<'_>>,
     parameters: &Parameters<'_>,
-) -> Result<Vec<Node>> {
+) -> Result<Vec<Pattern>> {
     let fold_case = |tag: &[u8]| field.map_or_else(Vec::new, |(_, field)| field.fold_case(tag));
     let mut tags = Vec::new();
     loop {
@@ -30,18 +31,30 @@ pub(super) fn tags(
             Pattern::Exact(tag) => Pattern::Exact(tag.trim_ascii().to_vec()),
             pattern => pattern,
         };
-        if let Some((id, field)) = field {
+        if let Some((_, field)) = field {
             expect_type(field, FieldType::Tag)?;
             if matches!(&pattern, Pattern::Exact(tag) if tag.is_empty()) {
                 check_empty([field].into_iter())?;
             }
-            tags.push(Node::Tag(id, pattern));
+            tags.push(pattern);
             check_limit(tags.len(), CLAUSES_MAX, "tags in a query")?;
         }
         if !scanner.accept("|") {
             return scanner.expect("}").map(|()| tags);
         }
     }
+}
+
+pub(super) fn any_tag(field: FieldId, patterns: Vec<Pattern>) -> Node {
+    let (mut exact, mut nodes) = (BTreeSet::new(), Vec::new());
+    for pattern in patterns {
+        match pattern {
+            Pattern::Exact(tag) => _ = exact.insert(tag),
+            pattern => nodes.push(Node::TagPattern(field, pattern)),
+        }
+    }
+    nodes.push(Node::Tags(field, exact));
+    Node::Or(nodes)
 }
 
 /// Parses `w'pattern'`, or a word, a quoted string or a parameter with optional stars around it.

@@ -117,7 +117,11 @@ impl<'a> Matcher<'a> {
             Node::Not(child) => !self.matches(child),
             Node::Weighted(_, child) => self.matches(child),
             Node::Text(term) => self.occurrences(*term).next().is_some(),
-            Node::Tag(field, pattern) => self
+            Node::Tags(field, wanted) => self
+                .read(*field, (wanted.len() + 1).ilog2() as usize)
+                .tags()
+                .any(|tag| wanted.contains(tag)),
+            Node::TagPattern(field, pattern) => self
                 .read(*field, pattern.passes())
                 .tags()
                 .any(|tag| pattern.matches(tag)),
@@ -131,7 +135,7 @@ impl<'a> Matcher<'a> {
                 .any(|point| circle.contains(point)),
             Node::Missing(field) => self.read(*field, 0).is_missing(),
             Node::VectorRange(probe) => self.distance(*probe).is_some(),
-            Node::Key(key) => self.document.key() == key,
+            Node::Keys(keys) => keys.contains(self.document.key()),
         }
     }
 

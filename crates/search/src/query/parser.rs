@@ -147,7 +147,7 @@ impl<'a> Parser<'a> {
         let node = if self.scanner.accept_all(&[":", "{"]) {
             let tags = fields::tags(&mut self.scanner, schema, parameters)?;
             self.count(tags.len())?;
-            Node::Or(tags)
+            field.map_or(Node::Nothing, |field| fields::any_tag(field, tags))
         } else if self.scanner.accept_all(&[":", "["]) {
             let words = fields::bracket(&mut self.scanner)?;
             match schema {

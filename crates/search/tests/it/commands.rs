@@ -238,3 +238,18 @@ fn definitions_survive_info_and_alter() {
         }
     });
 }
+
+#[test]
+fn thousands_of_tags_meet_a_document_with_thousands() {
+    let ids = |from: u32, separator: &str| {
+        Vec::from_iter((from..from + 10_000).map(|id| format!("reader{id}"))).join(separator)
+    };
+    let indexed = Indexed::new(
+        "SCHEMA g TAG",
+        [9_999, 10_000].map(|from| format!("g={}", ids(from, ","))),
+    );
+    assert_eq!(
+        indexed.run(&format!("SEARCH @g:{{{}}} NOCONTENT", ids(0, "|"))),
+        "1 1"
+    );
+}
