@@ -22,10 +22,12 @@ pub struct Answer {
     format: Format,
     /// The reply of FT.INFO, which has no rows.
     report: Option<Box<Report>>,
+    /// The rows by vector of FT.HYBRID with WITHCURSOR.
+    second_list: Option<Box<Table>>,
     elapsed_ms: f64,
 }
 
-/// The rows of FT.AGGREGATE with WITHCURSOR that the client has yet to read.
+/// The rows of a search with WITHCURSOR that the client has yet to read.
 #[derive(Debug)]
 pub struct Cursor {
     rows: VecDeque<Row>,
@@ -52,6 +54,7 @@ impl Answer {
             layout: Layout { columns, total },
             format,
             report: None,
+            second_list: None,
             elapsed_ms: ELAPSED_MS_MIN,
         }
     }
@@ -60,6 +63,13 @@ impl Answer {
         Self {
             report: Some(report.into()),
             ..Self::of_table(Table::of(Vec::new()), Vec::new(), Format::Info)
+        }
+    }
+
+    pub(crate) fn with_second_list(self, list: Option<Table>) -> Self {
+        Self {
+            second_list: list.map(Box::new),
+            ..self
         }
     }
 
@@ -73,18 +83,22 @@ impl Answer {
         self.rows.iter().map(|row| &row.key[..])
     }
 
-    /// The cursor, if the client asked for one; its first read is then the reply. Otherwise the answer.
-    pub fn into_cursor(self) -> Result<Cursor, Self> {
-        let Format::Aggregate(Some(options)) = self.format else {
+    /// The cursor, if the client asked for one, and for FT.HYBRID that of the vectors too. Otherwise the answer.
+    pub fn into_cursors(self) -> Result<(Cursor, Option<Cursor>), Self> {
+        let (Format::Aggregate(Some(options)) | Format::Hybrid(Some(options))) = self.format else {
             return Err(self);
         };
-        let memory_bytes = self.rows.iter().map(Row::memory_bytes).sum();
-        Ok(Cursor {
-            rows: self.rows.into(),
-            layout: self.layout,
+        let cursor = |rows: Vec<Row>, total| Cursor {
+            memory_bytes: rows.iter().map(Row::memory_bytes).sum(),
+            rows: rows.into(),
+            layout: Layout {
+                columns: self.layout.columns.clone(),
+                total,
+            },
             options,
-            memory_bytes,
-        })
+        };
+        let second = self.second_list.map(|list| cursor(list.rows, list.total));
+        Ok((cursor(self.rows, self.layout.total), second))
     }
 
     /// Writes the reply in the shape of `replies.version()`.
@@ -92,7 +106,7 @@ impl Answer {
         match self.format {
             Format::Search(format) => self.layout.reply_rows(&self.rows, Some(format), replies),
             Format::Aggregate(_) => self.layout.reply_rows(&self.rows, None, replies),
-            Format::Hybrid => self.reply_hybrid(replies),
+            Format::Hybrid(_) => self.reply_hybrid(replies),
             Format::Info => self.report.iter().for_each(|report| report.reply(replies)),
             Format::TagValues => {
                 replies.set(self.rows.len());

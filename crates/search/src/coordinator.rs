@@ -78,17 +78,13 @@ impl Coordinator {
                 counts.statistics.encode(&mut self.request);
                 Ok(Next::Again)
             }
-            (None, format) => {
-                let table = self
-                    .merged()
-                    .pass_through(mem::take(&mut self.plan.pipeline.stages))?;
-                let columns = mem::take(&mut self.plan.pipeline.output);
-                Ok(Next::Done(Answer::of_table(table, columns, format)))
-            }
+            (None, _) => self.answer().map(Next::Done),
         }
     }
 
-    fn merged(&mut self) -> Table {
+    fn answer(&mut self) -> Result<Answer> {
+        let stages = mem::take(&mut self.plan.pipeline.stages);
+        let (columns, format) = (mem::take(&mut self.plan.pipeline.output), self.plan.format);
         let mut tables = self
             .plan
             .branches
@@ -98,9 +94,17 @@ impl Coordinator {
                 Some(_) => Table::of(branch.stage.into_table().rows),
                 None => branch.stage.into_table(),
             });
-        match self.plan.fusion {
-            Some(fusion) => fusion.fuse(tables),
-            None => tables.next().expect("no round after the answer"),
-        }
+        let (table, by_vector) = match (self.plan.fusion, format) {
+            (Some(fusion), Format::Hybrid(Some(_))) => {
+                let [by_text, by_vector] = fusion.keep_apart(tables);
+                (by_text, Some(by_vector.pass_through(stages.clone())?))
+            }
+            (Some(fusion), _) => (fusion.fuse(tables), None),
+            (None, _) => (tables.next().expect("no round after the answer"), None),
+        };
+        Ok(
+            Answer::of_table(table.pass_through(stages)?, columns, format)
+                .with_second_list(by_vector),
+        )
     }
 }

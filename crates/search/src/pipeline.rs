@@ -51,20 +51,20 @@ pub(crate) enum Clause<'a> {
     },
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum Step {
     /// Fills a column.
     Apply(Expression, usize),
     Filter(Expression),
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum Sink {
     Top(TopRows),
     Groups(Groups),
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Stage {
     steps: Vec<Step>,
     sink: Sink,

@@ -11,9 +11,11 @@ mod hybrid;
 mod options;
 mod search;
 
+use std::num::NonZeroUsize;
+
 use crate::definition::{Definition, FieldType};
 use crate::error::{Error, Result, check_limit};
-use crate::limits::{KEYS_MAX, REQUEST_BYTES_MAX};
+use crate::limits::{CURSOR_IDLE_MS_MAX, KEYS_MAX, REQUEST_BYTES_MAX};
 use crate::pipeline::{Builder, GroupClause, Pipeline, SortKey, Source, Stage};
 use crate::query::{Query, Scorer, Statistics};
 use crate::syntax::Words;
@@ -65,7 +67,7 @@ pub(crate) struct Branch {
 pub(crate) enum Format {
     Search(SearchFormat),
     Aggregate(Option<CursorOptions>),
-    Hybrid,
+    Hybrid(Option<CursorOptions>),
     TagValues,
     Info,
     Keys,
@@ -95,6 +97,27 @@ impl Command {
         Self::Info,
         Self::Keys,
     ];
+}
+
+impl CursorOptions {
+    const DEFAULT: Self = Self {
+        count: 1000,
+        max_idle_ms: CURSOR_IDLE_MS_MAX,
+    };
+
+    /// Takes WITHCURSOR or one of its options. Returns `false` for any other.
+    fn accept(cursor: &mut Option<Self>, option: &str, words: &mut Words<'_>) -> Result<bool> {
+        match (option, cursor.as_mut()) {
+            ("WITHCURSOR", _) => *cursor = Some(Self::DEFAULT),
+            ("COUNT", Some(cursor)) => cursor.count = words.integer::<NonZeroUsize>(option)?.get(),
+            ("MAXIDLE", Some(cursor)) => {
+                // redis-py sends a fraction.
+                cursor.max_idle_ms = (words.magnitude(option)? as u64).clamp(1, CURSOR_IDLE_MS_MAX);
+            }
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
 }
 
 impl Plan {

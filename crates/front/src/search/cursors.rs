@@ -1,4 +1,4 @@
-//! The unread rows of FT.AGGREGATE with WITHCURSOR. They stay at the front end that ran the query.
+//! The unread rows of searches with WITHCURSOR. They stay at the front end that ran the query.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,39 +39,50 @@ impl Cursors {
         }
     }
 
-    /// Replies with the first rows, and keeps the others.
+    /// Replies with the first rows of one cursor, or with the ids of the two cursors of FT.HYBRID.
     pub(super) fn open(
         &mut self,
         cx: &mut Context,
         asked: Asked,
-        cursor: Cursor,
-        index: Arc<Definition>,
+        (first, second): (Cursor, Option<Cursor>),
+        index: &Arc<Definition>,
     ) -> Done {
-        let held: usize = self
+        let all = self
             .open
             .values()
-            .map(|open| open.cursor.memory_bytes())
-            .sum();
-        if self.open.len() >= CURSORS_MAX || held + cursor.memory_bytes() > CURSORS_BYTES_MAX {
+            .map(|open| &open.cursor)
+            .chain([&first])
+            .chain(&second);
+        if all.clone().count() > CURSORS_MAX
+            || all.map(Cursor::memory_bytes).sum::<usize>() > CURSORS_BYTES_MAX
+        {
             return Err(TOO_MANY.into());
         }
+        let first = self.add(cx, first, index);
+        match second.map(|cursor| self.add(cx, cursor, index)) {
+            None => self.read(cx, asked, first, None),
+            Some(second) => cx.clients.reply(asked, |replies| {
+                replies.map(2);
+                for (name, id) in [("SEARCH", first), ("VSIM", second)] {
+                    replies.simple(name);
+                    replies.integer(id as i64);
+                }
+            }),
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, cx: &Context, cursor: Cursor, index: &Arc<Definition>) -> u64 {
         self.seed = Prng::new(self.seed).next_u64();
         // JavaScript has 53 bits for it.
         let id = 1 + (self.seed >> 12);
-        self.read(
-            cx,
-            asked,
-            (
-                id,
-                Open {
-                    cursor,
-                    index,
-                    end_tick: 0,
-                },
-            ),
-            None,
-        );
-        Ok(())
+        let open = Open {
+            end_tick: end_tick(cx, &cursor),
+            cursor,
+            index: Arc::clone(index),
+        };
+        self.open.insert(id, open);
+        id
     }
 
     /// FT.CURSOR.
@@ -100,29 +111,30 @@ impl Cursors {
             index,
             false,
         )?;
-        match self.open.remove_entry(&id).filter(|_| reads) {
-            Some(open) => self.read(cx, call.asked, open, count),
-            None => cx.clients.reply(call.asked, |replies| replies.ok()),
+        if reads {
+            self.read(cx, call.asked, id, count);
+        } else {
+            self.open.remove(&id);
+            cx.clients.reply(call.asked, |replies| replies.ok());
         }
         Ok(())
     }
 
-    fn read(
-        &mut self,
-        cx: &mut Context,
-        asked: Asked,
-        (id, mut open): (u64, Open),
-        count: Option<usize>,
-    ) {
+    fn read(&mut self, cx: &mut Context, asked: Asked, id: u64, count: Option<usize>) {
+        let open = self.open.get_mut(&id).expect("an open cursor");
         cx.clients
             .reply(asked, |replies| open.cursor.read(count, id, replies));
-        open.end_tick = cx.env.now_tick + open.cursor.max_idle_ms().div_ceil(cx.env.config.tick_ms);
-        if !open.cursor.is_done() {
-            self.open.insert(id, open);
+        open.end_tick = end_tick(cx, &open.cursor);
+        if open.cursor.is_done() {
+            self.open.remove(&id);
         }
     }
 
     pub(super) fn expire(&mut self, now_tick: u64) {
         self.open.retain(|_, open| now_tick <= open.end_tick);
     }
+}
+
+fn end_tick(cx: &Context, cursor: &Cursor) -> u64 {
+    cx.env.now_tick + cursor.max_idle_ms().div_ceil(cx.env.config.tick_ms)
 }

@@ -308,10 +308,8 @@ impl Searches {
         index: &Arc<Definition>,
     ) -> Done {
         answer.set_elapsed_ms(order.elapsed_ms(cx) as f64);
-        match answer.into_cursor() {
-            Ok(cursor) => self
-                .cursors
-                .open(cx, order.asked, cursor, Arc::clone(index))?,
+        match answer.into_cursors() {
+            Ok(cursors) => self.cursors.open(cx, order.asked, cursors, index)?,
             Err(answer) => cx
                 .clients
                 .reply(order.asked, |replies| answer.reply(replies)),

@@ -1,34 +1,20 @@
 //! FT.AGGREGATE: the client spells the pipeline out.
 
-use std::num::NonZeroUsize;
-
 use super::{CursorOptions, Format, Options, Plan, add_distances};
 use crate::definition::Definition;
 use crate::error::Result;
-use crate::limits::CURSOR_IDLE_MS_MAX;
 use crate::pipeline::{Builder, Clause, Source};
 use crate::query::Scorer;
 use crate::syntax::Words;
-
-const DEFAULT_CURSOR: CursorOptions = CursorOptions {
-    count: 1000,
-    max_idle_ms: CURSOR_IDLE_MS_MAX,
-};
 
 pub(super) fn plan(mut words: Words<'_>, definition: &Definition) -> Result<Plan> {
     let text = words.value("FT.AGGREGATE")?;
     let (mut options, mut clauses) = (Options::new(1), Vec::new());
     let (mut adds_scores, mut cursor) = (false, None);
     while let Some(option) = words.keyword() {
-        match (option.as_str(), &mut cursor) {
-            ("ADDSCORES", _) => adds_scores = true,
-            ("WITHCURSOR", _) => cursor = Some(DEFAULT_CURSOR),
-            ("COUNT", Some(cursor)) => cursor.count = words.integer::<NonZeroUsize>(&option)?.get(),
-            ("MAXIDLE", Some(cursor)) => {
-                // redis-py sends a fraction.
-                cursor.max_idle_ms =
-                    (words.magnitude(&option)? as u64).clamp(1, CURSOR_IDLE_MS_MAX);
-            }
+        match option.as_str() {
+            "ADDSCORES" => adds_scores = true,
+            _ if CursorOptions::accept(&mut cursor, &option, &mut words)? => {}
             _ if options.accept(&option, &mut words)? => {}
             _ => clauses.push(Clause::parse(&option, &mut words)?),
         }

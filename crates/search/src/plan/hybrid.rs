@@ -1,13 +1,13 @@
 //! FT.HYBRID: the best rows of a text search and of a vector search, fused into one ranking.
 //!
 //! Each list is merged over all shards before the fusion, so ranks are those of the whole index. RRF is
-//! reciprocal rank fusion (Cormack, Clarke and Büttcher, 2009).
+//! reciprocal rank fusion (Cormack, Clarke and Büttcher, 2009). With WITHCURSOR the lists stay apart.
 
 use std::collections::BTreeMap;
 
 use kvorum_vectors::Metric;
 
-use super::{Branch, DEFAULT_LIMIT, Format, Options, Plan};
+use super::{Branch, CursorOptions, DEFAULT_LIMIT, Format, Options, Plan};
 use crate::definition::Definition;
 use crate::error::{Error, Result};
 use crate::pipeline::{Builder, Clause, Sort, SortKey, Source, Stage, Table, property_name};
@@ -66,10 +66,13 @@ pub(super) fn plan(mut words: Words<'_>, definition: &Definition) -> Result<Plan
     }
     let mut vector = VectorClause::parse(&mut words)?;
     let combine = CombineClause::parse(&mut words)?;
-    let mut clauses = Vec::new();
+    let (mut clauses, mut cursor) = (Vec::new(), None);
     while let Some(option) = words.keyword() {
         // NOSORT allows any order, also the sorted one.
-        if option != "NOSORT" && !options.accept(&option, &mut words)? {
+        if option != "NOSORT"
+            && !CursorOptions::accept(&mut cursor, &option, &mut words)?
+            && !options.accept(&option, &mut words)?
+        {
             clauses.push(Clause::parse(&option, &mut words)?);
         }
     }
@@ -85,9 +88,10 @@ pub(super) fn plan(mut words: Words<'_>, definition: &Definition) -> Result<Plan
     )?;
     builder.sort(Sort::by([SortKey::descending(FUSED_SCORE)]));
     options.add_steps(&clauses, &mut builder)?;
-    if !clauses
-        .iter()
-        .any(|clause| matches!(clause, Clause::Limit { .. }))
+    if cursor.is_none()
+        && !clauses
+            .iter()
+            .any(|clause| matches!(clause, Clause::Limit { .. }))
     {
         builder.limit(0, DEFAULT_LIMIT);
     }
@@ -107,7 +111,7 @@ pub(super) fn plan(mut words: Words<'_>, definition: &Definition) -> Result<Plan
         ..Plan::of_branches(
             vec![by_text, by_vector],
             builder.build(),
-            Format::Hybrid,
+            Format::Hybrid(cursor),
             &options,
         )
     })
@@ -235,12 +239,7 @@ impl Fusion {
         let mut fused: BTreeMap<Vec<u8>, Row> = BTreeMap::new();
         for (column, list) in [TEXT_SCORE, VECTOR_SCORE].into_iter().zip(lists) {
             for row in list.rows {
-                let value = row.values[column].to_number().unwrap_or(0.0);
-                let score = if column == VECTOR_SCORE {
-                    self.similarity(value)
-                } else {
-                    value
-                };
+                let score = self.score(&row, column);
                 let share = match self.method {
                     Method::ReciprocalRank { constant } => 1.0 / (constant + (row.rank + 1) as f64),
                     Method::Linear(weights) => weights[column] * score,
@@ -255,6 +254,27 @@ impl Fusion {
             }
         }
         Table::of(fused.into_values().collect())
+    }
+
+    /// Gives the rows of both lists their own scores in place of fused ones.
+    pub(crate) fn keep_apart(self, mut lists: impl Iterator<Item = Table>) -> [Table; 2] {
+        [TEXT_SCORE, VECTOR_SCORE].map(|column| {
+            let mut rows = lists.next().expect("two lists").rows;
+            for row in &mut rows {
+                let score = self.score(row, column);
+                (row.values[column], row.values[FUSED_SCORE]) = (score.into(), score.into());
+            }
+            Table::of(rows)
+        })
+    }
+
+    fn score(self, row: &Row, column: usize) -> f64 {
+        let value = row.values[column].to_number().unwrap_or(0.0);
+        if column == VECTOR_SCORE {
+            self.similarity(value)
+        } else {
+            value
+        }
     }
 
     fn similarity(self, distance: f64) -> f64 {

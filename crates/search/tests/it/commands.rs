@@ -184,10 +184,10 @@ fn keys_and_fields_live_until_their_deadline() {
 
 #[test]
 fn a_cursor_pages_through_the_rows() {
-    let mut cursor = shop()
+    let (mut cursor, _) = shop()
         .answer("AGGREGATE * LOAD 1 n WITHCURSOR COUNT 2 MAXIDLE 50")
         .unwrap()
-        .into_cursor()
+        .into_cursors()
         .unwrap();
     let mut read = || {
         render(&encode(Version::Resp2, |replies| {

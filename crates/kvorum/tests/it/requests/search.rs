@@ -211,3 +211,34 @@ fn a_graph_has_a_file_that_may_be_damaged_and_goes_with_its_index() {
     ask("FT.DROPINDEX near");
     wait_for("the files to go", || files().is_empty().then_some(()));
 }
+
+#[test]
+fn a_hybrid_search_has_a_cursor_for_each_list() {
+    let dir = TempDir::new();
+    let nodes = cluster_of(&dir, 1, 2, |_| Vec::new(), &[]);
+    wait_for_newest_level(&nodes);
+    let client = &mut Client::connect(nodes[0].redis_port()).unwrap();
+    say(
+        client,
+        "FT.CREATE i SCHEMA t TEXT v VECTOR FLAT 6 TYPE UINT8 DIM 1 DISTANCE_METRIC L2",
+    );
+    say(client, "HSET near t red v a");
+    say(client, "HSET far t blue v b");
+    let reply = say(
+        client,
+        "FT.HYBRID i SEARCH blue SCORER DISMAX VSIM @v a WITHCURSOR COUNT 1",
+    );
+    let ["SEARCH", by_text, "VSIM", by_vector] =
+        Vec::from_iter(reply.trim_matches(['[', ']']).split(' '))[..]
+    else {
+        panic!("{reply}");
+    };
+    let mut read = |id| say(client, &format!("FT.CURSOR READ i {id}"));
+    assert_eq!(
+        read(by_vector),
+        format!("[[2 [__score 1 __key near]] {by_vector}]")
+    );
+    assert_eq!(read(by_text), "[[1 [__score 1 __key far]] 0]");
+    assert_eq!(read(by_vector), "[[2 [__score 0.5 __key far]] 0]");
+    assert!(read(by_vector).contains("Cursor not found"));
+}
