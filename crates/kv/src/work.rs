@@ -42,6 +42,7 @@ pub trait Work: Debug + Send {
     }
 
     /// How many bytes it has in memory at most, those included that others would have freed by then.
+    /// A read that cannot know that in advance reports what it has now.
     fn bytes(&self) -> u64 {
         0
     }

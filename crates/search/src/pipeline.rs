@@ -281,6 +281,13 @@ impl Stage {
         }
     }
 
+    pub(crate) fn memory_bytes(&self) -> usize {
+        match &self.sink {
+            Sink::Top(top) => top.memory_bytes(),
+            Sink::Groups(groups) => groups.memory_bytes(),
+        }
+    }
+
     /// Counts rows that the sink would not keep.
     pub(crate) fn skip(&mut self, rows: u64) {
         self.count += rows;

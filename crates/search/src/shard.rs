@@ -128,6 +128,14 @@ impl ShardSearch {
         self.spent_units
     }
 
+    /// The memory of the rows or groups that are being collected, or are encoded.
+    pub fn memory_bytes(&self) -> usize {
+        match &self.task {
+            Task::Count(_) => 0,
+            Task::Select(_, selections) => selections.iter().map(Selection::memory_bytes).sum(),
+        }
+    }
+
     /// The partial result for [`Coordinator::add`](crate::Coordinator::add).
     pub fn finish(self) -> Result<Vec<u8>> {
         assert!(self.outcome?, "the search has steps left");

@@ -10,6 +10,7 @@
 //!   long reads. Replies leave in request order, so it loses nothing, and a client that sends a thousand
 //!   reads delays no other client.
 //! - A read in the log cannot wait, since later commands may change its data. Without room it is refused.
+//! - A search grows while it runs. Beyond the memory limit, only the largest read and the small ones go on.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -26,6 +27,9 @@ const TOO_MANY: &str = "TRYAGAIN too many long reads are on their way here; noth
 
 /// The share of a turn's work units for beginning reads. Reads in progress get the rest.
 const BEGIN_UNITS_PER_TURN: u64 = WORK_UNITS_PER_TURN / 2;
+
+/// A read with no more memory than this never waits for memory.
+const SMALL_READ_BYTES: u64 = LONG_READS_BYTES_MAX / LONG_READS_MAX as u64;
 
 const _: () = assert!(KEYS_REPLY_BYTES_MAX as u64 <= LONG_READS_BYTES_MAX);
 const _: () = assert!(SHORT_READ_UNITS < READ_UNITS_AT_ONCE);
@@ -95,7 +99,8 @@ impl LongReads {
     /// Whether another read fits the limits. A lone read always does.
     fn has_room(&self, work: &dyn Work) -> bool {
         let bytes = self.bytes.saturating_add(work.bytes());
-        self.is_empty() || self.count < LONG_READS_MAX && bytes <= LONG_READS_BYTES_MAX
+        let fits = bytes <= LONG_READS_BYTES_MAX || work.bytes() <= SMALL_READ_BYTES;
+        self.is_empty() || self.count < LONG_READS_MAX && fits
     }
 
     /// Whether a read that is able to wait should begin now.
@@ -111,10 +116,9 @@ impl LongReads {
     pub(crate) fn go_on(&mut self, front: &mut Front) {
         let spent = std::mem::take(&mut self.spent).min(BEGIN_UNITS_PER_TURN + READ_UNITS_AT_ONCE);
         let mut left = WORK_UNITS_PER_TURN - spent;
-        let share = (left / self.queues.len().max(1) as u64).max(READ_UNITS_AT_ONCE);
-        let behind = self.queues.range(self.next..);
-        let conns = behind.chain(self.queues.range(..self.next));
-        for conn in conns.map(|(conn, _)| *conn).collect::<Vec<_>>() {
+        let runnable = self.runnable();
+        let share = (left / runnable.len().max(1) as u64).max(READ_UNITS_AT_ONCE);
+        for conn in runnable {
             if left == 0 {
                 self.next = conn;
                 return;
@@ -122,6 +126,22 @@ impl LongReads {
             left = left.saturating_sub(share);
             self.go_on_with(conn, share, front);
         }
+    }
+
+    /// The pipelines that may go on, in the order of this turn.
+    fn runnable(&self) -> Vec<Pipeline> {
+        let all = self
+            .queues
+            .range(self.next..)
+            .chain(self.queues.range(..self.next));
+        let sizes = all.map(|(conn, queue)| (queue[0].bytes, *conn));
+        let (largest, has_room) = (sizes.clone().max(), self.bytes <= LONG_READS_BYTES_MAX);
+        sizes
+            .filter(|&(bytes, conn)| {
+                has_room || bytes <= SMALL_READ_BYTES || Some((bytes, conn)) == largest
+            })
+            .map(|(_, conn)| conn)
+            .collect()
     }
 
     /// Advances one pipeline's reads in order. Drops them if the connection has closed.
@@ -134,6 +154,9 @@ impl LongReads {
             let is_dropped = is_gone && first.work.give_up();
             if !is_dropped {
                 if units == 0 || !first.work.step(units) {
+                    let grown = first.work.bytes().saturating_sub(first.bytes);
+                    first.bytes += grown;
+                    self.bytes += grown;
                     return;
                 }
                 units = units.saturating_sub(first.work.units());
@@ -224,6 +247,7 @@ mod tests {
         all: u64,
         left: u64,
         bytes: u64,
+        bytes_per_unit: u64,
         given: Arc<AtomicU64>,
     }
 
@@ -244,7 +268,7 @@ mod tests {
         }
 
         fn bytes(&self) -> u64 {
-            self.bytes
+            self.bytes + self.bytes_per_unit * (self.all - self.left)
         }
     }
 
@@ -256,6 +280,7 @@ mod tests {
     struct Bench {
         reads: LongReads,
         router: RouterCore,
+        bytes_per_unit: u64,
         given: Arc<AtomicU64>,
     }
 
@@ -264,6 +289,7 @@ mod tests {
             Self {
                 reads: LongReads::default(),
                 router: RouterCore::new(Config::default()),
+                bytes_per_unit: 0,
                 given: Arc::default(),
             }
         }
@@ -295,6 +321,7 @@ mod tests {
                     all,
                     left,
                     bytes,
+                    bytes_per_unit: self.bytes_per_unit,
                     given,
                 }),
                 self.router.front(),
@@ -358,6 +385,24 @@ mod tests {
         // A lone read is always admitted, however large.
         bench.begin((1, 1), 100 * READ_UNITS_AT_ONCE, 2 * LONG_READS_BYTES_MAX);
         assert!(!bench.reads.is_empty());
+    }
+
+    #[test]
+    fn growing_reads_take_turns_beyond_the_limit() {
+        let mut bench = Bench {
+            bytes_per_unit: 4,
+            ..Bench::new()
+        };
+        let (quarter, mut peak) = (LONG_READS_BYTES_MAX / 4, 0);
+        for index in 0..40 {
+            bench.begin((index, 0), quarter / bench.bytes_per_unit, 0);
+        }
+        while !bench.reads.is_empty() {
+            bench.turn();
+            peak = peak.max(bench.reads.bytes);
+        }
+        assert!((4 * quarter..6 * quarter).contains(&peak), "{peak}");
+        assert_eq!((bench.router.status().errors, bench.reads.bytes), (0, 0));
     }
 
     #[test]

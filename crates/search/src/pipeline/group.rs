@@ -120,6 +120,10 @@ impl Groups {
         Ok(units)
     }
 
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.memory_bytes
+    }
+
     /// Moves one group into a partial result. Returns `false` if none is left.
     pub(crate) fn encode_next(&mut self, out: &mut Vec<u8>) -> bool {
         let Some((values, reducers)) = self.groups.pop_first() else {

@@ -108,6 +108,10 @@ impl TopRows {
         (self.sort.keys.is_empty() || self.sort.end == 0).then_some(self.sort.end)
     }
 
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.memory_bytes
+    }
+
     pub(super) fn set_keys(&mut self, keys: Vec<SortKey>) {
         self.sort.keys = keys;
     }

@@ -224,6 +224,10 @@ impl Selection {
         Ok(false)
     }
 
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.collector.stage.memory_bytes() + self.encoded.len()
+    }
+
     pub(super) fn encoded(&self) -> &[u8] {
         &self.encoded
     }

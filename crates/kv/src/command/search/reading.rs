@@ -204,6 +204,13 @@ impl Work for Reading {
         BEGIN_UNITS
     }
 
+    fn bytes(&self) -> u64 {
+        self.passes
+            .iter()
+            .map(|pass| pass.search.memory_bytes() as u64)
+            .sum()
+    }
+
     fn begin_units(&self) -> u64 {
         self.begin_units
     }
