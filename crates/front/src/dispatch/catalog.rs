@@ -286,8 +286,8 @@ impl Front {
     }
 }
 
-/// Whether this is a PUT without index rows. Those must reach the shards even if the client is gone.
+/// Whether this is a PUT without rows for the shards. Those must reach them even if the client is gone.
 fn needs_no_shard(request: &SubRequest) -> bool {
     let mut rows = request.args.as_args().iter().skip(2).step_by(3);
-    kvorum_kv::is_put(request.spec) && !rows.any(|row| row.starts_with(&[INDEX_ROW]))
+    kvorum_kv::is_put(request.spec) && !rows.any(is_of_shards)
 }
