@@ -131,7 +131,7 @@ impl Router {
     /// client waits for that as long as it takes.
     pub(super) fn give_up_overdue(&mut self, env: &mut Env) {
         let overdue = self.table.select(|request| match request.is_handed() {
-            true if kvorum_kv::search::is_part(request.spec) => {
+            true if kvorum_kv::search::is_shard_search(request.spec) => {
                 env.has_passed(request.last_tick() + SEARCH_GRACE_TICKS)
             }
             true => {

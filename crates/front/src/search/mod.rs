@@ -20,7 +20,7 @@ use kvorum_base::slot::slot_of;
 use kvorum_base::{Slot, SlotSet};
 use kvorum_kv::search::message::{Question, Verdict};
 use kvorum_kv::search::{
-    Answer, Command, Coordinator, DATABASE, Definition, KEYS_MAX, Next, is_part, rows,
+    Answer, Command, Coordinator, DATABASE, Definition, KEYS_MAX, Next, is_shard_search, rows,
 };
 use kvorum_kv::{Catalog, SearchCommand as Is, Spec, installing, swept_slots};
 use kvorum_resp::{ArgsBuf, Replies};
@@ -413,7 +413,7 @@ impl Search {
             return Ok(None);
         };
         // After the catalog is installed, all its slots are asked again.
-        if is_part(request.spec) {
+        if is_shard_search(request.spec) {
             let Covered {
                 slots,
                 seam,

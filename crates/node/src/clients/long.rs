@@ -213,7 +213,7 @@ impl Clients {
         if !self.long_reads.queues.contains_key(&to.pipeline()) {
             // Beginning a search is work, which would be lost if the search had to wait afterwards.
             let is_too_late =
-                search::is_part(spec) && self.long_reads.spent >= BEGIN_UNITS_PER_TURN;
+                search::is_shard_search(spec) && self.long_reads.spent >= BEGIN_UNITS_PER_TURN;
             let work = (!is_too_late).then(|| begin(keyspace, args));
             if let Some(work) = work.filter(|work| self.long_reads.admits(&**work)) {
                 self.long_reads.begin(to, work, &mut self.front);

@@ -210,7 +210,7 @@ fn shows_ended(
     // A search may show any key.
     let of_any = keyspace
         .next_deadline()
-        .filter(|_| kvorum_kv::search::is_part(spec));
+        .filter(|_| kvorum_kv::search::is_shard_search(spec));
     deadlines
         .chain(of_any.map(|first| first.max(keyspace.clock())))
         .any(|deadline| {

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use kvorum_kv::search::is_part;
+use kvorum_kv::search::is_shard_search;
 use kvorum_kv::{Keys, Run, Spec};
 use kvorum_resp::request::put_request;
 use kvorum_resp::{OutBuf, Version};
@@ -127,7 +127,7 @@ impl Link {
 
     pub(crate) fn has_search(&self) -> bool {
         let mut all = self.sent.all.iter().flatten();
-        all.any(|(awaited, _)| matches!(awaited, Awaited::Request(_, spec) if is_part(spec)))
+        all.any(|(awaited, _)| matches!(awaited, Awaited::Request(_, spec) if is_shard_search(spec)))
     }
 
     /// Whether an answer is soon to come on it.

@@ -87,6 +87,6 @@ const fn read(name: &'static str, arity: i32, command: Is) -> Spec {
 /// Whether this is the request of a front end to a shard.
 #[must_use]
 #[inline]
-pub fn is_part(spec: &Spec) -> bool {
+pub fn is_shard_search(spec: &Spec) -> bool {
     spec.operation == SEARCH
 }
