@@ -55,16 +55,13 @@ pub const REFUSED: &[Refused] = &[
     ),
     refused(
         Group::Server.name(),
-        &[
-            "failover",
-            "psync",
-            "replconf",
-            "replicaof",
-            "restore-asking",
-            "slaveof",
-            "sync",
-        ],
+        &["failover", "replicaof", "restore-asking", "slaveof"],
         BY_CTL,
+    ),
+    refused(
+        Group::Server.name(),
+        &["psync", "replconf", "sync"],
+        "a Redis replica attaches to 'kvorum ctl export --serve'",
     ),
     refused(
         Group::Server.name(),

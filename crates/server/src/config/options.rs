@@ -96,7 +96,7 @@ pub struct NodeOptions {
     #[arg(long, env = "KVORUM_HIDE_REPLICAS")]
     pub hide_replicas: bool,
 
-    /// Password that clients must give; required to listen beyond loopback. Prefer the
+    /// Password that clients must give. To listen beyond loopback, a node needs it or users. Prefer the
     /// configuration file or the environment, because other users of this machine can read flags
     #[arg(
         long,
@@ -148,7 +148,8 @@ pub struct NodeOptions {
     pub max_clients: Option<u32>,
 
     /// Number of cores to use. Above 1, other threads serve the clients' sockets, and shards apply
-    /// costly writes side by side [default: the cores that the process may use]
+    /// costly writes side by side. Without this flag, sockets get threads only under load [default: the
+    /// cores that the process may use]
     #[arg(long, env = "KVORUM_THREADS", value_name = "N")]
     pub threads: Option<u16>,
 

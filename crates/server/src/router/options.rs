@@ -104,8 +104,8 @@ pub struct RouterOptions {
     )]
     pub max_clients: u32,
 
-    /// Number of cores to use. Above 1, other threads serve the clients' sockets [default: the cores
-    /// that the process may use]
+    /// Number of cores to use. Above 1, other threads serve the clients' sockets; without this flag, only
+    /// under load [default: the cores that the process may use]
     #[arg(long, env = "KVORUM_THREADS", value_name = "N")]
     pub threads: Option<u16>,
 

@@ -127,7 +127,9 @@ impl Link {
 
     pub(crate) fn has_search(&self) -> bool {
         let mut all = self.sent.all.iter().flatten();
-        all.any(|(awaited, _)| matches!(awaited, Awaited::Request(_, spec) if is_shard_search(spec)))
+        all.any(
+            |(awaited, _)| matches!(awaited, Awaited::Request(_, spec) if is_shard_search(spec)),
+        )
     }
 
     /// Whether an answer is soon to come on it.
