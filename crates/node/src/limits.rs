@@ -48,7 +48,7 @@ pub(crate) const LOADING_ROOM_DIVISOR: u64 = 16;
 pub const LONG_READS_MAX: usize = 1024;
 
 /// Bytes that they may have in memory together: the replies of a few KEYS, or long strings as they were
-/// before they were written to. Beyond it the same, and large searches go on one at a time.
+/// before they were written to. Beyond it the same for large reads, and large searches go on one at a time.
 pub const LONG_READS_BYTES_MAX: u64 = 512 << 20;
 
 /// How much of a long read is done at once when it begins, in units of about a nanosecond: most are done

@@ -10,7 +10,7 @@
 //!   long reads. Replies leave in request order, so it loses nothing, and a client that sends a thousand
 //!   reads delays no other client.
 //! - A read in the log cannot wait, since later commands may change its data. Without room it is refused.
-//! - A search grows while it runs. Beyond the memory limit, only the largest read and the small ones go on.
+//! - A search grows while it runs. Beyond the memory limit, only the oldest of the large ones goes on.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -45,6 +45,8 @@ struct Begun {
     work: Box<dyn Work>,
     /// The most memory that the read may hold.
     bytes: u64,
+    /// Its place among the reads that have grown large since they began.
+    growth_rank: Option<u64>,
 }
 
 /// The long reads in progress.
@@ -55,6 +57,8 @@ pub(crate) struct LongReads {
     count: usize,
     /// The most memory that all reads together may hold.
     bytes: u64,
+    /// The next [`Begun::growth_rank`].
+    growth_ranks: u64,
     /// The connection that is first in the next turn.
     next: Pipeline,
     /// Work units spent on beginning reads in this turn.
@@ -78,7 +82,12 @@ impl LongReads {
             self.count += 1;
             self.bytes += bytes;
             let queue = self.queues.entry(to.pipeline()).or_default();
-            queue.push_back(Begun { to, work, bytes });
+            queue.push_back(Begun {
+                to,
+                work,
+                bytes,
+                growth_rank: None,
+            });
         } else {
             front.refuse(to, Rejection::unavailable(TOO_MANY));
         }
@@ -116,7 +125,7 @@ impl LongReads {
     pub(crate) fn go_on(&mut self, front: &mut Front) {
         let spent = std::mem::take(&mut self.spent).min(BEGIN_UNITS_PER_TURN + READ_UNITS_AT_ONCE);
         let mut left = WORK_UNITS_PER_TURN - spent;
-        let runnable = self.runnable();
+        let runnable = self.runnable(front);
         let share = (left / runnable.len().max(1) as u64).max(READ_UNITS_AT_ONCE);
         for conn in runnable {
             if left == 0 {
@@ -129,19 +138,21 @@ impl LongReads {
     }
 
     /// The pipelines that may go on, in the order of this turn.
-    fn runnable(&self) -> Vec<Pipeline> {
+    fn runnable(&self, front: &Front) -> Vec<Pipeline> {
         let all = self
             .queues
             .range(self.next..)
             .chain(self.queues.range(..self.next));
-        let sizes = all.map(|(conn, queue)| (queue[0].bytes, *conn));
-        let (largest, has_room) = (sizes.clone().max(), self.bytes <= LONG_READS_BYTES_MAX);
-        sizes
-            .filter(|&(bytes, conn)| {
-                has_room || bytes <= SMALL_READ_BYTES || Some((bytes, conn)) == largest
-            })
-            .map(|(_, conn)| conn)
-            .collect()
+        let oldest = all
+            .clone()
+            .filter_map(|(_, queue)| queue[0].growth_rank)
+            .min();
+        let has_room = self.bytes <= LONG_READS_BYTES_MAX;
+        all.filter(|(_, queue)| {
+            has_room || queue[0].growth_rank <= oldest || front.is_gone(queue[0].to)
+        })
+        .map(|(conn, _)| *conn)
+        .collect()
     }
 
     /// Advances one pipeline's reads in order. Drops them if the connection has closed.
@@ -157,6 +168,10 @@ impl LongReads {
                     let grown = first.work.bytes().saturating_sub(first.bytes);
                     first.bytes += grown;
                     self.bytes += grown;
+                    if grown > 0 && first.bytes > SMALL_READ_BYTES {
+                        first.growth_rank.get_or_insert(self.growth_ranks);
+                        self.growth_ranks += 1;
+                    }
                     return;
                 }
                 units = units.saturating_sub(first.work.units());

@@ -53,7 +53,7 @@ pub(super) fn any_tag(field: FieldId, patterns: Vec<Pattern>) -> Node {
             pattern => nodes.push(Node::TagPattern(field, pattern)),
         }
     }
-    nodes.push(Node::Tags(field, exact));
+    nodes.extend((!exact.is_empty()).then_some(Node::Tags(field, exact)));
     Node::Or(nodes)
 }
 

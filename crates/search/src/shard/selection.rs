@@ -37,6 +37,8 @@ pub(super) struct Selection {
     collector: Collector,
     phase: Phase,
     encoded: Vec<u8>,
+    /// The memory that the stage had when its output was taken.
+    output_bytes: usize,
 }
 
 enum Phase {
@@ -79,6 +81,7 @@ impl Selection {
             },
             query,
             encoded: Vec::new(),
+            output_bytes: 0,
         }
     }
 
@@ -189,6 +192,7 @@ impl Selection {
                 }
                 Phase::Visiting { ids, are_exact } => {
                     let Some(id) = ids.next() else {
+                        self.output_bytes = self.collector.stage.memory_bytes();
                         let (count, output) = self.collector.stage.take_output();
                         put_varint(&mut self.encoded, count);
                         self.phase = Phase::Encoding(output);
@@ -225,7 +229,7 @@ impl Selection {
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
-        self.collector.stage.memory_bytes() + self.encoded.len()
+        self.collector.stage.memory_bytes() + self.output_bytes + self.encoded.len()
     }
 
     pub(super) fn encoded(&self) -> &[u8] {
