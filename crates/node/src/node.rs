@@ -197,7 +197,8 @@ impl Node {
                     break;
                 }
             }
-            self.store.keep_up_indexes(effects);
+            self.store
+                .keep_up_indexes(self.clients.long_reads.running(), effects);
             self.store.manager_end_of_turn();
             self.store.slot_table.update(&self.store.groups);
             for group in &mut self.store.groups {

@@ -69,6 +69,7 @@ pub(crate) struct Token<'a> {
 
 struct Extractor<'a> {
     definition: &'a Definition,
+    has_words: bool,
     vectors: Vec<Vec<Vector>>,
     position: u64,
     length: f64,
@@ -78,8 +79,18 @@ struct Extractor<'a> {
 
 impl Extracted {
     pub(crate) fn new(content: &Content<'_>, definition: &Definition) -> Self {
+        Self::with_words(true, content, definition)
+    }
+
+    /// Words take most of the time, and only a query for text needs them.
+    pub(crate) fn with_words(
+        has_words: bool,
+        content: &Content<'_>,
+        definition: &Definition,
+    ) -> Self {
         let mut extractor = Extractor {
             definition,
+            has_words,
             vectors: Vec::new(),
             position: 0,
             length: 0.0,
@@ -174,7 +185,8 @@ impl Extractor<'_> {
                 DOCUMENT_BYTES_MAX,
                 "indexed bytes in a document",
             )?;
-            self.units += bytes as u64 * BYTE_UNITS;
+            let is_skipped = field.kind() == FieldType::Text && !self.has_words;
+            self.units += bytes as u64 * if is_skipped { 1 } else { BYTE_UNITS };
             if field.kind() == FieldType::Text {
                 // One free position keeps a phrase from spanning two fields.
                 self.position += if at == 0 { 1 } else { VALUE_GAP };
@@ -189,6 +201,7 @@ impl Extractor<'_> {
         match field.kind() {
             FieldType::Numeric => data.extend(item.to_number()?.to_le_bytes()),
             _ if field.has(Flag::NoIndex) => {}
+            FieldType::Text if !self.has_words => _ = item.to_text()?,
             FieldType::Text => self.text(field, &item.to_text()?, data),
             FieldType::Tag => field
                 .tags(&item.to_tags()?)

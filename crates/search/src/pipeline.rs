@@ -281,6 +281,10 @@ impl Stage {
         }
     }
 
+    pub(crate) fn count(&self) -> u64 {
+        self.count
+    }
+
     pub(crate) fn memory_bytes(&self) -> usize {
         match &self.sink {
             Sink::Top(top) => top.memory_bytes(),

@@ -158,6 +158,13 @@ impl Plan {
             || first.scorer.is_some() && !first.query.terms.is_empty()
     }
 
+    /// Whether the words of documents matter.
+    pub(crate) fn needs_words(&self) -> bool {
+        self.branches
+            .iter()
+            .any(|branch| branch.scorer.is_some() || !branch.query.terms.is_empty())
+    }
+
     pub(crate) fn empty_statistics(&self) -> Statistics {
         Statistics::new(self.branches[0].query.terms.len())
     }

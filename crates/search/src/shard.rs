@@ -18,7 +18,8 @@ use crate::budget::Budget;
 use crate::document::Extracted;
 use crate::error::{Error, Result, check_limit};
 use crate::index::{CANDIDATE_UNITS, Index, Snapshot, TERM_UNITS};
-use crate::limits::{GRAPH_UNITS_MAX, SEARCH_UNITS_MAX, UNITS_PER_TIMEOUT_MS};
+use crate::limits::{GRAPH_UNITS_MAX, KEYS_MAX, SEARCH_UNITS_MAX, UNITS_PER_TIMEOUT_MS};
+use crate::plan::Format;
 use crate::request;
 use crate::stored::{Content, Stored};
 use counting::Counting;
@@ -36,6 +37,9 @@ pub struct ShardSearch {
     exclusions: Exclusions,
     task: Task,
     is_building: bool,
+    needs_words: bool,
+    /// Whether any [`KEYS_MAX`] documents answer the request.
+    takes_any_keys: bool,
     spent_units: u64,
     /// The work that TIMEOUT allows.
     timely_units: u64,
@@ -61,6 +65,8 @@ impl ShardSearch {
         let timely_units = plan
             .timeout_ms
             .map_or(u64::MAX, |ms| ms.saturating_mul(UNITS_PER_TIMEOUT_MS));
+        let (needs_words, takes_any_keys) =
+            (plan.needs_words(), matches!(plan.format, Format::Keys));
         let mut spent_units = request.len() as u64 * REQUEST_BYTE_UNITS;
         let dirty = dirty.inspect(|_| spent_units += TERM_UNITS);
         let mut exclusions = Exclusions::new(index, clock, indexed_slots, dirty);
@@ -95,6 +101,8 @@ impl ShardSearch {
             exclusions,
             task,
             is_building: false,
+            needs_words,
+            takes_any_keys,
             spent_units,
             timely_units,
             outcome: Ok(false),
@@ -104,6 +112,12 @@ impl ShardSearch {
     /// Tells FT.INFO whether the shard still builds the index. Scanned documents then count as not indexed.
     pub fn set_building(&mut self, is_building: bool) {
         self.is_building = is_building;
+    }
+
+    /// Whether further keys need a [`Self::scan`]: not after an error, or once a batch of keys is full.
+    pub fn wants_keys(&self) -> bool {
+        let is_full = matches!(&self.task, Task::Select(_, selections) if self.takes_any_keys && selections[0].count() >= KEYS_MAX as u64);
+        self.outcome.is_ok() && !is_full
     }
 
     /// Evaluates a dirty key, or a key of a slot that is not indexed. Returns the work.
@@ -175,7 +189,7 @@ impl ShardSearch {
         let Some(content) = open(stored.key) else {
             return Ok(());
         };
-        let extracted = Extracted::new(&content, snapshot.definition());
+        let extracted = Extracted::with_words(self.needs_words, &content, snapshot.definition());
         budget.spend(extracted.units);
         match &mut self.task {
             Task::Count(counting) => counting.scan(&extracted, budget),

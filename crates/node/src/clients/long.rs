@@ -70,6 +70,11 @@ impl LongReads {
         self.queues.is_empty()
     }
 
+    /// The pipelines with a read in progress.
+    pub(crate) fn running(&self) -> usize {
+        self.queues.len()
+    }
+
     /// Begins a read at its place in the log. It is answered at once if it is short, else at the end of some
     /// turn.
     pub(crate) fn begin(&mut self, to: ReplyTo, mut work: Box<dyn Work>, front: &mut Front) {

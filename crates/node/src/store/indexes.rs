@@ -2,6 +2,8 @@
 //!
 //! They get a short slice of each turn, within the [background](crate::background) budget, and a part of what
 //! a busy turn has applied. A full node stops building them: its searches then scan the remaining slots.
+//!
+//! Each long read adds a slice outside the budget. Otherwise scans would crowd out the build that ends them.
 
 use kvorum_kv::search::{Upkeep, do_upkeep, restore_graphs};
 
@@ -13,7 +15,7 @@ use crate::limits::{INDEX_OVERDRAFT_DIVISOR, INDEX_UNITS_PER_IDLE_TURN, INDEX_UN
 
 impl Store {
     /// Runs at the end of a turn, before any shard leaves for another thread.
-    pub(crate) fn keep_up_indexes(&mut self, effects: &mut Vec<Effect>) {
+    pub(crate) fn keep_up_indexes(&mut self, long_reads: usize, effects: &mut Vec<Effect>) {
         let (count, mut upkeep, mut jobs) = (self.groups.len(), None, Vec::new());
         self.loaded_graphs
             .retain(|loaded| self.groups.iter().any(|group| group.id == loaded.group));
@@ -24,7 +26,7 @@ impl Store {
             }) {
                 continue;
             }
-            let upkeep = upkeep.get_or_insert_with(|| self.upkeep_of_turn());
+            let upkeep = upkeep.get_or_insert_with(|| self.upkeep_of_turn(long_reads));
             let Some((shard, _)) = self.groups[at].executor.here() else {
                 continue;
             };
@@ -35,10 +37,14 @@ impl Store {
                 restore_graphs(shard.keyspace(), loaded.index, loaded.files);
             }
             if let spent @ 1.. = do_upkeep(shard.keyspace(), *upkeep, &mut jobs) {
-                // Keeping pace with writers is their work, and must not starve other upkeep.
-                self.shared
-                    .background
-                    .spend(Chore::Upkeep, spent.min(2 * upkeep.units));
+                // Work beyond the budget is that of writers and readers, and must not starve other upkeep.
+                let background = &mut self.shared.background;
+                let charged = if background.has_room(Chore::Upkeep) {
+                    spent.min(2 * upkeep.units)
+                } else {
+                    0
+                };
+                background.spend(Chore::Upkeep, charged);
                 self.shared.out.more_to_do |= spent >= upkeep.units / 2;
                 upkeep.units = upkeep.units.saturating_sub(spent);
             }
@@ -49,21 +55,23 @@ impl Store {
         }
     }
 
-    fn upkeep_of_turn(&self) -> Upkeep {
+    fn upkeep_of_turn(&self, long_reads: usize) -> Upkeep {
         let (background, limit) = (&self.shared.background, self.env.config.memory_bytes_max);
         let applied_units = self
             .env
             .config
             .turn_units
             .saturating_sub(self.shared.budget.apply_units);
+        let units = match background.rate_of(Chore::Upkeep) {
+            None => INDEX_UNITS_PER_IDLE_TURN,
+            Some(_) if background.has_room(Chore::Upkeep) => {
+                INDEX_UNITS_PER_TURN + applied_units / 2
+            }
+            Some(_) => 0,
+        };
         Upkeep {
-            units: match background.rate_of(Chore::Upkeep) {
-                None => INDEX_UNITS_PER_IDLE_TURN,
-                Some(_) if background.has_room(Chore::Upkeep) => {
-                    INDEX_UNITS_PER_TURN + applied_units / 2
-                }
-                Some(_) => 0,
-            },
+            units: units
+                .max(INDEX_UNITS_PER_IDLE_TURN.min(long_reads as u64 * INDEX_UNITS_PER_TURN)),
             may_grow: !self.env.is_memory_exhausted
                 && limit.is_none_or(|limit| {
                     self.memory_bytes() < limit.saturating_add(limit / INDEX_OVERDRAFT_DIVISOR)

@@ -228,6 +228,10 @@ impl Selection {
         Ok(false)
     }
 
+    pub(super) fn count(&self) -> u64 {
+        self.collector.stage.count()
+    }
+
     pub(super) fn memory_bytes(&self) -> usize {
         self.collector.stage.memory_bytes() + self.output_bytes + self.encoded.len()
     }

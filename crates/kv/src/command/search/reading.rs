@@ -145,6 +145,7 @@ impl Pass {
 
     /// Returns whether the pass is finished.
     fn step(&mut self, keys: &KeysAt, units: u64) -> bool {
+        self.position = self.position.filter(|_| self.search.wants_keys());
         let units = self
             .position
             .map_or(units, |_| units.min(SCAN_UNITS_AT_ONCE));
