@@ -259,3 +259,6 @@ pub(crate) const GRAPH_SAVE_UNITS_MIN: u64 = 100_000_000;
 /// The longest slice of a scan of slots that are not indexed yet. Programs poll FT.INFO during a build, and
 /// each request of other clients waits for several slices.
 pub(crate) const SCAN_UNITS_AT_ONCE: u64 = 40_000;
+
+/// A graph that lacks no more vectors counts as built: a search compares those in about a millisecond.
+pub(crate) const UNLINKED_VECTORS_FEW: usize = 2000;

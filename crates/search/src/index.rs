@@ -237,7 +237,8 @@ impl Index {
         self.vectors.values().map(VectorIndex::memory_bytes).sum()
     }
 
-    pub(crate) fn vector_backlog(&self) -> usize {
+    /// The vectors that wait for their place in a graph.
+    pub fn vector_backlog(&self) -> usize {
         self.vectors.values().map(VectorIndex::backlog).sum()
     }
 

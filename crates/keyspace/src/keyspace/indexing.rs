@@ -48,6 +48,8 @@ pub struct IndexLoad {
     pub memory_bytes: u64,
     /// The written keys that wait to be indexed.
     pub dirty_keys: usize,
+    /// Whether each index has ended its first build.
+    pub is_built: bool,
 }
 
 /// The keys of one moment. Writes may go on meanwhile.

@@ -7,7 +7,8 @@
 //! | 3 | report | newness of the state that is held, count, per group led: group, term, logical bytes; |
 //! | | | count, per node not heard: node, milliseconds; |
 //! | | | count, per large slot: slot, bytes; |
-//! | | | count, nodes that lost promises; 1 if the disk is full, or 0; all varints, each list rising |
+//! | | | count, nodes that lost promises; all varints, each list rising; |
+//! | | | flags 1: 1 the disk is full; from level 4 on, 2 it builds indexes |
 //! | 4 | state | block: a state as in the `cluster` crate |
 //! | 5 | meetings | from level 2 on: count, per pair, rising: lower slot, higher slot, |
 //! | | | requests a second or 0 for large values; all varints |
@@ -61,6 +62,8 @@ pub struct Report {
     pub lost: Vec<NodeId>,
     /// Whether its disk has no room.
     pub is_full: bool,
+    /// Whether one of its replicas has yet to build its search indexes.
+    pub builds_indexes: bool,
 }
 
 /// Two slots that belong together, the lower first, and why.
@@ -190,6 +193,7 @@ fn put_report(out: &mut Vec<u8>, report: &Report) {
         slots,
         lost,
         is_full,
+        builds_indexes,
     } = report;
     out.push(3);
     put_varint(out, held.get());
@@ -213,7 +217,7 @@ fn put_report(out: &mut Vec<u8>, report: &Report) {
     for node in lost {
         put_varint(out, node.get());
     }
-    out.push(u8::from(*is_full));
+    out.push(u8::from(*is_full) | u8::from(*builds_indexes) << 1);
 }
 
 fn put_meetings(out: &mut Vec<u8>, meetings: &[Meeting]) {
@@ -331,6 +335,9 @@ fn read_report(reader: &mut Reader<'_>) -> Result<Report, Malformed> {
         }
         report.lost.push(node);
     }
-    report.is_full = super::read_flag(reader, "full disk")?;
+    let flags @ 0..4 = reader.u8("flags")? else {
+        return Err(reader.malformed("flags"));
+    };
+    (report.is_full, report.builds_indexes) = (flags & 1 != 0, flags & 2 != 0);
     Ok(report)
 }

@@ -139,6 +139,12 @@ impl Replica {
         (self.summary()).map_or(0, |state| self.evictor.evictable_bytes(state, eviction))
     }
 
+    /// Whether searches would still have to scan, if this replica led.
+    pub(crate) fn builds_indexes(&self) -> bool {
+        self.summary()
+            .is_some_and(|state| state.catalog().has_indexes() && !state.index_load().is_built)
+    }
+
     /// Whether a client waits for anything here.
     pub(crate) fn is_busy(&self) -> bool {
         self.requests.batches.somebody_waits()
@@ -147,6 +153,7 @@ impl Replica {
     }
 
     pub(crate) fn tick(&mut self, effects: &mut Vec<Effect>, env: &Env, shared: &mut Shared) {
+        let is_cold = self.builds_indexes() || self.evictor.awaits_usage(env, &shared.eviction);
         let (raft, executor, requests) = (&mut self.raft, &self.executor, &mut self.requests);
         let (log, peers, out) = (&shared.log, &mut shared.peers, &mut shared.out);
         let grace_ticks = env.election_grace_ticks(raft);
@@ -154,7 +161,7 @@ impl Replica {
         raft.tick();
         raft.watch_fitness(executor, env);
         raft.watch_majority(env, peers, out);
-        if !self.evictor.awaits_usage(env, &shared.eviction) && raft.wants_to_lead(executor, env) {
+        if !is_cold && raft.wants_to_lead(executor, env) {
             requests.ask(Wish::Home, raft, executor, env, peers);
         }
         self.loans.requests.refuse_overdue(env, out);

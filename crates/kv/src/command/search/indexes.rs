@@ -15,7 +15,7 @@ use kvorum_search::{Definition, Garbage, Index, Stored};
 
 use super::graphs::{GraphJob, GraphTask, Graphs};
 use super::{DATABASE, rows};
-use crate::limits::{DIRTY_KEYS_FEW, DIRTY_UNITS_AT_ONCE, PLACE_UNITS};
+use crate::limits::{DIRTY_KEYS_FEW, DIRTY_UNITS_AT_ONCE, PLACE_UNITS, UNLINKED_VECTORS_FEW};
 
 /// The memory of a dirty key in its set, for a name of a usual length.
 const DIRTY_KEY_BYTES: usize = 96;
@@ -39,6 +39,8 @@ pub(super) struct Maintained {
     /// The stale slot that is being worked on; `None` exactly if there is no stale one.
     refresh: Option<Refresh>,
     graphs: Graphs,
+    /// Whether the first build is nearly complete, or has run out of memory.
+    is_built: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -93,6 +95,8 @@ pub fn do_upkeep(keyspace: &Keyspace, upkeep: Upkeep, jobs: &mut Vec<GraphJob>) 
                 .graphs
                 .next_task(&mut one.index, one.refresh.is_none() || !upkeep.may_grow);
             jobs.extend(task.map(|task| one.job(task)));
+            one.is_built |= !upkeep.may_grow
+                || one.refresh.is_none() && one.index.vector_backlog() <= UNLINKED_VECTORS_FEW;
         }
         // Graphs come last, and the smallest first: a search compares unlinked vectors much faster than it
         // scans.
@@ -184,6 +188,7 @@ impl Indexes {
                 + dirty_keys.clone().sum::<usize>() * DIRTY_KEY_BYTES)
                 as u64,
             dirty_keys: dirty_keys.max().unwrap_or(0),
+            is_built: self.all.values().all(|one| one.is_built),
         }
     }
 }
@@ -202,6 +207,7 @@ impl Maintained {
             refresh: stale.next_from(0).map(Refresh::Purging),
             stale,
             graphs: Graphs::Unasked,
+            is_built: false,
         }
     }
 

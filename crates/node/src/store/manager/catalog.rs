@@ -69,6 +69,10 @@ impl Store {
         }
     }
 
+    pub(super) fn knows_of_indexes(&self) -> bool {
+        self.manager.catalogs.newest.has_indexes()
+    }
+
     pub(super) fn peer_wants_catalog(&mut self, from: NodeId) {
         let encoded = Bytes::copy_from_slice(self.manager.catalogs.newest.encoded());
         self.shared

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use kvorum_base::{GroupId, NodeId};
 use kvorum_cluster::{
-    Command, Health, MANAGER, Mode, Reply, ReportedState, Room, State, Witness, next_commands,
-    wait_for_room,
+    Command, Health, MANAGER, Mode, Node, Reply, ReportedState, Room, State, Witness,
+    next_commands, wait_for_room,
 };
 use kvorum_kv::Rule;
 
@@ -100,6 +100,7 @@ impl Store {
         let mut commands = self.health_commands(&cluster, since);
         let reported = self.reported(&cluster);
         commands.extend(next_commands(&cluster, &reported));
+        commands.retain(|command| !self.awaits_indexes(command, &cluster, &reported));
         let limits = self.env.range_limits();
         let planner = &mut self.manager.planner;
         planner.delay_retirements(&mut commands, now, self.env.config.retirement_delay_ticks);
@@ -123,6 +124,23 @@ impl Store {
         for command in commands {
             self.manage(command.into(), Who::Planner);
         }
+    }
+
+    /// Whether this is a hand-over that only evens out the load, to a node where searches may have to scan.
+    fn awaits_indexes(&self, command: &Command, cluster: &State, reported: &ReportedState) -> bool {
+        let Command::Transfer { group, to } = command else {
+            return false;
+        };
+        let source = reported
+            .primary(*group)
+            .and_then(|node| cluster.nodes().get(&node));
+        let target = self
+            .manager
+            .reports
+            .get(&cluster.shards()[group].replicas[to].node);
+        self.knows_of_indexes() && source.is_some_and(Node::is_in)
+// An old report may be from before a restart.
+&& target.is_none_or(|(report, tick)| report.builds_indexes || tick + 2 * REPORT_TICKS < self.env.now_tick)
     }
 
     /// As primary: why slots wait for room, if they do.

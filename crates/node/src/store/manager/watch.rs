@@ -206,6 +206,11 @@ impl Store {
         report.slots = self.large_slots();
         report.lost = shared.peers.lost().collect();
         report.is_full = shared.log.is_full() || self.env.disk_space.is_short();
+        report.builds_indexes = self.knows_of_indexes()
+            && self
+                .groups
+                .iter()
+                .any(|group| group.executor.is_loading() || group.builds_indexes());
         report
     }
 
