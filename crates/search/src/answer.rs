@@ -1,11 +1,12 @@
 //! The replies of searches. RESP2 has flat arrays, and RESP3 has maps with other content, as in Redis.
 //!
-//! A cursor holds the finished rows at the front end. So its pages show one moment, and need no shard.
+//! A cursor holds finished rows at the front end: all of them, or one [batch](crate::batch).
 
 use std::collections::VecDeque;
 
 use kvorum_resp::{Replies, Version};
 
+use crate::batch::Batch;
 use crate::pipeline::{Column, Source, Table};
 use crate::plan::{CursorOptions, Format, SearchFormat};
 use crate::report::Report;
@@ -34,6 +35,9 @@ pub struct Cursor {
     layout: Layout,
     options: CursorOptions,
     memory_bytes: usize,
+    /// Whether the shards may have rows behind these.
+    has_more: bool,
+    next_batch: Batch,
 }
 
 /// What all pages of a result share.
@@ -88,14 +92,9 @@ impl Answer {
         let (Format::Aggregate(Some(options)) | Format::Hybrid(Some(options))) = self.format else {
             return Err(self);
         };
-        let cursor = |rows: Vec<Row>, total| Cursor {
-            memory_bytes: rows.iter().map(Row::memory_bytes).sum(),
-            rows: rows.into(),
-            layout: Layout {
-                columns: self.layout.columns.clone(),
-                total,
-            },
-            options,
+        let cursor = |rows, total| {
+            let columns = self.layout.columns.clone();
+            Cursor::new(rows, Layout { columns, total }, options)
         };
         let second = self.second_list.map(|list| cursor(list.rows, list.total));
         Ok((cursor(self.rows, self.layout.total), second))
@@ -131,16 +130,52 @@ impl Answer {
 }
 
 impl Cursor {
-    /// Replies with the next rows, and with `id` or, behind the last row, with 0. A `count` persists.
-    pub fn read(&mut self, count: Option<usize>, id: u64, replies: &mut Replies<'_>) {
-        self.options.count = count
-            .filter(|count| *count > 0)
-            .unwrap_or(self.options.count);
+    fn new(rows: Vec<Row>, layout: Layout, options: CursorOptions) -> Self {
+        let memory_bytes = rows.iter().map(Row::memory_bytes).sum();
+        Self {
+            has_more: options.batch_rows == Some(rows.len()),
+            next_batch: Batch {
+                rows: Batch::rows_after(rows.len(), memory_bytes),
+                ..Batch::default()
+            },
+            rows: rows.into(),
+            layout,
+            options,
+            memory_bytes,
+        }
+    }
+
+    /// Sets the rows of a page from now on, unless the count is 0.
+    pub fn set_count(&mut self, count: usize) {
+        if count > 0 {
+            self.options.count = count;
+        }
+    }
+
+    /// If the next page needs another batch: the words to append to those of the search.
+    pub fn resumption(&self) -> Option<Vec<Vec<u8>>> {
+        (self.has_more && self.rows.len() <= self.options.count)
+            .then(|| self.next_batch.words(self.options.count))
+    }
+
+    /// Goes on with the cursor that the [`Self::resumption`] has given. The total stays the first batch's.
+    pub fn refill(&mut self, mut next: Self) {
+        (next.next_batch.delivered, next.layout.total) =
+            (self.next_batch.delivered, self.layout.total);
+        *self = next;
+    }
+
+    /// Replies with the next rows, and with `id` or, behind the last row, with 0.
+    pub fn read(&mut self, id: u64, replies: &mut Replies<'_>) {
         let page: Vec<Row> = self
             .rows
             .drain(..self.options.count.min(self.rows.len()))
             .collect();
         self.memory_bytes -= page.iter().map(Row::memory_bytes).sum::<usize>();
+        self.next_batch.delivered += page.len();
+        if let Some(last) = page.last() {
+            self.next_batch.last_key.clone_from(&last.key);
+        }
         replies.array(2);
         self.layout.reply_rows(&page, None, replies);
         replies.integer(if self.is_done() { 0 } else { id as i64 });

@@ -293,9 +293,11 @@ impl Snapshot {
     }
 
     /// All ids, in the order in which ties between their keys break.
-    pub(crate) fn ids_by_key(&self) -> impl Iterator<Item = u32> {
+    pub(crate) fn ids_by_key(&self, behind: Option<&[u8]>) -> impl Iterator<Item = u32> {
+        let (all, last) = (Class::Key.span(&[], &[]), behind.map(Term::of_key));
         self.dictionary
-            .range(Class::Key.span(&[], &[]))
+            .range(last.clone().unwrap_or(all.start)..all.end)
+            .skip_while(move |(term, _)| Some(*term) == last.as_ref())
             .flat_map(|(_, postings)| postings.iter())
     }
 

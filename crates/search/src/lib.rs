@@ -33,6 +33,7 @@
 //! | `error`, `report`, `budget`, `limits` | the ground |
 
 mod answer;
+mod batch;
 mod budget;
 mod coordinator;
 mod counts;

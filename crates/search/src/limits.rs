@@ -86,3 +86,15 @@ pub(crate) const UNITS_PER_TIMEOUT_MS: u64 = 2_000_000;
 
 /// A shard sorts up to so many rows, so that an index and a scan give the same bytes. More would stall it.
 pub(crate) const COMPARABLE_ROWS_MAX: usize = 10_000;
+
+/// Rows of a cursor's batch, unless a page has more. The front end merges them in one step.
+pub(crate) const BATCH_ROWS_MAX: usize = 10_000;
+
+/// The memory that a cursor's batch aims at.
+pub(crate) const BATCH_BYTES: usize = 2 * 1024 * 1024;
+
+/// FT.SEARCH loads the content of up to so many rows that its LIMIT skips. More are worth another round.
+pub(crate) const SKIPPED_ROWS_MAX: usize = 500;
+
+/// How often such a search finds its page anew after a concurrent write, before it loads all rows instead.
+pub(crate) const PAGE_TRIES_MAX: u8 = 3;

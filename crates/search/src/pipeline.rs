@@ -17,6 +17,7 @@ use std::mem;
 
 use kvorum_base::Reader;
 
+use crate::batch::Batch;
 use crate::definition::Definition;
 use crate::error::{Error, Result, check_limit};
 use crate::limits::{RESULT_BYTES_MAX, SORT_KEYS_MAX, UNSLICED_UNITS_MAX};
@@ -279,6 +280,33 @@ impl Stage {
             Sink::Top(top) if !has_filter(&self.steps) => top.wanted_by_key(),
             _ => None,
         }
+    }
+
+    /// Keeps so many rows from the start or from a batch on. Returns `false` unless they go by key.
+    pub(crate) fn narrow_to_batch(&mut self, batch: Option<Batch>, rows: usize) -> bool {
+        match &mut self.sink {
+            Sink::Top(top) if top.wanted_by_key().is_some() => {
+                if let Some(batch) = batch {
+                    top.resume(batch);
+                }
+                top.limit(0, rows);
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// The key behind which a later batch begins.
+    pub(crate) fn last_key(&self) -> Option<&[u8]> {
+        match &self.sink {
+            Sink::Top(top) => top.last_key(),
+            Sink::Groups(_) => None,
+        }
+    }
+
+    /// Whether a key lies outside a later batch. It must not be added.
+    pub(crate) fn passes_over(&self, key: &[u8]) -> bool {
+        matches!(&self.sink, Sink::Top(top) if top.passes_over(key))
     }
 
     pub(crate) fn count(&self) -> u64 {

@@ -86,6 +86,8 @@ pub(crate) struct SearchFormat {
 pub(crate) struct CursorOptions {
     pub(crate) count: usize,
     pub(crate) max_idle_ms: u64,
+    /// The size of a full [batch](crate::batch); `None` if the rows come at once.
+    pub(crate) batch_rows: Option<usize>,
 }
 
 impl Command {
@@ -103,6 +105,7 @@ impl CursorOptions {
     const DEFAULT: Self = Self {
         count: 1000,
         max_idle_ms: CURSOR_IDLE_MS_MAX,
+        batch_rows: None,
     };
 
     /// Takes WITHCURSOR or one of its options. Returns `false` for any other.

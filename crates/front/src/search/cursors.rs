@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use kvorum_base::Prng;
 use kvorum_kv::search::{Cursor, Definition};
+use kvorum_resp::ArgsBuf;
 use kvorum_resp::number::parse_integer;
 
+use super::Order;
 use super::definitions::{Done, check_rights};
 use crate::context::Context;
 use crate::limits::{CURSORS_BYTES_MAX, CURSORS_MAX};
@@ -14,6 +16,7 @@ use crate::request::{Asked, Call};
 
 const NOT_FOUND: &str = "Cursor not found: it has ended, or belongs to another node";
 const TOO_MANY: &str = "ERR too many cursors or unread rows: read or delete some cursors first";
+const BUSY: &str = "ERR another request is reading this cursor";
 const SYNTAX: &str =
     "ERR the syntax is FT.CURSOR READ index cursor [COUNT count], or FT.CURSOR DEL index cursor";
 
@@ -29,6 +32,17 @@ struct Open {
     cursor: Cursor,
     index: Arc<Definition>,
     end_tick: u64,
+    /// The search that opened it, which each batch repeats.
+    request: ArgsBuf,
+    /// The number of READs so far. Only the latest may bring a batch.
+    reads: u64,
+}
+
+/// A READ that waits for the next batch of its cursor.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Refill {
+    id: u64,
+    read: u64,
 }
 
 impl Cursors {
@@ -43,24 +57,34 @@ impl Cursors {
     pub(super) fn open(
         &mut self,
         cx: &mut Context,
-        asked: Asked,
+        order: &Order,
         (first, second): (Cursor, Option<Cursor>),
         index: &Arc<Definition>,
     ) -> Done {
-        let all = self
+        let asked = order.asked;
+        if let Some(Refill { id, read }) = order.refill {
+            let open = self.open.get_mut(&id).ok_or(NOT_FOUND)?;
+            if open.reads != read {
+                return Err(BUSY.into());
+            }
+            open.cursor.refill(first);
+            open.index = Arc::clone(index);
+            self.read(cx, asked, id);
+            return Ok(());
+        }
+        let held = self
             .open
             .values()
-            .map(|open| &open.cursor)
-            .chain([&first])
-            .chain(&second);
-        if all.clone().count() > CURSORS_MAX
-            || all.map(Cursor::memory_bytes).sum::<usize>() > CURSORS_BYTES_MAX
-        {
+            .map(|open| open.cursor.memory_bytes() + open.request.memory_bytes());
+        let sizes = held
+            .chain([first.memory_bytes()])
+            .chain(second.iter().map(Cursor::memory_bytes));
+        if sizes.clone().count() > CURSORS_MAX || sizes.sum::<usize>() > CURSORS_BYTES_MAX {
             return Err(TOO_MANY.into());
         }
-        let first = self.add(cx, first, index);
-        match second.map(|cursor| self.add(cx, cursor, index)) {
-            None => self.read(cx, asked, first, None),
+        let first = self.add(cx, order, first, index);
+        match second.map(|cursor| self.add(cx, order, cursor, index)) {
+            None => self.read(cx, asked, first),
             Some(second) => cx.clients.reply(asked, |replies| {
                 replies.map(2);
                 for (name, id) in [("SEARCH", first), ("VSIM", second)] {
@@ -72,7 +96,7 @@ impl Cursors {
         Ok(())
     }
 
-    fn add(&mut self, cx: &Context, cursor: Cursor, index: &Arc<Definition>) -> u64 {
+    fn add(&mut self, cx: &Context, order: &Order, cursor: Cursor, index: &Arc<Definition>) -> u64 {
         self.seed = Prng::new(self.seed).next_u64();
         // JavaScript has 53 bits for it.
         let id = 1 + (self.seed >> 12);
@@ -80,13 +104,19 @@ impl Cursors {
             end_tick: end_tick(cx, &cursor),
             cursor,
             index: Arc::clone(index),
+            request: order.args.clone(),
+            reads: 0,
         };
         self.open.insert(id, open);
         id
     }
 
-    /// FT.CURSOR.
-    pub(super) fn run(&mut self, cx: &mut Context, call: &Call<'_>) -> Done {
+    /// FT.CURSOR. Returns a search, if that must fetch a batch first.
+    pub(super) fn run(
+        &mut self,
+        cx: &mut Context,
+        call: &Call<'_>,
+    ) -> Done<Option<(ArgsBuf, Refill)>> {
         let (args, number) = (call.args, |at| {
             u64::try_from(parse_integer(call.args.get(at))?).ok()
         });
@@ -95,43 +125,63 @@ impl Cursors {
             args.keyword(4).as_deref(),
             args.len(),
         ) {
-            (Some(verb), _, 4) if verb.eq_ignore_ascii_case(b"DEL") => (false, None),
+            (Some(verb), _, 4) if verb.eq_ignore_ascii_case(b"DEL") => (false, 0),
             (Some(verb), ..) if !verb.eq_ignore_ascii_case(b"READ") => return Err(SYNTAX.into()),
-            (.., 4) => (true, None),
+            (.., 4) => (true, 0),
             (_, Some(option), 6) if option.eq_ignore_ascii_case(b"COUNT") => {
-                (true, Some(number(5).ok_or(SYNTAX)? as usize))
+                (true, number(5).ok_or(SYNTAX)? as usize)
             }
             _ => return Err(SYNTAX.into()),
         };
         let id = number(3).ok_or(SYNTAX)?;
-        let index = &self.open.get(&id).ok_or(NOT_FOUND)?.index;
+        let open = self.open.get_mut(&id).ok_or(NOT_FOUND)?;
         check_rights(
             &cx.clients[call.asked.conn],
             (call.spec, args),
-            index,
+            &open.index,
             false,
         )?;
-        if reads {
-            self.read(cx, call.asked, id, count);
-        } else {
+        if !reads {
             self.open.remove(&id);
             cx.clients.reply(call.asked, |replies| replies.ok());
+            return Ok(None);
         }
-        Ok(())
+        (open.reads, open.end_tick) = (open.reads + 1, end_tick(cx, &open.cursor));
+        open.cursor.set_count(count);
+        let Some(words) = open.cursor.resumption() else {
+            self.read(cx, call.asked, id);
+            return Ok(None);
+        };
+        let mut request = open.request.clone();
+        words.iter().for_each(|word| request.push(word));
+        Ok(Some((
+            request,
+            Refill {
+                id,
+                read: open.reads,
+            },
+        )))
     }
 
-    fn read(&mut self, cx: &mut Context, asked: Asked, id: u64, count: Option<usize>) {
+    fn read(&mut self, cx: &mut Context, asked: Asked, id: u64) {
         let open = self.open.get_mut(&id).expect("an open cursor");
         cx.clients
-            .reply(asked, |replies| open.cursor.read(count, id, replies));
+            .reply(asked, |replies| open.cursor.read(id, replies));
         open.end_tick = end_tick(cx, &open.cursor);
         if open.cursor.is_done() {
             self.open.remove(&id);
         }
     }
 
-    pub(super) fn expire(&mut self, now_tick: u64) {
-        self.open.retain(|_, open| now_tick <= open.end_tick);
+    /// A cursor that waits for a batch is not idle.
+    pub(super) fn expire(
+        &mut self,
+        now_tick: u64,
+        refills: &(impl Iterator<Item = Refill> + Clone),
+    ) {
+        self.open.retain(|id, open| {
+            now_tick <= open.end_tick || refills.clone().any(|refill| refill.id == *id)
+        });
     }
 }
 

@@ -27,13 +27,13 @@ use kvorum_resp::{ArgsBuf, Replies};
 
 use crate::backend::covered::{Covered, push_slots};
 use crate::config::Config;
-use crate::context::Context;
+use crate::context::{Context, spec_of};
 use crate::event::PortMode;
 use crate::limits::{SEARCH_DIVISION_TICKS, SWEEP_TRIES_MAX};
 use crate::outcome::Outcome;
 use crate::request::{Asked, Call};
 use crate::router::table::{Owner, SubRequest};
-use cursors::Cursors;
+use cursors::{Cursors, Refill};
 use definitions::{Done, check_rights, text_of, unknown};
 
 const MALFORMED: &str = "ERR a node does not say which slots it has searched";
@@ -63,6 +63,7 @@ struct Order {
     command: Is,
     since_tick: u64,
     restarts: u32,
+    refill: Option<Refill>,
 }
 
 #[derive(Debug)]
@@ -105,24 +106,29 @@ impl Searches {
     }
 
     pub(crate) fn begin(&mut self, cx: &mut Context, call: &Call<'_>, command: Is) {
-        let Call {
-            asked, spec, args, ..
-        } = *call;
-        if command != Is::Cursor {
-            self.attempt(
-                cx,
-                Order {
-                    asked,
-                    spec,
-                    args: args.into(),
-                    command,
-                    since_tick: cx.env.now_tick,
-                    restarts: 0,
+        let mut order = Order {
+            asked: call.asked,
+            spec: call.spec,
+            args: call.args.into(),
+            command,
+            since_tick: cx.env.now_tick,
+            restarts: 0,
+            refill: None,
+        };
+        if command == Is::Cursor {
+            order = match self.cursors.run(cx, call) {
+                Ok(Some((args, refill))) => Order {
+                    spec: spec_of(&args),
+                    args,
+                    command: Is::Aggregate,
+                    refill: Some(refill),
+                    ..order
                 },
-            );
-        } else if let Err(text) = self.cursors.run(cx, call) {
-            cx.clients.reply_error(asked, text);
+                Ok(None) => return,
+                Err(text) => return cx.clients.reply_error(call.asked, text),
+            };
         }
+        self.attempt(cx, order);
     }
 
     pub(crate) fn restart(&mut self, cx: &mut Context, number: u64) {
@@ -309,7 +315,7 @@ impl Searches {
     ) -> Done {
         answer.set_elapsed_ms(order.elapsed_ms(cx) as f64);
         match answer.into_cursors() {
-            Ok(cursors) => self.cursors.open(cx, order.asked, cursors, index)?,
+            Ok(cursors) => self.cursors.open(cx, order, cursors, index)?,
             Err(answer) => cx
                 .clients
                 .reply(order.asked, |replies| answer.reply(replies)),
@@ -318,7 +324,11 @@ impl Searches {
     }
 
     pub(crate) fn tick(&mut self, now_tick: u64) {
-        self.cursors.expire(now_tick);
+        let refills = self
+            .running
+            .values()
+            .filter_map(|search| search.order.refill);
+        self.cursors.expire(now_tick, &refills);
         if now_tick.is_multiple_of(SEARCH_DIVISION_TICKS) {
             (self.division, self.parsed) = (vec![SlotSet::all()], BTreeMap::new());
             self.divided_after = self.attempts;

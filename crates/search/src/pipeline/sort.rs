@@ -7,6 +7,7 @@ use std::cmp::Ordering;
 use std::mem;
 
 use super::check_memory;
+use crate::batch::Batch;
 use crate::error::Result;
 use crate::limits::COMPARABLE_ROWS_MAX;
 use crate::value::{Row, Value};
@@ -31,6 +32,8 @@ pub(crate) struct TopRows {
     rows: Vec<Row>,
     /// Whether the row at `sort.end - 1` is the worst of those up to it.
     is_pruned: bool,
+    /// The key behind which a later batch begins.
+    last_key: Option<Vec<u8>>,
     memory_bytes: usize,
 }
 
@@ -95,6 +98,7 @@ impl TopRows {
             sort,
             rows: Vec::new(),
             is_pruned: false,
+            last_key: None,
             memory_bytes: 0,
         }
     }
@@ -106,6 +110,23 @@ impl TopRows {
     /// How many rows are wanted, if their keys alone decide which.
     pub(super) fn wanted_by_key(&self) -> Option<usize> {
         (self.sort.keys.is_empty() || self.sort.end == 0).then_some(self.sort.end)
+    }
+
+    pub(super) fn resume(&mut self, batch: Batch) {
+        let passed = self.sort.start.saturating_add(batch.delivered);
+        (self.sort.start, self.sort.end) = (0, self.sort.end.saturating_sub(passed));
+        self.last_key = Some(batch.last_key);
+    }
+
+    pub(super) fn last_key(&self) -> Option<&[u8]> {
+        self.last_key.as_deref()
+    }
+
+    pub(super) fn passes_over(&self, key: &[u8]) -> bool {
+        let follows = |other: &[u8]| (key.len(), key) > (other.len(), other);
+        self.last_key().is_some_and(|last| {
+            !follows(last) || self.is_pruned && follows(&self.rows[self.sort.end - 1].key)
+        })
     }
 
     pub(super) fn memory_bytes(&self) -> usize {

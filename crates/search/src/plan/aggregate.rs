@@ -1,6 +1,7 @@
 //! FT.AGGREGATE: the client spells the pipeline out.
 
 use super::{CursorOptions, Format, Options, Plan, add_distances};
+use crate::batch::{Batch, RESUME};
 use crate::definition::Definition;
 use crate::error::Result;
 use crate::pipeline::{Builder, Clause, Source};
@@ -10,10 +11,11 @@ use crate::syntax::Words;
 pub(super) fn plan(mut words: Words<'_>, definition: &Definition) -> Result<Plan> {
     let text = words.value("FT.AGGREGATE")?;
     let (mut options, mut clauses) = (Options::new(1), Vec::new());
-    let (mut adds_scores, mut cursor) = (false, None);
+    let (mut adds_scores, mut cursor, mut batch) = (false, None, None);
     while let Some(option) = words.keyword() {
         match option.as_str() {
             "ADDSCORES" => adds_scores = true,
+            RESUME => batch = Some(Batch::parse(&mut words)?),
             _ if CursorOptions::accept(&mut cursor, &option, &mut words)? => {}
             _ if options.accept(&option, &mut words)? => {}
             _ => clauses.push(Clause::parse(&option, &mut words)?),
@@ -33,10 +35,20 @@ pub(super) fn plan(mut words: Words<'_>, definition: &Definition) -> Result<Plan
         Scorer::default()
     };
     let scorer = adds_scores.then(|| options.scorer.unwrap_or(default_scorer));
+    let mut pipeline = builder.build();
+    if let (Some(cursor), [stage], None) = (&mut cursor, &mut pipeline.stages[..], query.nearest())
+    {
+        // A row beyond the page shows that the cursor goes on.
+        let rows = batch
+            .as_ref()
+            .map_or(0, |batch| batch.rows)
+            .max(cursor.count.saturating_add(1));
+        cursor.batch_rows = stage.narrow_to_batch(batch, rows).then_some(rows);
+    }
     Ok(Plan::of_query(
         query,
         scorer,
-        builder.build(),
+        pipeline,
         Format::Aggregate(cursor),
         &options,
     ))

@@ -255,7 +255,7 @@ impl Selection {
             return None;
         }
         let walked = snapshot
-            .ids_by_key()
+            .ids_by_key(self.collector.stage.last_key())
             .take(KEY_WALK_MAX.min(2 * count as usize));
         let walked = walked.inspect(|_| budget.spend(KEY_UNITS));
         let first: RoaringBitmap = walked
@@ -280,7 +280,8 @@ impl Collector {
     ) -> Result<()> {
         let has_vector = |(probe, _)| matcher.distance(probe).is_some();
         let mut units = 0;
-        if (is_known_match || matcher.is_match())
+        if !self.stage.passes_over(matcher.document().key())
+            && (is_known_match || matcher.is_match())
             && matcher.query().nearest().is_none_or(has_vector)
         {
             sources

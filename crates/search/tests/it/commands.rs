@@ -185,13 +185,13 @@ fn keys_and_fields_live_until_their_deadline() {
 #[test]
 fn a_cursor_pages_through_the_rows() {
     let (mut cursor, _) = shop()
-        .answer("AGGREGATE * LOAD 1 n WITHCURSOR COUNT 2 MAXIDLE 50")
+        .answer("AGGREGATE * LOAD 1 n SORTBY 2 @n DESC WITHCURSOR COUNT 2 MAXIDLE 50")
         .unwrap()
         .into_cursors()
         .unwrap();
     let mut read = || {
         render(&encode(Version::Resp2, |replies| {
-            cursor.read(None, 9, replies);
+            cursor.read(9, replies);
         }))
     };
     assert_eq!([read(), read()], ["[3 [n 30] [n 10.5]] 9", "[3 [n -1]] 0"]);

@@ -242,3 +242,44 @@ fn a_hybrid_search_has_a_cursor_for_each_list() {
     assert_eq!(read(by_vector), "[[2 [__score 0.5 __key far]] 0]");
     assert!(read(by_vector).contains("Cursor not found"));
 }
+
+#[test]
+fn a_cursor_fetches_each_key_once_while_keys_come_and_go() {
+    type Page = (Vec<redis::Value>, u64);
+    let dir = TempDir::new();
+    let nodes = cluster_of(&dir, 1, 3, |_| Vec::new(), &[]);
+    wait_for_newest_level(&nodes);
+    let port = nodes[0].redis_port();
+    let (client, reader) = (&mut Client::connect(port).unwrap(), &mut connect(port));
+    say(client, "FT.CREATE shop SCHEMA n NUMERIC");
+    for (steps, wanted) in [
+        ("", Vec::from_iter(0..24_999)),
+        (
+            "FILTER @n%2==0 LIMIT 5 12000",
+            Vec::from_iter((10..24_010).step_by(2)),
+        ),
+    ] {
+        fill(port, 0..25_000).unwrap();
+        let (mut line, mut found) = (
+            format!("FT.AGGREGATE shop * LOAD 1 n {steps} WITHCURSOR COUNT 7"),
+            Vec::new(),
+        );
+        loop {
+            let (rows, id): Page = redis::Cmd::new()
+                .arg(Vec::from_iter(line.split_whitespace()))
+                .query(reader)
+                .unwrap();
+            let rows = rows
+                .into_iter()
+                .skip(1)
+                .map(redis::from_redis_value::<(String, u64)>);
+            found.extend(rows.map(|row| row.unwrap().1));
+            if id == 0 {
+                break;
+            }
+            say(client, "DEL item:6 item:24999");
+            line = format!("FT.CURSOR READ shop {id} COUNT 900");
+        }
+        assert!(found == wanted, "{steps}: {} rows", found.len());
+    }
+}

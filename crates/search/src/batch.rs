@@ -1,0 +1,47 @@
+//! A cursor whose rows are in the order of their keys fetches them in batches, so it may have any number.
+//!
+//! Each batch is a search of its own: the client's words, and RESUME with a [`Batch`]. It begins behind the
+//! last key that the client has got. So no key comes twice, whatever moves or fails over in between.
+
+use crate::error::Result;
+use crate::limits::{BATCH_BYTES, BATCH_ROWS_MAX};
+use crate::syntax::Words;
+
+pub(crate) const RESUME: &str = "_RESUME";
+
+/// Where a later batch begins, and its size.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Batch {
+    pub(crate) last_key: Vec<u8>,
+    /// The rows that the client has got, which count against its LIMIT.
+    pub(crate) delivered: usize,
+    pub(crate) rows: usize,
+}
+
+impl Batch {
+    pub(crate) fn parse(words: &mut Words<'_>) -> Result<Self> {
+        Ok(Self {
+            last_key: words.value(RESUME)?.to_vec(),
+            delivered: words.integer(RESUME)?,
+            rows: words.integer(RESUME)?,
+        })
+    }
+
+    /// The rows of the next batch, after one of this size.
+    pub(crate) fn rows_after(rows: usize, bytes: usize) -> usize {
+        (rows * BATCH_BYTES / bytes.max(1)).min(BATCH_ROWS_MAX)
+    }
+
+    /// The words that ask for this batch, and for pages of `count` rows.
+    pub(crate) fn words(&self, count: usize) -> Vec<Vec<u8>> {
+        let number = |number: usize| number.to_string().into_bytes();
+        vec![
+            RESUME.into(),
+            self.last_key.clone(),
+            number(self.delivered),
+            number(self.rows),
+            "COUNT".into(),
+            number(count),
+        ]
+    }
+}
