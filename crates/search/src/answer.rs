@@ -77,6 +77,15 @@ impl Answer {
         }
     }
 
+    pub(crate) fn total(&self) -> u64 {
+        self.layout.total
+    }
+
+    pub(crate) fn with_total(mut self, total: u64) -> Self {
+        self.layout.total = total;
+        self
+    }
+
     /// Sets the time that FT.HYBRID reports.
     pub fn set_elapsed_ms(&mut self, elapsed_ms: f64) {
         self.elapsed_ms = elapsed_ms.max(ELAPSED_MS_MIN);

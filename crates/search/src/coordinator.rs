@@ -2,6 +2,8 @@
 //!
 //! A search that ranks text has two rounds. The first counts documents and words, so that in the second all
 //! shards score with the same statistics. Shards keep nothing between rounds, so slots may move meanwhile.
+//!
+//! A page far down in the results takes two searches: one finds its keys, and one loads only those.
 
 use std::mem;
 use std::sync::Arc;
@@ -10,6 +12,7 @@ use crate::answer::Answer;
 use crate::counts::Counts;
 use crate::definition::Definition;
 use crate::error::Result;
+use crate::limits::PAGE_TRIES_MAX;
 use crate::pipeline::Table;
 use crate::plan::{Command, Format, Plan};
 use crate::request;
@@ -22,6 +25,16 @@ pub struct Coordinator {
     request: Vec<u8>,
     /// The sums so far, during a counting round.
     counts: Option<Counts>,
+    deep_page: Option<DeepPage>,
+}
+
+#[derive(Debug)]
+struct DeepPage {
+    /// The client's words.
+    words: Vec<Vec<u8>>,
+    tries: u8,
+    /// The page without content, once it is found.
+    located: Option<Answer>,
 }
 
 /// What follows a round.
@@ -36,6 +49,19 @@ pub enum Next {
 impl Coordinator {
     /// Checks the words behind the name of the index.
     pub fn new(command: Command, words: &[&[u8]], definition: Arc<Definition>) -> Result<Self> {
+        let mut coordinator = Self::direct(command, words, definition)?;
+        if coordinator.plan.is_deep {
+            let words = words.iter().map(|word| word.to_vec()).collect();
+            coordinator.search_page(DeepPage {
+                words,
+                tries: 0,
+                located: None,
+            })?;
+        }
+        Ok(coordinator)
+    }
+
+    fn direct(command: Command, words: &[&[u8]], definition: Arc<Definition>) -> Result<Self> {
         let plan = Plan::new(command, words, &definition)?;
         let counts = plan
             .needs_counts()
@@ -45,6 +71,7 @@ impl Coordinator {
             plan,
             request: request::encode(command, words),
             counts,
+            deep_page: None,
         })
     }
 
@@ -78,8 +105,51 @@ impl Coordinator {
                 counts.statistics.encode(&mut self.request);
                 Ok(Next::Again)
             }
-            (None, _) => self.answer().map(Next::Done),
+            (None, _) => self.end_search(),
         }
+    }
+
+    fn end_search(&mut self) -> Result<Next> {
+        let answer = self.answer()?;
+        let Some(mut page) = self.deep_page.take() else {
+            return Ok(Next::Done(answer));
+        };
+        match page.located.take() {
+            None => page.located = Some(answer),
+            Some(located) if located.keys().count() == answer.keys().count() => {
+                return Ok(Next::Done(answer.with_total(located.total())));
+            }
+            // A key has stopped matching, and a short page would look like the last one.
+            Some(_) => page.tries += 1,
+        }
+        self.search_page(page).map(|()| Next::Again)
+    }
+
+    /// Begins the next search for a deep page. The last resort is the client's own search.
+    fn search_page(&mut self, page: DeepPage) -> Result<()> {
+        let mut words = Vec::from_iter(page.words.iter().map(Vec::as_slice));
+        let count = page
+            .located
+            .iter()
+            .flat_map(Answer::keys)
+            .count()
+            .to_string();
+        match &page.located {
+            None => words.push(b"NOCONTENT"),
+            Some(located) => {
+                words.extend(["LIMIT", "0", &count, "INKEYS", &count].map(str::as_bytes));
+                words.extend(located.keys());
+            }
+        }
+        let search = |words| Self::direct(Command::Search, words, Arc::clone(&self.definition));
+        *self = match search(&words) {
+            Ok(next) if page.tries < PAGE_TRIES_MAX => Self {
+                deep_page: Some(page),
+                ..next
+            },
+            _ => search(&words[..page.words.len()])?,
+        };
+        Ok(())
     }
 
     fn answer(&mut self) -> Result<Answer> {

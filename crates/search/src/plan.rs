@@ -53,6 +53,8 @@ pub(crate) struct Plan {
     pub(crate) timeout_ms: Option<u64>,
     /// From dialect 3 on, a JSON path yields an array of all its values.
     pub(crate) loads_arrays: bool,
+    /// Whether the shards would load the content of many rows that LIMIT skips.
+    pub(crate) is_deep: bool,
 }
 
 #[derive(Debug)]
@@ -209,6 +211,7 @@ impl Plan {
             format,
             timeout_ms: options.timeout_ms,
             loads_arrays: options.syntax.dialect >= 3,
+            is_deep: false,
         }
     }
 }

@@ -3,7 +3,7 @@
 use super::{DEFAULT_LIMIT, Format, Options, Plan, SearchFormat, add_distances};
 use crate::definition::{Definition, Flag};
 use crate::error::{Error, Result, check_limit};
-use crate::limits::{CLAUSES_MAX, STEPS_MAX};
+use crate::limits::{CLAUSES_MAX, SKIPPED_ROWS_MAX, STEPS_MAX};
 use crate::pipeline::{
     Builder, Columns, Sort, SortKey, Source, parse_limit, property_name, unknown_property,
 };
@@ -78,13 +78,10 @@ pub(super) fn plan(mut words: Words<'_>, definition: &Definition) -> Result<Plan
         has_content,
     });
     let scorer = score.map(|_| options.scorer.unwrap_or_default());
-    Ok(Plan::of_query(
-        query,
-        scorer,
-        builder.build(),
-        format,
-        &options,
-    ))
+    Ok(Plan {
+        is_deep: has_content && offset > SKIPPED_ROWS_MAX && query.nearest().is_none(),
+        ..Plan::of_query(query, scorer, builder.build(), format, &options)
+    })
 }
 
 impl<'a> Arguments<'a> {

@@ -82,6 +82,13 @@ impl Scorer {
         };
         let sum = match &matcher.query().root {
             Node::Everything => 1.0,
+            // INKEYS and FILTER do not change a score.
+            Node::And(children, _)
+                if matcher.query().terms.is_empty()
+                    && matches!(children.last(), Some(Node::Everything)) =>
+            {
+                1.0
+            }
             root => scoring.node(root).unwrap_or(0.0),
         };
         let weighted = sum * definition.score();

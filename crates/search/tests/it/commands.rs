@@ -4,7 +4,7 @@ use kvorum_base::UnixMillis;
 use kvorum_resp::Version;
 use kvorum_search::Definition;
 
-use crate::support::{Indexed, define, encode, render, slices, words};
+use crate::support::{Indexed, coordinate, define, encode, render, show, slices, words};
 
 fn shop() -> Indexed {
     let schema = "SCHEMA t TEXT SORTABLE u TEXT NOSTEM INDEXEMPTY g TAG INDEXMISSING n NUMERIC p GEO \
@@ -252,4 +252,30 @@ fn thousands_of_tags_meet_a_document_with_thousands() {
         indexed.run(&format!("SEARCH @g:{{{}}} NOCONTENT", ids(0, "|"))),
         "1 1"
     );
+}
+
+#[test]
+fn a_deep_page_loads_only_its_own_rows_and_stays_full() {
+    let document = |n| format!("t=red;n={n};body={}", "x".repeat(1000));
+    let mut indexed = Indexed::new("SCHEMA t TEXT n NUMERIC", (1..=900).map(document));
+    let table = "
+        SEARCH * LIMIT 600 2 RETURN 1 n WITHSCORES -> 900 601 1 [n 601] 602 1 [n 602]
+        SEARCH red LIMIT 899 5 RETURN 1 n -> 900 900 [n 900]
+        SEARCH red LIMIT 800 1 RETURN 1 n SORTBY n DESC -> 900 100 [n 100]
+        SEARCH * LIMIT 900 5 -> 900";
+    check(table, |line| indexed.run(line));
+
+    let (definition, mut bytes) = (indexed.index.definition().clone(), 0);
+    let reply = show(coordinate(
+        &definition,
+        "SEARCH @n:[1 900] LIMIT 600 1",
+        |request| {
+            let partial = indexed.store.finish(indexed.begin(request)?, 1000)?;
+            bytes += partial.len();
+            indexed.set(601, "n=0");
+            Ok(vec![partial])
+        },
+    ));
+    assert!(reply.starts_with("899 602 ["), "{reply}");
+    assert!(bytes < 20_000, "{bytes}");
 }
