@@ -39,6 +39,7 @@ use crate::env::Env;
 use crate::eviction::Eviction;
 use crate::format::entry;
 use crate::format::peer::{Ask, Wish};
+use crate::limits::INDEX_WAIT_MS_MAX;
 use crate::limits::RECEIPT_DEADLINES;
 use crate::replica::executor::Executor;
 use crate::replica::leader::catch_up::CatchUps;
@@ -139,10 +140,12 @@ impl Replica {
         (self.summary()).map_or(0, |state| self.evictor.evictable_bytes(state, eviction))
     }
 
-    /// Whether searches would still have to scan, if this replica led.
-    pub(crate) fn builds_indexes(&self) -> bool {
-        self.summary()
-            .is_some_and(|state| state.catalog().has_indexes() && !state.index_load().is_built)
+    /// Whether this replica should not lead yet, since its searches would have to scan.
+    pub(crate) fn builds_indexes(&self, env: &Env) -> bool {
+        env.now_tick * env.config.tick_ms < INDEX_WAIT_MS_MAX
+            && self
+                .summary()
+                .is_some_and(|state| state.catalog().has_indexes() && !state.index_load().is_built)
     }
 
     /// Whether a client waits for anything here.
@@ -153,7 +156,7 @@ impl Replica {
     }
 
     pub(crate) fn tick(&mut self, effects: &mut Vec<Effect>, env: &Env, shared: &mut Shared) {
-        let is_cold = self.builds_indexes() || self.evictor.awaits_usage(env, &shared.eviction);
+        let is_cold = self.builds_indexes(env) || self.evictor.awaits_usage(env, &shared.eviction);
         let (raft, executor, requests) = (&mut self.raft, &self.executor, &mut self.requests);
         let (log, peers, out) = (&shared.log, &mut shared.peers, &mut shared.out);
         let grace_ticks = env.election_grace_ticks(raft);

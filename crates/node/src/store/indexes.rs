@@ -38,13 +38,8 @@ impl Store {
             }
             if let spent @ 1.. = do_upkeep(shard.keyspace(), *upkeep, &mut jobs) {
                 // Work beyond the budget is that of writers and readers, and must not starve other upkeep.
-                let background = &mut self.shared.background;
-                let charged = if background.has_room(Chore::Upkeep) {
-                    spent.min(2 * upkeep.units)
-                } else {
-                    0
-                };
-                background.spend(Chore::Upkeep, charged);
+                let charged = spent.min(2 * self.budgeted_units().min(upkeep.units));
+                self.shared.background.spend(Chore::Upkeep, charged);
                 self.shared.out.more_to_do |= spent >= upkeep.units / 2;
                 upkeep.units = upkeep.units.saturating_sub(spent);
             }
@@ -55,20 +50,24 @@ impl Store {
         }
     }
 
-    fn upkeep_of_turn(&self, long_reads: usize) -> Upkeep {
-        let (background, limit) = (&self.shared.background, self.env.config.memory_bytes_max);
+    fn budgeted_units(&self) -> u64 {
+        let background = &self.shared.background;
         let applied_units = self
             .env
             .config
             .turn_units
             .saturating_sub(self.shared.budget.apply_units);
-        let units = match background.rate_of(Chore::Upkeep) {
+        match background.rate_of(Chore::Upkeep) {
             None => INDEX_UNITS_PER_IDLE_TURN,
             Some(_) if background.has_room(Chore::Upkeep) => {
                 INDEX_UNITS_PER_TURN + applied_units / 2
             }
             Some(_) => 0,
-        };
+        }
+    }
+
+    fn upkeep_of_turn(&self, long_reads: usize) -> Upkeep {
+        let (units, limit) = (self.budgeted_units(), self.env.config.memory_bytes_max);
         Upkeep {
             units: units
                 .max(INDEX_UNITS_PER_IDLE_TURN.min(long_reads as u64 * INDEX_UNITS_PER_TURN)),

@@ -525,11 +525,19 @@ fn manager_messages() -> Vec<(ManagerMessage, String)> {
         slots: vec![(Slot(2), 300)],
         lost: vec![NodeId(5)],
         is_full: true,
+        builds_indexes: false,
     };
     let block = |bytes: &[u8]| format!("{:02x} {}", bytes.len(), hex(bytes));
     let request = Request::from(Command::Rebalance);
     let reply = Reply::Config(ConfigNumber(300));
     vec![
+        (
+            ManagerMessage::Report(Report {
+                builds_indexes: true,
+                ..Report::default()
+            }),
+            "0b 03 00 00 00 00 00 02".to_owned(),
+        ),
         (
             ManagerMessage::Ask {
                 number: 300,

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use kvorum_base::{GroupId, NodeId};
 use kvorum_cluster::{
     Command, Health, MANAGER, Mode, Node, Reply, ReportedState, Room, State, Witness,
-    next_commands, wait_for_room,
+    next_commands_without, wait_for_room,
 };
 use kvorum_kv::Rule;
 
@@ -99,8 +99,9 @@ impl Store {
         }
         let mut commands = self.health_commands(&cluster, since);
         let reported = self.reported(&cluster);
-        commands.extend(next_commands(&cluster, &reported));
-        commands.retain(|command| !self.awaits_indexes(command, &cluster, &reported));
+        commands.extend(next_commands_without(&cluster, &reported, |transfer| {
+            self.awaits_indexes(transfer, &cluster, &reported)
+        }));
         let limits = self.env.range_limits();
         let planner = &mut self.manager.planner;
         planner.delay_retirements(&mut commands, now, self.env.config.retirement_delay_ticks);
@@ -138,9 +139,12 @@ impl Store {
             .manager
             .reports
             .get(&cluster.shards()[group].replicas[to].node);
-        self.knows_of_indexes() && source.is_some_and(Node::is_in)
-// An old report may be from before a restart.
-&& target.is_none_or(|(report, tick)| report.builds_indexes || tick + 2 * REPORT_TICKS < self.env.now_tick)
+        // An old report may be from before a restart.
+        self.knows_of_indexes()
+            && source.is_some_and(Node::is_in)
+            && target.is_none_or(|(report, tick)| {
+                report.builds_indexes || tick + 2 * REPORT_TICKS < self.env.now_tick
+            })
     }
 
     /// As primary: why slots wait for room, if they do.
