@@ -162,9 +162,18 @@ impl Cursor {
     }
 
     /// If the next page needs another batch: the words to append to those of the search.
-    pub fn resumption(&self) -> Option<Vec<Vec<u8>>> {
-        (self.has_more && self.rows.len() <= self.options.count)
-            .then(|| self.next_batch.words(self.options.count))
+    ///
+    /// The batch is only a page if memory is short, or if an earlier attempt has failed.
+    pub fn resumption(&mut self, has_room: bool) -> Option<Vec<Vec<u8>>> {
+        if !self.has_more || self.rows.len() > self.options.count {
+            return None;
+        }
+        let rows = std::mem::take(&mut self.next_batch.rows);
+        let batch = Batch {
+            rows: if has_room { rows } else { 0 },
+            ..self.next_batch.clone()
+        };
+        Some(batch.words(self.options.count))
     }
 
     /// Goes on with the cursor that the [`Self::resumption`] has given. The total stays the first batch's.

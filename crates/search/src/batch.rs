@@ -27,9 +27,11 @@ impl Batch {
         })
     }
 
-    /// The rows of the next batch, after one of this size.
+    /// The rows of the next batch, after one of this size. A few rows say little about the others.
     pub(crate) fn rows_after(rows: usize, bytes: usize) -> usize {
-        (rows * BATCH_BYTES / bytes.max(1)).min(BATCH_ROWS_MAX)
+        (rows * BATCH_BYTES / bytes.max(1))
+            .min(4 * rows)
+            .min(BATCH_ROWS_MAX)
     }
 
     /// The words that ask for this batch, and for pages of `count` rows.

@@ -115,6 +115,7 @@ impl Coordinator {
             return Ok(Next::Done(answer));
         };
         match page.located.take() {
+            None if answer.keys().next().is_none() => return Ok(Next::Done(answer)),
             None => page.located = Some(answer),
             Some(located) if located.keys().count() == answer.keys().count() => {
                 return Ok(Next::Done(answer.with_total(located.total())));

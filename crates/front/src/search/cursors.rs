@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kvorum_base::Prng;
-use kvorum_kv::search::{Cursor, Definition};
+use kvorum_kv::search::{Cursor, Definition, rows};
 use kvorum_resp::ArgsBuf;
 use kvorum_resp::number::parse_integer;
 
@@ -16,6 +16,7 @@ use crate::request::{Asked, Call};
 
 const NOT_FOUND: &str = "Cursor not found: it has ended, or belongs to another node";
 const TOO_MANY: &str = "ERR too many cursors or unread rows: read or delete some cursors first";
+const CHANGED: &str = "ERR the index or alias of this cursor has changed: search again";
 const BUSY: &str = "ERR another request is reading this cursor";
 const SYNTAX: &str =
     "ERR the syntax is FT.CURSOR READ index cursor [COUNT count], or FT.CURSOR DEL index cursor";
@@ -67,16 +68,15 @@ impl Cursors {
             if open.reads != read {
                 return Err(BUSY.into());
             }
+            if rows::of_definition(&open.index) != rows::of_definition(index) {
+                return Err(CHANGED.into());
+            }
             open.cursor.refill(first);
-            open.index = Arc::clone(index);
             self.read(cx, asked, id);
             return Ok(());
         }
-        let held = self
-            .open
-            .values()
-            .map(|open| open.cursor.memory_bytes() + open.request.memory_bytes());
-        let sizes = held
+        let sizes = self
+            .sizes()
             .chain([first.memory_bytes()])
             .chain(second.iter().map(Cursor::memory_bytes));
         if sizes.clone().count() > CURSORS_MAX || sizes.sum::<usize>() > CURSORS_BYTES_MAX {
@@ -94,6 +94,12 @@ impl Cursors {
             }),
         }
         Ok(())
+    }
+
+    fn sizes(&self) -> impl Iterator<Item = usize> + Clone {
+        self.open
+            .values()
+            .map(|open| open.cursor.memory_bytes() + open.request.memory_bytes())
     }
 
     fn add(&mut self, cx: &Context, order: &Order, cursor: Cursor, index: &Arc<Definition>) -> u64 {
@@ -133,6 +139,7 @@ impl Cursors {
             }
             _ => return Err(SYNTAX.into()),
         };
+        let has_room = self.sizes().sum::<usize>() < CURSORS_BYTES_MAX / 2;
         let id = number(3).ok_or(SYNTAX)?;
         let open = self.open.get_mut(&id).ok_or(NOT_FOUND)?;
         check_rights(
@@ -148,7 +155,7 @@ impl Cursors {
         }
         (open.reads, open.end_tick) = (open.reads + 1, end_tick(cx, &open.cursor));
         open.cursor.set_count(count);
-        let Some(words) = open.cursor.resumption() else {
+        let Some(words) = open.cursor.resumption(has_room) else {
             self.read(cx, call.asked, id);
             return Ok(None);
         };
