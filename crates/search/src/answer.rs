@@ -96,7 +96,7 @@ impl Answer {
         self.rows.iter().map(|row| &row.key[..])
     }
 
-    /// The cursor, if the client asked for one, and for FT.HYBRID that of the vectors too. Otherwise the answer.
+    /// The cursor, if the client asked for one, and the second of FT.HYBRID. Otherwise the answer.
     pub fn into_cursors(self) -> Result<(Cursor, Option<Cursor>), Self> {
         let (Format::Aggregate(Some(options)) | Format::Hybrid(Some(options))) = self.format else {
             return Err(self);

@@ -116,7 +116,10 @@ impl ShardSearch {
 
     /// Whether further keys need a [`Self::scan`]: not after an error, or once a batch of keys is full.
     pub fn wants_keys(&self) -> bool {
-        let is_full = matches!(&self.task, Task::Select(_, selections) if self.takes_any_keys && selections[0].count() >= KEYS_MAX as u64);
+        let is_full = match &self.task {
+            Task::Select(_, all) if self.takes_any_keys => all[0].count() >= KEYS_MAX as u64,
+            _ => false,
+        };
         self.outcome.is_ok() && !is_full
     }
 

@@ -268,7 +268,7 @@ fn a_deep_page_loads_only_its_own_rows_and_stays_full() {
     let (definition, mut bytes) = (indexed.index.definition().clone(), 0);
     let reply = show(coordinate(
         &definition,
-        "SEARCH @n:[1 900] LIMIT 600 1",
+        "SEARCH `@n:[1 900]` LIMIT 600 1",
         |request| {
             let partial = indexed.store.finish(indexed.begin(request)?, 1000)?;
             bytes += partial.len();

@@ -287,7 +287,7 @@ fn a_cursor_fetches_each_key_once_while_keys_come_and_go() {
 #[test]
 fn a_restarted_node_leads_again_once_its_index_is_built() {
     let dir = TempDir::new();
-    let mut nodes = cluster_of(&dir, 3, 1, |_| Vec::new(), &[]);
+    let mut nodes = cluster_of(&dir, 3, 2, |_| Vec::new(), &[]);
     wait_for_newest_level(&nodes);
     let client = &mut Client::connect(nodes[1].redis_port()).unwrap();
     fill(nodes[1].redis_port(), 0..20_000).unwrap();
