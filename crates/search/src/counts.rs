@@ -1,6 +1,7 @@
 //! What a counting round sums over the shards: the statistics of scores, and the figures of FT.INFO.
 //!
-//! Documents, failures and statistics are exact at each shard's moment. Sizes are those of the indexes.
+//! Documents, failures and statistics are exact at each shard's moment, except that FT.INFO takes the far
+//! rest of a build as valid. Sizes are those of the indexes.
 
 use kvorum_base::Reader;
 use kvorum_base::cursor::{put_block, put_varint};

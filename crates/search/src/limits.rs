@@ -98,3 +98,7 @@ pub(crate) const SKIPPED_ROWS_MAX: usize = 500;
 
 /// How often such a search finds its page anew after a concurrent write, before it loads all rows instead.
 pub(crate) const PAGE_TRIES_MAX: u8 = 3;
+
+/// Work with which FT.INFO looks for wrong values in documents that a build has yet to reach. It only counts
+/// the others, since programs poll it with a timeout of a few seconds.
+pub(crate) const INFO_CHECK_UNITS_MAX: u64 = 20_000_000;

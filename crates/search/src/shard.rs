@@ -18,7 +18,9 @@ use crate::budget::Budget;
 use crate::document::Extracted;
 use crate::error::{Error, Result, check_limit};
 use crate::index::{CANDIDATE_UNITS, Index, Snapshot, TERM_UNITS};
-use crate::limits::{GRAPH_UNITS_MAX, KEYS_MAX, SEARCH_UNITS_MAX, UNITS_PER_TIMEOUT_MS};
+use crate::limits::{
+    GRAPH_UNITS_MAX, INFO_CHECK_UNITS_MAX, KEYS_MAX, SEARCH_UNITS_MAX, UNITS_PER_TIMEOUT_MS,
+};
 use crate::plan::Format;
 use crate::request;
 use crate::stored::{Content, Stored};
@@ -192,6 +194,13 @@ impl ShardSearch {
         let Some(content) = open(stored.key) else {
             return Ok(());
         };
+        if self.is_building
+            && self.spent_units > INFO_CHECK_UNITS_MAX
+            && let Task::Count(counting) = &mut self.task
+            && counting.maybe_count_unchecked()
+        {
+            return Ok(());
+        }
         let extracted = Extracted::with_words(self.needs_words, &content, snapshot.definition());
         budget.spend(extracted.units);
         match &mut self.task {

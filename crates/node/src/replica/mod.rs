@@ -140,11 +140,13 @@ impl Replica {
     }
 
     /// Whether this replica should not lead yet, since its searches would have to scan.
-    pub(crate) fn builds_indexes(&self, env: &Env) -> bool {
-        env.now_tick * env.config.tick_ms < INDEX_WAIT_MS_MAX
-            && self
-                .summary()
-                .is_some_and(|state| state.catalog().has_indexes() && !state.index_load().is_built)
+    pub(crate) fn awaits_indexes(&self, env: &Env) -> bool {
+        env.now_tick * env.config.tick_ms < INDEX_WAIT_MS_MAX && self.lacks_indexes()
+    }
+
+    pub(crate) fn lacks_indexes(&self) -> bool {
+        self.summary()
+            .is_some_and(|state| state.catalog().has_indexes() && !state.index_load().is_built)
     }
 
     /// Whether a client waits for anything here.
@@ -155,7 +157,7 @@ impl Replica {
     }
 
     pub(crate) fn tick(&mut self, effects: &mut Vec<Effect>, env: &Env, shared: &mut Shared) {
-        let is_cold = self.builds_indexes(env) || self.evictor.awaits_usage(env, &shared.eviction);
+        let is_cold = self.awaits_indexes(env) || self.evictor.awaits_usage(env, &shared.eviction);
         let (raft, executor, requests) = (&mut self.raft, &self.executor, &mut self.requests);
         let (log, peers, out) = (&shared.log, &mut shared.peers, &mut shared.out);
         let grace_ticks = env.election_grace_ticks(raft);

@@ -19,7 +19,8 @@ impl Store {
         let (count, mut upkeep, mut jobs) = (self.groups.len(), None, Vec::new());
         self.loaded_graphs
             .retain(|loaded| self.groups.iter().any(|group| group.id == loaded.group));
-        for at in (0..count).map(|at| (at + self.env.now_tick as usize) % count) {
+        let first = self.first_to_index();
+        for at in (0..count).map(|at| (at + first) % count) {
             let (group, here) = (self.groups[at].id, self.groups[at].executor.here());
             if !here.is_some_and(|(shard, _)| {
                 shard.keyspace().has_indexes() || !self.loaded_graphs.is_empty()
@@ -48,6 +49,18 @@ impl Store {
                 effects.push(Effect::GraphFiles(GraphFiles { group, job, hosted }.into()));
             }
         }
+    }
+
+    /// Searches go to primaries, so one that builds comes first in three of four ticks.
+    fn first_to_index(&self) -> usize {
+        let tick = self.env.now_tick as usize;
+        let building = self
+            .groups
+            .iter()
+            .position(|group| group.raft.is_leader() && group.lacks_indexes());
+        building
+            .filter(|_| !tick.is_multiple_of(4))
+            .unwrap_or(tick / 4)
     }
 
     fn budgeted_units(&self) -> u64 {

@@ -52,6 +52,12 @@ impl Counting {
         }
     }
 
+    /// Counts a document without a look at its values, if this is FT.INFO.
+    pub(super) fn maybe_count_unchecked(&mut self) -> bool {
+        self.scanned += u64::from(self.is_info);
+        self.is_info
+    }
+
     pub(super) fn scan(&mut self, extracted: &Extracted, budget: &mut Budget) -> Result<()> {
         let document = &extracted.document;
         if self.is_info {

@@ -279,3 +279,21 @@ fn a_deep_page_loads_only_its_own_rows_and_stays_full() {
     assert!(reply.starts_with("899 602 ["), "{reply}");
     assert!(bytes < 20_000, "{bytes}");
 }
+
+#[test]
+fn info_counts_the_rest_of_a_large_build_cheaply() {
+    let mut indexed = Indexed::new("SCHEMA g TAG", [""; 0]);
+    indexed
+        .store
+        .set(b"key", &format!("g={}", "x".repeat(1000)), None);
+    let info = show(coordinate(indexed.index.definition(), "INFO", |request| {
+        let mut search = indexed.begin(request)?;
+        search.set_building(true);
+        let units: u64 = (0..10_000)
+            .map(|_| search.scan(indexed.store.get(b"key").unwrap()))
+            .sum();
+        assert!(units < 25_000_000, "{units}");
+        Ok(vec![indexed.store.finish(search, 1000)?])
+    }));
+    assert!(info.contains("num_docs 10000"), "{info}");
+}
