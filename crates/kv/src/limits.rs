@@ -260,5 +260,5 @@ pub(crate) const GRAPH_SAVE_UNITS_MIN: u64 = 100_000_000;
 /// each request of other clients waits for several slices.
 pub(crate) const SCAN_UNITS_AT_ONCE: u64 = 40_000;
 
-/// A graph that lacks no more vectors counts as built: a search compares those in about a millisecond.
+/// An HNSW graph counts as built with at most this many unlinked vectors. Each search compares them all.
 pub(crate) const UNLINKED_VECTORS_FEW: usize = 2000;

@@ -505,5 +505,5 @@ pub(crate) const INDEX_UNITS_PER_IDLE_TURN: u64 = 500_000;
 /// evicts only when they have grown.
 pub(crate) const INDEX_OVERDRAFT_DIVISOR: u64 = 32;
 
-/// How long after its start a node waits for its indexes before it leads. Writers may outrun a graph.
+/// How long after its start a node delays hand-overs to it for its indexes. A build may never catch up.
 pub(crate) const INDEX_WAIT_MS_MAX: u64 = 3_600_000;

@@ -82,7 +82,7 @@ impl Extracted {
         Self::with_words(true, content, definition)
     }
 
-    /// Words take most of the time, and only a query for text needs them.
+    /// Tokenizes text fields only if `has_words`. That is slow, and only text queries and scores need it.
     pub(crate) fn with_words(
         has_words: bool,
         content: &Content<'_>,

@@ -96,7 +96,7 @@ pub(crate) const BATCH_BYTES: usize = 2 * 1024 * 1024;
 /// FT.SEARCH loads the content of up to so many rows that its LIMIT skips. More are worth another round.
 pub(crate) const SKIPPED_ROWS_MAX: usize = 500;
 
-/// How often such a search finds its page anew after a concurrent write, before it loads all rows instead.
+/// Attempts of a search with a large offset to load only its page. Then it loads the skipped rows too.
 pub(crate) const PAGE_TRIES_MAX: u8 = 3;
 
 /// Work with which FT.INFO looks for wrong values in documents that a build has yet to reach. It only counts

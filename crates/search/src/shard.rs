@@ -40,7 +40,7 @@ pub struct ShardSearch {
     task: Task,
     is_building: bool,
     needs_words: bool,
-    /// Whether any [`KEYS_MAX`] documents answer the request.
+    /// Whether the scan may stop after [`KEYS_MAX`] matches, as for FT.DROPINDEX with DD.
     takes_any_keys: bool,
     spent_units: u64,
     /// The work that TIMEOUT allows.
