@@ -99,7 +99,7 @@ pub(super) struct Options {
     /// Keep existing keys and libraries unchanged
     #[arg(long)]
     skip: bool,
-    /// Succeed even if the source has data that kvorum does not support, such as module types
+    /// Succeed even if the source has data that kvorum does not support, such as time series
     #[arg(long)]
     ignore_unsupported: bool,
     /// Skip the comparison of all keys after the copy

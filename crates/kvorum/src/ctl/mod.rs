@@ -138,8 +138,8 @@ enum Command {
     Recover(recover::Options),
     /// Copy a running Redis or Valkey, or its RDB or AOF files, into the cluster
     ///
-    /// The import copies strings, hashes, lists, sets, sorted sets and streams with their expiry
-    /// times, and then compares every key. It only reads from the source. It skips module types and
+    /// The import copies strings, hashes, lists, sets, sorted sets, streams, JSON documents and Bloom filters
+    /// with their expiry times, and then compares every key. It only reads from the source. It skips other types and
     /// lists them at the end. If kvorum already has some of the keys, the import starts only with
     /// --replace or --skip. To resume an interrupted import, run the same command with --replace,
     /// which writes only the keys that differ. With --follow, the import keeps applying the writes of
