@@ -139,11 +139,11 @@ enum Command {
     /// Copy a running Redis or Valkey, or its RDB or AOF files, into the cluster
     ///
     /// The import copies strings, hashes, lists, sets, sorted sets, streams, JSON documents and Bloom filters
-    /// with their expiry times, and then compares every key. It only reads from the source. It skips other types and
-    /// lists them at the end. If kvorum already has some of the keys, the import starts only with
-    /// --replace or --skip. To resume an interrupted import, run the same command with --replace,
-    /// which writes only the keys that differ. With --follow, the import keeps applying the writes of
-    /// a running server until you switch over.
+    /// with their expiry times, and then compares every key. It only reads from the source. It skips
+    /// other types and lists them at the end. If kvorum already has some of the keys, the import
+    /// starts only with --replace or --skip. To resume an interrupted import, run the same command
+    /// with --replace, which writes only the keys that differ. With --follow, the import keeps
+    /// applying the writes of a running server until you switch over.
     Import(Box<import::Options>),
     /// Write the keys of the cluster into an RDB file
     ///
