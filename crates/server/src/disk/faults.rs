@@ -6,12 +6,16 @@
 //! test changes the file while the process runs. `KVORUM_TEST_DISK_BYTES=N` makes the disk full once
 //! the log's segments and the snapshots would take more than N bytes, and what the file has behind
 //! `more-disk-bytes`. Without these variables nothing is read and nothing goes wrong.
+//! A release build ignores them.
 
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
+
+/// Whether this build can inject faults. A stray variable must not break a disk in production.
+const IS_ENABLED: bool = cfg!(any(test, debug_assertions));
 
 /// What goes wrong; nothing by default.
 #[derive(Clone, Default, Debug)]
@@ -25,6 +29,9 @@ impl Faults {
     /// As the environment says.
     #[must_use]
     pub fn from_env() -> Self {
+        if !IS_ENABLED {
+            return Self::default();
+        }
         let room = std::env::var("KVORUM_TEST_DISK_BYTES")
             .ok()
             .and_then(|text| text.parse::<u64>().ok());
@@ -130,7 +137,7 @@ impl Faults {
     }
 
     fn text(&self) -> Option<String> {
-        std::fs::read_to_string(self.file.as_deref()?).ok()
+        std::fs::read_to_string(self.file.as_deref().filter(|_| IS_ENABLED)?).ok()
     }
 }
 
