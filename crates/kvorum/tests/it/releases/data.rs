@@ -66,6 +66,18 @@ const NEW_IN_0_3_0: &[Case] = &[
         "maxmemory-policy allkeys-lru",
     ],
 ];
+const NEW_IN_0_4_0: &[Case] = &[
+    [
+        r#"JSON.SET @ $ {"a":[1,2.5],"b":null};JSON.NUMINCRBY @ $.a[0] 6"#,
+        "JSON.GET @",
+        r#"{"a":[7,2.5],"b":null}"#,
+    ],
+    [
+        "BF.RESERVE @ 0.001 2;BF.MADD @ a b c",
+        "BF.MEXISTS @ a c x",
+        "1 1 0",
+    ],
+];
 
 /// The program of a release, in the directory that `.ci/tools` fills.
 pub(crate) fn released(version: &str) -> PathBuf {
@@ -156,6 +168,13 @@ fn a_directory_of_0_2_0_opens_and_its_backup_restores() {
 #[ignore = "needs the released programs"]
 fn a_directory_of_0_3_0_opens_and_its_backup_restores() {
     assert_opens_and_restores("0.3.0", &[OF_0_1_0, NEW_IN_0_2_0, NEW_IN_0_3_0].concat());
+}
+
+#[test]
+#[ignore = "needs the released programs"]
+fn a_directory_of_0_4_0_opens_and_its_backup_restores() {
+    let cases = [OF_0_1_0, NEW_IN_0_2_0, NEW_IN_0_3_0, NEW_IN_0_4_0];
+    assert_opens_and_restores("0.4.0", &cases.concat());
 }
 
 fn assert_opens_and_restores(version: &str, cases: &[Case]) {
