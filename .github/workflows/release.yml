@@ -5,7 +5,11 @@ on:
     tags: ["v*"]
 
 jobs:
+  long:
+    uses: ./.github/workflows/long.yml
+
   packages:
+    needs: long
     runs-on: ubuntu-24.04
     # The program then runs with the C library of Debian 12, and any later one.
     container: rust:1.95-bookworm
@@ -25,6 +29,7 @@ jobs:
           GH_TOKEN: ${{ github.token }}
 
   image:
+    needs: long
     runs-on: ubuntu-24.04
     permissions:
       contents: read
