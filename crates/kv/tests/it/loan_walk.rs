@@ -303,7 +303,8 @@ fn soak_no_interleaving_loses_or_repeats_a_remote_command() {
 
 #[test]
 #[cfg(any(debug_assertions, feature = "planted"))]
-fn the_walk_finds_the_planted_bugs_of_remote_keys() {
+#[ignore = "a hunt: see .ci/long"]
+fn hunt_the_walk_finds_the_planted_bugs_of_remote_keys() {
     use kvorum_base::Bug;
     for bug in [
         Bug::UnusedCommandsRun,

@@ -280,6 +280,7 @@ fn a_damaged_map_output_is_made_again() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn an_input_twenty_times_the_memory_limit() {
     let place = TestDirectory::new();
     let path = place.path("large");

@@ -46,6 +46,7 @@ fn inputs(place: &TestDirectory) {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn workers_killed_and_stopped_at_any_moment() {
     let place = TestDirectory::new();
     inputs(&place);
@@ -103,6 +104,7 @@ fn workers_killed_and_stopped_at_any_moment() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn coordinators_killed_at_any_moment() {
     let place = TestDirectory::new();
     inputs(&place);

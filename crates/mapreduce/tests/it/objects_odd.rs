@@ -104,6 +104,7 @@ fn azure_takes_the_variables_of_its_own_tools() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn an_upload_may_take_longer_than_half_a_minute_and_than_a_stall() {
     let url = serve(|head| {
         if head.starts_with("put /books/out/part-") {

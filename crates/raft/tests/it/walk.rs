@@ -485,7 +485,8 @@ fn snapshots_are_told_apart_by_every_part_of_their_name() {
 /// A walk that never fails proves nothing: with each bug that lives in this crate, one must.
 #[cfg(any(debug_assertions, feature = "planted"))]
 #[test]
-fn planted_bugs_are_caught() {
+#[ignore = "a hunt: see .ci/long"]
+fn hunt_planted_bugs_are_caught() {
     use kvorum_base::Bug;
     let seeds = number_from_environment("KVORUM_SEEDS").unwrap_or(4000);
     let bugs = [

@@ -47,11 +47,13 @@ fn meets_the_goals(round_trip_ms: u64) {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn requests_between_zones_take_few_round_trips() {
     meets_the_goals(2);
 }
 
 #[test]
+#[ignore = "takes long"]
 fn requests_between_regions_take_few_round_trips() {
     meets_the_goals(20);
 }

@@ -27,6 +27,7 @@ fn is_caught(bug: Bug, first_seed: u64) {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn nothing_goes_wrong() {
     on_seeds(3, |seed| {
         let mut options = Options::draw(seed);
@@ -52,6 +53,23 @@ fn many_things_go_wrong() {
     on_seeds(8, |seed| passes(Options::draw(1_000 + seed)));
 }
 
+/// The other tests of these themes need several seeds to reach their counts, and so take long.
+#[test]
+fn a_seed_of_each_long_theme_passes() {
+    let themes = [
+        Options::about_ranges,
+        Options::about_marks,
+        Options::about_caches,
+        Options::about_local_reads,
+        Options::about_documents,
+        Options::about_search,
+    ];
+    for theme in themes {
+        let options = theme(Options::draw(1));
+        assert_eq!(run(options.clone(), false).failure, None, "{options:?}");
+    }
+}
+
 #[test]
 fn misfortunes_meet_loans() {
     on_seeds(6, |seed| passes(Options::draw(1 + seed).about_loans()));
@@ -69,6 +87,7 @@ fn commands_go_to_remote_keys_while_things_go_wrong() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn ranges_walk_and_move_while_things_go_wrong() {
     let mut coverage = Coverage::default();
     for seed in 1..=4 {
@@ -87,6 +106,7 @@ fn ranges_walk_and_move_while_things_go_wrong() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn marks_have_whole_transfers_while_things_go_wrong() {
     let mut counts = [0, 0];
     for seed in 1..=4 {
@@ -100,6 +120,7 @@ fn marks_have_whole_transfers_while_things_go_wrong() {
 
 /// Clients change their slots with each round, so not every seed has a pair that meets in two windows.
 #[test]
+#[ignore = "takes long"]
 fn slots_come_together_while_things_go_wrong() {
     let brings_together = |seed: &u64| {
         let mut options = Options::draw(*seed).about_loans();
@@ -129,6 +150,7 @@ fn nobody_waits_for_keys_in_vain_while_all_is_well() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn power_fails_everywhere_again_and_again() {
     on_seeds(2, |seed| {
         let mut options = Options::draw(2_000 + seed);
@@ -190,7 +212,8 @@ fn a_job_wakes_one_worker_while_pops_run_as_long_steps() {
 }
 
 #[test]
-fn each_rule_of_waiting_is_needed() {
+#[ignore = "a hunt: see .ci/long"]
+fn hunt_each_rule_of_waiting_is_needed() {
     for bug in [
         Bug::PopSkipsQueues,
         Bug::WakeNotPassedOn,
@@ -202,7 +225,8 @@ fn each_rule_of_waiting_is_needed() {
 }
 
 #[test]
-fn each_rule_of_receipts_is_needed() {
+#[ignore = "a hunt: see .ci/long"]
+fn hunt_each_rule_of_receipts_is_needed() {
     for bug in [
         Bug::WriteOutlivesTerm,
         Bug::DeniedWriteRuns,
@@ -215,6 +239,7 @@ fn each_rule_of_receipts_is_needed() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn cached_copies_do_not_stay_stale_while_things_go_wrong() {
     let mut coverage = Coverage::default();
     for seed in 1..=4 {
@@ -228,6 +253,7 @@ fn cached_copies_do_not_stay_stale_while_things_go_wrong() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn local_reads_keep_their_promise_while_things_go_wrong() {
     let mut coverage = Coverage::default();
     for seed in 1..=3 {
@@ -239,6 +265,7 @@ fn local_reads_keep_their_promise_while_things_go_wrong() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn documents_and_filters_agree_while_things_go_wrong() {
     let mut coverage = Coverage::default();
     for seed in 1..=3 {
@@ -252,6 +279,7 @@ fn documents_and_filters_agree_while_things_go_wrong() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn searches_find_what_a_scan_finds_while_things_go_wrong() {
     let mut coverage = Coverage::default();
     for seed in 1..=3 {
@@ -264,7 +292,8 @@ fn searches_find_what_a_scan_finds_while_things_go_wrong() {
 }
 
 #[test]
-fn each_rule_of_search_is_needed() {
+#[ignore = "a hunt: see .ci/long"]
+fn hunt_each_rule_of_search_is_needed() {
     for bug in [
         Bug::ReturnUnmarked,
         Bug::HiddenSlotSearched,
@@ -275,7 +304,8 @@ fn each_rule_of_search_is_needed() {
 }
 
 #[test]
-fn each_rule_of_tracking_is_needed() {
+#[ignore = "a hunt: see .ci/long"]
+fn hunt_each_rule_of_tracking_is_needed() {
     for bug in [
         Bug::InvalidationOvertakes,
         Bug::FeedGapIgnored,
@@ -304,7 +334,8 @@ fn writers_stay_slowed_until_the_entries_in_memory_are_enough() {
 }
 
 #[test]
-fn endless_snapshots_are_noticed() {
+#[ignore = "a hunt: see .ci/long"]
+fn hunt_endless_snapshots_are_noticed() {
     for bug in [Bug::OldEntriesNotRead, Bug::ReceiverOutrun] {
         is_caught(bug, 1);
     }

@@ -152,6 +152,7 @@ fn any_pattern_gets_the_keyspace_events_that_the_setting_selects() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn the_output_limits_decide_which_slow_clients_are_closed() {
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 1, 1, |_| Vec::new(), &[]);

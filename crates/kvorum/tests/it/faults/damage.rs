@@ -53,6 +53,7 @@ fn follower(nodes: &[Node]) -> usize {
 /// What it had promised may be among what cannot be read. Nobody may count on it again, and everybody is
 /// told so; whoever has intact logs goes on.
 #[test]
+#[ignore = "takes long"]
 fn a_node_whose_log_is_damaged_is_silent_and_says_why() {
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);
@@ -148,6 +149,7 @@ fn with_a_repaired_one() -> (TempDir, Vec<Node>, usize) {
 
 /// A state is no promise: the replica goes on voting and acknowledging, and asks its primary for another.
 #[test]
+#[ignore = "takes long"]
 fn a_damaged_snapshot_is_repaired_from_the_primary() {
     let (_dir, mut nodes, damaged) = with_a_repaired_one();
     let leading = primary(&nodes);

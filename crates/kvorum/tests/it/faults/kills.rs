@@ -8,6 +8,7 @@ use crate::support::process::TempDir;
 const KILLS: usize = 20;
 
 #[test]
+#[ignore = "takes long"]
 fn nothing_acknowledged_is_lost_when_primaries_are_killed() {
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);

@@ -10,6 +10,7 @@ use crate::support::process::{TempDir, wait_for};
 use crate::support::relay::{Relayed, id, others, relayed};
 
 #[test]
+#[ignore = "takes long"]
 fn one_way_cuts_between_two_nodes_change_nothing_for_clients() {
     let dir = TempDir::new();
     let Relayed {

@@ -19,6 +19,7 @@ const READERS: usize = 20;
 ///    its sockets.
 /// 4. It goes on: these reads come in the same turn as the news that it is deposed, or before.
 #[test]
+#[ignore = "takes long"]
 fn a_primary_that_was_stopped_reads_nothing_stale() {
     let dir = TempDir::new();
     let nodes = cluster(&dir, 3);

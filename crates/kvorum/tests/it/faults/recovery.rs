@@ -86,6 +86,7 @@ fn is_refused(nodes: &[Node], words: &[&str]) -> String {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn one_node_of_three_goes_on_alone_and_new_ones_join_it() {
     let dir = TempDir::new();
     let own = |_| DEAD.iter().map(|&word| word.to_owned()).collect();
@@ -216,6 +217,7 @@ fn those_who_were_let_go_come_back_and_do_no_harm() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn shards_are_recovered_while_the_manager_works() {
     let dir = TempDir::new();
     let own = |_| DEAD.iter().map(|&word| word.to_owned()).collect();

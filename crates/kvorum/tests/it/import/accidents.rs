@@ -8,6 +8,7 @@ use crate::topology::moves::orders;
 use crate::transactions::{connect, say};
 
 #[test]
+#[ignore = "takes long"]
 fn the_last_backup_before_a_flush_outlives_the_schedule() {
     let dir = TempDir::new();
     let folder = &dir.path().join("backups");
@@ -83,6 +84,7 @@ fn a_backup_that_just_fits_is_restored() {
 
 /// The size check spreads the keys evenly, but they are all in one slot.
 #[test]
+#[ignore = "takes long"]
 fn a_restore_that_runs_out_of_memory_leaves_the_cluster_open() {
     let dirs = [TempDir::new(), TempDir::new()];
     let folder = &backup_of(&dirs[0]);

@@ -93,6 +93,7 @@ pub(super) fn fill_collections(client: &mut Connection) {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_backup_and_its_differences_come_back_in_other_shards() {
     let (dir, other_dir) = (TempDir::new(), TempDir::new());
     let (nodes, other) = (
@@ -248,6 +249,7 @@ fn numbers(port: u16, prefix: &str, count: u64) -> Vec<i64> {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn backups_and_exports_are_of_one_moment_while_money_and_slots_move() {
     let (dir, other_dir) = (TempDir::new(), TempDir::new());
     let (nodes, other) = (

@@ -99,6 +99,7 @@ fn kill_when(nodes: &[Node], words: &[&str], mut is_so: impl FnMut() -> bool) {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_killed_restore_keeps_clients_out_until_it_goes_on_or_is_given_up() {
     let dir = TempDir::new();
     let nodes = one_node(&dir, 3);

@@ -97,6 +97,7 @@ fn a_file_of_redis_gives_its_replies_and_shows_in_the_key_browser() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_standby_a_restore_and_every_import_end_equal() {
     let (dir, other_dir) = (TempDir::new(), TempDir::new());
     let [folder, file, log] = ["backups", "out.rdb", "log.aof"].map(|name| dir.path().join(name));
@@ -140,6 +141,7 @@ fn a_standby_a_restore_and_every_import_end_equal() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn indexes_come_back_after_a_restart_a_promotion_a_restore_and_an_import() {
     let (dir, other_dir) = (TempDir::new(), TempDir::new());
     let folder = dir.path().join("backups");

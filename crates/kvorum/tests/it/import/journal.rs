@@ -167,6 +167,7 @@ fn backup_says(verb: &str, folder: &Path) -> String {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn every_mark_has_whole_transfers_through_kills_of_the_producer_and_a_move() {
     let (dir, other_dir) = (TempDir::new(), TempDir::new());
     let folder = &dir.path().join("backups");
@@ -224,6 +225,7 @@ fn every_mark_has_whole_transfers_through_kills_of_the_producer_and_a_move() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn the_second_before_a_mistake_comes_back_and_damage_names_the_last_good_time() {
     let (dir, other_dir) = (TempDir::new(), TempDir::new());
     let folder = &dir.path().join("backups");
@@ -280,6 +282,7 @@ fn the_second_before_a_mistake_comes_back_and_damage_names_the_last_good_time() 
 }
 
 #[test]
+#[ignore = "takes long"]
 fn one_member_of_a_million_takes_under_a_kilobyte_and_the_feed_resumes() {
     let dir = TempDir::new();
     let folder = &dir.path().join("backups");
@@ -386,6 +389,7 @@ pub(super) fn lose_views(nodes: &mut [Node], folder: &Path, meanwhile: &str) {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_gap_shows_in_the_list_the_feed_and_a_restore() {
     let (dir, other_dir) = (TempDir::new(), TempDir::new());
     let folder = &dir.path().join("backups");

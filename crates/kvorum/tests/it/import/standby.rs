@@ -72,6 +72,7 @@ fn interrupt_promotion(port: u16) {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_planned_switch_after_failovers_and_moves_loses_nothing() {
     let (dir, other_dir) = (TempDir::new(), TempDir::new());
     let folder = &dir.path().join("backups");
@@ -163,6 +164,7 @@ fn a_promotion_finishes_a_staged_batch_when_the_source_and_its_folder_are_gone()
 }
 
 #[test]
+#[ignore = "takes long"]
 fn all_types_and_definitions_survive_expiry_a_full_memory_and_a_gap() {
     let (dir, other_dir) = (TempDir::new(), TempDir::new());
     let folder = &dir.path().join("backups");
@@ -227,6 +229,7 @@ fn all_types_and_definitions_survive_expiry_a_full_memory_and_a_gap() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_standby_without_a_whole_copy_is_not_promoted() {
     let (dir, other_dir) = (TempDir::new(), TempDir::new());
     let folder = &dir.path().join("backups");

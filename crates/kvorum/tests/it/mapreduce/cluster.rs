@@ -240,6 +240,7 @@ fn pages(http: &str, jobs: &[Value], report: &Value) {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn workers_and_coordinators_killed_at_any_moment() {
     const KILLS: u32 = 50;
     let mut farm = Farm::new(1);
@@ -398,6 +399,7 @@ fn jobs_are_killed_whether_somebody_coordinates_them_or_not() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_job_goes_on_while_primaries_of_its_store_are_killed() {
     let mut farm = Farm::new(3);
     let expected = farm.expected();

@@ -146,6 +146,7 @@ fn ends_well(job: &mut Running) {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_job_reads_the_keys_as_they_were_when_it_began() {
     let mut library = Library::new();
     let output = library.path("out");

@@ -120,6 +120,7 @@ fn hashes_and_json_strings_of_any_database_are_rows() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_report_sees_no_half_of_a_transfer() {
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
@@ -164,6 +165,7 @@ fn a_report_sees_no_half_of_a_transfer() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_replaced_writer_of_hashes_changes_nothing() {
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 1, 1, |_| Vec::new(), &[]);

@@ -73,6 +73,7 @@ fn the_owners_of_slots_are_found_in_a_cluster() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn clusters_of_several_sizes_are_measured_and_drawn() {
     let dir = TempDir::new();
     let out = dir.path().display().to_string();

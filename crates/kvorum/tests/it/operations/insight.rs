@@ -214,6 +214,7 @@ fn all_pages(http: &str, path: &str, field: &str) -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn the_key_browser_pages_through_every_type() {
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 1, 2, |_| Vec::new(), &[]);

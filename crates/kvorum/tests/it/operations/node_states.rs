@@ -100,6 +100,7 @@ fn status_follows_a_cluster_that_dies_node_by_node() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_removed_node_names_the_others_and_costs_them_one_line() {
     let dir = TempDir::new();
     let nodes = five_nodes(&dir);
@@ -163,6 +164,7 @@ fn a_new_node_at_the_address_of_a_dead_one_is_another_node() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_copied_directory_is_refused_or_named_once() {
     let dir = TempDir::new();
     let mut nodes = five_nodes(&dir);

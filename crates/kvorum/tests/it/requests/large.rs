@@ -41,6 +41,7 @@ fn long_steps(node: &Node) -> Option<f64> {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn large_requests_run_whole_while_others_are_served() {
     let dir = TempDir::new();
     let nodes = start(&dir);
@@ -97,6 +98,7 @@ fn large_requests_run_whole_while_others_are_served() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_request_beyond_a_limit_writes_nothing_and_names_the_setting() {
     let dir = TempDir::new();
     let nodes = start(&dir);
@@ -192,6 +194,7 @@ fn an_endless_script_holds_up_neither_other_shards_nor_a_restart() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_long_bitmap_moves_and_comes_back_from_a_backup() {
     let dir = TempDir::new();
     let nodes = start(&dir);

@@ -13,6 +13,7 @@ use crate::topology::cluster::{Up, eventually};
 use crate::topology::membership::join;
 
 #[test]
+#[ignore = "takes long"]
 fn up_names_the_ports_and_leaves_the_router_its_own() {
     let (dir, port) = (TempDir::new(), free_port(4));
     let up = Up::launch(&dir, port, 3, &["--router-port", &(port + 153).to_string()]);

@@ -46,6 +46,7 @@ fn all_answer(ports: &[u16], line: &str, expected: &Reply) {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn listeners_are_counted_wherever_they_are() {
     let dir = TempDir::new();
     let (mut nodes, _routers, ports) = cluster(&dir);

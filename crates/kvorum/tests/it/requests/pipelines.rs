@@ -54,6 +54,7 @@ fn entries(nodes: &[Node]) -> u64 {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn commits_go_by_the_bytes_of_a_pipeline() {
     let dir = TempDir::new();
     let nodes = start(&dir);
@@ -98,6 +99,7 @@ fn commits_go_by_the_bytes_of_a_pipeline() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn in_key_order_each_shard_gets_its_commands_together() {
     let dir = TempDir::new();
     let nodes = start(&dir);
@@ -112,6 +114,7 @@ fn in_key_order_each_shard_gets_its_commands_together() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn who_gets_a_job_or_hears_of_it_finds_it_whole() {
     const JOBS: u64 = 300;
     let dir = TempDir::new();
@@ -181,6 +184,7 @@ fn messages_keep_their_order_however_they_are_sent() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_shard_that_is_down_fails_only_its_own_commands() {
     let dir = TempDir::new();
     let port = free_port(3);

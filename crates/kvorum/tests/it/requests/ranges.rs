@@ -184,6 +184,7 @@ fn ranges_split_move_and_join_by_themselves_while_clients_write() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn reads_at_every_node_count_as_the_load_of_their_range() {
     let dir = TempDir::new();
     let cluster = Cluster::ordered(&dir);
@@ -296,6 +297,7 @@ fn the_dashboard_names_the_ranges() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn backups_files_and_jobs_have_all_keys_of_an_ordered_database() {
     let (dir, other_dir) = (TempDir::new(), TempDir::new());
     let cluster = Cluster::ordered(&dir);

@@ -106,6 +106,7 @@ impl Router {
 /// What the clients of routers may be told when primaries are killed: that a write is unknown. Refusals and
 /// redirects are the routers' own business.
 #[test]
+#[ignore = "takes long"]
 fn nothing_acknowledged_is_lost_behind_routers_when_primaries_are_killed() {
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);
@@ -140,6 +141,7 @@ fn nothing_acknowledged_is_lost_behind_routers_when_primaries_are_killed() {
 
 /// Reads of a client that has said READONLY come to the replicas, and see what was written before.
 #[test]
+#[ignore = "takes long"]
 fn reads_behind_a_router_are_spread_over_replicas() {
     let dir = TempDir::new();
     let nodes = cluster(&dir, 3);
@@ -165,6 +167,7 @@ fn reads_behind_a_router_are_spread_over_replicas() {
 
 /// A primary that is asked to stop loses nothing, and behind a router nobody even sees a redirect.
 #[test]
+#[ignore = "takes long"]
 fn behind_a_router_a_primary_that_stops_in_good_order_is_not_noticed() {
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);

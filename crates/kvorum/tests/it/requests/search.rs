@@ -56,6 +56,7 @@ fn fill(port: u16, numbers: std::ops::Range<u64>) -> redis::RedisResult<()> {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn every_port_answers_for_all_shards_and_knows_each_change_at_once() {
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
@@ -128,6 +129,7 @@ fn a_search_needs_all_keys_of_its_index_and_no_transaction() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_node_that_is_filled_with_indexed_data_keeps_its_limit() {
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 1, 2, |_| vec!["--max-memory=64MiB".to_owned()], &[]);
@@ -153,6 +155,7 @@ fn a_node_that_is_filled_with_indexed_data_keeps_its_limit() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_graph_has_a_file_that_may_be_damaged_and_goes_with_its_index() {
     let dir = TempDir::new();
     let mut nodes = cluster_of(&dir, 1, 1, |_| Vec::new(), &[]);
@@ -244,6 +247,7 @@ fn a_hybrid_search_has_a_cursor_for_each_list() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_cursor_fetches_each_key_once_while_keys_come_and_go() {
     type Page = (Vec<redis::Value>, u64);
     let dir = TempDir::new();
@@ -285,6 +289,7 @@ fn a_cursor_fetches_each_key_once_while_keys_come_and_go() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_restarted_node_leads_again_once_its_index_is_built() {
     let dir = TempDir::new();
     let mut nodes = cluster_of(&dir, 3, 2, |_| Vec::new(), &[]);

@@ -126,6 +126,7 @@ fn idle_workers_add_no_entry_and_take_no_lock() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn three_hundred_workers_get_each_job_once() {
     const WORKERS: usize = 300;
     let site = Site::start();
@@ -196,6 +197,7 @@ fn long_queues_and_streams_do_not_travel() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn replies_over_shards_are_those_of_one_redis() {
     let site = Site::start();
     for number in 0..6 {

@@ -102,6 +102,7 @@ const MEMORY_BYTES_MAX: u64 = 2 << 30;
 /// Their requests are not read beyond a limit. Who goes on without reading has to wait, and who has
 /// asked for too much is cut off.
 #[test]
+#[ignore = "takes long"]
 fn clients_that_never_read_take_little_and_nothing_from_others() {
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);

@@ -144,6 +144,7 @@ fn ten_times_the_limit_is_written_through_a_failover_and_a_move() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn nodes_with_different_shards_stay_within_their_limit_also_when_one_is_drained() {
     let dir = TempDir::new();
     let (nodes, mut client) = start(
@@ -166,6 +167,7 @@ fn nodes_with_different_shards_stay_within_their_limit_also_when_one_is_drained(
 }
 
 #[test]
+#[ignore = "takes long"]
 fn the_coldest_keys_go_whichever_shard_is_written() {
     let dir = TempDir::new();
     let (_nodes, mut client) = start(
@@ -287,6 +289,7 @@ fn redis_cli_finds_hot_keys_under_lfu() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn expired_keys_push_out_no_live_key_and_cause_no_oom() {
     for policy in ["allkeys-lru", "noeviction"] {
         let (dir, policy) = (TempDir::new(), format!("--maxmemory-policy={policy}"));

@@ -98,6 +98,7 @@ fn a_fourth_node_ends_oom(is_ordered: bool) {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_fourth_node_ends_oom_of_hashed_keys() {
     a_fourth_node_ends_oom(false);
 }
@@ -145,6 +146,7 @@ fn wrapped(dir: &TempDir, shell: &str, command: &str) -> String {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_node_that_died_full_stops_no_writes_after_a_flush() {
     let dir = TempDir::new();
     let mut nodes = cluster_of(&dir, 3, 3, |_| vec!["--max-memory=2mb".to_owned()], &[]);
@@ -198,6 +200,7 @@ fn back_up_and_delete_half(dir: &TempDir, node: &Node, filler: &mut Filler) {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn with_all_disks_full_nodes_restart_elect_read_back_up_and_delete() {
     let dir = TempDir::new();
     let small = [

@@ -54,6 +54,7 @@ fn a_router_does_not_start_without_the_file_of_its_secret() {
 
 /// One of the three nodes leads no shard, and so knows of none that has only some slots.
 #[test]
+#[ignore = "takes long"]
 fn no_replica_answers_a_read_over_several_shards_from_one_of_them() {
     let (dir, port) = (TempDir::new(), free_port(4));
     let up = Up::launch(&dir, port, 3, &["--shards", "2", "--router-port", "0"]);

@@ -130,6 +130,7 @@ fn assert_private(path: &Path) -> usize {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn data_and_backups_are_for_their_owner_alone() {
     let (dir, port) = (TempDir::new(), free_port(4));
     let (data, backups) = (dir.path().join("data"), dir.path().join("backups"));

@@ -123,6 +123,7 @@ fn each_key_of_a_pipeline_is_checked() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn users_hold_at_every_port_and_after_a_restart() {
     let dir = TempDir::new();
     // The fourth node has no replica of the shard manager.

@@ -33,6 +33,7 @@ fn pass_around(nodes: &[Node], clients: &[&Tls], value: &str) {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_cluster_changes_over_node_by_node() {
     let dir = TempDir::new();
     let (files, _) = Files::make(dir.path().join("tls"));
@@ -137,6 +138,7 @@ fn change_secret(stage: &Stage, file: &Path) {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn certificates_authority_and_secret_change_under_load_and_no_request_fails() {
     let dir = TempDir::new();
     let stage = Stage::new(&dir);

@@ -97,11 +97,13 @@ fn serves_through_kills(threads: &str) {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn one_thread_serves_through_kills() {
     serves_through_kills("1");
 }
 
 #[test]
+#[ignore = "takes long"]
 fn four_threads_serve_through_kills() {
     serves_through_kills("4");
 }

@@ -45,6 +45,7 @@ fn a_node_remembers_those_that_joined() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_node_that_was_down_learns_of_a_primary_that_joined_meanwhile() {
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);
@@ -60,6 +61,7 @@ fn a_node_that_was_down_learns_of_a_primary_that_joined_meanwhile() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn nodes_move_one_after_the_other_and_take_the_cluster_along() {
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);

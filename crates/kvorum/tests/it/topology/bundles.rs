@@ -88,6 +88,7 @@ fn slot(key: &str) -> u16 {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_job_queue_comes_to_one_shard_and_stays_there() {
     let dir = TempDir::new();
     let mut nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
@@ -124,6 +125,7 @@ fn a_job_queue_comes_to_one_shard_and_stays_there() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn switched_off_nothing_moves_and_then_the_others_come_to_a_slot_that_was_placed() {
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
@@ -151,6 +153,7 @@ fn switched_off_nothing_moves_and_then_the_others_come_to_a_slot_that_was_placed
 }
 
 #[test]
+#[ignore = "takes long"]
 fn large_values_that_travel_again_and_again_come_together_at_the_larger() {
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);

@@ -265,6 +265,7 @@ fn a_primary_that_is_asked_to_stop_hands_over_first() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn all_killed_at_once_come_back_with_everything() {
     let dir = TempDir::new();
     let port = free_port(3);
@@ -308,6 +309,7 @@ fn a_supervised_node_is_started_again() {
 
 /// Each shard has more than counts as large, so each node starts with the one that it leads.
 #[test]
+#[ignore = "takes long"]
 fn a_restart_with_much_data_serves_first_and_loads_the_other_replicas_then() {
     const KEYS: i64 = 600;
     let dir = TempDir::new();

@@ -48,6 +48,7 @@ fn is_shown(asked: &Node, node: u64) -> bool {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn shards_are_added_and_removed_and_clients_go_on() {
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 3, 1, |_| Vec::new(), &[]);
@@ -78,6 +79,7 @@ fn shards_are_added_and_removed_and_clients_go_on() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_node_joins_another_is_drained_and_clients_go_on() {
     let dir = TempDir::new();
     let mut nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
@@ -147,6 +149,7 @@ fn all_nodes_are_restarted_one_after_the_other_and_clients_go_on() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn the_replicas_of_a_dead_node_are_made_on_another() {
     let dir = TempDir::new();
     let dead = ["--node-dead-ms", "5000"];

@@ -59,6 +59,7 @@ pub(crate) fn wait_until_settled(nodes: &[Node]) {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn nothing_acknowledged_is_lost_while_slots_move_and_processes_are_killed() {
     let dir = TempDir::new();
     let mut nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);

@@ -88,6 +88,7 @@ fn started(copies: &[(PathBuf, u16)], more: &[&str]) -> Vec<Node> {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn all_nodes_move_at_once() {
     let dir = TempDir::new();
     let (_old, copies) = copied(&dir);

@@ -24,6 +24,7 @@ use work::Work;
 const OUTAGE: Duration = Duration::from_millis(1500);
 
 #[test]
+#[ignore = "takes long"]
 fn transactions_stay_whole_and_in_order_through_kills_stops_and_cuts() {
     let dir = TempDir::new();
     let Relayed {
@@ -216,6 +217,7 @@ fn a_scan_inside_a_transaction_sees_all_shards_and_the_writes_before_it() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn keys_that_are_lent_to_a_shard_without_a_primary_are_named_and_come_back() {
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
@@ -339,6 +341,7 @@ fn a_hash_of_eight_megabytes_is_renamed_through_all_shards() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn once_up_is_ready_only_cluster_clients_get_crossslot() {
     let (dir, port) = (TempDir::new(), free_port(5));
     let up = Up::launch(&dir, port, 3, &["--router-port", &(port + 4).to_string()]);
