@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-use crate::planted::Planted;
+use kvorum_base::Planted;
+
 use crate::staleness::Staleness;
 
 /// The settings of a front end.
@@ -36,8 +37,6 @@ pub struct Config {
     pub staleness: Staleness,
     /// Its bug, in a build for tests.
     pub planted: Planted,
-    /// The bug of all nodes, in a build for the simulator.
-    pub planted_in_nodes: kvorum_base::Planted,
 }
 
 /// What a front end needs to prove the cluster's secret, and to check the proofs of others.

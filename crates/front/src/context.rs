@@ -1,10 +1,11 @@
 //! What the parts above the router work with: they send sub-requests, and answer clients.
 
-use kvorum_base::{Bug, Slot};
+use kvorum_base::Slot;
 use kvorum_kv::command::table;
 use kvorum_kv::{Keys, keys_of, names_all_keys};
 use kvorum_resp::ArgsBuf;
 
+use crate::bugs;
 use crate::connection::Clients;
 use crate::env::Env;
 use crate::event::PortMode;
@@ -101,7 +102,7 @@ impl Context {
     /// Keeps later local reads from showing less than the outcome of a sub-request.
     fn stamp(&mut self, request: &SubRequest) {
         let (spec, args) = (request.spec, request.args.as_args());
-        let planted = self.env.config.planted_in_nodes;
+        let planted = self.env.config.planted;
         let shows_keys = !matches!(
             request.owner,
             Owner::Message { .. }
@@ -111,9 +112,9 @@ impl Context {
                 | Owner::Broadcast(_)
         );
         let bug = if spec.is_write() {
-            Bug::WriteUnstamped
+            bugs::WRITE_UNSTAMPED
         } else {
-            Bug::RemoteReadUnstamped
+            bugs::REMOTE_READ_UNSTAMPED
         };
         if !shows_keys || planted.has(bug) {
             return;
@@ -121,7 +122,7 @@ impl Context {
         let mut names = keys_of(spec, args).peekable();
         let is_sweep = matches!(request.owner, Owner::Sweep | Owner::InOrder);
         let lists_all_keys = !is_sweep && names.peek().is_some() && names_all_keys(spec, args);
-        match lists_all_keys || planted.has(Bug::UndeclaredUnstamped) {
+        match lists_all_keys || planted.has(bugs::UNDECLARED_UNSTAMPED) {
             true => self.clients.stamps.stamp(names),
             false => self.clients.stamps.stamp_all(),
         }
@@ -129,7 +130,7 @@ impl Context {
 
     /// Another replica may now answer for a key, or the same one with an older state.
     pub(crate) fn void_rounds(&mut self) {
-        if !(self.env.config.planted_in_nodes).has(Bug::RoundOutlivesChange) {
+        if !(self.env.config.planted).has(bugs::ROUND_OUTLIVES_CHANGE) {
             self.clients.stamps.stamp_all();
         }
     }

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use kvorum_base::{Bug, ConnId, NodeId};
+use kvorum_base::{ConnId, NodeId};
 use kvorum_kv::{Catalog, KeyEvent, ScriptCall, SideEffects};
 use kvorum_resp::{OutBuf, Scratch};
 
 use crate::acl::Acl;
 use crate::acl::first::FirstUsers;
 use crate::blocking::Blocking;
+use crate::bugs;
 use crate::catalog::Changes;
 use crate::config::Config;
 use crate::connection::Clients;
@@ -86,7 +87,7 @@ impl Front {
         let row = row_in(&env.catalog, LOCAL_READS).and_then(|text| str::from_utf8(text).ok());
         env.staleness = (row.and_then(|text| text.parse().ok())).unwrap_or(env.config.staleness);
         (clients.stamps).switch(env.staleness.is_on() && !env.is_router());
-        clients.stamps.ignores_messages = env.config.planted_in_nodes.has(Bug::MessageUnstamped);
+        clients.stamps.ignores_messages = env.config.planted.has(bugs::MESSAGE_UNSTAMPED);
     }
 
     /// Whether the shell must send [`crate::Event::Arrival`].

@@ -16,7 +16,7 @@
 //! | `request`, `outcome`, `ranges`, `settings` | values |
 //! | `statistics`, `pause`, `pacer`, `config` | counts and start-up settings |
 //! | `policy`, `staleness` | settings that are lists |
-//! | `event`, `receipt`, `limits`, `planted`, `proof`, `merge`, `info` | the ground |
+//! | `event`, `receipt`, `limits`, `bugs`, `proof`, `merge`, `info` | the ground |
 //!
 //! A one-Redis client is promised this:
 //!
@@ -33,6 +33,7 @@
 mod acl;
 mod backend;
 mod blocking;
+pub mod bugs;
 mod catalog;
 mod config;
 mod connection;
@@ -51,7 +52,6 @@ mod outcome;
 mod pacer;
 mod pause;
 mod pipeline;
-pub mod planted;
 pub mod policy;
 mod proof;
 mod pubsub;

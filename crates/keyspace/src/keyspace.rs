@@ -32,10 +32,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvorum_base::planted::Planted;
+use kvorum_base::Planted;
 use kvorum_base::{Bug, SessionId, Slot, SlotSet, UnixMillis};
 
 use crate::budget::Meter;
+use crate::bugs;
 use crate::catalog::{Catalog, Rows};
 use crate::expiry::{Clock, Deadlines};
 use crate::fences::Fences;
@@ -67,7 +68,7 @@ const EXPIRED_VERSION: u64 = 1 << 62;
 /// entry, so the rest of that version depends on the clock.
 const FIELDS_ENDED_VERSION: u64 = 1 << 61;
 
-/// How many session rows [`Bug::SessionEvicted`] leaves.
+/// How many session rows [`bugs::SESSION_EVICTED`] leaves.
 const EVICTING_ROWS: u64 = 4;
 
 /// The keys of one group and everything that is replicated with them.
@@ -292,7 +293,7 @@ impl Keyspace {
                 FIELDS_ENDED_VERSION | hash::numbers([entry.version(), clock.get()]) >> 3
             }
             Some(entry) => entry.version(),
-            None if self.planted.has(Bug::AbsentVersionZero) => 0,
+            None if self.planted.has(bugs::ABSENT_VERSION_ZERO) => 0,
             None if let Some(version) = self.removal_of_visitor(at) => version,
             None if let Some(lent) = self.loans.borrows.key(key) => lent.version,
             None if let Some(version) = self.ranges.last_removal(at, &self.served) => version,
@@ -328,7 +329,8 @@ impl Keyspace {
         let (sessions, slots) = (&mut self.sessions, &mut self.slots);
         let rows = sessions.rows().len();
         sessions.record(once, reply, slots, &self.served);
-        if self.planted.has(Bug::SessionEvicted) && sessions.rows().len() > rows.max(EVICTING_ROWS)
+        if self.planted.has(bugs::SESSION_EVICTED)
+            && sessions.rows().len() > rows.max(EVICTING_ROWS)
         {
             sessions.expire(UnixMillis(u64::MAX), 1, slots);
         }

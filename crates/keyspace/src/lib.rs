@@ -42,9 +42,10 @@
 //! | `value` | strings and collections as values |
 //! | `collection` | the tree, and the types that it stores |
 //! | `budget` | counts work |
-//! | `position`, `hash`, `level`, `limits` | the ground |
+//! | `position`, `hash`, `level`, `limits`, `bugs` | the ground |
 
 mod budget;
+pub mod bugs;
 pub mod catalog;
 pub mod collection;
 mod expiry;

@@ -22,7 +22,7 @@
 //! | `spec` | the description of a command |
 //! | `work`, `encode` | long reads in steps; commands as the log stores them |
 //! | `refusal`, `glob`, `decimal`, `trigonometry` | error replies, patterns, deterministic arithmetic |
-//! | `limits` | every limit with its reason |
+//! | `limits`, `bugs` | every limit with its reason; planted bugs |
 //!
 //! What makes apply deterministic: no clock but the entry's, no chance but what is drawn from the state,
 //! no order of a hash table, no allocator, and a level instead of a version of the binary. What apply
@@ -33,6 +33,7 @@
 //! chooses no key to evict. A database is a part of a key's name. A command that waits finds nothing here,
 //! and is run again.
 
+pub mod bugs;
 pub mod command;
 mod decimal;
 mod encode;

@@ -14,7 +14,7 @@
 //! - `logs`: where the standard error of tasks is kept;
 //! - `secret`: who may take part;
 //! - [`command`]: the command line;
-//! - [`planted`]: bugs on purpose, for the coordinator's simulation.
+//! - [`bugs`]: bugs on purpose, for the coordinator's simulation.
 //!
 //! The coordinator records a task's winner, by a synced line of the journal or by a key of the store, before
 //! anything depends on it. So a coordinator that takes over can only repeat what was decided.
@@ -22,6 +22,7 @@
 
 mod app;
 pub mod apps;
+pub mod bugs;
 pub mod command;
 pub mod coordinator;
 pub mod counters;
@@ -34,7 +35,6 @@ mod keys;
 mod logs;
 mod number;
 mod objects;
-pub mod planted;
 mod proof;
 pub mod sequential;
 mod shuffle;

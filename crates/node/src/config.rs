@@ -138,7 +138,7 @@ impl Config {
             client_ids_above: self.node.0 * CLIENT_IDS_PER_NODE,
             buffer_bytes: usize::try_from(self.buffer_bytes).ok(),
             staleness: self.staleness,
-            planted_in_nodes: self.planted,
+            planted: self.planted,
             ..kvorum_front::Config::default()
         }
     }

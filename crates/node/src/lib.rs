@@ -25,9 +25,10 @@
 //! | `graph_files`, `long_step`, `reload` | work for other threads |
 //! | `config` | start-up settings |
 //! | `log` | the write-ahead log as bytes |
-//! | `format`, `status`, `limits`, `background`, `clock`, `pace` | the ground |
+//! | `format`, `status`, `limits`, `background`, `clock`, `pace`, `bugs` | the ground |
 
 mod background;
+pub mod bugs;
 mod clients;
 mod clock;
 mod co_access;

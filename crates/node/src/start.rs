@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kvorum_base::{Bug, GroupId};
+use kvorum_base::GroupId;
 use kvorum_cluster::OrderNumber;
 
+use crate::bugs;
 use crate::config::Config;
 use crate::effect::Effect;
 use crate::env::Env;
@@ -89,7 +90,7 @@ fn first_groups<'a>(
     config: &Config,
     log: &mut Log,
 ) -> Vec<Hosted<'a>> {
-    let repeats = config.planted.has(Bug::DeletedReplicaMadeAgain);
+    let repeats = config.planted.has(bugs::DELETED_REPLICA_MADE_AGAIN);
     if over > OrderNumber::default() && !repeats {
         return Vec::new();
     }

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kvorum_base::{Bug, Epoch, GroupId, NodeId, Planted, ReplicaId, SlotSet};
+use kvorum_base::{Epoch, GroupId, NodeId, Planted, ReplicaId, SlotSet};
 use kvorum_cluster::{MANAGER, Stage};
 use kvorum_raft::Raft;
 
+use crate::bugs;
 use crate::config::Config;
 
 /// A shard, as this node was told of it.
@@ -56,7 +57,7 @@ impl Topology {
         let is_new = std::mem::replace(&mut self.learnt_epoch, cluster.epoch()) != cluster.epoch();
         // Retiring a shard begins no epoch: no slot changes its owner.
         let has_retired = self.shards.keys().any(|group| is_retired(cluster, *group));
-        if is_new || has_retired && !planted.has(Bug::RetiredShardKept) {
+        if is_new || has_retired && !planted.has(bugs::RETIRED_SHARD_KEPT) {
             self.learn_shards(cluster);
         }
         is_new

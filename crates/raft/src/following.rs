@@ -1,7 +1,8 @@
 //! What a follower does with what its leader says: appends and heartbeats (Raft paper, section 5.3).
 
-use kvorum_base::{Bug, Index, ReplicaId, Term};
+use kvorum_base::{Index, ReplicaId, Term};
 
+use crate::bugs;
 use crate::effect::Persist;
 use crate::message::{AppendOutcome, Body, Message};
 use crate::raft::Raft;
@@ -43,7 +44,7 @@ impl Raft {
         let matched = last_new.max(self.log.commit());
         self.log
             .commit_to(commit.min(last_new).max(self.log.commit()));
-        let seq = if self.config.planted.has(Bug::ReplyBeforeSync) {
+        let seq = if self.config.planted.has(bugs::REPLY_BEFORE_SYNC) {
             0
         } else {
             self.log.durable_with(matched)
@@ -67,14 +68,16 @@ impl Raft {
     /// Returns whether the entries can be what a leader sends: none contradicts a committed one.
     fn take_entries(&mut self, mut entries: Vec<Entry>) -> bool {
         let mut held = self.log.count_held(&entries);
-        if self.config.planted.has(Bug::CommittedTruncated) {
+        if self.config.planted.has(bugs::COMMITTED_TRUNCATED) {
             let base = self.log.base_index();
             held = entries
                 .iter()
                 .take_while(|entry| entry.index <= base)
                 .count();
         }
-        if self.config.planted.has(Bug::DuplicateAppendWritten) && held == entries.len() && held > 0
+        if self.config.planted.has(bugs::DUPLICATE_APPEND_WRITTEN)
+            && held == entries.len()
+            && held > 0
         {
             self.out.persist(Persist::Append(entries));
             return true;
@@ -83,7 +86,7 @@ impl Raft {
         if let Some(first) = new.first() {
             let contradicts = first.index <= self.log.commit()
                 || self.log.term_at(first.index.prev()) > Some(first.term);
-            if contradicts && !self.config.planted.has(Bug::CommittedTruncated) {
+            if contradicts && !self.config.planted.has(bugs::COMMITTED_TRUNCATED) {
                 return false;
             }
         }

@@ -84,6 +84,7 @@
 //! any order and compares all replicas; with the feature `planted` it must find each planted bug.
 
 mod backlog;
+pub mod bugs;
 mod check;
 mod config;
 mod effect;

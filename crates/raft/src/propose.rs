@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvorum_base::{Bug, Index, ReplicaId};
+use kvorum_base::{Index, ReplicaId};
 
+use crate::bugs;
 use crate::effect::{Effect, Persist};
 use crate::membership::{self, MembershipRefused, Target};
 use crate::progress::Progress;
@@ -61,7 +62,7 @@ impl Raft {
         }
         let next = membership::begin(&present, expected, target)?;
         for id in &next.voters {
-            if present.learners.contains(id) && !self.config.planted.has(Bug::PromotedTooEarly) {
+            if present.learners.contains(id) && !self.config.planted.has(bugs::PROMOTED_TOO_EARLY) {
                 let peer = leader.peers.get_mut(id).expect("a peer for every learner");
                 require_caught_up(*id, peer, commit)?;
             }
@@ -91,7 +92,7 @@ impl Raft {
             self.refresh_peers();
         }
         self.broadcast_appends();
-        if self.config.planted.has(Bug::ReplyBeforeSync) {
+        if self.config.planted.has(bugs::REPLY_BEFORE_SYNC) {
             self.maybe_commit();
         }
         index
@@ -104,7 +105,7 @@ impl Raft {
             return;
         };
         assert!(
-            first > self.log.commit() || self.config.planted.has(Bug::CommittedTruncated),
+            first > self.log.commit() || self.config.planted.has(bugs::COMMITTED_TRUNCATED),
             "an append at {first} would take back the committed {}",
             self.log.commit()
         );

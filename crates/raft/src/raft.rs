@@ -334,7 +334,7 @@ impl Raft {
         );
         self.hard_state = HardState { term, vote };
         let mut saved = self.hard_state;
-        if self.config.planted.has(kvorum_base::Bug::VoteNotSaved) {
+        if self.config.planted.has(crate::bugs::VOTE_NOT_SAVED) {
             saved.vote = None;
         }
         self.out.persist(Persist::HardState(saved));
@@ -463,7 +463,7 @@ impl Raft {
         if self
             .config
             .planted
-            .has(kvorum_base::Bug::SnapshotNewestMembership)
+            .has(crate::bugs::SNAPSHOT_NEWEST_MEMBERSHIP)
         {
             return self.history.newest();
         }

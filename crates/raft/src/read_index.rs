@@ -28,8 +28,9 @@
 
 use std::collections::VecDeque;
 
-use kvorum_base::{Bug, Index, ReplicaId, Term};
+use kvorum_base::{Index, ReplicaId, Term};
 
+use crate::bugs;
 use crate::effect::Effect;
 use crate::quorum;
 use crate::raft::{NotLeader, Raft, Role};
@@ -76,11 +77,11 @@ impl Raft {
         let Role::Leader(leader) = &mut self.role else {
             return Err(NotLeader);
         };
-        let reused = self.config.planted.has(Bug::ReadNumberReused) && self.read_number > 0;
+        let reused = self.config.planted.has(bugs::READ_NUMBER_REUSED) && self.read_number > 0;
         if !reused {
             self.read_number += 1;
         }
-        let index = (own_term || self.config.planted.has(Bug::ReadBeforeOwnTerm))
+        let index = (own_term || self.config.planted.has(bugs::READ_BEFORE_OWN_TERM))
             .then(|| self.log.commit());
         leader.reads.in_tick = leader.reads.in_tick.saturating_add(1);
         let quick = &leader.reads.quick;
@@ -116,7 +117,7 @@ impl Raft {
         quorum::acknowledged(self.history.newest(), |id| {
             u64::from(id == self.config.id || id == other)
         }) > 0
-            || self.config.planted.has(Bug::AskerIsMajority)
+            || self.config.planted.has(bugs::ASKER_IS_MAJORITY)
     }
 
     /// The index for the reads that a follower had when it asked in this term; `None` if they need a round.
@@ -166,7 +167,7 @@ impl Raft {
         if leader.reads.is_empty() {
             return;
         }
-        let answered = if self.config.planted.has(Bug::ReadWithoutQuorum) {
+        let answered = if self.config.planted.has(bugs::READ_WITHOUT_QUORUM) {
             self.read_number
         } else {
             quorum::acknowledged(self.history.newest(), |id| {

@@ -1,8 +1,9 @@
 //! What a leader does: sends entries, repairs what got lost, counts who holds what, and keeps in touch
 //! (Raft paper, sections 5.3 and 5.4).
 
-use kvorum_base::{Bug, Index, ReplicaId, Term};
+use kvorum_base::{Index, ReplicaId, Term};
 
+use crate::bugs;
 use crate::effect::Effect;
 use crate::membership;
 use crate::message::{AppendOutcome, Body};
@@ -333,7 +334,7 @@ impl Raft {
         let Role::Leader(leader) = &self.role else {
             return;
         };
-        let own = if self.config.planted.has(Bug::ReplyBeforeSync) {
+        let own = if self.config.planted.has(bugs::REPLY_BEFORE_SYNC) {
             self.log.last_index()
         } else {
             self.log.persisted()
@@ -346,7 +347,7 @@ impl Raft {
             }
         }));
         let of_own_term = self.log.matches(index, self.hard_state.term)
-            || self.config.planted.has(Bug::OldTermCommit);
+            || self.config.planted.has(bugs::OLD_TERM_COMMIT);
         if index <= self.log.commit() || !of_own_term {
             return;
         }

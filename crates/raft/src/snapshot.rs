@@ -20,8 +20,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvorum_base::{Bug, Index, ReplicaId};
+use kvorum_base::{Index, ReplicaId};
 
+use crate::bugs;
 use crate::effect::{Effect, Persist};
 use crate::membership::{self, History};
 use crate::message::{Body, Chunk, Message, NO_PIECE, SnapshotId};
@@ -355,7 +356,7 @@ impl Raft {
             self.decline_pieces(from, id);
             return;
         }
-        let foreign = self.config.planted.has(Bug::ForeignChunkResumed);
+        let foreign = self.config.planted.has(bugs::FOREIGN_CHUNK_RESUMED);
         match &mut self.incoming {
             // Whatever it is, the caller is busy with the one before.
             Some(incoming) if incoming.complete => return,
@@ -468,7 +469,7 @@ impl Raft {
 
     /// The log ends before the snapshot, or disagrees with it and so was never committed: it goes.
     fn replace_log(&mut self, index: Index, term: kvorum_base::Term, membership: Arc<Membership>) {
-        let seq = if self.config.planted.has(Bug::ResetMissing) {
+        let seq = if self.config.planted.has(bugs::RESET_MISSING) {
             None
         } else {
             Some(self.out.persist(Persist::Reset {

@@ -2,13 +2,14 @@
 //!
 //! Nothing here knows a client, so it runs on any thread. The caller passes the results on.
 
+use kvorum_base::Slot;
 use kvorum_base::name::database_of;
 use kvorum_base::receipt::{Question, ReceiptId};
-use kvorum_base::{Bug, Slot};
 use kvorum_kv::loans::LockedAt;
 use kvorum_kv::ranges::moves_boundary;
 use kvorum_kv::{Command, Keys, Keyspace, Reach, Terms, WARM_KEYS_MAX, standby, warm_bytes};
 
+use crate::bugs;
 use crate::format::entry::Commands;
 use crate::format::eviction::{Victims, is_eviction};
 use crate::format::loans::{command_in, is_step};
@@ -101,7 +102,7 @@ impl Runner<'_> {
             return self.execute_internal(keyspace, logged.bytes);
         };
         if logged.id.is_some_and(|id| id.term != self.at.0)
-            && !keyspace.has_planted(Bug::WriteOutlivesTerm)
+            && !keyspace.has_planted(bugs::WRITE_OUTLIVES_TERM)
         {
             return Executed::TooLate;
         }
@@ -117,7 +118,7 @@ impl Runner<'_> {
             Reach::Shard
         };
         if let Some(refusal) = refusal_of(self.moves, keyspace, command, reach)
-            && !keyspace.has_planted(Bug::WriteAfterSealed)
+            && !keyspace.has_planted(bugs::WRITE_AFTER_SEALED)
         {
             return Executed::NotServed(refusal);
         }

@@ -9,8 +9,9 @@
 //! | `execution`, `move_steps` | one command of an entry; one entry of a move |
 //! | `steps` | the steps of loans, and commands that can be taken back |
 //! | `format`, `draft` | entries, snapshots and replies as bytes |
-//! | `moves`, `orders`, `limits` | the state beside the keyspace; limits |
+//! | `moves`, `orders`, `limits`, `bugs` | the state beside the keyspace; limits; planted bugs |
 
+pub mod bugs;
 mod draft;
 mod execution;
 pub mod format;

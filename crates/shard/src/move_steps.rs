@@ -1,8 +1,9 @@
 //! Applies the entries of [moves](crate::moves). An entry that does not fit its move's phase is a no-op.
 
-use kvorum_base::{Bug, GroupId, MoveId, Planted, Reader, SlotSet};
+use kvorum_base::{GroupId, MoveId, Planted, Reader, SlotSet};
 use kvorum_kv::Keyspace;
 
+use crate::bugs;
 use crate::format::delta::read_change;
 use crate::format::moves::{MoveEntry, Piece, StreamSummary};
 use crate::moves::{Ended, Incoming, Moves, Outgoing, Sealed};
@@ -153,7 +154,7 @@ impl Moves {
         let Some(into) = self.incoming.get_mut(&id) else {
             return false;
         };
-        let checks = !planted.has(Bug::ReceivedUnchecked);
+        let checks = !planted.has(bugs::RECEIVED_UNCHECKED);
         if checks && ((into.attempt, into.next) != (whole.attempt, whole.pieces) || into.broken) {
             return false;
         }
@@ -163,12 +164,12 @@ impl Moves {
             return true;
         }
         // Advance the clock before the slots become visible, so that keys expired at the source stay expired.
-        if whole.clock > keyspace.clock() && !planted.has(Bug::ClockStepsBack) {
+        if whole.clock > keyspace.clock() && !planted.has(bugs::CLOCK_STEPS_BACK) {
             keyspace.advance_clock(whole.clock);
         }
         for slot in into.slots.iter() {
             #[cfg(any(debug_assertions, feature = "planted"))]
-            if planted.has(Bug::VersionsNotMoved) {
+            if planted.has(bugs::VERSIONS_NOT_MOVED) {
                 keyspace.recount_versions(slot);
             }
             keyspace.set_served(slot, true);
@@ -206,7 +207,7 @@ impl Moves {
     fn cancel(&mut self, keyspace: &mut Keyspace, id: MoveId, planted: Planted) -> bool {
         match self.outgoing.get(&id) {
             Some(out) if out.sealed.is_some() => {
-                return planted.has(Bug::SealedCancelled) && self.give_back(keyspace, id);
+                return planted.has(bugs::SEALED_CANCELLED) && self.give_back(keyspace, id);
             }
             Some(_) => {
                 self.outgoing.remove(&id);

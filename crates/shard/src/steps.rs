@@ -1,7 +1,7 @@
 //! Applies the steps of loans, and runs commands that may meet a lock or need a loan, on every replica.
 
 use bytes::Bytes;
-use kvorum_base::{Bug, SlotSet};
+use kvorum_base::SlotSet;
 use kvorum_kv::loans::{LoanId, LockedAt, Wants};
 use kvorum_kv::mark::is_of_marks;
 use kvorum_kv::{
@@ -9,6 +9,7 @@ use kvorum_kv::{
 };
 use kvorum_resp::{Args, Replies};
 
+use crate::bugs;
 use crate::draft::Draft;
 use crate::format::loans::{LoanStep, is_step, read_step};
 use crate::limits::LOAN_UNITS_PER_BYTE;
@@ -45,7 +46,7 @@ pub(crate) fn apply_step(
         return false;
     }
     match step {
-        LoanStep::Lend(id, wants) if keyspace.has_planted(Bug::LateReturnApplied) => {
+        LoanStep::Lend(id, wants) if keyspace.has_planted(bugs::LATE_RETURN_APPLIED) => {
             keyspace.lend(id, LockedAt::default(), wants.into_owned(), run_trial);
         }
         LoanStep::Lend(id, wants) => keyspace.lend(id, entry, wants.into_owned(), run_trial),
@@ -64,9 +65,9 @@ pub(crate) fn apply_step(
 /// lenders have everything back, so a retired home owes nothing.
 pub fn may_seal(keyspace: &Keyspace, slots: &SlotSet) -> bool {
     let loans = keyspace.loans();
-    let is_free = !keyspace.locks_any_of(slots) || keyspace.has_planted(Bug::LockedSlotSealed);
+    let is_free = !keyspace.locks_any_of(slots) || keyspace.has_planted(bugs::LOCKED_SLOT_SEALED);
     let owes_nothing =
-        loans.borrowed().is_empty() || keyspace.has_planted(Bug::HomeLeavesWithLoans);
+        loans.borrowed().is_empty() || keyspace.has_planted(bugs::HOME_LEAVES_WITH_LOANS);
     is_free && (owes_nothing || **keyspace.served() != *slots)
 }
 
@@ -78,7 +79,7 @@ pub(crate) fn may_meet_lock(keyspace: &Keyspace, command: &Command<'_>) -> bool 
         && (command.keys().any(|name| loans.lock_on(name).is_some())
             || meets_all_locks(command.spec())
             || command.finds_keys())
-        && !(keyspace.has_planted(Bug::MarkPassesLocks) && is_of_marks(command.spec()))
+        && !(keyspace.has_planted(bugs::MARK_PASSES_LOCKS) && is_of_marks(command.spec()))
 }
 
 /// The result of running a command as a step.

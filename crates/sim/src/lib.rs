@@ -17,6 +17,7 @@
 //! Those about sharding run several groups on nodes of their own, under the real shard manager.
 //! `tests/it/move_crashes.rs` kills each participant of a move at each moment of it.
 
+pub mod bugs;
 pub mod checkers;
 pub mod cluster;
 pub mod disk;

@@ -5,6 +5,7 @@
 
 use kvorum_base::Bug;
 
+use crate::bugs;
 use crate::checkers::staleness;
 use crate::cluster::drills::Drill;
 use crate::cluster::options::{Danger, Options};
@@ -15,69 +16,83 @@ use crate::world::ms;
 /// Within this many seeds a bug must be caught.
 pub const SEEDS_MAX: u64 = 400;
 
+/// The bugs that a whole node can have.
+fn all() -> impl Iterator<Item = Bug> {
+    let lists = [
+        bugs::OF_RAFT,
+        bugs::OF_KEYSPACE,
+        bugs::OF_KV,
+        bugs::OF_SHARD,
+        bugs::OF_FRONT,
+        bugs::OF_NODE,
+        bugs::OF_SIM,
+    ];
+    lists.into_iter().flatten().copied()
+}
+
 /// The checkers of which one must catch the bug. (A replica's own assertions may come first where a
 /// bug breaks an invariant of its own.)
 #[must_use]
 pub fn meant_for(bug: Bug) -> &'static [&'static str] {
     match bug {
-        Bug::ReplyBeforeSync => &[
+        bugs::REPLY_BEFORE_SYNC => &[
             "durability",
             "state-machine-safety",
             "leader-completeness",
             "promises",
         ],
-        Bug::VoteNotSaved | Bug::VoteFreedWithSegment => &["promises", "election-safety"],
-        Bug::OldEntriesNotRead | Bug::ReceiverOutrun => &["catch-up"],
-        Bug::OldTermCommit => &[
+        bugs::VOTE_NOT_SAVED | bugs::VOTE_FREED_WITH_SEGMENT => &["promises", "election-safety"],
+        bugs::OLD_ENTRIES_NOT_READ | bugs::RECEIVER_OUTRUN => &["catch-up"],
+        bugs::OLD_TERM_COMMIT => &[
             "state-machine-safety",
             "leader-completeness",
             "linearizability",
         ],
-        Bug::ReadWithoutQuorum
-        | Bug::ReadNumberReused
-        | Bug::ReadBeforeOwnTerm
-        | Bug::AskerIsMajority
-        | Bug::FollowerReadsUnasked => &["linearizability"],
-        Bug::SessionsNotInSnapshot => &["exactly-once", "replica-equality"],
-        Bug::CommittedTruncated => &[
+        bugs::READ_WITHOUT_QUORUM
+        | bugs::READ_NUMBER_REUSED
+        | bugs::READ_BEFORE_OWN_TERM
+        | bugs::ASKER_IS_MAJORITY
+        | bugs::FOLLOWER_READS_UNASKED => &["linearizability"],
+        bugs::SESSIONS_NOT_IN_SNAPSHOT => &["exactly-once", "replica-equality"],
+        bugs::COMMITTED_TRUNCATED => &[
             "state-machine-safety",
             "log-matching",
             "leader-completeness",
         ],
-        Bug::SnapshotMissesLast | Bug::AppliedTwice => &["replica-equality"],
-        Bug::ExpiryByLocalClock => &["expiry", "replica-equality"],
-        Bug::DuplicateAppendWritten | Bug::DamagedReplicaAcks | Bug::DamageTakenForTorn => {
-            &["promises", "damage-seen"]
-        }
-        Bug::CarryTruncates | Bug::ResetMissing => &["promises", "intact-log"],
-        Bug::RecoveredTailNotSynced | Bug::SyncedAfterFailure => &[
+        bugs::SNAPSHOT_MISSES_LAST | bugs::APPLIED_TWICE => &["replica-equality"],
+        bugs::EXPIRY_BY_LOCAL_CLOCK => &["expiry", "replica-equality"],
+        bugs::DUPLICATE_APPEND_WRITTEN
+        | bugs::DAMAGED_REPLICA_ACKS
+        | bugs::DAMAGE_TAKEN_FOR_TORN => &["promises", "damage-seen"],
+        bugs::CARRY_TRUNCATES | bugs::RESET_MISSING => &["promises", "intact-log"],
+        bugs::RECOVERED_TAIL_NOT_SYNCED | bugs::SYNCED_AFTER_FAILURE => &[
             "promises",
             "durability",
             "leader-completeness",
             "state-machine-safety",
             "intact-log",
         ],
-        Bug::TornTakenForDamage => &["intact-log"],
-        Bug::DeposedRedirects => &["linearizability", "durability"],
-        Bug::SessionEvicted => &["exactly-once"],
-        Bug::AbsentVersionZero | Bug::VersionsNotMoved => &["versions", "transactions"],
-        Bug::ReadOvertakesWrite | Bug::PipelinePassesLock | Bug::ProposedLockUnknown => {
+        bugs::TORN_TAKEN_FOR_DAMAGE => &["intact-log"],
+        bugs::DEPOSED_REDIRECTS => &["linearizability", "durability"],
+        bugs::SESSION_EVICTED => &["exactly-once"],
+        bugs::ABSENT_VERSION_ZERO | bugs::VERSIONS_NOT_MOVED => &["versions", "transactions"],
+        bugs::READ_OVERTAKES_WRITE | bugs::PIPELINE_PASSES_LOCK | bugs::PROPOSED_LOCK_UNKNOWN => {
             &["pipeline-order"]
         }
-        Bug::ForeignChunkResumed => &["snapshot-transfer", "replica-equality"],
-        Bug::SnapshotNewestMembership => &["replica-equality"],
-        Bug::WriteAfterSealed => &["linearizability", "durability", "snapshot-transfer"],
-        Bug::ReceivedUnchecked => &["linearizability", "durability", "exactly-once", "versions"],
-        Bug::StagingNotInSnapshot => &["replica-equality", "assertion"],
-        Bug::ClockStepsBack => &["one-owner", "expiry", "linearizability"],
-        Bug::SealedCancelled => &["one-owner"],
-        Bug::StaleOrderExecuted | Bug::PromotedTooEarly => &["members"],
-        Bug::DeletedReplicaMadeAgain => &["replica-once"],
-        Bug::OrderRepeated | Bug::ManagerNotInSnapshot => &["manager-equality", "issuers"],
-        Bug::MoveClosedTooEarly => &["evidence"],
-        Bug::ViewTakenAnew => &["views"],
-        Bug::FenceIgnored | Bug::FenceOnOneShard => &["fences"],
-        Bug::WipedNodeReturns => &[
+        bugs::FOREIGN_CHUNK_RESUMED => &["snapshot-transfer", "replica-equality"],
+        bugs::SNAPSHOT_NEWEST_MEMBERSHIP => &["replica-equality"],
+        bugs::WRITE_AFTER_SEALED => &["linearizability", "durability", "snapshot-transfer"],
+        bugs::RECEIVED_UNCHECKED => &["linearizability", "durability", "exactly-once", "versions"],
+        bugs::STAGING_NOT_IN_SNAPSHOT => &["replica-equality", "assertion"],
+        bugs::CLOCK_STEPS_BACK => &["one-owner", "expiry", "linearizability"],
+        bugs::SEALED_CANCELLED => &["one-owner"],
+        bugs::STALE_ORDER_EXECUTED | bugs::PROMOTED_TOO_EARLY => &["members"],
+        bugs::DELETED_REPLICA_MADE_AGAIN => &["replica-once"],
+        bugs::ORDER_REPEATED | bugs::MANAGER_NOT_IN_SNAPSHOT => &["manager-equality", "issuers"],
+        bugs::MOVE_CLOSED_TOO_EARLY => &["evidence"],
+        bugs::VIEW_TAKEN_ANEW => &["views"],
+        bugs::FENCE_IGNORED | bugs::FENCE_ON_ONE_SHARD => &["fences"],
+        bugs::WIPED_NODE_RETURNS => &[
             "promises",
             "election-safety",
             "leader-completeness",
@@ -91,60 +106,60 @@ pub fn meant_for(bug: Bug) -> &'static [&'static str] {
 /// caught.
 fn meant_for_loans(bug: Bug) -> &'static [&'static str] {
     match bug {
-        Bug::LockIgnored
-        | Bug::ReturnShownEarly
-        | Bug::UnusedCommandsRun
-        | Bug::RemoteCommandUnchecked => &["conservation"],
-        Bug::LockedKeyRead => &["serializability", "pipeline-order"],
-        Bug::FollowerReadsLocked | Bug::WatchedKeyNotLent | Bug::LateReturnApplied => {
+        bugs::LOCK_IGNORED
+        | bugs::RETURN_SHOWN_EARLY
+        | bugs::UNUSED_COMMANDS_RUN
+        | bugs::REMOTE_COMMAND_UNCHECKED => &["conservation"],
+        bugs::LOCKED_KEY_READ => &["serializability", "pipeline-order"],
+        bugs::FOLLOWER_READS_LOCKED | bugs::WATCHED_KEY_NOT_LENT | bugs::LATE_RETURN_APPLIED => {
             &["serializability"]
         }
-        Bug::PipelineUnordered | Bug::ReadsUnchecked | Bug::UnconfirmedTrialRun => {
+        bugs::PIPELINE_UNORDERED | bugs::READS_UNCHECKED | bugs::UNCONFIRMED_TRIAL_RUN => {
             &["serializability"]
         }
-        Bug::ReturnKeepsVersion => &["transactions"],
-        Bug::ScanPassesLocks => &["scan"],
-        Bug::MarkSurvivesWrites | Bug::MarkPassesLocks => &["marks"],
-        Bug::LockedKeyExpires
-        | Bug::LoanWithoutClock
-        | Bug::HomeLeavesWithLoans
-        | Bug::LockedSlotSealed
-        | Bug::LendsAtFirstLevel => &["loans"],
-        Bug::LockStaysBehind => &["loans", "assertion"],
-        Bug::QueuedByRange | Bug::MessageOvertakes => &["pipeline-order"],
-        Bug::WalkLeavesReplies
-        | Bug::WriteOutlivesTerm
-        | Bug::DeniedWriteRuns
-        | Bug::NewOwnerAsked
-        | Bug::ReceiptsTakenForComplete
-        | Bug::UnknownBurstRepeated => &["exactly-once"],
-        Bug::InvalidationOvertakes | Bug::FeedGapIgnored | Bug::BorrowedChangeUntold => {
+        bugs::RETURN_KEEPS_VERSION => &["transactions"],
+        bugs::SCAN_PASSES_LOCKS => &["scan"],
+        bugs::MARK_SURVIVES_WRITES | bugs::MARK_PASSES_LOCKS => &["marks"],
+        bugs::LOCKED_KEY_EXPIRES
+        | bugs::LOAN_WITHOUT_CLOCK
+        | bugs::HOME_LEAVES_WITH_LOANS
+        | bugs::LOCKED_SLOT_SEALED
+        | bugs::LENDS_AT_FIRST_LEVEL => &["loans"],
+        bugs::LOCK_STAYS_BEHIND => &["loans", "assertion"],
+        bugs::QUEUED_BY_RANGE | bugs::MESSAGE_OVERTAKES => &["pipeline-order"],
+        bugs::WALK_LEAVES_REPLIES
+        | bugs::WRITE_OUTLIVES_TERM
+        | bugs::DENIED_WRITE_RUNS
+        | bugs::NEW_OWNER_ASKED
+        | bugs::RECEIPTS_TAKEN_FOR_COMPLETE
+        | bugs::UNKNOWN_BURST_REPEATED => &["exactly-once"],
+        bugs::INVALIDATION_OVERTAKES | bugs::FEED_GAP_IGNORED | bugs::BORROWED_CHANGE_UNTOLD => {
             &["tracking"]
         }
-        Bug::SubscribeConfirmedEarly | Bug::CensusGapIgnored | Bug::StaleCensusTrusted => {
+        bugs::SUBSCRIBE_CONFIRMED_EARLY | bugs::CENSUS_GAP_IGNORED | bugs::STALE_CENSUS_TRUSTED => {
             &[subscriptions::CHECKER]
         }
-        Bug::HigherTermIgnored | Bug::OtherMovesIgnored => &["failover"],
-        Bug::StalledEvictionWaits => &["eviction"],
-        Bug::WriteUnstamped
-        | Bug::UndeclaredUnstamped
-        | Bug::RemoteReadUnstamped
-        | Bug::MessageUnstamped
-        | Bug::RoundOutlivesChange
-        | Bug::RoundAgesByTicks
-        | Bug::LocalReadPassesLock
-        | Bug::TrackedReadsLocally
-        | Bug::LinkReadsLocally => &[staleness::CHECKER],
-        Bug::ReturnUnmarked | Bug::HiddenSlotSearched | Bug::ExpiredFieldSearched => {
+        bugs::HIGHER_TERM_IGNORED | bugs::OTHER_MOVES_IGNORED => &["failover"],
+        bugs::STALLED_EVICTION_WAITS => &["eviction"],
+        bugs::WRITE_UNSTAMPED
+        | bugs::UNDECLARED_UNSTAMPED
+        | bugs::REMOTE_READ_UNSTAMPED
+        | bugs::MESSAGE_UNSTAMPED
+        | bugs::ROUND_OUTLIVES_CHANGE
+        | bugs::ROUND_AGES_BY_TICKS
+        | bugs::LOCAL_READ_PASSES_LOCK
+        | bugs::TRACKED_READS_LOCALLY
+        | bugs::LINK_READS_LOCALLY => &[staleness::CHECKER],
+        bugs::RETURN_UNMARKED | bugs::HIDDEN_SLOT_SEARCHED | bugs::EXPIRED_FIELD_SEARCHED => {
             &[search::CHECKER]
         }
-        Bug::PopSkipsQueues => &[workers::ORDER],
-        Bug::WakeNotPassedOn | Bug::LookOutlivesLead => &[workers::WAKES],
-        Bug::PushWakesAll => &[workers::COST],
-        Bug::HandOverLeavesTrace => &["replica-equality"],
-        Bug::WalkLeavesRemovals => &["transactions"],
-        Bug::RangeInForeignSlot => &["ranges", "liveness"],
-        Bug::CursorHasSlot | Bug::PartClaimsTheRest | Bug::OrdersWithKeys => &["ranges"],
+        bugs::POP_SKIPS_QUEUES => &[workers::ORDER],
+        bugs::WAKE_NOT_PASSED_ON | bugs::LOOK_OUTLIVES_LEAD => &[workers::WAKES],
+        bugs::PUSH_WAKES_ALL => &[workers::COST],
+        bugs::HAND_OVER_LEAVES_TRACE => &["replica-equality"],
+        bugs::WALK_LEAVES_REMOVALS => &["transactions"],
+        bugs::RANGE_IN_FOREIGN_SLOT => &["ranges", "liveness"],
+        bugs::CURSOR_HAS_SLOT | bugs::PART_CLAIMS_THE_REST | bugs::ORDERS_WITH_KEYS => &["ranges"],
         _ => &[],
     }
 }
@@ -153,37 +168,41 @@ fn meant_for_loans(bug: Bug) -> &'static [&'static str] {
 #[must_use]
 pub fn needs(bug: Bug) -> &'static [Danger] {
     match bug {
-        Bug::ReplyBeforeSync | Bug::VoteNotSaved => &[Danger::PowerCutOfAll, Danger::PowerCut],
-        Bug::OldTermCommit => &[Danger::FallingLeaders],
-        Bug::SessionsNotInSnapshot | Bug::SnapshotMissesLast => {
+        bugs::REPLY_BEFORE_SYNC | bugs::VOTE_NOT_SAVED => {
+            &[Danger::PowerCutOfAll, Danger::PowerCut]
+        }
+        bugs::OLD_TERM_COMMIT => &[Danger::FallingLeaders],
+        bugs::SESSIONS_NOT_IN_SNAPSHOT | bugs::SNAPSHOT_MISSES_LAST => {
             &[Danger::Snapshot, Danger::FlipSnapshot]
         }
-        Bug::ForeignChunkResumed => &[
+        bugs::FOREIGN_CHUNK_RESUMED => &[
             Danger::Snapshot,
             Danger::LonelyLeader,
             Danger::FallingLeaders,
             Danger::Weather,
         ],
-        Bug::ExpiryByLocalClock => &[Danger::ClockJump],
-        Bug::DamagedReplicaAcks | Bug::DamageTakenForTorn => &[Danger::FlipLog],
-        Bug::TornTakenForDamage => &[Danger::PowerCutOfAll],
-        Bug::RecoveredTailNotSynced => &[Danger::KillThenPowerCut],
-        Bug::SyncedAfterFailure => &[Danger::FailedSync, Danger::PowerCutOfAll],
-        Bug::AppliedTwice | Bug::VoteFreedWithSegment | Bug::CarryTruncates => &[Danger::Kill],
-        Bug::DuplicateAppendWritten => &[Danger::Kill, Danger::Weather],
-        Bug::ResetMissing => &[Danger::LonelyLeader, Danger::Snapshot, Danger::Kill],
-        Bug::ReadWithoutQuorum | Bug::ReadNumberReused => &[Danger::LonelyLeader],
+        bugs::EXPIRY_BY_LOCAL_CLOCK => &[Danger::ClockJump],
+        bugs::DAMAGED_REPLICA_ACKS | bugs::DAMAGE_TAKEN_FOR_TORN => &[Danger::FlipLog],
+        bugs::TORN_TAKEN_FOR_DAMAGE => &[Danger::PowerCutOfAll],
+        bugs::RECOVERED_TAIL_NOT_SYNCED => &[Danger::KillThenPowerCut],
+        bugs::SYNCED_AFTER_FAILURE => &[Danger::FailedSync, Danger::PowerCutOfAll],
+        bugs::APPLIED_TWICE | bugs::VOTE_FREED_WITH_SEGMENT | bugs::CARRY_TRUNCATES => {
+            &[Danger::Kill]
+        }
+        bugs::DUPLICATE_APPEND_WRITTEN => &[Danger::Kill, Danger::Weather],
+        bugs::RESET_MISSING => &[Danger::LonelyLeader, Danger::Snapshot, Danger::Kill],
+        bugs::READ_WITHOUT_QUORUM | bugs::READ_NUMBER_REUSED => &[Danger::LonelyLeader],
 
-        Bug::DeposedRedirects => &[Danger::LonelyLeader, Danger::Partition],
-        Bug::ReceivedUnchecked => &[Danger::Weather, Danger::FallingLeaders],
-        Bug::StagingNotInSnapshot => &[Danger::Snapshot, Danger::Kill],
-        Bug::ClockStepsBack | Bug::LoanWithoutClock => &[Danger::ClockJump],
-        Bug::LateReturnApplied => &[Danger::Weather],
-        Bug::StaleOrderExecuted => &[Danger::Kill, Danger::FallingLeaders],
-        Bug::DeletedReplicaMadeAgain => &[Danger::Kill],
-        Bug::WipedNodeReturns => &[Danger::Wipe],
-        Bug::FeedGapIgnored => &[Danger::LonelyLeader, Danger::Transfer],
-        Bug::ManagerNotInSnapshot | Bug::ViewTakenAnew => &[Danger::Snapshot, Danger::Kill],
+        bugs::DEPOSED_REDIRECTS => &[Danger::LonelyLeader, Danger::Partition],
+        bugs::RECEIVED_UNCHECKED => &[Danger::Weather, Danger::FallingLeaders],
+        bugs::STAGING_NOT_IN_SNAPSHOT => &[Danger::Snapshot, Danger::Kill],
+        bugs::CLOCK_STEPS_BACK | bugs::LOAN_WITHOUT_CLOCK => &[Danger::ClockJump],
+        bugs::LATE_RETURN_APPLIED => &[Danger::Weather],
+        bugs::STALE_ORDER_EXECUTED => &[Danger::Kill, Danger::FallingLeaders],
+        bugs::DELETED_REPLICA_MADE_AGAIN => &[Danger::Kill],
+        bugs::WIPED_NODE_RETURNS => &[Danger::Wipe],
+        bugs::FEED_GAP_IGNORED => &[Danger::LonelyLeader, Danger::Transfer],
+        bugs::MANAGER_NOT_IN_SNAPSHOT | bugs::VIEW_TAKEN_ANEW => &[Danger::Snapshot, Danger::Kill],
         _ => &[],
     }
 }
@@ -191,35 +210,35 @@ pub fn needs(bug: Bug) -> &'static [Danger] {
 /// What clients do over shards while the bug is hunted: nothing, unless it is a bug of loans or ranges.
 fn themes(bug: Bug) -> &'static [Theme] {
     match bug {
-        Bug::LockedKeyRead
-        | Bug::FollowerReadsLocked
-        | Bug::PipelinePassesLock
-        | Bug::ProposedLockUnknown
-        | Bug::LateReturnApplied
-        | Bug::PipelineUnordered
-        | Bug::ReadsUnchecked
-        | Bug::UnconfirmedTrialRun
-        | Bug::WatchedKeyNotLent => &[Theme::Appends],
-        Bug::LockIgnored
-        | Bug::RemoteCommandUnchecked
-        | Bug::UnusedCommandsRun
-        | Bug::HomeLeavesWithLoans
-        | Bug::LockedSlotSealed
-        | Bug::LockStaysBehind
-        | Bug::LendsAtFirstLevel => &[Theme::Transfers],
-        Bug::ReturnShownEarly => &[Theme::Chains],
-        Bug::MessageOvertakes => &[Theme::Messages],
-        Bug::HandOverLeavesTrace => &[Theme::Limits],
-        Bug::MarkSurvivesWrites | Bug::MarkPassesLocks => &[Theme::Marks],
-        Bug::LockedKeyExpires | Bug::LoanWithoutClock => &[Theme::Deadlines],
-        Bug::ReturnKeepsVersion | Bug::ScanPassesLocks => &[Theme::OwnKeys],
-        Bug::QueuedByRange
-        | Bug::CursorHasSlot
-        | Bug::PartClaimsTheRest
-        | Bug::OrdersWithKeys
-        | Bug::WalkLeavesReplies
-        | Bug::WalkLeavesRemovals
-        | Bug::RangeInForeignSlot => &[Theme::Ranges],
+        bugs::LOCKED_KEY_READ
+        | bugs::FOLLOWER_READS_LOCKED
+        | bugs::PIPELINE_PASSES_LOCK
+        | bugs::PROPOSED_LOCK_UNKNOWN
+        | bugs::LATE_RETURN_APPLIED
+        | bugs::PIPELINE_UNORDERED
+        | bugs::READS_UNCHECKED
+        | bugs::UNCONFIRMED_TRIAL_RUN
+        | bugs::WATCHED_KEY_NOT_LENT => &[Theme::Appends],
+        bugs::LOCK_IGNORED
+        | bugs::REMOTE_COMMAND_UNCHECKED
+        | bugs::UNUSED_COMMANDS_RUN
+        | bugs::HOME_LEAVES_WITH_LOANS
+        | bugs::LOCKED_SLOT_SEALED
+        | bugs::LOCK_STAYS_BEHIND
+        | bugs::LENDS_AT_FIRST_LEVEL => &[Theme::Transfers],
+        bugs::RETURN_SHOWN_EARLY => &[Theme::Chains],
+        bugs::MESSAGE_OVERTAKES => &[Theme::Messages],
+        bugs::HAND_OVER_LEAVES_TRACE => &[Theme::Limits],
+        bugs::MARK_SURVIVES_WRITES | bugs::MARK_PASSES_LOCKS => &[Theme::Marks],
+        bugs::LOCKED_KEY_EXPIRES | bugs::LOAN_WITHOUT_CLOCK => &[Theme::Deadlines],
+        bugs::RETURN_KEEPS_VERSION | bugs::SCAN_PASSES_LOCKS => &[Theme::OwnKeys],
+        bugs::QUEUED_BY_RANGE
+        | bugs::CURSOR_HAS_SLOT
+        | bugs::PART_CLAIMS_THE_REST
+        | bugs::ORDERS_WITH_KEYS
+        | bugs::WALK_LEAVES_REPLIES
+        | bugs::WALK_LEAVES_REMOVALS
+        | bugs::RANGE_IN_FOREIGN_SLOT => &[Theme::Ranges],
         _ => &[],
     }
 }
@@ -231,17 +250,17 @@ fn themes(bug: Bug) -> &'static [Theme] {
 #[cfg(any(debug_assertions, feature = "planted"))]
 fn can_do_harm(bug: &Bug) -> bool {
     !matches!(
-        bug,
-        Bug::SnapshotNewestMembership
-            | Bug::RemoteWriteUnseen
-            | Bug::TrialOutlivesKey
-            | Bug::FixedClockRevives
-            | Bug::RetiredShardKept
-            | Bug::LevelRefusalUnconfirmed
-            | Bug::LevelInLogIgnored
-            | Bug::RoomUnknownRefused
-            | Bug::RoundOutlivesChange
-            | Bug::StateAskedOnce
+        *bug,
+        bugs::SNAPSHOT_NEWEST_MEMBERSHIP
+            | bugs::REMOTE_WRITE_UNSEEN
+            | bugs::TRIAL_OUTLIVES_KEY
+            | bugs::FIXED_CLOCK_REVIVES
+            | bugs::RETIRED_SHARD_KEPT
+            | bugs::LEVEL_REFUSAL_UNCONFIRMED
+            | bugs::LEVEL_IN_LOG_IGNORED
+            | bugs::ROOM_UNKNOWN_REFUSED
+            | bugs::ROUND_OUTLIVES_CHANGE
+            | bugs::STATE_ASKED_ONCE
     )
 }
 
@@ -250,10 +269,8 @@ fn can_do_harm(bug: &Bug) -> bool {
 /// # Errors
 /// If there is none.
 pub fn named(name: &str) -> Result<Bug, String> {
-    let is_it = |bug: &&Bug| bug.name() == name;
-    let bug = Bug::ALL.iter().find(is_it).copied();
-    bug.ok_or_else(|| {
-        let names: Vec<_> = Bug::ALL.iter().map(|bug| bug.name()).collect();
+    all().find(|bug| bug.name() == name).ok_or_else(|| {
+        let names: Vec<_> = all().map(Bug::name).collect();
         format!("no bug is called {name}; there are {}", names.join(", "))
     })
 }
@@ -261,12 +278,12 @@ pub fn named(name: &str) -> Result<Bug, String> {
 /// The drills that stage the harm of a bug of receipts.
 fn drills(bug: Bug) -> Option<&'static [Drill]> {
     Some(match bug {
-        Bug::WriteOutlivesTerm => &[Drill::WritesOfAnOldTerm],
-        Bug::DeniedWriteRuns => &[Drill::LateWrites],
-        Bug::NewOwnerAsked => &[Drill::LostAnswers],
-        Bug::ReceiptsTakenForComplete | Bug::UnknownBurstRepeated => &[Drill::LostReceipts],
-        Bug::HigherTermIgnored => &[Drill::Freeze],
-        Bug::OtherMovesIgnored => &[Drill::LateWrites; 4],
+        bugs::WRITE_OUTLIVES_TERM => &[Drill::WritesOfAnOldTerm],
+        bugs::DENIED_WRITE_RUNS => &[Drill::LateWrites],
+        bugs::NEW_OWNER_ASKED => &[Drill::LostAnswers],
+        bugs::RECEIPTS_TAKEN_FOR_COMPLETE | bugs::UNKNOWN_BURST_REPEATED => &[Drill::LostReceipts],
+        bugs::HIGHER_TERM_IGNORED => &[Drill::Freeze],
+        bugs::OTHER_MOVES_IGNORED => &[Drill::LateWrites; 4],
         _ => return None,
     })
 }
@@ -291,13 +308,13 @@ fn options_for_tracking(drawn: Options, bug: Bug) -> Options {
 pub fn options(seed: u64, bug: Bug) -> Options {
     let mut options = Options::draw(seed);
     if let Some(drills) = drills(bug) {
-        options.has_deaf_node = bug == Bug::OtherMovesIgnored;
+        options.has_deaf_node = bug == bugs::OTHER_MOVES_IGNORED;
         return options.about_drills(drills);
     }
     if let [workers::COST | workers::ORDER | workers::WAKES] = meant_for(bug) {
         return options.about_workers();
     }
-    if bug == Bug::StalledEvictionWaits {
+    if bug == bugs::STALLED_EVICTION_WAITS {
         return Options {
             evicts: true,
             shards: 2,
@@ -323,14 +340,17 @@ pub fn options(seed: u64, bug: Bug) -> Options {
     (options.changes, options.spares) = (false, 0);
     (options.is_seated, options.routers) = (false, 0);
     options.themes = themes(bug);
-    options.has_remote_keys = matches!(bug, Bug::UnusedCommandsRun | Bug::RemoteCommandUnchecked);
-    options.orders_by_key = bug == Bug::QueuedByRange;
-    options.is_ordered = options.themes == [Theme::Ranges] || bug == Bug::LockStaysBehind;
+    options.has_remote_keys = matches!(
+        bug,
+        bugs::UNUSED_COMMANDS_RUN | bugs::REMOTE_COMMAND_UNCHECKED
+    );
+    options.orders_by_key = bug == bugs::QUEUED_BY_RANGE;
+    options.is_ordered = options.themes == [Theme::Ranges] || bug == bugs::LOCK_STAYS_BEHIND;
     if !options.themes.is_empty() {
         // Loans meet each other most where the shards are well, and other clients are few.
         (options.nodes, options.shards, options.clients) = (3, 3, 1);
         (options.round_activities, options.storm) = (20, ms(10_000));
-        options.upgrades = bug == Bug::LendsAtFirstLevel;
+        options.upgrades = bug == bugs::LENDS_AT_FIRST_LEVEL;
         options.dangers.clear();
     }
     for danger in needs(bug) {
@@ -345,50 +365,50 @@ pub fn options(seed: u64, bug: Bug) -> Options {
 fn favouring(bug: Bug, mut options: Options) -> Options {
     match bug {
         // With the new leader's own entry in the same message there is nothing to count.
-        Bug::OldTermCommit => options.append_bytes = 1,
+        bugs::OLD_TERM_COMMIT => options.append_bytes = 1,
         // Who was away for a second already needs a snapshot.
-        Bug::ResetMissing => (options.log_cache_bytes, options.calm_max) = (512, ms(500)),
+        bugs::RESET_MISSING => (options.log_cache_bytes, options.calm_max) = (512, ms(500)),
         // Leaders must change while pieces are on their way.
-        Bug::ForeignChunkResumed => (options.log_cache_bytes, options.chunk_bytes) = (512, 600),
-        Bug::WriteAfterSealed
-        | Bug::ReceivedUnchecked
-        | Bug::StagingNotInSnapshot
-        | Bug::ClockStepsBack
-        | Bug::SealedCancelled
-        | Bug::FenceOnOneShard => options.shards = options.shards.max(2),
+        bugs::FOREIGN_CHUNK_RESUMED => (options.log_cache_bytes, options.chunk_bytes) = (512, 600),
+        bugs::WRITE_AFTER_SEALED
+        | bugs::RECEIVED_UNCHECKED
+        | bugs::STAGING_NOT_IN_SNAPSHOT
+        | bugs::CLOCK_STEPS_BACK
+        | bugs::SEALED_CANCELLED
+        | bugs::FENCE_ON_ONE_SHARD => options.shards = options.shards.max(2),
         // A slot must move between a removal in it and the next question for a version there.
-        Bug::VersionsNotMoved => {
+        bugs::VERSIONS_NOT_MOVED => {
             (options.shards, options.think_max) = (options.shards.max(2), ms(10));
         }
         // Leaders must change while orders are withdrawn.
-        Bug::StaleOrderExecuted => {
+        bugs::STALE_ORDER_EXECUTED => {
             options.make_changes();
             (options.shards, options.calm_max) = (1, ms(500));
         }
-        Bug::OrderRepeated | Bug::ManagerNotInSnapshot | Bug::MoveClosedTooEarly => {
+        bugs::ORDER_REPEATED | bugs::MANAGER_NOT_IN_SNAPSHOT | bugs::MOVE_CLOSED_TOO_EARLY => {
             (options.is_seated, options.shards) = (true, options.shards.max(2));
         }
 
         // A primary and one follower must be cut off from the others, which elect a new one.
-        Bug::AskerIsMajority => {
+        bugs::ASKER_IS_MAJORITY => {
             (options.nodes, options.routers, options.think_max) = (5, 1, ms(10));
             (options.upgrades, options.dangers) = (false, vec![Danger::Partition]);
         }
         // Subscriptions are judged after the storm.
-        Bug::SubscribeConfirmedEarly | Bug::CensusGapIgnored | Bug::StaleCensusTrusted => {
+        bugs::SUBSCRIBE_CONFIRMED_EARLY | bugs::CENSUS_GAP_IGNORED | bugs::STALE_CENSUS_TRUSTED => {
             (options.nodes, options.storm, options.operations_min) = (3, ms(1_000), 0);
         }
-        Bug::ReturnShownEarly => options.segment_bytes = 32 << 10,
+        bugs::RETURN_SHOWN_EARLY => options.segment_bytes = 32 << 10,
         // A late lock stands for one way to its home and back, and the copy of the return must come then.
-        Bug::LateReturnApplied => (options.calm_max, options.latency) = (ms(2_000), ms(10)),
+        bugs::LATE_RETURN_APPLIED => (options.calm_max, options.latency) = (ms(2_000), ms(10)),
         // No median protects the clocks of one node's shards, so a jump leaves them apart.
-        Bug::LoanWithoutClock => (options.nodes, options.calm_max) = (1, ms(500)),
+        bugs::LOAN_WITHOUT_CLOCK => (options.nodes, options.calm_max) = (1, ms(500)),
         // Only a new shard is small enough to lose all of its slots in one move.
-        Bug::HomeLeavesWithLoans => {
+        bugs::HOME_LEAVES_WITH_LOANS => {
             options.make_changes();
             (options.shards, options.round_activities) = (1, 60);
         }
-        Bug::PromotedTooEarly | Bug::DeletedReplicaMadeAgain | Bug::WipedNodeReturns => {
+        bugs::PROMOTED_TOO_EARLY | bugs::DELETED_REPLICA_MADE_AGAIN | bugs::WIPED_NODE_RETURNS => {
             options.make_changes();
         }
         _ => {}
@@ -407,7 +427,7 @@ pub fn hunt(name: &str, first: u64, jobs: usize, mut tell: impl FnMut(&str)) -> 
     use std::sync::mpsc;
 
     let bugs = match name {
-        "all" => Bug::ALL.iter().copied().filter(can_do_harm).collect(),
+        "all" => all().filter(can_do_harm).collect(),
         _ => vec![named(name)?],
     };
     let (bugs, jobs) = (&bugs, jobs.clamp(1, bugs.len()));
@@ -490,4 +510,20 @@ fn hunt_one(bug: Bug, first: u64) -> Result<String, String> {
         others = format!(" (first noticed by {} on seed {seed})", failure.checker);
     }
     Err(format!("{SEEDS_MAX} seeds{others}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    /// Two bugs with one name would be planted together.
+    #[test]
+    fn each_bug_has_its_own_name() {
+        let mut names = BTreeSet::new();
+        for bug in all().chain(bugs::OF_FRONT_ALONE.iter().copied()) {
+            assert!(names.insert(bug.name()), "{bug:?}");
+        }
+    }
 }

@@ -20,12 +20,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kvorum_base::{Bug, ConnId, Planted};
+use kvorum_base::{ConnId, Planted};
 use kvorum_kv::{Blocked, Demand, Keyspace, LOOK, Preview, Spec, keys_of, slot_of_keys};
 use kvorum_resp::{Args, ArgsBuf};
 
 use super::local::Groups;
 use super::look::{Finding, Look};
+use crate::bugs;
 use crate::env::Env;
 use crate::event::PortMode;
 use crate::limits::{COMES_AGAIN_TICKS, OFFER_TICKS, SPARE_WAKES_PER_LAPSE};
@@ -211,7 +212,7 @@ impl WaitQueues {
         {
             let (key, demand) = entry.wants().nth(place).expect("a place of its command");
             queue_of(&mut self.queues, key, demand).claimed -= size;
-            if !self.planted.has(Bug::WakeNotPassedOn) {
+            if !self.planted.has(bugs::WAKE_NOT_PASSED_ON) {
                 self.ready_keys.insert(key.to_vec());
             }
         }
@@ -446,7 +447,7 @@ impl WaitQueues {
                 waiters.find(|(waiter, _)| self.is(*waiter, State::Waiting))
         {
             chosen.push((*waiter, Some(*place)));
-            if !self.planted.has(Bug::PushWakesAll) {
+            if !self.planted.has(bugs::PUSH_WAKES_ALL) {
                 left = left.saturating_sub(self.entries[waiter].claim_size());
             }
         }
@@ -456,7 +457,7 @@ impl WaitQueues {
     /// The waiters that must ask another primary about a key which is not led here.
     fn to_send_away(&self, queue: &Queue, key: &[u8], env: &Env) -> Vec<Wake> {
         let must_go = |entry: &Entry| match entry.has_looked {
-            true => !self.planted.has(Bug::LookOutlivesLead),
+            true => !self.planted.has(bugs::LOOK_OUTLIVES_LEAD),
             // A try is queued for the slot of its first key, and registrations watch the others.
             false => env
                 .ranges

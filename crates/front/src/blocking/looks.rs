@@ -16,12 +16,13 @@
 
 use std::collections::BTreeMap;
 
+use kvorum_base::ConnId;
 use kvorum_base::slot::slot_of;
-use kvorum_base::{Bug, ConnId};
 
 use super::{Blocking, Wait};
 use crate::backend::Via;
 use crate::backend::look::{Finding, Look};
+use crate::bugs;
 use crate::context::Context;
 use crate::limits::{OFFER_TICKS, SHARED_TRIES_REFUSED_MAX};
 use crate::outcome::Outcome;
@@ -152,7 +153,7 @@ impl Blocking {
             return;
         };
         let reads_all = wait.blocked().reads_all_keys();
-        let skips = cx.env.config.planted_in_nodes.has(Bug::PopSkipsQueues);
+        let skips = cx.env.config.planted.has(bugs::POP_SKIPS_QUEUES);
         wait.tried_places = if fails && reads_all || skips && !reads_all {
             first..first + 1
         } else if reads_all || end.is_some() && wait.has_run {

@@ -23,8 +23,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kvorum_base::ConnId;
 use kvorum_base::name::key_of;
-use kvorum_base::{Bug, ConnId};
 use kvorum_kv::loans::Name;
 use kvorum_kv::{Keys, Spec, finds_keys, keys_of};
 use kvorum_resp::{Args, Replies, Version};
@@ -33,6 +33,7 @@ use super::Clients;
 use super::client::Client;
 use super::tracked::TrackedKeys;
 use super::tracking_options::TrackingOptions;
+use crate::bugs;
 use crate::config::Config;
 use crate::limits::{INVALIDATION_DELAY_TICKS, SUSPECT_READERS_PER_TURN, TRACKED_BYTES_MAX};
 use crate::request::Asked;
@@ -222,7 +223,7 @@ impl Clients {
         {
             (tracker.is_emptied, tracker.last_read) = (false, Some(seq));
             for key in keys().map(Name::from) {
-                if !config.planted_in_nodes.has(Bug::InvalidationOvertakes) {
+                if !config.planted.has(bugs::INVALIDATION_OVERTAKES) {
                     tracker.reading.insert(key.clone(), seq);
                 }
                 if !options.is_broadcast {

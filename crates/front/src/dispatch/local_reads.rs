@@ -25,12 +25,12 @@
 
 use std::borrow::Cow;
 
-use kvorum_base::Bug;
 use kvorum_base::name::{database_of, name_of};
 use kvorum_kv::{WARM_KEYS_MAX, keys_of, slot_of_keys};
 use kvorum_resp::peek::second_words;
 
 use crate::backend::local::{Groups, LocalRead};
+use crate::bugs;
 use crate::context::Context;
 use crate::event::PortMode;
 use crate::front::Front;
@@ -63,15 +63,15 @@ impl Front {
         let Call {
             asked, spec, args, ..
         } = *call;
-        let (client, planted) = (&clients[asked.conn], env.config.planted_in_nodes);
-        let is_relaxed_link = planted.has(Bug::LinkReadsLocally) && client.is_link();
+        let (client, planted) = (&clients[asked.conn], env.config.planted);
+        let is_relaxed_link = planted.has(bugs::LINK_READS_LOCALLY) && client.is_link();
         let is_routed = client.profile.mode == PortMode::Redis || is_relaxed_link;
         let qualifies = spec.may_read_locally()
             && !call.was_held
             && client.connection.is_next(asked.seq)
             && client.connection.output_bytes() < OUTPUT_BYTES_PAUSE
             && client.watched.is_empty()
-            && (client.tracker.is_none() || planted.has(Bug::TrackedReadsLocally))
+            && (client.tracker.is_none() || planted.has(bugs::TRACKED_READS_LOCALLY))
             && (!client.is_link() || is_relaxed_link)
             && (is_routed || args.len() == 2 || slot_of_keys(keys_of(spec, args)).is_ok());
         let Some(first) = keys_of(spec, args).next().filter(|_| qualifies) else {

@@ -1,6 +1,5 @@
 //! When a message may leave, and whether a channel is served here. [`crate::pubsub`] does the rest.
 
-use kvorum_base::Bug;
 use kvorum_base::name::name_of;
 use kvorum_kv::{
     CrossSlot, ListenCommand, NodeCommand, Part, Run, Spec, Transaction, keys_of, slot_of_keys,
@@ -8,6 +7,7 @@ use kvorum_kv::{
 use kvorum_resp::Args;
 
 use crate::backend::local::Groups;
+use crate::bugs;
 use crate::event::PortMode;
 use crate::front::Front;
 use crate::limits::MESSAGE_BYTES_MAX;
@@ -33,13 +33,7 @@ impl Front {
             self.cx.clients.reply_error(asked, TOO_LONG);
         } else if self.pubsub.would_overtake_subscription(args) {
             return Err(Cause::SubscriptionLink);
-        } else if self
-            .cx
-            .env
-            .config
-            .planted_in_nodes
-            .has(Bug::MessageOvertakes)
-        {
+        } else if self.cx.env.config.planted.has(bugs::MESSAGE_OVERTAKES) {
             self.pubsub.send_message(&mut self.cx, call);
         } else if self.pipelines.has_main_queue(asked.conn) {
             self.pubsub.admit_message(&self.cx, call)?;

@@ -195,13 +195,7 @@ impl Front {
         let queue = queue.ok_or("ERR EXEC without MULTI")?;
         let database = client.queued_database.take();
         let mut watched = std::mem::take(&mut client.watched);
-        if self
-            .cx
-            .env
-            .config
-            .planted
-            .has(crate::planted::Bug::WatchForgotten)
-        {
+        if self.cx.env.config.planted.has(crate::bugs::WATCH_FORGOTTEN) {
             watched.clear();
         }
         if queue.is_dirty() {

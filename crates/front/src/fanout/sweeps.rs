@@ -28,11 +28,11 @@ use kvorum_resp::{Args, ArgsBuf, Replies};
 
 use super::Fanout;
 use crate::backend::covered::{Covered, push_slots};
+use crate::bugs;
 use crate::context::Context;
 use crate::event::PortMode;
 use crate::limits::{KEYS_BYTES_MAX, SWEEP_TRIES_MAX};
 use crate::outcome::{Outcome, Reason, Rejection};
-use crate::planted::Bug;
 use crate::request::{Call, Cause, Ran};
 use crate::router::table::{Owner, SubRequest};
 
@@ -347,14 +347,14 @@ impl Fanout {
         if sweep.add(reply, &mut self.chance, has_time).is_none() {
             return self.sweep_failed(cx, &call, &sweep, &Rejection::error(MALFORMED).into());
         }
-        if cx.env.config.planted.has(Bug::MovingSlotMissed) {
+        if cx.env.config.planted.has(bugs::MOVING_SLOT_MISSED) {
             let (map, slots) = (&cx.router.remote.map, (0..SLOT_COUNT).map(Slot));
             for slot in slots.filter(|slot| map.owner(*slot) == map.owner(sub_request.slot)) {
                 sweep.left.remove(slot);
             }
         }
         // A cluster client's sweep is about some shards only.
-        let has_gap = sweep.seam != 0 && !cx.env.config.planted.has(Bug::SeamsIgnored);
+        let has_gap = sweep.seam != 0 && !cx.env.config.planted.has(bugs::SEAMS_IGNORED);
         if sweep.left.is_empty() && has_gap && call.mode == PortMode::Redis {
             sweep.begin_anew();
             if sweep.tries > SWEEP_TRIES_MAX {

@@ -16,11 +16,12 @@ pub(crate) mod source;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kvorum_base::{Bug, GroupId, Slot, SlotSet};
+use kvorum_base::{GroupId, Slot, SlotSet};
 use kvorum_resp::ArgsBuf;
 use kvorum_resp::answer::Elements;
 
 use crate::backend::remote::wire::read_slots;
+use crate::bugs;
 use crate::connection::tracking::Writer;
 use crate::context::Context;
 use crate::event::PortMode;
@@ -191,7 +192,7 @@ impl Feeds {
 }
 
 fn report_gap(cx: &mut Context) {
-    if !cx.env.config.planted_in_nodes.has(Bug::FeedGapIgnored) {
+    if !cx.env.config.planted.has(bugs::FEED_GAP_IGNORED) {
         cx.clients.invalidate_all();
     }
 }

@@ -9,7 +9,6 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use kvorum_base::Bug;
 use kvorum_base::slot::slot_of;
 use kvorum_kv::burst::{Answers, Builder, LOGGED};
 use kvorum_resp::Version;
@@ -20,6 +19,7 @@ use super::queue::{Flight, Member};
 use super::queues::QueueId;
 use super::window::Window;
 use crate::backend::local::Groups;
+use crate::bugs;
 use crate::context::Context;
 use crate::env::Env;
 use crate::limits::{BURST_COST_MAX, FAR_BURST_US, HOT_SHARE_DIVISOR, SHARED_BURST_TICKS};
@@ -195,14 +195,7 @@ impl Pipelines {
             Outcome::Done(reply) if let Some(answers) = Answers::parse(reply) => {
                 (Some(answers.replies.into_iter()), None)
             }
-            _ if cx
-                .env
-                .config
-                .planted_in_nodes
-                .has(Bug::UnknownBurstRepeated) =>
-            {
-                (None, None)
-            }
+            _ if cx.env.config.planted.has(bugs::UNKNOWN_BURST_REPEATED) => (None, None),
             Outcome::Rejected(_) => (None, None),
             Outcome::Unknown(text) => (None, Some(*text)),
             Outcome::Done(_) => (None, Some(REPLIES_LOST)),

@@ -23,12 +23,13 @@ mod reads;
 mod window;
 
 use kvorum_base::slot::SLOT_COUNT;
-use kvorum_base::{Bug, ConnId, Slot};
+use kvorum_base::{ConnId, Slot};
 use kvorum_kv::burst::Role;
 use kvorum_kv::{keys_of, names_all_keys, slot_of_keys};
 use kvorum_resp::{Outcome as ReplyKind, Reason, Replies};
 
 use crate::backend::local::Groups;
+use crate::bugs;
 use crate::connection::client::Client;
 use crate::context::Context;
 use crate::env::Env;
@@ -60,7 +61,7 @@ pub(crate) fn keeps_order(env: &Env, client: &Client) -> bool {
     client.profile.mode == PortMode::Redis
         && !env.is_upgrading
         && !client.orders_by_key.unwrap_or_else(by_setting)
-        && !env.config.planted_in_nodes.has(Bug::PipelineUnordered)
+        && !env.config.planted.has(bugs::PIPELINE_UNORDERED)
 }
 
 impl Pipelines {
@@ -317,9 +318,9 @@ fn only_slot(
     let slot = slot_of_keys(keys_of(spec, args)).ok()?.unwrap_or_default();
     if spec.is_message() || !names_all_keys(spec, args) {
         None
-    } else if env.config.planted.has(crate::planted::Bug::WriteOvertakes) {
+    } else if env.config.planted.has(crate::bugs::WRITE_OVERTAKES) {
         Some(Slot(asked.seq as u16 % SLOT_COUNT))
-    } else if env.config.planted_in_nodes.has(Bug::QueuedByRange) {
+    } else if env.config.planted.has(bugs::QUEUED_BY_RANGE) {
         env.ranges.range_of(spec, args).or(Some(slot))
     } else {
         Some(slot)

@@ -16,8 +16,8 @@
 
 use std::collections::BTreeMap;
 
+use kvorum_base::Slot;
 use kvorum_base::slot::slot_of;
-use kvorum_base::{Bug, Slot};
 use kvorum_kv::burst::{Answers, Builder, READS, Wish};
 use kvorum_resp::ArgsBuf;
 use kvorum_resp::answer::Elements;
@@ -26,6 +26,7 @@ use super::queue::{Flight, Member, Shard};
 use super::queues::QueueId;
 use super::{Pipelines, shard_of};
 use crate::backend::local::Groups;
+use crate::bugs;
 use crate::context::Context;
 use crate::limits::GATHERED_BYTES_MAX;
 use crate::merge::{merge, merge_of};
@@ -273,7 +274,7 @@ impl Pipelines {
         reading: &Reading,
     ) -> Result<(), Halt> {
         let is_checked =
-            reading.parts.len() > 1 && !cx.env.config.planted_in_nodes.has(Bug::ReadsUnchecked);
+            reading.parts.len() > 1 && !cx.env.config.planted.has(bugs::READS_UNCHECKED);
         let mut cursors: Vec<_> = reading
             .parts
             .iter()

@@ -39,10 +39,11 @@ use std::collections::{BTreeMap, VecDeque};
 
 use kvorum_base::name::parts_of;
 use kvorum_base::slot::slot_of_key;
-use kvorum_base::{Bug, ConnId, NodeId, Reader};
+use kvorum_base::{ConnId, NodeId, Reader};
 use kvorum_kv::{KeyEvent, NodeCommand, Run, ScriptCommand};
 use kvorum_resp::{Args, Outcome as ReplyKind, Replies};
 
+use crate::bugs;
 use crate::connection::client::Client;
 use crate::context::Context;
 use crate::env::Env;
@@ -192,11 +193,7 @@ impl PubSub {
         let must_wait = begins
             && weight != Weight::Nobody
             && (!self.confirmations.is_empty() || self.reporter.acknowledged_round().is_some())
-            && !cx
-                .env
-                .config
-                .planted_in_nodes
-                .has(Bug::SubscribeConfirmedEarly);
+            && !cx.env.config.planted.has(bugs::SUBSCRIBE_CONFIRMED_EARLY);
         let mut names = Vec::new();
         let change = |replies: &mut Replies<'_>| {
             names = self

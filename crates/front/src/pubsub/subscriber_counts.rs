@@ -11,12 +11,13 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_base::{Bug, Malformed, NodeId};
+use kvorum_base::{Malformed, NodeId};
 use kvorum_resp::Args;
 
 use super::listeners::Message;
 use super::names::Names;
 use super::report;
+use crate::bugs;
 use crate::env::Env;
 use crate::limits::{COUNTS_FORGET_MS, COUNTS_LEASE_MS};
 use crate::settings::notifications::Notifications;
@@ -93,7 +94,7 @@ impl SubscriberCounts {
             remove_counts(&mut self.names, from, &mut source);
         }
         let follows = header.number.wrapping_sub(1) == source.number
-            || env.config.planted_in_nodes.has(Bug::CensusGapIgnored);
+            || env.config.planted.has(bugs::CENSUS_GAP_IGNORED);
         source.is_gapless = header.is_first || source.is_gapless && follows && !has_restarted;
         if has_restarted {
             source.least_offset_us = None;
@@ -147,7 +148,7 @@ impl SubscriberCounts {
     pub(super) fn may_filter(&self, env: &Env, node: NodeId) -> bool {
         self.sources.get(&node).is_some_and(|source| {
             let is_fresh = source.silent_ms(env) + source.delay_ms < COUNTS_LEASE_MS
-                || env.config.planted_in_nodes.has(Bug::StaleCensusTrusted);
+                || env.config.planted.has(bugs::STALE_CENSUS_TRUSTED);
             source.has_lease && source.is_gapless && is_fresh
         })
     }

@@ -3,7 +3,7 @@
 //! A write then becomes the question for its receipt ([`crate::receipt`]), and is retried as such until there
 //! is a verdict. A refusal of the question says nothing about the write.
 
-use kvorum_base::{Bug, GroupId};
+use kvorum_base::GroupId;
 use kvorum_resp::ArgsBuf;
 
 use super::Router;
@@ -11,6 +11,7 @@ use super::table::{Class, Id, Owner};
 use crate::backend::remote::map::NodeAt;
 use crate::backend::wait_queues::is_nothing;
 use crate::backend::{Ticket, Via, legacy};
+use crate::bugs;
 use crate::env::Env;
 use crate::event::PortMode;
 use crate::outcome::{Outcome, Rejection};
@@ -89,7 +90,7 @@ impl Router {
             .remote
             .primary_of(receipt.group)
             .filter(|(term, _)| *term >= receipt.term)?;
-        match env.config.planted_in_nodes.has(Bug::NewOwnerAsked) {
+        match env.config.planted.has(bugs::NEW_OWNER_ASKED) {
             true => self.remote.map.owner(request.target()),
             false => Some(node),
         }
@@ -103,7 +104,7 @@ impl Router {
             (Class::Once, _) => request.is_in_doubt = true,
             (Class::Message, _) => return self.end(id, NOT_HEARD),
             (Class::Write, Some(_)) => request.is_in_doubt = !request.is_harmless(),
-            (Class::Write, None) if env.config.planted.has(crate::planted::Bug::UnknownResent) => {}
+            (Class::Write, None) if env.config.planted.has(crate::bugs::UNKNOWN_RESENT) => {}
             (Class::Write, None) => return self.end(id, LINK_BROKE),
         }
         self.table.recall(id);
@@ -112,7 +113,7 @@ impl Router {
     /// Doubts the attempts at primaries that have been replaced. They get until the next look to answer: one
     /// that has handed over in good order does.
     pub(super) fn follow_terms(&mut self, env: &Env) {
-        if self.table.len() == 0 || env.config.planted_in_nodes.has(Bug::HigherTermIgnored) {
+        if self.table.len() == 0 || env.config.planted.has(bugs::HIGHER_TERM_IGNORED) {
             return;
         }
         let terms = self.remote.terms();

@@ -51,7 +51,7 @@ impl Router {
     pub(crate) fn new(config: &Config) -> Self {
         Self {
             remote: Remote::new(config),
-            wait_queues: WaitQueues::new(config.planted_in_nodes),
+            wait_queues: WaitQueues::new(config.planted),
             ..Self::default()
         }
     }

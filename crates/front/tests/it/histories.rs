@@ -11,7 +11,7 @@
 use std::collections::BTreeSet;
 
 use kvorum_base::ConnId;
-use kvorum_front::planted::Planted;
+use kvorum_base::Planted;
 
 use crate::world::{KEYS, Reply, World};
 

@@ -1,9 +1,9 @@
 //! Scenes that a storm rarely plays: each says in its name what must be.
 
+use kvorum_base::Planted;
 use kvorum_base::{ConnId, SlotSet};
 use kvorum_front::Event;
 use kvorum_front::limits::{ANSWER_GRACE_TICKS, CLIENT_REQUESTS_MAX, DEADLINE_LOOK_TICKS};
-use kvorum_front::planted::Planted;
 
 use crate::world::{DEADLINE_TICKS, Reply, World};
 

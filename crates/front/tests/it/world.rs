@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use kvorum_base::Planted;
 use kvorum_base::{ConnId, Prng, Slot, SlotSet};
-use kvorum_front::planted::Planted;
 use kvorum_front::{Config, Effect, Event, Front, LinkId, LinkKeys, Outcome, PortMode, ReplyTo};
 use kvorum_resp::{ArgsBuf, Connection, InputLimits, Replies, Scratch, Version, replay_stored};
 
@@ -97,7 +97,6 @@ impl World {
             staleness: kvorum_front::Staleness::default(),
             client_ids_above: 0,
             planted,
-            planted_in_nodes: kvorum_base::Planted::default(),
         };
         // These nodes take no bursts. The simulator tests those, with real nodes.
         let mut front = Front::new(config);

@@ -7,10 +7,10 @@
 
 use std::cell::{Cell, RefCell};
 
-use kvorum_base::Bug;
 use kvorum_resp::ArgsBuf;
 
 use super::Keyspace;
+use crate::bugs;
 use crate::keyspace::scripts::Scripts;
 use crate::limits::{CHANGES_BYTES_MAX, KEY_OVERHEAD_BYTES, USES_MAX};
 use crate::position::{KeyHash, Located, Name};
@@ -257,7 +257,7 @@ impl Keyspace {
             && all
                 .last()
                 .is_none_or(|last| matches!(last, Changed::Key(last) if **last != *at.key))
-            && (!self.planted.has(Bug::BorrowedChangeUntold) || self.served.contains(at.slot()))
+            && (!self.planted.has(bugs::BORROWED_CHANGE_UNTOLD) || self.served.contains(at.slot()))
         {
             let fits = all.len() * (at.key.len() + KEY_OVERHEAD_BYTES as usize) < CHANGES_BYTES_MAX;
             all.push(if fits {

@@ -3,9 +3,10 @@
 //! Removal is a change like any other, and happens only in apply. It goes in the order of the deadlines and
 //! in bounded steps, since a million keys may be due at one moment.
 
-use kvorum_base::{Bug, UnixMillis};
+use kvorum_base::UnixMillis;
 
 use super::Keyspace;
+use crate::bugs;
 use crate::collection::Kind;
 use crate::position::Located;
 use crate::storage::Entry;
@@ -46,7 +47,7 @@ impl Keyspace {
     #[inline]
     pub fn expiry_clock(&self) -> UnixMillis {
         #[cfg(any(debug_assertions, feature = "planted"))]
-        if self.planted.has(Bug::ExpiryByLocalClock) {
+        if self.planted.has(bugs::EXPIRY_BY_LOCAL_CLOCK) {
             return self.local.wall_clock;
         }
         self.deadline_clock()
@@ -105,7 +106,7 @@ impl Keyspace {
             removed += 1;
         }
         self.remove_ended_fields(limit);
-        if self.planted.has(Bug::LockedKeyExpires) {
+        if self.planted.has(bugs::LOCKED_KEY_EXPIRES) {
             for name in self.loans.locks.names().clone().keys() {
                 if self.found(self.locate(name)).is_none() {
                     self.remove(self.locate(name));

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvorum_base::{Bug, SlotSet, UnixMillis};
+use kvorum_base::{SlotSet, UnixMillis};
 
 use super::Keyspace;
+use crate::bugs;
 use crate::fences::{Fenced, Fences, is_name};
 use crate::limits::{FENCE_LIFE_MS_MAX, FENCES_MAX};
 
@@ -20,7 +21,7 @@ impl Keyspace {
     pub fn passes(&self, end: UnixMillis, name: &[u8], number: u64) -> Result<(), Fenced> {
         let key = (end, Bytes::copy_from_slice(name));
         match self.fences.get(&key) {
-            Some(_) if self.planted.has(Bug::FenceIgnored) => Ok(()),
+            Some(_) if self.planted.has(bugs::FENCE_IGNORED) => Ok(()),
             Some(stands) if end >= self.logged_clock() && *stands == number => Ok(()),
             Some(stands) if end >= self.logged_clock() => Err(Fenced::At(*stands)),
             _ => Err(Fenced::Absent),
@@ -64,7 +65,7 @@ impl Keyspace {
 
     /// The slots that the reply to a raise reports.
     pub fn covered_by_raise(&self, slots: SlotSet) -> SlotSet {
-        match self.planted.has(Bug::FenceOnOneShard) {
+        match self.planted.has(bugs::FENCE_ON_ONE_SHARD) {
             true => SlotSet::all(),
             false => slots,
         }

@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 use kvorum_base::name::DATABASES;
-use kvorum_base::{Bug, GroupId, Malformed, Reader, SlotSet, UnixMillis};
+use kvorum_base::{GroupId, Malformed, Reader, SlotSet, UnixMillis};
 
 use super::Keyspace;
+use crate::bugs;
 use crate::keyspace::step::RunTrial;
 use crate::limits::{LENT_KEY_UNITS, PLACE_UNITS, REMOTE_UNITS_PER_BYTE};
 use crate::loans::{
@@ -39,7 +40,7 @@ impl Keyspace {
 
     /// Whether a request needs a key of these served slots.
     pub fn wants_any_of(&self, wants: &Wants, slots: &SlotSet) -> bool {
-        let slot_of = |name: &Name| match self.planted.has(Bug::LockStaysBehind) {
+        let slot_of = |name: &Name| match self.planted.has(bugs::LOCK_STAYS_BEHIND) {
             true => kvorum_base::slot::slot_of(name),
             false => self.slot_of(name),
         };
@@ -120,7 +121,7 @@ impl Keyspace {
     }
 
     fn follow_clock(&mut self, clock: UnixMillis) {
-        if !self.planted.has(Bug::LoanWithoutClock) {
+        if !self.planted.has(bugs::LOAN_WITHOUT_CLOCK) {
             self.advance_clock(clock);
         }
     }
@@ -154,7 +155,7 @@ impl Keyspace {
         };
         let returned = self.loans.locks.take_back(id, since, |parcel| {
             parcel.receive(piece, (&self.locator, &self.meter), as_lent)
-                || self.planted.has(Bug::ReturnShownEarly)
+                || self.planted.has(bugs::RETURN_SHOWN_EARLY)
         });
         let Some((wants, tried_at, returning)) = returned else {
             return;
@@ -163,7 +164,7 @@ impl Keyspace {
             keyspace.index_deadline(at, Due::default(), due);
         });
         self.follow_clock(returning.clock);
-        let planted = self.planted.has(Bug::UnconfirmedTrialRun).then(Vec::new);
+        let planted = self.planted.has(bugs::UNCONFIRMED_TRIAL_RUN).then(Vec::new);
         if let Some(confirmation) = returning.confirmation.or(planted) {
             match RemoteTrial::of(&wants) {
                 Some(trial) => self.run_confirmed(&trial, (tried_at, &confirmation), run),
@@ -177,7 +178,7 @@ impl Keyspace {
         }
         for (name, key) in returning.keys {
             self.put_returned(&name, key);
-            if self.planted.has(Bug::ReturnUnmarked) {
+            if self.planted.has(bugs::RETURN_UNMARKED) {
                 self.local.indexing.forget_key(&name);
             }
         }
@@ -199,7 +200,7 @@ impl Keyspace {
     /// Stores a returned key with a version above all that it had, so that no watcher sees an old one.
     fn put_returned(&mut self, name: &[u8], key: LentKey) {
         let at = self.locate(name);
-        let keeps_version = self.planted.has(Bug::ReturnKeepsVersion);
+        let keeps_version = self.planted.has(bugs::RETURN_KEEPS_VERSION);
         let kept = keeps_version.then(|| self.entry(at).map(Entry::version));
         self.take_out(at);
         let state = self.slots.get_mut(at.slot());

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use kvorum_base::cursor::put_varint;
 use kvorum_base::name::name_of;
 use kvorum_base::slot::SLOT_COUNT;
-use kvorum_base::{Bug, GroupId, Slot, SlotSet};
+use kvorum_base::{GroupId, Slot, SlotSet};
 
 use super::Keyspace;
+use crate::bugs;
 use crate::ranges::{
     Bounds, Founding, NotOrdered, Place, RANGES_EACH, Range, Ranges, Unchanged, is_among,
 };
@@ -104,7 +105,7 @@ impl Keyspace {
         most: usize,
     ) -> Result<(), Unchanged> {
         let all_locked = self.loans.locks.covers_all_keys();
-        let choose = |ranges: &Ranges, stray| match self.planted.has(Bug::RangeInForeignSlot) {
+        let choose = |ranges: &Ranges, stray| match self.planted.has(bugs::RANGE_IN_FOREIGN_SLOT) {
             true => Some(stray),
             false => (ranges.free_slots(self.locator.draw(at.key), &self.served))
                 .find(|slot| ranges.is_still(*slot, all_locked)),
@@ -138,7 +139,7 @@ impl Keyspace {
         let version = self.slot_version(lower).max(self.slot_version(upper));
         self.slots.get_mut(upper).version = version + 1;
         self.ranges.carry_removals((lower, upper), self.planted);
-        if !self.planted.has(Bug::WalkLeavesReplies) {
+        if !self.planted.has(bugs::WALK_LEAVES_REPLIES) {
             self.meter.on_places(self.slots.get(lower).rows);
             self.sessions
                 .copy_replies(lower, upper, &mut self.slots, &self.served);
@@ -191,7 +192,8 @@ impl Keyspace {
         shards.push(((home, None), &own));
         shards.sort_unstable();
         let (shards, answers): (Vec<_>, Vec<_>) = shards.into_iter().unzip();
-        let is_heard = |at: usize| shards[at].1.is_none() || !self.planted.has(Bug::OrdersWithKeys);
+        let is_heard =
+            |at: usize| shards[at].1.is_none() || !self.planted.has(bugs::ORDERS_WITH_KEYS);
         let foundings = Founding::plan(database, &answers, is_heard)?;
         for ((_, loan), founding) in shards.into_iter().zip(foundings) {
             match loan {

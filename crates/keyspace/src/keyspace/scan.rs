@@ -7,9 +7,10 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use kvorum_base::name::{database_of, key_of, parts_of};
-use kvorum_base::{Bug, Slot, SlotSet};
+use kvorum_base::{Slot, SlotSet};
 
 use super::Keyspace;
+use crate::bugs;
 use crate::limits::EXPIRED_PASSED_MAX;
 use crate::position::{HASH_BITS, Position};
 use crate::storage::{Entry, Item, KeyWalk, StoredKey};
@@ -138,7 +139,7 @@ impl Keyspace {
     /// slot in it, a key that walks could get behind the cursor, or before it again.
     #[inline]
     pub fn cursor_at(&self, database: u8, position: Position) -> u64 {
-        match self.is_ordered(database) && !self.planted.has(Bug::CursorHasSlot) {
+        match self.is_ordered(database) && !self.planted.has(bugs::CURSOR_HAS_SLOT) {
             true => position.0 & ((1 << HASH_BITS) - 1),
             false => position.cursor(),
         }
@@ -155,7 +156,7 @@ impl Keyspace {
         let (mut walks, mut next) = (Vec::new(), BinaryHeap::new());
         for slot in slots {
             let (first, last) = Position::range_of(slot);
-            let from = match self.planted.has(Bug::CursorHasSlot) {
+            let from = match self.planted.has(bugs::CURSOR_HAS_SLOT) {
                 true => first.max(Position::of_cursor(cursor)),
                 false if cursor >> HASH_BITS > 0 => continue,
                 false => Position(first.0 | cursor),

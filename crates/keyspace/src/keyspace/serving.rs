@@ -6,9 +6,10 @@
 
 use std::sync::Arc;
 
-use kvorum_base::{Bug, Slot, SlotSet};
+use kvorum_base::{Slot, SlotSet};
 
 use super::Keyspace;
+use crate::bugs;
 use crate::expiry::Deadlines;
 
 impl Keyspace {
@@ -33,7 +34,7 @@ impl Keyspace {
         self.deadlines.set_served(&self.keys, slot, served);
         self.sessions.set_served(slot, served);
         self.ranges.set_served(slot, &self.served);
-        if served || !self.planted.has(Bug::HiddenSlotSearched) {
+        if served || !self.planted.has(bugs::HIDDEN_SLOT_SEARCHED) {
             self.local.indexing.note_slot(slot);
         }
     }

@@ -18,11 +18,11 @@ mod undo;
 
 use std::cell::{Cell, RefCell};
 
-use kvorum_base::Bug;
 use kvorum_base::name::database_of;
 use kvorum_base::slot::SLOT_COUNT;
 
 use super::Keyspace;
+use crate::bugs;
 use crate::level::Rule;
 use crate::loans::{ByName, Fixed, LentKey, Overgrown, Wants};
 use crate::position::{Located, Name};
@@ -130,7 +130,7 @@ impl Keyspace {
             false => verdict(stop, wants).and_then(|()| self.keep_changes(visitors, flushed)),
         };
         self.end_undo(result.is_err());
-        if result.is_err() && pace.is_some() && !self.planted.has(Bug::HandOverLeavesTrace) {
+        if result.is_err() && pace.is_some() && !self.planted.has(bugs::HAND_OVER_LEAVES_TRACE) {
             // Replicas stop at different points, and one where nobody waits leaves a read out.
             self.local.rng.rewind(chance);
             if !matches!(result, Err(TakenBack::Long)) {
@@ -209,7 +209,7 @@ impl Keyspace {
         }
         let has_enough = |key: &LentKey| !(key.is_hollow && needs_value);
         let is_usable = match self.serves(name) {
-            true => self.loans.lock_on(name).is_none() || self.planted.has(Bug::LockIgnored),
+            true => self.loans.lock_on(name).is_none() || self.planted.has(bugs::LOCK_IGNORED),
             false => self.loans.borrows.key(name).is_some_and(has_enough),
         };
         let remote = self.local.step.remote.as_ref();

@@ -1,8 +1,9 @@
 //! Commands on [pinned views](crate::views) and marks.
 
-use kvorum_base::{Bug, SlotSet};
+use kvorum_base::SlotSet;
 
 use super::Keyspace;
+use crate::bugs;
 use crate::views::{NotPinned, PinnedItem, PinnedKeys};
 
 impl Keyspace {
@@ -21,7 +22,7 @@ impl Keyspace {
     /// A pinned view with its keys, if this replica has them.
     pub fn content_of(&self, view: &[u8]) -> Option<(&PinnedItem, PinnedKeys<'_>)> {
         let (item, content) = self.views.get(view)?;
-        let anew = self.planted.has(Bug::ViewTakenAnew).then(|| PinnedKeys {
+        let anew = self.planted.has(bugs::VIEW_TAKEN_ANEW).then(|| PinnedKeys {
             keys: &self.keys,
             catalog: &self.catalog,
             ordered: self.ordered(),
@@ -52,7 +53,7 @@ impl Keyspace {
     /// Another command or a step of a move is about to be applied.
     #[inline]
     pub fn leave_mark(&mut self) {
-        if self.views.marked().is_some() && !self.planted.has(Bug::MarkSurvivesWrites) {
+        if self.views.marked().is_some() && !self.planted.has(bugs::MARK_SURVIVES_WRITES) {
             self.views.set_marked(None);
         }
     }

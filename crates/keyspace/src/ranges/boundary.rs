@@ -19,10 +19,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvorum_base::planted::Planted;
-use kvorum_base::{Bug, Slot, SlotSet};
+use kvorum_base::Planted;
+use kvorum_base::{Slot, SlotSet};
 
 use super::{Bounds, Place, Range, Ranges, ServedRanges};
+use crate::bugs;
 use crate::garbage::Garbage;
 use crate::storage::{Directory, Entry};
 
@@ -136,7 +137,7 @@ impl Ranges {
 
     pub(crate) fn carry_removals(&mut self, (lower, upper): Pair, planted: Planted) {
         let theirs = Arc::clone(&self.table.by_slot[&lower].removals);
-        let is_forgetful = planted.has(Bug::WalkLeavesRemovals);
+        let is_forgetful = planted.has(bugs::WALK_LEAVES_REMOVALS);
         let ours = Arc::make_mut(&mut self.range_mut(upper).removals);
         for (ours, theirs) in ours.iter_mut().zip(theirs.iter()) {
             *ours = if is_forgetful { 0 } else { *theirs.max(ours) };

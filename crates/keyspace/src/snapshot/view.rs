@@ -13,11 +13,12 @@
 
 use std::sync::Arc;
 
+use kvorum_base::Planted;
 use kvorum_base::name::key_of;
-use kvorum_base::planted::Planted;
 use kvorum_base::slot::SLOT_COUNT;
-use kvorum_base::{Bug, SessionId, Slot, SlotSet, UnixMillis};
+use kvorum_base::{SessionId, Slot, SlotSet, UnixMillis};
 
+use crate::bugs;
 use crate::catalog::Catalog;
 use crate::collection::Collection;
 use crate::fences::Fences;
@@ -305,7 +306,7 @@ impl View {
         let (slot, state) = self.slots.touched_from(from).next()?;
         self.next_slot = u32::from(slot.get()) + 1;
         let mut item = slot_item(slot, state);
-        if self.planted.has(Bug::SessionsNotInSnapshot) {
+        if self.planted.has(bugs::SESSIONS_NOT_IN_SNAPSHOT) {
             item.sessions = 0;
             item.hash = item.hash.wrapping_sub(state.rows_hash);
         }

@@ -305,11 +305,11 @@ fn soak_no_interleaving_loses_or_repeats_a_remote_command() {
 #[cfg(any(debug_assertions, feature = "planted"))]
 #[ignore = "a hunt: see .ci/long"]
 fn hunt_the_walk_finds_the_planted_bugs_of_remote_keys() {
-    use kvorum_base::Bug;
+    use kvorum_kv::bugs;
     for bug in [
-        Bug::UnusedCommandsRun,
-        Bug::RemoteCommandUnchecked,
-        Bug::UnconfirmedTrialRun,
+        bugs::UNUSED_COMMANDS_RUN,
+        bugs::REMOTE_COMMAND_UNCHECKED,
+        bugs::UNCONFIRMED_TRIAL_RUN,
     ] {
         assert_eq!(
             walk(Without::Nothing, &Request::Script, Planted::with(bug)),

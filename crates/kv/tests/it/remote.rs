@@ -404,15 +404,15 @@ fn a_full_lender_refuses_only_the_growth_that_is_used() {
 #[test]
 #[cfg(any(debug_assertions, feature = "planted"))]
 fn each_planted_bug_is_noticed() {
-    use kvorum_base::Bug;
+    use kvorum_kv::bugs;
     for bug in [
-        Bug::UnusedCommandsRun,
-        Bug::RemoteCommandUnchecked,
-        Bug::RemoteWriteUnseen,
+        bugs::UNUSED_COMMANDS_RUN,
+        bugs::REMOTE_COMMAND_UNCHECKED,
+        bugs::REMOTE_WRITE_UNSEEN,
     ] {
         assert!(first_difference(0, Planted::with(bug)).is_some(), "{bug:?}");
     }
-    for bug in [Bug::TrialOutlivesKey, Bug::FixedClockRevives] {
+    for bug in [bugs::TRIAL_OUTLIVES_KEY, bugs::FIXED_CLOCK_REVIVES] {
         assert!(sees_expired(Planted::with(bug)), "{bug:?}");
     }
 }

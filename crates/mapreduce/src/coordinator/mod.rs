@@ -30,8 +30,9 @@ pub use self::types::{
 };
 
 use self::task::{State, Task};
+use crate::bugs;
 use crate::counters::Counters;
-use crate::planted::{Bug, Planted};
+use kvorum_base::Planted;
 
 /// What a worker is doing, as far as is known.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -139,7 +140,7 @@ impl Coordinator {
             .iter()
             .filter(|map| map.winner().is_some())
             .count();
-        if !planted.has(Bug::AttemptNumbersReused) || this.epoch == 0 {
+        if !planted.has(bugs::ATTEMPT_NUMBERS_REUSED) || this.epoch == 0 {
             this.epoch += 1;
         }
         this.epoch_seq = this.record(Record::Epoch(this.epoch), effects);
@@ -388,8 +389,8 @@ impl Coordinator {
         effects: &mut Vec<Effect>,
     ) {
         self.ended(worker, id);
-        let late = self.planted.has(Bug::LateAttemptCommits);
-        let unfenced = self.planted.has(Bug::LeaseNotFenced);
+        let late = self.planted.has(bugs::LATE_ATTEMPT_COMMITS);
+        let unfenced = self.planted.has(bugs::LEASE_NOT_FENCED);
         let now = self.now;
         let place = match (id.task.phase, self.places.get(&worker)) {
             (Phase::Map, Some(place)) => place.clone(),
@@ -423,7 +424,7 @@ impl Coordinator {
             });
             effects.push(Effect::Discard(other.id));
         }
-        if id.task.phase == Phase::Reduce && self.planted.has(Bug::PublishBeforeRecord) {
+        if id.task.phase == Phase::Reduce && self.planted.has(bugs::PUBLISH_BEFORE_RECORD) {
             effects.push(Effect::Publish(id));
         }
         let seq = self.record(
@@ -439,7 +440,7 @@ impl Coordinator {
 
     /// An attempt is over without a result: its files go, and its failure is counted.
     fn give_up(&mut self, id: AttemptId, error: &str, effects: &mut Vec<Effect>) {
-        let keep = self.planted.has(Bug::LostCountersKept);
+        let keep = self.planted.has(bugs::LOST_COUNTERS_KEPT);
         let attempts_max = self.rules.attempts_max;
         let task = self.task(id.task);
         let Some(attempt) = task.take(id) else {
@@ -564,7 +565,7 @@ impl Coordinator {
     /// What was recorded is decided and what was not is nothing: whoever goes on here would show the world
     /// outputs beside those that the other coordinator decides on.
     fn deposed(&mut self, effects: &mut Vec<Effect>) {
-        if self.planted.has(Bug::DeposedGoesOn) {
+        if self.planted.has(bugs::DEPOSED_GOES_ON) {
             self.recorded(self.issued, effects);
             return;
         }

@@ -2,8 +2,8 @@
 
 use super::task::{Attempt, State, Task};
 use super::{AttemptId, Coordinator, Doing, Effect, Phase, TaskId, WorkerId};
+use crate::bugs;
 use crate::counters::Counters;
-use crate::planted::Bug;
 
 impl Coordinator {
     pub(super) fn ask(&mut self, worker: WorkerId, effects: &mut Vec<Effect>) {
@@ -94,7 +94,7 @@ impl Coordinator {
     }
 
     fn maps_are_done(&self) -> bool {
-        if self.planted.has(Bug::ReduceBeforeMaps) {
+        if self.planted.has(bugs::REDUCE_BEFORE_MAPS) {
             return self
                 .maps
                 .iter()

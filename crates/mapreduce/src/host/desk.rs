@@ -18,11 +18,11 @@ use crate::job::Job;
 use crate::keys::view::Keeper;
 use crate::keys::write::Exporter;
 use crate::logs::{self, Logs};
-use crate::planted::Planted;
 use crate::store::jobs::{Finish, Standing};
 use crate::store::tenure::News;
 use crate::wire::{self, Input, ToCoordinator, ToWorker};
 use crate::worker::serve::Contact;
+use kvorum_base::Planted;
 
 /// The coordinator's tick.
 const TICK: Duration = Duration::from_millis(50);

@@ -1,10 +1,10 @@
 //! The coordinator step by step: what it does, exactly, and why.
 
+use kvorum_base::Planted;
 use kvorum_mapreduce::coordinator::{
     AttemptId, Coordinator, Effect, Event, Outcome, Record, Rules, TaskId, WorkerId,
 };
 use kvorum_mapreduce::counters::Counters;
-use kvorum_mapreduce::planted::Planted;
 
 const RULES: Rules = Rules {
     lease_ticks: 10,

@@ -1,7 +1,7 @@
 //! The coordinator in a world that goes wrong: whatever happens, the output is that of a single process,
 //! counters are exact, no task has two winners, and once the storm is over the job ends.
 
-use kvorum_mapreduce::planted::Planted;
+use kvorum_base::Planted;
 
 use crate::world::World;
 
@@ -42,13 +42,14 @@ fn whatever_happens_the_output_is_the_same() {
 mod planted {
     use std::panic::{AssertUnwindSafe, catch_unwind};
 
-    use kvorum_mapreduce::planted::{Bug, Planted};
+    use kvorum_base::Planted;
+    use kvorum_mapreduce::bugs;
 
     use crate::world::World;
 
     #[test]
     fn every_planted_bug_is_caught() {
-        for bug in Bug::ALL {
+        for bug in bugs::OF_COORDINATOR {
             let caught = (1..=super::SEEDS).find_map(|seed| {
                 let mut world = World::new(seed, Planted::with(*bug));
                 let verdict = catch_unwind(AssertUnwindSafe(|| world.run()));

@@ -10,13 +10,13 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use kvorum_base::Planted;
 use kvorum_base::Prng;
 use kvorum_mapreduce::coordinator::{
     AttemptId, Coordinator, Effect, Event, Outcome, Phase, Record, RecordSeq, Rules, TaskId,
     WorkerId,
 };
 use kvorum_mapreduce::counters::Counters;
-use kvorum_mapreduce::planted::Planted;
 
 pub(crate) const RULES: Rules = Rules {
     lease_ticks: 20,

@@ -49,7 +49,9 @@ mod segments;
 use std::fmt;
 
 use bytes::Bytes;
-use kvorum_base::{Bug, Planted};
+use kvorum_base::Planted;
+
+use crate::bugs;
 
 pub use dump::{Dump, DumpLine, dump};
 pub(crate) use index::EntryIndex;
@@ -161,7 +163,7 @@ impl LogOptions {
 
     /// Whether a planted bug makes checkpoints say what is not so.
     fn checkpoints_lie(&self) -> bool {
-        self.planted.has(Bug::VoteFreedWithSegment) || self.planted.has(Bug::CarryTruncates)
+        self.planted.has(bugs::VOTE_FREED_WITH_SEGMENT) || self.planted.has(bugs::CARRY_TRUNCATES)
     }
 
     /// The relations on which the log rests: the largest batch fits a fresh segment behind the

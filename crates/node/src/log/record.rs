@@ -5,11 +5,12 @@
 
 use std::sync::Arc;
 
-use kvorum_base::{Bug, GroupId, Index, ReplicaId};
+use kvorum_base::{GroupId, Index, ReplicaId};
 use kvorum_cluster::OrderNumber;
 use kvorum_raft::{Entry, HardState, Membership, Persist, PersistSeq};
 
 use super::segments::{Log, Pending, Recorded};
+use crate::bugs;
 use crate::format::wal::{Checkpoint, RECORD_HEADER_BYTES, Record, SnapshotRef};
 
 impl Log {
@@ -83,7 +84,7 @@ impl Log {
     }
 
     fn reset_record(&self, snapshot: SnapshotRef, membership: Arc<Membership>) -> Record {
-        if self.options.planted.has(Bug::ResetMissing) {
+        if self.options.planted.has(bugs::RESET_MISSING) {
             return Record::Snapshot {
                 snapshot,
                 membership,

@@ -41,13 +41,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::sync::Arc;
 
-use kvorum_base::{Bug, GroupId, Index, ReplicaId};
+use kvorum_base::{GroupId, Index, ReplicaId};
 use kvorum_cluster::OrderNumber;
 use kvorum_raft::{Entry, HardState, Membership};
 
 use super::frame::{Batch, Proofs, SegmentReader, Spot, Stop};
 use super::mirror::Mirror;
 use super::{BatchSeq, LogOptions, SegmentId};
+use crate::bugs;
 use crate::format::wal::{Placed, Record, SnapshotRef};
 
 /// The log is not what was synced: promises may be lost. The node must not go on under its identity.
@@ -574,10 +575,10 @@ impl Recovery {
                 segment: Some(*segment),
                 text: format!("batch {expected} at byte {}: {why}", stop.offset),
             };
-            if planted.has(Bug::TornTakenForDamage) && stop.begun {
+            if planted.has(bugs::TORN_TAKEN_FOR_DAMAGE) && stop.begun {
                 return Err(damage("it is torn"));
             }
-            if planted.has(Bug::DamageTakenForTorn) {
+            if planted.has(bugs::DAMAGE_TAKEN_FOR_TORN) {
                 continue;
             }
             if let Some(why) = &stop.damage {

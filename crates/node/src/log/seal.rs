@@ -3,13 +3,14 @@
 //! Every record passes through one place that gives it its number and its bytes and tells the mirror,
 //! in this order and for all kinds alike; so what the next head says is what stands before it.
 
-use kvorum_base::{Bug, GroupId};
+use kvorum_base::GroupId;
 use kvorum_cluster::OrderNumber;
 use kvorum_raft::{HardState, PersistSeq};
 
 use super::frame::{self, BatchAddress, FrameWriter};
 use super::segments::{Ahead, Current, Durable, Log, Pending};
 use super::{BatchSeq, LogEffect, SegmentId};
+use crate::bugs;
 use crate::format::wal::{Checkpoint, Placed, Record};
 
 /// Room for commit notes in a batch's memory, so that it is not moved for them.
@@ -112,7 +113,7 @@ impl Log {
             .map(|(group, mirror)| (*group, mirror.checkpoint()))
             .collect();
         for (group, mut checkpoint) in checkpoints {
-            if self.options.planted.has(Bug::VoteFreedWithSegment) {
+            if self.options.planted.has(bugs::VOTE_FREED_WITH_SEGMENT) {
                 checkpoint.hard_state = HardState::default();
             }
             let record = Record::Checkpoint(checkpoint);
@@ -203,7 +204,7 @@ impl Log {
         let Record::Carry { entries, .. } = record else {
             return None;
         };
-        if !self.options.planted.has(Bug::CarryTruncates) {
+        if !self.options.planted.has(bugs::CARRY_TRUNCATES) {
             return None;
         }
         let mirror = &self.mirror.groups[&group];

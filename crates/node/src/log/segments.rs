@@ -33,7 +33,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use kvorum_base::{Bug, GroupId, Index, Term};
+use kvorum_base::{GroupId, Index, Term};
 use kvorum_cluster::OrderNumber;
 use kvorum_raft::{Membership, PersistSeq};
 
@@ -41,6 +41,7 @@ use super::frame::{self, Spot};
 use super::mirror::Mirror;
 use super::recover::{Recovered, RecoveredGroup};
 use super::{BatchSeq, LogEffect, LogOptions, SegmentId};
+use crate::bugs;
 use crate::format::wal::{Checkpoint, Record, SnapshotRef};
 
 /// Something has become durable.
@@ -236,7 +237,7 @@ impl Log {
             log.recorded.insert(*group, recorded);
         }
         for (spot, placed) in resume.tail {
-            if log.options.planted.has(Bug::RecoveredTailNotSynced) {
+            if log.options.planted.has(bugs::RECOVERED_TAIL_NOT_SYNCED) {
                 log.note_recorded(placed.group, &placed.record);
                 log.mirror
                     .apply(spot, &placed)

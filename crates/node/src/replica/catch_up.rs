@@ -16,13 +16,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvorum_base::{Bug, Index, ReplicaId, Term};
+use kvorum_base::{Index, ReplicaId, Term};
 use kvorum_raft::SnapshotId;
 
 use super::Replica;
 use super::leader::catch_up::LeaderLog;
 use super::snapshots::receiving::Install;
 use crate::background::Chore;
+use crate::bugs;
 use crate::effect::{Discarded, Effect, Level};
 use crate::env::Env;
 use crate::limits::LOADING_CACHE_FACTOR;
@@ -45,7 +46,7 @@ impl Replica {
         // A new leader has few entries in memory. A snapshot would also cost the follower its receipts.
         let state_bytes = self.executor.logical_bytes().max(env.log_cache_bytes());
         let planted = env.config.planted;
-        if planted.has(Bug::ReceiverOutrun) {
+        if planted.has(bugs::RECEIVER_OUTRUN) {
             self.catch_ups = CatchUps::default();
         }
         let after = shared.log.entry_index(self.id).and_then(|index| {
@@ -55,7 +56,7 @@ impl Replica {
                 .then_some(after)
         });
         let read = after
-            .filter(|_| !planted.has(Bug::OldEntriesNotRead))
+            .filter(|_| !planted.has(bugs::OLD_ENTRIES_NOT_READ))
             .and_then(|after| {
                 shared
                     .log

@@ -28,11 +28,12 @@ mod status;
 
 use std::sync::Arc;
 
-use kvorum_base::{Bug, GroupId, NodeId, ReplicaId, SlotSet, Term};
+use kvorum_base::{GroupId, NodeId, ReplicaId, SlotSet, Term};
 use kvorum_kv::Keyspace;
 use kvorum_raft::{self as raft, Persist};
 use kvorum_shard::Summary;
 
+use crate::bugs;
 use crate::clients::Clients;
 use crate::effect::Effect;
 use crate::env::Env;
@@ -403,7 +404,7 @@ impl Replica {
         self.requests.void_reads(&mut shared.out);
         self.members = MemberDriver::default();
         (self.catch_ups, self.throttle) = Default::default();
-        if !leading && env.config.planted.has(Bug::DeposedRedirects) {
+        if !leading && env.config.planted.has(bugs::DEPOSED_REDIRECTS) {
             let pending = self.requests.batches.take_all_pending();
             self.raft.redirect(&pending, env, &mut shared.out);
         }

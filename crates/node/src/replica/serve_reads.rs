@@ -1,7 +1,7 @@
 //! Runs the reads whose index is confirmed and applied, and admits those that need no round of their own.
 
 use kvorum_base::name::database_of;
-use kvorum_base::{Bug, Index, UnixMillis};
+use kvorum_base::{Index, UnixMillis};
 use kvorum_front::{Front, LocalRead, Rejection, ReplyTo, put_slots};
 use kvorum_kv::spec::Flags;
 use kvorum_kv::{
@@ -13,6 +13,7 @@ use kvorum_resp::Args;
 use super::Replica;
 use super::leader::loans::reads::{Checked, Reading};
 use super::requests::reads::Attempt;
+use crate::bugs;
 use crate::clients::{Clients, number_at};
 use crate::env::Env;
 use crate::limits::{
@@ -49,7 +50,7 @@ impl Replica {
         }
         let is_locked = |name| {
             keyspace.loans().lock_on(name).is_some()
-                && !keyspace.has_planted(Bug::LocalReadPassesLock)
+                && !keyspace.has_planted(bugs::LOCAL_READ_PASSES_LOCK)
         };
         let now = self.raft.entry_clock(env);
         let total = keyspace.spent() + read.told_bytes / TOLD_BYTES_PER_UNIT;

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use kvorum_base::{Bug, GroupId, Index, NodeId, Prng, ReplicaId, SessionId, SlotSet, Term};
+use kvorum_base::{GroupId, Index, NodeId, Prng, ReplicaId, SessionId, SlotSet, Term};
 use kvorum_cluster::MANAGER;
 use kvorum_kv::Keyspace;
 use kvorum_raft::{Membership, Payload, Raft, Restored};
@@ -14,6 +14,7 @@ use kvorum_shard::{Shard, Taken};
 
 use super::Replica;
 use super::consensus::Consensus;
+use crate::bugs;
 use crate::config::{Config, GroupSpec, batch_bytes, preferred_node};
 use crate::env::Env;
 use crate::format::chunk::{Loaded, SnapshotHeader};
@@ -233,7 +234,7 @@ impl Replica {
             self.raft.update_can_campaign(&self.executor);
             return;
         }
-        if env.config.planted.has(Bug::AppliedTwice) {
+        if env.config.planted.has(bugs::APPLIED_TWICE) {
             self.apply_next_early(env, shared);
         }
     }

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_base::{Bug, NodeId, Prng, SlotSet};
+use kvorum_base::{NodeId, Prng, SlotSet};
 use kvorum_front::Front;
 use kvorum_shard::Summary;
 
 use super::{Store, replica_of};
+use crate::bugs;
 use crate::eviction::usage::Use;
 use crate::format::eviction::Hint;
 use crate::limits::WEIGHING_TICKS;
@@ -169,7 +170,7 @@ impl Store {
         }
         let plan = own.evictor.needs_plan(now_tick).then(|| {
             let is_alone = own.evictor.is_stalled(now_tick)
-                && !self.env.config.planted.has(Bug::StalledEvictionWaits);
+                && !self.env.config.planted.has(bugs::STALLED_EVICTION_WAITS);
             let shares = |group: &&Replica| {
                 group.id == own.id
                     || !is_alone

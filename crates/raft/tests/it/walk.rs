@@ -487,20 +487,20 @@ fn snapshots_are_told_apart_by_every_part_of_their_name() {
 #[test]
 #[ignore = "a hunt: see .ci/long"]
 fn hunt_planted_bugs_are_caught() {
-    use kvorum_base::Bug;
+    use kvorum_raft::bugs;
     let seeds = number_from_environment("KVORUM_SEEDS").unwrap_or(4000);
     let bugs = [
-        Bug::VoteNotSaved,
-        Bug::OldTermCommit,
-        Bug::ReadWithoutQuorum,
-        Bug::ReadNumberReused,
-        Bug::ReadBeforeOwnTerm,
-        Bug::CommittedTruncated,
-        Bug::ReplyBeforeSync,
-        Bug::DuplicateAppendWritten,
-        Bug::ResetMissing,
-        Bug::ForeignChunkResumed,
-        Bug::SnapshotNewestMembership,
+        bugs::VOTE_NOT_SAVED,
+        bugs::OLD_TERM_COMMIT,
+        bugs::READ_WITHOUT_QUORUM,
+        bugs::READ_NUMBER_REUSED,
+        bugs::READ_BEFORE_OWN_TERM,
+        bugs::COMMITTED_TRUNCATED,
+        bugs::REPLY_BEFORE_SYNC,
+        bugs::DUPLICATE_APPEND_WRITTEN,
+        bugs::RESET_MISSING,
+        bugs::FOREIGN_CHUNK_RESUMED,
+        bugs::SNAPSHOT_NEWEST_MEMBERSHIP,
     ];
     let mut missed = Vec::new();
     std::panic::set_hook(Box::new(|_| {}));

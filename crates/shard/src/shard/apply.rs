@@ -18,13 +18,13 @@
 
 use std::sync::Arc;
 
-use kvorum_base::Bug;
 use kvorum_cluster::{Command, MANAGER, Reply, Request};
 use kvorum_kv::loans::LockedAt;
 use kvorum_kv::{Keyspace, Rule};
 use kvorum_raft::{Entry, Membership, Payload};
 
 use super::{Shard, Whole};
+use crate::bugs;
 use crate::execution::{Executed, Runner, each_logged};
 use crate::format::entry::{self, Commands, Content};
 use crate::format::moves::MoveEntry;
@@ -196,7 +196,7 @@ impl Shard {
     fn apply_request(&mut self, request: &Request) -> Option<Reply> {
         let header = &mut self.state.header;
         let manager = Arc::make_mut(header.manager.as_mut()?);
-        Some(match self.planted.has(Bug::OrderRepeated) {
+        Some(match self.planted.has(bugs::ORDER_REPEATED) {
             true => manager.apply(header.index, &request.command.clone().into()),
             false => manager.apply(header.index, request),
         })

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_base::{Bug, Epoch, GroupId, NodeId, Prng};
+use kvorum_base::{Epoch, GroupId, NodeId, Prng};
 use kvorum_front::PortMode;
 use kvorum_node::format::chunk::Loaded;
 use kvorum_node::log::Recovery;
@@ -35,6 +35,7 @@ use super::coverage::Mark;
 use super::options::node_id;
 use super::sockets::{Arrival, Server, Sockets};
 use super::upgrades;
+use crate::bugs;
 use crate::disk::{Disk, FileName};
 use crate::world::{Time, ms};
 
@@ -254,7 +255,7 @@ impl Host {
     fn start_program(self: &Rc<Self>, program: Option<u16>) {
         let cluster = self.cluster();
         let mut state = self.state.borrow_mut();
-        let returns = cluster.options.planted.has(Bug::WipedNodeReturns);
+        let returns = cluster.options.planted.has(bugs::WIPED_NODE_RETURNS);
         if state.process.is_some() || (state.is_wiped && !returns) {
             return;
         }
@@ -323,7 +324,7 @@ impl Host {
                         ),
                     );
                 }
-                if planted.has(Bug::DamagedReplicaAcks) {
+                if planted.has(bugs::DAMAGED_REPLICA_ACKS) {
                     state.is_flipped = false;
                     state.synced.clear();
                     for segment in state.disk.segments().collect::<Vec<_>>() {

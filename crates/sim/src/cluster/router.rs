@@ -119,7 +119,7 @@ impl RouterHost {
             http_port: 7380,
             run_id: "0".repeat(40),
             incarnation: life << 8 | self.index as u64,
-            planted_in_nodes: options.planted,
+            planted: options.planted,
             ..Config::default()
         });
         state.process = Some(Process {

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kvorum_base::{Bug, GroupId, NodeId};
+use kvorum_base::{GroupId, NodeId};
 use kvorum_cluster::Command;
 use kvorum_front::limits::CONFIRMATION_MS_MAX;
 use kvorum_node::format::eviction::Hint;
 use kvorum_node::format::manager::ManagerMessage;
 use kvorum_node::format::peer::PeerMessage;
+use kvorum_sim::bugs;
 use kvorum_sim::cluster::host::End;
 use kvorum_sim::cluster::options::Options;
 use kvorum_sim::cluster::reply::Reply;
@@ -241,9 +242,9 @@ fn older_nodes_get_all_messages_and_their_subscribers_are_counted() {
 #[test]
 fn each_rule_of_subscriptions_is_needed() {
     for bug in [
-        Bug::SubscribeConfirmedEarly,
-        Bug::CensusGapIgnored,
-        Bug::StaleCensusTrusted,
+        bugs::SUBSCRIBE_CONFIRMED_EARLY,
+        bugs::CENSUS_GAP_IGNORED,
+        bugs::STALE_CENSUS_TRUSTED,
     ] {
         assert_eq!(
             planted::hunt(bug.name(), 1, 1, |line| println!("{line}")),

@@ -1,6 +1,7 @@
 //! Whole clusters on a few seeds; thousands are the command line's business.
 
 use kvorum_base::Bug;
+use kvorum_sim::bugs;
 use kvorum_sim::cluster::coverage::{Coverage, Mark};
 use kvorum_sim::cluster::drills::Drill;
 use kvorum_sim::cluster::options::{Danger, Options};
@@ -184,7 +185,7 @@ fn clients_do_not_notice_a_failover() {
 /// A node hears no shard manager, while a key moves between two other shards.
 #[test]
 fn a_home_finds_a_moved_key_without_the_shard_manager() {
-    is_caught(Bug::OtherMovesIgnored, 1);
+    is_caught(bugs::OTHER_MOVES_IGNORED, 1);
 }
 
 #[test]
@@ -215,10 +216,10 @@ fn a_job_wakes_one_worker_while_pops_run_as_long_steps() {
 #[ignore = "a hunt: see .ci/long"]
 fn hunt_each_rule_of_waiting_is_needed() {
     for bug in [
-        Bug::PopSkipsQueues,
-        Bug::WakeNotPassedOn,
-        Bug::PushWakesAll,
-        Bug::LookOutlivesLead,
+        bugs::POP_SKIPS_QUEUES,
+        bugs::WAKE_NOT_PASSED_ON,
+        bugs::PUSH_WAKES_ALL,
+        bugs::LOOK_OUTLIVES_LEAD,
     ] {
         is_caught(bug, 1);
     }
@@ -228,11 +229,11 @@ fn hunt_each_rule_of_waiting_is_needed() {
 #[ignore = "a hunt: see .ci/long"]
 fn hunt_each_rule_of_receipts_is_needed() {
     for bug in [
-        Bug::WriteOutlivesTerm,
-        Bug::DeniedWriteRuns,
-        Bug::NewOwnerAsked,
-        Bug::ReceiptsTakenForComplete,
-        Bug::HigherTermIgnored,
+        bugs::WRITE_OUTLIVES_TERM,
+        bugs::DENIED_WRITE_RUNS,
+        bugs::NEW_OWNER_ASKED,
+        bugs::RECEIPTS_TAKEN_FOR_COMPLETE,
+        bugs::HIGHER_TERM_IGNORED,
     ] {
         is_caught(bug, 1);
     }
@@ -295,9 +296,9 @@ fn searches_find_what_a_scan_finds_while_things_go_wrong() {
 #[ignore = "a hunt: see .ci/long"]
 fn hunt_each_rule_of_search_is_needed() {
     for bug in [
-        Bug::ReturnUnmarked,
-        Bug::HiddenSlotSearched,
-        Bug::ExpiredFieldSearched,
+        bugs::RETURN_UNMARKED,
+        bugs::HIDDEN_SLOT_SEARCHED,
+        bugs::EXPIRED_FIELD_SEARCHED,
     ] {
         is_caught(bug, 1);
     }
@@ -307,9 +308,9 @@ fn hunt_each_rule_of_search_is_needed() {
 #[ignore = "a hunt: see .ci/long"]
 fn hunt_each_rule_of_tracking_is_needed() {
     for bug in [
-        Bug::InvalidationOvertakes,
-        Bug::FeedGapIgnored,
-        Bug::BorrowedChangeUntold,
+        bugs::INVALIDATION_OVERTAKES,
+        bugs::FEED_GAP_IGNORED,
+        bugs::BORROWED_CHANGE_UNTOLD,
     ] {
         is_caught(bug, 1);
     }
@@ -336,7 +337,7 @@ fn writers_stay_slowed_until_the_entries_in_memory_are_enough() {
 #[test]
 #[ignore = "a hunt: see .ci/long"]
 fn hunt_endless_snapshots_are_noticed() {
-    for bug in [Bug::OldEntriesNotRead, Bug::ReceiverOutrun] {
+    for bug in [bugs::OLD_ENTRIES_NOT_READ, bugs::RECEIVER_OUTRUN] {
         is_caught(bug, 1);
     }
 }

@@ -11,9 +11,10 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 
 use kvorum_base::cursor::put_varint;
-use kvorum_base::{Bug, Reader, UnixMillis};
+use kvorum_base::{Reader, UnixMillis};
 
 use super::{TakenBack, Terms};
+use crate::bugs;
 use crate::keyspace::Keyspace;
 use crate::limits::{MISSES_MIN, MISSES_PER_MATCH};
 use crate::loans::{Fixed, LoanId, RESULTS, RemoteTrial, Results, TriedCommand};
@@ -143,7 +144,7 @@ impl Keyspace {
             for (name, mut tried) in results.keys {
                 let end = self.lent_entry(&name).and_then(|entry| entry.due().end());
                 if end.is_some_and(|end| (results.clock..self.clock()).contains(&end))
-                    && !self.planted.has(Bug::TrialOutlivesKey)
+                    && !self.planted.has(bugs::TRIAL_OUTLIVES_KEY)
                 {
                     has_expired = true;
                     tried.clear();
@@ -170,7 +171,7 @@ impl Keyspace {
         for key in keys.filter(|key| key.loan == id) {
             put_varint(&mut counts, key.written as u64);
         }
-        if counts.iter().any(|byte| *byte != 0) || self.planted.has(Bug::UnusedCommandsRun) {
+        if counts.iter().any(|byte| *byte != 0) || self.planted.has(bugs::UNUSED_COMMANDS_RUN) {
             self.loans.borrows.confirm(id, Some(counts));
         }
     }
@@ -194,7 +195,7 @@ impl Keyspace {
         let remote = self.local.step.remote.as_ref()?;
         let mut key = remote.keys.get(name)?.borrow_mut();
         let next = key.tried.get(key.used).filter(|next| {
-            next.command == command || self.planted.has(Bug::RemoteCommandUnchecked)
+            next.command == command || self.planted.has(bugs::REMOTE_COMMAND_UNCHECKED)
         });
         let reply = next.map(|next| next.reply.clone());
         if reply.as_ref().is_some_and(|reply| !reply.is_empty()) {
@@ -240,7 +241,7 @@ impl Keyspace {
             remote.has_guessed.update(|has| has || !is_usable);
             return false;
         };
-        let is_outdated = key.written > 0 && !self.planted.has(Bug::RemoteWriteUnseen);
+        let is_outdated = key.written > 0 && !self.planted.has(bugs::REMOTE_WRITE_UNSEEN);
         if (is_outdated || !is_usable) && !remote.is_guessing.get() {
             self.want(name, !remote.has_guessed.get());
             self.local.step.lacks.update(|lacks| lacks + 1);

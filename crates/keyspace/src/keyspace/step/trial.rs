@@ -8,9 +8,10 @@
 //!    and clock and chance are those of the trial, so the result is the same.
 
 use kvorum_base::cursor::{put_block, put_varint};
-use kvorum_base::{Bug, Reader, UnixMillis};
+use kvorum_base::{Reader, UnixMillis};
 
 use super::Pace;
+use crate::bugs;
 use crate::hash;
 use crate::keyspace::Keyspace;
 use crate::level::Rule;
@@ -105,7 +106,7 @@ impl Keyspace {
         mut deadlines: impl Iterator<Item = Due>,
     ) -> UnixMillis {
         let revives = deadlines.any(|due| due.may_end_in(fixed..self.clock()))
-            && !self.planted.has(Bug::FixedClockRevives);
+            && !self.planted.has(bugs::FIXED_CLOCK_REVIVES);
         match revives || !self.is_recent(fixed) {
             true => self.clock(),
             false => fixed,
@@ -164,7 +165,7 @@ impl Keyspace {
         let mut counts = Reader::new(confirmation);
         for (name, commands) in &trial.commands {
             let count = match counts.varint("confirmed commands") {
-                Ok(count) if !self.planted.has(Bug::UnusedCommandsRun) => count as usize,
+                Ok(count) if !self.planted.has(bugs::UNUSED_COMMANDS_RUN) => count as usize,
                 _ => commands.len(),
             };
             for number in 0..count.min(commands.len()) {

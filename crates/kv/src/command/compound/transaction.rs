@@ -29,12 +29,12 @@
 //! command as it would stand in the log alone, or operation 0 with a reply that is known already, and keys
 //! ```
 
-use kvorum_base::Bug;
 use kvorum_base::name::{by_sign, is_its_own_name};
 use kvorum_keyspace::{Keyspace, Rule};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, ArgsBuf, Replies, is_one_reply, replay};
 
+use crate::bugs;
 use crate::command::keys::renaming::{is_copy, parse_database};
 use crate::command::naming::{self, checked_name};
 use crate::command::reach::is_about_all;
@@ -433,7 +433,7 @@ fn apply_exec(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
     let watched = number(args.get(0)) as usize;
     let is_untouched = |pair: usize| {
         let (key, version) = (args.get(1 + 2 * pair), args.get(2 + 2 * pair));
-        if keyspace.has_planted(Bug::WatchedKeyNotLent) && !keyspace.serves(key) {
+        if keyspace.has_planted(bugs::WATCHED_KEY_NOT_LENT) && !keyspace.serves(key) {
             return true;
         }
         keyspace.need(key, false);

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use kvorum_base::name::{key_of, name_of};
-use kvorum_base::{Bug, SlotSet, UnixMillis};
+use kvorum_base::{SlotSet, UnixMillis};
 use kvorum_keyspace::loans::Name;
 use kvorum_keyspace::{KeysAt, Keyspace, Position};
 use kvorum_resp::{Args, Replies};
@@ -15,6 +15,7 @@ use kvorum_search::ShardSearch;
 use super::indexes::{Maintained, document_of, visit_slot, with_indexes};
 use super::message::{Question, Verdict};
 use super::{DATABASE, SEARCHING, rows};
+use crate::bugs;
 use crate::command::admin::sweep::{covers_ranges, parse_runs};
 use crate::limits::{
     BEGIN_UNITS, DIRTY_KEYS_MAX, DIRTY_UNITS_PER_SEARCH, PLACE_UNITS, SCAN_UNITS_AT_ONCE,
@@ -93,7 +94,7 @@ impl Reading {
                     keyspace,
                 )?);
             }
-            let clock = if keyspace.has_planted(Bug::ExpiredFieldSearched) {
+            let clock = if keyspace.has_planted(bugs::EXPIRED_FIELD_SEARCHED) {
                 UnixMillis::ZERO
             } else {
                 clock
@@ -120,7 +121,7 @@ impl Pass {
             ),
             _ => (Vec::new(), slots.clone()),
         };
-        let mut indexed = if keyspace.has_planted(Bug::HiddenSlotSearched) {
+        let mut indexed = if keyspace.has_planted(bugs::HIDDEN_SLOT_SEARCHED) {
             SlotSet::all()
         } else {
             slots.clone()

@@ -23,6 +23,7 @@ use kvorum_kv::Rule;
 use kvorum_shard::{ApplyJob, Shard, Summary, Whole};
 
 use crate::background::{Background, Chore};
+use crate::bugs;
 use crate::effect::Discarded;
 use crate::env::Env;
 use crate::eviction::Eviction;
@@ -316,7 +317,7 @@ impl Executor {
     /// Whether the shard's level allows loans.
     pub(crate) fn lends(&self) -> bool {
         self.summary().is_some_and(|state| {
-            state.follows(Rule::Loans) || state.has_planted(Bug::LendsAtFirstLevel)
+            state.follows(Rule::Loans) || state.has_planted(bugs::LENDS_AT_FIRST_LEVEL)
         })
     }
 

@@ -8,11 +8,12 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_base::{Bug, Index, ReplicaId};
+use kvorum_base::{Index, ReplicaId};
 use kvorum_cluster::{Order, OrderNumber, Outcome, State, Task};
 use kvorum_raft::{Membership, MembershipRefused, Target};
 use kvorum_shard::{Taken, members_of};
 
+use crate::bugs;
 use crate::env::Env;
 use crate::format::entry::{encode_checkpoint, encode_order};
 use crate::limits::HAND_OVER_ELECTIONS;
@@ -157,7 +158,7 @@ impl MemberDriver {
         let state = executor.summary().expect("a primary has a state");
         let (taken, members) = (state.header().taken, &state.header().membership);
         let is_stale = number < taken.order || (number == taken.order && taken.refused);
-        if is_stale && !env.config.planted.has(Bug::StaleOrderExecuted) {
+        if is_stale && !env.config.planted.has(bugs::STALE_ORDER_EXECUTED) {
             return;
         }
         let can_be = !order.withdrawn && members.id == expected;
@@ -205,7 +206,7 @@ impl MemberDriver {
     ) {
         if let Task::Promote { replica, .. } = task
             && !self.has_shown_state(number, *replica, raft, executor, env)
-            && !env.config.planted.has(Bug::PromotedTooEarly)
+            && !env.config.planted.has(bugs::PROMOTED_TOO_EARLY)
         {
             return;
         }

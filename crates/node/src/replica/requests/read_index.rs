@@ -19,11 +19,12 @@
 //! A change of primary voids every request, and the reads go back to admission. A request whose answer is
 //! lost is resent under the same number: any answer to it reflects a moment after the reads arrived.
 
-use kvorum_base::{Bug, Index, Term};
+use kvorum_base::{Index, Term};
 use kvorum_front::ReplyTo;
 
 use super::Requests;
 use super::reads::By;
+use crate::bugs;
 use crate::effect::Link;
 use crate::env::Env;
 use crate::format::peer::{Ask, PeerMessage, Wish};
@@ -104,7 +105,7 @@ impl Requests {
         self.read_index.number += 1;
         let number = self.read_index.number;
         self.reads.asked(By::Primary, number, env.now());
-        if env.config.planted.has(Bug::FollowerReadsUnasked) {
+        if env.config.planted.has(bugs::FOLLOWER_READS_UNASKED) {
             let nobody = |_, _| {};
             return (self.reads).confirmed((By::Primary, number), Index::ZERO, env.now(), nobody);
         }

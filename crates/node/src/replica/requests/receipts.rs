@@ -18,9 +18,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use kvorum_base::{Bug, Index, Planted, Term};
+use kvorum_base::{Index, Planted, Term};
 use kvorum_front::{Question, ReceiptId, Rejection, Verdict};
 
+use crate::bugs;
 use crate::limits::{RECEIPT_BYTES, RECEIPT_REPLY_BYTES_MAX, RECEIPTS_BYTES_MAX};
 
 /// The rejection for a write that one of the module's first two rules stops.
@@ -141,7 +142,7 @@ impl Receipts {
         }
         let is_complete = (id.term, behind) >= self.complete_after
             && sender.is_none_or(|sender| id.number >= sender.complete_from);
-        match is_complete || planted.has(Bug::ReceiptsTakenForComplete) {
+        match is_complete || planted.has(bugs::RECEIPTS_TAKEN_FOR_COMPLETE) {
             true => Verdict::NotRun,
             false => Verdict::Gone,
         }

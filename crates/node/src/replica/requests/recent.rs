@@ -5,9 +5,10 @@
 
 use std::collections::VecDeque;
 
-use kvorum_base::{Bug, Index, UnixMillis};
+use kvorum_base::{Index, UnixMillis};
 use kvorum_front::LocalRead;
 
+use crate::bugs;
 use crate::env::Env;
 use crate::limits::{RECENT_ROUNDS_MAX, RENEWAL_DIVISOR};
 use crate::turn::Now;
@@ -26,7 +27,7 @@ pub(crate) struct RecentRounds {
 fn age_us(began: Now, (us, wall): (u64, UnixMillis), env: &Env) -> u64 {
     // The first tick may have come a moment after the round began.
     let by_ticks = (env.now_tick - began.tick).saturating_sub(1) * env.config.tick_ms * 1000;
-    if env.config.planted.has(Bug::RoundAgesByTicks) {
+    if env.config.planted.has(bugs::ROUND_AGES_BY_TICKS) {
         return by_ticks;
     }
     let by_wall = (wall - began.wall).saturating_mul(1000);

@@ -21,12 +21,13 @@ mod timing;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use kvorum_base::{Bug, GroupId, Index, ReplicaId};
+use kvorum_base::{GroupId, Index, ReplicaId};
 use kvorum_raft::Membership;
 
 use super::consensus::Consensus;
 use super::executor::Executor;
 use crate::background::Background;
+use crate::bugs;
 use crate::effect::{Discarded, Effect, Level};
 use crate::env::Env;
 use crate::format::chunk::SnapshotHeader;
@@ -164,13 +165,13 @@ impl Snapshots {
         self.timing.restart();
         let number = schedule.new_number();
         let (mut header, keyspace) = state.snapshot();
-        if env.config.planted.has(Bug::StagingNotInSnapshot) {
+        if env.config.planted.has(bugs::STAGING_NOT_IN_SNAPSHOT) {
             Arc::make_mut(&mut header.moves).incoming.clear();
         }
-        if env.config.planted.has(Bug::ManagerNotInSnapshot) {
+        if env.config.planted.has(bugs::MANAGER_NOT_IN_SNAPSHOT) {
             header.manager = None;
         }
-        if env.config.planted.has(Bug::SnapshotMissesLast) {
+        if env.config.planted.has(bugs::SNAPSHOT_MISSES_LAST) {
             header.index = header.index.next();
         }
         let (file, membership) = (file_of(number, &header), Arc::clone(&header.membership));

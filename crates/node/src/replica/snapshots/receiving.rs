@@ -10,12 +10,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvorum_base::Bug;
 use kvorum_raft::{Membership, SnapshotId};
 use kvorum_shard::Shard;
 
 use super::files::Form;
 use super::{Snapshots, Storing, file_of};
+use crate::bugs;
 use crate::effect::{Effect, Level, Link};
 use crate::env::Env;
 use crate::format::peer::PeerMessage;
@@ -85,7 +85,7 @@ impl Snapshots {
         let pause = u64::from(env.config.election_ticks_max);
         let has_one = executor.has_state()
             || executor.is_loading()
-            || self.is_receiving() && env.config.planted.has(Bug::StateAskedOnce);
+            || self.is_receiving() && env.config.planted.has(bugs::STATE_ASKED_ONCE);
         if has_one || asked.is_some_and(|tick| env.now_tick < tick + pause) {
             return;
         }

@@ -10,11 +10,12 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kvorum_base::{Bug, ReplicaId};
+use kvorum_base::ReplicaId;
 use kvorum_raft::SnapshotId;
 
 use super::Snapshots;
 use crate::background::{Background, Chore};
+use crate::bugs;
 use crate::env::Env;
 use crate::format::chunk::ChunkWriter;
 use crate::replica::consensus::Consensus;
@@ -104,7 +105,7 @@ impl Snapshots {
             return false;
         };
         let (mut header, keyspace) = state.snapshot();
-        if env.config.planted.has(Bug::SnapshotNewestMembership) {
+        if env.config.planted.has(bugs::SNAPSHOT_NEWEST_MEMBERSHIP) {
             header.membership = Arc::clone(raft.membership());
         }
         // File numbers are never used twice, so one of them makes the id unique over restarts too.

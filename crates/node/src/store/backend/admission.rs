@@ -4,7 +4,7 @@
 //! was never proposed, so errors on which clients retry are safe.
 
 use kvorum_base::name::database_of;
-use kvorum_base::{Bug, GroupId, MoveId, NodeId, Slot};
+use kvorum_base::{GroupId, MoveId, NodeId, Slot};
 use kvorum_front::{Admission, Order, Origin, PortMode, Reason, Rejection, ReplyTo, Request};
 use kvorum_kv::ranges::NOT_IN_RANGES;
 use kvorum_kv::{Blocked, Keys, Operation, asks_for_usage, burst, standby};
@@ -12,6 +12,7 @@ use kvorum_shard::moves::Whereabouts;
 
 use super::questions::refusal_of_id;
 use super::reach::{Way, must_go_alone};
+use crate::bugs;
 use crate::clients::{encode, redirect};
 use crate::format::loans::{LoanStep, put_step};
 use crate::limits::BLOCKED_TRY_TICKS;
@@ -197,7 +198,7 @@ impl Store {
         // Many blocking commands find nothing. A majority confirms that as for a read, so they need no entry.
         let waits_in = group.keys().filter(|_| request.waits && is_write);
         let only_looks = waits_in.is_some_and(|keys| Blocked { spec, args }.finds_nothing(keys));
-        let may_overtake = self.env.config.planted.has(Bug::ReadOvertakesWrite);
+        let may_overtake = self.env.config.planted.has(bugs::READ_OVERTAKES_WRITE);
         let to = ReplyTo { slot, ..request.to };
         if way == Way::Gathering {
             let mut command = Vec::with_capacity(2 * args.len() + args.payload_bytes());

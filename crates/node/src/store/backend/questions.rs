@@ -3,12 +3,13 @@
 
 use std::sync::Arc;
 
+use kvorum_base::Slot;
 use kvorum_base::slot::SLOT_COUNT;
-use kvorum_base::{Bug, Slot};
 use kvorum_front::{Admission, Leadership, Led, Question, ReceiptId, Rejection, ReplyTo, Request};
 use kvorum_kv::Rule;
 
 use super::admission::NO_PRIMARY_YET;
+use crate::bugs;
 use crate::clients::number_at;
 use crate::replica::Replica;
 use crate::replica::requests::receipts::TOO_LATE;
@@ -51,7 +52,7 @@ impl Store {
     fn log_question(&mut self, to: ReplyTo, question: &Question) -> Admission {
         let (id, planted) = (question.id, self.env.config.planted);
         let can_answer = |own: Leadership| {
-            own.group == id.group && own.term >= id.term || planted.has(Bug::NewOwnerAsked)
+            own.group == id.group && own.term >= id.term || planted.has(bugs::NEW_OWNER_ASKED)
         };
         let found = self
             .groups
@@ -60,7 +61,7 @@ impl Store {
         let Some(group) = found.filter(|_| self.shared.log.writable()) else {
             return NO_PRIMARY_YET;
         };
-        if !planted.has(Bug::DeniedWriteRuns) {
+        if !planted.has(bugs::DENIED_WRITE_RUNS) {
             group.requests.refusals.add(id, group.raft.term());
         }
         let to = ReplyTo {
@@ -87,7 +88,7 @@ fn leadership(group: &Replica) -> Option<Leadership> {
 pub(super) fn refusal_of_id(group: &Replica, id: ReceiptId) -> Option<Rejection> {
     let is_meant = |own: Leadership| {
         own.group == id.group
-            && (own.term == id.term || group.executor.has_planted(Bug::WriteOutlivesTerm))
+            && (own.term == id.term || group.executor.has_planted(bugs::WRITE_OUTLIVES_TERM))
     };
     match leadership(group) {
         Some(own) if is_meant(own) => group.requests.refusals.has(id).then_some(TOO_LATE),

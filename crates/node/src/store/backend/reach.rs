@@ -6,8 +6,8 @@
 //! 1. The client pipelines `INCR k` and `SET k 5` while `k` is lent. The first is taken back.
 //! 2. The return of `k` stands between the two in the log. The second runs, then the first, and `k` is 6.
 
+use kvorum_base::SlotSet;
 use kvorum_base::name::database_of;
-use kvorum_base::{Bug, SlotSet};
 use kvorum_front::{
     Admission, Origin, Reason, Rejection, ReplyTo, Request, not_for_cluster_clients,
 };
@@ -18,6 +18,7 @@ use kvorum_kv::{
 use kvorum_resp::ArgsBuf;
 use kvorum_shard::Summary;
 
+use crate::bugs;
 use crate::replica::Replica;
 use crate::store::Store;
 
@@ -126,7 +127,7 @@ impl Store {
         to: ReplyTo,
         rejection: &Rejection,
     ) -> Admission {
-        if self.env.config.planted.has(Bug::LevelRefusalUnconfirmed) {
+        if self.env.config.planted.has(bugs::LEVEL_REFUSAL_UNCONFIRMED) {
             return Admission::Refused(rejection.clone());
         }
         // An empty text stands for the one rejection after which a front end splits the request.
@@ -170,7 +171,7 @@ impl Store {
         let level = env.common_level(&group.raft.membership().nodes, peers);
         let level = level.or(env.has_just_begun().then_some(env.config.level_max));
         let ahead = group.raft.level_ahead(&group.executor);
-        let ahead = ahead.filter(|_| !self.env.config.planted.has(Bug::LevelInLogIgnored));
+        let ahead = ahead.filter(|_| !self.env.config.planted.has(bugs::LEVEL_IN_LOG_IGNORED));
         let level = level.map(u32::from).max(ahead);
         level.is_some_and(|level| Rule::Loans.holds_at(level))
     }
@@ -199,7 +200,7 @@ pub(super) fn must_go_alone(group: &Replica, request: &Request<'_>, has_reads: b
     }
     let (raft, executor, batches) = (&group.raft, &group.executor, &group.requests.batches);
     if !group.loans.may_have_locks(raft, executor, batches)
-        || executor.has_planted(Bug::PipelinePassesLock)
+        || executor.has_planted(bugs::PIPELINE_PASSES_LOCK)
     {
         return false;
     }

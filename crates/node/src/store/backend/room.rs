@@ -9,12 +9,12 @@
 //!
 //! The front end of a one-Redis client keeps the order itself, so a link is told `TRYAGAIN` at once.
 
-use kvorum_base::Bug;
 use kvorum_front::{Admission, Origin, Request};
 use kvorum_kv::limits::DIRTY_KEYS_MAX;
 use kvorum_kv::{OUT_OF_MEMORY, Operation};
 
 use super::reach::Way;
+use crate::bugs;
 use crate::effect::{Discarded, Effect, Level};
 use crate::limits::{
     UNAPPLIED_BYTES_MAX, UNCOMMITTED_BYTES_MAX, UNSYNCED_CACHE_FACTOR, WAITING_REQUESTS_MAX,
@@ -95,7 +95,7 @@ impl Store {
     /// Delays or refuses a write while a node is full and nothing is evicted. `None` if it may proceed.
     fn without_memory(&self, group: &Replica, operation: &Operation<'_>) -> Option<Admission> {
         let waits =
-            !self.knows_room(group) && !self.env.config.planted.has(Bug::RoomUnknownRefused);
+            !self.knows_room(group) && !self.env.config.planted.has(bugs::ROOM_UNKNOWN_REFUSED);
         if waits && may_add_data(operation) {
             return Some(Admission::Later(ROOM_UNKNOWN, 0));
         }

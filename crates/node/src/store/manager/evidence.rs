@@ -3,11 +3,12 @@
 //! A group's primary reports evidence once it has applied it, and repeats it until the manager's state
 //! reflects it. A duplicate is refused, which is harmless.
 
-use kvorum_base::{Bug, MoveId, Planted};
+use kvorum_base::{MoveId, Planted};
 use kvorum_cluster::{Command, Evidence, OrderNumber};
 use kvorum_shard::moves::Ended;
 
 use super::ask::Who;
+use crate::bugs;
 use crate::limits::EVIDENCE_TICKS;
 use crate::pace::Pace;
 use crate::replica::Replica;
@@ -83,7 +84,7 @@ impl Store {
 fn evidence_as_target(group: &Replica, id: MoveId, planted: Planted) -> Option<Evidence> {
     let (by, at) = (group.id, group.may_drive().then(|| group.raft.applied())?);
     let is_staged = group.summary()?.moves().incoming.contains_key(&id);
-    if is_staged && planted.has(Bug::MoveClosedTooEarly) {
+    if is_staged && planted.has(bugs::MOVE_CLOSED_TOO_EARLY) {
         return Some(Evidence::Received { by, at });
     }
     match group.summary()?.moves().ended.get(&id)? {

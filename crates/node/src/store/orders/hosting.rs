@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kvorum_base::{Bug, GroupId, NodeId, ReplicaId, SlotSet};
+use kvorum_base::{GroupId, NodeId, ReplicaId, SlotSet};
 use kvorum_cluster::{Order, OrderNumber, Stage, State, Task};
 use kvorum_raft::Membership;
 
+use crate::bugs;
 use crate::effect::{Effect, Level};
 use crate::replica::Replica;
 use crate::replica::start::{Hosted, start_group};
@@ -28,7 +29,11 @@ impl Store {
             return;
         };
         self.follow(&cluster);
-        let repeats = self.env.config.planted.has(Bug::DeletedReplicaMadeAgain);
+        let repeats = self
+            .env
+            .config
+            .planted
+            .has(bugs::DELETED_REPLICA_MADE_AGAIN);
         for (number, order) in cluster.orders_for_node(self.env.config.node) {
             let is_over = number <= self.shared.log.orders();
             if is_over && !repeats && !self.is_half_done(order) {

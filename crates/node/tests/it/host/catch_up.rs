@@ -1,7 +1,8 @@
 //! What it costs a replica to catch up, counted. Each node keeps far less log in memory than the follower
 //! misses.
 
-use kvorum_base::{Bug, NodeId, Planted};
+use kvorum_base::{NodeId, Planted};
+use kvorum_node::bugs;
 use kvorum_node::limits::CATCH_UP_PATIENCE_SECONDS;
 use kvorum_node::status::CatchUpStatus;
 use kvorum_node::{Control, Event, LEVEL_MAX};
@@ -214,7 +215,7 @@ fn a_state_that_made_room_for_a_snapshot_is_loaded_again_when_that_breaks_off() 
 /// With the planted bug the replica waits for further pieces, which shows that it had some.
 #[test]
 fn a_replica_without_a_state_asks_again_when_its_sender_falls() {
-    let keys = [Planted::default(), Planted::with(Bug::StateAskedOnce)].map(|planted| {
+    let keys = [Planted::default(), Planted::with(bugs::STATE_ASKED_ONCE)].map(|planted| {
         let mut bench = Bench::filled(None);
         let (sender, receiver) = (bench.leader(), bench.some_follower());
         bench.store_snapshots();

@@ -1,6 +1,6 @@
 //! Which reads a follower answers by itself. It is cut off, so any other read gets no reply.
 
-use kvorum_base::Bug;
+use kvorum_node::bugs;
 
 use super::races::both_ways;
 use super::*;
@@ -74,7 +74,7 @@ fn a_round_is_used_until_it_has_the_age_of_the_bound() {
 
 #[test]
 fn a_new_primary_voids_the_round() {
-    let replies = both_ways(Bug::RoundOutlivesChange, |mut bench| {
+    let replies = both_ways(bugs::ROUND_OUTLIVES_CHANGE, |mut bench| {
         bench.make_recent_round();
         bench.set_moment(3_000);
         let (group, to) = (GROUP, Some(NODES[1]));

@@ -5,6 +5,7 @@ use kvorum_base::Bug;
 use kvorum_base::slot::slot_of;
 use kvorum_cluster::{Command, NewShard, Outcome, Reply, ShardRef};
 use kvorum_node::LEVEL_MAX;
+use kvorum_node::bugs;
 
 use super::*;
 use crate::budget::NODES;
@@ -44,7 +45,7 @@ impl Bench {
 /// The others may have elected a primary that has raised the level, and an `MSET` would be split needlessly.
 #[test]
 fn a_cut_off_primary_refuses_nothing_for_its_old_level() {
-    let splits = both_ways(Bug::LevelRefusalUnconfirmed, |mut bench| {
+    let splits = both_ways(bugs::LEVEL_REFUSAL_UNCONFIRMED, |mut bench| {
         bench.make_two_shards();
         bench.cut = vec![(NODES[0], NODES[1]), (NODES[0], NODES[2])];
         assert_eq!(bench.exchange("redis-c", NODES[0], "MSET a 1 b 1"), "");
@@ -60,7 +61,7 @@ fn a_cut_off_primary_refuses_nothing_for_its_old_level() {
 /// The script is applied after the level has risen, so it must be logged as one that may borrow keys.
 #[test]
 fn a_primary_admits_scripts_by_the_level_in_its_log() {
-    let [right, wrong] = both_ways(Bug::LevelInLogIgnored, |mut bench| {
+    let [right, wrong] = both_ways(bugs::LEVEL_IN_LOG_IGNORED, |mut bench| {
         bench.make_two_shards();
         for id in [NODES[0], NODES[1]] {
             bench.restart(id, LEVEL_MAX);
@@ -84,7 +85,7 @@ fn a_primary_admits_scripts_by_the_level_in_its_log() {
 
 #[test]
 fn a_dead_node_of_a_retired_shard_holds_no_upgrade_up() {
-    let levels = both_ways(Bug::RetiredShardKept, |mut bench| {
+    let levels = both_ways(bugs::RETIRED_SHARD_KEPT, |mut bench| {
         let dead = NodeId(4);
         let replicas = NODES.map(|id| (ReplicaId(id.get()), id));
         let mut manager = Manager::with_shard(4, replicas.into());
@@ -116,7 +117,7 @@ fn a_dead_node_of_a_retired_shard_holds_no_upgrade_up() {
 
 #[test]
 fn a_full_cache_evicts_right_after_a_restart() {
-    let [right, wrong] = both_ways(Bug::RoomUnknownRefused, |mut bench| {
+    let [right, wrong] = both_ways(bugs::ROOM_UNKNOWN_REFUSED, |mut bench| {
         bench.policies.default = "allkeys-lru".parse().expect("a policy");
         (bench.program, bench.preferred) = (LEVEL_MAX, Some(NODES[0]));
         bench.make(3);
@@ -148,7 +149,7 @@ fn a_full_cache_evicts_right_after_a_restart() {
 /// Each primary knows only of its own reads, so it takes the other shard's keys for the coldest.
 #[test]
 fn primaries_that_disagree_on_the_coldest_keys_still_evict() {
-    let keeps_limit = both_ways(Bug::StalledEvictionWaits, |mut bench| {
+    let keeps_limit = both_ways(bugs::STALLED_EVICTION_WAITS, |mut bench| {
         bench.policies.default = "allkeys-lru".parse().expect("a policy");
         (bench.program, bench.memory) = (LEVEL_MAX, Some(100_000));
         bench.second_shard = Some(slot_of(b"b"));

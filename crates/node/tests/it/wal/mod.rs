@@ -202,19 +202,19 @@ fn any_bytes_as_segments() {
 #[cfg(any(debug_assertions, feature = "planted"))]
 #[test]
 fn planted_bugs_are_noticed() {
-    use kvorum_base::Bug;
+    use kvorum_node::bugs;
     for bug in [
-        Bug::VoteFreedWithSegment,
-        Bug::CarryTruncates,
-        Bug::ResetMissing,
-        Bug::TornTakenForDamage,
-        Bug::RecoveredTailNotSynced,
+        bugs::VOTE_FREED_WITH_SEGMENT,
+        bugs::CARRY_TRUNCATES,
+        bugs::RESET_MISSING,
+        bugs::TORN_TAKEN_FOR_DAMAGE,
+        bugs::RECOVERED_TAIL_NOT_SYNCED,
     ] {
         let noticed = (0..400)
             .any(|seed| std::panic::catch_unwind(|| lives(seed, Planted::with(bug))).is_err());
         assert!(noticed, "{bug:?} was not noticed");
     }
-    let planted = Planted::with(Bug::DamageTakenForTorn);
+    let planted = Planted::with(bugs::DAMAGE_TAKEN_FOR_TORN);
     let noticed = (0..100).any(|seed| std::panic::catch_unwind(|| flip(seed, planted)).is_err());
     assert!(noticed, "damage taken for torn was not noticed");
 }

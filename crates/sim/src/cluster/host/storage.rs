@@ -4,7 +4,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use kvorum_base::{Bug, GroupId, Prng};
+use kvorum_base::{GroupId, Prng};
 use kvorum_node::format::chunk::{ChunkReader, Loaded};
 use kvorum_node::format::patch::Progress;
 use kvorum_node::format::patch::SnapshotWriter;
@@ -13,6 +13,7 @@ use kvorum_node::replay::{Replay, leave_for_later, needed_snapshots};
 use kvorum_node::{BatchSeq, Config, SegmentId};
 
 use super::{End, Host, Incoming, State, SyncedFrame};
+use crate::bugs;
 use crate::cluster::coverage::Mark;
 use crate::cluster::options::{Danger, node_id};
 use crate::disk::{Disk, FileName};
@@ -109,7 +110,7 @@ impl Host {
         if result.is_err() {
             cluster.hit(Mark::FailedSyncs);
             cluster.trace(|| format!("node {}: a sync fails", node_id(self.index)));
-            if !cluster.options.planted.has(Bug::SyncedAfterFailure) {
+            if !cluster.options.planted.has(bugs::SYNCED_AFTER_FAILURE) {
                 drop(state);
                 self.end(End::Killed);
                 cluster.rise_later(self);

@@ -15,13 +15,14 @@
 //! fixed share of the matches would not keep a turn bounded.
 
 use kvorum_base::name::{name_of, parts_of};
-use kvorum_base::{Bug, Slot, SlotSet};
+use kvorum_base::{Slot, SlotSet};
 use kvorum_keyspace::ranges::{Bounds, Place};
 use kvorum_keyspace::{Keyspace, Position, StoredKey, ValueRef};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, ArgsBuf, Replies};
 
 use super::{NOT_IN_RANGES, PAGE, not_ordered};
+use crate::bugs;
 use crate::command::admin::sweep::{self, Sweeping, of_slots};
 use crate::command::keys::renaming::parse_database;
 use crate::command::keys::scan::Request;
@@ -193,7 +194,7 @@ impl<'a> Part<'a> {
             }
             match keyspace.range_at(edge).filter(|_| !self.is_full(query)) {
                 Some(next) => (bounds, slot) = next,
-                None if keyspace.has_planted(Bug::PartClaimsTheRest) => return None,
+                None if keyspace.has_planted(bugs::PART_CLAIMS_THE_REST) => return None,
                 None => return Some(edge.key),
             }
         }

@@ -52,11 +52,12 @@ pub(crate) mod requests;
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::discriminant;
 
-use kvorum_base::{Bug, GroupId, Index, NodeId, SlotSet, Term};
+use kvorum_base::{GroupId, Index, NodeId, SlotSet, Term};
 use kvorum_front::{ReplyTo, Request};
 use kvorum_kv::loans::LoanId;
 use kvorum_shard::may_seal;
 
+use crate::bugs;
 use crate::env::Env;
 use crate::format::entry;
 use crate::format::loans::{Age, LoanMessage, is_step};
@@ -226,7 +227,7 @@ impl LoanDriver {
             .summary()
             .is_some_and(|state| state.is_locked(name))
             || self.lender.lending(name).is_some()
-                && !executor.has_planted(Bug::ProposedLockUnknown)
+                && !executor.has_planted(bugs::PROPOSED_LOCK_UNKNOWN)
             || self.has_unseen_steps(raft, batches)
     }
 

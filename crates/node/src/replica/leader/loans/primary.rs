@@ -6,7 +6,7 @@
 //! the next one when the last is applied.
 
 use bytes::Bytes;
-use kvorum_base::{Bug, GroupId, Index, NodeId, Term};
+use kvorum_base::{GroupId, Index, NodeId, Term};
 use kvorum_front::ReplyTo;
 use kvorum_kv::Keyspace;
 use kvorum_kv::loans::{LoanId, LockedAt, ParcelPiece};
@@ -14,6 +14,7 @@ use kvorum_shard::moves::{Moves, Whereabouts};
 use kvorum_shard::pack;
 
 use super::{LoanDriver, home};
+use crate::bugs;
 use crate::co_access::CoAccess;
 use crate::config::command_bytes_max;
 use crate::env::Env;
@@ -304,7 +305,7 @@ impl Primary<'_> {
             .moving
             .decided
             .iter()
-            .filter(|_| !self.env.config.planted.has(Bug::OtherMovesIgnored))
+            .filter(|_| !self.env.config.planted.has(bugs::OTHER_MOVES_IGNORED))
             .filter_map(|moves| moves.given_away(slot));
         let newest = others
             .chain(self.moves.whereabouts(slot))

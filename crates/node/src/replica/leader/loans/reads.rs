@@ -22,6 +22,7 @@ use kvorum_shard::{Ran, Shard, look};
 use super::LoanDriver;
 use super::primary::Primary;
 use super::requests::{Obstacle, Unfinished};
+use crate::bugs;
 use crate::clients::{Clients, encode, redirect};
 use crate::config::command_bytes_max;
 use crate::env::Env;
@@ -242,10 +243,10 @@ impl LoanDriver {
 /// The planted bug that lets this read pass a lock.
 fn bug_of(spec: &Spec, at: Reading<'_>) -> Bug {
     match (meets_all_locks(spec), at.is_primary) {
-        (true, _) if kvorum_kv::mark::is_of_marks(spec) => Bug::MarkPassesLocks,
-        (true, _) => Bug::ScanPassesLocks,
-        (false, true) => Bug::LockedKeyRead,
-        (false, false) => Bug::FollowerReadsLocked,
+        (true, _) if kvorum_kv::mark::is_of_marks(spec) => bugs::MARK_PASSES_LOCKS,
+        (true, _) => bugs::SCAN_PASSES_LOCKS,
+        (false, true) => bugs::LOCKED_KEY_READ,
+        (false, false) => bugs::FOLLOWER_READS_LOCKED,
     }
 }
 

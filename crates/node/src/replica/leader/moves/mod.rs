@@ -15,11 +15,12 @@ mod target;
 
 use std::collections::BTreeMap;
 
-use kvorum_base::{Bug, GroupId, MoveId, NodeId, Slot};
+use kvorum_base::{GroupId, MoveId, NodeId, Slot};
 use kvorum_shard::moves::{Ended, Moves};
 
 use super::loans::LoanDriver;
 use crate::background::Background;
+use crate::bugs;
 use crate::effect::Link;
 use crate::env::Env;
 use crate::format::entry::encode_move;
@@ -130,7 +131,7 @@ impl Mover<'_> {
     fn follow_orders(&mut self) {
         let (id, now_tick) = (self.raft.group(), self.env.now_tick);
         let mut entries = Vec::new();
-        let cancels_sealed = self.env.config.planted.has(Bug::SealedCancelled);
+        let cancels_sealed = self.env.config.planted.has(bugs::SEALED_CANCELLED);
         let moves = self.moves();
         for order in self
             .moving

@@ -11,13 +11,14 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use kvorum_base::cursor::put_block;
-use kvorum_base::{Bug, GroupId, MoveId, NodeId, Slot, SlotSet};
+use kvorum_base::{GroupId, MoveId, NodeId, Slot, SlotSet};
 use kvorum_kv::{Delta, Frozen, LEVEL_FIRST};
 use kvorum_shard::Summary;
 use kvorum_shard::moves::{Outgoing, Sealed};
 
 use super::{MoveDriver, Mover};
 use crate::background::{Background, Chore};
+use crate::bugs;
 use crate::env::Env;
 use crate::format::delta::put_change;
 use crate::format::moves::{MoveEntry, MoveNote, Piece, Progress, StreamSummary, put_piece};
@@ -393,7 +394,8 @@ impl Mover<'_> {
         source: &OutgoingStream,
         node: NodeId,
     ) {
-        let is_there = source.is_confirmed() || self.env.config.planted.has(Bug::ReceivedUnchecked);
+        let is_there =
+            source.is_confirmed() || self.env.config.planted.has(bugs::RECEIVED_UNCHECKED);
         if source.is_made && is_there && self.driver.is_due(id, 6, self.env.now_tick) {
             let finish = MoveNote::Finish(StreamSummary {
                 id,

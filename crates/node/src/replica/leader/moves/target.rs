@@ -4,10 +4,11 @@
 //! all others. Reports to the source cover *applied* pieces, never merely proposed ones.
 
 use bytes::Bytes;
-use kvorum_base::{Bug, GroupId, Index, MoveId, NodeId, Reader};
+use kvorum_base::{GroupId, Index, MoveId, NodeId, Reader};
 use kvorum_cluster::limits::MOVE_OVERDRAFT_DIVISOR;
 
 use super::Mover;
+use crate::bugs;
 use crate::format::moves::{MoveEntry, MoveNote, Progress, StreamSummary, read_piece};
 use crate::limits::MOVE_UNCOMMITTED_BYTES;
 
@@ -109,7 +110,7 @@ impl Mover<'_> {
             attempt: stream.attempt,
             next: stream.pieces,
         };
-        let checks = !self.env.config.planted.has(Bug::ReceivedUnchecked);
+        let checks = !self.env.config.planted.has(bugs::RECEIVED_UNCHECKED);
         if checks && self.progress_of(stream.id) != whole {
             return self.tell_progress(node, source, stream.id);
         }

@@ -1,0 +1,78 @@
+//! The bugs that tests can plant in this crate, and in those below it. See [`kvorum_base::planted`].
+
+pub use kvorum_front::bugs::*;
+pub use kvorum_raft::bugs::*;
+pub use kvorum_shard::bugs::*;
+
+kvorum_base::bugs! {
+    /// The bugs of this crate.
+    OF_NODE:
+    /// A leader reads no entries from its disk, so a follower needs snapshot after snapshot.
+    OLD_ENTRIES_NOT_READ = "old-entries-not-read",
+    /// A follower gets another snapshot whenever that looks cheaper than the entries after the last one.
+    RECEIVER_OUTRUN = "receiver-outrun",
+    /// A snapshot says it covers one entry more than it does.
+    SNAPSHOT_MISSES_LAST = "snapshot-misses-last",
+    /// After a restart the last entries of the snapshot are applied again.
+    APPLIED_TWICE = "applied-twice",
+    /// Freeing a segment forgets the vote that was in it.
+    VOTE_FREED_WITH_SEGMENT = "vote-freed-with-segment",
+    /// Moving an idle group's old entries to the head truncates the newer ones.
+    CARRY_TRUNCATES = "carry-truncates",
+    /// An unsynced, torn batch is taken for damage: a power cut of all stops all.
+    TORN_TAKEN_FOR_DAMAGE = "torn-taken-for-damage",
+    /// A damaged synced batch is taken for a torn one: acknowledged writes are cut off.
+    DAMAGE_TAKEN_FOR_TORN = "damage-taken-for-torn",
+    /// What a restart found in the page cache is believed to be on the disk.
+    RECOVERED_TAIL_NOT_SYNCED = "recovered-tail-not-synced",
+    /// A deposed primary redirects a client whose write is still in its log.
+    DEPOSED_REDIRECTS = "deposed-redirects",
+    /// A read overtakes a write that the same connection sent before.
+    READ_OVERTAKES_WRITE = "read-overtakes-write",
+    /// What is staged for a move is left out of snapshots.
+    STAGING_NOT_IN_SNAPSHOT = "staging-not-in-snapshot",
+    /// A follower answers a read from its state as it is.
+    FOLLOWER_READS_UNASKED = "follower-reads-unasked",
+    /// An order that was refused, or is below one that was taken, is carried out.
+    STALE_ORDER_EXECUTED = "stale-order-executed",
+    /// A replica that was deleted is made again when the old order is repeated.
+    DELETED_REPLICA_MADE_AGAIN = "deleted-replica-made-again",
+    /// The shard manager's state is left out of snapshots.
+    MANAGER_NOT_IN_SNAPSHOT = "manager-not-in-snapshot",
+    /// The target of a move says that it has the slots while they are still staged.
+    MOVE_CLOSED_TOO_EARLY = "move-closed-too-early",
+    /// A primary answers a read of a key that is lent.
+    LOCKED_KEY_READ = "locked-key-read",
+    /// A follower does so.
+    FOLLOWER_READS_LOCKED = "follower-reads-locked",
+    /// A pipeline goes on behind a command that will meet a lock.
+    PIPELINE_PASSES_LOCK = "pipeline-passes-lock",
+    /// Admission knows only the locks that are applied.
+    PROPOSED_LOCK_UNKNOWN = "proposed-lock-unknown",
+    /// A read about all keys does not wait for the locks that it finds.
+    SCAN_PASSES_LOCKS = "scan-passes-locks",
+    /// Shards lend keys before their level is raised.
+    LENDS_AT_FIRST_LEVEL = "lends-at-first-level",
+    /// A primary says that a write did not happen, and runs its late copy.
+    DENIED_WRITE_RUNS = "denied-write-runs",
+    /// A replica that began from a snapshot says that a write without a receipt did not happen.
+    RECEIPTS_TAKEN_FOR_COMPLETE = "receipts-taken-for-complete",
+    /// A replica without a state stops asking for one once a piece has come.
+    STATE_ASKED_ONCE = "state-asked-once",
+    /// A node counts the replicas of a retired shard until the next change of slots.
+    RETIRED_SHARD_KEPT = "retired-shard-kept",
+    /// A primary refuses a request for its level without asking whether it still leads.
+    LEVEL_REFUSAL_UNCONFIRMED = "level-refusal-unconfirmed",
+    /// Admission ignores a level that is in the log and not yet applied.
+    LEVEL_IN_LOG_IGNORED = "level-in-log-ignored",
+    /// A home learns of moves between other shards only from the shard manager.
+    OTHER_MOVES_IGNORED = "other-moves-ignored",
+    /// A primary evicts nothing for as long as the keys of another shard look colder.
+    STALLED_EVICTION_WAITS = "stalled-eviction-waits",
+    /// A new primary answers OOM before it knows whether eviction makes room.
+    ROOM_UNKNOWN_REFUSED = "room-unknown-refused",
+    /// The age of a round is counted in ticks only.
+    ROUND_AGES_BY_TICKS = "round-ages-by-ticks",
+    /// A local read passes the lock on its key.
+    LOCAL_READ_PASSES_LOCK = "local-read-passes-lock",
+}
