@@ -39,7 +39,7 @@ const HOUSE: &[(&str, &[&str])] = &[
     (
         "kvorum-transfer",
         &[
-            "base", "resp", "rdb", "kv", "front", "secret", "tls", "objects", "client",
+            "base", "resp", "rdb", "kv", "secret", "tls", "objects", "client",
         ],
     ),
     (

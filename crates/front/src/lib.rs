@@ -91,7 +91,7 @@ pub use receipt::{Leadership, Led, Question, ReceiptId, Verdict};
 pub use request::{Origin, ReplyTo, RequestKey};
 pub use router_core::RouterCore;
 pub use sentinel::{Health, Observation, SentinelConfig};
-pub use settings::{RESTORER, RESTORING_ROW, STANDBY_WRITER, Setting, Tuning};
+pub use settings::{Setting, Tuning};
 pub use staleness::Staleness;
 pub use statistics::Stamp;
 pub use status::Status;

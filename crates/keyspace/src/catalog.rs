@@ -53,6 +53,13 @@ pub const FIRST_SESSION_ROW: &[u8] = b"bfirst-session";
 pub const CLOSED_ROW: &[u8] = b"bclosed";
 /// While this row exists, the cluster copies another one, and no key expires or is evicted.
 pub const STANDBY_ROW: &[u8] = b"bstandby";
+/// While this row exists, a backup is being restored. Its value names the backup.
+pub const RESTORING_ROW: &[u8] = b"srestoring";
+/// Connections of this name may use keys during a restore.
+pub const RESTORER: &str = "kvorum-restore";
+/// Connections of this name may use keys during a restore too. After KVORUM.ROUTED, any port serves them as
+/// one Redis.
+pub const STANDBY_WRITER: &str = "kvorum-standby";
 
 /// The settings that apply goes by. They come with the catalog, so all replicas agree on them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

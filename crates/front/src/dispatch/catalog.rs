@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use kvorum_base::ConnId;
-use kvorum_kv::catalog::{INDEX_ROW, SETTING_ROW, USER_ROW, rows_of};
+use kvorum_kv::catalog::{INDEX_ROW, RESTORING_ROW, SETTING_ROW, USER_ROW, rows_of};
 use kvorum_kv::{Catalog, NodeCommand, Run};
 use kvorum_resp::answer::Elements;
 use kvorum_resp::{ArgsBuf, replay};
@@ -22,7 +22,7 @@ use crate::request::NO_CLIENT;
 use crate::request::{Asked, Call, Ran};
 use crate::router::table::SubRequest;
 use crate::search::definitions;
-use crate::settings::{RESTORING_ROW, Tuning, is_of_shards, must_spread};
+use crate::settings::{Tuning, is_of_shards, must_spread};
 
 /// The number of a change that no client waits for. The requests for the first users have lower ones.
 const UNAWAITED_SEQ: u32 = u32::MAX;

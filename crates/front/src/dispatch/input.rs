@@ -1,6 +1,7 @@
 //! From bytes to requests: is the command known, may this client send it, and can it go on now?
 
 use kvorum_base::ConnId;
+use kvorum_kv::catalog::{RESTORER, STANDBY_WRITER};
 use kvorum_kv::ranges::{self, is_among};
 use kvorum_kv::spec::{AllKeys, Flags, Group};
 use kvorum_kv::{Keys, NodeCommand, Run, Spec, standby};
@@ -18,7 +19,7 @@ use crate::ranges::not_for_cluster_clients;
 use crate::receipt::ReceiptId;
 use crate::request::{Asked, Call, Cause, Ran};
 use crate::sentinel::commands::is_common;
-use crate::settings::{LOADING, RESTORER, STANDBY_WRITER};
+use crate::settings::LOADING;
 use crate::statistics::Stamp;
 
 const NO_SUBSCRIPTION_LINK: &str = "CLUSTERDOWN no node of the cluster has confirmed that it sends \

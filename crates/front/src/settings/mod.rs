@@ -19,12 +19,6 @@ use crate::policy::{DatabasePolicies, Policies, Policy};
 use crate::staleness::Staleness;
 use notifications::Notifications;
 
-/// The row of the catalog that is there while a backup is being restored. Its value names the backup.
-pub const RESTORING_ROW: &[u8] = b"srestoring";
-/// Only connections of this name may use keys meanwhile.
-pub const RESTORER: &str = "kvorum-restore";
-/// Connections of this name may too. After KVORUM.ROUTED, any port serves them as one Redis.
-pub const STANDBY_WRITER: &str = "kvorum-standby";
 pub(crate) const LOADING: &[u8] =
     b"LOADING kvorum is restoring a backup; see 'kvorum ctl restore --help'";
 

@@ -17,8 +17,7 @@ use std::time::{Duration, Instant};
 use kvorum_base::name::DATABASES;
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_client::Runtime;
-use kvorum_front::{RESTORER, RESTORING_ROW};
-use kvorum_kv::catalog::{Catalog, FIRST_SESSION_ROW};
+use kvorum_kv::catalog::{Catalog, FIRST_SESSION_ROW, RESTORER, RESTORING_ROW};
 use kvorum_rdb::Item;
 
 use super::folder::{Backup, Folder};

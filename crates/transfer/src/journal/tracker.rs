@@ -9,8 +9,9 @@ use std::time::{Duration, Instant};
 
 use kvorum_base::SlotSet;
 use kvorum_client::Runtime;
-use kvorum_front::{RESTORING_ROW, STANDBY_WRITER};
-use kvorum_kv::catalog::{CLOSED_ROW, Catalog, LIBRARY_ROW, is_of_front_ends, rows_of};
+use kvorum_kv::catalog::{
+    CLOSED_ROW, Catalog, LIBRARY_ROW, RESTORING_ROW, STANDBY_WRITER, is_of_front_ends, rows_of,
+};
 use kvorum_kv::limits::MARK_MS_MAX;
 use kvorum_resp::answer::Elements;
 

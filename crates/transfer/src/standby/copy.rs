@@ -3,7 +3,7 @@
 
 use kvorum_base::name::DATABASES;
 use kvorum_client::{Request, Runtime};
-use kvorum_front::STANDBY_WRITER;
+use kvorum_kv::catalog::STANDBY_WRITER;
 use kvorum_kv::standby::OWN_PREFIX;
 use kvorum_resp::answer::Elements;
 

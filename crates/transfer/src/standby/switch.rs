@@ -14,8 +14,7 @@ use std::time::{Duration, Instant};
 
 use kvorum_base::name::DATABASES;
 use kvorum_client::{Request, Runtime};
-use kvorum_front::{RESTORING_ROW, STANDBY_WRITER};
-use kvorum_kv::catalog::{CLOSED_ROW, STANDBY_ROW};
+use kvorum_kv::catalog::{CLOSED_ROW, RESTORING_ROW, STANDBY_ROW, STANDBY_WRITER};
 use kvorum_kv::ranges::is_among;
 use kvorum_kv::{Catalog, Rule};
 use serde::Serialize;
