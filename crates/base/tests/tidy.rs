@@ -53,10 +53,11 @@ const HOUSE: &[(&str, &[&str])] = &[
         "kvorum-mapreduce",
         &["base", "resp", "secret", "tls", "objects", "client"],
     ),
+    ("kvorum-history", &[]),
     (
         "kvorum-sim",
         &[
-            "base", "resp", "raft", "kv", "cluster", "shard", "node", "front",
+            "base", "resp", "raft", "kv", "cluster", "shard", "node", "front", "history",
         ],
     ),
     (

@@ -8,7 +8,6 @@
 //! - [`world`]: virtual clock, event queue, tasks;
 //! - [`net`]: a network of calls that loses, delays and reorders;
 //! - [`disk`]: a disk that keeps only what was synced, and not always that;
-//! - [`history`]: what clients asked, what they were told, and when;
 //! - [`checkers`]: the properties, one file each;
 //! - [`cluster`]: whole nodes judged entry by entry, and [`planted`]: is the judge any good?
 //! - [`labs`]: the scenarios of the 6.824 course.
@@ -21,7 +20,6 @@ pub mod bugs;
 pub mod checkers;
 pub mod cluster;
 pub mod disk;
-pub mod history;
 pub mod labs;
 pub mod net;
 pub mod planted;

@@ -10,9 +10,7 @@
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
-use std::fmt;
 use std::future::Future;
-use std::ops::{Add, Sub};
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::{Arc, Mutex};
@@ -20,53 +18,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use kvorum_base::Prng;
-
-/// A moment, in microseconds from the start of the simulation.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub struct Time(pub u64);
-
-impl Time {
-    /// Later than everything that happens.
-    pub const NEVER: Self = Self(u64::MAX);
-
-    /// This many milliseconds from the start.
-    #[must_use]
-    pub const fn from_millis(millis: u64) -> Self {
-        Self(millis * 1000)
-    }
-
-    /// Whole milliseconds from the start.
-    #[must_use]
-    pub const fn as_millis(self) -> u64 {
-        self.0 / 1000
-    }
-}
-
-impl Add<Duration> for Time {
-    type Output = Self;
-    fn add(self, delay: Duration) -> Self {
-        Self(self.0.saturating_add(delay.as_micros() as u64))
-    }
-}
-
-impl Sub for Time {
-    type Output = Duration;
-    fn sub(self, earlier: Self) -> Duration {
-        Duration::from_micros(self.0.saturating_sub(earlier.0))
-    }
-}
-
-impl fmt::Display for Time {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{:06}", self.0 / 1_000_000, self.0 % 1_000_000)
-    }
-}
-
-impl fmt::Debug for Time {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
+pub use kvorum_history::Time;
 
 /// Shorthand for a delay.
 #[must_use]

@@ -14,10 +14,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use kvorum_base::{GroupId, UnixMillis};
+use kvorum_history::Operation;
+use kvorum_history::linearizable::Model;
+use kvorum_history::strings::{Input, Output, State, Strings};
 
-use super::linearizable::Model;
-use super::strings::{Input, Output, State, Strings};
-use crate::history::Operation;
 use crate::world::Time;
 
 /// The bounds of the logged clocks of all groups over virtual time, in Unix milliseconds. Which group answers

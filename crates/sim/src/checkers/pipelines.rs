@@ -6,7 +6,7 @@
 
 use std::rc::Rc;
 
-use super::strings::{Input, Output, Value};
+use kvorum_history::strings::{Input, Output, Value};
 
 /// What a client's own key holds, as it can tell by itself.
 #[derive(Clone, Default, Debug)]

@@ -7,7 +7,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::history::Outcome;
+use kvorum_history::Outcome;
+
 use crate::world::Time;
 
 /// What a transaction did with one key.

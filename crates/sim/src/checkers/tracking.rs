@@ -6,7 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use super::strings::Value;
+use kvorum_history::strings::Value;
+
 use crate::world::{Time, ms};
 
 /// A front end gives a silent feed up after 120 ticks. The rest is for messages on their way.

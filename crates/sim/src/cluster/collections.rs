@@ -7,10 +7,11 @@
 //!
 //! In a history a list has the name of its key, and a field that of its key, a mark, and its own.
 
+use kvorum_history::strings::{Input, KeyInput, Ttl};
+
 use super::client::Request;
 use super::reply::Reply;
 use super::workload::{Call, Worker, call, request};
-use crate::checkers::strings::{Input, KeyInput, Ttl};
 use crate::world::ms;
 
 /// How long every element of a list is.

@@ -88,12 +88,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_base::{NodeId, Prng};
+use kvorum_history::History;
+use kvorum_history::strings::{KeyInput, Output};
 use kvorum_node::Config;
 use kvorum_node::status::Counters;
 
 use self::neighbours::Neighbours;
-use crate::checkers::strings::{KeyInput, Output};
-use crate::history::History;
 use crate::net::{EndId, Net, Payload, ServerId, Weather};
 use crate::world::{World, ms};
 

@@ -10,6 +10,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use kvorum_base::GroupId;
+use kvorum_history::strings::check_keys;
 use kvorum_node::Node;
 
 use super::caches::Caches;
@@ -21,7 +22,6 @@ use super::options::Options;
 use super::{Cluster, local_reads, schedule, spans, subscriptions, workload};
 use crate::checkers::expiry::LoggedStrings;
 use crate::checkers::liveness::{has_converged, position};
-use crate::checkers::strings::check_keys;
 use crate::world::{Joining, ms};
 
 /// How long the clients' last requests, the nodes' agreement, and one write may each take when all

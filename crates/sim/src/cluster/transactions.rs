@@ -9,12 +9,13 @@
 
 use std::rc::Rc;
 
+use kvorum_history::Outcome;
+use kvorum_history::strings::{Input, KeyInput, Output, Value};
+
 use super::client::{Answer, Request};
 use super::coverage::Mark;
 use super::reply::Reply;
 use super::workload::{Worker, request};
-use crate::checkers::strings::{Input, KeyInput, Output, Value};
-use crate::history::Outcome;
 use crate::world::ms;
 
 /// What EXEC did.

@@ -14,6 +14,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use kvorum_front::PortMode;
+use kvorum_history::strings::{Input, KeyInput, Output, Ttl, Value};
+use kvorum_history::{OperationId, Outcome};
 
 use super::Cluster;
 use super::client::{Answer, Client, Request};
@@ -24,8 +26,6 @@ use super::upgrades::is_too_new;
 use crate::checkers::durability::Fate;
 use crate::checkers::pipelines::OwnKey;
 use crate::checkers::sessions;
-use crate::checkers::strings::{Input, KeyInput, Output, Ttl, Value};
-use crate::history::{OperationId, Outcome};
 use crate::world::{Joining, Time, ms};
 
 /// How long some keys may take to be read when all is well: each of them may be asked for in vain for a

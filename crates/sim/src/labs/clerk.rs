@@ -17,12 +17,12 @@ use std::time::Duration;
 
 use kvorum_base::Slot;
 use kvorum_base::slot::slot_of;
+use kvorum_history::Outcome;
+use kvorum_history::strings::{Input, KeyInput, Output, Ttl};
 
 use super::kv_cluster::KvCluster;
-use crate::checkers::strings::{Input, KeyInput, Output, Ttl};
 use crate::cluster::client::{Answer, Request, redirected_to};
 use crate::cluster::reply::Reply;
-use crate::history::Outcome;
 use crate::net::EndId;
 use crate::world::ms;
 

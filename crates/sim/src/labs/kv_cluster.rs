@@ -30,10 +30,10 @@ use std::time::Duration;
 
 use kvorum_base::{GroupId, Prng};
 use kvorum_front::PortMode;
+use kvorum_history::strings::{Strings, check_keys};
 use kvorum_node::log::{RecoveredGroup, Recovery, SegmentId};
 
 use super::clerk::Clerk;
-use crate::checkers::strings::{Strings, check_keys};
 use crate::cluster::client::Request;
 use crate::cluster::host::{End, Host};
 use crate::cluster::options::{GROUP, Options};

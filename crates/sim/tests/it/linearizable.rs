@@ -5,11 +5,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use kvorum_base::Prng;
-use kvorum_sim::checkers::linearizable::{BUDGET, Model, Verdict, check};
-use kvorum_sim::checkers::strings::{
-    Input, KeyInput, Output, State, Strings, Ttl, Value, check_keys,
-};
-use kvorum_sim::history::{Operation, Outcome};
+use kvorum_history::linearizable::{BUDGET, Model, Verdict, check};
+use kvorum_history::strings::{Input, KeyInput, Output, State, Strings, Ttl, Value, check_keys};
+use kvorum_history::{Operation, Outcome};
 use kvorum_sim::on_seeds;
 use kvorum_sim::world::{Time, ms};
 

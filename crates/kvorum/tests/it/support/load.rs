@@ -14,10 +14,9 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use kvorum_base::Prng;
-use kvorum_sim::checkers::linearizable::BUDGET;
-use kvorum_sim::checkers::strings::{Input, KeyInput, Output, Strings, check_keys};
-use kvorum_sim::history::{Operation, Outcome};
-use kvorum_sim::world::Time;
+use kvorum_history::linearizable::BUDGET;
+use kvorum_history::strings::{Input, KeyInput, Output, Strings, check_keys};
+use kvorum_history::{Operation, Outcome, Time};
 
 use crate::support::process::{PATIENCE, wait_for};
 use crate::support::resp::{Client, Reply, ask, moved_to};

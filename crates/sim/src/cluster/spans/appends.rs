@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use kvorum_front::PortMode;
+use kvorum_history::Outcome;
 
 use super::{Fate, Form, Spanner, Step};
 use crate::checkers::serializable::{self, Access, Lists, Transaction};
@@ -11,7 +12,6 @@ use crate::cluster::client::{Client, Request};
 use crate::cluster::coverage::Mark;
 use crate::cluster::reply::Reply;
 use crate::cluster::workload::request;
-use crate::history::Outcome;
 use crate::world::Time;
 
 /// Every number has this many digits, so a string is a list too.

@@ -7,7 +7,7 @@
 //! There is a third outcome beside "done" and "refused": nobody knows. Such an operation may take
 //! effect at any moment from its call to the end of time, or never.
 
-use crate::world::Time;
+use crate::time::Time;
 
 /// How an operation ended.
 #[derive(Clone, PartialEq, Eq, Debug)]

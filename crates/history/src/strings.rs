@@ -12,9 +12,9 @@ use std::hash::{Hash, Hasher};
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::checkers::linearizable::{Model, Verdict, check};
-use crate::history::{Operation, Outcome};
-use crate::world::Time;
+use crate::linearizable::{Model, Verdict, check};
+use crate::operations::{Operation, Outcome};
+use crate::time::Time;
 
 /// A value, shared between the states of a search.
 pub type Value = Rc<[u8]>;

@@ -18,8 +18,8 @@ use std::collections::HashSet;
 use std::fmt::{Debug, Write as _};
 use std::hash::{BuildHasherDefault, Hash, Hasher};
 
-use crate::history::{Operation, Outcome};
-use crate::world::Time;
+use crate::operations::{Operation, Outcome};
+use crate::time::Time;
 
 /// What one object is, and what operations do to it.
 pub trait Model {
