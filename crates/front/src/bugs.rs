@@ -54,7 +54,7 @@ kvorum_base::bugs! {
 }
 
 kvorum_base::bugs! {
-    /// The bugs that only this crate's tests hunt.
+    /// The bugs that only staged scenes and this crate's tests find.
     OF_FRONT_ALONE:
     /// A later write of a client is sent while an earlier one to the same slot waits.
     WRITE_OVERTAKES = "write-overtakes",
@@ -66,4 +66,6 @@ kvorum_base::bugs! {
     SEAMS_IGNORED = "seams-ignored",
     /// EXEC leaves out the versions of what was watched.
     WATCH_FORGOTTEN = "watch-forgotten",
+    /// The invalidation of a client's own write does not wait for the reply.
+    OWN_WRITE_TOLD_EARLY = "own-write-told-early",
 }

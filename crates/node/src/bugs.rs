@@ -75,4 +75,6 @@ kvorum_base::bugs! {
     ROUND_AGES_BY_TICKS = "round-ages-by-ticks",
     /// A local read passes the lock on its key.
     LOCAL_READ_PASSES_LOCK = "local-read-passes-lock",
+    /// A restarted node takes its primaries back before it has built its search indexes.
+    LEADS_WITHOUT_INDEXES = "leads-without-indexes",
 }

@@ -213,7 +213,9 @@ impl Clients {
                     || self.tracked.table.has(key, conn)
             });
             for key in tracked.map(Name::from) {
-                tracker.writing.insert(key.clone(), seq);
+                if !config.planted.has(bugs::OWN_WRITE_TOLD_EARLY) {
+                    tracker.writing.insert(key.clone(), seq);
+                }
                 request.written.insert(key);
             }
         }

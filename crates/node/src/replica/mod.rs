@@ -142,7 +142,9 @@ impl Replica {
 
     /// Whether this replica should not lead yet, since its searches would have to scan.
     pub(crate) fn awaits_indexes(&self, env: &Env) -> bool {
-        env.now_tick * env.config.tick_ms < INDEX_WAIT_MS_MAX && self.lacks_indexes()
+        env.now_tick * env.config.tick_ms < INDEX_WAIT_MS_MAX
+            && self.lacks_indexes()
+            && !env.config.planted.has(bugs::LEADS_WITHOUT_INDEXES)
     }
 
     pub(crate) fn lacks_indexes(&self) -> bool {

@@ -54,6 +54,8 @@ pub struct Connection {
     to_client: Cell<Time>,
     bytes: RefCell<Vec<u8>>,
     replies: RefCell<Vec<Reply>>,
+    /// The version of RESP in which it reads replies.
+    pub(super) version: Cell<u8>,
     waiting: RefCell<Option<Waiting>>,
     /// Who reads, if it is not a client that waits for replies.
     listener: Option<Listener>,
@@ -88,6 +90,7 @@ impl Connection {
             to_client: Cell::new(Time(0)),
             bytes: RefCell::default(),
             replies: RefCell::default(),
+            version: Cell::new(2),
             waiting: RefCell::default(),
             listener,
             is_broken: Cell::new(false),
@@ -164,7 +167,7 @@ impl Connection {
 
     fn read(&self) {
         let mut bytes = self.bytes.borrow_mut();
-        while let Some((reply, taken)) = Reply::parse(&bytes) {
+        while let Some((reply, taken)) = Reply::parse_version(&bytes, self.version.get()) {
             bytes.drain(..taken);
             self.replies.borrow_mut().push(reply);
             let mut waiting = self.waiting.borrow_mut();

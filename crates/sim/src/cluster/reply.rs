@@ -29,6 +29,18 @@ impl Reply {
         Self::parse_version(bytes, 2)
     }
 
+    /// Its texts and numbers, separated by spaces. A null is `nil`.
+    #[must_use]
+    pub fn words(&self) -> String {
+        match self {
+            Self::Simple(text) | Self::Error(text) => text.clone(),
+            Self::Int(number) => number.to_string(),
+            Self::Bulk(None) => "nil".to_owned(),
+            Self::Bulk(Some(bytes)) => String::from_utf8_lossy(bytes).into_owned(),
+            Self::Array(parts) => Vec::from_iter(parts.iter().map(Self::words)).join(" "),
+        }
+    }
+
     /// Reads a reply of this version of RESP. Maps and pushes become arrays.
     pub(super) fn parse_version(bytes: &[u8], version: u8) -> Option<(Self, usize)> {
         let end = bytes.windows(2).position(|pair| pair == b"\r\n")?;

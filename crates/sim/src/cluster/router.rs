@@ -105,10 +105,14 @@ impl RouterHost {
         let life = state.lives;
         let options = &cluster.options;
         let seeds = (0..options.nodes).map(|node| addresses_of(node_id(node)).client.to_string());
+        let has_secret = match options.is_ring && options.routers > 1 {
+            true => self.index == 0,
+            false => state.prng.chance(1, 2),
+        };
         let router = RouterCore::new(Config {
             seeds: seeds.collect(),
             // Without the secret its links are answered in order, like those of the first release.
-            links: if state.prng.chance(1, 2) {
+            links: if has_secret {
                 LINK_KEYS
             } else {
                 LinkKeys::default()

@@ -1,4 +1,4 @@
-//! A cluster of 24 nodes without faults of its own, in which tests count what the nodes send to each other.
+//! A cluster without faults of its own, in which tests check exact answers and count messages between nodes.
 //!
 //! The nodes form a ring. Shard *n* is led by node *n*, and has replicas on the next two. The shard manager
 //! lives on the first three nodes.
@@ -15,14 +15,14 @@ use kvorum_node::format::manager::Answer;
 use kvorum_node::format::peer::{self, PeerMessage};
 
 use super::Cluster;
-use super::client::Connection;
+use super::client::{Connection, encode};
 use super::host::Host;
 use super::options::{Options, node_id};
 use super::reply::Reply;
 use super::workload::request;
 use crate::world::{Time, ms};
 
-/// The number of nodes, and of shards.
+/// The number of nodes, and of shards, in [`Options::about_scale`].
 pub const NODES: u64 = 24;
 
 /// How long a client waits for replies.
@@ -45,7 +45,15 @@ pub struct Ring {
     sent: Rc<RefCell<Vec<Sent>>>,
 }
 
-/// A connection of a one-Redis client.
+/// Where a client connects. Nodes count from 1, and routers from 0.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Port {
+    Redis(u64),
+    Cluster(u64),
+    Router(usize),
+}
+
+/// A client's connection.
 pub struct Session(Rc<Connection>);
 
 impl Options {
@@ -65,6 +73,18 @@ impl Options {
             ..self.about_drills(&[])
         }
     }
+
+    /// The same seed as a [`Ring`] of three nodes, with two routers. Only the first router has the secret.
+    #[must_use]
+    pub fn about_ports(self) -> Self {
+        Self {
+            nodes: 3,
+            shards: 3,
+            routers: 2,
+            orders_by_key: false,
+            ..self.about_scale()
+        }
+    }
 }
 
 impl Ring {
@@ -72,7 +92,7 @@ impl Ring {
     ///
     /// # Panics
     /// If a checker fails.
-    pub fn run(options: Options, test: impl AsyncFnOnce(&Self) + 'static) {
+    pub fn run<T>(options: Options, test: impl AsyncFnOnce(&Self) -> T) -> T {
         let ring = Self {
             cluster: Cluster::new(options, false),
             sent: Rc::default(),
@@ -97,9 +117,10 @@ impl Ring {
                 .iter()
                 .for_each(|router| router.start());
             ring.sent_within(6_000).await;
-            test(&ring).await;
+            let result = test(&ring).await;
             assert_eq!(ring.cluster.failure(), None);
-        });
+            result
+        })
     }
 
     /// The machine of a node.
@@ -119,30 +140,41 @@ impl Ring {
         self.sent.take()
     }
 
-    /// Connects to a node.
-    ///
-    /// # Panics
-    /// If it is down.
+    /// Connects to a node's one-Redis port.
     #[must_use]
     pub fn connect(&self, node: u64) -> Session {
-        Session(
-            self.host(node)
-                .connect(PortMode::Redis, None)
-                .expect("a node that runs"),
-        )
+        self.connect_at(Port::Redis(node))
     }
 
-    /// Connects to the router.
-    ///
-    /// # Panics
-    /// If it is down.
+    /// Connects to the first router.
     #[must_use]
     pub fn connect_router(&self) -> Session {
-        Session(
-            self.cluster.routers()[0]
-                .connect(None)
-                .expect("a router that runs"),
-        )
+        self.connect_at(Port::Router(0))
+    }
+
+    /// Connects to any port.
+    ///
+    /// # Panics
+    /// If its process is down.
+    #[must_use]
+    pub fn connect_at(&self, port: Port) -> Session {
+        let connection = match port {
+            Port::Redis(node) => self.host(node).connect(PortMode::Redis, None),
+            Port::Cluster(node) => self.host(node).connect(PortMode::Primary, None),
+            Port::Router(index) => self.cluster.routers()[index].connect(None),
+        };
+        Session(connection.expect("a process that runs"))
+    }
+
+    /// The one-Redis ports of all routers, and then of all nodes.
+    #[must_use]
+    pub fn ports(&self) -> Vec<Port> {
+        let options = &self.cluster.options;
+        let nodes = (1..=options.nodes as u64).map(Port::Redis);
+        (0..options.routers)
+            .map(Port::Router)
+            .chain(nodes)
+            .collect()
     }
 
     /// Gives the shard manager a command. Returns whether it has replied.
@@ -163,6 +195,26 @@ impl Session {
         self.0
             .exchange(&Vec::from_iter(requests), ms(PATIENCE_MS))
             .await
+    }
+
+    /// Runs one command, and returns the [words](Reply::words) of all that has arrived by then.
+    pub async fn say(&self, line: &str) -> String {
+        Reply::Array(self.ask(&[line]).await).words()
+    }
+
+    /// Switches to RESP3.
+    pub async fn use_resp3(&self) {
+        self.0.version.set(3);
+        assert!(self.say("HELLO 3").await.contains("proto 3"));
+    }
+
+    /// Sends a pipeline of commands, and waits for nothing.
+    pub fn tell(&self, lines: &[&str]) {
+        let mut bytes = Vec::new();
+        for line in lines {
+            encode(&request(&Vec::from_iter(line.split(' '))), &mut bytes);
+        }
+        self.send(&bytes);
     }
 
     /// Sends bytes, and waits for nothing.

@@ -1,6 +1,7 @@
 //! One binary for all tests of the judge: its own parts, and the labs' scenarios.
 
 mod distance;
+mod indexes;
 mod lab_2a;
 mod lab_2b;
 mod lab_2c;
@@ -12,8 +13,11 @@ mod lab_5;
 mod linearizable;
 mod move_crashes;
 mod net;
+mod one_view;
 mod scale;
 mod simulation;
+mod tracking;
+mod tracking_scenes;
 
 /// The system's allocator takes an eighth of a scenario's time.
 #[global_allocator]

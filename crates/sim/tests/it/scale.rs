@@ -51,15 +51,7 @@ async fn publish(ring: &Ring, publisher: &Session, line: &str) -> (Reply, Vec<u6
 
 /// Each reply or message as its words.
 fn texts(replies: &[Reply]) -> Vec<String> {
-    let text = |reply: &Reply| match reply {
-        Reply::Simple(text) | Reply::Error(text) => text.clone(),
-        Reply::Int(number) => number.to_string(),
-        Reply::Bulk(bytes) => {
-            String::from_utf8_lossy(bytes.as_deref().unwrap_or_default()).into_owned()
-        }
-        Reply::Array(parts) => texts(parts).join(" "),
-    };
-    replies.iter().map(text).collect()
+    replies.iter().map(Reply::words).collect()
 }
 
 #[test]

@@ -1,4 +1,9 @@
 //! CLIENT TRACKING at all ports, and the caches of client libraries through a failover and a move.
+//!
+//! On a stalled machine an invalidation may also come early. So the simulator tests the exact order.
+
+#[path = "../../../../sim/tests/it/tracking_scenes.rs"]
+mod scenes;
 
 use std::process::Command;
 
@@ -10,39 +15,6 @@ use crate::support::process::{TempDir, free_port, wait_for};
 use crate::support::resp::{Client, Reply, ok, request};
 use crate::topology::bundles::bring_together;
 use crate::topology::moves::{orders, wait_until_settled};
-
-/// In each scene a tracking client sends the lines with `>`, and another client those with `!`. The other
-/// lines are all that the tracking client gets. A later invalidation shows that no earlier one is on its way,
-/// since all keys have one slot. `@` makes them those of this run alone.
-const SCENES: &[&str] = &[
-    "> CLIENT TRACKING on; GET @a; HGET @h f; GET @z | OK | nil | nil | nil
-     ! SET @a 1 | invalidate @a | ! SET @a 2; SET @other 1; HSET @h f v | invalidate @h
-     ! DEL @z; SET @z 1 | invalidate @z",
-    "> CLIENT TRACKING on; GET @a | OK | nil | > SET @a 1 | OK | invalidate @a
-     > GET @a; GET @z | 1 | nil | ! SET @z 1 | invalidate @z
-     > INCR @a; GET @a | 2 | invalidate @a | 2",
-    "> CLIENT TRACKING on NOLOOP; MGET @a @z | OK | nil nil | > SET @a 1; INCR @a | OK | 2
-     ! SET @z 1 | invalidate @z",
-    "> CLIENT TRACKING on OPTIN; GET @a; CLIENT CACHING yes; MULTI; PTTL @b; GET @c; EXEC; GET @d
-     OK | nil | OK | OK | QUEUED | QUEUED | -2 nil | nil
-     ! MSET @a 1 @d 1 @b 1 @c 1 | invalidate @b | invalidate @c",
-    "> CLIENT TRACKING on OPTOUT; CLIENT CACHING no; GET @a; GET @z | OK | OK | nil | nil
-     ! MSET @a 1 @z 1 | invalidate @z",
-    "> CLIENT TRACKING on BCAST PREFIX @p | OK | ! MSET @p2 1 @q 1 @p1 1 | invalidate @p1 @p2
-     > DEL @p1 | 1 | invalidate @p1 | ! SET @p3 1 PX 300 | invalidate @p3 | invalidate @p3",
-    "> CLIENT TRACKING on BCAST NOLOOP PREFIX @; SET @a 1 | OK | OK | ! SET @z 1 | invalidate @z",
-    "> CLIENT TRACKING on; EVAL_RO return(redis.call('GET',KEYS[1])) 1 @a | OK | nil
-     ! EVAL redis.call('SET',ARGV[1],1) 1 @other @a | invalidate @a",
-    "> CLIENT TRACKING on; GET @a; CLIENT TRACKING off | OK | nil | OK | ! SET @a 1 | > GET @a | 1",
-    "> CLIENT TRACKING on; GET @a | OK | nil | ! FLUSHALL | invalidate nil",
-];
-
-/// Scenes that go otherwise in Redis.
-const OF_KVORUM: &[&str] = &["> AUTH few secret; CLIENT TRACKING on BCAST | OK | OK
-     ! SET @closed 1; SET @open 1 | invalidate @open"];
-
-const OVER_SHARDS: &str = "> CLIENT TRACKING on; MGET {a}@ {c}@ | OK | nil nil
-    ! MSET @ 1 {a}@ 1 | invalidate {a}@ | ! RENAME @ {c}@ | invalidate {c}@";
 
 const OPTIONS: &str = "TRACKING on PREFIX a; TRACKING on BCAST OPTIN; TRACKING on OPTIN OPTOUT;
     TRACKING on REDIRECT 99999999; TRACKING on REDIRECT x; TRACKING on BCAST PREFIX ab PREFIX a;
@@ -59,18 +31,9 @@ pub(crate) fn shown(reply: Reply) -> String {
     }
 }
 
-/// `None` if a feed has broken, the client was sent elsewhere, or an invalidation has stopped waiting for a
-/// late reply. A stalled machine causes all three.
-fn play(scene: &str, [port, other]: [u16; 2]) -> Option<()> {
-    let (mut client, mut other) = (
-        Client::connect(port).unwrap(),
-        Client::connect(other).unwrap(),
-    );
+fn play(scene: &str, port: u16) {
+    let [mut client, mut other] = [port; 2].map(|port| Client::connect(port).unwrap());
     say(&mut client, "HELLO 3");
-    // Only a broken feed or a flush makes this client hear anything.
-    let mut witness = Client::connect(port).unwrap();
-    say(&mut witness, "HELLO 3");
-    say(&mut witness, "CLIENT TRACKING on BCAST PREFIX unused:");
     let own = format!("{{b}}{}:", shown(say(&mut other, "CLIENT ID")));
     for line in scene.replace('@', &own).split(['|', '\n']).map(str::trim) {
         if let Some(commands) = line.strip_prefix("> ") {
@@ -83,47 +46,31 @@ fn play(scene: &str, [port, other]: [u16; 2]) -> Option<()> {
                 assert!(!matches!(say(&mut other, line), Reply::Error(_)), "{line}");
             });
         } else {
-            let got = shown(
-                client
-                    .reply()
-                    .unwrap_or_else(|_| panic!("no {line} at {port} in {scene}")),
+            assert_eq!(
+                client.reply().map(shown).ok().as_deref(),
+                Some(line),
+                "{scene}"
             );
-            let is_ahead = got.starts_with("invalidate")
-                && !line.starts_with("invalidate")
-                && (scene.replace('@', &own)).contains(&format!("{line} | {got}"));
-            if got != line
-                && (got.starts_with("MOVED")
-                    || is_ahead
-                    || got.starts_with("invalidate") && witness.reply().is_ok())
-            {
-                return None;
-            }
-            assert_eq!(got, line, "at {port} in {scene}");
         }
     }
-    Some(())
 }
 
 #[test]
-fn clients_hear_of_changes_at_nodes_routers_and_cluster_ports() {
+fn a_change_invalidates_a_read_at_every_port() {
     let dir = TempDir::new();
-    let (nodes, _routers, ports) = cluster(&dir);
-    assert_eq!(
-        say(
-            &mut Client::connect(ports[2]).unwrap(),
-            "ACL SETUSER few on >secret +@all ~*open"
-        ),
-        ok()
-    );
-    for scene in SCENES.iter().chain(OF_KVORUM) {
-        wait_for(scene, || {
-            play(scene, [nodes[primary(&nodes)].port, ports[0]])
-        });
-    }
-    for scene in SCENES.iter().chain(OF_KVORUM).chain([&OVER_SHARDS]) {
-        for port in &ports {
-            wait_for(scene, || play(scene, [*port, ports[3]]));
+    let (_nodes, _routers, ports) = cluster(&dir);
+    let mut other = Client::connect(ports[3]).unwrap();
+    for port in ports {
+        let (mut client, key) = (tracking_client(port), format!("key{port}"));
+        let invalidation = format!("invalidate {key}");
+        // A broken feed may invalidate the key ahead of the reply as well.
+        let mut reply = shown(say(&mut client, &format!("GET {key}")));
+        while reply == invalidation {
+            reply = shown(client.reply().unwrap());
         }
+        assert_eq!(reply, "nil");
+        assert_eq!(say(&mut other, &format!("SET {key} 1")), ok());
+        assert_eq!(shown(client.reply().unwrap()), invalidation);
     }
 }
 
@@ -133,8 +80,8 @@ fn redis_plays_the_scenes_and_takes_the_options_alike() {
     let (dir, port) = (TempDir::new(), free_port(1));
     let _redis = start_redis(&dir, port, &[]);
     wait_for("Redis", || Client::connect(port).ok());
-    for scene in SCENES.iter().chain([&OVER_SHARDS]) {
-        assert_eq!(play(scene, [port; 2]), Some(()));
+    for scene in scenes::SCENES.iter().chain([&scenes::OVER_SHARDS]) {
+        play(scene, port);
     }
     let (_nodes, _routers, ports) = cluster(&dir);
     let [ours, theirs] = [ports[2], port].map(|port| {
@@ -162,11 +109,13 @@ fn a_subscriber_of_version_2_gets_redirected_invalidations() {
             ok()
         );
         assert_eq!(shown(say(&mut reader, "CLIENT GETREDIR")), id);
-        wait_for("the key's name", || {
-            say(&mut reader, "GET key");
-            say(&mut writer, "INCR key");
-            (shown(listener.reply().unwrap()) == "message __redis__:invalidate key").then_some(())
-        });
+        let key = format!("key{port}");
+        say(&mut reader, &format!("GET {key}"));
+        say(&mut writer, &format!("INCR {key}"));
+        assert_eq!(
+            shown(listener.reply().unwrap()),
+            format!("message __redis__:invalidate {key}")
+        );
         drop(listener);
         wait_for("the flag", || {
             shown(say(&mut reader, "CLIENT TRACKINGINFO"))
@@ -248,40 +197,6 @@ fn bundles_moves_failovers_and_restarts_invalidate_keys_by_name() {
                 "{event}"
             );
         }
-    }
-}
-
-#[test]
-fn a_woken_client_gets_its_reply_before_the_invalidation_of_its_own_write() {
-    let dir = TempDir::new();
-    let (_nodes, _routers, ports) = cluster(&dir);
-    let (mut other, mut numbers) = (Client::connect(ports[3]).unwrap(), 0..);
-    for (port, source) in ports
-        .iter()
-        .flat_map(|port| [(*port, "{a}from"), (*port, "{b}from")])
-    {
-        let mut is_in_order = || {
-            let (mut client, target) = (
-                tracking_client(port),
-                format!("{{a}}{}", numbers.next().unwrap()),
-            );
-            say(&mut client, &format!("LLEN {target}"));
-            client
-                .send(&["BLMOVE", source, &target, "LEFT", "LEFT", "0"])
-                .unwrap();
-            wait_for("the wait", || {
-                shown(say(&mut other, "CLIENT LIST"))
-                    .contains("flags=b")
-                    .then_some(())
-            });
-            say(&mut other, &format!("LPUSH {source} job"));
-            [(); 2].map(|()| shown(client.reply().unwrap()))
-                == ["job", &format!("invalidate {target}")]
-        };
-        // On a stalled machine the invalidation does not wait.
-        wait_for("three in a row", || {
-            (0..3).all(|_| is_in_order()).then_some(())
-        });
     }
 }
 

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::routers::Router;
 use crate::import::connect;
-use crate::support::nodes::{Node, cluster_of, primary_among, wait_for_newest_level};
+use crate::support::nodes::{Node, cluster_of, wait_for_newest_level};
 use crate::support::process::{TempDir, resident_bytes, wait_for};
 use crate::support::resp::{Client, Reply};
 
@@ -286,24 +286,4 @@ fn a_cursor_fetches_each_key_once_while_keys_come_and_go() {
         }
         assert!(found == wanted, "{steps}: {} rows", found.len());
     }
-}
-
-#[test]
-#[ignore = "takes long"]
-fn a_restarted_node_leads_again_once_its_index_is_built() {
-    let dir = TempDir::new();
-    let mut nodes = cluster_of(&dir, 3, 2, |_| Vec::new(), &[]);
-    wait_for_newest_level(&nodes);
-    let client = &mut Client::connect(nodes[1].redis_port()).unwrap();
-    fill(nodes[1].redis_port(), 0..20_000).unwrap();
-    say(client, "FT.CREATE shop SCHEMA words TEXT");
-    // A chance election may still choose the node early.
-    assert!((0..3).any(|_| {
-        built_index(&nodes[1]);
-        nodes[0].kill();
-        primary_among(&nodes, |at| at != 0);
-        nodes[0].restart();
-        wait_for("the preferred primary", || nodes[0].leads().then_some(()));
-        say(client, "FT.INFO shop").contains("indexing 0")
-    }));
 }

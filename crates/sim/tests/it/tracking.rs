@@ -1,0 +1,140 @@
+//! The exact order of replies and invalidations at every port. No machine stalls in virtual time.
+
+use std::collections::VecDeque;
+
+use kvorum_base::Planted;
+use kvorum_sim::cluster::options::Options;
+use kvorum_sim::cluster::reply::Reply;
+use kvorum_sim::cluster::scale::{Port, Ring, Session};
+use kvorum_sim::{bugs, on_seeds};
+
+use crate::tracking_scenes::{OVER_SHARDS, SCENES};
+
+/// Scenes that go otherwise in Redis.
+const OF_KVORUM: &[&str] = &["> AUTH few secret; CLIENT TRACKING on BCAST | OK | OK
+     ! SET @closed 1; SET @open 1 | invalidate @open"];
+
+/// A client of RESP3, and the replies and invalidations that it has yet to read.
+struct Reader {
+    session: Session,
+    unread: VecDeque<Reply>,
+}
+
+impl Reader {
+    async fn at(ring: &Ring, port: Port) -> Self {
+        let session = ring.connect_at(port);
+        session.use_resp3().await;
+        Self {
+            session,
+            unread: VecDeque::new(),
+        }
+    }
+
+    async fn next(&mut self, ring: &Ring) -> String {
+        for _ in 0..3_000 {
+            self.unread.extend(self.session.received().await);
+            match self.unread.pop_front() {
+                Some(reply) => return reply.words(),
+                None => drop(ring.sent_within(1).await),
+            }
+        }
+        "silence".to_owned()
+    }
+}
+
+/// `Err` is the first thing that the tracking client gets against the scene.
+async fn play(ring: &Ring, scene: &str, port: Port, other: Port) -> Result<(), String> {
+    let (mut reader, other) = (Reader::at(ring, port).await, ring.connect_at(other));
+    let own = format!("{{b}}{}:", other.say("CLIENT ID").await);
+    for line in scene.replace('@', &own).split(['|', '\n']).map(str::trim) {
+        if let Some(commands) = line.strip_prefix("> ") {
+            reader.session.tell(&Vec::from_iter(commands.split("; ")));
+        } else if let Some(commands) = line.strip_prefix("! ") {
+            for command in commands.split("; ") {
+                let replies = other.ask(&[command]).await;
+                assert!(
+                    !matches!(replies[..], [] | [Reply::Error(_)]),
+                    "{command}: {replies:?}"
+                );
+            }
+        } else {
+            let got = reader.next(ring).await;
+            if got != line {
+                return Err(format!("{got} instead of {line} at {port:?} in {scene}"));
+            }
+        }
+    }
+    reader.session.close();
+    Ok(())
+}
+
+fn play_all(options: Options) -> Result<(), String> {
+    Ring::run(options, async |ring| {
+        let user = "ACL SETUSER few on >secret +@all ~*open";
+        assert_eq!(ring.connect(1).say(user).await, "OK");
+        ring.sent_within(1_000).await;
+        // Node 1 leads the shard of `{b}`.
+        for scene in SCENES.iter().chain(OF_KVORUM) {
+            play(ring, scene, Port::Cluster(1), Port::Router(0)).await?;
+        }
+        for scene in SCENES.iter().chain(OF_KVORUM).chain([&OVER_SHARDS]) {
+            for port in ring.ports() {
+                play(ring, scene, port, Port::Redis(2)).await?;
+            }
+        }
+        Ok(())
+    })
+}
+
+/// The ports and sources at which a client that is woken in BLMOVE gets the invalidation first.
+fn early_invalidations(options: Options) -> Vec<(Port, &'static str)> {
+    Ring::run(options, async |ring| {
+        let (other, mut early) = (ring.connect(2), Vec::new());
+        let sources = |port| [(port, "{a}from"), (port, "{b}from")];
+        for (number, (port, source)) in ring.ports().into_iter().flat_map(sources).enumerate() {
+            let (mut reader, target) = (Reader::at(ring, port).await, format!("{{a}}{number}"));
+            assert_eq!(reader.session.say("CLIENT TRACKING on").await, "OK");
+            ring.sent_within(100).await;
+            assert_eq!(reader.session.say(&format!("LLEN {target}")).await, "0");
+            reader
+                .session
+                .tell(&[&format!("BLMOVE {source} {target} LEFT LEFT 0")]);
+            ring.sent_within(100).await;
+            assert_eq!(other.say(&format!("LPUSH {source} job")).await, "1");
+            let mut got = [reader.next(ring).await, reader.next(ring).await];
+            if got[0] != "job" {
+                early.push((port, source));
+                got.reverse();
+            }
+            assert_eq!(got, ["job", &format!("invalidate {target}")], "{port:?}");
+            reader.session.close();
+        }
+        early
+    })
+}
+
+fn options(seed: u64) -> Options {
+    Options::draw(seed).about_ports()
+}
+
+fn with_early_invalidations() -> Options {
+    Options {
+        planted: Planted::with(bugs::OWN_WRITE_TOLD_EARLY),
+        ..options(0)
+    }
+}
+
+#[test]
+fn clients_hear_of_changes_at_nodes_routers_and_cluster_ports() {
+    on_seeds(10, |seed| assert_eq!(play_all(options(seed)), Ok(())));
+    let wrong = play_all(with_early_invalidations()).expect_err("the planted bug");
+    assert!(wrong.starts_with("invalidate"), "{wrong}");
+}
+
+#[test]
+fn a_woken_client_gets_its_reply_before_the_invalidation_of_its_own_write() {
+    on_seeds(10, |seed| {
+        assert_eq!(early_invalidations(options(seed)), [])
+    });
+    assert_ne!(early_invalidations(with_early_invalidations()), []);
+}
