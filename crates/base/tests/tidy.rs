@@ -53,6 +53,7 @@ const HOUSE: &[(&str, &[&str])] = &[
         "kvorum-mapreduce",
         &["base", "resp", "secret", "tls", "objects", "client"],
     ),
+    ("kvorum-features", &[]),
     ("kvorum-history", &[]),
     (
         "kvorum-sim",
@@ -76,6 +77,7 @@ const HOUSE: &[(&str, &[&str])] = &[
             "rdb",
             "client",
             "transfer",
+            "features",
         ],
     ),
 ];
@@ -240,6 +242,37 @@ fn crates_import_what_the_house_allows() {
         }
     }
     report("the crate graph", &failures);
+}
+
+/// Each dependency of the packages that these arguments select, with its features.
+fn resolved(arguments: &[&str]) -> BTreeSet<String> {
+    let output = Command::new(env!("CARGO"))
+        .args(["tree", "--offline", "--prefix=none", "--format={p} {f}"])
+        .args(arguments)
+        .current_dir(root())
+        .output()
+        .expect("cargo tree");
+    assert!(output.status.success(), "{output:?}");
+    let text = String::from_utf8_lossy(&output.stdout);
+    text.lines().map(|line| line.replace(" (*)", "")).collect()
+}
+
+#[test]
+#[ignore = "takes long"]
+fn each_package_shares_the_builds_of_the_workspace() {
+    let (all, mut failures) = (resolved(&["--workspace"]), Vec::new());
+    let tests = HOUSE.iter().map(|(name, _)| ["--package", name]);
+    for arguments in tests.chain([["--edges", "no-dev"]]) {
+        for own in resolved(&arguments).difference(&all) {
+            let name = own.split_inclusive(' ').take(2).collect::<String>();
+            let wanted = Vec::from_iter(all.iter().filter(|line| line.starts_with(&name)));
+            failures.push(format!("{arguments:?} has {own}, not {wanted:?}"));
+        }
+    }
+    report(
+        "features that crates/features/Cargo.toml must list",
+        &failures,
+    );
 }
 
 #[test]
@@ -552,6 +585,10 @@ fn guests_are_on_the_list() {
     let style = fs::read_to_string(root().join("STYLE.md")).expect("STYLE.md");
     let mut failures = BTreeSet::new();
     for package in metadata()["packages"].as_array().expect("packages") {
+        // It names only crates that the others use anyway.
+        if package["name"] == "kvorum-features" {
+            continue;
+        }
         for dependency in package["dependencies"].as_array().expect("dependencies") {
             let name = dependency["name"].as_str().expect("a name");
             if !name.starts_with("kvorum-") && !style.contains(&format!("| `{name}` |")) {
