@@ -260,13 +260,21 @@ fn resolved(arguments: &[&str]) -> BTreeSet<String> {
 #[test]
 #[ignore = "takes long"]
 fn each_package_shares_the_builds_of_the_workspace() {
-    let (all, mut failures) = (resolved(&["--workspace"]), Vec::new());
-    let tests = HOUSE.iter().map(|(name, _)| ["--package", name]);
-    for arguments in tests.chain([["--edges", "no-dev"]]) {
-        for own in resolved(&arguments).difference(&all) {
-            let name = own.split_inclusive(' ').take(2).collect::<String>();
-            let wanted = Vec::from_iter(all.iter().filter(|line| line.starts_with(&name)));
-            failures.push(format!("{arguments:?} has {own}, not {wanted:?}"));
+    let mut failures = Vec::new();
+    // Build scripts and macros have features of their own, which could hide a difference of the others.
+    for edges in ["normal,build", "normal,no-proc-macro"] {
+        let with_tests = format!("--edges={edges},dev");
+        let all = resolved(&["--workspace", &with_tests]);
+        let tests = HOUSE
+            .iter()
+            .map(|(name, _)| [format!("--package={name}"), with_tests.clone()]);
+        for arguments in tests.chain([["--package=kvorum".to_owned(), format!("--edges={edges}")]])
+        {
+            for own in resolved(&arguments.each_ref().map(String::as_str)).difference(&all) {
+                let name = own.split_inclusive(' ').take(2).collect::<String>();
+                let wanted = Vec::from_iter(all.iter().filter(|line| line.starts_with(&name)));
+                failures.push(format!("{arguments:?} has {own}, not {wanted:?}"));
+            }
         }
     }
     report(
