@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use kvorum_base::Planted;
+use kvorum_base::{Bug, Planted};
 use kvorum_sim::cluster::options::Options;
 use kvorum_sim::cluster::reply::Reply;
 use kvorum_sim::cluster::scale::{Port, Ring, Session};
@@ -113,13 +113,17 @@ fn early_invalidations(options: Options) -> Vec<(Port, &'static str)> {
     })
 }
 
+/// Bytes take random times on each connection, so a feed may overtake a reply.
 fn options(seed: u64) -> Options {
-    Options::draw(seed).about_ports()
+    Options {
+        is_exact: false,
+        ..Options::draw(seed).about_ports()
+    }
 }
 
-fn with_early_invalidations() -> Options {
+fn with(bug: Bug) -> Options {
     Options {
-        planted: Planted::with(bugs::OWN_WRITE_TOLD_EARLY),
+        planted: Planted::with(bug),
         ..options(0)
     }
 }
@@ -127,8 +131,11 @@ fn with_early_invalidations() -> Options {
 #[test]
 fn clients_hear_of_changes_at_nodes_routers_and_cluster_ports() {
     on_seeds(10, |seed| assert_eq!(play_all(options(seed)), Ok(())));
-    let wrong = play_all(with_early_invalidations()).expect_err("the planted bug");
-    assert!(wrong.starts_with("invalidate"), "{wrong}");
+    let wrong = play_all(with(bugs::BORROWED_CHANGE_UNTOLD)).expect_err("the planted bug");
+    assert!(
+        wrong.starts_with("silence instead of invalidate"),
+        "{wrong}"
+    );
 }
 
 #[test]
@@ -136,5 +143,5 @@ fn a_woken_client_gets_its_reply_before_the_invalidation_of_its_own_write() {
     on_seeds(10, |seed| {
         assert_eq!(early_invalidations(options(seed)), [])
     });
-    assert_ne!(early_invalidations(with_early_invalidations()), []);
+    assert_ne!(early_invalidations(with(bugs::OWN_WRITE_TOLD_EARLY)), []);
 }
