@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 use kvorum_base::ConnId;
 use kvorum_base::Planted;
 
+use crate::setup::seeds;
 use crate::world::{KEYS, Reply, World};
 
 /// All tokens are as long as this.
@@ -562,7 +563,7 @@ pub(crate) fn storm(seed: u64, steps: u64, planted: Planted) -> Verdict {
 }
 
 fn storms_keep_every_promise() {
-    for seed in 1..=60 {
+    for seed in 1..=seeds(6, 60) {
         storm(seed, 6000, Planted::default()).unwrap_or_else(|text| panic!("seed {seed}: {text}"));
     }
 }

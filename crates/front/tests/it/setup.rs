@@ -81,3 +81,8 @@ impl Groups for OwnGroups<'_> {
         self.leads(slot_of(key)).then_some(supply.unwrap_or(0))
     }
 }
+
+/// How many seeds a slow random test runs: all with `KVORUM_TEST_THOROUGH`, and else a few.
+pub(crate) fn seeds(few: u64, all: u64) -> u64 {
+    std::env::var_os("KVORUM_TEST_THOROUGH").map_or(few, |_| all)
+}

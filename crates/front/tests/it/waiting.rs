@@ -10,6 +10,7 @@ use kvorum_front::Event;
 use kvorum_front::limits::STILL_TICKS;
 
 use crate::scenes::{ask, bulk, ok, run_until, words};
+use crate::setup::seeds;
 use crate::world::{KEYS, Reply, World};
 
 /// One who pushes or takes, one request after the other.
@@ -163,12 +164,16 @@ fn step(world: &mut World, worker: &mut Worker, pushes: bool, pushed: &mut u64, 
 
 fn each_element_comes_to_one_of_those_who_wait() {
     let (mut taken, mut nothing) = (0, 0);
-    for seed in 1..=60 {
+    let count = seeds(6, 60);
+    for seed in 1..=count {
         let told = storm(seed);
         taken += told.0;
         nothing += told.1;
     }
-    assert!(taken > 2000 && nothing > 300, "{taken} {nothing}");
+    assert!(
+        taken as u64 > 2000 * count / 60 && nothing as u64 > 300 * count / 60,
+        "{taken} {nothing}"
+    );
 }
 
 /// Whether somebody waits at a node, and the router has heard so.

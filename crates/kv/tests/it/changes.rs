@@ -11,7 +11,7 @@ use kvorum_resp::answer::Elements;
 
 use crate::documents::{PATH_WRITES, Tree, large_document};
 use crate::ranges;
-use crate::support::{Requests, collection_words, keyspace_at, request, run, view_and_load};
+use crate::support::{Requests, collection_words, keyspace_at, request, run, seeds, view_and_load};
 
 /// A source, and a standby that gets its batches.
 struct Journal {
@@ -161,8 +161,8 @@ impl Journal {
 }
 
 /// Runs random steps, with marks, moves, time and upkeep between them.
-fn follow(seeds: u64, marks: u64, mut step: impl FnMut(&mut Keyspace, &mut Prng)) {
-    for seed in 0..seeds {
+fn follow(count: u64, marks: u64, mut step: impl FnMut(&mut Keyspace, &mut Prng)) {
+    for seed in 0..seeds(1, count) {
         println!("seed {seed}");
         let (mut journal, prng) = (Journal::new(), &mut Prng::new(seed));
         for _ in 0..marks {

@@ -7,7 +7,7 @@ use kvorum_base::{Prng, SlotSet};
 use kvorum_kv::{Delta, Keyspace};
 use kvorum_resp::ArgsBuf;
 
-use crate::support::{keyspace_at, request, run, send, target, view_and_load};
+use crate::support::{keyspace_at, request, run, seeds, send, target, view_and_load};
 
 #[derive(Clone, Debug)]
 enum ModelCollection {
@@ -212,7 +212,7 @@ fn compare(keyspace: &mut Keyspace, twin: &Twin) {
 
 #[test]
 fn collections_are_their_twins() {
-    for seed in 0..10 {
+    for seed in 0..seeds(2, 10) {
         let mut prng = Prng::new(seed);
         let (mut keyspace, mut twin) = (keyspace_at(0), Twin::new());
         let mut views = Vec::new();

@@ -4,7 +4,9 @@ use kvorum_base::{Prng, UnixMillis};
 use kvorum_kv::{Keyspace, LEVEL_FIRST, Loader, View, apply, find, resolve};
 use kvorum_resp::{ArgsBuf, Replies};
 
-use crate::support::{Requests, SECRET, keyspace_at, keyspace_of_level, request, view_and_load};
+use crate::support::{
+    Requests, SECRET, keyspace_at, keyspace_of_level, request, seeds, view_and_load,
+};
 
 /// A replica: applies entries, and is otherwise left alone or disturbed.
 struct Replica {
@@ -72,7 +74,7 @@ fn encoded(request: &ArgsBuf) -> Option<Vec<u8>> {
 
 #[test]
 fn replicas_agree_whatever_they_do_besides() {
-    for seed in 0..6 {
+    for seed in 0..seeds(2, 6) {
         let mut prng = Prng::new(seed);
         let (mut disturbance, mut jobs) = (prng.fork(), Prng::new(1000 + seed));
         let mut requests = Requests::new(if seed % 2 == 0 { 40 } else { 3000 });

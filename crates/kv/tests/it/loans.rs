@@ -10,7 +10,7 @@ use kvorum_kv::{
 };
 use kvorum_resp::{ArgsBuf, Replies};
 
-use crate::support::{SECRET, keyspace_of_level, run, send, view_and_load};
+use crate::support::{SECRET, keyspace_of_level, run, seeds, send, view_and_load};
 
 pub(crate) const SINCE: LockedAt = (Term(1), Index(1));
 
@@ -243,7 +243,7 @@ pub(crate) fn draw_command(prng: &mut Prng) -> String {
 
 #[test]
 fn random_transactions_and_scripts_answer_as_in_one_keyspace() {
-    for seed in 0..20 {
+    for seed in 0..seeds(3, 20) {
         let (mut cluster, mut one) = (Cluster::new(seed, 1), keyspace_of_level(LEVEL_MAX, 1000));
         let prng = &mut Prng::new(seed);
         for clock in (1001..1200).map(UnixMillis) {

@@ -5,7 +5,7 @@ use kvorum_base::{Prng, SessionId, Slot, SlotSet, UnixMillis};
 use kvorum_kv::{Change, Delta, Frozen, Item, Keyspace, Run, ValueRef, find};
 use kvorum_resp::ArgsBuf;
 
-use crate::support::{Requests, keyspace_at, request, target, view_and_load};
+use crate::support::{Requests, keyspace_at, request, seeds, target, view_and_load};
 
 /// Takes a view of the slots, and stages what changed since the last one. Gives how many changes and
 /// the view.
@@ -101,7 +101,8 @@ fn run(source: &mut Keyspace, requests: &mut Requests, prng: &mut Prng, clock: &
 #[test]
 fn rounds_of_differences_end_in_the_same_slots() {
     let (mut rows, mut keys, mut gone) = (0, 0, 0);
-    for seed in 0..80 {
+    let count = seeds(10, 80);
+    for seed in 0..count {
         let mut prng = Prng::new(seed);
         let mut requests = Requests::new([30, 400, 4000][prng.index(3)]);
         let mut source = keyspace_at(0);
@@ -189,7 +190,7 @@ fn rounds_of_differences_end_in_the_same_slots() {
         assert!(same(&source, &target, &slots), "seed {seed}");
     }
     assert!(
-        keys > 1000 && rows > 100 && gone > 50,
+        keys > 1000 * count / 80 && rows > 100 * count / 80 && gone > 50 * count / 80,
         "{keys} keys, {rows} rows, {gone} gone"
     );
 }
@@ -281,7 +282,7 @@ fn what_a_round_looks_at_is_what_was_written() {
 fn one_change_that_is_lost_shows_in_the_hash() {
     let mut lost = [0; 7];
     for seed in 0..2000 {
-        if seed >= 150 && !lost.contains(&0) {
+        if seed >= seeds(0, 150) && !lost.contains(&0) {
             break;
         }
         let mut prng = Prng::new(seed);

@@ -7,7 +7,7 @@ use kvorum_resp::Replies;
 
 use crate::documents::{PATH_WRITES, large_document};
 use crate::loans::{Cluster, SINCE, draw_command, encoded, script, step, transaction};
-use crate::support::{keyspace_of_level, run, view_and_load};
+use crate::support::{keyspace_of_level, run, seeds, view_and_load};
 
 const TERMS: Terms = Terms {
     reach: Some(Reach::Cluster),
@@ -201,8 +201,8 @@ fn draw(prng: &mut Prng) -> String {
 }
 
 /// The first request whose reply differs from that of one keyspace.
-fn first_difference(restarts: u64, planted: Planted) -> Option<String> {
-    for seed in 0..12 {
+fn first_difference(count: u64, restarts: u64, planted: Planted) -> Option<String> {
+    for seed in 0..count {
         let (mut cluster, mut one) = (
             Cluster::new(seed, restarts),
             keyspace_of_level(LEVEL_MAX, 1000),
@@ -241,7 +241,7 @@ fn first_difference(restarts: u64, planted: Planted) -> Option<String> {
 
 #[test]
 fn random_requests_answer_as_in_one_keyspace() {
-    assert_eq!(first_difference(1, Planted::default()), None);
+    assert_eq!(first_difference(seeds(2, 12), 1, Planted::default()), None);
 }
 
 #[test]
@@ -410,7 +410,10 @@ fn each_planted_bug_is_noticed() {
         bugs::REMOTE_COMMAND_UNCHECKED,
         bugs::REMOTE_WRITE_UNSEEN,
     ] {
-        assert!(first_difference(0, Planted::with(bug)).is_some(), "{bug:?}");
+        assert!(
+            first_difference(12, 0, Planted::with(bug)).is_some(),
+            "{bug:?}"
+        );
     }
     for bug in [bugs::TRIAL_OUTLIVES_KEY, bugs::FIXED_CLOCK_REVIVES] {
         assert!(sees_expired(Planted::with(bug)), "{bug:?}");

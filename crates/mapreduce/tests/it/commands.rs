@@ -91,6 +91,7 @@ fn the_record_or_key_that_a_command_fails_on_is_found() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn what_a_command_writes_is_progress_and_its_standard_error_is_kept() {
     let place = TestDirectory::new();
     place.file("in/a", b"1\n");

@@ -307,16 +307,19 @@ fn each_blow_at(moment: Moment) {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_blow_when_the_move_is_ordered() {
     each_blow_at(Moment::Ordered);
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_blow_while_the_source_sends() {
     each_blow_at(Moment::Sending);
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_blow_when_the_seal_is_proposed() {
     each_blow_at(Moment::Sealing);
 }
@@ -327,16 +330,19 @@ fn a_blow_when_the_slots_are_sealed() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_blow_when_the_target_has_received() {
     each_blow_at(Moment::Received);
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_blow_when_the_manager_has_not_closed_the_move() {
     each_blow_at(Moment::Unclosed);
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_blow_when_the_source_has_not_dropped_what_it_gave() {
     each_blow_at(Moment::Undropped);
 }

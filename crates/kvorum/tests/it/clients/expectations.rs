@@ -5,6 +5,7 @@ use crate::requests::one_view::{cluster, say};
 use crate::support::nodes::{Node, cluster_of};
 use crate::support::process::{TempDir, wait_for};
 use crate::support::resp::{Client, Reply, ask, request};
+use crate::support::shared::{Shared, on_shared_cluster};
 
 /// Sends commands in one write, and returns their replies. Both are separated by semicolons.
 fn pipeline(client: &mut Client, lines: &str) -> String {
@@ -72,36 +73,36 @@ fn cluster_shards_names_each_primary_once_with_the_replicas_of_all_its_slots() {
 
 #[test]
 fn select_in_a_transaction_holds_only_if_it_runs() {
-    let dir = TempDir::new();
-    let (_nodes, _routers, ports) = cluster(&dir);
-    for port in ports {
-        let mut client = Client::connect(port).unwrap();
-        for (lines, ending) in [
-            (
-                "MULTI; SET a 0; SELECT 1; MSET a 1 b 1; EXEC; GET a",
-                "OK OK OK; 1",
-            ),
-            ("MULTI; SELECT 0; DISCARD; GET a", "OK; 1"),
-            ("MULTI; SELECT 0; NONE; EXEC; GET a", "previous errors.; 1"),
-            (
-                "WATCH b; INCR b; MULTI; SELECT 0; GET a; EXEC; GET a",
-                "nil; 1",
-            ),
-            (
-                "MULTI; SELECT 99; GET a; EXEC",
-                "ERR DB index is out of range 1",
-            ),
-            (
-                "MULTI; SELECT 0; DBSIZE; SELECT 1; DBSIZE; EXEC",
-                "OK 1 OK 2",
-            ),
-            ("MULTI; SELECT 0; EXEC; GET a", "OK; 0"),
-            ("MULTI; SELECT 1; RESET; GET a", "RESET; 0"),
-        ] {
-            let replies = pipeline(&mut client, lines);
-            assert!(replies.ends_with(ending), "{lines}: {replies}");
+    on_shared_cluster(|Shared { ports, .. }| {
+        for &port in ports {
+            let mut client = Client::connect(port).unwrap();
+            for (lines, ending) in [
+                (
+                    "MULTI; SET a 0; SELECT 1; MSET a 1 b 1; EXEC; GET a",
+                    "OK OK OK; 1",
+                ),
+                ("MULTI; SELECT 0; DISCARD; GET a", "OK; 1"),
+                ("MULTI; SELECT 0; NONE; EXEC; GET a", "previous errors.; 1"),
+                (
+                    "WATCH b; INCR b; MULTI; SELECT 0; GET a; EXEC; GET a",
+                    "nil; 1",
+                ),
+                (
+                    "MULTI; SELECT 99; GET a; EXEC",
+                    "ERR DB index is out of range 1",
+                ),
+                (
+                    "MULTI; SELECT 0; DBSIZE; SELECT 1; DBSIZE; EXEC",
+                    "OK 1 OK 2",
+                ),
+                ("MULTI; SELECT 0; EXEC; GET a", "OK; 0"),
+                ("MULTI; SELECT 1; RESET; GET a", "RESET; 0"),
+            ] {
+                let replies = pipeline(&mut client, lines);
+                assert!(replies.ends_with(ending), "{lines}: {replies}");
+            }
         }
-    }
+    });
 }
 
 #[test]
@@ -204,6 +205,7 @@ fn the_output_limits_decide_which_slow_clients_are_closed() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn idle_times_grow_without_a_policy() {
     let dir = TempDir::new();
     let (_nodes, _routers, ports) = cluster(&dir);

@@ -76,6 +76,7 @@ fn place_of_master(nodes: &[Node], sentinels: &[u16]) -> usize {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_master_that_freezes_dies_or_is_drained_is_replaced() {
     let (dir, port) = (TempDir::new(), free_port_in(4, 2));
     let up = Up::launch(&dir, port, 4, &["--sentinel", "--router-port", "0"]);

@@ -13,6 +13,7 @@ use crate::requests::one_view::{cluster, say};
 use crate::support::nodes::{Node, cluster_of, primary, wait_for_newest_level};
 use crate::support::process::{TempDir, free_port, wait_for};
 use crate::support::resp::{Client, Reply, ok, request};
+use crate::support::shared::{Shared, on_shared_cluster};
 use crate::topology::bundles::bring_together;
 use crate::topology::moves::{orders, wait_until_settled};
 
@@ -57,21 +58,21 @@ fn play(scene: &str, port: u16) {
 
 #[test]
 fn a_change_invalidates_a_read_at_every_port() {
-    let dir = TempDir::new();
-    let (_nodes, _routers, ports) = cluster(&dir);
-    let mut other = Client::connect(ports[3]).unwrap();
-    for port in ports {
-        let (mut client, key) = (tracking_client(port), format!("key{port}"));
-        let invalidation = format!("invalidate {key}");
-        // A broken feed may invalidate the key ahead of the reply as well.
-        let mut reply = shown(say(&mut client, &format!("GET {key}")));
-        while reply == invalidation {
-            reply = shown(client.reply().unwrap());
+    on_shared_cluster(|Shared { ports, .. }| {
+        let mut other = Client::connect(ports[3]).unwrap();
+        for &port in ports {
+            let (mut client, key) = (tracking_client(port), format!("key{port}"));
+            let invalidation = format!("invalidate {key}");
+            // A broken feed may invalidate the key ahead of the reply as well.
+            let mut reply = shown(say(&mut client, &format!("GET {key}")));
+            while reply == invalidation {
+                reply = shown(client.reply().unwrap());
+            }
+            assert_eq!(reply, "nil");
+            assert_eq!(say(&mut other, &format!("SET {key} 1")), ok());
+            assert_eq!(shown(client.reply().unwrap()), invalidation);
         }
-        assert_eq!(reply, "nil");
-        assert_eq!(say(&mut other, &format!("SET {key} 1")), ok());
-        assert_eq!(shown(client.reply().unwrap()), invalidation);
-    }
+    });
 }
 
 #[test]
@@ -97,32 +98,32 @@ fn redis_plays_the_scenes_and_takes_the_options_alike() {
 
 #[test]
 fn a_subscriber_of_version_2_gets_redirected_invalidations() {
-    let dir = TempDir::new();
-    let (_nodes, _routers, ports) = cluster(&dir);
-    for port in ports {
-        let [mut listener, mut reader, mut writer] =
-            [port; 3].map(|port| Client::connect(port).unwrap());
-        let id = shown(say(&mut listener, "CLIENT ID"));
-        say(&mut listener, "SUBSCRIBE __redis__:invalidate");
-        assert_eq!(
-            say(&mut reader, &format!("CLIENT TRACKING on REDIRECT {id}")),
-            ok()
-        );
-        assert_eq!(shown(say(&mut reader, "CLIENT GETREDIR")), id);
-        let key = format!("key{port}");
-        say(&mut reader, &format!("GET {key}"));
-        say(&mut writer, &format!("INCR {key}"));
-        assert_eq!(
-            shown(listener.reply().unwrap()),
-            format!("message __redis__:invalidate {key}")
-        );
-        drop(listener);
-        wait_for("the flag", || {
-            shown(say(&mut reader, "CLIENT TRACKINGINFO"))
-                .contains("broken_redirect")
-                .then_some(())
-        });
-    }
+    on_shared_cluster(|Shared { ports, .. }| {
+        for &port in ports {
+            let [mut listener, mut reader, mut writer] =
+                [port; 3].map(|port| Client::connect(port).unwrap());
+            let id = shown(say(&mut listener, "CLIENT ID"));
+            say(&mut listener, "SUBSCRIBE __redis__:invalidate");
+            assert_eq!(
+                say(&mut reader, &format!("CLIENT TRACKING on REDIRECT {id}")),
+                ok()
+            );
+            assert_eq!(shown(say(&mut reader, "CLIENT GETREDIR")), id);
+            let key = format!("key{port}");
+            say(&mut reader, &format!("GET {key}"));
+            say(&mut writer, &format!("INCR {key}"));
+            assert_eq!(
+                shown(listener.reply().unwrap()),
+                format!("message __redis__:invalidate {key}")
+            );
+            drop(listener);
+            wait_for("the flag", || {
+                shown(say(&mut reader, "CLIENT TRACKINGINFO"))
+                    .contains("broken_redirect")
+                    .then_some(())
+            });
+        }
+    });
 }
 
 #[test]

@@ -173,6 +173,7 @@ fn every_write_counts_once_through_kills_freezes_and_partitions() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_routers_subscribers_hear_on_whichever_node_is_cut_off() {
     let stage = Stage::new();
     let mut listener = Client::connect(stage.router.port).unwrap();

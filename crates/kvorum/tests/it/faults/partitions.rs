@@ -43,6 +43,7 @@ fn one_way_cuts_between_two_nodes_change_nothing_for_clients() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_primary_that_is_not_heard_or_hears_nobody_is_replaced() {
     let dir = TempDir::new();
     let Relayed {

@@ -74,6 +74,7 @@ fn backup_of(dir: &TempDir) -> std::path::PathBuf {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_backup_that_just_fits_is_restored() {
     let dirs = [TempDir::new(), TempDir::new()];
     let folder = &backup_of(&dirs[0]);

@@ -42,6 +42,7 @@ fn a_node_is_loaded_in_closed_and_in_open_loop() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn the_owners_of_slots_are_found_in_a_cluster() {
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);

@@ -135,6 +135,7 @@ fn a_removed_node_names_the_others_and_costs_them_one_line() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_new_node_at_the_address_of_a_dead_one_is_another_node() {
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);

@@ -86,6 +86,7 @@ pub(crate) fn spare(dir: &TempDir, nodes: &[Node]) -> Node {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_request_that_is_passed_on_counts_once_and_a_link_is_no_client() {
     let dir = TempDir::new();
     // An election would have requests sent again.

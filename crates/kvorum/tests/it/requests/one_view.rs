@@ -10,6 +10,7 @@ use crate::support::nodes::{Node, cluster_of, wait_for_newest_level};
 use crate::support::process::{TempDir, wait_for};
 use crate::support::resp::Reply::{Integer, List};
 use crate::support::resp::{Client, Reply, bulk, ok};
+use crate::support::shared::{Shared, on_shared_cluster};
 
 /// Three nodes and two routers, of which one lacks the secret and was told of one node; their ports.
 pub(crate) fn cluster(dir: &TempDir) -> (Vec<Node>, [Router; 2], Vec<u16>) {
@@ -39,56 +40,57 @@ fn connected(port: u16, line: &str) -> Client {
 
 #[test]
 fn a_message_from_any_port_reaches_the_listeners_at_all_ports() {
-    let dir = TempDir::new();
-    let (_nodes, _routers, ports) = cluster(&dir);
-    let mut listeners = Vec::from_iter(ports.iter().map(|port| connected(*port, "SUBSCRIBE news")));
-    for port in &ports {
-        connected(*port, &format!("PUBLISH news {port}"));
-        for listener in &mut listeners {
-            let message = ["message", "news", &port.to_string()].map(bulk);
-            assert_eq!(listener.reply().unwrap(), List(message.into()));
+    on_shared_cluster(|Shared { ports, .. }| {
+        let mut listeners =
+            Vec::from_iter(ports.iter().map(|port| connected(*port, "SUBSCRIBE news")));
+        for port in ports {
+            connected(*port, &format!("PUBLISH news {port}"));
+            for listener in &mut listeners {
+                let message = ["message", "news", &port.to_string()].map(bulk);
+                assert_eq!(listener.reply().unwrap(), List(message.into()));
+            }
         }
-    }
+    });
 }
 
 #[test]
 fn any_port_lists_unblocks_and_kills_any_client() {
-    let dir = TempDir::new();
-    let (_nodes, _routers, ports) = cluster(&dir);
-    let mut ids = BTreeSet::new();
-    for (at, from) in ports
-        .iter()
-        .flat_map(|at| ports.iter().map(move |from| (*at, *from)))
-    {
-        let (mut client, mut operator) = (
-            connected(at, "CLIENT SETNAME worker"),
-            Client::connect(from).unwrap(),
-        );
-        let Integer(id) = say(&mut client, "CLIENT ID") else {
-            panic!("no id")
-        };
-        assert!(ids.insert(id) && id < 1 << 53, "{id}");
-        client.send(&["BLPOP", "nothing", "0"]).unwrap();
-        let list = wait_for("the blocked client", || {
-            Some(format!("{:?}", say(&mut operator, "CLIENT LIST")))
-                .filter(|list| list.contains("flags=b"))
-        });
-        assert_eq!(list.matches(&format!("id={id} ")).count(), 1, "{list}");
-        assert!(
-            list.contains("name=worker") && !list.contains("name=kvorum-"),
-            "{list}"
-        );
-        assert_eq!(
-            say(&mut operator, &format!("CLIENT UNBLOCK {id} ERROR")),
-            Integer(1)
-        );
-        assert!(format!("{:?}", client.reply()).contains("UNBLOCKED"));
-        assert_eq!(
-            say(&mut operator, &format!("CLIENT KILL ID {id}")),
-            Integer(1)
-        );
-        assert!(client.reply().is_err());
-    }
+    on_shared_cluster(|Shared { ports, .. }| {
+        let mut ids = BTreeSet::new();
+        for (at, from) in ports
+            .iter()
+            .flat_map(|at| ports.iter().map(move |from| (*at, *from)))
+        {
+            let (mut client, mut operator) = (
+                connected(at, "CLIENT SETNAME worker"),
+                Client::connect(from).unwrap(),
+            );
+            let Integer(id) = say(&mut client, "CLIENT ID") else {
+                panic!("no id")
+            };
+            assert!(ids.insert(id) && id < 1 << 53, "{id}");
+            client.send(&["BLPOP", "nothing", "0"]).unwrap();
+            let list = wait_for("the blocked client", || {
+                Some(format!("{:?}", say(&mut operator, "CLIENT LIST")))
+                    .filter(|list| list.contains("flags=b"))
+            });
+            assert_eq!(list.matches(&format!("id={id} ")).count(), 1, "{list}");
+            assert!(
+                list.contains("name=worker") && !list.contains("name=kvorum-"),
+                "{list}"
+            );
+            assert_eq!(
+                say(&mut operator, &format!("CLIENT UNBLOCK {id} ERROR")),
+                Integer(1)
+            );
+            assert!(format!("{:?}", client.reply()).contains("UNBLOCKED"));
+            assert_eq!(
+                say(&mut operator, &format!("CLIENT KILL ID {id}")),
+                Integer(1)
+            );
+            assert!(client.reply().is_err());
+        }
+    });
 }
 
 #[test]

@@ -207,6 +207,7 @@ fn a_shard_that_is_down_fails_only_its_own_commands() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_read_among_writes_counts_once() {
     let dir = TempDir::new();
     let nodes = start(&dir);

@@ -6,6 +6,7 @@ use crate::requests::routers::Router;
 use crate::support::nodes::{Node, cluster_of};
 use crate::support::process::{TempDir, wait_for};
 use crate::support::resp::{Client, Reply, bulk, ok};
+use crate::support::shared::on_shared_cluster;
 
 /// A key of each of the three shards.
 const KEYS: [&str; 3] = ["a", "b", "c"];
@@ -55,6 +56,16 @@ fn at_both(check: impl Fn(u16, &TempDir, &[Node])) {
     check(nodes[0].redis_port(), &dir, &nodes);
     println!("at a router");
     check(Router::start(&dir, &nodes, &[]).port, &dir, &nodes);
+}
+
+/// The same on the shared cluster.
+fn at_both_shared(check: impl Fn(u16)) {
+    on_shared_cluster(|shared| {
+        println!("at a node");
+        check(shared.nodes[0].redis_port());
+        println!("at a router");
+        check(shared.ports[0]);
+    });
 }
 
 #[test]
@@ -117,7 +128,7 @@ fn scripts_are_counted_and_known_at_a_router_that_starts_later() {
 
 #[test]
 fn a_transaction_takes_info_and_script_load() {
-    at_both(|port, _, _| {
+    at_both_shared(|port| {
         let mut client = Session::new(port);
         for key in KEYS {
             client.ask(&["MULTI"]);
@@ -140,7 +151,7 @@ fn a_transaction_takes_info_and_script_load() {
 
 #[test]
 fn a_listener_is_confirmed_without_replies_and_hears_itself_behind_the_reply() {
-    at_both(|port, _, _| {
+    at_both_shared(|port| {
         for mode in ["OFF", "SKIP"] {
             let mut client = Session::new(port);
             client.0.send(&["CLIENT", "REPLY", mode]).expect("sent");
@@ -162,7 +173,7 @@ fn a_listener_is_confirmed_without_replies_and_hears_itself_behind_the_reply() {
 
 #[test]
 fn monitor_shows_what_scripts_call() {
-    at_both(|port, _, _| {
+    at_both_shared(|port| {
         let (mut monitor, mut client) = (Session::new(port), Session::new(port));
         assert_eq!(monitor.ask(&["MONITOR"]), ok());
         for key in KEYS {

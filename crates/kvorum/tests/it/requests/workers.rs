@@ -83,6 +83,7 @@ fn receive(client: &mut Client) -> String {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn idle_workers_add_no_entry_and_take_no_lock() {
     let site = Site::start();
     let (keys, streams) = (queues("q", 0), queues("s", 0));

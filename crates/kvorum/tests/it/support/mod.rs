@@ -6,3 +6,4 @@ pub(crate) mod nodes;
 pub(crate) mod process;
 pub(crate) mod relay;
 pub(crate) mod resp;
+pub(crate) mod shared;

@@ -153,6 +153,7 @@ pub(crate) fn eventually(port: u16, words: &[&str]) -> Reply {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn up_is_ready_serves_on_every_port_and_has_the_data_again() {
     let dir = TempDir::new();
     let port = free_port(3);

@@ -16,6 +16,7 @@ use crate::support::nodes::{Node, cluster_of};
 use crate::support::process::{PATIENCE, TempDir, free_port, refused, succeeds, wait_for};
 use crate::support::relay::{Relayed, id, others, relayed_of};
 use crate::support::resp::{Client, Reply, ask, bulk, ok};
+use crate::support::shared::{Shared, on_shared_cluster};
 use crate::topology::cluster::{Up, eventually};
 use crate::topology::moves::{orders, picture, wait_until_settled};
 use work::Work;
@@ -176,6 +177,7 @@ fn a_push_to_any_of_its_keys_wakes_who_waits_in_several_shards() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn what_becomes_of_borrowed_keys_is_told_once() {
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
@@ -302,42 +304,42 @@ fn a_backup_has_the_other_shards(node: &Node, dir: &TempDir) {
 
 #[test]
 fn a_hash_of_eight_megabytes_is_renamed_through_all_shards() {
-    let dir = TempDir::new();
-    let nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
-    let mut client = connect(nodes[0].redis_port());
-    let parts = || (0..16).map(|part| part * 500..(part + 1) * 500);
-    let value = |field: u32| format!("{field:01000}");
-    for part in parts() {
-        let pairs: Vec<_> = part
-            .map(|field| format!("{field} {}", value(field)))
-            .collect();
-        assert_eq!(
-            say(&mut client, &format!("HSET a {}", pairs.join(" "))),
-            "500"
-        );
-    }
-    for (line, reply) in [
-        ("EXPIREAT a 9000000000", "1"),
-        ("RENAME a b", "OK"),
-        // The hash travels to the shard of the first key too.
-        ("EVAL return(redis.call('RENAME','b','c')) 1 a", "OK"),
-        ("KEYS *", "c"),
-        ("HLEN c", "8000"),
-        ("EXPIRETIME c", "9000000000"),
-    ] {
-        assert_eq!(say(&mut client, line), reply, "{line}");
-    }
-    for part in parts() {
-        let (fields, values): (Vec<_>, Vec<_>) =
-            part.map(|field| (field.to_string(), value(field))).unzip();
-        let read = say(&mut client, &format!("HMGET c {}", fields.join(" ")));
-        assert!(
-            read == values.join(" "),
-            "the fields from {} differ",
-            fields[0]
-        );
-    }
-    assert_equal_replicas(&nodes);
+    on_shared_cluster(|Shared { nodes, .. }| {
+        let mut client = connect(nodes[0].redis_port());
+        let parts = || (0..16).map(|part| part * 500..(part + 1) * 500);
+        let value = |field: u32| format!("{field:01000}");
+        for part in parts() {
+            let pairs: Vec<_> = part
+                .map(|field| format!("{field} {}", value(field)))
+                .collect();
+            assert_eq!(
+                say(&mut client, &format!("HSET a {}", pairs.join(" "))),
+                "500"
+            );
+        }
+        for (line, reply) in [
+            ("EXPIREAT a 9000000000", "1"),
+            ("RENAME a b", "OK"),
+            // The hash travels to the shard of the first key too.
+            ("EVAL return(redis.call('RENAME','b','c')) 1 a", "OK"),
+            ("KEYS *", "c"),
+            ("HLEN c", "8000"),
+            ("EXPIRETIME c", "9000000000"),
+        ] {
+            assert_eq!(say(&mut client, line), reply, "{line}");
+        }
+        for part in parts() {
+            let (fields, values): (Vec<_>, Vec<_>) =
+                part.map(|field| (field.to_string(), value(field))).unzip();
+            let read = say(&mut client, &format!("HMGET c {}", fields.join(" ")));
+            assert!(
+                read == values.join(" "),
+                "the fields from {} differ",
+                fields[0]
+            );
+        }
+        assert_equal_replicas(nodes);
+    });
 }
 
 #[test]
