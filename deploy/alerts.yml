@@ -88,6 +88,27 @@ groups:
         annotations:
           summary: A replica has missed heartbeats for a second.
           description: Check the network between the nodes.
+      - alert: KvorumPortUnreachable
+        expr: max by (job) (kvorum_fault{fault="port_unreachable"}) == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: Other nodes hear a node, but cannot connect to its client port.
+          description: Let the other nodes reach its advertised client address.
+      - alert: KvorumClockWrong
+        expr: max by (job) (kvorum_fault{fault="clock_wrong"}) == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: A node's clock differs from those of the others.
+          description: Correct the machine's clock, and run NTP.
+      - alert: KvorumDiskSlow
+        expr: max by (job) (kvorum_fault{fault="disk_slow"}) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The syncs of a node take 400 ms or more.
+          description: Check the disk, and what else uses it.
       - alert: KvorumReplicaBehind
         expr: max by (job) (kvorum_fault{fault="replica_behind"}) == 1
         for: 2m

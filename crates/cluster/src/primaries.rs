@@ -57,7 +57,7 @@ pub fn preferred_primaries(
 ) -> BTreeMap<GroupId, ReplicaId> {
     let mut board = Board::default();
     for (id, node) in state.nodes() {
-        if node.is_in() && !reported.silent.contains(id) {
+        if node.is_in() && !reported.silent.contains(id) && !reported.unfit.contains(id) {
             board.leading.insert(*id, BTreeSet::new());
         }
     }

@@ -67,6 +67,8 @@ pub struct ReportedState {
     pub full: BTreeSet<NodeId>,
     /// Nodes that were not heard lately: nobody should lead there.
     pub silent: BTreeSet<NodeId>,
+    /// Nodes that say that they should not lead.
+    pub unfit: BTreeSet<NodeId>,
     /// Pairs of slots that belong together, the lower first.
     pub meetings: BTreeMap<(Slot, Slot), Reason>,
     /// The nodes' present limits on memory, which CONFIG SET may have changed; 0 for none.

@@ -118,6 +118,12 @@ impl Front {
         self.cx.router.remote.link(link).map(|link| &mut link.out)
     }
 
+    /// The addresses of the nodes to which a link is needed and cannot be made.
+    #[must_use]
+    pub fn failed_links(&self) -> Vec<&str> {
+        self.cx.router.remote.failed_links()
+    }
+
     /// How many reads and writes were answered since the last call, and how many microseconds they took.
     /// Commands that wait on purpose do not count.
     pub fn take_latency(&mut self) -> (u64, u64) {

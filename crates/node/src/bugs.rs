@@ -77,4 +77,8 @@ kvorum_base::bugs! {
     LOCAL_READ_PASSES_LOCK = "local-read-passes-lock",
     /// A restarted node takes its primaries back before it has built its search indexes.
     LEADS_WITHOUT_INDEXES = "leads-without-indexes",
+    /// Of two wall clocks that disagree, the lower one counts.
+    LOWER_CLOCK_TRUSTED = "lower-clock-trusted",
+    /// A node that should not lead does not say so.
+    UNFITNESS_UNTOLD = "unfitness-untold",
 }

@@ -2,9 +2,19 @@
 //!
 //! No single wall clock is believed. A primary whose clock is a year ahead, if only for a second,
 //! would expire every key that has a time to live, for ever. So the clock of an entry is the median of
-//! the voters' wall clocks, as carried by their frames; of an even number the lower of the two in the
-//! middle; and never less than the last one in the log. While fewer than a majority are known it
-//! stands still.
+//! the voters' wall clocks, as carried by their frames, and never less than the last one in the log. While
+//! fewer than a majority are known it stands still.
+//!
+//! Two clocks that disagree have no median, and always taking the lower one is not safe:
+//!
+//! 1. Node 1 is 90 s behind, and node 3 goes down. The log's clock stands, and then runs 90 s late.
+//! 2. A client takes a lock for 12 s.
+//! 3. Node 3 returns. The log's clock leaps by 90 s, and the lock is gone.
+//!
+//! So a node carries the last time that it could trust forward by its monotonic clock, and takes the wall
+//! clock that is nearer to that. After a restart it has no such time, but a clock that is behind the log is
+//! surely wrong. If neither is, the node is *in doubt*: it takes the lower one, and leads only if no other
+//! node does.
 //!
 //! A key has expired when the logged clock has passed its deadline; apply removes it later, with bounded
 //! work. A read of a time to live adds the time since the last entry. That sum never steps back at a
@@ -15,6 +25,8 @@ use std::collections::BTreeMap;
 
 use kvorum_base::{NodeId, UnixMillis};
 
+use crate::limits::CLOCKS_AGREE_MS;
+
 /// The wall clocks of this node and its peers, read at known ticks.
 #[derive(Debug)]
 pub(crate) struct Clocks {
@@ -23,6 +35,8 @@ pub(crate) struct Clocks {
     tick_ms: u64,
     /// Older readings count as unknown.
     keep_ticks: u64,
+    /// The trusted time at the last tick, and the monotonic microseconds then.
+    trusted: Option<(UnixMillis, u64)>,
 }
 
 impl Clocks {
@@ -31,6 +45,7 @@ impl Clocks {
             readings: BTreeMap::new(),
             tick_ms,
             keep_ticks,
+            trusted: None,
         }
     }
 
@@ -39,6 +54,36 @@ impl Clocks {
         if wall > UnixMillis::ZERO {
             self.readings.insert(node, (wall, now_tick));
         }
+    }
+
+    /// Updates the trusted time. `logged` is the latest clock in any log here. While this node is in doubt,
+    /// returns how far the two clocks are apart.
+    pub(crate) fn tick(
+        &mut self,
+        nodes: impl Iterator<Item = NodeId>,
+        (now_tick, now_us): (u64, u64),
+        logged: UnixMillis,
+        skew_ms_max: u64,
+    ) -> Option<u64> {
+        if let Some((time, us)) = self.trusted {
+            // A stopped process misses its ticks.
+            let elapsed_ms = self.tick_ms.max(now_us.saturating_sub(us) / 1000);
+            self.trusted = Some((time + elapsed_ms, now_us));
+        }
+        let known = Vec::from_iter(nodes.filter_map(|node| self.of(node, now_tick)));
+        if known.len() < 2 {
+            return None;
+        }
+        let (lower, upper) = self.middle_of(known);
+        let time = if self.trusted.is_some() || upper - lower <= skew_ms_max {
+            lower
+        } else if lower + skew_ms_max < logged {
+            upper
+        } else {
+            return Some(upper - lower);
+        };
+        self.trusted = Some((time, now_us));
+        None
     }
 
     /// What that node's wall clock should show now, if it was heard lately.
@@ -57,12 +102,8 @@ impl Clocks {
         self.middle(nodes, now_tick).map(|(lower, _)| lower)
     }
 
-    /// How far this node's clock is from the median of all. Of an even number nobody can say which of the two
-    /// in the middle is right, so whoever lies between them is not off:
-    ///
-    /// 1. A leads; its clock is two seconds behind. It hears B and C, sees that it is off, and hands over.
-    /// 2. B hears only A. Were it measured by the lower of the two, it would find itself off, and not stand.
-    /// 3. So does C. A leads on for ever, though two of three are right.
+    /// How far this node's clock is from the median of all. Between the two in the middle it is not off,
+    /// unless the trusted time tells which of them is right.
     pub(crate) fn skew_ms(
         &self,
         of: NodeId,
@@ -86,11 +127,18 @@ impl Clocks {
             total += 1;
             known.extend(self.of(node, now_tick));
         }
-        if known.len() * 2 <= total {
-            return None;
-        }
+        (known.len() * 2 > total).then(|| self.middle_of(known))
+    }
+
+    /// The two clocks in the middle; twice the same one if it is the median or the nearer to the trusted time.
+    fn middle_of(&self, mut known: Vec<UnixMillis>) -> (UnixMillis, UnixMillis) {
         known.sort_unstable();
-        Some((known[(known.len() - 1) / 2], known[known.len() / 2]))
+        let (lower, upper) = (known[(known.len() - 1) / 2], known[known.len() / 2]);
+        match self.trusted.filter(|_| upper - lower > CLOCKS_AGREE_MS) {
+            Some((time, _)) if upper - time < time - lower => (upper, upper),
+            Some(_) => (lower, lower),
+            None => (lower, upper),
+        }
     }
 }
 
@@ -139,5 +187,56 @@ mod tests {
         assert_eq!((skew(&clocks, 1), skew(&clocks, 2)), (Some(0), Some(0)));
         clocks.heard(NodeId(3), UnixMillis(9_005), 0);
         assert_eq!((skew(&clocks, 1), skew(&clocks, 3)), (Some(8_000), Some(5)));
+    }
+
+    /// One tick at which these clocks are heard. Returns the doubt and the median.
+    fn tick(
+        clocks: &mut Clocks,
+        (tick, us): (u64, u64),
+        walls: &[u64],
+        logged: u64,
+    ) -> (Option<u64>, u64) {
+        for (node, wall) in nodes().zip(walls) {
+            clocks.heard(node, UnixMillis(*wall), tick);
+        }
+        let doubt = clocks.tick(nodes(), (tick, us), UnixMillis(logged), 1_000);
+        (
+            doubt,
+            clocks.median(nodes(), tick).expect("a majority").get(),
+        )
+    }
+
+    #[test]
+    fn of_two_clocks_the_one_that_keeps_pace_counts() {
+        for wrong in [110_000, 290_000, 900_000_000] {
+            let clocks = &mut Clocks::new(10, 100);
+            assert_eq!(
+                tick(clocks, (0, 0), &[wrong, 200_000, 200_000], 0),
+                (None, 200_000)
+            );
+            // The process is stopped for a minute, and the third node is gone.
+            let later = tick(clocks, (101, 60_000_000), &[wrong + 60_000, 260_000], 0);
+            assert_eq!(later, (None, 260_000), "{wrong}");
+            assert_eq!(clocks.skew_ms(NodeId(2), nodes(), 101), Some(0));
+            assert_eq!(
+                clocks.skew_ms(NodeId(1), nodes(), 101),
+                Some(wrong.abs_diff(200_000))
+            );
+        }
+    }
+
+    #[test]
+    fn after_a_restart_only_the_log_tells_two_clocks_apart() {
+        let after_restart = |logged| {
+            tick(
+                &mut Clocks::new(10, 100),
+                (0, 0),
+                &[110_000, 200_000],
+                logged,
+            )
+        };
+        assert_eq!(after_restart(190_000), (None, 200_000));
+        assert_eq!(after_restart(110_500), (Some(90_000), 110_000));
+        assert_eq!(after_restart(50_000), (Some(90_000), 110_000));
     }
 }

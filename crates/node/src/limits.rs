@@ -507,3 +507,27 @@ pub(crate) const INDEX_OVERDRAFT_DIVISOR: u64 = 32;
 
 /// How long after its start a node delays hand-overs to it for its indexes. A build may never catch up.
 pub(crate) const INDEX_WAIT_MS_MAX: u64 = 3_600_000;
+
+/// Two wall clocks that are no further apart agree, and the lower one counts. A reading is late by the time
+/// that its frame has travelled.
+pub(crate) const CLOCKS_AGREE_MS: u64 = 100;
+
+/// For so many seconds a node that is heard must refuse links before it is told. A restarted node is dialled
+/// again within one.
+pub(crate) const UNREACHED_SECONDS_MIN: u64 = 3;
+
+/// For so many seconds a report of an unfit node or an unreachable port holds. It is repeated every second.
+pub(crate) const SICK_SECONDS: u64 = 4;
+
+/// A sync that takes so long is slow. Healthy disks need a hundredth of it.
+pub(crate) const SLOW_SYNC_MS: u64 = 400;
+
+/// So many slow syncs in a row show a slow disk, and not one stall of the machine.
+pub(crate) const SLOW_SYNCS_MIN: u64 = 3;
+
+/// For how long slow syncs are reported if no other sync follows.
+pub(crate) const SLOW_SYNC_KEEP_MS: u64 = 60_000;
+
+/// The pause between failed hand-overs doubles at most so often. Each stops a shard's writes for an election
+/// timeout.
+pub(crate) const HAND_OVER_DOUBLINGS_MAX: u32 = 5;

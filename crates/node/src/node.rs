@@ -115,6 +115,7 @@ impl Node {
                 front.set_bursts(store.takes_bursts());
                 front.set_led(store.leaderships());
                 store.tell_health(front);
+                store.watch_links(front);
                 self.go_on_stopping(effects);
             }
             Event::Wall(wall) => {

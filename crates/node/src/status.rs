@@ -36,6 +36,7 @@ pub struct Status {
     pub evictable_bytes: u64,
     /// As the shard manager's primary: why slots do not move.
     pub waits_for_room: Option<String>,
+    pub sickness: Sickness,
     /// Ticks for which the oldest sync has been outstanding.
     pub sync_outstanding_ticks: u64,
     /// The memory limit in logical bytes.
@@ -66,6 +67,17 @@ pub struct Status {
     pub ranges: Vec<RangeNote>,
     /// Its clients.
     pub front: kvorum_front::Status,
+}
+
+/// The faults of a node that still answers.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub struct Sickness {
+    /// How far its wall clock is from those of the others, if that is too far.
+    pub clock_skew_ms: Option<u64>,
+    /// The nodes that hear it, but cannot link to its client port.
+    pub unreachable_from: Vec<NodeId>,
+    /// The duration of its last sync, if several in a row were slow.
+    pub slow_sync_ms: Option<u64>,
 }
 
 /// What a node has heard from another node.

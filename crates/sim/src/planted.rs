@@ -246,7 +246,7 @@ fn themes(bug: Bug) -> &'static [Theme] {
 /// Whether whole nodes come to do harm by it often enough. One wants a snapshot to be sent in the very moment
 /// of a change of members: it is hunted by the walks over `kvorum-raft`, which have nothing else to do. Three
 /// need rare pairs of commands or deadlines on remote keys, and are hunted by the tests of `kvorum-kv`. The
-/// others need rare moments of an upgrade, a restart or a repair, which tests stage.
+/// others need rare moments of an upgrade, a restart, a repair or a sick node, which tests stage.
 #[cfg(any(debug_assertions, feature = "planted"))]
 fn can_do_harm(bug: &Bug) -> bool {
     !matches!(
@@ -262,6 +262,8 @@ fn can_do_harm(bug: &Bug) -> bool {
             | bugs::ROUND_OUTLIVES_CHANGE
             | bugs::STATE_ASKED_ONCE
             | bugs::LEADS_WITHOUT_INDEXES
+            | bugs::LOWER_CLOCK_TRUSTED
+            | bugs::UNFITNESS_UNTOLD
     )
 }
 

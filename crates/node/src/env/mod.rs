@@ -1,6 +1,7 @@
 //! The settings, the time, and the known state of machine and cluster. Replicas only read them.
 
 pub(crate) mod disk_space;
+mod fitness;
 mod stalls;
 
 use std::collections::BTreeMap;
@@ -15,6 +16,7 @@ use crate::peers::Peers;
 use crate::topology::Topology;
 use crate::turn::Now;
 use disk_space::DiskSpace;
+use fitness::Fitness;
 use stalls::Stalls;
 
 #[derive(Debug)]
@@ -34,6 +36,7 @@ pub(crate) struct Env {
     /// A replica here was the only voter of its shard at the last tick.
     pub(crate) has_sole_voter: bool,
     pub(crate) disk_space: DiskSpace,
+    pub(crate) fitness: Fitness,
     /// The process has used nearly all the memory that the system allows it.
     pub(crate) is_memory_exhausted: bool,
     /// The node's states and the snapshots being received do not fit into memory together.
@@ -57,6 +60,7 @@ impl Env {
             shows_keys_until_tick: 0,
             has_sole_voter: false,
             disk_space: DiskSpace::default(),
+            fitness: Fitness::default(),
             is_memory_exhausted: false,
             lacks_room_for_received: false,
             buffer_bytes: config.buffer_bytes,

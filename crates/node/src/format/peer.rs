@@ -35,6 +35,8 @@
 //! | 18, 19 | asked, read index, in a term | as 9 and 10, with the term behind the number |
 //! | 20 | read in a range | group, the name of the key as length and bytes |
 //! | 21 | log floor | group, index |
+//! | 22, 23 | should not lead, may lead again | - |
+//! | 24 | the receiver's client port is unreachable | - |
 //!
 //! | body kind | | |
 //! |---|---|---|
@@ -162,6 +164,10 @@ pub enum PeerMessage {
     Storing(GroupId),
     /// The sender has only its reserve of disk space left. From level 3 on.
     ShortOfDisk,
+    /// Whether the sender is fit to lead. From level 5 on.
+    Fitness(bool),
+    /// The sender cannot link to the receiver's client port. From level 5 on.
+    PortUnreachable,
     /// Something for eviction. From level 3 on.
     Hint(Hint),
     /// A sample of the keys of ordered databases that a follower has read. From level 3 on.
@@ -293,6 +299,8 @@ fn put_message(head: &mut Vec<u8>, body: &mut Vec<Bytes>, message: &PeerMessage)
         }
         PeerMessage::StateWanted { group, replica } => put_kind(head, 5, &[group.0, replica.0]),
         PeerMessage::ShortOfDisk => head.push(16),
+        PeerMessage::Fitness(is_fit) => head.push(22 + u8::from(*is_fit)),
+        PeerMessage::PortUnreachable => head.push(24),
         PeerMessage::Hint(hint) => {
             head.push(17);
             hint.put(head);
@@ -524,6 +532,9 @@ fn read_message(head: &mut Reader<'_>, body: &mut FrameBody<'_>) -> Result<PeerM
         15 => PeerMessage::Storing(group(head)?),
         21 => PeerMessage::LogFloor(group(head)?, Index(head.varint("index")?)),
         16 => PeerMessage::ShortOfDisk,
+        22 => PeerMessage::Fitness(false),
+        23 => PeerMessage::Fitness(true),
+        24 => PeerMessage::PortUnreachable,
         17 => PeerMessage::Hint(Hint::read(head)?),
         20 => PeerMessage::RangeRead(group(head)?, Bytes::copy_from_slice(head.block("key")?)),
         _ => return Err(head.malformed("message kind")),

@@ -378,12 +378,23 @@ impl Peers {
         })
     }
 
-    /// Whether this node and another both know level 4. After a broken link the other node may be an older
-    /// program, so its level counts only once it is heard again.
     pub(crate) fn shares_level_4(&self, node: NodeId) -> bool {
+        self.shares_level(node, LEVEL_SCALED)
+    }
+
+    /// Sends something that may be lost, if this node and the other both know it.
+    pub(crate) fn send_if_shared(&mut self, node: NodeId, message: PeerMessage) {
+        if self.shares_level(node, level_of(&message)) {
+            self.push(node, Link::Urgent, message);
+        }
+    }
+
+    /// Whether this node and another both know a level. After a broken link the other node may be an older
+    /// program, so its level counts only once it is heard again.
+    fn shares_level(&self, node: NodeId, wanted: u32) -> bool {
         let peer = self.peers.get(&node).filter(|peer| !peer.is_reset);
         let level = peer.and_then(|peer| peer.level);
-        level.is_some_and(|level| u32::from(level.min(self.header.level)) >= LEVEL_SCALED)
+        level.is_some_and(|level| u32::from(level.min(self.header.level)) >= wanted)
     }
 
     /// Whether a node can apply entries of this level, as far as was heard.
@@ -473,6 +484,7 @@ pub(crate) fn level_of(message: &PeerMessage) -> u32 {
         | PeerMessage::Manager(ManagerMessage::StateChanges { .. } | ManagerMessage::WantsState) => {
             Some(LEVEL_SCALED)
         }
+        PeerMessage::Fitness(_) | PeerMessage::PortUnreachable => Some(LEVEL_FIRST + 4),
         PeerMessage::ShortOfDisk | PeerMessage::Hint(_) | PeerMessage::RangeRead(..) => {
             Some(LEVEL_FIRST + 2)
         }

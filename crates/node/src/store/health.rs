@@ -1,12 +1,28 @@
-//! Reports the health of this node and its peers to the front end.
+//! Reports the health of this node and its peers to the front end, and learns of the front end's links.
 
 use kvorum_base::NodeId;
-use kvorum_front::{Front, Health, Observation};
+use kvorum_front::{Front, Health, Observation, address};
 
-use crate::config::LEVEL_FIRST;
+use crate::config::{LEVEL_FIRST, Member};
 use crate::store::Store;
 
 impl Store {
+    pub(crate) fn watch_links(&mut self, front: &Front) {
+        if !self.env.is_at_full_second() {
+            return;
+        }
+        let (failed, members) = (front.failed_links(), &self.env.config.members);
+        let has_failed = |member: &Member| failed.contains(&&*address(&member.host, member.port));
+        let down = Vec::from_iter(
+            members
+                .iter()
+                .filter(|(_, member)| has_failed(member))
+                .map(|(node, _)| *node),
+        );
+        let shared = &mut self.shared;
+        (self.env).watch_links(&down, &mut shared.peers, &mut shared.out);
+    }
+
     pub(crate) fn tell_health(&self, front: &mut Front) {
         let (shared, config) = (&self.shared, &self.env.config);
         let every_ticks = u64::from(config.election_ticks_min).div_ceil(5);

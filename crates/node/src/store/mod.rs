@@ -23,9 +23,7 @@ use crate::effect::{Discarded, Effect, Level};
 use crate::env::Env;
 use crate::event::Control;
 use crate::format::chunk::Loaded;
-use crate::limits::{
-    ENTRY_BYTES_TARGET, LOADING_ROOM_DIVISOR, LOAN_RETRY_TICKS, SKEWED_SECONDS_MIN,
-};
+use crate::limits::{ENTRY_BYTES_TARGET, LOADING_ROOM_DIVISOR, LOAN_RETRY_TICKS};
 use crate::log::{BatchSeq, Durable};
 use crate::long_step::LongStep;
 use crate::replica::Replica;
@@ -75,8 +73,6 @@ pub(crate) struct Store {
     append_since_tick: Option<u64>,
     /// The disk is slow: leaderships are handed over.
     stalled: bool,
-    /// For how long the wall clock has been off.
-    skewed_seconds: u64,
     /// Since when writes are refused for lack of disk space.
     full_since_tick: Option<u64>,
     /// Maximum size of one encoded command.
@@ -104,7 +100,6 @@ impl Store {
             loaded_graphs: Vec::new(),
             append_since_tick: None,
             stalled: false,
-            skewed_seconds: 0,
             full_since_tick: None,
             command_bytes_max,
             last_snapshot: LastSnapshot::default(),
@@ -130,7 +125,10 @@ impl Store {
     }
 
     pub(crate) fn synced(&mut self, upto: BatchSeq, effects: &mut Vec<Effect>) {
-        self.append_since_tick = None;
+        if let Some(since) = self.append_since_tick.take() {
+            let (now, tick_ms) = (self.env.now_tick, self.env.config.tick_ms);
+            self.env.fitness.synced((now - since) * tick_ms, now);
+        }
         if self.stalled {
             self.stalled = false;
             self.set_can_vote(true);
@@ -254,11 +252,21 @@ impl Store {
         let (bytes, shared) = (self.logical_bytes(), &mut self.shared);
         (self.env).watch_disk_space(bytes, &mut shared.log, &mut shared.peers, &mut shared.out);
         self.watch_received_bytes();
-        let ticks_per_second = (1000 / self.env.config.tick_ms).max(1);
-        if self.env.now_tick.is_multiple_of(ticks_per_second) {
+        if self.env.is_at_full_second() {
             self.every_second(effects);
         }
-        self.watch_disk();
+        let has_bad_disk = self.watch_disk();
+        let logged = self
+            .summaries()
+            .map(Summary::clock)
+            .max()
+            .unwrap_or_default();
+        (self.env).watch_fitness(
+            logged,
+            has_bad_disk,
+            &mut self.shared.peers,
+            &mut self.shared.out,
+        );
         if self.serving() {
             self.carry_out_orders();
             for group in &mut self.groups {
@@ -298,7 +306,6 @@ impl Store {
         }
         self.shared.log.ask_again();
 
-        self.watch_clock();
         for group in self.groups.iter().filter(|group| group.leading()) {
             group.raft.announce(&mut self.shared.peers);
         }
@@ -306,8 +313,8 @@ impl Store {
 
     /// Marks the replicas as unfit to lead if the disk has not answered for an election timeout. Their
     /// heartbeats continue, so they would otherwise lead at the disk's pace for ever. A full disk counts too,
-    /// since other nodes may have room.
-    fn watch_disk(&mut self) {
+    /// since other nodes may have room. Returns whether any replica is unfit.
+    fn watch_disk(&mut self) -> bool {
         let now = self.env.now_tick;
         let waited = self.append_since_tick.map_or(0, |since| now - since);
         if !self.stalled
@@ -327,45 +334,20 @@ impl Store {
         let long_full = self
             .full_since_tick
             .is_some_and(|since| now - since >= u64::from(self.env.config.election_ticks_max));
+        let mut is_any_unfit = false;
         for group in &mut self.groups {
             let has_better = self.env.disk_space.is_long_short()
                 && (self.env).has_majority_with_space(&group.raft, &self.shared.peers);
-            group
-                .raft
-                .candidacy
-                .set_disk_fit(!self.stalled && !long_full && !has_better);
+            let is_unfit = self.stalled || long_full || has_better;
+            group.raft.candidacy.set_disk_fit(!is_unfit);
+            is_any_unfit |= is_unfit;
         }
+        is_any_unfit
     }
 
     fn set_can_vote(&mut self, can: bool) {
         for group in &mut self.groups {
             group.raft.set_can_vote(can);
-        }
-    }
-
-    /// A node whose wall clock is far from the median does not lead: times to live start from the
-    /// median anyway, but with one voter down the median of two is the lower one.
-    fn watch_clock(&mut self) {
-        let (config, now) = (&self.env.config, self.env.now_tick);
-        let nodes = config.members.keys().copied();
-        let Some(skew) = self.env.clocks.skew_ms(config.node, nodes, now) else {
-            return;
-        };
-        self.skewed_seconds = if skew > config.clock_skew_ms_max {
-            self.skewed_seconds + 1
-        } else {
-            0
-        };
-        let fit = self.skewed_seconds < SKEWED_SECONDS_MIN;
-        for group in &mut self.groups {
-            group.raft.candidacy.set_clock_fit(fit);
-        }
-        if !fit {
-            let text = format!(
-                "the wall clock is {skew} ms off the median of the nodes: this node will not be a \
-                 primary until you correct its clock"
-            );
-            self.shared.out.note(Level::Warn, None, text);
         }
     }
 
@@ -568,6 +550,7 @@ impl Store {
             is_memory_exhausted: self.env.is_memory_exhausted,
             evictable_bytes: self.evictable_bytes(),
             waits_for_room: self.wait_for_room(),
+            sickness: self.env.sickness(),
             log_bytes: log.bytes(),
             unsynced_bytes: log.pending_bytes() as u64,
             sync_outstanding_ticks: self

@@ -481,6 +481,9 @@ fn messages() -> Vec<(PeerMessage, String)> {
             PeerMessage::LogFloor(GroupId(8), Index(300)),
             "15 08 ac02".to_owned(),
         ),
+        (PeerMessage::Fitness(false), "16".to_owned()),
+        (PeerMessage::Fitness(true), "17".to_owned()),
+        (PeerMessage::PortUnreachable, "18".to_owned()),
     ]);
     for (wish, byte) in [
         (Wish::ReadIndex, "00"),

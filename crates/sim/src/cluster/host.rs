@@ -110,6 +110,8 @@ struct State {
     /// Syncs come back no earlier.
     hangs_until: Time,
     wall_offset_ms: i64,
+    /// A firewall refuses new connections to the port for cluster clients and links.
+    is_port_blocked: bool,
     /// What its directory says of the cluster: the newest state of the shard manager that was written down.
     remembered: Option<Arc<kvorum_cluster::State>>,
     /// What happens around the next sync.
@@ -161,6 +163,7 @@ impl Host {
                 is_wiped: false,
                 hangs_until: Time(0),
                 wall_offset_ms: 0,
+                is_port_blocked: false,
                 remembered: None,
                 ambush: None,
                 level: LEVEL_FIRST,
@@ -437,6 +440,11 @@ impl Host {
         self.schedule_turn(&mut state);
     }
 
+    /// Blocks or opens the port for cluster clients and links. Open connections go on.
+    pub fn block_port(&self, is_blocked: bool) {
+        self.state.borrow_mut().is_port_blocked = is_blocked;
+    }
+
     /// Opens a connection for a client, or for a router that listens to it; `None` if nobody is here.
     pub(crate) fn connect(
         self: &Rc<Self>,
@@ -444,6 +452,9 @@ impl Host {
         listener: Option<Listener>,
     ) -> Option<Rc<Connection>> {
         let mut state = self.state.borrow_mut();
+        if state.is_port_blocked && mode == PortMode::Primary {
+            return None;
+        }
         let process = state.process.as_mut()?;
         let (connection, opened) = process.sockets.accept(&self.cluster(), mode, listener);
         process.inbox.push_back(Incoming::Socket(opened));

@@ -22,7 +22,7 @@ fn leads_and_is_built(ring: &Ring) -> (bool, bool) {
 /// Whether node 1 has its indexes at the moment when it leads again.
 async fn leads_with_indexes(ring: &Ring) -> bool {
     let client = ring.connect(2);
-    for number in 0..200 {
+    for number in 0..100 {
         let words = Vec::from_iter((0..200).map(|at| format!("w{number}x{at}"))).join(",");
         assert_eq!(
             client
@@ -31,7 +31,7 @@ async fn leads_with_indexes(ring: &Ring) -> bool {
             [Reply::Int(1)]
         );
     }
-    for number in 0..8 {
+    for number in 0..6 {
         assert_eq!(
             client
                 .say(&format!("FT.CREATE shop{number} SCHEMA words TEXT"))

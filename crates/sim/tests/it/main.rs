@@ -15,6 +15,7 @@ mod move_crashes;
 mod net;
 mod one_view;
 mod scale;
+mod sick;
 mod simulation;
 mod tracking;
 mod tracking_scenes;

@@ -207,6 +207,11 @@ impl Remote {
         (!self.links.iter().any(Link::is_up)).then(|| reasons.collect::<Vec<_>>().join("; "))
     }
 
+    pub(crate) fn failed_links(&self) -> Vec<&str> {
+        let failed = self.main_links().filter(|link| link.failures > 0);
+        failed.map(|link| self.address(link.id.index)).collect()
+    }
+
     /// The other nodes, except those that are known to be away.
     pub(crate) fn to_broadcast(&self, now_tick: u64) -> Vec<NodeAt> {
         let is_there =

@@ -7,7 +7,9 @@ use kvorum_raft::Membership;
 use super::Consensus;
 use crate::effect::Level;
 use crate::env::Env;
-use crate::limits::{HOME_ENTRIES_BEHIND_MAX, LOST_ELECTIONS, LOST_NOTE_TICKS};
+use crate::limits::{
+    HAND_OVER_DOUBLINGS_MAX, HOME_ENTRIES_BEHIND_MAX, LOST_ELECTIONS, LOST_NOTE_TICKS,
+};
 use crate::peers::Peers;
 use crate::replica::executor::Executor;
 use crate::turn::Outbox;
@@ -18,14 +20,14 @@ pub(crate) struct Candidacy {
     preferred: Option<NodeId>,
     /// Whether the shard manager knows of this replica. If not, it or its group was removed.
     is_wanted: bool,
-    /// This node's wall clock is near the median.
-    clock_fit: bool,
     /// The disk is responsive and has free space.
     disk_fit: bool,
     /// The tick since which no leader has been known.
     leaderless_since_tick: Option<u64>,
     /// Earliest tick for the next attempt at a leadership transfer.
     next_hand_over_tick: u64,
+    /// The attempts to give up this leadership that have failed.
+    failed_hand_overs: u32,
     is_ending: bool,
     /// This replica was the leader when the node began to shut down.
     owes_successor: bool,
@@ -36,10 +38,10 @@ impl Candidacy {
         Self {
             preferred,
             is_wanted: true,
-            clock_fit: true,
             disk_fit: true,
             leaderless_since_tick: None,
             next_hand_over_tick: 0,
+            failed_hand_overs: 0,
             is_ending: false,
             owes_successor: false,
         }
@@ -60,10 +62,6 @@ impl Candidacy {
         self.is_wanted = is_wanted;
     }
 
-    pub(crate) fn set_clock_fit(&mut self, fit: bool) {
-        self.clock_fit = fit;
-    }
-
     pub(crate) fn set_disk_fit(&mut self, fit: bool) {
         self.disk_fit = fit;
     }
@@ -74,6 +72,7 @@ impl Consensus {
     pub(crate) fn prepare_to_end(&mut self, executor: &Executor) {
         self.candidacy.owes_successor |= self.raft.is_leader();
         self.candidacy.is_ending = true;
+        self.candidacy.next_hand_over_tick = 0;
         self.update_can_campaign(executor);
         // Refused if this replica does not lead or has no successor. Later ticks retry.
         let _ = self.raft.transfer(None);
@@ -91,11 +90,13 @@ impl Consensus {
     /// Whether this replica should lead if others can. A skewed clock is tolerated after `patience_ticks`
     /// without a leader: no single clock decides a time to live, and a group without a primary is
     /// unavailable.
-    fn fit_to_lead(&self, now_tick: u64, patience_ticks: u64, executor: &Executor) -> bool {
-        let leaderless = self.candidacy.is_leaderless_for(patience_ticks, now_tick);
+    fn fit_to_lead(&self, patience_ticks: u64, executor: &Executor, env: &Env) -> bool {
+        let leaderless = self
+            .candidacy
+            .is_leaderless_for(patience_ticks, env.now_tick);
         self.may_lead(executor)
             && self.candidacy.disk_fit
-            && (self.candidacy.clock_fit || leaderless)
+            && (env.fitness.has_good_clock() || leaderless)
     }
 
     /// Whether this replica can lead at all.
@@ -115,25 +116,45 @@ impl Consensus {
             Some(_) => None,
             None => self.candidacy.leaderless_since_tick.or(Some(env.now_tick)),
         };
-        let fit = self.fit_to_lead(env.now_tick, 5 * election_ticks, executor);
+        let fit = self.fit_to_lead(5 * election_ticks, executor, env);
         self.raft
             .set_can_campaign(fit || self.campaigns_to_pass_on(executor));
         self.pass_on(None, executor);
-        let should_go = self.raft.is_leader()
-            && !(self.candidacy.clock_fit && self.candidacy.disk_fit && !self.candidacy.is_ending);
-        if should_go
-            && !self.raft.transferring()
-            && env.now_tick >= self.candidacy.next_hand_over_tick
-        {
-            // Without a successor this replica keeps leading. Give the others time before the next attempt.
-            let pause = if self.candidacy.is_ending {
-                1
-            } else {
-                10 * election_ticks
-            };
-            self.candidacy.next_hand_over_tick = env.now_tick + pause;
-            let _ = self.raft.transfer(None);
+        if !self.raft.is_leader() || self.is_healthy(env) && !self.candidacy.is_ending {
+            self.candidacy.failed_hand_overs = 0;
+        } else if !self.raft.transferring() && env.now_tick >= self.candidacy.next_hand_over_tick {
+            self.hand_over(env);
         }
+    }
+
+    fn is_healthy(&self, env: &Env) -> bool {
+        self.candidacy.disk_fit && env.fitness.has_good_clock() && env.fitness.is_reachable()
+    }
+
+    /// Tries to give the leadership to a fit node. Without a successor this replica keeps leading.
+    fn hand_over(&mut self, env: &Env) {
+        let voters = self.raft.membership().voters.iter().copied();
+        let is_fit = |voter: &ReplicaId| self.node_of(*voter).is_some_and(|node| env.is_fit(node));
+        let (fit, unfit): (Vec<_>, Vec<_>) = voters
+            .filter(|voter| *voter != self.raft.id())
+            .partition(is_fit);
+        // `None` leaves the choice to Raft.
+        let successor =
+            (fit.into_iter()).find(|voter| !unfit.is_empty() && self.can_take_over(*voter, env));
+        let candidacy = &mut self.candidacy;
+        if candidacy.is_ending {
+            candidacy.next_hand_over_tick = env.now_tick + 1;
+        } else if unfit.is_empty() || successor.is_some() {
+            // The first failure may be that of one successor, and Raft chooses another next time.
+            let doublings =
+                (candidacy.failed_hand_overs.saturating_sub(1)).min(HAND_OVER_DOUBLINGS_MAX);
+            let pause_ticks = (10 * u64::from(env.config.election_ticks_max)) << doublings;
+            candidacy.next_hand_over_tick = env.now_tick + pause_ticks;
+            candidacy.failed_hand_overs += 1;
+        } else {
+            return;
+        }
+        let _ = self.raft.transfer(successor);
     }
 
     /// Whether to request the leadership now, as the preferred replica. Only this replica knows if it is fit
@@ -147,11 +168,7 @@ impl Consensus {
             return false;
         }
         let is_behind = self.raft.applied() + HOME_ENTRIES_BEHIND_MAX < self.raft.commit();
-        if self.may_lead(executor)
-            && self.candidacy.disk_fit
-            && self.candidacy.clock_fit
-            && !is_behind
-        {
+        if self.may_lead(executor) && self.is_healthy(env) && !is_behind {
             self.candidacy.next_hand_over_tick =
                 now_tick + 2 * u64::from(env.config.election_ticks_max);
             return true;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_base::{GroupId, NodeId};
+use kvorum_base::{GroupId, NodeId, ReplicaId};
 use kvorum_cluster::{
     Command, Health, MANAGER, Mode, Node, Reply, ReportedState, Room, State, Witness,
     next_commands_without, wait_for_room,
@@ -16,7 +16,8 @@ use super::ask::Who;
 use super::balance;
 use crate::format::manager::Answer;
 use crate::limits::{
-    MANAGER_LOOK_TICKS, PLAN_COMMANDS_MAX, PLAN_PAUSE_TICKS_MAX, RANGE_BALANCE_TICKS, REPORT_TICKS,
+    HAND_OVER_DOUBLINGS_MAX, HAND_OVER_ELECTIONS, MANAGER_LOOK_TICKS, PLAN_COMMANDS_MAX,
+    PLAN_PAUSE_TICKS_MAX, RANGE_BALANCE_TICKS, REPORT_TICKS,
 };
 use crate::store::Store;
 
@@ -38,6 +39,15 @@ pub(super) struct Planner {
     wait: Option<String>,
     /// When each shard that could be retired was first seen so.
     emptied_ticks: BTreeMap<GroupId, u64>,
+    /// The last hand-over that was ordered for each shard, until it succeeds.
+    hand_overs: BTreeMap<GroupId, HandOver>,
+}
+
+#[derive(Debug)]
+struct HandOver {
+    to: ReplicaId,
+    attempts: u32,
+    not_before_tick: u64,
 }
 
 impl Planner {
@@ -56,6 +66,43 @@ impl Planner {
             let since = earlier.get(group).copied().unwrap_or(now);
             self.emptied_ticks.insert(*group, since);
             now - since >= delay_ticks
+        });
+    }
+
+    /// Whether this is a hand-over that has failed too recently. A sick node of an older release does not say so.
+    fn backs_off(&self, command: &Command, now: u64) -> bool {
+        let Command::Transfer { group, to } = command else {
+            return false;
+        };
+        (self.hand_overs.get(group))
+            .is_some_and(|last| last.to == *to && now < last.not_before_tick)
+    }
+
+    /// The second attempt follows the first at once. Then the pause doubles from `attempt_ticks` on.
+    fn note_hand_over(&mut self, group: GroupId, to: ReplicaId, now: u64, attempt_ticks: u64) {
+        let last = self.hand_overs.get(&group).filter(|last| last.to == to);
+        let attempts = last.map_or(0, |last| last.attempts);
+        let pause_ticks = last.map_or(0, |_| {
+            attempt_ticks << attempts.min(HAND_OVER_DOUBLINGS_MAX)
+        });
+        let next = HandOver {
+            to,
+            attempts: attempts + 1,
+            not_before_tick: now + pause_ticks,
+        };
+        self.hand_overs.insert(group, next);
+    }
+
+    fn forget_done_hand_overs(&mut self, cluster: &State, reported: &ReportedState) {
+        self.hand_overs.retain(|group, last| {
+            let target =
+                (cluster.shards().get(group)).and_then(|shard| shard.replicas.get(&last.to));
+            target.is_some_and(|target| {
+                // A node that was away or unfit may have been mended.
+                let is_ruled_out =
+                    reported.silent.contains(&target.node) || reported.unfit.contains(&target.node);
+                !is_ruled_out && reported.primary(*group) != Some(target.node)
+            })
         });
     }
 
@@ -99,8 +146,12 @@ impl Store {
         }
         let mut commands = self.health_commands(&cluster, since);
         let reported = self.reported(&cluster);
+        self.manager
+            .planner
+            .forget_done_hand_overs(&cluster, &reported);
         commands.extend(next_commands_without(&cluster, &reported, |transfer| {
-            self.awaits_indexes(transfer, &cluster, &reported)
+            self.manager.planner.backs_off(transfer, now)
+                || self.awaits_indexes(transfer, &cluster, &reported)
         }));
         let limits = self.env.range_limits();
         let planner = &mut self.manager.planner;
@@ -122,7 +173,13 @@ impl Store {
         }
         commands.truncate(PLAN_COMMANDS_MAX);
         self.manager.planner.is_open = !commands.is_empty();
+        let attempt_ticks = HAND_OVER_ELECTIONS * u64::from(self.env.config.election_ticks_max);
         for command in commands {
+            if let Command::Transfer { group, to } = command {
+                self.manager
+                    .planner
+                    .note_hand_over(group, to, now, attempt_ticks);
+            }
             self.manage(command.into(), Who::Planner);
         }
     }
@@ -185,6 +242,12 @@ impl Store {
             .filter(|node| **node != self.env.config.node);
         let silent = others.filter(|node| peers.silent_ticks(**node, now) >= 2 * REPORT_TICKS);
         reported.silent.extend(silent);
+        reported.unfit.extend(
+            cluster
+                .nodes()
+                .keys()
+                .filter(|node| !self.env.is_fit(**node)),
+        );
         let limit_of = |node: &NodeId| {
             let (lasting, limit) = peers.memory_at(*node)?;
             let hosted = cluster

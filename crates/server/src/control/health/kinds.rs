@@ -61,6 +61,9 @@ kinds! {
     NodeNotReady, "node_not_ready", Warning, "If this lasts, read the node's log.";
     ReplicaBehind, "replica_behind", Warning, AWAIT_REPLICA;
     NodeUnheard, "node_unheard", Warning, "Check the network between the nodes.";
+    PortUnreachable, "port_unreachable", Warning, "Let the other nodes reach its advertised client address.";
+    ClockWrong, "clock_wrong", Warning, "Correct the machine's clock, and run NTP.";
+    DiskSlow, "disk_slow", Warning, "Check the disk, and what else uses it.";
     RouterNotReady, "router_not_ready", Warning, "Start the router, or read its log.";
     MovesLackRoom, "moves_lack_room", Warning, MAKE_ROOM;
     MovesStuck, "moves_stuck", Warning, "Check the shards that `kvorum ctl moves list` names.";

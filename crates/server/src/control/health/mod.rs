@@ -4,6 +4,7 @@
 //! - `kinds`: the table of faults;
 //! - `service`: groups and processes that do not serve;
 //! - `lag`: replicas that stay behind;
+//! - `sickness`: nodes that answer, but have a wrong clock, a slow disk or an unreachable port;
 //! - `stopping`: whether a node can stop;
 //! - `resources`: memory, disks, moves, backups and certificates.
 //! - `journal`: the journal and the standby.
@@ -15,6 +16,7 @@ mod lag;
 mod replica_tests;
 mod resources;
 mod service;
+mod sickness;
 mod stopping;
 #[cfg(test)]
 mod tests;
@@ -100,6 +102,7 @@ impl Facts<'_> {
             .into_iter()
             .flatten()
             .chain(self.service())
+            .chain(self.sickness())
             .chain([self.behind()])
             .flatten()
             .collect();

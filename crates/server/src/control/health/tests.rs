@@ -90,6 +90,15 @@ fn moves_backups_and_certificates_have_faults() {
             json!({"backups": {"failure": {"at_ms": 1, "why": ""}}}),
             "the last backup FAILED",
         ),
+        (
+            json!({"unreachable_from": [2]}),
+            "node 1 is UNREACHABLE FOR REQUESTS",
+        ),
+        (
+            json!({"clock_skew_ms": 90_000}),
+            "node 1 is ON A WRONG CLOCK",
+        ),
+        (json!({"slow_sync_ms": 500}), "node 1 is ON A SLOW DISK"),
         (json!({"certificate_expiry_s": 2_209_600}), ""),
         (
             json!({"certificate_expiry_s": 2_209_599}),

@@ -61,6 +61,12 @@ pub struct NodeStatus {
     pub certificate_expiry_s: Option<u64>,
     /// For how long the oldest sync has been outstanding, in milliseconds.
     pub sync_outstanding_ms: u64,
+    /// The duration of its last sync, if several in a row were slow.
+    pub slow_sync_ms: Option<u64>,
+    /// How far its wall clock is from those of the others, if that is too far.
+    pub clock_skew_ms: Option<u64>,
+    /// The nodes that hear it, but cannot link to its client port.
+    pub unreachable_from: Vec<u64>,
     /// Open client connections.
     pub connections: u64,
     /// Routers with links here: the address of each one's HTTP interface, and how many links.
@@ -347,6 +353,14 @@ impl From<&Status> for NodeStatus {
             memory_exhausted: status.is_memory_exhausted,
             evictable_bytes: status.evictable_bytes,
             sync_outstanding_ms: status.sync_outstanding_ticks * tick_ms,
+            slow_sync_ms: status.sickness.slow_sync_ms,
+            clock_skew_ms: status.sickness.clock_skew_ms,
+            unreachable_from: status
+                .sickness
+                .unreachable_from
+                .iter()
+                .map(|node| node.get())
+                .collect(),
             connections: status.front.clients,
             routers: status.front.routers.clone(),
             node_links: status.front.node_links,

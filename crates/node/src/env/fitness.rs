@@ -1,0 +1,199 @@
+//! Nodes that are alive but should not lead: their clock is wrong, their disk has no room or does not answer,
+//! or the other nodes cannot forward requests to them.
+//!
+//! A hand-over stops a shard's writes until the successor stands, and an unfit one never does. So an unfit node
+//! says so to all others every second, from level 5 on. Neither they nor the shard manager hand over to it.
+//!
+//! A node cannot see that its own client port is unreachable. It is told by a node that hears it, cannot link
+//! to it, and does link to half of the others. A node that reaches nobody thus blames nobody.
+
+use std::collections::BTreeMap;
+
+use kvorum_base::{NodeId, UnixMillis};
+
+use super::Env;
+use crate::bugs;
+use crate::effect::Level;
+use crate::format::peer::PeerMessage;
+use crate::limits::{
+    SICK_SECONDS, SKEWED_SECONDS_MIN, SLOW_SYNC_KEEP_MS, SLOW_SYNC_MS, SLOW_SYNCS_MIN,
+    UNREACHED_SECONDS_MIN,
+};
+use crate::peers::Peers;
+use crate::status::Sickness;
+use crate::turn::Outbox;
+
+#[derive(Default, Debug)]
+pub(crate) struct Fitness {
+    /// The distance of the wall clock from the median, and for how many seconds it has been too great.
+    skew_ms: u64,
+    skewed_seconds: u64,
+    /// How far two clocks are apart, while this node cannot tell which is right.
+    doubt_ms: Option<u64>,
+    /// For how many seconds the disk has been unfit.
+    bad_disk_seconds: u64,
+    /// The number of slow syncs in a row, and the duration and the tick of the last.
+    slow_syncs: (u64, u64, u64),
+    /// The seconds for which each node that is heard has refused this node's links.
+    unreached: BTreeMap<NodeId, u64>,
+    /// The nodes that cannot link to this one, with the seconds for which that still holds.
+    complaints: BTreeMap<NodeId, u64>,
+    /// The other nodes that are unfit, likewise.
+    unfit: BTreeMap<NodeId, u64>,
+    /// Whether the other nodes were last told that this one is unfit.
+    has_said_unfit: bool,
+}
+
+impl Fitness {
+    pub(crate) fn has_good_clock(&self) -> bool {
+        self.skewed_seconds < SKEWED_SECONDS_MIN && self.doubt_ms.is_none()
+    }
+
+    pub(crate) fn is_reachable(&self) -> bool {
+        self.complaints.is_empty()
+    }
+
+    pub(crate) fn hear_complaint(&mut self, from: NodeId) {
+        self.complaints.insert(from, SICK_SECONDS);
+    }
+
+    pub(crate) fn hear(&mut self, node: NodeId, is_fit: bool) {
+        match is_fit {
+            true => self.unfit.remove(&node),
+            false => self.unfit.insert(node, SICK_SECONDS),
+        };
+    }
+
+    pub(crate) fn synced(&mut self, took_ms: u64, now_tick: u64) {
+        let count = if took_ms < SLOW_SYNC_MS {
+            0
+        } else {
+            self.slow_syncs.0 + 1
+        };
+        self.slow_syncs = (count, took_ms, now_tick);
+    }
+
+    /// One stall of the disk is over before the other nodes could act on it.
+    fn is_fit(&self) -> bool {
+        self.has_good_clock() && self.is_reachable() && self.bad_disk_seconds < 2
+    }
+}
+
+impl Env {
+    /// Whether a node may get a primary, as far as was heard.
+    pub(crate) fn is_fit(&self, node: NodeId) -> bool {
+        match node == self.config.node {
+            true => !self.fitness.has_said_unfit,
+            false => !self.fitness.unfit.contains_key(&node),
+        }
+    }
+
+    /// Call this each tick. `logged` is the latest clock in any log here.
+    pub(crate) fn watch_fitness(
+        &mut self,
+        logged: UnixMillis,
+        has_bad_disk: bool,
+        peers: &mut Peers,
+        out: &mut Outbox,
+    ) {
+        let (config, now) = (&self.config, (self.now_tick, self.now_us));
+        if !config.planted.has(bugs::LOWER_CLOCK_TRUSTED) {
+            let nodes = config.members.keys().copied();
+            self.fitness.doubt_ms = self
+                .clocks
+                .tick(nodes, now, logged, config.clock_skew_ms_max);
+        }
+        let is_due = self.is_at_full_second();
+        if is_due {
+            self.watch_clock(out);
+            let Fitness {
+                complaints, unfit, ..
+            } = &mut self.fitness;
+            for reports in [complaints, unfit] {
+                reports.retain(|_, seconds| {
+                    *seconds -= 1;
+                    *seconds > 0
+                });
+            }
+        }
+        let fitness = &mut self.fitness;
+        fitness.bad_disk_seconds =
+            (fitness.bad_disk_seconds + u64::from(is_due)) * u64::from(has_bad_disk);
+        // Only a lasting fault is told, but its end at once: this node may ask for its primaries back.
+        let is_fit = fitness.is_fit() || self.config.planted.has(bugs::UNFITNESS_UNTOLD);
+        if is_fit && fitness.has_said_unfit || !is_fit && is_due {
+            fitness.has_said_unfit = !is_fit;
+            for node in self.config.members.keys() {
+                peers.send_if_shared(*node, PeerMessage::Fitness(is_fit));
+            }
+        }
+    }
+
+    /// Call this each second with the nodes to whose client ports no link can be made.
+    pub(crate) fn watch_links(&mut self, failed: &[NodeId], peers: &mut Peers, out: &mut Outbox) {
+        let others = (self.config.members.keys().copied()).filter(|node| *node != self.config.node);
+        let (down, up): (Vec<_>, Vec<_>) = others
+            .filter(|node| self.hears(*node, peers))
+            .partition(|node| failed.contains(node));
+        let earlier = std::mem::take(&mut self.fitness.unreached);
+        for node in down.iter().filter(|_| up.len() >= down.len()) {
+            let seconds = earlier.get(node).map_or(1, |seconds| seconds + 1);
+            self.fitness.unreached.insert(*node, seconds);
+            if seconds >= UNREACHED_SECONDS_MIN {
+                peers.send_if_shared(*node, PeerMessage::PortUnreachable);
+            }
+            if seconds == UNREACHED_SECONDS_MIN {
+                let text = format!(
+                    "node {node} is alive, but its client port cannot be reached from here"
+                );
+                out.note(Level::Warn, None, text);
+            }
+        }
+    }
+
+    pub(crate) fn is_at_full_second(&self) -> bool {
+        self.now_tick
+            .is_multiple_of((1000 / self.config.tick_ms).max(1))
+    }
+
+    pub(crate) fn sickness(&self) -> Sickness {
+        let fitness = &self.fitness;
+        let (count, took_ms, tick) = fitness.slow_syncs;
+        let is_recent = (self.now_tick - tick) * self.config.tick_ms < SLOW_SYNC_KEEP_MS;
+        Sickness {
+            clock_skew_ms: (fitness.skewed_seconds >= SKEWED_SECONDS_MIN)
+                .then_some(fitness.skew_ms),
+            unreachable_from: fitness.complaints.keys().copied().collect(),
+            slow_sync_ms: (count >= SLOW_SYNCS_MIN && is_recent).then_some(took_ms),
+        }
+    }
+
+    fn watch_clock(&mut self, out: &mut Outbox) {
+        let (config, fitness) = (&self.config, &mut self.fitness);
+        let skew = self
+            .clocks
+            .skew_ms(config.node, config.members.keys().copied(), self.now_tick);
+        let Some(skew) = fitness.doubt_ms.or(skew) else {
+            return;
+        };
+        fitness.skew_ms = skew;
+        fitness.skewed_seconds = if skew > config.clock_skew_ms_max {
+            fitness.skewed_seconds + 1
+        } else {
+            0
+        };
+        if fitness.skewed_seconds >= SKEWED_SECONDS_MIN {
+            let text = match fitness.doubt_ms {
+                Some(_) => format!(
+                    "the wall clocks of the nodes that answer are {skew} ms apart, and this node cannot tell \
+                     which is right: correct the wrong one"
+                ),
+                None => format!(
+                    "the wall clock is {skew} ms off the median of the nodes: this node will not be a \
+                     primary until you correct its clock"
+                ),
+            };
+            out.note(Level::Warn, None, text);
+        }
+    }
+}

@@ -1,0 +1,27 @@
+//! Faults of nodes that answer and replicate, and still should not lead.
+
+use super::{Facts, Fault, Kind, named};
+
+impl Facts<'_> {
+    pub(super) fn sickness(&self) -> [Option<Fault>; 3] {
+        [
+            self.of_nodes(Kind::PortUnreachable, "UNREACHABLE FOR REQUESTS", |node| {
+                let from = &self.status(node)?.unreachable_from;
+                (!from.is_empty())
+                    .then(|| format!("{} cannot connect to its client port", named("node", from)))
+            }),
+            self.of_nodes(Kind::ClockWrong, "ON A WRONG CLOCK", |node| {
+                let seconds = self.status(node)?.clock_skew_ms? as f64 / 1000.0;
+                Some(format!(
+                    "its clock differs from the others' by {seconds:.1} s"
+                ))
+            }),
+            self.of_nodes(Kind::DiskSlow, "ON A SLOW DISK", |node| {
+                Some(format!(
+                    "a sync takes {} ms",
+                    self.status(node)?.slow_sync_ms?
+                ))
+            }),
+        ]
+    }
+}
