@@ -130,7 +130,7 @@ fn with(bug: Bug) -> Options {
 
 #[test]
 fn clients_hear_of_changes_at_nodes_routers_and_cluster_ports() {
-    on_seeds(10, |seed| assert_eq!(play_all(options(seed)), Ok(())));
+    on_seeds(40, |seed| assert_eq!(play_all(options(seed)), Ok(())));
     let wrong = play_all(with(bugs::BORROWED_CHANGE_UNTOLD)).expect_err("the planted bug");
     assert!(
         wrong.starts_with("silence instead of invalidate"),
@@ -140,7 +140,7 @@ fn clients_hear_of_changes_at_nodes_routers_and_cluster_ports() {
 
 #[test]
 fn a_woken_client_gets_its_reply_before_the_invalidation_of_its_own_write() {
-    on_seeds(10, |seed| {
+    on_seeds(40, |seed| {
         assert_eq!(early_invalidations(options(seed)), [])
     });
     assert_ne!(early_invalidations(with(bugs::OWN_WRITE_TOLD_EARLY)), []);

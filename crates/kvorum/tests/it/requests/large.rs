@@ -163,7 +163,6 @@ fn a_request_beyond_a_limit_writes_nothing_and_names_the_setting() {
 }
 
 #[test]
-#[ignore = "takes long"]
 fn an_endless_script_holds_up_neither_other_shards_nor_a_restart() {
     let dir = TempDir::new();
     let mut nodes = start(&dir);

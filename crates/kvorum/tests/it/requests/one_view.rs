@@ -11,6 +11,7 @@ use crate::support::process::{TempDir, wait_for};
 use crate::support::resp::Reply::{Integer, List};
 use crate::support::resp::{Client, Reply, bulk, ok};
 use crate::support::shared::{Shared, on_shared_cluster};
+use crate::topology::cluster::eventually;
 
 /// Three nodes and two routers, of which one lacks the secret and was told of one node; their ports.
 pub(crate) fn cluster(dir: &TempDir) -> (Vec<Node>, [Router; 2], Vec<u16>) {
@@ -115,6 +116,7 @@ fn wait_counts_the_disks_that_have_the_writes() {
         Reply::Error("ERR a link does not carry WAITAOF".into())
     );
     nodes[2].kill();
+    assert_eq!(eventually(ports[0], &["MSET", "a", "2", "b", "2", "c", "2"]), ok());
     for port in &ports[..4] {
         let mut client = Client::connect(*port).unwrap();
         assert_eq!(say(&mut client, "MSET a 2 b 2 c 2"), ok());

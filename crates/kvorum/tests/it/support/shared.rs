@@ -1,6 +1,6 @@
 //! One cluster for the tests that inject no fault, change no setting and need no fresh counters.
 //!
-//! They take turns, and each finds it without keys. Starting a cluster takes longer than most of them.
+//! They take turns, and each finds no key in database 0. Starting a cluster takes longer than most of them.
 
 use std::process::{Child, Command, Stdio};
 use std::sync::{Mutex, PoisonError};
@@ -9,7 +9,7 @@ use crate::requests::one_view::cluster;
 use crate::requests::routers::Router;
 use crate::support::nodes::Node;
 use crate::support::process::TempDir;
-use crate::support::resp::{Client, ok};
+use crate::support::resp::{Client, Reply};
 
 /// Three nodes with three shards, and two routers.
 pub(crate) struct Shared {
@@ -64,6 +64,8 @@ pub(crate) fn on_shared_cluster(test: impl FnOnce(&Shared)) {
     println!("the shared cluster is in {}", shared.dir.path().display());
     test(&shared);
     let mut client = Client::connect(shared.ports[0]).expect("connected");
-    assert_eq!(client.ask(&["FLUSHALL"]).expect("a reply"), ok());
+    // FLUSHALL would invalidate everything for the next test's tracking clients.
+    let clear = "for _, key in ipairs(redis.call('KEYS', '*')) do redis.call('DEL', key) end return 0";
+    assert_eq!(client.ask(&["EVAL", clear, "0"]).expect("a reply"), Reply::Integer(0));
     *idle = Some(shared);
 }
