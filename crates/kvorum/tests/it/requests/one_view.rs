@@ -116,7 +116,10 @@ fn wait_counts_the_disks_that_have_the_writes() {
         Reply::Error("ERR a link does not carry WAITAOF".into())
     );
     nodes[2].kill();
-    assert_eq!(eventually(ports[0], &["MSET", "a", "2", "b", "2", "c", "2"]), ok());
+    assert_eq!(
+        eventually(ports[0], &["MSET", "a", "2", "b", "2", "c", "2"]),
+        ok()
+    );
     for port in &ports[..4] {
         let mut client = Client::connect(*port).unwrap();
         assert_eq!(say(&mut client, "MSET a 2 b 2 c 2"), ok());

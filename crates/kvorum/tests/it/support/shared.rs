@@ -65,7 +65,11 @@ pub(crate) fn on_shared_cluster(test: impl FnOnce(&Shared)) {
     test(&shared);
     let mut client = Client::connect(shared.ports[0]).expect("connected");
     // FLUSHALL would invalidate everything for the next test's tracking clients.
-    let clear = "for _, key in ipairs(redis.call('KEYS', '*')) do redis.call('DEL', key) end return 0";
-    assert_eq!(client.ask(&["EVAL", clear, "0"]).expect("a reply"), Reply::Integer(0));
+    let clear =
+        "for _, key in ipairs(redis.call('KEYS', '*')) do redis.call('DEL', key) end return 0";
+    assert_eq!(
+        client.ask(&["EVAL", clear, "0"]).expect("a reply"),
+        Reply::Integer(0)
+    );
     *idle = Some(shared);
 }
