@@ -86,6 +86,9 @@ const _: () = assert!(CONFIG_ITEMS_KEPT_MAX > SLOT_COUNT as usize);
 /// From this percentage of its memory limit on, a node is nearly full, and the plan takes data off it.
 pub const NEARLY_FULL_PERCENT: u64 = 85;
 
+/// A new replica fills a node to at most this percentage of its limit. Its shards must still take writes.
+pub const NEW_REPLICA_PERCENT_MAX: u64 = 90;
+
 /// Data is moved for room only if that gains so many percent, so that it does not swing.
 pub const RELIEF_PERCENT_MIN: u64 = 5;
 

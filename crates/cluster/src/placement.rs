@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kvorum_base::{GroupId, NodeId, ReplicaId};
 
 use crate::command::{Command, Settings};
-use crate::limits::{NEARLY_FULL_PERCENT, NEW_REPLICAS_PER_NODE, RELIEF_PERCENT_MIN};
+use crate::limits::{NEARLY_FULL_PERCENT, NEW_REPLICA_PERCENT_MAX, NEW_REPLICAS_PER_NODE, RELIEF_PERCENT_MIN};
 use crate::nodes::{Node, NodeState};
 use crate::orders::{Addressee, Task};
 use crate::reported::ReportedState;
@@ -174,7 +174,16 @@ impl<'a> Board<'a> {
 
     fn may_host(&self, node: NodeId, group: GroupId) -> bool {
         let is_full = self.reported.full.contains(&node);
-        !is_full && !self.taken.contains(&(node, group)) && self.percent_with(node, group) <= 100
+        !is_full && !self.taken.contains(&(node, group)) && self.has_memory_for(node, group)
+    }
+
+    /// A node at its limit stops the writes of all its shards, so it keeps headroom. It may only become as
+    /// full as a present node of the group, or a nearly full node could never be replaced.
+    fn has_memory_for(&self, node: NodeId, group: GroupId) -> bool {
+        let percent = self.percent_with(node, group);
+        let replicas = self.state.shards().get(&group).into_iter().flat_map(|shard| shard.replicas.values());
+        let mut present = replicas.map(|replica| self.memory.percent_with(replica.node, 0));
+        percent <= NEW_REPLICA_PERCENT_MAX || percent <= 100 && present.any(|other| percent <= other)
     }
 
     /// How full a node's memory would be with a replica of a group.

@@ -12,9 +12,9 @@
 //! 3. Node 3 returns. The log's clock leaps by 90 s, and the lock is gone.
 //!
 //! So a node carries the last time that it could trust forward by its monotonic clock, and takes the wall
-//! clock that is nearer to that. After a restart it has no such time, but a clock that is behind the log is
-//! surely wrong. If neither is, the node is *in doubt*: it takes the lower one, and leads only if no other
-//! node does.
+//! clock that is nearer to that. After a restart it has no such time. It then rules out a clock that is behind
+//! the log, if the other is nearer to the log. Otherwise the node is *in doubt*: it takes the lower one, and
+//! leads only if no other node does.
 //!
 //! A key has expired when the logged clock has passed its deadline; apply removes it later, with bounded
 //! work. A read of a time to live adds the time since the last entry. That sum never steps back at a
@@ -35,8 +35,17 @@ pub(crate) struct Clocks {
     tick_ms: u64,
     /// Older readings count as unknown.
     keep_ticks: u64,
-    /// The trusted time at the last tick, and the monotonic microseconds then.
-    trusted: Option<(UnixMillis, u64)>,
+    anchor: Option<Anchor>,
+    /// The anchor, carried forward to the last tick.
+    trusted: Option<UnixMillis>,
+}
+
+/// The last time that no single clock has decided, with the monotonic clocks of that moment.
+#[derive(Clone, Copy, Debug)]
+struct Anchor {
+    time: UnixMillis,
+    tick: u64,
+    us: u64,
 }
 
 impl Clocks {
@@ -45,6 +54,7 @@ impl Clocks {
             readings: BTreeMap::new(),
             tick_ms,
             keep_ticks,
+            anchor: None,
             trusted: None,
         }
     }
@@ -65,24 +75,32 @@ impl Clocks {
         logged: UnixMillis,
         skew_ms_max: u64,
     ) -> Option<u64> {
-        if let Some((time, us)) = self.trusted {
+        if let Some(anchor) = self.anchor {
             // A stopped process misses its ticks.
-            let elapsed_ms = self.tick_ms.max(now_us.saturating_sub(us) / 1000);
-            self.trusted = Some((time + elapsed_ms, now_us));
+            let ticked_ms = (now_tick - anchor.tick) * self.tick_ms;
+            let elapsed_ms = ticked_ms.max(now_us.saturating_sub(anchor.us) / 1000);
+            // A suspended machine misses both, but the log goes on.
+            self.trusted = Some(logged.max(anchor.time + elapsed_ms));
         }
-        let known = Vec::from_iter(nodes.filter_map(|node| self.of(node, now_tick)));
-        if known.len() < 2 {
-            return None;
-        }
-        let (lower, upper) = self.middle_of(known);
-        let time = if self.trusted.is_some() || upper - lower <= skew_ms_max {
-            lower
-        } else if lower + skew_ms_max < logged {
-            upper
-        } else {
-            return Some(upper - lower);
+        let mut known = Vec::from_iter(nodes.filter_map(|node| self.of(node, now_tick)));
+        known.sort_unstable();
+        let time = match known[..] {
+            [] | [_] => return None,
+            [lower, upper] if upper - lower <= CLOCKS_AGREE_MS => lower,
+            // Following the nearer one would follow its drift too.
+            [_, _] if self.anchor.is_some() => return None,
+            [lower, upper] if upper - lower <= skew_ms_max => lower,
+            // A late frame may be behind the log too, so the other clock must also be nearer to it.
+            [lower, upper] if logged - lower > skew_ms_max.max(upper - logged) => upper,
+            [lower, upper] => return Some(upper - lower),
+            _ => known[(known.len() - 1) / 2],
         };
-        self.trusted = Some((time, now_us));
+        self.anchor = Some(Anchor {
+            time,
+            tick: now_tick,
+            us: now_us,
+        });
+        self.trusted = Some(time);
         None
     }
 
@@ -135,7 +153,7 @@ impl Clocks {
         known.sort_unstable();
         let (lower, upper) = (known[(known.len() - 1) / 2], known[known.len() / 2]);
         match self.trusted.filter(|_| upper - lower > CLOCKS_AGREE_MS) {
-            Some((time, _)) if upper - time < time - lower => (upper, upper),
+            Some(time) if upper - time < time - lower => (upper, upper),
             Some(_) => (lower, lower),
             None => (lower, upper),
         }
@@ -238,5 +256,36 @@ mod tests {
         assert_eq!(after_restart(190_000), (None, 200_000));
         assert_eq!(after_restart(110_500), (Some(90_000), 110_000));
         assert_eq!(after_restart(50_000), (Some(90_000), 110_000));
+    }
+
+    #[test]
+    fn a_late_frame_does_not_prove_a_clock_that_is_far_ahead() {
+        let doubt = tick(
+            &mut Clocks::new(10, 100),
+            (0, 0),
+            &[195_000, 900_195_000],
+            200_000,
+        );
+        assert_eq!(doubt, (Some(900_000_000), 195_000));
+    }
+
+    #[test]
+    fn a_clock_that_runs_slow_is_not_followed() {
+        let (clocks, mut median) = (&mut Clocks::new(10, 100), 0);
+        for at in 0..=1_000 {
+            let walls = [200_000 + 9 * at, 200_000 + 10 * at];
+            median = tick(clocks, (at, at * 10_000), &walls, median).1;
+        }
+        assert_eq!(median, 210_000);
+    }
+
+    #[test]
+    fn the_log_corrects_a_machine_that_was_suspended() {
+        let clocks = &mut Clocks::new(10, 100);
+        tick(clocks, (0, 0), &[200_000, 200_000], 0);
+        assert_eq!(
+            tick(clocks, (1, 10_000), &[200_010, 3_800_000], 3_799_000),
+            (None, 3_800_000)
+        );
     }
 }

@@ -19,7 +19,7 @@ use crate::limits::{
     SICK_SECONDS, SKEWED_SECONDS_MIN, SLOW_SYNC_KEEP_MS, SLOW_SYNC_MS, SLOW_SYNCS_MIN,
     UNREACHED_SECONDS_MIN,
 };
-use crate::peers::Peers;
+use crate::peers::{Peers, level_of};
 use crate::status::Sickness;
 use crate::turn::Outbox;
 
@@ -139,7 +139,10 @@ impl Env {
         for node in down.iter().filter(|_| up.len() >= down.len()) {
             let seconds = earlier.get(node).map_or(1, |seconds| seconds + 1);
             self.fitness.unreached.insert(*node, seconds);
-            if seconds >= UNREACHED_SECONDS_MIN {
+            // A shard manager of an older program would order the primaries back.
+            if seconds >= UNREACHED_SECONDS_MIN
+                && peers.level_in_use >= level_of(&PeerMessage::PortUnreachable)
+            {
                 peers.send_if_shared(*node, PeerMessage::PortUnreachable);
             }
             if seconds == UNREACHED_SECONDS_MIN {

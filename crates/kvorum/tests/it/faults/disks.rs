@@ -2,6 +2,7 @@
 
 use std::io;
 
+use crate::operations::node_states::wait_for_status;
 use crate::support::load::{Load, Manner};
 use crate::support::nodes::{
     Node, cluster, cluster_with, primary, primary_among, wait_for_one_state,
@@ -194,4 +195,20 @@ fn a_full_disk_refuses_writes_serves_reads_and_passes() {
         (ask(node.port, &["SET", "after", "x"]).ok()? == ok()).then_some(())
     });
     assert_eq!(reads(&node), bulk(&value));
+}
+
+#[test]
+fn slow_syncs_are_a_fault_until_one_is_quick() {
+    let dir = TempDir::new();
+    let node = cluster(&dir, 1).remove(0);
+    node.fault("sync-delay-ms 500");
+    for _ in 0..3 {
+        assert_eq!(ask(node.port, &["SET", "key", "1"]).expect("a reply"), ok());
+    }
+    wait_for_status(&node.http(), &["node 1 is ON A SLOW DISK"]);
+    node.fault("");
+    wait_for("the end of the fault", || {
+        ask(node.port, &["SET", "key", "1"]).ok()?;
+        node.status()?.status?.slow_sync_ms.is_none().then_some(())
+    });
 }

@@ -121,7 +121,10 @@ impl Consensus {
             .set_can_campaign(fit || self.campaigns_to_pass_on(executor));
         self.pass_on(None, executor);
         if !self.raft.is_leader() || self.is_healthy(env) && !self.candidacy.is_ending {
-            self.candidacy.failed_hand_overs = 0;
+            if std::mem::take(&mut self.candidacy.failed_hand_overs) > 0 {
+                let latest = env.now_tick + 10 * election_ticks;
+                self.candidacy.next_hand_over_tick = self.candidacy.next_hand_over_tick.min(latest);
+            }
         } else if !self.raft.transferring() && env.now_tick >= self.candidacy.next_hand_over_tick {
             self.hand_over(env);
         }
@@ -131,7 +134,8 @@ impl Consensus {
         self.candidacy.disk_fit && env.fitness.has_good_clock() && env.fitness.is_reachable()
     }
 
-    /// Tries to give the leadership to a fit node. Without a successor this replica keeps leading.
+    /// Tries to give the leadership to a fit node. Without one this replica keeps leading, unless its disk
+    /// is at fault: any other sickness of a primary harms less.
     fn hand_over(&mut self, env: &Env) {
         let voters = self.raft.membership().voters.iter().copied();
         let is_fit = |voter: &ReplicaId| self.node_of(*voter).is_some_and(|node| env.is_fit(node));
@@ -144,7 +148,7 @@ impl Consensus {
         let candidacy = &mut self.candidacy;
         if candidacy.is_ending {
             candidacy.next_hand_over_tick = env.now_tick + 1;
-        } else if unfit.is_empty() || successor.is_some() {
+        } else if unfit.is_empty() || successor.is_some() || !candidacy.disk_fit {
             // The first failure may be that of one successor, and Raft chooses another next time.
             let doublings =
                 (candidacy.failed_hand_overs.saturating_sub(1)).min(HAND_OVER_DOUBLINGS_MAX);
