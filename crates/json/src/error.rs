@@ -22,6 +22,7 @@ pub enum Error {
     TooLarge,
     TooManyMatches,
     TooMuchWork,
+    TooMuchMemory,
     TooMuchOutput,
     OutOfRange,
 }
@@ -57,6 +58,10 @@ impl fmt::Display for Error {
                     "the path takes too much work: use fewer '..', wildcards or filters"
                 )
             }
+            Self::TooMuchMemory => write!(
+                out,
+                "the write needs too much memory: change fewer values at a time"
+            ),
             Self::TooMuchOutput => write!(
                 out,
                 "the selected values have more than {} MiB: select fewer at a time",

@@ -35,6 +35,12 @@ pub(crate) const VISIT_UNITS: u64 = 20;
 /// The work of one change, beside the bytes that it adds.
 pub(crate) const CHANGE_UNITS: u64 = 4000;
 
+/// The memory of a match, with its result and its part of the reply, and of each step of its location.
+pub(crate) const MATCH_BYTES: (u64, u64) = (256, 16);
+
+/// The memory of a change, and of each step of its location beside the name.
+pub(crate) const CHANGE_BYTES: (u64, u64) = (224, 40);
+
 /// The longest regular expression. Each Unicode class in it takes kilobytes before its size is known.
 pub(crate) const PATTERN_BYTES_MAX: usize = 4096;
 

@@ -10,7 +10,7 @@ use kvorum_keyspace::collection::Edit;
 
 use crate::editor::{Change, Editor};
 use crate::error::Error;
-use crate::limits::{CHANGE_UNITS, DEPTH_MAX, DOCUMENT_BYTES_MAX};
+use crate::limits::{CHANGE_BYTES, CHANGE_UNITS, DEPTH_MAX, DOCUMENT_BYTES_MAX};
 use crate::parse::Text;
 use crate::path::Match;
 use crate::text::inside;
@@ -63,13 +63,15 @@ impl Text<'_> {
     }
 }
 
-/// Each method fails if the document would get too deep or too large.
+/// Each method fails if the document would get too deep or too large, or the plan too large for its
+/// [memory](Document::holding_at_most).
 impl<'t> Plan<'t> {
     /// Makes a new document, whatever the old one is.
     pub fn of_document(text: Text<'t>) -> Result<Self, Error> {
         let mut plan = Self::default();
         plan.grow(text.bytes.len(), text.depth)?;
-        plan.push(&[], Action::Set(Some(text.bytes)));
+        plan.actions
+            .push((Vec::new(), Action::Set(Some(text.bytes))));
         Ok(plan)
     }
 
@@ -77,14 +79,13 @@ impl<'t> Plan<'t> {
     pub fn replace(&mut self, found: &Match<'_>, text: Text<'t>) -> Result<(), Error> {
         self.grow(text.bytes.len(), found.location.len() + text.depth)?;
         self.removed_bytes += found.value.text_len();
-        self.push(&found.location, Action::Set(Some(text.bytes)));
-        Ok(())
+        self.push(found, Action::Set(Some(text.bytes)))
     }
 
     /// Removes a value. No other change may lie inside it.
-    pub fn remove(&mut self, found: &Match<'_>) {
+    pub fn remove(&mut self, found: &Match<'_>) -> Result<(), Error> {
         self.removed_bytes += found.value.text_len();
-        self.push(&found.location, Action::Set(None));
+        self.push(found, Action::Set(None))
     }
 
     /// Adds a member to an object. The name is canonical text.
@@ -93,8 +94,7 @@ impl<'t> Plan<'t> {
             name.len() + text.bytes.len() + 2,
             object.location.len() + 1 + text.depth,
         )?;
-        self.push(&object.location, Action::Add(name.to_vec(), text.bytes));
-        Ok(())
+        self.push(object, Action::Add(name.to_vec(), text.bytes))
     }
 
     /// Inserts the items of one array into another.
@@ -105,17 +105,14 @@ impl<'t> Plan<'t> {
         items: &'t Text<'_>,
     ) -> Result<(), Error> {
         self.grow(items.bytes.len() - 1, array.location.len() + items.depth)?;
-        self.push(
-            &array.location,
-            Action::Splice(index..index, inside(items.bytes())),
-        );
-        Ok(())
+        self.push(array, Action::Splice(index..index, inside(items.bytes())))
     }
 
     /// Removes items of an array. Of several ranges in one array, the highest must come first.
-    pub fn cut(&mut self, array: &Match<'_>, range: Range<u64>) {
-        if !range.is_empty() {
-            self.push(&array.location, Action::Splice(range, &[]));
+    pub fn cut(&mut self, array: &Match<'_>, range: Range<u64>) -> Result<(), Error> {
+        match range.is_empty() {
+            true => Ok(()),
+            false => self.push(array, Action::Splice(range, &[])),
         }
     }
 
@@ -159,7 +156,7 @@ impl<'t> Plan<'t> {
                 value,
             });
             match (old, step, patch.kind() == Type::Null) {
-                (Some(old), _, true) => self.remove(&old),
+                (Some(old), _, true) => self.remove(&old)?,
                 (Some(old), _, false) => self.merge_value(document, &old, patch)?,
                 (None, Step::Name(name), false) => self.add(found, name, without_nulls(patch))?,
                 (None, ..) => {}
@@ -231,12 +228,20 @@ impl<'t> Plan<'t> {
         }
     }
 
-    fn push(&mut self, location: &[Step<&[u8]>], action: Action<'t>) {
-        let owned = location.iter().map(|step| match *step {
+    /// Each change copies the names of its location, which may be far longer than the change.
+    fn push(&mut self, at: &Match<'_>, action: Action<'t>) -> Result<(), Error> {
+        let bytes = at.location.iter().map(|step| match step {
+            Step::Name(name) => CHANGE_BYTES.1 + name.len() as u64,
+            Step::Index(_) => CHANGE_BYTES.1,
+        });
+        let document = at.value.document.expect("a match lies in a document");
+        document.hold(CHANGE_BYTES.0 + bytes.sum::<u64>())?;
+        let owned = at.location.iter().map(|step| match *step {
             Step::Name(name) => Step::Name(name.to_vec()),
             Step::Index(index) => Step::Index(index),
         });
         self.actions.push((owned.collect(), action));
+        Ok(())
     }
 }
 

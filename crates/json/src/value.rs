@@ -27,13 +27,16 @@ pub struct Document<'a> {
     locator: Option<&'a Locator>,
     spent: Cell<u64>,
     units_max: u64,
+    /// The memory of the matches and changes of a write, and its limit.
+    held_bytes: Cell<u64>,
+    held_bytes_max: u64,
 }
 
 /// A value inside a document or a [`Text`].
 #[derive(Clone, Copy, Debug)]
 pub struct Value<'a> {
     pub(crate) item: &'a [u8],
-    document: Option<&'a Document<'a>>,
+    pub(crate) document: Option<&'a Document<'a>>,
 }
 
 /// The types that JSON.TYPE tells apart.
@@ -125,6 +128,8 @@ impl<'a> Document<'a> {
             locator: None,
             spent: Cell::new(0),
             units_max,
+            held_bytes: Cell::new(0),
+            held_bytes_max: u64::MAX,
         }
     }
 
@@ -134,6 +139,31 @@ impl<'a> Document<'a> {
         Self {
             units_max: self.units_max.min(units),
             ..self
+        }
+    }
+
+    /// Limits the memory of matches and changes.
+    #[must_use]
+    pub fn holding_at_most(self, bytes: u64) -> Self {
+        Self {
+            held_bytes_max: bytes,
+            ..self
+        }
+    }
+
+    /// The memory that matches and changes have asked for so far. It is a function of the document and the
+    /// command.
+    #[must_use]
+    pub fn held_bytes(&self) -> u64 {
+        self.held_bytes.get()
+    }
+
+    /// Counts memory before it is allocated.
+    pub(crate) fn hold(&self, bytes: u64) -> Result<(), Error> {
+        self.held_bytes.update(|held| held + bytes);
+        match self.held_bytes() <= self.held_bytes_max {
+            true => Ok(()),
+            false => Err(Error::TooMuchMemory),
         }
     }
 

@@ -71,6 +71,8 @@ pub enum Rule {
     Standby,
     /// Keys may hold JSON documents and Bloom filters, and the catalog definitions of search indexes.
     Documents,
+    /// A write to documents is refused if its matches and changes need more memory than its entry leaves.
+    ScratchMemory,
 }
 
 impl Rule {
@@ -103,6 +105,7 @@ impl Rule {
             | Self::PackedSizes
             | Self::Standby
             | Self::Documents => 4,
+            Self::ScratchMemory => 5,
         };
         level >= since
     }

@@ -226,6 +226,12 @@ pub(crate) fn overdraft_of(bytes: u64) -> u64 {
     (bytes / 4).max(128 << 20)
 }
 
+/// The working memory that a command gets in a shard with this ceiling, even if no memory is free. Deleting
+/// must stay possible, and a cache is always full.
+pub(crate) fn scratch_min_of(ceiling: u64) -> u64 {
+    (ceiling / 4).max(64 << 20)
+}
+
 /// If the names of the keys that one command changes have about so many bytes, all keys count as changed.
 pub(crate) const CHANGES_BYTES_MAX: usize = 8 << 20;
 

@@ -8,7 +8,7 @@ mod parser;
 mod pattern;
 
 use crate::error::Error;
-use crate::limits::{MATCHES_MAX, VISIT_UNITS, WALK_DEPTH_MAX};
+use crate::limits::{MATCH_BYTES, MATCHES_MAX, VISIT_UNITS, WALK_DEPTH_MAX};
 use crate::value::{Document, Step, Type, Value};
 use filter::Filter;
 
@@ -135,12 +135,12 @@ fn locate<'a>(
     segments: &'a [Segment],
 ) -> Result<Vec<Match<'a>>, Error> {
     collect(document, segments, |location, value| {
-        // A plan copies the names, so this bounds memory too.
         let units = location.iter().map(|step| match step {
             Step::Name(name) => 4 * (VISIT_UNITS + name.len() as u64),
             Step::Index(_) => 4 * VISIT_UNITS,
         });
         document.spend(units.sum())?;
+        document.hold(MATCH_BYTES.0 + MATCH_BYTES.1 * location.len() as u64)?;
         Ok(Match {
             location: location.to_vec(),
             value,

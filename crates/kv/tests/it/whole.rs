@@ -4,7 +4,8 @@
 use kvorum_base::{Prng, UnixMillis};
 use kvorum_kv::catalog::{RequestLimits, Rows};
 use kvorum_kv::{
-    Command, KeyEvent, Keyspace, Limit, Pace, Part, TakenBack, Terms, Transaction, find, resolve,
+    Command, KeyEvent, Keyspace, LEVEL_MAX, Limit, Pace, Part, TakenBack, Terms, Transaction, find,
+    resolve,
 };
 use kvorum_resp::{ArgsBuf, Replies};
 
@@ -290,5 +291,66 @@ fn only_what_may_be_large_has_a_guard_and_only_at_level_3() {
                 request.as_args().part(0, 3)
             );
         }
+    }
+}
+
+/// A keyspace with this document under `d`, and without any free memory.
+fn full_with(level: u32, document: &str) -> Keyspace {
+    let mut keyspace = keyspace_of_level(level, 1000);
+    assert_eq!(
+        run(&mut keyspace, &format!("JSON.SET d $ {document}")),
+        "+OK\r\n"
+    );
+    keyspace.set_ceiling(Some(keyspace.logical_bytes() + 1));
+    keyspace
+}
+
+#[test]
+fn a_write_to_a_document_gets_only_the_working_memory_that_its_entry_leaves() {
+    let numbers = |count| {
+        format!(
+            "{}[{}]{}",
+            r#"{"a":"#.repeat(6),
+            vec!["1"; count].join(","),
+            "}".repeat(6)
+        )
+    };
+    let (name, items) = ("n".repeat(15_000), "$.a.a.a.a.a.a[*]");
+    let members = Vec::from_iter((0..5_000).map(|number| format!(r#""{number}":1"#))).join(",");
+    for (document, line) in [
+        (numbers(100_000), format!("JSON.NUMINCRBY d {items} 1")),
+        (numbers(100_000), format!("JSON.DEL d {items}")),
+        (numbers(100_000), format!("JSON.CLEAR d {items}")),
+        (
+            numbers(2_000),
+            format!("JSON.MSET{}", format!(" d {items} 2").repeat(50)),
+        ),
+        (
+            format!(r#"{{"{name}":{{}}}}"#),
+            format!(r#"JSON.MERGE d $ {{"{name}":{{{members}}}}}"#),
+        ),
+    ] {
+        let (request, shown) = (line.split(' ').collect(), &line[..20]);
+        let keyspace = &mut full_with(LEVEL_MAX, &document);
+        let before = keyspace.state_hash();
+        for pace in [Pace::Inline(1_000_000), Pace::Long, Pace::Trial] {
+            keyspace.set_ceiling((pace != Pace::Trial).then(|| keyspace.logical_bytes() + 1));
+            assert_eq!(
+                guarded(keyspace, &request, pace),
+                Err(Limit::Scratch),
+                "{shown}"
+            );
+            assert_eq!(keyspace.state_hash(), before, "{shown}");
+        }
+    }
+    // With free memory it runs, and so does an entry of the level before.
+    let request = format!("JSON.DEL d {items}").split(' ').collect();
+    for (level, ceiling) in [(LEVEL_MAX, 200 << 20), (4, 0)] {
+        let keyspace = &mut full_with(level, &numbers(100_000));
+        keyspace.set_ceiling(Some(ceiling));
+        assert_eq!(
+            guarded(keyspace, &request, Pace::Long),
+            Ok(":100000\r\n".to_owned())
+        );
     }
 }

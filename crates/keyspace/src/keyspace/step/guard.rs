@@ -14,9 +14,10 @@ use std::cell::{Cell, RefCell};
 use super::TakenBack;
 use crate::catalog::RequestLimits;
 use crate::keyspace::Keyspace;
+use crate::level::Rule;
 use crate::limits::{
     BRIEF_UNITS_MAX, FINDING_UNITS_MIN, INLINE_REPLY_BYTES_MAX, TRIAL_UNITS_MAX, UNITS_PER_MS,
-    overdraft_of,
+    overdraft_of, scratch_min_of,
 };
 
 /// How long a guarded step may take.
@@ -43,6 +44,8 @@ pub enum Limit {
     ScriptMemory,
     /// The ceiling of memory, by more than an admitted step may.
     Memory,
+    /// [`Keyspace::scratch_room`].
+    Scratch,
     /// One that Redis does not have and no setting changes; with the text of its error.
     Fixed(String),
 }
@@ -66,6 +69,11 @@ impl Limit {
             ),
             Self::Memory => {
                 return "OOM the request would go far beyond 'maxmemory'; nothing was written"
+                    .to_owned();
+            }
+            Self::Scratch => {
+                return "OOM the request needs more working memory than 'maxmemory' leaves; nothing was written. \
+                        Change fewer values at a time"
                     .to_owned();
             }
             Self::Fixed(text) => return format!("{text}; nothing was written"),
@@ -156,6 +164,7 @@ impl Keyspace {
     }
 
     /// Whether the step may do `units` more work. Without a guard it always may.
+    #[must_use]
     pub fn affords(&self, units: u64) -> bool {
         if !self.is_guarded() {
             return true;
@@ -168,6 +177,7 @@ impl Keyspace {
     }
 
     /// As [`Self::affords`], for an upper estimate. It counts against patience, not against the limit.
+    #[must_use]
     pub fn has_time_for(&self, units: u64) -> bool {
         let guard = &self.local.step.guard;
         let then = self.meter.certain().saturating_add(units);
@@ -181,6 +191,7 @@ impl Keyspace {
 
     /// Whether a command may do so much work at once. Without a guard it may only if that `is_small`. So it
     /// is in bursts and trials, since the second run of a trial has no guard.
+    #[must_use]
     pub fn permits(&self, is_small: bool, units: u64) -> bool {
         match self.local.step.guard.pace.get() {
             None => is_small,
@@ -196,6 +207,28 @@ impl Keyspace {
         let end = guard.limit.get().min(guard.patience.get());
         self.is_guarded()
             .then(|| end.saturating_sub(self.meter.certain()))
+    }
+
+    /// The memory that one command may take for its own work. It follows from the entry's ceiling, so all
+    /// replicas have it. An unguarded command has no limit: it is small, or repeats a trial that has passed.
+    #[must_use]
+    pub fn scratch_room(&self) -> u64 {
+        let ceiling = self.local.memory.ceiling();
+        match self
+            .local
+            .step
+            .guard
+            .pace
+            .get()
+            .filter(|_| self.follows(Rule::ScratchMemory))
+        {
+            None => u64::MAX,
+            // A trial knows no ceiling. What it refuses is run again in another way.
+            Some(Pace::Trial | Pace::Brief) => scratch_min_of(0),
+            Some(Pace::Inline(_) | Pace::Long) => ceiling
+                .saturating_sub(self.logical_bytes())
+                .max(scratch_min_of(ceiling)),
+        }
     }
 
     /// How many bytes a reply may have, if the step is guarded.

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use kvorum_json::{Document, Match, Path, Plan, Text, Type, Value};
 use kvorum_keyspace::collection::{CollectionRef, Kind};
-use kvorum_keyspace::{Keyspace, Located};
+use kvorum_keyspace::{Keyspace, Limit, Located};
 use kvorum_resp::{Args, Replies};
 
 use crate::limits::JSON_BYTE_UNITS;
@@ -71,10 +71,31 @@ pub(super) fn inspect<T>(
     stored: CollectionRef<'_>,
     look: impl FnOnce(&Document<'_>) -> Done<T>,
 ) -> Done<T> {
-    let document = Document::new(stored, keyspace.locator()).ok_or(NO_KEY)?;
-    let document = document.within(keyspace.units_left().unwrap_or(u64::MAX));
+    let document = open(keyspace, stored)?;
     let result = look(&document);
     spend(keyspace, document.spent()).and(result)
+}
+
+/// As [`inspect`], for planning a write. `held_bytes` sums the memory of the command's plans.
+pub(super) fn inspect_to_write<T>(
+    keyspace: &Keyspace,
+    stored: CollectionRef<'_>,
+    held_bytes: &mut u64,
+    look: impl FnOnce(&Document<'_>) -> Done<T>,
+) -> Done<T> {
+    let room = keyspace.scratch_room().saturating_sub(*held_bytes);
+    let document = open(keyspace, stored)?.holding_at_most(room);
+    let result = look(&document);
+    *held_bytes += document.held_bytes();
+    if document.held_bytes() > room {
+        keyspace.exceeds(Limit::Scratch);
+    }
+    spend(keyspace, document.spent()).and(result)
+}
+
+fn open<'a>(keyspace: &'a Keyspace, stored: CollectionRef<'a>) -> Done<Document<'a>> {
+    let document = Document::new(stored, keyspace.locator()).ok_or(NO_KEY)?;
+    Ok(document.within(keyspace.units_left().unwrap_or(u64::MAX)))
 }
 
 /// Makes the changes of a plan.
@@ -146,7 +167,7 @@ impl<'a> Target<'a> {
         decide: impl FnOnce(&Document<'_>, &mut Plan<'t>) -> Done<T>,
     ) -> Done<T> {
         let ((settled, at, stored), mut plan) = (self.settle(keyspace)?, Plan::default());
-        let result = inspect(settled, stored, |document| {
+        let result = inspect_to_write(settled, stored, &mut 0, |document| {
             let result = decide(document, &mut plan)?;
             plan.check_size(document.text_len())?;
             Ok(result)
@@ -163,11 +184,13 @@ impl<'a> Target<'a> {
     ) -> Done<Results<T>> {
         let is_legacy = self.path.is_legacy();
         self.change(keyspace, |document, plan| {
-            let (mut matches, mut all) = (self.path.matches(document)?, Vec::new());
+            let (matches, mut all) = (self.path.matches(document)?, Vec::new());
             // All changes are planned on the old document, so a value that is selected twice changes once.
             let (mut seen, is_alone) = (BTreeSet::new(), matches.len() == 1);
-            matches.retain(|found| is_alone || seen.insert(found.location.clone()));
-            for found in &matches {
+            for found in matches
+                .iter()
+                .filter(|found| is_alone || seen.insert(&found.location[..]))
+            {
                 all.push(
                     is_of(found.value, wanted)
                         .then(|| decide(found, plan))

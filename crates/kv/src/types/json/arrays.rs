@@ -71,10 +71,8 @@ pub(super) fn pop(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies
     let popped =
         Target::of(keyspace, args, 1)?.change_each(keyspace, Type::Array, |array, plan| {
             let at = clamped(index, array.value.child_count());
-            let item = array
-                .value
-                .child(Step::Index(at))
-                .inspect(|_| plan.cut(array, at..at + 1));
+            let item = array.value.child(Step::Index(at));
+            plan.cut(array, at..at + u64::from(item.is_some()))?;
             let text = item.map(|item| item.text().into_owned());
             room = room
                 .checked_sub(text.as_ref().map_or(0, Vec::len))
@@ -94,8 +92,8 @@ pub(super) fn trim(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replie
             let len = array.value.child_count();
             let end = len.min(clamped(last, len) + 1);
             let start = absolute(first, len).unwrap_or(0).min(end);
-            plan.cut(array, end..len);
-            plan.cut(array, 0..start);
+            plan.cut(array, end..len)?;
+            plan.cut(array, 0..start)?;
             Ok(end - start)
         })?;
     lengths.reply_counts(replies);

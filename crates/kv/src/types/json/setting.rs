@@ -7,7 +7,7 @@ use kvorum_json::{Document, Error, Match, Plan, Precision, Text, Type};
 use kvorum_keyspace::{Keyspace, Located};
 use kvorum_resp::{Args, Replies};
 
-use super::access::{Done, NO_KEY, Target, apply, inspect, parse_text};
+use super::access::{Done, NO_KEY, Target, apply, inspect_to_write, parse_text};
 use crate::refusal::{Refusal, SYNTAX, fixed, wrong_arity};
 
 const NOT_AT_ROOT: Refusal = fixed("ERR new objects must be created at the root");
@@ -62,7 +62,7 @@ fn write(
     what: (&Text<'_>, Mode),
     replies: &mut Replies<'_>,
 ) -> Done {
-    match plan(keyspace, args, what)? {
+    match plan(keyspace, args, what, &mut 0)? {
         Some(planned) => apply(keyspace, planned.at, planned.plan).map(|()| replies.ok())?,
         None => replies.null(),
     }
@@ -80,10 +80,10 @@ pub(super) fn mset(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replie
         .step_by(3)
         .map(|text| parse_text(keyspace, text));
     let texts = texts.collect::<Done<Vec<_>>>()?;
-    let (mut plans, mut added) = (Vec::new(), BTreeMap::new());
+    let (mut plans, mut added, mut held_bytes) = (Vec::new(), BTreeMap::new(), 0);
     for (number, text) in texts.iter().enumerate() {
         let args = args.skip(3 * number);
-        let Some(planned) = plan(keyspace, args, (text, Mode::Always))? else {
+        let Some(planned) = plan(keyspace, args, (text, Mode::Always), &mut held_bytes)? else {
             return Err(Target::of(keyspace, args, usize::MAX)?.missing());
         };
         // What a later plan replaces may be gone by then, and so frees nothing.
@@ -115,6 +115,7 @@ fn plan<'a>(
     keyspace: &mut Keyspace,
     args: Args<'a>,
     (text, mode): (&'a Text<'_>, Mode),
+    held_bytes: &mut u64,
 ) -> Done<Option<Planned<'a>>> {
     let target = Target::of(keyspace, args, usize::MAX)?;
     let (keyspace, at, stored) = target.settle(keyspace)?;
@@ -132,7 +133,7 @@ fn plan<'a>(
             _ => Err(NOT_AT_ROOT),
         };
     }
-    inspect(keyspace, stored, |document| {
+    inspect_to_write(keyspace, stored, held_bytes, |document| {
         let (old_bytes, mut plan) = (document.text_len(), Plan::default());
         if target.path.is_root() && matches!(mode, Mode::Always | Mode::IfPresent) {
             return whole(old_bytes);
@@ -176,7 +177,7 @@ pub(super) fn delete(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Repl
     let target = Target::of(keyspace, args, 0)?;
     let removed = target.change(keyspace, |document, plan| {
         let matches = target.path.outermost(document)?;
-        matches.iter().for_each(|found| plan.remove(found));
+        matches.iter().try_for_each(|found| plan.remove(found))?;
         Ok(matches.len())
     });
     replies.integer(if removed == Err(NO_KEY) {
