@@ -7,6 +7,8 @@ use std::collections::VecDeque;
 use kvorum_resp::{Replies, Version};
 
 use crate::batch::Batch;
+use crate::error::check_limit;
+use crate::limits::NAMES_BYTES_MAX;
 use crate::pipeline::{Column, Source, Table};
 use crate::plan::{CursorOptions, Format, SearchFormat};
 use crate::report::Report;
@@ -75,6 +77,23 @@ impl Answer {
             second_list: list.map(Box::new),
             ..self
         }
+    }
+
+    /// Fails if the names of the columns, which a reply repeats for each row, are too much. A cursor shortens
+    /// its pages instead.
+    pub(crate) fn check_names(self) -> crate::error::Result<Self> {
+        if !matches!(
+            self.format,
+            Format::Aggregate(Some(_)) | Format::Hybrid(Some(_))
+        ) {
+            let bytes = self
+                .rows
+                .iter()
+                .map(|row| self.layout.name_bytes(row))
+                .sum();
+            check_limit(bytes, NAMES_BYTES_MAX, "bytes of property names in a reply")?;
+        }
+        Ok(self)
     }
 
     pub(crate) fn total(&self) -> u64 {
@@ -185,10 +204,12 @@ impl Cursor {
 
     /// Replies with the next rows, and with `id` or, behind the last row, with 0.
     pub fn read(&mut self, id: u64, replies: &mut Replies<'_>) {
-        let page: Vec<Row> = self
-            .rows
-            .drain(..self.options.count.min(self.rows.len()))
-            .collect();
+        let mut bytes = 0;
+        let fitting = self.rows.iter().take(self.options.count).take_while(|row| {
+            bytes += self.layout.name_bytes(row);
+            bytes <= NAMES_BYTES_MAX
+        });
+        let page: Vec<Row> = self.rows.drain(..fitting.count()).collect();
         self.memory_bytes -= page.iter().map(Row::memory_bytes).sum::<usize>();
         self.next_batch.delivered += page.len();
         if let Some(last) = page.last() {
@@ -250,6 +271,17 @@ impl Part {
 }
 
 impl Layout {
+    fn name_bytes(&self, row: &Row) -> usize {
+        let named = self
+            .columns
+            .iter()
+            .zip(&row.values)
+            .filter(|(column, value)| {
+                column.is_shown && (matches!(column.source, Source::Computed) || !value.is_null())
+            });
+        named.map(|(column, _)| column.name.len()).sum()
+    }
+
     fn reply_rows(&self, rows: &[Row], search: Option<SearchFormat>, replies: &mut Replies<'_>) {
         let parts = Part::list(search);
         if replies.version() == Version::Resp2 {

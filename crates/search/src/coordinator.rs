@@ -95,6 +95,15 @@ impl Coordinator {
         Ok(reader.end("partial result")?)
     }
 
+    /// The memory of the rows or groups that this round has merged so far.
+    pub fn memory_bytes(&self) -> usize {
+        self.plan
+            .branches
+            .iter()
+            .map(|branch| branch.stage.memory_bytes())
+            .sum()
+    }
+
     /// Ends the round, when the partial results cover all slots.
     pub fn end_round(&mut self) -> Result<Next> {
         match (self.counts.take(), self.plan.format) {
@@ -173,9 +182,8 @@ impl Coordinator {
             (Some(fusion), _) => (fusion.fuse(tables), None),
             (None, _) => (tables.next().expect("no round after the answer"), None),
         };
-        Ok(
-            Answer::of_table(table.pass_through(stages)?, columns, format)
-                .with_second_list(by_vector),
-        )
+        Answer::of_table(table.pass_through(stages)?, columns, format)
+            .with_second_list(by_vector)
+            .check_names()
     }
 }

@@ -1,10 +1,11 @@
 //! The meaning of a query: whether one document matches it. Whatever the index does must agree with this.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 
 use kvorum_vectors::Snapshot;
 
-use super::{Form, Node, Proximity, Query};
+use super::{Form, Node, Proximity, Query, TextTerm};
 use crate::definition::FieldId;
 use crate::document::{Document, Extracted, FieldData};
 use crate::error::{Result, check_limit};
@@ -12,6 +13,8 @@ use crate::limits::UNSLICED_UNITS_MAX;
 
 /// The work of one node of the query, beyond the bytes that it reads.
 const NODE_UNITS: usize = 20;
+/// The work of keeping and sorting a word's position. It also bounds the memory of the lists.
+const POSITION_UNITS: usize = 40;
 
 /// Where the vectors of a document are.
 #[derive(Clone, Copy)]
@@ -21,7 +24,7 @@ pub(crate) enum Vectors<'a> {
     Indexed(&'a [Snapshot], u32),
 }
 
-/// One query on one document.
+/// One query on one document. Every method fails once the work has passed its limit.
 pub(crate) struct Matcher<'a> {
     query: &'a Query,
     document: &'a Document,
@@ -29,6 +32,9 @@ pub(crate) struct Matcher<'a> {
     units: Cell<u64>,
     /// A probe with its distance, which is wanted first for the match and then for the row.
     latest_distance: Cell<Option<(usize, f64)>>,
+    /// The answers of [`Self::are_near`] for nested intersections, by the address of their children. Each is
+    /// asked for its match and again for its positions, which would double the work with each level.
+    nearness: RefCell<BTreeMap<*const Node, bool>>,
 }
 
 impl<'a> Matcher<'a> {
@@ -39,6 +45,7 @@ impl<'a> Matcher<'a> {
             vectors,
             units: Cell::new(0),
             latest_distance: Cell::new(None),
+            nearness: RefCell::default(),
         }
     }
 
@@ -50,158 +57,192 @@ impl<'a> Matcher<'a> {
         self.document
     }
 
-    pub(crate) fn is_match(&self) -> bool {
-        self.document.failure().is_none() && self.matches(&self.query.root)
+    pub(crate) fn is_match(&self) -> Result<bool> {
+        Ok(self.document.failure().is_none() && self.matches(&self.query.root)?)
     }
 
     /// The distance from a probe, unless the document has no vector within its radius.
-    pub(crate) fn distance(&self, at: usize) -> Option<f64> {
+    pub(crate) fn distance(&self, at: usize) -> Result<Option<f64>> {
         if let Some((probe, distance)) = self.latest_distance.get()
             && probe == at
         {
-            return Some(distance);
+            return Ok(Some(distance));
         }
-        let probe = self.query.probes.get(at)?;
+        let Some(probe) = self.query.probes.get(at) else {
+            return Ok(None);
+        };
         let distance = match self.vectors {
             Vectors::Indexed(stores, id) => {
-                self.spend(stores[at].distance_units(id) as usize);
+                self.spend(stores[at].distance_units(id) as usize)?;
                 stores[at].distance(id, &probe.vector)
             }
             Vectors::Scanned(extracted) => {
                 let (vectors, space) = (extracted.vectors(probe.field), probe.options.space);
-                self.spend(vectors.len() * space.distance_units() as usize);
+                self.spend(vectors.len() * space.distance_units() as usize)?;
                 vectors
                     .iter()
                     .map(|vector| space.distance(vector, &probe.vector))
                     .reduce(f64::min)
             }
         };
-        let distance = distance.filter(|distance| probe.reaches(*distance))?;
-        self.latest_distance.set(Some((at, distance)));
-        Some(distance)
+        let distance = distance.filter(|distance| probe.reaches(*distance));
+        self.latest_distance
+            .set(distance.map(|distance| (at, distance)));
+        Ok(distance)
     }
 
-    /// The field and position of each word that matches a term.
-    pub(crate) fn occurrences(&self, term: usize) -> impl Iterator<Item = (FieldId, u64)> {
+    pub(crate) fn has_term(&self, term: usize) -> Result<bool> {
         let term = &self.query.terms[term];
-        term.fields.iter().flat_map(move |field| {
-            let tokens = self.read(*field, term.pattern.passes()).tokens();
-            let found = tokens.filter(|token| match term.form {
-                Form::Word => term.pattern.matches(token.word),
-                Form::Stem => term.pattern.matches(token.stem),
-            });
-            found.map(|token| (*field, token.position))
+        any(&term.fields, |field| {
+            Ok(self.occurrences(term, *field)?.next().is_some())
         })
     }
 
-    /// The work so far. If it passed the limit, earlier answers were cut short and must not be used.
-    pub(crate) fn spent_units(&self) -> Result<u64> {
-        check_limit(
-            self.units.get(),
-            UNSLICED_UNITS_MAX,
-            "units of work on one document",
-        )?;
-        Ok(self.units.get())
+    /// The position of each word of a field that matches a term.
+    pub(super) fn occurrences(
+        &self,
+        term: &TextTerm,
+        field: FieldId,
+    ) -> Result<impl Iterator<Item = u64>> {
+        let tokens = self.read(field, term.pattern.passes())?.tokens();
+        let found = tokens.filter(|token| match term.form {
+            Form::Word => term.pattern.matches(token.word),
+            Form::Stem => term.pattern.matches(token.stem),
+        });
+        Ok(found.map(|token| token.position))
     }
 
-    pub(super) fn matches(&self, node: &Node) -> bool {
-        self.spend(NODE_UNITS);
-        match node {
+    pub(crate) fn spent_units(&self) -> u64 {
+        self.units.get()
+    }
+
+    pub(super) fn matches(&self, node: &Node) -> Result<bool> {
+        self.spend(NODE_UNITS)?;
+        Ok(match node {
             Node::Everything | Node::Optional(_) => true,
             Node::Nothing => false,
             Node::And(children, proximity) => {
-                children.iter().all(|child| self.matches(child))
-                    && self.are_near(children, *proximity)
+                !any(children, |child| Ok(!self.matches(child)?))?
+                    && self.are_near(children, *proximity)?
             }
-            Node::Or(children) => children.iter().any(|child| self.matches(child)),
-            Node::Not(child) => !self.matches(child),
-            Node::Weighted(_, child) => self.matches(child),
-            Node::Text(term) => self.occurrences(*term).next().is_some(),
+            Node::Or(children) => any(children, |child| self.matches(child))?,
+            Node::Not(child) => !self.matches(child)?,
+            Node::Weighted(_, child) => self.matches(child)?,
+            Node::Text(term) => self.has_term(*term)?,
             Node::Tags(field, wanted) => self
-                .read(*field, (wanted.len() + 1).ilog2() as usize)
+                .read(*field, (wanted.len() + 1).ilog2() as usize)?
                 .tags()
                 .any(|tag| wanted.contains(tag)),
             Node::TagPattern(field, pattern) => self
-                .read(*field, pattern.passes())
+                .read(*field, pattern.passes())?
                 .tags()
                 .any(|tag| pattern.matches(tag)),
             Node::Numeric(field, range) => self
-                .read(*field, 1)
+                .read(*field, 1)?
                 .numbers()
                 .any(|number| range.contains(&number)),
             Node::Geo(field, circle) => self
-                .read(*field, 8)
+                .read(*field, 8)?
                 .points()
                 .any(|point| circle.contains(point)),
-            Node::Missing(field) => self.read(*field, 0).is_missing(),
-            Node::VectorRange(probe) => self.distance(*probe).is_some(),
+            Node::Missing(field) => self.read(*field, 0)?.is_missing(),
+            Node::VectorRange(probe) => self.distance(*probe)?.is_some(),
             Node::Keys(keys) => keys.contains(self.document.key()),
-        }
+        })
     }
 
     /// Whether one word of each child lies in a short enough window. Children without words do not count.
-    pub(super) fn are_near(&self, children: &[Node], proximity: Proximity) -> bool {
+    pub(super) fn are_near(&self, children: &[Node], proximity: Proximity) -> Result<bool> {
         if proximity.is_free() {
-            return true;
+            return Ok(true);
         }
-        let mut lists: Vec<Vec<u64>> = children.iter().map(|child| self.positions(child)).collect();
-        lists.retain(|positions| !positions.is_empty());
+        if children.iter().all(|child| matches!(child, Node::Text(_))) {
+            return self.fit_in_window(children, proximity);
+        }
+        if let Some(known) = self.nearness.borrow().get(&children.as_ptr()) {
+            return Ok(*known);
+        }
+        let are_near = self.fit_in_window(children, proximity)?;
+        self.nearness
+            .borrow_mut()
+            .insert(children.as_ptr(), are_near);
+        Ok(are_near)
+    }
+
+    fn fit_in_window(&self, children: &[Node], proximity: Proximity) -> Result<bool> {
+        let mut lists = Vec::with_capacity(children.len());
+        for child in children {
+            let mut positions = Vec::new();
+            self.add_positions(child, &mut positions)?;
+            positions.sort_unstable();
+            lists.extend((!positions.is_empty()).then_some(positions));
+        }
         let window = proximity
             .slop
             .unwrap_or(u64::MAX)
             .saturating_add(lists.len() as u64);
-        let fits_from = |start: u64| {
+        let fits_from = |&start: &u64| {
+            self.spend(lists.len() * NODE_UNITS)?;
             let end = lists.iter().try_fold(start, |end, positions| {
                 let from = if proximity.is_in_order { end } else { start };
                 let next = positions.get(positions.partition_point(|position| *position < from))?;
                 Some(end.max(next + 1))
             });
-            end.is_some_and(|end| end - start <= window)
+            Ok(end.is_some_and(|end| end - start <= window))
         };
-        let starts = lists.iter().flatten().copied();
-        lists.is_empty()
-            || starts
-                .take_while(|_| self.spend(lists.len() * NODE_UNITS))
-                .any(fits_from)
+        Ok(lists.is_empty() || any(lists.iter().flatten(), fits_from)?)
     }
 
-    /// A field that will be read several times over; nothing once the work has passed its limit.
-    pub(super) fn read(&self, field: FieldId, passes: usize) -> FieldData<'a> {
+    /// A field that will be read several times over.
+    pub(super) fn read(&self, field: FieldId, passes: usize) -> Result<FieldData<'a>> {
         let data = self.document.field(field);
-        if self.spend(field + data.len() * passes) {
-            data
-        } else {
-            FieldData::default()
+        self.spend(field + data.len() * passes).map(|()| data)
+    }
+
+    /// Adds the positions of the words by which a node matches.
+    fn add_positions(&self, node: &Node, positions: &mut Vec<u64>) -> Result<()> {
+        self.spend(NODE_UNITS)?;
+        match node {
+            Node::Text(term) => {
+                let term = &self.query.terms[*term];
+                for field in &term.fields {
+                    let before = positions.len();
+                    positions.extend(self.occurrences(term, *field)?);
+                    self.spend((positions.len() - before) * POSITION_UNITS)?;
+                }
+            }
+            Node::And(children, _) | Node::Or(children) => {
+                for child in children {
+                    if matches!(child, Node::Text(_))
+                        || matches!(node, Node::And(..))
+                        || self.matches(child)?
+                    {
+                        self.add_positions(child, positions)?;
+                    }
+                }
+            }
+            Node::Weighted(_, child) => self.add_positions(child, positions)?,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn spend(&self, units: usize) -> Result<()> {
+        self.units.update(|spent| spent + units as u64);
+        check_limit(
+            self.units.get(),
+            UNSLICED_UNITS_MAX,
+            "units of work on one document",
+        )
+    }
+}
+
+/// As [`Iterator::any`], and stops at an error too.
+fn any<T>(items: impl IntoIterator<Item = T>, test: impl Fn(T) -> Result<bool>) -> Result<bool> {
+    for item in items {
+        if test(item)? {
+            return Ok(true);
         }
     }
-
-    /// The sorted positions of the words by which a node matches.
-    fn positions(&self, node: &Node) -> Vec<u64> {
-        let mut positions: Vec<u64> = match node {
-            Node::Text(term) => self
-                .occurrences(*term)
-                .map(|(_, position)| position)
-                .collect(),
-            Node::And(children, _) | Node::Or(children) => children
-                .iter()
-                .filter(|child| {
-                    matches!(child, Node::Text(_))
-                        || matches!(node, Node::And(..))
-                        || self.matches(child)
-                })
-                .flat_map(|child| self.positions(child))
-                .collect(),
-            Node::Weighted(_, child) => self.positions(child),
-            _ => Vec::new(),
-        };
-        self.spend(positions.len() * NODE_UNITS);
-        positions.sort_unstable();
-        positions
-    }
-
-    /// Returns whether the work is still within its limit.
-    fn spend(&self, units: usize) -> bool {
-        self.units.update(|spent| spent + units as u64);
-        self.units.get() <= UNSLICED_UNITS_MAX
-    }
+    Ok(false)
 }

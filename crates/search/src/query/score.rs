@@ -73,7 +73,7 @@ impl Scorer {
         matcher: &Matcher<'_>,
         definition: &Definition,
         statistics: &Statistics,
-    ) -> f64 {
+    ) -> Result<f64> {
         let scoring = Scoring {
             scorer: self,
             matcher,
@@ -89,61 +89,73 @@ impl Scorer {
             {
                 1.0
             }
-            root => scoring.node(root).unwrap_or(0.0),
+            root => scoring.node(root)?.unwrap_or(0.0),
         };
         let weighted = sum * definition.score();
-        match self {
+        Ok(match self {
             Self::Bm25 | Self::LegacyBm25 => weighted,
             Self::Bm25Tanh => libm::tanh(weighted / TANH_FACTOR),
-            Self::TfIdf => weighted / scoring.highest_frequency(),
+            Self::TfIdf => weighted / scoring.highest_frequency()?,
             Self::TfIdfByLength => weighted / matcher.document().length().max(1) as f64,
             Self::DisMax => sum,
             Self::DocumentScore => definition.score(),
             Self::Hamming => 0.0,
-        }
+        })
     }
 }
 
 impl Scoring<'_> {
     /// `None` if the node does not match.
-    fn node(&self, node: &Node) -> Option<f64> {
-        match node {
+    fn node(&self, node: &Node) -> Result<Option<f64>> {
+        Ok(match node {
             Node::And(children, proximity) => {
-                let sum = children
-                    .iter()
-                    .map(|child| self.node(child))
-                    .sum::<Option<f64>>()?;
-                self.matcher.are_near(children, *proximity).then_some(sum)
+                let scores = children.iter().map(|child| self.node(child));
+                match scores.sum::<Result<Option<f64>>>()? {
+                    Some(sum) => self.matcher.are_near(children, *proximity)?.then_some(sum),
+                    None => None,
+                }
             }
             Node::Or(children) => {
-                let scores = children.iter().filter_map(|child| self.node(child));
-                scores.reduce(|one, other| {
-                    if self.scorer == Scorer::DisMax {
-                        one.max(other)
-                    } else {
-                        one + other
-                    }
-                })
+                let mut total = None;
+                for child in children {
+                    total = match (total, self.node(child)?) {
+                        (Some(one), Some(other)) if self.scorer == Scorer::DisMax => {
+                            Some(f64::max(one, other))
+                        }
+                        (Some(one), Some(other)) => Some(one + other),
+                        (one, other) => one.or(other),
+                    };
+                }
+                total
             }
-            Node::Optional(child) => self.node(child).or(Some(0.0)),
-            Node::Weighted(weight, child) => Some(weight * self.node(child)?),
-            Node::Text(term) => self.term(*term),
-            other => self.matcher.matches(other).then_some(0.0),
-        }
+            Node::Optional(child) => self.node(child)?.or(Some(0.0)),
+            Node::Weighted(weight, child) => self.node(child)?.map(|score| weight * score),
+            Node::Text(term) => self
+                .frequency(*term)?
+                .map(|frequency| self.term(*term, frequency)),
+            other => self.matcher.matches(other)?.then_some(0.0),
+        })
     }
 
-    fn term(&self, term: usize) -> Option<f64> {
-        let weights = self
-            .matcher
-            .occurrences(term)
-            .map(|(field, _)| self.definition.fields()[field].weight());
-        let frequency = weights.reduce(|sum, weight| sum + weight)?;
+    /// The sum of the fields' weights over the occurrences of a term; `None` without one.
+    fn frequency(&self, term: usize) -> Result<Option<f64>> {
+        let (term, mut sum) = (&self.matcher.query().terms[term], None);
+        for field in &term.fields {
+            let weight = self.definition.fields()[*field].weight();
+            for _ in self.matcher.occurrences(term, *field)? {
+                sum = Some(sum.map_or(weight, |sum| sum + weight));
+            }
+        }
+        Ok(sum)
+    }
+
+    fn term(&self, term: usize, frequency: f64) -> f64 {
         // The statistics are a round older than the document, and may not count it.
         let matching = self.statistics.frequencies[term].max(1) as f64;
         let documents = matching.max(self.statistics.documents as f64);
         let average_length = self.statistics.length.max(1) as f64 / documents;
         let coarse_idf = || libm::log2(1.0 + documents / matching).floor();
-        Some(match self.scorer {
+        match self.scorer {
             Scorer::Bm25 | Scorer::Bm25Tanh => {
                 let idf = libm::log(1.0 + (documents - matching + 0.5) / (matching + 0.5));
                 let relative_length = self.matcher.document().length() as f64 / average_length;
@@ -154,18 +166,18 @@ impl Scoring<'_> {
             }
             Scorer::TfIdf | Scorer::TfIdfByLength => coarse_idf() * frequency,
             Scorer::DisMax | Scorer::DocumentScore | Scorer::Hamming => frequency,
-        })
+        }
     }
 
-    fn highest_frequency(&self) -> f64 {
+    fn highest_frequency(&self) -> Result<f64> {
         let mut frequencies = BTreeMap::new();
         let fields = self.definition.fields().iter().enumerate();
         for (id, field) in fields.filter(|(_, field)| field.kind() == FieldType::Text) {
-            for token in self.matcher.read(id, COUNTING_PASSES).tokens() {
+            for token in self.matcher.read(id, COUNTING_PASSES)?.tokens() {
                 *frequencies.entry(token.word).or_insert(0.0) += field.weight();
             }
         }
-        frequencies.into_values().fold(1.0, f64::max)
+        Ok(frequencies.into_values().fold(1.0, f64::max))
     }
 }
 

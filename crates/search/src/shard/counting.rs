@@ -67,9 +67,9 @@ impl Counting {
         self.counts.statistics.length += document.length();
         let matcher = Matcher::new(&self.query, document, Vectors::Scanned(extracted));
         for (term, frequency) in self.counts.statistics.frequencies.iter_mut().enumerate() {
-            *frequency += u64::from(matcher.occurrences(term).next().is_some());
+            *frequency += u64::from(matcher.has_term(term)?);
         }
-        budget.spend(matcher.spent_units()?);
+        budget.spend(matcher.spent_units());
         Ok(())
     }
 

@@ -64,8 +64,9 @@ impl Loader {
                 Source::Key => Value::text(document.key()),
                 Source::Score => scorer
                     .map(|scorer| scorer.score(matcher, &self.definition, &self.statistics))
+                    .transpose()?
                     .into(),
-                Source::Distance(probe) => matcher.distance(*probe).into(),
+                Source::Distance(probe) => matcher.distance(*probe)?.into(),
                 Source::Tags(field) => {
                     Value::List(document.field(*field).tags().map(Value::text).collect())
                 }

@@ -118,10 +118,9 @@ impl Selection {
             document.is_some_and(|document| {
                 let matcher =
                     Matcher::new(&self.query, document, Vectors::Indexed(&self.stores, id));
-                let is_match = matcher.is_match();
-                check_units.update(|units| {
-                    units + CANDIDATE_UNITS + matcher.spent_units().unwrap_or(GRAPH_UNITS_MAX)
-                });
+                // Beyond its limit the matcher has spent so much that the graph's answer is dropped.
+                let is_match = matcher.is_match() == Ok(true);
+                check_units.update(|units| units + CANDIDATE_UNITS + matcher.spent_units());
                 is_match
             })
         };
@@ -278,18 +277,18 @@ impl Collector {
         sources: &Sources<'_, '_>,
         budget: &mut Budget,
     ) -> Result<()> {
-        let has_vector = |(probe, _)| matcher.distance(probe).is_some();
+        let has_vector = |(probe, _)| matcher.distance(probe).map(|distance| distance.is_some());
         let mut units = 0;
         if !self.stage.passes_over(matcher.document().key())
-            && (is_known_match || matcher.is_match())
-            && matcher.query().nearest().is_none_or(has_vector)
+            && (is_known_match || matcher.is_match()?)
+            && matcher.query().nearest().map_or(Ok(true), has_vector)?
         {
             sources
                 .loader
                 .fill(&mut self.row, matcher, self.scorer, sources.open, budget)?;
             self.stage.add(&mut self.row, &mut units)?;
         }
-        budget.spend(units + matcher.spent_units()?);
+        budget.spend(units + matcher.spent_units());
         Ok(())
     }
 }

@@ -1,10 +1,11 @@
 //! Damaged and oversized input gets an error, never a panic.
 
 use kvorum_base::Prng;
+use kvorum_resp::Version;
 use kvorum_search::fuzz;
 
 use crate::equivalence::generate;
-use crate::support::{Indexed, coordinate, show, words};
+use crate::support::{Indexed, coordinate, encode, show, words};
 
 fn mutate(mut data: Vec<u8>, prng: &mut Prng) -> Vec<u8> {
     for _ in 0..prng.below(4) {
@@ -94,4 +95,40 @@ fn limits_are_named() {
             "{reply}"
         );
     }
+}
+
+#[test]
+fn nested_negations_with_a_slop_do_not_double_the_work_at_each_level() {
+    let indexed = Indexed::new("SCHEMA t TEXT", ["t=one two"]);
+    let query = (0..28).fold("one".to_owned(), |inner, _| {
+        format!("-six (-ten | {inner})")
+    });
+    // A millisecond of TIMEOUT allows two million units of work.
+    let line = format!("SEARCH `{query}` SLOP 2 DIALECT 2 NOCONTENT WITHSCORES TIMEOUT 1");
+    let reply = indexed.run(&line);
+    assert!(reply.starts_with("[1 "), "{reply}");
+}
+
+#[test]
+fn the_names_that_a_reply_repeats_are_limited() {
+    let indexed = Indexed::new(
+        "SCHEMA n NUMERIC",
+        (0..1_000).map(|number| format!("n={number}")),
+    );
+    let line = format!("AGGREGATE * APPLY @n AS {}", "x".repeat(200_000));
+    let reply = indexed.run(&line);
+    assert!(
+        reply.contains("bytes of property names"),
+        "{}",
+        &reply[..80]
+    );
+
+    let answer = indexed
+        .answer(&format!("{line} WITHCURSOR COUNT 1000"))
+        .expect("a cursor");
+    let (mut cursor, mut pages) = (answer.into_cursors().expect("a cursor").0, Vec::new());
+    while !cursor.is_done() {
+        pages.push(encode(Version::Resp2, |replies| cursor.read(1, replies)).len() / 200_000);
+    }
+    assert_eq!(pages, [671, 329]);
 }
