@@ -109,6 +109,12 @@ groups:
         annotations:
           summary: The syncs of a node take 400 ms or more.
           description: Check the disk, and what else uses it.
+      - alert: KvorumBugContained
+        expr: max by (job) (kvorum_fault{fault="bug_contained"}) == 1
+        labels: {severity: warning}
+        annotations:
+          summary: A bug has failed a request or an index of a node.
+          description: Report the lines of its log. Restart the node to end the fault.
       - alert: KvorumReplicaBehind
         expr: max by (job) (kvorum_fault{fault="replica_behind"}) == 1
         for: 2m

@@ -3,6 +3,7 @@
 //!
 //! - [`ids`]: one type per kind of number, so that a term is never passed where an index belongs;
 //! - [`planted`]: bugs on purpose, which only a build for the simulator can have;
+//! - [`containment`]: panics that fail only one request;
 //! - [`prng`]: the only source of chance in the pure crates, seeded and handed in;
 //! - [`cursor`]: reading binary formats without panics;
 //! - [`crc`]: CRC32C, with a seed;
@@ -12,6 +13,7 @@
 //! - [`slots`]: sets of slots;
 //! - [`script`]: scenarios as readable text files with their expected traces (for tests).
 
+pub mod containment;
 pub mod crc;
 pub mod cursor;
 pub mod ids;

@@ -298,7 +298,7 @@ impl Front {
         self.sources.tick(&self.cx.env);
         self.feeds.tick(&mut self.cx, self.stopping.is_some());
         self.fanout.tick_relays(&mut self.cx);
-        self.searches.tick(self.cx.env.now_tick);
+        self.searches.tick(&mut self.cx);
     }
 
     fn opened(&mut self, profile: Profile) {

@@ -12,3 +12,12 @@ kvorum_base::bugs! {
     /// A search believes the index about fields that have expired, and are not removed yet.
     EXPIRED_FIELD_SEARCHED = "expired-field-searched",
 }
+
+kvorum_base::bugs! {
+    /// The panics that a process test can plant in a node.
+    PANICS:
+    /// Indexing panics at a key whose name ends in `poison`.
+    INDEX_PANICS = "index-panics",
+    /// A search of an index whose name ends in `poison` panics in its first step.
+    SEARCH_PANICS = "search-panics",
+}

@@ -14,6 +14,7 @@
 
 use std::fmt::Debug;
 
+use kvorum_base::containment::{FAILED, contained};
 use kvorum_keyspace::Keyspace;
 use kvorum_resp::Replies;
 
@@ -67,6 +68,14 @@ impl Work for Refusal {
     fn units(&self) -> u64 {
         1
     }
+}
+
+/// As [`Work::step`]. A read owns its view, so after a panic it is simply replaced by an error.
+pub fn step_contained(work: &mut Box<dyn Work>, units: u64) -> bool {
+    contained(|| work.step(units)).unwrap_or_else(|| {
+        *work = Box::new(Refusal::new(FAILED));
+        true
+    })
 }
 
 /// Answers where nothing can be answered later. In steps that double, so that what is counted is not more

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::sync::OnceLock;
 
 use kvorum_base::NodeId;
 use kvorum_front::SentinelConfig;
@@ -17,6 +18,8 @@ use kvorum_node::Node;
 use kvorum_tls::Tls;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::Notify;
+
+use kvorum_base::containment;
 
 use crate::addresses::known_nodes;
 use crate::allocator::Allocator;
@@ -93,13 +96,29 @@ pub(crate) fn run_logged(
 /// A broken invariant ends the process, on whatever thread and in whatever task it shows. A runtime
 /// that catches the panic of a task would go on with a core that stopped between two statements, and
 /// which then votes and acknowledges.
+///
+/// The exception is work that runs [contained](containment). Its panic is logged, and becomes a fault.
 fn die_of_panics() {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        report(panic);
-        std::process::abort();
+        if !containment::is_inside() {
+            report(panic);
+            std::process::abort();
+        }
+        // The message may quote data, and the status needs no login.
+        let place = panic
+            .location()
+            .map(ToString::to_string)
+            .unwrap_or_default();
+        let message = panic.payload_as_str().unwrap_or_default();
+        tracing::error!("a bug has failed one request or index: {message} ({place})");
+        FIRST_CONTAINED_PANIC.get_or_init(|| place);
     }));
+    containment::enable();
 }
+
+/// The place in the source of the first panic that this process has survived.
+pub(crate) static FIRST_CONTAINED_PANIC: OnceLock<String> = OnceLock::new();
 
 /// Logs what is doubtful in the settings and no reason to refuse the start.
 pub(crate) fn warn_of_settings(warnings: &[String], password: Option<&str>) {

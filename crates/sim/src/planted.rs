@@ -525,7 +525,7 @@ mod tests {
     #[test]
     fn each_bug_has_its_own_name() {
         let mut names = BTreeSet::new();
-        for bug in all().chain(bugs::OF_FRONT_ALONE.iter().copied()) {
+        for bug in all().chain([bugs::OF_FRONT_ALONE, bugs::PANICS].concat()) {
             assert!(names.insert(bug.name()), "{bug:?}");
         }
     }

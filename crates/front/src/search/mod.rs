@@ -10,10 +10,12 @@
 
 mod cursors;
 pub(crate) mod definitions;
+mod memory;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use kvorum_base::containment::{FAILED, contained};
 use kvorum_base::crc::crc32c;
 use kvorum_base::name::name_of;
 use kvorum_base::slot::slot_of;
@@ -35,6 +37,7 @@ use crate::request::{Asked, Call};
 use crate::router::table::{Owner, SubRequest};
 use cursors::{Cursors, Refill};
 use definitions::{Done, check_rights, text_of, unknown};
+use memory::Memory;
 
 const MALFORMED: &str = "ERR a node does not say which slots it has searched";
 const RESTLESS: &str =
@@ -52,6 +55,7 @@ pub(crate) struct Searches {
     /// Parsed definitions by their rows.
     parsed: BTreeMap<Vec<u8>, Arc<Definition>>,
     cursors: Cursors,
+    memory: Memory,
 }
 
 /// A client's command, through all its attempts.
@@ -102,6 +106,7 @@ impl Searches {
             divided_after: 0,
             parsed: BTreeMap::new(),
             cursors: Cursors::new(crc32c(config.run_id.as_bytes()).into()),
+            memory: Memory::new(config),
         }
     }
 
@@ -132,7 +137,7 @@ impl Searches {
     }
 
     pub(crate) fn restart(&mut self, cx: &mut Context, number: u64) {
-        match self.running.remove(&number).map(|search| search.order) {
+        match self.end_attempt(number).map(|search| search.order) {
             Some(order) if order.restarts == SWEEP_TRIES_MAX => {
                 cx.clients.reply_error(order.asked, RESTLESS);
             }
@@ -145,6 +150,12 @@ impl Searches {
             ),
             None => {}
         }
+    }
+
+    fn end_attempt(&mut self, number: u64) -> Option<Search> {
+        let search = self.running.remove(&number)?;
+        self.memory.end(number, search.order.asked.conn);
+        Some(search)
     }
 
     fn attempt(&mut self, cx: &mut Context, order: Order) {
@@ -211,15 +222,9 @@ impl Searches {
                 false => confirming(|replies| replies.integer(0)),
             });
         }
-        let coordinator = Coordinator::new(
-            command,
-            &Vec::from_iter(args.iter().skip(skipped)),
-            Arc::clone(&index),
-        );
-        Ok(Stage::Searching(
-            coordinator.map_err(|error| text_of(&error))?.into(),
-            index,
-        ))
+        let words = Vec::from_iter(args.iter().skip(skipped));
+        let coordinator = coordinate(|| Coordinator::new(command, &words, Arc::clone(&index)))?;
+        Ok(Stage::Searching(coordinator.into(), index))
     }
 
     fn definition(&mut self, row: &[u8]) -> Option<Arc<Definition>> {
@@ -240,7 +245,18 @@ impl Searches {
     ) -> Option<Vec<u8>> {
         let search = self.running.get_mut(&number)?;
         let asked = search.order.asked;
-        let done = match search.take(cx, request, outcome) {
+        let taken = search.take(cx, request, outcome);
+        if taken == Ok(None) && !self.memory.admits(cx, number, search.memory_bytes()) {
+            let search = self.end_attempt(number)?;
+            let (answered, all) = (
+                search.covered.len().max(1),
+                search.covered.len() + search.open,
+            );
+            let bytes = search.memory_bytes() / answered * all;
+            self.memory.put_aside(search.order, bytes);
+            return None;
+        }
+        let done = match taken {
             Ok(Some(catalog)) => return Some(catalog),
             Ok(None) if search.open > 0 => return None,
             // A key has walked between two ranges, and may be missing or found twice.
@@ -253,6 +269,9 @@ impl Searches {
         let search = self.running.remove(&number)?;
         if let Err(text) = done.and_then(|_| self.end_round(cx, search)) {
             cx.clients.reply_error(asked, text);
+        }
+        if !self.running.contains_key(&number) {
+            self.memory.end(number, asked.conn);
         }
         None
     }
@@ -290,7 +309,7 @@ impl Searches {
                 if search.number > self.divided_after {
                     self.division = covered;
                 }
-                match coordinator.end_round().map_err(|error| text_of(&error))? {
+                match coordinate(|| coordinator.end_round())? {
                     Next::Again => self.division.iter().for_each(|slots| search.ask(cx, slots)),
                     Next::Done(answer) if search.order.command == Is::DropIndex => {
                         search.delete(cx, &answer);
@@ -323,17 +342,31 @@ impl Searches {
         Ok(())
     }
 
-    pub(crate) fn tick(&mut self, now_tick: u64) {
-        let refills = self
-            .running
-            .values()
-            .filter_map(|search| search.order.refill);
+    pub(crate) fn tick(&mut self, cx: &mut Context) {
+        while let Some((order, bytes)) = self.memory.next(cx) {
+            self.attempt(cx, order);
+            self.memory.resume(self.attempts, bytes);
+        }
+        let (running, now_tick) = (
+            self.running.values().map(|search| &search.order),
+            cx.env.now_tick,
+        );
+        let refills = running
+            .chain(self.memory.waiting())
+            .filter_map(|order| order.refill);
         self.cursors.expire(now_tick, &refills);
         if now_tick.is_multiple_of(SEARCH_DIVISION_TICKS) {
             (self.division, self.parsed) = (vec![SlotSet::all()], BTreeMap::new());
             self.divided_after = self.attempts;
         }
     }
+}
+
+/// Runs a step of a coordinator. Any error ends its search, so a panic leaves nothing half done.
+fn coordinate<T>(step: impl FnOnce() -> Result<T, kvorum_kv::search::Error>) -> Done<T> {
+    contained(step)
+        .ok_or(FAILED)?
+        .map_err(|error| text_of(&error))
 }
 
 fn confirming(write: impl FnOnce(&mut Replies<'_>)) -> Stage {
@@ -359,6 +392,16 @@ impl Order {
 }
 
 impl Search {
+    /// FT.DROPINDEX holds few keys, and must not begin again at will.
+    fn memory_bytes(&self) -> usize {
+        match &self.stage {
+            Stage::Searching(coordinator, _) if self.order.command != Is::DropIndex => {
+                coordinator.memory_bytes()
+            }
+            _ => 0,
+        }
+    }
+
     fn send(&mut self, cx: &mut Context, words: &ArgsBuf, slot: Slot) {
         self.open += 1;
         cx.ask(
@@ -441,7 +484,7 @@ impl Search {
                     &slots,
                 ),
                 (Verdict::Partial(partial), Stage::Searching(coordinator, _)) => {
-                    coordinator.add(partial).map_err(|error| text_of(&error))?;
+                    coordinate(|| coordinator.add(partial))?;
                     self.seam = self.seam.wrapping_add(seam);
                     self.covered.push(slots);
                 }

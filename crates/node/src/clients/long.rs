@@ -16,11 +16,14 @@ use std::collections::{BTreeMap, VecDeque};
 
 use kvorum_base::ConnId;
 use kvorum_front::{Front, Origin, Rejection, ReplyTo};
+use kvorum_kv::work::step_contained;
 use kvorum_kv::{KEYS_REPLY_BYTES_MAX, Keyspace, Run, Spec, WORK_UNITS_PER_TURN, Work, search};
 use kvorum_resp::Args;
 
 use super::Clients;
-use crate::limits::{LONG_READS_BYTES_MAX, LONG_READS_MAX, READ_UNITS_AT_ONCE, SHORT_READ_UNITS};
+use crate::limits::{
+    LONG_READS_BUFFERS, LONG_READS_BYTES_MAX, LONG_READS_MAX, READ_UNITS_AT_ONCE, SHORT_READ_UNITS,
+};
 
 /// The error for a read that finds too many long reads in progress.
 const TOO_MANY: &str = "TRYAGAIN too many long reads are on their way here; nothing was read";
@@ -50,8 +53,9 @@ struct Begun {
 }
 
 /// The long reads in progress.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct LongReads {
+    bytes_max: u64,
     /// The reads of each pipeline, in the order in which they began. No queue is empty.
     queues: BTreeMap<Pipeline, VecDeque<Begun>>,
     count: usize,
@@ -66,6 +70,21 @@ pub(crate) struct LongReads {
 }
 
 impl LongReads {
+    /// `buffer_bytes` is as in [`crate::Config::buffer_bytes`].
+    pub(crate) fn new(buffer_bytes: u64) -> Self {
+        Self {
+            bytes_max: buffer_bytes
+                .saturating_mul(LONG_READS_BUFFERS)
+                .min(LONG_READS_BYTES_MAX),
+            queues: BTreeMap::new(),
+            count: 0,
+            bytes: 0,
+            growth_ranks: 0,
+            next: Pipeline::default(),
+            spent: 0,
+        }
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.queues.is_empty()
     }
@@ -78,7 +97,7 @@ impl LongReads {
     /// Begins a read at its place in the log. It is answered at once if it is short, else at the end of some
     /// turn.
     pub(crate) fn begin(&mut self, to: ReplyTo, mut work: Box<dyn Work>, front: &mut Front) {
-        let is_done = self.do_at_once(&mut *work);
+        let is_done = self.do_at_once(&mut work);
         self.spent += work.begin_units();
         if is_done {
             front.answer(to, |replies| work.reply(replies));
@@ -99,7 +118,7 @@ impl LongReads {
     }
 
     /// Runs the first slice of a read, if the budget allows. Returns whether the read is complete.
-    fn do_at_once(&mut self, work: &mut dyn Work) -> bool {
+    fn do_at_once(&mut self, work: &mut Box<dyn Work>) -> bool {
         let units = work.units().min(READ_UNITS_AT_ONCE);
         if units > SHORT_READ_UNITS {
             if self.spent >= BEGIN_UNITS_PER_TURN {
@@ -107,13 +126,13 @@ impl LongReads {
             }
             self.spent += units;
         }
-        work.step(READ_UNITS_AT_ONCE)
+        step_contained(work, READ_UNITS_AT_ONCE)
     }
 
     /// Whether another read fits the limits. A lone read always does.
     fn has_room(&self, work: &dyn Work) -> bool {
         let bytes = self.bytes.saturating_add(work.bytes());
-        let fits = bytes <= LONG_READS_BYTES_MAX || work.bytes() <= SMALL_READ_BYTES;
+        let fits = bytes <= self.bytes_max || work.bytes() <= SMALL_READ_BYTES;
         self.is_empty() || self.count < LONG_READS_MAX && fits
     }
 
@@ -152,7 +171,7 @@ impl LongReads {
             .clone()
             .filter_map(|(_, queue)| queue[0].growth_rank)
             .min();
-        let has_room = self.bytes <= LONG_READS_BYTES_MAX;
+        let has_room = self.bytes <= self.bytes_max;
         all.filter(|(_, queue)| {
             has_room || queue[0].growth_rank <= oldest || front.is_gone(queue[0].to)
         })
@@ -169,7 +188,7 @@ impl LongReads {
             let is_gone = front.is_gone(first.to);
             let is_dropped = is_gone && first.work.give_up();
             if !is_dropped {
-                if units == 0 || !first.work.step(units) {
+                if units == 0 || !step_contained(&mut first.work, units) {
                     let grown = first.work.bytes().saturating_sub(first.bytes);
                     first.bytes += grown;
                     self.bytes += grown;
@@ -307,7 +326,7 @@ mod tests {
     impl Bench {
         fn new() -> Self {
             Self {
-                reads: LongReads::default(),
+                reads: LongReads::new(u64::MAX),
                 router: RouterCore::new(Config::default()),
                 bytes_per_unit: 0,
                 given: Arc::default(),

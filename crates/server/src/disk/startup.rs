@@ -341,8 +341,21 @@ fn node_config(
         append_bytes_max: kvorum_node::limits::ENTRY_BYTES_TARGET,
         chunk_bytes: kvorum_node::limits::CHUNK_BYTES,
         log_cache_bytes: kvorum_node::limits::LOG_CACHE_BYTES,
-        planted: kvorum_base::Planted::default(),
+        planted: planted(),
     })
+}
+
+/// The panic that a test names in `KVORUM_TEST_PANIC`. A release build has none.
+fn planted() -> kvorum_base::Planted {
+    #[cfg(debug_assertions)]
+    if let Ok(name) = std::env::var("KVORUM_TEST_PANIC")
+        && let Some(bug) = kvorum_kv::bugs::PANICS
+            .iter()
+            .find(|bug| bug.name() == name)
+    {
+        return kvorum_base::Planted::with(*bug);
+    }
+    kvorum_base::Planted::default()
 }
 
 #[cfg(test)]

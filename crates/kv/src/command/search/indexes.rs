@@ -3,10 +3,14 @@
 //! An index is right about every key but two kinds: a *dirty* key was written since it was indexed, and a
 //! *stale* slot has arrived, has left, or was there before the index. A search evaluates those itself, and
 //! upkeep removes them in slices. Followers keep their indexes too, so a failover builds nothing.
+//!
+//! An index may take a hundred times the memory of the writes that it has yet to follow. So while memory is
+//! full, a written key is only taken out of the index, and *postponed*: searches treat it as dirty.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use kvorum_base::containment::contained;
 use kvorum_base::name::{name_of, parts_of};
 use kvorum_base::{Slot, SlotSet};
 use kvorum_keyspace::loans::Name;
@@ -15,7 +19,10 @@ use kvorum_search::{Definition, Garbage, Index, Stored};
 
 use super::graphs::{GraphJob, GraphTask, Graphs};
 use super::{DATABASE, rows};
-use crate::limits::{DIRTY_KEYS_FEW, DIRTY_UNITS_AT_ONCE, PLACE_UNITS, UNLINKED_VECTORS_FEW};
+use crate::bugs;
+use crate::limits::{
+    DIRTY_KEYS_FEW, DIRTY_KEYS_MAX, DIRTY_UNITS_AT_ONCE, PLACE_UNITS, UNLINKED_VECTORS_FEW,
+};
 
 /// The memory of a dirty key in its set, for a name of a usual length.
 const DIRTY_KEY_BYTES: usize = 96;
@@ -34,13 +41,19 @@ pub(super) struct Indexes {
 pub(super) struct Maintained {
     row: Vec<u8>,
     pub(super) index: Index,
-    pub(super) dirty: BTreeSet<Name>,
+    dirty: BTreeSet<Name>,
+    /// Documents that are not in the index for lack of memory. None is also dirty.
+    postponed: BTreeSet<Name>,
+    /// As of the last upkeep.
+    may_grow: bool,
     pub(super) stale: SlotSet,
     /// The stale slot that is being worked on; `None` exactly if there is no stale one.
     refresh: Option<Refresh>,
     graphs: Graphs,
     /// Whether the first build is nearly complete, or has run out of memory.
     is_built: bool,
+    /// A change has panicked. The index stays empty, and searches scan.
+    has_failed: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -56,7 +69,7 @@ enum Refresh {
 pub struct Upkeep {
     /// The work, in units of about a nanosecond. Keeping pace with writers comes on top.
     pub units: u64,
-    /// Whether there is memory to index further slots.
+    /// Whether there is memory to index further keys.
     pub may_grow: bool,
 }
 
@@ -64,13 +77,19 @@ pub struct Upkeep {
 pub fn do_upkeep(keyspace: &Keyspace, upkeep: Upkeep, jobs: &mut Vec<GraphJob>) -> u64 {
     with_indexes(keyspace, |indexes| {
         jobs.append(&mut indexes.jobs);
+        indexes
+            .all
+            .values_mut()
+            .for_each(|one| one.may_grow = upkeep.may_grow);
         let mut spent = 0;
         for one in indexes
             .all
             .values_mut()
             .filter(|one| one.dirty.len() > DIRTY_KEYS_FEW)
         {
-            spent += one.clean(keyspace, DIRTY_UNITS_AT_ONCE.saturating_sub(spent));
+            spent += one.change(keyspace, |one| {
+                one.clean(keyspace, DIRTY_UNITS_AT_ONCE.saturating_sub(spent))
+            });
         }
         let left = |spent: u64| upkeep.units.saturating_sub(spent);
         if left(spent) > 0
@@ -83,20 +102,10 @@ pub fn do_upkeep(keyspace: &Keyspace, upkeep: Upkeep, jobs: &mut Vec<GraphJob>) 
             spent += upkeep.units / 2;
         }
         for one in indexes.all.values_mut() {
-            spent += one.clean(keyspace, left(spent));
-            spent += one.refresh(
-                keyspace,
-                Upkeep {
-                    units: left(spent),
-                    ..upkeep
-                },
-            );
-            let task = one
-                .graphs
-                .next_task(&mut one.index, one.refresh.is_none() || !upkeep.may_grow);
-            jobs.extend(task.map(|task| one.job(task)));
-            one.is_built |= !upkeep.may_grow
-                || one.refresh.is_none() && one.index.vector_backlog() <= UNLINKED_VECTORS_FEW;
+            let units = left(spent);
+            spent += one.change(keyspace, |one| {
+                one.keep_up(keyspace, Upkeep { units, ..upkeep }, jobs)
+            });
         }
         // Graphs come last, and the smallest first: a search compares unlinked vectors much faster than it
         // scans.
@@ -105,7 +114,10 @@ pub fn do_upkeep(keyspace: &Keyspace, upkeep: Upkeep, jobs: &mut Vec<GraphJob>) 
             .values_mut()
             .filter(|one| left(spent) > 0 && one.graphs.may_link() && one.index.has_upkeep());
         let smallest = unlinked.min_by_key(|one| one.index.key_count());
-        spent + smallest.map_or(0, |one| one.graphs.link(&mut one.index, left(spent)))
+        spent
+            + smallest.map_or(0, |one| {
+                one.change(keyspace, |one| one.graphs.link(&mut one.index, left(spent)))
+            })
     })
 }
 
@@ -117,7 +129,7 @@ pub fn restore_graphs(keyspace: &Keyspace, index: u64, files: Vec<Vec<u8>>) {
             .values_mut()
             .find(|one| rows::hash_of(&one.row) == index)
         {
-            one.graphs.restore(&mut one.index, files);
+            one.change(keyspace, |one| one.graphs.restore(&mut one.index, files));
         }
     });
 }
@@ -178,16 +190,22 @@ impl Indexes {
 
     /// Room that removed vectors have left does not count, or eviction would never reach its goal.
     fn load(&self) -> IndexLoad {
-        let dirty_keys = self.all.values().map(|one| one.dirty.len());
+        let listed = self
+            .all
+            .values()
+            .map(|one| one.dirty.len() + one.postponed.len());
         let used = self
             .all
             .values()
             .map(|one| one.index.memory_bytes() - one.index.reusable_bytes());
         IndexLoad {
-            memory_bytes: (used.sum::<usize>()
-                + dirty_keys.clone().sum::<usize>() * DIRTY_KEY_BYTES)
-                as u64,
-            dirty_keys: dirty_keys.max().unwrap_or(0),
+            memory_bytes: (used.sum::<usize>() + listed.sum::<usize>() * DIRTY_KEY_BYTES) as u64,
+            dirty_keys: self
+                .all
+                .values()
+                .map(|one| one.dirty.len())
+                .max()
+                .unwrap_or(0),
             is_built: self.all.values().all(|one| one.is_built),
         }
     }
@@ -204,11 +222,46 @@ impl Maintained {
             row: row.to_vec(),
             index: Index::new(definition, keyspace.locator().member_hash(row).into()),
             dirty: BTreeSet::new(),
+            postponed: BTreeSet::new(),
+            may_grow: true,
             refresh: stale.next_from(0).map(Refresh::Purging),
             stale,
             graphs: Graphs::Unasked,
             is_built: false,
+            has_failed: false,
         }
+    }
+
+    /// Every change of the index runs in here. After a panic the index is discarded, and is not built again
+    /// until it is redefined or the state is loaded anew: the same document would make it panic again.
+    pub(super) fn change<T: Default>(
+        &mut self,
+        keyspace: &Keyspace,
+        change: impl FnOnce(&mut Self) -> T,
+    ) -> T {
+        if self.has_failed {
+            return T::default();
+        }
+        contained(|| change(self)).unwrap_or_else(|| {
+            *self = Self {
+                is_built: true,
+                has_failed: true,
+                ..Self::new(&self.row, Arc::clone(self.index.definition()), keyspace)
+            };
+            T::default()
+        })
+    }
+
+    fn keep_up(&mut self, keyspace: &Keyspace, upkeep: Upkeep, jobs: &mut Vec<GraphJob>) -> u64 {
+        let mut spent = self.clean(keyspace, upkeep.units);
+        let units = upkeep.units.saturating_sub(spent);
+        spent += self.refresh(keyspace, Upkeep { units, ..upkeep });
+        let task =
+            (self.graphs).next_task(&mut self.index, self.refresh.is_none() || !upkeep.may_grow);
+        jobs.extend(task.map(|task| self.job(task)));
+        self.is_built |= !upkeep.may_grow
+            || self.refresh.is_none() && self.index.vector_backlog() <= UNLINKED_VECTORS_FEW;
+        spent
     }
 
     fn job(&self, task: GraphTask) -> GraphJob {
@@ -219,10 +272,15 @@ impl Maintained {
     }
 
     fn note(&mut self, dirty: &Dirty) {
+        if self.has_failed {
+            return;
+        }
         let is_covered =
             |name: &&Name| key_in(name).is_some_and(|key| self.index.definition().covers(key));
-        self.dirty
-            .extend(dirty.keys.iter().filter(is_covered).cloned());
+        for name in dirty.keys.iter().filter(is_covered) {
+            self.postponed.remove(name);
+            self.dirty.insert(name.clone());
+        }
         for slot in &dirty.slots {
             self.stale.insert(*slot);
             // The slot in work may have left and come back with other keys.
@@ -232,19 +290,34 @@ impl Maintained {
         }
     }
 
-    /// Indexes dirty keys for about so many units, and returns the work.
+    /// The keys that a search must evaluate itself, unless it must scan all.
+    pub(super) fn unindexed_keys(&self) -> Option<Vec<Name>> {
+        let keys = self.dirty.iter().chain(&self.postponed).cloned();
+        (!self.has_failed && self.dirty.len() + self.postponed.len() <= DIRTY_KEYS_MAX)
+            .then(|| keys.collect())
+    }
+
+    /// Indexes dirty keys, and then postponed ones, for about so many units. Returns the work.
     pub(super) fn clean(&mut self, keyspace: &Keyspace, units: u64) -> u64 {
         let mut spent = 0;
         while spent < units
-            && let Some(name) = self.dirty.pop_first()
+            && let Some(name) = (self.dirty.pop_first())
+                .or_else(|| self.may_grow.then(|| self.postponed.pop_first())?)
         {
-            spent += match keyspace
+            assert!(
+                !keyspace.has_planted(bugs::INDEX_PANICS) || !name.ends_with(b"poison"),
+                "a planted panic"
+            );
+            let stored = keyspace
                 .served_key(&name)
-                .and_then(|key| document_of(key, keyspace.locator()))
-            {
-                Some(stored) => self.index.put(stored, keyspace.expiry_clock()),
-                None => self.index.remove(parts_of(&name).1),
+                .and_then(|key| document_of(key, keyspace.locator()));
+            spent += match stored {
+                Some(stored) if self.may_grow => self.index.put(stored, keyspace.expiry_clock()),
+                _ => self.index.remove(parts_of(&name).1),
             };
+            if stored.is_some() && !self.may_grow {
+                self.postponed.insert(name);
+            }
         }
         spent
     }

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use kvorum_base::containment::{FAILED, contained};
 use kvorum_base::name::{key_of, name_of};
 use kvorum_base::{SlotSet, UnixMillis};
 use kvorum_keyspace::loans::Name;
@@ -17,9 +18,7 @@ use super::message::{Question, Verdict};
 use super::{DATABASE, SEARCHING, rows};
 use crate::bugs;
 use crate::command::admin::sweep::{covers_ranges, parse_runs};
-use crate::limits::{
-    BEGIN_UNITS, DIRTY_KEYS_MAX, DIRTY_UNITS_PER_SEARCH, PLACE_UNITS, SCAN_UNITS_AT_ONCE,
-};
+use crate::limits::{BEGIN_UNITS, DIRTY_UNITS_PER_SEARCH, PLACE_UNITS, SCAN_UNITS_AT_ONCE};
 use crate::refusal::{Refusal, SYNTAX, fixed};
 use crate::work::Work;
 
@@ -59,6 +58,9 @@ pub(super) fn begin(keyspace: &Keyspace, args: Args<'_>) -> Box<dyn Work> {
     let (Some(slots), Ok(question)) = (slots, Question::decode(args.get(1))) else {
         return Box::new(SYNTAX);
     };
+    if keyspace.has_planted(bugs::SEARCH_PANICS) && question.name.ends_with(b"poison") {
+        return Box::new(Panics);
+    }
     let mut reading = Reading {
         seam: keyspace.seam(Some(DATABASE), &slots),
         slots,
@@ -83,7 +85,7 @@ impl Reading {
             let own = indexes.get(name).ok_or(UNKNOWN_OPTIONS)?;
             let (clock, units) = (
                 keyspace.expiry_clock(),
-                own.clean(keyspace, DIRTY_UNITS_PER_SEARCH),
+                own.change(keyspace, |own| own.clean(keyspace, DIRTY_UNITS_PER_SEARCH)),
             );
             if question.verifies {
                 let empty = Maintained::new(row, Arc::clone(own.index.definition()), keyspace);
@@ -114,12 +116,9 @@ impl Pass {
         (clock, slots): (UnixMillis, &SlotSet),
         keyspace: &Keyspace,
     ) -> Result<Self, Refusal> {
-        let (mut dirty, unindexed) = match of.dirty.len() {
-            ..=DIRTY_KEYS_MAX => (
-                Vec::from_iter(of.dirty.iter().cloned()),
-                slots.common(&of.stale),
-            ),
-            _ => (Vec::new(), slots.clone()),
+        let (mut dirty, unindexed) = match of.unindexed_keys() {
+            Some(keys) => (keys, slots.common(&of.stale)),
+            None => (Vec::new(), slots.clone()),
         };
         let mut indexed = if keyspace.has_planted(bugs::HIDDEN_SLOT_SEARCHED) {
             SlotSet::all()
@@ -127,13 +126,10 @@ impl Pass {
             slots.clone()
         };
         indexed.remove_all(&unindexed);
-        let mut search = ShardSearch::begin(
-            request,
-            &of.index,
-            clock,
-            &indexed,
-            dirty.iter().map(|name| key_of(name)),
-        )?;
+        let dirty_keys = dirty.iter().map(|name| key_of(name));
+        let search =
+            contained(|| ShardSearch::begin(request, &of.index, clock, &indexed, dirty_keys));
+        let mut search = search.ok_or_else(|| Refusal::new(FAILED))??;
         search.set_building(!unindexed.is_empty());
         dirty.retain(|name| indexed.contains(keyspace.slot_of(name)));
         Ok(Self {
@@ -216,4 +212,16 @@ impl Work for Reading {
     fn begin_units(&self) -> u64 {
         self.begin_units
     }
+}
+
+/// See [`bugs::SEARCH_PANICS`].
+#[derive(Debug)]
+struct Panics;
+
+impl Work for Panics {
+    fn step(&mut self, _: u64) -> bool {
+        panic!("a planted panic")
+    }
+
+    fn reply(&self, _: &mut Replies<'_>) {}
 }

@@ -5,6 +5,7 @@ mod damage;
 mod disks;
 pub(crate) mod failovers;
 mod kills;
+mod panics;
 mod partitions;
 mod pauses;
 mod recovery;

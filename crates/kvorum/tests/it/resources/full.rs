@@ -4,6 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
+use super::control_groups::ControlGroups;
 use crate::operations::node_states::{ALL_WELL, wait_for_status};
 use crate::support::nodes::{Node, cluster_of, wait_for_newest_level};
 use crate::support::process::{BUILT, TempDir, free_port, succeeds, wait_for};
@@ -110,7 +111,7 @@ fn a_fourth_node_ends_oom_of_ordered_keys() {
 }
 
 /// Three nodes that run this program, made a cluster with so many shards.
-fn three_nodes(dir: &TempDir, program: &str, shards: &str) -> Vec<Node> {
+pub(super) fn three_nodes(dir: &TempDir, program: &str, shards: &str) -> Vec<Node> {
     let start = |port| {
         Node::start_program(
             program.as_ref(),
@@ -134,7 +135,7 @@ fn three_nodes(dir: &TempDir, program: &str, shards: &str) -> Vec<Node> {
 }
 
 /// A program that runs a shell command, in which `$5` is the data directory, and then becomes the node.
-fn wrapped(dir: &TempDir, shell: &str, command: &str) -> String {
+pub(super) fn wrapped(dir: &TempDir, shell: &str, command: &str) -> String {
     let path = dir.path().join("wrapped");
     fs::write(
         &path,
@@ -244,21 +245,6 @@ fn real_disks_fill_up_and_flushall_works_without_a_free_byte() {
 }
 
 /// A control group for each node below this process's own; removed at the end.
-struct ControlGroups(PathBuf);
-
-impl Drop for ControlGroups {
-    fn drop(&mut self) {
-        let groups = fs::read_dir(&self.0)
-            .into_iter()
-            .flatten()
-            .flatten()
-            .map(|entry| entry.path());
-        groups
-            .chain([self.0.clone()])
-            .for_each(|group| drop(fs::remove_dir(group)));
-    }
-}
-
 /// Sends pipelines of SETs, and counts the OOM replies.
 fn flood(port: u16, keys: std::ops::Range<usize>, value: &str) -> usize {
     let (mut client, mut refused) = (Client::connect(port).unwrap(), 0);
@@ -279,25 +265,8 @@ fn flood(port: u16, keys: std::ops::Range<usize>, value: &str) -> usize {
 #[test]
 #[ignore = "needs root, to make control groups"]
 fn nodes_with_512_mib_survive_being_filled() {
-    let (dir, own) = (
-        TempDir::new(),
-        fs::read_to_string("/proc/self/cgroup").unwrap(),
-    );
-    let (parent, limit) = match own.lines().find_map(|line| line.split_once(":memory:")) {
-        Some((_, path)) => (
-            format!("/sys/fs/cgroup/memory{path}"),
-            "memory.limit_in_bytes",
-        ),
-        None => ("/sys/fs/cgroup".to_owned(), "memory.max"),
-    };
-    let groups = ControlGroups(format!("{parent}/kvorum-test-{}", std::process::id()).into());
-    fs::create_dir(&groups.0).unwrap();
-    let _ = fs::write(groups.0.join("cgroup.subtree_control"), "+memory");
-    let enter = format!(
-        "g={}/$$; mkdir $g; echo 512M >$g/{limit}; echo $$ >$g/cgroup.procs",
-        groups.0.display()
-    );
-    let mut nodes = three_nodes(&dir, &wrapped(&dir, "sh", &enter), "3");
+    let (dir, groups) = (TempDir::new(), ControlGroups::new());
+    let mut nodes = three_nodes(&dir, &groups.program(&dir, 512), "3");
     let (port, value) = (nodes[0].redis_port(), "v".repeat(4200));
     let fill = |keys: usize| {
         let value = &value;

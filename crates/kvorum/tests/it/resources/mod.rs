@@ -1,6 +1,8 @@
 //! The limits of memory, disk, threads and connections.
 
+mod careless;
 pub(crate) mod connections;
+mod control_groups;
 mod eviction;
 mod full;
 mod memory;

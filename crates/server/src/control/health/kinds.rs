@@ -64,6 +64,7 @@ kinds! {
     PortUnreachable, "port_unreachable", Warning, "Let the other nodes reach its advertised client address.";
     ClockWrong, "clock_wrong", Warning, "Correct the machine's clock, and run NTP.";
     DiskSlow, "disk_slow", Warning, "Check the disk, and what else uses it.";
+    BugContained, "bug_contained", Warning, "Report the lines of its log. Restart the node to end the fault.";
     RouterNotReady, "router_not_ready", Warning, "Start the router, or read its log.";
     MovesLackRoom, "moves_lack_room", Warning, MAKE_ROOM;
     MovesStuck, "moves_stuck", Warning, "Check the shards that `kvorum ctl moves list` names.";

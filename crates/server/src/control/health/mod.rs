@@ -4,7 +4,7 @@
 //! - `kinds`: the table of faults;
 //! - `service`: groups and processes that do not serve;
 //! - `lag`: replicas that stay behind;
-//! - `sickness`: nodes that answer, but have a wrong clock, a slow disk or an unreachable port;
+//! - `sickness`: nodes that answer, but have a wrong clock, a slow disk, an unreachable port or a bug;
 //! - `stopping`: whether a node can stop;
 //! - `resources`: memory, disks, moves, backups and certificates.
 //! - `journal`: the journal and the standby.

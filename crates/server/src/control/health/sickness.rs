@@ -1,9 +1,9 @@
-//! Faults of nodes that answer and replicate, and still should not lead.
+//! Faults of nodes that answer and replicate, and still need the operator.
 
 use super::{Facts, Fault, Kind, named};
 
 impl Facts<'_> {
-    pub(super) fn sickness(&self) -> [Option<Fault>; 3] {
+    pub(super) fn sickness(&self) -> [Option<Fault>; 4] {
         [
             self.of_nodes(Kind::PortUnreachable, "UNREACHABLE FOR REQUESTS", |node| {
                 let from = &self.status(node)?.unreachable_from;
@@ -21,6 +21,10 @@ impl Facts<'_> {
                     "a sync takes {} ms",
                     self.status(node)?.slow_sync_ms?
                 ))
+            }),
+            self.of_nodes(Kind::BugContained, "HIT BY A BUG", |node| {
+                let place = self.status(node)?.contained_panic.as_ref()?;
+                Some(format!("a request or an index has failed at {place}"))
             }),
         ]
     }

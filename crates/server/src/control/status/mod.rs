@@ -67,6 +67,8 @@ pub struct NodeStatus {
     pub clock_skew_ms: Option<u64>,
     /// The nodes that hear it, but cannot link to its client port.
     pub unreachable_from: Vec<u64>,
+    /// The place in the source of the first panic that its process has survived.
+    pub contained_panic: Option<String>,
     /// Open client connections.
     pub connections: u64,
     /// Routers with links here: the address of each one's HTTP interface, and how many links.
@@ -361,6 +363,7 @@ impl From<&Status> for NodeStatus {
                 .iter()
                 .map(|node| node.get())
                 .collect(),
+            contained_panic: crate::process::FIRST_CONTAINED_PANIC.get().cloned(),
             connections: status.front.clients,
             routers: status.front.routers.clone(),
             node_links: status.front.node_links,

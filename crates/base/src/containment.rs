@@ -1,0 +1,44 @@
+//! Panics that fail one request or index instead of the process.
+//!
+//! All replicas run the same code on the same input, so a bug that ends one node ends them all. Work that changes
+//! no replicated state therefore runs [`contained`]. Its caller discards all that the work may have left half
+//! done. Apply and consensus never run so: a wrong state is worse than a dead node.
+//!
+//! Only a server [turns this on](enable). In the simulator and in tests every panic must still show.
+
+use std::cell::Cell;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+static IS_ENABLED: AtomicBool = AtomicBool::new(false);
+
+thread_local! {
+    static IS_INSIDE: Cell<bool> = const { Cell::new(false) };
+}
+
+/// The error for a request whose work has panicked.
+pub const FAILED: &str =
+    "ERR this request met a bug in kvorum, and changed nothing; see the node's log";
+
+/// From now on [`contained`] catches panics in this process.
+pub fn enable() {
+    IS_ENABLED.store(true, Ordering::Relaxed);
+}
+
+/// Whether a panic on this thread would be caught now. The panic hook asks this before it aborts.
+#[must_use]
+pub fn is_inside() -> bool {
+    IS_INSIDE.get()
+}
+
+/// Runs some work; `None` if it has panicked.
+#[must_use]
+pub fn contained<T>(work: impl FnOnce() -> T) -> Option<T> {
+    if !IS_ENABLED.load(Ordering::Relaxed) {
+        return Some(work());
+    }
+    let was_inside = IS_INSIDE.replace(true);
+    let result = catch_unwind(AssertUnwindSafe(work));
+    IS_INSIDE.set(was_inside);
+    result.ok()
+}

@@ -1,0 +1,182 @@
+//! Legal requests that need far more memory or work than their size, on nodes with the documented memory.
+
+use std::fs;
+
+use super::control_groups::ControlGroups;
+use super::full::three_nodes;
+use crate::import::connect;
+use crate::support::nodes::Node;
+use crate::support::process::{PATIENCE, TempDir, wait_for};
+use crate::support::resp::{Client, Reply, bulk, ok};
+
+/// For `maxmemory 256mb`: 1.8 times that, and 64 MiB for each of four replicas and for the process.
+const DOCUMENTED_MIB: u64 = 780;
+
+fn client_of(node: &Node) -> Client {
+    Client::connect_patient(node.redis_port(), PATIENCE).unwrap()
+}
+
+fn say(client: &mut Client, line: &str) -> Reply {
+    client.ask(&Vec::from_iter(line.split(' '))).unwrap()
+}
+
+fn assert_refused(reply: &Reply, cause: &str) {
+    assert!(
+        matches!(reply, Reply::Error(text) if text.contains(cause)),
+        "{:.200}",
+        format!("{reply:?}")
+    );
+}
+
+fn total_of(reply: &Reply) -> &Reply {
+    match reply {
+        Reply::List(all) => &all[0],
+        other => other,
+    }
+}
+
+/// Runs a test on a new cluster. No node may end, and another client must be served afterwards.
+fn survives(test: impl FnOnce(&mut Client, &[Node])) {
+    let (dir, groups) = (TempDir::new(), ControlGroups::new());
+    let mut nodes = three_nodes(&dir, &groups.program(&dir, DOCUMENTED_MIB), "3");
+    let mut client = client_of(&nodes[0]);
+    assert_eq!(say(&mut client, "CONFIG SET maxmemory 256mb"), ok());
+    for node in &nodes {
+        wait_for("the limit", || {
+            (node.status()?.status?.memory_max_bytes == 256 << 20).then_some(())
+        });
+    }
+    test(&mut client, &nodes);
+    for node in &mut nodes {
+        assert_eq!(node.ended(), None, "{}", node.said());
+        assert_eq!(
+            say(&mut client_of(node), "EXISTS nothing"),
+            Reply::Integer(0)
+        );
+        let status = fs::read_to_string(format!("/proc/{}/status", node.pid())).unwrap();
+        println!(
+            "{}",
+            status
+                .lines()
+                .find(|line| line.starts_with("VmHWM"))
+                .unwrap()
+        );
+    }
+}
+
+#[test]
+#[ignore = "needs root, to make control groups"]
+fn writes_to_many_values_of_a_document_are_refused_whole() {
+    survives(|client, _| {
+        let numbers = format!(
+            "{}[{}]{}",
+            r#"{"a":"#.repeat(6),
+            vec!["1"; 1_500_000].join(","),
+            "}".repeat(6)
+        );
+        assert_eq!(say(client, &format!("JSON.SET d $ {numbers}")), ok());
+        for line in [
+            "JSON.NUMINCRBY d $..* 1",
+            "JSON.MSET d $..a[*] 2 d $.a.a.a.a.a.a[*] 3",
+        ] {
+            assert_refused(&say(client, line), "working memory");
+        }
+        assert_eq!(say(client, "JSON.GET d $.a.a.a.a.a.a[0,-1]"), bulk("[1,1]"));
+
+        let (name, members) = (
+            "n".repeat(15_000),
+            (0..100_000).map(|number| format!(r#""{number}":1"#)),
+        );
+        let (empty, members) = (
+            format!(r#"{{"{name}":{{}}}}"#),
+            Vec::from_iter(members).join(","),
+        );
+        assert_eq!(say(client, &format!("JSON.SET m $ {empty}")), ok());
+        assert_refused(
+            &say(
+                client,
+                &format!(r#"JSON.MERGE m $ {{"{name}":{{{members}}}}}"#),
+            ),
+            "working memory",
+        );
+        assert_eq!(say(client, "JSON.GET m"), bulk(&empty));
+    });
+}
+
+#[test]
+#[ignore = "needs root, to make control groups"]
+fn indexes_stop_growing_at_the_limit_and_searches_stay_right() {
+    survives(|client, nodes| {
+        for index in 0..16 {
+            assert_eq!(
+                say(client, &format!("FT.CREATE i{index} SCHEMA t TEXT")),
+                ok()
+            );
+        }
+        let mut pipe = redis::pipe();
+        for key in 0..200 {
+            let words = (0..5_000).map(|word| format!("w{key:03}x{word:04}"));
+            pipe.hset(key, "t", Vec::from_iter(words).join(" "));
+        }
+        // The last writes may find the memory full.
+        let written = pipe.exec(&mut connect(nodes[0].redis_port()));
+        assert!(
+            written.is_ok() || format!("{written:?}").contains("maxmemory"),
+            "{written:?}"
+        );
+        let is_full = |node: &Node| Some(node.status()?.status?.data_bytes() >= 256 << 20);
+        wait_for("full nodes", || {
+            nodes
+                .iter()
+                .all(|node| is_full(node) == Some(true))
+                .then_some(())
+        });
+        let found = say(client, "FT.SEARCH i15 * LIMIT 0 0");
+        assert_eq!(*total_of(&found), say(client, "DBSIZE"));
+        for key in ["0", "100", "199"] {
+            let found = say(client, &format!("FT.SEARCH i15 w{key:0>3}x4999 NOCONTENT"));
+            assert_eq!(*total_of(&found), say(client, &format!("EXISTS {key}")));
+        }
+        for node in nodes {
+            let bytes = node.status().unwrap().status.unwrap().data_bytes();
+            assert!(bytes < 300 << 20, "{bytes}");
+        }
+    });
+}
+
+#[test]
+#[ignore = "needs root, to make control groups"]
+fn forty_searches_of_forty_megabytes_wait_for_memory() {
+    survives(|client, nodes| {
+        assert_eq!(say(client, "FT.CREATE i SCHEMA n NUMERIC"), ok());
+        for key in 0..400 {
+            let line = format!("HSET {key} n {key} v {}", "v".repeat(100_000));
+            assert_eq!(say(client, &line), Reply::Integer(2));
+        }
+        std::thread::scope(|scope| {
+            for mut client in (0..40).map(|_| client_of(&nodes[0])) {
+                scope.spawn(
+                    move || match say(&mut client, "FT.SEARCH i * LIMIT 0 400") {
+                        Reply::List(all) => {
+                            assert_eq!((all.len(), &all[0]), (801, &Reply::Integer(400)))
+                        }
+                        other => panic!("{other:?}"),
+                    },
+                );
+            }
+        });
+    });
+}
+
+#[test]
+#[ignore = "needs root, to make control groups"]
+fn a_long_name_for_many_rows_is_refused() {
+    survives(|client, nodes| {
+        assert_eq!(say(client, "FT.CREATE i SCHEMA n NUMERIC"), ok());
+        let mut pipe = redis::pipe();
+        (0..60_000).for_each(|key| _ = pipe.hset(key, "n", key));
+        pipe.exec(&mut connect(nodes[0].redis_port())).unwrap();
+        let line = format!("FT.AGGREGATE i * APPLY @n AS {}", "x".repeat(20_000));
+        assert_refused(&say(client, &line), "property names");
+    });
+}
