@@ -4,6 +4,13 @@
 groups:
   - name: kvorum
     rules:
+      - alert: KvorumReplicaPaused
+        expr: max by (job) (kvorum_fault{fault="replica_paused"}) == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: A command keeps killing nodes, and a replica is paused before it.
+          description: See `kvorum ctl paused list`.
       - alert: KvorumNoPrimary
         expr: max by (job) (kvorum_fault{fault="no_primary"}) == 1
         for: 30s
@@ -113,7 +120,7 @@ groups:
         expr: max by (job) (kvorum_fault{fault="bug_contained"}) == 1
         labels: {severity: warning}
         annotations:
-          summary: A bug has failed a request or an index of a node.
+          summary: A bug has failed a request, an index or a backup of a node.
           description: Report the lines of its log. Restart the node to end the fault.
       - alert: KvorumReplicaBehind
         expr: max by (job) (kvorum_fault{fault="replica_behind"}) == 1

@@ -1,8 +1,8 @@
 //! Panics that fail one request or index instead of the process.
 //!
-//! All replicas run the same code on the same input, so a bug that ends one node ends them all. Work that changes
-//! no replicated state therefore runs [`contained`]. Its caller discards all that the work may have left half
-//! done. Apply and consensus never run so: a wrong state is worse than a dead node.
+//! All replicas run the same code on the same input, so a bug that ends one node ends them all. Work that
+//! changes no replicated state therefore runs [`contained`]. Its caller discards all that the work may have
+//! left half done. Apply and consensus never run so: a wrong state is worse than a dead node.
 //!
 //! Only a server [turns this on](enable). In the simulator and in tests every panic must still show.
 
@@ -33,6 +33,7 @@ pub fn is_inside() -> bool {
 
 /// Runs some work; `None` if it has panicked.
 #[must_use]
+#[inline]
 pub fn contained<T>(work: impl FnOnce() -> T) -> Option<T> {
     if !IS_ENABLED.load(Ordering::Relaxed) {
         return Some(work());
@@ -41,4 +42,12 @@ pub fn contained<T>(work: impl FnOnce() -> T) -> Option<T> {
     let result = catch_unwind(AssertUnwindSafe(work));
     IS_INSIDE.set(was_inside);
     result.ok()
+}
+
+/// Runs a job in the background, such as a backup, and makes its panic an error.
+///
+/// # Errors
+/// If the job fails or panics.
+pub fn contained_job<T, E: From<&'static str>>(job: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
+    contained(job).unwrap_or_else(|| Err("it has met a bug in kvorum; see the node's log".into()))
 }

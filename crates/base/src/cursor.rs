@@ -36,6 +36,15 @@ impl<'a> Reader<'a> {
         Self { bytes, at: 0 }
     }
 
+    /// A copy that ends at a later position.
+    #[must_use]
+    pub fn ending_at(&self, end: usize) -> Self {
+        Self {
+            bytes: &self.bytes[..end],
+            at: self.at,
+        }
+    }
+
     /// How many bytes were read.
     #[must_use]
     pub fn position(&self) -> usize {

@@ -18,7 +18,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use kvorum_base::{GroupId, NodeId, ReplicaId};
 
 use crate::command::{Command, Settings};
-use crate::limits::{NEARLY_FULL_PERCENT, NEW_REPLICA_PERCENT_MAX, NEW_REPLICAS_PER_NODE, RELIEF_PERCENT_MIN};
+use crate::limits::{
+    NEARLY_FULL_PERCENT, NEW_REPLICA_PERCENT_MAX, NEW_REPLICAS_PER_NODE, RELIEF_PERCENT_MIN,
+};
 use crate::nodes::{Node, NodeState};
 use crate::orders::{Addressee, Task};
 use crate::reported::ReportedState;
@@ -181,9 +183,15 @@ impl<'a> Board<'a> {
     /// full as a present node of the group, or a nearly full node could never be replaced.
     fn has_memory_for(&self, node: NodeId, group: GroupId) -> bool {
         let percent = self.percent_with(node, group);
-        let replicas = self.state.shards().get(&group).into_iter().flat_map(|shard| shard.replicas.values());
+        let replicas = self
+            .state
+            .shards()
+            .get(&group)
+            .into_iter()
+            .flat_map(|shard| shard.replicas.values());
         let mut present = replicas.map(|replica| self.memory.percent_with(replica.node, 0));
-        percent <= NEW_REPLICA_PERCENT_MAX || percent <= 100 && present.any(|other| percent <= other)
+        percent <= NEW_REPLICA_PERCENT_MAX
+            || percent <= 100 && present.any(|other| percent <= other)
     }
 
     /// How full a node's memory would be with a replica of a group.

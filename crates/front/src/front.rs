@@ -69,7 +69,7 @@ impl Front {
             acl: Acl::new(&config),
             cx: Context {
                 router: Router::new(&config),
-                clients: Clients::default(),
+                clients: Clients::new(config.buffer_bytes),
                 env: Env {
                     config,
                     ..Env::default()
@@ -200,6 +200,23 @@ impl Front {
         self.cx.router.remote.want_map();
         self.cx.router.wait_queues.signal_all_ready();
         self.cx.router.wake_all();
+    }
+
+    /// Whether unread replies fill the memory for large reads.
+    #[must_use]
+    #[inline]
+    pub fn lacks_room_for_replies(&self) -> bool {
+        self.cx.clients.room_for_large_reads() == 0
+    }
+
+    /// Notes the memory of the node's long reads, and returns how much they may have.
+    #[must_use]
+    pub fn room_for_long_reads(&mut self, bytes: u64) -> u64 {
+        let clients = &mut self.cx.clients;
+        clients.allowance.long_read_bytes = bytes as usize;
+        clients
+            .room_for_large_reads()
+            .saturating_sub(clients.allowance.search_bytes) as u64
     }
 
     /// Whether so many replies wait on a link that no more should be made.

@@ -389,14 +389,19 @@ pub(crate) const CURSORS_MAX: usize = 1024;
 /// The memory of the unread rows of all FT.AGGREGATE cursors. A cursor that would pass it is refused.
 pub(crate) const CURSORS_BYTES_MAX: usize = 256 << 20;
 
-/// The memory of the large searches at a front end, with their unread replies. Beyond it they wait.
+/// The memory of the rows that large searches merge at a front end. Beyond it they wait.
 pub(crate) const SEARCH_BYTES_MAX: usize = 512 << 20;
 
-/// In a small process that limit is lower: so many times [`crate::Config::buffer_bytes`], a 16th of its memory.
-pub(crate) const SEARCH_BUFFERS: usize = 2;
+/// The memory of all large reads, in units of [`crate::Config::buffer_bytes`]: an eighth of a node's. Beyond
+/// it they wait.
+pub(crate) const LARGE_READ_BUFFERS: usize = 4;
 
-/// A search with no more memory never waits for it.
-pub(crate) const SMALL_SEARCH_BYTES: usize = 1 << 20;
+/// A search or a reply with no more memory never waits for it.
+pub const SMALL_READ_BYTES: usize = 1 << 20;
 
 /// How long large searches wait while other clients leave their replies unread. Then they are refused.
 pub(crate) const UNREAD_SEARCH_TICKS_MAX: u64 = 3_000;
+
+/// The refusal of a large read that has waited in vain.
+pub const UNREAD_REPLIES: &str = "TRYAGAIN replies that clients have not read fill the memory for large \
+    reads; nothing was read. See 'omem' in CLIENT LIST";

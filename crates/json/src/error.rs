@@ -60,7 +60,7 @@ impl fmt::Display for Error {
             }
             Self::TooMuchMemory => write!(
                 out,
-                "the write needs too much memory: change fewer values at a time"
+                "the command needs too much memory: select fewer values at a time"
             ),
             Self::TooMuchOutput => write!(
                 out,

@@ -264,16 +264,30 @@ fn spares(patch: Value<'_>, location: &[Step<&[u8]>]) -> bool {
 
 /// What a merge patch makes of nothing. Its depth is checked already.
 fn without_nulls(patch: Value<'_>) -> Text<'_> {
-    let members = patch.children().filter_map(|(step, value)| match step {
-        Step::Name(name) if value.kind() != Type::Null => {
-            Some([name, b":", without_nulls(value).bytes()].concat())
+    fn put_object(object: Value<'_>, out: &mut Vec<u8>) {
+        out.push(b'{');
+        let start = out.len();
+        for (step, value) in object.children() {
+            if let Step::Name(name) = step
+                && value.kind() != Type::Null
+            {
+                out.extend((out.len() > start).then_some(b','));
+                out.extend_from_slice(name);
+                out.push(b':');
+                match value.kind() {
+                    Type::Object => put_object(value, out),
+                    _ => out.extend_from_slice(&value.text()),
+                }
+            }
         }
-        _ => None,
-    });
+        out.push(b'}');
+    }
     let bytes = match patch.kind() {
-        Type::Object => [b"{", &Vec::from_iter(members).join(&b',')[..], b"}"]
-            .concat()
-            .into(),
+        Type::Object => {
+            let mut out = Vec::new();
+            put_object(patch, &mut out);
+            out.into()
+        }
         _ => patch.text(),
     };
     Text { bytes, depth: 0 }

@@ -27,7 +27,7 @@ pub struct Document<'a> {
     locator: Option<&'a Locator>,
     spent: Cell<u64>,
     units_max: u64,
-    /// The memory of the matches and changes of a write, and its limit.
+    /// The memory of a command's matches, changes and output, and its limit.
     held_bytes: Cell<u64>,
     held_bytes_max: u64,
 }
@@ -142,7 +142,7 @@ impl<'a> Document<'a> {
         }
     }
 
-    /// Limits the memory of matches and changes.
+    /// Limits the memory of matches, changes and output.
     #[must_use]
     pub fn holding_at_most(self, bytes: u64) -> Self {
         Self {
@@ -151,7 +151,7 @@ impl<'a> Document<'a> {
         }
     }
 
-    /// The memory that matches and changes have asked for so far. It is a function of the document and the
+    /// The memory that they have asked for so far. It is a function of the document and the
     /// command.
     #[must_use]
     pub fn held_bytes(&self) -> u64 {
@@ -457,13 +457,21 @@ impl<'a> Value<'a> {
     /// # Errors
     /// If the output has grown too long, or has taken too much work.
     pub fn print(self, out: &mut Vec<u8>) -> Result<(), Error> {
+        let before = out.len();
         self.each_piece(&mut |piece| out.extend_from_slice(piece));
+        self.hold((out.len() - before) as u64)?;
         if out.len() > OUTPUT_BYTES_MAX {
             return Err(Error::TooMuchOutput);
         }
         self.document.map_or(Ok(()), |document| {
             document.spend(self.item.len() as u64 / 2)
         })
+    }
+
+    /// Counts memory that a command keeps for this value, against the [limit](Document::holding_at_most).
+    pub fn hold(self, bytes: u64) -> Result<(), Error> {
+        self.document
+            .map_or(Ok(()), |document| document.hold(bytes))
     }
 
     fn each_piece(self, take: &mut dyn FnMut(&[u8])) {

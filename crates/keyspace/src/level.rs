@@ -71,7 +71,8 @@ pub enum Rule {
     Standby,
     /// Keys may hold JSON documents and Bloom filters, and the catalog definitions of search indexes.
     Documents,
-    /// A write to documents is refused if its matches and changes need more memory than its entry leaves.
+    /// A script or a command on documents is refused if it needs more memory than its entry leaves. Commands
+    /// that copy a value of a large document have a guard.
     ScratchMemory,
 }
 

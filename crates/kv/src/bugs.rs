@@ -20,4 +20,27 @@ kvorum_base::bugs! {
     INDEX_PANICS = "index-panics",
     /// A search of an index whose name ends in `poison` panics in its first step.
     SEARCH_PANICS = "search-panics",
+    /// A read with a word that ends in `poison` panics after it has written its reply.
+    READ_PANICS = "read-panics",
+    /// A write panics if its first argument ends in `poison`.
+    APPLY_PANICS = "apply-panics",
+    /// Such a write takes 2 GiB of memory for a moment.
+    APPLY_EXHAUSTS_MEMORY = "apply-exhausts-memory",
+}
+
+/// See [`APPLY_PANICS`] and [`APPLY_EXHAUSTS_MEMORY`].
+#[inline]
+pub(crate) fn maybe_die(keyspace: &kvorum_keyspace::Keyspace, args: kvorum_resp::Args<'_>) {
+    let is_poison = || {
+        args.iter()
+            .next()
+            .is_some_and(|word| word.ends_with(b"poison"))
+    };
+    assert!(
+        !keyspace.has_planted(APPLY_PANICS) || !is_poison(),
+        "a planted panic"
+    );
+    if keyspace.has_planted(APPLY_EXHAUSTS_MEMORY) && is_poison() {
+        std::hint::black_box(vec![1_u8; 2 << 30]);
+    }
 }

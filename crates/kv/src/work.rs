@@ -70,6 +70,11 @@ impl Work for Refusal {
     }
 }
 
+/// Begins a long read outside the log.
+pub fn begin_contained(begin: impl FnOnce() -> Box<dyn Work>) -> Box<dyn Work> {
+    contained(begin).unwrap_or_else(|| Box::new(Refusal::new(FAILED)))
+}
+
 /// As [`Work::step`]. A read owns its view, so after a panic it is simply replaced by an error.
 pub fn step_contained(work: &mut Box<dyn Work>, units: u64) -> bool {
     contained(|| work.step(units)).unwrap_or_else(|| {

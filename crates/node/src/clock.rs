@@ -12,9 +12,9 @@
 //! 3. Node 3 returns. The log's clock leaps by 90 s, and the lock is gone.
 //!
 //! So a node carries the last time that it could trust forward by its monotonic clock, and takes the wall
-//! clock that is nearer to that. After a restart it has no such time. It then rules out a clock that is behind
-//! the log, if the other is nearer to the log. Otherwise the node is *in doubt*: it takes the lower one, and
-//! leads only if no other node does.
+//! clock that is nearer to that. After a restart it has no such time. It then rules out a clock that is
+//! behind the log, if the other is nearer to the log. Otherwise the node is *in doubt*: it takes the lower
+//! one, and leads only if no other node does.
 //!
 //! A key has expired when the logged clock has passed its deadline; apply removes it later, with bounded
 //! work. A read of a time to live adds the time since the last entry. That sum never steps back at a
@@ -38,6 +38,10 @@ pub(crate) struct Clocks {
     anchor: Option<Anchor>,
     /// The anchor, carried forward to the last tick.
     trusted: Option<UnixMillis>,
+    /// The monotonic clock at the last tick.
+    last_us: u64,
+    /// Readings age by ticks, which a stopped process misses. After that the anchor stays until this tick.
+    stale_until_tick: u64,
 }
 
 /// The last time that no single clock has decided, with the monotonic clocks of that moment.
@@ -56,6 +60,8 @@ impl Clocks {
             keep_ticks,
             anchor: None,
             trusted: None,
+            last_us: 0,
+            stale_until_tick: 0,
         }
     }
 
@@ -75,12 +81,19 @@ impl Clocks {
         logged: UnixMillis,
         skew_ms_max: u64,
     ) -> Option<u64> {
+        let gap_us = now_us.saturating_sub(std::mem::replace(&mut self.last_us, now_us));
         if let Some(anchor) = self.anchor {
             // A stopped process misses its ticks.
             let ticked_ms = (now_tick - anchor.tick) * self.tick_ms;
             let elapsed_ms = ticked_ms.max(now_us.saturating_sub(anchor.us) / 1000);
             // A suspended machine misses both, but the log goes on.
             self.trusted = Some(logged.max(anchor.time + elapsed_ms));
+            if gap_us / 1000 > skew_ms_max {
+                self.stale_until_tick = now_tick + 2 * self.keep_ticks;
+            }
+            if now_tick < self.stale_until_tick {
+                return None;
+            }
         }
         let mut known = Vec::from_iter(nodes.filter_map(|node| self.of(node, now_tick)));
         known.sort_unstable();
@@ -148,7 +161,8 @@ impl Clocks {
         (known.len() * 2 > total).then(|| self.middle_of(known))
     }
 
-    /// The two clocks in the middle; twice the same one if it is the median or the nearer to the trusted time.
+    /// The two clocks in the middle; twice the same one if it is the median or the nearer to the trusted
+    /// time.
     fn middle_of(&self, mut known: Vec<UnixMillis>) -> (UnixMillis, UnixMillis) {
         known.sort_unstable();
         let (lower, upper) = (known[(known.len() - 1) / 2], known[known.len() / 2]);
@@ -256,6 +270,17 @@ mod tests {
         assert_eq!(after_restart(190_000), (None, 200_000));
         assert_eq!(after_restart(110_500), (Some(90_000), 110_000));
         assert_eq!(after_restart(50_000), (Some(90_000), 110_000));
+    }
+
+    #[test]
+    fn readings_from_before_a_pause_do_not_move_the_trusted_time() {
+        let (clocks, mut median) = (&mut Clocks::new(10, 100), 0);
+        tick(clocks, (0, 0), &[110_000, 200_000, 200_000], 0);
+        for at in 1..=300 {
+            let walls = [170_000 + 10 * at, 260_000 + 10 * at];
+            median = tick(clocks, (at, 60_000_000 + at * 10_000), &walls, 0).1;
+        }
+        assert_eq!(median, 263_000);
     }
 
     #[test]

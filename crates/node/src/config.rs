@@ -7,6 +7,7 @@ use std::sync::Arc;
 use kvorum_base::{ClusterId, GroupId, NodeId, Planted, ReplicaId, SlotSet};
 use kvorum_cluster::Addresses;
 use kvorum_front::LinkKeys;
+use kvorum_shard::precautions::Precautions;
 
 use crate::limits::{
     ENTRY_BYTES_MAX, ENTRY_BYTES_TARGET, ENTRY_OVERHEAD_BYTES, RANGE_BUSY_PER_SECOND,
@@ -112,6 +113,10 @@ pub struct Config {
     /// The highest level that this node says it can apply: that of the program, or lower to stand for an
     /// older one.
     pub level_max: u16,
+    /// Without search indexes every search scans.
+    pub builds_indexes: bool,
+    /// The consequences of earlier crashes.
+    pub precautions: Arc<Precautions>,
     /// The bug of this node, in a build for the simulator.
     pub planted: Planted,
 }
@@ -139,7 +144,6 @@ impl Config {
             buffer_bytes: usize::try_from(self.buffer_bytes).ok(),
             staleness: self.staleness,
             planted: self.planted,
-            ..kvorum_front::Config::default()
         }
     }
 }

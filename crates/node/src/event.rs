@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kvorum_base::{GroupId, NodeId, Term, UnixMillis};
 use kvorum_cluster::Request;
+use kvorum_shard::precautions::Place;
 
 use crate::format::chunk::Loaded;
 use crate::graph_files::LoadedGraphs;
@@ -111,4 +112,10 @@ pub enum Control {
     Cluster(Arc<kvorum_cluster::State>),
     /// Take a snapshot of this group now.
     Snapshot { group: GroupId },
+    /// Do not run this command, unless its entry has begun. Older programs must not open the directory again.
+    Pause(Place),
+    /// End the pause before this command, and run it.
+    Resume(Place),
+    /// End the pause before this command, and pass over it.
+    Skip(Place),
 }

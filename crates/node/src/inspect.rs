@@ -1,4 +1,4 @@
-//! A look inside, for a judge that compares replicas entry by entry. Nothing that serves clients uses it.
+//! A look inside, for the operator's tools and the simulator's checkers. Nothing that serves clients uses it.
 
 use std::sync::Arc;
 
@@ -7,6 +7,7 @@ use kvorum_cluster::{Command, OrderNumber, Outcome};
 use kvorum_kv::Keyspace;
 use kvorum_raft::Raft;
 use kvorum_shard::moves::Moves;
+use kvorum_shard::precautions::Place;
 use kvorum_shard::{Summary, Taken};
 
 use crate::node::Node;
@@ -51,6 +52,30 @@ impl Node {
     /// Whether [`Self::inspect`] shows the keys of all replicas. If not, it does after a few more turns.
     pub fn show_keys(&mut self) -> bool {
         kvorum_front::Groups::show_keys(&mut self.store)
+    }
+
+    /// Whether the replica here waits before this command.
+    #[must_use]
+    pub fn is_paused_before(&self, place: Place) -> bool {
+        self.store
+            .group(place.group)
+            .is_some_and(|group| group.executor.pauses.contains(&place))
+    }
+
+    /// Whether the replica here has begun this command's entry, or had applied it in an earlier life.
+    #[must_use]
+    pub fn has_reached(&self, place: Place) -> bool {
+        self.store
+            .group(place.group)
+            .is_some_and(|group| group.has_reached(place, self.wal()))
+    }
+
+    /// Whether the log here has a step of a loan or a move from this command on.
+    #[must_use]
+    pub fn deals_with_others_from(&self, place: Place) -> bool {
+        self.store
+            .group(place.group)
+            .is_some_and(|group| group.deals_with_others_from(place))
     }
 
     /// The groups that have a replica here, in the order of their ids.

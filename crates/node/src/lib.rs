@@ -24,8 +24,8 @@
 //! | `event`, `effect` | the contract with the shell |
 //! | `graph_files`, `long_step`, `reload` | work for other threads |
 //! | `config` | start-up settings |
-//! | `log` | the write-ahead log as bytes |
-//! | `format`, `status`, `limits`, `background`, `clock`, `pace`, `bugs` | the ground |
+//! | `log`, `clock` | the write-ahead log as bytes; the time in it |
+//! | `format`, `status`, `limits`, `background`, `pace`, `bugs` | the ground |
 
 mod background;
 pub mod bugs;
@@ -60,6 +60,7 @@ mod turn;
 pub use config::{Config, GroupSpec, LEVEL_FIRST, LEVEL_MAX, Member, RangeLimits};
 pub use effect::{Discarded, Effect, Level, Link, Note, StopReason};
 pub use event::{Control, Event};
+pub use kvorum_shard::precautions;
 pub use log::{BatchSeq, SegmentId};
 pub use long_step::LongStep;
 pub use node::Node;

@@ -51,9 +51,6 @@ pub const LONG_READS_MAX: usize = 1024;
 /// before they were written to. Beyond it the same for large reads, and large searches go on one at a time.
 pub const LONG_READS_BYTES_MAX: u64 = 512 << 20;
 
-/// On a small node that limit is lower: so many times [`crate::Config::buffer_bytes`], an eighth of its memory.
-pub(crate) const LONG_READS_BUFFERS: u64 = 4;
-
 /// How much of a long read is done at once when it begins, in units of about a nanosecond: most are done
 /// then.
 pub const READ_UNITS_AT_ONCE: u64 = kvorum_kv::limits::BEGIN_UNITS;

@@ -34,7 +34,7 @@ pub fn kept_bytes(config: &Config) -> u64 {
 }
 
 /// Marks the replicas whose states are loaded after the start, and gives what a [`Replay`] needs of them.
-/// `file_bytes` says how large the largest snapshot file of a group is.
+/// A paused replica is only marked. `file_bytes` says how large the largest snapshot file of a group is.
 #[must_use]
 pub fn leave_for_later(
     config: &Config,
@@ -49,7 +49,9 @@ pub fn leave_for_later(
     for (id, found) in &mut recovered.groups {
         let has_work = found.snapshot.number > 0 || found.shed_len() > 0;
         let is_led_elsewhere = preferred_node(config, *id).is_some_and(|node| node != config.node);
-        if *id != MANAGER && large.contains(id) && has_work && is_led_elsewhere {
+        if has_work && !config.precautions.paused_in(*id).is_empty() {
+            found.late_bytes = Some(file_bytes(*id));
+        } else if *id != MANAGER && large.contains(id) && has_work && is_led_elsewhere {
             let shed = RecoveredGroup {
                 entries: found.entries[..found.shed_len()].to_vec(),
                 membership: found.membership.clone(),
@@ -160,7 +162,7 @@ impl Replay {
                 if let Some(shard) = shard {
                     let is_known = entry::level(&entry) <= Some(self.config.level_max.into());
                     assert!(is_known, "an entry of a newer program");
-                    shard.replay(&entry);
+                    shard.replay(&entry, &self.config.precautions);
                     // A view could double the memory, and nothing watches that yet.
                     drop(shard.take_view_contents());
                 } else {

@@ -233,6 +233,8 @@ pub struct GroupStatus {
     pub role: &'static str,
     /// Whether it waits for the state on its own disk.
     pub is_loading: bool,
+    /// The entry before which it is paused.
+    pub paused_at: Option<u64>,
     pub leading: bool,
     /// The node of the leader, as far as known.
     pub primary: Option<NodeId>,

@@ -79,6 +79,8 @@ pub struct Raft {
     pub(crate) read_number: u64,
     pub(crate) incoming: Option<Incoming>,
     pub(crate) state_lost: bool,
+    /// See [`Raft::want_state_from`].
+    pub(crate) state_wanted_from: Option<Index>,
     pub(crate) can_campaign: bool,
     pub(crate) can_vote: bool,
     pub(crate) grace_ticks: u64,
@@ -171,6 +173,7 @@ impl Raft {
             read_number: 0,
             incoming: None,
             state_lost: false,
+            state_wanted_from: None,
             can_campaign: true,
             can_vote: true,
             grace_ticks: 0,

@@ -345,13 +345,13 @@ impl Raft {
         if !self.follow(from) {
             return;
         }
-        if !self.state_lost && self.holds(id) {
+        if !self.wants_state_at(id.index) && self.holds(id) {
             self.incoming = None;
             self.log.commit_to(id.index.max(self.log.commit()));
             self.decline_pieces(from, id);
             return;
         }
-        if self.state_lost && id.index < self.log.base_index() {
+        if self.wants_state_at(id.index) && id.index < self.log.base_index() {
             // Entries between that state and the log are gone here: a later view is needed.
             self.decline_pieces(from, id);
             return;
@@ -443,6 +443,16 @@ impl Raft {
         self.finish();
     }
 
+    /// The caller cannot apply the entry at this index, and takes a snapshot that includes it. Unlike after
+    /// [`Raft::state_lost`], the replica may stand for election, and the wish can be withdrawn.
+    pub fn want_state_from(&mut self, index: Option<Index>) {
+        self.state_wanted_from = index;
+    }
+
+    fn wants_state_at(&self, index: Index) -> bool {
+        self.state_lost || self.state_wanted_from.is_some_and(|from| index >= from)
+    }
+
     /// Whether all pieces of a snapshot have come and the caller has not said what became of them.
     #[must_use]
     pub fn is_installing(&self) -> bool {
@@ -458,9 +468,9 @@ impl Raft {
 
     /// The log agrees with the snapshot and stays; only the state may have been missing.
     fn take_state_under_log(&mut self, index: Index) -> bool {
-        if self.state_lost && index >= self.log.base_index() {
+        if self.wants_state_at(index) && index >= self.log.base_index() {
             self.log.state_replaced(index);
-            self.state_lost = false;
+            (self.state_lost, self.state_wanted_from) = (false, None);
             return true;
         }
         self.log.commit_to(index.max(self.log.commit()));
@@ -480,7 +490,7 @@ impl Raft {
         };
         self.log.reset(seq, index, term);
         self.history = History::new(index, membership);
-        self.state_lost = false;
+        (self.state_lost, self.state_wanted_from) = (false, None);
     }
 
     /// Tells the leader that everything that a snapshot stands for is here, once that is durable.

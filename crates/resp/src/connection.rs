@@ -403,6 +403,12 @@ impl Connection {
         &mut self.out
     }
 
+    /// How many bytes are to be written now.
+    #[must_use]
+    pub fn ready_bytes(&self) -> usize {
+        self.out.len()
+    }
+
     /// How many bytes of replies are in memory: to be written, or parked.
     #[must_use]
     pub fn output_bytes(&self) -> usize {

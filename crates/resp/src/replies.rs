@@ -12,6 +12,7 @@
 //! to the wrong request, so [`crate::Connection`] insists that a reply is whole.
 
 use bytes::Bytes;
+use kvorum_base::containment::{FAILED, contained};
 
 use crate::limits::OUTPUT_BYTES_MAX;
 use crate::number::{put_double, put_integer, put_unsigned};
@@ -220,6 +221,30 @@ impl<'a> Replies<'a> {
         out.put_shared(reply);
         (self.missing, self.size, self.outcome) =
             (self.missing - 1, self.size + reply.len(), Outcome::Value);
+    }
+
+    /// Has the whole reply written. After a [contained] panic the reply is an error, and this returns false.
+    #[inline]
+    pub fn contained(&mut self, write: impl FnOnce(&mut Self)) -> bool {
+        let (end, stored) = match &self.sink {
+            Sink::Client(out, _) => (Some(out.end()), (0, 0)),
+            Sink::Stored(out, bytes_max) => (None, (out.len(), *bytes_max)),
+            Sink::Nobody => (None, (0, 0)),
+        };
+        if contained(|| write(self)).is_some() {
+            return true;
+        }
+        match (&mut self.sink, end) {
+            (Sink::Client(out, _), Some(end)) => out.cut_back(end),
+            (Sink::Stored(out, bytes_max), _) => {
+                out.truncate(stored.0);
+                *bytes_max = stored.1;
+            }
+            _ => {}
+        }
+        (self.outcome, self.missing, self.size) = (Outcome::Nothing, 1, 0);
+        self.error(FAILED);
+        false
     }
 
     /// Announces one more top-level element: SUBSCRIBE answers once per channel.

@@ -8,7 +8,7 @@ use kvorum_resp::{Replies, Version};
 
 use crate::batch::Batch;
 use crate::error::check_limit;
-use crate::limits::NAMES_BYTES_MAX;
+use crate::limits::{NAMES_BYTES_MAX, PAGE_NAMES_BYTES};
 use crate::pipeline::{Column, Source, Table};
 use crate::plan::{CursorOptions, Format, SearchFormat};
 use crate::report::Report;
@@ -94,6 +94,13 @@ impl Answer {
             check_limit(bytes, NAMES_BYTES_MAX, "bytes of property names in a reply")?;
         }
         Ok(self)
+    }
+
+    /// About the memory of the rows, with the names that the first reply repeats.
+    pub fn reply_bytes(&self) -> usize {
+        let names = self.rows.iter().map(|row| self.layout.name_bytes(row));
+        names.sum::<usize>().min(NAMES_BYTES_MAX)
+            + self.rows.iter().map(Row::memory_bytes).sum::<usize>()
     }
 
     pub(crate) fn total(&self) -> u64 {
@@ -206,8 +213,9 @@ impl Cursor {
     pub fn read(&mut self, id: u64, replies: &mut Replies<'_>) {
         let mut bytes = 0;
         let fitting = self.rows.iter().take(self.options.count).take_while(|row| {
+            let has_room = bytes < PAGE_NAMES_BYTES;
             bytes += self.layout.name_bytes(row);
-            bytes <= NAMES_BYTES_MAX
+            has_room
         });
         let page: Vec<Row> = self.rows.drain(..fitting.count()).collect();
         self.memory_bytes -= page.iter().map(Row::memory_bytes).sum::<usize>();

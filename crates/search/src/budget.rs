@@ -19,6 +19,7 @@ impl Budget {
         self.spent += units;
     }
 
+    #[must_use]
     pub(crate) fn is_spent(&self) -> bool {
         self.spent >= self.allowed
     }

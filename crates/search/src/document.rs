@@ -23,7 +23,7 @@ use kvorum_vectors::Vector;
 use crate::definition::{Definition, Field, FieldId, FieldType, Flag};
 use crate::error::{Error, Result, check_limit};
 use crate::geo::Point;
-use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_VECTORS_MAX};
+use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_SELECTED_BYTES_MAX, DOCUMENT_VECTORS_MAX};
 use crate::stored::{Content, Item};
 use crate::text::tokenize;
 use crate::value::{ALLOCATION_BYTES, Value};
@@ -74,6 +74,7 @@ struct Extractor<'a> {
     position: u64,
     length: f64,
     input_bytes: usize,
+    selected_bytes: usize,
     units: u64,
 }
 
@@ -95,6 +96,7 @@ impl Extracted {
             position: 0,
             length: 0.0,
             input_bytes: 0,
+            selected_bytes: 0,
             units: 0,
         };
         let (stored, fields) = (content.stored(), extractor.fields(content));
@@ -164,16 +166,24 @@ impl Extractor<'_> {
                 Item::Json(value) => value.text_len() as usize,
             };
             check_limit(bytes, DOCUMENT_BYTES_MAX, "indexed bytes in a document")?;
+            self.count_selected(bytes)?;
             first.to_value().encode(&mut sort_value);
         }
         put_block(data, &sort_value);
         if let Some(options) = field.vector() {
             check_limit(items.len(), DOCUMENT_VECTORS_MAX, "vectors in a document")?;
+            self.count_selected(items.len() * options.space.dimensions() * size_of::<f32>())?;
             self.units += (items.len() * options.space.dimensions()) as u64 * ELEMENT_UNITS;
             return items
                 .iter()
                 .map(|item| item.to_vector(options.space).ok_or_else(invalid))
                 .collect();
+        }
+        for item in &items {
+            // The nulls of an array take time, and are no input.
+            if let Item::Json(value) = item {
+                self.count_selected(value.text_len() as usize)?;
+            }
         }
         for (at, item) in items.into_iter().flat_map(Item::flatten).enumerate() {
             let bytes = item
@@ -194,6 +204,15 @@ impl Extractor<'_> {
             self.item(field, &item, data).ok_or_else(invalid)?;
         }
         Ok(Vec::new())
+    }
+
+    fn count_selected(&mut self, bytes: usize) -> Result<()> {
+        self.selected_bytes += bytes;
+        check_limit(
+            self.selected_bytes,
+            DOCUMENT_SELECTED_BYTES_MAX,
+            "selected bytes in a document",
+        )
     }
 
     /// Returns `None` if the item has the wrong type.

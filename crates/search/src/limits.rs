@@ -52,9 +52,15 @@ pub const GROUPS_PER_ROW_MAX: usize = 64 * 1024;
 /// Memory of the rows or groups that one search holds, at a shard or at the front end.
 pub const RESULT_BYTES_MAX: usize = 128 * 1024 * 1024;
 
-/// Bytes of the names of properties in one reply. Rows hold no names, so [`RESULT_BYTES_MAX`] misses them. The
-/// names of one row always fit, since they come from the request and the definition.
+/// Bytes of the names of properties in one reply. Rows hold no names, so [`RESULT_BYTES_MAX`] misses them.
 pub const NAMES_BYTES_MAX: usize = RESULT_BYTES_MAX;
+
+/// A page of a cursor ends after so many bytes of names. Reading it waits for no memory.
+pub const PAGE_NAMES_BYTES: usize = 4 << 20;
+
+/// Bytes of the vectors, arrays and sort values of one document, over all fields. Many fields may select one
+/// large value. Beyond it the document counts as an indexing failure.
+pub const DOCUMENT_SELECTED_BYTES_MAX: usize = 64 << 20;
 
 /// Keys in one answer to [`Command::Keys`](crate::Command::Keys), so that an index is emptied in batches.
 pub const KEYS_MAX: usize = 10_000;

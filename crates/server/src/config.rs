@@ -57,6 +57,8 @@ pub struct Settings {
     pub advertised: Advertised,
     /// Whether clients are not told where replicas are.
     pub hide_replicas: bool,
+    /// Whether search indexes stay empty.
+    pub no_indexes: bool,
     /// What clients must give, if anything.
     pub password: Option<String>,
     /// The secret of the cluster, if the operator chose it.

@@ -8,6 +8,7 @@
 //! - [`disk`]: the log's segments, syncs, snapshot files, on threads of their own;
 //! - [`router`]: a router in that loop;
 //! - [`process`]: a node from its settings to its end, and when it is refused;
+//! - [`crashes`]: commands that have killed it;
 //! - `allocator`: when it gives freed memory back;
 //! - [`config`], [`lock`], [`identity`], `memory`, [`threads`]: what a process is given, and who it is;
 //! - [`secrets`], [`credentials`]: what it proves to others, and what it accepts of them;
@@ -23,6 +24,7 @@ pub mod addresses;
 mod allocator;
 pub mod config;
 pub mod control;
+pub mod crashes;
 pub mod credentials;
 pub mod disk;
 pub mod identity;

@@ -9,17 +9,14 @@ mod redis_port;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::ExitCode;
-use std::sync::Arc;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
-use kvorum_base::NodeId;
+use kvorum_base::{NodeId, containment};
 use kvorum_front::SentinelConfig;
 use kvorum_node::Node;
 use kvorum_tls::Tls;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::Notify;
-
-use kvorum_base::containment;
 
 use crate::addresses::known_nodes;
 use crate::allocator::Allocator;
@@ -33,6 +30,7 @@ use crate::control::membership::copies::check_not_stale;
 use crate::control::membership::join;
 use crate::control::status::NodeStatus;
 use crate::control::{Shared, http};
+use crate::crashes::notes;
 use crate::credentials;
 use crate::disk::bulk::SNAPSHOT_DIR;
 use crate::disk::faults::Faults;
@@ -102,6 +100,7 @@ fn die_of_panics() {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         if !containment::is_inside() {
+            notes::note_panic();
             report(panic);
             std::process::abort();
         }
@@ -111,7 +110,7 @@ fn die_of_panics() {
             .map(ToString::to_string)
             .unwrap_or_default();
         let message = panic.payload_as_str().unwrap_or_default();
-        tracing::error!("a bug has failed one request or index: {message} ({place})");
+        tracing::error!("a bug has failed one request, index or backup: {message} ({place})");
         FIRST_CONTAINED_PANIC.get_or_init(|| place);
     }));
     containment::enable();
@@ -187,7 +186,9 @@ fn start(settings: Settings, logs: &Logs, jobs: Arc<ReadJobs>) -> Result<End, St
         credentials::set_secrets(Secrets::load(&shared.dir, &member)?);
     }
     backups::start(&shared).and_then(|()| journal::start(&shared))?;
-    run_lane(&shared, &member, ports, clients_max, access)
+    let end = run_lane(&shared, &member, ports, clients_max, access);
+    notes::remove(&shared.dir);
+    end
 }
 
 /// The addresses of a lane, taken and not yet listened on.
@@ -426,6 +427,7 @@ fn recover(
     .map_err(|error| format!("cannot open the log: {error}"))?;
     let snapshots = settings.dir.join(SNAPSHOT_DIR);
     let mut started = startup::start(settings, manifest, secrets, log, &files, &snapshots)?;
+    *shared.crashes.blocking_lock() = std::mem::take(&mut started.crashes);
     let options = DiskOptions {
         sync: settings.sync,
         snapshot_bandwidth: settings.snapshot_bandwidth,

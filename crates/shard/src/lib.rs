@@ -6,7 +6,7 @@
 //! |---|---|
 //! | `shard` | the state, and `apply` |
 //! | `summary` | the part of the state that stays readable while another thread applies |
-//! | `execution`, `move_steps` | one command of an entry; one entry of a move |
+//! | `execution`, `move_steps`, `precautions` | one command; one entry of a move; apply after a crash |
 //! | `steps` | the steps of loans, and commands that can be taken back |
 //! | `format`, `draft` | entries, snapshots and replies as bytes |
 //! | `moves`, `orders`, `limits`, `bugs` | the state beside the keyspace; limits; planted bugs |
@@ -19,6 +19,7 @@ pub mod limits;
 mod move_steps;
 pub mod moves;
 mod orders;
+pub mod precautions;
 mod shard;
 mod steps;
 mod summary;

@@ -36,3 +36,6 @@ pub const EXPIRED_UNITS: u64 = 500;
 /// Bytes of the receipts of one replica. Beyond it the front end with the most loses its oldest ones, and is
 /// told "unknown" if it asks for them.
 pub const RECEIPTS_BYTES_MAX: usize = 16 << 20;
+
+/// The work of recording a command after a crash, which is a system call.
+pub(crate) const RECORDING_UNITS: u64 = 2_000;

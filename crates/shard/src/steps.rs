@@ -168,7 +168,7 @@ pub fn look(keyspace: &Keyspace, (spec, args): (&Spec, Args<'_>), terms: Terms) 
     let mut ran = Ran::Unseen;
     let read = || {
         ran = Ran::Replied(Draft::of(keyspace.reply_room(), |replies| {
-            kvorum_kv::read(spec, args, keyspace, replies);
+            kvorum_kv::command::read_contained(spec, args, keyspace, replies);
         }));
     };
     keyspace

@@ -3,6 +3,8 @@
 use std::sync::{Mutex, OnceLock};
 use std::thread::scope;
 
+use kvorum_base::containment::contained_job;
+
 use crate::error::{Error, Result};
 
 /// Keeps the first failure of any job. Later failures may only be its effects.
@@ -24,9 +26,9 @@ impl Pool {
         scope(|scope| {
             for worker in workers {
                 scope.spawn(|| {
-                    if let Err(error) =
+                    if let Err(error) = contained_job(|| {
                         std::iter::from_fn(next).try_for_each(|job| work(worker, job))
-                    {
+                    }) {
                         drop(self.failure.set(error));
                     }
                 });
@@ -49,6 +51,20 @@ impl Pool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn in_a_node_a_panic_is_a_failure() {
+        kvorum_base::containment::enable();
+        let pool = Pool::default();
+        pool.run(&mut [(); 2], 0..9, |(), job| {
+            assert_ne!(job, 5, "a planted panic");
+            Ok(())
+        });
+        assert!(
+            pool.finish()
+                .is_err_and(|error| error.to_string().contains("a bug"))
+        );
+    }
 
     #[test]
     fn each_job_runs_once_and_a_failure_ends_an_endless_queue() {

@@ -2,8 +2,10 @@
 //!
 //! - [`client`], [`profile`]: the state of one; [`handshake`], [`command`]: the commands that change it;
 //! - [`backlog`], [`held`]: input and requests that wait; [`replies`]: the way back;
+//! - [`allowance`]: the memory of large reads;
 //! - [`tracking`], [`tracked`], [`tracking_options`]: what clients have cached.
 
+pub(crate) mod allowance;
 mod backlog;
 pub(crate) mod client;
 pub(crate) mod command;
@@ -58,6 +60,7 @@ pub(crate) struct Clients {
     pub(crate) resumed: BTreeSet<ConnId>,
     /// The links of other front ends.
     pub(crate) links: BTreeSet<ConnId>,
+    pub(crate) allowance: allowance::Allowance,
     pub(crate) pause: Pause,
     pub(crate) output_limits: OutputLimits,
     pub(crate) tracked: tracking::Tracked,
@@ -237,6 +240,7 @@ impl Clients {
     pub(crate) fn tick(&mut self) {
         // A shell that tells no moments must not make requests pile up.
         self.log_slow();
+        self.forget_done_readers();
         self.statistics.hot.tick();
         self.send_delayed_invalidations();
         self.retries_held |= !self.holding.is_empty();

@@ -88,6 +88,9 @@ impl Clients {
             self.resumed.insert(conn);
         }
         self.told_bytes += bytes as u64;
+        if bytes > crate::limits::SMALL_READ_BYTES {
+            self.allowance.readers.insert(conn);
+        }
         written
     }
 

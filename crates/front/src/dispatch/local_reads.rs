@@ -71,6 +71,7 @@ impl Front {
             && client.connection.is_next(asked.seq)
             && client.connection.output_bytes() < OUTPUT_BYTES_PAUSE
             && client.watched.is_empty()
+            && clients.room_for_large_reads() > 0
             && (client.tracker.is_none() || planted.has(bugs::TRACKED_READS_LOCALLY))
             && (!client.is_link() || is_relaxed_link)
             && (is_routed || args.len() == 2 || slot_of_keys(keys_of(spec, args)).is_ok());
@@ -97,7 +98,7 @@ impl Front {
         };
         env.counters.local_reads += u64::from(age_ms_max > 0);
         clients.reply(asked, |replies| {
-            kvorum_kv::read(spec, args, keyspace, replies);
+            kvorum_kv::command::read_contained(spec, args, keyspace, replies);
         });
         self.has_read_locally = true;
         true

@@ -1,77 +1,52 @@
-//! The memory of large searches at a front end: the rows that they have merged, and their unread replies.
+//! Large searches wait for their part of the [allowance](crate::connection::allowance).
 //!
 //! Nobody knows the size of a search before the shards answer. So all begin at once. When the large ones hold
-//! more than the allowance, each but the oldest drops its rows as it grows, and *waits*. Waiting searches then
-//! run again in their order, as memory is free. Small searches never wait.
+//! too much, each but the oldest drops its rows as it grows, and *waits*. Waiting searches then run again in
+//! their order, as memory is free.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-
-use kvorum_base::ConnId;
+use std::collections::{BTreeMap, VecDeque};
 
 use super::Order;
-use crate::config::Config;
 use crate::context::Context;
-use crate::limits::{
-    SEARCH_BUFFERS, SEARCH_BYTES_MAX, SMALL_SEARCH_BYTES, UNREAD_SEARCH_TICKS_MAX,
-};
-
-const UNREAD: &str = "TRYAGAIN the replies of other large searches are not being read, and fill the memory for \
-    searches; nothing was read";
+use crate::limits::{SEARCH_BYTES_MAX, SMALL_READ_BYTES, UNREAD_REPLIES, UNREAD_SEARCH_TICKS_MAX};
 
 #[derive(Default, Debug)]
 pub(super) struct Memory {
-    allowance: usize,
     /// The bytes of each large search that runs, by the number of its attempt.
     large: BTreeMap<u64, usize>,
-    /// Those of them that began after waiting. They never wait again.
-    resumed: BTreeSet<u64>,
-    /// The clients that may not have read the reply to a large search.
-    readers: BTreeSet<ConnId>,
-    /// Since when their replies have filled the allowance.
+    /// Since when unread replies have filled the allowance.
     full_since_tick: Option<u64>,
     /// Each with an estimate of its memory.
     waiting: VecDeque<(Order, usize)>,
 }
 
 impl Memory {
-    pub(super) fn new(config: &Config) -> Self {
-        let share = config
-            .buffer_bytes
-            .map(|bytes| bytes.saturating_mul(SEARCH_BUFFERS));
-        Self {
-            allowance: share.unwrap_or(usize::MAX).min(SEARCH_BYTES_MAX),
-            ..Self::default()
-        }
-    }
-
     /// Notes the size of a running search. Returns whether it may go on.
     #[must_use]
     pub(super) fn admits(&mut self, cx: &Context, number: u64, bytes: usize) -> bool {
-        if bytes <= SMALL_SEARCH_BYTES {
+        let held = self.large.get(&number).copied();
+        if bytes <= held.unwrap_or(SMALL_READ_BYTES) {
             return true;
         }
-        let held = self.large.entry(number).or_default();
-        *held = bytes.max(*held);
-        // A new search leaves room for the first waiting one, which could otherwise starve.
-        let wanted = match self.waiting.front() {
-            None if self.large.keys().next() == Some(&number) => 0,
-            first => self.running_bytes() + first.map_or(0, |(_, bytes)| *bytes),
+        let fits = match (held, self.waiting.front()) {
+            (Some(held), _) => {
+                self.large.keys().next() == Some(&number) || self.has_room(cx, bytes - held)
+            }
+            // A new search leaves room for the first waiting one, which could otherwise starve.
+            (None, Some((_, first))) => self.has_room(cx, bytes + first),
+            (None, None) => self.may_begin(cx, bytes),
         };
-        self.resumed.contains(&number) || self.unread_bytes(cx) + wanted <= self.allowance
+        self.large.insert(number, bytes);
+        fits
     }
 
     /// An attempt begins after waiting.
     pub(super) fn resume(&mut self, number: u64, bytes: usize) {
-        self.resumed.insert(number);
         self.large.insert(number, bytes);
     }
 
-    /// An attempt has ended, perhaps with a reply to its client.
-    pub(super) fn end(&mut self, number: u64, conn: ConnId) {
-        self.resumed.remove(&number);
-        if self.large.remove(&number).is_some() {
-            self.readers.insert(conn);
-        }
+    pub(super) fn end(&mut self, number: u64) {
+        self.large.remove(&number);
     }
 
     pub(super) fn put_aside(&mut self, order: Order, bytes: usize) {
@@ -84,35 +59,32 @@ impl Memory {
 
     /// The search that runs again now. Refuses all waiting ones if no client frees any memory for long.
     pub(super) fn next(&mut self, cx: &mut Context) -> Option<(Order, usize)> {
-        let unread = |conn: &ConnId| {
-            cx.clients
-                .get(*conn)
-                .map_or(0, |client| client.connection.output_bytes())
-        };
-        self.readers.retain(|conn| unread(conn) > 0);
-        let (is_full, now) = (self.unread_bytes(cx) > self.allowance, cx.env.now_tick);
+        cx.clients.allowance.search_bytes = self.large.values().sum();
+        let (is_full, now) = (cx.clients.room_for_large_reads() == 0, cx.env.now_tick);
         self.full_since_tick = is_full.then(|| self.full_since_tick.unwrap_or(now));
-        if self
+        let is_hopeless = self
             .full_since_tick
-            .is_some_and(|since| now - since > UNREAD_SEARCH_TICKS_MAX)
-        {
-            for (order, _) in self.waiting.drain(..) {
-                cx.clients.reply_error(order.asked, UNREAD);
+            .is_some_and(|since| now - since > UNREAD_SEARCH_TICKS_MAX);
+        self.waiting.retain(|(order, _)| {
+            let ends = is_hopeless || cx.clients.get(order.asked.conn).is_none();
+            if ends {
+                cx.clients.reply_error(order.asked, UNREAD_REPLIES);
             }
-        }
-        let room = self
-            .allowance
-            .checked_sub(self.unread_bytes(cx) + self.running_bytes())?;
-        self.waiting
-            .pop_front_if(|(_, bytes)| *bytes <= room || self.large.is_empty())
+            !ends
+        });
+        self.may_begin(cx, self.waiting.front()?.1)
+            .then(|| self.waiting.pop_front())?
     }
 
-    fn running_bytes(&self) -> usize {
-        self.large.values().sum()
+    fn may_begin(&self, cx: &Context, bytes: usize) -> bool {
+        self.large.is_empty() && cx.clients.room_for_large_reads() > 0 || self.has_room(cx, bytes)
     }
 
-    fn unread_bytes(&self, cx: &Context) -> usize {
-        let clients = self.readers.iter().filter_map(|conn| cx.clients.get(*conn));
-        clients.map(|client| client.connection.output_bytes()).sum()
+    fn has_room(&self, cx: &Context, bytes: usize) -> bool {
+        let room = cx
+            .clients
+            .room_for_large_reads()
+            .saturating_sub(cx.clients.allowance.long_read_bytes);
+        self.large.values().sum::<usize>() + bytes <= room.min(SEARCH_BYTES_MAX)
     }
 }

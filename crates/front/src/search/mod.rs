@@ -106,7 +106,7 @@ impl Searches {
             divided_after: 0,
             parsed: BTreeMap::new(),
             cursors: Cursors::new(crc32c(config.run_id.as_bytes()).into()),
-            memory: Memory::new(config),
+            memory: Memory::default(),
         }
     }
 
@@ -154,7 +154,7 @@ impl Searches {
 
     fn end_attempt(&mut self, number: u64) -> Option<Search> {
         let search = self.running.remove(&number)?;
-        self.memory.end(number, search.order.asked.conn);
+        self.memory.end(number);
         Some(search)
     }
 
@@ -271,7 +271,7 @@ impl Searches {
             cx.clients.reply_error(asked, text);
         }
         if !self.running.contains_key(&number) {
-            self.memory.end(number, asked.conn);
+            self.memory.end(number);
         }
         None
     }
@@ -314,6 +314,12 @@ impl Searches {
                     Next::Done(answer) if search.order.command == Is::DropIndex => {
                         search.delete(cx, &answer);
                     }
+                    Next::Done(answer)
+                        if !self.memory.admits(cx, search.number, answer.reply_bytes()) =>
+                    {
+                        self.memory.put_aside(search.order, answer.reply_bytes());
+                        return Ok(());
+                    }
                     Next::Done(answer) => return self.reply(cx, &search.order, answer, index),
                 }
                 match search.open {
@@ -335,9 +341,9 @@ impl Searches {
         answer.set_elapsed_ms(order.elapsed_ms(cx) as f64);
         match answer.into_cursors() {
             Ok(cursors) => self.cursors.open(cx, order, cursors, index)?,
-            Err(answer) => cx
-                .clients
-                .reply(order.asked, |replies| answer.reply(replies)),
+            Err(answer) => cx.clients.reply(order.asked, |replies| {
+                replies.contained(|replies| answer.reply(replies));
+            }),
         }
         Ok(())
     }

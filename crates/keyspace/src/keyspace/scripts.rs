@@ -69,6 +69,11 @@ impl Keyspace {
         self.local.scripts.interpreter.replace(Some(interpreter));
     }
 
+    /// Ends a read-only script that has panicked, if there is one. Its interpreter is gone.
+    pub fn abandon_script(&self) {
+        self.local.scripts.is_running.set(false);
+    }
+
     /// Starts noting the calls of scripts, or stops and drops them.
     pub fn note_calls(&mut self, is_wanted: bool) {
         if self.local.scripts.noted.is_some() != is_wanted {

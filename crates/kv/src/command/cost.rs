@@ -32,6 +32,13 @@ fn cost_of(spec: &Spec, args: Args<'_>) -> Cost {
     }
 }
 
+fn cost_at(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> Cost {
+    match cost_of(spec, args) {
+        Cost::Copy if !keyspace.follows(Rule::ScratchMemory) => Cost::Nothing,
+        cost => cost,
+    }
+}
+
 /// Whether a read may copy a whole collection into its reply. The reads of a new group are assumed to.
 fn copies_elements(spec: &Spec) -> bool {
     !spec.flags.has(Flags::FAST)
@@ -75,7 +82,7 @@ fn weight_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, is_queued: bool) 
         Keys::Transaction => {
             transaction::each_logged(args, |spec, args| {
                 sum = sum.saturating_add(weight_of(keyspace, spec, args, true));
-                if cost_of(spec, args) != Cost::Nothing {
+                if cost_at(keyspace, spec, args) != Cost::Nothing {
                     count += keys_of_applied(spec, args).count() as u64;
                 }
             });
@@ -90,7 +97,7 @@ fn weight_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, is_queued: bool) 
                 0
             }
         }
-        _ => match cost_of(spec, args) {
+        _ => match cost_at(keyspace, spec, args) {
             Cost::Nothing => 0,
             Cost::Reply
                 if !is_queued
@@ -102,7 +109,9 @@ fn weight_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, is_queued: bool) 
             }
             Cost::Reply if !is_queued => bytes_of(keyspace, spec, args) / COPIED_BYTES_PER_BYTE,
             Cost::Reply if matches!(spec.run, Run::Long(_)) => u64::MAX,
-            Cost::Reply | Cost::Values | Cost::Search => bytes_of(keyspace, spec, args),
+            Cost::Reply | Cost::Values | Cost::Search | Cost::Copy => {
+                bytes_of(keyspace, spec, args)
+            }
             Cost::Anything => u64::MAX,
         },
     }
@@ -129,7 +138,8 @@ pub fn pace_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, patience: u64) 
 }
 
 /// Whether a read may need a guard, by its words.
-pub(super) fn may_be_long(spec: &Spec, args: Args<'_>) -> bool {
+#[must_use]
+pub fn may_be_long(spec: &Spec, args: Args<'_>) -> bool {
     !spec.flags.has(Flags::FAST)
         && (copies_elements(spec) || !matches!(cost_of(spec, args), Cost::Nothing | Cost::Reply))
 }

@@ -219,6 +219,21 @@ fn prepare(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> bool {
     goes_on
 }
 
+/// As [`read`], outside the log: a panic only fails the request. In the log, replicas could differ in that.
+#[inline]
+pub fn read_contained(spec: &Spec, args: Args<'_>, keyspace: &Keyspace, replies: &mut Replies<'_>) {
+    if !replies.contained(|replies| {
+        read(spec, args, keyspace, replies);
+        assert!(
+            !keyspace.has_planted(crate::bugs::READ_PANICS)
+                || !args.iter().any(|word| word.ends_with(b"poison")),
+            "a planted panic"
+        );
+    }) {
+        keyspace.abandon_script();
+    }
+}
+
 /// The least work that a command counts for.
 fn units_of(spec: &Spec) -> u64 {
     match spec.keys {
@@ -274,6 +289,25 @@ impl<'a> Command<'a> {
             _ => (self.spec, args),
         };
         KeysOf::new(&spec.keys, args, name_of(spec))
+    }
+
+    /// The names of the commands that it is or carries, each once.
+    #[must_use]
+    pub fn names(&self) -> Vec<&'static str> {
+        fn add(spec: &Spec, args: Args<'_>, names: &mut Vec<&'static str>) {
+            match spec.keys {
+                Keys::Burst => burst::each_logged(args, |spec, args| add(spec, args, names)),
+                Keys::Transaction => {
+                    transaction::each_logged(args, |spec, args| add(spec, args, names));
+                }
+                Keys::Wrapped { .. } => add(session::wrapped(args).1, args.skip(1), names),
+                _ if names.contains(&spec.name) => {}
+                _ => names.push(spec.name),
+            }
+        }
+        let mut names = Vec::new();
+        add(self.spec, self.decoded.args(), &mut names);
+        names
     }
 
     /// The slots of a sweep; `None` for other commands.
@@ -343,6 +377,7 @@ pub(crate) fn run(spec: &Spec, keyspace: &mut Keyspace, args: Args<'_>, replies:
     }
     match spec.run {
         Run::Write { apply, .. } => {
+            crate::bugs::maybe_die(keyspace, args);
             let before = events::look_before(keyspace, spec, args);
             keyspace.as_one(|keyspace| apply(keyspace, args, replies));
             if let Some(before) = before {

@@ -32,6 +32,8 @@ pub(crate) enum Cost {
     Values,
     /// Its values, through which it may search from end to end.
     Search,
+    /// As `Values` from level 5 on, and nothing before.
+    Copy,
     Anything,
 }
 

@@ -354,3 +354,34 @@ fn a_write_to_a_document_gets_only_the_working_memory_that_its_entry_leaves() {
         );
     }
 }
+
+#[test]
+fn reads_and_scripts_get_only_that_working_memory_too() {
+    let document = format!(
+        r#"{}"{}"{}"#,
+        "[".repeat(80),
+        "x".repeat(1 << 20),
+        "]".repeat(80)
+    );
+    let script = "EVAL return#string.rep('x',7e7) 1 d";
+    for line in [
+        "JSON.GET d $..*",
+        "JSON.RESP d $..*",
+        "JSON.ARRPOP d $..*",
+        script,
+    ] {
+        let outcome = |level| {
+            guarded(
+                &mut full_with(level, &document),
+                &line.split(' ').collect(),
+                Pace::Long,
+            )
+            .err()
+        };
+        assert_eq!(
+            [outcome(4), outcome(LEVEL_MAX)],
+            [None, Some(Limit::Scratch)],
+            "{line}"
+        );
+    }
+}

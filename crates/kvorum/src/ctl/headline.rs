@@ -37,7 +37,18 @@ pub(super) fn facts<'a>(survey: &'a Survey, routers: &'a [RouterView]) -> Facts<
 
 /// The first line, and the lines of advice below it.
 pub(super) fn lines(survey: &Survey, facts: &Facts<'_>) -> Vec<String> {
-    let advice = [majority_advice(survey, facts), upgrade(survey, facts)];
+    let has_pause = |node| {
+        facts
+            .status(node)
+            .is_some_and(|status| status.replicas().any(|one| one.paused_at.is_some()))
+    };
+    let paused = (survey.members.keys().any(|node| has_pause(*node)))
+        .then(|| "A command keeps killing nodes: see `kvorum ctl paused list`.".to_owned());
+    let advice = [
+        paused,
+        majority_advice(survey, facts),
+        upgrade(survey, facts),
+    ];
     let advice = advice.into_iter().flatten().map(|line| format!("  {line}"));
     [headline(survey, facts)]
         .into_iter()

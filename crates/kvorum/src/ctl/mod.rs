@@ -12,6 +12,7 @@ mod headline;
 mod import;
 pub(crate) mod init;
 mod nodes;
+mod paused;
 pub(crate) mod picture;
 pub(crate) mod ranges;
 mod readdress;
@@ -136,6 +137,13 @@ enum Command {
     /// positions. Without --shard, the command recovers every group that has no majority, the shard
     /// manager first. The lost replicas never count again, even if their nodes return.
     Recover(recover::Options),
+    /// List, retry and skip commands that kill the nodes that apply them
+    Paused {
+        #[command(subcommand)]
+        command: paused::Command,
+        #[command(flatten)]
+        access: cluster::Access,
+    },
     /// Copy a running Redis or Valkey, or its RDB or AOF files, into the cluster
     ///
     /// The import copies strings, hashes, lists, sets, sorted sets, streams, JSON documents and Bloom filters
@@ -264,6 +272,7 @@ pub(crate) fn run(options: Options) -> Result<(), String> {
             cluster::config(&entrances(&named)?, &command, &access)
         }
         Command::Recover(options) => recover::run(&entrances(&named)?, &options),
+        Command::Paused { command, access } => paused::run(&named, &command, &access),
         Command::Import(options) => import::run(&named, &options),
         Command::Readdress(options) => readdress::run(&options),
         Command::Export(options) => export::run(&named, &options),
@@ -323,6 +332,7 @@ fn take_credentials(command: &Command) -> Result<(), String> {
         | Command::Secret { access, .. }
         | Command::Primary { access, .. }
         | Command::Config { access, .. }
+        | Command::Paused { access, .. }
         | Command::Recover(recover::Options { access, .. }) => access.secret().ok().flatten(),
         Command::Top(options) => {
             if let Some(password) = &options.password {

@@ -90,7 +90,10 @@ impl Group {
     }
 
     fn best(&self) -> Option<&Left> {
-        let whole = self.left.iter().filter(|left| left.is_whole());
+        let whole = self
+            .left
+            .iter()
+            .filter(|left| left.is_whole() || left.replica.paused_at.is_some());
         whole.max_by_key(|left| left.progress())
     }
 
@@ -152,7 +155,7 @@ pub(super) fn run(nodes: &[String], options: &Options) -> Result<(), String> {
     if let Some(left) = lost
         .iter()
         .flat_map(|group| &group.left)
-        .find(|left| left.replica.loading)
+        .find(|left| left.replica.loading && left.replica.paused_at.is_none())
     {
         return Err(format!(
             "nothing was done. Node {} still loads shard {}: try again when it has finished",
@@ -321,6 +324,12 @@ fn choose<'a>(lost: &'a [Group], options: &Options) -> Result<Choice<'a>, String
     for group in here {
         let left = group.on(node).expect("it is there");
         let title = group.title();
+        if left.replica.paused_at.is_some() {
+            return Err(format!(
+                "nothing was done. Node {node} has paused {title}: see `kvorum ctl paused list`. Recover the \
+                 other groups with --shard"
+            ));
+        }
         if !left.is_whole() {
             return Err(format!(
                 "nothing was done. Node {node} has an incomplete state of {title}"

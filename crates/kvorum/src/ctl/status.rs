@@ -196,7 +196,9 @@ fn print_group(group: &GroupStatus) {
         "    shard {}  {}  primary {primary}  term {}  applied {}  commit {}  last {}  keys {}  bytes {}  \
          hash {}  level {}{recovered}",
         group.group,
-        if group.loading {
+        if group.paused_at.is_some() {
+            "paused"
+        } else if group.loading {
             "loading"
         } else {
             &group.role

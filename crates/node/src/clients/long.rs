@@ -16,14 +16,13 @@ use std::collections::{BTreeMap, VecDeque};
 
 use kvorum_base::ConnId;
 use kvorum_front::{Front, Origin, Rejection, ReplyTo};
-use kvorum_kv::work::step_contained;
+use kvorum_kv::command::read_contained;
+use kvorum_kv::work::{begin_contained, step_contained};
 use kvorum_kv::{KEYS_REPLY_BYTES_MAX, Keyspace, Run, Spec, WORK_UNITS_PER_TURN, Work, search};
 use kvorum_resp::Args;
 
 use super::Clients;
-use crate::limits::{
-    LONG_READS_BUFFERS, LONG_READS_BYTES_MAX, LONG_READS_MAX, READ_UNITS_AT_ONCE, SHORT_READ_UNITS,
-};
+use crate::limits::{LONG_READS_BYTES_MAX, LONG_READS_MAX, READ_UNITS_AT_ONCE, SHORT_READ_UNITS};
 
 /// The error for a read that finds too many long reads in progress.
 const TOO_MANY: &str = "TRYAGAIN too many long reads are on their way here; nothing was read";
@@ -53,9 +52,10 @@ struct Begun {
 }
 
 /// The long reads in progress.
-#[derive(Debug)]
+#[derive(Default, Debug)]
 pub(crate) struct LongReads {
-    bytes_max: u64,
+    /// What other large reads have left at the end of the last turn.
+    room_bytes: Option<u64>,
     /// The reads of each pipeline, in the order in which they began. No queue is empty.
     queues: BTreeMap<Pipeline, VecDeque<Begun>>,
     count: usize,
@@ -70,21 +70,6 @@ pub(crate) struct LongReads {
 }
 
 impl LongReads {
-    /// `buffer_bytes` is as in [`crate::Config::buffer_bytes`].
-    pub(crate) fn new(buffer_bytes: u64) -> Self {
-        Self {
-            bytes_max: buffer_bytes
-                .saturating_mul(LONG_READS_BUFFERS)
-                .min(LONG_READS_BYTES_MAX),
-            queues: BTreeMap::new(),
-            count: 0,
-            bytes: 0,
-            growth_ranks: 0,
-            next: Pipeline::default(),
-            spent: 0,
-        }
-    }
-
     pub(crate) fn is_empty(&self) -> bool {
         self.queues.is_empty()
     }
@@ -100,7 +85,9 @@ impl LongReads {
         let is_done = self.do_at_once(&mut work);
         self.spent += work.begin_units();
         if is_done {
-            front.answer(to, |replies| work.reply(replies));
+            front.answer(to, |replies| {
+                replies.contained(|replies| work.reply(replies));
+            });
         } else if self.has_room(&*work) {
             let bytes = work.bytes();
             self.count += 1;
@@ -129,10 +116,16 @@ impl LongReads {
         step_contained(work, READ_UNITS_AT_ONCE)
     }
 
+    fn bytes_max(&self) -> u64 {
+        self.room_bytes
+            .unwrap_or(u64::MAX)
+            .min(LONG_READS_BYTES_MAX)
+    }
+
     /// Whether another read fits the limits. A lone read always does.
     fn has_room(&self, work: &dyn Work) -> bool {
         let bytes = self.bytes.saturating_add(work.bytes());
-        let fits = bytes <= self.bytes_max || work.bytes() <= SMALL_READ_BYTES;
+        let fits = bytes <= self.bytes_max() || work.bytes() <= SMALL_READ_BYTES;
         self.is_empty() || self.count < LONG_READS_MAX && fits
     }
 
@@ -147,6 +140,7 @@ impl LongReads {
     /// Advances each pipeline's reads by its share of the turn, so that a short read does not wait for the
     /// whole of a long one.
     pub(crate) fn go_on(&mut self, front: &mut Front) {
+        self.room_bytes = Some(front.room_for_long_reads(self.bytes));
         let spent = std::mem::take(&mut self.spent).min(BEGIN_UNITS_PER_TURN + READ_UNITS_AT_ONCE);
         let mut left = WORK_UNITS_PER_TURN - spent;
         let runnable = self.runnable(front);
@@ -171,7 +165,7 @@ impl LongReads {
             .clone()
             .filter_map(|(_, queue)| queue[0].growth_rank)
             .min();
-        let has_room = self.bytes <= self.bytes_max;
+        let has_room = self.bytes <= self.bytes_max();
         all.filter(|(_, queue)| {
             has_room || queue[0].growth_rank <= oldest || front.is_gone(queue[0].to)
         })
@@ -203,7 +197,9 @@ impl LongReads {
             if is_gone {
                 front.refuse(first.to, Rejection::CLIENT_GONE);
             } else {
-                front.answer(first.to, |replies| first.work.reply(replies));
+                front.answer(first.to, |replies| {
+                    replies.contained(|replies| first.work.reply(replies));
+                });
             }
             self.count -= 1;
             self.bytes -= first.bytes;
@@ -241,7 +237,7 @@ impl Clients {
         }
         let Run::Long(begin) = spec.run else {
             self.front
-                .answer(to, |replies| kvorum_kv::read(spec, args, keyspace, replies));
+                .answer(to, |replies| read_contained(spec, args, keyspace, replies));
             self.show_calls(Some(to), keyspace);
             return None;
         };
@@ -253,7 +249,7 @@ impl Clients {
             // Beginning a search is work, which would be lost if the search had to wait afterwards.
             let is_too_late =
                 search::is_shard_search(spec) && self.long_reads.spent >= BEGIN_UNITS_PER_TURN;
-            let work = (!is_too_late).then(|| begin(keyspace, args));
+            let work = (!is_too_late).then(|| begin_contained(|| begin(keyspace, args)));
             if let Some(work) = work.filter(|work| self.long_reads.admits(&**work)) {
                 self.long_reads.begin(to, work, &mut self.front);
                 return None;
@@ -326,7 +322,7 @@ mod tests {
     impl Bench {
         fn new() -> Self {
             Self {
-                reads: LongReads::new(u64::MAX),
+                reads: LongReads::default(),
                 router: RouterCore::new(Config::default()),
                 bytes_per_unit: 0,
                 given: Arc::default(),

@@ -32,7 +32,7 @@ impl Clients {
     pub(crate) fn new(config: &Config) -> Self {
         Self {
             front: Front::new(config.of_front()),
-            long_reads: LongReads::new(config.buffer_bytes),
+            long_reads: LongReads::default(),
         }
     }
 

@@ -1,8 +1,9 @@
 //! Nodes that are alive but should not lead: their clock is wrong, their disk has no room or does not answer,
 //! or the other nodes cannot forward requests to them.
 //!
-//! A hand-over stops a shard's writes until the successor stands, and an unfit one never does. So an unfit node
-//! says so to all others every second, from level 5 on. Neither they nor the shard manager hand over to it.
+//! A hand-over stops a shard's writes until the successor stands, and an unfit one never does. So an unfit
+//! node says so to all others every second, from level 5 on. Neither they nor the shard manager hand over to
+//! it.
 //!
 //! A node cannot see that its own client port is unreachable. It is told by a node that hears it, cannot link
 //! to it, and does link to half of the others. A node that reaches nobody thus blames nobody.
@@ -97,7 +98,10 @@ impl Env {
         out: &mut Outbox,
     ) {
         let (config, now) = (&self.config, (self.now_tick, self.now_us));
-        if !config.planted.has(bugs::LOWER_CLOCK_TRUSTED) {
+        // At the first level followers do not hear each other, and would be in doubt for ever.
+        if u32::from(config.level_max) > crate::config::LEVEL_FIRST
+            && !config.planted.has(bugs::LOWER_CLOCK_TRUSTED)
+        {
             let nodes = config.members.keys().copied();
             self.fitness.doubt_ms = self
                 .clocks

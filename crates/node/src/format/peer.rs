@@ -332,12 +332,14 @@ fn put_message(head: &mut Vec<u8>, body: &mut Vec<Bytes>, message: &PeerMessage)
             head.push(11);
             manager::put_message(head, message);
         }
-        PeerMessage::Published(message) => {
-            head.push(12 + u8::from(message.is_of_shard));
-            put_block(head, &message.channel);
-            put_block(head, &message.text);
-        }
+        PeerMessage::Published(message) => put_published(head, message),
     }
+}
+
+fn put_published(head: &mut Vec<u8>, message: &Published) {
+    head.push(12 + u8::from(message.is_of_shard));
+    put_block(head, &message.channel);
+    put_block(head, &message.text);
 }
 
 fn put_kind(head: &mut Vec<u8>, kind: u8, numbers: &[u64]) {

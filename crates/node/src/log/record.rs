@@ -123,6 +123,14 @@ impl Log {
         }
     }
 
+    /// The highest written hint of a group, or its snapshot's index. The replica has once applied that entry.
+    pub(crate) fn hinted_commit(&self, group: GroupId) -> Index {
+        self.mirror
+            .groups
+            .get(&group)
+            .map_or(Index::ZERO, |mirror| mirror.commit())
+    }
+
     /// Notes how far a group is known to be committed. Written with the next batch that is written
     /// anyway; after a restart that much can be applied at once.
     pub fn hint_commit(&mut self, group: GroupId, index: Index) {

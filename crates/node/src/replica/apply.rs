@@ -88,7 +88,8 @@ impl Replica {
         let mut budget = shared.budget.apply_units;
         let (shard, mut host) = self.host_for(entry, clients, env, shared);
         host.choose_traces(shard.keyspace_mut());
-        let (decision, answered) = (shard.apply(entry, &mut budget, &mut host), host.count);
+        let decision = shard.apply(entry, &mut budget, &mut host, &env.config.precautions);
+        let answered = host.count;
         shared.budget.apply_units = budget;
         let Some(decision) = decision else {
             if let Some(batch) = self.requests.batches.applying(entry.index, entry.term) {
@@ -175,6 +176,7 @@ impl Replica {
             let waiting = self.requests.batches.waiting_for(entry).iter();
             ApplyJob {
                 entry: entry.clone(),
+                precautions: Arc::clone(&env.config.precautions),
                 awaited: waiting.map(|to| to.is_awaited()).collect(),
                 bounds: match extent {
                     Extent::Long => (0, u64::MAX),

@@ -62,7 +62,7 @@ impl Host for Applying<'_> {
         commands: &mut Commands<'_>,
         budget: &mut u64,
     ) {
-        let counters = &self.out.counters;
+        let (counters, count) = (&self.out.counters, self.count);
         let (evicted, applied) = (counters.evicted_keys, counters.commands_applied);
         let (lookups, spent) = (keyspace.lookups(), self.clients.spent(keyspace));
         self.run_commands((keyspace, moves), commands, *budget);
@@ -74,7 +74,8 @@ impl Host for Applying<'_> {
             false => keyspace.reset_lookups(lookups),
         }
         if self.is_replicated {
-            counters.replicated += (counters.commands_applied - applied).max(self.count as u64);
+            counters.replicated +=
+                (counters.commands_applied - applied).max((self.count - count) as u64);
         }
     }
 

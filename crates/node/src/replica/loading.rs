@@ -53,11 +53,11 @@ impl Replica {
             .state_dropped(&mut self.raft, &mut shared.out);
     }
 
-    /// Drops the state from memory, as soon as it can be reloaded from the local disk.
-    pub(crate) fn maybe_unload(&mut self, shared: &mut Shared) {
+    /// Drops the state from memory, if it can be reloaded from the local disk. Returns whether it did.
+    pub(super) fn unload(&mut self, shared: &mut Shared) -> bool {
         let durable = Index(1)..=self.raft.persisted_index();
         if self.executor.whole().is_none() || !durable.contains(&self.raft.applied()) {
-            return;
+            return false;
         }
         let loading = Loading {
             file: None,
@@ -69,6 +69,14 @@ impl Replica {
         self.snapshots.state_unloaded(&mut shared.out);
         self.raft.update_can_campaign(&self.executor);
         shared.out.groups_changed = true;
+        true
+    }
+
+    /// Makes room for the primary's snapshot, as soon as that is possible.
+    pub(crate) fn maybe_unload(&mut self, shared: &mut Shared) {
+        if !self.unload(shared) {
+            return;
+        }
         shared.out.counters.states_unloaded += 1;
         let text = "drops its state from memory to make room for the primary's snapshot".to_owned();
         shared.out.note(Level::Info, Some(self.id), text);
@@ -99,7 +107,7 @@ impl Replica {
             terms,
         };
         shared.out.later(Effect::LoadState(Box::new(reload)));
-        let text = "the primary's snapshot has broken off: loads its own state again".to_owned();
+        let text = "has no snapshot from a primary: loads its own state again".to_owned();
         shared.out.note(Level::Info, Some(self.id), text);
     }
 

@@ -19,6 +19,7 @@ pub(crate) mod consensus;
 pub(crate) mod executor;
 pub(crate) mod leader;
 pub(crate) mod loading;
+mod pause;
 mod propose;
 pub(crate) mod requests;
 mod serve_reads;
@@ -182,7 +183,8 @@ impl Replica {
         if self.snapshots.watch_receiver(raft, env, out) && env.lacks_room_for_received {
             self.maybe_unload(shared);
         }
-        if !self.snapshots.is_receiving() {
+        self.tick_pause(env, shared);
+        if !self.snapshots.is_receiving() && self.executor.paused_at().is_none() {
             self.maybe_reload(env, shared);
         }
         self.tick_state(env, shared);

@@ -106,6 +106,9 @@ pub(crate) fn start_group(
     let is_empty = read.is_none() && late_bytes.is_none() && !membership.voters.is_empty();
     let state = is_empty.then(|| empty_state(id, &slots, &env.config, membership));
     let mut group = Replica::new(Consensus::new(id, raft, preferred), slots, batch_bytes);
+    if recovered.is_some() {
+        group.executor.pauses = env.config.precautions.paused_in(id);
+    }
     group.replace_state(state);
     if let Some(file) = file {
         group
@@ -116,7 +119,10 @@ pub(crate) fn start_group(
         group.adopt(file, read, env, shared);
     }
     if let Some(bytes) = late_bytes {
-        let phase = LoadPhase::AtStart;
+        let phase = group
+            .executor
+            .paused_at()
+            .map_or(LoadPhase::AtStart, |_| LoadPhase::Unloaded);
         group.executor.set_loading(Loading { file, bytes, phase });
     }
     group.started(env, shared);

@@ -30,6 +30,7 @@ impl Replica {
             replica: self.replica,
             role: summary.map_or("waiting", |_| role_text(raft.role)),
             is_loading: self.executor.is_loading(),
+            paused_at: self.executor.paused_at().map(kvorum_base::Index::get),
             leading: self.leading(),
             primary: self.raft.primary(),
             slots: self.served().runs().collect(),

@@ -93,7 +93,7 @@ impl Store {
         for group in &self.groups {
             // A replica that loads its state may well have victims.
             let evictable =
-                (group.evictable_bytes(&shared.eviction)).max(group.executor.is_loading().into());
+                (group.evictable_bytes(&shared.eviction)).max(group.executor.loads_soon().into());
             for node in group.raft.membership().nodes.values() {
                 let load = loads.entry(*node).or_default();
                 load.used += group.executor.memory_bytes();

@@ -84,6 +84,7 @@ impl Store {
         Upkeep {
             units: units
                 .max(INDEX_UNITS_PER_IDLE_TURN.min(long_reads as u64 * INDEX_UNITS_PER_TURN)),
+            is_off: !self.env.config.builds_indexes,
             may_grow: !self.env.is_memory_exhausted
                 && limit.is_none_or(|limit| {
                     self.memory_bytes() < limit.saturating_add(limit / INDEX_OVERDRAFT_DIVISOR)

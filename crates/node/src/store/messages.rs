@@ -63,9 +63,7 @@ impl Store {
                 from: replica,
                 to,
                 message,
-            } => {
-                self.raft_message(from, group, replica, to, message);
-            }
+            } => self.raft_message(from, group, replica, to, message),
             PeerMessage::Lost => self.peer_lost(from),
             PeerMessage::ShortOfDisk => self.env.disk_space.hear(from),
             PeerMessage::Fitness(is_fit) => self.env.fitness.hear(from, is_fit),

@@ -375,6 +375,25 @@ impl Store {
                     group.snapshots.want_now();
                 }
             }
+            Control::Pause(place) => {
+                if let Some(group) = replica_of(&mut self.groups, place.group) {
+                    group.pause_before(*place, &self.env, &mut self.shared);
+                    self.shared
+                        .out
+                        .later(Effect::RaiseLevel(self.env.config.level_max.into()));
+                }
+            }
+            Control::Resume(place) => {
+                if let Some(group) = replica_of(&mut self.groups, place.group) {
+                    group.executor.pauses.remove(place);
+                }
+            }
+            Control::Skip(place) => {
+                std::sync::Arc::make_mut(&mut self.env.config.precautions)
+                    .skipped
+                    .insert(*place);
+                self.control(&Control::Resume(*place));
+            }
             Control::Shutdown => {
                 self.stopping.get_or_insert(self.env.now_tick);
                 for group in &mut self.groups {

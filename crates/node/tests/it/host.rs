@@ -170,6 +170,8 @@ pub(crate) fn config(node: NodeId, nodes: u64, snapshot_after: u64, cache: u64) 
         snapshot_after_log_bytes: snapshot_after,
         large_state_bytes: snapshot_after / 8,
         always_patches: false,
+        builds_indexes: true,
+        precautions: Arc::default(),
         append_bytes_max: kvorum_node::limits::ENTRY_BYTES_TARGET,
         chunk_bytes: kvorum_node::limits::CHUNK_BYTES,
         log_cache_bytes: cache,

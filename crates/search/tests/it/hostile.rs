@@ -106,7 +106,7 @@ fn nested_negations_with_a_slop_do_not_double_the_work_at_each_level() {
     // A millisecond of TIMEOUT allows two million units of work.
     let line = format!("SEARCH `{query}` SLOP 2 DIALECT 2 NOCONTENT WITHSCORES TIMEOUT 1");
     let reply = indexed.run(&line);
-    assert!(reply.starts_with("[1 "), "{reply}");
+    assert!(reply.starts_with("1 1 "), "{reply}");
 }
 
 #[test]
@@ -130,5 +130,5 @@ fn the_names_that_a_reply_repeats_are_limited() {
     while !cursor.is_done() {
         pages.push(encode(Version::Resp2, |replies| cursor.read(1, replies)).len() / 200_000);
     }
-    assert_eq!(pages, [671, 329]);
+    assert_eq!(pages, [vec![21; 47], vec![13]].concat());
 }

@@ -96,6 +96,11 @@ pub struct NodeOptions {
     #[arg(long, env = "KVORUM_HIDE_REPLICAS")]
     pub hide_replicas: bool,
 
+    /// Build no search indexes on this node, if they keep it from running. Searches stay right, but scan all
+    /// keys
+    #[arg(long, env = "KVORUM_NO_INDEXES")]
+    pub no_indexes: bool,
+
     /// Password that clients must give. To listen beyond loopback, a node needs it or users. Prefer the
     /// configuration file or the environment, because other users of this machine can read flags
     #[arg(
@@ -336,6 +341,7 @@ impl NodeOptions {
             http: http.address,
             advertised,
             hide_replicas: options.hide_replicas,
+            no_indexes: options.no_indexes,
             password: options.password.filter(|password| !password.is_empty()),
             secret: secret.transpose()?,
             secret_file: options.secret_file,
@@ -439,6 +445,7 @@ impl NodeOptions {
             advertise_http: self.advertise_http.or(file.advertise_http),
             zone: self.zone.or(file.zone),
             hide_replicas: self.hide_replicas || file.hide_replicas,
+            no_indexes: self.no_indexes || file.no_indexes,
             password: self.password.or(file.password),
             secret_file: self.secret_file.or(file.secret_file),
             links_need_secret: self.links_need_secret || file.links_need_secret,

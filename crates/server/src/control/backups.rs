@@ -9,6 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_base::containment::contained_job;
 use kvorum_client::Login;
 use kvorum_kv::catalog::Catalog;
 use kvorum_transfer::backup::record::for_all_to_read;
@@ -137,7 +138,7 @@ fn follow(shared: &Shared, schedule: &Schedule) {
         if began_ms < due_ms.max(not_before_ms) && (!lacks_base() || began_ms < base_due_ms) {
             continue;
         }
-        let done = back_up(shared, schedule);
+        let done = contained_job(|| back_up(shared, schedule));
         base_pause_ms = match lacks_base() {
             true => (2 * base_pause_ms).min(schedule.every_ms()),
             false => BASE_RETRY_MS,

@@ -67,6 +67,8 @@ pub struct Shared {
     pub dir: PathBuf,
     /// The address of the one-Redis port, once the node has it.
     pub(crate) redis: OnceLock<String>,
+    /// Locked for the whole of an order about a paused replica.
+    pub(crate) crashes: tokio::sync::Mutex<crate::crashes::Records>,
     phase: Mutex<Phase>,
     published: Mutex<Option<(Instant, Arc<NodeStatus>)>>,
     cluster: Mutex<Option<Arc<kvorum_cluster::State>>>,
@@ -143,6 +145,7 @@ impl Shared {
             published: Mutex::new(None),
             cluster: Mutex::default(),
             redis: OnceLock::new(),
+            crashes: tokio::sync::Mutex::default(),
             memory: OnceLock::new(),
             moved: Mutex::default(),
             removal: OnceLock::new(),

@@ -32,6 +32,7 @@ use super::segments::SegmentFiles;
 use crate::addresses::{Moved, known_nodes};
 use crate::config::Settings;
 use crate::control::membership::remembered::recall;
+use crate::crashes::{self, Records};
 use crate::identity::Manifest;
 use crate::secrets::Secrets;
 use crate::sockets::{TICK, link_keys};
@@ -58,6 +59,7 @@ pub struct Started {
     pub stale_snapshots: Vec<(GroupId, u64)>,
     /// States that are loaded while the core runs.
     pub late: Option<LateLoad>,
+    pub(crate) crashes: Records,
 }
 
 /// How this directory's log is laid out.
@@ -94,6 +96,10 @@ pub fn start(
     let incarnation = recovered.as_ref().map_or(0, |found| found.incarnation) + 1;
     config.incarnation = incarnation;
     let mut stale_snapshots = stale_snapshots(&snapshots_of(recovered.as_ref()), snapshot_dir)?;
+    let (crashes, precautions) = crashes::begin(&settings.dir, recovered.as_ref())?;
+    // Only loading shows which of them a patch rests on.
+    stale_snapshots.retain(|(group, _)| precautions.paused_in(*group).is_empty());
+    config.precautions = Arc::new(precautions);
     let late = recovered.as_mut().and_then(|found| {
         LateLoad::take(&config, found, files, snapshot_dir, &mut stale_snapshots)
     });
@@ -128,6 +134,7 @@ pub fn start(
         effects,
         stale_snapshots,
         late,
+        crashes,
     })
 }
 
@@ -158,6 +165,7 @@ fn lost(settings: &Settings, config: Config, damage: &str) -> Started {
         // Whoever looks into the directory may want them.
         stale_snapshots: Vec::new(),
         late: None,
+        crashes: Records::default(),
     }
 }
 
@@ -341,6 +349,8 @@ fn node_config(
         append_bytes_max: kvorum_node::limits::ENTRY_BYTES_TARGET,
         chunk_bytes: kvorum_node::limits::CHUNK_BYTES,
         log_cache_bytes: kvorum_node::limits::LOG_CACHE_BYTES,
+        builds_indexes: !settings.no_indexes,
+        precautions: Arc::default(),
         planted: planted(),
     })
 }

@@ -457,7 +457,7 @@ pub struct Commands<'a> {
     reader: Reader<'a>,
 }
 
-impl Commands<'_> {
+impl<'a> Commands<'a> {
     /// The limit on the keyspace's logical bytes for these commands; `None` for no limit.
     #[must_use]
     pub fn ceiling(&self) -> Option<u64> {
@@ -474,6 +474,14 @@ impl Commands<'_> {
     pub(crate) fn skip_to(&mut self, place: usize) {
         let skipped = (self.reader).take(place.saturating_sub(self.place()), "commands");
         skipped.expect("a place of this entry");
+    }
+
+    /// The next command, and `self` without the commands after it.
+    pub(crate) fn only_next(&self) -> Option<(&'a [u8], Self)> {
+        let mut after = self.clone();
+        let logged = after.next()?;
+        let reader = self.reader.ending_at(after.place());
+        Some((logged, Self { reader, ..*self }))
     }
 
     /// The encoded commands that are left.

@@ -30,10 +30,11 @@ use crate::format::entry::{self, Commands, Content};
 use crate::format::moves::MoveEntry;
 use crate::limits::{
     ENTRY_BYTES_PER_EXPIRED, ENTRY_BYTES_TARGET, ENTRY_UNITS, ENTRY_UNITS_PER_BYTE, EXPIRED_FIRST,
-    EXPIRED_PER_ENTRY, EXPIRED_UNITS,
+    EXPIRED_PER_ENTRY, EXPIRED_UNITS, RECORDING_UNITS,
 };
 use crate::moves::Moves;
 use crate::orders::{Taken, members_of};
+use crate::precautions::{CarefulEntry, Precautions};
 use crate::summary::Summary;
 
 /// The part of a shard that commands run on.
@@ -78,12 +79,17 @@ impl Shard {
         entry: &Entry,
         budget: &mut u64,
         host: &mut impl Host,
+        precautions: &Precautions,
     ) -> Option<Decision> {
         assert_eq!(
             entry.index,
             self.applied().next(),
             "entries are applied in order"
         );
+        let careful = precautions.for_entry(self.header.group, entry);
+        if let Some(careful) = &careful {
+            careful.begin(0, &[]);
+        }
         self.keyspace.advance_clock(entry::clock(entry));
         if self.begun == 0 {
             if entry.term != self.header.term {
@@ -100,7 +106,10 @@ impl Shard {
             let state = &mut self.state;
             state.keyspace.set_ceiling(commands.ceiling());
             commands.skip_to(self.begun);
-            host.run((&mut state.keyspace, &state.header.moves), commands, budget);
+            match &careful {
+                None => host.run((&mut state.keyspace, &state.header.moves), commands, budget),
+                Some(careful) => self.run_singly(careful, commands, budget, host),
+            }
             self.begun = commands.place();
             if !commands.rest().is_empty() {
                 return None;
@@ -120,10 +129,39 @@ impl Shard {
         Some(decision)
     }
 
+    /// The host sees one command at a time, since it would decode the next ones ahead.
+    #[cold]
+    fn run_singly(
+        &mut self,
+        careful: &CarefulEntry<'_>,
+        commands: &mut Commands<'_>,
+        budget: &mut u64,
+        host: &mut impl Host,
+    ) {
+        let state = &mut self.state;
+        while let Some((logged, mut one)) = commands.only_next() {
+            if !careful.skips(one.place()) {
+                careful.begin(one.place(), logged);
+                host.run((&mut state.keyspace, &state.header.moves), &mut one, budget);
+                if !one.rest().is_empty() {
+                    return;
+                }
+            }
+            commands.next();
+            *budget = budget.saturating_sub(RECORDING_UNITS);
+            if *budget == 0 && !commands.rest().is_empty() {
+                return;
+            }
+        }
+        careful.begin(usize::MAX, &[]);
+    }
+
     /// Applies an old entry whole, and drops its results.
-    pub fn replay(&mut self, entry: &Entry) {
+    pub fn replay(&mut self, entry: &Entry, precautions: &Precautions) {
         let (mut budget, mut host) = (u64::MAX, Unobserved((entry.term, entry.index)));
-        let is_whole = self.apply(entry, &mut budget, &mut host).is_some();
+        let is_whole = self
+            .apply(entry, &mut budget, &mut host, precautions)
+            .is_some();
         assert!(is_whole, "entry {} without a limit", entry.index);
     }
 

@@ -3,6 +3,8 @@
 //! The thread keeps the result of each command. Back on the event loop, the replica passes them on as
 //! if the commands had just run. So where a command runs changes neither state nor replies.
 
+use std::sync::Arc;
+
 use kvorum_kv::{Changes, ScriptCall};
 use kvorum_raft::Entry;
 
@@ -10,6 +12,7 @@ use super::Shard;
 use crate::execution::{Executed, Runner, each_logged};
 use crate::format::entry::{self, Content};
 use crate::limits::TOLD_BYTES_PER_UNIT;
+use crate::precautions::Precautions;
 use crate::steps::Ran;
 
 /// The next commands of the entry that is being applied.
@@ -21,6 +24,8 @@ pub struct ApplyJob {
     pub awaited: Vec<bool>,
     /// The work units after which no further command begins, and the most units for one command.
     pub bounds: (u64, u64),
+    /// Those with which the entry was begun.
+    pub precautions: Arc<Precautions>,
 }
 
 /// The results of an [`ApplyJob`].
@@ -53,6 +58,15 @@ impl ApplyJob {
             unreachable!("only commands leave the event loop");
         };
         commands.skip_to(shard.begun);
+        let careful = self
+            .precautions
+            .for_entry(shard.state.header.group, &self.entry);
+        if let Some(careful) = &careful
+            && let Some((logged, one)) = commands.only_next()
+        {
+            careful.begin(one.place(), logged);
+            commands = one;
+        }
         let (units_max, patience_units) = self.bounds;
         let runner = Runner {
             at: (self.entry.term, self.entry.index),

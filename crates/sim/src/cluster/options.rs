@@ -592,6 +592,8 @@ impl Options {
                 true => self.snapshot_after / 8,
                 false => LARGE_STATE_BYTES,
             },
+            builds_indexes: true,
+            precautions: Arc::default(),
             always_patches: self.plays_large && !self.seed.is_multiple_of(3),
             append_bytes_max: self.append_bytes,
             chunk_bytes: self.chunk_bytes,

@@ -59,7 +59,7 @@ fn a_restarted_node_leads_again_once_its_index_is_built() {
         ..Options::draw(seed).about_ports()
     };
     on_seeds(5, |seed| {
-        assert!(Ring::run(options(seed), leads_with_indexes))
+        assert!(Ring::run(options(seed), leads_with_indexes));
     });
     let planted = Planted::with(bugs::LEADS_WITHOUT_INDEXES);
     assert!(!Ring::run(

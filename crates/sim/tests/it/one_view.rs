@@ -88,7 +88,7 @@ fn options(seed: u64) -> Options {
 #[test]
 fn listeners_are_counted_wherever_they_are() {
     on_seeds(10, |seed| {
-        assert_eq!(Ring::run(options(seed), count_listeners), Ok(()))
+        assert_eq!(Ring::run(options(seed), count_listeners), Ok(()));
     });
     let planted = Planted::with(bugs::SUBSCRIBE_CONFIRMED_EARLY);
     let wrong = Ring::run(

@@ -139,7 +139,8 @@ fn sickness(ring: &Ring, node: u64) -> Sickness {
         .expect("it runs")
 }
 
-/// Node 1 gives its shard away while it is sick, and gets it back. Returns the pauses in between, and its report.
+/// Node 1 gives its shard away while it is sick, and gets it back. Returns the pauses in between, and its
+/// report.
 fn while_sick(options: Options, seconds: u64, set_sick: fn(&Ring, bool)) -> (usize, Sickness) {
     Ring::run(options, async move |ring| {
         set_sick(ring, true);
@@ -199,7 +200,7 @@ fn no_shard_is_handed_to_a_full_disk() {
             .with_disk(|disk| disk.conduct_mut().capacity = capacity);
     };
     on_seeds(5, |seed| {
-        assert_eq!(while_sick(options(seed), 15, set_full).0, 0)
+        assert_eq!(while_sick(options(seed), 15, set_full).0, 0);
     });
 }
 
@@ -207,7 +208,7 @@ fn no_shard_is_handed_to_a_full_disk() {
 fn a_primary_whose_client_port_is_unreachable_hands_over() {
     on_seeds(5, |seed| {
         let (pauses, report) = while_sick(options(seed), 15, |ring, is_blocked| {
-            ring.host(1).block_port(is_blocked)
+            ring.host(1).block_port(is_blocked);
         });
         assert_eq!((pauses, report.unreachable_from), (0, vec![NodeId(2)]));
     });

@@ -141,7 +141,7 @@ fn clients_hear_of_changes_at_nodes_routers_and_cluster_ports() {
 #[test]
 fn a_woken_client_gets_its_reply_before_the_invalidation_of_its_own_write() {
     on_seeds(40, |seed| {
-        assert_eq!(early_invalidations(options(seed)), [])
+        assert_eq!(early_invalidations(options(seed)), []);
     });
     assert_ne!(early_invalidations(with(bugs::OWN_WRITE_TOLD_EARLY)), []);
 }

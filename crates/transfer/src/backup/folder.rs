@@ -424,7 +424,9 @@ pub(crate) fn concurrently<T: Sync, A: Send>(items: &[T], ask: impl Fn(&T) -> A 
         let start = |share| {
             (
                 share,
-                std::thread::Builder::new().spawn_scoped(scope, move || ask_all(share)),
+                std::thread::Builder::new().spawn_scoped(scope, move || {
+                    kvorum_base::containment::contained(|| ask_all(share))
+                }),
             )
         };
         let started = Vec::from_iter(shares.map(start));
@@ -432,7 +434,7 @@ pub(crate) fn concurrently<T: Sync, A: Send>(items: &[T], ask: impl Fn(&T) -> A 
         let answers = started
             .into_iter()
             .flat_map(|(share, thread)| match thread {
-                Ok(thread) => thread.join().expect("asking does not panic"),
+                Ok(thread) => thread.join().ok().flatten().expect("asking does not panic"),
                 Err(_) => ask_all(share),
             });
         answers.collect()

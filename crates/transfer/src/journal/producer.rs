@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use kvorum_base::containment::contained_job;
 use kvorum_client::Runtime;
 use serde::{Deserialize, Serialize};
 
@@ -126,7 +127,7 @@ impl Producer {
         let mut pause = RETRY_PAUSE;
         while duty() != Duty::Rest {
             let term = || Term::begin(self, (&Runtime::new()?, connector), duty)?.run();
-            if let Err(error) = term() {
+            if let Err(error) = contained_job(term) {
                 self.fail(&error, pause);
                 // Each beginning reads the lists of all backups.
                 pause = (2 * pause).min(20 * RETRY_PAUSE);

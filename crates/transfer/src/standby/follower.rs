@@ -7,6 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use kvorum_base::containment::contained_job;
 use kvorum_client::Runtime;
 use kvorum_kv::catalog::STANDBY_ROW;
 use kvorum_kv::ranges::is_among;
@@ -58,7 +59,7 @@ impl Follower {
     /// Follows for as long as that is the duty of this node.
     pub fn run(&self, connector: &Connector, is_duty: &dyn Fn() -> bool) {
         while is_duty() {
-            match self.follow(connector, is_duty) {
+            match contained_job(|| self.follow(connector, is_duty)) {
                 Ok(()) | Err(Error::TakenOver) => sleep(POLL),
                 Err(error) => {
                     self.tell(|status| status.failure = Some(for_all_to_read(&error.to_string())));

@@ -72,8 +72,8 @@ impl Limit {
                     .to_owned();
             }
             Self::Scratch => {
-                return "OOM the request needs more working memory than 'maxmemory' leaves; nothing was written. \
-                        Change fewer values at a time"
+                return "OOM the request needs more working memory than 'maxmemory' leaves; nothing was \
+                        written. Work on fewer values at a time"
                     .to_owned();
             }
             Self::Fixed(text) => return format!("{text}; nothing was written"),

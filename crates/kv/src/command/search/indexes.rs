@@ -52,8 +52,10 @@ pub(super) struct Maintained {
     graphs: Graphs,
     /// Whether the first build is nearly complete, or has run out of memory.
     is_built: bool,
-    /// A change has panicked. The index stays empty, and searches scan.
-    has_failed: bool,
+    /// A change has panicked, or the node builds no indexes. The index stays empty, and searches scan.
+    is_off: bool,
+    /// What it held until then, to be freed in slices.
+    garbage: Option<Garbage>,
 }
 
 #[derive(Clone, Copy)]
@@ -71,16 +73,21 @@ pub struct Upkeep {
     pub units: u64,
     /// Whether there is memory to index further keys.
     pub may_grow: bool,
+    /// Whether the indexes stay empty.
+    pub is_off: bool,
 }
 
 /// Brings the indexes of a keyspace closer to its keys. Returns the work; 0 if nothing can be done.
 pub fn do_upkeep(keyspace: &Keyspace, upkeep: Upkeep, jobs: &mut Vec<GraphJob>) -> u64 {
     with_indexes(keyspace, |indexes| {
         jobs.append(&mut indexes.jobs);
-        indexes
-            .all
-            .values_mut()
-            .for_each(|one| one.may_grow = upkeep.may_grow);
+        for one in indexes.all.values_mut() {
+            one.may_grow = upkeep.may_grow;
+            if upkeep.is_off && !one.is_off {
+                one.turn_off(keyspace);
+            }
+            indexes.garbage.extend(one.garbage.take());
+        }
         let mut spent = 0;
         for one in indexes
             .all
@@ -228,7 +235,8 @@ impl Maintained {
             stale,
             graphs: Graphs::Unasked,
             is_built: false,
-            has_failed: false,
+            is_off: false,
+            garbage: None,
         }
     }
 
@@ -239,17 +247,22 @@ impl Maintained {
         keyspace: &Keyspace,
         change: impl FnOnce(&mut Self) -> T,
     ) -> T {
-        if self.has_failed {
+        if self.is_off {
             return T::default();
         }
         contained(|| change(self)).unwrap_or_else(|| {
-            *self = Self {
-                is_built: true,
-                has_failed: true,
-                ..Self::new(&self.row, Arc::clone(self.index.definition()), keyspace)
-            };
+            self.turn_off(keyspace);
             T::default()
         })
+    }
+
+    fn turn_off(&mut self, keyspace: &Keyspace) {
+        let empty = Self {
+            is_built: true,
+            is_off: true,
+            ..Self::new(&self.row, Arc::clone(self.index.definition()), keyspace)
+        };
+        self.garbage = Some(std::mem::replace(self, empty).index.into_garbage());
     }
 
     fn keep_up(&mut self, keyspace: &Keyspace, upkeep: Upkeep, jobs: &mut Vec<GraphJob>) -> u64 {
@@ -272,7 +285,7 @@ impl Maintained {
     }
 
     fn note(&mut self, dirty: &Dirty) {
-        if self.has_failed {
+        if self.is_off {
             return;
         }
         let is_covered =
@@ -293,7 +306,7 @@ impl Maintained {
     /// The keys that a search must evaluate itself, unless it must scan all.
     pub(super) fn unindexed_keys(&self) -> Option<Vec<Name>> {
         let keys = self.dirty.iter().chain(&self.postponed).cloned();
-        (!self.has_failed && self.dirty.len() + self.postponed.len() <= DIRTY_KEYS_MAX)
+        (!self.is_off && self.dirty.len() + self.postponed.len() <= DIRTY_KEYS_MAX)
             .then(|| keys.collect())
     }
 

@@ -71,31 +71,27 @@ pub(super) fn inspect<T>(
     stored: CollectionRef<'_>,
     look: impl FnOnce(&Document<'_>) -> Done<T>,
 ) -> Done<T> {
-    let document = open(keyspace, stored)?;
-    let result = look(&document);
-    spend(keyspace, document.spent()).and(result)
+    inspect_beside(keyspace, stored, &mut 0, look)
 }
 
-/// As [`inspect`], for planning a write. `held_bytes` sums the memory of the command's plans.
-pub(super) fn inspect_to_write<T>(
+/// As [`inspect`], for a command on several documents. `held_bytes` sums their memory.
+pub(super) fn inspect_beside<T>(
     keyspace: &Keyspace,
     stored: CollectionRef<'_>,
     held_bytes: &mut u64,
     look: impl FnOnce(&Document<'_>) -> Done<T>,
 ) -> Done<T> {
     let room = keyspace.scratch_room().saturating_sub(*held_bytes);
-    let document = open(keyspace, stored)?.holding_at_most(room);
+    let document = Document::new(stored, keyspace.locator()).ok_or(NO_KEY)?;
+    let document = document
+        .within(keyspace.units_left().unwrap_or(u64::MAX))
+        .holding_at_most(room);
     let result = look(&document);
     *held_bytes += document.held_bytes();
     if document.held_bytes() > room {
         keyspace.exceeds(Limit::Scratch);
     }
     spend(keyspace, document.spent()).and(result)
-}
-
-fn open<'a>(keyspace: &'a Keyspace, stored: CollectionRef<'a>) -> Done<Document<'a>> {
-    let document = Document::new(stored, keyspace.locator()).ok_or(NO_KEY)?;
-    Ok(document.within(keyspace.units_left().unwrap_or(u64::MAX)))
 }
 
 /// Makes the changes of a plan.
@@ -167,7 +163,7 @@ impl<'a> Target<'a> {
         decide: impl FnOnce(&Document<'_>, &mut Plan<'t>) -> Done<T>,
     ) -> Done<T> {
         let ((settled, at, stored), mut plan) = (self.settle(keyspace)?, Plan::default());
-        let result = inspect_to_write(settled, stored, &mut 0, |document| {
+        let result = inspect(settled, stored, |document| {
             let result = decide(document, &mut plan)?;
             plan.check_size(document.text_len())?;
             Ok(result)

@@ -74,6 +74,7 @@ pub(super) fn pop(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies
             let item = array.value.child(Step::Index(at));
             plan.cut(array, at..at + u64::from(item.is_some()))?;
             let text = item.map(|item| item.text().into_owned());
+            array.value.hold(text.as_ref().map_or(0, Vec::len) as u64)?;
             room = room
                 .checked_sub(text.as_ref().map_or(0, Vec::len))
                 .ok_or(kvorum_json::Error::TooMuchOutput)?;

@@ -52,12 +52,14 @@ const SPECS: &[Spec] = &[
         .summary("Raises numbers to a power."),
     write::<339>("json.toggle", 3, refusing!(scalars::toggle)).summary("Negates booleans."),
     write::<340>("json.strappend", -3, refusing!(scalars::strappend))
+        .cost(cost_of_copy)
         .summary("Appends to strings."),
     write::<341>("json.arrappend", -4, refusing!(arrays::append))
         .summary("Appends items to arrays."),
     write::<342>("json.arrinsert", -5, refusing!(arrays::insert))
         .summary("Inserts items into arrays."),
     write::<343>("json.arrpop", -2, refusing!(arrays::pop))
+        .cost(cost_of_copy)
         .without(Flags::DENYOOM)
         .summary("Removes an item from arrays, and returns it."),
     write::<344>("json.arrtrim", 5, refusing!(arrays::trim))
@@ -148,6 +150,10 @@ fn cost_of<'a>(args: Args<'_>, paths: impl IntoIterator<Item = &'a [u8]>, usual:
 
 fn cost_of_write(args: Args<'_>) -> Cost {
     cost_of(args, args.iter().nth(1), Cost::Nothing)
+}
+
+fn cost_of_copy(args: Args<'_>) -> Cost {
+    cost_of(args, args.iter().nth(1), Cost::Copy)
 }
 
 fn cost_of_read(args: Args<'_>) -> Cost {

@@ -231,7 +231,9 @@ pub(super) fn resp(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_
             false => draft.array(values.len()),
         }
         for value in values {
-            document.spend(value.text_len() * EXPANDED_BYTE_UNITS)?;
+            let bytes = value.text_len();
+            document.spend(bytes * EXPANDED_BYTE_UNITS)?;
+            value.hold(2 * bytes)?;
             expand(value, draft);
         }
         Ok(())

@@ -7,7 +7,7 @@ use kvorum_json::{Document, Error, Match, Plan, Precision, Text, Type};
 use kvorum_keyspace::{Keyspace, Located};
 use kvorum_resp::{Args, Replies};
 
-use super::access::{Done, NO_KEY, Target, apply, inspect_to_write, parse_text};
+use super::access::{Done, NO_KEY, Target, apply, inspect_beside, parse_text};
 use crate::refusal::{Refusal, SYNTAX, fixed, wrong_arity};
 
 const NOT_AT_ROOT: Refusal = fixed("ERR new objects must be created at the root");
@@ -133,7 +133,7 @@ fn plan<'a>(
             _ => Err(NOT_AT_ROOT),
         };
     }
-    inspect_to_write(keyspace, stored, held_bytes, |document| {
+    inspect_beside(keyspace, stored, held_bytes, |document| {
         let (old_bytes, mut plan) = (document.text_len(), Plan::default());
         if target.path.is_root() && matches!(mode, Mode::Always | Mode::IfPresent) {
             return whole(old_bytes);

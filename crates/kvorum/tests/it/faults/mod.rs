@@ -1,6 +1,7 @@
 //! Processes, disks and networks that fail.
 
 mod behind;
+mod crashes;
 mod damage;
 mod disks;
 pub(crate) mod failovers;

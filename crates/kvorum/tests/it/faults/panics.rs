@@ -1,4 +1,4 @@
-//! A panic in a search or in indexing ends no node.
+//! A panic in a read, in a search or in indexing ends no node.
 
 use crate::operations::node_states::wait_for_status;
 use crate::requests::one_view::say;
@@ -68,4 +68,36 @@ fn after_a_panic_in_indexing_searches_scan() {
         "{}",
         node.said()
     );
+}
+
+#[test]
+fn a_panic_in_a_read_takes_its_reply_back() {
+    let dir = TempDir::new();
+    let (_node, client) = &mut node_with(&dir, "read-panics");
+    for line in ["HMGET a t poison", "EVAL_RO return(1) 1 poison"] {
+        let reply = say(client, line);
+        assert!(
+            matches!(&reply, Error(text) if text.contains("met a bug")),
+            "{reply:?}"
+        );
+        assert_eq!(say(client, "HGET a t"), bulk("x"));
+    }
+}
+
+#[test]
+fn a_node_without_indexes_scans() {
+    let dir = TempDir::new();
+    let (node, _) = &mut node_with(&dir, "index-panics");
+    node.arguments.push("--no-indexes".to_owned());
+    node.restart();
+    node.wait_until_ready();
+    let client = &mut Client::connect(node.redis_port()).unwrap();
+    assert_eq!(say(client, "HSET bpoison t x"), Integer(1));
+    assert_eq!(
+        say(client, "FT.SEARCH poison @t:{x} NOCONTENT"),
+        List(vec![Integer(1), bulk("bpoison")])
+    );
+    node.signal("-TERM");
+    assert!(node.end().success());
+    assert!(!node.said().contains("a planted panic"), "{}", node.said());
 }

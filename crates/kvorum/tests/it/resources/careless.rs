@@ -1,10 +1,12 @@
 //! Legal requests that need far more memory or work than their size, on nodes with the documented memory.
 
 use std::fs;
+use std::time::{Duration, Instant};
 
 use super::control_groups::ControlGroups;
 use super::full::three_nodes;
 use crate::import::connect;
+use crate::operations::node_states::{ALL_WELL, wait_for_status};
 use crate::support::nodes::Node;
 use crate::support::process::{PATIENCE, TempDir, wait_for};
 use crate::support::resp::{Client, Reply, bulk, ok};
@@ -35,8 +37,9 @@ fn total_of(reply: &Reply) -> &Reply {
     }
 }
 
-/// Runs a test on a new cluster. No node may end, and another client must be served afterwards.
-fn survives(test: impl FnOnce(&mut Client, &[Node])) {
+/// Runs a test on a new cluster. No node may end, and another client must be served meanwhile. Prints what
+/// depends on the machine's load: the slowest of those replies, the elections, and each node's peak memory.
+fn survives(test: impl FnOnce(&mut Client, &[Node]) + Send) {
     let (dir, groups) = (TempDir::new(), ControlGroups::new());
     let mut nodes = three_nodes(&dir, &groups.program(&dir, DOCUMENTED_MIB), "3");
     let mut client = client_of(&nodes[0]);
@@ -46,7 +49,22 @@ fn survives(test: impl FnOnce(&mut Client, &[Node])) {
             (node.status()?.status?.memory_max_bytes == 256 << 20).then_some(())
         });
     }
-    test(&mut client, &nodes);
+    wait_for_status(&nodes[0].http(), &[ALL_WELL]);
+    let elections = || nodes[0].status().unwrap().status.unwrap().counters["elections"];
+    let (before, mut other, mut slowest) = (elections(), client_of(&nodes[0]), Duration::ZERO);
+    std::thread::scope(|scope| {
+        let test = scope.spawn(|| test(&mut client, &nodes));
+        while !test.is_finished() {
+            let begin = Instant::now();
+            assert_eq!(say(&mut other, "EXISTS {a} {b} {c}"), Reply::Integer(0));
+            slowest = slowest.max(begin.elapsed());
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    });
+    println!(
+        "slowest other reply: {slowest:?}, elections: {}",
+        elections() - before
+    );
     for node in &mut nodes {
         assert_eq!(node.ended(), None, "{}", node.said());
         assert_eq!(
@@ -158,7 +176,7 @@ fn forty_searches_of_forty_megabytes_wait_for_memory() {
                 scope.spawn(
                     move || match say(&mut client, "FT.SEARCH i * LIMIT 0 400") {
                         Reply::List(all) => {
-                            assert_eq!((all.len(), &all[0]), (801, &Reply::Integer(400)))
+                            assert_eq!((all.len(), &all[0]), (801, &Reply::Integer(400)));
                         }
                         other => panic!("{other:?}"),
                     },
@@ -170,7 +188,7 @@ fn forty_searches_of_forty_megabytes_wait_for_memory() {
 
 #[test]
 #[ignore = "needs root, to make control groups"]
-fn a_long_name_for_many_rows_is_refused() {
+fn a_long_name_for_many_rows_is_refused_and_a_deep_query_answered() {
     survives(|client, nodes| {
         assert_eq!(say(client, "FT.CREATE i SCHEMA n NUMERIC"), ok());
         let mut pipe = redis::pipe();
@@ -178,5 +196,68 @@ fn a_long_name_for_many_rows_is_refused() {
         pipe.exec(&mut connect(nodes[0].redis_port())).unwrap();
         let line = format!("FT.AGGREGATE i * APPLY @n AS {}", "x".repeat(20_000));
         assert_refused(&say(client, &line), "property names");
+
+        assert_eq!(say(client, "FT.CREATE t PREFIX 1 t SCHEMA t TEXT"), ok());
+        assert_eq!(say(client, "HSET t t one"), Reply::Integer(1));
+        let query = (0..28).fold("one".to_owned(), |inner, _| {
+            format!("-six (-ten | {inner})")
+        });
+        let found = client
+            .ask(&["FT.SEARCH", "t", &query, "SLOP", "2", "DIALECT", "2"])
+            .unwrap();
+        assert_eq!(*total_of(&found), Reply::Integer(1));
+    });
+}
+
+#[test]
+#[ignore = "needs root, to make control groups"]
+fn a_script_gets_only_the_free_memory() {
+    survives(|client, _| {
+        let script = "redis.call('SET', KEYS[1], 1) local t = {} \
+            for i = 1, 900 do t[i] = string.rep('x', 1e6) .. i end";
+        assert_refused(
+            &client.ask(&["EVAL", script, "1", "k"]).unwrap(),
+            "working memory",
+        );
+        assert_eq!(say(client, "EXISTS k"), Reply::Integer(0));
+    });
+}
+
+#[test]
+#[ignore = "needs root, to make control groups"]
+fn large_reads_wait_while_clients_leave_their_replies_unread() {
+    survives(|client, nodes| {
+        for (key, megabytes, clients) in [("b", 40, 40), ("c", 10, 160)] {
+            let line = format!(
+                "RPUSH {key}{}",
+                format!(" {}", "v".repeat(1_000)).repeat(1_000)
+            );
+            for count in 1..=megabytes {
+                assert_eq!(say(client, &line), Reply::Integer(count * 1_000));
+            }
+            let (mut idle, all) = (
+                Vec::from_iter((0..clients).map(|_| client_of(&nodes[0]))),
+                ["LRANGE", key, "0", "-1"],
+            );
+            idle.iter_mut().for_each(|idle| idle.send(&all).unwrap());
+            let refusal = wait_for("a refusal", || {
+                client
+                    .ask(&all)
+                    .ok()
+                    .filter(|reply| matches!(reply, Reply::Error(_)))
+            });
+            assert_refused(&refusal, "have not read");
+            assert_eq!(
+                say(client, &format!("LRANGE {key} 0 0")),
+                Reply::List(vec![bulk(&"v".repeat(1_000))])
+            );
+            drop(idle);
+            wait_for("room", || {
+                client
+                    .ask(&all)
+                    .ok()
+                    .filter(|reply| matches!(reply, Reply::List(_)))
+            });
+        }
     });
 }

@@ -8,10 +8,10 @@ use super::full::wrapped;
 use crate::support::process::TempDir;
 
 /// A control group with one below it for each process, and the name of the file with their limit.
-pub(super) struct ControlGroups(PathBuf, &'static str);
+pub(crate) struct ControlGroups(PathBuf, &'static str);
 
 impl ControlGroups {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let own = fs::read_to_string("/proc/self/cgroup").unwrap();
         let (parent, limit) = match own.lines().find_map(|line| line.split_once(":memory:")) {
@@ -32,7 +32,7 @@ impl ControlGroups {
     }
 
     /// A program that runs kvorum with so many mebibytes.
-    pub(super) fn program(&self, dir: &TempDir, mebibytes: u64) -> String {
+    pub(crate) fn program(&self, dir: &TempDir, mebibytes: u64) -> String {
         let (parent, limit) = (self.0.display(), self.1);
         let enter = format!(
             "g={parent}/$$; mkdir $g; echo {mebibytes}M >$g/{limit}; echo $$ >$g/cgroup.procs"

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::path::PathBuf;
 
 use super::control_groups::ControlGroups;
 use crate::operations::node_states::{ALL_WELL, wait_for_status};
@@ -244,7 +243,6 @@ fn real_disks_fill_up_and_flushall_works_without_a_free_byte() {
     wait_for("writes", || filler.add(10).ok());
 }
 
-/// A control group for each node below this process's own; removed at the end.
 /// Sends pipelines of SETs, and counts the OOM replies.
 fn flood(port: u16, keys: std::ops::Range<usize>, value: &str) -> usize {
     let (mut client, mut refused) = (Client::connect(port).unwrap(), 0);

@@ -2,7 +2,7 @@
 
 mod careless;
 pub(crate) mod connections;
-mod control_groups;
+pub(crate) mod control_groups;
 mod eviction;
 mod full;
 mod memory;

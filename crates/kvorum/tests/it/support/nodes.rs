@@ -20,7 +20,7 @@ pub(crate) struct Node {
     pub(crate) program: PathBuf,
     /// What its next start is given.
     pub(crate) arguments: Vec<String>,
-    environment: Vec<(String, String)>,
+    pub(crate) environment: Vec<(String, String)>,
     running: Option<Running>,
 }
 

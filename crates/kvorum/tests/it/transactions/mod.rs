@@ -151,9 +151,9 @@ fn a_push_to_any_of_its_keys_wakes_who_waits_in_several_shards() {
     let nodes = cluster_of(&dir, 3, 3, |_| Vec::new(), &[]);
     orders(&nodes, &["together", "off"]);
     let router = Router::start(&dir, &nodes, &[]);
-    let is_waited = || {
-        let mut statuses = nodes.iter().filter_map(|node| node.status()?.status);
-        statuses.any(|status| status.queues.blocked_requests > 0)
+    let waiters = || -> u64 {
+        let statuses = nodes.iter().filter_map(|node| node.status()?.status);
+        statuses.map(|status| status.queues.blocked_requests).sum()
     };
     let mut clients = [router.port, nodes[0].redis_port()].map(connect);
     for case in WAITS {
@@ -163,14 +163,19 @@ fn a_push_to_any_of_its_keys_wakes_who_waits_in_several_shards() {
             let [wait, wake, reply, left] = case.map(|text| text.replace('@', key));
             println!("{wait}, {wake}");
             waiter.send(&words(&wait)).expect("sent");
-            wait_for("a request that waits", || is_waited().then_some(()));
+            wait_for("a request that waits", || (waiters() > 0).then_some(()));
+            if wait.contains('$') {
+                // Each shard reads its own `$`, after it has queued the waiter and before any later read.
+                wait_for("a waiter at each shard", || (waiters() >= 3).then_some(()));
+                assert_eq!(say(other, "DBSIZE"), "0");
+            }
             for line in wake.split(';') {
                 say(other, line);
             }
             assert_eq!(flat(&waiter.reply().expect("a reply")), reply);
             assert_eq!(say(other, "KEYS *"), left);
             assert_eq!(say(other, "FLUSHALL"), "OK");
-            wait_for("empty lines", || (!is_waited()).then_some(()));
+            wait_for("empty lines", || (waiters() == 0).then_some(()));
         }
     }
     assert_eq!(say(&mut clients[0], "BLPOP a b c 0.05"), "nil");

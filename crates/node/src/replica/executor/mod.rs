@@ -17,9 +17,12 @@
 
 pub(crate) mod queue;
 
+use std::collections::BTreeSet;
+
 use kvorum_base::{Bug, Index};
 use kvorum_front::RequestKey;
 use kvorum_kv::Rule;
+use kvorum_shard::precautions::Place;
 use kvorum_shard::{ApplyJob, Shard, Summary, Whole};
 
 use crate::background::{Background, Chore};
@@ -57,9 +60,9 @@ pub(crate) struct Loading {
 pub(crate) enum LoadPhase {
     /// The shell is loading the state after the node's start.
     AtStart,
-    /// Nothing loads the state while a snapshot arrives.
+    /// Nothing loads the state while a snapshot arrives, or the replica is paused.
     Unloaded,
-    /// The shell is loading the state again, since the snapshot transfer was aborted.
+    /// The shell is loading the state again, since the transfer was aborted or the pause has ended.
     Reloading,
 }
 
@@ -82,6 +85,8 @@ pub(crate) struct Executor {
     awaits_whole: bool,
     /// The last entry has left expired data behind.
     has_expiry_backlog: bool,
+    /// The commands that this replica must not run. No state here has begun their entries.
+    pub(crate) pauses: BTreeSet<Place>,
 }
 
 impl Executor {
@@ -136,6 +141,11 @@ impl Executor {
         self.loading().is_some()
     }
 
+    /// Whether the state is loading, and will come without an operator.
+    pub(crate) fn loads_soon(&self) -> bool {
+        self.is_loading() && self.pauses.is_empty()
+    }
+
     fn step(&self) -> Option<Step> {
         match self.state {
             State::Away(_, step) => Some(step),
@@ -182,6 +192,9 @@ impl Executor {
 
     /// Replaces or removes the shard. Returns the old state, which may take long to free.
     pub(crate) fn replace(&mut self, shard: Option<Box<Shard>>) -> Discarded {
+        if let Some(shard) = &shard {
+            self.pauses.retain(|place| place.index > shard.applied());
+        }
         let old = std::mem::replace(&mut self.state, shard.map_or(State::Absent, State::Here));
         Discarded::new((old, std::mem::take(&mut self.queue)))
     }
@@ -199,8 +212,20 @@ impl Executor {
         self.awaits_whole && self.whole().is_some()
     }
 
+    /// The entry before which the replica is [paused](super::pause).
+    pub(crate) fn paused_at(&self) -> Option<Index> {
+        Some(self.pauses.first()?.index)
+    }
+
     pub(crate) fn may_apply(&self) -> bool {
-        !self.is_held_for_snapshot() && !self.is_away() && !self.queue.holds_up_apply()
+        let is_next = |index| {
+            self.summary()
+                .is_some_and(|state| state.applied().next() == index)
+        };
+        !self.paused_at().is_some_and(is_next)
+            && !self.is_held_for_snapshot()
+            && !self.is_away()
+            && !self.queue.holds_up_apply()
     }
 
     /// Notes that an entry was applied, whole or in part.

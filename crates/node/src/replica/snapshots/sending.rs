@@ -95,7 +95,12 @@ impl Snapshots {
         env: &Env,
         schedule: &mut Schedule,
     ) -> bool {
-        if !executor.has_state() {
+        // A new member knows of no skip, and would run the command.
+        let precautions = &env.config.precautions;
+        if executor
+            .summary()
+            .is_none_or(|state| precautions.skips_after(self.group, state.applied()))
+        {
             raft.snapshot_refused(to);
             return false;
         }

@@ -38,7 +38,7 @@ fn covered(groups: &[Replica], mode: PortMode) -> Vec<&Replica> {
 impl Store {
     /// Whether a group that would be [`covered`] is still loading.
     fn misses(&self, mode: PortMode) -> bool {
-        mode == PortMode::Replica && self.groups.iter().any(|group| group.executor.is_loading())
+        mode == PortMode::Replica && self.groups.iter().any(|group| group.executor.loads_soon())
     }
 
     pub(super) fn admit_keyless(

@@ -69,7 +69,8 @@ impl Planner {
         });
     }
 
-    /// Whether this is a hand-over that has failed too recently. A sick node of an older release does not say so.
+    /// Whether this is a hand-over that has failed too recently. A sick node of an older release does not say
+    /// so.
     fn backs_off(&self, command: &Command, now: u64) -> bool {
         let Command::Transfer { group, to } = command else {
             return false;

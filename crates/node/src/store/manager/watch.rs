@@ -210,7 +210,7 @@ impl Store {
             && self
                 .groups
                 .iter()
-                .any(|group| group.executor.is_loading() || group.awaits_indexes(&self.env));
+                .any(|group| group.executor.loads_soon() || group.awaits_indexes(&self.env));
         report
     }
 

@@ -50,7 +50,7 @@ impl Store {
             {
                 return;
             }
-            let is_loading = |group: &Replica| group.executor.is_loading();
+            let is_loading = |group: &Replica| group.executor.loads_soon();
             if recovers && self.group(order.group).is_some_and(is_loading) {
                 return;
             }

@@ -6,6 +6,7 @@
 
 #![allow(missing_docs, reason = "some names say it all")]
 
+pub mod paused;
 pub mod recover;
 pub mod secret;
 mod shares;

@@ -48,6 +48,7 @@ const AWAIT_REPLICA: &str =
 const RENEW: &str = "Replace the certificate's files. No restart is needed.";
 
 kinds! {
+    ReplicaPaused, "replica_paused", Critical, "See `kvorum ctl paused list`.";
     NoPrimary, "no_primary", Critical, START_NODES;
     NoMajority, "no_majority", Critical, START_NODES;
     RunningTwice, "running_twice", Critical, "Stop the process whose directory is a copy.";

@@ -1,10 +1,18 @@
 //! Faults of nodes that answer and replicate, and still need the operator.
 
-use super::{Facts, Fault, Kind, named};
+use super::{Facts, Fault, Kind, group_name, named};
 
 impl Facts<'_> {
-    pub(super) fn sickness(&self) -> [Option<Fault>; 4] {
+    pub(super) fn sickness(&self) -> [Option<Fault>; 5] {
         [
+            self.of_nodes(Kind::ReplicaPaused, "PAUSED AT A COMMAND", |node| {
+                let mut replicas = self.status(node)?.replicas();
+                let (group, entry) = replicas.find_map(|one| Some((one.group, one.paused_at?)))?;
+                Some(format!(
+                    "entry {entry} of {} keeps killing nodes",
+                    group_name(group)
+                ))
+            }),
             self.of_nodes(Kind::PortUnreachable, "UNREACHABLE FOR REQUESTS", |node| {
                 let from = &self.status(node)?.unreachable_from;
                 (!from.is_empty())
@@ -24,7 +32,9 @@ impl Facts<'_> {
             }),
             self.of_nodes(Kind::BugContained, "HIT BY A BUG", |node| {
                 let place = self.status(node)?.contained_panic.as_ref()?;
-                Some(format!("a request or an index has failed at {place}"))
+                Some(format!(
+                    "a request, an index or a backup has failed at {place}"
+                ))
             }),
         ]
     }

@@ -21,7 +21,10 @@ impl Facts<'_> {
             .filter_map(|(id, replicas)| {
                 let name = group_name(id);
                 let Some(primary) = leader(&replicas) else {
-                    return Some(format!("No primary of {name} answers."));
+                    // Such a shard may wait for a restart with more memory or a corrected program.
+                    let is_paused =
+                        !replicas.is_empty() && replicas.iter().all(|one| one.paused_at.is_some());
+                    return (!is_paused).then(|| format!("No primary of {name} answers."));
                 };
                 let then = before.get(&id).and_then(|replicas| leader(replicas));
                 let Some(then) = then.filter(|then| then.term == primary.term) else {
@@ -57,6 +60,7 @@ impl Facts<'_> {
             (status.stopping, "is stopping"),
             (status.disk_full, "is out of disk space"),
             (self.running_twice.contains(&node), "runs twice"),
+            (replica.paused_at.is_some(), "is paused"),
             (replica.loading, "is still loading"),
             (
                 is_unheard || replica.term != primary.term,

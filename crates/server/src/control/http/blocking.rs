@@ -19,7 +19,7 @@ impl Places {
         Self(Arc::new(Semaphore::new(count)))
     }
 
-    /// Runs `work` on another thread and awaits its result; `None` if no permit is free.
+    /// Runs `work` on another thread and awaits its result; `None` if no permit is free, or it panics.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -27,9 +27,8 @@ impl Places {
         let place = self.0.clone().try_acquire_owned().ok()?;
         let work = move || {
             let _place = place;
-            work()
+            kvorum_base::containment::contained(work)
         };
-        // A panic in `work` ends the process.
-        tokio::task::spawn_blocking(work).await.ok()
+        tokio::task::spawn_blocking(work).await.ok()?
     }
 }

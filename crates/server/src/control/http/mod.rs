@@ -28,7 +28,7 @@ use super::status::{Member, ProcessStatus};
 use super::{Asked, Phase, Shared, data, health};
 use crate::config::Advertised;
 use crate::control::cluster::recover::{self, RecoverManager};
-use crate::control::cluster::secret;
+use crate::control::cluster::{paused, secret};
 use crate::control::membership::announce::{self, Announcement};
 use crate::control::membership::init::{Commit, Prepare};
 use crate::control::membership::join::Join;
@@ -79,6 +79,7 @@ fn router(shared: Arc<Shared>) -> Router {
         .route("/api/v1/admin/issuer", post(issuer))
         .route("/api/v1/admin/join", post(join))
         .route(recover::PATH, post(recover_manager))
+        .route(paused::PATH, post(decide_paused))
         .route(announce::PATH, post(announce))
         .route(secret::PATH, post(change_secret))
         .route("/api/v1/init", get(init_state))
@@ -275,6 +276,15 @@ async fn recover_manager(
     Admitted { what, .. }: Admitted<RecoverManager>,
 ) -> Response {
     answer(shared.recover_manager(&what).await)
+}
+
+async fn decide_paused(
+    State(shared): App,
+    Admitted { what, .. }: Admitted<paused::Order>,
+) -> Response {
+    // A caller that hangs up must not leave a pause without its record.
+    let deciding = tokio::spawn(async move { shared.decide_paused(what).await });
+    answer(deciding.await.expect("a panic ends the process"))
 }
 
 async fn announce(State(shared): App, Admitted { what, .. }: Admitted<Announcement>) -> Response {

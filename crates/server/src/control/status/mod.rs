@@ -266,6 +266,9 @@ pub struct GroupStatus {
     /// Whether the node still loads this replica's state from its disk.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub loading: bool,
+    /// The entry before which it is paused, since a command in it kills nodes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub paused_at: Option<u64>,
     /// The node of the primary, as far as known here.
     pub primary: Option<u64>,
     /// The slots that it serves: first and last of each run.
@@ -468,6 +471,7 @@ impl From<&kvorum_node::status::GroupStatus> for GroupStatus {
             replica: group.replica.get(),
             role: group.role.to_owned(),
             loading: group.is_loading,
+            paused_at: group.paused_at,
             primary: group.primary.map(kvorum_base::NodeId::get),
             slots: group.slots.clone(),
             level: group.level,
@@ -531,10 +535,16 @@ impl NodeStatus {
         self.replicas().map(|group| group.logical_bytes).sum()
     }
 
+    /// A paused shard would make all its nodes unready. That would cut off the other shards, and stop the
+    /// rollout of a correction.
+    fn unpaused(&self) -> impl Iterator<Item = &GroupStatus> {
+        self.groups.iter().filter(|group| group.paused_at.is_none())
+    }
+
     /// Whether it serves, and has loaded all its replicas.
     pub fn ready(&self) -> Result<(), String> {
         self.serves()?;
-        match self.groups.iter().find(|group| group.loading) {
+        match self.unpaused().find(|group| group.loading) {
             Some(group) => Err(format!("shard {} is still loading", group.group)),
             None => Ok(()),
         }
@@ -556,7 +566,7 @@ impl NodeStatus {
                 .primary
                 .is_none_or(|primary| group.loading && primary == self.node)
         };
-        match self.groups.iter().find(is_unled) {
+        match self.unpaused().find(is_unled) {
             // A starting node rewrites the state that it recovered before it promises anything.
             Some(_) if self.disk_full => Err("the disk is full".to_owned()),
             Some(group) => Err(format!("shard {} has no primary", group.group)),

@@ -216,7 +216,11 @@ fn limits(keyspace: &Keyspace, seed: u64) -> Limits {
     Limits {
         units: keyspace.units_left().unwrap_or(SCRIPT_UNITS_MAX),
         bytes: match keyspace.is_guarded() {
-            true => keyspace.catalog().limits().script_bytes as usize,
+            true => keyspace
+                .catalog()
+                .limits()
+                .script_bytes
+                .min(keyspace.scratch_room()) as usize,
             false => SCRIPT_BYTES_MAX,
         },
         collects: keyspace.is_guarded(),
@@ -260,6 +264,11 @@ pub(crate) fn run(mut access: Access<'_>, asked: &Asked<'_>, replies: &mut Repli
     // Work first: whatever else stopped the script, a longer run may end otherwise.
     if keyspace.affords(0) {
         match reply {
+            Err(Failed::Limit(_))
+                if (limits.bytes as u64) < keyspace.catalog().limits().script_bytes =>
+            {
+                keyspace.exceeds(Limit::Scratch);
+            }
             Err(Failed::Limit(_)) => keyspace.exceeds(Limit::ScriptMemory),
             Err(Failed::LongReply) => keyspace.lacks_reply_room(),
             _ => {}

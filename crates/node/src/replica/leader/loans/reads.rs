@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kvorum_base::{Bug, GroupId, Index};
+use kvorum_front::limits::{SMALL_READ_BYTES, UNREAD_REPLIES};
 use kvorum_front::{Origin, Rejection, ReplyTo, RequestKey};
 use kvorum_kv::loans::{LoanId, Wants};
 use kvorum_kv::spec::Flags;
@@ -38,6 +39,8 @@ pub(crate) struct LockedRead {
     wants: Arc<Wants>,
     /// For a read of all keys: the last entry whose locks it waits for.
     upto: Option<Index>,
+    /// Its reply has turned out large while memory was short, so it does not run until there is room.
+    is_large: bool,
 }
 
 /// The reads that met a lock in this turn, and in the one before.
@@ -84,6 +87,7 @@ impl LockedRead {
             age,
             wants: Arc::new(wants),
             upto,
+            is_large: false,
         }
     }
 
@@ -149,7 +153,7 @@ impl LoanDriver {
         let is_locked = || {
             meets_all_locks(spec) || keys_of(spec, args).any(|name| loans.lock_on(name).is_some())
         };
-        match is_step(keyspace, spec, args)
+        match is_step(keyspace, (spec, args), clients)
             || !loans.locks().is_empty() && is_locked() && !keyspace.has_planted(bug_of(spec, at))
         {
             true => self.try_read(at, asked, (spec, args), (env, peers, clients, queue)),
@@ -196,10 +200,18 @@ impl LoanDriver {
         });
         let mut needs_others = false;
         if read.locks(keyspace).next().is_none() {
-            if !is_step(keyspace, spec, args) {
+            if !is_step(keyspace, (spec, args), clients) {
                 return Checked::Free;
             }
-            let Some(ran) = run(keyspace, to, (spec, args), (env, queue)) else {
+            let lacks_room = clients.front.lacks_room_for_replies();
+            let Some(ran) = read.run(keyspace, (to, lacks_room), (spec, args), (env, queue)) else {
+                if read.is_large && env.now_tick + 1 >= since_tick + env.deadline_ticks() {
+                    clients
+                        .front
+                        .refuse(to, Rejection::unavailable(UNREAD_REPLIES));
+                    return Checked::Gone;
+                }
+                self.needs_pass = needed_pass || is_news || !read.is_large;
                 self.reads.now.insert(to.key(), read);
                 return Checked::Waits;
             };
@@ -250,47 +262,64 @@ fn bug_of(spec: &Spec, at: Reading<'_>) -> Bug {
     }
 }
 
-/// Runs a read as a step. Returns `None` while it waits for a long step.
-fn run(
-    keyspace: &Keyspace,
-    to: ReplyTo,
-    (spec, args): (&'static Spec, Args<'_>),
-    (env, queue): (&Env, &mut Queue),
-) -> Option<Ran> {
-    if queue.has_read(to.key()) {
-        return None;
+impl LockedRead {
+    /// Runs a read as a step. Returns `None` while it waits for a long step, or for room for a large reply.
+    fn run(
+        &mut self,
+        keyspace: &Keyspace,
+        (to, lacks_room): (ReplyTo, bool),
+        (spec, args): (&'static Spec, Args<'_>),
+        (env, queue): (&Env, &mut Queue),
+    ) -> Option<Ran> {
+        self.is_large &= lacks_room;
+        if self.is_large || queue.has_read(to.key()) {
+            return None;
+        }
+        let terms = Terms {
+            reach: Some(if to.origin == Origin::Client {
+                Reach::Shard
+            } else {
+                Reach::Cluster
+            }),
+            pace: pace_of(keyspace, spec, args, env.config.patience_units),
+            is_awaited: true,
+        };
+        if let Some(ran) = queue.take_read(to.key()) {
+            return Some(ran);
+        }
+        let ran = look(keyspace, (spec, args), terms);
+        let has_large_reply =
+            matches!(&ran, Ran::Replied(draft) if draft.stored.len() > SMALL_READ_BYTES);
+        self.is_large = lacks_room && (has_large_reply || ran.is_long());
+        if self.is_large {
+            return None;
+        }
+        if ran.is_long() {
+            queue.read(|| ReadJob {
+                request: to.key(),
+                spec,
+                args: args.into(),
+                terms,
+            });
+            return None;
+        }
+        Some(ran)
     }
-    let terms = Terms {
-        reach: Some(if to.origin == Origin::Client {
-            Reach::Shard
-        } else {
-            Reach::Cluster
-        }),
-        pace: pace_of(keyspace, spec, args, env.config.patience_units),
-        is_awaited: true,
-    };
-    let ran = queue
-        .take_read(to.key())
-        .unwrap_or_else(|| look(keyspace, (spec, args), terms));
-    if ran.is_long() {
-        queue.read(|| ReadJob {
-            request: to.key(),
-            spec,
-            args: args.into(),
-            terms,
-        });
-        return None;
-    }
-    Some(ran)
 }
 
-/// Whether a read may be taken back: it finds its keys, or may be long.
+/// Whether a read may be taken back: it finds its keys, may be long, or may have to wait for memory.
 #[inline]
-fn is_step(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> bool {
+fn is_step(keyspace: &Keyspace, (spec, args): (&Spec, Args<'_>), clients: &Clients) -> bool {
     !spec.flags.has(Flags::FAST)
         && spec.is_read()
         && (finds_keys(spec) && keyspace.follows(Rule::Loans)
-            || pace_of(keyspace, spec, args, 0).is_some())
+            || pace_of(keyspace, spec, args, 0).is_some()
+            || clients.front.lacks_room_for_replies() && may_copy_much(spec, args))
+}
+
+fn may_copy_much(spec: &Spec, args: Args<'_>) -> bool {
+    matches!(spec.run, kvorum_kv::Run::Read(_))
+        && (spec.keys == Keys::Burst || kvorum_kv::may_be_long(spec, args))
 }
 
 impl Primary<'_> {
@@ -300,7 +329,9 @@ impl Primary<'_> {
             Some(_) => read.locks(self.keyspace).collect(),
             None => self.locks_in_the_way(&read.wants),
         };
-        let reserves = read.upto.is_none() && locks.iter().all(|lock| self.is_reachable(lock.home));
+        let reserves = read.upto.is_none()
+            && !read.is_large
+            && locks.iter().all(|lock| self.is_reachable(lock.home));
         self.recall(locks, read.age);
         reserves.then_some(&read.wants)
     }

@@ -1,0 +1,57 @@
+//! The memory that large reads share: unread replies, rows that searches merge, and a node's long reads.
+//!
+//! Each kind of read waits while the others fill the allowance, but lets its oldest go on. Only unread
+//! replies can stop all large reads. Small reads and writes never wait here.
+
+use std::collections::BTreeSet;
+
+use kvorum_base::ConnId;
+
+use super::Clients;
+use crate::limits::LARGE_READ_BUFFERS;
+
+#[derive(Default, Debug)]
+pub(crate) struct Allowance {
+    bytes: Option<usize>,
+    /// The clients that may not have read a large reply.
+    pub(super) readers: BTreeSet<ConnId>,
+    pub(crate) search_bytes: usize,
+    pub(crate) long_read_bytes: usize,
+}
+
+impl Clients {
+    /// See [`crate::Config::buffer_bytes`].
+    pub(crate) fn new(buffer_bytes: Option<usize>) -> Self {
+        let bytes = buffer_bytes.map(|bytes| bytes.saturating_mul(LARGE_READ_BUFFERS));
+        Self {
+            allowance: Allowance {
+                bytes,
+                ..Allowance::default()
+            },
+            ..Self::default()
+        }
+    }
+
+    /// The allowance without the unread replies. A reply that waits for an earlier one of its connection does
+    /// not count, or it could keep that one from being made.
+    pub(crate) fn room_for_large_reads(&self) -> usize {
+        let readers = self
+            .allowance
+            .readers
+            .iter()
+            .filter_map(|conn| self.get(*conn));
+        let unread = readers.map(|client| client.connection.ready_bytes()).sum();
+        self.allowance
+            .bytes
+            .map_or(usize::MAX, |bytes| bytes.saturating_sub(unread))
+    }
+
+    pub(super) fn forget_done_readers(&mut self) {
+        let mut readers = std::mem::take(&mut self.allowance.readers);
+        readers.retain(|conn| {
+            self.get(*conn)
+                .is_some_and(|client| client.connection.output_bytes() > 0)
+        });
+        self.allowance.readers = readers;
+    }
+}

@@ -1,0 +1,262 @@
+//! `kvorum ctl paused`: gets a shard past a command that kills its nodes ([`kvorum_server::crashes`]).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use clap::Subcommand;
+use kvorum_secret::Secret;
+use kvorum_server::control::client;
+use kvorum_server::control::cluster::paused::{Order, PATH, Report, Step};
+use kvorum_server::crashes::{Crash, Record, Stage};
+
+use super::cluster::{Access, print_json};
+use super::survey::Survey;
+
+/// How long a shard may stand still after a decision. Loading its state does not count.
+const PATIENCE: Duration = Duration::from_secs(30);
+const LOOK: Duration = Duration::from_millis(250);
+
+const OTHER_WAYS: &str = "If the shard stays paused, give a node more memory or a corrected program, and \
+    run `kvorum ctl paused retry`. Or run `kvorum ctl restore --from PLACE` on a new cluster";
+
+#[derive(Subcommand)]
+pub(super) enum Command {
+    /// Show the commands at which replicas are paused, and those that were skipped
+    List,
+    /// Let one paused replica of a shard run its command again. If it succeeds, the others copy its state
+    Retry {
+        /// Number of the shard
+        #[arg(long, value_name = "N")]
+        shard: u64,
+        /// Node whose replica tries [default: the one that has been paused longest]
+        #[arg(long, value_name = "N")]
+        node: Option<u64>,
+    },
+    /// Make all replicas of a shard pass over the command. To resume after an interruption, run it again
+    Skip {
+        /// Number of the shard
+        #[arg(long, value_name = "N")]
+        shard: u64,
+        /// Index of the command's entry, as `list` shows it
+        #[arg(long, value_name = "INDEX")]
+        entry: u64,
+        /// Skip the command, and accept the loss of its writes
+        #[arg(long)]
+        i_accept_loss: bool,
+        /// Do not wait for this node. Its data directory must never be started again
+        #[arg(long, value_name = "N")]
+        without_node: Vec<u64>,
+    },
+}
+
+struct Nodes<'a> {
+    named: &'a [String],
+    secret: Option<Secret>,
+    /// The HTTP address and the records of each node that answers.
+    answering: BTreeMap<u64, (String, Vec<Record>)>,
+}
+
+pub(super) fn run(named: &[String], command: &Command, access: &Access) -> Result<(), String> {
+    let nodes = Nodes::ask(named, access.secret()?)?;
+    let (crash, outcome) = match command {
+        Command::List => return nodes.list(access.json),
+        Command::Retry { shard, node } => (nodes.retry(*shard, *node)?, "applied"),
+        Command::Skip {
+            shard,
+            entry,
+            i_accept_loss,
+            without_node,
+        } => {
+            let crash = nodes.paused_at(*shard)?;
+            if crash.entry != *entry {
+                return Err(format!("nothing was done. The pause is at {crash}"));
+            }
+            nodes.skip(&crash, without_node, *i_accept_loss)?;
+            (crash, "skipped")
+        }
+    };
+    nodes.await_service(&crash)?;
+    if access.json {
+        return print_json(&BTreeMap::from([(outcome, crash)]));
+    }
+    println!("{outcome} {crash}\nshard {} serves again", crash.shard);
+    Ok(())
+}
+
+impl<'a> Nodes<'a> {
+    fn ask(named: &'a [String], secret: Option<Secret>) -> Result<Self, String> {
+        let survey = Survey::take(named);
+        survey.entrances()?;
+        let mut answering = BTreeMap::new();
+        for (node, answer) in survey.members {
+            let report: Result<Report, String> = match answer.error {
+                Some(error) => Err(error),
+                None => client::post(
+                    &answer.http,
+                    PATH,
+                    &Order { node, step: None },
+                    secret.as_ref(),
+                )
+                .map_err(String::from),
+            };
+            match report {
+                Ok(report) => drop(answering.insert(node, (answer.http, report.records))),
+                Err(error) if error.ends_with("answers 404") => {
+                    eprintln!("node {node} runs an older release: upgrade it");
+                }
+                Err(error) => eprintln!("no answer from node {node}: {error}"),
+            }
+        }
+        match answering.is_empty() {
+            true => Err("no node answers".to_owned()),
+            false => Ok(Self {
+                named,
+                secret,
+                answering,
+            }),
+        }
+    }
+
+    fn records(&self) -> impl Iterator<Item = (u64, &Record)> {
+        self.answering
+            .iter()
+            .flat_map(|(node, (_, records))| records.iter().map(|record| (*node, record)))
+    }
+
+    fn pauses(&self, shard: u64) -> impl Iterator<Item = (u64, &Record)> {
+        self.records().filter(move |(_, record)| {
+            record.crash.shard == shard && record.stage != Stage::Skipped
+        })
+    }
+
+    /// The furthest pause of a shard. Its replica has applied the commands of all others.
+    fn paused_at(&self, shard: u64) -> Result<Crash, String> {
+        let crashes = self.pauses(shard).map(|(_, record)| &record.crash);
+        let furthest = crashes
+            .max_by_key(|crash| (crash.place(), !crash.panicked))
+            .cloned();
+        furthest.ok_or_else(|| format!("no replica of shard {shard} is paused"))
+    }
+
+    fn list(&self, as_json: bool) -> Result<(), String> {
+        if as_json {
+            return print_json(&BTreeMap::from_iter(
+                self.answering
+                    .iter()
+                    .map(|(node, (_, records))| (node, records)),
+            ));
+        }
+        let mut records = Vec::from_iter(self.records());
+        records.sort_by_key(|(_, record)| record.crash.place());
+        for same in
+            records.chunk_by(|(_, one), (_, other)| one.crash.place() == other.crash.place())
+        {
+            println!("{}", same[0].1.crash);
+            for (node, record) in same {
+                let state = match (record.stage, record.crash.panicked) {
+                    (Stage::Skipped, _) => "skipped",
+                    (Stage::Promised, _) => "paused by an unfinished skip",
+                    (_, true) => "paused after a panic",
+                    (_, false) => "paused after it was killed, probably for lack of memory",
+                };
+                println!("  node {node}  {}  {state}", record.since);
+            }
+        }
+        if records
+            .iter()
+            .all(|(_, record)| record.stage == Stage::Skipped)
+        {
+            println!("no replica is paused");
+        }
+        Ok(())
+    }
+
+    fn order(&self, node: u64, step: Step, crash: &Crash) -> Result<Report, String> {
+        let order = Order {
+            node,
+            step: Some((step, crash.clone())),
+        };
+        client::post(&self.answering[&node].0, PATH, &order, self.secret.as_ref())
+            .map_err(|error| format!("Node {node}: {error}"))
+    }
+
+    /// Only one replica tries, so that its death leaves the other shards their majorities.
+    fn retry(&self, shard: u64, only: Option<u64>) -> Result<Crash, String> {
+        self.paused_at(shard)?;
+        let best = self
+            .pauses(shard)
+            .filter(|(node, _)| only.is_none_or(|only| only == *node))
+            .min_by_key(|(_, record)| (record.stage, &record.since));
+        let (node, record) = best.ok_or("that node has no paused replica of the shard")?;
+        eprintln!("node {node} runs the command again");
+        self.order(node, Step::Retry, &record.crash)?;
+        Ok(record.crash.clone())
+    }
+
+    fn skip(&self, crash: &Crash, left_out: &[u64], accepts_loss: bool) -> Result<(), String> {
+        self.order_all(Step::Check, crash, left_out)
+            .map_err(|error| format!("nothing was done. {error}. {OTHER_WAYS}"))?;
+        if !accepts_loss {
+            return Err(format!(
+                "nothing was done. This would drop the writes of {crash}. To do so, add --i-accept-loss"
+            ));
+        }
+        [Step::Promise, Step::Skip]
+            .into_iter()
+            .try_for_each(|step| self.order_all(step, crash, left_out))
+            .map_err(|error| {
+                format!("the skip is not finished: run the same command again. {error}")
+            })
+    }
+
+    /// Fails unless every node that any log names as a member has taken the step.
+    fn order_all(&self, step: Step, crash: &Crash, left_out: &[u64]) -> Result<(), String> {
+        let mut members = BTreeSet::new();
+        for node in self.answering.keys() {
+            members.extend(self.order(*node, step, crash)?.members);
+        }
+        match members
+            .iter()
+            .find(|node| !self.answering.contains_key(node) && !left_out.contains(node))
+        {
+            None => Ok(()),
+            Some(node) => Err(format!(
+                "Node {node} has a replica, and may have applied the command. Start it, or add --without-node {node} \
+                 if its directory is lost for good"
+            )),
+        }
+    }
+
+    /// Waits until a primary has applied the entry.
+    fn await_service(&self, crash: &Crash) -> Result<(), String> {
+        let (shard, mut progress) = (crash.shard, (Vec::new(), Instant::now()));
+        eprintln!("waiting until shard {shard} has loaded its state and serves");
+        while progress.1.elapsed() < PATIENCE {
+            std::thread::sleep(LOOK);
+            let survey = Survey::take(self.named);
+            let statuses = survey
+                .running()
+                .filter_map(|process| process.status.as_ref());
+            let replicas = statuses.flat_map(|status| status.replicas());
+            let awake = Vec::from_iter(
+                replicas.filter(|one| one.group == shard && one.paused_at.is_none()),
+            );
+            if awake
+                .iter()
+                .any(|one| one.role == "leader" && one.applied >= crash.entry)
+            {
+                return Ok(());
+            }
+            if awake.is_empty() {
+                break;
+            }
+            let applied = Vec::from_iter(awake.iter().map(|one| one.applied));
+            if applied != progress.0 || awake.iter().any(|one| one.loading) {
+                progress = (applied, Instant::now());
+            }
+        }
+        Err(format!(
+            "shard {shard} does not serve yet: a node may have died again. Start it, and see `kvorum ctl paused list`"
+        ))
+    }
+}

@@ -1,0 +1,170 @@
+//! One node's part in `kvorum ctl paused`. [`crate::crashes`] has the protocol.
+
+use kvorum_base::GroupId;
+use kvorum_node::{Control, Node};
+use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
+
+use crate::control::Shared;
+use crate::control::cluster::Failure;
+use crate::crashes::{Crash, Record, Records, Stage};
+use crate::mail::{Inspection, Mail};
+
+/// The HTTP path of [`Order`].
+pub const PATH: &str = "/api/v1/admin/paused";
+
+/// A request to one node.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Order {
+    /// The node that is meant.
+    pub node: u64,
+    /// Without a step the node only reports.
+    pub step: Option<(Step, Crash)>,
+}
+
+/// What a node does about a command. Each step may be repeated.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Step {
+    /// Runs it again.
+    Retry,
+    /// Refuses if it would refuse to promise, and changes nothing.
+    Check,
+    /// Promises never to run it.
+    Promise,
+    /// Passes over it. All replicas must have promised.
+    Skip,
+}
+
+/// A node's answer.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Report {
+    /// The commands at which it is paused, and those that it has skipped.
+    pub records: Vec<Record>,
+    /// The nodes of the step's shard, as the log here has them.
+    pub members: Vec<u64>,
+}
+
+impl Shared {
+    /// Carries out an order.
+    ///
+    /// # Errors
+    /// If the step is not safe, or cannot be made durable.
+    pub async fn decide_paused(&self, order: Order) -> Result<Report, Failure> {
+        if self.published().ok_or_else(not_running)?.1.node != order.node {
+            return Err(Failure::Refused(format!("this is not node {}", order.node)));
+        }
+        let (mut records, mut members) = (self.crashes.lock().await, Vec::new());
+        if let Some((step, crash)) = order.step {
+            let group = GroupId(crash.shard);
+            let hosted = self.inspect(move |node| {
+                let raft = node.inspect(group)?.raft;
+                Some((
+                    raft.id(),
+                    raft.membership()
+                        .nodes
+                        .values()
+                        .map(|node| node.get())
+                        .collect(),
+                ))
+            });
+            if let Some((replica, nodes)) = hosted.await? {
+                members = nodes;
+                self.take_step(step, crash, replica.get(), &mut records)
+                    .await?;
+            }
+        }
+        let mut records = records.all.clone();
+        self.inspect(move |node| {
+            records.retain(|record| {
+                record.stage == Stage::Skipped || node.is_paused_before(record.crash.place())
+            });
+            Report { records, members }
+        })
+        .await
+    }
+
+    async fn take_step(
+        &self,
+        step: Step,
+        crash: Crash,
+        replica: u64,
+        records: &mut Records,
+    ) -> Result<(), Failure> {
+        let place = crash.place();
+        let (stage, control) = match (step, records.stage_of(place)) {
+            (Step::Check | Step::Promise, Some(Stage::Promised | Stage::Skipped)) => return Ok(()),
+            (Step::Check, _) => return self.check_skip(&crash, records).await,
+            (Step::Promise, _) => {
+                self.check_skip(&crash, records).await?;
+                // The replica may go on applying until it has this.
+                self.ask(Control::Pause(place))
+                    .then_some(())
+                    .ok_or_else(not_running)?;
+                if !self
+                    .inspect(move |node| node.is_paused_before(place))
+                    .await?
+                {
+                    return Err(Failure::Refused(
+                        "it is running the command: try again".to_owned(),
+                    ));
+                }
+                (Stage::Promised, None)
+            }
+            (Step::Skip, Some(Stage::Promised | Stage::Skipped)) => {
+                (Stage::Skipped, Some(Control::Skip(place)))
+            }
+            (Step::Skip, _) => return Err(Failure::Refused("it has not promised".to_owned())),
+            (Step::Retry, Some(Stage::Promised | Stage::Skipped)) => {
+                return Err(Failure::Refused(
+                    "a skip has begun there: run `kvorum ctl paused skip` again".to_owned(),
+                ));
+            }
+            (Step::Retry, _) => (Stage::Suspect, Some(Control::Resume(place))),
+        };
+        let mut changed = records.clone();
+        changed.set(crash.clone(), replica, stage);
+        changed.save().map_err(Failure::Unanswered)?;
+        *records = changed;
+        tracing::warn!("an operator has ordered the step {step:?} for {crash}");
+        control
+            .is_none_or(|control| self.ask(control))
+            .then_some(())
+            .ok_or_else(not_running)
+    }
+
+    async fn check_skip(&self, crash: &Crash, records: &Records) -> Result<(), Failure> {
+        let place = crash.place();
+        let (has_reached, deals) = self
+            .inspect(move |node| (node.has_reached(place), node.deals_with_others_from(place)))
+            .await?;
+        let is_later =
+            |record: &Record| record.crash.shard == crash.shard && record.crash.place() > place;
+        let reason = if has_reached || records.all.iter().any(is_later) {
+            "it has applied the command, or is running it. If that replica serves, the paused ones copy its state"
+        } else if !crash.skippable || place.group == kvorum_cluster::MANAGER {
+            "this is no client's command, and other shards may rely on it"
+        } else if deals && !crash.panicked {
+            "a skip could tear a transaction over shards, or a move"
+        } else {
+            return Ok(());
+        };
+        Err(Failure::Refused(reason.to_owned()))
+    }
+
+    /// Looks at the node after all earlier mail.
+    async fn inspect<T: Send + 'static>(
+        &self,
+        look: impl FnOnce(&Node) -> T + Send + 'static,
+    ) -> Result<T, Failure> {
+        let (reply_to, replied) = oneshot::channel();
+        self.mail(Mail::Inspect(Inspection(Box::new(move |node| {
+            drop(reply_to.send(look(node)));
+        }))));
+        replied.await.map_err(|_| not_running())
+    }
+}
+
+fn not_running() -> Failure {
+    Failure::Unanswered("the node is starting or stopping: try again".to_owned())
+}
