@@ -16,7 +16,7 @@ use kvorum_base::containment::{FAILED, contained};
 
 use crate::limits::OUTPUT_BYTES_MAX;
 use crate::number::{put_double, put_integer, put_unsigned};
-use crate::outbuf::OutBuf;
+use crate::outbuf::{End, OutBuf};
 use crate::reason::Reason;
 
 /// The version of the protocol that a connection speaks.
@@ -67,6 +67,13 @@ enum Sink<'a> {
     /// With the length that it may get; zero once that was too little.
     Stored(&'a mut Vec<u8>, usize),
     Nobody,
+}
+
+/// Where a reply begins in its sink.
+#[derive(Clone, Copy, Debug)]
+pub struct Start {
+    end: Option<End>,
+    stored: (usize, usize),
 }
 
 /// Takes one reply, element by element.
@@ -226,14 +233,29 @@ impl<'a> Replies<'a> {
     /// Has the whole reply written. After a [contained] panic the reply is an error, and this returns false.
     #[inline]
     pub fn contained(&mut self, write: impl FnOnce(&mut Self)) -> bool {
+        let start = self.start();
+        let has_returned = contained(|| write(self)).is_some();
+        if !has_returned {
+            self.replace_by_error(start, FAILED);
+        }
+        has_returned
+    }
+
+    /// Call this before the first element, if the reply may have to be replaced.
+    #[must_use]
+    #[inline]
+    pub fn start(&self) -> Start {
         let (end, stored) = match &self.sink {
             Sink::Client(out, _) => (Some(out.end()), (0, 0)),
             Sink::Stored(out, bytes_max) => (None, (out.len(), *bytes_max)),
             Sink::Nobody => (None, (0, 0)),
         };
-        if contained(|| write(self)).is_some() {
-            return true;
-        }
+        Start { end, stored }
+    }
+
+    /// Drops all that was written.
+    #[cold]
+    pub fn replace_by_error(&mut self, Start { end, stored }: Start, text: &str) {
         match (&mut self.sink, end) {
             (Sink::Client(out, _), Some(end)) => out.cut_back(end),
             (Sink::Stored(out, bytes_max), _) => {
@@ -243,8 +265,7 @@ impl<'a> Replies<'a> {
             _ => {}
         }
         (self.outcome, self.missing, self.size) = (Outcome::Nothing, 1, 0);
-        self.error(FAILED);
-        false
+        self.error(text);
     }
 
     /// Announces one more top-level element: SUBSCRIBE answers once per channel.

@@ -6,9 +6,12 @@
 use std::collections::BTreeSet;
 
 use kvorum_base::ConnId;
+use kvorum_kv::command::table;
+use kvorum_kv::spec::Flags;
 
 use super::Clients;
 use crate::limits::LARGE_READ_BUFFERS;
+use crate::request::Asked;
 
 #[derive(Default, Debug)]
 pub(crate) struct Allowance {
@@ -32,18 +35,38 @@ impl Clients {
         }
     }
 
-    /// The allowance without the unread replies. A reply that waits for an earlier one of its connection does
-    /// not count, or it could keep that one from being made.
+    /// The allowance without the unread replies.
+    #[inline]
     pub(crate) fn room_for_large_reads(&self) -> usize {
+        let bytes = self.allowance.bytes.unwrap_or(usize::MAX);
+        match self.allowance.readers.is_empty() {
+            true => bytes,
+            false => bytes.saturating_sub(self.unread_bytes()),
+        }
+    }
+
+    /// Whether a large reply is dropped. One that another node has made cannot wait, so it has room up to
+    /// twice the allowance. The reply to a fast read mostly shares the memory of its value.
+    #[inline]
+    pub(super) fn refuses_large_reply(&self, asked: Asked) -> bool {
+        !self.allowance.readers.is_empty()
+            && table::numbered(asked.stamp.command)
+                .is_some_and(|spec| spec.is_read() && !spec.flags.has(Flags::FAST))
+            && self
+                .allowance
+                .bytes
+                .is_some_and(|bytes| self.unread_bytes() / 2 > bytes)
+    }
+
+    /// A reply that waits for an earlier one of its connection does not count, or it could keep that one from
+    /// being made.
+    fn unread_bytes(&self) -> usize {
         let readers = self
             .allowance
             .readers
             .iter()
             .filter_map(|conn| self.get(*conn));
-        let unread = readers.map(|client| client.connection.ready_bytes()).sum();
-        self.allowance
-            .bytes
-            .map_or(usize::MAX, |bytes| bytes.saturating_sub(unread))
+        readers.map(|client| client.connection.ready_bytes()).sum()
     }
 
     pub(super) fn forget_done_readers(&mut self) {

@@ -9,7 +9,7 @@ use super::Clients;
 use super::client::Client;
 use crate::backend::remote::wire;
 use crate::backend::remote::wire::Tag;
-use crate::limits::LINK_OUTPUT_BYTES_PAUSE;
+use crate::limits::{LINK_OUTPUT_BYTES_PAUSE, SMALL_READ_BYTES, UNREAD_REPLIES};
 use crate::outcome::Outcome;
 use crate::request::{Asked, Origin, ReplyTo};
 use crate::statistics::Stamp;
@@ -28,8 +28,15 @@ impl Clients {
     #[inline]
     pub(crate) fn reply(&mut self, asked: Asked, write: impl FnOnce(&mut Replies<'_>)) {
         let (mut denial, mut code) = (None, None);
+        let must_be_small = self.refuses_large_reply(asked);
         let (kind, members) = self.write_reply(asked, |replies| {
+            let start = must_be_small.then(|| replies.start());
             write(replies);
+            if let Some(start) = start
+                && replies.size() > SMALL_READ_BYTES
+            {
+                replies.replace_by_error(start, UNREAD_REPLIES);
+            }
             if let Some(text) = replies.failure() {
                 denial = text.strip_prefix(IN_SCRIPT).map(Box::from);
                 code = replies.own_code().map(str::to_owned);
@@ -88,7 +95,7 @@ impl Clients {
             self.resumed.insert(conn);
         }
         self.told_bytes += bytes as u64;
-        if bytes > crate::limits::SMALL_READ_BYTES {
+        if bytes > SMALL_READ_BYTES {
             self.allowance.readers.insert(conn);
         }
         written

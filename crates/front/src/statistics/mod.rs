@@ -41,7 +41,7 @@ pub struct Stamp {
     /// In microseconds. Wraps after 71 minutes; no request takes as long.
     since_us: u32,
     /// Its number in the table of commands; 0 for what is no command.
-    command: u16,
+    pub(crate) command: u16,
 }
 
 /// How often numbers were how large, by powers of two.

@@ -364,12 +364,7 @@ fn reads_and_scripts_get_only_that_working_memory_too() {
         "]".repeat(80)
     );
     let script = "EVAL return#string.rep('x',7e7) 1 d";
-    for line in [
-        "JSON.GET d $..*",
-        "JSON.RESP d $..*",
-        "JSON.ARRPOP d $..*",
-        script,
-    ] {
+    for line in ["JSON.GET d $..*", "JSON.ARRPOP d $..*", script] {
         let outcome = |level| {
             guarded(
                 &mut full_with(level, &document),

@@ -14,6 +14,8 @@ use super::survey::Survey;
 
 /// How long a shard may stand still after a decision. Loading its state does not count.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// A busy node answers with its last status, which may be from before the decision.
+const STATUS_LAG: Duration = Duration::from_secs(3);
 const LOOK: Duration = Duration::from_millis(250);
 
 const OTHER_WAYS: &str = "If the shard stays paused, give a node more memory or a corrected program, and \
@@ -247,7 +249,7 @@ impl<'a> Nodes<'a> {
             {
                 return Ok(());
             }
-            if awake.is_empty() {
+            if awake.is_empty() && progress.0.is_empty() && progress.1.elapsed() > STATUS_LAG {
                 break;
             }
             let applied = Vec::from_iter(awake.iter().map(|one| one.applied));

@@ -58,6 +58,7 @@ pub(super) enum Incoming {
     PeerReset(NodeId),
     Synced(BatchSeq),
     NoRoom(BatchSeq),
+    DiskSpace(u64),
     SegmentReady(SegmentId),
     SegmentRefused(SegmentId),
     SnapshotStored(GroupId, u64, Result<u64, String>),
@@ -438,6 +439,13 @@ impl Host {
             process.inbox.push_back(Incoming::Tick);
         }
         self.schedule_turn(&mut state);
+    }
+
+    /// Leaves the disk no free byte, or plenty, and tells the node as its shell would.
+    pub fn set_disk_full(self: &Rc<Self>, is_full: bool) {
+        let bytes = if is_full { 0 } else { u64::MAX };
+        self.with_disk(|disk| disk.conduct_mut().capacity = bytes);
+        self.deliver_now(Incoming::DiskSpace(bytes));
     }
 
     /// Blocks or opens the port for cluster clients and links. Open connections go on.

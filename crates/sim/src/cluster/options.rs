@@ -532,7 +532,7 @@ impl Options {
     pub fn config(&self, node: usize, life: u64) -> Config {
         // Of nodes that come later one learns later.
         let ids = (1..=self.nodes as u64).filter(|id| NodeId(*id) != node_id(node));
-        let ids = ids.chain([node_id(node).get()]);
+        let ids = ids.chain([node_id(node).get()]).map(NodeId);
         let (meeting_ticks, meetings_min) = match self.is_eager {
             true => (ROUND_MS / self.tick_ms, 1),
             false => (MEETING_TICKS, MEETINGS_MIN),
@@ -542,9 +542,7 @@ impl Options {
             cluster: CLUSTER,
             incarnation: life,
             hash_key: [7; 16],
-            members: ids
-                .map(|id| (NodeId(id), Member::from(&addresses_of(NodeId(id)))))
-                .collect(),
+            members: ids.map(|id| (id, (&addresses_of(id)).into())).collect(),
             groups: self.specs(),
             announces_replicas: true,
             founding: self.seats().then(|| Arc::new(self.plan())),

@@ -5,7 +5,6 @@ use kvorum_node::status::Sickness;
 use kvorum_sim::cluster::host::End;
 use kvorum_sim::cluster::options::Options;
 use kvorum_sim::cluster::scale::Ring;
-use kvorum_sim::disk::Conduct;
 use kvorum_sim::world::ms;
 use kvorum_sim::{bugs, on_seeds};
 
@@ -190,15 +189,7 @@ fn hand_overs_to_a_node_that_does_not_say_that_it_is_sick_back_off() {
 
 #[test]
 fn no_shard_is_handed_to_a_full_disk() {
-    let set_full = |ring: &Ring, is_full| {
-        let capacity = if is_full {
-            0
-        } else {
-            Conduct::default().capacity
-        };
-        ring.host(1)
-            .with_disk(|disk| disk.conduct_mut().capacity = capacity);
-    };
+    let set_full = |ring: &Ring, is_full| ring.host(1).set_disk_full(is_full);
     on_seeds(5, |seed| {
         assert_eq!(while_sick(options(seed), 15, set_full).0, 0);
     });

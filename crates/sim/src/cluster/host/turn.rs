@@ -351,6 +351,7 @@ impl Process {
             Incoming::Peer { from, frame } => Event::Peer { from, frame },
             Incoming::PeerReset(node) => Event::PeerReset { node },
             Incoming::Synced(upto) => Event::Synced { upto },
+            Incoming::DiskSpace(bytes) => Event::DiskSpace(bytes),
             Incoming::NoRoom(batch) => Event::NoRoom { batch },
             Incoming::SegmentReady(segment) => Event::SegmentReady { segment },
             Incoming::SegmentRefused(segment) => Event::SegmentRefused { segment },
