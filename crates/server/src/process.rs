@@ -25,9 +25,10 @@ use crate::config::{
 };
 use crate::control::backups::{self, Backups};
 use crate::control::http::jobs::ReadJobs;
-use crate::control::journal::{self, Journal, Standby};
+use crate::control::journal::{self, Journal};
 use crate::control::membership::copies::check_not_stale;
 use crate::control::membership::join;
+use crate::control::standby::{self, Standby};
 use crate::control::status::NodeStatus;
 use crate::control::{Shared, http};
 use crate::crashes::notes;
@@ -185,7 +186,9 @@ fn start(settings: Settings, logs: &Logs, jobs: Arc<ReadJobs>) -> Result<End, St
         // A new node has its cluster's secret only now.
         credentials::set_secrets(Secrets::load(&shared.dir, &member)?);
     }
-    backups::start(&shared).and_then(|()| journal::start(&shared))?;
+    backups::start(&shared)?;
+    journal::start(&shared)?;
+    standby::start(&shared)?;
     let end = run_lane(&shared, &member, ports, clients_max, access);
     notes::remove(&shared.dir);
     end
@@ -374,7 +377,7 @@ fn publish(node: &Node, status: NodeStatus, shared: &Shared) {
         backups: Backups::of(node.catalog(), shared),
         journal: Journal::of(node.catalog(), shared),
         standby: Standby::of(node.catalog(), shared),
-        closed: journal::closed_row(node.catalog()),
+        closed: standby::closed_row(node.catalog()),
         ..status
     };
     shared.publish(status, node.cluster());

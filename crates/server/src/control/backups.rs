@@ -132,8 +132,7 @@ fn follow(shared: &Shared, schedule: &Schedule) {
         };
         let due_ms =
             (status.backups.as_ref()).map_or(0, |backups| schedule.due_ms(&backups.record));
-        let lacks_base =
-            || (shared.journal.producer.iter()).any(|producer| producer.status().lacks_base);
+        let lacks_base = || (shared.producer.iter()).any(|producer| producer.status().lacks_base);
         let began_ms = unix_ms();
         if began_ms < due_ms.max(not_before_ms) && (!lacks_base() || began_ms < base_due_ms) {
             continue;
@@ -172,7 +171,7 @@ fn back_up(shared: &Shared, schedule: &Schedule) -> Result<String, String> {
         keep: schedule.keep,
         scratch: settings.dir.clone(),
         every_ms: Some(schedule.every_ms()),
-        journal: shared.journal.producer.clone(),
+        journal: shared.producer.clone(),
     };
     let own = std::slice::from_ref(&settings.advertised.http);
     let made = backup::make(&connector(own, Login::Secret), &order)?;

@@ -11,7 +11,7 @@
 //! | `overview`, `health` | the reports of all processes, joined and judged |
 //! | `cluster` | the shard manager's state, and operators' orders |
 //! | `membership`, `discovery` | this node's place in the cluster; finding other processes |
-//! | `backups`, `journal` | scheduled backups; the journal and the standby |
+//! | `backups`, `journal`, `standby` | scheduled backups; the journal and the standby |
 
 pub mod backups;
 pub mod cluster;
@@ -22,6 +22,7 @@ pub mod http;
 pub mod journal;
 pub mod membership;
 pub mod overview;
+pub mod standby;
 pub mod status;
 
 pub use kvorum_client::api as client;
@@ -79,7 +80,8 @@ pub struct Shared {
     removal: OnceLock<String>,
     /// Why the last scheduled backup of this node has failed, if it has.
     backup_failure: Mutex<Option<backups::Failure>>,
-    journal: journal::Workers,
+    producer: Option<Arc<kvorum_transfer::journal::Producer>>,
+    follower: kvorum_transfer::standby::Follower,
     /// This node's recent traffic samples.
     history: Mutex<History>,
     /// The cached traffic of the whole cluster.
@@ -138,7 +140,8 @@ impl Shared {
         };
         let shared = Self {
             dir: settings.dir.clone(),
-            journal: journal::Workers::new(&settings),
+            producer: journal::producer(&settings),
+            follower: kvorum_transfer::standby::Follower::default(),
             settings,
             metrics: Arc::default(),
             phase: Mutex::new(phase),

@@ -7,7 +7,7 @@
 //! - `sickness`: nodes that answer, but have a wrong clock, a slow disk, an unreachable port or a bug;
 //! - `stopping`: whether a node can stop;
 //! - `resources`: memory, disks, moves, backups and certificates.
-//! - `journal`: the journal and the standby.
+//! - `journal`, `standby`: the journal and the standby.
 
 mod journal;
 mod kinds;
@@ -17,6 +17,7 @@ mod replica_tests;
 mod resources;
 mod service;
 mod sickness;
+mod standby;
 mod stopping;
 #[cfg(test)]
 mod tests;

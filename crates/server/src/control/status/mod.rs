@@ -15,7 +15,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::Advertised;
 use crate::control::backups::Backups;
-use crate::control::journal::{Journal, Standby};
+use crate::control::journal::Journal;
+use crate::control::standby::Standby;
 use crate::identity::level_first;
 use crate::sockets::TICK;
 use catch_up::CatchUp;
