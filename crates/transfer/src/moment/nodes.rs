@@ -60,7 +60,7 @@ impl<'a> Nodes<'a> {
     }
 
     /// Sends all further requests over connections of this name.
-    pub(crate) fn call(&mut self, name: &'static str) {
+    pub fn call(&mut self, name: &'static str) {
         self.cluster.set_name(name);
     }
 
@@ -138,12 +138,12 @@ impl<'a> Nodes<'a> {
 
     /// Changes rows of the catalog, each from a value to another, if they have these values. Gives the
     /// catalog as it is then.
-    pub(crate) fn put_rows(&mut self, rows: &[[Vec<u8>; 3]]) -> Result<Catalog> {
+    pub fn put_rows(&mut self, rows: &[[Vec<u8>; 3]]) -> Result<Catalog> {
         self.put_rows_within(rows, PATIENCE)
     }
 
     /// Changes one row, whatever its value is, without waiting for long. `change` gives its next value.
-    pub(crate) fn change_row(
+    pub fn change_row(
         &mut self,
         name: &[u8],
         change: impl Fn(&Catalog) -> Vec<u8>,
