@@ -9,6 +9,7 @@ use std::io::{self, BufReader, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use kvorum_objects::Object;
 use kvorum_rdb::aof;
@@ -29,6 +30,8 @@ pub(crate) struct Opened {
 
 enum Source {
     File(File),
+    /// A file from an offset on.
+    Part(Arc<File>, u64),
     Object(Object),
 }
 
@@ -45,6 +48,7 @@ impl Read for Rest<'_> {
         let len = (self.opened.len - self.offset).min(into.len() as u64) as usize;
         let count = match &self.opened.source {
             Source::File(file) => file.read_at(&mut into[..len], self.offset)?,
+            Source::Part(file, start) => file.read_at(&mut into[..len], start + self.offset)?,
             Source::Object(object) => object.read_at(&mut into[..len], self.offset)?,
         };
         self.offset += count as u64;
@@ -88,6 +92,14 @@ impl Opened {
             path,
             len,
             source: Source::File(file),
+        }
+    }
+
+    pub(crate) fn of_part(path: PathBuf, file: Arc<File>, start: u64, len: u64) -> Self {
+        Self {
+            path,
+            len,
+            source: Source::Part(file, start),
         }
     }
 
