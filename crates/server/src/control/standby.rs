@@ -8,6 +8,7 @@ use std::time::Duration;
 use kvorum_kv::catalog::{CLOSED_ROW, Catalog};
 use kvorum_transfer::standby;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 
 use super::Shared;
 use super::journal::{age_of, spawn};
@@ -45,6 +46,15 @@ impl Standby {
 #[must_use]
 pub fn closed_row(catalog: &Catalog) -> Option<String> {
     (catalog.rows().get(CLOSED_ROW)).map(|row| String::from_utf8_lossy(row).into_owned())
+}
+
+/// The SHA-256 of this node's `--password` in hexadecimal digits, as ACL rules have it; empty without one.
+#[must_use]
+pub fn password_hash(shared: &Shared) -> String {
+    let password = shared.settings.password.as_ref();
+    password.map_or_else(String::new, |password| {
+        kvorum_secret::to_hex(&Sha256::digest(password.as_bytes()))
+    })
 }
 
 /// Starts the follower. It has its own thread, since it may hang in a lost store after a promotion.
