@@ -21,7 +21,7 @@ const NOT_COPIED: &str = "search indexes are not copied";
 
 /// The words behind FT.CREATE, by the names of their indexes.
 #[derive(Default)]
-pub(crate) struct Indexes(BTreeMap<Vec<u8>, Words>);
+pub(crate) struct Indexes(pub(crate) BTreeMap<Vec<u8>, Words>);
 
 impl Indexes {
     /// Adds those of a server. One without search has none.
@@ -115,7 +115,7 @@ impl Import {
         Ok(())
     }
 
-    async fn index_in_target(&mut self, name: &[u8]) -> Result<Option<Words>> {
+    pub(crate) async fn index_in_target(&mut self, name: &[u8]) -> Result<Option<Words>> {
         self.target.select(0);
         Ok(Definition::words_of_info(&self.target.read(b"", &[b"FT.INFO", name]).await?).ok())
     }

@@ -41,7 +41,7 @@ use crate::units::{amount, now_ms};
 pub(crate) const SPREAD: Duration = Duration::from_secs(1);
 
 /// A cluster opens sessions less often than this, as a mean since its last restore.
-const MS_PER_SESSION: u64 = 4;
+pub(crate) const MS_PER_SESSION: u64 = 4;
 
 /// Without `--at`, a backup is refused that has so many times fewer keys than the one before a drop.
 const REFUSED_DROP_FACTOR: u64 = 10;
