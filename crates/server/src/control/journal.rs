@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvorum_base::crc::crc32c;
 use kvorum_client::Login;
 use kvorum_kv::catalog::Catalog;
 use kvorum_transfer::journal::{self, Duty, Producer};
@@ -65,12 +66,28 @@ pub fn start(shared: &Arc<Shared>) -> Result<(), String> {
         return Ok(());
     };
     spawn("kvorum-journal", shared, move |shared, connector| {
-        producer.run(connector, &|| match shared.managing() {
-            Some(status) if status.standby.is_none() => Duty::Produce {
-                closed: status.closed.clone(),
-            },
-            _ => Duty::Rest,
-        });
+        producer.run(connector, &|| duty(shared).unwrap_or(Duty::Rest));
+    })
+}
+
+/// `None` unless this node leads the shard manager of a cluster that is no standby.
+fn duty(shared: &Shared) -> Option<Duty> {
+    let status = shared
+        .managing()
+        .filter(|status| status.standby.is_none())?;
+    let recovery = shared.cluster()?.recoveries().last().map_or(0, |last| {
+        let text = format!(
+            "{} {} {}",
+            last.group.get(),
+            last.replica.get(),
+            last.at.get()
+        );
+        crc32c(text.as_bytes()).max(1)
+    });
+    Some(Duty::Produce {
+        closed: status.closed.clone(),
+        recovery,
+        password_hash: super::standby::password_hash(shared),
     })
 }
 

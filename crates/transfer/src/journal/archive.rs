@@ -6,6 +6,7 @@
 //!         000000012345.batch
 //!         000000012345.1f0c33aa.body  the frames of a large batch, with its nonce
 //!     idle                            the header of a batch, with a later mark of the same state
+//!     standby-1772366400000           empty; the cluster has become a standby since the base of that moment
 //! ```
 //!
 //! An idle cluster only replaces `idle`. That tells a standby that it is up to date, and the next producer
@@ -29,8 +30,8 @@ const INLINE_BYTES_MAX: u64 = 4 << 20;
 
 #[derive(Clone)]
 pub(crate) struct Archive {
-    place: Place,
-    root: String,
+    pub(crate) place: Place,
+    pub(crate) root: String,
 }
 
 impl Archive {
@@ -107,7 +108,7 @@ impl Archive {
     }
 
     /// The header with the latest mark of its state.
-    pub(super) fn with_idle(&self, header: Header) -> Result<Header> {
+    pub(crate) fn with_idle(&self, header: Header) -> Result<Header> {
         Ok(self
             .idle()?
             .filter(|idle| idle.id == header.id)

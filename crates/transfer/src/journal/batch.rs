@@ -37,7 +37,7 @@ pub(crate) struct Header {
     /// `None` for the first batch of a span, which has no commands.
     pub(crate) parent: Option<BatchId>,
     /// The number of the first batch of its span.
-    pub(super) span_start: u64,
+    pub(crate) span_start: u64,
     /// Until when the state of the batch before it is known to have lasted.
     pub(crate) previous_ms: u64,
     pub(crate) moment_ms: u64,
@@ -49,6 +49,9 @@ pub(crate) struct Header {
     pub(crate) ordered: u16,
     /// The value of the row that had closed all shards to their clients.
     pub(crate) closed: Option<String>,
+    /// A checksum of the cluster's last forced recovery, or 0 without one. Version 0.4.0 writes none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) recovery: Option<u32>,
     /// Present if they have changed, and in the batch of a base.
     pub(crate) definitions: Option<Definitions>,
     /// The next producer continues from these views.
@@ -67,6 +70,10 @@ pub(crate) struct Definitions {
     pub(crate) libraries: Vec<Vec<u8>>,
     /// The names and values of the catalog's rows for users and settings.
     pub(crate) rows: Vec<(Vec<u8>, Vec<u8>)>,
+    /// The SHA-256 of the producing node's `--password` in hexadecimal digits, or empty without one. Only a
+    /// standby uses it. Version 0.4.0 writes none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) password_hash: Option<String>,
 }
 
 /// A batch whose header is checked.

@@ -11,7 +11,7 @@ use crate::dump::{scratch_file, temporary, unwritten};
 use crate::error::{Error, Result};
 
 /// The content of a small file; `None` if it is not there.
-pub(super) fn read(place: &Place, name: &str) -> Result<Option<Vec<u8>>> {
+pub(crate) fn read(place: &Place, name: &str) -> Result<Option<Vec<u8>>> {
     match place {
         Place::Disk(root) => unless_absent(&root.join(name), |path| fs::read(path)),
         Place::Store { bucket, folder } => Ok(bucket.content(&below(folder, name))?),
@@ -19,7 +19,7 @@ pub(super) fn read(place: &Place, name: &str) -> Result<Option<Vec<u8>>> {
 }
 
 /// The sorted names of the files and folders in a folder, which may be absent.
-pub(super) fn list(place: &Place, name: &str) -> Result<Vec<String>> {
+pub(crate) fn list(place: &Place, name: &str) -> Result<Vec<String>> {
     let mut names = match place {
         Place::Disk(root) => unless_absent(&root.join(name), names_in)?.unwrap_or_default(),
         Place::Store { bucket, folder } => {
@@ -32,7 +32,7 @@ pub(super) fn list(place: &Place, name: &str) -> Result<Vec<String>> {
 }
 
 /// Writes a small file durably, unless it exists. Returns whether it did.
-pub(super) fn create(place: &Place, name: &str, content: Vec<u8>) -> Result<bool> {
+pub(crate) fn create(place: &Place, name: &str, content: Vec<u8>) -> Result<bool> {
     match place {
         // Unlike a rename, a link replaces nothing.
         Place::Disk(root) => {
@@ -50,7 +50,7 @@ pub(super) fn create(place: &Place, name: &str, content: Vec<u8>) -> Result<bool
 }
 
 /// Writes or replaces a file of any size durably.
-pub(super) fn write(
+pub(crate) fn write(
     place: &Place,
     name: &str,
     mut content: impl Read,
@@ -69,7 +69,7 @@ pub(super) fn write(
 }
 
 /// Removes a file, and its folder if that is then empty.
-pub(super) fn remove(place: &Place, name: &str) -> Result<()> {
+pub(crate) fn remove(place: &Place, name: &str) -> Result<()> {
     match place {
         Place::Disk(root) => {
             let path = root.join(name);

@@ -25,7 +25,7 @@ pub(crate) mod archive;
 pub(crate) mod base;
 pub(crate) mod batch;
 pub mod feed;
-mod files;
+pub(crate) mod files;
 pub(crate) mod frames;
 mod producer;
 pub(crate) mod replay;

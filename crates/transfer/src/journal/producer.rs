@@ -53,6 +53,10 @@ pub enum Duty {
         /// The row that closes the cluster. Clients wait for the mark that shows it, so that is taken at
         /// once.
         closed: Option<String>,
+        /// A checksum of the cluster's last forced recovery, or 0 without one.
+        recovery: u32,
+        /// The SHA-256 of the node's password in hexadecimal digits, or empty without one.
+        password_hash: String,
     },
 }
 
@@ -211,7 +215,7 @@ impl<'a> Term<'a> {
 
     fn run(mut self) -> Result<()> {
         let mut due = Instant::now();
-        while let Duty::Produce { closed } = (self.duty)() {
+        while let Duty::Produce { closed, .. } = (self.duty)() {
             let (began, is_for_base) = (Instant::now(), self.producer.shared().borrower.is_some());
             if began < due {
                 let is_urgent = is_for_base || closed != self.last.closed;
@@ -240,12 +244,23 @@ impl<'a> Term<'a> {
     }
 
     fn publish(&mut self, mut mark: Mark, mut spools: [Spool; 2], is_for_base: bool) -> Result<()> {
+        // Asked after the mark, which may show the state behind a recovery.
+        let Duty::Produce {
+            recovery,
+            password_hash,
+            ..
+        } = (self.duty)()
+        else {
+            return Ok(());
+        };
+        mark.definitions.password_hash = Some(password_hash);
         // Marks keep their order even if a clock was set back.
         mark.moment.clock_ms = mark.moment.clock_ms.max(self.last.moment_ms + 1);
-        let mut header = self.header_of(&mark, is_for_base);
+        let mut header = self.header_of(&mark, recovery, is_for_base);
         let is_idle = spools.iter().all(|spool| spool.frames == 0)
             && header.parent.is_some()
             && header.definitions.is_none()
+            && header.recovery == self.last.recovery
             && (header.ordered, &header.closed) == (self.last.ordered, &self.last.closed);
         if is_idle {
             header.id = self.last.id;
@@ -283,7 +298,7 @@ impl<'a> Term<'a> {
         Ok(())
     }
 
-    fn header_of(&self, mark: &Mark, is_for_base: bool) -> Header {
+    fn header_of(&self, mark: &Mark, recovery: u32, is_for_base: bool) -> Header {
         let (last, number) = (&self.last, self.last.id.number + 1);
         let parent = (!last.views.is_empty()).then_some(last.id);
         let has_definitions = is_for_base || self.definitions.as_ref() != Some(&mark.definitions);
@@ -301,6 +316,7 @@ impl<'a> Term<'a> {
             keys: mark.moment.keys,
             ordered: mark.ordered,
             closed: mark.closed.clone(),
+            recovery: Some(recovery),
             definitions: has_definitions.then(|| mark.definitions.clone()),
             views: mark.moment.views.clone(),
             retired: self.tracker.held_names(),

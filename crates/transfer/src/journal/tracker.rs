@@ -246,6 +246,7 @@ impl<'a> Link<'a> {
             rows: rows
                 .map(|(name, value)| (name.to_vec(), value.to_vec()))
                 .collect(),
+            password_hash: None,
         };
         let closed = closed
             .filter(|_| are_alike)
