@@ -91,7 +91,7 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 6
             terminationGracePeriodSeconds: 30
-          # A node without data, such as a drained one, must not hold up a rollout or an eviction.
+          # A node without data, such as a drained one, must not hold up a rollout or an eviction. Nor must a standby.
           readinessProbe:
             httpGet: { path: "/readyz?allow=spare", port: 7201 }
             periodSeconds: 2

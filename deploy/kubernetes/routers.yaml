@@ -43,8 +43,9 @@ spec:
             httpGet: { path: /healthz, port: 7380 }
             timeoutSeconds: 5
             failureThreshold: 6
+          # The routers of a standby must roll too.
           readinessProbe:
-            httpGet: { path: /readyz, port: 7380 }
+            httpGet: { path: "/readyz?allow=closed", port: 7380 }
             periodSeconds: 2
           volumeMounts:
             - { name: secret, mountPath: /etc/kvorum, readOnly: true }

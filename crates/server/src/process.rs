@@ -373,6 +373,7 @@ fn run_lane(
 
 /// Publishes the event loop's status, with the sections that come from the catalog and from other threads.
 fn publish(node: &Node, status: NodeStatus, shared: &Shared) {
+    standby::observe(node.catalog(), shared);
     let status = NodeStatus {
         backups: Backups::of(node.catalog(), shared),
         journal: Journal::of(node.catalog(), shared),

@@ -11,7 +11,7 @@ use kvorum_server::control::health::Facts;
 use kvorum_server::control::journal::Journal;
 use kvorum_server::control::standby::Standby;
 use kvorum_transfer::backup::time_of;
-use kvorum_transfer::standby::{self, Promoted};
+use kvorum_transfer::standby::{self, Options, Ordered, Promoted, RECOVERED};
 use serde_json::json;
 
 use super::headline::facts;
@@ -29,10 +29,13 @@ pub(super) enum Command {
         /// The source's backup folder, which all nodes must share, or s3://BUCKET/FOLDER
         #[arg(long, value_name = "FOLDER|URL")]
         from: PathBuf,
-        /// Delete the keys that this cluster has
+        /// Delete the keys that this cluster has, once the source's journal is seen to be whole and running
         #[arg(long)]
         replace: bool,
-        /// Return only when the standby has a whole copy
+        /// With --replace: accept a journal that gets no new marks, since its source is stopped or lost
+        #[arg(long, requires = "replace")]
+        even_if_stopped: bool,
+        /// Return only when the standby has all that the journal has now
         #[arg(long)]
         wait: bool,
         #[command(flatten)]
@@ -46,9 +49,19 @@ pub(super) enum Command {
         #[arg(long)]
         json: bool,
     },
+    /// Stop applying the journal, and keep the standby's data as it is
+    Pause(LoginFlags),
+    /// Let a paused standby follow again
+    Resume {
+        /// After a recovery of the source: give up the writes that only the standby has
+        #[arg(long)]
+        i_accept_loss: bool,
+        #[command(flatten)]
+        login: LoginFlags,
+    },
     /// Open a standby to clients, with the last mark that it can reach. The source may be gone
     Promote {
-        /// Refuse unless the source is closed and the standby has all its writes
+        /// Refuse unless the source is closed and the standby has all its writes, and memory for them
         #[arg(long)]
         planned: bool,
         #[command(flatten)]
@@ -59,7 +72,7 @@ pub(super) enum Command {
     },
     /// At the source, for a planned switch: refuse clients, and write the last mark
     Close(LoginFlags),
-    /// Open a closed source again, or empty and open a standby that has no whole copy
+    /// Open a closed source again, or a standby that has no whole copy. A copy that has begun is deleted
     Cancel(LoginFlags),
 }
 
@@ -68,11 +81,31 @@ pub(super) fn run(cluster: &[String], command: &Command) -> Result<(), String> {
         Command::Follow {
             from,
             replace,
+            even_if_stopped,
             wait,
             login,
         } => {
-            let order = standby::follow(&connector_of(cluster, login), from, *replace)?;
-            await_follower(cluster, order, *wait)?;
+            let options = Options {
+                from,
+                replaces: *replace,
+                allows_stopped: *even_if_stopped,
+            };
+            let ordered = standby::follow(&connector_of(cluster, login), &options)?;
+            await_follower(cluster, &ordered, *wait)?;
+        }
+        Command::Pause(login) => match standby::pause(&connector_of(cluster, login))? {
+            Some(ms) => println!(
+                "paused: the standby keeps the source's data of {}",
+                time_of(ms)
+            ),
+            None => println!("paused: the standby has no whole copy yet"),
+        },
+        Command::Resume {
+            i_accept_loss,
+            login,
+        } => {
+            let ordered = standby::resume(&connector_of(cluster, login), *i_accept_loss)?;
+            await_follower(cluster, &ordered, false)?;
         }
         Command::Status { login, json } => {
             login.use_for_http();
@@ -84,7 +117,8 @@ pub(super) fn run(cluster: &[String], command: &Command) -> Result<(), String> {
             json,
         } => {
             let follower = || look(cluster, |facts| Some(facts.standby()?.follower.clone()));
-            match standby::promote(&connector_of(cluster, login), *planned, &follower)? {
+            let (connector, shortage) = (connector_of(cluster, login), || find_shortage(cluster));
+            match standby::promote(&connector, *planned, &follower, &shortage)? {
                 promoted if *json => println!("{}", json!(promoted)),
                 Some(promoted) => tell(&promoted),
                 None => println!("promoted: the cluster serves clients"),
@@ -93,10 +127,10 @@ pub(super) fn run(cluster: &[String], command: &Command) -> Result<(), String> {
         Command::Close(login) => {
             await_last_mark(cluster, &standby::close(&connector_of(cluster, login))?)?;
         }
-        Command::Cancel(login) => {
-            standby::cancel(&connector_of(cluster, login))?;
-            println!("the cluster serves clients");
-        }
+        Command::Cancel(login) => match standby::cancel(&connector_of(cluster, login))? {
+            true => println!("the cluster serves clients, with the keys that it had"),
+            false => println!("the cluster serves clients, and has no keys"),
+        },
     }
     Ok(())
 }
@@ -105,19 +139,39 @@ fn look<T>(cluster: &[String], read: impl Fn(&Facts<'_>) -> T) -> T {
     read(&facts(&Survey::take(cluster), &[]))
 }
 
-/// Waits until the nodes can read the journal too, or until they have a whole copy.
-fn await_follower(cluster: &[String], order: u32, is_copy_needed: bool) -> Result<(), String> {
+/// The nodes whose memory is too small for a promotion. Warns of those that do not tell their limit.
+fn find_shortage(cluster: &[String]) -> Result<Option<String>, String> {
+    let survey = Survey::take(cluster);
+    survey.entrances()?;
+    let facts = facts(&survey, &[]);
+    let limit = |node| facts.status(node)?.standby.as_ref()?.memory_max_bytes;
+    if let Some(unknown) = facts.nodes_are("down or not upgraded", |node| limit(node).is_none()) {
+        eprintln!("warning: {unknown}, so it is not checked that the data fits there");
+    }
+    Ok(facts.memory_shortage())
+}
+
+/// Waits until the nodes can read the journal too, or until they have all that it had at the order.
+fn await_follower(
+    cluster: &[String],
+    ordered: &Ordered,
+    is_copy_needed: bool,
+) -> Result<(), String> {
     let (mut sound_at, mut told) = (Instant::now(), Instant::now());
     loop {
         sleep(5 * POLL);
         let standby = look(cluster, |facts| facts.standby().cloned()).unwrap_or_default();
-        let Standby { follower, lag_ms } = &standby;
-        if follower.order == order
+        let (follower, obeys) = (&standby.follower, standby.follower.order == ordered.order);
+        if obeys && follower.is_source_recovered {
+            return Err(format!("the standby has paused: {RECOVERED}"));
+        } else if obeys && follower.is_paused {
+            return Err("the standby is paused: run 'kvorum ctl standby resume'".to_owned());
+        } else if obeys
             && follower.failure.is_none()
-            && (lag_ms.is_some() || follower.base.is_some())
+            && (follower.steps > 0 || follower.ends_reached > 0 || follower.base.is_some())
         {
             sound_at = Instant::now();
-            if lag_ms.is_some() || !is_copy_needed {
+            if follower.moment_ms >= ordered.moment_ms.or(Some(0)) || !is_copy_needed {
                 println!("{}", line_of(&standby));
                 return Ok(());
             } else if told.elapsed() > 50 * POLL {
@@ -143,14 +197,14 @@ fn await_last_mark(cluster: &[String], row: &str) -> Result<(), String> {
         (facts.journal().cloned()).or((!facts.is_closed()).then(Journal::default))
     };
     while let Some(Journal { producer, .. }) = look(cluster, journal_of) {
-        if producer.closed.as_deref() == Some(row) {
+        if producer.closed.as_deref() == Some(row) && !producer.lacks_base {
             println!(
                 "closed: the journal has all writes. Run 'kvorum ctl standby promote --planned' at the standby"
             );
             return Ok(());
         } else if began.elapsed() > PATIENCE {
             return Err(format!(
-                "the cluster is closed, but the journal lacks its last mark: {}. Run the command again, or \
+                "the cluster is closed, but the journal lacks its last mark or its base: {}. Run the command again, or \
                  'kvorum ctl standby cancel' to serve clients",
                 producer
                     .failure
@@ -171,10 +225,12 @@ fn status(cluster: &[String], as_json: bool) -> Result<(), String> {
     survey.entrances()?;
     let facts = facts(&survey, &[]);
     let (standby, journal, closed) = (facts.standby(), facts.journal(), facts.is_closed());
+    let faults = facts.unfit_standby().into_iter().flatten();
+    let warnings = Vec::from_iter(faults.flat_map(|fault| fault.details));
     if as_json {
         println!(
             "{}",
-            json!({ "standby": standby, "journal": journal, "closed": closed })
+            json!({ "standby": standby, "journal": journal, "closed": closed, "warnings": warnings })
         );
         return Ok(());
     } else if standby.is_none() {
@@ -188,6 +244,12 @@ fn status(cluster: &[String], as_json: bool) -> Result<(), String> {
         .flatten()
     {
         println!("FAILED: {}", printable(why));
+    }
+    if follower.is_some_and(|follower| follower.is_source_recovered) {
+        println!("PAUSED: {RECOVERED}");
+    }
+    for warning in warnings {
+        println!("WARNING: {}", printable(warning));
     }
     Ok(())
 }
@@ -214,7 +276,11 @@ pub(super) fn lines(facts: &Facts<'_>) -> Vec<String> {
         .collect()
 }
 
-fn line_of(Standby { follower, lag_ms }: &Standby) -> String {
+fn line_of(
+    Standby {
+        follower, lag_ms, ..
+    }: &Standby,
+) -> String {
     let mut line = match lag_ms.zip(follower.moment_ms) {
         Some((lag_ms, ms)) => format!(
             "Standby of {}: {} behind, at {}.",
@@ -236,6 +302,7 @@ fn line_of(Standby { follower, lag_ms }: &Standby) -> String {
             .is_source_closed
             .then_some(" The source is closed."),
     );
+    line.extend(follower.is_paused.then_some(" It is paused."));
     printable(line)
 }
 
@@ -253,6 +320,12 @@ fn tell(promoted: &Promoted) {
         false => println!(
             "any later writes to the source are not here: keep all clients away from the source"
         ),
+    }
+    if let Some(shortage) = &promoted.memory_shortage {
+        eprintln!(
+            "warning: the cluster now evicts keys or refuses writes: {shortage}. Raise the limit with \
+             CONFIG SET maxmemory"
+        );
     }
     if let Some(why) = &promoted.flaw {
         eprintln!(

@@ -82,6 +82,7 @@ pub struct Shared {
     backup_failure: Mutex<Option<backups::Failure>>,
     producer: Option<Arc<kvorum_transfer::journal::Producer>>,
     follower: kvorum_transfer::standby::Follower,
+    observed: Mutex<standby::Observed>,
     /// This node's recent traffic samples.
     history: Mutex<History>,
     /// The cached traffic of the whole cluster.
@@ -142,6 +143,7 @@ impl Shared {
             dir: settings.dir.clone(),
             producer: journal::producer(&settings),
             follower: kvorum_transfer::standby::Follower::default(),
+            observed: Mutex::default(),
             settings,
             metrics: Arc::default(),
             phase: Mutex::new(phase),

@@ -1,20 +1,30 @@
 //! Runs the follower of a standby at the shard manager's primary.
 //!
 //! Two primaries at once are safe: only one can replace a checkpoint. Health takes the best report of any node.
+//!
+//! Every node of a standby also tests its own `backup-to`, since any of them may have to write there after a
+//! promotion. And every node logs when its cluster closes or opens.
 
+use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use kvorum_kv::catalog::{CLOSED_ROW, Catalog};
-use kvorum_transfer::standby;
+use kvorum_base::containment::contained_job;
+use kvorum_kv::catalog::{CLOSED_ROW, Catalog, RESTORING_ROW};
+use kvorum_transfer::backup::record::for_all_to_read;
+use kvorum_transfer::{Connector, standby};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use super::Shared;
 use super::journal::{age_of, spawn};
+use super::{Shared, lock};
 
 /// `ctl` changes the closed row when it wants the checkpoint. The follower then rests for so long.
 const YIELD: Duration = Duration::from_secs(3);
+/// The pause between two tests of `backup-to` doubles up to this, or up to a sixth of it while they fail.
+const TEST_PAUSE_MAX: Duration = Duration::from_secs(30);
+/// The row of `CONFIG SET maxmemory`.
+const MAX_MEMORY_ROW: &[u8] = b"smaxmemory";
 
 /// The standby section of a status.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -25,6 +35,30 @@ pub struct Standby {
     pub follower: standby::Status,
     /// The age of the mark that a promotion would give.
     pub lag_ms: Option<u64>,
+    /// This node's memory limit after a promotion; 0 for no limit. 0.4.0 does not tell it.
+    pub memory_max_bytes: Option<u64>,
+    /// Why this node could not write to its `backup-to` at the last test.
+    pub backup_failure: Option<String>,
+}
+
+/// Whether a cluster serves its clients, and if not, why.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub(crate) enum Role {
+    #[default]
+    Open,
+    Restoring,
+    Closed,
+    Standby,
+}
+
+/// What a node has last seen of its cluster's role.
+#[derive(Default, Debug)]
+pub(crate) struct Observed {
+    pub(crate) role: Role,
+    /// The catalog's first session when that role began. A promotion raises it.
+    first_session: u64,
+    is_paused: bool,
+    backup_failure: Option<String>,
 }
 
 impl Standby {
@@ -35,11 +69,82 @@ impl Standby {
             .is_standby()
             .then(|| shared.follower.status())?
             .unwrap_or_default();
+        let row = catalog.rows().get(MAX_MEMORY_ROW);
+        let set_bytes = row.and_then(|row| str::from_utf8(row).ok()?.parse().ok());
         Some(Self {
-            lag_ms: age_of(follower.moment_ms),
+            // A mark in the future has no age.
+            lag_ms: age_of(follower.moment_ms).map(|ms| ms.max(shared.follower.unchanged_ms())),
             follower,
+            memory_max_bytes: Some(set_bytes.or(shared.settings.max_memory).unwrap_or(0)),
+            backup_failure: lock(&shared.observed).backup_failure.clone(),
         })
     }
+}
+
+impl Role {
+    pub(crate) fn of(catalog: &Catalog) -> Self {
+        if catalog.is_standby() {
+            Self::Standby
+        } else if catalog.is_closed() {
+            Self::Closed
+        } else if catalog.rows().contains_key(RESTORING_ROW) {
+            Self::Restoring
+        } else {
+            Self::Open
+        }
+    }
+
+    /// Why `/readyz` with this query fails in a process that works. Rollouts pass with `allow=closed`, and
+    /// with `allow=spare`, which the manifests of 0.4.0 have. `require=open` overrides both.
+    pub(crate) fn refusal(self, query: Option<&str>) -> Option<&'static str> {
+        let has = |wanted| query.is_some_and(|query| query.split('&').any(|pair| pair == wanted));
+        match self {
+            _ if (has("allow=closed") || has("allow=spare")) && !has("require=open") => None,
+            Self::Open => None,
+            Self::Restoring => Some("the cluster refuses clients until its restore has ended"),
+            Self::Closed => {
+                Some("the cluster is closed to clients: see 'kvorum ctl standby status'")
+            }
+            Self::Standby => {
+                Some("the cluster is a standby, and refuses clients until it is promoted")
+            }
+        }
+    }
+}
+
+/// Notes and logs a change of the cluster's role, and a pause of this node's follower.
+pub fn observe(catalog: &Catalog, shared: &Shared) {
+    let (role, follower) = (Role::of(catalog), shared.follower.status());
+    let mut seen = lock(&shared.observed);
+    if let Some(follower) = follower.filter(|follower| follower.is_paused != seen.is_paused) {
+        seen.is_paused = follower.is_paused;
+        match (follower.is_paused, follower.is_source_recovered) {
+            (true, true) => tracing::error!("the standby has paused: {}", standby::RECOVERED),
+            (true, false) => tracing::warn!("the standby is paused"),
+            (false, _) => tracing::info!("the standby is no longer paused"),
+        }
+    }
+    if role == seen.role {
+        return;
+    }
+    match (seen.role, role) {
+        (Role::Standby, _) if catalog.first_session() != seen.first_session => {
+            tracing::warn!("the standby was promoted");
+        }
+        (Role::Standby, _) => tracing::warn!("the cluster is no longer a standby"),
+        (_, Role::Closed) => tracing::warn!("the cluster is closed to clients"),
+        (_, Role::Standby) => tracing::warn!("the cluster is a standby, and refuses clients"),
+        (_, Role::Restoring) => tracing::warn!("the cluster refuses clients during a restore"),
+        (_, Role::Open) => {}
+    }
+    if role == Role::Open {
+        tracing::info!("the cluster is open to clients");
+    }
+    *seen = Observed {
+        role,
+        first_session: catalog.first_session(),
+        ..Observed::default()
+    };
 }
 
 /// The value of the row that closes the cluster to its clients.
@@ -57,8 +162,11 @@ pub fn password_hash(shared: &Shared) -> String {
     })
 }
 
-/// Starts the follower. It has its own thread, since it may hang in a lost store after a promotion.
+/// Starts the follower and the test of `backup-to`. Each has its own thread, since it may hang in a lost store.
 pub fn start(shared: &Arc<Shared>) -> Result<(), String> {
+    if shared.settings.backups.is_some() {
+        spawn("kvorum-place", shared, test_place)?;
+    }
     spawn("kvorum-standby", shared, |shared, connector| {
         let row = || {
             shared
@@ -68,8 +176,36 @@ pub fn start(shared: &Arc<Shared>) -> Result<(), String> {
                 .clone()
         };
         if let first @ Some(_) = row() {
-            shared.follower.run(connector, &|| row() == first);
+            shared
+                .follower
+                .run(connector, &password_hash(shared), &|| row() == first);
             std::thread::sleep(YIELD);
         }
     })
+}
+
+/// Tests `backup-to` again and again while the cluster is a standby.
+fn test_place(shared: &Shared, connector: &Connector) {
+    let is_standby = || lock(&shared.observed).role == Role::Standby;
+    let mut pause = Duration::from_millis(500);
+    while let Some(schedule) = shared.settings.backups.as_ref().filter(|_| is_standby()) {
+        let paths = (Path::new(&schedule.place), shared.dir.as_path());
+        let has_journal = schedule.journal_every.is_some();
+        pause = (2 * pause).min(TEST_PAUSE_MAX);
+        if let Ok(outcome) = contained_job(|| standby::test_place(connector, paths, has_journal)) {
+            let failure = outcome.err().map(|why| for_all_to_read(&why.to_string()));
+            let before =
+                std::mem::replace(&mut lock(&shared.observed).backup_failure, failure.clone());
+            if let Some(why) = failure {
+                pause = pause.min(TEST_PAUSE_MAX / 6);
+                if before.is_none() {
+                    tracing::error!("after a promotion this node could make no backups: {why}");
+                }
+            }
+        }
+        let tested = Instant::now();
+        while tested.elapsed() < pause && is_standby() {
+            std::thread::sleep(Duration::from_millis(250));
+        }
+    }
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::extract::State;
-use axum::http::StatusCode;
+use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use kvorum_front::Status;
@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use crate::control::lock;
+use crate::control::standby::Role;
 use crate::control::status::routing::Routing;
 use crate::control::status::statistics::Statistics;
 use crate::logs::Logs;
@@ -33,6 +34,7 @@ pub(crate) struct Shared {
     pub(crate) stop: Notify,
     stop_with_stdin: bool,
     published: Mutex<Option<(Instant, Arc<Status>)>>,
+    role: Mutex<Role>,
 }
 
 impl Shared {
@@ -42,11 +44,13 @@ impl Shared {
             stop: Notify::new(),
             stop_with_stdin,
             published: Mutex::new(None),
+            role: Mutex::default(),
         }
     }
 
-    /// Publishes what the router says of itself.
-    pub(crate) fn publish(&self, status: Status) {
+    /// Publishes what the router says of itself and of its cluster.
+    pub(crate) fn publish(&self, status: Status, role: Role) {
+        *lock(&self.role) = role;
         *lock(&self.published) = Some((Instant::now(), Arc::new(status)));
     }
 
@@ -147,9 +151,10 @@ async fn healthz(State(shared): State<Arc<Shared>>) -> Response {
     }
 }
 
-/// Whether requests get to nodes.
-async fn readyz(State(shared): State<Arc<Shared>>) -> Response {
-    match shared.trouble() {
+/// Whether requests get to nodes that serve clients.
+async fn readyz(State(shared): State<Arc<Shared>>, uri: Uri) -> Response {
+    let refusal = lock(&shared.role).refusal(uri.query());
+    match shared.trouble().or(refusal.map(str::to_owned)) {
         None => (StatusCode::OK, "ready\n".to_owned()).into_response(),
         Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response(),
     }

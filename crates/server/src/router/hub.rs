@@ -10,6 +10,7 @@ use kvorum_front::{Effect, Event, Front, PortMode, RouterCore};
 use tokio::task::AbortHandle;
 
 use super::http::Shared;
+use crate::control::standby::Role;
 use crate::sockets::accept::{Bound, accept_clients};
 use crate::sockets::{Host, Keeper, Options, Sockets, relay_input, run_driver, runtime, tick};
 
@@ -111,7 +112,8 @@ impl Hub {
     /// Shows the router to the control thread; returns when.
     fn publish(&self, sockets: &mut Sockets<RouterCore>) -> Instant {
         sockets.tell_process();
-        self.shared.publish(sockets.host.status());
+        let role = Role::of(sockets.host.front().catalog());
+        self.shared.publish(sockets.host.status(), role);
         Instant::now()
     }
 }

@@ -31,8 +31,21 @@ pub(super) struct Checkpoint {
     pub(super) work: Option<Work>,
     /// The first command that has failed since the last base.
     pub(super) flaw: Option<String>,
-    /// `ctl` has taken over, so the follower rests.
-    pub(super) is_promoting: bool,
+    /// `ctl` has taken over or the standby is paused, so the follower rests. 0.4.0 obeys this field too.
+    #[serde(rename = "is_promoting")]
+    pub(super) is_resting: bool,
+    /// The follower rests until the operator resumes it.
+    #[serde(default)]
+    pub(super) is_paused: bool,
+    /// The keys are still those that the cluster had before the command to follow.
+    #[serde(default)]
+    pub(super) has_old_keys: bool,
+    /// The [recoveries](Header::recovery) of the source that the follower may pass.
+    #[serde(default)]
+    pub(super) recoveries: Vec<u32>,
+    /// Another recovery, before which the follower has paused.
+    #[serde(default)]
+    pub(super) new_recovery: Option<u32>,
 }
 
 /// A mark of the source.
@@ -61,6 +74,10 @@ impl Checkpoint {
     /// The mark that a promotion would give.
     pub(super) fn reachable(&self) -> Option<Position> {
         self.work.map(|work| work.leads_to).or(self.applied)
+    }
+
+    pub(super) fn pause(&mut self) {
+        (self.is_paused, self.is_resting) = (true, true);
     }
 }
 

@@ -12,9 +12,10 @@ use kvorum_client::Runtime;
 use kvorum_kv::catalog::STANDBY_ROW;
 use kvorum_kv::ranges::is_among;
 
-use super::Status;
 use super::checkpoint::{Checkpoint, Position, Work, own_database};
 use super::copy::{Access, DataCopy};
+use super::source::{FORCE_BASE, last_mark, why_outdated};
+use super::{Status, password};
 use crate::backup::Folder;
 use crate::backup::place::Place;
 use crate::backup::record::for_all_to_read;
@@ -38,28 +39,43 @@ const DIRECT_FRAMES_MAX: u64 = 8;
 
 /// The standby's part of a node.
 #[derive(Default, Debug)]
-pub struct Follower(Mutex<Option<Status>>);
+pub struct Follower(Mutex<Option<Report>>);
+
+#[derive(Debug)]
+struct Report {
+    status: Status,
+    /// When the status got its mark.
+    marked: Instant,
+}
 
 /// A follower's work between two failures.
 struct Term<'a, 'r> {
     follower: &'a Follower,
     copy: DataCopy<'a, 'r>,
     archive: Archive,
+    /// The hash of this node's password.
+    password_hash: &'a str,
     /// When the journal was last known to be sound.
-    checked: Instant,
+    checked: Option<Instant>,
 }
 
 impl Follower {
     /// How far it is, while this node follows.
     #[must_use]
     pub fn status(&self) -> Option<Status> {
-        self.lock().clone()
+        self.lock().as_ref().map(|report| report.status.clone())
     }
 
-    /// Follows for as long as that is the duty of this node.
-    pub fn run(&self, connector: &Connector, is_duty: &dyn Fn() -> bool) {
+    /// For how long its mark has not changed. Unlike the mark's age, this does not depend on any clock.
+    #[must_use]
+    pub fn unchanged_ms(&self) -> u64 {
+        (self.lock().as_ref()).map_or(0, |report| report.marked.elapsed().as_millis() as u64)
+    }
+
+    /// Follows for as long as that is the duty of this node. `password_hash` is that of its own password.
+    pub fn run(&self, connector: &Connector, password_hash: &str, is_duty: &dyn Fn() -> bool) {
         while is_duty() {
-            match contained_job(|| self.follow(connector, is_duty)) {
+            match contained_job(|| self.follow(connector, password_hash, is_duty)) {
                 Ok(()) | Err(Error::TakenOver) => sleep(POLL),
                 Err(error) => {
                     self.tell(|status| status.failure = Some(for_all_to_read(&error.to_string())));
@@ -75,7 +91,12 @@ impl Follower {
         *self.lock() = None;
     }
 
-    fn follow(&self, connector: &Connector, is_duty: &dyn Fn() -> bool) -> Result<()> {
+    fn follow(
+        &self,
+        connector: &Connector,
+        password_hash: &str,
+        is_duty: &dyn Fn() -> bool,
+    ) -> Result<()> {
         let runtime = Runtime::new()?;
         let mut access = Access::connect(&runtime, connector)?;
         let database = own_database(&access.nodes.put_rows(&[])?).ok_or(Error::TakenOver)?;
@@ -92,9 +113,17 @@ impl Follower {
                 "'kvorum ctl standby follow' has not ended: if it was interrupted, run it again"
                     .into(),
             );
-        } else if checkpoint.is_promoting {
+        } else if checkpoint.is_paused {
+            self.tell(|status| status.failure = None);
+            while is_duty() {
+                sleep(POLL);
+                copy.ledger.check(&mut copy.cluster)?;
+            }
+            return Ok(());
+        } else if checkpoint.is_resting {
             return Err(
-                "'kvorum ctl standby promote' has not ended: if it was interrupted, run it again"
+                "'kvorum ctl standby promote', 'follow' or 'cancel' has not ended: if it was interrupted, \
+                 run it again"
                     .into(),
             );
         }
@@ -107,7 +136,8 @@ impl Follower {
             follower: self,
             copy,
             archive,
-            checked: Instant::now(),
+            password_hash,
+            checked: None,
         };
         while is_duty() {
             match term
@@ -127,7 +157,15 @@ impl Follower {
     fn show(&self, checkpoint: &Checkpoint) {
         let position = checkpoint.reachable();
         self.tell(|status| {
-            status.order = checkpoint.order;
+            if status.order != checkpoint.order {
+                // The command that gave the order waits for progress of its own.
+                *status = Status {
+                    order: checkpoint.order,
+                    ..Status::default()
+                };
+            }
+            status.is_paused = checkpoint.is_paused;
+            status.is_source_recovered = checkpoint.new_recovery.is_some();
             status.from = for_all_to_read(&checkpoint.from);
             // An idle mark may be later than the checkpoint.
             status.moment_ms = position.map(|at| at.moment_ms.max(status.moment_ms.unwrap_or(0)));
@@ -138,10 +176,19 @@ impl Follower {
     }
 
     fn tell(&self, change: impl FnOnce(&mut Status)) {
-        change(self.lock().get_or_insert_default());
+        let mut report = self.lock();
+        let report = report.get_or_insert_with(|| Report {
+            status: Status::default(),
+            marked: Instant::now(),
+        });
+        let before_ms = report.status.moment_ms;
+        change(&mut report.status);
+        if report.status.moment_ms != before_ms {
+            report.marked = Instant::now();
+        }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Option<Status>> {
+    fn lock(&self) -> MutexGuard<'_, Option<Report>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -151,26 +198,29 @@ impl Term<'_, '_> {
     fn advance(&mut self, applied: Position) -> Result<()> {
         let number = applied.batch.number;
         if let Some(batch) = self.archive.try_batch(number + 1)? {
-            self.checked = Instant::now();
+            self.checked = Some(Instant::now());
             return self.apply(&batch, applied);
         }
         let idle = self.archive.idle()?.filter(|idle| idle.id == applied.batch);
         let idle_ms = idle.map(|idle| idle.moment_ms);
-        self.follower
-            .tell(|status| status.moment_ms = status.moment_ms.max(idle_ms));
+        self.follower.tell(|status| {
+            (status.moment_ms, status.waits) = (status.moment_ms.max(idle_ms), status.waits + 1);
+        });
         // Clients wait while the source is closed, and a promotion waits for the listing.
-        if self.checked.elapsed()
-            >= if applied.is_closed {
-                POLL
-            } else {
-                LISTING_AFTER
-            }
+        let trust = if applied.is_closed {
+            POLL
+        } else {
+            LISTING_AFTER
+        };
+        if self
+            .checked
+            .is_none_or(|checked| checked.elapsed() >= trust)
         {
             self.copy.ledger.check(&mut self.copy.cluster)?;
             match self.archive.last_number()?.cmp(&Some(number)) {
                 Ordering::Less => return self.archive.batch(number).map(drop),
                 Ordering::Greater => return self.archive.batch(number + 1).map(drop),
-                Ordering::Equal => self.checked = Instant::now(),
+                Ordering::Equal => self.checked = Some(Instant::now()),
             }
             self.follower.tell(|status| {
                 (status.ends_reached, status.failure) = (status.ends_reached + 1, None);
@@ -182,7 +232,9 @@ impl Term<'_, '_> {
 
     fn apply(&mut self, batch: &Batch, applied: Position) -> Result<()> {
         let (header, leads_to) = (&batch.header, Position::of(&batch.header));
-        if header.parent != Some(applied.batch) {
+        let continues = header.parent == Some(applied.batch);
+        self.check_recovery(header, continues)?;
+        if !continues {
             return Err(break_before(&self.archive, header));
         }
         let definitions = self.prepare(header)?;
@@ -227,13 +279,18 @@ impl Term<'_, '_> {
         let is_newer = |ms, id| applied.is_none_or(|at| at.moment_ms < ms && at.batch != id);
         let (base, id) = newest
             .filter(|(base, id)| is_newer(base.moment_ms, *id))
-            .ok_or_else(|| {
-                failed!("{why}. The standby waits for the source's next scheduled backup")
-            })?;
+            .ok_or_else(|| failed!("{why}. The standby waits for a new base: {FORCE_BASE}"))?;
+        if applied.is_none()
+            && let Some(why) =
+                why_outdated(&self.archive, base, last_mark(&self.archive)?.as_ref())?
+        {
+            return Err(why.into());
+        }
         let header = self.archive.batch(id.number)?.header;
         if header.id != id {
             return Err(break_before(&self.archive, &header));
         }
+        self.check_recovery(&header, false)?;
         self.follower.tell(|status| status.base = Some(base.name()));
         let step = || self.follower.tell(|status| status.steps += 1);
         let check = |piece| crate::backup::check(&folder, base, piece, |_, _| step());
@@ -262,6 +319,7 @@ impl Term<'_, '_> {
         let (definitions, leads_to) = (self.prepare(header)?, Position::of(header));
         let is_first = self.copy.checkpoint().applied.is_none();
         if is_first {
+            self.copy.update(|next| next.has_old_keys = false)?;
             self.copy.wipe()?;
             self.copy.order(header.ordered)?;
         }
@@ -282,6 +340,26 @@ impl Term<'_, '_> {
         self.copy.finish()
     }
 
+    /// Pauses before a mark that the source took after a recovery. A copy that 0.4.0 has made does not
+    /// know which recoveries are old; it passes one if the mark `continues` its own.
+    fn check_recovery(&mut self, header: &Header, continues: bool) -> Result<()> {
+        let checkpoint = self.copy.checkpoint();
+        let is_new = |recovery: &u32| !checkpoint.recoveries.contains(recovery);
+        let Some(recovery) = header.recovery.filter(is_new) else {
+            return Ok(());
+        };
+        if checkpoint.applied.is_none()
+            || checkpoint.recoveries.is_empty() && (continues || recovery == 0)
+        {
+            return self.copy.update(|next| next.recoveries.push(recovery));
+        }
+        self.copy.update(|next| {
+            next.new_recovery = Some(recovery);
+            next.pause();
+        })?;
+        Err(Error::TakenOver)
+    }
+
     /// Checks that the standby can reach a mark, and takes over its users and settings. Returns the frame
     /// that stores its definitions, if they have changed.
     fn prepare(&mut self, header: &Header) -> Result<Option<Vec<u8>>> {
@@ -292,14 +370,17 @@ impl Term<'_, '_> {
                  ctl standby follow --replace'"
             ));
         }
-        let Some(new) = &header.definitions else {
+        let Some(mut new) = header.definitions.clone() else {
             return Ok(None);
         };
         let old = self.copy.definitions()?;
+        // A node of 0.4.0 does not tell its password.
+        new.password_hash = new.password_hash.or(old.password_hash.clone());
+        password::add_to_rows(&mut new, self.password_hash);
         if old.rows != new.rows {
-            self.follow_rows(&old, new)?;
+            self.follow_rows(&old, &new)?;
         }
-        Ok(self.copy.frame_of(new).filter(|_| old != *new))
+        Ok(self.copy.frame_of(&new).filter(|_| old != new))
     }
 
     /// Changes the rows that the source has changed, so that the standby keeps its other settings.

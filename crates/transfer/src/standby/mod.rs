@@ -10,17 +10,24 @@
 //! | Each transaction commits with the checkpoint | a repeated RPUSH runs twice |
 //! | Nothing expires or is evicted | a hash ends before the batch with its renewal arrives |
 //! | There is no promotion before the first base is whole | an operator opens half a database |
+//! | A first copy takes no outdated base | a fail-back copies what the new source had as an empty cluster |
+//! | The follower pauses at a recovery of the source | the only copy of acknowledged writes is overwritten |
 //! | Promotion removes the checkpoint, and ends all sessions | a late batch is applied; a retry runs twice |
 
 mod checkpoint;
 mod copy;
 mod follower;
+mod following;
+mod password;
+mod source;
 mod switch;
 
 use serde::{Deserialize, Serialize};
 
 pub use follower::Follower;
-pub use switch::{Promoted, cancel, close, follow, promote};
+pub use following::{Options, Ordered, RECOVERED, cancel, follow, pause, resume};
+pub use source::test_place;
+pub use switch::{Promoted, close, promote};
 
 /// How far a follower is.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -28,7 +35,7 @@ pub use switch::{Promoted, cancel, close, follow, promote};
 pub struct Status {
     /// The place of the journal.
     pub from: String,
-    /// The number of the [`follow`] command that it obeys.
+    /// The number of the [`follow`] or [`resume`] command that it obeys.
     pub order: u32,
     /// The source's mark that a promotion would give, in Unix milliseconds; `None` before the first base.
     pub moment_ms: Option<u64>,
@@ -36,6 +43,10 @@ pub struct Status {
     pub every_ms: u64,
     /// Whether the source was closed to its clients at that mark.
     pub is_source_closed: bool,
+    /// Whether it waits for [`resume`].
+    pub is_paused: bool,
+    /// Whether it has paused by itself, since the source was recovered from a lost majority.
+    pub is_source_recovered: bool,
     /// The base that is being copied.
     pub base: Option<String>,
     /// The frames that this follower has checked, and the transactions that it has committed.
@@ -44,6 +55,8 @@ pub struct Status {
     pub failures: u64,
     /// How often it has found the end of the journal.
     pub ends_reached: u64,
+    /// How often it has found no next batch, which it then did not check by a listing.
+    pub waits: u64,
     /// Why the last try has failed, if it has.
     pub failure: Option<String>,
     /// The first command that has failed since the last base, so that the copy may differ.

@@ -1,4 +1,4 @@
-//! The operator's commands: they make a standby, close its source, and promote it.
+//! The operator's commands for a switch: they close a source, and promote its standby.
 //!
 //! Each can be run again after an interruption. A promotion needs neither the source nor its journal:
 //!
@@ -8,25 +8,19 @@
 //! 4. The checkpoint is removed, and the shards open.
 
 use std::cell::RefCell;
-use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use kvorum_base::name::DATABASES;
 use kvorum_client::{Request, Runtime};
 use kvorum_kv::catalog::{CLOSED_ROW, RESTORING_ROW, STANDBY_ROW, STANDBY_WRITER};
-use kvorum_kv::ranges::is_among;
 use kvorum_kv::{Catalog, Rule};
 use serde::Serialize;
 
 use super::Status;
 use super::checkpoint::{Checkpoint, own_database};
 use super::copy::{Access, DataCopy, Observer};
-use crate::backup::Folder;
-use crate::backup::place::Place;
-use crate::backup::restore::{SPREAD, end_sessions, has_keys};
-use crate::error::{Error, Result};
-use crate::journal::archive::{Archive, sound};
+use crate::backup::restore::{SPREAD, end_sessions};
+use crate::error::{Error, Result, failed};
 use crate::moment::nodes::Nodes;
 use crate::progress::notice;
 use crate::store::{Store, parsed};
@@ -39,15 +33,16 @@ const OPENING: &[u8] = b"opening ";
 const STALL: Duration = Duration::from_secs(10);
 /// Or for so many of its failures, with progress in between.
 const FAILURES_MAX: u32 = 8;
+/// A mark that is further ahead of this machine's clock says nothing about the follower's lag.
+const CLOCK_SKEW_MS: u64 = 1000;
 const POLL: Duration = Duration::from_millis(100);
 const NOTICE_PAUSE: Duration = Duration::from_secs(5);
 
-const HAS_KEYS: &str =
-    "the cluster has keys, so nothing was done. Add --replace to delete them for the copy";
-const OTHER_SOURCE: &str =
-    "this standby has a copy of another cluster. Add --replace to delete that copy";
+pub(super) const NO_STANDBY: &str = "this cluster is no standby: name the standby with --cluster";
+const PAUSED: &str = "the standby is paused, so it was not promoted. Run 'kvorum ctl standby resume' first, \
+    or promote without --planned to keep its present data";
 const NO_BASE: &str = "the standby has no whole copy yet, so it was not promoted. See 'kvorum ctl standby \
-    status'; 'kvorum ctl standby cancel' leaves it empty and open";
+    status'; 'kvorum ctl standby cancel' opens it without the copy";
 const NOT_CLOSED: &str = "the standby has not reached the last mark of a closed source, so it was not \
     promoted. Run 'kvorum ctl standby close' at the source and keep that running. See \
     'kvorum ctl standby status' here";
@@ -60,76 +55,12 @@ const FLAWED: &str = "a command of the journal has failed here, so the standby w
 pub struct Promoted {
     /// The source's moment that the cluster shows, in Unix milliseconds.
     pub moment_ms: u64,
-    /// Whether the source was closed during the promotion, and the cluster has all its writes.
+    /// Whether the source was closed during the promotion, and the cluster keeps all its writes.
     pub is_complete: bool,
     /// A command of the journal that has failed here.
     pub flaw: Option<String>,
-}
-
-/// Makes the cluster a standby of the journal in a place. With `replaces` it may have data, which is lost.
-/// Returns the number that [`Status::order`] will show.
-pub fn follow(connector: &Connector, from: &Path, replaces: bool) -> Result<u32> {
-    let (runtime, folder) = (Runtime::new()?, Folder::read(from)?);
-    let (base, mut access) = (
-        Archive::newest_base(&folder)?,
-        Access::connect(&runtime, connector)?,
-    );
-    if base.cluster == access.topology.cluster {
-        return Err("this is the cluster's own journal: name the standby with --cluster".into());
-    }
-    let catalog = fit_catalog(&mut access.nodes, &access.topology)?;
-    if !catalog.is_standby() && !replaces && has_keys(&mut access.nodes)? {
-        return Err(HAS_KEYS.into());
-    }
-    let archive = Archive::of(&folder, base);
-    let last = sound(archive.batch(archive.last_number()?.unwrap_or(0)))?;
-    let ordered = last.map_or(0, |batch| batch.header.ordered);
-    // Only an empty database can become ordered.
-    let stays =
-        |number: &u8| !is_among(ordered, *number) || access.topology.ordered.contains(number);
-    let earlier = own_database(&catalog).or(opening_database(&catalog));
-    let database = (earlier
-        .filter(|_| !replaces)
-        .or((0..DATABASES).rfind(stays)))
-    .ok_or("all databases of the source are ordered: order database 15 of this cluster first")?;
-    if let Some(earlier) = earlier.filter(|_| replaces) {
-        take_over(&mut access, earlier, &|_| Ok(()), |mut copy| {
-            match earlier == database {
-                true => copy.update(|next| {
-                    (next.applied, next.work, next.is_promoting) = (None, None, true);
-                }),
-                false => copy.end(),
-            }
-        })?;
-    }
-    let rows = [
-        (CLOSED_ROW, &b"standby"[..]),
-        (STANDBY_ROW, &database.to_string().into_bytes()),
-    ];
-    if !catalog.is_closed() {
-        access.nodes.set_rows(&catalog, &rows[..1])?;
-    }
-    let closed = access.nodes.put_rows(&[])?;
-    if !catalog.is_closed() && !replaces && has_keys(&mut access.nodes)? {
-        return open(&mut access.nodes).and(Err(HAS_KEYS.into()));
-    }
-    access.nodes.set_rows(&closed, &rows)?;
-    let from = match &folder.place {
-        Place::Disk(path) => {
-            std::path::absolute(path).map_err(|error| Error::Read(path.clone(), error))?
-        }
-        Place::Store { .. } => from.to_owned(),
-    };
-    take_over(&mut access, database, &|_| Ok(()), |mut copy| {
-        if copy.checkpoint().reachable().is_some() && copy.checkpoint().source != base.cluster {
-            return Err(OTHER_SOURCE.into());
-        }
-        copy.update(|next| {
-            (next.from, next.source) = (from.to_string_lossy().into(), base.cluster.clone());
-            (next.order, next.is_promoting) = (next.stamp as u32, false);
-        })?;
-        Ok(copy.checkpoint().order)
-    })
+    /// Which nodes have too little memory for the data, and so evict keys or refuse writes.
+    pub memory_shortage: Option<String>,
 }
 
 /// Closes a source to its clients. Returns the value of the row, which the journal's next mark will show.
@@ -147,36 +78,14 @@ pub fn close(connector: &Connector) -> Result<String> {
         .map(|()| row)
 }
 
-/// Opens a closed source again, or a standby without a whole copy, which is emptied.
-pub fn cancel(connector: &Connector) -> Result<()> {
-    let runtime = Runtime::new()?;
-    let (mut nodes, _) = Nodes::find(&runtime, connector)?;
-    nodes.call(STANDBY_WRITER);
-    let catalog = nodes.put_rows(&[])?;
-    let Some(database) = own_database(&catalog).or(opening_database(&catalog)) else {
-        return open(&mut nodes);
-    };
-    let mut access = Access::connect(&runtime, connector)?;
-    take_over(&mut access, database, &|_| Ok(()), |mut copy| {
-        match copy.ledger.current.clone() {
-            Some(found) if found.reachable().is_some() => {
-                Err("the standby has a whole copy: 'kvorum ctl standby promote' opens it".into())
-            }
-            Some(_) => copy
-                .update(|next| next.is_promoting = true)
-                .and_then(|()| copy.wipe()),
-            None => Ok(()),
-        }
-    })?;
-    leave_standby(&mut access, database)
-}
-
 /// Opens a standby with the last mark that it can reach. `is_planned` refuses to lose any write. `look` asks
-/// the nodes for their follower. `None` if only the last steps of an earlier promotion were left.
+/// the nodes for their follower, and `find_shortage` for their memory. `None` if only the last steps of an
+/// earlier promotion were left.
 pub fn promote(
     connector: &Connector,
     is_planned: bool,
     look: &dyn Fn() -> Option<Status>,
+    find_shortage: &dyn Fn() -> Result<Option<String>, String>,
 ) -> Result<Option<Promoted>> {
     let runtime = Runtime::new()?;
     let mut access = Access::connect(&runtime, connector)?;
@@ -189,17 +98,22 @@ pub fn promote(
             // An earlier promotion may have ended before it reached the last shard.
             open(&mut access.nodes)?;
         }
-        return Err("this cluster is no standby: name the standby with --cluster".into());
+        return Err(NO_STANDBY.into());
     };
     let found = access.open(database, &|_| Ok(()))?.checkpoint();
     found.reachable().ok_or(NO_BASE)?;
-    if found.is_promoting {
+    if found.is_paused && is_planned {
+        return Err(PAUSED.into());
+    } else if found.is_resting && !found.is_paused {
         // The source may have served clients since that attempt.
         take_over(&mut access, database, &|_| Ok(()), |mut copy| {
-            copy.update(|next| next.is_promoting = false)
+            copy.update(|next| next.is_resting = next.is_paused)
         })?;
     }
-    let (status, has_all) = await_follower(look);
+    let (status, has_all) = match found.is_paused {
+        true => (Status::default(), false),
+        false => await_follower(look),
+    };
     let told = RefCell::new(Instant::now());
     let observer = |now: &Checkpoint| {
         if let Some(work) = now.work.filter(|_| is_due(&mut told.borrow_mut())) {
@@ -211,23 +125,45 @@ pub fn promote(
         Ok(())
     };
     let promoted = take_over(&mut access, database, &observer, |mut copy| {
-        let position = copy.checkpoint().reachable().ok_or(NO_BASE)?;
-        let is_complete = has_all && position.is_closed && copy.checkpoint().flaw.is_none();
-        if is_planned && !is_complete {
-            return Err(copy.checkpoint().flaw.map_or(NOT_CLOSED, |_| FLAWED).into());
-        }
-        copy.update(|next| next.is_promoting = true)?;
-        copy.finish()?;
-        load_functions(&mut copy)?;
-        end_sessions(copy.nodes, position.moment_ms)?;
-        let moment_ms = position.moment_ms.max(status.moment_ms.unwrap_or(0));
+        let promoted = take_copy(&mut copy, is_planned, has_all, find_shortage)?;
         Ok(Promoted {
-            moment_ms,
-            is_complete,
-            flaw: copy.checkpoint().flaw,
+            moment_ms: promoted.moment_ms.max(status.moment_ms.unwrap_or(0)),
+            ..promoted
         })
     })?;
     leave_standby(&mut access, database).map(|()| Some(promoted))
+}
+
+/// Stops the follower and completes the copy, unless a planned promotion would lose a write.
+fn take_copy(
+    copy: &mut DataCopy<'_, '_>,
+    is_planned: bool,
+    has_all: bool,
+    find_shortage: &dyn Fn() -> Result<Option<String>, String>,
+) -> Result<Promoted> {
+    let found = copy.checkpoint();
+    let position = found.reachable().ok_or(NO_BASE)?;
+    let is_whole = has_all && position.is_closed && found.flaw.is_none();
+    if is_planned && !is_whole {
+        let why = if found.is_paused { PAUSED } else { NOT_CLOSED };
+        return Err(found.flaw.map_or(why, |_| FLAWED).into());
+    } else if is_planned && let Some(shortage) = find_shortage()? {
+        return Err(failed!(
+            "the standby was not promoted, since it would evict keys or refuse writes: {shortage}. Raise \
+             the limit with CONFIG SET maxmemory, or add nodes and shards. Or run 'cancel' at the source"
+        ));
+    }
+    copy.update(|next| next.is_resting = true)?;
+    copy.finish()?;
+    load_functions(copy)?;
+    end_sessions(copy.nodes, position.moment_ms)?;
+    let memory_shortage = if is_planned { None } else { find_shortage()? };
+    Ok(Promoted {
+        moment_ms: position.moment_ms,
+        is_complete: is_whole && memory_shortage.is_none(),
+        flaw: copy.checkpoint().flaw,
+        memory_shortage,
+    })
 }
 
 /// Waits while the follower makes progress. Returns its status, and whether it has all of the source's
@@ -239,9 +175,13 @@ pub fn promote(
 fn await_follower(look: &dyn Fn() -> Option<Status>) -> (Status, bool) {
     let (began_ms, mut last) = (now_ms() as u64, look().unwrap_or_default());
     let (mut progressed, mut told, mut ends, mut failures) = (Instant::now(), Instant::now(), 0, 0);
-    let mut closed_marks = 0;
+    let (mut closed_marks, first_waits) = (0, last.waits);
+    let is_current = |status: &Status| {
+        let is_ahead = status.moment_ms > Some(now_ms() as u64 + CLOCK_SKEW_MS);
+        status.moment_ms >= Some(began_ms) && (!is_ahead || status.waits > first_waits + 1)
+    };
     // The first end may have been found before this call.
-    while last.is_source_closed || ends < 2 && last.moment_ms < Some(began_ms) {
+    while last.is_source_closed || ends < 2 && !is_current(&last) {
         if progressed.elapsed() > STALL || failures > FAILURES_MAX {
             let why = last.failure.as_deref().unwrap_or("no news arrives");
             notice(&format!(
@@ -255,6 +195,9 @@ fn await_follower(look: &dyn Fn() -> Option<Status>) -> (Status, bool) {
         let Some(status) = look().filter(|status| status.moment_ms >= last.moment_ms) else {
             continue;
         };
+        if status.is_paused {
+            return (status, false);
+        }
         closed_marks = match ends >= 2 && status.is_source_closed {
             true => closed_marks + u32::from(status.moment_ms > last.moment_ms),
             false => 0,
@@ -281,7 +224,7 @@ fn is_due(told: &mut Instant) -> bool {
 }
 
 /// Repeats work on the checkpoint until it has won against the follower.
-fn take_over<T>(
+pub(super) fn take_over<T>(
     access: &mut Access<'_>,
     database: u8,
     observer: Observer<'_>,
@@ -333,7 +276,7 @@ fn leave_standby(access: &mut Access<'_>, database: u8) -> Result<()> {
     open(&mut access.nodes)
 }
 
-fn open(nodes: &mut Nodes<'_>) -> Result<()> {
+pub(super) fn open(nodes: &mut Nodes<'_>) -> Result<()> {
     let catalog = nodes.put_rows(&[])?;
     if catalog.version() > 0 {
         nodes.set_rows(&catalog, &[(CLOSED_ROW, b"")])?;
@@ -342,12 +285,12 @@ fn open(nodes: &mut Nodes<'_>) -> Result<()> {
     Ok(())
 }
 
-fn opening_database(catalog: &Catalog) -> Option<u8> {
+pub(super) fn opening_database(catalog: &Catalog) -> Option<u8> {
     parsed(catalog.rows().get(CLOSED_ROW)?.strip_prefix(OPENING)?)
 }
 
 /// The catalog of a cluster that can be closed.
-fn fit_catalog(nodes: &mut Nodes<'_>, topology: &Topology) -> Result<Catalog> {
+pub(super) fn fit_catalog(nodes: &mut Nodes<'_>, topology: &Topology) -> Result<Catalog> {
     if !Rule::Standby.holds_at(topology.level) {
         return Err("the cluster has not finished its upgrade: upgrade all nodes first".into());
     }

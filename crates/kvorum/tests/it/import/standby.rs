@@ -1,8 +1,11 @@
 //! A standby: it follows through failures on both sides, and is promoted with or without its source.
 
+mod failback;
+mod fitness;
+mod pauses;
+
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use kvorum_base::Prng;
 
@@ -16,8 +19,7 @@ use super::{assert_same, connect, fill};
 use crate::operations::metrics::{figure, page};
 use crate::s3::Server;
 use crate::support::nodes::{Node, cluster_of, wait_for_newest_level};
-use crate::support::process::{BUILT, TempDir, free_port, kvorum, wait_for};
-use crate::topology::cluster::Up;
+use crate::support::process::{TempDir, kvorum, wait_for};
 use crate::topology::moves::{ctl, orders, wait_until_settled};
 use crate::transactions::{connect as plain, say};
 
@@ -41,6 +43,19 @@ pub(super) fn wait_for_mark(standby: &[Node], moment_ms: u64) {
             .filter_map(|node| node.status()?.status?.standby);
         all.find(|own| own.follower.moment_ms >= Some(moment_ms))
     });
+}
+
+fn answer(node: &Node, line: &str) -> String {
+    say(&mut plain(node.redis_port()), line)
+}
+
+fn wait_for_log(node: &Node, line: &str) {
+    wait_for(line, || node.said().contains(line).then_some(()));
+}
+
+#[track_caller]
+fn assert_has(said: &str, part: &str) {
+    assert!(said.contains(part), "{part:?} is not in: {said}");
 }
 
 /// One transaction whose batch needs a body, and many transactions at the standby.
@@ -283,73 +298,4 @@ fn a_standby_follows_a_bucket_and_outlives_it() {
     drop((nodes, server));
     orders(&standby, &["standby", "promote"]);
     assert_same(&wanted, &everything(standby[0].redis_port()));
-}
-
-#[test]
-#[ignore = "needs redis-cli"]
-fn the_rehearsal_of_the_docs_does_what_it_shows() {
-    let page = include_str!("../../../../../docs/operate/rehearsal.md");
-    let (dirs, ports) = (
-        [TempDir::new(), TempDir::new()],
-        [free_port(3), free_port(3)],
-    );
-    let (home, mut regions) = (text(dirs[0].path()), [None, None]);
-    let blocks = page.split("```").skip(1).step_by(2);
-    for step in blocks.flat_map(|block| block.split("\n$ ").skip(1)) {
-        let (line, shown) = step.split_once('\n').unwrap_or((step, ""));
-        let mut line = line.replace("./", &format!("{home}/"));
-        for (named, own) in [7000, 8000].into_iter().zip(ports) {
-            for (before, offset) in [("-p ", 151), (":", 201)] {
-                line = line.replace(
-                    &format!("{before}{} ", named + offset),
-                    &format!("{before}{} ", own + offset),
-                );
-            }
-        }
-        let words = Vec::from_iter(line.split(' '));
-        match words[..] {
-            [
-                "kvorum",
-                "up",
-                "--dir",
-                _,
-                "--port",
-                port,
-                ref more @ ..,
-                "&",
-            ] => {
-                let at = usize::from(port == "8000");
-                regions[at] = Some(Up::launch(&dirs[at], ports[at], 3, more));
-            }
-            ["kill", "%1"] => regions[0].take().unwrap().interrupt(),
-            // The reader waits a moment. A test cannot know for how long.
-            ["sleep", _] => {
-                let after_ms = Some(kvorum_transfer::units::now_ms() as u64 + 200);
-                for up in regions.iter().flatten() {
-                    let is_current = |node| {
-                        let status = up.status(node)?.status?;
-                        let journal = status.journal.filter(|own| !own.producer.lacks_base);
-                        let moment_ms = journal.and_then(|own| own.producer.moment_ms);
-                        (moment_ms.or_else(|| status.standby?.follower.moment_ms) > after_ms)
-                            .then_some(())
-                    };
-                    wait_for("a mark in each region", || (1..=3).find_map(is_current));
-                }
-            }
-            _ => {
-                let program = if words[0] == "kvorum" {
-                    BUILT
-                } else {
-                    words[0]
-                };
-                let mut command = Command::new(program);
-                command.args((program == "redis-cli").then_some("--no-raw"));
-                let output = command.args(&words[1..]).output().unwrap();
-                let said = String::from_utf8_lossy(&output.stdout);
-                let is_shown = shown.split("...").all(|part| said.contains(part.trim()));
-                assert!(output.status.success() && is_shown, "{line}: {output:?}");
-            }
-        }
-    }
-    assert!(regions.iter().all(Option::is_some));
 }

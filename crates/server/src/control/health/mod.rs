@@ -97,6 +97,7 @@ impl Facts<'_> {
             self.moves(),
             self.backups(),
             [self.late_journal(), self.late_standby()],
+            self.unfit_standby(),
             self.certificates(),
         ];
         let mut faults: Vec<Fault> = pairs

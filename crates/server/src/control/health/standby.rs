@@ -1,18 +1,26 @@
 //! The standby as the best informed node knows it, and its faults.
 
+use kvorum_node::limits::{EVICTION_MARGIN_BYTES_MAX, EVICTION_MARGIN_DIVISOR};
 use kvorum_transfer::journal::is_late;
-use kvorum_transfer::units::time;
+use kvorum_transfer::standby::{RECOVERED, Status};
+use kvorum_transfer::units::{amount, time};
 
 use super::journal::with_cause;
 use super::{Facts, Fault, Kind};
 use crate::control::standby::Standby;
+use crate::control::status::GroupStatus;
 
 impl Facts<'_> {
     /// The standby, if the cluster is one.
     #[must_use]
     pub fn standby(&self) -> Option<&Standby> {
         let all = self.statuses().filter_map(|node| node.standby.as_ref());
-        all.max_by_key(|standby| (standby.follower.moment_ms, **standby != Standby::default()))
+        all.max_by_key(|standby| {
+            (
+                standby.follower.moment_ms,
+                standby.follower != Status::default(),
+            )
+        })
     }
 
     /// Whether the cluster refuses its clients, as a standby or for a switch.
@@ -21,8 +29,80 @@ impl Facts<'_> {
         self.statuses().any(|node| node.closed.is_some())
     }
 
+    /// The nodes of a standby that would evict keys or refuse writes after a promotion, if there are any.
+    #[must_use]
+    pub fn memory_shortage(&self) -> Option<String> {
+        // Eviction begins one margin below the limit.
+        let nodes = self.statuses().filter_map(|status| {
+            let why = self.shortage_at(status.node, |limit, margin| limit - margin)?;
+            Some(format!("at node {}, {why}", status.node))
+        });
+        Some(Vec::from_iter(nodes).join("; ")).filter(|text| !text.is_empty())
+    }
+
+    /// What would go wrong after a promotion.
+    #[must_use]
+    pub fn unfit_standby(&self) -> [Option<Fault>; 2] {
+        let backup_failure = |node| self.status(node)?.standby.as_ref()?.backup_failure.clone();
+        // A cache is meant to be full, and its source may be two margins above the same limit.
+        let shortage =
+            |node| self.shortage_at(node, |limit, margin| limit.saturating_add(3 * margin));
+        [
+            self.of_nodes(
+                Kind::BackupFailed,
+                "UNABLE TO BACK UP after a promotion",
+                backup_failure,
+            ),
+            self.of_nodes(Kind::MemoryLow, "TOO SMALL for a promotion", shortage),
+        ]
+    }
+
+    /// Why a node of a standby lacks memory. `bytes_max` gets its limit and its margin of eviction.
+    fn shortage_at(&self, node: u64, bytes_max: impl Fn(u64, u64) -> u64) -> Option<String> {
+        let status = self.status(node)?;
+        let limit = status.standby.as_ref()?.memory_max_bytes;
+        if status.memory_exhausted {
+            return Some("its process has nearly all the memory that it may take".to_owned());
+        }
+        let limit = limit.filter(|limit| *limit > 0)?;
+        // A replica that lags or loads will grow to the size of the others.
+        let size = |own: &GroupStatus| {
+            let all = self.statuses().flat_map(|other| other.replicas());
+            let alike = all.filter(|other| other.group == own.group);
+            alike.map(GroupStatus::counted_bytes).max()
+        };
+        let used: u64 = status.replicas().filter_map(size).sum();
+        let margin = (limit / EVICTION_MARGIN_DIVISOR).min(EVICTION_MARGIN_BYTES_MAX);
+        (used > bytes_max(limit, margin)).then(|| {
+            format!(
+                "its data takes {} and its limit is {}",
+                amount(used),
+                amount(limit)
+            )
+        })
+    }
+
     pub(super) fn late_standby(&self) -> Option<Fault> {
-        let Standby { follower, lag_ms } = self.standby()?;
+        let Standby {
+            follower, lag_ms, ..
+        } = self.standby()?;
+        if follower.is_paused {
+            let (detail, remedy) = match follower.is_source_recovered {
+                true => (
+                    format!("The standby has paused: {RECOVERED}."),
+                    "Decide which data to keep.",
+                ),
+                false => (
+                    "An operator has paused the standby.".to_owned(),
+                    "Run `kvorum ctl standby resume`.",
+                ),
+            };
+            let fault = Fault::of(Kind::StandbyLate, "the standby is PAUSED", [detail])?;
+            return Some(Fault {
+                remedy: remedy.to_owned(),
+                ..fault
+            });
+        }
         let late = match lag_ms {
             None => Some("The standby has no whole copy yet".to_owned()),
             Some(ms) => is_late(*ms, follower.every_ms)

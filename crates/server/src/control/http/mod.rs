@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 
 use super::cluster::{ConfigPicture, ConfigQuery, Failure, Given, Picture};
 use super::status::{Member, ProcessStatus};
-use super::{Asked, Phase, Shared, data, health};
+use super::{Asked, Phase, Shared, data, health, lock};
 use crate::config::Advertised;
 use crate::control::cluster::recover::{self, RecoverManager};
 use crate::control::cluster::{paused, secret};
@@ -124,7 +124,11 @@ fn is_spare(shared: &Shared) -> bool {
 /// each node, and would wait for that one for ever.
 async fn readyz(State(shared): App, uri: Uri) -> Response {
     shared.status_now().await;
-    if uri.query() == Some("allow=spare") && is_spare(&shared) {
+    if let Some(reason) = lock(&shared.observed).role.refusal(uri.query()) {
+        return unavailable(reason);
+    }
+    let mut pairs = uri.query().unwrap_or_default().split('&');
+    if pairs.any(|pair| pair == "allow=spare") && is_spare(&shared) {
         return text(StatusCode::OK, "spare\n".to_owned());
     }
     match readiness(&shared) {
@@ -133,6 +137,7 @@ async fn readyz(State(shared): App, uri: Uri) -> Response {
     }
 }
 
+/// Whether the node works, also in a cluster that refuses its clients.
 fn readiness(shared: &Shared) -> Result<(), String> {
     shared.check_member()?;
     match (shared.phase(), shared.published()) {

@@ -1,0 +1,234 @@
+//! The operator's commands that begin, pause, resume and cancel the following of a source.
+//!
+//! Each can be run again after an interruption. None deletes a key that the cluster had: the follower does,
+//! once it has checked the base. Until then [`cancel`] gives those keys back.
+
+use std::path::Path;
+
+use kvorum_base::name::DATABASES;
+use kvorum_client::Runtime;
+use kvorum_kv::Catalog;
+use kvorum_kv::catalog::{CLOSED_ROW, STANDBY_ROW, STANDBY_WRITER};
+use kvorum_kv::ranges::is_among;
+
+use super::checkpoint::{Checkpoint, own_database};
+use super::copy::Access;
+use super::source::{await_current, check_whole, last_mark};
+use super::switch::{NO_STANDBY, fit_catalog, open, opening_database, take_over};
+use crate::backup::Folder;
+use crate::backup::place::Place;
+use crate::backup::restore::has_keys;
+use crate::error::{Error, Result};
+use crate::journal::archive::Archive;
+use crate::journal::batch::Header;
+use crate::moment::nodes::Nodes;
+use crate::topology::Connector;
+
+const HAS_KEYS: &str =
+    "the cluster has keys, so nothing was done. Add --replace to delete them for the copy";
+const OTHER_SOURCE: &str =
+    "this standby has a copy of another cluster. Add --replace to delete that copy";
+const UNFINISHED: &str = "'kvorum ctl standby follow' has not ended: run it again first";
+
+/// Why a follower has paused by itself, and the operator's choices.
+pub const RECOVERED: &str = "the source was recovered from a lost majority, so the standby may have writes \
+    that the source has lost. To keep them, run 'kvorum ctl standby promote'. To give them up, run 'kvorum \
+    ctl standby resume --i-accept-loss'";
+
+/// What [`follow`] does.
+pub struct Options<'a> {
+    /// The place of the journal.
+    pub from: &'a Path,
+    /// The cluster may have keys, which the copy replaces.
+    pub replaces: bool,
+    /// They are replaced also by a journal that gets no new marks.
+    pub allows_stopped: bool,
+}
+
+/// What the follower has been told to do.
+pub struct Ordered {
+    /// The number that [`Status::order`](super::Status::order) will show.
+    pub order: u32,
+    /// The source's last mark at that time, in Unix milliseconds, if it is known.
+    pub moment_ms: Option<u64>,
+}
+
+/// Makes the cluster a standby of the journal in a place.
+pub fn follow(connector: &Connector, options: &Options<'_>) -> Result<Ordered> {
+    let (runtime, replaces) = (Runtime::new()?, options.replaces);
+    let read = || Folder::read(options.from);
+    let (mut folder, mut access) = (read()?, Access::connect(&runtime, connector)?);
+    let source = Archive::newest_base(&folder)?.cluster.clone();
+    if source == access.topology.cluster {
+        return Err("this is the cluster's own journal: name the standby with --cluster".into());
+    }
+    let catalog = fit_catalog(&mut access.nodes, &access.topology)?;
+    let found = checkpoint_of(&mut access, &catalog)?;
+    let has_copy = found.as_ref().and_then(Checkpoint::reachable).is_some();
+    let deletes = match &found {
+        Some(found) => found.has_old_keys || has_copy && replaces,
+        None => has_keys(&mut access.nodes)?,
+    };
+    if deletes && !replaces {
+        return Err(HAS_KEYS.into());
+    } else if replaces || !has_copy {
+        folder = await_current(read, deletes && !options.allows_stopped)?;
+    }
+    let base = Archive::newest_base(&folder)?;
+    let last = last_mark(&Archive::of(&folder, base))?;
+    if deletes {
+        check_whole(&folder, base, last.as_ref())?;
+    }
+    let now = fit_catalog(&mut access.nodes, &access.topology)?;
+    if base.cluster != source || now.rows().get(CLOSED_ROW) != catalog.rows().get(CLOSED_ROW) {
+        return Err("the cluster or the place has changed meanwhile: try again".into());
+    }
+    let database = become_standby(&mut access, &now, last.as_ref(), replaces, deletes)?;
+    let from = match &folder.place {
+        Place::Disk(path) => {
+            std::path::absolute(path).map_err(|error| Error::Read(path.clone(), error))?
+        }
+        Place::Store { .. } => options.from.to_owned(),
+    };
+    take_over(&mut access, database, &|_| Ok(()), |mut copy| {
+        let (is_new, before) = (copy.ledger.current.is_none(), copy.checkpoint());
+        if before.reachable().is_some() && before.source != source {
+            return Err(OTHER_SOURCE.into());
+        }
+        copy.update(|next| {
+            (next.from, next.source) = (from.to_string_lossy().into(), source.clone());
+            next.has_old_keys |= is_new && deletes;
+            if next.reachable().is_none() {
+                next.recoveries = Vec::from_iter(last.as_ref().and_then(|last| last.recovery));
+                (next.is_paused, next.new_recovery) = (false, None);
+            }
+            (next.order, next.is_resting) = (next.stamp as u32, next.is_paused);
+        })?;
+        Ok(Ordered {
+            order: copy.checkpoint().order,
+            moment_ms: last.as_ref().map(|last| last.moment_ms),
+        })
+    })
+}
+
+/// Stops the follower where it is. Returns the mark that a promotion would give, in Unix milliseconds.
+pub fn pause(connector: &Connector) -> Result<Option<u64>> {
+    let paused = change_checkpoint(connector, |_| Ok(()), Checkpoint::pause)?;
+    Ok(paused.reachable().map(|position| position.moment_ms))
+}
+
+/// Lets a paused follower go on. After a recovery of the source that needs `accepts_loss`.
+pub fn resume(connector: &Connector, accepts_loss: bool) -> Result<Ordered> {
+    let check = |found: &Checkpoint| match found.new_recovery {
+        Some(_) if !accepts_loss => Err(RECOVERED.into()),
+        _ => Ok(()),
+    };
+    let resumed = change_checkpoint(connector, check, |next| {
+        next.recoveries.extend(next.new_recovery.take());
+        if std::mem::take(&mut next.is_paused) {
+            (next.order, next.is_resting) = (next.stamp as u32, false);
+        }
+    })?;
+    Ok(Ordered {
+        order: resumed.order,
+        moment_ms: None,
+    })
+}
+
+/// Opens a closed source again, or a standby without a whole copy. That keeps the keys that it had before, if
+/// the copy has not begun, and is emptied otherwise. Returns whether the cluster has keys.
+pub fn cancel(connector: &Connector) -> Result<bool> {
+    let runtime = Runtime::new()?;
+    let (mut nodes, _) = Nodes::find(&runtime, connector)?;
+    nodes.call(STANDBY_WRITER);
+    let catalog = nodes.put_rows(&[])?;
+    if let Some(database) = own_database(&catalog).or(opening_database(&catalog)) {
+        let mut access = Access::connect(&runtime, connector)?;
+        take_over(&mut access, database, &|_| Ok(()), |mut copy| {
+            let Some(found) = copy.ledger.current.clone() else {
+                return Ok(());
+            };
+            if found.reachable().is_some() {
+                let advice = "the standby has a whole copy: 'kvorum ctl standby promote' opens it";
+                return Err(advice.into());
+            }
+            copy.update(|next| next.is_resting = true)?;
+            if !found.has_old_keys {
+                copy.wipe()?;
+            }
+            copy.end()
+        })?;
+        // Not the row of a promotion, which `promote` would finish and call a success.
+        let rows = [(CLOSED_ROW, &b"cancelling"[..]), (STANDBY_ROW, b"")];
+        let catalog = nodes.put_rows(&[])?;
+        nodes.set_rows(&catalog, &rows)?;
+    }
+    open(&mut nodes)?;
+    has_keys(&mut nodes)
+}
+
+fn checkpoint_of(access: &mut Access<'_>, catalog: &Catalog) -> Result<Option<Checkpoint>> {
+    match own_database(catalog) {
+        Some(database) => Ok(access.open(database, &|_| Ok(()))?.ledger.current),
+        None => Ok(None),
+    }
+}
+
+/// Closes the cluster, and with `replaces` forgets an earlier copy. `deletes` says that it may have keys.
+/// Returns the database for the checkpoint.
+fn become_standby(
+    access: &mut Access<'_>,
+    catalog: &Catalog,
+    last: Option<&Header>,
+    replaces: bool,
+    deletes: bool,
+) -> Result<u8> {
+    let ordered = last.map_or(0, |last| last.ordered);
+    // Only an empty database can become ordered.
+    let stays =
+        |number: &u8| !is_among(ordered, *number) || access.topology.ordered.contains(number);
+    let earlier = own_database(catalog).or(opening_database(catalog));
+    let database = (earlier
+        .filter(|_| !replaces)
+        .or((0..DATABASES).rfind(stays)))
+    .ok_or("all databases of the source are ordered: order database 15 of this cluster first")?;
+    if let Some(earlier) = earlier.filter(|_| replaces) {
+        take_over(access, earlier, &|_| Ok(()), |mut copy| {
+            if earlier != database || copy.ledger.current.is_none() {
+                return copy.end();
+            }
+            copy.update(|next| {
+                next.has_old_keys |= next.applied.is_some() && next.work.is_none();
+                (next.applied, next.work, next.is_resting) = (None, None, true);
+            })
+        })?;
+    }
+    let rows = [
+        (CLOSED_ROW, &b"standby"[..]),
+        (STANDBY_ROW, &database.to_string().into_bytes()),
+    ];
+    if !catalog.is_closed() {
+        access.nodes.set_rows(catalog, &rows[..1])?;
+    }
+    let closed = access.nodes.put_rows(&[])?;
+    if !catalog.is_closed() && !deletes && has_keys(&mut access.nodes)? {
+        let why = "a client has written to the cluster meanwhile, so nothing was done";
+        return open(&mut access.nodes).and(Err(why.into()));
+    }
+    access.nodes.set_rows(&closed, &rows).map(|()| database)
+}
+
+/// Changes the checkpoint of a standby unless `check` refuses, and returns the new one.
+fn change_checkpoint(
+    connector: &Connector,
+    check: impl Fn(&Checkpoint) -> Result<()>,
+    change: impl Fn(&mut Checkpoint),
+) -> Result<Checkpoint> {
+    let runtime = Runtime::new()?;
+    let mut access = Access::connect(&runtime, connector)?;
+    let database = own_database(&access.nodes.put_rows(&[])?).ok_or(NO_STANDBY)?;
+    take_over(&mut access, database, &|_| Ok(()), |mut copy| {
+        check(copy.ledger.current.as_ref().ok_or(UNFINISHED)?)?;
+        copy.update(&change).map(|()| copy.checkpoint())
+    })
+}

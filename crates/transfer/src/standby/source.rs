@@ -1,0 +1,160 @@
+//! Whether a place has the present data of its cluster.
+//!
+//! The newest base in a place can be whole and still be the wrong one:
+//!
+//! 1. West starts empty, writes a base, and becomes the standby of east.
+//! 2. West is promoted. Its journal begins a new span, whose base takes a while.
+//! 3. East becomes the standby of west, deletes its keys, and copies the empty base.
+//!
+//! So a first copy takes only a base of the last span. West begins that span only after its promotion, so as
+//! a standby it leaves a *marker* beside its newest base. Writing the marker also tests the place. A marker
+//! may be missing, so keys are deleted only for a journal that is seen to advance.
+
+use std::path::Path;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use kvorum_client::Runtime;
+use kvorum_kv::catalog::STANDBY_WRITER;
+
+use crate::backup::place::{Place, make_dir};
+use crate::backup::{Backup, Folder, time_of};
+use crate::dump::unwritten;
+use crate::error::{Error, Result, failed};
+use crate::journal::archive::{Archive, sound};
+use crate::journal::batch::Header;
+use crate::journal::{files, is_late, verify};
+use crate::moment::nodes::Nodes;
+use crate::progress::notice;
+use crate::topology::Connector;
+
+const POLL: Duration = Duration::from_millis(500);
+/// How much longer `follow` waits for a base while marks arrive.
+const BASE_PATIENCE_MS: u64 = 50_000;
+
+/// What the operator does for a standby that lacks a base.
+pub(super) const FORCE_BASE: &str = "run 'kvorum ctl backup base' at the source";
+
+/// The last mark of a journal; `None` if its batch is missing or damaged.
+pub(super) fn last_mark(archive: &Archive) -> Result<Option<Header>> {
+    let last = sound(archive.batch(archive.last_number()?.unwrap_or(0)))?;
+    last.map(|batch| archive.with_idle(batch.header))
+        .transpose()
+}
+
+/// Why the batches behind a base do not lead to the source's present data, if that is known.
+pub(super) fn why_outdated(
+    archive: &Archive,
+    base: &Backup,
+    last: Option<&Header>,
+) -> Result<Option<String>> {
+    let (place, name) = (&archive.place, base.name());
+    if files::read(place, &marker(archive, Some(base)))?.is_some() {
+        return Ok(Some(format!(
+            "the newest base in {place} is {name}, and its cluster has become a standby since. Promote that \
+             cluster first, and wait for its new base"
+        )));
+    }
+    let has_gap = (last.zip(base.journal)).is_some_and(|(last, id)| id.number < last.span_start);
+    Ok(has_gap.then(|| {
+        format!(
+            "the newest base in {place} is {name}, and the journal has a gap behind it. Wait for the \
+             source's new base. If the source is lost, use 'kvorum ctl restore'"
+        )
+    }))
+}
+
+/// Waits until the newest base is not outdated and, with `must_advance`, until a new mark arrives. `read`
+/// lists the place. Returns the last listing.
+pub(super) fn await_current(
+    read: impl Fn() -> Result<Folder>,
+    must_advance: bool,
+) -> Result<Folder> {
+    let (began, mut first_ms) = (Instant::now(), None);
+    loop {
+        let folder = read()?;
+        let base = Archive::newest_base(&folder)?;
+        let archive = Archive::of(&folder, base);
+        let last = last_mark(&archive)?;
+        let (moment_ms, every_ms) =
+            (last.as_ref()).map_or((base.moment_ms, 0), |last| (last.moment_ms, last.every_ms));
+        let is_first_look = first_ms.is_none();
+        let has_advanced = moment_ms > *first_ms.get_or_insert(moment_ms);
+        let why = match why_outdated(&archive, base, last.as_ref())? {
+            Some(why) => why,
+            None if has_advanced || !must_advance => return Ok(folder),
+            None => format!(
+                "the journal in {} has had no mark since {}, so it may lack its cluster's data. Start or \
+                 promote that cluster, or add --even-if-stopped",
+                folder.place,
+                time_of(moment_ms)
+            ),
+        };
+        let granted_ms = u64::from(has_advanced) * BASE_PATIENCE_MS;
+        let waited_ms = began.elapsed().as_millis() as u64;
+        if is_late(waited_ms.saturating_sub(granted_ms), every_ms) {
+            return Err(failed!("nothing was done: {why}"));
+        } else if is_first_look {
+            notice("waiting until the source's journal shows its present data");
+        }
+        sleep(POLL);
+    }
+}
+
+/// Checks that the files of a base are there, and reads all batches from it to the last mark. The follower
+/// reads the files to their checksums before it deletes a key.
+pub(super) fn check_whole(folder: &Folder, base: &Backup, last: Option<&Header>) -> Result<()> {
+    let refusal = |why: &dyn std::fmt::Display| {
+        failed!("nothing was done: {why}. For a new base, {FORCE_BASE}")
+    };
+    for piece in &base.files {
+        folder.open(base, piece).map_err(|why| refusal(&why))?;
+    }
+    let last = last.ok_or_else(|| refusal(&"the journal's last batch is missing or damaged"))?;
+    let spans = verify(folder, Some(last.moment_ms))?;
+    (spans.iter().find_map(|span| span.error.as_ref())).map_or(Ok(()), |why| Err(refusal(why)))
+}
+
+/// Tests whether a standby could write its backups to a place, and marks its earlier base there as outdated.
+/// The inner result is the outcome; the outer one fails if the cluster does not answer or is no standby.
+pub fn test_place(
+    connector: &Connector,
+    (place, scratch): (&Path, &Path),
+    has_journal: bool,
+) -> Result<Result<()>> {
+    let list = || {
+        if let Place::Disk(path) = Place::new(place)? {
+            make_dir(&path).map_err(unwritten(&path))?;
+        }
+        Folder::read(place)
+    };
+    let (listed, runtime) = (list(), Runtime::new()?);
+    // Asked after the listing: a node that has missed the promotion must not mark the new base.
+    let (mut nodes, topology) = Nodes::find(&runtime, connector)?;
+    nodes.call(STANDBY_WRITER);
+    if !nodes.put_rows(&[])?.is_standby() {
+        return Err(Error::TakenOver);
+    }
+    Ok(listed.and_then(|folder| {
+        let cluster = topology.cluster;
+        let archive = Archive::new(folder.place.clone(), cluster.as_deref());
+        if (folder.backups.values().next_back()).is_some_and(|last| last.cluster != cluster) {
+            return Err(failed!(
+                "the last backup in {} belongs to another cluster: give the standby a place of its own",
+                folder.place
+            ));
+        }
+        let mut bases = folder.bases().map(|(base, _)| base);
+        let name = marker(&archive, bases.find(|base| base.cluster == cluster));
+        match files::create(&folder.place, &name, Vec::new()) {
+            // Only a journal needs hard links or conditional writes.
+            Err(_) if !has_journal => files::write(&folder.place, &name, &[][..], scratch),
+            created => created.map(drop),
+        }
+    }))
+}
+
+fn marker(archive: &Archive, base: Option<&Backup>) -> String {
+    let moment_ms = base.map_or(0, |base| base.moment_ms);
+    format!("{}/standby-{moment_ms}", archive.root)
+}
