@@ -1,6 +1,7 @@
 //! The account for S3: the variables that `object_store` knows, and those of the AWS tools that it does not.
 //!
-//! As in those tools, a variable wins over the profile that `AWS_PROFILE` names.
+//! As in those tools, a variable wins over the profile that `AWS_PROFILE` names. The [options](crate::url) of
+//! a URL and the profile that they name win over both, since the variables are those of all buckets.
 
 use std::collections::BTreeMap;
 use std::{fs, io};
@@ -9,6 +10,7 @@ use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
 use object_store::{Certificate, ClientOptions};
 
 use crate::connect::variable;
+use crate::url::{Options, endpoint_of};
 use crate::{Error, Result};
 
 /// The settings of a profile, by name.
@@ -23,10 +25,24 @@ const INDIRECT: [&str; 5] = [
     "credential_process",
 ];
 
-pub(super) fn builder() -> Result<AmazonS3Builder> {
-    let profile = variable("AWS_PROFILE").map_or(Ok(Profile::new()), |name| read_profile(&name))?;
+/// The parts of a key, with their names in a profile.
+const KEY_PARTS: [(Key, &str); 3] = [
+    (Key::AccessKeyId, "aws_access_key_id"),
+    (Key::SecretAccessKey, "aws_secret_access_key"),
+    (Key::Token, "aws_session_token"),
+];
+
+pub(super) fn builder(options: &Options) -> Result<AmazonS3Builder> {
+    let (own, shared) = match (&options.profile, variable("AWS_PROFILE")) {
+        (Some(name), _) => (read_own_profile(name)?, Profile::new()),
+        (None, Some(name)) => (Profile::new(), read_profile(&name, "AWS_PROFILE")?),
+        (None, None) => Default::default(),
+    };
     let setting = |name: &str| {
-        variable(&format!("AWS_{}", name.to_uppercase())).or(profile.get(name).cloned())
+        let of_process = || variable(&format!("AWS_{}", name.to_uppercase()));
+        (own.get(name).cloned())
+            .or_else(of_process)
+            .or(shared.get(name).cloned())
     };
     let mut builder = AmazonS3Builder::new();
     if let Some(path) = setting("ca_bundle") {
@@ -42,11 +58,14 @@ pub(super) fn builder() -> Result<AmazonS3Builder> {
     for (name, value) in std::env::vars_os() {
         let name = name.to_str().filter(|name| name.starts_with("AWS_"));
         let key = name.and_then(|name| name.to_lowercase().parse().ok());
+        // The process's session token does not fit the key of another profile.
+        let key =
+            key.filter(|key| own.is_empty() || !matches!(key, Key::Token | Key::SkipSignature));
         if let Some((key, value)) = key.zip(value.to_str().filter(|value| !value.is_empty())) {
             builder = builder.with_config(key, value);
         }
     }
-    let builder = with_profile(builder, &profile)?;
+    let builder = with_profile(with_own(builder, options, &own)?, &shared)?;
     // Who gives an address without TLS means it.
     let endpoints = [Key::Endpoint, Key::S3Endpoint].map(|key| builder.get_config_value(&key));
     Ok(
@@ -61,6 +80,28 @@ pub(super) fn builder() -> Result<AmazonS3Builder> {
     )
 }
 
+/// Overrides the variables with the options of a URL and the profile that they name.
+fn with_own(
+    mut builder: AmazonS3Builder,
+    options: &Options,
+    own: &Profile,
+) -> Result<AmazonS3Builder> {
+    for (key, name) in KEY_PARTS {
+        if let Some(value) = own.get(name) {
+            builder = builder.with_config(key, value);
+        }
+    }
+    if let Some(region) = options.region.as_ref().or(own.get("region")) {
+        builder = builder.with_region(region);
+    }
+    if let Some(endpoint) = options.endpoint.as_ref().or(own.get("endpoint_url")) {
+        builder = builder
+            .with_config(Key::S3Endpoint, endpoint_of(endpoint)?)
+            .with_virtual_hosted_style_request(false);
+    }
+    Ok(builder)
+}
+
 /// Adds what the variables have left open.
 fn with_profile(mut builder: AmazonS3Builder, profile: &Profile) -> Result<AmazonS3Builder> {
     let mut wanted = vec![(Key::Region, "region"), (Key::Endpoint, "endpoint_url")];
@@ -71,11 +112,7 @@ fn with_profile(mut builder: AmazonS3Builder, profile: &Profile) -> Result<Amazo
                  the variables that 'aws configure export-credentials --format env' prints"
             )));
         }
-        wanted.extend([
-            (Key::AccessKeyId, "aws_access_key_id"),
-            (Key::SecretAccessKey, "aws_secret_access_key"),
-            (Key::Token, "aws_session_token"),
-        ]);
+        wanted.extend(KEY_PARTS);
     }
     for (key, name) in wanted {
         if let (None, Some(value)) = (builder.get_config_value(&key), profile.get(name)) {
@@ -99,7 +136,23 @@ fn trusting(path: &str) -> Result<ClientOptions> {
         .fold(ClientOptions::new(), ClientOptions::with_root_certificate))
 }
 
-fn read_profile(name: &str) -> Result<Profile> {
+/// Reads the profile that a URL names. It must have a key: the process's key is that of another bucket.
+fn read_own_profile(name: &str) -> Result<Profile> {
+    let mut profile = read_profile(name, "the URL's option")?;
+    profile.retain(|_, value| !value.is_empty());
+    match KEY_PARTS[..2]
+        .iter()
+        .find(|(_, part)| !profile.contains_key(*part))
+    {
+        None => Ok(profile),
+        Some((_, part)) => Err(Error::new(format!(
+            "the profile {name} has no {part}, and kvorum supports no SSO, role or credential_process in a \
+             profile. Add the key, or name only region and endpoint in the URL to use the process's key"
+        ))),
+    }
+}
+
+fn read_profile(name: &str, named_by: &str) -> Result<Profile> {
     let home = variable("HOME").unwrap_or_default();
     let paths = [
         ("AWS_CONFIG_FILE", "config"),
@@ -113,7 +166,7 @@ fn read_profile(name: &str) -> Result<Profile> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => {
                 return Err(Error::new(format!(
-                    "cannot read {path} for AWS_PROFILE: {error}"
+                    "cannot read {path} for the profile {name}: {error}"
                 )));
             }
         }
@@ -121,7 +174,7 @@ fn read_profile(name: &str) -> Result<Profile> {
     let places = paths.join(" or ");
     profile.ok_or_else(|| {
         Error::new(format!(
-            "the profile {name} (AWS_PROFILE) is not in {places}"
+            "the profile {name} ({named_by}) is not in {places}"
         ))
     })
 }

@@ -2,6 +2,7 @@
 //! requests run on a thread of their own, and whoever needs an answer waits for that.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::fs::File;
 use std::future::Future;
 use std::os::unix::fs::FileExt;
@@ -17,6 +18,7 @@ use object_store::{
 use tokio::runtime::{Builder, Handle};
 
 use crate::connect::connect;
+use crate::url::{NO_OPTIONS, Options, Parts, split_options};
 use crate::{Error, Result};
 
 /// Objects are written in parts of this size, or larger ones if there would be too many.
@@ -70,28 +72,43 @@ pub struct Version {
 pub struct Bucket {
     store: Arc<dyn ObjectStore>,
     root: String,
+    /// The options of its URL, as text and parsed.
+    query: String,
+    options: Options,
 }
 
 impl Bucket {
-    /// Connections are kept for the next one of the same root.
-    pub(crate) fn open(root: &str) -> Result<Self> {
-        static OPEN: Mutex<BTreeMap<String, Arc<dyn ObjectStore>>> = Mutex::new(BTreeMap::new());
+    /// Connections are kept for the next one of the same root and options.
+    pub(crate) fn open(url: &Parts<'_>) -> Result<Self> {
+        type Stores = BTreeMap<(String, Options), Arc<dyn ObjectStore>>;
+        static OPEN: Mutex<Stores> = Mutex::new(BTreeMap::new());
         let mut open = OPEN.lock().unwrap_or_else(PoisonError::into_inner);
-        let store = match open.get(root) {
-            Some(store) => Arc::clone(store),
-            None => {
-                let store = connect(root, REQUEST_PATIENCE)?;
-                open.insert(root.to_owned(), Arc::clone(&store));
-                store
-            }
+        let store = match open.entry((url.root.clone(), url.options.clone())) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => new.insert(connect(&url.root, &url.options, REQUEST_PATIENCE)?),
         };
-        let root = root.to_owned();
-        Ok(Self { store, root })
+        Ok(Self {
+            store: Arc::clone(store),
+            root: url.root.clone(),
+            query: url.query.to_owned(),
+            options: url.options.clone(),
+        })
     }
 
-    /// The URL without a key.
+    /// The URL without a key and without options, for messages.
     pub fn root(&self) -> &str {
         &self.root
+    }
+
+    /// The URL by which another process opens a key with the same options.
+    #[must_use]
+    pub fn url_of(&self, key: &str) -> String {
+        let url = format!("{}/{key}", self.root);
+        match (self.query.as_str(), split_options(&url).1) {
+            ("", "") => url,
+            ("", _) => format!("{url}?{NO_OPTIONS}"),
+            (query, _) => format!("{url}?{query}"),
+        }
     }
 
     /// Asks for something about a key. The question goes out at once.
@@ -117,7 +134,7 @@ impl Bucket {
         match runtime() {
             Ok(runtime) => drop(runtime.spawn(async move {
                 let done = question.await;
-                let _ = answer.send(done.map_err(|error| Error::new(format!("{url}: {error}"))));
+                let _ = answer.send(done.map_err(|error| failure(&url, &error)));
             })),
             Err(reason) => drop(answer.send(Err(Error::new(reason)))),
         }
@@ -202,7 +219,8 @@ impl Bucket {
         let seconds = size.min(part_bytes * PARTS_AT_ONCE as u64) / BYTES_PER_SECOND_MIN;
         let mut patient = self.clone();
         if seconds > 0 {
-            patient.store = connect(&self.root, REQUEST_PATIENCE + Duration::from_secs(seconds))?;
+            let patience = REQUEST_PATIENCE + Duration::from_secs(seconds);
+            patient.store = connect(&self.root, &self.options, patience)?;
         }
         let is_ended = Arc::new(AtomicBool::new(false));
         let sees_end = Arc::clone(&is_ended);
@@ -262,6 +280,22 @@ impl Bucket {
             folders: listed.common_prefixes.iter().filter_map(name).collect(),
         })
     }
+}
+
+/// Describes a failed request. Of the server's XML only the code and the message stay: the rest may repeat
+/// the request with its session token.
+fn failure(url: &str, error: &dyn std::fmt::Display) -> Error {
+    let text = error.to_string();
+    let Some(start) = text.find("<?xml").or_else(|| text.find("<Error>")) else {
+        return Error::new(format!("{url}: {text}"));
+    };
+    let (head, body) = text.split_at(start);
+    let element = |name: &str| {
+        let (_, rest) = body.split_once(&format!("<{name}>"))?;
+        rest.split('<').next()
+    };
+    let told = Vec::from_iter(["Code", "Message"].into_iter().filter_map(element));
+    Error::new(format!("{url}: {head}{}", told.join(": ")))
 }
 
 async fn bytes_of(
@@ -332,4 +366,19 @@ fn runtime() -> Result<&'static Handle, String> {
         start().map_err(|error: std::io::Error| format!("cannot start a thread: {error}"))
     });
     started.as_ref().map_err(Clone::clone)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_does_not_repeat_the_session_token() {
+        let answer = "400: <?xml version=\"1.0\"?>\n<Error><Code>ExpiredToken</Code>\
+            <Message>Too old.</Message><Token-0>hush</Token-0></Error>";
+        assert_eq!(
+            failure("s3://b/k", &answer).0,
+            "s3://b/k: 400: ExpiredToken: Too old."
+        );
+    }
 }

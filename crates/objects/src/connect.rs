@@ -10,6 +10,7 @@ use object_store::http::HttpBuilder;
 use object_store::local::LocalFileSystem;
 use object_store::{BackoffConfig, ClientConfigKey, ClientOptions, ObjectStore, RetryConfig};
 
+use crate::url::Options;
 use crate::{Error, Result, aws};
 
 /// How long a request is repeated that fails for no reason of its own.
@@ -17,14 +18,20 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// The longest pause between two tries.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// The store behind a root. Keys, regions and the like come from the environment, by the names that the tools
-/// of each store use. A request may take `patience`, unless the environment sets another limit.
-pub(super) fn connect(root: &str, patience: Duration) -> Result<Arc<dyn ObjectStore>> {
-    build(root, patience).map_err(|error| Error::new(format!("{root}: {error}")))
+/// The store behind a root. Keys, regions and the like come from the options, or else from the environment,
+/// by the names that the tools of each store use. A request may take `patience`, unless the environment sets
+/// another limit.
+pub(super) fn connect(
+    root: &str,
+    options: &Options,
+    patience: Duration,
+) -> Result<Arc<dyn ObjectStore>> {
+    build(root, options, patience).map_err(|error| Error::new(format!("{root}: {error}")))
 }
 
 fn build(
     root: &str,
+    options: &Options,
     patience: Duration,
 ) -> Result<Arc<dyn ObjectStore>, Box<dyn std::error::Error>> {
     // All of TLS here uses one library for its ciphers. Another call finds it installed.
@@ -48,7 +55,7 @@ fn build(
     let timeout = ClientConfigKey::Timeout;
     Ok(match scheme {
         "s3" => {
-            let builder = aws::builder()?
+            let builder = aws::builder(options)?
                 .with_config(AmazonS3ConfigKey::Client(timeout), limit("AWS_TIMEOUT"))
                 .with_url(root);
             Arc::new(builder.with_retry(retry).build()?)

@@ -1,15 +1,18 @@
 //! Object stores, for MapReduce and for backups.
 //!
-//! A [`Bucket`] is one store, and an [`Object`] is read like a file. Accounts come from the environment.
-//! Every call waits on the calling thread, or gives an answer that is [`Coming`].
+//! A [`Bucket`] is one store, and an [`Object`] is read like a file. Accounts come from the environment,
+//! or from the profile that a URL names. Every call waits on the calling thread, or gives an answer that is
+//! [`Coming`].
 
 mod aws;
 mod bucket;
 mod connect;
 mod object;
+mod url;
 
 pub use bucket::{Bucket, Coming, Listing, Version};
 pub use object::Object;
+pub use url::{check_folder, split_options};
 
 /// Why a store did not do what it was asked for. The text names the URL.
 #[derive(Debug)]
@@ -41,12 +44,10 @@ impl From<Error> for String {
 /// The store and the key of a URL.
 ///
 /// # Errors
-/// If the URL or the account in the environment is wrong.
+/// If the URL or its account is wrong.
 pub fn open(url: &str) -> Result<(Bucket, String)> {
-    let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
-    let (host, key) = rest.split_once('/').unwrap_or((rest, ""));
-    let bucket = Bucket::open(&format!("{scheme}://{host}"))?;
-    Ok((bucket, key.trim_end_matches('/').to_owned()))
+    let parts = url::Parts::of(url)?;
+    Ok((Bucket::open(&parts)?, parts.key.to_owned()))
 }
 
 /// A name below a folder. The folder of everything has no name.

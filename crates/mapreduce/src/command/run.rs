@@ -306,7 +306,7 @@ fn show(report: &Report, json: bool, quiet: bool) -> Result<ExitCode> {
     if let Some(first) = report.skipped.first() {
         let (count, file) = (
             report.counters.get(SKIPPED_RECORDS),
-            report.output.join(first),
+            crate::objects::join(&report.output, first),
         );
         warn(&format!(
             "bad records were left out ({count}): see {}",

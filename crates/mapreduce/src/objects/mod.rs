@@ -11,7 +11,7 @@ pub(crate) mod read;
 
 use std::path::{Path, PathBuf};
 
-use kvorum_objects::{Bucket, below, open};
+use kvorum_objects::{Bucket, below, open, split_options};
 
 use crate::error::{Error, Result};
 use crate::input::kind::HEAD_BYTES;
@@ -29,6 +29,17 @@ pub(crate) fn is_url(name: &Path) -> bool {
     name.is_some_and(|(scheme, _)| SCHEMES.contains(&scheme))
 }
 
+/// A path or a URL without its options, and the options.
+fn parts_of(name: &Path) -> (&Path, &str) {
+    let split = name.to_str().map(split_options);
+    split.map_or((name, ""), |(url, options)| (Path::new(url), options))
+}
+
+/// The name of a file in a folder, for messages. The folder may be a URL with options.
+pub(crate) fn join(folder: &Path, file: &str) -> PathBuf {
+    parts_of(folder).0.join(file)
+}
+
 /// The objects that a URL stands for, by the rules for files: itself, those that fit the pattern, or all in
 /// the folder of this name. In the order of their names, and without the job's own `output`.
 pub(crate) fn find(url: &str, output: Option<&Path>) -> Result<Vec<PathBuf>> {
@@ -41,7 +52,7 @@ pub(crate) fn find(url: &str, output: Option<&Path>) -> Result<Vec<PathBuf>> {
     let parts: Vec<&str> = key.split('/').filter(|part| !part.is_empty()).collect();
     let is_pattern = |part: &&str| part.contains(['*', '?', '[']);
     let fixed = parts.iter().position(is_pattern).unwrap_or(parts.len());
-    let size = if fixed == parts.len() && !url.ends_with('/') {
+    let size = if fixed == parts.len() && !split_options(url).0.ends_with('/') {
         bucket.size(&key)?
     } else {
         None
@@ -69,7 +80,7 @@ pub(crate) fn find(url: &str, output: Option<&Path>) -> Result<Vec<PathBuf>> {
         &mut found,
     )?;
     found.sort();
-    let url_of = |key: &String| PathBuf::from(format!("{}/{key}", bucket.root()));
+    let url_of = |key: &String| PathBuf::from(bucket.url_of(key));
     Ok(found.iter().map(url_of).collect())
 }
 
@@ -82,8 +93,8 @@ fn walk(
     output: Option<&Path>,
     found: &mut Vec<String>,
 ) -> Result<()> {
-    let url = format!("{}/{folder}", bucket.root());
-    if output == Some(Path::new(&url)) {
+    let url = bucket.url_of(folder);
+    if output.is_some_and(|output| parts_of(output) == parts_of(Path::new(&url))) {
         return Ok(());
     }
     let mut listing = bucket.list(folder)?;

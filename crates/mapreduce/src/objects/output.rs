@@ -16,7 +16,7 @@ use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 
-use kvorum_objects::{Bucket, below, open};
+use kvorum_objects::{Bucket, below, check_folder, open};
 use serde::{Deserialize, Serialize};
 
 use crate::coordinator::{AttemptId, Phase};
@@ -89,6 +89,7 @@ pub(crate) fn refuse_existing(url: &str) -> Result<()> {
         let text = format!("{url}: results go into files, or to s3://, gs:// or az://");
         return Err(Error::new(text));
     }
+    check_folder(url)?;
     let (bucket, folder) = open(url)?;
     let there = bucket.list(&folder)?;
     let has = |name| there.objects.iter().any(|object| object == name);

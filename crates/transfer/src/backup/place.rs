@@ -35,6 +35,7 @@ pub(crate) enum Place {
     Store { bucket: Bucket, folder: String },
 }
 
+/// Leaves out the options of a URL, so the text does not open the place again.
 impl fmt::Display for Place {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -44,20 +45,27 @@ impl fmt::Display for Place {
     }
 }
 
+/// Checks the name of a place without a request. The error does not repeat the name, which may hold a secret.
+pub fn check_place(named: &str) -> Result<()> {
+    match named.split_once("://") {
+        None | Some(("file", _)) => Ok(()),
+        Some(("s3" | "gs" | "az", _)) => Ok(kvorum_objects::check_folder(named)?),
+        Some((scheme, _)) => Err(failed!(
+            "{scheme}:// cannot hold backups: name a folder, s3://, gs:// or az://"
+        )),
+    }
+}
+
 impl Place {
     pub(crate) fn new(named: &Path) -> Result<Self> {
         let text = named.to_string_lossy();
+        check_place(&text)?;
         let place = match text.split_once("://") {
             None => Self::Disk(named.to_owned()),
             Some(("file", path)) => Self::Disk(path.into()),
-            Some(("s3" | "gs" | "az", _)) => {
+            Some(_) => {
                 let (bucket, folder) = kvorum_objects::open(&text)?;
                 Self::Store { bucket, folder }
-            }
-            Some(_) => {
-                return Err(failed!(
-                    "{text} cannot hold backups: name a folder, s3://, gs:// or az://"
-                ));
             }
         };
         let is_backup = match &place {
