@@ -1,14 +1,20 @@
 //! The definitions of search indexes, and how they come into the cluster.
 //!
 //! Their format in Redis's files changes with each release, so they are read from a running server, by
-//! FT.INFO.
+//! FT.INFO. A backup has them as rows of the catalog.
 
 use std::collections::BTreeMap;
+use std::thread::sleep;
 
-use kvorum_kv::search::Definition;
+use kvorum_kv::catalog::INDEX_ROW;
+use kvorum_kv::limits::INDEXES_MAX;
+use kvorum_kv::search::{DATABASE, Definition, rows};
 
+use crate::backup::restore::{Options, SPREAD};
 use crate::error::{Result, failed};
 use crate::import::Import;
+use crate::moment::nodes::Nodes;
+use crate::progress::notice;
 use crate::report::{Report, name_of};
 use crate::source::Source;
 use crate::streams::{Words, texts};
@@ -28,7 +34,7 @@ impl Indexes {
     pub(crate) async fn add(&mut self, source: &mut Source, report: &mut Report) -> Result<()> {
         let listed = source.reply_to(&[b"FT._LIST"]).await?;
         if listed.starts_with(b"-NOPERM") {
-            crate::progress::notice(&format!("warning: {NOT_COPIED}: {}", said(&listed)));
+            notice(&format!("warning: {NOT_COPIED}: {}", said(&listed)));
         }
         for name in texts(&listed) {
             match Definition::words_of_info(&source.reply_to(&[b"FT.INFO", &name]).await?) {
@@ -119,6 +125,56 @@ impl Import {
         self.target.select(0);
         Ok(Definition::words_of_info(&self.target.read(b"", &[b"FT.INFO", name]).await?).ok())
     }
+}
+
+/// Defines the indexes and aliases among a backup's rows that a cluster in use lacks, and returns their
+/// names. A restore of only some keys defines none, since an index may have been dropped on purpose. Every
+/// index that stays missing or different gets a warning.
+pub(crate) fn restore_missing(
+    nodes: &mut Nodes<'_>,
+    backed_up: &[(Vec<u8>, Vec<u8>)],
+    options: &Options,
+) -> Result<Vec<String>> {
+    let is_index = |(name, _): &&(Vec<u8>, Vec<u8>)| name.starts_with(&[INDEX_ROW]);
+    let mut wanted = Vec::from_iter(backed_up.iter().filter(is_index));
+    if wanted.is_empty() || options.database.is_some_and(|only| only != DATABASE) {
+        return Ok(Vec::new());
+    }
+    // An alias needs its index first.
+    wanted.sort_by_key(|(_, row)| rows::alias_in(row).is_some());
+    let catalog = nodes.put_rows(&[])?;
+    let (mut present, mut added) = (BTreeMap::from_iter(rows::all(&catalog)), Vec::new());
+    for (row_name, row) in wanted {
+        let name = &row_name[1..];
+        let is_defined = |index: &[u8]| {
+            present
+                .get(index)
+                .is_some_and(|row| rows::alias_in(row).is_none())
+        };
+        let why = match present.get(name) {
+            Some(there) if *there == &row[..] => continue,
+            Some(_) => "the cluster keeps its own definition, which differs",
+            None if options.pattern.as_deref() != Some("*") => "only --match '*' restores indexes",
+            None if present.len() >= INDEXES_MAX => "the cluster has too many indexes and aliases",
+            None if !rows::alias_in(row).is_none_or(is_defined) => {
+                "it is an alias of a missing index"
+            }
+            None => {
+                present.insert(name, &row[..]);
+                added.push((&row_name[..], &row[..]));
+                continue;
+            }
+        };
+        notice(&format!(
+            "warning: the search index {} is not restored: {why}",
+            name_of(name)
+        ));
+    }
+    if !added.is_empty() {
+        nodes.set_rows(&catalog, &added)?;
+        sleep(SPREAD);
+    }
+    Ok(added.iter().map(|(name, _)| name_of(&name[1..])).collect())
 }
 
 /// An index among the keys of a report.

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use clap::builder::RangedI64ValueParser;
 use clap::{Args, ValueEnum};
 use kvorum_base::name::DATABASES;
-use kvorum_transfer::Report;
-use kvorum_transfer::backup::{Backup, restore, until_of};
+use kvorum_transfer::backup::restore::{self, Restored};
+use kvorum_transfer::backup::until_of;
 
 use super::transfer::connector_of;
 use crate::login::LoginFlags;
@@ -28,7 +28,8 @@ pub(super) struct Options {
     /// time [default: the last one]. To restore a partial backup, give its name
     #[arg(long, value_name = "TIME", value_parser = until_of)]
     at: Option<u64>,
-    /// Restore only keys that match this SCAN pattern. The cluster keeps serving clients
+    /// Restore only keys that match this SCAN pattern. The cluster keeps serving clients. With '*',
+    /// missing search indexes are restored too
     #[arg(long = "match", value_name = "PATTERN")]
     pattern: Option<String>,
     /// With --match: restore only keys of this database [default: all databases]
@@ -57,8 +58,12 @@ fn databases() -> RangedI64ValueParser<u8> {
 pub(super) fn run(cluster: &[String], options: &Options) -> Result<(), String> {
     let connector = connector_of(cluster, &options.login);
     let Some(from) = options.from.clone() else {
-        let name = restore::give_up(&connector)?;
-        println!("gave up the restore of backup {name}: the cluster has no keys");
+        let (name, keys) = restore::give_up(&connector)?;
+        let left = match keys {
+            0 => "no keys".to_owned(),
+            _ => format!("the {keys} keys that its clients wrote before the restore"),
+        };
+        println!("gave up the restore of backup {name}: the cluster has {left}");
         return Ok(());
     };
     let order = restore::Options {
@@ -69,23 +74,33 @@ pub(super) fn run(cluster: &[String], options: &Options) -> Result<(), String> {
         replace: options.replace,
         shifts_deadlines: options.deadlines == Deadlines::RunOn,
     };
-    let (backup, report) = restore::run(&connector, &order)?;
-    tell(&backup, &report, options);
+    tell(&restore::run(&connector, &order)?, options);
     Ok(())
 }
 
-fn tell(backup: &Backup, report: &Report, options: &Options) {
+fn tell(restored: &Restored, options: &Options) {
+    let Restored {
+        backup,
+        report,
+        indexes,
+    } = restored;
     if backup.is_partial() {
         eprintln!("the backup is partial: {}", backup.flaws());
     }
     if options.json {
         return println!(
             "{}",
-            serde_json::json!({ "backup": backup.name(), "report": report })
+            serde_json::json!({ "backup": backup.name(), "report": report, "indexes": indexes })
         );
     }
     println!("restored backup {}", backup.name());
     print!("{report}");
+    if !indexes.is_empty() {
+        println!(
+            "defined the search indexes and aliases {}",
+            indexes.join(", ")
+        );
+    }
     if report.ended > 0 && options.deadlines == Deadlines::Keep {
         println!("--deadlines run-on gives keys the time that they had left");
     }

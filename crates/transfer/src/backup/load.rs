@@ -32,6 +32,9 @@ use crate::units::now_ms;
 
 const WRITERS_PER_READER: usize = 3;
 
+/// How far the cluster's clock may be ahead of this machine's.
+const CLOCK_SKEW_MS: i64 = 120_000;
+
 /// A key's database and name.
 type KeyName = (u64, Vec<u8>);
 
@@ -41,6 +44,15 @@ struct Worker {
     import: Import,
     /// The keys that a reader has met in the differences of the current backup.
     met: Vec<KeyName>,
+    deadlines: Deadlines,
+}
+
+/// A histogram of the deadlines of the loaded keys, which bounds the number of keys that have expired since.
+#[derive(Clone)]
+pub(super) struct Deadlines {
+    began_ms: i64,
+    /// The numbers of keys, by the binary logarithm of their time to live at the beginning.
+    counts: [u64; 64],
 }
 
 /// Decides which keys of the current backup are written.
@@ -75,22 +87,17 @@ pub(super) fn check_all(folder: &Folder, chain: &[&Backup], readers: usize) -> R
 }
 
 /// Writes the keys with the settings of `import`, and adds to its report. The keys that were `replayed`
-/// replace those of the chain, and `state` describes the result.
+/// replace those of the chain, and `state` describes the result. `may_write` is asked before each write.
 pub(super) fn load(
     import: &mut Import,
     (folder, chain): (&Folder, &[&Backup]),
     (state, replayed): (&Backup, Option<Replayed>),
     options: &Options,
-    readers: usize,
-) -> Result<()> {
-    let progress = Progress::new("restored", options.pattern.is_none().then_some(state.keys));
-    let parts = progress
-        .into_parts()
-        .take(readers * (1 + WRITERS_PER_READER));
-    let workers = parts
-        .enumerate()
-        .map(|(number, part)| Worker::new(import, number, part));
-    let mut workers = workers.collect::<Result<Vec<_>>>()?;
+    (readers, may_write): (usize, &(dyn Fn() -> Result<()> + Sync)),
+) -> Result<Deadlines> {
+    let mut deadlines = Deadlines::new();
+    let total = options.pattern.is_none().then_some(state.keys);
+    let mut workers = workers_for(import, readers, total, &deadlines)?;
     let (readers, writers) = workers.split_at_mut(readers);
     let later_ms = i64::from(options.shifts_deadlines) * (now_ms() - state.moment_ms as i64).max(0);
     let (pool, mut selection) = (Pool::default(), Selection::new(chain[0], options));
@@ -98,6 +105,7 @@ pub(super) fn load(
         let (sender, batches) = sync_channel(readers.len());
         scope.spawn(|| {
             pool.run(writers, batches.into_iter(), |writer, batch| {
+                may_write()?;
                 Loader::new(&writer.runtime, &mut writer.import).write(batch)
             });
         });
@@ -112,6 +120,8 @@ pub(super) fn load(
                 if !wants(&key) {
                     return Ok(());
                 }
+                may_write()?;
+                worker.deadlines.add(key.end, later_ms);
                 worker.met.extend(is_difference.then(|| name_of(&key)));
                 match key.end {
                     Some(GONE) => Ok(()),
@@ -143,12 +153,27 @@ pub(super) fn load(
     import.progress.end();
     for worker in workers {
         import.report.add_loaded(worker.import.report);
+        deadlines.merge(&worker.deadlines);
     }
-    pool.finish()
+    pool.finish().map(|()| deadlines)
+}
+
+/// The readers, followed by their writers. `total` is the number of keys, if it is known.
+fn workers_for(
+    like: &Import,
+    readers: usize,
+    total: Option<u64>,
+    deadlines: &Deadlines,
+) -> Result<Vec<Worker>> {
+    let parts = Progress::new("restored", total).into_parts();
+    let parts = parts.take(readers * (1 + WRITERS_PER_READER)).enumerate();
+    parts
+        .map(|(number, part)| Worker::new(like, number, part, deadlines.clone()))
+        .collect()
 }
 
 impl Worker {
-    fn new(like: &Import, number: usize, progress: Progress) -> Result<Self> {
+    fn new(like: &Import, number: usize, progress: Progress, deadlines: Deadlines) -> Result<Self> {
         let mut import = Import::new(
             like.target.sibling(number),
             like.replaces,
@@ -160,7 +185,42 @@ impl Worker {
             runtime: Runtime::new()?,
             import,
             met: Vec::new(),
+            deadlines,
         })
+    }
+}
+
+impl Deadlines {
+    fn new() -> Self {
+        Self {
+            began_ms: now_ms(),
+            counts: [0; 64],
+        }
+    }
+
+    /// Counts a key whose deadline is `later_ms` behind `end`. One that had expired is not written.
+    fn add(&mut self, end: Option<i64>, later_ms: i64) {
+        let end_ms = end.map(|end| end.saturating_add(later_ms));
+        if let Some(end_ms) = end_ms.filter(|end_ms| *end_ms >= self.began_ms) {
+            self.counts[self.bucket_of(end_ms)] += 1;
+        }
+    }
+
+    fn merge(&mut self, other: &Self) {
+        for (count, more) in self.counts.iter_mut().zip(other.counts) {
+            *count += more;
+        }
+    }
+
+    /// At most this many of the written keys have expired by now.
+    pub(super) fn maybe_passed(&self) -> u64 {
+        self.counts[..=self.bucket_of(now_ms() + CLOCK_SKEW_MS)]
+            .iter()
+            .sum()
+    }
+
+    fn bucket_of(&self, time_ms: i64) -> usize {
+        (time_ms - self.began_ms).max(1).ilog2() as usize
     }
 }
 

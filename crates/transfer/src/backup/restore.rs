@@ -2,13 +2,15 @@
 //!
 //! 1. All files are read to their checksums, so a damaged backup changes nothing. A journal is
 //!    [replayed](crate::journal::replay) into further files.
-//! 2. A row of the catalog closes the cluster to its clients, and names the backup. Another one ends all
-//!    sessions: their replies are in no backup.
-//! 3. The files are [loaded](super::load).
-//! 4. One change of the catalog brings the users and the settings, and removes that row.
+//! 2. A row of the catalog closes the cluster to its clients, and names the backup. The command
+//!    [claims](claim) that restore. Another row ends all sessions: their replies are in no backup.
+//! 3. The files are [loaded](super::load), and the cluster's keys are counted.
+//! 4. One change of the catalog brings the users, the settings and the indexes, and removes the first row.
 //!
-//! So a restore that was interrupted has left the row. The next one finds it, and writes what is not there
-//! yet. With `--match` steps 2 and 4 are left out.
+//! So a restore that was interrupted has left that row. The next one finds it, and writes what is not there
+//! yet. With `--match` the cluster stays open, and gets only keys and missing indexes.
+
+mod claim;
 
 use std::path::PathBuf;
 use std::thread::sleep;
@@ -20,14 +22,18 @@ use kvorum_client::Runtime;
 use kvorum_kv::catalog::{Catalog, FIRST_SESSION_ROW, RESTORER, RESTORING_ROW};
 use kvorum_rdb::Item;
 
+use self::claim::{Claim, LOST};
 use super::folder::{Backup, Folder};
-use super::load::{check_all, load, readers_for};
-use super::retention::peaks_before;
+use super::load::{Deadlines, check_all, load, readers_for};
+use super::retention::{Peak, peaks_before};
+use super::times::{moment_of_name, name_of_moment};
 use crate::error::{Error, Result, failed};
 use crate::file::matches;
 use crate::import::Import;
+use crate::indexes::restore_missing;
 use crate::journal::batch::databases_in;
-use crate::journal::replay::Changes;
+use crate::journal::replay::drops::{CountedMark, DropFinder, drop_around, sample_above};
+use crate::journal::replay::{Changes, Replayed, check_age};
 use crate::libraries::Libraries;
 use crate::moment::nodes::Nodes;
 use crate::progress::notice;
@@ -45,6 +51,9 @@ pub(crate) const MS_PER_SESSION: u64 = 4;
 
 /// Without `--at`, a backup is refused that has so many times fewer keys than the one before a drop.
 const REFUSED_DROP_FACTOR: u64 = 10;
+
+/// How often the restored keys are counted. A count misses keys that pass between two ranges meanwhile.
+const COUNTS_MAX: u32 = 5;
 
 const ROLLED_BACK: &str = "The backup does not fit, so the restore was undone: the cluster has no keys \
      and serves clients. Raise --max-memory, or add nodes and shards, and run the command again";
@@ -76,27 +85,51 @@ impl Options {
     }
 }
 
-/// Restores a backup or a mark of the journal, and describes it.
-pub fn run(connector: &Connector, options: &Options) -> Result<(Backup, Report)> {
+/// The result of a restore.
+pub struct Restored {
+    /// The backup, or the list that a backup of the mark would have.
+    pub backup: Backup,
+    /// What became of the keys.
+    pub report: Report,
+    /// The search indexes and aliases that a restore with a pattern has defined.
+    pub indexes: Vec<String>,
+}
+
+/// A restore whose files are checked.
+struct Restore<'a> {
+    runtime: &'a Runtime,
+    connector: &'a Connector,
+    options: &'a Options,
+    folder: &'a Folder,
+    chain: &'a [&'a Backup],
+    backup: &'a Backup,
+    readers: usize,
+}
+
+/// Restores a backup or a mark of the journal.
+pub fn run(connector: &Connector, options: &Options) -> Result<Restored> {
     let (began, runtime) = (Instant::now(), &Runtime::new()?);
     let (mut nodes, topology) = Nodes::find(runtime, connector)?;
     nodes.call(RESTORER);
-    let folder = Folder::read(&options.from)?;
+    let folder = &Folder::read(&options.from)?;
     let (is_whole, untouched) = (options.pattern.is_none(), |why| {
         format!("{why}. Nothing is restored")
     });
     let last = folder.chain(folder.last(options.at)?)?;
-    if is_whole && unfinished(&mut nodes)?.is_none() && has_keys(&mut nodes)? {
+    if is_whole && unfinished(&nodes.put_rows(&[])?)?.is_none() && has_keys(&mut nodes)? {
         return Err(IN_USE.into());
     }
-    let changes = Changes::read(&folder, last[0], options).map_err(untouched)?;
-    let chain = changes.as_ref().map_or(last, |changes| vec![changes.base]);
-    let backup =
-        &(changes.as_ref()).map_or(chain[0].clone(), |changes| list_after(&folder, changes));
-    check_drop(&folder, backup, options)?;
-    let goes_on = may_begin(&mut nodes, &topology, backup, is_whole)?;
+    let mut drops = DropFinder::default();
+    let changes = Changes::read(folder, last[0], options, &mut drops).map_err(untouched)?;
+    let chain = &changes.as_ref().map_or(last, |changes| vec![changes.base]);
+    let backup = (changes.as_ref()).map_or(chain[0].clone(), |changes| list_after(folder, changes));
+    if let (None, Some(every_ms)) = (backup.journal, backup.every_ms) {
+        check_age(options, backup.moment_ms, every_ms, None).map_err(untouched)?;
+    }
+    check_drop(folder, &backup, drops.found, options)?;
+    may_begin(&mut nodes, &topology, &backup, is_whole)?;
     let readers = readers_for(topology.nodes.len());
-    let libraries = read_all(&folder, &chain, readers).map_err(untouched)?;
+    let libraries = read_all(folder, chain, readers).map_err(untouched)?;
     let libraries =
         (changes.as_ref()).map_or(libraries, |changes| changes.definitions.to_libraries());
     if changes.is_some() && options.at.is_none() {
@@ -105,44 +138,141 @@ pub fn run(connector: &Connector, options: &Options) -> Result<(Backup, Report)>
             "the last mark is {name}; to resume after an interruption, add --at {name}"
         ));
     }
-    let replayed = changes.map(|changes| changes.replay(&folder, options));
+    let replayed = changes.map(|changes| changes.replay(folder, options));
     let replayed = replayed.transpose().map_err(untouched)?;
-    if is_whole && !goes_on {
-        close(&mut nodes, backup)?;
-    }
-    let restore = || {
-        let ordered = if is_whole { &backup.ordered[..] } else { &[] };
-        let target = order_and_connect((runtime, connector), &mut nodes, ordered)?;
-        let mut import = Import::new(target, is_whole || options.replace, Report::default(), None);
-        import.compares_first = goes_on || !is_whole;
-        if is_whole {
-            end_sessions(&mut nodes, backup.moment_ms)?;
-            runtime.block_on(import.copy_libraries(&libraries, false))?;
-        }
-        load(
-            &mut import,
-            (&folder, &chain),
-            (backup, replayed),
+    // Reading may have taken hours, in which another command has changed the cluster.
+    let catalog = may_begin(&mut nodes, &topology, &backup, is_whole)?;
+    let restore = Restore {
+        runtime,
+        connector,
+        options,
+        folder,
+        chain,
+        backup: &backup,
+        readers,
+    };
+    let (mut report, indexes) = if is_whole {
+        let goes_on = catalog.rows().contains_key(RESTORING_ROW);
+        let mut claim = close(&mut nodes, &catalog, &backup)?;
+        let done = restore.whole(&mut nodes, (&mut claim, goes_on), &libraries, replayed);
+        let report = done.map_err(|why| after_failure(&mut nodes, &mut claim, &why))?;
+        (report, Vec::new())
+    } else {
+        let done = restore.matching(&mut nodes, replayed);
+        done.map_err(|why| failed!("{why}\nRun the same command to resume"))?
+    };
+    report.seconds = began.elapsed().as_secs_f64();
+    Ok(Restored {
+        backup,
+        report,
+        indexes,
+    })
+}
+
+impl Restore<'_> {
+    /// Fills a closed cluster and opens it. With `goes_on` it has keys of an interrupted restore.
+    fn whole(
+        &self,
+        nodes: &mut Nodes<'_>,
+        (claim, goes_on): (&mut Claim, bool),
+        libraries: &Libraries,
+        replayed: Option<Replayed>,
+    ) -> Result<Report> {
+        let Self {
+            runtime,
             options,
+            folder,
+            chain,
+            backup,
             readers,
-        )?;
-        if let Some(complaint) = import.report.complaint(true, false) {
-            return Err(failed!("{}{complaint}", import.report));
-        }
+            ..
+        } = *self;
+        let target = order_and_connect((runtime, self.connector), nodes, &backup.ordered)?;
+        let mut import = Import::new(target, true, Report::default(), None);
+        import.compares_first = goes_on;
+        end_sessions(nodes, backup.moment_ms)?;
+        let deadlines = claim.holding(nodes, |may_write| {
+            load(
+                &mut import,
+                (folder, chain),
+                (backup, replayed),
+                options,
+                (readers, may_write),
+            )
+        })?;
+        // Giving up cannot bring back a library that was replaced, so libraries come after the keys.
+        check_report(&import.report)?;
+        runtime.block_on(import.copy_libraries(libraries, false))?;
+        check_report(&import.report)?;
         if goes_on {
             remove_unfinished(&mut Cluster {
                 runtime,
                 target: &mut import.target,
             })?;
         }
-        if is_whole {
-            open(&mut nodes, &backup.rows)?;
-        }
+        check_count(nodes, &import.report, &deadlines)?;
+        claim.open(nodes, &backup.rows)?;
         Ok(import.report)
-    };
-    let mut report = restore().map_err(|why| after_failure(&mut nodes, &why, is_whole))?;
-    report.seconds = began.elapsed().as_secs_f64();
-    Ok((backup.clone(), report))
+    }
+
+    /// Adds the keys that match to a cluster in use. Returns also the indexes that it has defined.
+    fn matching(
+        &self,
+        nodes: &mut Nodes<'_>,
+        replayed: Option<Replayed>,
+    ) -> Result<(Report, Vec<String>)> {
+        let Self {
+            runtime,
+            options,
+            folder,
+            chain,
+            backup,
+            readers,
+            ..
+        } = *self;
+        let target = order_and_connect((runtime, self.connector), nodes, &[])?;
+        let mut import = Import::new(target, options.replace, Report::default(), None);
+        import.compares_first = true;
+        load(
+            &mut import,
+            (folder, chain),
+            (backup, replayed),
+            options,
+            (readers, &|| Ok(())),
+        )?;
+        let report = import.report;
+        check_report(&report)?;
+        if report.copied + report.same + report.ended == 0 && report.kept.is_empty() {
+            notice(&format!(
+                "warning: backup {} has no key that matches. Check the pattern, or give an earlier --at",
+                backup.name()
+            ));
+        }
+        Ok((report, restore_missing(nodes, &backup.rows, options)?))
+    }
+}
+
+fn check_report(report: &Report) -> Result<()> {
+    let complaint = report.complaint(true, false);
+    complaint.map_or(Ok(()), |complaint| Err(failed!("{report}{complaint}")))
+}
+
+/// Fails if the closed cluster lacks keys that were written. With an eviction policy a full node refuses no
+/// write.
+fn check_count(nodes: &mut Nodes<'_>, report: &Report, deadlines: &Deadlines) -> Result<()> {
+    let (written, mut found) = (report.copied + report.same, 0);
+    for _ in 0..COUNTS_MAX {
+        found = count_keys(nodes)?;
+        if found + deadlines.maybe_passed() + report.hashes_with_ends >= written {
+            return Ok(());
+        }
+        sleep(SPREAD);
+    }
+    Err(failed!(
+        "the cluster has only {found} of the {written} keys that were restored. If it has evicted them, \
+         raise --max-memory, or add nodes and shards. Otherwise compare the clocks of this machine and the \
+         nodes"
+    ))
 }
 
 /// Orders these databases, and connects to the cluster for writing.
@@ -179,13 +309,58 @@ fn list_after(folder: &Folder, changes: &Changes<'_>) -> Backup {
     list
 }
 
-/// Points to the backup before a sharp drop in keys. An almost empty backup must be asked for.
-fn check_drop(folder: &Folder, backup: &Backup, options: &Options) -> Result<()> {
-    let Some(peak) = folder.peak_above(backup) else {
+/// Names the last backup or mark before a sharp drop from which this backup has not recovered.
+pub fn advice_after_drop(folder: &Folder, backup: &Backup) -> Option<String> {
+    last_before_drop(folder, backup, None).map(|(_, advice)| advice)
+}
+
+/// The number of keys before such a drop, and the advice. `replayed` is the mark before a drop in the batches
+/// since the last base, if those were read.
+fn last_before_drop(
+    folder: &Folder,
+    backup: &Backup,
+    replayed: Option<CountedMark>,
+) -> Option<(u64, String)> {
+    let peak = folder.peak_above(backup);
+    let moment_of = |peak: &Peak| moment_of_name(&peak.name).unwrap_or(0);
+    let is_best = |mark: &CountedMark| {
+        let replaces = |peak: &Peak| {
+            mark.keys > peak.keys
+                || mark.moment_ms >= moment_of(peak) && mark.keys.saturating_mul(2) >= peak.keys
+        };
+        mark.is_far_above(backup.keys) && peak.is_none_or(replaces)
+    };
+    let mark = replayed.filter(is_best).or_else(|| {
+        let refused_keys = backup.keys.saturating_mul(REFUSED_DROP_FACTOR);
+        let time_ms =
+            (peak.map(moment_of)).or_else(|| sample_above(folder, backup, refused_keys))?;
+        drop_around(folder, backup, time_ms).filter(is_best)
+    });
+    let Some(CountedMark { moment_ms, keys }) = mark else {
+        return peak.map(|peak| (peak.keys, peak.advice(backup)));
+    };
+    let advice = format!(
+        "backup {} has only {} keys. The last mark before that sharp drop has {keys}: restore it with \
+         --at {}",
+        backup.name(),
+        backup.keys,
+        name_of_moment(moment_ms)
+    );
+    Some((keys, advice))
+}
+
+/// Points to the state before a sharp drop in keys. An almost empty backup must be asked for.
+fn check_drop(
+    folder: &Folder,
+    backup: &Backup,
+    replayed: Option<CountedMark>,
+    options: &Options,
+) -> Result<()> {
+    let Some((keys, advice)) = last_before_drop(folder, backup, replayed) else {
         return Ok(());
     };
-    let (advice, name) = (peak.advice(backup), backup.name());
-    if options.at.is_none() && backup.keys.saturating_mul(REFUSED_DROP_FACTOR) < peak.keys {
+    if options.at.is_none() && backup.keys.saturating_mul(REFUSED_DROP_FACTOR) < keys {
+        let name = backup.name();
         return Err(failed!(
             "{advice}. Nothing is restored; if you do want the last backup, give --at {name}"
         ));
@@ -196,17 +371,16 @@ fn check_drop(folder: &Folder, backup: &Backup, options: &Options) -> Result<()>
 
 /// Says how to go on. The same command would meet full memory again, so then the cluster does not stay
 /// closed.
-fn after_failure(nodes: &mut Nodes<'_>, why: &Error, is_whole: bool) -> Error {
+fn after_failure(nodes: &mut Nodes<'_>, claim: &mut Claim, why: &Error) -> Error {
     match why {
-        _ if !is_whole => failed!("{why}\nRun the same command to resume"),
-        Error::OutOfMemory(_) if roll_back(nodes).is_ok() => failed!("{why}\n{ROLLED_BACK}"),
+        _ if claim.is_lost(nodes).is_ok_and(|is_lost| is_lost) => LOST.into(),
+        Error::OutOfMemory(_) if roll_back(nodes, claim).is_ok() => failed!("{why}\n{ROLLED_BACK}"),
         _ => failed!("{why}\n{CLOSED}"),
     }
 }
 
 /// The backup whose restore has not ended, if there is one.
-fn unfinished(nodes: &mut Nodes<'_>) -> Result<Option<String>> {
-    let catalog = nodes.put_rows(&[])?;
+fn unfinished(catalog: &Catalog) -> Result<Option<String>> {
     if catalog.is_closed() {
         return Err("the cluster is a standby, or closed: see 'kvorum ctl standby status'".into());
     }
@@ -215,31 +389,33 @@ fn unfinished(nodes: &mut Nodes<'_>) -> Result<Option<String>> {
 }
 
 pub(crate) fn has_keys(nodes: &mut Nodes<'_>) -> Result<bool> {
-    let shards = nodes.cover(&[b"KVORUM.SLOTS", b"COUNT"])?;
-    Ok(shards
-        .iter()
-        .any(|shard| number(&shard.result).ok() != Some(0)))
+    Ok(count_keys(nodes)? > 0)
 }
 
-/// Refuses a cluster that cannot take the backup. Says whether an earlier restore of it was interrupted.
+fn count_keys(nodes: &mut Nodes<'_>) -> Result<u64> {
+    let shards = nodes.cover(&[b"KVORUM.SLOTS", b"COUNT"])?;
+    shards.iter().map(|shard| number(&shard.result)).sum()
+}
+
+/// Refuses a cluster that cannot take the backup. Returns the catalog that this decision rests on.
 fn may_begin(
     nodes: &mut Nodes<'_>,
     topology: &Topology,
     backup: &Backup,
     is_whole: bool,
-) -> Result<bool> {
-    let goes_on = match unfinished(nodes)? {
-        None if !is_whole => return Ok(false),
+) -> Result<Catalog> {
+    let catalog = nodes.put_rows(&[])?;
+    match unfinished(&catalog)? {
+        None if !is_whole => return Ok(catalog),
         None if has_keys(nodes)? => return Err(IN_USE.into()),
-        None => false,
-        Some(name) if is_whole && name == backup.name() => true,
-        Some(name) => {
+        Some(name) if !is_whole || name != backup.name() => {
             return Err(failed!(
                 "the restore of backup {name} has not ended. Resume it with 'kvorum ctl restore \
                  --from FOLDER --at {name}', or abort it with --give-up"
             ));
         }
-    };
+        _ => {}
+    }
     for node in &topology.nodes {
         let needed = backup.memory_bytes / u64::from(SLOT_COUNT) * u64::from(node.slots.len());
         if (1..needed).contains(&node.memory_max_bytes) {
@@ -252,7 +428,7 @@ fn may_begin(
             ));
         }
     }
-    Ok(goes_on)
+    Ok(catalog)
 }
 
 /// Checks all files, and gives the libraries of the newest backup.
@@ -269,23 +445,17 @@ fn read_all(folder: &Folder, chain: &[&Backup], readers: usize) -> Result<Librar
     Ok(libraries)
 }
 
-/// Closes an empty cluster to its clients.
-fn close(nodes: &mut Nodes<'_>, backup: &Backup) -> Result<()> {
-    let name = backup.name().into_bytes();
-    let catalog = nodes.put_rows(&[[RESTORING_ROW.to_vec(), Vec::new(), name.clone()]])?;
-    if catalog
-        .rows()
-        .get(RESTORING_ROW)
-        .is_none_or(|row| *row != name)
-    {
-        return Err("another restore has just begun".into());
-    }
-    sleep(SPREAD);
-    if has_keys(nodes)? {
-        open(nodes, &[])?;
+/// Closes an empty cluster to its clients, or takes over the restore that has closed it.
+fn close(nodes: &mut Nodes<'_>, seen: &Catalog, backup: &Backup) -> Result<Claim> {
+    let mut claim = Claim::take(nodes, seen, &backup.name())?;
+    let still_closed = |why| failed!("{why}\n{CLOSED}");
+    if !claim.owns_keys() && has_keys(nodes).map_err(still_closed)? {
+        claim.open(nodes, &[])?;
         return Err(IN_USE.into());
     }
-    Ok(())
+    let begun = claim.begin_writing(nodes);
+    begun.map_err(|why| after_failure(nodes, &mut claim, &why))?;
+    Ok(claim)
 }
 
 /// Has the shards count sessions from a number that no earlier cluster has reached, and refuse lower ones.
@@ -314,48 +484,28 @@ fn remove_unfinished(cluster: &mut Cluster<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Lets clients in again, with these users and settings.
-fn open(nodes: &mut Nodes<'_>, rows: &[(Vec<u8>, Vec<u8>)]) -> Result<()> {
-    let mut catalog = nodes.put_rows(&[])?;
-    while catalog.rows().contains_key(RESTORING_ROW) {
-        let rows = rows.iter().filter(|(name, _)| name != RESTORING_ROW);
-        let rows = rows
-            .map(|(name, value)| (&name[..], &value[..]))
-            .chain([(RESTORING_ROW, &[][..])]);
-        let present = |name: &[u8]| {
-            catalog
-                .rows()
-                .get(name)
-                .map_or(Vec::new(), |value| value.to_vec())
-        };
-        let changes: Vec<_> = rows
-            .map(|(name, value)| [name.to_vec(), present(name), value.to_vec()])
-            .collect();
-        catalog = nodes.put_rows(&changes)?;
-    }
-    if catalog.has_indexes() {
-        // Clients may have written by now, so a failure must not undo the restore. A search repairs the
-        // shards.
-        _ = nodes.install(&catalog);
-    }
-    sleep(SPREAD);
-    Ok(())
-}
-
-/// Ends an interrupted restore and leaves the cluster empty. Gives the name of that restore's backup.
-pub fn give_up(connector: &Connector) -> Result<String> {
+/// Ends an interrupted restore and removes its keys. Returns the name of its backup, and the number of keys
+/// that stay: those that clients wrote before the restore had closed the cluster.
+pub fn give_up(connector: &Connector) -> Result<(String, u64)> {
     let runtime = Runtime::new()?;
     let (mut nodes, _) = Nodes::find(&runtime, connector)?;
     nodes.call(RESTORER);
-    let name = unfinished(&mut nodes)?.ok_or("no restore is under way; nothing was done")?;
-    roll_back(&mut nodes).map(|()| name)
+    let catalog = nodes.put_rows(&[])?;
+    let name = unfinished(&catalog)?.ok_or("no restore is under way; nothing was done")?;
+    let mut claim = Claim::take(&mut nodes, &catalog, &name)?;
+    Ok((name, roll_back(&mut nodes, &mut claim)?))
 }
 
-/// Removes all keys, and lets clients in again.
-fn roll_back(nodes: &mut Nodes<'_>) -> Result<()> {
-    nodes.cover(&[b"KVORUM.SLOTS", b"FLUSH"])?;
+/// Removes the restored keys, and lets clients in again. Returns the number of keys that stay.
+fn roll_back(nodes: &mut Nodes<'_>, claim: &mut Claim) -> Result<u64> {
+    if claim.is_lost(nodes)? {
+        return Err(LOST.into());
+    } else if claim.owns_keys() {
+        nodes.cover(&[b"KVORUM.SLOTS", b"FLUSH"])?;
+    }
     // Only some shards may have ended the sessions; they would refuse the new tokens of the others.
     let catalog = nodes.put_rows(&[])?;
     nodes.install(&catalog)?;
-    open(nodes, &[])
+    let keys = count_keys(nodes)?;
+    claim.open(nodes, &[]).map(|()| keys)
 }

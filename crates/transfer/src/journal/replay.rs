@@ -7,13 +7,17 @@
 //! Each command has one key. So one pass spreads them over *partitions* on the disk, and only the keys of a
 //! few partitions are in memory at a time.
 
+pub(crate) mod drops;
+
 use kvorum_base::name::DATABASES;
 use kvorum_rdb::{Key, Version};
 
+use self::drops::DropFinder;
 use super::archive::{Archive, sound};
 use super::base;
 use super::batch::{Definitions, Header};
 use super::frames::{Command, Spool, each_command};
+use super::is_late;
 use crate::backup::restore::Options;
 use crate::backup::{Backup, Folder, name_of_moment, time_of};
 use crate::dump::{Dump, Server, scratch_file};
@@ -25,6 +29,7 @@ use crate::file::outline::digest_of;
 use crate::pool::Pool;
 use crate::progress::{Progress, notice};
 use crate::report::name_in;
+use crate::units::{now_ms, time};
 
 const PARTITIONS: usize = 64;
 const THREADS: usize = 4;
@@ -48,10 +53,12 @@ pub(crate) struct Replayed {
 
 impl<'a> Changes<'a> {
     /// Reads the batches up to the wanted time. `None` if they lead no further than the `last` backup.
+    /// `drops` sees the header of each batch.
     pub(crate) fn read(
         folder: &'a Folder,
         last: &Backup,
         options: &Options,
+        drops: &mut DropFinder,
     ) -> Result<Option<Self>> {
         let is_usable =
             |base: &Backup| base.cluster == last.cluster && base.moment_ms <= last.moment_ms;
@@ -97,7 +104,7 @@ impl<'a> Changes<'a> {
         };
         changes.last.id = id;
         let mut progress = Progress::new("read changes of", None);
-        let read = changes.add_batches(&archive, (last.moment_ms, options), &mut progress);
+        let read = changes.add_batches(&archive, (last.moment_ms, options), drops, &mut progress);
         progress.end();
         let good_ms = changes.last.moment_ms.max(last.moment_ms);
         match read {
@@ -114,6 +121,7 @@ impl<'a> Changes<'a> {
         &mut self,
         archive: &Archive,
         (backup_ms, options): (u64, &Options),
+        drops: &mut DropFinder,
         progress: &mut Progress,
     ) -> Result<()> {
         let (first, until_ms) = (self.last.id, options.at.unwrap_or(u64::MAX));
@@ -121,21 +129,23 @@ impl<'a> Changes<'a> {
         for batch in archive.batches(numbers) {
             let mut batch = batch?;
             let header = &batch.header;
+            let known_ms = header.previous_ms.max(self.last.moment_ms).max(backup_ms);
             if header.id != first && header.parent != Some(self.last.id) {
                 // A backup that was made during the gap is the best state for the rest of it.
                 let is_covered = until_ms <= header.previous_ms || backup_ms > header.previous_ms;
                 return match header.parent.is_none() && is_covered {
-                    true => Ok(()),
+                    true => check_age(options, known_ms, header.every_ms, None),
                     false => Err(break_before(archive, header)),
                 };
             } else if header.moment_ms > until_ms {
-                break;
+                return check_age(options, known_ms, header.every_ms, Some(header.moment_ms));
             } else if header.id != first {
                 batch.each_frame(|plain| {
                     progress.add(0, plain.len() as u64);
                     each_command(&plain, |command| self.add(command, options))
                 })?;
             }
+            drops.add(&batch.header);
             if let Some(definitions) = batch.header.definitions.take() {
                 self.definitions = definitions;
             }
@@ -185,6 +195,41 @@ impl<'a> Changes<'a> {
         replayed.files = workers.into_iter().flat_map(|(_, files)| files).collect();
         pool.finish().map(|()| replayed)
     }
+}
+
+/// Warns if marks or backups that were due every `every_ms` are missing between `known_ms` and the time of
+/// `--at`. A much older state overwrites existing keys only if `--at` names it. `next_ms` is the next mark.
+pub(crate) fn check_age(
+    options: &Options,
+    known_ms: u64,
+    every_ms: u64,
+    next_ms: Option<u64>,
+) -> Result<()> {
+    let at_ms = (options.at).map_or(0, |at_ms| at_ms.min(next_ms.unwrap_or(now_ms() as u64)));
+    let age_ms = at_ms.saturating_sub(known_ms);
+    if age_ms <= every_ms.saturating_mul(2) {
+        return Ok(());
+    }
+    let next = next_ms.map_or(String::new(), |next_ms| {
+        format!(
+            ". For the first mark after the outage, give --at {}",
+            name_of_moment(next_ms)
+        )
+    });
+    let text = format!(
+        "--at lies in an outage without a mark or a backup. The last state before it is of {}, which is {} \
+         older{next}",
+        time_of(known_ms),
+        time(age_ms)
+    );
+    if options.replace && is_late(age_ms, every_ms) {
+        let name = name_of_moment(known_ms);
+        return Err(failed!(
+            "{text}. To overwrite keys with the older state, give --at {name}"
+        ));
+    }
+    notice(&format!("warning: {text}"));
+    Ok(())
 }
 
 /// The error for a batch that does not continue the one before it.

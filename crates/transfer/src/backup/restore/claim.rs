@@ -1,0 +1,185 @@
+//! The right of one command to write to a cluster that is closed for a restore.
+//!
+//! A command cannot see whether an earlier restore was killed or is only slow. Without a claim:
+//!
+//! 1. A restore is running, and an operator starts it again or gives it up.
+//! 2. The second command ends, and clients are let in.
+//! 3. The first one overwrites their writes, or adds the rest of its keys to the emptied cluster, and reports
+//!    success.
+//!
+//! So each command puts a random token into a row of the catalog, and writes only while it has lately seen
+//! the token there. A command that replaces a token first waits for longer than that.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::thread::{scope, sleep};
+use std::time::{Duration, Instant};
+
+use kvorum_kv::catalog::{CLOSED_ROW, Catalog, RESTORING_ROW};
+
+use super::SPREAD;
+use crate::error::Result;
+use crate::moment::nodes::Nodes;
+
+/// The phase and the token of the last claim. Release 0.4.0 ignores this row.
+const CLAIM_ROW: &[u8] = b"brestorer";
+/// Nothing is written yet, and the cluster is not known to be empty: any keys are those of clients.
+const CLOSING: &str = "closing";
+const WRITING: &str = "writing";
+const ENDED: &str = "ended";
+
+/// How long a command may write after it has seen its token.
+const LEASE: Duration = Duration::from_secs(1);
+const RENEWAL_PAUSE: Duration = Duration::from_millis(250);
+const POLL: Duration = Duration::from_millis(10);
+
+pub(super) const LOST: &str = "another 'kvorum ctl restore' has taken over or given up this restore, \
+     so this command has stopped. The output of the other command says what the cluster has now";
+
+/// A command's token, and the phase of its restore.
+pub(super) struct Claim {
+    token: u64,
+    phase: &'static str,
+}
+
+impl Claim {
+    /// Closes the cluster for the backup of this name, or takes its restore over, unless another command has
+    /// done so since the catalog was `seen`. Returns when no client and no earlier command writes any more.
+    pub(super) fn take(nodes: &mut Nodes<'_>, seen: &Catalog, name: &str) -> Result<Self> {
+        let takes_over = seen.rows().contains_key(RESTORING_ROW);
+        let has_written = takes_over && !value_in(seen, CLAIM_ROW).starts_with(CLOSING.as_bytes());
+        let claim = Self {
+            token: kvorum_secret::random_id(),
+            phase: if has_written { WRITING } else { CLOSING },
+        };
+        let rows = [
+            (RESTORING_ROW, name.as_bytes()),
+            (CLOSED_ROW, b""),
+            (CLAIM_ROW, &claim.row()),
+        ];
+        if !claim.is_in(&change(nodes, seen, &rows)?) {
+            return Err("another command has changed the cluster meanwhile: try again".into());
+        }
+        sleep(if takes_over { LEASE + SPREAD } else { SPREAD });
+        Ok(claim)
+    }
+
+    /// Whether the cluster was found empty, so that all its keys are the restore's.
+    pub(super) fn owns_keys(&self) -> bool {
+        self.phase == WRITING
+    }
+
+    /// Notes that the closed cluster was found empty.
+    pub(super) fn begin_writing(&mut self, nodes: &mut Nodes<'_>) -> Result<()> {
+        self.advance(nodes, WRITING, &[]).map(drop)
+    }
+
+    /// Whether another command has replaced this claim.
+    pub(super) fn is_lost(&self, nodes: &mut Nodes<'_>) -> Result<bool> {
+        let catalog = nodes.put_rows(&[])?;
+        Ok(!self.is_in(&catalog) || !catalog.rows().contains_key(RESTORING_ROW))
+    }
+
+    /// Renews the claim while `work` runs. Before each write, `work` calls its argument, which waits while
+    /// the claim is in doubt and fails once it is lost.
+    pub(super) fn holding<T: Send>(
+        &self,
+        nodes: &mut Nodes<'_>,
+        work: impl FnOnce(&(dyn Fn() -> Result<()> + Sync)) -> Result<T> + Send,
+    ) -> Result<T> {
+        let (began, until_ms, is_over) =
+            (Instant::now(), AtomicU64::new(0), AtomicBool::new(false));
+        let may_write = || loop {
+            if is_over.load(Ordering::Relaxed) {
+                return Err(LOST.into());
+            } else if (began.elapsed().as_millis() as u64) < until_ms.load(Ordering::Relaxed) {
+                return Ok(());
+            }
+            sleep(POLL);
+        };
+        scope(|scope| {
+            let (worker, mut due) = (scope.spawn(|| work(&may_write)), began);
+            let mut renew = || -> Result<()> {
+                while !worker.is_finished() {
+                    if Instant::now() >= due {
+                        if self.is_lost(nodes)? {
+                            return Err(LOST.into());
+                        }
+                        until_ms.store(
+                            (began.elapsed() + LEASE).as_millis() as u64,
+                            Ordering::Relaxed,
+                        );
+                        due = Instant::now() + RENEWAL_PAUSE;
+                    }
+                    sleep(POLL);
+                }
+                Ok(())
+            };
+            let renewed = renew();
+            is_over.store(true, Ordering::Relaxed);
+            let done = (worker.join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+            renewed.and(done)
+        })
+    }
+
+    /// Lets clients in again, with these users and settings.
+    pub(super) fn open(
+        &mut self,
+        nodes: &mut Nodes<'_>,
+        rows: &[(Vec<u8>, Vec<u8>)],
+    ) -> Result<()> {
+        let rows = rows.iter().filter(|(name, _)| name != RESTORING_ROW);
+        let rows = rows.map(|(name, value)| (&name[..], &value[..]));
+        let rows = Vec::from_iter(rows.chain([(RESTORING_ROW, &[][..])]));
+        let catalog = self.advance(nodes, ENDED, &rows)?;
+        if catalog.has_indexes() {
+            // Clients may have written by now, so a failure must not undo the restore. A search repairs the
+            // shards.
+            _ = nodes.install(&catalog);
+        }
+        sleep(SPREAD);
+        Ok(())
+    }
+
+    /// Enters a phase and sets rows in one change of the catalog, if the claim still holds.
+    fn advance(
+        &mut self,
+        nodes: &mut Nodes<'_>,
+        phase: &'static str,
+        rows: &[(&[u8], &[u8])],
+    ) -> Result<Catalog> {
+        let next = Self { phase, ..*self };
+        let row = next.row();
+        let rows = [rows, &[(CLAIM_ROW, &row[..])]].concat();
+        let mut catalog = nodes.put_rows(&[])?;
+        while !next.is_in(&catalog) {
+            if !self.is_in(&catalog) || !catalog.rows().contains_key(RESTORING_ROW) {
+                return Err(LOST.into());
+            }
+            catalog = change(nodes, &catalog, &rows)?;
+        }
+        *self = next;
+        Ok(catalog)
+    }
+
+    fn row(&self) -> Vec<u8> {
+        format!("{} {:x}", self.phase, self.token).into_bytes()
+    }
+
+    fn is_in(&self, catalog: &Catalog) -> bool {
+        value_in(catalog, CLAIM_ROW) == self.row()
+    }
+}
+
+fn value_in(catalog: &Catalog, name: &[u8]) -> Vec<u8> {
+    catalog
+        .rows()
+        .get(name)
+        .map_or(Vec::new(), |row| row.to_vec())
+}
+
+/// Sets all these rows, or none if one has changed since the catalog was `seen`.
+fn change(nodes: &mut Nodes<'_>, seen: &Catalog, rows: &[(&[u8], &[u8])]) -> Result<Catalog> {
+    let changes =
+        (rows.iter()).map(|(name, value)| [name.to_vec(), value_in(seen, name), value.to_vec()]);
+    nodes.put_rows(&Vec::from_iter(changes))
+}
