@@ -1,5 +1,9 @@
 //! Backups: of one moment, by differences, and into other shards.
 
+mod buckets;
+mod rehearsal;
+mod restores;
+
 use std::fs;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -50,6 +54,14 @@ pub(super) fn is_refused(nodes: &[Node], words: &[&str]) -> String {
 
 pub(super) fn name(backup: &Value) -> &str {
     backup["name"].as_str().expect("a name")
+}
+
+/// The bytes of the catalog, as text.
+fn catalog(node: &Node) -> String {
+    let client = &mut connect(node.port);
+    ask::<()>(client, "CLIENT SETNAME kvorum-restore");
+    let (_, bytes): (i64, Vec<u8>) = ask(client, "KVORUM.CATALOG PUT");
+    String::from_utf8_lossy(&bytes).into_owned()
 }
 
 pub(super) fn fill_pages(client: &mut Connection) {
