@@ -2,11 +2,14 @@
 
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use kvorum_kv::limits::VIEW_LIFE_MS_MAX;
+use kvorum_server::control::discovery::survey::Survey;
 use kvorum_transfer::backup::record::is_late;
+use kvorum_transfer::backup::restore::advice_after_drop;
 use kvorum_transfer::backup::{
     self, Backup, Folder, Order, Retention, name_of_moment, time_of, until_of,
 };
@@ -14,8 +17,13 @@ use kvorum_transfer::journal::{self, Span};
 use kvorum_transfer::units::{amount, now_ms, time};
 use serde_json::json;
 
+use super::headline::facts;
 use super::transfer::connector_of;
 use crate::login::LoginFlags;
+
+const POLL: Duration = Duration::from_millis(200);
+/// How long `base` waits for a primary that shows its request.
+const PATIENCE: Duration = Duration::from_secs(30);
 
 #[derive(Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
@@ -56,6 +64,10 @@ struct Writing {
     /// Like --keep, and in addition to it: keep the last backup of each of the last N weeks
     #[arg(long, value_name = "N")]
     keep_weekly: Option<NonZeroUsize>,
+    /// Write to the folder of another cluster's schedule or journal, if that cluster is gone for
+    /// good. A restore from the folder then gives this cluster's data
+    #[arg(long)]
+    take_over: bool,
     #[command(flatten)]
     login: LoginFlags,
     /// Print the result as JSON
@@ -73,6 +85,15 @@ fn up_to_an_hour(text: &str) -> Result<Duration, &'static str> {
 
 #[derive(Subcommand)]
 enum Command {
+    /// Have the nodes write a new base for their journal now, and wait for it. A standby that has
+    /// met a damaged batch continues from that base
+    Base {
+        #[command(flatten)]
+        login: LoginFlags,
+        /// Print the result as JSON
+        #[arg(long)]
+        json: bool,
+    },
     /// List the backups in a folder, oldest first, and the times that its journal can restore
     List(Looking),
     /// Read and check all backups and the journal in a folder. This command needs no cluster
@@ -91,6 +112,9 @@ struct Looking {
     /// Backup folder, on this machine or as s3://BUCKET/FOLDER
     #[arg(long, visible_alias = "to", value_name = "FOLDER|URL")]
     from: PathBuf,
+    /// Look only at the backups and the journal of this cluster
+    #[arg(long, value_name = "ID")]
+    of_cluster: Option<String>,
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
@@ -99,11 +123,68 @@ struct Looking {
 pub(super) fn run(cluster: &[String], options: &Options) -> Result<(), String> {
     match &options.command {
         None => by_hand(cluster, &options.write),
-        Some(Command::List(looking)) => list(&Folder::read(&looking.from)?, looking.json),
-        Some(Command::Verify { looking, at }) => {
-            verify(&Folder::read(&looking.from)?, *at, looking.json)
+        Some(Command::Base { login, json }) => base(cluster, login, *json),
+        Some(Command::List(looking)) => list(&looking.folder(None)?, looking.json),
+        Some(Command::Verify { looking, at }) => verify(&looking.folder(*at)?, *at, looking.json),
+    }
+}
+
+impl Looking {
+    /// The backups of all clusters, unless the flag or a time picks one.
+    fn folder(&self, until_ms: Option<u64>) -> Result<Folder, String> {
+        let folder = Folder::read(&self.from)?;
+        match self.of_cluster.is_some() || until_ms.is_some() {
+            true => Ok(folder.choose_cluster(self.of_cluster.as_deref(), until_ms)?),
+            false => Ok(folder),
         }
     }
+}
+
+fn base(cluster: &[String], login: &LoginFlags, as_json: bool) -> Result<(), String> {
+    let connector = connector_of(cluster, login);
+    let survey = Survey::take(cluster);
+    survey.entrances()?;
+    if facts(&survey, &[]).journal().is_none() {
+        return Err(
+            "this cluster writes no journal: name the source with --cluster. Its nodes need \
+                    --backup-to and --journal-every"
+                .into(),
+        );
+    }
+    let (request, mut heard) = (backup::ask_for_base(&connector)?, Instant::now());
+    let record = loop {
+        sleep(POLL);
+        let survey = Survey::take(cluster);
+        let nodes = survey.running().flat_map(|process| &process.status);
+        let records = nodes
+            .filter(|node| node.journal.is_some())
+            .filter(|node| {
+                node.manager
+                    .as_ref()
+                    .is_some_and(|group| group.role == "leader")
+            })
+            .filter_map(|node| Some(&node.backups.as_ref()?.record));
+        match records.max_by_key(|record| record.base_requested) {
+            Some(record) if record.base_answered >= request => break record.clone(),
+            Some(record) if record.base_requested >= request => heard = Instant::now(),
+            _ if heard.elapsed() > PATIENCE => {
+                return Err("no node has taken the request for a base. The shard manager needs a primary \
+                            that runs this version and has the journal's settings: see 'kvorum ctl status'"
+                    .into());
+            }
+            _ => {}
+        }
+    };
+    match (record.failure, record.base) {
+        (Some(failure), _) => return Err(failure.why),
+        (None, None) => return Err("no base was made: run the command again".into()),
+        (None, Some(base)) if as_json => println!("{}", json!(base)),
+        (None, Some(base)) => println!(
+            "backup {} in {} is the journal's new base",
+            base.name, base.place
+        ),
+    }
+    Ok(())
 }
 
 fn by_hand(cluster: &[String], options: &Writing) -> Result<(), String> {
@@ -121,6 +202,9 @@ fn by_hand(cluster: &[String], options: &Writing) -> Result<(), String> {
         scratch: std::env::temp_dir(),
         every_ms: None,
         journal: None,
+        needs_base: false,
+        request: None,
+        takes_over: options.take_over,
     };
     let made = backup::make(&connector_of(cluster, &options.login), &order)?;
     match options.json {
@@ -143,9 +227,14 @@ fn list(folder: &Folder, as_json: bool) -> Result<(), String> {
         .and_then(|name| Ok(folder.chain(name)?[0]))
         .ok();
     let peaks = Vec::from_iter(newest.iter().flat_map(|newest| folder.peaks_of(newest)));
-    let spans = journal::spans(folder)?;
+    let (mut spans, missing) = (journal::spans(folder)?, folder.missing_files());
+    spans.retain(|span| !missing.contains_key(&name_of_moment(span.from_ms)));
     for name in folder.names() {
-        let (mut row, mut line) = match folder.chain(name) {
+        let chain = folder.chain(name).map_err(String::from).and_then(|chain| {
+            let why = chain.iter().find_map(|backup| missing.get(&backup.name()));
+            why.map_or(Ok(chain), |why| Err(why.clone()))
+        });
+        let (mut row, mut line) = match chain {
             Ok(chain) => {
                 if !chain[0].is_partial() {
                     tell_gap(
@@ -174,9 +263,11 @@ fn list(folder: &Folder, as_json: bool) -> Result<(), String> {
         return Ok(());
     }
     tell_gap(last_good, now_ms() as u64);
-    tell_spans(&spans, "can be restored");
-    if let Some(advice) = newest.and_then(|newest| Some(folder.peak_above(newest)?.advice(newest)))
-    {
+    tell_spans(folder, &spans, "can be restored");
+    if folder.clusters().len() > 1 {
+        println!("SEVERAL CLUSTERS have written here: give a restore --of-cluster to choose one");
+    }
+    if let Some(advice) = newest.and_then(|newest| advice_after_drop(folder, newest)) {
         println!("{advice}");
     }
     Ok(folder.first().map(drop)?)
@@ -194,11 +285,15 @@ fn with_spans(mut rows: Vec<serde_json::Value>, spans: &[Span]) -> Vec<serde_jso
 }
 
 /// Prints one line for each unbroken run of spans.
-fn tell_spans(spans: &[Span], verdict: &str) {
-    for run in spans.chunk_by(|span, _| span.reaches_next) {
+fn tell_spans(folder: &Folder, spans: &[Span], verdict: &str) {
+    for run in spans.chunk_by(|span, next| span.next_ms == Some(next.from_ms)) {
         let (from, last) = (time_of(run[0].from_ms), &run[run.len() - 1]);
+        let cluster = match &last.cluster {
+            Some(cluster) if folder.clusters().len() > 1 => format!("  cluster {cluster}"),
+            _ => String::new(),
+        };
         println!(
-            "journal from {from} to {} {verdict}",
+            "journal from {from} to {} {verdict}{cluster}",
             time_of(last.until_ms)
         );
         if let Some(why) = &last.error {
@@ -223,6 +318,7 @@ fn tell_gap(before: Option<&Backup>, moment_ms: u64) {
 fn summary(backup: &Backup) -> serde_json::Value {
     json!({
         "name": backup.name(),
+        "cluster": backup.cluster,
         "moment_ms": backup.moment_ms,
         "parent": backup.parent,
         "keys": backup.keys,
@@ -241,9 +337,10 @@ fn line_of(backup: &Backup) -> String {
     };
     let age = time((now_ms() as u64).saturating_sub(backup.moment_ms));
     let line = format!(
-        "{kind:11}  {} keys  {}  {age} ago",
+        "{kind:11}  {} keys  {}  {age} ago  cluster {}",
         backup.keys,
-        amount(backup.bytes())
+        amount(backup.bytes()),
+        backup.cluster_name()
     );
     match backup.is_partial() {
         true => format!("{line}  PARTIAL: {}", backup.flaws()),
@@ -269,7 +366,7 @@ fn verify(folder: &Folder, until_ms: Option<u64>, as_json: bool) -> Result<(), S
     let spans = journal::verify(folder, until_ms)?;
     match as_json {
         true => println!("{}", json!(with_spans(rows.clone(), &spans))),
-        false => tell_spans(&spans, "is whole"),
+        false => tell_spans(folder, &spans, "is whole"),
     }
     let broken = spans
         .iter()

@@ -12,6 +12,9 @@ pub(super) struct Options {
     /// Backup folder with a journal, on this machine or as s3://BUCKET/FOLDER
     #[arg(long, value_name = "FOLDER|URL")]
     from: PathBuf,
+    /// Read the journal of this cluster, if the folder has several; `backup list` names them
+    #[arg(long, value_name = "ID")]
+    of_cluster: Option<String>,
     /// Print only changes of keys that match this SCAN pattern
     #[arg(long = "match", value_name = "PATTERN")]
     pattern: Option<String>,
@@ -26,6 +29,7 @@ pub(super) struct Options {
 pub(super) fn run(options: Options) -> Result<(), String> {
     let Options {
         from,
+        of_cluster: cluster,
         pattern,
         since,
         follow: follows,
@@ -33,6 +37,7 @@ pub(super) fn run(options: Options) -> Result<(), String> {
     match feed::print(
         &feed::Options {
             from,
+            cluster,
             pattern,
             since,
             follows,

@@ -3,18 +3,21 @@
 //! Every backup records its outcome in a row of the catalog, so all nodes know it. The shard manager's
 //! primary runs the schedule. Two primaries at once are safe: two backups do not harm each other.
 //!
+//! A backup is made when the interval has passed, when an operator asks for a base, and when the last one no
+//! longer leads to the present: after a gap in the journal, or when an audit misses a file in the place.
+//!
 //! The destination is a setting of the node and not of `CONFIG SET`. So no Redis client chooses where a node
 //! writes, and no restored copy writes over the original's backups.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use kvorum_base::containment::contained_job;
 use kvorum_client::Login;
 use kvorum_kv::catalog::Catalog;
 use kvorum_transfer::backup::record::for_all_to_read;
 pub use kvorum_transfer::backup::record::{Failure, Good, Record, is_late};
-use kvorum_transfer::backup::{self, Order, Retention};
+use kvorum_transfer::backup::{self, Audit, Order, Retention};
 use serde::{Deserialize, Serialize};
 
 use super::{Shared, lock};
@@ -24,9 +27,14 @@ use crate::control::http::auth::unix_ms;
 /// How often a node checks whether a backup is due.
 const LOOK: Duration = Duration::from_millis(250);
 /// A backup that failed is tried again after this time at the latest.
-const RETRY_MS: u64 = 60_000;
-/// The first pause between two tries to make the base of a journal.
-const BASE_RETRY_MS: u64 = 1000;
+const RETRY: Duration = Duration::from_secs(60);
+/// The first pause between two tries to replace a missing base or backup. It doubles with each failure.
+const REPAIR_PAUSE_MIN: Duration = Duration::from_secs(2);
+/// The pause between two audits of the place. It grows with their requests, since a store bills each one.
+const AUDIT_PAUSE_MIN: Duration = Duration::from_secs(5);
+const AUDIT_PAUSE_PER_REQUEST: Duration = Duration::from_secs(2);
+/// Sound clocks differ by less.
+const CLOCK_SLACK_MS: u64 = 10_000;
 /// A schedule with a longer interval holds no views, and so makes only full backups.
 const HELD_INTERVAL_MAX: Duration = Duration::from_secs(30 * 60);
 /// For how long a schedule waits for a shard without a primary.
@@ -67,6 +75,7 @@ impl Backups {
         let (mut record, schedule) = (Record::of(catalog), shared.settings.backups.as_ref());
         // An attempt that did not reach the cluster could not record its failure in the catalog.
         let good_ms = record.last.as_ref().map(|last| last.moment_ms);
+        let good_ms = good_ms.filter(|ms| !is_in_future(*ms, unix_ms()));
         let own = lock(&shared.backup_failure).clone();
         record.failure = record
             .failure
@@ -94,21 +103,32 @@ impl Schedule {
         })
     }
 
-    fn pause_ms(&self) -> u64 {
-        self.every_ms().min(RETRY_MS)
+    /// The backup on which a restore from this schedule's place builds. With a journal that is the last base,
+    /// whatever an operator has backed up since.
+    fn last_of<'a>(&self, record: &'a Record) -> Option<&'a Good> {
+        let last = match self.journal_every {
+            Some(_) => record.base.as_ref(),
+            None => record.last.as_ref(),
+        };
+        last.filter(|last| last.place == for_all_to_read(&self.place))
     }
 
-    /// When the next backup is due. A backup to another destination does not count.
-    fn due_ms(&self, record: &Record) -> u64 {
-        let last = record
-            .last
-            .as_ref()
-            .filter(|last| last.place == for_all_to_read(&self.place));
-        let after_last = last.map(|last| last.moment_ms.saturating_add(self.every_ms()));
-        let after_failure =
-            (record.failure.as_ref()).map(|failure| failure.at_ms + self.pause_ms());
-        after_last.max(after_failure).unwrap_or(0)
+    /// When the next backup is due. A time in the future comes from a wrong clock, and postpones nothing.
+    fn due_ms(&self, record: &Record, now_ms: u64) -> u64 {
+        let after = |ms: Option<u64>, pause: Duration| {
+            let ms = ms.filter(|ms| !is_in_future(*ms, now_ms))?;
+            Some(ms.saturating_add(pause.as_millis() as u64))
+        };
+        let after_last = after(self.last_of(record).map(|last| last.moment_ms), self.every);
+        let failed_ms = record.failure.as_ref().map(|failure| failure.at_ms);
+        after_last
+            .max(after(failed_ms, self.every.min(RETRY)))
+            .unwrap_or(0)
     }
+}
+
+fn is_in_future(ms: u64, now_ms: u64) -> bool {
+    ms > now_ms + CLOCK_SLACK_MS
 }
 
 /// Follows the node's schedule, if it has one, on a thread of its own.
@@ -116,49 +136,97 @@ pub fn start(shared: &Arc<Shared>) -> Result<(), String> {
     let (shared, Some(schedule)) = (Arc::clone(shared), shared.settings.backups.clone()) else {
         return Ok(());
     };
+    backup::check_place(&schedule.place)?;
     crate::threads::spawn("kvorum-backups", move || follow(&shared, &schedule))
         .map_err(|error| format!("cannot start a thread: {error}"))
 }
 
 fn follow(shared: &Shared, schedule: &Schedule) {
-    // The outcome of an attempt may never reach the catalog.
-    let mut not_before_ms = 0;
-    // A journal restores nothing without a base, so that is tried again sooner.
-    let (mut base_due_ms, mut base_pause_ms) = (0, BASE_RETRY_MS);
+    // The outcome of an attempt may never reach the catalog, so these pauses follow each one.
+    let (mut scheduled_pause, mut repair_pause) = (Duration::ZERO, Duration::ZERO);
+    let (mut ended, mut audit_due) = (Instant::now(), Instant::now() + AUDIT_PAUSE_MIN);
+    let mut has_loss = false;
+    let lacks_base = || (shared.producer.iter()).any(|producer| producer.status().lacks_base);
     loop {
         std::thread::sleep(LOOK);
         let Some(status) = shared.managing().filter(|status| status.standby.is_none()) else {
+            has_loss = false;
             continue;
         };
-        let due_ms =
-            (status.backups.as_ref()).map_or(0, |backups| schedule.due_ms(&backups.record));
-        let lacks_base = || (shared.producer.iter()).any(|producer| producer.status().lacks_base);
-        let began_ms = unix_ms();
-        if began_ms < due_ms.max(not_before_ms) && (!lacks_base() || began_ms < base_due_ms) {
-            continue;
-        }
-        let done = contained_job(|| back_up(shared, schedule));
-        base_pause_ms = match lacks_base() {
-            true => (2 * base_pause_ms).min(schedule.every_ms()),
-            false => BASE_RETRY_MS,
-        };
-        base_due_ms = unix_ms() + base_pause_ms;
-        *lock(&shared.backup_failure) = done.as_ref().err().map(|why| Failure::now(why));
-        match done {
-            Ok(done) => {
-                tracing::info!("{done}");
-                not_before_ms = began_ms.saturating_add(schedule.every_ms());
-            }
-            Err(why) => {
-                tracing::error!("{why}");
-                not_before_ms = unix_ms() + schedule.pause_ms();
-            }
+        let record = status.backups.clone().unwrap_or_default().record;
+        let (now_ms, rested) = (unix_ms(), ended.elapsed());
+        let is_due = now_ms >= schedule.due_ms(&record, now_ms) && rested >= scheduled_pause;
+        let needs_repair = has_loss || lacks_base();
+        let request =
+            (record.base_requested).filter(|_| record.base_requested > record.base_answered);
+        let is_requested =
+            request.is_some() && shared.producer.is_some() && rested >= REPAIR_PAUSE_MIN;
+        if is_due || is_requested || needs_repair && rested >= repair_pause {
+            let (began, needs_base) = (
+                Instant::now(),
+                shared.producer.is_some() && (!is_due || request.is_some()),
+            );
+            let done = contained_job(|| back_up(shared, schedule, needs_base, request));
+            *lock(&shared.backup_failure) = done.as_ref().err().map(|why| Failure::now(why));
+            repair_pause = match needs_repair && done.is_err() || lacks_base() {
+                true => (2 * repair_pause).max(REPAIR_PAUSE_MIN).min(schedule.every),
+                false => Duration::ZERO,
+            };
+            scheduled_pause = match done {
+                Ok(done) => {
+                    tracing::info!("{done}");
+                    schedule.every.saturating_sub(began.elapsed())
+                }
+                Err(why) => {
+                    tracing::error!("{why}");
+                    schedule.every.min(RETRY)
+                }
+            };
+            (has_loss, ended, audit_due) =
+                (false, Instant::now(), Instant::now() + AUDIT_PAUSE_MIN);
+        } else if !needs_repair && Instant::now() >= audit_due {
+            let Audit { loss, requests } = audit(shared, schedule, &record);
+            has_loss = loss.is_some();
+            audit_due = Instant::now() + AUDIT_PAUSE_MIN.max(requests * AUDIT_PAUSE_PER_REQUEST);
         }
     }
 }
 
+/// Looks whether the place still has the last backup and its batches, and reports a loss.
+fn audit(shared: &Shared, schedule: &Schedule, record: &Record) -> Audit {
+    let Some(last) = schedule.last_of(record) else {
+        return Audit::default();
+    };
+    let producer = shared.producer.as_deref();
+    let audited = contained_job(|| backup::audit(schedule.place.as_ref(), &last.name, producer));
+    let audit = audited.unwrap_or_else(|error| {
+        tracing::warn!(
+            "cannot check the last backup: {}",
+            for_all_to_read(&error.to_string())
+        );
+        Audit {
+            loss: None,
+            requests: RETRY.div_duration_f32(AUDIT_PAUSE_PER_REQUEST) as u32,
+        }
+    });
+    if let Some(loss) = &audit.loss {
+        let failure = Failure::now(&format!("{loss}. A new backup is being made"));
+        tracing::error!("{}", failure.why);
+        *lock(&shared.backup_failure) = Some(failure);
+        if let Some(producer) = producer {
+            producer.forget_base();
+        }
+    }
+    audit
+}
+
 /// Makes a backup, and returns a summary.
-fn back_up(shared: &Shared, schedule: &Schedule) -> Result<String, String> {
+fn back_up(
+    shared: &Shared,
+    schedule: &Schedule,
+    needs_base: bool,
+    request: Option<u64>,
+) -> Result<String, String> {
     let settings = &shared.settings;
     let order = Order {
         to: schedule.place.clone().into(),
@@ -172,6 +240,9 @@ fn back_up(shared: &Shared, schedule: &Schedule) -> Result<String, String> {
         scratch: settings.dir.clone(),
         every_ms: Some(schedule.every_ms()),
         journal: shared.producer.clone(),
+        needs_base,
+        request,
+        takes_over: false,
     };
     let own = std::slice::from_ref(&settings.advertised.http);
     let made = backup::make(&connector(own, Login::Secret), &order)?;
@@ -194,7 +265,7 @@ mod tests {
             journal_every: None,
         };
         let due_ms = |place: &str, failed_ms: Option<u64>| {
-            schedule.due_ms(&Record {
+            let record = Record {
                 last: Some(Good {
                     name: String::new(),
                     moment_ms: 1000,
@@ -204,12 +275,15 @@ mod tests {
                     at_ms,
                     why: String::new(),
                 }),
-            })
+                ..Record::default()
+            };
+            schedule.due_ms(&record, 4_000_000)
         };
-        assert_eq!(schedule.due_ms(&Record::default()), 0);
+        assert_eq!(schedule.due_ms(&Record::default(), 0), 0);
         assert_eq!(due_ms("/other", None), 0);
         assert_eq!(due_ms("/b", None), 3_601_000);
         assert_eq!(due_ms("/b", Some(2000)), 3_601_000);
         assert_eq!(due_ms("/b", Some(3_700_000)), 3_760_000);
+        assert_eq!(due_ms("/b", Some(9_000_000)), 3_601_000, "in the future");
     }
 }

@@ -1,8 +1,8 @@
 //! Runs the producer of the journal at the shard manager's primary.
 //!
-//! Two primaries at once are safe: only one can publish a batch. The producer does not write its progress into
-//! the catalog, which would spread to all nodes every second. The cluster's health takes the best report of
-//! any node instead.
+//! Two primaries at once are safe: only one can publish a batch. The producer does not write its progress
+//! into the catalog, which would spread to all nodes every second. The cluster's health takes the best report
+//! of any node instead.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,14 +36,10 @@ impl Journal {
     /// `None` without the setting, and in a standby.
     #[must_use]
     pub fn of(catalog: &Catalog, shared: &Shared) -> Option<Self> {
-        let producer = shared
-            .producer
-            .as_ref()
-            .filter(|_| !catalog.is_standby())?
-            .status();
+        let producer = shared.producer.as_ref().filter(|_| !catalog.is_standby())?;
         Some(Self {
-            age_ms: age_of(producer.moment_ms),
-            producer,
+            producer: producer.status(),
+            age_ms: producer.age_ms(),
         })
     }
 }
@@ -56,7 +52,8 @@ pub(super) fn age_of(moment_ms: Option<u64>) -> Option<u64> {
 pub(super) fn producer(settings: &Settings) -> Option<Arc<Producer>> {
     let schedule = settings.backups.as_ref()?;
     let every = schedule.journal_every?;
-    let producer = Producer::new(schedule.place.as_ref(), every, &settings.dir);
+    let log = |line: &str| tracing::warn!("{line}");
+    let producer = Producer::new(schedule.place.as_ref(), every, &settings.dir, log);
     Some(Arc::new(producer))
 }
 

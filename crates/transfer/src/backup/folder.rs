@@ -1,9 +1,10 @@
-//! The backups in a [place](super::place): their lists, what rests on what, and which of them are kept.
+//! The backups in a [place](super::place): their lists, and what rests on what.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
+use std::sync::OnceLock;
 
 use kvorum_base::SlotSet;
 use kvorum_base::crc::crc32c;
@@ -11,17 +12,15 @@ use kvorum_base::slot::SLOT_COUNT;
 use kvorum_secret::to_hex;
 use serde::{Deserialize, Serialize};
 
+use super::pin::Copies;
 use super::place::{LIST, Place};
-use super::retention::{Peak, Retention, peaks_before};
+use super::retention::{Peak, peaks_before};
 use super::times::{MOMENT_MS_MAX, moment_of_name, name_of_moment};
 use crate::error::{Result, failed};
 use crate::file::open::Opened;
-use crate::journal::archive::Archive;
 use crate::journal::batch::BatchId;
 use crate::moment::View;
 
-/// No writer is at work on an unfinished backup that is so much older than a finished one.
-const ABANDONED_MS: u64 = 24 * 3_600_000;
 /// Requests to a place that wait at the same time. A chain has hundreds of files, and a store may be far.
 pub(crate) const REQUESTS_AT_ONCE: usize = 32;
 pub(super) const FORMAT: u32 = 1;
@@ -32,9 +31,9 @@ pub struct Backup {
     pub(super) format: u32,
     /// Its moment, in milliseconds since 1970.
     pub moment_ms: u64,
-    /// The name of its cluster.
+    /// The id of its cluster.
     #[serde(default)]
-    pub(crate) cluster: Option<String>,
+    pub cluster: Option<String>,
     /// After this time the next one was due, if a schedule made it.
     #[serde(default)]
     pub every_ms: Option<u64>,
@@ -138,7 +137,7 @@ impl Backup {
         flaws.join("; ")
     }
 
-    fn read(path: &str, bytes: &[u8]) -> Result<Self> {
+    pub(super) fn read(path: &str, bytes: &[u8]) -> Result<Self> {
         let wrong = |why: &dyn std::fmt::Display| failed!("{path}: {why}");
         let damaged = |why: &dyn std::fmt::Display| wrong(&format!("the file is damaged: {why}"));
         let sealed: Sealed = serde_json::from_slice(bytes).map_err(|error| damaged(&error))?;
@@ -187,8 +186,10 @@ pub struct Folder {
     /// Why the lists of others cannot be read.
     pub(super) damaged: BTreeMap<String, String>,
     /// The names of those without a list, in an object store.
-    unfinished: Vec<String>,
-    _lock: Option<File>,
+    pub(super) unfinished: Vec<String>,
+    /// Set for a restore that could not pin its backup.
+    pub(super) copies: OnceLock<Copies>,
+    lock: Option<File>,
 }
 
 impl Folder {
@@ -203,7 +204,12 @@ impl Folder {
         Self::of(place, lock)
     }
 
-    fn of(place: Place, _lock: Option<File>) -> Result<Self> {
+    /// Lets other writers in again.
+    pub(super) fn unlock(&mut self) {
+        drop(self.lock.take());
+    }
+
+    pub(super) fn of(place: Place, lock: Option<File>) -> Result<Self> {
         let (mut backups, mut damaged, mut unfinished) =
             (BTreeMap::new(), BTreeMap::new(), Vec::new());
         let mut names = place.names()?;
@@ -235,7 +241,8 @@ impl Folder {
             backups,
             damaged,
             unfinished,
-            _lock,
+            copies: OnceLock::new(),
+            lock,
         })
     }
 
@@ -300,7 +307,10 @@ impl Folder {
 
     /// A file of a backup, if it is as long as the list says and ends with its checksum.
     pub(crate) fn open(&self, backup: &Backup, piece: &Piece) -> Result<Opened> {
-        let opened = self.place.open(&backup.name(), &piece.name)?;
+        let opened = match self.copies.get() {
+            Some(copies) => copies.open(&self.place, &backup.name(), &piece.name)?,
+            None => self.place.open(&backup.name(), &piece.name)?,
+        };
         let (path, mut checksum) = (opened.path.display(), Vec::new());
         let mut end = opened.rest(opened.len.saturating_sub(CHECKSUM_BYTES as u64));
         end.read_to_end(&mut checksum)
@@ -362,57 +372,11 @@ impl Folder {
         Ok(())
     }
 
-    /// Removes what interrupted writers left long before this moment.
-    pub(super) fn tidy(&mut self, now_ms: u64) -> Result<()> {
-        let before_ms = Some(now_ms.saturating_sub(ABANDONED_MS));
-        let mut abandoned = self
-            .unfinished
-            .extract_if(.., |name| moment_of_name(name) < before_ms);
-        abandoned.try_for_each(|name| self.place.remove(&name))
-    }
-
-    /// Removes all backups of a cluster but the kept ones and those that they rest on; gives their names. The
-    /// journal is cut first, so that no batch is left without its base.
-    pub(super) fn thin(&self, cluster: Option<&str>, keep: Retention) -> Result<Vec<String>> {
-        let archive = Archive::new(self.place.clone(), cluster);
-        let mut bases = keep.journal_bases(&self.newest_first(cluster));
-        match bases.last().and_then(|oldest| oldest.journal) {
-            Some(oldest) if archive.last_number()?.is_some() => {
-                archive.remove_before(oldest.number)?;
-            }
-            _ => bases.clear(),
-        }
-        let old = self.unneeded(cluster, keep, &bases);
-        old.iter().try_for_each(|name| self.place.remove(name))?;
-        Ok(old)
-    }
-
-    fn newest_first(&self, cluster: Option<&str>) -> Vec<&Backup> {
+    /// The backups of one cluster.
+    pub(super) fn newest_first(&self, cluster: Option<&str>) -> Vec<&Backup> {
         let all = self.backups.values().rev();
         all.filter(|backup| backup.cluster.as_deref() == cluster)
             .collect()
-    }
-
-    /// The newest come first, so that an interruption leaves none without its parent.
-    fn unneeded(&self, cluster: Option<&str>, keep: Retention, bases: &[&Backup]) -> Vec<String> {
-        let own = self.newest_first(cluster);
-        let mut kept = keep.kept(&own);
-        kept.extend(bases.iter().map(|base| base.name()));
-        // A backup whose list is not there yet, or cannot be read now, may rest on the one before it.
-        let in_use = (self.unfinished.iter().chain(self.damaged.keys()))
-            .filter_map(|name| self.backups.range(..name.clone()).next_back());
-        let mut needed = BTreeSet::new();
-        for name in kept.iter().chain(in_use.map(|(name, _)| name)) {
-            let mut next = Some(name);
-            while let Some(name) = next.filter(|name| needed.insert(*name)) {
-                next = self
-                    .backups
-                    .get(name)
-                    .and_then(|backup| backup.parent.as_ref());
-            }
-        }
-        let names = own.iter().map(|backup| backup.name());
-        names.filter(|name| !needed.contains(name)).collect()
     }
 }
 
@@ -439,57 +403,4 @@ pub(crate) fn concurrently<T: Sync, A: Send>(items: &[T], ask: impl Fn(&T) -> A 
             });
         answers.collect()
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The moments of the backups that go. A letter stands for each: full, differences, partial, of another
-    /// cluster, unreadable, unfinished.
-    fn unneeded(letters: &str, keep: usize) -> Vec<u64> {
-        let mut folder = Folder {
-            place: Place::Disk("unused".into()),
-            backups: BTreeMap::new(),
-            damaged: BTreeMap::new(),
-            unfinished: Vec::new(),
-            _lock: None,
-        };
-        for (moment_ms, letter) in (0..).zip(letters.chars()) {
-            let backup = Backup {
-                moment_ms,
-                parent: (letter == 'd').then(|| name_of_moment(moment_ms - 1)),
-                missing: Vec::from_iter((letter == 'p').then_some((0, 9))),
-                cluster: (letter == 'o').then(String::new),
-                ..Backup::default()
-            };
-            match letter {
-                '!' => drop(folder.damaged.insert(backup.name(), String::new())),
-                '.' => folder.unfinished.push(backup.name()),
-                _ => drop(folder.backups.insert(backup.name(), backup)),
-            }
-        }
-        let names = folder.unneeded(
-            None,
-            Retention {
-                last: keep.try_into().ok(),
-                ..Retention::default()
-            },
-            &[],
-        );
-        names
-            .iter()
-            .filter_map(|name| moment_of_name(name))
-            .collect()
-    }
-
-    #[test]
-    fn nothing_goes_that_a_kept_backup_may_rest_on() {
-        assert_eq!(unneeded("fdfdd", 1), [1, 0]);
-        assert_eq!(unneeded("fdfdf", 2), [1, 0]);
-        assert_eq!(unneeded("ffppp", 1), [3, 2, 0]);
-        assert_eq!(unneeded("ooff", 1), [2]);
-        assert_eq!(unneeded("ffd!df", 2), [0]);
-        assert_eq!(unneeded("ffd.f", 1), [0]);
-    }
 }

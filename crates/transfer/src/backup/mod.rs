@@ -7,9 +7,13 @@
 //! end answer `LOADING`. Another row makes the shards count sessions from a number that follows the clock,
 //! and refuse lower ones.
 
+mod audit;
+mod clusters;
 pub(crate) mod folder;
 mod load;
+mod pin;
 pub(crate) mod place;
+mod prune;
 pub mod record;
 pub mod restore;
 mod retention;
@@ -18,12 +22,14 @@ mod write;
 
 use kvorum_rdb::Item;
 
+pub use self::audit::{Audit, audit};
 use self::folder::Piece;
 pub use self::folder::{Backup, Folder};
+pub use self::place::check_place;
 pub use self::retention::{Peak, Retention};
 pub(crate) use self::times::since_of;
 pub use self::times::{name_of_moment, time_of, until_of};
-pub use self::write::{Made, Order, make};
+pub use self::write::{Made, Order, ask_for_base, make};
 use crate::error::{Result, failed};
 use crate::progress::Progress;
 

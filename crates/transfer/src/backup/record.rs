@@ -3,6 +3,8 @@
 use kvorum_kv::catalog::{Catalog, LAST_BACKUP_ROW};
 use serde::{Deserialize, Serialize};
 
+use crate::error::Result;
+use crate::moment::nodes::Nodes;
 use crate::units::now_ms;
 
 /// The catalog has no more of a failure's text.
@@ -16,6 +18,15 @@ pub struct Record {
     pub last: Option<Good>,
     /// The last try, if it has failed.
     pub failure: Option<Failure>,
+    /// The last base of the journal.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub base: Option<Good>,
+    /// The number of the operator's last request for a base. The numbers rise.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub base_requested: Option<u64>,
+    /// The number of the last such request that the schedule has answered, with a base or a failure.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub base_answered: Option<u64>,
 }
 
 /// A backup that has all keys.
@@ -78,6 +89,16 @@ impl Record {
         let row = catalog.rows().get(LAST_BACKUP_ROW);
         row.and_then(|row| serde_json::from_slice(row).ok())
             .unwrap_or_default()
+    }
+
+    /// Changes the row, and returns it as it is then.
+    pub(super) fn update(nodes: &mut Nodes<'_>, change: impl Fn(&mut Self)) -> Result<Self> {
+        let catalog = nodes.change_row(LAST_BACKUP_ROW, |catalog| {
+            let mut record = Self::of(catalog);
+            change(&mut record);
+            serde_json::to_vec(&record).unwrap_or_default()
+        })?;
+        Ok(Self::of(&catalog))
     }
 }
 

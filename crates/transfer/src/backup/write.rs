@@ -12,13 +12,15 @@ use std::time::{Duration, Instant};
 use kvorum_base::SlotSet;
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_client::Runtime;
-use kvorum_kv::catalog::{LAST_BACKUP_ROW, LIBRARY_ROW, rows_of};
+use kvorum_kv::catalog::{LIBRARY_ROW, rows_of};
 use kvorum_rdb::Version;
 use kvorum_secret::to_hex;
 
+use super::clusters::Claim;
 use super::folder::{Backup, CHECKSUM_BYTES, FORMAT, Folder, Piece};
 use super::place::Place;
 use super::record::{Failure, Good, Record, for_all_to_read};
+use super::restore::{MS_PER_SESSION, advice_after_drop};
 use super::retention::{Retention, peaks_before};
 use crate::dump::{Dump, Server, unwritten};
 use crate::error::{Error, Result, failed};
@@ -55,6 +57,12 @@ pub struct Order {
     pub every_ms: Option<u64>,
     /// The journal whose base the backup becomes.
     pub journal: Option<Arc<Producer>>,
+    /// Whether a backup that cannot become a base is of no use. It would only push older ones out.
+    pub needs_base: bool,
+    /// The operator's request for a base that this backup answers.
+    pub request: Option<u64>,
+    /// Whether the operator has said that the cluster which wrote to the place before is gone.
+    pub takes_over: bool,
 }
 
 /// A backup that is in its place.
@@ -97,7 +105,7 @@ impl Made {
         }
         let why = removed.as_ref().err()?;
         Some(format!(
-            "backup {} is complete, but older backups were not removed: {why}",
+            "backup {} was written, but older backups were not removed: {why}",
             backup.name()
         ))
     }
@@ -115,6 +123,7 @@ pub fn make(connector: &Connector, order: &Order) -> Result<Made> {
         ),
         Err(why) => (None, Some(why.to_string())),
     };
+    let is_base = last.is_some_and(|backup| backup.journal.is_some());
     let last = last.map(|backup| Good {
         name: backup.name(),
         // A name may be later than now, if a clock was set back.
@@ -123,15 +132,27 @@ pub fn make(connector: &Connector, order: &Order) -> Result<Made> {
     });
     let failure = why.as_deref().map(Failure::now);
     // Without the note the last backup seems older than it is, which is the safe side.
-    drop(nodes.change_row(LAST_BACKUP_ROW, |catalog| {
-        let last = last.clone().or(Record::of(catalog).last);
-        serde_json::to_vec(&Record {
-            last,
-            failure: failure.clone(),
-        })
-        .unwrap_or_default()
+    drop(Record::update(&mut nodes, |record| {
+        record.last = last.clone().or(record.last.take());
+        record.base = last.clone().filter(|_| is_base).or(record.base.take());
+        record.failure.clone_from(&failure);
+        record.base_answered = record.base_answered.max(order.request);
     }));
     made
+}
+
+/// Asks the schedule of a cluster for a base. Returns the number of the request.
+pub fn ask_for_base(connector: &Connector) -> Result<Option<u64>> {
+    let runtime = Runtime::new()?;
+    let (mut nodes, _) = Nodes::find(&runtime, connector)?;
+    let record = Record::update(&mut nodes, |record| {
+        // The numbers follow the clock, since an older program that writes the row drops them.
+        let next = record
+            .base_requested
+            .map_or(0, |last| last.saturating_add(1));
+        record.base_requested = Some(next.max(now_ms() as u64));
+    })?;
+    Ok(record.base_requested)
 }
 
 fn await_primaries<'a>(
@@ -159,11 +180,8 @@ fn back_up(
     order: &Order,
 ) -> Result<Made> {
     let (began, not_made) = (Instant::now(), |why| format!("no backup was made: {why}"));
-    let mut folder = Folder::for_writing(&order.to).map_err(not_made)?;
+    let mut folder = open_place(nodes, topology, order).map_err(not_made)?;
     let last = folder.backups.values().next_back().cloned();
-    if let Some((last, every_ms)) = last.as_ref().zip(order.every_ms) {
-        check_schedule(&folder, last, topology, every_ms).map_err(not_made)?;
-    }
     // Before the mark: this reads from the place for any time, and nothing would renew the views meanwhile.
     let parent = last
         .as_ref()
@@ -173,6 +191,7 @@ fn back_up(
     let lent = journal.and_then(|journal| journal.lend_mark(order.wait));
     let moment = match &lent {
         Some((_, mark)) => Ok(mark.moment.clone()),
+        None if order.needs_base => Err("the journal gives no mark for a base".into()),
         None if topology.lacks_primary => Moment::force(nodes, connector),
         None => Moment::take(nodes),
     };
@@ -217,14 +236,33 @@ fn back_up(
 /// Removes what the new backup has made unneeded.
 fn conclude(folder: &mut Folder, backup: Backup, took: Duration, keep: Retention) -> Made {
     let removed = folder
-        .tidy(backup.moment_ms)
+        .tidy(backup.moment_ms.min(now_ms() as u64))
         .and_then(|()| folder.thin(backup.cluster.as_deref(), keep));
     Made {
-        warning: folder.peak_above(&backup).map(|peak| peak.advice(&backup)),
+        warning: advice_after_drop(folder, &backup),
         backup,
         took,
         removed,
     }
+}
+
+/// Opens the place for writing, if this cluster may add a backup to it.
+fn open_place(nodes: &mut Nodes<'_>, topology: &Topology, order: &Order) -> Result<Folder> {
+    let mut folder = Folder::for_writing(&order.to)?;
+    let last = folder.backups.values().next_back();
+    if let Some((last, every_ms)) = last.zip(order.every_ms) {
+        check_schedule(&folder, last, topology, every_ms)?;
+    } else if order.every_ms.is_none() && last.is_none_or(|last| last.cluster != topology.cluster) {
+        // The check may wait for the other cluster's next backup, which needs the lock.
+        folder.unlock();
+        folder.check_claim(&Claim {
+            cluster: topology.cluster.as_deref(),
+            restored_ms: nodes.put_rows(&[])?.first_session() * MS_PER_SESSION,
+            is_confirmed: order.takes_over,
+        })?;
+        return Folder::for_writing(&order.to);
+    }
+    Ok(folder)
 }
 
 /// Refuses what a schedule must not do by itself.
@@ -237,19 +275,16 @@ fn check_schedule(
     if last.cluster != topology.cluster {
         // Its empty backups would hide the one that an operator is about to restore.
         let unread = folder.damaged.range(last.name()..).next_back();
-        return Err(unread
-            .map_or_else(
-                || {
-                    format!(
-                        "the last backup in {0} belongs to another cluster. If you need its data, \
-                     restore it first. Then run 'kvorum ctl backup --to {0}' once, or give \
-                     --backup-to another place",
-                        folder.place
-                    )
-                },
-                |(_, why)| why.clone(),
-            )
-            .into());
+        if let Some((_, why)) = unread {
+            return Err(why.clone().into());
+        }
+        return Err(failed!(
+            "the last backup in {0} belongs to another cluster. If you need its data, restore it first. \
+             If cluster {1} still uses that place, give --backup-to another one. If it does not, run \
+             'kvorum ctl backup --to {0}' once",
+            folder.place,
+            last.cluster_name()
+        ));
     }
     // A failure is tried again soon, and so many partial backups would fill the place.
     match last.is_partial()

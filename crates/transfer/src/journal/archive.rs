@@ -10,7 +10,8 @@
 //! ```
 //!
 //! An idle cluster only replaces `idle`. That tells a standby that it is up to date, and the next producer
-//! which views exist.
+//! which views exist. No other file is ever replaced. Where the place refuses that, an idle cluster writes
+//! empty batches.
 
 use std::io::Read;
 use std::ops::RangeInclusive;
@@ -21,9 +22,10 @@ use super::files;
 use super::frames::Spool;
 use crate::backup::folder::{REQUESTS_AT_ONCE, concurrently};
 use crate::backup::place::Place;
-use crate::backup::{Backup, Folder};
+use crate::backup::{Audit, Backup, Folder};
 use crate::error::{Error, Result, failed};
 
+const ROOT: &str = "journal";
 const BATCHES_PER_FOLDER: u64 = 1000;
 /// A batch with more packed bytes has a body.
 const INLINE_BYTES_MAX: u64 = 4 << 20;
@@ -41,13 +43,20 @@ impl Archive {
             .replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
         Self {
             place,
-            root: format!("journal/{name}"),
+            root: format!("{ROOT}/{name}"),
         }
     }
 
     /// The journal of a backup's cluster.
     pub(crate) fn of(folder: &Folder, backup: &Backup) -> Self {
         Self::new(folder.place.clone(), backup.cluster.as_deref())
+    }
+
+    /// The ids of the clusters that have a journal in a place.
+    pub(crate) fn clusters(place: &Place) -> Result<Vec<String>> {
+        let mut names = files::list(place, ROOT)?;
+        names.retain(|name| !name.contains('.'));
+        Ok(names)
     }
 
     /// The newest base in a place.
@@ -73,10 +82,11 @@ impl Archive {
         (header.delete_frames, header.frames) = (deletes.frames, deletes.frames + writes.frames);
         let (mut rest, mut inline) = (deletes.read()?.chain(writes.read()?), Vec::new());
         let read = (&mut rest).take(INLINE_BYTES_MAX).read_to_end(&mut inline);
+        let is_repeated = header.has_body;
         header.has_body =
             read.map_err(|error| Error::Read(scratch.into(), error))? as u64 == INLINE_BYTES_MAX;
         let number = header.id.number;
-        if header.has_body {
+        if header.has_body && !(is_repeated && self.has_body(header.id)?) {
             let name = format!("{}/{}", self.folder_of(number), body_name(header.id));
             files::write(
                 &self.place,
@@ -115,6 +125,16 @@ impl Archive {
             .unwrap_or(header))
     }
 
+    /// The header of the latest mark that can be read.
+    pub(crate) fn last_mark(&self) -> Result<Option<Header>> {
+        let last = sound(self.batch(self.last_number()?.unwrap_or(0)))?;
+        let headers = last
+            .map(|batch| batch.header)
+            .into_iter()
+            .chain(self.idle()?);
+        Ok(headers.max_by_key(|header| header.moment_ms))
+    }
+
     /// A batch that may not be written yet.
     pub(crate) fn try_batch(&self, number: u64) -> Result<Option<Batch>> {
         let Some(bytes) = files::read(&self.place, &self.name_of(number))? else {
@@ -123,9 +143,7 @@ impl Archive {
         let mut batch = Batch::decode(self.path_of(number), &bytes)?;
         let (folder, body) = (self.folder_of(number), body_name(batch.header.id));
         let has_body = batch.header.has_body;
-        if batch.header.id.number != number
-            || has_body && !files::list(&self.place, &folder)?.contains(&body)
-        {
+        if batch.header.id.number != number || has_body && !self.has_body(batch.header.id)? {
             return Err(damaged(&self.path_of(number)));
         }
         batch.body = has_body
@@ -159,7 +177,7 @@ impl Archive {
         Ok(lists.into_iter().collect::<Result<Vec<_>>>()?.concat())
     }
 
-    pub(super) fn first_number(&self) -> Result<Option<u64>> {
+    pub(crate) fn first_number(&self) -> Result<Option<u64>> {
         let firsts = self
             .folders()?
             .into_iter()
@@ -182,6 +200,37 @@ impl Archive {
             .max(idle))
     }
 
+    /// Looks for the files of these batches, and for these bodies.
+    pub(super) fn audit(
+        &self,
+        numbers: RangeInclusive<u64>,
+        bodies: &[BatchId],
+        audit: &mut Audit,
+    ) -> Result<()> {
+        let mut listed = (String::new(), Vec::new());
+        for number in numbers {
+            let folder = self.folder_of(number);
+            if folder != listed.0 {
+                listed.1 = files::list(&self.place, &folder)?;
+                listed.0 = folder;
+                audit.requests += 1;
+            }
+            let body = bodies.binary_search_by_key(&number, |id| id.number).ok();
+            let mut needed = body
+                .map(|at| body_name(bodies[at]))
+                .into_iter()
+                .chain([batch_name(number)]);
+            if let Some(name) = needed.find(|name| listed.1.binary_search(name).is_err()) {
+                audit.loss = Some(format!(
+                    "the file {}/{}/{name} is missing",
+                    self.place, listed.0
+                ));
+                break;
+            }
+        }
+        Ok(())
+    }
+
     /// Removes the oldest batches, with what interrupted producers have left among them.
     pub(crate) fn remove_before(&self, number: u64) -> Result<()> {
         let end = format!("{}/{number:012}", self.folder_of(number));
@@ -199,6 +248,10 @@ impl Archive {
 
     pub(super) fn path_of(&self, number: u64) -> String {
         format!("{}/{}", self.place, self.name_of(number))
+    }
+
+    fn has_body(&self, id: BatchId) -> Result<bool> {
+        Ok(files::list(&self.place, &self.folder_of(id.number))?.contains(&body_name(id)))
     }
 
     fn folders(&self) -> Result<Vec<String>> {
@@ -219,12 +272,16 @@ impl Archive {
     }
 
     fn name_of(&self, number: u64) -> String {
-        format!("{}/{number:012}.batch", self.folder_of(number))
+        format!("{}/{}", self.folder_of(number), batch_name(number))
     }
 
     fn idle_name(&self) -> String {
         format!("{}/idle", self.root)
     }
+}
+
+fn batch_name(number: u64) -> String {
+    format!("{number:012}.batch")
 }
 
 fn body_name(BatchId { number, nonce }: BatchId) -> String {

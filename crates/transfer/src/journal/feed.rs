@@ -6,7 +6,7 @@
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -15,21 +15,29 @@ use serde_json::{Value, json};
 use super::archive::{Archive, sound};
 use super::batch::{Batch, BatchId};
 use super::frames::each_command;
+use super::is_late;
 use crate::backup::{Folder, since_of, time_of};
 use crate::dump::unwritten;
 use crate::error::{Error, Result, failed};
 use crate::file::matches;
 use crate::progress::notice;
+use crate::units::time;
 
 /// How often a follower looks for the next batch.
 const POLL: Duration = Duration::from_millis(200);
 /// After so many vain looks it lists the journal, to find out whether that batch is missing.
 const POLLS_PER_LISTING: u32 = 25;
+/// The pause between two warnings that the journal has stopped grows to this.
+const WARNING_PAUSE_MS_MAX: u64 = 600_000;
+
+const READ_ANEW: &str = "Read the keys anew, and continue with --since TIME";
 
 /// What to print.
 pub struct Options {
     /// A folder or a URL.
     pub from: PathBuf,
+    /// The cluster whose journal is read, if the place has several.
+    pub cluster: Option<String>,
     /// Only changes of keys that match this SCAN pattern.
     pub pattern: Option<String>,
     /// `None` for the oldest batch.
@@ -57,6 +65,17 @@ struct Feed<'a> {
     next: (u64, u64),
     /// The batch before it, if that was read.
     previous: Option<BatchId>,
+}
+
+/// Tells a journal that has stopped from one whose cluster is idle.
+struct Watch<'a> {
+    options: &'a Options,
+    cluster: Option<String>,
+    /// The last mark with its interval, and when it was first seen.
+    mark: (u64, u64),
+    seen: Instant,
+    /// No further warning is due before the silence has lasted so long.
+    quiet_ms: u64,
 }
 
 impl FromStr for Since {
@@ -90,9 +109,17 @@ impl FromStr for Since {
 
 /// Writes the lines, and flushes them after each batch.
 pub fn print(options: &Options, out: &mut dyn Write) -> Result<()> {
-    let folder = Folder::read(&options.from)?;
+    let folder = Folder::read(&options.from)?.choose_cluster(options.cluster.as_deref(), None)?;
+    let base = Archive::newest_base(&folder)?;
+    let mut watch = Watch {
+        options,
+        cluster: base.cluster.clone(),
+        mark: (0, 0),
+        seen: Instant::now(),
+        quiet_ms: 0,
+    };
     let mut feed = Feed {
-        archive: Archive::of(&folder, Archive::newest_base(&folder)?),
+        archive: Archive::of(&folder, base),
         pattern: options.pattern.as_deref().unwrap_or("*").as_bytes(),
         out,
         since_ms: 0,
@@ -108,10 +135,12 @@ pub fn print(options: &Options, out: &mut dyn Write) -> Result<()> {
         ends.ok_or_else(|| failed!("{} has no batch of a journal", folder.place))?,
     )?;
     loop {
-        match feed
-            .print_listed()
-            .and_then(|()| if options.follows { feed.poll() } else { Ok(()) })
-        {
+        let printed = feed.print_listed().and_then(|()| match options.follows {
+            true => watch.check(&feed.archive).and_then(|()| feed.poll()),
+            false => Ok(()),
+        });
+        match printed {
+            Err(Error::BrokenJournal(why)) => return Err(failed!("{why}. {READ_ANEW}")),
             Err(error @ Error::Objects(_)) if options.follows => {
                 notice(&format!("{error}; trying again"));
                 std::thread::sleep(POLL * POLLS_PER_LISTING);
@@ -122,16 +151,49 @@ pub fn print(options: &Options, out: &mut dyn Write) -> Result<()> {
     }
 }
 
+impl Watch<'_> {
+    /// Warns while marks are overdue, and fails once another cluster has the place.
+    fn check(&mut self, archive: &Archive) -> Result<()> {
+        let mark = archive
+            .last_mark()?
+            .map(|last| (last.moment_ms, last.every_ms));
+        if let Some(mark) = mark.filter(|mark| *mark != self.mark) {
+            (self.mark, self.seen, self.quiet_ms) = (mark, Instant::now(), 0);
+        }
+        let silent_ms = self.seen.elapsed().as_millis() as u64;
+        if !is_late(silent_ms, self.mark.1) || silent_ms < self.quiet_ms {
+            return Ok(());
+        }
+        let (folder, end) = (Folder::read(&self.options.from)?, time_of(self.mark.0));
+        let last = folder.backups.values().next_back();
+        if let Some(other) =
+            last.filter(|last| last.cluster != self.cluster && self.options.cluster.is_none())
+        {
+            return Err(failed!(
+                "the journal has ended at {end}, and cluster {} has taken over {}. {READ_ANEW}",
+                other.cluster_name(),
+                folder.place
+            ));
+        }
+        notice(&format!(
+            "warning: the journal has had no mark since {end}; still waiting after {}. See 'kvorum ctl \
+             status' at its cluster",
+            time(silent_ms)
+        ));
+        self.quiet_ms = silent_ms + (silent_ms / 2).min(WARNING_PAUSE_MS_MAX);
+        Ok(())
+    }
+}
+
 impl Feed<'_> {
     fn seek(&mut self, since: Option<Since>, (first, last): (u64, u64)) -> Result<()> {
         self.next = match since.map(|since| since.0) {
             None => (first, 1),
             Some(Start::Behind(id, _)) if id.number < first => {
-                return Err(
-                    "the journal no longer reaches back to this position. Read the keys anew, and \
-                    continue with --since TIME; a larger --backup-keep keeps more"
-                        .into(),
-                );
+                return Err(failed!(
+                    "the journal no longer reaches back to this position. {READ_ANEW}; a larger \
+                     --backup-keep keeps more"
+                ));
             }
             Some(Start::Behind(id, _))
                 if id.number > last || self.archive.batch(id.number)?.header.id != id =>
@@ -165,9 +227,14 @@ impl Feed<'_> {
 
     fn print_listed(&mut self) -> Result<()> {
         let archive = self.archive.clone();
-        let numbers = self.next.0..=archive.last_number()?.unwrap_or(0);
+        let last = archive.last_number()?;
+        if last.is_some_and(|last| last + 1 < self.next.0) {
+            return Err(failed!(
+                "the journal has lost its last batches, or has begun anew. {READ_ANEW}"
+            ));
+        }
         archive
-            .batches(numbers)
+            .batches(self.next.0..=last.unwrap_or(0))
             .try_for_each(|batch| self.print_batch(&batch?))
     }
 

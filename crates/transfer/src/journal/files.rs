@@ -18,12 +18,12 @@ pub(crate) fn read(place: &Place, name: &str) -> Result<Option<Vec<u8>>> {
     }
 }
 
-/// The sorted names of the files and folders in a folder, which may be absent.
+/// The sorted names of the files and folders in a folder, which may be absent. `""` is the place itself.
 pub(crate) fn list(place: &Place, name: &str) -> Result<Vec<String>> {
     let mut names = match place {
         Place::Disk(root) => unless_absent(&root.join(name), names_in)?.unwrap_or_default(),
         Place::Store { bucket, folder } => {
-            let listing = bucket.list(&below(folder, name))?;
+            let listing = bucket.list(below(folder, name).trim_end_matches('/'))?;
             [listing.folders, listing.objects].concat()
         }
     };

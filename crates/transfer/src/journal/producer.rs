@@ -17,13 +17,14 @@ use super::archive::{Archive, sound};
 use super::batch::{BatchId, Definitions, FORMAT, Header};
 use super::frames::Spool;
 use super::tracker::{Mark, RETRY_PAUSE, Tracker};
-use crate::backup::Folder;
 use crate::backup::place::{Place, make_dir};
 use crate::backup::record::for_all_to_read;
+use crate::backup::{Audit, Backup, Folder};
 use crate::dump::unwritten;
 use crate::error::{Error, Result, failed};
 use crate::moment::View;
 use crate::topology::Connector;
+use crate::units::now_ms;
 
 /// How often a waiting producer checks its duty.
 const POLL: Duration = Duration::from_millis(50);
@@ -33,6 +34,14 @@ const CLOSED_EVERY: Duration = Duration::from_millis(500);
 const LAST_MARK_LIFE: Duration = Duration::from_secs(600);
 /// A failover or a move may delay a batch by so much.
 const SLACK_MS: u64 = 10_000;
+/// A failure that lasts is logged again after this time.
+const LOG_PAUSE: Duration = Duration::from_secs(60);
+/// After a place has refused to replace the idle mark, empty batches take its role for so long.
+const IDLE_RETRY: Duration = Duration::from_secs(600);
+
+const CANNOT_WRITE: &str = "cannot write the journal";
+const CANNOT_MARK: &str = "the journal gets no mark";
+const CANNOT_RUN: &str = "the journal has stopped";
 
 /// The journal of a node.
 #[derive(Debug)]
@@ -40,6 +49,7 @@ pub struct Producer {
     place: PathBuf,
     scratch: PathBuf,
     every: Duration,
+    log: fn(&str),
     shared: Mutex<Shared>,
 }
 
@@ -82,6 +92,13 @@ struct Shared {
     /// The numbers of the first batch of the current span, and of the batch of the last base.
     span_start: u64,
     base: u64,
+    /// The number of the last batch of this node's current duty, and the batches since the base with a body.
+    last: u64,
+    bodies: Vec<BatchId>,
+    /// When this node took the last mark, or first read of it.
+    marked: Option<Instant>,
+    /// The kind of the failure that was logged last, and when; `None` after a good mark.
+    logged: Option<(&'static str, Instant)>,
     /// A backup that waits for a mark.
     borrower: Option<Sender<(BatchId, Arc<Mark>)>>,
 }
@@ -95,6 +112,8 @@ struct Term<'a> {
     /// The last durable mark. Without views, the next batch begins a span.
     last: Header,
     definitions: Option<Definitions>,
+    /// When the place last refused to replace the idle mark.
+    idle_refused: Option<Instant>,
 }
 
 /// Whether a journal or a standby is further behind than a failover explains.
@@ -104,13 +123,14 @@ pub fn is_late(age_ms: u64, every_ms: u64) -> bool {
 }
 
 impl Producer {
-    /// A producer that rests. Large batches pass through the folder `scratch`.
+    /// A producer that rests. Large batches pass through the folder `scratch`, and `log` gets warnings.
     #[must_use]
-    pub fn new(place: &Path, every: Duration, scratch: &Path) -> Self {
+    pub fn new(place: &Path, every: Duration, scratch: &Path, log: fn(&str)) -> Self {
         Self {
             place: place.to_owned(),
             scratch: scratch.to_owned(),
             every,
+            log,
             shared: Mutex::default(),
         }
     }
@@ -126,19 +146,29 @@ impl Producer {
         }
     }
 
+    /// The age of the last durable mark. The clock of a cluster never steps back, so marks may lie in the
+    /// future; they age all the same.
+    #[must_use]
+    pub fn age_ms(&self) -> Option<u64> {
+        let shared = self.shared();
+        let by_clock = (now_ms() as u64).saturating_sub(shared.status.moment_ms?);
+        Some(by_clock.max(shared.marked?.elapsed().as_millis() as u64))
+    }
+
     /// Produces for as long as that is its duty.
     pub fn run(&self, connector: &Connector, duty: &dyn Fn() -> Duty) {
         let mut pause = RETRY_PAUSE;
         while duty() != Duty::Rest {
             let term = || Term::begin(self, (&Runtime::new()?, connector), duty)?.run();
             if let Err(error) = contained_job(term) {
-                self.fail(&error, pause);
+                self.fail(CANNOT_RUN, &error, pause);
                 // Each beginning reads the lists of all backups.
                 pause = (2 * pause).min(20 * RETRY_PAUSE);
             }
         }
         let mut shared = self.shared();
         (shared.status.failure, shared.span_start, shared.borrower) = (None, 0, None);
+        (shared.last, shared.bodies, shared.logged) = (0, Vec::new(), None);
     }
 
     /// Waits for a new mark and its batch. The views stay while the caller holds the mark and renews them.
@@ -149,11 +179,48 @@ impl Producer {
     }
 
     pub(crate) fn note_base(&self, batch: BatchId) {
-        self.shared().base = batch.number;
+        let mut shared = self.shared();
+        shared.base = batch.number;
+        shared.bodies.retain(|id| id.number >= batch.number);
     }
 
-    fn fail(&self, error: &Error, pause: Duration) {
-        self.shared().status.failure = Some(for_all_to_read(&error.to_string()));
+    /// Notes that the last base no longer leads to the last mark.
+    pub fn forget_base(&self) {
+        self.shared().base = 0;
+    }
+
+    /// Looks for all batches from a base to the last mark.
+    pub(crate) fn audit(&self, place: &Place, base: &Backup, audit: &mut Audit) -> Result<()> {
+        let Some(first) = base.journal else {
+            return Ok(());
+        };
+        let shared = self.shared();
+        let (last, bodies) = (shared.last.max(first.number), shared.bodies.clone());
+        drop(shared);
+        Archive::new(place.clone(), base.cluster.as_deref()).audit(
+            first.number..=last,
+            &bodies,
+            audit,
+        )
+    }
+
+    fn fail(&self, kind: &'static str, error: &Error, pause: Duration) {
+        let why = for_all_to_read(&error.to_string());
+        // Every failover and move spoils some marks.
+        let every_ms = self.every.as_millis() as u64;
+        let is_usual =
+            kind == CANNOT_MARK && !self.age_ms().is_some_and(|ms| is_late(ms, every_ms));
+        let mut shared = self.shared();
+        let is_known =
+            (shared.logged).is_some_and(|(last, at)| last == kind && at.elapsed() < LOG_PAUSE);
+        shared.status.failure = Some(why.clone());
+        if is_usual || is_known {
+            drop(shared);
+        } else {
+            shared.logged = Some((kind, Instant::now()));
+            drop(shared);
+            (self.log)(&format!("{kind}: {why}"));
+        }
         sleep(pause);
     }
 
@@ -175,15 +242,12 @@ impl<'a> Term<'a> {
             Folder::read(&producer.place)?,
             connector.topology()?.cluster,
         );
-        if folder
-            .backups
-            .values()
-            .next_back()
-            .is_some_and(|last| last.cluster != cluster)
-        {
+        let newest = folder.backups.values().next_back();
+        if let Some(other) = newest.filter(|newest| newest.cluster != cluster) {
             return Err(failed!(
-                "the last backup in {} belongs to another cluster",
-                folder.place
+                "the last backup in {} belongs to another cluster, {}",
+                folder.place,
+                other.cluster_name()
             ));
         }
         let base = folder.bases().find(|(base, _)| base.cluster == cluster);
@@ -202,7 +266,11 @@ impl<'a> Term<'a> {
         tracker.life = LAST_MARK_LIFE;
         tracker.adopt(last.retired.iter().cloned().map(View::named).collect());
         tracker.adopt(last.views.clone());
-        producer.shared().status.moment_ms = Some(last.moment_ms).filter(|ms| *ms > 0);
+        let mut shared = producer.shared();
+        if Some(last.moment_ms).filter(|ms| *ms > 0) > shared.status.moment_ms {
+            (shared.status.moment_ms, shared.marked) = (Some(last.moment_ms), Some(Instant::now()));
+        }
+        drop(shared);
         Ok(Self {
             producer,
             duty,
@@ -210,6 +278,7 @@ impl<'a> Term<'a> {
             tracker,
             last,
             definitions: None,
+            idle_refused: None,
         })
     }
 
@@ -234,10 +303,13 @@ impl<'a> Term<'a> {
                     if self.archive.with_idle(self.last.clone())?.moment_ms > self.last.moment_ms {
                         return Ok(());
                     }
+                    (self.producer.log)(
+                        "the journal has a gap: no node has its last mark any more",
+                    );
                     self.tracker.accept(None);
                     self.last.views.clear();
                 }
-                Err(error) => self.producer.fail(&error, RETRY_PAUSE),
+                Err(error) => self.producer.fail(CANNOT_MARK, &error, RETRY_PAUSE),
             }
         }
         self.tracker.end()
@@ -256,33 +328,20 @@ impl<'a> Term<'a> {
         mark.definitions.password_hash = Some(password_hash);
         // Marks keep their order even if a clock was set back.
         mark.moment.clock_ms = mark.moment.clock_ms.max(self.last.moment_ms + 1);
-        let mut header = self.header_of(&mark, recovery, is_for_base);
+        let (mut header, marked) = (self.header_of(&mark, recovery, is_for_base), Instant::now());
         let is_idle = spools.iter().all(|spool| spool.frames == 0)
             && header.parent.is_some()
             && header.definitions.is_none()
             && header.recovery == self.last.recovery
             && (header.ordered, &header.closed) == (self.last.ordered, &self.last.closed);
-        if is_idle {
-            header.id = self.last.id;
-        }
-        // A failed write may have arrived. So the same batch is repeated, and both marks are kept.
-        loop {
-            let scratch = &self.producer.scratch;
-            let published = match is_idle {
-                true => self.archive.publish_idle(&header, scratch).map(|()| true),
-                false => self.archive.publish(&mut header, &mut spools, scratch),
-            };
-            match published {
-                Ok(true) => break,
-                Ok(false) => {
-                    return Err("another node has written this batch of the journal".into());
-                }
-                Err(error) if (self.duty)() == Duty::Rest => return Err(error),
-                Err(error) => self.producer.fail(&error, RETRY_PAUSE),
-            }
+        if !(is_idle && self.try_idle(&mut header)) {
+            self.write_batch(&mut header, &mut spools)?;
         }
         let (mark, mut shared) = (Arc::new(mark), self.producer.shared());
-        shared.span_start = header.span_start;
+        (shared.span_start, shared.last) = (header.span_start, header.id.number);
+        shared.bodies.extend(header.has_body.then_some(header.id));
+        shared.marked = Some(marked);
+        let had_failed = shared.logged.take().is_some();
         shared.status = Status {
             moment_ms: Some(header.moment_ms),
             closed: header.closed.clone(),
@@ -292,10 +351,49 @@ impl<'a> Term<'a> {
             drop(borrower.send((header.id, Arc::clone(&mark))));
         }
         drop(shared);
+        if had_failed {
+            (self.producer.log)("the journal continues");
+        }
         self.definitions = header.definitions.take().or(self.definitions.take());
         self.last = header;
         self.tracker.accept(Some(mark));
         Ok(())
+    }
+
+    /// Tries to publish a mark without changes as the idle mark of the last batch.
+    fn try_idle(&mut self, header: &mut Header) -> bool {
+        if (self.idle_refused).is_some_and(|refused| refused.elapsed() < IDLE_RETRY) {
+            return false;
+        }
+        let idle = Header {
+            id: self.last.id,
+            ..header.clone()
+        };
+        let published = self.archive.publish_idle(&idle, &self.producer.scratch);
+        if let Err(error) = &published {
+            let why = for_all_to_read(&error.to_string());
+            (self.producer.log)(&format!(
+                "the idle journal writes empty batches for a while: {why}"
+            ));
+            self.idle_refused = Some(Instant::now());
+        } else {
+            *header = idle;
+        }
+        published.is_ok()
+    }
+
+    /// A failed write may have arrived. So the same batch is repeated, and both marks are kept.
+    fn write_batch(&self, header: &mut Header, spools: &mut [Spool; 2]) -> Result<()> {
+        loop {
+            match self.archive.publish(header, spools, &self.producer.scratch) {
+                Ok(true) => return Ok(()),
+                Ok(false) => {
+                    return Err("another node has written this batch of the journal".into());
+                }
+                Err(error) if (self.duty)() == Duty::Rest => return Err(error),
+                Err(error) => self.producer.fail(CANNOT_WRITE, &error, RETRY_PAUSE),
+            }
+        }
     }
 
     fn header_of(&self, mark: &Mark, recovery: u32, is_for_base: bool) -> Header {

@@ -8,7 +8,7 @@ use super::frames::each_command;
 use super::replay::break_before;
 use crate::backup::{Backup, Folder};
 use crate::error::{Error, Result};
-use crate::progress::Progress;
+use crate::progress::{Progress, notice};
 
 /// The marks from a base up to the next base, a gap, or the end of the journal.
 #[derive(Clone, Debug, Serialize)]
@@ -21,6 +21,12 @@ pub struct Span {
     pub reaches_next: bool,
     /// The batch that is missing or damaged, if that ends the span.
     pub error: Option<String>,
+    /// The moment of the next base, if the span reaches it.
+    #[serde(skip)]
+    pub next_ms: Option<u64>,
+    /// The id of its cluster.
+    #[serde(skip)]
+    pub cluster: Option<String>,
 }
 
 /// A base, and the batches up to the next one.
@@ -45,9 +51,14 @@ pub fn verify(folder: &Folder, until_ms: Option<u64>) -> Result<Vec<Span>> {
         .find(|ms| Some(*ms) <= until_ms);
     let is_wanted =
         |base: &Backup| until_ms.is_none() || needed == Some(base.moment_ms) && needed != until_ms;
+    let last = folder
+        .last(until_ms)
+        .ok()
+        .and_then(|name| folder.backups.get(name));
+    let backup_ms = last.map_or(0, |last| last.moment_ms);
     let mut progress = Progress::new("checked changes of", None);
     let spans = each_base(folder, is_wanted, |stretch, good| {
-        stretch.read_all(good, until_ms.unwrap_or(u64::MAX), &mut progress)
+        stretch.read_all(good, (backup_ms, until_ms), &mut progress)
     });
     progress.end();
     spans
@@ -66,6 +77,12 @@ fn each_base(
         let (end, numbers) = (archive.last_number()?.unwrap_or(0), &archive.numbers()?);
         for (at, &(base, first)) in bases.iter().enumerate() {
             let next = bases.get(at + 1).map(|(_, batch)| *batch);
+            if numbers.is_empty() && next.is_none() && is_wanted(base) {
+                notice(&format!(
+                    "warning: backup {} is a base, but its journal is gone",
+                    base.name()
+                ));
+            }
             if !is_wanted(base)
                 || numbers
                     .first()
@@ -97,6 +114,9 @@ fn each_base(
                 until_ms,
                 reaches_next,
                 error,
+                next_ms: (bases.get(at + 1).filter(|_| reaches_next))
+                    .map(|(next, _)| next.moment_ms),
+                cluster: base.cluster.clone(),
             });
         }
     }
@@ -127,15 +147,30 @@ impl Stretch<'_> {
         Ok(())
     }
 
-    fn read_all(&self, good: &mut Header, until_ms: u64, progress: &mut Progress) -> Result<()> {
+    /// Reads up to a time, if there is one. `backup_ms` is the moment of the last backup up to that time.
+    fn read_all(
+        &self,
+        good: &mut Header,
+        (backup_ms, at): (u64, Option<u64>),
+        progress: &mut Progress,
+    ) -> Result<()> {
+        let until_ms = at.unwrap_or(u64::MAX);
         for batch in self.archive.batches(self.first.number..=self.last_number) {
             let batch = batch?;
+            let previous_ms = batch.header.previous_ms;
             match batch.header.parent {
+                // A restore refuses a time in a gap, unless a backup was made in that gap.
+                None if batch.header.id != self.first
+                    && at > Some(previous_ms)
+                    && backup_ms <= previous_ms =>
+                {
+                    return Err(break_before(self.archive, &batch.header));
+                }
                 _ if batch.header.moment_ms > until_ms => break,
                 parent if batch.header.id == self.first || parent == Some(good.id) => {}
                 Some(_) => return Err(break_before(self.archive, &batch.header)),
                 None => {
-                    good.moment_ms = good.moment_ms.max(batch.header.previous_ms);
+                    good.moment_ms = good.moment_ms.max(previous_ms);
                     break;
                 }
             }

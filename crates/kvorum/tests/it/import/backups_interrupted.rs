@@ -6,8 +6,11 @@ use std::process::Stdio;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::backups::{back_up, fill_pages, is_refused, one_node, restore};
+use kvorum_transfer::backup::name_of_moment;
+
+use super::backups::{back_up, fill_pages, is_refused, json, name, one_node, restore};
 use super::files::{everything, text};
+use super::journal::{next_mark, source};
 use super::{assert_same, connect, fill};
 use crate::support::nodes::{Node, cluster_of};
 use crate::support::process::{Running, TempDir, kvorum, succeeds, wait_for};
@@ -144,4 +147,53 @@ fn a_killed_restore_keeps_clients_out_until_it_goes_on_or_is_given_up() {
         &["--match", "brief", "--deadlines", "run-on"],
     );
     assert!(said.contains("copied 1 keys"), "{said}");
+}
+
+#[test]
+#[ignore = "takes long"]
+fn retention_spares_the_files_of_a_restore_and_reads_the_new_backup_first() {
+    let (dir, other_dir) = (TempDir::new(), TempDir::new());
+    let folder = &dir.path().join("backups");
+    let nodes = source(&dir, 1, folder, &["--backup-keep", "1"]);
+    let (port, other) = (nodes[0].redis_port(), one_node(&other_dir, 2));
+    let new_base = || orders(&nodes, &["backup", "base", "--json"]);
+    fill(&mut connect(port));
+    let base = folder.join(name(&json(&new_base())));
+    say(&mut plain(port), "SET late 1");
+    let (wanted, at) = (everything(port), name_of_moment(next_mark(&nodes)));
+    let client = &mut plain(other[0].redis_port());
+    kill_when(
+        &other,
+        &["restore", "--from", text(folder), "--at", &at],
+        || say(client, "GET late").starts_with("LOADING "),
+    );
+    for _ in 0..3 {
+        new_base();
+    }
+    restore(&other, folder, &["--at", &at]);
+    assert_same(&wanted, &everything(other[0].redis_port()));
+    new_base();
+    assert!(!base.exists(), "the resumed restore has removed both pins");
+
+    // Damage in the middle of a file shows only when it is read.
+    let folder = &dir.path().join("by-hand");
+    let good = folder.join(name(&back_up(&other, folder, &[])));
+    let file = folder
+        .join(name(&back_up(&other, folder, &["--full"])))
+        .join("1.rdb");
+    let mut bytes = fs::read(&file).expect("a file");
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
+    fs::write(&file, bytes).expect("written");
+    let said = is_refused(&other, &["backup", "--to", text(folder), "--keep", "1"]);
+    assert!(
+        said.contains("cannot be read back") && good.exists(),
+        "{said}"
+    );
+
+    fs::remove_file(file).expect("removed");
+    let listed = succeeds(&["ctl", "backup", "list", "--from", text(folder)]);
+    assert_eq!(listed.matches("1.rdb is missing").count(), 2, "{listed}");
+    back_up(&other, folder, &["--keep", "1"]);
+    assert!(!good.exists());
 }

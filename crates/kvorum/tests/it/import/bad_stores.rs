@@ -1,8 +1,11 @@
 //! Backups to an object store that is slow, refuses or fails: a real server behind a proxy with rules.
 
+mod permissions;
+
 use std::fs;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::process::Command;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -52,11 +55,8 @@ impl Stage {
         }
     }
 
-    /// Makes a backup through a new proxy, which lives as long as the process.
-    fn back_up(
-        &self,
-        rule: impl Fn(&str) -> Option<u16> + Send + Sync + 'static,
-    ) -> Result<Value, String> {
+    /// Starts a proxy, which lives as long as the process. Returns its endpoint.
+    fn proxy(&self, rule: impl Fn(&str) -> Option<u16> + Send + Sync + 'static) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let scheme = if self.tls.is_on() { "https" } else { "http" };
         let endpoint = format!("{scheme}://{}", listener.local_addr().expect("an address"));
@@ -71,21 +71,26 @@ impl Stage {
                 thread::spawn(move || pass_on(socket, &tls, port, &*rule));
             }
         });
-        let http = self.nodes[0].http();
-        let mut command = kvorum(&[
-            "ctl",
-            "--cluster",
-            &http,
-            "backup",
-            "--json",
-            "--to",
-            "s3://bucket/b",
-        ]);
+        endpoint
+    }
+
+    /// A command of `ctl` for the cluster of a node, with the store behind an endpoint.
+    fn ctl(&self, node: &Node, endpoint: &str, words: &[&str]) -> Command {
+        let mut command = kvorum(&[&["ctl", "--cluster", &node.http()], words].concat());
         command
             .env_clear()
             .envs(self.environment.clone())
             .env("AWS_ENDPOINT_URL", endpoint);
-        run(&mut command).map(|said| json(&said))
+        command
+    }
+
+    /// Makes a backup through a new proxy.
+    fn back_up(
+        &self,
+        rule: impl Fn(&str) -> Option<u16> + Send + Sync + 'static,
+    ) -> Result<Value, String> {
+        let words = ["backup", "--json", "--to", "s3://bucket/b"];
+        run(&mut self.ctl(&self.nodes[0], &self.proxy(rule), &words)).map(|said| json(&said))
     }
 
     fn count(&self, is_meant: impl Fn(&str) -> bool) -> usize {

@@ -1,5 +1,8 @@
 //! The journal: a restore to any mark, damage and gaps, retention, and the feed of changes.
 
+mod losses;
+mod takeovers;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -412,6 +415,16 @@ fn a_gap_shows_in_the_list_the_feed_and_a_restore() {
         &other,
         &["restore", "--from", text(folder), "--at", &within],
     );
+    assert!(said.contains("has a gap from"), "{said}");
+    let said = refused(&[
+        "ctl",
+        "backup",
+        "verify",
+        "--from",
+        text(folder),
+        "--at",
+        &within,
+    ]);
     assert!(said.contains("has a gap from"), "{said}");
     restore(&other, folder, &[]);
     assert_eq!(say(&mut plain(other[0].redis_port()), "MGET a b"), "2 3");

@@ -1,0 +1,72 @@
+//! Finds files that have vanished from a place. It reads only lists and names, so a schedule can repeat it.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use super::folder::{Backup, Folder, concurrently};
+use super::place::{LIST, Place};
+use crate::error::Result;
+use crate::journal::{Producer, files};
+
+/// The result of an [`audit`].
+#[derive(Default)]
+pub struct Audit {
+    /// What is missing or damaged, if anything is.
+    pub loss: Option<String>,
+    /// About how many requests the place has answered.
+    pub requests: u32,
+}
+
+/// Checks that a place still has a backup, the backups that it depends on, and the batches that `journal` has
+/// written since. An error says only that the place has not answered.
+pub fn audit(place: &Path, name: &str, journal: Option<&Producer>) -> Result<Audit> {
+    let (place, mut audit) = (Place::new(place)?, Audit::default());
+    let mut next = Some(name.to_owned());
+    while let Some(name) = next.filter(|_| audit.loss.is_none()) {
+        audit.requests += 2;
+        let (names, path) = (files::list(&place, &name)?, format!("{place}/{name}"));
+        let list = match names.iter().any(|file| file == LIST) {
+            true => place.list_of(&name)?,
+            false => None,
+        };
+        let read = list.ok_or_else(|| format!("the backup {path} is missing").into());
+        let backup = match read.and_then(|list| Backup::read(&format!("{path}/{LIST}"), &list)) {
+            Ok(backup) => backup,
+            Err(why) => {
+                audit.loss = Some(why.to_string());
+                break;
+            }
+        };
+        audit.loss = missing_file(&place, &backup, &names);
+        if let Some(journal) = journal.filter(|_| audit.loss.is_none()) {
+            journal.audit(&place, &backup, &mut audit)?;
+        }
+        next = backup.parent.filter(|parent| *parent < name);
+    }
+    Ok(audit)
+}
+
+impl Folder {
+    /// For each backup that lacks a file, by its name: which file, or why that cannot be told.
+    pub fn missing_files(&self) -> BTreeMap<String, String> {
+        let found = concurrently(&Vec::from_iter(&self.backups), |(name, backup)| {
+            let why = match files::list(&self.place, name) {
+                Ok(names) => missing_file(&self.place, backup, &names)?,
+                Err(error) => error.to_string(),
+            };
+            Some(((*name).clone(), why))
+        });
+        found.into_iter().flatten().collect()
+    }
+}
+
+/// Names a file of a backup that is not among these sorted names.
+fn missing_file(place: &Place, backup: &Backup, names: &[String]) -> Option<String> {
+    let mut pieces = backup.pieces();
+    let piece = pieces.find(|piece| names.binary_search(&piece.name).is_err())?;
+    Some(format!(
+        "the file {place}/{}/{} is missing",
+        backup.name(),
+        piece.name
+    ))
+}

@@ -1,0 +1,190 @@
+//! Several clusters in one place: which of them may add a backup, and whose data a reader gets.
+//!
+//! A place belongs to the cluster of its last backup. A restore takes that cluster's data, and no other
+//! cluster's schedule writes there. So a single backup by hand takes the place over. That is right for the
+//! successor of a lost cluster, and wrong for a staging copy.
+//!
+//! Both were restored from the place, so only the order of events tells them apart: the lost cluster wrote
+//! nothing after the restore of its successor.
+
+use std::collections::BTreeSet;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use super::folder::{Backup, Folder};
+use super::times::time_of;
+use crate::error::{Result, failed};
+use crate::journal::archive::Archive;
+use crate::journal::is_late;
+use crate::progress::notice;
+use crate::units::now_ms;
+
+/// A takeover waits at most so long to see whether the other cluster still writes.
+const WATCH_MS_MAX: u64 = 30_000;
+const WATCH_PAUSE: Duration = Duration::from_secs(1);
+
+/// The last mark or scheduled backup of a cluster.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Activity {
+    moment_ms: u64,
+    /// The interval after which the next one was due.
+    every_ms: u64,
+}
+
+/// A cluster that wants to add a backup to the place of another one.
+pub(super) struct Claim<'a> {
+    pub(super) cluster: Option<&'a str>,
+    /// When the cluster was last restored or promoted, in Unix milliseconds; 0 if never.
+    pub(super) restored_ms: u64,
+    /// Whether the operator has said that the other cluster is gone.
+    pub(super) is_confirmed: bool,
+}
+
+impl Backup {
+    /// The id of its cluster, for a message.
+    pub fn cluster_name(&self) -> &str {
+        name_of(self.cluster.as_deref())
+    }
+}
+
+impl Folder {
+    /// The ids of the clusters that have a backup here.
+    pub fn clusters(&self) -> BTreeSet<Option<&str>> {
+        let all = self.backups.values();
+        all.map(|backup| backup.cluster.as_deref()).collect()
+    }
+
+    /// Leaves only the backups of the `chosen` cluster. Without a choice, fails if another cluster wrote
+    /// beside the one that a restore up to `until_ms` would take.
+    pub fn choose_cluster(mut self, chosen: Option<&str>, until_ms: Option<u64>) -> Result<Self> {
+        let all = Vec::from_iter(self.clusters().into_iter().map(name_of)).join(", ");
+        if let Some(chosen) = chosen {
+            self.first()?;
+            self.backups
+                .retain(|_, backup| backup.cluster_name() == chosen);
+            return match self.backups.is_empty() {
+                true => Err(failed!(
+                    "{} has no backup of cluster {chosen}, only of {all}",
+                    self.place
+                )),
+                false => Ok(self),
+            };
+        }
+        let last = (self.last(until_ms).ok())
+            .and_then(|name| self.backups.get(name))
+            .filter(|last| self.clusters().len() > 1 && Some(last.moment_ms) != until_ms);
+        let Some(last) = last else {
+            return Ok(self);
+        };
+        let (place, taken) = (&self.place, last.cluster_name());
+        if let Some(other) = self.writer_beside(last) {
+            return Err(failed!(
+                "clusters {other} and {taken} have both written to {place}. Choose one with --of-cluster \
+                 ID; 'kvorum ctl backup list' shows the backups of each"
+            ));
+        }
+        notice(&format!(
+            "warning: {place} has backups of the clusters {all}. This command takes cluster {taken}; \
+             --of-cluster chooses another"
+        ));
+        Ok(self)
+    }
+
+    /// An earlier cluster of this place that went on writing after the cluster of `last` had taken over.
+    fn writer_beside<'a>(&'a self, last: &'a Backup) -> Option<&'a str> {
+        let earlier = || self.backups.range(..=last.name()).map(|(_, backup)| backup);
+        let own = earlier()
+            .rev()
+            .take_while(|one| one.cluster == last.cluster);
+        let taken_over_ms = own.last()?.moment_ms;
+        let mut others = BTreeSet::from_iter(earlier().map(|backup| backup.cluster.as_deref()));
+        others.remove(&last.cluster.as_deref());
+        let went_on = |other: &Option<&str>| {
+            (self.activity_of(*other)).is_some_and(|seen| seen.moment_ms > taken_over_ms)
+        };
+        others.into_iter().find(went_on).map(name_of)
+    }
+
+    /// Refuses a backup that would take the place from the schedule or the journal of another cluster.
+    pub(super) fn check_claim(&self, claim: &Claim<'_>) -> Result<()> {
+        let (place, journals) = (&self.place, Archive::clusters(&self.place)?);
+        let own_ms = (self.newest_first(claim.cluster).first()).map(|own| own.moment_ms);
+        let mut others = self.clusters();
+        others.extend(journals.iter().map(|cluster| Some(cluster.as_str())));
+        others.remove(&claim.cluster);
+        for other in others {
+            let seen = self.activity_of(other);
+            let Some(seen) = seen.filter(|seen| Some(seen.moment_ms) > own_ms) else {
+                continue;
+            };
+            let may_succeed = claim.is_confirmed || claim.restored_ms > seen.moment_ms;
+            if !may_succeed || !self.await_silence(other, seen)? && !claim.is_confirmed {
+                return Err(failed!(
+                    "{place} belongs to cluster {}, whose nodes last wrote there at {}. Back up to \
+                     another place. Only if that cluster is gone for good, add --take-over: a restore \
+                     then gives this cluster's data instead",
+                    name_of(other),
+                    time_of(seen.moment_ms)
+                ));
+            }
+        }
+        if let Some(last) = self.backups.values().next_back() {
+            let other = last.cluster_name();
+            notice(&format!(
+                "warning: the last backup in {place} belongs to cluster {other}. From now on a restore \
+                 gives this cluster's data, unless it has --of-cluster {other}"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Waits until the next write of a cluster is overdue, and fails if one arrives. Returns false if its
+    /// interval is too long to wait for.
+    fn await_silence(&self, cluster: Option<&str>, seen: Activity) -> Result<bool> {
+        let began = Instant::now();
+        loop {
+            // The moment may lie in the future.
+            let age_ms = (now_ms() as u64).saturating_sub(seen.moment_ms);
+            let silent_ms = age_ms.max(began.elapsed().as_millis() as u64);
+            if is_late(silent_ms, seen.every_ms) {
+                return Ok(true);
+            } else if !is_late(silent_ms + WATCH_MS_MAX, seen.every_ms) {
+                return Ok(false);
+            }
+            sleep(WATCH_PAUSE);
+            let now = Self::of(self.place.clone(), None)?.activity_of(cluster);
+            if now.is_some_and(|now| now.moment_ms > seen.moment_ms) {
+                return Err(failed!(
+                    "cluster {} is running and writes to {}. Back up to another place, or stop that \
+                     cluster first",
+                    name_of(cluster),
+                    self.place
+                ));
+            }
+        }
+    }
+
+    /// `None` for a cluster that has only backups by hand here.
+    fn activity_of(&self, cluster: Option<&str>) -> Option<Activity> {
+        let own = self.newest_first(cluster);
+        let scheduled = own.into_iter().find(|backup| backup.every_ms.is_some());
+        // An old journal may be unreadable, as in an archive tier. Its bases still tell of the cluster.
+        let mark = Archive::new(self.place.clone(), cluster).last_mark();
+        let mark = mark.ok().flatten().filter(|mark| {
+            scheduled.is_none_or(|last| last.journal.is_some() || last.moment_ms <= mark.moment_ms)
+        });
+        let (moment_ms, every_ms) = match mark {
+            Some(mark) => (mark.moment_ms, mark.every_ms),
+            None => (scheduled?.moment_ms, scheduled?.every_ms?),
+        };
+        Some(Activity {
+            moment_ms,
+            every_ms,
+        })
+    }
+}
+
+/// The oldest lists name no cluster.
+fn name_of(cluster: Option<&str>) -> &str {
+    cluster.unwrap_or("unknown")
+}

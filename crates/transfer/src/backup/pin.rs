@@ -1,0 +1,185 @@
+//! Keeps the files of a running restore safe from retention.
+//!
+//! A restore leaves a *pin* in the place: an empty file named `restoring.CLUSTER.BACKUP.TIME`. For a day,
+//! retention keeps that backup, the base before it, and the batches since that base.
+//!
+//! A restore that may only read the place copies each file at its first use instead. It checks all files
+//! before it changes the cluster, so from then on it needs the place no more.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader};
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use super::folder::{Backup, Folder};
+use super::place::Place;
+use crate::dump::{scratch_file, unwritten};
+use crate::error::{Error, Result};
+use crate::file::open::Opened;
+use crate::journal::files;
+use crate::progress::notice;
+use crate::units::now_ms;
+
+const PREFIX: &str = "restoring.";
+/// How long a pin holds. The pin of a killed restore must not keep a journal for ever.
+const LIFE_MS: u64 = 24 * 3_600_000;
+const COPY_BUFFER_BYTES: usize = 1 << 20;
+
+/// Removes the pin when it is dropped, and those of earlier tries of the same restore.
+#[must_use]
+pub(crate) struct Pin<'a> {
+    place: &'a Place,
+    /// The name of the file without its time; `None` if there is nothing to remove.
+    stem: Option<String>,
+}
+
+/// Local copies of the files of backups. They share one file, since a chain may have thousands.
+pub(super) struct Copies(Mutex<Option<Scratch>>);
+
+struct Scratch {
+    file: Arc<File>,
+    len: u64,
+    /// The path, offset and length of each finished copy, by the names of its backup and its file.
+    parts: BTreeMap<(String, String), (PathBuf, u64, u64)>,
+}
+
+impl Folder {
+    /// Protects what a restore into `cluster` needs, if `last` is the last backup up to its time.
+    pub(crate) fn pin(&self, last: &Backup, cluster: Option<&str>) -> Pin<'_> {
+        let stem = format!("{PREFIX}{}.{}.", cluster.unwrap_or_default(), last.name());
+        let name = format!("{stem}{}", now_ms());
+        let is_pinned =
+            files::write(&self.place, &name, io::empty(), &std::env::temp_dir()).is_ok();
+        if !is_pinned {
+            notice(&format!(
+                "{} cannot be written, so the files are copied to TMPDIR, where retention cannot remove them",
+                self.place
+            ));
+            self.copies.get_or_init(Copies::new);
+        }
+        Pin {
+            place: &self.place,
+            stem: is_pinned.then_some(stem),
+        }
+    }
+
+    /// The backups that pins name now, and their bases. Removes the pins that have expired.
+    pub(super) fn pinned(&self) -> Result<Vec<&Backup>> {
+        let mut pinned = Vec::new();
+        for name in files::list(&self.place, "")? {
+            let Some((backup, pinned_ms)) = parse(&name) else {
+                continue;
+            };
+            if pinned_ms.abs_diff(now_ms() as u64) > LIFE_MS {
+                drop(files::remove(&self.place, &name));
+            } else if let Some(last) = self.backups.get(backup) {
+                let mut bases = self.bases().map(|(base, _)| base);
+                pinned.push(last);
+                pinned.extend(
+                    bases.find(|base| {
+                        base.cluster == last.cluster && base.moment_ms <= last.moment_ms
+                    }),
+                );
+            }
+        }
+        Ok(pinned)
+    }
+}
+
+impl Pin<'_> {
+    /// Leaves the pin in the place, for a restore that will be resumed.
+    pub(crate) fn leave(mut self) {
+        self.stem = None;
+    }
+}
+
+impl Drop for Pin<'_> {
+    fn drop(&mut self) {
+        let Some(stem) = &self.stem else {
+            return;
+        };
+        // A pin that stays expires by itself.
+        for name in files::list(self.place, "").unwrap_or_default() {
+            if name.starts_with(stem) {
+                drop(files::remove(self.place, &name));
+            }
+        }
+    }
+}
+
+impl Copies {
+    fn new() -> Self {
+        let scratch = scratch_file(&std::env::temp_dir()).map(|(file, _)| Scratch {
+            file: Arc::new(file),
+            len: 0,
+            parts: BTreeMap::new(),
+        });
+        Self(Mutex::new(scratch.inspect_err(warn_of).ok()))
+    }
+
+    /// Opens the copy of a file, which the first call makes. Without room for it, opens the original.
+    pub(super) fn open(&self, place: &Place, backup: &str, name: &str) -> Result<Opened> {
+        let key = (backup.to_owned(), name.to_owned());
+        if let Some(Scratch { file, parts, .. }) = &*self.lock()
+            && let Some((path, start, len)) = parts.get(&key)
+        {
+            return Ok(Opened::of_part(path.clone(), file.clone(), *start, *len));
+        }
+        let original = place.open(backup, name)?;
+        let (path, len) = (original.path.clone(), original.len);
+        let reserved = self.lock().as_mut().map(|scratch| {
+            scratch.len += len;
+            (scratch.file.clone(), scratch.len - len)
+        });
+        let Some((file, start)) = reserved else {
+            return Ok(original);
+        };
+        match copy(&original, &file, start) {
+            Err(error @ Error::Write(..)) => {
+                if self.lock().take().is_some() {
+                    warn_of(&error);
+                }
+                return Ok(original);
+            }
+            copied => copied?,
+        }
+        if let Some(scratch) = &mut *self.lock() {
+            scratch.parts.insert(key, (path.clone(), start, len));
+        }
+        Ok(Opened::of_part(path, file, start, len))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<Scratch>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The backup that a pin names, and the time of the pin in Unix milliseconds.
+fn parse(name: &str) -> Option<(&str, u64)> {
+    let (_cluster, rest) = name.strip_prefix(PREFIX)?.split_once('.')?;
+    let (backup, time) = rest.rsplit_once('.')?;
+    Some((backup, time.parse().ok()?))
+}
+
+fn copy(original: &Opened, to: &File, mut offset: u64) -> Result<()> {
+    let mut from = BufReader::with_capacity(COPY_BUFFER_BYTES, original.rest(0));
+    loop {
+        let bytes = (from.fill_buf()).map_err(|error| Error::Read(original.path.clone(), error))?;
+        let count = bytes.len();
+        if count == 0 {
+            return Ok(());
+        }
+        (to.write_all_at(bytes, offset)).map_err(unwritten(&std::env::temp_dir()))?;
+        from.consume(count);
+        offset += count as u64;
+    }
+}
+
+fn warn_of(error: &Error) {
+    notice(&format!(
+        "warning: the restore goes on without copies, and fails if retention removes its backup \
+         meanwhile: {error}"
+    ));
+}
