@@ -28,6 +28,10 @@ pub(super) struct Options {
     /// time [default: the last one]. To restore a partial backup, give its name
     #[arg(long, value_name = "TIME", value_parser = until_of)]
     at: Option<u64>,
+    /// Restore only from this cluster, if the folder has the backups of several; `backup list`
+    /// names them
+    #[arg(long, value_name = "ID")]
+    of_cluster: Option<String>,
     /// Restore only keys that match this SCAN pattern. The cluster keeps serving clients. With '*',
     /// missing search indexes are restored too
     #[arg(long = "match", value_name = "PATTERN")]
@@ -42,7 +46,7 @@ pub(super) struct Options {
     #[arg(long, value_enum, default_value_t = Deadlines::Keep)]
     deadlines: Deadlines,
     /// Abort an interrupted restore: remove the restored keys and serve clients again
-    #[arg(long, conflicts_with_all = ["from", "at", "pattern"])]
+    #[arg(long, conflicts_with_all = ["from", "at", "of_cluster", "pattern"])]
     give_up: bool,
     #[command(flatten)]
     login: LoginFlags,
@@ -69,6 +73,7 @@ pub(super) fn run(cluster: &[String], options: &Options) -> Result<(), String> {
     let order = restore::Options {
         from,
         at: options.at,
+        of_cluster: options.of_cluster.clone(),
         pattern: options.pattern.clone(),
         database: options.database,
         replace: options.replace,
@@ -90,10 +95,17 @@ fn tell(restored: &Restored, options: &Options) {
     if options.json {
         return println!(
             "{}",
-            serde_json::json!({ "backup": backup.name(), "report": report, "indexes": indexes })
+            serde_json::json!({
+                "backup": backup.name(),
+                "cluster": backup.cluster,
+                "report": report,
+                "indexes": indexes,
+            })
         );
     }
-    println!("restored backup {}", backup.name());
+    let of_cluster =
+        (backup.cluster.as_ref()).map_or(String::new(), |id| format!(" of cluster {id}"));
+    println!("restored backup {}{of_cluster}", backup.name());
     print!("{report}");
     if !indexes.is_empty() {
         println!(

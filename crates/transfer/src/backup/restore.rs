@@ -10,6 +10,7 @@
 //! So a restore that was interrupted has left that row. The next one finds it, and writes what is not there
 //! yet. With `--match` the cluster stays open, and gets only keys and missing indexes.
 
+mod advice;
 mod claim;
 
 use std::path::PathBuf;
@@ -22,17 +23,18 @@ use kvorum_client::Runtime;
 use kvorum_kv::catalog::{Catalog, FIRST_SESSION_ROW, RESTORER, RESTORING_ROW};
 use kvorum_rdb::Item;
 
+pub use self::advice::advice_after_drop;
+use self::advice::check_drop;
 use self::claim::{Claim, LOST};
 use super::folder::{Backup, Folder};
 use super::load::{Deadlines, check_all, load, readers_for};
-use super::retention::{Peak, peaks_before};
-use super::times::{moment_of_name, name_of_moment};
+use super::retention::peaks_before;
 use crate::error::{Error, Result, failed};
 use crate::file::matches;
 use crate::import::Import;
 use crate::indexes::restore_missing;
 use crate::journal::batch::databases_in;
-use crate::journal::replay::drops::{CountedMark, DropFinder, drop_around, sample_above};
+use crate::journal::replay::drops::DropFinder;
 use crate::journal::replay::{Changes, Replayed, check_age};
 use crate::libraries::Libraries;
 use crate::moment::nodes::Nodes;
@@ -48,9 +50,6 @@ pub(crate) const SPREAD: Duration = Duration::from_secs(1);
 
 /// A cluster opens sessions less often than this, as a mean since its last restore.
 pub(crate) const MS_PER_SESSION: u64 = 4;
-
-/// Without `--at`, a backup is refused that has so many times fewer keys than the one before a drop.
-const REFUSED_DROP_FACTOR: u64 = 10;
 
 /// How often the restored keys are counted. A count misses keys that pass between two ranges meanwhile.
 const COUNTS_MAX: u32 = 5;
@@ -68,6 +67,8 @@ pub struct Options {
     pub from: PathBuf,
     /// The last backup or mark up to this Unix time in milliseconds is restored; `None` for the last one.
     pub at: Option<u64>,
+    /// Only the backups of the cluster with this id count.
+    pub of_cluster: Option<String>,
     /// Only keys that match this SCAN pattern are restored, and the cluster stays open.
     pub pattern: Option<String>,
     /// With a pattern: only keys of this database.
@@ -95,7 +96,7 @@ pub struct Restored {
     pub indexes: Vec<String>,
 }
 
-/// A restore whose files are checked.
+/// The chosen backup or mark, and the cluster that gets it.
 struct Restore<'a> {
     runtime: &'a Runtime,
     connector: &'a Connector,
@@ -111,7 +112,8 @@ pub fn run(connector: &Connector, options: &Options) -> Result<Restored> {
     let (began, runtime) = (Instant::now(), &Runtime::new()?);
     let (mut nodes, topology) = Nodes::find(runtime, connector)?;
     nodes.call(RESTORER);
-    let folder = &Folder::read(&options.from)?;
+    let folder = Folder::read(&options.from)?;
+    let folder = &folder.choose_cluster(options.of_cluster.as_deref(), options.at)?;
     let (is_whole, untouched) = (options.pattern.is_none(), |why| {
         format!("{why}. Nothing is restored")
     });
@@ -119,7 +121,10 @@ pub fn run(connector: &Connector, options: &Options) -> Result<Restored> {
     if is_whole && unfinished(&nodes.put_rows(&[])?)?.is_none() && has_keys(&mut nodes)? {
         return Err(IN_USE.into());
     }
-    let mut drops = DropFinder::default();
+    let (pin, mut drops) = (
+        folder.pin(last[0], topology.cluster.as_deref()),
+        DropFinder::default(),
+    );
     let changes = Changes::read(folder, last[0], options, &mut drops).map_err(untouched)?;
     let chain = &changes.as_ref().map_or(last, |changes| vec![changes.base]);
     let backup = (changes.as_ref()).map_or(chain[0].clone(), |changes| list_after(folder, changes));
@@ -128,20 +133,6 @@ pub fn run(connector: &Connector, options: &Options) -> Result<Restored> {
     }
     check_drop(folder, &backup, drops.found, options)?;
     may_begin(&mut nodes, &topology, &backup, is_whole)?;
-    let readers = readers_for(topology.nodes.len());
-    let libraries = read_all(folder, chain, readers).map_err(untouched)?;
-    let libraries =
-        (changes.as_ref()).map_or(libraries, |changes| changes.definitions.to_libraries());
-    if changes.is_some() && options.at.is_none() {
-        let name = backup.name();
-        notice(&format!(
-            "the last mark is {name}; to resume after an interruption, add --at {name}"
-        ));
-    }
-    let replayed = changes.map(|changes| changes.replay(folder, options));
-    let replayed = replayed.transpose().map_err(untouched)?;
-    // Reading may have taken hours, in which another command has changed the cluster.
-    let catalog = may_begin(&mut nodes, &topology, &backup, is_whole)?;
     let restore = Restore {
         runtime,
         connector,
@@ -149,18 +140,24 @@ pub fn run(connector: &Connector, options: &Options) -> Result<Restored> {
         folder,
         chain,
         backup: &backup,
-        readers,
+        readers: readers_for(topology.nodes.len()),
     };
-    let (mut report, indexes) = if is_whole {
+    let (libraries, replayed) = restore.read_all(changes).map_err(untouched)?;
+    // Reading may have taken hours, in which another command has changed the cluster.
+    let catalog = may_begin(&mut nodes, &topology, &backup, is_whole)?;
+    let done = if is_whole {
         let goes_on = catalog.rows().contains_key(RESTORING_ROW);
-        let mut claim = close(&mut nodes, &catalog, &backup)?;
-        let done = restore.whole(&mut nodes, (&mut claim, goes_on), &libraries, replayed);
-        let report = done.map_err(|why| after_failure(&mut nodes, &mut claim, &why))?;
-        (report, Vec::new())
+        close(&mut nodes, &catalog, &backup).and_then(|mut claim| {
+            match restore.whole(&mut nodes, (&mut claim, goes_on), &libraries, replayed) {
+                Ok(report) => Ok((report, Vec::new())),
+                Err(why) => Err(after_failure(&mut nodes, &mut claim, &why)),
+            }
+        })
     } else {
         let done = restore.matching(&mut nodes, replayed);
-        done.map_err(|why| failed!("{why}\nRun the same command to resume"))?
+        done.map_err(|why| failed!("{why}\nRun the same command to resume"))
     };
+    let (mut report, indexes) = done.inspect_err(|_| pin.leave())?;
     report.seconds = began.elapsed().as_secs_f64();
     Ok(Restored {
         backup,
@@ -170,6 +167,27 @@ pub fn run(connector: &Connector, options: &Options) -> Result<Restored> {
 }
 
 impl Restore<'_> {
+    /// Checks all files, and replays the changes. Returns the libraries, and the keys that the changes name.
+    fn read_all(&self, changes: Option<Changes<'_>>) -> Result<(Libraries, Option<Replayed>)> {
+        check_all(self.folder, self.chain, self.readers)?;
+        let Some(changes) = changes else {
+            let file = self.folder.open(self.chain[0], &self.chain[0].functions)?;
+            let (mut reader, mut libraries) = (file.reader()?, Libraries::default());
+            while let Some(Item::Functions(source)) = reader.item()? {
+                libraries.add(source);
+            }
+            return Ok((libraries, None));
+        };
+        if self.options.at.is_none() {
+            let name = self.backup.name();
+            notice(&format!(
+                "the last mark is {name}; to resume after an interruption, add --at {name}"
+            ));
+        }
+        let libraries = changes.definitions.to_libraries();
+        Ok((libraries, Some(changes.replay(self.folder, self.options)?)))
+    }
+
     /// Fills a closed cluster and opens it. With `goes_on` it has keys of an interrupted restore.
     fn whole(
         &self,
@@ -309,66 +327,6 @@ fn list_after(folder: &Folder, changes: &Changes<'_>) -> Backup {
     list
 }
 
-/// Names the last backup or mark before a sharp drop from which this backup has not recovered.
-pub fn advice_after_drop(folder: &Folder, backup: &Backup) -> Option<String> {
-    last_before_drop(folder, backup, None).map(|(_, advice)| advice)
-}
-
-/// The number of keys before such a drop, and the advice. `replayed` is the mark before a drop in the batches
-/// since the last base, if those were read.
-fn last_before_drop(
-    folder: &Folder,
-    backup: &Backup,
-    replayed: Option<CountedMark>,
-) -> Option<(u64, String)> {
-    let peak = folder.peak_above(backup);
-    let moment_of = |peak: &Peak| moment_of_name(&peak.name).unwrap_or(0);
-    let is_best = |mark: &CountedMark| {
-        let replaces = |peak: &Peak| {
-            mark.keys > peak.keys
-                || mark.moment_ms >= moment_of(peak) && mark.keys.saturating_mul(2) >= peak.keys
-        };
-        mark.is_far_above(backup.keys) && peak.is_none_or(replaces)
-    };
-    let mark = replayed.filter(is_best).or_else(|| {
-        let refused_keys = backup.keys.saturating_mul(REFUSED_DROP_FACTOR);
-        let time_ms =
-            (peak.map(moment_of)).or_else(|| sample_above(folder, backup, refused_keys))?;
-        drop_around(folder, backup, time_ms).filter(is_best)
-    });
-    let Some(CountedMark { moment_ms, keys }) = mark else {
-        return peak.map(|peak| (peak.keys, peak.advice(backup)));
-    };
-    let advice = format!(
-        "backup {} has only {} keys. The last mark before that sharp drop has {keys}: restore it with \
-         --at {}",
-        backup.name(),
-        backup.keys,
-        name_of_moment(moment_ms)
-    );
-    Some((keys, advice))
-}
-
-/// Points to the state before a sharp drop in keys. An almost empty backup must be asked for.
-fn check_drop(
-    folder: &Folder,
-    backup: &Backup,
-    replayed: Option<CountedMark>,
-    options: &Options,
-) -> Result<()> {
-    let Some((keys, advice)) = last_before_drop(folder, backup, replayed) else {
-        return Ok(());
-    };
-    if options.at.is_none() && backup.keys.saturating_mul(REFUSED_DROP_FACTOR) < keys {
-        let name = backup.name();
-        return Err(failed!(
-            "{advice}. Nothing is restored; if you do want the last backup, give --at {name}"
-        ));
-    }
-    notice(&format!("warning: {advice}"));
-    Ok(())
-}
-
 /// Says how to go on. The same command would meet full memory again, so then the cluster does not stay
 /// closed.
 fn after_failure(nodes: &mut Nodes<'_>, claim: &mut Claim, why: &Error) -> Error {
@@ -429,20 +387,6 @@ fn may_begin(
         }
     }
     Ok(catalog)
-}
-
-/// Checks all files, and gives the libraries of the newest backup.
-fn read_all(folder: &Folder, chain: &[&Backup], readers: usize) -> Result<Libraries> {
-    check_all(folder, chain, readers)?;
-    let (file, mut libraries) = (
-        folder.open(chain[0], &chain[0].functions)?,
-        Libraries::default(),
-    );
-    let mut reader = file.reader()?;
-    while let Some(Item::Functions(source)) = reader.item()? {
-        libraries.add(source);
-    }
-    Ok(libraries)
 }
 
 /// Closes an empty cluster to its clients, or takes over the restore that has closed it.
