@@ -45,6 +45,9 @@ pub(super) struct Options {
     /// How to restore the expiry times of keys and fields
     #[arg(long, value_enum, default_value_t = Deadlines::Keep)]
     deadlines: Deadlines,
+    /// Open the cluster even if it has evicted some of the restored keys, as a full cache does
+    #[arg(long, conflicts_with = "pattern")]
+    allow_eviction: bool,
     /// Abort an interrupted restore: remove the restored keys and serve clients again
     #[arg(long, conflicts_with_all = ["from", "at", "of_cluster", "pattern"])]
     give_up: bool,
@@ -78,6 +81,7 @@ pub(super) fn run(cluster: &[String], options: &Options) -> Result<(), String> {
         database: options.database,
         replace: options.replace,
         shifts_deadlines: options.deadlines == Deadlines::RunOn,
+        allows_eviction: options.allow_eviction,
     };
     tell(&restore::run(&connector, &order)?, options);
     Ok(())

@@ -77,6 +77,8 @@ pub struct Options {
     pub replace: bool,
     /// Keys get the time to live that they had at the moment of the backup.
     pub shifts_deadlines: bool,
+    /// Without a pattern: the cluster opens although it has evicted restored keys.
+    pub allows_eviction: bool,
 }
 
 impl Options {
@@ -228,7 +230,7 @@ impl Restore<'_> {
                 target: &mut import.target,
             })?;
         }
-        check_count(nodes, &import.report, &deadlines)?;
+        check_count(nodes, &import.report, &deadlines, options)?;
         claim.open(nodes, &backup.rows)?;
         Ok(import.report)
     }
@@ -277,7 +279,12 @@ fn check_report(report: &Report) -> Result<()> {
 
 /// Fails if the closed cluster lacks keys that were written. With an eviction policy a full node refuses no
 /// write.
-fn check_count(nodes: &mut Nodes<'_>, report: &Report, deadlines: &Deadlines) -> Result<()> {
+fn check_count(
+    nodes: &mut Nodes<'_>,
+    report: &Report,
+    deadlines: &Deadlines,
+    options: &Options,
+) -> Result<()> {
     let (written, mut found) = (report.copied + report.same, 0);
     for _ in 0..COUNTS_MAX {
         found = count_keys(nodes)?;
@@ -286,10 +293,14 @@ fn check_count(nodes: &mut Nodes<'_>, report: &Report, deadlines: &Deadlines) ->
         }
         sleep(SPREAD);
     }
+    let lack = format!("the cluster has only {found} of the {written} keys that were restored");
+    if options.allows_eviction {
+        notice(&format!("warning: {lack}"));
+        return Ok(());
+    }
     Err(failed!(
-        "the cluster has only {found} of the {written} keys that were restored. If it has evicted them, \
-         raise --max-memory, or add nodes and shards. Otherwise compare the clocks of this machine and the \
-         nodes"
+        "{lack}. If it has evicted them, raise --max-memory, add nodes and shards, or accept the loss with \
+         --allow-eviction. Otherwise compare the clocks of this machine and the nodes"
     ))
 }
 

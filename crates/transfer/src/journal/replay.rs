@@ -94,6 +94,9 @@ impl<'a> Changes<'a> {
                 "warning: the journal ends at {}",
                 time_of(end.moment_ms)
             ));
+            if options.replace {
+                check_age(options, end.moment_ms, end.every_ms, None)?;
+            }
         }
         let mut changes = Self {
             base,

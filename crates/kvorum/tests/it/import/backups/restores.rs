@@ -171,16 +171,16 @@ fn a_time_in_an_outage_gets_a_warning_and_an_idle_time_gets_none() {
     say(client, "SET a during");
     sleep(Duration::from_secs(13));
     let within = name_of_moment(now_ms() as u64);
+    let at = |time| ["--match", "a", "--at", time];
+    let overwrite = |folder: &Path| {
+        let words = ["restore", "--replace", "--from", text(folder)];
+        is_refused(&nodes, &[&words[..], &at(&within)].concat())
+    };
+    assert!(overwrite(&disk.join("backups")).contains("lies in an outage"));
     mount(&disk);
     next_mark(&nodes);
 
-    let at = |time| ["--match", "a", "--at", time];
-    let words = [
-        &["restore", "--replace", "--from", text(folder)][..],
-        &at(&within),
-    ]
-    .concat();
-    let refusal = is_refused(&nodes, &words);
+    let refusal = overwrite(folder);
     assert_eq!(say(client, "GETDEL a"), "during");
     let said = warnings(&nodes, folder, &at(&within));
     assert!(said.contains("--at lies in an outage"), "{said}");
@@ -206,7 +206,31 @@ fn claim(nodes: &[Node]) -> String {
     String::from_iter(row.chars().skip(1).take(16))
 }
 
-const MANY: u32 = 60_000;
+/// Empties the cluster, starts a restore, and suspends it in a phase. Tries again if that phase has passed.
+fn suspended(nodes: &[Node], from: &[&str], phase: &str) -> Running {
+    wait_for("a suspended restore", || {
+        say(&mut connect(nodes[0].redis_port()), "FLUSHALL");
+        let (before, mut running) = (claim(nodes), start_restore(nodes, from));
+        let has_begun = wait_for("the phase", || match running.child.try_wait().unwrap() {
+            Some(_) => Some(false),
+            None => Some(claim(nodes))
+                .filter(|now| *now != before)?
+                .starts_with(phase)
+                .then_some(true),
+        });
+        has_begun.then(|| signal("-STOP", running.child.id()))?;
+        // A request that was already sent takes effect meanwhile.
+        sleep(Duration::from_millis(500));
+        if claim(nodes).starts_with(phase) {
+            return Some(running);
+        }
+        signal("-CONT", running.child.id());
+        end_of(running);
+        None
+    })
+}
+
+const MANY: u32 = 20_000;
 
 #[test]
 #[ignore = "takes long"]
@@ -223,12 +247,7 @@ fn a_second_command_stops_a_running_restore_and_no_key_of_a_client_is_lost() {
     back_up(&nodes, folder, &[]);
 
     for (second, keys) in [(&["--give-up"][..], 0), (&from, MANY)] {
-        say(client, "FLUSHALL");
-        let first = start_restore(&nodes, &from);
-        wait_for("the first keys", || {
-            (say(restorer, "DBSIZE") != "0").then_some(())
-        });
-        signal("-STOP", first.child.id());
+        let first = suspended(&nodes, &from, "writing");
         // The second command is itself interrupted, as soon as it has taken over.
         let (before, running) = (claim(&nodes), start_restore(&nodes, second));
         wait_for("the second claim", || {
@@ -248,12 +267,7 @@ fn a_second_command_stops_a_running_restore_and_no_key_of_a_client_is_lost() {
 
     // A client's write arrives just before the cluster closes, and the restore is killed before it sees that.
     for second in [&["--give-up"][..], &from] {
-        say(client, "FLUSHALL");
-        let first = start_restore(&nodes, &from);
-        wait_for("the claim", || {
-            claim(&nodes).starts_with("closing").then_some(())
-        });
-        drop(first);
+        drop(suspended(&nodes, &from, "closing"));
         say(restorer, "SET doc:1 own");
         let (is_done, said) = end_of(start_restore(&nodes, second));
         assert_eq!(is_done, !said.contains("the cluster has keys"), "{said}");
@@ -286,6 +300,9 @@ fn a_restore_whose_keys_are_evicted_fails() {
         said.contains("of the 4000 keys that were restored"),
         "{said}"
     );
+    let said = warnings(&cache, folder, &["--allow-eviction"]);
+    assert!(said.contains("of the 4000 keys"), "{said}");
+    assert_eq!(say(&mut connect(cache[0].redis_port()), "FLUSHALL"), "OK");
     cache[0].arguments.clear();
     cache[0].restart();
     cache[0].wait_until_ready();
