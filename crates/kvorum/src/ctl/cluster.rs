@@ -212,11 +212,68 @@ pub(super) fn give(nodes: &[String], order: &Order, access: &Access) -> Result<(
             Err(error) => eprintln!("{error}; asking again"),
         }
     };
-    if access.json {
-        return print_json(&carried);
+    match access.json {
+        true => print_json(&carried)?,
+        false => println!("{}", carried.text),
     }
-    println!("{}", carried.text);
+    if let Some(text) = outstanding(nodes, order) {
+        eprintln!("{text}");
+    }
     Ok(())
+}
+
+/// What has not happened yet when the shard manager has recorded an order.
+fn outstanding(nodes: &[String], order: &Order) -> Option<String> {
+    // An order that needs more nodes than there are waits for ever.
+    let shortage = |picture: &Picture, without: Option<u64>, replicas: u8| {
+        let able = picture.nodes.iter();
+        let able = able
+            .filter(|one| one.state == "in" && Some(one.node) != without)
+            .count();
+        match able < usize::from(replicas) {
+            true => format!(
+                "\nWARNING: a shard needs {replicas} nodes, but only {able} can take a replica. The change \
+                 cannot finish until you add a node, or lower the number with 'kvorum ctl shards replicas'."
+            ),
+            false => String::new(),
+        }
+    };
+    Some(match *order {
+        Order::DrainNode {
+            node,
+            draining: true,
+        } => {
+            let picture = picture(nodes).unwrap_or_default();
+            let own = picture
+                .shards
+                .iter()
+                .filter(|shard| shard.nodes.contains(&node));
+            let replicas = own.map(|shard| shard.replicas_wanted).max();
+            format!(
+                "Only the order is recorded. Keep node {node} and its directory until 'kvorum ctl status' \
+                 shows it as drained.{}",
+                shortage(&picture, Some(node), replicas.unwrap_or(0))
+            )
+        }
+        Order::SetReplicas { replicas, .. } => format!(
+            "Only the order is recorded: 'kvorum ctl shards list' shows the replicas.{}",
+            picture(nodes).map_or_else(
+                |_| String::new(),
+                |picture| shortage(&picture, None, replicas)
+            )
+        ),
+        Order::RemoveShard { .. } => {
+            "The shard holds its keys until 'kvorum ctl shards list' shows it \
+            without slots. Keep its nodes running."
+                .to_owned()
+        }
+        Order::CancelMove { .. } => {
+            "A move that is in its last step finishes nevertheless: 'kvorum ctl \
+            shards list' shows where the slots are once the move has ended."
+                .to_owned()
+        }
+        _ => return None,
+    })
 }
 
 pub(super) fn print_json(value: &impl serde::Serialize) -> Result<(), String> {

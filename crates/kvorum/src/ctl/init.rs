@@ -48,6 +48,17 @@ pub(crate) fn make_cluster(
         }
         Decision::GoOn(plan) => plan,
     };
+    // The nodes that have agreed cannot take another plan.
+    let replicas = plan.shards.first().map_or(0, |shard| shard.replicas.len());
+    if (plan.shards.len(), replicas, plan.grows)
+        != (shape.shards.into(), shape.replicas.into(), shape.grows)
+    {
+        eprintln!(
+            "kvorum: warning: this finishes an interrupted attempt with other flags, so the cluster begins \
+             with {} shards of {replicas} replicas. 'kvorum ctl shards' changes that",
+            plan.shards.len()
+        );
+    }
     let secret_to_give = secret_to_give(nodes, &states, &plan)?;
     for (address, state) in nodes.iter().zip(&states) {
         let request = Prepare {

@@ -24,6 +24,8 @@ const PATIENCE: Duration = Duration::from_secs(120);
 const LOOK: Duration = Duration::from_millis(100);
 /// `kvorum ctl status` names so many ranges of a shard at most.
 const LABELS_MAX: usize = 8;
+const UNKNOWN_RANGE: &str = "the nodes do not know the range of this key, since a shard has not reported its \
+    ranges: see 'kvorum ctl status', then run this command again";
 const NEEDS_LOGIN: &str = "the nodes show the bounds of ranges only after a login: set KVORUM_PASSWORD \
     (with KVORUM_USER for another user who may call INFO), or give --secret-file";
 
@@ -82,8 +84,12 @@ pub(super) fn run(named: &[String], options: &Options, access: &Access) -> Resul
             let (survey, key) = (Survey::take(named), to_hex(key.as_bytes()));
             let entrances = survey.entrances()?;
             require_bounds(&survey)?;
-            let range = of(&survey, database).rfind(|range| range.from_hex <= key);
-            let slot = range.ok_or_else(|| not_ordered(database))?.slot;
+            of(&survey, database)
+                .next()
+                .ok_or_else(|| not_ordered(database))?;
+            let slot = range_with(&survey, database, &key)
+                .ok_or(UNKNOWN_RANGE)?
+                .slot;
             let (slots, shard) = (vec![(slot, slot)], shard.clone());
             return give(&entrances, &Order::MoveSlots { slots, shard }, access);
         }
@@ -110,6 +116,14 @@ pub(crate) fn of(survey: &Survey, database: u8) -> impl DoubleEndedIterator<Item
         .ranges()
         .iter()
         .filter(move |range| range.database == database)
+}
+
+/// The range that has a key, given in hexadecimal digits. `None` if the key may lie in a gap of the list: a
+/// node that has restarted knows only the ranges of shards that have had a primary since.
+fn range_with<'a>(survey: &'a Survey, database: u8, hex: &str) -> Option<&'a RangePicture> {
+    let next = of(survey, database).find(|range| *range.from_hex > *hex);
+    let found = of(survey, database).rfind(|range| *range.from_hex <= *hex);
+    found.filter(|range| range.to == next.map_or("", |next| &next.from))
 }
 
 /// Has a database ordered, and waits until the nodes know all of its ranges.
@@ -151,7 +165,13 @@ fn change(named: &[String], (database, key): (u8, &[u8]), verb: &str) -> Result<
     wait(named, &what, |survey| {
         let below = of(survey, database).rfind(|range| range.from_hex < hex);
         let is_boundary = of(survey, database).any(|range| range.from_hex == hex);
-        is_boundary == (verb == "SPLIT") && below.is_none_or(|range| !range.walks)
+        let is_joined = || !is_boundary && range_with(survey, database, &hex).is_some();
+        let has_arrived = if verb == "SPLIT" {
+            is_boundary
+        } else {
+            is_joined()
+        };
+        has_arrived && below.is_none_or(|range| !range.walks)
     })
 }
 

@@ -151,6 +151,7 @@ pub(super) fn run(nodes: &[String], options: &Options) -> Result<(), String> {
                 .to_owned(),
         });
     }
+    refuse_starting_nodes(nodes)?;
     // It may have more of the log than any other, and its shard may only lack a primary until it has loaded.
     if let Some(left) = lost
         .iter()
@@ -168,7 +169,18 @@ pub(super) fn run(nodes: &[String], options: &Options) -> Result<(), String> {
     let Choice { chosen, others } = choose(&lost, options)?;
     let loans = open_loans(nodes, &chosen);
     let recovered = carry_out(nodes, &chosen, options)?;
+    let left_over = others.iter().map(|group| {
+        format!(
+            "{} still has no majority, and has no replica on that node",
+            group.title()
+        )
+    });
+    let mut warnings = misplaced(nodes, &recovered);
+    warnings.extend(loans.into_iter().chain(left_over));
     if options.access.json {
+        for warning in warnings {
+            eprintln!("WARNING: {warning}");
+        }
         return print_json(&recovered);
     }
     println!(
@@ -178,19 +190,28 @@ pub(super) fn run(nodes: &[String], options: &Options) -> Result<(), String> {
          automatically.\n\
          - If a lost node returns, it learns of the recovery and deletes its old replicas.\n\
          - Run `kvorum ctl nodes remove N` only for nodes whose directories are destroyed. A \
-         removed node would not learn of the recovery.",
+         removed node would not learn of the recovery.\n\
+         - A standby of this cluster pauses, since it may have writes that were lost here: see \
+         docs/operate/standby.md#after-a-recovery-of-the-source",
         chosen[0].1.node
     );
-    for warning in misplaced(nodes, &recovered).into_iter().chain(loans) {
+    for warning in warnings {
         println!("WARNING: {warning}");
     }
-    for group in others {
-        println!(
-            "{} still has no majority, and has no replica on that node",
-            group.title()
-        );
-    }
     Ok(())
+}
+
+/// A node that still reads its log shows no replica and sends no heartbeat, but it is not lost.
+fn refuse_starting_nodes(nodes: &[String]) -> Result<(), String> {
+    let survey = Survey::take(nodes);
+    let starting = survey.running().find(|process| process.status.is_none());
+    starting.map_or(Ok(()), |process| {
+        Err(format!(
+            "nothing was done. The node at {} is starting, and may bring a majority back: try again when \
+             it has started, or stop it if it cannot start",
+            process.addresses.client
+        ))
+    })
 }
 
 /// A lost entry can be one half of a transaction over shards. Names the shards where that is likeliest.
@@ -443,8 +464,13 @@ fn is_recorded(left: &Left) -> bool {
 /// Slots of which a recovered shard and the shard manager disagree whose they are: the entry by which they
 /// came or went was among those that are lost. Slots in an open move may differ for a while.
 fn misplaced(nodes: &[String], recovered: &[Recovered]) -> Vec<String> {
-    let Ok(picture) = picture(nodes) else {
-        return Vec::new();
+    let picture = match picture(nodes) {
+        Ok(picture) => picture,
+        Err(error) => {
+            return vec![format!(
+                "the owners of the slots were not checked: {error}. See `kvorum ctl status`"
+            )];
+        }
     };
     let mut warnings = Vec::new();
     for shard in &picture.shards {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::process::Command;
 
 use kvorum_server::control::cluster::Picture;
 use kvorum_server::control::status::GroupStatus;
@@ -83,6 +84,37 @@ fn wait_until_healed(node: &Node, without: &[u64]) {
 fn is_refused(nodes: &[Node], words: &[&str]) -> String {
     let words = ctl(nodes, words);
     refused(&words.iter().map(String::as_str).collect::<Vec<_>>())
+}
+
+#[test]
+#[ignore = "takes long"]
+fn a_node_that_is_starting_is_not_lost() {
+    let dir = TempDir::new();
+    let mut nodes = cluster_of(&dir, 3, 1, |_| Vec::new(), &[]);
+    write_all(&nodes[0], "kept");
+    nodes[1..].iter_mut().for_each(Node::kill);
+    // The node stays at the reading of this file, as it would at a long log.
+    let slow = nodes[1].dir.join("CLUSTER");
+    drop(fs::remove_file(&slow));
+    let made = Command::new("mkfifo").arg(&slow).status();
+    assert!(made.expect("mkfifo").success());
+    nodes[1].restart();
+    wait_for("a node that starts", || {
+        (nodes[1].status()?.state == "starting").then_some(())
+    });
+    let said = is_refused(
+        &nodes[..1],
+        &["recover", "--from-node", "1", "--i-accept-loss"],
+    );
+    assert!(
+        said.contains("nothing was done") && said.contains("is starting"),
+        "{said}"
+    );
+    nodes[1].kill();
+    fs::remove_file(&slow).expect("removed");
+    nodes[1].restart();
+    read_all(&nodes[1], "kept");
+    assert!(known(&nodes[0]).recoveries.is_empty());
 }
 
 #[test]

@@ -6,7 +6,7 @@ use kvorum_server::identity::{Plan, Shape};
 use serde_json::Value;
 
 use crate::support::nodes::Node;
-use crate::support::process::{TempDir, free_port, refused, succeeds};
+use crate::support::process::{TempDir, free_port, kvorum, refused, succeeds};
 
 const SHAPE: Shape = Shape {
     shards: 1,
@@ -90,7 +90,13 @@ fn an_attempt_that_died_between_the_steps_is_finished_by_the_next() {
     }
     let states: Vec<_> = nodes.iter().map(|node| node.init_state().state).collect();
     assert_eq!(states, ["prepared", "prepared", "uninitialised"]);
-    succeeds(&["ctl", "init", "--nodes", &addresses(&nodes)]);
+    let again = kvorum(&["ctl", "init", "--nodes", &addresses(&nodes)]).output();
+    let again = again.expect("started");
+    let said = String::from_utf8_lossy(&again.stderr);
+    assert!(
+        again.status.success() && said.contains("begins with 1 shards of 3 replicas"),
+        "{said}"
+    );
     for node in &nodes {
         let state = node.init_state();
         let started = state.plan.expect("a plan");

@@ -8,5 +8,6 @@ pub(crate) mod cluster;
 mod init;
 pub(crate) mod membership;
 pub(crate) mod moves;
+mod orders;
 mod readdress;
 mod zones;
