@@ -12,6 +12,7 @@ use kvorum_rdb::{Dialect, Part, ValueWriter, Version, Writer};
 use kvorum_resp::answer::Elements;
 
 use crate::error::{Error, Result, failed};
+use crate::modules::Modules;
 use crate::moment::pages::Pages;
 use crate::plain::{PlainType, words_of};
 use crate::progress::Progress;
@@ -84,6 +85,10 @@ pub(crate) struct Dump<'a> {
     pub(crate) unportable: Named,
     /// Hashes whose deadlines the version cannot hold.
     pub(crate) endless: Named,
+    /// The modules of the server that will load the file.
+    pub(crate) modules: Modules,
+    /// Keys that need another module.
+    pub(crate) module_keys: Named,
     /// Keys that have to be read again.
     again: Words,
 }
@@ -106,6 +111,8 @@ impl<'a> Dump<'a> {
             counted: 0,
             changed: Named::default(),
             unportable: Named::default(),
+            modules: Modules::all(),
+            module_keys: Named::default(),
             again: Vec::new(),
         }
     }
@@ -138,10 +145,10 @@ impl<'a> Dump<'a> {
     pub(crate) fn add_pages(&mut self, mut pages: Pages<'_, '_>) -> Result<()> {
         while let Some(head) = pages.key()? {
             let (database, key) = parts_of(&head.name);
-            if is_unfinished(key) {
+            self.database = database.into();
+            if is_unfinished(key) || head.kind.is_some_and(|kind| self.skips(kind, key)) {
                 continue;
             }
-            self.database = database.into();
             let is_timed = head.is_timed && self.holds_deadlines(key)?;
             let (kind, end) = head
                 .kind
@@ -194,6 +201,7 @@ impl<'a> Dump<'a> {
                 .ok_or_else(|| Error::of_reply(&look[0]))?;
             let bytes = number(&look[1]).unwrap_or(0);
             match (PlainType::of(name), ValueType::named(name)) {
+                (_, Some(described)) if self.skips(described.rdb, key) => {}
                 (Some(kind), _) if kind.is_single() || bytes <= WHOLE_BYTES => {
                     group.push((&key[..], kind));
                     group_bytes += bytes;
@@ -256,6 +264,18 @@ impl<'a> Dump<'a> {
             self.count();
         }
         Ok(())
+    }
+
+    /// Notes a key whose module the server may lack. Returns whether the key stays out.
+    fn skips(&mut self, kind: kvorum_rdb::Kind, key: &[u8]) -> bool {
+        if !self.modules.lacks(kind) {
+            return false;
+        }
+        self.module_keys.add(name_in(self.database, key));
+        if self.modules.skips_others {
+            self.progress.pass_over();
+        }
+        self.modules.skips_others
     }
 
     /// Whether the file holds the deadlines that the fields of this key have.

@@ -71,6 +71,9 @@ pub enum Error {
     /// A batch of a journal is missing or damaged, so reading it again will not help.
     #[error("{0}")]
     BrokenJournal(String),
+    /// A replica of an export cannot take the cluster's writes, so a new snapshot will not help.
+    #[error("{0}")]
+    UnfitReplica(String),
     /// Only the operator can help; the text says how.
     #[error("{0}")]
     Failed(String),

@@ -19,6 +19,7 @@ pub use crate::dump::Server;
 use crate::dump::{Dump, temporary, unwritten};
 use crate::error::{Error, Result};
 use crate::libraries::Libraries;
+use crate::modules::Modules;
 use crate::moment::nodes::Nodes;
 use crate::moment::pages::Pages;
 use crate::moment::{Moment, View};
@@ -37,6 +38,8 @@ pub struct Options {
     pub pattern: Option<String>,
     /// The server that will load the file.
     pub server: Server,
+    /// The modules of that server.
+    pub modules: Modules,
 }
 
 /// How an export ended.
@@ -58,6 +61,8 @@ pub struct Report {
     pub unportable: Named,
     /// Hashes that are written without the deadlines of their fields.
     pub endless: Named,
+    /// Keys that need a module which the server is not known to have, whether written or skipped.
+    pub module_keys: Named,
 }
 
 /// Writes the file. SIGINT and SIGTERM remove the unfinished file, and end the process.
@@ -163,6 +168,7 @@ fn write_from(
     let pattern = options.pattern.as_deref().unwrap_or("*").as_bytes();
     let mut progress = Progress::new("wrote", total);
     let mut dump = Dump::new(file, &options.to, options.server, &mut progress);
+    dump.modules.clone_from(&options.modules);
     let libraries = match options.pattern {
         None => cluster
             .runtime
@@ -193,6 +199,7 @@ fn write_from(
         changed: std::mem::take(&mut dump.changed),
         unportable: std::mem::take(&mut dump.unportable),
         endless: std::mem::take(&mut dump.endless),
+        module_keys: std::mem::take(&mut dump.module_keys),
         bytes: dump.finish()?,
         seconds: began.elapsed().as_secs_f64(),
     })

@@ -9,6 +9,20 @@ use crate::store::{Cluster, each_page};
 use crate::streams::Words;
 use crate::target::is_unfinished;
 
+/// Fails if the cluster has keys, before they are pruned for a source that has none. Such a source has more
+/// likely lost its data, or is the wrong one.
+pub(crate) fn refuse_any(cluster: &mut Cluster<'_>, databases: Range<u8>) -> Result<()> {
+    for database in databases {
+        cluster.target.select(database);
+        if cluster.count()? > 0 {
+            return Err("the source has no keys, so --prune would remove all keys of the cluster. Nothing was \
+                changed. Check --from, or remove the keys with FLUSHDB or FLUSHALL"
+                .into());
+        }
+    }
+    Ok(())
+}
+
 /// Reports those keys, or removes them if it `prunes`. `absent` gets some keys of a database, and gives the
 /// ones that the source lacks.
 pub(crate) fn find(

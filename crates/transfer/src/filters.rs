@@ -66,6 +66,14 @@ pub(crate) fn loading(name: &[u8], cursor: u64, chunk: &[u8]) -> impl Iterator<I
 /// A chunk's share of a sum that does not depend on where the chunks end.
 pub(crate) fn digest(cursor: u64, chunk: &[u8]) -> u64 {
     const ODD: u64 = 0x9e37_79b9_7f4a_7c15;
+    // The bits per item are a logarithm of the error rate, whose last bit depends on the server's C library.
+    // The rate counts, and so do the numbers of bits and hashes that follow from it.
+    let header = (cursor == HEADER_CURSOR).then(|| Header::decode(chunk));
+    let header = header.flatten().map(|mut header| {
+        (header.layers.iter_mut()).for_each(|layer| layer.bits_per_item = 0.0);
+        header.encode()
+    });
+    let chunk = header.as_deref().unwrap_or(chunk);
     let numbered = (offset_of(cursor, chunk).unwrap_or(1 << 40)..).zip(chunk);
     numbered.fold(0, |sum, (offset, byte)| {
         let mixed = (offset << 8 | u64::from(*byte)).wrapping_mul(ODD);

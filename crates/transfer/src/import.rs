@@ -16,8 +16,9 @@ use kvorum_kv::types::ValueType;
 use kvorum_rdb::Kind;
 use tokio::time::sleep;
 
+use crate::ef_runtime::EfRuntime;
 use crate::error::{Error, Result, failed};
-use crate::plain::words_of;
+use crate::plain::{PlainType, words_of};
 use crate::progress::Progress;
 use crate::report::{Report, name_in};
 use crate::source::{Head, Load, NO_KEY, Reader, Record, Source};
@@ -53,6 +54,8 @@ pub struct Options {
     pub prune: bool,
     /// All databases of a running server are copied, and keep their numbers.
     pub all_databases: bool,
+    /// The EF_RUNTIME of vector indexes.
+    pub ef_runtime: Vec<EfRuntime>,
 }
 
 /// What a pass does with the keys.
@@ -291,7 +294,10 @@ impl Import {
         match task {
             Task::Copy => self.copy_small(records).await?,
             Task::Compare => {
-                let same = self.target.same(&records).await?;
+                let same = self
+                    .target
+                    .same_by(&records, PlainType::is_equivalent)
+                    .await?;
                 let records = records
                     .into_iter()
                     .zip(same)

@@ -12,11 +12,14 @@
 //! | `ledger`, `transaction` | commit commands together with a position |
 //! | `source`, `target`, `store`, `moment` | read a Redis; write and read a cluster's keys; read its views |
 //! | `plain`, `fields`, `streams`, `parts`, `libraries`, `indexes`, `dump` | read, write and compare values |
+//! | `modules`, `equivalence`, `ef_runtime` | modules of Redis that are missing, differ or hide a setting |
 //! | [`topology`], [`progress`], [`units`], `report`, `error` | what the caller hands in and gets back |
 
 mod address;
 pub mod backup;
 mod dump;
+mod ef_runtime;
+mod equivalence;
 mod error;
 pub mod export;
 mod extra;
@@ -31,6 +34,7 @@ mod ledger;
 mod libraries;
 pub mod live;
 mod logged;
+mod modules;
 mod moment;
 mod parts;
 mod plain;
@@ -50,7 +54,9 @@ mod transaction;
 pub mod units;
 
 pub use address::Address;
+pub use ef_runtime::EfRuntime;
 pub use error::{Error, Result};
+pub use modules::Modules;
 pub use moment::nodes::Nodes;
 pub use report::{Named, Report};
 pub use topology::Connector;

@@ -1,6 +1,7 @@
 //! Copies a running Redis or Valkey once, or only compares it with the cluster, database by database.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::time::Instant;
 
 use kvorum_base::name::DATABASES;
@@ -43,6 +44,13 @@ struct Live<'a> {
 pub fn import(from: &Address, tls: &Tls, options: &Options) -> Result<Report> {
     let runtime = &Runtime::new()?;
     let mut live = runtime.block_on(Live::connect(runtime, from, tls, options))?;
+    if options.prune && runtime.block_on(live.is_source_empty())? {
+        let cluster = &mut Cluster {
+            runtime,
+            target: &mut live.import.target,
+        };
+        extra::refuse_any(cluster, databases_of(options))?;
+    }
     runtime.block_on(live.copy())?;
     if options.replace {
         live.find_extra(options.prune)?;
@@ -63,6 +71,11 @@ pub fn compare(from: &Address, tls: &Tls, options: &Options) -> Result<Report> {
     }
     live.find_extra(false)?;
     Ok(live.import.report)
+}
+
+/// The databases of the cluster that an import covers.
+fn databases_of(options: &Options) -> Range<u8> {
+    0..if options.all_databases { DATABASES } else { 1 }
 }
 
 impl<'a> Live<'a> {
@@ -109,6 +122,15 @@ impl<'a> Live<'a> {
         })
     }
 
+    async fn is_source_empty(&mut self) -> Result<bool> {
+        let mut keys = 0;
+        for source in &mut self.sources {
+            source.select(self.pairs[0].0).await?;
+            keys += source.keys().await?;
+        }
+        Ok(keys == 0 && self.pairs.len() == 1)
+    }
+
     /// Selects a database on both sides for a pass, which the progress calls `done`.
     async fn begin(&mut self, (from, to): Pair, done: &'static str) -> Result<()> {
         let mut total = 0;
@@ -136,6 +158,9 @@ impl<'a> Live<'a> {
                 }
             }
         }
+        self.import
+            .complete_indexes(&mut self.indexes, &options.ef_runtime)
+            .await?;
         self.import
             .copy_libraries(&self.libraries, options.skip)
             .await?;
@@ -185,11 +210,10 @@ impl<'a> Live<'a> {
             runtime,
             target: &mut import.target,
         };
-        let databases = 0..if options.all_databases { DATABASES } else { 1 };
         let pattern = options.pattern.as_deref();
         extra::find(
             cluster,
-            (databases, pattern),
+            (databases_of(options), pattern),
             prunes,
             &mut import.report,
             |database, keys| {

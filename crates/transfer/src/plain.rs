@@ -8,6 +8,8 @@ use kvorum_rdb::{Kind, Part};
 use kvorum_resp::answer::Elements;
 use kvorum_resp::request::put_words;
 
+use crate::equivalence::is_same_document;
+
 /// A value type that is copied element by element. Streams and Bloom filters are not.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PlainType {
@@ -133,6 +135,14 @@ impl PlainType {
         let mut elements = words.chunks(self.width());
         reply.array() == Some(words.len() / self.width())
             && elements.all(|element| confirms(&mut reply, element))
+    }
+
+    /// Like [`Self::is_same`], but a document may differ as it does after the same commands in RedisJSON.
+    pub(crate) fn is_equivalent(self, words: &[&[u8]], reply: &[u8]) -> bool {
+        self.is_same(words, reply)
+            || self.of.rdb == Kind::Json
+                && (Elements::new(reply).text())
+                    .is_some_and(|text| is_same_document(words[0], text))
     }
 }
 

@@ -26,6 +26,10 @@ impl Named {
         self.count == 0
     }
 
+    pub(crate) fn first(&self) -> Option<&String> {
+        self.names.first()
+    }
+
     pub(crate) fn add(&mut self, name: String) {
         self.count += 1;
         if self.names.len() < KEPT_NAMES_MAX {

@@ -178,6 +178,15 @@ impl Target {
 
     /// For each value whether it is the same here.
     pub(crate) async fn same(&mut self, records: &[Record]) -> Result<Vec<bool>> {
+        self.same_by(records, PlainType::is_same).await
+    }
+
+    /// Like [`Self::same`], where `confirms` compares the words of a value with the cluster's reply.
+    pub(crate) async fn same_by(
+        &mut self,
+        records: &[Record],
+        confirms: fn(PlainType, &[&[u8]], &[u8]) -> bool,
+    ) -> Result<Vec<bool>> {
         let mut requests = Vec::new();
         for record in records {
             let (key, kind) = (&record.key, record.kind);
@@ -199,7 +208,7 @@ impl Target {
         let mut next = || replies.next().map_or(&[][..], Vec::as_slice);
         let same = records.iter().map(|record| {
             let (kind, words) = (record.kind, record.words());
-            let is_same = is_same_end(next(), record.end) & kind.is_same(&words, next());
+            let is_same = is_same_end(next(), record.end) & confirms(kind, &words, next());
             is_same
                 & (kind.is_single() || is_len(next(), words.len() / kind.width()))
                 & (!kind.has_deadlines() || are_same_ends(next(), &record.field_ends))

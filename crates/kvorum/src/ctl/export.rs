@@ -2,15 +2,21 @@
 
 use std::path::{Path, PathBuf};
 
-use clap::Args;
-use kvorum_rdb::Dialect;
+use clap::{Args, ValueEnum};
+use kvorum_rdb::{Dialect, Kind};
 use kvorum_tls::{Role, Settings, Tls};
 use kvorum_transfer::export::{self, Server, server_of};
-use kvorum_transfer::serve;
 use kvorum_transfer::units::amount;
+use kvorum_transfer::{Modules, serve};
 
 use super::transfer::{addresses, connector_of};
 use crate::login::LoginFlags;
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Module {
+    Json,
+    Bloom,
+}
 
 #[derive(Args)]
 pub(super) struct Options {
@@ -46,9 +52,30 @@ pub(super) struct Options {
     /// store expiring hash fields and some streams
     #[arg(long = "for", value_name = "SERVER", value_parser = server_of)]
     server: Option<Server>,
+    /// The server has these modules for documents and Bloom filters [without a value: both]. --serve stops
+    /// at a key that needs another module
+    #[arg(long, value_name = "MODULE,...", value_delimiter = ',')]
+    #[arg(num_args = 0..=1, default_missing_value = "json,bloom")]
+    with_modules: Vec<Module>,
+    /// Leave out the documents and Bloom filters whose module --with-modules does not name
+    #[arg(long)]
+    skip_module_keys: bool,
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
+}
+
+impl Options {
+    fn modules(&self) -> Modules {
+        let kinds = self.with_modules.iter().map(|module| match module {
+            Module::Json => Kind::Json,
+            Module::Bloom => Kind::Bloom,
+        });
+        Modules {
+            present: kinds.collect(),
+            skips_others: self.skip_module_keys,
+        }
+    }
 }
 
 pub(super) fn run(cluster: &[String], options: &Options) -> Result<(), String> {
@@ -93,8 +120,10 @@ fn serve(named: &[String], address: &str, options: &Options) -> Result<(), Strin
             .unwrap_or_default(),
         pattern: options.pattern.clone(),
         server: options.server.unwrap_or_default(),
+        modules: options.modules(),
     };
-    Ok(serve::run(&|| connector_of(named, &options.login), &order)?)
+    let (named, login) = (named.to_vec(), options.login.clone());
+    Ok(serve::run(move || connector_of(&named, &login), order)?)
 }
 
 fn write(
@@ -116,6 +145,7 @@ fn write(
         to: path.to_owned(),
         pattern: options.pattern.clone(),
         server: options.server.unwrap_or_default(),
+        modules: options.modules(),
     };
     let report = export::run(&connector, &order)?;
     if options.json {
@@ -144,5 +174,13 @@ fn write(
     print!("{}", report.changed.listed(changed));
     print!("{}", report.endless.listed(endless));
     print!("{}", report.unportable.listed(unportable));
+    let module_keys = match options.skip_module_keys {
+        true => "documents and Bloom filters are left out",
+        false => {
+            "keys are documents or Bloom filters, so a server without their modules refuses the whole file \
+             (see --skip-module-keys and --with-modules)"
+        }
+    };
+    print!("{}", report.module_keys.listed(module_keys));
     Ok(())
 }

@@ -9,7 +9,7 @@ use kvorum_tls::{Role, Settings, Tls};
 use kvorum_transfer::follow::{self, Status};
 use kvorum_transfer::progress::Event;
 use kvorum_transfer::units::amount;
-use kvorum_transfer::{Address, Report, file, import, live, survey};
+use kvorum_transfer::{Address, EfRuntime, Report, file, import, live, survey};
 
 use super::transfer::{addresses, connector_of, show};
 use crate::login::LoginFlags;
@@ -102,6 +102,10 @@ pub(super) struct Options {
     /// Succeed even if the source has data that kvorum does not support, such as time series
     #[arg(long)]
     ignore_unsupported: bool,
+    /// EF_RUNTIME, which Redis does not reveal, for the HNSW fields of one search index, or for all that
+    /// would get the default. You can repeat this flag [default: 10]
+    #[arg(long, value_name = "[INDEX=]N", conflicts_with_all = ["check", "compare", "pattern"])]
+    ef_runtime: Vec<EfRuntime>,
     /// Skip the comparison of all keys after the copy
     #[arg(long)]
     no_verify: bool,
@@ -124,6 +128,7 @@ pub(super) fn run(cluster: &[String], options: &Options) -> Result<(), String> {
         no_verify: options.no_verify,
         prune: options.prune,
         all_databases: options.all_databases,
+        ef_runtime: options.ef_runtime.clone(),
     };
     let report = match &options.from {
         Origin::Server(from) if options.follow => follow(cluster, from, options, order)?,
@@ -131,9 +136,9 @@ pub(super) fn run(cluster: &[String], options: &Options) -> Result<(), String> {
             live::compare(from, &source_tls(from, options)?, &order)?
         }
         Origin::Server(from) => live::import(from, &source_tls(from, options)?, &order)?,
-        Origin::File(_) if options.compare || options.follow => {
+        Origin::File(_) if options.compare || options.follow || !options.ef_runtime.is_empty() => {
             return Err(
-                "--follow and --compare need a running server: give --from redis://HOST".into(),
+                "--follow, --compare and --ef-runtime need a running server: give --from redis://HOST".into(),
             );
         }
         Origin::File(path) => file::import(path, &order)?,

@@ -78,6 +78,8 @@ struct Contents<'a> {
     pattern: &'a [u8],
     /// How many keys there are, if that is known.
     total: Option<u64>,
+    /// Whether the files have neither keys nor commands.
+    is_empty: bool,
 }
 
 impl<'a> Contents<'a> {
@@ -109,6 +111,7 @@ impl<'a> Contents<'a> {
             .unzip();
         Ok(Self {
             lost: lost.unwrap_or_default(),
+            is_empty: keys == 0 && log.is_empty(),
             base,
             log,
             replayed,
@@ -155,11 +158,15 @@ impl<'a> Contents<'a> {
 pub fn import(path: &Path, options: &Options) -> Result<Report> {
     let (began, runtime) = (Instant::now(), &Runtime::new()?);
     let files = Opened::all(path)?;
-    let target = runtime.block_on(Target::connect(&options.to, &options.login))?;
+    let mut target = runtime.block_on(Target::connect(&options.to, &options.login))?;
     let (mut report, mut libraries) = (Report::default(), Libraries::default());
     let pattern = options.pattern.as_deref();
     let contents = Contents::read(&files, pattern, &mut libraries, &mut report)
         .map_err(|error| format!("{error}. Nothing is copied"))?;
+    if options.prune && contents.is_empty {
+        let target = &mut target;
+        extra::refuse_any(&mut Cluster { runtime, target }, 0..DATABASES)?;
+    }
     report.compared = (!options.no_verify).then_some(0);
     let mut import = Import::new(target, options.replace, report, contents.total);
     let mut loader = Loader::new(runtime, &mut import);

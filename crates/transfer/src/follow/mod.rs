@@ -128,9 +128,10 @@ fn follow(
     tell: &mut dyn FnMut(Status),
 ) -> Result<Report> {
     let (started, knowledge) = match &ledger.current {
-        Some(stored) if may_resume && !stored.positions.is_empty() => {
-            (start::resume(cluster, upstreams, stored)?, Knowledge::None)
-        }
+        Some(stored) if may_resume && !stored.positions.is_empty() => (
+            start::resume(cluster, (order, upstreams), stored)?,
+            Knowledge::None,
+        ),
         _ => (
             start::load(cluster, ledger, upstreams, order)?,
             Knowledge::All,

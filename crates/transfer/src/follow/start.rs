@@ -37,7 +37,7 @@ const OVERWRITE: &str =
 
 pub(super) fn resume(
     cluster: &mut Cluster<'_>,
-    upstreams: &[Upstream],
+    (order, upstreams): (&Order, &[Upstream]),
     stored: &Checkpoint,
 ) -> Result<(Vec<Feed>, Tracker)> {
     let positions = &stored.positions;
@@ -58,6 +58,10 @@ pub(super) fn resume(
         ));
     }
     notice("resuming at the position that the cluster has stored");
+    if !order.options.ef_runtime.is_empty() {
+        let mut import = Import::new(cluster.target.sibling(0), true, Report::default(), None);
+        (cluster.runtime).block_on(import.change_ef_runtime(&order.options.ef_runtime))?;
+    }
     cluster.target.select(0);
     let stale = texts(&cluster.ask(Request::new(STALE_KEY, &[b"SMEMBERS", STALE_KEY]))?);
     // A server that does not answer may support deadlines of fields.
@@ -99,6 +103,9 @@ pub(super) fn load(
     }
     let positions = Vec::from_iter(feeds.iter().map(Feed::position));
     check_overwrite(cluster, earlier.as_ref(), order, Some((&positions, keys)))?;
+    let target = runtime.block_on(Target::connect(&order.options.to, &order.options.login))?;
+    let mut import = Import::new(target, true, report, None);
+    let indexes = runtime.block_on(read_indexes(&mut import, upstreams, order))?;
     let mut reset = Transaction::default();
     reset.add(0, &[b"DEL", STALE_KEY]);
     match ledger.commit(
@@ -120,28 +127,23 @@ pub(super) fn load(
         &mut Report::default(),
         |_, keys| Ok(keys),
     )?;
-    let target = runtime.block_on(Target::connect(&order.options.to, &order.options.login))?;
-    let mut import = Import::new(target, true, report, None);
     runtime.block_on(import.copy_libraries(&libraries, false))?;
-    runtime.block_on(copy_indexes(&mut import, upstreams))?;
+    runtime.block_on(import.copy_indexes(&indexes, false))?;
     import.progress = Progress::new("copied", Some(keys));
     let tracker = copy(runtime, &mut import, &files, || ledger.check(cluster))?;
-    ledger.commit(
-        cluster,
-        &Transaction::default(),
-        Some(&Checkpoint::new(
-            source,
-            positions,
-            tracker.has_seen_field_deadlines(),
-        )),
-    )?;
+    let checkpoint = Checkpoint::new(source, positions, tracker.has_seen_field_deadlines());
+    ledger.commit(cluster, &Transaction::default(), Some(&checkpoint))?;
     import.report.seconds = began.elapsed().as_secs_f64();
     notice(import.report.to_string().trim_end());
     Ok((feeds, tracker))
 }
 
 /// Asks the servers for the indexes that their snapshots have.
-async fn copy_indexes(import: &mut Import, upstreams: &[Upstream]) -> Result<()> {
+async fn read_indexes(
+    import: &mut Import,
+    upstreams: &[Upstream],
+    order: &Order,
+) -> Result<Indexes> {
     let mut indexes = Indexes::default();
     if import.report.take_back(indexes::IN_FILES) {
         for upstream in upstreams {
@@ -150,7 +152,10 @@ async fn copy_indexes(import: &mut Import, upstreams: &[Upstream]) -> Result<()>
                 .await?;
         }
     }
-    import.copy_indexes(&indexes, false).await
+    import
+        .complete_indexes(&mut indexes, &order.options.ef_runtime)
+        .await?;
+    Ok(indexes)
 }
 
 /// Refuses to remove keys that may exist nowhere else. `snapshots` are their positions and their keys.

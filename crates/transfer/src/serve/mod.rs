@@ -5,11 +5,14 @@
 //! the cluster needs no journal, and a slow replica only gets fewer and larger transactions. There is no
 //! backlog: a replica that connects again gets a new snapshot.
 
+mod confirmations;
+mod documents;
 mod handshake;
 mod replica;
 
 use std::net::{TcpListener, TcpStream, ToSocketAddrs};
 use std::sync::Arc;
+use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
 
 use kvorum_client::Runtime;
@@ -17,7 +20,8 @@ use kvorum_tls::Tls;
 
 use self::handshake::Peer;
 use crate::dump::Server;
-use crate::error::{Result, failed};
+use crate::error::{Error, Result, failed};
+use crate::modules::Modules;
 use crate::moment::nodes::Nodes;
 use crate::progress::notice;
 use crate::topology::Connector;
@@ -40,10 +44,16 @@ pub struct Options {
     pub pattern: Option<String>,
     /// The version of the replicas.
     pub server: Server,
+    /// The modules of the replicas.
+    pub modules: Modules,
 }
 
-/// Serves until the process ends. `connect` is called on the thread of each replica.
-pub fn run(connect: &(dyn Fn() -> Connector + Sync), options: &Options) -> Result<()> {
+/// Serves until a replica turns out to be unfit for the cluster's writes. The caller then ends the process.
+/// `connect` is called on the thread of each replica.
+pub fn run(
+    connect: impl Fn() -> Connector + Send + Sync + 'static,
+    options: Options,
+) -> Result<()> {
     let unbound = |error| failed!("cannot listen on {}: {error}", options.address);
     let addresses = Vec::from_iter(options.address.to_socket_addrs().map_err(unbound)?);
     if options.password.is_none() && addresses.iter().any(|address| !address.ip().is_loopback()) {
@@ -58,6 +68,17 @@ pub fn run(connect: &(dyn Fn() -> Connector + Sync), options: &Options) -> Resul
         "waiting for REPLICAOF at {}",
         listener.local_addr().map_err(unbound)?
     ));
+    let (stop, stopped) = channel();
+    std::thread::spawn(move || accept(&listener, &connect, &options, &stop));
+    Err(stopped.recv().map_err(|_| "the listener has failed")?)
+}
+
+fn accept(
+    listener: &TcpListener,
+    connect: &(dyn Fn() -> Connector + Sync),
+    options: &Options,
+    stop: &Sender<Error>,
+) {
     // Each connection holds a clone of the first, and each replica one of the second.
     let (connections, replicas) = (Arc::new(()), &Arc::new(()));
     std::thread::scope(|threads| {
@@ -69,14 +90,16 @@ pub fn run(connect: &(dyn Fn() -> Connector + Sync), options: &Options) -> Resul
             if Arc::strong_count(&connections) <= CONNECTIONS_MAX {
                 let (counted, name) = (Arc::clone(&connections), from.to_string());
                 drop(std::thread::Builder::new().spawn_scoped(threads, move || {
-                    if let Err(error) = serve((socket, &name), replicas, &connect(), options) {
-                        notice(&format!("{name}: {error}"));
+                    match serve((socket, &name), replicas, &connect(), options) {
+                        Err(Error::UnfitReplica(why)) => drop(stop.send(failed!("{name}: {why}"))),
+                        Err(error) => notice(&format!("{name}: {error}")),
+                        Ok(()) => {}
                     }
                     drop(counted);
                 }));
             }
         }
-    })
+    });
 }
 
 fn serve(

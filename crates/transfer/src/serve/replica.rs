@@ -1,28 +1,30 @@
 //! Sends one replica its snapshot and its stream.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufWriter, Read, Seek, Write};
 use std::net::Shutdown;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
 
 use kvorum_client::Runtime;
-use kvorum_rdb::Version;
+use kvorum_rdb::{Kind, Version};
 use kvorum_resp::request::put_words;
 use kvorum_secret::{random, to_hex};
 use kvorum_tls::blocking::Stream;
 
-use super::Options;
+use super::confirmations::{Confirmations, REQUESTS};
 use super::handshake::{Peer, Wish};
+use super::{Options, documents};
 use crate::dump::{Dump, Server, needs_server, scratch_file};
 use crate::error::{Error, Result, failed};
 use crate::file::matches;
 use crate::journal::frames::{Command, Spool};
 use crate::journal::tracker::{Mark, RETRY_PAUSE, Tracker};
 use crate::logged::is;
+use crate::modules::{Modules, kind_of, needs_module};
 use crate::moment::nodes::Nodes;
 use crate::moment::pages::Pages;
 use crate::progress::{Progress, notice};
@@ -35,7 +37,10 @@ use crate::units::amount;
 const MARK_EVERY: Duration = Duration::from_secs(1);
 /// Redis's `repl-timeout`. A replica sends something every second, also while it loads.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
-const ENDLESS: &str = "warning: this server has no deadlines of fields, so hashes lose them";
+const ENDLESS: &str = "the deadlines of hash fields, which this server does not support";
+const MODULE_KEYS: &str = "the keys that --skip-module-keys leaves out";
+const UNMATCHED: &str = "the keys and functions that --match leaves out";
+const INCOMPLETE: &str = "Its data is wrong now: do not use it";
 
 /// The sending side of a replica's connection.
 struct Replica<'a> {
@@ -43,13 +48,24 @@ struct Replica<'a> {
     out: BufWriter<Stream>,
     pattern: Option<&'a str>,
     server: Server,
+    modules: &'a Modules,
+    confirmations: &'a Mutex<Confirmations>,
     /// The bytes of the stream so far.
     offset: u64,
     database: Option<u8>,
-    is_in_transaction: bool,
+    /// The highest database that was selected.
+    database_max: u8,
+    /// The names of the commands in the open transaction.
+    queued: BTreeSet<Vec<u8>>,
+    /// The documents that the open transaction must set whole, by database and key.
+    rewritten: BTreeSet<(u8, Vec<u8>)>,
     libraries: Vec<Vec<u8>>,
-    has_lost_deadlines: bool,
+    /// What the cluster has and the replica does not get.
+    omissions: BTreeSet<&'static str>,
 }
+
+/// Connects to the nodes that run now.
+type FindNodes<'f, 'r> = &'f dyn Fn() -> Result<Nodes<'r>>;
 
 #[allow(clippy::needless_pass_by_value, reason = "for map_err")]
 pub(super) fn lost(error: io::Error) -> Error {
@@ -70,19 +86,24 @@ pub(super) fn feed(
         out: BufWriter::with_capacity(64 << 10, peer.stream.get_ref().try_clone().map_err(lost)?),
         pattern: options.pattern.as_deref(),
         server: wish.server,
+        modules: &options.modules,
+        confirmations: &Mutex::default(),
         offset: 0,
         database: None,
-        is_in_transaction: false,
+        database_max: 0,
+        queued: BTreeSet::new(),
+        rewritten: BTreeSet::new(),
         libraries: Vec::new(),
-        has_lost_deadlines: false,
+        omissions: options.pattern.iter().map(|_| UNMATCHED).collect(),
     };
     let (file, _) = scratch_file(&scratch)?;
     let stream = peer.stream.get_mut();
     let empty_line = || drop(stream.write_all(b"\n").and_then(|()| stream.flush()));
+    let find_nodes = || Ok(Nodes::find(runtime, connector)?.0);
     let written = keeping_alive(empty_line, || {
         let mark = Arc::new(next_mark(&mut tracker)?.0);
         tracker.accept(Some(Arc::clone(&mark)));
-        replica.write_snapshot(&file, &mark, &mut Nodes::find(runtime, connector)?.0)
+        replica.write_snapshot(&file, (&mark, &mut find_nodes()?), wish)
     });
     let written = written
         .inspect_err(|why| drop(peer.say(&format!("-ERR {why}").replace(['\r', '\n'], " "))));
@@ -90,11 +111,15 @@ pub(super) fn feed(
         replica.send_snapshot((file, len), wish).map_err(lost)?;
         match wish.is_snapshot_only {
             true => Ok(()),
-            false => replica.stream(peer, &mut tracker),
+            false => replica.stream(peer, &mut tracker, &find_nodes),
         }
     });
     tracker.accept(None);
     fed
+}
+
+fn lock(confirmations: &Mutex<Confirmations>) -> MutexGuard<'_, Confirmations> {
+    confirmations.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Sends a sign of life every second during some work, so that the replica keeps waiting.
@@ -129,10 +154,16 @@ fn next_mark(tracker: &mut Tracker<'_>) -> Result<(Mark, [Spool; 2])> {
 }
 
 impl Replica<'_> {
-    fn write_snapshot(&mut self, file: &File, mark: &Mark, nodes: &mut Nodes<'_>) -> Result<u64> {
+    fn write_snapshot(
+        &mut self,
+        file: &File,
+        (mark, nodes): (&Mark, &mut Nodes<'_>),
+        wish: Wish,
+    ) -> Result<u64> {
         let total = self.pattern.is_none().then_some(mark.moment.keys);
         let (path, mut progress) = (std::env::temp_dir(), Progress::new("wrote", total));
         let mut dump = Dump::new(file, &path, self.server, &mut progress);
+        dump.modules.clone_from(self.modules);
         if self.pattern.is_none() {
             self.libraries.clone_from(&mark.definitions.libraries);
         }
@@ -151,7 +182,17 @@ impl Replica<'_> {
             return Err("servers store some of these streams differently: name the replica's version, such as \
                 --for redis-8.8".into());
         } else if !dump.endless.is_empty() {
-            self.lose_deadlines();
+            self.omit(ENDLESS);
+        }
+        match dump.module_keys.first() {
+            Some(_) if self.modules.skips_others => self.omit(MODULE_KEYS),
+            // A file harms no server, while a replica drops its own keys before it fails to load this one.
+            Some(name) if wish.is_snapshot_only => notice(&format!(
+                "{}: warning: a server needs modules to load this snapshot, for keys such as {name}",
+                self.name
+            )),
+            Some(name) => return Err(needs_module(name)),
+            None => {}
         }
         dump.finish()
     }
@@ -176,62 +217,83 @@ impl Replica<'_> {
     }
 
     /// Sends changes while another thread reads the acknowledgements. Either one ends the connection.
-    fn stream(&mut self, mut peer: Peer, tracker: &mut Tracker<'_>) -> Result<()> {
+    fn stream(
+        &mut self,
+        mut peer: Peer,
+        tracker: &mut Tracker<'_>,
+        find_nodes: FindNodes<'_, '_>,
+    ) -> Result<()> {
         let socket = &self.out.get_ref().socket().try_clone().map_err(lost)?;
         // A replica reads nothing while it loads.
         socket
             .set_write_timeout(None)
             .and(socket.set_read_timeout(Some(SILENCE_MAX)))
             .map_err(lost)?;
-        let acknowledged = &AtomicU64::new(0);
+        let confirmations = self.confirmations;
         scope(|threads| {
             threads.spawn(move || {
                 while let Ok(Some(words)) = peer.request() {
                     if let [_, name, offset, ..] = &words[..]
                         && is(name, &["ACK"])
                     {
-                        acknowledged.store(parsed(offset).unwrap_or(0), Ordering::Relaxed);
+                        lock(confirmations).acknowledge(parsed(offset).unwrap_or(0));
                     }
                 }
                 drop(socket.shutdown(Shutdown::Both));
             });
-            let sent = self.send_marks(tracker, acknowledged);
+            let sent = self.send_marks(tracker, find_nodes);
             drop(socket.shutdown(Shutdown::Both));
-            sent
+            lock(confirmations).executed().and(sent)
         })
     }
 
-    fn send_marks(&mut self, tracker: &mut Tracker<'_>, acknowledged: &AtomicU64) -> Result<()> {
+    fn send_marks(
+        &mut self,
+        tracker: &mut Tracker<'_>,
+        find_nodes: FindNodes<'_, '_>,
+    ) -> Result<()> {
         // The operator hears this once the replica has acknowledged the offset.
-        let mut news = Some((1, "the replica has loaded the snapshot, and follows"));
+        let mut news = Some((
+            1,
+            "the replica has loaded the snapshot, and follows".to_owned(),
+        ));
         let mut closed = None;
         loop {
             let began = Instant::now();
             let (mark, spools) = keeping_alive(|| drop(self.ping()), || next_mark(tracker))?;
             let mark = Arc::new(mark);
             tracker.accept(Some(Arc::clone(&mark)));
-            self.send_changes(&mark, spools)?;
+            self.send_changes(&mark, spools, find_nodes)?;
             self.ping()?;
             if std::mem::replace(&mut closed, mark.closed.clone()) != mark.closed {
                 news = Some(match closed {
-                    Some(_) => (
-                        self.offset,
-                        "the cluster is closed, and the replica has all its writes",
-                    ),
-                    None => (0, "the cluster takes writes again"),
+                    Some(_) => (self.offset, self.caught_up_text()),
+                    None => (0, "the cluster takes writes again".to_owned()),
                 });
             }
             sleep(MARK_EVERY.saturating_sub(began.elapsed()));
-            if let Some((_, text)) =
-                news.take_if(|(offset, _)| acknowledged.load(Ordering::Relaxed) >= *offset)
-            {
+            let executed = lock(self.confirmations).executed()?;
+            if let Some((_, text)) = news.take_if(|(offset, _)| executed >= *offset) {
                 notice(&format!("{}: {text}", self.name));
             }
         }
     }
 
-    fn send_changes(&mut self, mark: &Mark, spools: [Spool; 2]) -> Result<()> {
-        let libraries = &mark.definitions.libraries;
+    fn caught_up_text(&self) -> String {
+        let text = "the cluster is closed, and the replica has all its writes";
+        match Vec::from_iter(self.omissions.iter().copied()).join(", and ") {
+            omissions if omissions.is_empty() => text.to_owned(),
+            omissions => format!("{text}, except {omissions}"),
+        }
+    }
+
+    fn send_changes(
+        &mut self,
+        mark: &Mark,
+        spools: [Spool; 2],
+        find_nodes: FindNodes<'_, '_>,
+    ) -> Result<()> {
+        let (libraries, database_max) = (&mark.definitions.libraries, self.database_max);
         if self.pattern.is_none() && self.libraries != *libraries {
             self.libraries.clone_from(libraries);
             self.queue(&[b"FUNCTION", b"FLUSH"])?;
@@ -242,10 +304,52 @@ impl Replica<'_> {
         for spool in spools {
             spool.each_command(|command| self.send_command(command))?;
         }
-        match std::mem::take(&mut self.is_in_transaction) {
-            true => self.send(&[b"EXEC"]),
+        if !self.rewritten.is_empty() {
+            let nodes = &mut find_nodes()?;
+            for (database, key) in std::mem::take(&mut self.rewritten) {
+                let text = documents::text_at(nodes, mark, (database, &key))?;
+                self.queue_in(database, &[b"JSON.SET", &key, b"$", &text])?;
+            }
+        }
+        if !self.queued.is_empty() {
+            let names = Vec::from_iter(self.queued.iter().map(Vec::as_slice)).join(&b", "[..]);
+            self.execute(format!(
+                "the replica has discarded a transaction, so it lacks one of these commands: {}. Its log \
+                 names the command. {INCOMPLETE}. Load the module or enable the command, and serve it again",
+                names.escape_ascii()
+            ))?;
+        }
+        match self.database_max > database_max {
+            true => self.check_database(self.database_max),
             false => Ok(()),
         }
+    }
+
+    /// A replica that refuses a SELECT writes into the database that it had selected before. Here that
+    /// touches a watched key, so the replica discards the transaction.
+    fn check_database(&mut self, database: u8) -> Result<()> {
+        let key = format!("kvorum-export:{}", to_hex(&random::<8>())).into_bytes();
+        self.send(&[b"SELECT", b"0"])?;
+        self.send(&[b"WATCH", &key])?;
+        self.send(&[b"SELECT", database.to_string().as_bytes()])?;
+        self.send(&[b"SET", &key, b""])?;
+        self.send(&[b"DEL", &key])?;
+        self.database = Some(database);
+        self.send(&[b"MULTI"])?;
+        self.execute(format!(
+            "the replica has no database {database}. {INCOMPLETE}. Restart it with `databases 16`, and \
+             serve it again"
+        ))
+    }
+
+    /// Ends the open transaction. The export fails with this text if the replica discards it.
+    fn execute(&mut self, failure: String) -> Result<()> {
+        const EXEC: &[u8] = b"*1\r\n$4\r\nEXEC\r\n";
+        (0..REQUESTS).try_for_each(|_| self.send(&[b"REPLCONF", b"GETACK", b"*"]))?;
+        self.queued.clear();
+        self.offset += EXEC.len() as u64;
+        lock(self.confirmations).expect(self.offset, failure);
+        self.out.write_all(EXEC).map_err(lost)
     }
 
     fn send_command(
@@ -259,28 +363,52 @@ impl Replica<'_> {
         if !matches(self.pattern.unwrap_or("*").as_bytes(), key) {
             return Ok(());
         }
-        // One unknown command would make the replica drop the whole transaction.
-        let version =
-            || (self.server.version).ok_or_else(|| needs_server(&name_in(database.into(), key)));
-        if words[0] == b"HPEXPIREAT" && version()? == Version::Common {
-            self.lose_deadlines();
-            return Ok(());
+        // One unknown command would make the replica drop the whole transaction. A key that changes its type
+        // is deleted first, so the replica keeps no old value under the name of a skipped key.
+        let name = || name_in(database.into(), key);
+        let version = || self.server.version.ok_or_else(|| needs_server(&name()));
+        match kind_of(words[0]) {
+            Some(kind) if self.modules.lacks(kind) => match self.modules.skips_others {
+                true => self.omit(MODULE_KEYS),
+                false => return Err(needs_module(&name())),
+            },
+            Some(Kind::Json)
+                if documents::is_ambiguous(words)
+                    || self.rewritten.contains(&(database, key.to_vec())) =>
+            {
+                self.rewritten.insert((database, key.to_vec()));
+            }
+            None if words[0] == b"HPEXPIREAT" && version()? == Version::Common => {
+                self.omit(ENDLESS);
+            }
+            _ => self.queue_in(database, words)?,
         }
+        Ok(())
+    }
+
+    fn queue_in(&mut self, database: u8, words: &[&[u8]]) -> Result<()> {
+        self.database_max = self.database_max.max(database);
         if self.database.replace(database) != Some(database) {
             self.queue(&[b"SELECT", database.to_string().as_bytes()])?;
         }
         self.queue(words)
     }
 
-    fn lose_deadlines(&mut self) {
-        if !std::mem::replace(&mut self.has_lost_deadlines, true) {
-            notice(&format!("{}: {ENDLESS}", self.name));
+    fn omit(&mut self, omission: &'static str) {
+        if self.omissions.insert(omission) {
+            notice(&format!(
+                "{}: warning: the replica does not get {omission}",
+                self.name
+            ));
         }
     }
 
     fn queue(&mut self, words: &[&[u8]]) -> Result<()> {
-        if !std::mem::replace(&mut self.is_in_transaction, true) {
+        if self.queued.is_empty() {
             self.send(&[b"MULTI"])?;
+        }
+        if !self.queued.contains(words[0]) {
+            self.queued.insert(words[0].to_vec());
         }
         self.send(words)
     }

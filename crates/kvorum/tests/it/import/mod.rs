@@ -9,6 +9,7 @@ mod documents;
 mod files;
 mod follow;
 mod journal;
+mod modules;
 mod odd;
 mod replicas;
 mod sources;

@@ -1,5 +1,7 @@
 //! `ctl export --serve`: real servers attach as replicas.
 
+mod unfit;
+
 use std::fs::{self, File};
 use std::process::Command;
 

@@ -98,6 +98,25 @@ fn keys_that_the_source_deleted_are_named_and_removed_on_request() {
     );
     stage.import_file("dump.rdb", &["--replace", "--prune"]);
     stage.assert_equal();
+
+    let kept = everything(stage.router.port);
+    script(stage.redis_port, "FLUSHALL; SAVE");
+    let file = stage.dir.path().join("redis/dump.rdb");
+    for from in [&stage.source(), text(&file)] {
+        let to = stage.target();
+        let said = refused(&[
+            "ctl",
+            "import",
+            "--replace",
+            "--prune",
+            "--from",
+            from,
+            "--to",
+            &to,
+        ]);
+        assert!(said.contains("the source has no keys"), "{said}");
+    }
+    assert_same(&kept, &everything(stage.router.port));
 }
 
 #[test]

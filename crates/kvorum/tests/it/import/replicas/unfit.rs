@@ -1,0 +1,197 @@
+//! Exports to servers that lack a module, a command or a database.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::time::Duration;
+
+use super::{said, serve, wait_until_said};
+use crate::differential::{REDIS_8, VALKEY_9, start_redis, start_server};
+use crate::import::backups::{json, one_node};
+use crate::import::files::{ask, everything, text};
+use crate::import::sources::script;
+use crate::import::{assert_same, connect};
+use crate::support::nodes::Node;
+use crate::support::process::{Running, TempDir, free_port, wait_for};
+use crate::support::resp::request;
+use crate::topology::moves::orders;
+
+const REDIS_72: &str = "redis-server";
+
+/// An export, and a server that has one key of its own and is told to follow it.
+struct Pair {
+    serving: Running,
+    port: u16,
+    _server: Running,
+    dir: TempDir,
+}
+
+impl Pair {
+    fn start(nodes: &[Node], flags: &[&str], program: &str, settings: &[&str]) -> Self {
+        let (dir, port) = (TempDir::new(), free_port(1));
+        let (serving, master) = serve(&dir, nodes, flags);
+        let server = start_server(&dir, program, port, settings);
+        script(port, &format!("SET own 1; REPLICAOF 127.0.0.1 {master}"));
+        Self {
+            serving,
+            port,
+            _server: server,
+            dir,
+        }
+    }
+
+    fn following(self) -> Self {
+        wait_until_said(&self.dir, "and follows");
+        self
+    }
+
+    fn keys(&self) -> String {
+        let mut keys: Vec<String> = ask(&mut connect(self.port), "KEYS *");
+        keys.sort();
+        keys.join(" ")
+    }
+
+    fn assert_fails_with(&mut self, wanted: &str) {
+        let status = wait_for("the export's end", || {
+            self.serving.child.try_wait().unwrap()
+        });
+        let said = said(&self.dir);
+        assert!(status.code() == Some(1) && said.contains(wanted), "{said}");
+        assert!(!said.contains("has all its writes"), "{said}");
+    }
+}
+
+#[test]
+#[ignore = "needs Redis 8 and Valkey 9"]
+fn keys_of_modules_stop_the_export_or_stay_out() {
+    const SKIP: &[&str] = &["--skip-module-keys"];
+    let dir = TempDir::new();
+    let nodes = one_node(&dir, 2);
+    let port = nodes[0].redis_port();
+    script(port, "MSET plain 1 retyped 1");
+    let strict = ["--propagation-error-behavior", "panic"];
+    let mut unasked = Pair::start(&nodes, &[], REDIS_72, &strict).following();
+    let skipping = Pair::start(&nodes, SKIP, REDIS_8, &strict).following();
+    script(
+        port,
+        "MULTI; SET beside 1; DEL retyped; JSON.SET retyped $ {}; EXPIRE retyped 9000; EXEC",
+    );
+    unasked.assert_fails_with("the key retyped is a JSON document");
+    assert_eq!(unasked.keys(), "plain retyped");
+
+    script(
+        port,
+        "BF.ADD filter a; JSON.SET back $ 1; SELECT 3; BF.ADD far a; SET near 1",
+    );
+    let mut late = Pair::start(&nodes, &["--with-modules", "json"], VALKEY_9, &[]);
+    late.assert_fails_with("--skip-module-keys");
+    assert_eq!(late.keys(), "own");
+    let late = Pair::start(&nodes, SKIP, VALKEY_9, &strict).following();
+    script(
+        port,
+        "DEL back; RPUSH back 1; BF.ADD filter b; RENAME filter plain; SET last 1",
+    );
+
+    let file = dir.path().join("out.rdb");
+    let export = ["export", "--to", text(&file)];
+    let said = orders(&nodes, &export);
+    assert!(
+        said.contains("3 keys are documents or Bloom filters"),
+        "{said}"
+    );
+    let said = orders(&nodes, &[&export[..], &["--with-modules"]].concat());
+    assert!(!said.contains("Bloom"), "{said}");
+    let report = json(&orders(&nodes, &[&export, SKIP, &["--json"]].concat()));
+    assert!(
+        report["keys"] == 4 && report["module_keys"]["count"] == 3,
+        "{report}"
+    );
+    let loaded = free_port(1);
+    let _redis = start_redis(
+        &dir,
+        loaded,
+        &["--dir", text(dir.path()), "--dbfilename", "out.rdb"],
+    );
+
+    orders(&nodes, &["standby", "close"]);
+    for pair in [skipping, late] {
+        wait_until_said(
+            &pair.dir,
+            "all its writes, except the keys that --skip-module-keys",
+        );
+        assert_eq!(pair.keys(), "back beside last");
+        assert_same(&everything(loaded), &everything(pair.port));
+    }
+}
+
+#[test]
+#[ignore = "needs Redis 8 and Valkey 9"]
+fn a_replica_that_drops_or_misplaces_writes_stops_the_export() {
+    let dir = TempDir::new();
+    let nodes = one_node(&dir, 2);
+    let port = nodes[0].redis_port();
+    for program in [REDIS_72, REDIS_8, VALKEY_9] {
+        script(port, "FLUSHALL");
+        let start = |flags, settings| Pair::start(&nodes, flags, program, settings);
+        let pairs = [
+            (start(&["--with-modules"], &[]), "JSON.SET"),
+            (
+                start(&["--skip-module-keys"], &["--rename-command", "SADD", ""]),
+                "SADD",
+            ),
+            (
+                start(&["--skip-module-keys"], &["--databases", "2"]),
+                "has no database 5",
+            ),
+        ];
+        let pairs = pairs.map(|(pair, wanted)| (pair.following(), wanted));
+        script(port, "SET a 1; SELECT 1; SET a 2");
+        for (pair, _) in &pairs {
+            wait_for("a write", || (pair.keys() == "a").then_some(()));
+        }
+        script(port, "JSON.SET b $ 1; SADD c 1; SELECT 5; SET a 3");
+        orders(&nodes, &["standby", "close"]);
+        for (mut pair, wanted) in pairs {
+            pair.assert_fails_with(wanted);
+        }
+        orders(&nodes, &["standby", "cancel"]);
+    }
+}
+
+/// No server of the tests has the modules, so this reads the stream itself.
+#[test]
+fn a_replica_with_modules_gets_their_commands_and_no_path_with_an_escape() {
+    let dir = TempDir::new();
+    let nodes = one_node(&dir, 2);
+    let port = nodes[0].redis_port();
+    let long = Vec::from_iter((0..5000).map(|number| number.to_string())).join(",");
+    let document = |value: u8| format!(r#"{{"a\\b":{value},"long":[{long}]}}"#);
+    let first = document(1);
+    script(
+        port,
+        &format!("JSON.SET d[*] $ {first}; JSON.SET e $ {first}"),
+    );
+    let (_serving, master) = serve(&dir, &nodes, &["--with-modules"]);
+    let mut socket = TcpStream::connect(format!("127.0.0.1:{master}")).unwrap();
+    socket
+        .set_read_timeout(Some(Duration::from_secs(60)))
+        .unwrap();
+    socket.write_all(&request(&["PSYNC", "?", "-1"])).unwrap();
+    wait_until_said(&dir, "sent a snapshot");
+    script(
+        port,
+        r#"JSON.SET d[*] $["a\\b"] 2; JSON.SET e $.long[7] 0; BF.ADD filter a"#,
+    );
+    let wanted = [
+        request(&["JSON.SET", "d[*]", "$", &document(2)]),
+        request(&["JSON.SET", "e", r#"$["long"][7]"#, "0"]),
+        b"BF.LOADCHUNK".to_vec(),
+    ];
+    let (mut stream, mut piece) = (Vec::new(), vec![0; 1 << 20]);
+    wait_for("the changes", || {
+        let len = socket.read(&mut piece).unwrap();
+        stream.extend_from_slice(&piece[..len]);
+        let has = |part: &Vec<u8>| stream.windows(part.len()).any(|window| window == part);
+        assert!(!has(&br#"$["a"#.to_vec()));
+        wanted.iter().all(has).then_some(())
+    });
+}

@@ -1,0 +1,49 @@
+//! What an export does with documents and Bloom filters, which Redis and Valkey hold only with a module.
+//!
+//! A replica does not tell its master which modules it has, so the operator must.
+
+use kvorum_rdb::Kind;
+
+use crate::error::Error;
+
+/// The modules of the server that gets an export.
+#[derive(Clone, Debug)]
+pub struct Modules {
+    /// The types for which the server has a module.
+    pub present: Vec<Kind>,
+    /// Whether the keys that need another module stay out.
+    pub skips_others: bool,
+}
+
+impl Modules {
+    /// For a file that kvorum reads itself.
+    pub(crate) fn all() -> Self {
+        Self {
+            present: vec![Kind::Json, Kind::Bloom],
+            skips_others: false,
+        }
+    }
+
+    /// Whether a type needs a module that the server is not known to have.
+    pub(crate) fn lacks(&self, kind: Kind) -> bool {
+        matches!(kind, Kind::Json | Kind::Bloom) && !self.present.contains(&kind)
+    }
+}
+
+/// The type whose module has this command; `None` for a command of the server itself.
+pub(crate) fn kind_of(command: &[u8]) -> Option<Kind> {
+    match command {
+        [b'J', b'S', b'O', b'N', b'.', ..] => Some(Kind::Json),
+        [b'B', b'F', b'.', ..] => Some(Kind::Bloom),
+        _ => None,
+    }
+}
+
+/// The error for a key that a replica may be unable to hold.
+pub(crate) fn needs_module(name: &str) -> Error {
+    Error::UnfitReplica(format!(
+        "the key {name} is a JSON document or a Bloom filter, which a replica holds only with a module. The \
+         replica gets no further writes. Run the command again with --with-modules if the replica has \
+         RedisJSON and RedisBloom, or with --skip-module-keys to leave such keys out"
+    ))
+}

@@ -1,0 +1,51 @@
+//! Tells from a replica's acknowledgements whether it has executed each transaction.
+//!
+//! A replica sends its master no replies. It discards a transaction that has an unknown command, and still
+//! acknowledges the bytes. So each transaction ends with requests for an acknowledgement, which the replica
+//! answers only if it executes them. The answers look like the acknowledgement that it sends every second by
+//! itself, so only their number tells them apart.
+
+use std::collections::VecDeque;
+
+use crate::error::{Error, Result};
+
+/// The requests in each transaction. No transaction stays in the sockets' buffers for as many seconds.
+pub(super) const REQUESTS: u32 = 16;
+
+#[derive(Default)]
+pub(super) struct Confirmations {
+    /// The transactions that the replica has not passed: the offset of each one's end, and the error if it
+    /// is discarded.
+    pending: VecDeque<(u64, String)>,
+    /// The acknowledgements that count for the first pending transaction.
+    answers: u32,
+    acknowledged: u64,
+    failure: Option<String>,
+}
+
+impl Confirmations {
+    /// Registers a transaction, before its EXEC is sent.
+    pub(super) fn expect(&mut self, end: u64, failure: String) {
+        self.pending.push_back((end, failure));
+    }
+
+    pub(super) fn acknowledge(&mut self, offset: u64) {
+        self.acknowledged = offset;
+        while let Some((_, failure)) = self.pending.pop_front_if(|(end, _)| *end < offset) {
+            if std::mem::take(&mut self.answers) < REQUESTS {
+                self.failure.get_or_insert(failure);
+            }
+        }
+        self.answers = self
+            .answers
+            .saturating_add((!self.pending.is_empty()).into());
+    }
+
+    /// The acknowledged offset. The replica has executed all transactions that end before it.
+    pub(super) fn executed(&self) -> Result<u64> {
+        match &self.failure {
+            Some(failure) => Err(Error::UnfitReplica(failure.clone())),
+            None => Ok(self.acknowledged),
+        }
+    }
+}
