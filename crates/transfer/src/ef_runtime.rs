@@ -123,8 +123,9 @@ fn choose((index, field): (&[u8], &[u8]), known: Option<u32>, given: &[EfRuntime
     let warn = |what: &str| {
         let (index, field) = (name_of(index), name_of(field));
         notice(&format!(
-            "warning: the EF_RUNTIME of the field {field} in the index {index} {what}. To change it, run \
-             the command again with --replace --ef-runtime {index}=N"
+            "warning: the EF_RUNTIME of the field {field} in the index {index} {what}. To change it before \
+             clients write to the cluster, run the command again with --replace --ef-runtime {index}=N. \
+             Later, drop the index and create it anew"
         ));
     };
     match (given_for(Some(index)), known, given_for(None)) {

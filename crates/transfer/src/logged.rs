@@ -41,7 +41,6 @@ pub(crate) fn translate(words: &[&[u8]], delay_ms: i64) -> Result<ArgsBuf> {
         [b"EXPIREAT", key, time, ..] => expire(key, b"EXAT", time),
         [b"PEXPIREAT", key, time, ..] => expire(key, b"PXAT", time),
         [b"XADD" | b"XTRIM", _, ..] => add_or_trim(words),
-        [b"BF.RESERVE" | b"BF.INSERT", _, ..] => Ok(with_capped_rate(words)),
         [
             b"RESTORE" | b"RESTORE-ASKING",
             key,
@@ -129,21 +128,6 @@ fn add_or_trim(words: &[&[u8]]) -> Result<ArgsBuf> {
         plain.extend(option.iter().filter(|_| is_kept));
     }
     Ok(plain.iter().chain(rest).collect())
-}
-
-/// RedisBloom lowers an error rate to 0.25, and logs the command as the client gave it.
-fn with_capped_rate(words: &[&[u8]]) -> ArgsBuf {
-    let mut capped = words.to_vec();
-    for at in (2..words.len()).take_while(|at| !is(words[*at], &["ITEMS"])) {
-        let is_rate = match words[0] {
-            b"BF.RESERVE" => at == 2,
-            _ => at > 2 && is(words[at - 1], &["ERROR"]),
-        };
-        if is_rate && parsed::<f64>(words[at]).is_some_and(|rate| rate > 0.25) {
-            capped[at] = b"0.25";
-        }
-    }
-    capped.iter().collect()
 }
 
 /// What the options of SET or HSETEX say about the deadline.

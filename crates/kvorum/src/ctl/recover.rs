@@ -42,6 +42,9 @@ pub(super) struct Options {
     /// Recover from this replica even if another surviving replica is further ahead
     #[arg(long)]
     even_if_behind: bool,
+    /// Count the nodes that are still starting as lost
+    #[arg(long)]
+    even_if_starting: bool,
     #[command(flatten)]
     pub(super) access: Access,
 }
@@ -151,7 +154,9 @@ pub(super) fn run(nodes: &[String], options: &Options) -> Result<(), String> {
                 .to_owned(),
         });
     }
-    refuse_starting_nodes(nodes)?;
+    if !options.even_if_starting {
+        refuse_starting_nodes(nodes)?;
+    }
     // It may have more of the log than any other, and its shard may only lack a primary until it has loaded.
     if let Some(left) = lost
         .iter()
@@ -208,7 +213,7 @@ fn refuse_starting_nodes(nodes: &[String]) -> Result<(), String> {
     starting.map_or(Ok(()), |process| {
         Err(format!(
             "nothing was done. The node at {} is starting, and may bring a majority back: try again when \
-             it has started, or stop it if it cannot start",
+             it has started. If it never will, add --even-if-starting",
             process.addresses.client
         ))
     })

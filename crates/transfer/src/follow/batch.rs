@@ -225,6 +225,7 @@ impl Batch {
             // The tracker does not know the keys that SORT reads. PFCOUNT leaves a cached count in the
             // source's string, and none in kvorum's.
             ([b"SORT" | b"PFCOUNT", ..], _) => self.distrust(names),
+            _ if has_capped_rate(command) => self.distrust(names),
             _ => {}
         }
     }
@@ -234,6 +235,20 @@ impl Batch {
             self.tracker.mark_stale(name);
         }
     }
+}
+
+/// Whether a command asks for a Bloom filter with an error rate over 0.25. kvorum lowers such a rate, as
+/// newer versions of RedisBloom do, while older ones keep it.
+fn has_capped_rate(command: &[&[u8]]) -> bool {
+    let rate = match command {
+        [b"BF.RESERVE", _, rate, ..] => Some(*rate),
+        [b"BF.INSERT", _, options @ ..] => (options.windows(2))
+            .take_while(|pair| !is(pair[0], &["ITEMS"]))
+            .find(|pair| is(pair[0], &["ERROR"]))
+            .map(|pair| pair[1]),
+        _ => None,
+    };
+    rate.and_then(parsed::<f64>).is_some_and(|rate| rate > 0.25)
 }
 
 /// The name of the key that MOVE or COPY makes in a database that it names.
@@ -280,6 +295,11 @@ mod tests {
             ("SET a 1 PXAT 100; MOVE a 2", "a, a (database 2)"),
             ("TS.ADD a 1 1", "a"),
             ("JSON.SET a $ 1", ""),
+            ("BF.RESERVE a 0.25 9; BF.RESERVE b 0.3 9", "b"),
+            (
+                "BF.INSERT a ITEMS ERROR 0.5; BF.INSERT b ERROR 0.5 ITEMS x",
+                "b",
+            ),
             ("HPEXPIREAT h 100 FIELDS 1 f; HPERSIST h FIELDS 1 f", "h"),
             ("HPEXPIREAT h 9000 FIELDS 1 f; HPERSIST h FIELDS 1 f", ""),
             ("HSETEX h PXAT 100 FIELDS 1 f 1; HSET h g 1; HDEL h f", ""),

@@ -110,6 +110,11 @@ fn a_node_that_is_starting_is_not_lost() {
         said.contains("nothing was done") && said.contains("is starting"),
         "{said}"
     );
+    let said = is_refused(
+        &nodes[..1],
+        &["recover", "--from-node", "1", "--even-if-starting"],
+    );
+    assert!(said.contains("add --i-accept-loss"), "{said}");
     nodes[1].kill();
     fs::remove_file(&slow).expect("removed");
     nodes[1].restart();

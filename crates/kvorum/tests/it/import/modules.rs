@@ -12,7 +12,6 @@ use super::connect;
 use super::sources::script;
 use crate::differential::start_redis;
 use crate::support::process::{Running, TempDir, free_port, kvorum, wait_for};
-use crate::support::resp::request;
 use crate::transactions::{connect as plain, say};
 
 /// Commands for both sides, after which RedisJSON has [`AT_SOURCE`].
@@ -78,38 +77,6 @@ fn the_comparison_fails_only_for_real_differences() {
     assert!(
         !is_same && said.contains("4 keys are not the same"),
         "{said}"
-    );
-}
-
-#[test]
-fn a_logged_filter_gets_the_highest_error_rate_that_redis_allows() {
-    let dir = TempDir::new();
-    let nodes = one_node(&dir, 1);
-    let (port, log) = (nodes[0].redis_port(), dir.path().join("log.aof"));
-    let commands = [
-        request(&["BF.RESERVE", "reserved", "0.5", "50"]),
-        request(&["BF.ADD", "reserved", "ERROR"]),
-        request(&["BF.ADD", "reserved", "0.9"]),
-        request(&[
-            "BF.INSERT",
-            "inserted",
-            "error",
-            "0.3",
-            "CAPACITY",
-            "50",
-            "ITEMS",
-            "ERROR",
-            "0.9",
-        ]),
-    ];
-    std::fs::write(&log, commands.concat()).unwrap();
-    let (is_done, report) = super::files::import(&log, &format!("127.0.0.1:{port}"), &[]);
-    assert!(is_done, "{report}");
-    script(port, "BF.RESERVE wanted 0.25 50; BF.MADD wanted ERROR 0.9");
-    let dump = |key| -> Vec<u8> { cmd("DUMP").arg(key).query(&mut connect(port)).unwrap() };
-    assert_eq!(
-        [dump("reserved"), dump("inserted")],
-        [dump("wanted"), dump("wanted")]
     );
 }
 
