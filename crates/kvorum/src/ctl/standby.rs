@@ -29,6 +29,9 @@ pub(super) enum Command {
         /// The source's backup folder, which all nodes must share, or s3://BUCKET/FOLDER
         #[arg(long, value_name = "FOLDER|URL")]
         from: PathBuf,
+        /// Follow this cluster, if the folder has several; `backup list` names them
+        #[arg(long, value_name = "ID")]
+        of_cluster: Option<String>,
         /// Delete the keys that this cluster has, once the source's journal is seen to be whole and running
         #[arg(long)]
         replace: bool,
@@ -80,6 +83,7 @@ pub(super) fn run(cluster: &[String], command: &Command) -> Result<(), String> {
     match command {
         Command::Follow {
             from,
+            of_cluster,
             replace,
             even_if_stopped,
             wait,
@@ -87,6 +91,7 @@ pub(super) fn run(cluster: &[String], command: &Command) -> Result<(), String> {
         } => {
             let options = Options {
                 from,
+                of_cluster: of_cluster.as_deref(),
                 replaces: *replace,
                 allows_stopped: *even_if_stopped,
             };
@@ -199,13 +204,14 @@ fn await_last_mark(cluster: &[String], row: &str) -> Result<(), String> {
     while let Some(Journal { producer, .. }) = look(cluster, journal_of) {
         if producer.closed.as_deref() == Some(row) && !producer.lacks_base {
             println!(
-                "closed: the journal has all writes. Run 'kvorum ctl standby promote --planned' at the standby"
+                "closed: the journal has all writes. Run 'kvorum ctl standby promote --planned' at the \
+                 standby"
             );
             return Ok(());
         } else if began.elapsed() > PATIENCE {
             return Err(format!(
-                "the cluster is closed, but the journal lacks its last mark or its base: {}. Run the command again, or \
-                 'kvorum ctl standby cancel' to serve clients",
+                "the cluster is closed, but the journal lacks its last mark or its base: {}. Run the \
+                 command again, or 'kvorum ctl standby cancel' to serve clients",
                 producer
                     .failure
                     .as_deref()
@@ -276,11 +282,8 @@ pub(super) fn lines(facts: &Facts<'_>) -> Vec<String> {
         .collect()
 }
 
-fn line_of(
-    Standby {
-        follower, lag_ms, ..
-    }: &Standby,
-) -> String {
+fn line_of(standby: &Standby) -> String {
+    let (follower, lag_ms) = (&standby.follower, standby.lag_ms);
     let mut line = match lag_ms.zip(follower.moment_ms) {
         Some((lag_ms, ms)) => format!(
             "Standby of {}: {} behind, at {}.",

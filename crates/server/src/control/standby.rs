@@ -1,6 +1,7 @@
 //! Runs the follower of a standby at the shard manager's primary.
 //!
-//! Two primaries at once are safe: only one can replace a checkpoint. Health takes the best report of any node.
+//! Two primaries at once are safe: only one can replace a checkpoint. Health takes the best report of any
+//! node.
 //!
 //! Every node of a standby also tests its own `backup-to`, since any of them may have to write there after a
 //! promotion. And every node logs when its cluster closes or opens.
@@ -162,7 +163,8 @@ pub fn password_hash(shared: &Shared) -> String {
     })
 }
 
-/// Starts the follower and the test of `backup-to`. Each has its own thread, since it may hang in a lost store.
+/// Starts the follower and the test of `backup-to`. Each has its own thread, since it may hang in a lost
+/// store.
 pub fn start(shared: &Arc<Shared>) -> Result<(), String> {
     if shared.settings.backups.is_some() {
         spawn("kvorum-place", shared, test_place)?;

@@ -39,6 +39,8 @@ pub const RECOVERED: &str = "the source was recovered from a lost majority, so t
 pub struct Options<'a> {
     /// The place of the journal.
     pub from: &'a Path,
+    /// The id of the source, if the place has several clusters.
+    pub of_cluster: Option<&'a str>,
     /// The cluster may have keys, which the copy replaces.
     pub replaces: bool,
     /// They are replaced also by a journal that gets no new marks.
@@ -56,10 +58,12 @@ pub struct Ordered {
 /// Makes the cluster a standby of the journal in a place.
 pub fn follow(connector: &Connector, options: &Options<'_>) -> Result<Ordered> {
     let (runtime, replaces) = (Runtime::new()?, options.replaces);
-    let read = || Folder::read(options.from);
-    let (mut folder, mut access) = (read()?, Access::connect(&runtime, connector)?);
-    let source = Archive::newest_base(&folder)?.cluster.clone();
-    if source == access.topology.cluster {
+    let mut folder = Folder::read(options.from)?.choose_cluster(options.of_cluster, None)?;
+    let mut access = Access::connect(&runtime, connector)?;
+    let first = Archive::newest_base(&folder)?.clone();
+    let read = || Folder::read(options.from)?.choose_cluster(Some(first.cluster_name()), None);
+    let source = &first.cluster;
+    if *source == access.topology.cluster {
         return Err("this is the cluster's own journal: name the standby with --cluster".into());
     }
     let catalog = fit_catalog(&mut access.nodes, &access.topology)?;
@@ -80,8 +84,8 @@ pub fn follow(connector: &Connector, options: &Options<'_>) -> Result<Ordered> {
         check_whole(&folder, base, last.as_ref())?;
     }
     let now = fit_catalog(&mut access.nodes, &access.topology)?;
-    if base.cluster != source || now.rows().get(CLOSED_ROW) != catalog.rows().get(CLOSED_ROW) {
-        return Err("the cluster or the place has changed meanwhile: try again".into());
+    if now.rows().get(CLOSED_ROW) != catalog.rows().get(CLOSED_ROW) {
+        return Err("another command has changed the cluster meanwhile: try again".into());
     }
     let database = become_standby(&mut access, &now, last.as_ref(), replaces, deletes)?;
     let from = match &folder.place {
@@ -92,7 +96,7 @@ pub fn follow(connector: &Connector, options: &Options<'_>) -> Result<Ordered> {
     };
     take_over(&mut access, database, &|_| Ok(()), |mut copy| {
         let (is_new, before) = (copy.ledger.current.is_none(), copy.checkpoint());
-        if before.reachable().is_some() && before.source != source {
+        if before.reachable().is_some() && before.source != *source {
             return Err(OTHER_SOURCE.into());
         }
         copy.update(|next| {

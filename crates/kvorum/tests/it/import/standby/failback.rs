@@ -142,6 +142,11 @@ fn keys_outlast_a_stopped_or_damaged_journal_and_an_interrupted_command() {
     wait_for_log(&other[0], "no longer a standby");
 
     flip(&file);
+    let unknown = [&replace[..], &["--of-cluster", "unknown"]].concat();
+    assert_has(
+        &is_refused(&other, &unknown),
+        "no backup of cluster unknown",
+    );
     orders(&other, &replace);
     wait_for_mark(&other, last_ms);
     orders(&other, &["standby", "promote"]);

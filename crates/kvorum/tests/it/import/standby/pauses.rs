@@ -4,8 +4,9 @@ use super::{answer, assert_has, standby_of, wait_for_log, wait_for_mark};
 use crate::import::backups::is_refused;
 use crate::import::files::text;
 use crate::import::journal::{next_mark, source};
+use crate::releases::data::released;
 use crate::support::nodes::Node;
-use crate::support::process::{TempDir, wait_for};
+use crate::support::process::{BUILT, TempDir, free_port, succeeds, wait_for};
 use crate::topology::moves::orders;
 
 fn wait_for_pause(node: &Node) {
@@ -88,4 +89,50 @@ fn a_pause_lasts_through_a_restart_and_a_promotion() {
     );
     assert_has(&orders(&standby, &["standby", "promote"]), "later writes");
     assert_eq!(answer(&standby[0], "GET precious"), "1");
+}
+
+#[test]
+#[ignore = "needs the released programs"]
+fn a_standby_of_the_last_release_follows_obeys_a_pause_and_is_upgraded() {
+    let (dir, other_dir) = (TempDir::new(), TempDir::new());
+    let folder = &dir.path().join("backups");
+    let nodes = source(&dir, 1, folder, &[]);
+    let home = other_dir.path().join("node");
+    let mut standby = [Node::start_program(
+        &released("0.4.0"),
+        home,
+        free_port(1),
+        &[],
+        &[],
+    )];
+    succeeds(&[
+        "ctl",
+        "init",
+        "--nodes",
+        &standby[0].http(),
+        "--shards",
+        "1",
+    ]);
+    wait_for("its last level", || {
+        standby[0].group().filter(|group| group.level == 4)
+    });
+    orders(
+        &standby,
+        &["standby", "follow", "--wait", "--from", text(folder)],
+    );
+    orders(&standby, &["standby", "pause"]);
+    wait_for("the old follower to rest", || {
+        let follower = standby[0].status()?.status?.standby?.follower;
+        follower.failure.filter(|why| why.contains("has not ended"))
+    });
+    orders(&standby, &["standby", "resume"]);
+    answer(&nodes[0], "INCR count");
+    wait_for_mark(&standby, next_mark(&nodes));
+    standby[0].kill();
+    standby[0].program = BUILT.into();
+    standby[0].restart();
+    answer(&nodes[0], "INCR count");
+    wait_for_mark(&standby, next_mark(&nodes));
+    orders(&standby, &["standby", "promote"]);
+    assert_eq!(answer(&standby[0], "GET count"), "2");
 }
