@@ -27,12 +27,14 @@ const PREFIX: &str = "restoring.";
 const LIFE_MS: u64 = 24 * 3_600_000;
 const COPY_BUFFER_BYTES: usize = 1 << 20;
 
-/// Removes the pin when it is dropped, and those of earlier tries of the same restore.
+/// Removes its file when it is dropped.
 #[must_use]
 pub(crate) struct Pin<'a> {
     place: &'a Place,
-    /// The name of the file without its time; `None` if there is nothing to remove.
-    stem: Option<String>,
+    /// The start of the names of all pins of this cluster and backup.
+    stem: String,
+    /// `None` if there is nothing to remove.
+    name: Option<String>,
 }
 
 /// Local copies of the files of backups. They share one file, since a chain may have thousands.
@@ -61,7 +63,8 @@ impl Folder {
         }
         Pin {
             place: &self.place,
-            stem: is_pinned.then_some(stem),
+            stem,
+            name: is_pinned.then_some(name),
         }
     }
 
@@ -91,20 +94,25 @@ impl Folder {
 impl Pin<'_> {
     /// Leaves the pin in the place, for a restore that will be resumed.
     pub(crate) fn leave(mut self) {
-        self.stem = None;
+        self.name = None;
+    }
+
+    /// Removes the pins that interrupted tries of this restore have left, too.
+    pub(crate) fn finish(mut self) {
+        if self.name.take().is_some() {
+            let names = files::list(self.place, "").unwrap_or_default();
+            for name in names.iter().filter(|name| name.starts_with(&self.stem)) {
+                drop(files::remove(self.place, name));
+            }
+        }
     }
 }
 
 impl Drop for Pin<'_> {
     fn drop(&mut self) {
-        let Some(stem) = &self.stem else {
-            return;
-        };
-        // A pin that stays expires by itself.
-        for name in files::list(self.place, "").unwrap_or_default() {
-            if name.starts_with(stem) {
-                drop(files::remove(self.place, &name));
-            }
+        if let Some(name) = &self.name {
+            // A pin that stays expires by itself.
+            drop(files::remove(self.place, name));
         }
     }
 }

@@ -159,7 +159,12 @@ pub fn run(connector: &Connector, options: &Options) -> Result<Restored> {
         let done = restore.matching(&mut nodes, replayed);
         done.map_err(|why| failed!("{why}\nRun the same command to resume"))
     };
-    let (mut report, indexes) = done.inspect_err(|_| pin.leave())?;
+    match done {
+        Ok(_) if is_whole => pin.finish(),
+        Ok(_) => {}
+        Err(_) => pin.leave(),
+    }
+    let (mut report, indexes) = done?;
     report.seconds = began.elapsed().as_secs_f64();
     Ok(Restored {
         backup,

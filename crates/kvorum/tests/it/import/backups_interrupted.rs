@@ -167,6 +167,16 @@ fn retention_spares_the_files_of_a_restore_and_reads_the_new_backup_first() {
         &["restore", "--from", text(folder), "--at", &at],
         || say(client, "GET late").starts_with("LOADING "),
     );
+    let refused = [
+        "restore",
+        "--from",
+        text(folder),
+        "--at",
+        &at,
+        "--match",
+        "*",
+    ];
+    assert!(is_refused(&other, &refused).contains("has not ended"));
     for _ in 0..3 {
         new_base();
     }
