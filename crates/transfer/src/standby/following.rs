@@ -14,13 +14,13 @@ use kvorum_kv::ranges::is_among;
 use super::checkpoint::{Checkpoint, own_database};
 use super::copy::Access;
 use super::source::{await_current, check_whole, last_mark};
-use super::switch::{NO_STANDBY, fit_catalog, open, opening_database, take_over};
+use super::switch::{NO_STANDBY, fit_catalog, load_functions, open, opening_database, take_over};
 use crate::backup::Folder;
 use crate::backup::place::Place;
-use crate::backup::restore::has_keys;
+use crate::backup::restore::{end_sessions, has_keys};
 use crate::error::{Error, Result};
 use crate::journal::archive::Archive;
-use crate::journal::batch::Header;
+use crate::journal::batch::{Definitions, Header};
 use crate::moment::nodes::Nodes;
 use crate::topology::Connector;
 
@@ -159,6 +159,10 @@ pub fn cancel(connector: &Connector) -> Result<bool> {
             copy.update(|next| next.is_resting = true)?;
             if !found.has_old_keys {
                 copy.wipe()?;
+            } else if copy.definitions()? != Definitions::default() {
+                // The keys are the whole copy of an earlier source, which opens as in a promotion.
+                load_functions(&mut copy)?;
+                end_sessions(copy.nodes, 0)?;
             }
             copy.end()
         })?;

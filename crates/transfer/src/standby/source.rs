@@ -52,7 +52,7 @@ pub(super) fn why_outdated(
     if files::read(place, &marker(archive, Some(base)))?.is_some() {
         return Ok(Some(format!(
             "the newest base in {place} is {name}, and its cluster has become a standby since. Promote that \
-             cluster first, and wait for its new base"
+             cluster first, and wait for its new base, or {FORCE_BASE}"
         )));
     }
     let has_gap = (last.zip(base.journal)).is_some_and(|(last, id)| id.number < last.span_start);

@@ -150,19 +150,29 @@ fn take_copy(
     } else if is_planned && let Some(shortage) = find_shortage()? {
         return Err(failed!(
             "the standby was not promoted, since it would evict keys or refuse writes: {shortage}. Raise \
-             the limit with CONFIG SET maxmemory, or add nodes and shards. Or run 'cancel' at the source"
+             the limit with CONFIG SET maxmemory, or add nodes and shards. If eviction is wanted, promote \
+             without --planned. 'cancel' at the source calls the switch off"
         ));
     }
     copy.update(|next| next.is_resting = true)?;
     copy.finish()?;
     load_functions(copy)?;
     end_sessions(copy.nodes, position.moment_ms)?;
-    let memory_shortage = if is_planned { None } else { find_shortage()? };
+    let checked = if is_planned {
+        Ok(None)
+    } else {
+        find_shortage()
+    };
+    if let Err(why) = &checked {
+        notice(&format!(
+            "warning: it is not checked that the data fits the memory: {why}"
+        ));
+    }
     Ok(Promoted {
         moment_ms: position.moment_ms,
-        is_complete: is_whole && memory_shortage.is_none(),
+        is_complete: is_whole && checked == Ok(None),
         flaw: copy.checkpoint().flaw,
-        memory_shortage,
+        memory_shortage: checked.unwrap_or_default(),
     })
 }
 
@@ -250,7 +260,7 @@ fn random_row() -> String {
     format!("{:x}", kvorum_secret::random_id())
 }
 
-fn load_functions(copy: &mut DataCopy<'_, '_>) -> Result<()> {
+pub(super) fn load_functions(copy: &mut DataCopy<'_, '_>) -> Result<()> {
     let libraries = copy.definitions()?.libraries;
     copy.cluster
         .ask(Request::new(b"", &[b"FUNCTION", b"FLUSH"]))?;

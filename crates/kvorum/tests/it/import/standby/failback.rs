@@ -6,7 +6,7 @@ use std::process::Stdio;
 
 use super::{answer, assert_has, wait_for_log, wait_for_mark};
 use crate::import::backups::{is_refused, one_node};
-use crate::import::files::{everything, text};
+use crate::import::files::{everything, load_library, text};
 use crate::import::journal::{batches, next_mark, source, status};
 use crate::import::{assert_same, connect, fill};
 use crate::support::nodes::Node;
@@ -102,6 +102,7 @@ fn keys_outlast_a_stopped_or_damaged_journal_and_an_interrupted_command() {
     let (dir, other_dir) = (TempDir::new(), TempDir::new());
     let folder = &dir.path().join("backups");
     let (nodes, other) = (source(&dir, 1, folder, &[]), one_node(&other_dir, 2));
+    load_library(&mut connect(nodes[0].redis_port()), 7);
     let mut last_ms = 0;
     for line in ["SET theirs 1", "SET theirs 2", "SET theirs 3"] {
         answer(&nodes[0], line);
@@ -123,12 +124,14 @@ fn keys_outlast_a_stopped_or_damaged_journal_and_an_interrupted_command() {
     // Only the follower reads the whole file, so the cluster is a standby by then.
     let file = files_below(folder, "1.rdb").into_iter().max().unwrap();
     flip(&file);
-    let interrupted = in_background(&other, &replace);
-    wait_for("the follower's failure", || {
-        let follower = other[0].status()?.status?.standby?.follower;
-        follower.failure.filter(|why| why.contains("1.rdb"))
-    });
-    drop(interrupted);
+    let interrupt_at_failure = || {
+        let _running = in_background(&other, &replace);
+        wait_for("the follower's failure", || {
+            let follower = other[0].status()?.status?.standby?.follower;
+            follower.failure.filter(|why| why.contains("1.rdb"))
+        });
+    };
+    interrupt_at_failure();
     assert_has(&is_refused(&other, &follow), "Add --replace");
     assert_has(
         &is_refused(&other, &["standby", "promote"]),
@@ -149,7 +152,12 @@ fn keys_outlast_a_stopped_or_damaged_journal_and_an_interrupted_command() {
     );
     orders(&other, &replace);
     wait_for_mark(&other, last_ms);
-    orders(&other, &["standby", "promote"]);
+
+    // A whole copy outlasts a failed replacement too, with its functions.
+    flip(&file);
+    interrupt_at_failure();
+    orders(&other, &["standby", "cancel"]);
+    assert_has(&answer(&other[0], "FUNCTION LIST"), "library_name");
     assert_eq!(answer(&other[0], "KEYS *"), "theirs");
     assert_eq!(answer(&other[0], "GET theirs"), "3");
 }
