@@ -107,6 +107,9 @@ pub(crate) struct Options {
         requires = "backup_to"
     )]
     journal_every: Option<Interval>,
+    /// Keep the cluster at its level until `kvorum ctl upgrade finish`, so that the old program can run it again
+    #[arg(long, env = "KVORUM_HOLD_UPGRADE")]
+    hold_upgrade: bool,
     /// More arguments of each node
     #[arg(skip)]
     node_arguments: Vec<String>,
@@ -137,6 +140,7 @@ impl Options {
             threads: Some(1),
             backup_to: None,
             journal_every: None,
+            hold_upgrade: false,
             node_arguments,
             quiet: true,
         }
@@ -169,6 +173,7 @@ impl Options {
         );
         let journal_ms = self.journal_every.map(|every| every.0.as_millis());
         arguments.extend(journal_ms.map(|ms| format!("--journal-every={ms}ms")));
+        arguments.extend(self.hold_upgrade.then(|| "--hold-upgrade".to_owned()));
         arguments.extend(self.tls_arguments());
         arguments.extend_from_slice(&self.node_arguments);
         arguments

@@ -77,6 +77,8 @@ kvorum_base::bugs! {
     LOCAL_READ_PASSES_LOCK = "local-read-passes-lock",
     /// A restarted node takes its primaries back before it has built its search indexes.
     LEADS_WITHOUT_INDEXES = "leads-without-indexes",
+    /// A restarted node allows an upgrade before it has applied the shard manager's log.
+    OLD_CATALOG_TRUSTED = "old-catalog-trusted",
     /// Of two wall clocks that disagree, the lower one counts.
     LOWER_CLOCK_TRUSTED = "lower-clock-trusted",
     /// A node that should not lead does not say so.

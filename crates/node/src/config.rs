@@ -113,6 +113,8 @@ pub struct Config {
     /// The highest level that this node says it can apply: that of the program, or lower to stand for an
     /// older one.
     pub level_max: u16,
+    /// Whether the node keeps all groups from raising their levels, until the operator finishes the upgrade.
+    pub holds_upgrade: bool,
     /// Without search indexes every search scans.
     pub builds_indexes: bool,
     /// The consequences of earlier crashes.

@@ -23,7 +23,7 @@
 //! | `peers`, `turn`, `topology` | the other nodes; a turn's budget and output; the shards |
 //! | `event`, `effect` | the contract with the shell |
 //! | `graph_files`, `long_step`, `reload` | work for other threads |
-//! | `config` | start-up settings |
+//! | `config`, `upgrade` | start-up settings; the order to hold an upgrade |
 //! | `log`, `clock` | the write-ahead log as bytes; the time in it |
 //! | `format`, `status`, `limits`, `background`, `pace`, `bugs` | the ground |
 
@@ -56,6 +56,7 @@ pub mod status;
 mod store;
 mod topology;
 mod turn;
+pub mod upgrade;
 
 pub use config::{Config, GroupSpec, LEVEL_FIRST, LEVEL_MAX, Member, RangeLimits};
 pub use effect::{Discarded, Effect, Level, Link, Note, StopReason};

@@ -49,6 +49,7 @@ impl Node {
     pub(crate) fn new(mut store: Store) -> Self {
         let mut clients = Clients::new(&store.env.config);
         store.follow_policies(&clients.front);
+        store.follow_hold(clients.front.catalog());
         clients.front.set_bursts(store.takes_bursts());
         clients.front.set_led(Vec::new());
         Self {
@@ -111,6 +112,7 @@ impl Node {
                 store.tick(effects);
                 store.share_catalog(front);
                 store.follow_policies(front);
+                store.follow_hold(front.catalog());
                 front.take_ranges(&store.env.ranges);
                 front.set_bursts(store.takes_bursts());
                 front.set_led(store.leaderships());

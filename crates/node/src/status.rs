@@ -55,6 +55,8 @@ pub struct Status {
     pub counters: Counters,
     /// The highest level that this node can apply.
     pub level_max: u16,
+    /// Whether it keeps all groups from raising their levels.
+    pub holds_upgrade: bool,
     /// What it has heard from the other nodes.
     pub peers: Vec<PeerStatus>,
     /// Moves from groups that this node leads.

@@ -59,6 +59,8 @@ pub struct Settings {
     pub hide_replicas: bool,
     /// Whether search indexes stay empty.
     pub no_indexes: bool,
+    /// Whether the cluster keeps its level until the operator finishes the upgrade.
+    pub hold_upgrade: bool,
     /// What clients must give, if anything.
     pub password: Option<String>,
     /// The secret of the cluster, if the operator chose it.

@@ -430,7 +430,10 @@ fn recover(
     )
     .map_err(|error| format!("cannot open the log: {error}"))?;
     let snapshots = settings.dir.join(SNAPSHOT_DIR);
-    let mut started = startup::start(settings, manifest, secrets, log, &files, &snapshots)?;
+    let has_joined = shared.has_joined();
+    let mut started = startup::start(
+        settings, manifest, secrets, log, &files, &snapshots, has_joined,
+    )?;
     *shared.crashes.blocking_lock() = std::mem::take(&mut started.crashes);
     let options = DiskOptions {
         sync: settings.sync,

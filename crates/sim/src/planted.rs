@@ -264,6 +264,7 @@ fn can_do_harm(bug: &Bug) -> bool {
             | bugs::LEADS_WITHOUT_INDEXES
             | bugs::LOWER_CLOCK_TRUSTED
             | bugs::UNFITNESS_UNTOLD
+            | bugs::OLD_CATALOG_TRUSTED
     )
 }
 

@@ -122,7 +122,7 @@ fn majority_advice(survey: &Survey, facts: &Facts<'_>) -> Option<String> {
     })
 }
 
-/// The nodes whose program keeps the cluster at a lower level than another node's program knows.
+/// What keeps the cluster at a lower level than some node's program knows.
 fn upgrade(survey: &Survey, facts: &Facts<'_>) -> Option<String> {
     let level_max = |node: u64| match facts.status(node) {
         Some(status) => Some(status.level_max),
@@ -140,6 +140,16 @@ fn upgrade(survey: &Survey, facts: &Facts<'_>) -> Option<String> {
         .filter_map(Group::primary)
         .map(|primary| primary.level);
     let is_held_back = levels.max().is_some_and(|level| level < newest);
+    let holds = |node: &u64| {
+        facts
+            .status(*node)
+            .is_some_and(|status| status.holds_upgrade)
+    };
+    if is_held_back && survey.members.keys().any(holds) {
+        return Some(format!(
+            "The upgrade to level {newest} is held: see `kvorum ctl upgrade status`."
+        ));
+    }
     let older = facts.nodes_are("still running an older program", is_older);
     let unheard = || {
         facts.nodes_are("not back yet", |node| {

@@ -24,6 +24,7 @@ mod status;
 mod together;
 mod top;
 mod transfer;
+mod upgrade;
 mod wal;
 
 use std::path::PathBuf;
@@ -141,6 +142,13 @@ enum Command {
     Paused {
         #[command(subcommand)]
         command: paused::Command,
+        #[command(flatten)]
+        access: cluster::Access,
+    },
+    /// Hold an upgrade so that it can be undone, show its state, or finish it
+    Upgrade {
+        #[command(subcommand)]
+        command: upgrade::Command,
         #[command(flatten)]
         access: cluster::Access,
     },
@@ -273,6 +281,7 @@ pub(crate) fn run(options: Options) -> Result<(), String> {
         }
         Command::Recover(options) => recover::run(&entrances(&named)?, &options),
         Command::Paused { command, access } => paused::run(&named, &command, &access),
+        Command::Upgrade { command, access } => upgrade::run(&named, &command, &access),
         Command::Import(options) => import::run(&named, &options),
         Command::Readdress(options) => readdress::run(&options),
         Command::Export(options) => export::run(&named, &options),
@@ -333,6 +342,7 @@ fn take_credentials(command: &Command) -> Result<(), String> {
         | Command::Primary { access, .. }
         | Command::Config { access, .. }
         | Command::Paused { access, .. }
+        | Command::Upgrade { access, .. }
         | Command::Recover(recover::Options { access, .. }) => access.secret().ok().flatten(),
         Command::Top(options) => {
             if let Some(password) = &options.password {

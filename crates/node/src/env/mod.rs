@@ -99,19 +99,28 @@ impl Env {
         self.config.log_cache_bytes.min(self.buffer_bytes)
     }
 
-    /// The highest level that all participating nodes can apply; `None` while that is unknown.
-    ///
-    /// All nodes count, not only one group's members: slots move from any shard to any other, and a replica
-    /// may be made on any node. Only a dead node without replicas is ignored.
+    /// The highest level that all participating nodes can apply and allow; `None` while that is unknown.
     pub(crate) fn common_level(
         &self,
         members: &BTreeMap<ReplicaId, NodeId>,
         peers: &Peers,
     ) -> Option<u16> {
-        let is_alive = |node| peers.silent_ticks(node, self.now_tick) < self.config.node_dead_ticks;
-        let is_member = |node| members.values().any(|member| *member == node);
-        let has_replicas = |node| self.topology.has_replicas_on(node) || is_member(node);
-        peers.common_level(|node| has_replicas(node) || is_alive(node))
+        peers.common_level(|node| self.participates(node, members, peers))
+    }
+
+    /// Whether a node has a say in the level of a group with these members.
+    ///
+    /// All nodes count, not only the members: slots move from any shard to any other, and a replica may be
+    /// made on any node. Only a dead node without replicas is ignored.
+    pub(crate) fn participates(
+        &self,
+        node: NodeId,
+        members: &BTreeMap<ReplicaId, NodeId>,
+        peers: &Peers,
+    ) -> bool {
+        self.topology.has_replicas_on(node)
+            || members.values().any(|member| *member == node)
+            || peers.silent_ticks(node, self.now_tick) < self.config.node_dead_ticks
     }
 
     /// Whether a group has a primary whose node is heard here.

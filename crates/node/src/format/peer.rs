@@ -6,7 +6,8 @@
 //! | 4 | 4 | checksum | CRC32C of bytes 8 to the end of the head |
 //! | 8 | 1 | version | 1 |
 //! | 9 | 1 | oldest | the oldest version whose readers understand this frame: 1 |
-//! | 10 | 2 | level | the highest feature level that the sender understands |
+//! | 10 | 1 | level | the highest feature level that the sender understands |
+//! | 11 | 1 | hold | 0: none; 255: unsure; else the level at which the sender holds an upgrade. Programs below level 5 read it as the level's high byte |
 //! | 12 | 4 | head length | from byte 16 |
 //! | 16 | - | head | below |
 //! | - | - | body | the entries and snapshot pieces that the head announces, in order, nothing between |
@@ -89,6 +90,8 @@ const FIXED_BYTES: usize = 12;
 pub struct PeerHeader {
     /// The highest feature level that the sender understands.
     pub level: u16,
+    /// Whether the sender lets levels rise.
+    pub hold: Hold,
     /// The sender's wall clock.
     pub wall: UnixMillis,
     /// How many logical bytes the sender has room for; 0 for no limit.
@@ -97,6 +100,18 @@ pub struct PeerHeader {
     pub memory_used: u64,
     /// Which life of the sender this is: tells a restart from a link that was cut.
     pub incarnation: u64,
+}
+
+/// Whether a node holds an upgrade (`store/hold.rs`).
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub enum Hold {
+    /// Levels may rise.
+    #[default]
+    Off,
+    /// No group may rise above this level, which some group has.
+    At(u8),
+    /// The node has restarted, and its log may have an order that it has not applied yet.
+    Unsure,
 }
 
 /// One message of a frame.
@@ -259,7 +274,12 @@ pub fn encode(header: &PeerHeader, messages: &[PeerMessage]) -> Vec<Bytes> {
     head[..4].copy_from_slice(&len.to_le_bytes());
     head[8] = VERSION;
     head[9] = OLDEST;
-    head[10..12].copy_from_slice(&header.level.to_le_bytes());
+    head[10] = header.level as u8;
+    head[11] = match header.hold {
+        Hold::Off => 0,
+        Hold::At(level) => level,
+        Hold::Unsure => u8::MAX,
+    };
     head[12..16].copy_from_slice(&head_len.to_le_bytes());
     let checksum = crc32c(&head[8..]);
     head[4..8].copy_from_slice(&checksum.to_le_bytes());
@@ -444,7 +464,12 @@ pub fn decode(frame: &Bytes) -> Result<(PeerHeader, Vec<PeerMessage>), Malformed
     if version != VERSION || oldest != OLDEST {
         return Err(reader.malformed("frame version"));
     }
-    let level = reader.u16("feature level")?;
+    let level = reader.u8("feature level")?.into();
+    let hold = match reader.u8("hold")? {
+        0 => Hold::Off,
+        u8::MAX => Hold::Unsure,
+        level => Hold::At(level),
+    };
     let head_len = reader.u32("head length")? as usize;
     let head = reader.take(head_len, "head length")?;
     if checksum != crc32c(&checked[..FIXED_BYTES - 4 + head_len]) {
@@ -457,6 +482,7 @@ pub fn decode(frame: &Bytes) -> Result<(PeerHeader, Vec<PeerMessage>), Malformed
     let mut head = Reader::new(head);
     let header = PeerHeader {
         level,
+        hold,
         wall: UnixMillis(head.u64("wall clock")?),
         memory_limit: head.u64("memory limit")?,
         memory_used: head.u64("memory used")?,

@@ -18,9 +18,10 @@ use crate::format::eviction::Hint;
 use crate::format::loans::LoanMessage;
 use crate::format::manager::ManagerMessage;
 use crate::format::moves::MoveNote;
-use crate::format::peer::{self, Ask, PeerHeader, PeerMessage};
+use crate::format::peer::{self, Ask, Hold, PeerHeader, PeerMessage};
 use crate::limits::FRAME_BYTES_TARGET;
 use crate::status::PeerStatus;
+use crate::upgrade::LEVEL_HOLDS;
 
 /// The level from which nodes filter messages, take the changes of the shard manager's state, and feed
 /// followers from their disks.
@@ -40,6 +41,7 @@ struct Peer {
     heard_tick: Option<u64>,
     /// The highest level that it can apply, once heard.
     level: Option<u16>,
+    hold: Hold,
     /// The highest count of its starts that was heard.
     incarnation: u64,
     lost: bool,
@@ -49,6 +51,21 @@ struct Peer {
     is_spoken_to: bool,
     /// Whether it gets a frame in this turn even if there is no message.
     is_greeted: bool,
+}
+
+impl Peer {
+    /// The header for a frame to this peer. An older program would report a hold as a very high level, so it is
+    /// told its own level. That holds too, should the frame reach its successor.
+    fn header(&self, own: PeerHeader) -> PeerHeader {
+        match self.level {
+            Some(level) if own.hold != Hold::Off && u32::from(level) < LEVEL_HOLDS => PeerHeader {
+                level,
+                hold: Hold::Off,
+                ..own
+            },
+            _ => own,
+        }
+    }
 }
 
 /// All other nodes.
@@ -81,6 +98,7 @@ impl Peers {
             peers: others.map(|node| (*node, Peer::default())).collect(),
             header: PeerHeader {
                 level: config.level_max,
+                hold: Hold::Off,
                 wall: UnixMillis::ZERO,
                 memory_limit: config.memory_bytes_max.unwrap_or(0),
                 memory_used: 0,
@@ -221,6 +239,7 @@ impl Peers {
         self.header.wall = wall.unwrap_or_default();
         self.flush_published(effects);
         for (node, peer) in &mut self.peers {
+            let header = peer.header(self.header);
             let links = [
                 (Link::Urgent, &mut peer.urgent),
                 (Link::Bulk, &mut peer.bulk),
@@ -230,7 +249,7 @@ impl Peers {
                 peer.is_spoken_to |= !rest.is_empty();
                 while std::mem::take(&mut peer.is_greeted) || !rest.is_empty() {
                     let (frame, behind) = rest.split_at(frame_count(rest));
-                    let frame = peer::encode(&self.header, frame);
+                    let frame = peer::encode(&header, frame);
                     self.frames_sent += 1;
                     effects.push(Effect::Send {
                         to: *node,
@@ -250,7 +269,11 @@ impl Peers {
             (peer.heard_tick, peer.is_reset) = (Some(now_tick), false);
             peer.memory_limit = header.memory_limit;
             peer.memory_used = header.memory_used;
-            peer.level = Some(header.level);
+            (peer.level, peer.hold) = (Some(header.level), header.hold);
+            if let Hold::At(level) = header.hold {
+                let level = self.header.level.min(level.into());
+                self.level_in_use = self.level_in_use.max(level.into());
+            }
             peer.incarnation = peer.incarnation.max(header.incarnation);
             self.was_any_full |= is_full(header);
         }
@@ -370,12 +393,32 @@ impl Peers {
         self.primaries.get(&group).copied()
     }
 
-    /// The highest level that this node and all others that count can apply; `None` while one was not heard.
+    /// The highest level that this node and all others that count can apply and allow; `None` while one was not
+    /// heard.
     pub(crate) fn common_level(&self, counts: impl Fn(NodeId) -> bool) -> Option<u16> {
+        let allowed = |level: u16, hold| match hold {
+            Hold::At(_) => level.min(self.level_in_use as u16),
+            Hold::Off | Hold::Unsure => level,
+        };
         let mut others = self.peers.iter().filter(|(node, _)| counts(**node));
-        others.try_fold(self.header.level, |least, (_, peer)| {
-            Some(least.min(peer.level?))
+        let own = allowed(self.header.level, self.header.hold);
+        others.try_fold(own, |least, (_, peer)| {
+            Some(least.min(allowed(peer.level?, peer.hold)))
         })
+    }
+
+    /// Whether this node, or another that counts, cannot tell yet whether the upgrade is held.
+    pub(crate) fn is_any_unsure(&self, counts: impl Fn(NodeId) -> bool) -> bool {
+        let is_unsure = |(node, peer): (&NodeId, &Peer)| peer.hold == Hold::Unsure && counts(*node);
+        self.header.hold == Hold::Unsure || self.peers.iter().any(is_unsure)
+    }
+
+    pub(crate) fn set_hold(&mut self, hold: Hold) {
+        self.header.hold = hold;
+    }
+
+    pub(crate) fn holds_upgrade(&self) -> bool {
+        matches!(self.header.hold, Hold::At(_))
     }
 
     pub(crate) fn shares_level_4(&self, node: NodeId) -> bool {

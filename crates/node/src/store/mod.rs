@@ -4,6 +4,7 @@ pub(crate) mod backend;
 mod catch_up;
 mod eviction;
 mod health;
+mod hold;
 mod holdings;
 mod indexes;
 mod manager;
@@ -14,7 +15,7 @@ mod slot_table;
 
 use std::sync::Arc;
 
-use kvorum_base::{GroupId, NodeId, Slot, Term, UnixMillis};
+use kvorum_base::{GroupId, Index, NodeId, Slot, Term, UnixMillis};
 use kvorum_cluster::{MANAGER, Reply, Request};
 use kvorum_shard::Summary;
 
@@ -79,6 +80,8 @@ pub(crate) struct Store {
     pub(crate) command_bytes_max: usize,
     pub(crate) last_snapshot: LastSnapshot,
     durable: Vec<Durable>,
+    /// The last index that the shard manager's log had at the start, until it is applied. Then zero.
+    inherited_index: Index,
 }
 
 impl Store {
@@ -92,6 +95,7 @@ impl Store {
             groups,
             slot_table: SlotTable::default(),
             hosting: Hosting::default(),
+            inherited_index: Index(u64::MAX),
             seed: 0,
             lost: None,
             stopping: None,
@@ -580,6 +584,7 @@ impl Store {
             snapshot_failed: self.last_snapshot.has_failed,
             batches: self.shared.out.batches.clone(),
             level_max: config.level_max,
+            holds_upgrade: peers.holds_upgrade(),
             peers: peers.status(self.env.now_tick),
             counters,
             moves: self

@@ -598,6 +598,7 @@ fn manager_messages() -> Vec<(ManagerMessage, String)> {
 
 const HEADER: PeerHeader = PeerHeader {
     level: 2,
+    hold: peer::Hold::Off,
     wall: UnixMillis(3),
     memory_limit: 4,
     memory_used: 6,

@@ -170,6 +170,7 @@ pub(crate) fn config(node: NodeId, nodes: u64, snapshot_after: u64, cache: u64) 
         snapshot_after_log_bytes: snapshot_after,
         large_state_bytes: snapshot_after / 8,
         always_patches: false,
+        holds_upgrade: false,
         builds_indexes: true,
         precautions: Arc::default(),
         append_bytes_max: kvorum_node::limits::ENTRY_BYTES_TARGET,

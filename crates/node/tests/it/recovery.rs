@@ -132,6 +132,7 @@ fn nobody_goes_on_alone_while_a_majority_is_heard() {
     let (mut manager, mut desk, group) = alone();
     let header = PeerHeader {
         level: 1,
+        hold: peer::Hold::Off,
         wall: UnixMillis(1_000_000),
         memory_limit: 0,
         memory_used: 0,

@@ -101,6 +101,11 @@ pub struct NodeOptions {
     #[arg(long, env = "KVORUM_NO_INDEXES")]
     pub no_indexes: bool,
 
+    /// Keep the cluster at its level until `kvorum ctl upgrade finish`, so that all nodes can go back to their
+    /// old program
+    #[arg(long, env = "KVORUM_HOLD_UPGRADE")]
+    pub hold_upgrade: bool,
+
     /// Password that clients must give. To listen beyond loopback, a node needs it or users. Prefer the
     /// configuration file or the environment, because other users of this machine can read flags
     #[arg(
@@ -342,6 +347,7 @@ impl NodeOptions {
             advertised,
             hide_replicas: options.hide_replicas,
             no_indexes: options.no_indexes,
+            hold_upgrade: options.hold_upgrade,
             password: options.password.filter(|password| !password.is_empty()),
             secret: secret.transpose()?,
             secret_file: options.secret_file,
@@ -446,6 +452,7 @@ impl NodeOptions {
             zone: self.zone.or(file.zone),
             hide_replicas: self.hide_replicas || file.hide_replicas,
             no_indexes: self.no_indexes || file.no_indexes,
+            hold_upgrade: self.hold_upgrade || file.hold_upgrade,
             password: self.password.or(file.password),
             secret_file: self.secret_file.or(file.secret_file),
             links_need_secret: self.links_need_secret || file.links_need_secret,

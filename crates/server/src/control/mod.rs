@@ -29,6 +29,7 @@ pub use kvorum_client::api as client;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
@@ -83,6 +84,7 @@ pub struct Shared {
     producer: Option<Arc<kvorum_transfer::journal::Producer>>,
     follower: kvorum_transfer::standby::Follower,
     observed: Mutex<standby::Observed>,
+    has_joined: AtomicBool,
     /// This node's recent traffic samples.
     history: Mutex<History>,
     /// The cached traffic of the whole cluster.
@@ -144,6 +146,7 @@ impl Shared {
             producer: journal::producer(&settings),
             follower: kvorum_transfer::standby::Follower::default(),
             observed: Mutex::default(),
+            has_joined: AtomicBool::new(false),
             settings,
             metrics: Arc::default(),
             phase: Mutex::new(phase),

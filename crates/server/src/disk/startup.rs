@@ -85,9 +85,12 @@ pub fn start(
     log: LogOptions,
     files: &SegmentFiles,
     snapshot_dir: &Path,
+    has_joined: bool,
 ) -> Result<Started, String> {
     let begin = std::time::Instant::now();
     let mut config = node_config(settings, manifest, secrets, log)?;
+    // A new cluster has no release to go back to, and must not stay at the first level.
+    config.holds_upgrade &= manifest.log_begun || has_joined;
     let mut buffer = Aligned::default();
     let mut recovered = match recover(manifest, &config, files, &mut buffer)? {
         Ok(recovered) => recovered,
@@ -349,6 +352,7 @@ fn node_config(
         append_bytes_max: kvorum_node::limits::ENTRY_BYTES_TARGET,
         chunk_bytes: kvorum_node::limits::CHUNK_BYTES,
         log_cache_bytes: kvorum_node::limits::LOG_CACHE_BYTES,
+        holds_upgrade: settings.hold_upgrade,
         builds_indexes: !settings.no_indexes,
         precautions: Arc::default(),
         planted: planted(),

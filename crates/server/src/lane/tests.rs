@@ -67,7 +67,9 @@ fn rig_in(dir: TempDir, (max_clients, threads): (u32, u16), segment_bytes: u32) 
         SegmentFiles::open(dir.path(), 0, segment_bytes.into(), faults.clone()).expect("files");
     let snapshots = dir.path().join(SNAPSHOT_DIR);
     let secrets = crate::secrets::Secrets::new(manifest.secret(), None);
-    let started = startup::start(&settings, &manifest, &secrets, log, &files, &snapshots);
+    let started = startup::start(
+        &settings, &manifest, &secrets, log, &files, &snapshots, false,
+    );
     let options = DiskOptions {
         nodes_here: None,
         sync: SyncMode::Auto,

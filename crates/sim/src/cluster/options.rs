@@ -12,7 +12,7 @@ use kvorum_cluster::{Address, Addresses};
 use kvorum_front::{LinkKeys, PortMode};
 use kvorum_node::limits::{LARGE_STATE_BYTES, MEETING_TICKS, MEETINGS_MIN, ROUND_BYTES};
 use kvorum_node::log::LogOptions;
-use kvorum_node::{Config, Member, RangeLimits};
+use kvorum_node::{Config, RangeLimits};
 
 use super::caches::eviction;
 use super::drills::Drill;
@@ -590,6 +590,7 @@ impl Options {
                 true => self.snapshot_after / 8,
                 false => LARGE_STATE_BYTES,
             },
+            holds_upgrade: false,
             builds_indexes: true,
             precautions: Arc::default(),
             always_patches: self.plays_large && !self.seed.is_multiple_of(3),

@@ -197,6 +197,12 @@ impl Session {
             .await
     }
 
+    /// Runs one command whose words may have spaces.
+    pub async fn ask_words(&self, words: &[&str]) -> Reply {
+        let mut replies = self.0.exchange(&[request(words)], ms(PATIENCE_MS)).await;
+        replies.pop().expect("a reply")
+    }
+
     /// Runs one command, and returns the [words](Reply::words) of all that has arrived by then.
     pub async fn say(&self, line: &str) -> String {
         Reply::Array(self.ask(&[line]).await).words()

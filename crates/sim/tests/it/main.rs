@@ -1,6 +1,7 @@
 //! One binary for all tests of the judge: its own parts, and the labs' scenarios.
 
 mod distance;
+mod hold;
 mod indexes;
 mod lab_2a;
 mod lab_2b;

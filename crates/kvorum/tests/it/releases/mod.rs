@@ -1,4 +1,5 @@
 //! Clusters, data and backups of earlier releases.
 
 pub(crate) mod data;
+mod hold;
 pub(crate) mod upgrade;

@@ -68,7 +68,7 @@ impl Prober {
     }
 }
 
-fn replace(node: &mut Node, program: &Path, load: &Load) {
+pub(super) fn replace(node: &mut Node, program: &Path, load: &Load) {
     let http = node.http();
     succeeds(&[
         "ctl",

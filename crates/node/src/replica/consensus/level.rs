@@ -2,9 +2,10 @@
 //!
 //! 1. Every frame carries the highest level that its sender can apply. Four times a second a node sends an
 //!    empty frame to each node that got no other. So all nodes know all levels, and which nodes have failed.
-//! 2. A primary proposes the next level when every node that is alive or has a replica can apply it. The
-//!    group's own members are not enough, since slots and replicas move to any node. The entry goes before
-//!    waiting writes. Once any group has the level, a new shard waits only for its own members.
+//! 2. A primary proposes the next level when every node that is alive or has a replica can apply it, and none
+//!    holds the upgrade (`store/hold.rs`). The group's own members are not enough, since slots and replicas
+//!    move to any node. The entry goes before waiting writes. Once any group has the level, a new shard waits
+//!    only for its own members.
 //! 3. An older program cannot read that entry, later snapshots, or the manifest, which the node rewrites
 //!    before it logs the entry. A primary sends no entries to a node that has just gone back to an older
 //!    program.
@@ -57,6 +58,7 @@ impl Consensus {
         let follows = members.values().all(|node| peers.can_apply(*node, in_use));
         let common = env
             .common_level(members, peers)
+            .filter(|_| !peers.is_any_unsure(|node| env.participates(node, members, peers)))
             .max(follows.then_some(in_use as u16));
         if let Some(common) = common.filter(|common| u32::from(*common) > level) {
             let entry = |term, index, clock| encode_level(term, index, clock, common);

@@ -24,9 +24,8 @@ use crate::store::Store;
 
 const JUST_STARTING: Admission =
     Admission::Later("TRYAGAIN the shard is just starting; nothing was done", 0);
-const NOT_UPGRADED: &str = "ERR this command or option works once all nodes run this version (see \
-    'kvorum ctl \
-    status'); nothing was done";
+const NOT_UPGRADED: &str = "ERR this command or option works once all nodes run this version and the \
+    upgrade is not held (see 'kvorum ctl status'); nothing was done";
 
 /// How a request gets to its keys.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -84,7 +83,7 @@ impl Store {
         }
         if request.is_routed
             && (has_many_slots || operation.finds_keys())
-            && self.is_about_to_lend(group)
+            && (self.coming_level(group)).is_some_and(|level| Rule::Loans.holds_at(level))
         {
             return Err(JUST_STARTING);
         }
@@ -106,12 +105,16 @@ impl Store {
     /// among the writes of a cluster client, so it goes alone.
     #[cold]
     fn keep_out_of_log(&self, group: &Replica, request: &Request<'_>) -> Result<(), Admission> {
+        let is_coming = || {
+            let level = self.coming_level(group);
+            level.is_some_and(|level| request.operation.is_known_at(level))
+        };
         match request.operation.is_write() || request.operation.finds_keys() {
             false if request.to.origin == Origin::Client && !request.is_alone => {
                 Err(Admission::Alone)
             }
             false => Ok(()),
-            true if self.is_about_to_lend(group) => Err(JUST_STARTING),
+            true if is_coming() => Err(JUST_STARTING),
             true => Err(Admission::error(NOT_UPGRADED)),
         }
     }
@@ -165,15 +168,14 @@ impl Store {
         )))
     }
 
-    /// Whether a group's level is being raised, or may be as soon as the other nodes are heard.
-    fn is_about_to_lend(&self, group: &Replica) -> bool {
+    /// The level to which a group is being raised, or may be as soon as the other nodes are heard.
+    fn coming_level(&self, group: &Replica) -> Option<u32> {
         let (env, peers) = (&self.env, &self.shared.peers);
         let level = env.common_level(&group.raft.membership().nodes, peers);
         let level = level.or(env.has_just_begun().then_some(env.config.level_max));
         let ahead = group.raft.level_ahead(&group.executor);
         let ahead = ahead.filter(|_| !self.env.config.planted.has(bugs::LEVEL_IN_LOG_IGNORED));
-        let level = level.map(u32::from).max(ahead);
-        level.is_some_and(|level| Rule::Loans.holds_at(level))
+        level.map(u32::from).max(ahead)
     }
 }
 

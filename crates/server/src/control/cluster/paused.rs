@@ -140,12 +140,18 @@ impl Shared {
             .await?;
         let is_later =
             |record: &Record| record.crash.shard == crash.shard && record.crash.place() > place;
+        let is_held = self.published().is_some_and(|(_, status)| {
+            status.holds_upgrade && status.replicas().all(|one| one.level < status.level_max)
+        });
         let reason = if has_reached || records.all.iter().any(is_later) {
             "it has applied the command, or is running it. If that replica serves, the paused ones copy its state"
         } else if !crash.skippable || place.group == kvorum_cluster::MANAGER {
             "this is no client's command, and other shards may rely on it"
         } else if deals && !crash.panicked {
             "a skip could tear a transaction over shards, or a move"
+        } else if is_held {
+            "the upgrade is held, and the old program would run the command. Go back to that program, or run \
+             `kvorum ctl upgrade finish` first"
         } else {
             return Ok(());
         };

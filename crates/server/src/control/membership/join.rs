@@ -17,6 +17,7 @@
 use std::io;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
@@ -196,9 +197,16 @@ impl Shared {
     /// # Errors
     /// If the directory cannot be written.
     pub fn finish_joining(&self, cluster: u64) -> Result<(), String> {
+        self.has_joined.store(true, Ordering::Relaxed);
         self.commit(&Commit { cluster })?;
         self.forget_number();
         Ok(())
+    }
+
+    /// Whether this process has joined a running cluster.
+    #[must_use]
+    pub fn has_joined(&self) -> bool {
+        self.has_joined.load(Ordering::Relaxed)
     }
 
     /// The manifest has the directory's number from here on.

@@ -108,6 +108,9 @@ pub struct NodeStatus {
     /// The highest level that its program can apply.
     #[serde(default = "level_first")]
     pub level_max: u32,
+    /// Whether it keeps the cluster's level from rising.
+    #[serde(default)]
+    pub holds_upgrade: bool,
     /// The other nodes, as this node sees them.
     pub peers: Vec<PeerStatus>,
     /// Moves from shards that this node leads.
@@ -392,6 +395,7 @@ impl From<&Status> for NodeStatus {
             standby: None,
             closed: None,
             level_max: status.level_max.into(),
+            holds_upgrade: status.holds_upgrade,
             peers: peers.collect(),
             moves: status.moves.iter().map(MoveStatus::from).collect(),
             manager: status.manager.as_ref().map(GroupStatus::from),

@@ -1,0 +1,248 @@
+//! `kvorum ctl upgrade`: holds the cluster's level, so that an upgrade can be undone, and ends that hold.
+
+use std::collections::BTreeSet;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use clap::Subcommand;
+use kvorum_client::Runtime;
+use kvorum_kv::catalog::STANDBY_WRITER;
+use kvorum_kv::{Catalog, Rule};
+use kvorum_node::upgrade::{LEVEL_HOLDS, Order, ROW};
+use kvorum_transfer::Nodes;
+use serde::Serialize;
+
+use super::cluster::{Access, print_json};
+use super::survey::{Group, Survey, connector};
+use crate::login;
+
+const PATIENCE: Duration = Duration::from_secs(60);
+const LOOK: Duration = Duration::from_millis(200);
+
+#[derive(Subcommand)]
+pub(super) enum Command {
+    /// Keep the cluster at its level until `finish`, so that all nodes can go back to their old program
+    ///
+    /// Run this before the last node is upgraded. The nodes may still run the old release.
+    Hold,
+    /// Show each node's version, the cluster's level, and whether you can go back
+    Status,
+    /// End the hold, and wait until all shards have the new level. After that there is no way back
+    Finish,
+}
+
+/// The state of an upgrade.
+#[derive(Serialize)]
+struct Report {
+    /// Whether an order or a node's flag keeps the level from rising.
+    held: bool,
+    /// The highest level that any group has.
+    level: u32,
+    /// The oldest release that can still run the cluster.
+    oldest_release: String,
+    /// Whether all nodes answer, and every group has the level of their programs.
+    finished: bool,
+    nodes: Vec<NodeReport>,
+}
+
+/// One node's part. A node that does not answer has only its id.
+#[derive(Serialize)]
+struct NodeReport {
+    node: u64,
+    version: Option<String>,
+    level_max: Option<u32>,
+    holds: bool,
+}
+
+pub(super) fn run(named: &[String], command: &Command, access: &Access) -> Result<(), String> {
+    let survey = Survey::take(named);
+    survey.entrances()?;
+    let mut report = Report::of(&survey);
+    match command {
+        Command::Hold => report = hold(named, &report)?,
+        Command::Finish => report = finish(named, &report)?,
+        Command::Status => report.held |= is_held_by_order(named, &report)?,
+    }
+    if access.json {
+        return print_json(&report);
+    }
+    println!("{}", report.headline());
+    for node in &report.nodes {
+        match node.version.as_ref().zip(node.level_max) {
+            Some((version, level)) => {
+                println!(
+                    "  node {}  version {version}  knows level {level}",
+                    node.node
+                );
+            }
+            None => println!("  node {}  does not answer", node.node),
+        }
+    }
+    Ok(())
+}
+
+fn hold(named: &[String], before: &Report) -> Result<Report, String> {
+    if !before.has_catalog() {
+        return Err(
+            "a cluster at level 1 cannot store a hold: start the new program with --hold-upgrade"
+                .to_owned(),
+        );
+    }
+    catalog(named, Some(Order::Hold))?;
+    // A level that was proposed before the nodes knew of the hold is applied by then, and so is reported.
+    let report = wait(
+        named,
+        "the hold is stored, but not all nodes know it",
+        |report| report.holders().all(|node| node.holds),
+    )?;
+    if report.level > before.level {
+        return Err(format!(
+            "too late: the cluster has just risen to level {}, so there is no way back. The hold is stored \
+             for the next upgrade; `kvorum ctl upgrade finish` removes it",
+            report.level
+        ));
+    }
+    Ok(Report {
+        held: true,
+        ..report
+    })
+}
+
+fn finish(named: &[String], before: &Report) -> Result<Report, String> {
+    let newest = before.newest();
+    if let Some(node) = before
+        .nodes
+        .iter()
+        .find(|node| node.level_max != Some(newest))
+    {
+        return Err(match &node.version {
+            Some(version) => format!(
+                "node {} still runs {version}: upgrade it first. Nothing was changed",
+                node.node
+            ),
+            None => format!(
+                "node {} does not answer: start it, or remove it. Nothing was changed",
+                node.node
+            ),
+        });
+    }
+    if before.has_catalog() {
+        catalog(named, Some(Order::Finish(newest)))?;
+    } else if before.held {
+        return Err(
+            "at level 1 only the flag holds: restart the nodes without --hold-upgrade".to_owned(),
+        );
+    }
+    let what = format!("the hold has ended, but not all shards are at level {newest} yet");
+    wait(named, &what, |report| report.finished && !report.held)
+}
+
+/// Only nodes of older programs do not report the order themselves.
+fn is_held_by_order(named: &[String], report: &Report) -> Result<bool, String> {
+    if !report.has_catalog() || report.holders().next().is_some() {
+        return Ok(false);
+    }
+    Ok(Order::of(&catalog(named, None)?) == Some(Order::Hold))
+}
+
+/// Stores an order, if one is given, and returns the shard manager's catalog.
+fn catalog(named: &[String], order: Option<Order>) -> Result<Catalog, String> {
+    let runtime = Runtime::new()?;
+    let (mut nodes, _) = Nodes::find(&runtime, &connector(named, login::of_operator()))?;
+    // A standby and a closed cluster serve only this name.
+    nodes.call(STANDBY_WRITER);
+    Ok(match order {
+        Some(order) => nodes.change_row(ROW, |_| order.row())?,
+        None => nodes.put_rows(&[])?,
+    })
+}
+
+/// Waits until two reports in a row meet a condition, and returns the second.
+fn wait(named: &[String], what: &str, is_so: impl Fn(&Report) -> bool) -> Result<Report, String> {
+    let (began, mut was_so) = (Instant::now(), false);
+    while began.elapsed() < PATIENCE {
+        let report = Report::of(&Survey::take(named));
+        let is_so = report.newest() > 0 && is_so(&report);
+        if is_so && was_so {
+            return Ok(report);
+        }
+        was_so = is_so;
+        sleep(LOOK);
+    }
+    Err(format!(
+        "{what}: see `kvorum ctl status`, then run this command again"
+    ))
+}
+
+impl Report {
+    fn of(survey: &Survey) -> Self {
+        let nodes = survey.members.iter().map(|(node, member)| {
+            let process = member.status.as_ref();
+            let status = process.and_then(|process| process.status.as_ref());
+            NodeReport {
+                node: *node,
+                version: status
+                    .and(process)
+                    .map(|process| process.release().to_owned()),
+                level_max: status.map(|status| status.level_max),
+                holds: status.is_some_and(|status| status.holds_upgrade),
+            }
+        });
+        let nodes: Vec<_> = nodes.collect();
+        let statuses = survey.running().flat_map(|process| &process.status);
+        let replicas = statuses.flat_map(|status| status.replicas());
+        let level = replicas.map(|replica| replica.level).max().unwrap_or(1);
+        let groups = survey.needed_groups();
+        let primaries = groups.values().map(Group::primary);
+        let levels: BTreeSet<_> = primaries
+            .map(|primary| Some(primary?.level))
+            .chain(nodes.iter().map(|node| node.level_max))
+            .collect();
+        Self {
+            held: nodes.iter().any(|node| node.holds),
+            level,
+            oldest_release: format!("0.{level}.0"),
+            finished: levels == BTreeSet::from([Some(level)]),
+            nodes,
+        }
+    }
+
+    /// The highest level that the program of any answering node knows; 0 if none answers.
+    fn newest(&self) -> u32 {
+        let levels = self.nodes.iter().filter_map(|node| node.level_max);
+        levels.max().unwrap_or(0)
+    }
+
+    /// The answering nodes whose programs can hold an upgrade.
+    fn holders(&self) -> impl Iterator<Item = &NodeReport> {
+        let can_hold = |node: &&NodeReport| node.level_max >= Some(LEVEL_HOLDS);
+        self.nodes.iter().filter(can_hold)
+    }
+
+    fn has_catalog(&self) -> bool {
+        Rule::Marks.holds_at(self.level)
+    }
+
+    fn headline(&self) -> String {
+        let (level, newest, release) = (self.level, self.newest(), &self.oldest_release);
+        match (self.held, level < newest) {
+            (true, true) => format!(
+                "held at level {level}: you can go back to {release}. Once all nodes run the new program, \
+                 `kvorum ctl upgrade finish` raises the level to {newest}"
+            ),
+            (true, false) => format!(
+                "held at level {level} for the next upgrade: you can come back to {release}, but to no \
+                 earlier release"
+            ),
+            (false, true) => format!(
+                "not held: the level rises from {level} to {newest} once all nodes run the new program. \
+                 Until then you can go back to {release}"
+            ),
+            (false, false) => {
+                format!(
+                    "at level {level}, not held: no release before {release} can run this cluster"
+                )
+            }
+        }
+    }
+}

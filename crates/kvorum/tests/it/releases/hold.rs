@@ -1,0 +1,162 @@
+//! An upgrade is held, undone and finished.
+
+use std::path::Path;
+
+use serde_json::Value;
+
+use super::data::released;
+use super::upgrade::{assert_equal_replicas, replace};
+use crate::clients::libraries::run;
+use crate::operations::node_states::wait_for_status;
+use crate::requests::routers::Router;
+use crate::support::load::{Load, Manner};
+use crate::support::nodes::{Node, cluster_with};
+use crate::support::process::{BUILT, PATIENCE, TempDir, free_port, program, refused, wait_for};
+use crate::support::resp::{bulk, ok};
+use crate::topology::cluster::eventually;
+use crate::topology::moves::{ctl, orders, wait_until_settled};
+
+const FLAG: &str = "KVORUM_HOLD_UPGRADE";
+
+/// Three nodes of 0.4.0 with three shards, which take snapshots early.
+fn start(dir: &TempDir) -> [Node; 3] {
+    let (port, old) = (free_port(3), released("0.4.0"));
+    let small = [("KVORUM_TEST_SEGMENT_BYTES", "262144")];
+    let nodes = [0, 1, 2].map(|number| {
+        let dir = dir.path().join(format!("node-{number}"));
+        Node::start_program(&old, dir, port + number, &[], &small)
+    });
+    let all = nodes.each_ref().map(Node::http).join(",");
+    run(&mut program(&old, &["ctl", "init", "--nodes", &all])).expect("a cluster");
+    nodes.iter().for_each(Node::wait_until_ready);
+    wait_for("level 4", || {
+        (upgrade(&nodes, "status")["finished"] == true).then_some(())
+    });
+    nodes
+}
+
+fn upgrade(nodes: &[Node], verb: &str) -> Value {
+    serde_json::from_str(&orders(nodes, &["upgrade", verb, "--json"])).expect("JSON")
+}
+
+fn assert_state(report: &Value, held: bool, level: u32) {
+    assert!(
+        report["held"] == held && report["level"] == level,
+        "{report}"
+    );
+}
+
+/// Writes until every replica has taken another snapshot.
+fn take_snapshots(nodes: &[Node]) {
+    let indexes = || {
+        let statuses = nodes.iter().filter_map(|node| node.status()?.status);
+        let groups = statuses.flat_map(|status| status.groups);
+        Vec::from_iter(groups.map(|group| group.snapshot_index))
+    };
+    let (before, value) = (indexes(), "x".repeat(50_000));
+    assert_eq!(before.len(), 9);
+    wait_for("a snapshot at each replica", || {
+        for key in ["{a}large", "{b}large", "{c}large"] {
+            assert_eq!(
+                eventually(nodes[0].redis_port(), &["SET", key, &value]),
+                ok()
+            );
+        }
+        let now = indexes();
+        (now.len() == 9 && now.iter().zip(&before).all(|(now, before)| now > before)).then_some(())
+    });
+}
+
+#[test]
+#[ignore = "needs the released programs"]
+fn a_held_upgrade_of_0_4_0_is_undone_under_load() {
+    let (dir, old) = (TempDir::new(), released("0.4.0"));
+    let mut nodes = start(&dir);
+    let router = Router::start_program(&old, &dir, &nodes, &[]);
+    let manner = Manner {
+        patience: PATIENCE,
+        ..Manner::default()
+    };
+    let load = Load::start(&[router.port], &[manner]);
+    for node in &mut nodes {
+        node.environment.push((FLAG.into(), "true".into()));
+        replace(node, Path::new(BUILT), &load);
+    }
+    wait_for_status(&nodes[0].http(), &["The upgrade to level 5 is held"]);
+    assert_eq!(
+        eventually(router.port, &["JSON.SET", "document", "$", "[1]"]),
+        ok()
+    );
+    take_snapshots(&nodes);
+    let backups = dir.path().join("backups");
+    let backups = backups.to_str().expect("a path");
+    orders(&nodes, &["backup", "--to", backups]);
+    assert_state(&upgrade(&nodes, "status"), true, 4);
+
+    for node in &mut nodes {
+        replace(node, &old, &load);
+    }
+    let told = load.finish();
+    assert!(
+        told.complaints().is_empty() && told.unknown() == 0,
+        "{told:?}"
+    );
+    told.judge(&[router.port]);
+    assert_equal_replicas(&nodes);
+    assert_eq!(
+        eventually(router.port, &["JSON.GET", "document"]),
+        bulk("[1]")
+    );
+    run(&mut program(
+        &old,
+        &["ctl", "backup", "verify", "--from", backups],
+    ))
+    .expect("a readable backup");
+}
+
+#[test]
+#[ignore = "needs the released programs"]
+fn an_order_holds_an_upgrade_of_0_4_0_until_it_is_finished() {
+    let dir = TempDir::new();
+    let mut nodes = start(&dir);
+    let restart = |nodes: &mut [Node]| {
+        nodes.iter_mut().for_each(Node::kill);
+        for node in nodes.iter_mut() {
+            node.program = BUILT.into();
+            node.restart();
+        }
+        nodes.iter().for_each(Node::wait_until_ready);
+    };
+    assert_state(&upgrade(&nodes, "status"), false, 4);
+    assert_state(&upgrade(&nodes, "hold"), true, 4);
+    assert_state(&upgrade(&nodes, "status"), true, 4);
+    restart(&mut nodes[..1]);
+    let finish = ctl(&nodes, &["upgrade", "finish"]);
+    let said = refused(&Vec::from_iter(finish.iter().map(String::as_str)));
+    assert!(said.contains("still runs 0.4.0"), "{said}");
+
+    restart(&mut nodes);
+    // A new shard begins at the first level, and must stop at the held one.
+    orders(&nodes, &["shards", "add"]);
+    wait_until_settled(&nodes);
+    assert_state(&upgrade(&nodes, "status"), true, 4);
+
+    // The order to finish overrides the flag.
+    nodes[0].environment.push((FLAG.into(), "true".into()));
+    restart(&mut nodes[..1]);
+    let report = upgrade(&nodes, "finish");
+    assert_state(&report, false, 5);
+    assert_eq!(report["finished"], true);
+}
+
+#[test]
+fn a_new_cluster_ignores_the_flag_and_can_hold_its_next_upgrade() {
+    let dir = TempDir::new();
+    let nodes = cluster_with(&dir, 1, |_| vec!["--hold-upgrade".to_owned()], &[]);
+    let level = kvorum_node::LEVEL_MAX.into();
+    assert_state(&upgrade(&nodes, "status"), false, level);
+    let said = orders(&nodes, &["upgrade", "hold"]);
+    assert!(said.contains("for the next upgrade"), "{said}");
+    assert_state(&upgrade(&nodes, "status"), true, level);
+    assert_state(&upgrade(&nodes, "finish"), false, level);
+}

@@ -1,0 +1,57 @@
+//! Holds an upgrade: no group raises its level, so that every node can go back to its old program.
+//!
+//! A node holds if it was started so, or if the catalog says so. It tells that in each frame, and no primary
+//! goes beyond the level in use while any node holds. So one node that knows of the hold is enough.
+//!
+//! After a restart a node's catalog may be old. Without [`Hold::Unsure`] this could happen:
+//!
+//! 1. The operator holds the upgrade. The row is committed, but the logs do not record that yet.
+//! 2. All nodes restart with the new program. None has applied the row.
+//! 3. A shard elects its primary before the shard manager does, and raises its level.
+//!
+//! A majority of the manager's replicas has the row in its logs, and is unsure until it has applied them.
+
+use kvorum_base::Index;
+use kvorum_cluster::MANAGER;
+use kvorum_kv::Catalog;
+
+use super::Store;
+use crate::bugs;
+use crate::format::peer::Hold;
+use crate::upgrade::{LEVEL_HOLDS, Order};
+
+impl Store {
+    /// Decides whether this node holds the upgrade. Call this at the start, and at each tick.
+    pub(crate) fn follow_hold(&mut self, known: &Catalog) {
+        let level_max = u32::from(self.env.config.level_max);
+        if level_max < LEVEL_HOLDS {
+            return;
+        }
+        let own = self.summaries().map(|state| &**state.catalog());
+        let newest = own.chain([known]).max_by_key(|catalog| catalog.version());
+        let is_held = match newest.and_then(Order::of) {
+            Some(Order::Hold) => true,
+            Some(Order::Finish(level)) if level >= level_max => false,
+            _ => self.env.config.holds_upgrade,
+        };
+        let manager = self.group(MANAGER).filter(|_| self.lost.is_none());
+        let (applied, last) = manager.map_or((Index::ZERO, Index::ZERO), |manager| {
+            let state = manager.summary();
+            let applied = state.map_or(Index::ZERO, |state| state.applied());
+            (applied, manager.raft.last_index())
+        });
+        self.inherited_index = match applied < self.inherited_index {
+            true => self.inherited_index.min(last),
+            false => Index::ZERO,
+        };
+        if self.env.config.planted.has(bugs::OLD_CATALOG_TRUSTED) {
+            self.inherited_index = Index::ZERO;
+        }
+        let peers = &mut self.shared.peers;
+        peers.set_hold(match is_held {
+            true => Hold::At(peers.level_in_use as u8),
+            false if applied < self.inherited_index => Hold::Unsure,
+            false => Hold::Off,
+        });
+    }
+}
