@@ -12,9 +12,12 @@
 //! 3. Node 3 returns. The log's clock leaps by 90 s, and the lock is gone.
 //!
 //! So a node carries the last time that it could trust forward by its monotonic clock, and takes the wall
-//! clock that is nearer to that. After a restart it has no such time. It then rules out a clock that is
-//! behind the log, if the other is nearer to the log. Otherwise the node is *in doubt*: it takes the lower
-//! one, and leads only if no other node does.
+//! clock that is nearer to that. After a restart it has no such time. It then rules out a clock that its own
+//! node calls wrong, or one that is behind the log if the other is nearer to the log. Otherwise the node is
+//! *in doubt*: it takes the lower one, and leads only if no other node does.
+//!
+//! A suspended machine loses time on its monotonic clock too, and so trusts its late wall clock. A node is
+//! therefore also in doubt while the only other clock is far ahead, and that node claims to be fit.
 //!
 //! A key has expired when the logged clock has passed its deadline; apply removes it later, with bounded
 //! work. A read of a time to live adds the time since the last entry. That sum never steps back at a
@@ -42,6 +45,8 @@ pub(crate) struct Clocks {
     last_us: u64,
     /// Readings age by ticks, which a stopped process misses. After that the anchor stays until this tick.
     stale_until_tick: u64,
+    /// The node that has called its own clock wrong since the last tick.
+    disowned: Option<NodeId>,
 }
 
 /// The last time that no single clock has decided, with the monotonic clocks of that moment.
@@ -62,6 +67,7 @@ impl Clocks {
             trusted: None,
             last_us: 0,
             stale_until_tick: 0,
+            disowned: None,
         }
     }
 
@@ -70,6 +76,11 @@ impl Clocks {
         if wall > UnixMillis::ZERO {
             self.readings.insert(node, (wall, now_tick));
         }
+    }
+
+    /// A node said that its wall clock is wrong.
+    pub(crate) fn disown(&mut self, node: NodeId) {
+        self.disowned = Some(node);
     }
 
     /// Updates the trusted time. `logged` is the latest clock in any log here. While this node is in doubt,
@@ -82,6 +93,7 @@ impl Clocks {
         skew_ms_max: u64,
     ) -> Option<u64> {
         let gap_us = now_us.saturating_sub(std::mem::replace(&mut self.last_us, now_us));
+        let wrong = (self.disowned.take()).and_then(|node| self.of(node, now_tick));
         if let Some(anchor) = self.anchor {
             // A stopped process misses its ticks.
             let ticked_ms = (now_tick - anchor.tick) * self.tick_ms;
@@ -103,6 +115,8 @@ impl Clocks {
             // Following the nearer one would follow its drift too.
             [_, _] if self.anchor.is_some() => return None,
             [lower, upper] if upper - lower <= skew_ms_max => lower,
+            [lower, upper] if wrong == Some(lower) => upper,
+            [lower, upper] if wrong == Some(upper) => lower,
             // A late frame may be behind the log too, so the other clock must also be nearer to it.
             [lower, upper] if logged - lower > skew_ms_max.max(upper - logged) => upper,
             [lower, upper] => return Some(upper - lower),
@@ -144,6 +158,19 @@ impl Clocks {
         let own = self.of(of, now_tick)?;
         let (lower, upper) = self.middle(nodes, now_tick)?;
         Some((own - upper).max(lower - own))
+    }
+
+    /// The only other node whose clock is known, and how far that clock is ahead of this node's.
+    pub(crate) fn only_other(
+        &self,
+        own: NodeId,
+        nodes: impl Iterator<Item = NodeId>,
+        now_tick: u64,
+    ) -> Option<(NodeId, u64)> {
+        let others = nodes.filter(|node| *node != own);
+        let mut known = others.filter_map(|node| Some((node, self.of(node, now_tick)?)));
+        let (node, time) = known.next().filter(|_| known.next().is_none())?;
+        Some((node, time - self.of(own, now_tick)?))
     }
 
     /// The one or two clocks in the middle, if a majority is known.
@@ -270,6 +297,18 @@ mod tests {
         assert_eq!(after_restart(190_000), (None, 200_000));
         assert_eq!(after_restart(110_500), (Some(90_000), 110_000));
         assert_eq!(after_restart(50_000), (Some(90_000), 110_000));
+    }
+
+    #[test]
+    fn after_a_restart_a_clock_that_its_node_calls_wrong_is_ruled_out() {
+        for (wrong, right) in [(1, 200_000), (2, 110_000)] {
+            let clocks = &mut Clocks::new(10, 100);
+            clocks.disown(NodeId(wrong));
+            assert_eq!(
+                tick(clocks, (0, 0), &[110_000, 200_000], 110_500),
+                (None, right)
+            );
+        }
     }
 
     #[test]

@@ -6,7 +6,7 @@
 //! it.
 //!
 //! A node cannot see that its own client port is unreachable. It is told by a node that hears it, cannot link
-//! to it, and does link to half of the others. A node that reaches nobody thus blames nobody.
+//! to it, and does link to half of the others. A node that reaches none of several thus blames nobody.
 
 use std::collections::BTreeMap;
 
@@ -103,13 +103,12 @@ impl Env {
             && !config.planted.has(bugs::LOWER_CLOCK_TRUSTED)
         {
             let nodes = config.members.keys().copied();
-            self.fitness.doubt_ms = self
-                .clocks
-                .tick(nodes, now, logged, config.clock_skew_ms_max);
+            let doubt_ms = (self.clocks).tick(nodes, now, logged, config.clock_skew_ms_max);
+            self.fitness.doubt_ms = doubt_ms.or_else(|| self.lag_behind_fit_node(peers));
         }
         let is_due = self.is_at_full_second();
         if is_due {
-            self.watch_clock(out);
+            self.watch_clock(peers, out);
             let Fitness {
                 complaints, unfit, ..
             } = &mut self.fitness;
@@ -140,7 +139,10 @@ impl Env {
             .filter(|node| self.hears(*node, peers))
             .partition(|node| failed.contains(node));
         let earlier = std::mem::take(&mut self.fitness.unreached);
-        for node in down.iter().filter(|_| up.len() >= down.len()) {
+        for node in down
+            .iter()
+            .filter(|_| up.len() >= down.len() || down.len() == 1)
+        {
             let seconds = earlier.get(node).map_or(1, |seconds| seconds + 1);
             self.fitness.unreached.insert(*node, seconds);
             // A shard manager of an older program would order the primaries back.
@@ -175,7 +177,22 @@ impl Env {
         }
     }
 
-    fn watch_clock(&mut self, out: &mut Outbox) {
+    /// How far this node's clock is behind the only other one, if that is too far and each node trusts its own.
+    fn lag_behind_fit_node(&self, peers: &Peers) -> Option<u64> {
+        let (config, now_tick) = (&self.config, self.now_tick);
+        let nodes = config.members.keys().copied();
+        let (other, lag_ms) = self
+            .clocks
+            .only_other(config.node, nodes.clone(), now_tick)?;
+        // An older program never says that it is unfit.
+        let claims_fitness = || {
+            self.is_fit(other) && peers.shares_level(other, level_of(&PeerMessage::Fitness(false)))
+        };
+        let trusts_own = || self.clocks.skew_ms(config.node, nodes, now_tick) == Some(0);
+        (lag_ms > config.clock_skew_ms_max && claims_fitness() && trusts_own()).then_some(lag_ms)
+    }
+
+    fn watch_clock(&mut self, peers: &mut Peers, out: &mut Outbox) {
         let (config, fitness) = (&self.config, &mut self.fitness);
         let skew = self
             .clocks
@@ -189,6 +206,11 @@ impl Env {
         } else {
             0
         };
+        if fitness.skewed_seconds > 0 && fitness.doubt_ms.is_none() {
+            for node in config.members.keys() {
+                peers.send_if_shared(*node, PeerMessage::ClockWrong);
+            }
+        }
         if fitness.skewed_seconds >= SKEWED_SECONDS_MIN {
             let text = match fitness.doubt_ms {
                 Some(_) => format!(

@@ -38,6 +38,7 @@
 //! | 21 | log floor | group, index |
 //! | 22, 23 | should not lead, may lead again | - |
 //! | 24 | the receiver's client port is unreachable | - |
+//! | 25 | the sender's wall clock is wrong | - |
 //!
 //! | body kind | | |
 //! |---|---|---|
@@ -183,6 +184,8 @@ pub enum PeerMessage {
     Fitness(bool),
     /// The sender cannot link to the receiver's client port. From level 5 on.
     PortUnreachable,
+    /// The sender knows that its own wall clock is wrong. From level 5 on.
+    ClockWrong,
     /// Something for eviction. From level 3 on.
     Hint(Hint),
     /// A sample of the keys of ordered databases that a follower has read. From level 3 on.
@@ -321,6 +324,7 @@ fn put_message(head: &mut Vec<u8>, body: &mut Vec<Bytes>, message: &PeerMessage)
         PeerMessage::ShortOfDisk => head.push(16),
         PeerMessage::Fitness(is_fit) => head.push(22 + u8::from(*is_fit)),
         PeerMessage::PortUnreachable => head.push(24),
+        PeerMessage::ClockWrong => head.push(25),
         PeerMessage::Hint(hint) => {
             head.push(17);
             hint.put(head);
@@ -563,6 +567,7 @@ fn read_message(head: &mut Reader<'_>, body: &mut FrameBody<'_>) -> Result<PeerM
         22 => PeerMessage::Fitness(false),
         23 => PeerMessage::Fitness(true),
         24 => PeerMessage::PortUnreachable,
+        25 => PeerMessage::ClockWrong,
         17 => PeerMessage::Hint(Hint::read(head)?),
         20 => PeerMessage::RangeRead(group(head)?, Bytes::copy_from_slice(head.block("key")?)),
         _ => return Err(head.malformed("message kind")),

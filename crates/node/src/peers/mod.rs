@@ -21,7 +21,6 @@ use crate::format::moves::MoveNote;
 use crate::format::peer::{self, Ask, Hold, PeerHeader, PeerMessage};
 use crate::limits::FRAME_BYTES_TARGET;
 use crate::status::PeerStatus;
-use crate::upgrade::LEVEL_HOLDS;
 
 /// The level from which nodes filter messages, take the changes of the shard manager's state, and feed
 /// followers from their disks.
@@ -51,21 +50,6 @@ struct Peer {
     is_spoken_to: bool,
     /// Whether it gets a frame in this turn even if there is no message.
     is_greeted: bool,
-}
-
-impl Peer {
-    /// The header for a frame to this peer. An older program would report a hold as a very high level, so it is
-    /// told its own level. That holds too, should the frame reach its successor.
-    fn header(&self, own: PeerHeader) -> PeerHeader {
-        match self.level {
-            Some(level) if own.hold != Hold::Off && u32::from(level) < LEVEL_HOLDS => PeerHeader {
-                level,
-                hold: Hold::Off,
-                ..own
-            },
-            _ => own,
-        }
-    }
 }
 
 /// All other nodes.
@@ -239,7 +223,6 @@ impl Peers {
         self.header.wall = wall.unwrap_or_default();
         self.flush_published(effects);
         for (node, peer) in &mut self.peers {
-            let header = peer.header(self.header);
             let links = [
                 (Link::Urgent, &mut peer.urgent),
                 (Link::Bulk, &mut peer.bulk),
@@ -249,7 +232,7 @@ impl Peers {
                 peer.is_spoken_to |= !rest.is_empty();
                 while std::mem::take(&mut peer.is_greeted) || !rest.is_empty() {
                     let (frame, behind) = rest.split_at(frame_count(rest));
-                    let frame = peer::encode(&header, frame);
+                    let frame = peer::encode(&self.header, frame);
                     self.frames_sent += 1;
                     effects.push(Effect::Send {
                         to: *node,
@@ -434,7 +417,7 @@ impl Peers {
 
     /// Whether this node and another both know a level. After a broken link the other node may be an older
     /// program, so its level counts only once it is heard again.
-    fn shares_level(&self, node: NodeId, wanted: u32) -> bool {
+    pub(crate) fn shares_level(&self, node: NodeId, wanted: u32) -> bool {
         let peer = self.peers.get(&node).filter(|peer| !peer.is_reset);
         let level = peer.and_then(|peer| peer.level);
         level.is_some_and(|level| u32::from(level.min(self.header.level)) >= wanted)
@@ -527,7 +510,9 @@ pub(crate) fn level_of(message: &PeerMessage) -> u32 {
         | PeerMessage::Manager(ManagerMessage::StateChanges { .. } | ManagerMessage::WantsState) => {
             Some(LEVEL_SCALED)
         }
-        PeerMessage::Fitness(_) | PeerMessage::PortUnreachable => Some(LEVEL_FIRST + 4),
+        PeerMessage::Fitness(_) | PeerMessage::PortUnreachable | PeerMessage::ClockWrong => {
+            Some(LEVEL_FIRST + 4)
+        }
         PeerMessage::ShortOfDisk | PeerMessage::Hint(_) | PeerMessage::RangeRead(..) => {
             Some(LEVEL_FIRST + 2)
         }

@@ -27,13 +27,10 @@ impl Peers {
     /// Makes the frames of the droppable messages, once for all their receivers.
     pub(super) fn flush_published(&mut self, effects: &mut Vec<Effect>) {
         for (receivers, messages) in self.published.drain(..) {
-            let known = receivers.iter().filter_map(|node| self.peers.get(node));
-            let oldest = known.min_by_key(|peer| peer.level.unwrap_or(u16::MAX));
-            let header = oldest.map_or(self.header, |peer| peer.header(self.header));
             let mut rest = messages.as_slice();
             while !rest.is_empty() {
                 let (frame, behind) = rest.split_at(frame_count(rest));
-                let frame = peer::encode(&header, frame);
+                let frame = peer::encode(&self.header, frame);
                 for &to in &receivers {
                     self.frames_sent += 1;
                     let frame = frame.clone();

@@ -68,6 +68,7 @@ impl Store {
             PeerMessage::ShortOfDisk => self.env.disk_space.hear(from),
             PeerMessage::Fitness(is_fit) => self.env.fitness.hear(from, is_fit),
             PeerMessage::PortUnreachable => self.env.fitness.hear_complaint(from),
+            PeerMessage::ClockWrong => self.env.clocks.disown(from),
             PeerMessage::Hint(hint) => self.hear_hint(from, hint),
             PeerMessage::RangeRead(group, name) => self.range_read_elsewhere(group, &name),
             PeerMessage::Storing(group) => {

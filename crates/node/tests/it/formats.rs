@@ -484,6 +484,7 @@ fn messages() -> Vec<(PeerMessage, String)> {
         (PeerMessage::Fitness(false), "16".to_owned()),
         (PeerMessage::Fitness(true), "17".to_owned()),
         (PeerMessage::PortUnreachable, "18".to_owned()),
+        (PeerMessage::ClockWrong, "19".to_owned()),
     ]);
     for (wish, byte) in [
         (Wish::ReadIndex, "00"),

@@ -111,6 +111,8 @@ struct State {
     /// Syncs come back no earlier.
     hangs_until: Time,
     wall_offset_ms: i64,
+    /// The time that the monotonic clock has missed.
+    suspended_us: u64,
     /// A firewall refuses new connections to the port for cluster clients and links.
     is_port_blocked: bool,
     /// What its directory says of the cluster: the newest state of the shard manager that was written down.
@@ -164,6 +166,7 @@ impl Host {
                 is_wiped: false,
                 hangs_until: Time(0),
                 wall_offset_ms: 0,
+                suspended_us: 0,
                 is_port_blocked: false,
                 remembered: None,
                 ambush: None,
@@ -419,6 +422,15 @@ impl Host {
         if let Some(process) = &mut self.state.borrow_mut().process {
             process.is_paused = true;
         }
+    }
+
+    /// Suspends the machine for so long. Both of its clocks miss that time.
+    pub async fn suspend(self: &Rc<Self>, milliseconds: u64) {
+        self.pause();
+        self.cluster().world.sleep(ms(milliseconds)).await;
+        self.state.borrow_mut().suspended_us += milliseconds * 1000;
+        self.state.borrow_mut().wall_offset_ms -= milliseconds as i64;
+        self.resume();
     }
 
     /// Lets a paused process go on: what peers sent comes first, and the missed ticks are one.

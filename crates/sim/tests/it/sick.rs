@@ -30,6 +30,8 @@ fn with(bug: Bug) -> Options {
 enum Step {
     /// The clock of node 1 goes wrong.
     Skew,
+    /// The machine of node 1 stands still for as long as its clock is then behind.
+    Suspend,
     Kill(u64),
     Restart(u64),
     /// No entry is written for longer than the clock is behind.
@@ -47,6 +49,7 @@ async fn count_locks(ring: &Ring, offset_ms: i64, steps: &[Step]) -> Vec<String>
     for step in steps {
         match *step {
             Step::Skew => ring.host(1).set_wall_offset(offset_ms),
+            Step::Suspend => ring.host(1).suspend(offset_ms.unsigned_abs()).await,
             Step::Kill(node) => ring.host(node).end(End::Killed),
             Step::Restart(node) => ring.host(node).start(),
             Step::Idle => drop(ring.sent_within(100_000).await),
@@ -105,6 +108,35 @@ fn keys_expire_on_time_whenever_the_clock_goes_wrong_and_whoever_restarts() {
     ] {
         keeps_deadlines(&[-90_000, 90_000, YEAR_MS], steps);
     }
+}
+
+#[test]
+fn a_suspended_machine_does_not_set_the_time_while_another_node_is_down() {
+    // Node 1 then leads all shards, so no other log tells it the time.
+    const STEPS: &[Step] = &[
+        Step::Kill(2),
+        Step::Kill(3),
+        Step::Restart(2),
+        Step::Suspend,
+    ];
+    keeps_deadlines(&[-90_000], STEPS);
+    keeps_deadlines(&[-90_000], &[Step::Kill(3), Step::Suspend]);
+}
+
+#[test]
+fn a_restarted_node_believes_a_node_that_calls_its_own_clock_wrong() {
+    Ring::run(options(0), async |ring| {
+        set_clock_wrong(ring, true);
+        ring.sent_within(6_000).await;
+        ring.host(3).end(End::Killed);
+        ring.host(2).end(End::Killed);
+        // The log is now nearer to the wrong clock.
+        ring.sent_within(100_000).await;
+        ring.host(2).start();
+        ring.sent_within(15_000).await;
+        assert!(!leads(ring));
+        assert_eq!(sickness(ring, 2), Sickness::default());
+    });
 }
 
 /// Writes to each shard through node 2 for so long. Returns how many writes have failed or paused.
@@ -202,6 +234,31 @@ fn a_primary_whose_client_port_is_unreachable_hands_over() {
             ring.host(1).block_port(is_blocked);
         });
         assert_eq!((pauses, report.unreachable_from), (0, vec![NodeId(2)]));
+    });
+}
+
+#[test]
+fn an_unreachable_primary_hands_over_while_another_node_is_down() {
+    Ring::run(options(0), async |ring| {
+        ring.host(3).end(End::Killed);
+        ring.host(1).block_port(true);
+        let _client = ring.connect(2);
+        ring.sent_within(12_000).await;
+        assert_eq!(count_pauses(ring, 5).await, 0);
+        assert_eq!(sickness(ring, 1).unreachable_from, [NodeId(2)]);
+    });
+}
+
+#[test]
+#[ignore = "takes long"]
+fn a_full_primary_hands_over_as_soon_as_another_disk_has_room() {
+    Ring::run(options(0), async |ring| {
+        (1..=3).for_each(|node| ring.host(node).set_disk_full(true));
+        ring.sent_within(400_000).await;
+        (2..=3).for_each(|node| ring.host(node).set_disk_full(false));
+        ring.sent_within(15_000).await;
+        assert!(!leads(ring));
+        assert_eq!(count_pauses(ring, 2).await, 0);
     });
 }
 

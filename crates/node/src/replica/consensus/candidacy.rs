@@ -28,6 +28,8 @@ pub(crate) struct Candidacy {
     next_hand_over_tick: u64,
     /// The attempts to give up this leadership that have failed.
     failed_hand_overs: u32,
+    /// The number of other voters on unfit nodes, as of the last tick at which this leader wanted to go.
+    unfit_voters: usize,
     is_ending: bool,
     /// This replica was the leader when the node began to shut down.
     owes_successor: bool,
@@ -42,6 +44,7 @@ impl Candidacy {
             leaderless_since_tick: None,
             next_hand_over_tick: 0,
             failed_hand_overs: 0,
+            unfit_voters: 0,
             is_ending: false,
             owes_successor: false,
         }
@@ -125,7 +128,7 @@ impl Consensus {
                 let latest = env.now_tick + 10 * election_ticks;
                 self.candidacy.next_hand_over_tick = self.candidacy.next_hand_over_tick.min(latest);
             }
-        } else if !self.raft.transferring() && env.now_tick >= self.candidacy.next_hand_over_tick {
+        } else if !self.raft.transferring() {
             self.hand_over(env);
         }
     }
@@ -142,23 +145,32 @@ impl Consensus {
         let (fit, unfit): (Vec<_>, Vec<_>) = voters
             .filter(|voter| *voter != self.raft.id())
             .partition(is_fit);
+        if unfit.len() < self.candidacy.unfit_voters {
+            // A node has recovered, so the earlier failures say nothing about the next attempt.
+            let candidacy = &mut self.candidacy;
+            (candidacy.failed_hand_overs, candidacy.next_hand_over_tick) = (0, 0);
+        }
+        self.candidacy.unfit_voters = unfit.len();
+        if env.now_tick < self.candidacy.next_hand_over_tick {
+            return;
+        }
         // `None` leaves the choice to Raft.
         let successor =
             (fit.into_iter()).find(|voter| !unfit.is_empty() && self.can_take_over(*voter, env));
         let candidacy = &mut self.candidacy;
         if candidacy.is_ending {
             candidacy.next_hand_over_tick = env.now_tick + 1;
-        } else if unfit.is_empty() || successor.is_some() || !candidacy.disk_fit {
+            let _ = self.raft.transfer(successor);
+        } else if (unfit.is_empty() || successor.is_some() || !candidacy.disk_fit)
+            && self.raft.transfer(successor).is_ok()
+        {
             // The first failure may be that of one successor, and Raft chooses another next time.
             let doublings =
                 (candidacy.failed_hand_overs.saturating_sub(1)).min(HAND_OVER_DOUBLINGS_MAX);
             let pause_ticks = (10 * u64::from(env.config.election_ticks_max)) << doublings;
             candidacy.next_hand_over_tick = env.now_tick + pause_ticks;
             candidacy.failed_hand_overs += 1;
-        } else {
-            return;
         }
-        let _ = self.raft.transfer(successor);
     }
 
     /// Whether to request the leadership now, as the preferred replica. Only this replica knows if it is fit

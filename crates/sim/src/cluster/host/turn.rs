@@ -39,6 +39,7 @@ impl Host {
         let cluster = self.cluster();
         let mut state = self.state.borrow_mut();
         let wall = self.wall(&state, cluster.world.now());
+        let now_us = cluster.world.now().0 - state.suspended_us;
         let State { process, disk, .. } = &mut *state;
         let Some(process) = process.as_mut().filter(|process| process.life == life) else {
             return;
@@ -48,7 +49,7 @@ impl Host {
             return;
         }
         let mut effects = Vec::new();
-        process.tell_time(cluster.world.now().0 as u32, wall, &mut effects);
+        process.tell_time(now_us as u32, wall, &mut effects);
         for incoming in std::mem::take(&mut process.inbox) {
             process.take_in(incoming, wall, &mut effects);
         }
