@@ -126,7 +126,8 @@ fn majority_advice(survey: &Survey, facts: &Facts<'_>) -> Option<String> {
 fn upgrade(survey: &Survey, facts: &Facts<'_>) -> Option<String> {
     let level_max = |node: u64| match facts.status(node) {
         Some(status) => Some(status.level_max),
-        None => last_heard(node, survey.running())?.level_max,
+        // Releases before 0.5.0 report a peer's hold as the high byte of its level.
+        None => Some(last_heard(node, survey.running())?.level_max? % 256),
     };
     let newest = survey
         .members
@@ -140,12 +141,7 @@ fn upgrade(survey: &Survey, facts: &Facts<'_>) -> Option<String> {
         .filter_map(Group::primary)
         .map(|primary| primary.level);
     let is_held_back = levels.max().is_some_and(|level| level < newest);
-    let holds = |node: &u64| {
-        facts
-            .status(*node)
-            .is_some_and(|status| status.holds_upgrade)
-    };
-    if is_held_back && survey.members.keys().any(holds) {
+    if super::upgrade::keeps_way_back(survey) {
         return Some(format!(
             "The upgrade to level {newest} is held: see `kvorum ctl upgrade status`."
         ));

@@ -24,7 +24,7 @@ mod status;
 mod together;
 mod top;
 mod transfer;
-mod upgrade;
+pub(crate) mod upgrade;
 mod wal;
 
 use std::path::PathBuf;

@@ -36,7 +36,7 @@ pub(super) enum Command {
 struct Report {
     /// Whether an order or a node's flag keeps the level from rising.
     held: bool,
-    /// The highest level that any group has.
+    /// The highest level that any group has; 0 if no loaded replica answers.
     level: u32,
     /// The oldest release that can still run the cluster.
     oldest_release: String,
@@ -58,6 +58,11 @@ pub(super) fn run(named: &[String], command: &Command, access: &Access) -> Resul
     let survey = Survey::take(named);
     survey.entrances()?;
     let mut report = Report::of(&survey);
+    if report.level == 0 {
+        return Err(
+            "no node that answers has loaded a replica: see `kvorum ctl status`".to_owned(),
+        );
+    }
     match command {
         Command::Hold => report = hold(named, &report)?,
         Command::Finish => report = finish(named, &report)?,
@@ -79,6 +84,12 @@ pub(super) fn run(named: &[String], command: &Command, access: &Access) -> Resul
         }
     }
     Ok(())
+}
+
+/// Whether a hold keeps the cluster below the level of some node's program.
+pub(crate) fn keeps_way_back(survey: &Survey) -> bool {
+    let report = Report::of(survey);
+    report.held && report.level < report.newest()
 }
 
 fn hold(named: &[String], before: &Report) -> Result<Report, String> {
@@ -162,7 +173,7 @@ fn wait(named: &[String], what: &str, is_so: impl Fn(&Report) -> bool) -> Result
     let (began, mut was_so) = (Instant::now(), false);
     while began.elapsed() < PATIENCE {
         let report = Report::of(&Survey::take(named));
-        let is_so = report.newest() > 0 && is_so(&report);
+        let is_so = report.level > 0 && is_so(&report);
         if is_so && was_so {
             return Ok(report);
         }
@@ -191,7 +202,8 @@ impl Report {
         let nodes: Vec<_> = nodes.collect();
         let statuses = survey.running().flat_map(|process| &process.status);
         let replicas = statuses.flat_map(|status| status.replicas());
-        let level = replicas.map(|replica| replica.level).max().unwrap_or(1);
+        let loaded = replicas.filter(|replica| !replica.loading && replica.role != "waiting");
+        let level = loaded.map(|replica| replica.level).max().unwrap_or(0);
         let groups = survey.needed_groups();
         let primaries = groups.values().map(Group::primary);
         let levels: BTreeSet<_> = primaries

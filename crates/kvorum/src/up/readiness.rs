@@ -8,6 +8,7 @@ use kvorum_node::LEVEL_MAX;
 
 use crate::ctl::MANAGER;
 use crate::ctl::survey::Survey;
+use crate::ctl::upgrade::keeps_way_back;
 
 /// A cluster that serves all keys.
 pub(crate) struct Ready {
@@ -62,13 +63,14 @@ pub(super) fn check(own: &[String]) -> Result<Ready, String> {
 }
 
 /// A new cluster begins at the first level, where scripts reach only one shard. The level only rises
-/// while every group has a primary.
+/// while every group has a primary, and no upgrade is held.
 fn is_level_rising(survey: &Survey) -> bool {
     let groups = survey.needed_groups().into_iter();
     let levels: Option<Vec<u32>> = groups
         .map(|(_, group)| Some(group.primary()?.level))
         .collect();
     levels.is_some_and(|levels| levels.iter().any(|level| *level < u32::from(LEVEL_MAX)))
+        && !keeps_way_back(survey)
 }
 
 /// Nothing for a node that is ready, a line for one that only loads or will never serve, and an error for one

@@ -4,9 +4,7 @@ use kvorum_base::name::database_of;
 use kvorum_base::{Index, UnixMillis};
 use kvorum_front::{Front, LocalRead, Rejection, ReplyTo, put_slots};
 use kvorum_kv::spec::Flags;
-use kvorum_kv::{
-    Blocked, Keyspace, LOOK, REFUSAL, Rule, Run, Spec, asks_for_usage, keys_of, pace_of,
-};
+use kvorum_kv::{Blocked, Keyspace, LOOK, REFUSAL, Run, Spec, asks_for_usage, keys_of, pace_of};
 use kvorum_raft::Raft;
 use kvorum_resp::Args;
 
@@ -141,7 +139,7 @@ impl Replica {
                 answer_link(at, &self.raft, (to, args), &mut clients.front);
             } else if std::ptr::eq(spec, &raw const LOOK) && !is_early {
                 clients.front.answer_look(to, keyspace);
-            } else if is_refusal && !keyspace.follows(Rule::Loans) {
+            } else if is_refusal && args.get(1) == keyspace.level().to_le_bytes() {
                 clients.front.refuse(to, rejection_for_level(args));
             } else if is_refusal || !is_served {
                 clients.front.give_back(to, spec, args, since_tick);

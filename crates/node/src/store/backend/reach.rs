@@ -124,6 +124,8 @@ impl Store {
     /// 1. The primary is paused. The others elect another one, which raises the level.
     /// 2. The old primary wakes and refuses an `MSET`. Its front end splits it, and other clients see half of
     ///    it.
+    ///
+    /// The placeholder read has the level as a second word. If that has risen, the request is tried again.
     pub(super) fn refuse_for_level(
         &mut self,
         at: usize,
@@ -135,8 +137,11 @@ impl Store {
         }
         // An empty text stands for the one rejection after which a front end splits the request.
         let text = (*rejection.reason() != Reason::CrossSlot).then(|| rejection.text());
+        let level = self.groups[at].summary().map_or(0, Summary::level);
         let (words, now_tick): (ArgsBuf, _) = (
-            [text.unwrap_or_default()].iter().collect(),
+            [text.unwrap_or_default(), &level.to_le_bytes()]
+                .iter()
+                .collect(),
             self.env.now_tick,
         );
         self.groups[at]
