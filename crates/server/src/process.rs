@@ -451,6 +451,7 @@ fn recover(
         mailbox,
     )
     .map_err(|error| format!("cannot start the disk threads: {error}"))?;
+    shared.manifest.get_or_init(|| disk.manifest());
     if let Some(late) = started.late.take() {
         late.start(mailbox.clone())
             .map_err(|error| format!("cannot start a thread: {error}"))?;

@@ -85,12 +85,12 @@ impl Precautions {
             .collect()
     }
 
-    /// Whether a skipped command follows this index.
+    /// Whether a skipped command may follow this entry. A recovery can cut it from the log, and raises the term.
     #[must_use]
-    pub fn skips_after(&self, group: GroupId, index: Index) -> bool {
+    pub fn skips_after(&self, group: GroupId, index: Index, term: Term) -> bool {
         self.skipped
             .iter()
-            .any(|place| place.group == group && place.index > index)
+            .any(|place| place.group == group && place.index > index && place.term >= term)
     }
 
     /// `None` for an ordinary entry.

@@ -56,6 +56,8 @@ struct Nodes<'a> {
     secret: Option<Secret>,
     /// The HTTP address and the records of each node that answers.
     answering: BTreeMap<u64, (String, Vec<Record>)>,
+    /// The nodes that run, and cannot take part: their release is older, or they refuse this tool.
+    unable: BTreeSet<u64>,
 }
 
 pub(super) fn run(named: &[String], command: &Command, access: &Access) -> Result<(), String> {
@@ -73,6 +75,11 @@ pub(super) fn run(named: &[String], command: &Command, access: &Access) -> Resul
             if crash.entry != *entry {
                 return Err(format!("nothing was done. The pause is at {crash}"));
             }
+            if super::upgrade::keeps_way_back(&Survey::take(named)) {
+                return Err("nothing was done. The upgrade is held, and the old program would run the command. \
+                    Go back to that program, or run `kvorum ctl upgrade finish` first"
+                    .to_owned());
+            }
             nodes.skip(&crash, without_node, *i_accept_loss)?;
             (crash, "skipped")
         }
@@ -89,8 +96,11 @@ impl<'a> Nodes<'a> {
     fn ask(named: &'a [String], secret: Option<Secret>) -> Result<Self, String> {
         let survey = Survey::take(named);
         survey.entrances()?;
-        let mut answering = BTreeMap::new();
+        let (mut answering, mut unable) = (BTreeMap::new(), BTreeSet::new());
         for (node, answer) in survey.members {
+            let is_running = answer.status.as_ref().is_some_and(|process| {
+                (process.status.as_ref()).is_none_or(|status| status.lost.is_none())
+            });
             let report: Result<Report, String> = match answer.error {
                 Some(error) => Err(error),
                 None => client::post(
@@ -101,6 +111,7 @@ impl<'a> Nodes<'a> {
                 )
                 .map_err(String::from),
             };
+            unable.extend((is_running && report.is_err()).then_some(node));
             match report {
                 Ok(report) => drop(answering.insert(node, (answer.http, report.records))),
                 Err(error) if error.ends_with("answers 404") => {
@@ -115,6 +126,7 @@ impl<'a> Nodes<'a> {
                 named,
                 secret,
                 answering,
+                unable,
             }),
         }
     }
@@ -213,20 +225,33 @@ impl<'a> Nodes<'a> {
 
     /// Fails unless every node that any log names as a member has taken the step.
     fn order_all(&self, step: Step, crash: &Crash, left_out: &[u64]) -> Result<(), String> {
-        let mut members = BTreeSet::new();
+        let (mut members, mut hosts) = (BTreeSet::new(), BTreeSet::new());
         for node in self.answering.keys() {
-            members.extend(self.order(*node, step, crash)?.members);
+            let named = self.order(*node, step, crash)?.members;
+            hosts.extend((!named.is_empty()).then_some(*node));
+            members.extend(named);
         }
-        match members
-            .iter()
-            .find(|node| !self.answering.contains_key(node) && !left_out.contains(node))
-        {
-            None => Ok(()),
-            Some(node) => Err(format!(
-                "Node {node} has a replica, and may have applied the command. Start it, or add --without-node {node} \
-                 if its directory is lost for good"
-            )),
+        for node in members.difference(&hosts) {
+            if self.unable.contains(node) {
+                return Err(format!(
+                    "Node {node} has a replica and runs, but cannot take part. Upgrade it, or wait until it has started"
+                ));
+            }
+            if left_out.contains(node) {
+                continue;
+            }
+            return Err(match self.answering.contains_key(node) {
+                true => format!(
+                    "Node {node} is a member, but has no replica. Wait until it has one, or add --without-node \
+                     {node} if it has left the shard"
+                ),
+                false => format!(
+                    "Node {node} has a replica, and may have applied the command. Start it, or add --without-node \
+                     {node} if its directory is lost for good"
+                ),
+            });
         }
+        Ok(())
     }
 
     /// Waits until a primary has applied the entry.

@@ -382,9 +382,6 @@ impl Store {
             Control::Pause(place) => {
                 if let Some(group) = replica_of(&mut self.groups, place.group) {
                     group.pause_before(*place, &self.env, &mut self.shared);
-                    self.shared
-                        .out
-                        .later(Effect::RaiseLevel(self.env.config.level_max.into()));
                 }
             }
             Control::Resume(place) => {

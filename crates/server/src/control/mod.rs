@@ -71,6 +71,8 @@ pub struct Shared {
     pub(crate) redis: OnceLock<String>,
     /// Locked for the whole of an order about a paused replica.
     pub(crate) crashes: tokio::sync::Mutex<crate::crashes::Records>,
+    /// The manifest of the running node.
+    pub(crate) manifest: OnceLock<Arc<Mutex<crate::identity::KeptManifest>>>,
     phase: Mutex<Phase>,
     published: Mutex<Option<(Instant, Arc<NodeStatus>)>>,
     cluster: Mutex<Option<Arc<kvorum_cluster::State>>>,
@@ -153,6 +155,7 @@ impl Shared {
             published: Mutex::new(None),
             cluster: Mutex::default(),
             redis: OnceLock::new(),
+            manifest: OnceLock::new(),
             crashes: tokio::sync::Mutex::default(),
             memory: OnceLock::new(),
             moved: Mutex::default(),

@@ -9,6 +9,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Sender, channel};
 
+use kvorum_base::containment::contained;
 use kvorum_node::graph_files::{GraphFiles, GraphTask, LoadedGraphs};
 
 use super::{make_dir, private_file};
@@ -21,7 +22,7 @@ const PIECE_UNITS: u64 = 1 << 20;
 pub(super) fn start(data_dir: &Path, mailbox: Mailbox) -> io::Result<Sender<GraphFiles>> {
     let (dir, (sender, jobs)) = (data_dir.join("graphs"), channel());
     spawn("kvorum-graphs", move || {
-        for loaded in jobs.iter().filter_map(|job| run(&dir, job)) {
+        for loaded in jobs.iter().filter_map(|job| contained(|| run(&dir, job))?) {
             mailbox.send(Mail::Disk(DiskReport::GraphsLoaded(loaded.into())));
         }
     })?;

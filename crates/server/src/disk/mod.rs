@@ -99,6 +99,11 @@ pub struct Disk {
 }
 
 impl Disk {
+    /// The manifest, which the log's writer changes too.
+    pub(crate) fn manifest(&self) -> Arc<std::sync::Mutex<KeptManifest>> {
+        Arc::clone(&self.writer.manifest)
+    }
+
     /// Starts the threads.
     pub fn start(
         files: SegmentFiles,

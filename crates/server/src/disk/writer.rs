@@ -37,7 +37,7 @@ pub(super) enum Unwritten {
 #[derive(Debug)]
 pub(super) struct LogWriter {
     files: Arc<SegmentFiles>,
-    manifest: Mutex<KeptManifest>,
+    pub(super) manifest: Arc<Mutex<KeptManifest>>,
     /// Of the segment of the last batch.
     pages: Mutex<Option<(SegmentId, Pages)>>,
     /// The level that the manifest must have before the next batch is written. It stands outside the mutex:
@@ -60,7 +60,7 @@ impl LogWriter {
     ) -> Self {
         Self {
             files,
-            manifest: Mutex::new(manifest),
+            manifest: Arc::new(Mutex::new(manifest)),
             pages: Mutex::new(None),
             level: AtomicU32::new(LEVEL_FIRST),
             faults,

@@ -97,10 +97,9 @@ impl Snapshots {
     ) -> bool {
         // A new member knows of no skip, and would run the command.
         let precautions = &env.config.precautions;
-        if executor
-            .summary()
-            .is_none_or(|state| precautions.skips_after(self.group, state.applied()))
-        {
+        if executor.summary().is_none_or(|state| {
+            precautions.skips_after(self.group, state.applied(), state.header().term)
+        }) {
             raft.snapshot_refused(to);
             return false;
         }

@@ -1,5 +1,7 @@
 //! One node's part in `kvorum ctl paused`. [`crate::crashes`] has the protocol.
 
+use std::sync::PoisonError;
+
 use kvorum_base::GroupId;
 use kvorum_node::{Control, Node};
 use serde::{Deserialize, Serialize};
@@ -109,6 +111,7 @@ impl Shared {
                         "it is running the command: try again".to_owned(),
                     ));
                 }
+                self.shut_out_older_programs()?;
                 (Stage::Promised, None)
             }
             (Step::Skip, Some(Stage::Promised | Stage::Skipped)) => {
@@ -140,22 +143,25 @@ impl Shared {
             .await?;
         let is_later =
             |record: &Record| record.crash.shard == crash.shard && record.crash.place() > place;
-        let is_held = self.published().is_some_and(|(_, status)| {
-            status.holds_upgrade && status.replicas().all(|one| one.level < status.level_max)
-        });
         let reason = if has_reached || records.all.iter().any(is_later) {
             "it has applied the command, or is running it. If that replica serves, the paused ones copy its state"
         } else if !crash.skippable || place.group == kvorum_cluster::MANAGER {
             "this is no client's command, and other shards may rely on it"
         } else if deals && !crash.panicked {
             "a skip could tear a transaction over shards, or a move"
-        } else if is_held {
-            "the upgrade is held, and the old program would run the command. Go back to that program, or run \
-             `kvorum ctl upgrade finish` first"
         } else {
             return Ok(());
         };
         Err(Failure::Refused(reason.to_owned()))
+    }
+
+    /// An older program knows no promise, and would run the command. The manifest makes it refuse the directory.
+    fn shut_out_older_programs(&self) -> Result<(), Failure> {
+        let manifest = self.manifest.get().ok_or_else(not_running)?;
+        let mut manifest = manifest.lock().unwrap_or_else(PoisonError::into_inner);
+        manifest
+            .level_is_raised(kvorum_node::LEVEL_MAX.into())
+            .map_err(|error| Failure::Unanswered(format!("cannot write the manifest: {error}")))
     }
 
     /// Looks at the node after all earlier mail.
