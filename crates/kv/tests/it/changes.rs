@@ -194,7 +194,7 @@ fn all_types_in_two_databases_with_deadlines_and_flushes() {
 #[test]
 fn collections_that_grow_large() {
     for kind in ["hash", "list", "set", "sorted"] {
-        follow(1, 80, |source, prng| {
+        follow(1, seeds(25, 80), |source, prng| {
             let mut drawn = std::iter::repeat_with(|| collection_words(prng));
             let words = drawn.find(|words| words[1].contains(kind)).unwrap();
             request(source, &words.iter().collect());

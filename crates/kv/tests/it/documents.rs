@@ -5,7 +5,7 @@ use kvorum_kv::{Keyspace, ValueRef};
 use kvorum_resp::answer::Elements;
 use kvorum_resp::{OutBuf, Replies, Version, replay};
 
-use crate::support::{keyspace_at, request, run, view_and_load};
+use crate::support::{keyspace_at, request, run, seeds, view_and_load};
 
 /// The model. The items of an array have empty names.
 #[derive(Clone)]
@@ -195,7 +195,7 @@ pub(crate) fn copy_by_payload(keyspace: &mut Keyspace, from: &str, to: &str) {
 #[test]
 fn random_edits_give_the_text_of_a_plain_tree() {
     let mut most_blocks = 0;
-    for seed in 0..12 {
+    for seed in 0..seeds(2, 12) {
         let (prng, keyspace) = (&mut Prng::new(seed), &mut keyspace_at(1000));
         let mut model = Tree::draw(prng, [2, 3000][seed as usize % 2]);
         run(keyspace, &format!("JSON.SET d $ {}", model.text()));

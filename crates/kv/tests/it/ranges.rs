@@ -8,7 +8,7 @@ use kvorum_kv::{Delta, Keyspace, Reach, apply};
 use kvorum_resp::Replies;
 use kvorum_resp::answer::Elements;
 
-use crate::support::{keyspace_at, run, send, target, view_and_load};
+use crate::support::{keyspace_at, run, seeds, send, target, view_and_load};
 
 fn ordered() -> Keyspace {
     let mut keyspace = keyspace_at(1_000);
@@ -108,7 +108,7 @@ fn moved(mut source: Keyspace, removed: &str) -> Keyspace {
 
 #[test]
 fn it_answers_as_a_sorted_map() {
-    for seed in 0..3 {
+    for seed in 0..seeds(1, 3) {
         let (mut keyspace, mut map, prng) = (
             ordered(),
             BTreeMap::<String, String>::new(),

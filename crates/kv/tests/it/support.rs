@@ -427,7 +427,7 @@ fn reversed(pairs: Vec<String>) -> Vec<String> {
     pairs.into_iter().rev().collect()
 }
 
-/// How many seeds a slow random test runs: all with `KVORUM_TEST_THOROUGH`, and else a few.
+/// How many seeds or steps a slow random test runs: all with `KVORUM_TEST_THOROUGH`, and else a few.
 pub(crate) fn seeds(few: u64, all: u64) -> u64 {
     std::env::var_os("KVORUM_TEST_THOROUGH").map_or(few, |_| all)
 }

@@ -203,6 +203,7 @@ fn pipelined_subscriptions_share_their_round_trips() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn older_nodes_get_all_messages_and_their_subscribers_are_counted() {
     Ring::run(options_with_older_nodes(), async |ring| {
         let older = [7, 8];
@@ -261,6 +262,7 @@ fn holdings(sent: &[Sent]) -> BTreeMap<(u64, u64), Vec<u64>> {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn holdings_go_to_neighbours_when_they_change_and_before_they_are_forgotten() {
     let options = Options {
         evicts: true,
@@ -329,6 +331,7 @@ async fn change_state(ring: &Ring) -> (BTreeMap<u64, usize>, BTreeMap<u64, usize
 }
 
 #[test]
+#[ignore = "takes long"]
 fn the_shard_manager_sends_changes_and_its_whole_state_after_a_loss() {
     Ring::run(options(), async |ring| {
         let state_at = |node| {

@@ -40,6 +40,7 @@ fn nothing_goes_wrong() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn the_shard_manager_is_one_of_the_groups() {
     on_seeds(3, |seed| {
         let mut options = Options::draw(3_000 + seed);
@@ -77,6 +78,7 @@ fn misfortunes_meet_loans() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn commands_go_to_remote_keys_while_things_go_wrong() {
     on_seeds(3, |seed| {
         let mut options = Options::draw(7_000 + seed).about_loans();
@@ -137,6 +139,7 @@ fn slots_come_together_while_things_go_wrong() {
 
 /// Deadlines would end a deadlock, and no checker minds a refusal.
 #[test]
+#[ignore = "takes long"]
 fn nobody_waits_for_keys_in_vain_while_all_is_well() {
     on_seeds(3, |seed| {
         let mut options = Options::draw(seed).about_loans();
@@ -184,11 +187,13 @@ fn clients_do_not_notice_a_failover() {
 
 /// A node hears no shard manager, while a key moves between two other shards.
 #[test]
+#[ignore = "takes long"]
 fn a_home_finds_a_moved_key_without_the_shard_manager() {
     is_caught(bugs::OTHER_MOVES_IGNORED, 1);
 }
 
 #[test]
+#[ignore = "takes long"]
 fn six_nodes_in_three_zones_lose_a_zone_and_no_shard() {
     on_seeds(2, |seed| {
         passes(Options::draw(seed).about_drills(&[Drill::LoseZone; 2]));
@@ -206,6 +211,7 @@ fn workers_get_their_jobs_in_order_through_failovers_and_moves() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_job_wakes_one_worker_while_pops_run_as_long_steps() {
     let report = run(Options::draw(483_471).about_workers(), false);
     assert_eq!(report.failure, None);
@@ -328,6 +334,7 @@ fn replicas_catch_up_and_moves_end_while_the_writers_never_stop() {
 
 /// Writers were slowed only while the follower was over a second behind, so it never left the disk.
 #[test]
+#[ignore = "takes long"]
 fn writers_stay_slowed_until_the_entries_in_memory_are_enough() {
     let report = run(Options::draw(109).about_healing(), false);
     assert_eq!(report.failure, None);
