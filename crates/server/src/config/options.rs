@@ -399,6 +399,7 @@ impl NodeOptions {
                 false => Ok(None),
             };
         };
+        kvorum_transfer::backup::check_place(place)?;
         Ok(Some(Schedule {
             place: place.clone(),
             every: self.backup_every.unwrap_or(Interval::HOUR).0,

@@ -136,7 +136,6 @@ pub fn start(shared: &Arc<Shared>) -> Result<(), String> {
     let (shared, Some(schedule)) = (Arc::clone(shared), shared.settings.backups.clone()) else {
         return Ok(());
     };
-    backup::check_place(&schedule.place)?;
     crate::threads::spawn("kvorum-backups", move || follow(&shared, &schedule))
         .map_err(|error| format!("cannot start a thread: {error}"))
 }
