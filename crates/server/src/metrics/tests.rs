@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
+use crate::control::standby::Role;
 use crate::control::status::catch_up::CatchUp;
 use crate::control::status::{FollowerStatus, GroupStatus, MoveStatus, NodeStatus};
 use crate::router::http::Shared;
@@ -159,7 +160,7 @@ fn the_manual_has_every_metric_and_no_other() {
     process::write(&mut of_node);
     crate::control::health::write_metrics(&[], &mut of_node);
     let router = Shared::new(false);
-    router.publish(kvorum_front::Status::default());
+    router.publish(kvorum_front::Status::default(), Role::default());
     router.write_metrics(&mut of_router);
     let (of_node, of_router) = (of_node.finish(), of_router.finish());
     let mut written = families(&of_node);
