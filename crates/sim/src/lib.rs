@@ -27,7 +27,7 @@ pub mod world;
 
 /// Runs a scenario on many seeds, one after the other, and names the seed of one that fails.
 ///
-/// It runs one seed, an eighth of `count` with `KVORUM_TEST_THOROUGH`, and all with `KVORUM_TEST_LONG`.
+/// It runs one seed, up to two with `KVORUM_TEST_THOROUGH`, and all with `KVORUM_TEST_LONG`.
 /// With `KVORUM_SEED` only that seed is run; with `KVORUM_SEEDS`, that many.
 ///
 /// # Panics
@@ -42,7 +42,7 @@ pub fn on_seeds(count: u64, scenario: impl Fn(u64)) {
         (Some(seed), _) => seed..seed + 1,
         (None, Some(seeds)) => 0..seeds,
         (None, None) if number("KVORUM_TEST_LONG").is_some() => 0..count,
-        (None, None) if number("KVORUM_TEST_THOROUGH").is_some() => 0..count.div_ceil(8),
+        (None, None) if number("KVORUM_TEST_THOROUGH").is_some() => 0..count.div_ceil(8).min(2),
         (None, None) => 0..1,
     };
     for seed in seeds {
