@@ -107,7 +107,8 @@ pub(crate) struct Options {
         requires = "backup_to"
     )]
     journal_every: Option<Interval>,
-    /// Keep the cluster at its level until `kvorum ctl upgrade finish`, so that the old program can run it again
+    /// Keep the cluster at its level until `kvorum ctl upgrade finish`, so that the old program can run
+    /// it again
     #[arg(long, env = "KVORUM_HOLD_UPGRADE")]
     hold_upgrade: bool,
     /// More arguments of each node

@@ -101,13 +101,7 @@ impl Node {
                 front.step(front::Event::Tick, store);
                 store.env.follow_pauses(front, &store.shared.peers);
                 if store.env.now_tick.is_multiple_of(WINDOW_TICKS) {
-                    let (requests, took_us) = front.take_latency();
-                    let applied = store.shared.out.counters.commands_applied;
-                    store.shared.background.follow(Foreground {
-                        requests,
-                        took_us,
-                        applied,
-                    });
+                    pace_background(store, front);
                 }
                 store.tick(effects);
                 store.share_catalog(front);
@@ -363,4 +357,15 @@ impl Node {
     pub fn status(&self) -> Status {
         self.store.status(self.clients.front.status())
     }
+}
+
+/// Tells the budget for background work how the clients have fared since the last call.
+fn pace_background(store: &mut Store, front: &mut front::Front) {
+    let (requests, took_us) = front.take_latency();
+    let applied = store.shared.out.counters.commands_applied;
+    store.shared.background.follow(Foreground {
+        requests,
+        took_us,
+        applied,
+    });
 }

@@ -85,7 +85,8 @@ impl Precautions {
             .collect()
     }
 
-    /// Whether a skipped command may follow this entry. A recovery can cut it from the log, and raises the term.
+    /// Whether a skipped command may follow this entry. A recovery can cut it from the log, and raises
+    /// the term.
     #[must_use]
     pub fn skips_after(&self, group: GroupId, index: Index, term: Term) -> bool {
         self.skipped

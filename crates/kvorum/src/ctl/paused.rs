@@ -76,9 +76,11 @@ pub(super) fn run(named: &[String], command: &Command, access: &Access) -> Resul
                 return Err(format!("nothing was done. The pause is at {crash}"));
             }
             if super::upgrade::keeps_way_back(&Survey::take(named)) {
-                return Err("nothing was done. The upgrade is held, and the old program would run the command. \
-                    Go back to that program, or run `kvorum ctl upgrade finish` first"
-                    .to_owned());
+                return Err(
+                    "nothing was done. The upgrade is held, and the old program would run the \
+                    command. Go back to that program, or run `kvorum ctl upgrade finish` first"
+                        .to_owned(),
+                );
             }
             nodes.skip(&crash, without_node, *i_accept_loss)?;
             (crash, "skipped")

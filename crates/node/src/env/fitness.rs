@@ -177,7 +177,8 @@ impl Env {
         }
     }
 
-    /// How far this node's clock is behind the only other one, if that is too far and each node trusts its own.
+    /// How far this node's clock is behind the only other one, if that is too far and each node trusts
+    /// its own.
     fn lag_behind_fit_node(&self, peers: &Peers) -> Option<u64> {
         let (config, now_tick) = (&self.config, self.now_tick);
         let nodes = config.members.keys().copied();

@@ -7,10 +7,12 @@
 //! | 8 | 1 | version | 1 |
 //! | 9 | 1 | oldest | the oldest version whose readers understand this frame: 1 |
 //! | 10 | 1 | level | the highest feature level that the sender understands |
-//! | 11 | 1 | hold | 0: none; 255: unsure; else the level at which the sender holds an upgrade. Programs below level 5 read it as the level's high byte |
+//! | 11 | 1 | hold | 0: none; 255: unsure; else the level at which the sender holds an upgrade. |
 //! | 12 | 4 | head length | from byte 16 |
 //! | 16 | - | head | below |
 //! | - | - | body | the entries and snapshot pieces that the head announces, in order, nothing between |
+//!
+//! Programs below level 5 read the hold as the high byte of the level, which does them no harm.
 //!
 //! The head: wall clock 8, memory limit 8, memory used 8, incarnation 8, then messages up to its end. All
 //! numbers in a message are varints, unless a size is given.

@@ -376,8 +376,8 @@ impl Peers {
         self.primaries.get(&group).copied()
     }
 
-    /// The highest level that this node and all others that count can apply and allow; `None` while one was not
-    /// heard.
+    /// The highest level that this node and all others that count can apply and allow; `None` while one
+    /// was not heard.
     pub(crate) fn common_level(&self, counts: impl Fn(NodeId) -> bool) -> Option<u16> {
         let allowed = |level: u16, hold| match hold {
             Hold::At(_) => level.min(self.level_in_use as u16),

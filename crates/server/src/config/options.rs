@@ -101,8 +101,8 @@ pub struct NodeOptions {
     #[arg(long, env = "KVORUM_NO_INDEXES")]
     pub no_indexes: bool,
 
-    /// Keep the cluster at its level until `kvorum ctl upgrade finish`, so that all nodes can go back to their
-    /// old program
+    /// Keep the cluster at its level until `kvorum ctl upgrade finish`, so that all nodes can go back
+    /// to their old program
     #[arg(long, env = "KVORUM_HOLD_UPGRADE")]
     pub hold_upgrade: bool,
 

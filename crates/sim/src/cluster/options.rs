@@ -527,6 +527,15 @@ impl Options {
             .filter(|_| self.has_threads)
     }
 
+    fn log_options(&self, node: usize) -> LogOptions {
+        LogOptions {
+            salt: node as u64,
+            target_bytes: self.log_bytes_target,
+            planted: self.planted,
+            ..LogOptions::small(self.segment_bytes)
+        }
+    }
+
     /// What node `node` (from 0) is told in its life number `life`.
     #[must_use]
     pub fn config(&self, node: usize, life: u64) -> Config {
@@ -579,12 +588,7 @@ impl Options {
             },
             memory_bytes_max: self.memory_bytes_max(),
             clock_skew_ms_max: 1_000,
-            log: LogOptions {
-                salt: node as u64,
-                target_bytes: self.log_bytes_target,
-                planted: self.planted,
-                ..LogOptions::small(self.segment_bytes)
-            },
+            log: self.log_options(node),
             snapshot_after_log_bytes: self.snapshot_after,
             large_state_bytes: match self.plays_large {
                 true => self.snapshot_after / 8,

@@ -155,7 +155,8 @@ impl Shared {
         Err(Failure::Refused(reason.to_owned()))
     }
 
-    /// An older program knows no promise, and would run the command. The manifest makes it refuse the directory.
+    /// An older program knows no promise, and would run the command. The manifest makes it refuse the
+    /// directory.
     fn shut_out_older_programs(&self) -> Result<(), Failure> {
         let manifest = self.manifest.get().ok_or_else(not_running)?;
         let mut manifest = manifest.lock().unwrap_or_else(PoisonError::into_inner);
