@@ -225,7 +225,30 @@ fn a_script_gets_only_the_free_memory() {
 
 #[test]
 #[ignore = "needs root, to make control groups"]
-fn large_reads_wait_while_clients_leave_their_replies_unread() {
+fn large_reads_are_refused_while_clients_leave_their_replies_unread() {
+    leave_replies_unread(|idle, client, read| {
+        let refusal = idle.iter_mut().find_map(|idle| {
+            idle.send(read).unwrap();
+            Some(client.ask(read).unwrap()).filter(|reply| matches!(reply, Reply::Error(_)))
+        });
+        refusal.expect("a refusal")
+    });
+}
+
+#[test]
+#[ignore = "a soak: see .ci/long"]
+fn soak_a_burst_of_large_reads_waits_while_its_replies_stay_unread() {
+    leave_replies_unread(|idle, client, read| {
+        idle.iter_mut().for_each(|idle| idle.send(read).unwrap());
+        wait_for("a refusal", || {
+            let reply = client.ask(read).ok();
+            reply.filter(|reply| matches!(reply, Reply::Error(_)))
+        })
+    });
+}
+
+/// `fill` has idle clients send a large read, until another client gets a refusal for it.
+fn leave_replies_unread(fill: fn(&mut [Client], &mut Client, &[&str]) -> Reply) {
     survives(|client, nodes| {
         for (key, megabytes, clients) in [("b", 40, 40), ("c", 10, 160)] {
             let line = format!(
@@ -239,14 +262,7 @@ fn large_reads_wait_while_clients_leave_their_replies_unread() {
                 Vec::from_iter((0..clients).map(|_| client_of(&nodes[0]))),
                 ["LRANGE", key, "0", "-1"],
             );
-            idle.iter_mut().for_each(|idle| idle.send(&all).unwrap());
-            let refusal = wait_for("a refusal", || {
-                client
-                    .ask(&all)
-                    .ok()
-                    .filter(|reply| matches!(reply, Reply::Error(_)))
-            });
-            assert_refused(&refusal, "have not read");
+            assert_refused(&fill(&mut idle, client, &all), "have not read");
             assert_eq!(
                 say(client, &format!("LRANGE {key} 0 0")),
                 Reply::List(vec![bulk(&"v".repeat(1_000))])
