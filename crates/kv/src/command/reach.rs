@@ -12,7 +12,8 @@ use crate::command::rights::carried::without_rights;
 use crate::command::{Command, keys_of_applied, table};
 use crate::spec::{Group, Keys, ONE_KEY, Script, Spec, Spread, Traits};
 
-/// A placeholder read for a request that a shard without loans refuses. Its one argument is the error.
+/// A placeholder read for a request that a shard refuses for its level.
+/// Its words are the error and that level.
 pub static REFUSAL: Spec = Spec::read(0, "refusal", 1, |_, words, replies| {
     replies.error_bytes(words.get(0));
 });
