@@ -167,9 +167,12 @@ pub(crate) fn run_for_draft(
 pub fn look(keyspace: &Keyspace, (spec, args): (&Spec, Args<'_>), terms: Terms) -> Ran {
     let mut ran = Ran::Unseen;
     let read = || {
-        ran = Ran::Replied(Draft::of(keyspace.reply_room(), |replies| {
+        let draft = Draft::of(keyspace.reply_room(), |replies| {
             kvorum_kv::command::read_contained(spec, args, keyspace, replies);
-        }));
+        });
+        // A draft that is thrown away must count too, or one turn could make any number of them.
+        keyspace.meter().on_own_copy(draft.stored.len());
+        ran = Ran::Replied(draft);
     };
     keyspace
         .look(terms, read)

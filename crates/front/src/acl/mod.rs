@@ -243,7 +243,7 @@ impl Acl {
     }
 
     fn note_case(&mut self, cx: &Context, conn: ConnId, case: Case) {
-        let line = cx.clients[conn].profile.line(cx.env.now_tick);
+        let line = cx.clients[conn].line(cx.env.now_tick);
         self.denials
             .note(case, line, cx.env.wall, cx.env.tuning.denials_max());
     }

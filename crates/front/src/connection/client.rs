@@ -150,6 +150,11 @@ impl Client {
         self.is_deaf || self.connection.output_bytes() > OUTPUT_BYTES_MAX
     }
 
+    /// Its line in CLIENT LIST.
+    pub(crate) fn line(&self, now_tick: u64) -> String {
+        self.profile.line(self.connection.output_bytes(), now_tick)
+    }
+
     /// Whether `client-output-buffer-limit` applies. A low limit must not cut off nodes, routers and tools.
     pub(super) fn has_output_limit(&self) -> bool {
         !self.is_link() && !self.is_internal && self.link_key.is_none()

@@ -8,6 +8,9 @@ use crate::event::PortMode;
 /// Every configuration uses ticks of 10 ms.
 const TICKS_PER_SECOND: u64 = 100;
 
+/// Redis leaves a client's fixed buffer out of `omem`, so a client that keeps up shows 0.
+const UNCOUNTED_OUTPUT_BYTES: usize = 16 << 10;
+
 /// What a connection is and says of itself.
 #[derive(Default, Debug)]
 pub(crate) struct Profile {
@@ -85,8 +88,8 @@ impl Profile {
         self.tracking.map_or(-1, |(_, id)| id)
     }
 
-    /// Its line in CLIENT LIST.
-    pub(crate) fn line(&self, now_tick: u64) -> String {
+    /// Its line in CLIENT LIST, given the bytes of its unsent replies.
+    pub(super) fn line(&self, output_bytes: usize, now_tick: u64) -> String {
         let flags = [
             (self.is_listening(), 'P'),
             (self.is_blocked, 'b'),
@@ -98,12 +101,14 @@ impl Profile {
             .filter_map(|(is_set, flag)| is_set.then_some(flag))
             .collect();
         let flags = if flags.is_empty() { "N" } else { &flags };
+        let omem = output_bytes.saturating_sub(UNCOUNTED_OUTPUT_BYTES);
         let [channels, patterns, of_shards] = self.listens;
         format!(
             "id={} addr={} laddr={} fd=0 name={} age={} idle={} flags={flags} db={} sub={channels} \
              psub={patterns} ssub={of_shards} \
              multi=-1 watch=0 qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 \
-             omem=0 tot-mem=0 events=r cmd={} user={} redir={} resp={} lib-name={} lib-ver={}",
+             omem={omem} tot-mem={omem} events=r \
+             cmd={} user={} redir={} resp={} lib-name={} lib-ver={}",
             self.serial,
             self.address,
             self.local_address,

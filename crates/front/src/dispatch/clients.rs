@@ -141,7 +141,7 @@ impl Front {
             .seen_at(mode)
             .filter(|other| is_meant(other));
         let mut meant: Vec<_> = meant
-            .map(|other| (other.conn, other.line(now_tick)))
+            .map(|other| (other.conn, self.cx.clients[other.conn].line(now_tick)))
             .collect();
         if let Some(end) = end {
             meant.retain(|(conn, _)| self.blocking.end_wait(&mut self.cx, *conn, end));

@@ -112,7 +112,7 @@ impl Front {
             Is::ClientGetname => replies.bulk(&profile.name),
             Is::ClientSetname => command::setname(profile, args, replies),
             Is::ClientSetinfo => command::setinfo(profile, args, replies),
-            Is::ClientInfo => replies.verbatim("txt", &(profile.line(self.cx.env.now_tick) + "\n")),
+            Is::ClientInfo => replies.verbatim("txt", &(client.line(self.cx.env.now_tick) + "\n")),
             Is::ClientNoEvict | Is::ClientNoTouch => command::on_or_off(args, replies),
             Is::ClientList
             | Is::ClientKill

@@ -10,7 +10,7 @@ use kvorum_resp::Args;
 
 use super::Replica;
 use super::leader::loans::reads::{Checked, Reading};
-use super::requests::reads::Attempt;
+use super::requests::reads::{Attempt, Size};
 use crate::bugs;
 use crate::clients::{Clients, number_at};
 use crate::env::Env;
@@ -117,7 +117,10 @@ impl Replica {
         };
         let mut has_more = false;
         let time = (env.now_tick, env.deadline_ticks());
-        let run = |(to, since_tick): (ReplyTo, u64), spec: &'static Spec, args: Args<'_>| {
+        let run = |(to, since_tick): (ReplyTo, u64),
+                   spec: &'static Spec,
+                   args: Args<'_>,
+                   size: &mut Size| {
             let (mut waits_since, is_served) = (None, state.slot_not_served(spec, args).is_none());
             let is_early = is_clock_late
                 && spec.is_read()
@@ -129,7 +132,7 @@ impl Replica {
                     && clients.holds_back((to, since_tick), time);
             let with = (env, &shared.peers, &mut *clients, &mut *queue);
             let checked = match is_served && !is_held {
-                true => (self.loans).check_read(at, (to, since_tick), (spec, args), with),
+                true => (self.loans).check_read(at, (to, since_tick, size), (spec, args), with),
                 false => Checked::Free,
             };
             let is_refusal = std::ptr::eq(spec, &raw const REFUSAL);

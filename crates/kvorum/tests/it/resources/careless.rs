@@ -236,8 +236,8 @@ fn large_reads_are_refused_while_clients_leave_their_replies_unread() {
 }
 
 #[test]
-#[ignore = "a soak: see .ci/long"]
-fn soak_a_burst_of_large_reads_waits_while_its_replies_stay_unread() {
+#[ignore = "needs root, to make control groups"]
+fn a_burst_of_large_reads_waits_while_its_replies_stay_unread() {
     leave_replies_unread(|idle, client, read| {
         idle.iter_mut().for_each(|idle| idle.send(read).unwrap());
         wait_for("a refusal", || {
@@ -245,6 +245,16 @@ fn soak_a_burst_of_large_reads_waits_while_its_replies_stay_unread() {
             reply.filter(|reply| matches!(reply, Reply::Error(_)))
         })
     });
+}
+
+fn has_unread_megabytes(clients: &Reply) -> bool {
+    let Reply::Bulk(Some(lines)) = clients else {
+        return false;
+    };
+    let mut fields = lines
+        .split(' ')
+        .filter_map(|field| field.strip_prefix("omem="));
+    fields.any(|bytes| bytes.parse::<u64>().unwrap() > 1 << 20)
 }
 
 /// `fill` has idle clients send a large read, until another client gets a refusal for it.
@@ -263,6 +273,8 @@ fn leave_replies_unread(fill: fn(&mut [Client], &mut Client, &[&str]) -> Reply) 
                 ["LRANGE", key, "0", "-1"],
             );
             assert_refused(&fill(&mut idle, client, &all), "have not read");
+            let clients = say(client, "CLIENT LIST");
+            assert!(has_unread_megabytes(&clients), "{clients:?}");
             assert_eq!(
                 say(client, &format!("LRANGE {key} 0 0")),
                 Reply::List(vec![bulk(&"v".repeat(1_000))])

@@ -7,6 +7,7 @@ pub(crate) mod reads;
 pub(crate) mod receipts;
 mod recent;
 
+use kvorum_front::limits::UNREAD_REPLIES;
 use kvorum_front::{Outcome, Rejection, ReplyTo};
 use kvorum_raft::Entry;
 
@@ -17,7 +18,7 @@ use crate::peers::Peers;
 use crate::turn::Outbox;
 use batch::Batches;
 use read_index::ReadIndexRequests;
-use reads::{By, Reads};
+use reads::{By, Reads, Size};
 use receipts::{Receipts, Refusals};
 
 const UNREAD: Rejection =
@@ -85,7 +86,7 @@ impl Requests {
     pub(crate) fn give_up_reads(&mut self, out: &mut Outbox) {
         self.void_reads(out);
         for read in self.reads.take_overdue(u64::MAX) {
-            out.refuse(read, UNREAD);
+            out.refuse(read.reply_to, UNREAD);
         }
     }
 
@@ -120,7 +121,11 @@ impl Requests {
         let unknown = self.batches.take_overdue(tick);
         self.answer_unknown(&unknown, out);
         for read in self.reads.take_overdue(tick) {
-            out.refuse(read, UNREAD);
+            let rejection = match read.size {
+                Size::Unknown => UNREAD,
+                Size::Large | Size::Long => Rejection::unavailable(UNREAD_REPLIES),
+            };
+            out.refuse(read.reply_to, rejection);
         }
         let is_stuck = !raft.leading(executor) || executor.applied_tick() <= tick;
         if is_stuck && self.batches.open_since().is_some_and(|since| since <= tick) {

@@ -36,6 +36,18 @@ pub(crate) struct Read {
     args: Range<u32>,
     /// When the read first reached this node. It may have passed admission several times since.
     since_tick: u64,
+    pub(crate) size: Size,
+}
+
+/// What an earlier attempt has shown about a read. The read then waits without making its reply again, which
+/// would cost each of many such reads megabytes in every turn.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Size {
+    Unknown,
+    /// Its reply needs the memory for large reads.
+    Large,
+    /// It also needs a long step.
+    Long,
 }
 
 /// Who confirms a round.
@@ -94,6 +106,7 @@ impl Round {
             spec,
             args: first..self.ranges.len() as u32,
             since_tick,
+            size: Size::Unknown,
         });
         self.oldest_tick = self.oldest_tick.min(since_tick);
     }
@@ -119,7 +132,7 @@ impl Round {
         &mut self,
         keyspace: &Keyspace,
         behind: &mut BTreeMap<Pipeline, u64>,
-        mut run: impl FnMut((ReplyTo, u64), &'static Spec, Args<'_>) -> Attempt,
+        mut run: impl FnMut((ReplyTo, u64), &'static Spec, Args<'_>, &mut Size) -> Attempt,
     ) -> bool {
         let (mut left, mut done, mut has_time) = (Vec::new(), 0, true);
         'reads: for group in self.reads.chunks(WARM_KEYS_MAX) {
@@ -130,17 +143,27 @@ impl Round {
                 }
                 done += 1;
                 let (pipeline, since_tick) = (read.reply_to.pipeline(), read.since_tick);
+                let mut size = read.size;
                 let waits_since = if let Some(first) = behind.get(&pipeline) {
                     Some(since_tick.max(*first))
                 } else {
-                    let ran = run((read.reply_to, since_tick), read.spec, self.args(read));
+                    let ran = run(
+                        (read.reply_to, since_tick),
+                        read.spec,
+                        self.args(read),
+                        &mut size,
+                    );
                     has_time = ran.has_time;
                     ran.waits_since
                 };
                 if let Some(since_tick) = waits_since {
                     behind.entry(pipeline).or_insert(since_tick);
                     let read = read.clone();
-                    left.push(Read { since_tick, ..read });
+                    left.push(Read {
+                        since_tick,
+                        size,
+                        ..read
+                    });
                 }
             }
         }
@@ -280,7 +303,7 @@ impl Reads {
         &mut self,
         applied: Index,
         keyspace: &Keyspace,
-        mut run: impl FnMut((ReplyTo, u64), &'static Spec, Args<'_>) -> Attempt,
+        mut run: impl FnMut((ReplyTo, u64), &'static Spec, Args<'_>, &mut Size) -> Attempt,
     ) -> bool {
         let is_ready =
             |front: Option<&(Index, Round)>| front.is_some_and(|(index, _)| *index <= applied);
@@ -381,14 +404,14 @@ impl Reads {
     }
 
     /// Takes the reads that came at or before `tick` and are not answered.
-    pub(crate) fn take_overdue(&mut self, tick: u64) -> Vec<ReplyTo> {
+    pub(crate) fn take_overdue(&mut self, tick: u64) -> Vec<Read> {
         let rounds = (self.asked.iter_mut().map(|(_, _, round)| round))
             .chain(self.confirmed.iter_mut().map(|(_, round)| round))
             .chain([&mut self.open]);
         let late = |read: &mut Read| read.since_tick <= tick;
         let overdue = rounds
             .filter(|round| round.oldest_tick <= tick)
-            .flat_map(|round| round.reads.extract_if(.., late).map(|read| read.reply_to))
+            .flat_map(|round| round.reads.extract_if(.., late))
             .collect();
         self.maybe_clear_open();
         overdue
@@ -496,7 +519,7 @@ mod tests {
         reads.confirmed((By::Majority, 1), Index(1), NOW, |_, _| {});
         let mut run = |waits: Option<u64>| {
             let mut ran = Vec::new();
-            reads.run_ready(Index(1), &keyspace, |(to, since_tick), spec, _| {
+            reads.run_ready(Index(1), &keyspace, |(to, since_tick), spec, _, _| {
                 ran.push((to.conn.index, spec.name, since_tick));
                 Attempt {
                     waits_since: waits.filter(|_| spec.name == "bitcount"),

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kvorum_base::{Bug, GroupId, Index};
-use kvorum_front::limits::{SMALL_READ_BYTES, UNREAD_REPLIES};
+use kvorum_front::limits::SMALL_READ_BYTES;
 use kvorum_front::{Origin, Rejection, ReplyTo, RequestKey};
 use kvorum_kv::loans::{LoanId, Wants};
 use kvorum_kv::spec::Flags;
@@ -32,6 +32,7 @@ use crate::limits::LOCKED_AT_FOLLOWER_TICKS;
 use crate::long_step::ReadJob;
 use crate::peers::Peers;
 use crate::replica::executor::queue::Queue;
+use crate::replica::requests::reads::Size;
 
 #[derive(Debug)]
 pub(crate) struct LockedRead {
@@ -39,8 +40,8 @@ pub(crate) struct LockedRead {
     wants: Arc<Wants>,
     /// For a read of all keys: the last entry whose locks it waits for.
     upto: Option<Index>,
-    /// Its reply has turned out large while memory was short, so it does not run until there is room.
-    is_large: bool,
+    /// It waits for the memory for large reads, and reserves no keys meanwhile.
+    lacks_room: bool,
 }
 
 /// The reads that met a lock in this turn, and in the one before.
@@ -87,7 +88,7 @@ impl LockedRead {
             age,
             wants: Arc::new(wants),
             upto,
-            is_large: false,
+            lacks_room: false,
         }
     }
 
@@ -145,7 +146,7 @@ impl LoanDriver {
     pub(crate) fn check_read(
         &mut self,
         at: Reading<'_>,
-        asked: (ReplyTo, u64),
+        asked: (ReplyTo, u64, &mut Size),
         (spec, args): (&'static Spec, Args<'_>),
         (env, peers, clients, queue): (&Env, &Peers, &mut Clients, &mut Queue),
     ) -> Checked {
@@ -188,7 +189,7 @@ impl LoanDriver {
     fn try_read(
         &mut self,
         at: Reading<'_>,
-        (to, since_tick): (ReplyTo, u64),
+        (to, since_tick, size): (ReplyTo, u64, &mut Size),
         (spec, args): (&'static Spec, Args<'_>),
         (env, peers, clients, queue): (&Env, &Peers, &mut Clients, &mut Queue),
     ) -> Checked {
@@ -204,17 +205,15 @@ impl LoanDriver {
                 return Checked::Free;
             }
             let lacks_room = clients.front.lacks_room_for_replies();
-            let Some(ran) = read.run(keyspace, (to, lacks_room), (spec, args), (env, queue)) else {
-                if read.is_large && env.now_tick + 1 >= since_tick + env.deadline_ticks() {
-                    clients
-                        .front
-                        .refuse(to, Rejection::unavailable(UNREAD_REPLIES));
-                    return Checked::Gone;
-                }
-                self.needs_pass = needed_pass || is_news || !read.is_large;
+            let asked = (to, &mut *size, lacks_room);
+            let ran = run_as_step(keyspace, asked, (spec, args), (env, queue));
+            read.lacks_room = lacks_room && ran.is_none();
+            let Some(ran) = ran else {
+                self.needs_pass = needed_pass || is_news || !read.lacks_room;
                 self.reads.now.insert(to.key(), read);
                 return Checked::Waits;
             };
+            *size = Size::Unknown;
             let Some(wants) = clients.answer(ran, (to, spec), keyspace) else {
                 clients.show_calls(Some(to), keyspace);
                 return Checked::Gone;
@@ -262,49 +261,46 @@ fn bug_of(spec: &Spec, at: Reading<'_>) -> Bug {
     }
 }
 
-impl LockedRead {
-    /// Runs a read as a step. Returns `None` while it waits for a long step, or for room for a large reply.
-    fn run(
-        &mut self,
-        keyspace: &Keyspace,
-        (to, lacks_room): (ReplyTo, bool),
-        (spec, args): (&'static Spec, Args<'_>),
-        (env, queue): (&Env, &mut Queue),
-    ) -> Option<Ran> {
-        self.is_large &= lacks_room;
-        if self.is_large || queue.has_read(to.key()) {
-            return None;
-        }
-        let terms = Terms {
-            reach: Some(if to.origin == Origin::Client {
-                Reach::Shard
-            } else {
-                Reach::Cluster
-            }),
-            pace: pace_of(keyspace, spec, args, env.config.patience_units),
-            is_awaited: true,
-        };
-        if let Some(ran) = queue.take_read(to.key()) {
-            return Some(ran);
-        }
-        let ran = look(keyspace, (spec, args), terms);
-        let has_large_reply =
-            matches!(&ran, Ran::Replied(draft) if draft.stored.len() > SMALL_READ_BYTES);
-        self.is_large = lacks_room && (has_large_reply || ran.is_long());
-        if self.is_large {
-            return None;
-        }
-        if ran.is_long() {
-            queue.read(|| ReadJob {
-                request: to.key(),
-                spec,
-                args: args.into(),
-                terms,
-            });
-            return None;
-        }
-        Some(ran)
+/// Runs a read as a step. Returns `None` while it waits for a long step, or for room for a large reply.
+fn run_as_step(
+    keyspace: &Keyspace,
+    (to, size, lacks_room): (ReplyTo, &mut Size, bool),
+    (spec, args): (&'static Spec, Args<'_>),
+    (env, queue): (&Env, &mut Queue),
+) -> Option<Ran> {
+    if let Some(ran) = queue.take_read(to.key()) {
+        return Some(ran);
     }
+    if lacks_room && *size != Size::Unknown || queue.has_read(to.key()) {
+        return None;
+    }
+    let terms = Terms {
+        reach: Some(if to.origin == Origin::Client {
+            Reach::Shard
+        } else {
+            Reach::Cluster
+        }),
+        pace: pace_of(keyspace, spec, args, env.config.patience_units),
+        is_awaited: true,
+    };
+    if *size != Size::Long {
+        match look(keyspace, (spec, args), terms) {
+            ran if ran.is_long() => *size = Size::Long,
+            Ran::Replied(draft) if lacks_room && draft.stored.len() > SMALL_READ_BYTES => {
+                *size = Size::Large
+            }
+            ran => return Some(ran),
+        }
+    }
+    if !lacks_room {
+        queue.read(|| ReadJob {
+            request: to.key(),
+            spec,
+            args: args.into(),
+            terms,
+        });
+    }
+    None
 }
 
 /// Whether a read may be taken back: it finds its keys, may be long, or may have to wait for memory.
@@ -330,7 +326,7 @@ impl Primary<'_> {
             None => self.locks_in_the_way(&read.wants),
         };
         let reserves = read.upto.is_none()
-            && !read.is_large
+            && !read.lacks_room
             && locks.iter().all(|lock| self.is_reachable(lock.home));
         self.recall(locks, read.age);
         reserves.then_some(&read.wants)
