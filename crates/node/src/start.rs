@@ -78,6 +78,7 @@ impl Node {
         let shared = Shared::new(log, &mut env);
         let mut store = Store::with_groups(env, shared, Vec::new());
         store.lost = Some(reason.to_owned());
+        store.shared.peers.is_silenced = true;
         Self::new(store)
     }
 }

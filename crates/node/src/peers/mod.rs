@@ -60,6 +60,8 @@ pub(crate) struct Peers {
     header: PeerHeader,
     /// Whether another node has ever said that its memory is full. Until then no write needs to look.
     was_any_full: bool,
+    /// This node has lost promises. It says only that, and passes on its clients' messages.
+    pub(crate) is_silenced: bool,
     /// Messages of pub/sub that may be dropped, with their receivers.
     published: Vec<(Vec<NodeId>, Vec<PeerMessage>)>,
     /// What one group here says to another one here about loans.
@@ -228,6 +230,10 @@ impl Peers {
                 (Link::Bulk, &mut peer.bulk),
             ];
             for (link, messages) in links {
+                if self.is_silenced {
+                    use PeerMessage::{Gone, Lost, Published};
+                    messages.retain(|message| matches!(message, Lost | Gone { .. } | Published(_)));
+                }
                 let mut rest = messages.as_slice();
                 peer.is_spoken_to |= !rest.is_empty();
                 while std::mem::take(&mut peer.is_greeted) || !rest.is_empty() {
