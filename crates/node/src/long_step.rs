@@ -54,7 +54,7 @@ impl LongStep {
             };
             results.read = Some((
                 job.request,
-                look(keyspace, (job.spec, job.args.as_args()), terms),
+                look(keyspace, (job.spec, job.args.as_args()), terms, None),
             ));
         }
         if let Some(lock) = self.parcel {

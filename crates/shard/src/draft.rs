@@ -34,7 +34,7 @@ impl Draft {
         Self::within(RECEIPT_REPLY_BYTES_MAX, write)
     }
 
-    fn within(bytes_max: usize, write: impl FnOnce(&mut Replies<'_>)) -> Self {
+    pub(crate) fn within(bytes_max: usize, write: impl FnOnce(&mut Replies<'_>)) -> Self {
         let mut stored = Vec::new();
         let mut replies = Replies::draft(&mut stored, bytes_max);
         write(&mut replies);

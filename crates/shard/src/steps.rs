@@ -163,13 +163,22 @@ pub(crate) fn run_for_draft(
     }
 }
 
-/// Runs a read as a step.
-pub fn look(keyspace: &Keyspace, (spec, args): (&Spec, Args<'_>), terms: Terms) -> Ran {
+/// Runs a read as a step. A reply of more than `bytes_max` is cut.
+pub fn look(
+    keyspace: &Keyspace,
+    (spec, args): (&Spec, Args<'_>),
+    terms: Terms,
+    bytes_max: Option<usize>,
+) -> Ran {
     let mut ran = Ran::Unseen;
     let read = || {
-        let draft = Draft::of(keyspace.reply_room(), |replies| {
+        let write = |replies: &mut Replies<'_>| {
             kvorum_kv::command::read_contained(spec, args, keyspace, replies);
-        });
+        };
+        let draft = match bytes_max {
+            Some(bytes_max) => Draft::within(bytes_max, write),
+            None => Draft::of(keyspace.reply_room(), write),
+        };
         // A draft that is thrown away must count too, or one turn could make any number of them.
         keyspace.meter().on_own_copy(draft.stored.len());
         ran = Ran::Replied(draft);

@@ -14,6 +14,8 @@ use crate::support::resp::{Client, Reply, bulk, ok};
 /// For `maxmemory 256mb`: 1.8 times that, and 64 MiB for each of four replicas and for the process.
 const DOCUMENTED_MIB: u64 = 780;
 
+const UNREAD: &str = "replies that clients have not read";
+
 fn client_of(node: &Node) -> Client {
     Client::connect_patient(node.redis_port(), PATIENCE).unwrap()
 }
@@ -226,7 +228,7 @@ fn a_script_gets_only_the_free_memory() {
 #[test]
 #[ignore = "needs root, to make control groups"]
 fn large_reads_are_refused_while_clients_leave_their_replies_unread() {
-    leave_replies_unread(|idle, client, read| {
+    leave_replies_unread([UNREAD; 2], |idle, client, read| {
         let refusal = idle.iter_mut().find_map(|idle| {
             idle.send(read).unwrap();
             Some(client.ask(read).unwrap()).filter(|reply| matches!(reply, Reply::Error(_)))
@@ -238,7 +240,8 @@ fn large_reads_are_refused_while_clients_leave_their_replies_unread() {
 #[test]
 #[ignore = "needs root, to make control groups"]
 fn a_burst_of_large_reads_waits_while_its_replies_stay_unread() {
-    leave_replies_unread(|idle, client, read| {
+    // A forwarded read may also reach its deadline behind the replies on the link.
+    leave_replies_unread([UNREAD, "TRYAGAIN"], |idle, client, read| {
         idle.iter_mut().for_each(|idle| idle.send(read).unwrap());
         wait_for("a refusal", || {
             let reply = client.ask(read).ok();
@@ -257,10 +260,13 @@ fn has_unread_megabytes(clients: &Reply) -> bool {
     fields.any(|bytes| bytes.parse::<u64>().unwrap() > 1 << 20)
 }
 
-/// `fill` has idle clients send a large read, until another client gets a refusal for it.
-fn leave_replies_unread(fill: fn(&mut [Client], &mut Client, &[&str]) -> Reply) {
+/// `fill` has idle clients send a large read, until another client gets a refusal for it. `causes` has that
+/// refusal for a key of the clients' node, and for one of another node.
+fn leave_replies_unread(causes: [&str; 2], fill: fn(&mut [Client], &mut Client, &[&str]) -> Reply) {
     survives(|client, nodes| {
-        for (key, megabytes, clients) in [("b", 40, 40), ("c", 10, 160)] {
+        for (key, megabytes, clients, cause) in
+            [("b", 40, 40, causes[0]), ("c", 10, 160, causes[1])]
+        {
             let line = format!(
                 "RPUSH {key}{}",
                 format!(" {}", "v".repeat(1_000)).repeat(1_000)
@@ -272,7 +278,7 @@ fn leave_replies_unread(fill: fn(&mut [Client], &mut Client, &[&str]) -> Reply) 
                 Vec::from_iter((0..clients).map(|_| client_of(&nodes[0]))),
                 ["LRANGE", key, "0", "-1"],
             );
-            assert_refused(&fill(&mut idle, client, &all), "have not read");
+            assert_refused(&fill(&mut idle, client, &all), cause);
             let clients = say(client, "CLIENT LIST");
             assert!(has_unread_megabytes(&clients), "{clients:?}");
             assert_eq!(

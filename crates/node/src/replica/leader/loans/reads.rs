@@ -284,11 +284,10 @@ fn run_as_step(
         is_awaited: true,
     };
     if *size != Size::Long {
-        match look(keyspace, (spec, args), terms) {
+        let bytes_max = lacks_room.then_some(SMALL_READ_BYTES);
+        match look(keyspace, (spec, args), terms, bytes_max) {
             ran if ran.is_long() => *size = Size::Long,
-            Ran::Replied(draft) if lacks_room && draft.stored.len() > SMALL_READ_BYTES => {
-                *size = Size::Large
-            }
+            Ran::Replied(draft) if lacks_room && draft.is_cut => *size = Size::Large,
             ran => return Some(ran),
         }
     }
