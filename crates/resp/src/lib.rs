@@ -11,7 +11,7 @@
 //!   bulks, and lines), with the errors of Redis to the letter;
 //! - [`replies`], [`reason`], [`stored`], [`number`], [`outbuf`]: from calls to bytes, in either version;
 //! - [`connection`], [`transaction`]: order, versions, CLIENT REPLY, pushes, the end, the queue;
-//! - [`request`], [`answer`]: the other end, for those who are clients themselves;
+//! - [`request`], [`answer`], [`covered`]: the other end, for those who are clients themselves;
 //! - [`peek`]: the keys of requests that are still to come;
 //! - [`limits`]: everything that a client could make too large.
 //!
@@ -27,6 +27,7 @@
 pub mod answer;
 pub mod args;
 pub mod connection;
+pub mod covered;
 pub mod error;
 mod inline;
 pub mod input;

@@ -4,7 +4,6 @@
 //! - [`remote`]: links to other nodes;
 //! - [`legacy`]: outcomes that come only as the text of an error.
 
-pub(crate) mod covered;
 pub(crate) mod legacy;
 pub(crate) mod local;
 pub(crate) mod look;

@@ -23,11 +23,11 @@ use kvorum_base::{Prng, Slot, SlotSet};
 use kvorum_kv::ranges::{is_among, scan_of_ranges};
 use kvorum_kv::spec::AllKeys;
 use kvorum_kv::{KEYS_REPLY_BYTES_MAX, Spec, TOO_MANY_KEYS, cursor_of, slot_of_cursor};
+use kvorum_resp::covered::{Covered, slot_words};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, ArgsBuf, Replies};
 
 use super::Fanout;
-use crate::backend::covered::{Covered, push_slots};
 use crate::bugs;
 use crate::context::Context;
 use crate::event::PortMode;
@@ -150,7 +150,7 @@ impl Sweep {
             args.iter().skip(2).for_each(|option| words.push(option));
             return Some((slot, words));
         }
-        push_slots(&mut words, &self.left);
+        slot_words(&self.left).for_each(|word| words.push(&word));
         Some((first, words))
     }
 

@@ -25,9 +25,9 @@ use kvorum_kv::search::{
     Answer, Command, Coordinator, DATABASE, Definition, KEYS_MAX, Next, is_shard_search, rows,
 };
 use kvorum_kv::{Catalog, SearchCommand as Is, Spec, installing, swept_slots};
+use kvorum_resp::covered::{Covered, slot_words};
 use kvorum_resp::{ArgsBuf, Replies};
 
-use crate::backend::covered::{Covered, push_slots};
 use crate::config::Config;
 use crate::context::{Context, spec_of};
 use crate::event::PortMode;
@@ -421,7 +421,7 @@ impl Search {
     /// Sends a command on some slots to the owner of the first, if there is any.
     fn send_for(&mut self, cx: &mut Context, mut words: ArgsBuf, slots: &SlotSet) {
         if let Some(first) = slots.next_from(0) {
-            push_slots(&mut words, slots);
+            slot_words(slots).for_each(|word| words.push(&word));
             self.send(cx, &words, first);
         }
     }
@@ -477,7 +477,9 @@ impl Search {
                 slots,
                 seam,
                 mut result,
-            } = Covered::read(reply).ok_or(MALFORMED)?;
+            } = Covered::read(reply)
+                .filter(|reply| !reply.slots.is_empty())
+                .ok_or(MALFORMED)?;
             left.remove_all(&slots);
             match (
                 result.text().and_then(Verdict::decode).ok_or(MALFORMED)?,

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use kvorum_base::Slot;
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_resp::answer::Elements;
+use kvorum_resp::covered::read_run;
 
 use crate::config::address;
 
@@ -101,8 +102,7 @@ pub(crate) fn parse_slots(reply: &[u8]) -> Option<Vec<Range>> {
     for _ in 0..count {
         let mut range = Elements::new(elements.raw()?);
         let len = range.array().filter(|len| *len >= 3)?;
-        let first = slot_number(&mut range)?;
-        let last = slot_number(&mut range).filter(|last| first <= *last)?;
+        let (first, last) = read_run(&mut range)?;
         let primary = endpoint(range.raw()?)?;
         let replicas = (3..len).map(|_| endpoint(range.raw()?));
         let replicas = replicas.collect::<Option<Vec<String>>>()?;
@@ -114,12 +114,6 @@ pub(crate) fn parse_slots(reply: &[u8]) -> Option<Vec<Range>> {
         });
     }
     Some(ranges)
-}
-
-/// The next element, if it is the number of a slot.
-pub(crate) fn slot_number(elements: &mut Elements<'_>) -> Option<u16> {
-    let slot = u16::try_from(elements.integer()?).ok()?;
-    (slot < SLOT_COUNT).then_some(slot)
 }
 
 /// The address of a node that serves a range.

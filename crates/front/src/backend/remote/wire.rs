@@ -32,9 +32,9 @@ use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{Slot, SlotSet};
 use kvorum_resp::Replies;
 use kvorum_resp::answer::{Elements, Scanner};
+use kvorum_resp::covered::read_run;
 use kvorum_resp::number::parse_integer;
 
-use super::map::slot_number;
 use crate::limits::REPLY_BYTES_MAX;
 use crate::outcome::{Outcome, Reason, Rejection};
 use crate::receipt::{Leadership, Led};
@@ -136,8 +136,8 @@ pub fn put_slots(slots: &SlotSet, replies: &mut Replies<'_>) {
 pub(crate) fn read_slots(elements: &mut Elements<'_>) -> Option<SlotSet> {
     let mut slots = SlotSet::none();
     for _ in 0..elements.array()? / 2 {
-        let first = slot_number(elements)?;
-        slots.insert_run(first, slot_number(elements).filter(|last| first <= *last)?);
+        let (first, last) = read_run(elements)?;
+        slots.insert_run(first, last);
     }
     Some(slots)
 }

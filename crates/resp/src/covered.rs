@@ -1,0 +1,52 @@
+//! The caller's side of commands that name slots: the words of a request, and the slots that a reply covers.
+
+use kvorum_base::SlotSet;
+use kvorum_base::slot::SLOT_COUNT;
+
+use crate::answer::Elements;
+
+/// The words that name these slots in a request: the first and the last slot of each run.
+pub fn slot_words(slots: &SlotSet) -> impl Iterator<Item = Vec<u8>> {
+    let ends = slots.runs().flat_map(<[u16; 2]>::from);
+    ends.map(|slot| slot.to_string().into_bytes())
+}
+
+/// Reads the first and the last slot of a run from a reply. `None` if they are malformed.
+pub fn read_run(elements: &mut Elements<'_>) -> Option<(u16, u16)> {
+    let mut slot = || {
+        let slot = u16::try_from(elements.integer()?).ok()?;
+        (slot < SLOT_COUNT).then_some(slot)
+    };
+    Some((slot()?, slot()?)).filter(|(first, last)| first <= last)
+}
+
+/// A shard's reply to a command that names slots.
+#[derive(Debug)]
+pub struct Covered<'a> {
+    /// The slots that the result is about. A caller that repeats a request must refuse an empty set.
+    pub slots: SlotSet,
+    /// The seam of an ordered database, or 0. A sweep counts only if the seams of its replies add up to 0.
+    pub seam: i64,
+    /// The rest of the reply.
+    pub result: Elements<'a>,
+}
+
+impl<'a> Covered<'a> {
+    /// `None` if the reply is malformed.
+    #[must_use]
+    pub fn read(reply: &'a [u8]) -> Option<Self> {
+        let (mut result, mut slots) = (Elements::new(reply), SlotSet::none());
+        let has_seam = result.array().filter(|len| matches!(len, 2 | 3))? == 3;
+        for _ in 0..result.array()? {
+            result.array().filter(|len| *len == 2)?;
+            let (first, last) = read_run(&mut result)?;
+            slots.insert_run(first, last);
+        }
+        let seam = if has_seam { result.integer()? } else { 0 };
+        Some(Self {
+            slots,
+            seam,
+            result,
+        })
+    }
+}
