@@ -8,7 +8,7 @@ use kvorum_resp::{Connection, Input, InputLimits, Scratch};
 
 const REQUESTS_PER_READ: usize = 500;
 const READS: usize = 4000;
-const ROUNDS: usize = 7;
+const RUNS: usize = 7;
 
 fn main() {
     let value = "v".repeat(100);
@@ -35,10 +35,10 @@ fn main() {
     }
 }
 
-/// The best of some rounds: only parsing; with the reply OK; with one bulk as the reply.
+/// The best of several runs: only parsing; with the reply OK; with one bulk as the reply.
 fn measure(start: &[u8], read: &[u8], value: &[u8]) -> [f64; 3] {
     let mut best = [f64::MAX; 3];
-    for _ in 0..ROUNDS {
+    for _ in 0..RUNS {
         let times = [
             parse(start, read),
             answer(start, read, None),

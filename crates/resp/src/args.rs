@@ -7,6 +7,8 @@
 use std::fmt;
 use std::ops::Range;
 
+use crate::words::Words;
+
 /// The arguments of one request, its name first. Copied freely: two slices.
 #[derive(Clone, Copy)]
 pub struct Args<'a> {
@@ -22,7 +24,7 @@ impl<'a> Args<'a> {
         Self { bytes, ranges }
     }
 
-    /// How many there are, the name included.
+    /// The number of arguments, the name included.
     #[must_use]
     pub fn len(&self) -> usize {
         self.ranges.len()
@@ -49,6 +51,13 @@ impl<'a> Args<'a> {
     #[must_use]
     pub fn keyword(&self, position: usize) -> Option<Vec<u8>> {
         self.iter().nth(position).map(<[u8]>::to_ascii_lowercase)
+    }
+
+    /// A cursor over the arguments from this position on, which may lie beyond the last.
+    #[must_use]
+    #[inline]
+    pub fn words_from(&self, position: usize) -> Words<'a> {
+        Words::new(self.skip(position.min(self.len())))
     }
 
     /// These arguments behind other words.
@@ -86,7 +95,7 @@ impl<'a> Args<'a> {
         self.ranges.iter().map(|range| range.len()).sum()
     }
 
-    /// So many arguments from a position on; `None` if there are not as many.
+    /// `len` arguments from a position on; `None` if there are fewer.
     #[must_use]
     pub fn part(&self, position: usize, len: usize) -> Option<Self> {
         let ranges = self.ranges.get(position..position.checked_add(len)?)?;

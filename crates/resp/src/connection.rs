@@ -2,7 +2,7 @@
 //! order; bytes out, in the order of the requests.
 //!
 //! A reply that comes early is parked. With the common case, the next reply in turn, this is one
-//! comparison; and no group, read or lane has to know of another to keep a client's order.
+//! comparison; and no group, read or event loop has to know of another to keep a client's order.
 //!
 //! Three things have an order of their own:
 //!

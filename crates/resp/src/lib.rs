@@ -12,6 +12,7 @@
 //! - [`replies`], [`reason`], [`stored`], [`number`], [`outbuf`]: from calls to bytes, in either version;
 //! - [`connection`], [`transaction`]: order, versions, CLIENT REPLY, pushes, the end, the queue;
 //! - [`request`], [`answer`], [`covered`]: the other end, for those who are clients themselves;
+//! - [`words`]: the cursor over the options of a command;
 //! - [`peek`]: the keys of requests that are still to come;
 //! - [`limits`]: everything that a client could make too large.
 //!
@@ -43,6 +44,7 @@ pub mod replies;
 pub mod request;
 pub mod stored;
 pub mod transaction;
+pub mod words;
 
 pub use args::{Args, ArgsBuf};
 pub use connection::{Connection, Request};
@@ -55,3 +57,4 @@ pub use reason::Reason;
 pub use replies::{Outcome, Replies, Version};
 pub use stored::{check_stored, is_one_reply, replay, replay_stored};
 pub use transaction::{QueueFull, Transaction};
+pub use words::{BadOption, Keyword, Words};

@@ -21,7 +21,7 @@ pub const SIZED_BULK_BYTES_MIN: usize = 64 * 1024;
 /// Such a buffer is at most so many times as large as what has come. With 4 a third of it is copied again.
 pub const BULK_GROWTH: usize = 4;
 
-/// More than this a lane's scratch does not keep from one request to the next, in bytes.
+/// The most bytes that an event loop's scratch space keeps from one request to the next.
 pub const SCRATCH_BYTES_MAX: usize = 64 * 1024;
 
 /// How many bytes of a request that is too large are read and dropped: the longest value that Redis takes. A

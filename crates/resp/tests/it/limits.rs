@@ -127,7 +127,7 @@ fn an_idle_connection_holds_nothing_after_anything() {
     let (mut connection, mut scratch) = (Connection::new(), Scratch::new());
     connection.set_authenticated(true);
     let mut prng = Prng::new(8);
-    for round in 0..200u32 {
+    for batch in 0..200u32 {
         let value = vec![b'v'; prng.below(200_000) as usize];
         let mut stream = format!("PING\r\n*2\r\n$3\r\nSET\r\n${}\r\n", value.len()).into_bytes();
         stream.extend_from_slice(&value);
@@ -141,7 +141,7 @@ fn an_idle_connection_holds_nothing_after_anything() {
         let mut order = [0, 1, 2];
         prng.shuffle(&mut order);
         for place in order {
-            let seq = round * 3 + place;
+            let seq = batch * 3 + place;
             connection.set_version(seq, Version::Resp3);
             connection.reply(seq, |replies| replies.bulk(&value));
         }

@@ -1,0 +1,198 @@
+//! The cursor with which commands parse their options.
+//!
+//! ```text
+//! let mut words = args.words_from(2);
+//! while let Some(option) = words.keyword() {
+//!     match &*option {
+//!         b"rev" => is_reversed = true,
+//!         b"count" => count = words.integer()?,
+//!         _ => return Err(SYNTAX),
+//!     }
+//! }
+//! ```
+//!
+//! Keywords match in any case, and nothing is allocated.
+
+use std::marker::PhantomData;
+use std::ops::Deref;
+
+use crate::args::Args;
+use crate::number::parse_integer;
+
+/// The arguments of a command that are not read yet. As an iterator, it takes them one by one.
+#[derive(Clone, Copy, Debug)]
+pub struct Words<'a, L = Args<'a>>(L, PhantomData<&'a [u8]>);
+
+/// A list that [`Words`] can read: [`Args`], or a slice of byte strings.
+pub trait WordList<'a>: Copy {
+    /// The first word, and the list behind it.
+    fn split_first(self) -> Option<(&'a [u8], Self)>;
+    /// The first `count` words, and the list behind them.
+    fn split(self, count: usize) -> Option<(Self, Self)>;
+}
+
+impl<'a> WordList<'a> for Args<'a> {
+    #[inline]
+    fn split_first(self) -> Option<(&'a [u8], Self)> {
+        Some((self.iter().next()?, self.skip(1)))
+    }
+
+    fn split(self, count: usize) -> Option<(Self, Self)> {
+        Some((self.part(0, count)?, self.skip(count)))
+    }
+}
+
+impl<'a> WordList<'a> for &'a [&'a [u8]] {
+    fn split_first(self) -> Option<(&'a [u8], Self)> {
+        Some((self.first()?, &self[1..]))
+    }
+
+    fn split(self, count: usize) -> Option<(Self, Self)> {
+        self.split_at_checked(count)
+    }
+}
+
+impl<'a, L: WordList<'a>> Words<'a, L> {
+    /// A cursor at the first word.
+    pub fn new(words: L) -> Self {
+        Self(words, PhantomData)
+    }
+
+    /// The words that are not read yet.
+    pub fn rest(&self) -> L {
+        self.0
+    }
+
+    /// The next word, which stays unread.
+    pub fn peek(&self) -> Option<&'a [u8]> {
+        Some(self.0.split_first()?.0)
+    }
+
+    /// Whether at least `count` words are left.
+    pub fn has(&self, count: usize) -> bool {
+        self.0.split(count).is_some()
+    }
+
+    /// Takes the next word, for a `match` on lower-case names.
+    pub fn keyword(&mut self) -> Option<Keyword<'a>> {
+        self.next().map(Keyword::of)
+    }
+
+    /// Takes the next word if it is this keyword.
+    pub fn accept(&mut self, keyword: &str) -> bool {
+        let is_keyword = |word: &[u8]| word.eq_ignore_ascii_case(keyword.as_bytes());
+        self.peek().is_some_and(is_keyword) && self.next().is_some()
+    }
+
+    /// Takes the value of an option.
+    pub fn value(&mut self) -> Result<&'a [u8], BadOption> {
+        self.next().ok_or(BadOption::Syntax)
+    }
+
+    /// Takes the value of an option, which must be an integer.
+    pub fn integer(&mut self) -> Result<i64, BadOption> {
+        parse_integer(self.value()?).ok_or(BadOption::NotAnInteger)
+    }
+
+    /// Takes `count` words, or none if fewer are left.
+    pub fn values(&mut self, count: usize) -> Option<L> {
+        let (taken, rest) = self.0.split(count)?;
+        self.0 = rest;
+        Some(taken)
+    }
+}
+
+impl<'a, L: WordList<'a>> Iterator for Words<'a, L> {
+    type Item = &'a [u8];
+
+    #[inline]
+    fn next(&mut self) -> Option<&'a [u8]> {
+        let (word, rest) = self.0.split_first()?;
+        self.0 = rest;
+        Some(word)
+    }
+}
+
+/// Longer than the name of any option.
+const KEYWORD_BYTES: usize = 32;
+
+/// A word that dereferences to its lower case. A word that is too long for an option dereferences to no
+/// bytes, so it matches no name.
+#[derive(Clone, Copy, Debug)]
+pub struct Keyword<'a> {
+    /// The word as the client sent it.
+    pub text: &'a [u8],
+    lower: [u8; KEYWORD_BYTES],
+}
+
+impl<'a> Keyword<'a> {
+    /// Prepares a word for a `match`.
+    #[must_use]
+    #[inline]
+    pub fn of(text: &'a [u8]) -> Self {
+        let mut lower = [0; KEYWORD_BYTES];
+        for (lower, byte) in lower.iter_mut().zip(text) {
+            *lower = byte.to_ascii_lowercase();
+        }
+        Self { text, lower }
+    }
+}
+
+impl Deref for Keyword<'_> {
+    type Target = [u8];
+
+    #[inline]
+    fn deref(&self) -> &[u8] {
+        self.lower.get(..self.text.len()).unwrap_or_default()
+    }
+}
+
+/// Why the value of an option is refused.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum BadOption {
+    /// The value is missing.
+    Syntax,
+    /// The value is not an integer of 64 bits.
+    NotAnInteger,
+}
+
+impl BadOption {
+    /// The error reply, in Redis's words.
+    #[must_use]
+    pub fn text(self) -> &'static str {
+        match self {
+            Self::Syntax => "ERR syntax error",
+            Self::NotAnInteger => "ERR value is not an integer or out of range",
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ArgsBuf;
+
+    #[test]
+    fn options_match_in_any_case_and_values_keep_theirs() {
+        let request: ArgsBuf = "X Rev COUNT 3 Match aB limit x".split(' ').collect();
+        let mut words = request.as_args().words_from(1);
+        assert!(!words.accept("count"));
+        assert!(words.accept("rev"));
+        assert_eq!(words.keyword().as_deref(), Some(&b"count"[..]));
+        assert_eq!(words.integer(), Ok(3));
+        assert_eq!(words.keyword().unwrap().text, b"Match");
+        assert_eq!(words.value(), Ok(&b"aB"[..]));
+        assert!(words.has(2) && !words.has(3));
+        assert_eq!(words.values(3), None);
+        assert_eq!(words.values(1).unwrap().get(0), b"limit");
+        assert_eq!(words.integer(), Err(BadOption::NotAnInteger));
+        assert_eq!(words.integer(), Err(BadOption::Syntax));
+        assert_eq!(request.as_args().words_from(9).peek(), None);
+    }
+
+    #[test]
+    fn a_long_word_is_not_cut_to_a_keyword() {
+        assert_eq!(*Keyword::of(&[b'A'; KEYWORD_BYTES]), [b'a'; KEYWORD_BYTES]);
+        assert!(Keyword::of(&[b'A'; KEYWORD_BYTES + 1]).is_empty());
+    }
+}
