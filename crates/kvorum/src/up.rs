@@ -31,8 +31,8 @@ use self::certificates::Certificates;
 use self::readiness::Ready;
 use self::router::RouterProcess;
 use crate::ctl::init::make_cluster;
-use crate::ctl::picture::one_redis_line;
 use crate::ctl::ranges::{self, Keys};
+use crate::ctl::summary::one_redis_line;
 use crate::ctl::survey::Survey;
 use crate::shards::{Shards, shape};
 

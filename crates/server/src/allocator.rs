@@ -2,8 +2,8 @@
 //!
 //! Left alone, mimalloc does that a second after each free, on the thread that frees next. A busy node frees
 //! old entries and views all the time, and needs as much again at once. Each return breaks up huge pages that
-//! also hold keys, so lookups get slower. And the lane waits for each new page: in a virtual machine, for
-//! up to tens of milliseconds.
+//! also hold keys, so lookups get slower. And the event loop waits for each new page: in a virtual machine,
+//! for up to tens of milliseconds.
 //!
 //! So a node keeps what it frees while clients use it, within a bound. A thread of its own gives the memory
 //! back beyond that bound, beyond a tighter one when the clients pause, and all of it when the node rests.
@@ -46,7 +46,7 @@ const EXHAUSTED_PERCENT: u64 = 88;
 /// No process grows faster than this.
 const GROWTH_BYTES_PER_MS: u64 = 4 << 20;
 
-/// What the lane has told last.
+/// The event loop's last report.
 #[derive(Clone, Copy, Default, Debug)]
 struct Demand {
     /// Received or applied, since the start.
@@ -68,7 +68,7 @@ struct Policy {
     state_mib_before: u64,
 }
 
-/// The lane's handle on the thread, which ends with it.
+/// The event loop's handle on the thread, which ends with it.
 #[derive(Debug)]
 pub(crate) struct Allocator(Arc<Mutex<Demand>>);
 

@@ -4,7 +4,7 @@
 //! and carries out the effects, and decides nothing about the data:
 //!
 //! - [`sockets`]: the loop that serves clients and links, in a node and in a router;
-//! - [`lane`]: a node in that loop, with its [`peers`] and its `step_threads`;
+//! - [`event_loop`]: a node in that loop, with its [`peers`] and its `step_threads`;
 //! - [`disk`]: the log's segments, syncs, snapshot files, on threads of their own;
 //! - [`router`]: a router in that loop;
 //! - [`process`]: a node from its settings to its end, and when it is refused;
@@ -27,8 +27,8 @@ pub mod control;
 pub mod crashes;
 pub mod credentials;
 pub mod disk;
+pub mod event_loop;
 pub mod identity;
-pub mod lane;
 pub mod lock;
 pub mod logs;
 pub mod mail;

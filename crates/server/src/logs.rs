@@ -1,6 +1,6 @@
 //! Log lines, written by a thread of their own.
 //!
-//! Standard error may be a full pipe or a slow disk. A lane that waits for it misses its
+//! Standard error may be a full pipe or a slow disk. An event loop that waits for it misses its
 //! heartbeats, so lines go into a bounded queue; when that is full they are counted and dropped.
 
 use std::io::Write;

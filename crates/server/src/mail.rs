@@ -1,4 +1,4 @@
-//! How other threads speak to a lane: one bounded queue, and a wake-up for the lane's driver.
+//! Messages from other threads to the event loop: one bounded queue, and a wake-up for the loop's driver.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -14,7 +14,7 @@ use crate::sockets::internal::Pipeline;
 /// ever fill it, and those are refused then.
 const MAILBOX_LEN: usize = 4096;
 
-/// One message to a lane.
+/// One message to an event loop.
 #[derive(Debug)]
 pub enum Mail {
     /// From the disk threads.
@@ -33,7 +33,7 @@ pub enum Mail {
     Inspect(Inspection),
 }
 
-/// A short look at the node, on the lane's thread.
+/// A short look at the node, on the event loop's thread.
 pub struct Inspection(pub(crate) Box<dyn FnOnce(&Node) + Send>);
 
 impl std::fmt::Debug for Inspection {
@@ -103,7 +103,7 @@ impl Mailbox {
         (Self { queue, wake }, receiver)
     }
 
-    /// Sends, waiting for room. Nothing happens if the lane has ended.
+    /// Sends, waiting for room. Nothing happens if the event loop has ended.
     pub fn send(&self, mail: Mail) {
         let _ = self.queue.send(mail);
         self.wake.notify_one();

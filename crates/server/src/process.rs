@@ -37,8 +37,8 @@ use crate::disk::bulk::SNAPSHOT_DIR;
 use crate::disk::faults::Faults;
 use crate::disk::segments::SegmentFiles;
 use crate::disk::{Disk, DiskOptions, startup};
+use crate::event_loop::{End, Parts, run};
 use crate::identity::{KeptManifest, MANIFEST_FILE, Manifest, State, split_address};
-use crate::lane::{End, Parts, run};
 use crate::lock::{DirectoryLock, LOCK_FILE};
 use crate::logs::Logs;
 use crate::mail::Mailbox;
@@ -189,12 +189,12 @@ fn start(settings: Settings, logs: &Logs, jobs: Arc<ReadJobs>) -> Result<End, St
     backups::start(&shared)?;
     journal::start(&shared)?;
     standby::start(&shared)?;
-    let end = run_lane(&shared, &member, ports, clients_max, access);
+    let end = run_event_loop(&shared, &member, ports, clients_max, access);
     notes::remove(&shared.dir);
     end
 }
 
-/// The addresses of a lane, taken and not yet listened on.
+/// The addresses of an event loop, taken and not yet listened on.
 struct Ports {
     clients: Bound,
     replicas: Bound,
@@ -305,7 +305,7 @@ pub fn raise_descriptors(clients: u32) -> u32 {
     u32::try_from(room).unwrap_or(clients)
 }
 
-fn run_lane(
+fn run_event_loop(
     shared: &Arc<Shared>,
     manifest: &Manifest,
     ports: Ports,
@@ -325,7 +325,7 @@ fn run_lane(
         started.node.front().offer_users(users);
     }
     shared.begin_to_remember()?;
-    shared.lane_runs(&mailbox);
+    shared.event_loop_runs(&mailbox);
     shared.announce_itself(manifest)?;
     let (publish_to, answer_to) = (shared.clone(), shared.clone());
     let redis = take_redis_port(shared, &nodes, ports.redis);

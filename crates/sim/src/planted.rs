@@ -353,7 +353,7 @@ pub fn options(seed: u64, bug: Bug) -> Options {
     if !options.themes.is_empty() {
         // Loans meet each other most where the shards are well, and other clients are few.
         (options.nodes, options.shards, options.clients) = (3, 3, 1);
-        (options.round_activities, options.storm) = (20, ms(10_000));
+        (options.phase_activities, options.storm) = (20, ms(10_000));
         options.upgrades = bug == bugs::LENDS_AT_FIRST_LEVEL;
         options.dangers.clear();
     }
@@ -410,7 +410,7 @@ fn favouring(bug: Bug, mut options: Options) -> Options {
         // Only a new shard is small enough to lose all of its slots in one move.
         bugs::HOME_LEAVES_WITH_LOANS => {
             options.make_changes();
-            (options.shards, options.round_activities) = (1, 60);
+            (options.shards, options.phase_activities) = (1, 60);
         }
         bugs::PROMOTED_TOO_EARLY | bugs::DELETED_REPLICA_MADE_AGAIN | bugs::WIPED_NODE_RETURNS => {
             options.make_changes();

@@ -73,7 +73,7 @@ fn obstacles(named: &[String], node: &str) -> Result<Vec<String>, String> {
 /// The member with this number or address. Of several members at one address, only the newest can run.
 fn member_of(survey: &Survey, text: &str) -> Option<u64> {
     let advertising = || {
-        let nodes = survey.picture.iter().flat_map(|picture| &picture.nodes);
+        let nodes = survey.layout.iter().flat_map(|layout| &layout.nodes);
         let here = nodes.filter(|known| known.http == text || known.client == text);
         here.map(|known| known.node).max()
     };

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use kvorum_secret::Secret;
 use kvorum_server::control::client;
-use kvorum_server::control::cluster::{Carried, ConfigPicture, Given, Issuer, Order, Picture};
+use kvorum_server::control::cluster::{Carried, ClusterLayout, ConfigInfo, Given, Issuer, Order};
 use kvorum_server::control::status::{MoveStatus, ProcessStatus};
 
 use super::survey::entrances;
@@ -153,7 +153,7 @@ pub(super) fn config(nodes: &[String], command: &Config, access: &Access) -> Res
         Some(number) => format!("/api/v1/config?number={number}"),
         None => "/api/v1/config".to_owned(),
     };
-    let config: ConfigPicture = client::ask_any(nodes, |node| client::get(node, &path))?;
+    let config: ConfigInfo = client::ask_any(nodes, |node| client::get(node, &path))?;
     if access.json {
         return print_json(&config);
     }
@@ -166,21 +166,21 @@ pub(super) fn config(nodes: &[String], command: &Config, access: &Access) -> Res
 
 /// As many as shards usually have here, or as there are nodes.
 fn replicas_default(nodes: &[String]) -> Result<u8, String> {
-    let picture = picture(nodes)?;
-    let able = picture.nodes.iter().filter(|node| node.state == "in");
+    let layout = layout(nodes)?;
+    let able = layout.nodes.iter().filter(|node| node.state == "in");
     Ok((able.count().min(usize::from(REPLICAS_DEFAULT)) as u8).max(1))
 }
 
-pub(super) fn picture(nodes: &[String]) -> Result<Picture, String> {
+pub(super) fn layout(nodes: &[String]) -> Result<ClusterLayout, String> {
     client::ask_any(nodes, |node| client::get(node, "/api/v1/cluster"))
 }
 
 fn list_shards(nodes: &[String], access: &Access) -> Result<(), String> {
-    let picture = picture(nodes)?;
+    let layout = layout(nodes)?;
     if access.json {
-        return print_json(&picture);
+        return print_json(&layout);
     }
-    print_shards(&picture);
+    print_shards(&layout);
     Ok(())
 }
 
@@ -225,8 +225,8 @@ pub(super) fn give(nodes: &[String], order: &Order, access: &Access) -> Result<(
 /// What has not happened yet when the shard manager has recorded an order.
 fn outstanding(nodes: &[String], order: &Order) -> Option<String> {
     // An order that needs more nodes than there are waits for ever.
-    let shortage = |picture: &Picture, without: Option<u64>, replicas: u8| {
-        let able = picture.nodes.iter();
+    let shortage = |layout: &ClusterLayout, without: Option<u64>, replicas: u8| {
+        let able = layout.nodes.iter();
         let able = able
             .filter(|one| one.state == "in" && Some(one.node) != without)
             .count();
@@ -243,8 +243,8 @@ fn outstanding(nodes: &[String], order: &Order) -> Option<String> {
             node,
             draining: true,
         } => {
-            let picture = picture(nodes).unwrap_or_default();
-            let own = picture
+            let layout = layout(nodes).unwrap_or_default();
+            let own = layout
                 .shards
                 .iter()
                 .filter(|shard| shard.nodes.contains(&node));
@@ -252,14 +252,14 @@ fn outstanding(nodes: &[String], order: &Order) -> Option<String> {
             format!(
                 "Only the order is recorded. Keep node {node} and its directory until 'kvorum ctl status' \
                  shows it as drained.{}",
-                shortage(&picture, Some(node), replicas.unwrap_or(0))
+                shortage(&layout, Some(node), replicas.unwrap_or(0))
             )
         }
         Order::SetReplicas { replicas, .. } => format!(
             "Only the order is recorded: 'kvorum ctl shards list' shows the replicas.{}",
-            picture(nodes).map_or_else(
+            layout(nodes).map_or_else(
                 |_| String::new(),
-                |picture| shortage(&picture, None, replicas)
+                |layout| shortage(&layout, None, replicas)
             )
         ),
         Order::RemoveShard { .. } => {
@@ -282,8 +282,8 @@ pub(super) fn print_json(value: &impl serde::Serialize) -> Result<(), String> {
     Ok(())
 }
 
-pub(super) fn print_shards(picture: &Picture) {
-    for shard in &picture.shards {
+pub(super) fn print_shards(layout: &ClusterLayout) {
+    for shard in &layout.shards {
         let nodes: Vec<_> = shard.nodes.iter().map(ToString::to_string).collect();
         let slots = match shard.slots == shard.slots_wanted {
             true => format!("{} slots", shard.slots),
@@ -303,7 +303,7 @@ pub(super) fn print_shards(picture: &Picture) {
             runs_text(&shard.runs)
         );
     }
-    for recovery in &picture.recoveries {
+    for recovery in &layout.recoveries {
         let what = match recovery.shard {
             0 => "the shard manager".to_owned(),
             shard => format!("shard {shard}"),
@@ -318,8 +318,8 @@ pub(super) fn print_shards(picture: &Picture) {
 
 /// The open moves, with how far they are as far as the nodes that send them answer.
 fn list_moves(nodes: &[String], access: &Access) -> Result<(), String> {
-    let picture = picture(nodes)?;
-    let asked = picture.nodes.iter().filter_map(|node| {
+    let layout = layout(nodes)?;
+    let asked = layout.nodes.iter().filter_map(|node| {
         let status: ProcessStatus = client::get_soon(&node.http, "/api/v1/status").ok()?;
         status.status
     });
@@ -328,12 +328,12 @@ fn list_moves(nodes: &[String], access: &Access) -> Result<(), String> {
         .map(|moving| (moving.id, moving))
         .collect();
     if access.json {
-        return print_json(&serde_json::json!({ "open": picture.moves, "progress": progress }));
+        return print_json(&serde_json::json!({ "open": layout.moves, "progress": progress }));
     }
-    if picture.moves.is_empty() {
+    if layout.moves.is_empty() {
         println!("no moves");
     }
-    for open in &picture.moves {
+    for open in &layout.moves {
         let from = open
             .from
             .map_or_else(|| "-".to_owned(), |from| from.to_string());

@@ -1,6 +1,6 @@
 //! The first lines of `kvorum ctl status`: the worst thing that is true, and what the operator can do.
 
-use kvorum_server::control::cluster::Picture;
+use kvorum_server::control::cluster::ClusterLayout;
 use kvorum_server::control::health::Facts;
 use kvorum_server::control::overview::RouterView;
 use kvorum_server::control::status::last_heard;
@@ -27,7 +27,7 @@ pub(super) fn facts<'a>(survey: &'a Survey, routers: &'a [RouterView]) -> Facts<
             .elapsed()
             .unwrap_or_default()
             .as_millis() as u64,
-        picture: survey.picture.as_ref(),
+        layout: survey.layout.as_ref(),
         members: members.collect(),
         running_twice: copies.filter_map(|other| other.node).collect(),
         routers,
@@ -69,29 +69,29 @@ fn headline(survey: &Survey, facts: &Facts<'_>) -> String {
         .into_iter()
         .map(|fault| fault.summary)
         .reduce(|worse, bad| format!("{worse}; {bad}"));
-    let Some(picture) = &survey.picture else {
+    let Some(layout) = &survey.layout else {
         let faults = faults.map_or_else(String::new, |faults| format!("{faults}; "));
         return format!("cluster {cluster}: {faults}no node knows the shard manager's state");
     };
     format!(
         "cluster {cluster}: {} nodes, {} shards, config {}, {}",
-        picture.nodes.len(),
-        picture.shards.len(),
-        picture.config,
-        faults.unwrap_or_else(|| work(survey, facts, picture))
+        layout.nodes.len(),
+        layout.shards.len(),
+        layout.config,
+        faults.unwrap_or_else(|| work(survey, facts, layout))
     )
 }
 
 /// What a cluster without a fault is doing.
-fn work(survey: &Survey, facts: &Facts<'_>, picture: &Picture) -> String {
+fn work(survey: &Survey, facts: &Facts<'_>, layout: &ClusterLayout) -> String {
     let is_stuck = |node| {
         survey
             .known(node)
             .is_some_and(|known| known.state == "draining" && known.replicas > 0)
     };
     let stopped = facts.nodes_are("drained and stopped", |node| !survey.answers(node));
-    let doing = match (picture.moves.len(), picture.orders.len()) {
-        (0, 0) if !picture.settled => "some slots or replicas are not in place yet".to_owned(),
+    let doing = match (layout.moves.len(), layout.orders.len()) {
+        (0, 0) if !layout.settled => "some slots or replicas are not in place yet".to_owned(),
         (0, 0) => facts
             .nodes_are("draining, but not empty yet", is_stuck)
             .unwrap_or_else(|| "everything is where it should be".to_owned()),
@@ -194,15 +194,15 @@ mod tests {
                 },
             )
         });
-        let mut picture = Picture {
+        let mut layout = ClusterLayout {
             settled: true,
             shards: vec![Default::default()],
-            ..Picture::default()
+            ..ClusterLayout::default()
         };
-        (picture.shards[0].shard, picture.shards[0].slots) = (1, 16384);
+        (layout.shards[0].shard, layout.shards[0].slots) = (1, 16384);
         let survey = Survey {
             cluster: Some("c".to_owned()),
-            picture: Some(picture),
+            layout: Some(layout),
             members: members.collect(),
             ..Survey::default()
         };

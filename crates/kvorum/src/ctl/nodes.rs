@@ -52,14 +52,14 @@ pub(super) fn run(named: &[String], command: &Nodes, access: &Access) -> Result<
 }
 
 fn list(survey: &Survey, access: &Access) -> Result<(), String> {
-    let picture = survey
-        .picture
+    let layout = survey
+        .layout
         .as_ref()
         .ok_or("no node knows the shard manager's state yet: try again")?;
     if access.json {
-        return print_json(picture);
+        return print_json(layout);
     }
-    for node in &picture.nodes {
+    for node in &layout.nodes {
         let down = survey
             .member(node.node)
             .and_then(|member| survey.down(member));
@@ -71,7 +71,7 @@ fn list(survey: &Survey, access: &Access) -> Result<(), String> {
             node.replicas,
             node.client,
             node.http,
-            super::picture::zone_of(node)
+            super::summary::zone_of(node)
         );
     }
     Ok(())
@@ -104,7 +104,7 @@ fn note_shared_address(survey: &Survey, node: u64) {
     let Some(meant) = survey.known(node) else {
         return;
     };
-    let all = survey.picture.iter().flat_map(|picture| &picture.nodes);
+    let all = survey.layout.iter().flat_map(|layout| &layout.nodes);
     let here = all.filter(|known| known.http == meant.http);
     let (running, down): (Vec<u64>, Vec<u64>) = here
         .map(|known| known.node)

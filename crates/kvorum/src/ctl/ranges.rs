@@ -10,11 +10,11 @@ use kvorum_base::name::DATABASES;
 use kvorum_client::Runtime;
 use kvorum_secret::to_hex;
 use kvorum_server::control::cluster::Order;
-use kvorum_server::control::status::ranges::{RangePicture, text_of};
+use kvorum_server::control::status::ranges::{RangeInfo, text_of};
 use kvorum_transfer::Nodes;
 
 use super::cluster::{Access, give, print_json};
-use super::picture::amount;
+use super::summary::amount;
 use super::survey::{Survey, connector};
 use crate::login;
 
@@ -111,7 +111,7 @@ fn not_ordered(database: u8) -> String {
 }
 
 /// Those of one database.
-pub(crate) fn of(survey: &Survey, database: u8) -> impl DoubleEndedIterator<Item = &RangePicture> {
+pub(crate) fn of(survey: &Survey, database: u8) -> impl DoubleEndedIterator<Item = &RangeInfo> {
     survey
         .ranges()
         .iter()
@@ -120,7 +120,7 @@ pub(crate) fn of(survey: &Survey, database: u8) -> impl DoubleEndedIterator<Item
 
 /// The range that has a key, given in hexadecimal digits. `None` if the key may lie in a gap of the list: a
 /// node that has restarted knows only the ranges of shards that have had a primary since.
-fn range_with<'a>(survey: &'a Survey, database: u8, hex: &str) -> Option<&'a RangePicture> {
+fn range_with<'a>(survey: &'a Survey, database: u8, hex: &str) -> Option<&'a RangeInfo> {
     let next = of(survey, database).find(|range| *range.from_hex > *hex);
     let found = of(survey, database).rfind(|range| *range.from_hex <= *hex);
     found.filter(|range| range.to == next.map_or("", |next| &next.from))
@@ -202,8 +202,7 @@ fn wait(named: &[String], what: &str, is_so: impl Fn(&Survey) -> bool) -> Result
 fn list(named: &[String], database: Option<u8>, access: &Access) -> Result<(), String> {
     let survey = Survey::take(named);
     survey.entrances()?;
-    let is_meant =
-        |range: &&RangePicture| database.is_none_or(|database| range.database == database);
+    let is_meant = |range: &&RangeInfo| database.is_none_or(|database| range.database == database);
     let ranges: Vec<_> = survey.ranges().iter().filter(is_meant).collect();
     if let Err(advice) = require_bounds(&survey) {
         eprintln!("kvorum: warning: {advice}");
@@ -248,13 +247,13 @@ pub(super) fn summary(survey: &Survey, shard: u64) -> Vec<String> {
         .iter()
         .filter(|range| range.shard == shard)
         .collect();
-    let line = |ranges: &[&RangePicture]| {
+    let line = |ranges: &[&RangeInfo]| {
         let labels = ranges.iter().take(LABELS_MAX).map(|range| &range.label[..]);
         let more = ranges
             .len()
             .checked_sub(LABELS_MAX + 1)
             .map(|more| format!(" and {} more", more + 1));
-        let sum = |of: fn(&RangePicture) -> u64| ranges.iter().map(|range| of(range)).sum::<u64>();
+        let sum = |of: fn(&RangeInfo) -> u64| ranges.iter().map(|range| of(range)).sum::<u64>();
         format!(
             "ranges of database {}: {}{}  {}  {} requests/s",
             ranges[0].database,

@@ -12,12 +12,12 @@ use clap::Args;
 use kvorum_secret::Secret;
 use kvorum_server::control::client;
 use kvorum_server::control::cluster::recover::{PATH, RecoverManager};
-use kvorum_server::control::cluster::{Carried, Given, Order, Picture};
+use kvorum_server::control::cluster::{Carried, ClusterLayout, Given, Order};
 use kvorum_server::control::status::{GroupStatus, ProcessStatus};
 use serde::Serialize;
 
 use super::MANAGER;
-use super::cluster::{Access, picture, print_json};
+use super::cluster::{Access, layout, print_json};
 use super::survey::Survey;
 
 /// How long a group without a primary may take to elect one before it counts as lost.
@@ -256,13 +256,13 @@ fn look_until_sure(nodes: &[String], only: Option<&str>) -> Result<Vec<Group>, S
 
 /// The groups that are meant, with the replicas that are left.
 fn look(nodes: &[String], only: Option<&str>) -> Result<Vec<Group>, String> {
-    let picture = picture(nodes)?;
+    let layout = layout(nodes)?;
     let mut groups: Vec<Group> = vec![Group {
         number: MANAGER,
         name: "manager".to_owned(),
         left: Vec::new(),
     }];
-    let serving = picture.shards.iter();
+    let serving = layout.shards.iter();
     let serving = serving.filter(|shard| matches!(shard.state.as_str(), "serving" | "leaving"));
     groups.extend(serving.map(|shard| Group {
         number: shard.shard,
@@ -460,8 +460,8 @@ fn recover(
 
 /// Whether the shard manager knows it, and so everybody can be shown it.
 fn is_recorded(left: &Left) -> bool {
-    let picture = client::get::<Picture>(&left.http, "/api/v1/cluster");
-    let recoveries = picture.map(|picture| picture.recoveries);
+    let layout = client::get::<ClusterLayout>(&left.http, "/api/v1/cluster");
+    let recoveries = layout.map(|layout| layout.recoveries);
     let is_it = |(shard, node)| (shard, node) == (left.replica.group, left.node);
     recoveries.is_ok_and(|all| all.iter().any(|one| is_it((one.shard, one.node))))
 }
@@ -469,8 +469,8 @@ fn is_recorded(left: &Left) -> bool {
 /// Slots of which a recovered shard and the shard manager disagree whose they are: the entry by which they
 /// came or went was among those that are lost. Slots in an open move may differ for a while.
 fn misplaced(nodes: &[String], recovered: &[Recovered]) -> Vec<String> {
-    let picture = match picture(nodes) {
-        Ok(picture) => picture,
+    let layout = match layout(nodes) {
+        Ok(layout) => layout,
         Err(error) => {
             return vec![format!(
                 "the owners of the slots were not checked: {error}. See `kvorum ctl status`"
@@ -478,7 +478,7 @@ fn misplaced(nodes: &[String], recovered: &[Recovered]) -> Vec<String> {
         }
     };
     let mut warnings = Vec::new();
-    for shard in &picture.shards {
+    for shard in &layout.shards {
         let Some(now) = recovered.iter().find(|now| now.shard == shard.shard) else {
             continue;
         };

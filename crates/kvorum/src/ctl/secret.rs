@@ -17,7 +17,7 @@ use kvorum_server::control::cluster::secret::{Order, PATH, Taken};
 use kvorum_server::credentials;
 use kvorum_server::secrets::{Secrets, Step, fingerprint};
 
-use super::cluster::{Access, picture, print_json};
+use super::cluster::{Access, layout, print_json};
 
 /// Between two questions to a node that the change waits for.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -118,10 +118,10 @@ fn read_or_draw(path: &Path) -> Result<Secret, String> {
 impl Change<'_> {
     /// Has all nodes take a step, and waits for those that lag.
     fn take(&mut self, step: Step) -> Result<(), String> {
-        /// With `--now`, so many rounds are left to links that are just being renewed.
-        const ROUNDS_OF_GRACE: u32 = 8;
+        /// With `--now`, the number of polls that wait for links which are just being renewed.
+        const GRACE_POLLS: u32 = 8;
         let mut said = String::new();
-        for round in 0.. {
+        for poll in 0.. {
             let (mut silent, mut outdated, nodes) =
                 (BTreeSet::new(), BTreeSet::new(), self.nodes()?);
             for (node, http) in &nodes {
@@ -143,14 +143,12 @@ impl Change<'_> {
                 );
             }
             let lagging = Vec::from_iter(silent.union(&outdated).map(String::as_str)).join(", ");
-            if lagging.is_empty()
-                || !self.waits && (step != Step::Prove || round >= ROUNDS_OF_GRACE)
-            {
+            if lagging.is_empty() || !self.waits && (step != Step::Prove || poll >= GRACE_POLLS) {
                 self.silent.extend(silent);
                 self.outdated.extend(outdated);
                 break;
             }
-            if round >= ROUNDS_OF_GRACE && lagging != said {
+            if poll >= GRACE_POLLS && lagging != said {
                 eprintln!(
                     "waiting for {lagging}. Each node must be running, and each router needs the \
                      new secret in its --secret-file. Use --now to continue without them"
@@ -164,12 +162,12 @@ impl Change<'_> {
 
     /// The name and the HTTP address of each node that takes part. Nodes may join at any time.
     fn nodes(&self) -> Result<Vec<(String, String)>, String> {
-        let picture = picture(self.entrances).or_else(|_| {
+        let layout = layout(self.entrances).or_else(|_| {
             // With --http-login, a node at which the old secret has ended wants the new one.
             credentials::set_secrets(Secrets::new(self.new.clone(), None));
-            picture(self.entrances)
+            layout(self.entrances)
         })?;
-        let nodes = picture
+        let nodes = layout
             .nodes
             .into_iter()
             .map(|node| (format!("node {}", node.node), node.http));

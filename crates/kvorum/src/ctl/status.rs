@@ -1,4 +1,4 @@
-//! `kvorum ctl status`: what all nodes say, as one picture, or side by side.
+//! `kvorum ctl status`: what all nodes say, as one summary, or side by side.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,7 @@ use kvorum_server::control::status::{GroupStatus, ProcessStatus};
 
 use super::cluster::print_json;
 use super::survey::{Survey, at_once};
-use super::{headline, picture};
+use super::{headline, summary};
 
 /// The pause between two questions to a node that has not reached its milestones.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -35,7 +35,7 @@ pub(crate) fn run(named: &[String], replicas: bool, json: bool) -> Result<(), St
             .for_each(print_fault);
         match replicas {
             true => print_replicas(&survey),
-            false => picture::print(&survey),
+            false => summary::print(&survey),
         }
         print_stuck_loans(&survey);
         print_backups(&facts);
@@ -43,7 +43,7 @@ pub(crate) fn run(named: &[String], replicas: bool, json: bool) -> Result<(), St
             println!("  {line}");
         }
         for outsider in &survey.outsiders {
-            println!("  {}", picture::outsider_line(&survey, outsider));
+            println!("  {}", summary::outsider_line(&survey, outsider));
         }
     }
     match survey.all().any(|answer| answer.status.is_some()) {
@@ -66,14 +66,14 @@ pub(super) fn check(named: &[String], prepared: Result<(), String>) -> i32 {
     let (code, word) = match faults.iter().map(|fault| fault.severity).max() {
         _ if survey.all().all(|answer| answer.status.is_none()) => (2, "CRITICAL"),
         Some(Severity::Critical) => (2, "CRITICAL"),
-        _ if survey.picture.is_none() => (3, "UNKNOWN"),
+        _ if survey.layout.is_none() => (3, "UNKNOWN"),
         Some(Severity::Warning) => (1, "WARNING"),
         None => (0, "OK"),
     };
     println!("{word}: {}", headline::lines(&survey, &facts).join("\n"));
     faults.iter().for_each(print_fault);
     for outsider in &survey.outsiders {
-        println!("  {}", picture::outsider_line(&survey, outsider));
+        println!("  {}", summary::outsider_line(&survey, outsider));
     }
     code
 }
@@ -159,11 +159,11 @@ fn print_backups(facts: &Facts<'_>) {
         } else {
             ""
         };
-        format!(" One is due every {}.{gap}", picture::time(ms))
+        format!(" One is due every {}.{gap}", summary::time(ms))
     });
     match backups.record.last.as_ref().zip(backups.age_ms) {
         Some((last, age_ms)) => {
-            let (age, name, place) = (picture::time(age_ms), &last.name, &last.place);
+            let (age, name, place) = (summary::time(age_ms), &last.name, &last.place);
             println!("  Last good backup: {age} ago, {name} in {place}.{schedule}");
         }
         None => println!("  No good backup yet.{schedule}"),
@@ -175,7 +175,7 @@ fn print_backups(facts: &Facts<'_>) {
 
 fn print_replicas(survey: &Survey) {
     for (node, member) in &survey.members {
-        println!("  {}", picture::member_line(survey, *node, member));
+        println!("  {}", summary::member_line(survey, *node, member));
         let status = member.status.iter().flat_map(|process| &process.status);
         status
             .flat_map(|status| &status.groups)

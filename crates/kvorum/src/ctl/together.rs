@@ -1,10 +1,10 @@
 //! `kvorum ctl together`: the slots that the shard manager keeps on one shard, since they are used together.
 
 use clap::Subcommand;
-use kvorum_server::control::cluster::together::BundlePicture;
-use kvorum_server::control::cluster::{Order, Picture};
+use kvorum_server::control::cluster::together::BundleInfo;
+use kvorum_server::control::cluster::{ClusterLayout, Order};
 
-use super::cluster::{Access, give, picture, print_json, runs_text};
+use super::cluster::{Access, give, layout, print_json, runs_text};
 
 #[derive(Subcommand)]
 pub(super) enum Together {
@@ -21,7 +21,7 @@ pub(super) enum Together {
 
 pub(super) fn run(nodes: &[String], command: &Together, access: &Access) -> Result<(), String> {
     let order = match command {
-        Together::List => return list(&picture(nodes)?, access),
+        Together::List => return list(&layout(nodes)?, access),
         Together::On => Order::SetTogether { on: true },
         Together::Off => Order::SetTogether { on: false },
         Together::Forget => Order::ForgetTogether,
@@ -29,8 +29,8 @@ pub(super) fn run(nodes: &[String], command: &Together, access: &Access) -> Resu
     give(nodes, &order, access)
 }
 
-fn list(picture: &Picture, access: &Access) -> Result<(), String> {
-    let together = &picture.together;
+fn list(layout: &ClusterLayout, access: &Access) -> Result<(), String> {
+    let together = &layout.together;
     if access.json {
         return print_json(together);
     }
@@ -39,12 +39,12 @@ fn list(picture: &Picture, access: &Access) -> Result<(), String> {
         Some(false) => println!("off: no more slots are brought together"),
         Some(true) => println!(
             "on: {} of at most {} slots are kept together",
-            bundled(picture),
+            bundled(layout),
             together.slots_max
         ),
     }
     for bundle in &together.bundles {
-        println!("  {}", line_of(bundle, picture));
+        println!("  {}", line_of(bundle, layout));
     }
     if !together.placed.is_empty() {
         let placed = runs_text(&together.placed);
@@ -54,8 +54,8 @@ fn list(picture: &Picture, access: &Access) -> Result<(), String> {
 }
 
 /// The line of `kvorum ctl status`, if there is anything to say.
-pub(super) fn summary(picture: &Picture) -> Option<String> {
-    let text = match (bundled(picture), picture.together.on == Some(false)) {
+pub(super) fn summary(layout: &ClusterLayout) -> Option<String> {
+    let text = match (bundled(layout), layout.together.on == Some(false)) {
         (0, false) => return None,
         (0, true) => "slots are not brought together".to_owned(),
         (slots, false) => format!("{slots} slots were brought together"),
@@ -64,14 +64,14 @@ pub(super) fn summary(picture: &Picture) -> Option<String> {
     Some(format!("{text} (see 'kvorum ctl together list')"))
 }
 
-fn bundled(picture: &Picture) -> usize {
-    let bundles = picture.together.bundles.iter();
+fn bundled(layout: &ClusterLayout) -> usize {
+    let bundles = layout.together.bundles.iter();
     bundles.map(|bundle| bundle.slots.len()).sum()
 }
 
-fn line_of(bundle: &BundlePicture, picture: &Picture) -> String {
+fn line_of(bundle: &BundleInfo, layout: &ClusterLayout) -> String {
     let slots: Vec<String> = bundle.slots.iter().map(ToString::to_string).collect();
-    let mut shards = picture.shards.iter();
+    let mut shards = layout.shards.iter();
     let shard = shards.find(|shard| Some(shard.shard) == bundle.shard);
     let why = match bundle.per_second {
         Some(rate) => format!("{rate} requests a second used them together"),

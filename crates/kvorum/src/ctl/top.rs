@@ -5,7 +5,7 @@ use kvorum_server::control::client;
 use kvorum_server::control::data::top::{self, COUNT_MAX, Top};
 
 use super::cluster::{Access, print_json};
-use super::picture::amount;
+use super::summary::amount;
 
 #[derive(Args)]
 pub(super) struct Options {

@@ -31,7 +31,7 @@ pub(super) fn check(own: &[String]) -> Result<Ready, String> {
         })
         .collect();
     let waiting = |reason: String| [&[reason], &absent[..]].concat().join("; ");
-    if survey.picture.is_none() {
+    if survey.layout.is_none() {
         return Err(waiting(
             "no node knows the shard manager's state".to_owned(),
         ));

@@ -14,7 +14,7 @@ use crate::command::site::SiteOptions;
 use crate::counters::{Counters, SKIPPED_RECORDS};
 use crate::error::{Error, Result, warn};
 use crate::host::connections::Door;
-use crate::host::desk;
+use crate::host::driver;
 use crate::host::progress::Progress;
 use crate::host::resume::{self, Given};
 use crate::host::shared::{self, Site};
@@ -178,7 +178,7 @@ pub(crate) fn run(mut options: Options, apps: &[App], prefix: &[&str]) -> Result
         purpose: LOCAL_PURPOSE.to_owned(),
         tls: kvorum_tls::Tls::plain(),
     };
-    match desk::run(begun, &door, (recipe, workers), progress)? {
+    match driver::run(begun, &door, (recipe, workers), progress)? {
         Some(report) => show(&report, json, quiet),
         None => Err(Error::new("another coordinator works for this job")),
     }

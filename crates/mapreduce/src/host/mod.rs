@@ -4,7 +4,7 @@
 //! coordinator and carries the effects out, in their order. It decides nothing.
 
 pub(crate) mod connections;
-pub(crate) mod desk;
+pub(crate) mod driver;
 mod headers;
 pub(crate) mod journal;
 pub(crate) mod ledger;

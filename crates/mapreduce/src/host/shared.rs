@@ -11,7 +11,7 @@ use crate::host::connections::Door;
 use crate::host::ledger::Ledger;
 use crate::host::progress::Progress;
 use crate::host::workers::Recipe;
-use crate::host::{Begun, Report, Request, desk, make_output, objects_of, plan, refuse_existing};
+use crate::host::{Begun, Report, Request, driver, make_output, objects_of, plan, refuse_existing};
 use crate::job::{Layout, Program};
 use crate::store::jobs::{Finish, look};
 use crate::store::tenure::Tenure;
@@ -171,5 +171,5 @@ pub(crate) fn take_over(id: &JobId, site: &Site) -> Result<Option<Report>> {
 fn coordinate(begun: Begun, id: &JobId, site: &Site, progress: Progress) -> Result<Option<Report>> {
     // Workers are wherever they are: none is started here.
     let nobody = (Recipe::default(), 0);
-    desk::run(begun, &site.door(id), nobody, progress)
+    driver::run(begun, &site.door(id), nobody, progress)
 }

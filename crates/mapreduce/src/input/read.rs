@@ -360,7 +360,7 @@ mod tests {
     fn wherever_a_file_is_cut_each_line_is_read_once() {
         let scratch = Scratch::new("cuts");
         let mut prng = Prng::new(11);
-        for round in 0..60 {
+        for case in 0..60 {
             let mut content = Vec::new();
             for _ in 0..prng.below(60) {
                 content.extend((0..prng.below(12)).map(|_| b'a' + prng.below(3) as u8));
@@ -369,7 +369,7 @@ mod tests {
             if prng.chance(1, 2) {
                 content.extend_from_slice(b"no end");
             }
-            let path = scratch.file(&format!("{round}"), &content);
+            let path = scratch.file(&format!("{case}"), &content);
             let text = content.strip_suffix(b"\n").unwrap_or(&content);
             let expected: Vec<Vec<u8>> = if content.is_empty() {
                 Vec::new()
@@ -380,7 +380,7 @@ mod tests {
             };
             for split_bytes in [1, 2, 3, 7, 50, 1000] {
                 let (_, found) = read_all(std::slice::from_ref(&path), Format::Lines, split_bytes);
-                assert_eq!(found, expected, "round {round}, splits of {split_bytes}");
+                assert_eq!(found, expected, "case {case}, splits of {split_bytes}");
             }
         }
     }

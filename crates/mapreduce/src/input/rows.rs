@@ -307,12 +307,12 @@ mod tests {
             " ",
             "\r\n",
         ];
-        for round in 0..90 {
-            let parts = &parts[..=round % parts.len()];
+        for case in 0..90 {
+            let parts = &parts[..=case % parts.len()];
             let text: String = (0..50)
                 .map(|_| *prng.pick(parts).expect("a part"))
                 .collect();
-            let text = text.replace(',', [",", "\t"][round % 2]);
+            let text = text.replace(',', [",", "\t"][case % 2]);
             let whole = read("cuts", &text, text.len());
             for piece_bytes in [3, 41] {
                 assert_eq!(read("cuts", &text, piece_bytes), whole, "{text:?}");

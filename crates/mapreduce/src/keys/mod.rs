@@ -46,20 +46,20 @@ fn open(seeds: &[String]) -> Store {
     Store::new(address, PATIENCE)
 }
 
-/// A cluster as one of its nodes sees it.
-struct Picture {
+/// One node's reply to CLUSTER SLOTS.
+struct SlotMap {
     /// The clients' addresses of all nodes, those at which replicas are read among them; the seeds first.
     /// A one-Redis port shows no views, and is not among them.
     nodes: Vec<String>,
-    /// Who owns which slot.
+    /// The address of each slot's primary.
     homes: BTreeMap<u16, String>,
 }
 
-/// Asks for the picture, for so long.
+/// Asks for the slot map, for up to `patience`.
 ///
 /// # Errors
 /// If none of the seeds is a node that answers.
-fn look(store: &mut Store, seeds: &[String], patience: Duration) -> Result<Picture> {
+fn look(store: &mut Store, seeds: &[String], patience: Duration) -> Result<SlotMap> {
     let began = Instant::now();
     loop {
         let (mut last, mut untried, mut one_redis) =
@@ -72,7 +72,7 @@ fn look(store: &mut Store, seeds: &[String], patience: Duration) -> Result<Pictu
                     } else {
                         std::slice::from_ref(seed)
                     };
-                    return Ok(Picture::of(&ranges, nodes, seed));
+                    return Ok(SlotMap::of(&ranges, nodes, seed));
                 }
                 Try::Reply(Reply::Error(text)) if text.contains("cluster support disabled") => {
                     one_redis.push(seed.clone());
@@ -117,18 +117,18 @@ fn nodes_behind(store: &mut Store, address: &str) -> Vec<String> {
         .collect()
 }
 
-impl Picture {
+impl SlotMap {
     /// What CLUSTER SLOTS tells; `asked` is the node that told it.
     fn of(ranges: &[Reply], seeds: &[String], asked: &str) -> Self {
-        let mut picture = Self {
+        let mut map = Self {
             nodes: seeds.to_vec(),
             homes: BTreeMap::new(),
         };
         let own = asked.rsplit_once(':').map_or("", |(host, _)| host);
         for range in ranges {
-            picture.add(range, own);
+            map.add(range, own);
         }
-        picture
+        map
     }
 
     /// Takes in one element of CLUSTER SLOTS: the ends of a run of slots, its primary, its replicas. A node

@@ -31,7 +31,7 @@ use kvorum_secret::{random, to_hex};
 use serde::{Deserialize, Serialize};
 
 use super::url::Url;
-use super::{PAUSE, Picture, Uncovered, cover, look, open};
+use super::{PAUSE, SlotMap, Uncovered, cover, look, open};
 use crate::error::{Error, Result};
 use crate::function::split_pair;
 use crate::store::client::{Reply, Store, Try, judge};
@@ -171,7 +171,7 @@ impl Writer {
     fn open(target: Target, epoch: u32) -> Result<Self> {
         let url = Url::parse(&target.url, &["prefix", "db"])?;
         let mut store = open(&url.nodes);
-        let Picture { nodes, homes } = look(&mut store, &url.nodes, PATIENCE)?;
+        let SlotMap { nodes, homes } = look(&mut store, &url.nodes, PATIENCE)?;
         Ok(Self {
             prefix: url.get("prefix").unwrap_or_default().to_vec(),
             database: (url.database() != 0).then(|| url.database().to_string()),

@@ -18,8 +18,8 @@ use crate::proof;
 use crate::store::client::{Store, dial};
 use crate::store::jobs::{look_for, names};
 use crate::store::{JobId, PATIENCE};
+use crate::worker::map_outputs;
 use crate::worker::serve::{AtEnd, join, raise_file_limit, session};
-use crate::worker::shelf;
 use crate::worker::station::{Own, Station};
 
 /// How often a worker without work looks for some.
@@ -48,7 +48,7 @@ struct Roamer<'a> {
 pub(crate) fn run(site: &Site, dir: &Path, apps: &[App], prefix: &[&str]) -> Result<ExitCode> {
     raise_file_limit();
     let _lock = settle_in(dir)?;
-    let place = shelf::open(&site.listen, &site.secret, dir)?;
+    let place = map_outputs::open(&site.listen, &site.secret, dir)?;
     let mut roamer = Roamer {
         site,
         prefix,
@@ -120,7 +120,7 @@ impl Roamer<'_> {
                 }
             };
             if seen.is_over() {
-                let _ = fs::remove_dir_all(shelf::folder(&self.dir, &id));
+                let _ = fs::remove_dir_all(map_outputs::folder(&self.dir, &id));
                 self.over.insert(id);
             } else if seen.state == "orphaned" {
                 if let Err(error) = self.start_coordinator(&id) {
@@ -142,7 +142,7 @@ impl Roamer<'_> {
         let what = || Error::io(format!("speak with the coordinator of {id} at {address}"));
         let mut stream = dial(address, DIAL_PATIENCE).map_err(what())?;
         proof::dial(&self.site.secret, &mut stream, &purpose(id)).map_err(what())?;
-        let folder = shelf::folder(&self.dir, id);
+        let folder = map_outputs::folder(&self.dir, id);
         make_private_dir(&folder).map_err(Error::io(format!("create {}", folder.display())))?;
         let own = Own {
             folder,

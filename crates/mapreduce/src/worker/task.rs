@@ -18,8 +18,8 @@ use crate::shuffle::run::{BLOCK_BYTES, RunFile, RunWriter, SegmentReader};
 use crate::streaming::search::{Search, Suspect};
 use crate::streaming::{Child, Combiner, Launch, put_line};
 use crate::wire::Input;
+use crate::worker::map_outputs::Fetcher;
 use crate::worker::pulse::Pulse;
-use crate::worker::shelf::Fetcher;
 use crate::worker::station::Station;
 
 /// What an open segment of a merge takes: a block, its packed form, and room.
@@ -186,10 +186,10 @@ impl Task<'_> {
             self.merge_group(sources, &mut writer)?;
             sources = Source::of_scratch(&writer.finish_scratch()?);
         }
-        let mut round = 0;
+        let mut pass = 0;
         while sources.len() > fan_in {
-            round += 1;
-            let mut writer = self.scratch(round)?;
+            pass += 1;
+            let mut writer = self.scratch(pass)?;
             let mut all = sources.into_iter().peekable();
             while all.peek().is_some() {
                 self.merge_group(all.by_ref().take(fan_in).collect(), &mut writer)?;
@@ -219,11 +219,9 @@ impl Task<'_> {
         fetcher.fetch(input, partition, self.pulse)
     }
 
-    /// A run file of this attempt for one round of merging.
-    fn scratch(&self, round: u32) -> Result<RunWriter> {
-        let path = self
-            .station
-            .scratch(self.attempt, &format!("merge-{round}"));
+    /// A run file of this attempt for one pass of merging.
+    fn scratch(&self, pass: u32) -> Result<RunWriter> {
+        let path = self.station.scratch(self.attempt, &format!("merge-{pass}"));
         RunWriter::create(&path, 1)
     }
 

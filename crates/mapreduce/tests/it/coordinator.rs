@@ -16,18 +16,18 @@ const RULES: Rules = Rules {
 const ONE: WorkerId = WorkerId(1);
 const TWO: WorkerId = WorkerId(2);
 
-struct Desk {
+struct Rig {
     coordinator: Coordinator,
     records: u64,
 }
 
-impl Desk {
+impl Rig {
     /// A coordinator whose epoch is durable.
     fn new(shape: (u32, u32), records: &[Record]) -> (Self, Vec<Effect>) {
         let mut effects = Vec::new();
         let planted = Planted::default();
         let coordinator = Coordinator::new(shape, RULES, planted, records, &mut effects);
-        let mut desk = Self {
+        let mut rig = Self {
             coordinator,
             records: 1,
         };
@@ -38,8 +38,8 @@ impl Desk {
                 record: Record::Epoch(_)
             }]
         ));
-        let effects = desk.step(Event::Recorded(1));
-        (desk, effects)
+        let effects = rig.step(Event::Recorded(1));
+        (rig, effects)
     }
 
     fn step(&mut self, event: Event) -> Vec<Effect> {
@@ -84,33 +84,33 @@ fn assigned(effects: &[Effect]) -> Option<AttemptId> {
 
 #[test]
 fn reduces_begin_when_every_map_is_durable_and_the_output_when_its_record_is() {
-    let (mut desk, _) = Desk::new((2, 1), &[]);
-    let first = desk.ask(ONE).expect("a map");
-    let second = desk.ask(TWO).expect("the other map");
+    let (mut rig, _) = Rig::new((2, 1), &[]);
+    let first = rig.ask(ONE).expect("a map");
+    let second = rig.ask(TWO).expect("the other map");
     assert_eq!((first.task, second.task), (TaskId::map(0), TaskId::map(1)));
-    desk.done(ONE, first);
-    assert_eq!(desk.ask(ONE), None, "the other map runs");
-    desk.done(TWO, second);
-    assert_eq!(desk.ask(TWO), None, "nothing is durable");
-    let reduce = assigned(&desk.durable()).expect("the reduce");
+    rig.done(ONE, first);
+    assert_eq!(rig.ask(ONE), None, "the other map runs");
+    rig.done(TWO, second);
+    assert_eq!(rig.ask(TWO), None, "nothing is durable");
+    let reduce = assigned(&rig.durable()).expect("the reduce");
     assert_eq!(reduce.task, TaskId::reduce(0));
-    let effects = desk.done(ONE, reduce);
+    let effects = rig.done(ONE, reduce);
     assert!(
         !effects.contains(&Effect::Publish(reduce)),
         "not before the record is durable"
     );
-    assert!(desk.durable().contains(&Effect::Publish(reduce)));
-    assert_eq!(desk.step(Event::Published(0)), [Effect::Seal]);
-    assert_eq!(desk.step(Event::Sealed), [Effect::End(Outcome::Succeeded)]);
+    assert!(rig.durable().contains(&Effect::Publish(reduce)));
+    assert_eq!(rig.step(Event::Published(0)), [Effect::Seal]);
+    assert_eq!(rig.step(Event::Sealed), [Effect::End(Outcome::Succeeded)]);
 }
 
 #[test]
 fn a_silent_worker_loses_its_task_and_its_late_report_is_refused() {
-    let (mut desk, _) = Desk::new((1, 1), &[]);
-    let lost = desk.ask(ONE).expect("a map");
-    desk.ticks(9);
-    assert_eq!(desk.ask(TWO), None);
-    let effects = desk.ticks(1);
+    let (mut rig, _) = Rig::new((1, 1), &[]);
+    let lost = rig.ask(ONE).expect("a map");
+    rig.ticks(9);
+    assert_eq!(rig.ask(TWO), None);
+    let effects = rig.ticks(1);
     assert!(effects.contains(&Effect::Discard(lost)));
     assert!(effects.contains(&Effect::Abandon {
         worker: ONE,
@@ -118,14 +118,14 @@ fn a_silent_worker_loses_its_task_and_its_late_report_is_refused() {
     }));
     let again = assigned(&effects).expect("the map again");
     assert_eq!(again.task, lost.task);
-    assert_eq!(desk.done(ONE, lost), [Effect::Discard(lost)]);
-    assert!(matches!(desk.done(TWO, again)[..], [Effect::Record { .. }]));
+    assert_eq!(rig.done(ONE, lost), [Effect::Discard(lost)]);
+    assert!(matches!(rig.done(TWO, again)[..], [Effect::Record { .. }]));
 }
 
 #[test]
 fn a_living_worker_keeps_its_lease_until_it_stalls() {
-    let (mut desk, _) = Desk::new((1, 1), &[]);
-    let attempt = desk.ask(ONE).expect("a map");
+    let (mut rig, _) = Rig::new((1, 1), &[]);
+    let attempt = rig.ask(ONE).expect("a map");
     let alive = |units| Event::Progress {
         worker: ONE,
         attempt,
@@ -133,23 +133,23 @@ fn a_living_worker_keeps_its_lease_until_it_stalls() {
         counters: Counters::new(),
     };
     for tick in 0..99 {
-        assert_eq!(desk.step(alive(0)), [], "tick {tick}");
-        assert_eq!(desk.ticks(1), [], "tick {tick}");
+        assert_eq!(rig.step(alive(0)), [], "tick {tick}");
+        assert_eq!(rig.ticks(1), [], "tick {tick}");
     }
     assert!(
-        desk.ticks(1).contains(&Effect::Discard(attempt)),
+        rig.ticks(1).contains(&Effect::Discard(attempt)),
         "no progress for 100 ticks"
     );
-    assert!(matches!(desk.step(alive(1))[..], [Effect::Abandon { .. }]));
+    assert!(matches!(rig.step(alive(1))[..], [Effect::Abandon { .. }]));
 }
 
 #[test]
 fn a_task_that_fails_too_often_ends_the_job_with_its_last_error() {
-    let (mut desk, _) = Desk::new((1, 1), &[]);
-    for round in 1..=3 {
-        let attempt = desk.ask(ONE).expect("the map");
-        let error = format!("error {round}");
-        let effects = desk.step(Event::Failed {
+    let (mut rig, _) = Rig::new((1, 1), &[]);
+    for attempt_number in 1..=3 {
+        let attempt = rig.ask(ONE).expect("the map");
+        let error = format!("error {attempt_number}");
+        let effects = rig.step(Event::Failed {
             lasting: false,
             worker: ONE,
             attempt,
@@ -160,45 +160,45 @@ fn a_task_that_fails_too_often_ends_the_job_with_its_last_error() {
             _ => None,
         });
         let expected = "map 0 failed 3 times; the last error was: error 3";
-        assert_eq!(ended.as_deref(), (round == 3).then_some(expected));
+        assert_eq!(ended.as_deref(), (attempt_number == 3).then_some(expected));
     }
 }
 
 #[test]
 fn a_straggler_gets_one_backup_and_the_first_of_both_wins() {
-    let (mut desk, _) = Desk::new((1, 1), &[]);
-    let slow = desk.ask(ONE).expect("a map");
-    assert_eq!(desk.ask(TWO), None);
+    let (mut rig, _) = Rig::new((1, 1), &[]);
+    let slow = rig.ask(ONE).expect("a map");
+    assert_eq!(rig.ask(TWO), None);
     let mut backup = None;
     for units in 1..=30 {
         let counters = Counters::new();
-        desk.step(Event::Progress {
+        rig.step(Event::Progress {
             worker: ONE,
             attempt: slow,
             units,
             counters,
         });
-        backup = backup.or(assigned(&desk.ticks(1)));
+        backup = backup.or(assigned(&rig.ticks(1)));
     }
     let backup = backup.expect("a backup after 30 ticks");
     assert_eq!(backup.task, slow.task);
-    assert_eq!(desk.ask(WorkerId(3)), None, "a second backup");
-    let effects = desk.done(TWO, backup);
+    assert_eq!(rig.ask(WorkerId(3)), None, "a second backup");
+    let effects = rig.done(TWO, backup);
     assert!(effects.contains(&Effect::Abandon {
         worker: ONE,
         attempt: slow
     }));
     assert!(effects.contains(&Effect::Discard(slow)));
-    assert_eq!(desk.done(ONE, slow), [Effect::Discard(slow)]);
+    assert_eq!(rig.done(ONE, slow), [Effect::Discard(slow)]);
 }
 
 #[test]
 fn a_lost_map_output_is_made_again_without_blame_for_the_reduce() {
-    let (mut desk, _) = Desk::new((1, 1), &[]);
-    let map = desk.ask(ONE).expect("a map");
-    desk.done(ONE, map);
-    desk.ask(ONE);
-    let reduce = assigned(&desk.durable()).expect("the reduce");
+    let (mut rig, _) = Rig::new((1, 1), &[]);
+    let map = rig.ask(ONE).expect("a map");
+    rig.done(ONE, map);
+    rig.ask(ONE);
+    let reduce = assigned(&rig.durable()).expect("the reduce");
     let error = "gone".to_owned();
     let lost = Event::InputLost {
         worker: ONE,
@@ -207,11 +207,11 @@ fn a_lost_map_output_is_made_again_without_blame_for_the_reduce() {
         error,
         unreachable: false,
     };
-    let effects = desk.step(lost);
+    let effects = rig.step(lost);
     assert!(effects.iter().any(|effect| {
         matches!(effect, Effect::Record { record: Record::Lost(id), .. } if *id == map)
     }));
-    let again = desk.ask(ONE).expect("the map again");
+    let again = rig.ask(ONE).expect("the map again");
     assert_eq!(again.task, map.task);
     assert_ne!(again, map);
 }
@@ -233,13 +233,13 @@ fn the_next_life_repeats_what_was_decided_and_does_only_the_rest() {
         committed(TaskId::map(0), 1),
         committed(TaskId::reduce(1), 2),
     ];
-    let (mut desk, effects) = Desk::new((1, 2), &records);
+    let (mut rig, effects) = Rig::new((1, 2), &records);
     assert_eq!(effects, [Effect::Publish(attempt(TaskId::reduce(1), 2))]);
-    let rest = desk.ask(ONE).expect("the other reduce");
+    let rest = rig.ask(ONE).expect("the other reduce");
     assert_eq!((rest.task, rest.epoch), (TaskId::reduce(0), 2));
-    assert_eq!(desk.ask(TWO), None, "only one was left");
+    assert_eq!(rig.ask(TWO), None, "only one was left");
     let error = "no such file".to_owned();
-    let effects = desk.step(Event::OutputLost { reduce: 1, error });
+    let effects = rig.step(Event::OutputLost { reduce: 1, error });
     assert_eq!(
         assigned(&effects).map(|id| id.task),
         Some(TaskId::reduce(1)),
@@ -249,41 +249,41 @@ fn the_next_life_repeats_what_was_decided_and_does_only_the_rest() {
 
 #[test]
 fn a_refused_record_ends_the_coordinator_and_nothing_rests_on_it() {
-    let (mut desk, _) = Desk::new((1, 1), &[]);
-    let map = desk.ask(ONE).expect("a map");
-    desk.done(ONE, map);
-    desk.ask(ONE);
-    let reduce = assigned(&desk.durable()).expect("the reduce");
-    desk.done(ONE, reduce);
-    let effects = desk.step(Event::Deposed);
+    let (mut rig, _) = Rig::new((1, 1), &[]);
+    let map = rig.ask(ONE).expect("a map");
+    rig.done(ONE, map);
+    rig.ask(ONE);
+    let reduce = assigned(&rig.durable()).expect("the reduce");
+    rig.done(ONE, reduce);
+    let effects = rig.step(Event::Deposed);
     assert_eq!(effects, [Effect::End(Outcome::Deposed)]);
-    assert_eq!(desk.durable(), [], "it does nothing any more");
-    assert_eq!(desk.ask(TWO), None);
+    assert_eq!(rig.durable(), [], "it does nothing any more");
+    assert_eq!(rig.ask(TWO), None);
 }
 
 #[test]
 fn a_worker_that_cannot_be_reached_takes_all_that_it_keeps_along() {
-    let (mut desk, _) = Desk::new((3, 1), &[]);
+    let (mut rig, _) = Rig::new((3, 1), &[]);
     for (worker, place) in [(ONE, "one"), (TWO, "two")] {
         let place = place.to_owned();
-        assert_eq!(desk.step(Event::Serves { worker, place }), []);
+        assert_eq!(rig.step(Event::Serves { worker, place }), []);
     }
     let maps = [ONE, TWO, ONE].map(|worker| {
-        let map = desk.ask(worker).expect("a map");
-        desk.done(worker, map);
-        desk.durable();
+        let map = rig.ask(worker).expect("a map");
+        rig.done(worker, map);
+        rig.durable();
         map
     });
-    let places = maps.map(|map| desk.coordinator.place_of(map).map(str::to_owned));
+    let places = maps.map(|map| rig.coordinator.place_of(map).map(str::to_owned));
     assert_eq!(
         places.each_ref().map(Option::as_deref),
         [Some("one"), Some("two"), Some("one")]
     );
-    let reduce = desk.ask(TWO).expect("the reduce");
+    let reduce = rig.ask(TWO).expect("the reduce");
     assert_eq!(reduce.task, TaskId::reduce(0));
     let why = "killed".to_owned();
-    desk.step(Event::Gone { worker: ONE, why });
-    let effects = desk.step(Event::InputLost {
+    rig.step(Event::Gone { worker: ONE, why });
+    let effects = rig.step(Event::InputLost {
         worker: TWO,
         attempt: reduce,
         input: maps[2],
@@ -301,6 +301,6 @@ fn a_worker_that_cannot_be_reached_takes_all_that_it_keeps_along() {
         })
         .collect();
     assert_eq!(lost, [maps[0], maps[2]]);
-    assert_eq!(desk.coordinator.place_of(maps[0]), None);
-    assert_eq!(desk.coordinator.place_of(maps[1]), Some("two"));
+    assert_eq!(rig.coordinator.place_of(maps[0]), None);
+    assert_eq!(rig.coordinator.place_of(maps[1]), Some("two"));
 }

@@ -213,7 +213,7 @@ words!(
         Auto = "auto",
         /// Always on the helper thread.
         Helper = "helper",
-        /// Always on the lane's own thread.
+        /// Always on the event loop's own thread.
         Inline = "inline",
     }
 );

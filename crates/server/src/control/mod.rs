@@ -1,6 +1,6 @@
 //! The control thread: HTTP, signals, and the making of a cluster.
 //!
-//! The thread has its own runtime, so that a scrape of the metrics never queues in the event loop (lane). It
+//! The thread has its own runtime, so that a scrape of the metrics never queues in the event loop. It
 //! reads the status that the event loop published at most a second ago, and sends requests through the event
 //! loop's mailbox.
 //!
@@ -261,7 +261,7 @@ impl Shared {
     }
 
     /// Registers the event loop's mailbox, and forwards any earlier request to stop.
-    pub fn lane_runs(&self, mailbox: &Mailbox) {
+    pub fn event_loop_runs(&self, mailbox: &Mailbox) {
         let mut stop = lock(&self.stop);
         stop.mailbox = Some(mailbox.clone());
         if stop.asked {

@@ -5,7 +5,7 @@
 //! (`crates/node/src/replica/pause.rs`).
 //!
 //! A replica that skips a command and one that runs it would diverge. So `kvorum ctl paused skip` takes two
-//! rounds, each durable at a node before it answers:
+//! phases, each durable at a node before it answers:
 //!
 //! 1. Every replica *promises* never to run the command. One that has applied it refuses.
 //! 2. After all promises, each is told to skip it. It does so in every later replay too.

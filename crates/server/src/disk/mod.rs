@@ -1,6 +1,6 @@
 //! The disk, behind threads.
 //!
-//! - The **log thread** writes a batch to its segment and syncs it. The lane may do the same itself
+//! - The **log thread** writes a batch to its segment and syncs it. The event loop may do the same itself
 //!   where waiting costs nobody ([`sync_policy`]).
 //! - The **segments thread** makes the files of segments ahead of need, and takes them back
 //!   ([`segments`]).
@@ -12,8 +12,8 @@
 //! - The **removal thread** frees the blocks of removed files, slowly too (`removal`).
 //!
 //! A write that finds no room is repeated until there is some (`writer`). Any other failed write of the log,
-//! and every failed sync of it, is the last thing these threads do: [`DiskReport::Failed`] goes to the lane,
-//! and the process ends without another reply.
+//! and every failed sync of it, is the last thing these threads do: [`DiskReport::Failed`] goes to the event
+//! loop, and the process ends without another reply.
 
 pub mod bulk;
 mod direct;
@@ -80,7 +80,7 @@ enum SegmentJob {
     Free(SegmentId),
 }
 
-/// The lane's handle on its disk threads.
+/// The event loop's handle on its disk threads.
 #[derive(Debug)]
 pub struct Disk {
     writer: Arc<LogWriter>,
@@ -167,7 +167,7 @@ impl Disk {
     }
 
     /// Gives this batch to the log thread, and a report follows. Or hands it back, if the policy says
-    /// that the lane is to write it itself with [`Disk::append_here`], once nothing else is to be done.
+    /// that the event loop is to write it itself with [`Disk::append_here`], once nothing else is to be done.
     pub fn begin(&mut self, append: Append, turn: Turn) -> Option<Append> {
         let turn = Turn {
             frame_bytes: append.frame.len(),
@@ -440,7 +440,7 @@ mod tests {
             }
         }
 
-        /// Hands a batch over as the lane does, and expects it to find no room.
+        /// Hands a batch over as the event loop does, and expects it to find no room.
         fn finds_no_room(&mut self, number: u64) {
             if let Some(here) = self.disk.begin(append(number), Turn::default()) {
                 assert_eq!(self.disk.append_here(here), Ok(None));

@@ -38,7 +38,7 @@ const FREE_FILES_MAX: usize = 8;
 /// other sync of the disk.
 const FILL_BYTES: usize = 256 << 10;
 
-/// The segment files of one lane.
+/// The segment files of one log.
 #[derive(Debug)]
 pub struct SegmentFiles {
     dir: PathBuf,
@@ -57,9 +57,14 @@ struct State {
 }
 
 impl SegmentFiles {
-    /// Opens the lane's directory below `dir`, making it if needed, and lists what is there.
-    pub fn open(dir: &Path, lane: u32, segment_bytes: u64, faults: Faults) -> io::Result<Self> {
-        let dir = lane_dir(dir, lane);
+    /// Opens the log's directory below `dir`, making it if needed, and lists what is there.
+    pub fn open(
+        dir: &Path,
+        log_number: u32,
+        segment_bytes: u64,
+        faults: Faults,
+    ) -> io::Result<Self> {
+        let dir = log_dir(dir, log_number);
         make_dir(&dir)?;
         // Names that a killed process left may not be on the disk yet, and are about to be believed.
         sync_dir(&dir)?;
@@ -246,10 +251,10 @@ fn fill(file: &Arc<File>, path: &Path, bytes: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// The segments in use in a lane's directory below `dir`, oldest first, without opening them.
-pub fn list(dir: &Path, lane: u32) -> io::Result<Vec<SegmentId>> {
+/// The segments in use in a log's directory below `dir`, oldest first, without opening them.
+pub fn list(dir: &Path, log_number: u32) -> io::Result<Vec<SegmentId>> {
     let mut found = Vec::new();
-    for entry in std::fs::read_dir(lane_dir(dir, lane))? {
+    for entry in std::fs::read_dir(log_dir(dir, log_number))? {
         let name = entry?.file_name();
         let number = name
             .to_str()
@@ -262,12 +267,12 @@ pub fn list(dir: &Path, lane: u32) -> io::Result<Vec<SegmentId>> {
 
 /// Where a segment in use is.
 #[must_use]
-pub fn path_of(dir: &Path, lane: u32, segment: SegmentId) -> PathBuf {
-    lane_dir(dir, lane).join(file_name("wal", segment))
+pub fn path_of(dir: &Path, log_number: u32, segment: SegmentId) -> PathBuf {
+    log_dir(dir, log_number).join(file_name("wal", segment))
 }
 
-fn lane_dir(dir: &Path, lane: u32) -> PathBuf {
-    dir.join(format!("lane-{lane}"))
+fn log_dir(dir: &Path, log_number: u32) -> PathBuf {
+    dir.join(format!("lane-{log_number}"))
 }
 
 fn file_name(kind: &str, segment: SegmentId) -> String {

@@ -1,14 +1,14 @@
-//! Where a batch is synced: on the lane's own thread, or on the log thread. The core cannot tell.
+//! Where a batch is synced: on the event loop's own thread, or on the log thread. The core cannot tell.
 //!
 //! Syncing inline saves two wake-ups, which is a quarter of the throughput of a lone node under
-//! nothing but writes. But while the lane waits for the disk it answers no reads, and a lane that hangs
-//! in a sync cannot hand its leadership over. So the log thread is the rule, and inline the exception
-//! when all of this holds: the node has no peers and one thread; the last few turns answered no reads; the
-//! batch is small; no snapshot is being written; and syncs have been fast.
+//! nothing but writes. But while the event loop waits for the disk it answers no reads, and an event loop
+//! that hangs in a sync cannot hand its leadership over. So the log thread is the rule, and inline the
+//! exception when all of this holds: the node has no peers and one thread; the last few turns answered no
+//! reads; the batch is small; no snapshot is being written; and syncs have been fast.
 
 use crate::config::SyncMode;
 
-/// Turns without reads before the lane may sync inline.
+/// Turns without reads before the event loop may sync inline.
 const QUIET_TURNS: u32 = 8;
 /// Largest batch to be synced inline.
 const INLINE_BYTES_MAX: usize = 64 << 10;
@@ -33,7 +33,7 @@ pub enum Where {
 pub struct Turn {
     /// Whether other nodes hold replicas of what is here.
     pub peers: bool,
-    /// Whether other threads get their work from the lane.
+    /// Whether other threads get their work from the event loop.
     pub has_threads: bool,
     /// Size of the batch; filled in by the disk.
     pub frame_bytes: usize,

@@ -33,7 +33,7 @@ pub(super) enum Unwritten {
     Failed(String),
 }
 
-/// Writes batches and syncs them, on the log thread or on the lane's, one at a time.
+/// Writes batches and syncs them, on the log thread or on the event loop's, one at a time.
 #[derive(Debug)]
 pub(super) struct LogWriter {
     files: Arc<SegmentFiles>,
@@ -41,7 +41,7 @@ pub(super) struct LogWriter {
     /// Of the segment of the last batch.
     pages: Mutex<Option<(SegmentId, Pages)>>,
     /// The level that the manifest must have before the next batch is written. It stands outside the mutex:
-    /// the lane must not wait for a sync that hangs.
+    /// the event loop must not wait for a sync that hangs.
     level: AtomicU32,
     faults: Faults,
     pub(super) metrics: Arc<Metrics>,

@@ -5,9 +5,9 @@
 //! - [`node`]: what the core of a node has counted;
 //! - [`process`]: what the system says of this process.
 //!
-//! The shell's own counters are written by the lane and the disk threads and read by the control thread:
-//! relaxed atomics, each on its own. They are counted per read, turn and sync, not per request: the core
-//! counts those. `docs/operate/metrics.md` has all names, and a test compares.
+//! The shell's own counters are written by the event loop and the disk threads and read by the control
+//! thread: relaxed atomics, each on its own. They are counted per read, turn and sync, not per request: the
+//! core counts those. `docs/operate/metrics.md` has all names, and a test compares.
 
 pub mod front;
 pub mod node;

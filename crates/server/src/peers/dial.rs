@@ -14,7 +14,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 
 use super::handshake::{self, Dialer, Identity};
-use crate::lane::Lane;
+use crate::event_loop::EventLoop;
 use crate::sockets::accept::{limit_undelivered, tune};
 
 /// How long connecting, and then the handshake, may take.
@@ -48,28 +48,28 @@ pub struct PeerAddress {
 }
 
 /// Keeps a link to this peer, for ever.
-pub(crate) async fn dial_for_ever(lane: Rc<Lane>, peer: PeerAddress, link: Link) {
+pub(crate) async fn dial_for_ever(event_loop: Rc<EventLoop>, peer: PeerAddress, link: Link) {
     let mut pause = PAUSE_MIN;
     let mut last_error = String::new();
     let mut early_until = Instant::now() + EARLY;
     loop {
-        match dial(&lane, &peer, (link, false)).await {
+        match dial(&event_loop, &peer, (link, false)).await {
             Ok(made) => {
                 early_until = Instant::now();
                 last_error.clear();
                 let began = Instant::now();
-                keep(&lane, &peer, link, made).await;
+                keep(&event_loop, &peer, link, made).await;
                 if began.elapsed() >= LIFE_MIN {
                     pause = PAUSE_MIN;
                     continue;
                 }
             }
             Err(error) => {
-                if is_news(&lane, Some(peer.node), &error) {
+                if is_news(&event_loop, Some(peer.node), &error) {
                     tracing::warn!(peer = %peer.node, address = peer.address, "no link: {error}");
                 }
                 if error != last_error {
-                    lane.metrics().peer_handshakes_failed.one();
+                    event_loop.metrics().peer_handshakes_failed.one();
                     last_error = error;
                 }
             }
@@ -82,42 +82,42 @@ pub(crate) async fn dial_for_ever(lane: Rc<Lane>, peer: PeerAddress, link: Link)
 
 /// Keeps a link to its end. If the secret changes, a link by the new one takes its place.
 async fn keep(
-    lane: &Rc<Lane>,
+    event_loop: &Rc<EventLoop>,
     peer: &PeerAddress,
     link: Link,
     (stream, mut secret): (Stream, Secret),
 ) {
-    let mut ended = lane
+    let mut ended = event_loop
         .core()
-        .link_up(lane, (peer.node, link), stream, &secret);
+        .link_up(event_loop, (peer.node, link), stream, &secret);
     while timeout(PAUSE_MAX, &mut ended).await.is_err() {
-        if lane.core().mesh.identity.secrets.current == secret {
+        if event_loop.core().mesh.identity.secrets.current == secret {
             continue;
         }
-        lane.core().set_renewed(peer.node, link, true);
-        match dial(lane, peer, (link, true)).await {
+        event_loop.core().set_renewed(peer.node, link, true);
+        match dial(event_loop, peer, (link, true)).await {
             Ok((stream, new)) => {
                 secret = new;
-                ended = lane
+                ended = event_loop
                     .core()
-                    .link_up(lane, (peer.node, link), stream, &secret);
+                    .link_up(event_loop, (peer.node, link), stream, &secret);
             }
-            Err(_) => lane.core().set_renewed(peer.node, link, false),
+            Err(_) => event_loop.core().set_renewed(peer.node, link, false),
         }
     }
 }
 
-fn is_news(lane: &Lane, dialled: Option<NodeId>, text: &str) -> bool {
-    let journal = &mut lane.core().peers.journal;
+fn is_news(event_loop: &EventLoop, dialled: Option<NodeId>, text: &str) -> bool {
+    let journal = &mut event_loop.core().peers.journal;
     journal.is_news(dialled, text, Instant::now())
 }
 
 async fn dial(
-    lane: &Lane,
+    event_loop: &EventLoop,
     peer: &PeerAddress,
     link: (Link, bool),
 ) -> Result<(Stream, Secret), String> {
-    let identity = Rc::clone(&lane.core().mesh.identity);
+    let identity = Rc::clone(&event_loop.core().mesh.identity);
     let stream = timeout(PATIENCE, TcpStream::connect(&peer.address))
         .await
         .map_err(|_| "connecting took too long".to_owned())?
@@ -137,14 +137,14 @@ async fn dial(
 }
 
 /// Answers peers for ever.
-pub(crate) async fn accept_peers(lane: Rc<Lane>, listener: TcpListener) {
+pub(crate) async fn accept_peers(event_loop: Rc<EventLoop>, listener: TcpListener) {
     let handshakes = Rc::new(Cell::new(0));
     loop {
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => {
                 let text = format!("cannot accept a peer: {error}");
-                if is_news(&lane, None, &text) {
+                if is_news(&event_loop, None, &text) {
                     tracing::warn!("{text}");
                 }
                 sleep(Duration::from_millis(50)).await;
@@ -152,24 +152,27 @@ pub(crate) async fn accept_peers(lane: Rc<Lane>, listener: TcpListener) {
             }
         };
         if handshakes.get() >= HANDSHAKES_MAX {
-            lane.metrics().peer_handshakes_failed.one();
+            event_loop.metrics().peer_handshakes_failed.one();
             continue;
         }
         handshakes.set(handshakes.get() + 1);
-        let (lane, identity) = (lane.clone(), Rc::clone(&lane.core().mesh.identity));
+        let (event_loop, identity) = (
+            event_loop.clone(),
+            Rc::clone(&event_loop.core().mesh.identity),
+        );
         let handshakes = handshakes.clone();
         tokio::task::spawn_local(async move {
-            answer(&lane, &identity, stream).await;
+            answer(&event_loop, &identity, stream).await;
             handshakes.set(handshakes.get() - 1);
         });
     }
 }
 
-async fn answer(lane: &Rc<Lane>, identity: &Identity, stream: TcpStream) {
+async fn answer(event_loop: &Rc<EventLoop>, identity: &Identity, stream: TcpStream) {
     tune(&stream, KEEPALIVE_IDLE, KEEPALIVE_INTERVAL);
     let from = stream.peer_addr().ok().map(|from| from.ip().to_string());
     let judge = |node: NodeId| {
-        let core = lane.core();
+        let core = event_loop.core();
         match core
             .sockets
             .host
@@ -188,20 +191,21 @@ async fn answer(lane: &Rc<Lane>, identity: &Identity, stream: TcpStream) {
     };
     match timeout(PATIENCE, meeting).await {
         Ok(Ok((node, link, stream))) => {
-            lane.core()
-                .link_up(lane, (node, link), stream, &identity.secrets.current);
+            event_loop
+                .core()
+                .link_up(event_loop, (node, link), stream, &identity.secrets.current);
         }
         Ok(Err(error)) => {
-            lane.metrics().peer_handshakes_failed.one();
+            event_loop.metrics().peer_handshakes_failed.one();
             let text = match error.kind() {
                 std::io::ErrorKind::PermissionDenied => error.to_string(),
                 _ => format!("A connection to the peer port ended in its handshake: {error}"),
             };
-            if is_news(lane, None, &text) {
+            if is_news(event_loop, None, &text) {
                 tracing::warn!(from, "{text}");
             }
         }
-        Err(_) => lane.metrics().peer_handshakes_failed.one(),
+        Err(_) => event_loop.metrics().peer_handshakes_failed.one(),
     }
 }
 

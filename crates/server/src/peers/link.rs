@@ -20,7 +20,7 @@ use super::dial::PeerAddress;
 use super::frames::Frames;
 use super::handshake::{Identity, link_number};
 use super::journal::REPLACED;
-use crate::lane::{Core, Lane};
+use crate::event_loop::{Core, EventLoop};
 
 /// Pieces written at once.
 const SLICES: usize = 64;
@@ -109,7 +109,7 @@ impl Core {
     /// What is returned resolves when the link has ended.
     pub(crate) fn link_up(
         &mut self,
-        lane: &Rc<Lane>,
+        event_loop: &Rc<EventLoop>,
         (node, link): (NodeId, Link),
         stream: Stream,
         secret: &Secret,
@@ -145,7 +145,8 @@ impl Core {
             blocked: false,
         };
         self.peers.links.insert(key, out);
-        let task = tokio::task::spawn_local(read_link(lane.clone(), node, link, serial, read));
+        let task =
+            tokio::task::spawn_local(read_link(event_loop.clone(), node, link, serial, read));
         if let Some(out) = self.peers.links.get_mut(&key) {
             out.reader = Some(task.abort_handle());
         }
@@ -226,8 +227,8 @@ impl Core {
     }
 
     /// These are the other nodes from now on.
-    pub(crate) fn follow_peers(&mut self, lane: &Rc<Lane>, peers: Vec<PeerAddress>) {
-        for node in self.mesh.follow(lane, peers) {
+    pub(crate) fn follow_peers(&mut self, event_loop: &Rc<EventLoop>, peers: Vec<PeerAddress>) {
+        for node in self.mesh.follow(event_loop, peers) {
             for link in [Link::Urgent, Link::Bulk] {
                 let open = self.peers.get(node, link).map(|out| out.serial);
                 if let Some(serial) = open {
@@ -238,17 +239,23 @@ impl Core {
     }
 
     /// Sends a frame that may be lost, unless entries would wait behind it.
-    pub(crate) fn tell(&mut self, lane: &Rc<Lane>, node: NodeId, frame: Vec<Bytes>) {
+    pub(crate) fn tell(&mut self, event_loop: &Rc<EventLoop>, node: NodeId, frame: Vec<Bytes>) {
         let out = self.peers.get(node, Link::Bulk);
         if out.is_some_and(|out| out.queue_bytes <= TOLD_QUEUE_BYTES_MAX) {
-            self.send(lane, node, Link::Bulk, frame);
+            self.send(event_loop, node, Link::Bulk, frame);
         } else {
             self.metrics.peer_messages_dropped.one();
         }
     }
 
     /// Sends a frame, or drops it.
-    pub(crate) fn send(&mut self, lane: &Rc<Lane>, node: NodeId, link: Link, frame: Vec<Bytes>) {
+    pub(crate) fn send(
+        &mut self,
+        event_loop: &Rc<EventLoop>,
+        node: NodeId,
+        link: Link,
+        frame: Vec<Bytes>,
+    ) {
         let len: usize = frame.iter().map(Bytes::len).sum();
         let Some(out) = self.peers.get(node, link) else {
             self.metrics.peer_frames_dropped.one();
@@ -271,10 +278,10 @@ impl Core {
             Ok(true) => {}
             Ok(false) => {
                 out.blocked = true;
-                let lane = lane.clone();
+                let event_loop = event_loop.clone();
                 tokio::task::spawn_local(async move {
                     std::future::poll_fn(|context| {
-                        poll_write(&mut lane.core(), node, link, serial, context)
+                        poll_write(&mut event_loop.core(), node, link, serial, context)
                     })
                     .await;
                 });
@@ -320,13 +327,25 @@ fn poll_write(
 }
 
 /// Reads frames until the link ends.
-async fn read_link(lane: Rc<Lane>, node: NodeId, link: Link, serial: u64, mut socket: Reader) {
+async fn read_link(
+    event_loop: Rc<EventLoop>,
+    node: NodeId,
+    link: Link,
+    serial: u64,
+    mut socket: Reader,
+) {
     let mut frames = Frames::default();
     let reason = std::future::poll_fn(|context| {
-        poll_read(&mut lane.core(), node, &mut frames, &mut socket, context)
+        poll_read(
+            &mut event_loop.core(),
+            node,
+            &mut frames,
+            &mut socket,
+            context,
+        )
     })
     .await;
-    lane.core().link_down(node, link, serial, &reason);
+    event_loop.core().link_down(node, link, serial, &reason);
 }
 
 /// Takes all that the socket has, so that one sync covers it. Tokio's budget for a task ends a flood.

@@ -9,7 +9,7 @@ use tokio::task::AbortHandle;
 
 use super::dial::{PeerAddress, dial_for_ever};
 use super::handshake::Identity;
-use crate::lane::Lane;
+use crate::event_loop::EventLoop;
 
 /// A node that is dialled.
 #[derive(Debug)]
@@ -47,7 +47,11 @@ impl Mesh {
 
     /// These are all other nodes from now on. Nodes that are new, or elsewhere, are dialled, if that is
     /// for this one to do; returns those that are gone.
-    pub(crate) fn follow(&mut self, lane: &Rc<Lane>, peers: Vec<PeerAddress>) -> Vec<NodeId> {
+    pub(crate) fn follow(
+        &mut self,
+        event_loop: &Rc<EventLoop>,
+        peers: Vec<PeerAddress>,
+    ) -> Vec<NodeId> {
         let now: BTreeSet<NodeId> = peers.iter().map(|peer| peer.node).collect();
         let gone: Vec<NodeId> = self.known.difference(&now).copied().collect();
         for node in &gone {
@@ -62,7 +66,7 @@ impl Mesh {
             }
             self.stop_dialling(peer.node);
             let dial = |link| {
-                let dialling = dial_for_ever(Rc::clone(lane), peer.clone(), link);
+                let dialling = dial_for_ever(Rc::clone(event_loop), peer.clone(), link);
                 tokio::task::spawn_local(dialling).abort_handle()
             };
             let tasks = [dial(Link::Urgent), dial(Link::Bulk)];

@@ -21,7 +21,7 @@ use crate::world::ms;
 
 /// Clients that are measured, at the first node, and how often each asks.
 const CLIENTS: usize = 8;
-const ROUNDS: usize = 30;
+const REPEATS: usize = 30;
 /// What the other clients at each node send.
 const BACKGROUND: [&str; 6] = ["SET a 1", "SET b 1", "SET c 1", "GET a", "GET b", "GET c"];
 
@@ -61,7 +61,7 @@ pub fn round_trips(seed: u64, round_trip: Duration, pipelines: &[&'static str]) 
             let spawn = |_| {
                 cluster
                     .world
-                    .spawn(repeat(Rc::clone(&cluster), 0, pipeline, ROUNDS))
+                    .spawn(repeat(Rc::clone(&cluster), 0, pipeline, REPEATS))
             };
             let mut times = Vec::new();
             for client in (0..CLIENTS).map(spawn).collect::<Vec<_>>() {
@@ -98,7 +98,12 @@ async fn start(cluster: &Rc<Cluster>) {
 }
 
 /// One client, which pauses for up to two round trips before each pipeline. Gives how long each took.
-async fn repeat(cluster: Rc<Cluster>, node: usize, pipeline: &str, rounds: usize) -> Vec<Duration> {
+async fn repeat(
+    cluster: Rc<Cluster>,
+    node: usize,
+    pipeline: &str,
+    repeats: usize,
+) -> Vec<Duration> {
     let (client, world, shards) = (
         Client::new(&cluster, node),
         &cluster.world,
@@ -110,7 +115,7 @@ async fn repeat(cluster: Rc<Cluster>, node: usize, pipeline: &str, rounds: usize
         other => other.to_vec(),
     };
     let mut times = Vec::new();
-    for _ in 0..rounds {
+    for _ in 0..repeats {
         world
             .sleep(4 * cluster.options.latency * client.below(1000) as u32 / 1000)
             .await;

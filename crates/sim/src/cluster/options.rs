@@ -17,7 +17,7 @@ use kvorum_node::{Config, RangeLimits};
 use super::caches::eviction;
 use super::drills::Drill;
 use super::founding::CLUSTER;
-use super::spans::{ROUND_MS, Theme};
+use super::spans::{PHASE_MS, Theme};
 use crate::world::ms;
 
 /// The first group of the simulated cluster; often the only one.
@@ -176,10 +176,10 @@ pub struct Options {
     pub operations_min: u64,
     /// How many clients there are.
     pub clients: usize,
-    /// What the clients whose requests span shards do, round after round. Without a theme there are none.
+    /// What the clients whose requests span shards do, phase after phase. Without a theme there are none.
     pub themes: &'static [Theme],
-    /// How many things each of them does in a round.
-    pub round_activities: u64,
+    /// How many things each of them does in a phase.
+    pub phase_activities: u64,
     /// The longest pause of a client between two requests.
     pub think_max: Duration,
     /// The longest time between two misfortunes.
@@ -269,7 +269,7 @@ impl Options {
             } else {
                 Theme::MIXED
             },
-            round_activities: 8,
+            phase_activities: 8,
             think_max: ms(prng.range(40, 120)),
             calm_max: ms(*prng.pick(&[500, 2_000, 5_000]).expect("one")),
             latency: Duration::from_micros(prng.range(50, 3_000)),
@@ -341,7 +341,7 @@ impl Options {
             themes: Theme::MIXED,
             storm: Duration::from_secs(20),
             clients: 1,
-            round_activities: 30,
+            phase_activities: 30,
             calm_max: ms(2_000),
             ..self
         }
@@ -388,7 +388,7 @@ impl Options {
         Self {
             is_ordered: true,
             themes: Theme::ORDERED,
-            round_activities: 15,
+            phase_activities: 15,
             ..self.about_loans()
         }
     }
@@ -543,7 +543,7 @@ impl Options {
         let ids = (1..=self.nodes as u64).filter(|id| NodeId(*id) != node_id(node));
         let ids = ids.chain([node_id(node).get()]).map(NodeId);
         let (meeting_ticks, meetings_min) = match self.is_eager {
-            true => (ROUND_MS / self.tick_ms, 1),
+            true => (PHASE_MS / self.tick_ms, 1),
             false => (MEETING_TICKS, MEETINGS_MIN),
         };
         Config {

@@ -82,7 +82,7 @@ impl Kind {
 }
 
 /// Fresh queues, their producer and their workers.
-struct Round {
+struct Exercise {
     cluster: Rc<Cluster>,
     prng: Prng,
     kind: Kind,
@@ -101,9 +101,9 @@ pub(super) async fn play(cluster: &Rc<Cluster>) {
     let (_manager, mut prng) = (Manager::start(cluster), cluster.world.fork_prng());
     cluster.world.sleep(ms(10_000)).await;
     for kind in KINDS {
-        Round::new(cluster, kind).await.count_costs().await;
+        Exercise::new(cluster, kind).await.count_costs().await;
     }
-    Round::new(cluster, Kind::Lists).await.hand_over().await;
+    Exercise::new(cluster, Kind::Lists).await.hand_over().await;
     cluster.is_calm.set(false);
     // Without receipts the outcome of a pop is unknown.
     let drills = Drill::FAILOVERS
@@ -112,7 +112,7 @@ pub(super) async fn play(cluster: &Rc<Cluster>) {
     for drill in drills.flat_map(|drill| [None, None, Some(*drill)]) {
         if cluster.failure().is_none() {
             let kind = KINDS[prng.index(KINDS.len())];
-            Round::new(cluster, kind).await.deliver(drill).await;
+            Exercise::new(cluster, kind).await.deliver(drill).await;
         }
     }
 }
@@ -144,7 +144,7 @@ fn jobs_in(reply: &Reply) -> Vec<String> {
     }
 }
 
-impl Round {
+impl Exercise {
     async fn new(cluster: &Rc<Cluster>, kind: Kind) -> Self {
         let (mut prng, producer) = (cluster.world.fork_prng(), Client::new(cluster, 0));
         let count = if kind == Kind::Moves { 1 } else { QUEUES };

@@ -9,7 +9,7 @@
 //!
 //! - [`kv_cluster`]: the nodes, what is done to them, and how large they may grow;
 //! - [`clerk`]: the labs' client;
-//! - [`kv_rounds`]: the schedule that most of these scenarios share.
+//! - [`kv_schedule`]: the schedule that most of these scenarios share.
 //!
 //! The sharding labs run several groups of such nodes beside the real shard manager:
 //!
@@ -17,16 +17,16 @@
 //! - [`operator`]: the labs' client of the controller;
 //! - [`shards`], [`shard_sizes`]: what is ordered and done to the groups, and what they keep;
 //! - [`shard_work`]: keys whose values are known, and clients that write to them all the time;
-//! - [`shard_rounds`]: controllers that are superseded, and clerks that race for the versions of a key.
+//! - [`shard_controllers`]: controllers that are superseded, and clerks that race for the versions of a key.
 
 pub mod clerk;
 pub mod kv_cluster;
-pub mod kv_rounds;
+pub mod kv_schedule;
 pub mod operator;
 pub mod raft_cluster;
 pub mod raft_host;
+pub mod shard_controllers;
 pub mod shard_ground;
-pub mod shard_rounds;
 pub mod shard_sizes;
 pub mod shard_work;
 pub mod shards;

@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use kvorum_sim::labs::clerk::Clerk;
 use kvorum_sim::labs::kv_cluster::{KvCluster, Setup, run};
-use kvorum_sim::labs::kv_rounds::{Rounds, check_appends, run_rounds, run_speed, token};
+use kvorum_sim::labs::kv_schedule::{Schedule, check_appends, run_schedule, run_speed, token};
 use kvorum_sim::on_seeds;
 use kvorum_sim::world::{Joining, ms};
 
 /// On fewer seeds than the consensus labs: whole nodes cost more than replicas alone.
 pub(super) const SEEDS: u64 = 20;
 
-pub(super) fn rounds(setup: Setup, plan: Rounds) {
+pub(super) fn rounds(setup: Setup, plan: Schedule) {
     on_seeds(SEEDS, |seed| {
-        run(setup, seed, async |kv| run_rounds(kv, plan).await);
+        run(setup, seed, async |kv| run_schedule(kv, plan).await);
     });
 }
 
@@ -27,7 +27,7 @@ fn unreliable(servers: usize) -> Setup {
 
 #[test]
 fn lab_3a_basic() {
-    rounds(Setup::of(5), Rounds::of(1));
+    rounds(Setup::of(5), Schedule::of(1));
 }
 
 #[test]
@@ -37,12 +37,12 @@ fn lab_3a_speed() {
 
 #[test]
 fn lab_3a_concurrent() {
-    rounds(Setup::of(5), Rounds::of(5));
+    rounds(Setup::of(5), Schedule::of(5));
 }
 
 #[test]
 fn lab_3a_unreliable() {
-    rounds(unreliable(5), Rounds::of(5));
+    rounds(unreliable(5), Schedule::of(5));
 }
 
 #[test]
@@ -146,76 +146,76 @@ fn lab_3a_one_partition() {
 
 #[test]
 fn lab_3a_many_partitions_one_client() {
-    let plan = Rounds {
+    let plan = Schedule {
         partitions: true,
-        ..Rounds::of(1)
+        ..Schedule::of(1)
     };
     rounds(Setup::of(5), plan);
 }
 
 #[test]
 fn lab_3a_many_partitions_many_clients() {
-    let plan = Rounds {
+    let plan = Schedule {
         partitions: true,
-        ..Rounds::of(5)
+        ..Schedule::of(5)
     };
     rounds(Setup::of(5), plan);
 }
 
 #[test]
 fn lab_3a_persist_one_client() {
-    let plan = Rounds {
+    let plan = Schedule {
         crash: true,
-        ..Rounds::of(1)
+        ..Schedule::of(1)
     };
     rounds(Setup::of(5), plan);
 }
 
 #[test]
 fn lab_3a_persist_concurrent() {
-    let plan = Rounds {
+    let plan = Schedule {
         crash: true,
-        ..Rounds::of(5)
+        ..Schedule::of(5)
     };
     rounds(Setup::of(5), plan);
 }
 
 #[test]
 fn lab_3a_persist_concurrent_unreliable() {
-    let plan = Rounds {
+    let plan = Schedule {
         crash: true,
-        ..Rounds::of(5)
+        ..Schedule::of(5)
     };
     rounds(unreliable(5), plan);
 }
 
 #[test]
 fn lab_3a_persist_partition() {
-    let plan = Rounds {
+    let plan = Schedule {
         crash: true,
         partitions: true,
-        ..Rounds::of(5)
+        ..Schedule::of(5)
     };
     rounds(Setup::of(5), plan);
 }
 
 #[test]
 fn lab_3a_persist_partition_unreliable() {
-    let plan = Rounds {
+    let plan = Schedule {
         crash: true,
         partitions: true,
-        ..Rounds::of(5)
+        ..Schedule::of(5)
     };
     rounds(unreliable(5), plan);
 }
 
 #[test]
 fn lab_3a_persist_partition_unreliable_linearizable() {
-    let plan = Rounds {
+    let plan = Schedule {
         crash: true,
         partitions: true,
         random_keys: true,
-        ..Rounds::of(15)
+        ..Schedule::of(15)
     };
     rounds(unreliable(7), plan);
 }

@@ -1,7 +1,7 @@
 //! Lab 3B: a key-value service with snapshots.
 
 use kvorum_sim::labs::kv_cluster::{Setup, run};
-use kvorum_sim::labs::kv_rounds::{Rounds, run_speed};
+use kvorum_sim::labs::kv_schedule::{Schedule, run_speed};
 use kvorum_sim::on_seeds;
 use kvorum_sim::world::{Joining, ms};
 
@@ -87,53 +87,53 @@ fn lab_3b_speed() {
 
 #[test]
 fn lab_3b_snapshot_recover() {
-    let plan = Rounds {
+    let plan = Schedule {
         crash: true,
-        ..Rounds::of(1)
+        ..Schedule::of(1)
     };
     rounds(setup(5, true), plan);
 }
 
 #[test]
 fn lab_3b_snapshot_recover_many_clients() {
-    let plan = Rounds {
+    let plan = Schedule {
         crash: true,
-        ..Rounds::of(20)
+        ..Schedule::of(20)
     };
     rounds(setup(5, true), plan);
 }
 
 #[test]
 fn lab_3b_snapshot_unreliable() {
-    rounds(setup(5, false), Rounds::of(5));
+    rounds(setup(5, false), Schedule::of(5));
 }
 
 #[test]
 fn lab_3b_snapshot_unreliable_recover() {
-    let plan = Rounds {
+    let plan = Schedule {
         crash: true,
-        ..Rounds::of(5)
+        ..Schedule::of(5)
     };
     rounds(setup(5, false), plan);
 }
 
 #[test]
 fn lab_3b_snapshot_unreliable_recover_concurrent_partition() {
-    let plan = Rounds {
+    let plan = Schedule {
         crash: true,
         partitions: true,
-        ..Rounds::of(5)
+        ..Schedule::of(5)
     };
     rounds(setup(5, false), plan);
 }
 
 #[test]
 fn lab_3b_snapshot_unreliable_recover_concurrent_partition_linearizable() {
-    let plan = Rounds {
+    let plan = Schedule {
         crash: true,
         partitions: true,
         random_keys: true,
-        ..Rounds::of(15)
+        ..Schedule::of(15)
     };
     rounds(setup(7, false), plan);
 }

@@ -1,6 +1,6 @@
 //! Lab 5 of 2025: sharding with a controller that is a client (labs "shardcfg", 5A, 5B and 5C).
 //!
-//! What a controller is here, and a versioned put, is said in [`shard_rounds`]. The first group has
+//! What a controller is here, and a versioned put, is said in [`shard_controllers`]. The first group has
 //! everything at first. Groups that leave are retired, and come back as others on the same servers.
 
 use std::collections::BTreeSet;
@@ -8,8 +8,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use kvorum_cluster::{ConfigNumber, State};
+use kvorum_sim::labs::shard_controllers::{Controller, Race, fail_over, take_over};
 use kvorum_sim::labs::shard_ground::{Ground, name_of};
-use kvorum_sim::labs::shard_rounds::{Controller, Race, fail_over, take_over};
 use kvorum_sim::labs::shard_work::Table;
 use kvorum_sim::labs::shards::{Leaving, ShardCluster, ShardSetup, leaving, run_sharded};
 use kvorum_sim::on_seeds;

@@ -23,7 +23,7 @@ use crate::units::now_ms;
 
 /// From one transaction to the next, unless it is full. With ten small ones in a second, the shard manager
 /// would move their slots together.
-const ROUND: Duration = Duration::from_millis(125);
+const STEP_INTERVAL: Duration = Duration::from_millis(125);
 /// How far the cluster's clock may be ahead of the source's.
 const CLOCK_MARGIN: Duration = Duration::from_secs(5);
 /// How often old deadlines are forgotten.
@@ -45,7 +45,7 @@ pub(super) struct Follower<'a, 'c> {
     feeds: Vec<Feed>,
     batch: Batch,
     knowledge: Knowledge,
-    next_round: Instant,
+    next_step: Instant,
     tidied: Instant,
     commands: u64,
     /// The number of commands that expiry cannot have caused.
@@ -67,7 +67,7 @@ impl<'a, 'c> Follower<'a, 'c> {
             feeds,
             batch,
             knowledge,
-            next_round: now,
+            next_step: now,
             tidied: now,
             commands: 0,
             writes: 0,
@@ -75,12 +75,12 @@ impl<'a, 'c> Follower<'a, 'c> {
     }
 
     /// Applies one transaction's worth of what has been received.
-    pub(super) fn round(&mut self) -> Result<Status> {
-        sleep(self.next_round.saturating_duration_since(Instant::now()));
+    pub(super) fn step(&mut self) -> Result<Status> {
+        sleep(self.next_step.saturating_duration_since(Instant::now()));
         let began = Instant::now();
         while self.take_units()? {}
         if !self.batch.transaction.is_full() {
-            self.next_round = began + ROUND;
+            self.next_step = began + STEP_INTERVAL;
         }
         let positions = &Vec::from_iter(self.feeds.iter().map(Feed::position));
         self.committer

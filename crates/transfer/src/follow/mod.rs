@@ -142,7 +142,7 @@ fn follow(
         return finish(follower, order, tell);
     }
     loop {
-        tell(follower.round()?);
+        tell(follower.step()?);
     }
 }
 
@@ -156,7 +156,7 @@ fn finish(
     let mut catch_up = || {
         let began = Some(Instant::now());
         loop {
-            let status = follower.round()?;
+            let status = follower.step()?;
             tell(status);
             if follower.applied_until() < began {
                 continue;

@@ -1,4 +1,4 @@
-//! The chart of a result as a picture (SVG): what was measured on the left, the reference on the right,
+//! The chart of a result as an image (SVG): what was measured on the left, the reference on the right,
 //! each with a scale of its own.
 
 use std::fmt::Write as _;
@@ -17,7 +17,7 @@ const GRID: &str = "#e5e8eb";
 
 const WIDTH: f64 = 1000.0;
 const HEIGHT: f64 = 520.0;
-/// From the top of the picture to that of the panels, and to their lower end.
+/// From the top of the image to that of the panels, and to their lower end.
 const TOP: f64 = 110.0;
 const BOTTOM: f64 = 420.0;
 /// Characters of a caption that fit one line.
@@ -53,7 +53,7 @@ struct Panel<'a> {
     is_dashed: bool,
 }
 
-/// The picture.
+/// The image.
 pub(crate) fn draw(result: &ScaleResult) -> String {
     let mut svg = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {HEIGHT}\" role=\"img\" \

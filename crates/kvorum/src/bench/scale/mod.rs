@@ -131,13 +131,13 @@ pub(super) fn run(options: &ScaleOptions) -> Result<(), String> {
         .out
         .join(format!("scale-{}.json", result.measured_at));
     write(&path, &format!("{json}\n"))?;
-    let picture = path.with_extension("svg");
-    write(&picture, &chart::draw(&result))?;
+    let image = path.with_extension("svg");
+    write(&image, &chart::draw(&result))?;
     if options.json {
         println!("{json}");
     } else {
         table(&result);
-        println!("{}\n{}", path.display(), picture.display());
+        println!("{}\n{}", path.display(), image.display());
     }
     Ok(())
 }

@@ -14,7 +14,7 @@ use crate::clients::libraries::{converse, node_js, python, redis_cli, run};
 use crate::support::nodes::{Node, cluster_of};
 use crate::support::process::{PATIENCE, Running, TempDir, wait_for};
 use crate::support::resp::{Client, Reply};
-use crate::topology::moves::{orders, picture, wait_until_settled};
+use crate::topology::moves::{layout, orders, wait_until_settled};
 
 /// What is moved, and back.
 const SLOTS: &str = "0-4000";
@@ -65,9 +65,9 @@ impl Stage {
     }
 
     fn is_moved(&self) -> bool {
-        picture(&self.nodes[0]).is_some_and(|picture| {
-            let mut shards = picture.shards.iter();
-            picture.moves.is_empty() && shards.all(|shard| shard.slots == shard.slots_wanted)
+        layout(&self.nodes[0]).is_some_and(|layout| {
+            let mut shards = layout.shards.iter();
+            layout.moves.is_empty() && shards.all(|shard| shard.slots == shard.slots_wanted)
         })
     }
 
@@ -75,7 +75,7 @@ impl Stage {
     fn kill_a_primary(&mut self) {
         wait_until_settled(&self.nodes);
         let shard = wait_for("a shard with the slots", || {
-            let shards = picture(&self.nodes[0])?.shards;
+            let shards = layout(&self.nodes[0])?.shards;
             let has = shards
                 .iter()
                 .find(|shard| shard.runs.iter().any(|run| run.0 == 0));

@@ -14,7 +14,7 @@ use crate::requests::routers::Router;
 use crate::support::nodes::{Node, cluster_of, primary, wait_for_newest_level};
 use crate::support::process::{PATIENCE, TempDir};
 use crate::topology::cluster::eventually;
-use crate::topology::moves::{orders, picture};
+use crate::topology::moves::{layout, orders};
 
 /// Runs scripts against a node's one-Redis port, then against a router. There a script that says "midway"
 /// repeats its job while the cluster changes.
@@ -69,7 +69,7 @@ enum Stage {
 
 impl Stage {
     fn advance(self, nodes: &mut [Node]) -> Self {
-        let shards = nodes.iter().find_map(picture).expect("a picture").shards;
+        let shards = nodes.iter().find_map(layout).expect("a layout").shards;
         match self {
             Self::Calm => {
                 orders(nodes, &["shards", "add"]);

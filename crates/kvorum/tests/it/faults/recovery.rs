@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::process::Command;
 
-use kvorum_server::control::cluster::Picture;
+use kvorum_server::control::cluster::ClusterLayout;
 use kvorum_server::control::status::GroupStatus;
 
 use crate::support::nodes::{Node, cluster_of};
 use crate::support::process::{TempDir, refused, wait_for};
 use crate::support::resp::{ask, bulk, ok};
 use crate::topology::membership::join;
-use crate::topology::moves::{ctl, orders, picture};
+use crate::topology::moves::{ctl, layout, orders};
 
 /// Keys in all shards.
 const KEYS: usize = 60;
@@ -41,8 +41,8 @@ fn read_all(node: &Node, value: &str) {
     }
 }
 
-fn known(node: &Node) -> Picture {
-    wait_for("what a node knows", || picture(node))
+fn known(node: &Node) -> ClusterLayout {
+    wait_for("what a node knows", || layout(node))
 }
 
 fn groups(node: &Node) -> Option<Vec<GroupStatus>> {
@@ -70,7 +70,7 @@ fn wait_until_even(nodes: &[Node]) {
 /// Waits until each shard has three replicas, none of them on these nodes.
 fn wait_until_healed(node: &Node, without: &[u64]) {
     wait_for("three replicas of all shards", || {
-        let shards = picture(node)?.shards;
+        let shards = layout(node)?.shards;
         let healed =
             |nodes: &[u64]| nodes.len() == 3 && !nodes.iter().any(|node| without.contains(node));
         let healed = shards.iter().all(|shard| healed(&shard.nodes));
@@ -185,13 +185,13 @@ fn one_node_of_three_goes_on_alone_and_new_ones_join_it() {
     wait_until_healed(&nodes[0], &[2, 3]);
     for lost in ["2", "3"] {
         wait_for("a lost node to be called dead", || {
-            let known = picture(&nodes[0])?.nodes;
+            let known = layout(&nodes[0])?.nodes;
             let known = known.iter().find(|node| node.node.to_string() == lost)?;
             (known.state == "dead").then_some(())
         });
         orders(left_of(&nodes), &["nodes", "remove", lost]);
     }
-    wait_for("peace", || picture(&nodes[0])?.settled.then_some(()));
+    wait_for("peace", || layout(&nodes[0])?.settled.then_some(()));
     read_all(&nodes[4], "alone");
     write_all(&nodes[3], "together");
 
@@ -205,7 +205,7 @@ fn one_node_of_three_goes_on_alone_and_new_ones_join_it() {
     read_all(&nodes[4], "together");
     // It may remember an older state until it hears the manager.
     let recoveries = wait_for("the record", || {
-        let recoveries = picture(&nodes[3])?.recoveries;
+        let recoveries = layout(&nodes[3])?.recoveries;
         (recoveries.len() == 4).then_some(recoveries)
     });
     assert!(
@@ -236,13 +236,13 @@ fn those_who_were_let_go_come_back_and_do_no_harm() {
     nodes[2].restart();
     for node in &nodes[1..] {
         wait_for("it to hear of it", || {
-            let recoveries = picture(node)?.recoveries;
+            let recoveries = layout(node)?.recoveries;
             (recoveries.len() == 3).then_some(())
         });
     }
     // Their old replicas are deleted and new ones made.
     wait_until_healed(&nodes[0], &[]);
-    wait_for("peace", || picture(&nodes[0])?.settled.then_some(()));
+    wait_for("peace", || layout(&nodes[0])?.settled.then_some(()));
     for node in &nodes {
         read_all(node, "after");
     }

@@ -15,7 +15,7 @@ use crate::clients::libraries::run;
 use crate::support::nodes::{Node, cluster};
 use crate::support::process::{TempDir, wait_for};
 use crate::topology::membership::join;
-use crate::topology::moves::picture;
+use crate::topology::moves::layout;
 use network::in_namespaces;
 use pods::{PASSWORD, Pod, Pods, probe};
 
@@ -103,8 +103,8 @@ fn an_empty_node_is_a_spare_unless_it_stands_in_for_a_lost_one() {
     node.kill();
     std::fs::remove_dir_all(&node.dir).expect("removed");
     node.restart();
-    wait_for("its picture of the cluster", || {
-        picture(&node).filter(|known| known.nodes.len() == 5)
+    wait_for("the cluster's layout", || {
+        layout(&node).filter(|known| known.nodes.len() == 5)
     });
     assert!(!passes(&node, "/readyz?allow=spare"));
 }

@@ -132,6 +132,6 @@ fn clusters_of_several_sizes_are_measured_and_drawn() {
     let file = dir.path().join(json).display().to_string();
     let said = succeeds(&["bench", "chart", &file, "--out", &again]);
     assert!(said.contains("Key-Value Store Performance"), "{said}");
-    let read = |name: &str| std::fs::read_to_string(dir.path().join(name)).expect("a picture");
+    let read = |name: &str| std::fs::read_to_string(dir.path().join(name)).expect("an image");
     assert_eq!(read(svg), read("again.svg"));
 }

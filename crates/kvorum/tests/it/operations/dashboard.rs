@@ -32,7 +32,7 @@ const PAGES: &[(&str, &str)] = &[
 
 const LOOKS: &[(u32, bool)] = &[(1280, false), (1280, true), (400, false), (400, true)];
 
-fn pictures() -> PathBuf {
+fn screenshots() -> PathBuf {
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("dashboard");
     fs::create_dir_all(&dir).expect("a directory");
     dir
@@ -88,7 +88,7 @@ fn every_page_shows_a_live_cluster_and_a_node_that_dies() {
     assert!(complaints.is_empty(), "{complaints:#?}");
 }
 
-/// Takes its pictures. Nothing may be cut off at the side.
+/// Takes its screenshots. Nothing may be cut off at the side.
 fn look_at(browser: &mut Browser, page: &str) {
     for (width, is_dark) in LOOKS {
         browser.look(*width, *is_dark);
@@ -101,7 +101,7 @@ fn look_at(browser: &mut Browser, page: &str) {
             "{page} needs {needed} of {width}"
         );
         let scheme = if *is_dark { "dark" } else { "light" };
-        browser.picture(&pictures().join(format!("{page}-{width}-{scheme}.png")));
+        browser.screenshot(&screenshots().join(format!("{page}-{width}-{scheme}.png")));
     }
 }
 

@@ -14,7 +14,7 @@ use crate::support::process::{
 };
 use crate::support::resp::{Client, Reply, ask, bulk, ok};
 use crate::topology::cluster::eventually;
-use crate::topology::moves::{ctl, orders, picture, wait_until_settled};
+use crate::topology::moves::{ctl, layout, orders, wait_until_settled};
 
 /// A key of each of the three shards.
 const TAGS: [&str; 3] = ["b", "c", "a"];
@@ -352,7 +352,7 @@ fn nodes_of_0_1_0_are_upgraded_one_by_one_under_load() {
         replace(&mut nodes[2], built, load);
         wait_for("the new behaviour", || prober.all_say(NEW).then_some(()));
         let together = wait_for("a shard manager that brings slots together", || {
-            Some(picture(&nodes[0])?.together).filter(|together| together.on.is_some())
+            Some(layout(&nodes[0])?.together).filter(|together| together.on.is_some())
         });
         assert_eq!(together.placed, [(3290, 3310), (15490, 15510)]);
         orders(nodes, &["shards", "move", "3290-3310", "shard-2"]);

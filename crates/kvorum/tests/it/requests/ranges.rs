@@ -6,7 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use kvorum_base::Prng;
-use kvorum_server::control::status::ranges::RangePicture;
+use kvorum_server::control::status::ranges::RangeInfo;
 
 use crate::support::browser::Browser;
 use crate::support::process::{TempDir, free_port, kvorum, refused, succeeds, wait_for};
@@ -50,11 +50,11 @@ impl Cluster {
             .collect::<Vec<_>>())
     }
 
-    fn ranges(&self) -> Vec<RangePicture> {
+    fn ranges(&self) -> Vec<RangeInfo> {
         wait_for("a status", || Some(self.up.status(1)?.status?.ranges))
     }
 
-    fn range_of(&self, key: &str) -> Option<RangePicture> {
+    fn range_of(&self, key: &str) -> Option<RangeInfo> {
         self.ranges()
             .into_iter()
             .rfind(|range| range.database == 0 && *range.from <= *key)

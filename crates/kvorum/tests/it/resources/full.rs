@@ -10,7 +10,7 @@ use crate::support::process::{BUILT, TempDir, free_port, succeeds, wait_for};
 use crate::support::resp::{Client, Reply, bulk, ok, request};
 use crate::topology::cluster::eventually;
 use crate::topology::membership::join;
-use crate::topology::moves::{orders, picture};
+use crate::topology::moves::{layout, orders};
 
 /// Writes numbered keys until a write is refused, and remembers which it has.
 struct Filler {
@@ -167,7 +167,7 @@ fn shards_auto_begins_with_one_and_follows_the_nodes() {
     let _fourth = join(&dir, &nodes, "four", &[]);
     wait_for_status(&nodes[0].http(), &["4 shards", ALL_WELL]);
     assert!(
-        picture(&nodes[0])
+        layout(&nodes[0])
             .unwrap()
             .shards
             .iter()

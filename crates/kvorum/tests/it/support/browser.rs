@@ -191,14 +191,14 @@ impl Browser {
         self.call("Emulation.setEmulatedMedia", &scheme);
     }
 
-    /// A picture of the whole page, as PNG.
-    pub(crate) fn picture(&mut self, path: &Path) {
+    /// A screenshot of the whole page, as PNG.
+    pub(crate) fn screenshot(&mut self, path: &Path) {
         let size = self.call("Page.getLayoutMetrics", &json!({}))["cssContentSize"].clone();
         let clip =
             json!({ "x": 0, "y": 0, "width": size["width"], "height": size["height"], "scale": 1 });
         let how = json!({ "format": "png", "captureBeyondViewport": true, "clip": clip });
-        let picture = self.call("Page.captureScreenshot", &how);
-        let bytes = from_base64(picture["data"].as_str().expect("a picture"));
+        let screenshot = self.call("Page.captureScreenshot", &how);
+        let bytes = from_base64(screenshot["data"].as_str().expect("a screenshot"));
         std::fs::write(path, bytes).expect("written");
     }
 }

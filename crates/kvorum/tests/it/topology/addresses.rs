@@ -8,7 +8,7 @@ use crate::support::nodes::{Node, cluster};
 use crate::support::process::{TempDir, free_port, wait_for};
 use crate::support::resp::{ask, bulk, ok};
 use crate::topology::membership::join;
-use crate::topology::moves::{orders, picture, wait_until_settled};
+use crate::topology::moves::{layout, orders, wait_until_settled};
 
 #[test]
 fn a_node_remembers_those_that_joined() {
@@ -32,7 +32,7 @@ fn a_node_remembers_those_that_joined() {
     // Of three replicas of the shard manager one is back: nobody can tell the two anything new.
     for node in &mut nodes[2..] {
         node.restart();
-        let known = wait_for("what it remembers", || picture(node));
+        let known = wait_for("what it remembers", || layout(node));
         assert_eq!(known.nodes.len(), 4, "{known:?}");
     }
     for node in &mut nodes[..2] {
@@ -72,7 +72,7 @@ fn nodes_move_one_after_the_other_and_take_the_cluster_along() {
         let (http, client) = (nodes[at].http(), format!("127.0.0.1:{}", nodes[at].port));
         for node in &nodes {
             wait_for("its new addresses to be known", || {
-                let known = picture(node)?.nodes;
+                let known = layout(node)?.nodes;
                 let known = known.iter().find(|known| known.http == http)?;
                 (known.client == client).then_some(())
             });

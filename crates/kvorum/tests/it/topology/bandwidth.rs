@@ -7,7 +7,7 @@ use kvorum_base::slot::slot_of;
 use crate::support::nodes::cluster_of;
 use crate::support::process::{TempDir, wait_for};
 use crate::support::resp::{ask, bulk, ok};
-use crate::topology::moves::{orders, picture, wait_until_settled};
+use crate::topology::moves::{layout, orders, wait_until_settled};
 
 /// A busy machine only makes the move slower.
 #[test]
@@ -23,7 +23,7 @@ fn a_megabyte_takes_four_seconds_at_256_kib_a_second() {
             ok()
         );
     }
-    let slots = || picture(&nodes[0]).map(|picture| picture.shards.last().map(|shard| shard.slots));
+    let slots = || layout(&nodes[0]).map(|layout| layout.shards.last().map(|shard| shard.slots));
     let before = wait_for("the slots", slots);
     let begin = Instant::now();
     orders(

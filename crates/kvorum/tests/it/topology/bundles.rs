@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 
 use kvorum_base::Prng;
 use kvorum_base::slot::slot_of;
-use kvorum_server::control::cluster::Picture;
+use kvorum_server::control::cluster::ClusterLayout;
 
 use crate::releases::upgrade::assert_equal_replicas;
 use crate::support::nodes::{Node, cluster_of};
 use crate::support::process::{PATIENCE, TempDir, wait_for};
 use crate::support::resp::Reply;
-use crate::topology::moves::{orders, picture, wait_until_settled};
+use crate::topology::moves::{layout, orders, wait_until_settled};
 use crate::transactions::{connect, say};
 
 /// Long enough for slots to come together, if they are to.
@@ -69,8 +69,8 @@ fn work_a_while(nodes: &[Node]) {
     work_until(nodes, "a while", || begin.elapsed() > WHILE);
 }
 
-fn seen(nodes: &[Node]) -> Picture {
-    wait_for("a picture", || nodes.iter().find_map(picture))
+fn seen(nodes: &[Node]) -> ClusterLayout {
+    wait_for("a layout", || nodes.iter().find_map(layout))
 }
 
 /// The shards that have these keys.

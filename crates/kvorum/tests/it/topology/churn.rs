@@ -8,7 +8,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use kvorum_base::Prng;
-use kvorum_server::control::cluster::Picture;
+use kvorum_server::control::cluster::ClusterLayout;
 
 use crate::requests::routers::Router;
 use crate::support::load::{Load, Manner};
@@ -16,7 +16,7 @@ use crate::support::nodes::{Node, cluster_of};
 use crate::support::process::{TempDir, kvorum, wait_for};
 use crate::support::resp::{Client, Reply, moved_to};
 use crate::topology::membership::join;
-use crate::topology::moves::{ctl, picture, wait_until_settled};
+use crate::topology::moves::{ctl, layout, wait_until_settled};
 
 /// How long it goes on.
 const DURATION: Duration = Duration::from_secs(120);
@@ -119,15 +119,15 @@ struct Churn {
 }
 
 impl Churn {
-    fn picture(&self) -> Picture {
-        wait_for("a picture", || self.nodes.iter().find_map(picture))
+    fn layout(&self) -> ClusterLayout {
+        wait_for("a layout", || self.nodes.iter().find_map(layout))
     }
 
     fn count(&mut self, what: &'static str) {
         *self.done.entry(what).or_default() += 1;
     }
 
-    /// Gives an order, which may be refused: much has changed since the picture that it is based on.
+    /// Gives an order, which may be refused: much has changed since the layout that it is based on.
     fn order(&mut self, what: &'static str, words: &[&str]) -> bool {
         let words = ctl(&self.nodes, words);
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
@@ -141,13 +141,13 @@ impl Churn {
     }
 
     fn change_something(&mut self) {
-        let picture = self.picture();
-        let serving: Vec<_> = picture
+        let layout = self.layout();
+        let serving: Vec<_> = layout
             .shards
             .iter()
             .filter(|shard| shard.state == "serving")
             .collect();
-        let present = picture
+        let present = layout
             .nodes
             .iter()
             .filter(|node| node.state == "in")
@@ -168,7 +168,7 @@ impl Churn {
                 self.nodes.push(node);
                 self.count("nodes joined");
             }
-            3 if present > 3 && self.draining.is_none() => self.drain_one(&picture),
+            3 if present > 3 && self.draining.is_none() => self.drain_one(&layout),
             _ if serving.is_empty() => {}
             _ => {
                 let first = self.prng.below(LAST);
@@ -177,7 +177,7 @@ impl Churn {
                 let (slots, name) = (format!("{first}-{last}"), to.name.clone());
                 let covers =
                     |run: &(u16, u16)| (u64::from(run.0)..=u64::from(run.1)).contains(&first);
-                let from = picture
+                let from = layout
                     .shards
                     .iter()
                     .find(|shard| shard.runs.iter().any(covers));
@@ -188,8 +188,8 @@ impl Churn {
         self.end_drain();
     }
 
-    fn drain_one(&mut self, picture: &Picture) {
-        let present: Vec<u64> = picture
+    fn drain_one(&mut self, layout: &ClusterLayout) {
+        let present: Vec<u64> = layout
             .nodes
             .iter()
             .filter(|node| node.state == "in")
@@ -203,9 +203,9 @@ impl Churn {
 
     /// A drained node that has nothing any more is removed, and its process ended in good order.
     fn end_drain(&mut self) {
-        let picture = self.picture();
+        let layout = self.layout();
         let Some(node) = self.draining else { return };
-        let Some(row) = picture
+        let Some(row) = layout
             .nodes
             .iter()
             .find(|row| row.node == node && row.replicas == 0)

@@ -7,7 +7,7 @@ use crate::support::load::{Load, Manner};
 use crate::support::nodes::{Node, cluster_of};
 use crate::support::process::{TempDir, free_port, wait_for};
 use crate::support::resp::{Client, Reply};
-use crate::topology::moves::{orders, picture, wait_until_settled};
+use crate::topology::moves::{layout, orders, wait_until_settled};
 
 /// What behind a router a client may be told while nothing is killed: nothing but answers.
 fn nobody_noticed(load: Load, ports: &[u16]) {
@@ -25,7 +25,7 @@ pub(crate) fn join(dir: &TempDir, nodes: &[Node], name: &str, more: &[&str]) -> 
     let node = Node::start_with(dir.path().join(name), free_port(1), &arguments, &[]);
     wait_for("the new node to be known", || {
         let http = node.http();
-        let known = picture(&nodes[0])?.nodes;
+        let known = layout(&nodes[0])?.nodes;
         known.iter().any(|known| known.http == http).then_some(())
     });
     node
@@ -33,7 +33,7 @@ pub(crate) fn join(dir: &TempDir, nodes: &[Node], name: &str, more: &[&str]) -> 
 
 /// How many replicas each node has, as a node knows it.
 fn replicas(node: &Node) -> Vec<(u64, usize)> {
-    let nodes = picture(node).map(|picture| picture.nodes);
+    let nodes = layout(node).map(|layout| layout.nodes);
     nodes
         .unwrap_or_default()
         .iter()
@@ -59,7 +59,7 @@ fn shards_are_added_and_removed_and_clients_go_on() {
     orders(&nodes, &["shards", "add", "second", "third"]);
     wait_until_settled(&nodes);
     load.wait_for_more(200);
-    let shards = picture(&nodes[0]).expect("a picture").shards;
+    let shards = layout(&nodes[0]).expect("a layout").shards;
     let mut slots: Vec<u32> = shards.iter().map(|shard| shard.slots).collect();
     slots.sort_unstable();
     assert_eq!(slots, [5461, 5461, 5462], "{shards:?}");
@@ -71,7 +71,7 @@ fn shards_are_added_and_removed_and_clients_go_on() {
     orders(&nodes, &["shards", "remove", "second"]);
     wait_until_settled(&nodes);
     wait_for("the shards to be gone", || {
-        let shards = picture(&nodes[0])?.shards;
+        let shards = layout(&nodes[0])?.shards;
         (shards.len() == 1 && shards[0].name == "third" && shards[0].slots == 16384).then_some(())
     });
     load.wait_for_more(200);
@@ -112,7 +112,7 @@ fn a_node_joins_another_is_drained_and_clients_go_on() {
         replicas(&nodes[1]).contains(&(1, 0)).then_some(())
     });
     wait_for("its leave", || {
-        let all = picture(&nodes[1])?;
+        let all = layout(&nodes[1])?;
         all.settled.then_some(())
     });
     load.wait_for_more(200);
@@ -161,7 +161,7 @@ fn the_replicas_of_a_dead_node_are_made_on_another() {
     load.wait_for_more(200);
     nodes[0].kill();
     wait_for("all shards on the three that are left", || {
-        let shards = picture(&nodes[1])?.shards;
+        let shards = layout(&nodes[1])?.shards;
         let healed = |nodes: &[u64]| nodes.len() == 3 && !nodes.contains(&1);
         let healed = shards.iter().all(|shard| healed(&shard.nodes));
         if !healed {

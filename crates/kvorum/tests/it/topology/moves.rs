@@ -2,7 +2,7 @@
 
 use kvorum_base::Prng;
 use kvorum_server::control::client::get;
-use kvorum_server::control::cluster::Picture;
+use kvorum_server::control::cluster::ClusterLayout;
 
 use crate::requests::routers::Router;
 use crate::support::load::{Load, Manner};
@@ -16,7 +16,7 @@ const ROUNDS: u64 = 24;
 /// The last slot.
 const LAST: u64 = 16383;
 
-pub(crate) fn picture(node: &Node) -> Option<Picture> {
+pub(crate) fn layout(node: &Node) -> Option<ClusterLayout> {
     get(&node.http(), "/api/v1/cluster").ok()
 }
 
@@ -42,15 +42,15 @@ pub(crate) fn orders(nodes: &[Node], words: &[&str]) -> String {
 pub(crate) fn wait_until_settled(nodes: &[Node]) {
     let mut last = 0;
     while !wait_for("slots to get on", || {
-        let pictures: Option<Vec<Picture>> = nodes.iter().map(picture).collect();
-        let pictures = pictures?;
-        let placed = |picture: &Picture| {
-            let mut shards = picture.shards.iter();
-            picture.moves.is_empty() && shards.all(|shard| shard.slots == shard.slots_wanted)
+        let layouts: Option<Vec<ClusterLayout>> = nodes.iter().map(layout).collect();
+        let layouts = layouts?;
+        let placed = |layout: &ClusterLayout| {
+            let mut shards = layout.shards.iter();
+            layout.moves.is_empty() && shards.all(|shard| shard.slots == shard.slots_wanted)
         };
-        let settled = pictures.iter().all(placed);
-        let applied = pictures.iter().map(|picture| picture.applied);
-        let same = applied.clone().all(|other| other == pictures[0].applied);
+        let settled = layouts.iter().all(placed);
+        let applied = layouts.iter().map(|layout| layout.applied);
+        let same = applied.clone().all(|other| other == layouts[0].applied);
         let newest = applied.max().unwrap_or(0);
         let gets_on = newest >= last + 50;
         last = last.max(newest);
@@ -101,7 +101,7 @@ fn nothing_acknowledged_is_lost_while_slots_move_and_processes_are_killed() {
         "kills leave some outcomes open: {told:?}"
     );
     told.judge(&ports);
-    let moved = picture(&nodes[0]).expect("a picture");
+    let moved = layout(&nodes[0]).expect("a layout");
     assert!(moved.config > ROUNDS / 2, "{moved:?}");
 }
 
@@ -120,7 +120,7 @@ fn slots_move_at_an_operators_word_and_every_client_finds_them() {
         "config 2"
     );
     wait_until_settled(&nodes);
-    let held = |shard: usize| picture(&nodes[0]).expect("a picture").shards[shard].slots;
+    let held = |shard: usize| layout(&nodes[0]).expect("a layout").shards[shard].slots;
     assert_eq!((held(0), held(1), held(2)), (0, 10924, 5460));
     let asked = |words: &[&str]| ask(router.port, words).expect("a reply");
     assert_eq!(asked(&["DBSIZE"]), Reply::Integer(300));

@@ -1,6 +1,6 @@
 //! Orders of `ctl` claim no more than has happened, and act on no guess.
 
-use super::moves::{ctl, orders, picture};
+use super::moves::{ctl, layout, orders};
 use crate::support::nodes::{Node, cluster_of, wait_for_newest_level};
 use crate::support::process::{TempDir, free_port, kvorum, succeeds, wait_for};
 
@@ -40,7 +40,7 @@ fn no_other_range_moves_in_place_of_an_unknown_one() {
     wait_for_newest_level(&nodes);
     orders(&nodes, &["ranges", "order"]);
     // Shard 2 has the keys from "i" to "p".
-    let before = picture(&nodes[0]).expect("a picture");
+    let before = layout(&nodes[0]).expect("a layout");
     let lost = before.shards.iter().find(|shard| shard.shard == 2);
     nodes.iter_mut().for_each(Node::kill);
     nodes.remove(lost.expect("a shard").nodes[0] as usize - 1);

@@ -11,7 +11,7 @@ use crate::support::process::{TempDir, free_port, refused, succeeds, wait_for};
 use crate::support::resp::{bulk, ok};
 use crate::topology::cluster::eventually;
 use crate::topology::membership::join;
-use crate::topology::moves::{picture, wait_until_settled};
+use crate::topology::moves::{layout, wait_until_settled};
 
 /// A stopped cluster with a key, and a copy of each directory with a free port.
 fn copied(dir: &TempDir) -> (Vec<Node>, Vec<(PathBuf, u16)>) {
@@ -173,7 +173,7 @@ fn a_copy_runs_beside_the_original_only_as_a_cluster_of_its_own() {
         bulk("original")
     );
     assert!(
-        picture(&original[0])
+        layout(&original[0])
             .unwrap()
             .nodes
             .into_iter()

@@ -18,7 +18,7 @@ use crate::support::relay::{Relayed, id, others, relayed_of};
 use crate::support::resp::{Client, Reply, ask, bulk, ok};
 use crate::support::shared::{Shared, on_shared_cluster};
 use crate::topology::cluster::{Up, eventually};
-use crate::topology::moves::{orders, picture, wait_until_settled};
+use crate::topology::moves::{layout, orders, wait_until_settled};
 use work::Work;
 
 /// Long enough for an election.
@@ -231,7 +231,7 @@ fn keys_that_are_lent_to_a_shard_without_a_primary_are_named_and_come_back() {
     orders(&nodes, &["together", "off"]);
     orders(&nodes, &["shards", "replicas", "shard-3", "1"]);
     let home = wait_for("one replica of the shard of a", || {
-        let shard = picture(&nodes[0])?.shards.pop()?;
+        let shard = layout(&nodes[0])?.shards.pop()?;
         let [node] = shard.nodes[..] else { return None };
         Some(node as usize - 1)
     });

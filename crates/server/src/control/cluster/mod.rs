@@ -28,7 +28,7 @@ use tokio::sync::oneshot;
 
 use super::{Shared, lock};
 use shares::{Shares, length, shards_of};
-use together::TogetherPicture;
+use together::TogetherInfo;
 
 /// The timeout of an order. The core times out sooner.
 const ORDER_PATIENCE: Duration = Duration::from_secs(30);
@@ -409,7 +409,7 @@ fn text_of(reply: &Reply) -> String {
 /// The cluster as the shard manager knows it.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Picture {
+pub struct ClusterLayout {
     /// The applied index of this state.
     pub applied: u64,
     /// The version of the topology that clients see.
@@ -418,16 +418,16 @@ pub struct Picture {
     pub config: u64,
     /// Whether every slot is where it should be and every shard has its replicas.
     pub settled: bool,
-    pub nodes: Vec<NodePicture>,
-    pub shards: Vec<ShardPicture>,
+    pub nodes: Vec<NodeInfo>,
+    pub shards: Vec<ShardInfo>,
     /// Moves that are open.
-    pub moves: Vec<MovePicture>,
+    pub moves: Vec<MoveInfo>,
     /// Orders that are outstanding, in words.
     pub orders: Vec<String>,
     /// Groups that were recovered from one replica after losing their majority, the newest last.
-    pub recoveries: Vec<RecoveryPicture>,
+    pub recoveries: Vec<RecoveryInfo>,
     /// The slots that are kept together.
-    pub together: TogetherPicture,
+    pub together: TogetherInfo,
     /// Each zone whose loss would leave a shard or the shard manager without a majority.
     pub vital_zones: Vec<String>,
     /// Each host whose loss would leave a shard or the shard manager without a majority.
@@ -436,7 +436,7 @@ pub struct Picture {
 
 /// A group that was recovered from one replica.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct RecoveryPicture {
+pub struct RecoveryInfo {
     /// The shard; 0 for the shard manager.
     pub shard: u64,
     /// The node of the replica.
@@ -447,7 +447,7 @@ pub struct RecoveryPicture {
 
 /// A node.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct NodePicture {
+pub struct NodeInfo {
     pub node: u64,
     /// `in`, `draining`, `dead` or `damaged`.
     pub state: String,
@@ -462,7 +462,7 @@ pub struct NodePicture {
 
 /// A shard.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct ShardPicture {
+pub struct ShardInfo {
     pub shard: u64,
     pub name: String,
     /// `founding`, `serving`, `leaving` or `retired`.
@@ -490,13 +490,13 @@ pub struct ConfigQuery {
 
 /// A numbered config: which shard should have which slots.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct ConfigPicture {
+pub struct ConfigInfo {
     pub number: u64,
     /// Its shards: name, and runs of slots.
     pub shards: Vec<(String, Vec<(u16, u16)>)>,
 }
 
-impl ConfigPicture {
+impl ConfigInfo {
     /// The config with this number, or the newest.
     ///
     /// # Errors
@@ -517,7 +517,7 @@ impl ConfigPicture {
 
 /// An open move.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct MovePicture {
+pub struct MoveInfo {
     pub id: u64,
     /// The source shard.
     pub from: Option<u64>,
@@ -529,7 +529,7 @@ pub struct MovePicture {
     pub cancelled: bool,
 }
 
-impl Picture {
+impl ClusterLayout {
     /// A sort key for recency. After a recovery the shard manager may have fewer entries than before.
     #[must_use]
     pub fn newness(&self) -> (usize, u64) {
@@ -538,12 +538,12 @@ impl Picture {
 
     /// The node with this id, if it is a member.
     #[must_use]
-    pub fn node(&self, node: u64) -> Option<&NodePicture> {
+    pub fn node(&self, node: u64) -> Option<&NodeInfo> {
         self.nodes.iter().find(|known| known.node == node)
     }
 }
 
-impl From<&State> for Picture {
+impl From<&State> for ClusterLayout {
     fn from(state: &State) -> Self {
         let newest = state.newest();
         let misplaced =
@@ -560,13 +560,13 @@ impl From<&State> for Picture {
             nodes: state
                 .nodes()
                 .iter()
-                .map(|(id, node)| node_picture(*id, node, &shares))
+                .map(|(id, node)| node_info(*id, node, &shares))
                 .collect(),
             shards: shards_of(state)
-                .map(|(group, shard)| shard_picture(state, group, shard, &mut shares))
+                .map(|(group, shard)| shard_info(state, group, shard, &mut shares))
                 .collect(),
-            moves: state.moves().iter().map(move_picture).collect(),
-            together: TogetherPicture::from(state),
+            moves: state.moves().iter().map(move_info).collect(),
+            together: TogetherInfo::from(state),
             vital_zones: state.vital_zones().into_iter().map(str::to_owned).collect(),
             vital_hosts: state.vital_hosts().into_iter().map(str::to_owned).collect(),
             orders: state
@@ -577,7 +577,7 @@ impl From<&State> for Picture {
             recoveries: state
                 .recoveries()
                 .iter()
-                .map(|recovery| RecoveryPicture {
+                .map(|recovery| RecoveryInfo {
                     shard: recovery.group.get(),
                     node: recovery.node.get(),
                     at: recovery.at.get(),
@@ -587,8 +587,8 @@ impl From<&State> for Picture {
     }
 }
 
-fn node_picture(id: NodeId, node: &cluster::Node, shares: &Shares) -> NodePicture {
-    NodePicture {
+fn node_info(id: NodeId, node: &cluster::Node, shares: &Shares) -> NodeInfo {
+    NodeInfo {
         node: id.get(),
         state: node.state().to_string(),
         client: node.addresses.client.to_string(),
@@ -598,12 +598,12 @@ fn node_picture(id: NodeId, node: &cluster::Node, shares: &Shares) -> NodePictur
     }
 }
 
-fn shard_picture(
+fn shard_info(
     state: &State,
     group: GroupId,
     shard: &cluster::Shard,
     shares: &mut Shares,
-) -> ShardPicture {
+) -> ShardInfo {
     let runs = shares.runs.remove(&group).unwrap_or_default();
     let life = match shard.stage {
         cluster::Stage::Founding => "founding",
@@ -614,7 +614,7 @@ fn shard_picture(
     let preferred = shard
         .preferred
         .and_then(|replica| shard.replicas.get(&replica));
-    ShardPicture {
+    ShardInfo {
         shard: group.get(),
         name: shard.founding.name.clone(),
         state: life.to_owned(),
@@ -631,8 +631,8 @@ fn shard_picture(
     }
 }
 
-fn move_picture((id, open): (&MoveId, &cluster::Move)) -> MovePicture {
-    MovePicture {
+fn move_info((id, open): (&MoveId, &cluster::Move)) -> MoveInfo {
+    MoveInfo {
         id: id.get(),
         from: open.from.map(GroupId::get),
         to: open.to.get(),

@@ -19,7 +19,7 @@ const LOOK: Duration = Duration::from_millis(20);
 const LOOKS: u32 = 250;
 
 /// The event loop's secrets, and the processes whose links use another secret than the current one.
-static AT_LANE: Mutex<Option<(Secrets, Vec<String>)>> = Mutex::new(None);
+static AT_EVENT_LOOP: Mutex<Option<(Secrets, Vec<String>)>> = Mutex::new(None);
 
 /// An idempotent request for one step of a secret rotation.
 #[derive(Serialize, Deserialize, Debug)]
@@ -42,7 +42,7 @@ pub struct Taken {
 }
 
 pub(crate) fn publish(secrets: Secrets, outdated: Vec<String>) {
-    *lock(&AT_LANE) = Some((secrets, outdated));
+    *lock(&AT_EVENT_LOOP) = Some((secrets, outdated));
 }
 
 impl Shared {
@@ -68,8 +68,8 @@ impl Shared {
         }
         for _ in 0..LOOKS {
             self.status_from_now().await;
-            let at_lane = lock(&AT_LANE).clone();
-            if let Some((_, outdated)) = at_lane.filter(|(secrets, _)| *secrets == next) {
+            let at_event_loop = lock(&AT_EVENT_LOOP).clone();
+            if let Some((_, outdated)) = at_event_loop.filter(|(secrets, _)| *secrets == next) {
                 return Ok(Taken { outdated });
             }
             tokio::time::sleep(LOOK).await;

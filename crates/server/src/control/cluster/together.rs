@@ -17,11 +17,11 @@ const LOOK_PAUSE: Duration = Duration::from_millis(50);
 /// The slots that are kept together.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct TogetherPicture {
+pub struct TogetherInfo {
     /// Whether bundling is enabled; `None` until all nodes are upgraded.
     pub on: Option<bool>,
     /// The bundles; the one that grew last is the last.
-    pub bundles: Vec<BundlePicture>,
+    pub bundles: Vec<BundleInfo>,
     /// Maximum number of slots in all bundles.
     pub slots_max: u32,
     /// The runs of slots that stay where operators have placed them.
@@ -31,7 +31,7 @@ pub struct TogetherPicture {
 /// Slots that are kept on one shard.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct BundlePicture {
+pub struct BundleInfo {
     pub slots: Vec<u16>,
     pub shard: Option<u64>,
     /// Whether all slots have arrived at the shard.
@@ -42,7 +42,7 @@ pub struct BundlePicture {
     pub per_second: Option<u32>,
 }
 
-impl From<&State> for TogetherPicture {
+impl From<&State> for TogetherInfo {
     fn from(state: &State) -> Self {
         let together = state.together();
         let bundle = |bundle: &Bundle| {
@@ -50,7 +50,7 @@ impl From<&State> for TogetherPicture {
                 Reason::Often { per_second } => ("often", Some(per_second)),
                 Reason::Large => ("large", None),
             };
-            BundlePicture {
+            BundleInfo {
                 slots: bundle.slots.slots().map(Slot::get).collect(),
                 shard: state.shard_of(bundle).map(GroupId::get),
                 arrived: state.have_arrived(&bundle.slots),

@@ -14,9 +14,9 @@ use serde::Serialize;
 
 use super::ports::{STATUS_PATH, find_node};
 use crate::control::client::{Error, get_soon};
-use crate::control::cluster::{NodePicture, Picture};
+use crate::control::cluster::{ClusterLayout, NodeInfo};
 use crate::control::overview::address_taken;
-use crate::control::status::ranges::RangePicture;
+use crate::control::status::ranges::RangeInfo;
 use crate::control::status::{GroupStatus, ProcessStatus, last_heard};
 
 /// The group of the shard manager.
@@ -47,7 +47,7 @@ pub struct Survey {
     /// The cluster of the first named node that has one.
     pub cluster: Option<String>,
     /// The newest state of its shard manager that any node knows.
-    pub picture: Option<Picture>,
+    pub layout: Option<ClusterLayout>,
     /// Its nodes, by id.
     pub members: BTreeMap<u64, Answer>,
     /// The named addresses at which no member is.
@@ -154,10 +154,13 @@ impl Survey {
             .iter()
             .filter(|answer| survey.is_own(answer))
             .collect();
-        let pictures = at_once(&own, |answer| {
+        let layouts = at_once(&own, |answer| {
             get_soon(&answer.http, "/api/v1/cluster").ok()
         });
-        survey.picture = pictures.into_iter().flatten().max_by_key(Picture::newness);
+        survey.layout = layouts
+            .into_iter()
+            .flatten()
+            .max_by_key(ClusterLayout::newness);
         survey.members = survey.members_among(&answers);
         let is_outsider = |answer: &Answer| {
             let mut members = survey.members.values();
@@ -180,7 +183,7 @@ impl Survey {
     }
 
     fn serves_clients_at(&self, address: &str) -> bool {
-        let mut nodes = self.picture.iter().flat_map(|picture| &picture.nodes);
+        let mut nodes = self.layout.iter().flat_map(|layout| &layout.nodes);
         nodes.any(|node| node.client == address)
     }
 
@@ -195,8 +198,8 @@ impl Survey {
 
     /// The answer of each member, or why there is none.
     fn members_among(&self, answers: &[Answer]) -> BTreeMap<u64, Answer> {
-        let mut listed: BTreeMap<u64, &String> = match &self.picture {
-            Some(picture) => picture
+        let mut listed: BTreeMap<u64, &String> = match &self.layout {
+            Some(layout) => layout
                 .nodes
                 .iter()
                 .map(|node| (node.node, &node.http))
@@ -279,8 +282,8 @@ impl Survey {
     }
 
     /// A node as the shard manager knows it.
-    pub fn known(&self, node: u64) -> Option<&NodePicture> {
-        self.picture.as_ref()?.node(node)
+    pub fn known(&self, node: u64) -> Option<&NodeInfo> {
+        self.layout.as_ref()?.node(node)
     }
 
     /// Whether the operator has drained a node, and it has given all shards away.
@@ -324,10 +327,10 @@ impl Survey {
                     .push(replica);
             }
         }
-        let Some(picture) = &self.picture else {
+        let Some(layout) = &self.layout else {
             return groups;
         };
-        let wanted = picture
+        let wanted = layout
             .shards
             .iter()
             .map(|shard| shard.shard)
@@ -340,7 +343,7 @@ impl Survey {
     /// The groups that have to work: a shard without slots is being founded or deleted.
     pub fn needed_groups(&self) -> BTreeMap<u64, Group<'_>> {
         let mut groups = self.groups();
-        let shards = self.picture.iter().flat_map(|picture| &picture.shards);
+        let shards = self.layout.iter().flat_map(|layout| &layout.shards);
         for shard in shards.filter(|shard| shard.slots == 0 && shard.state != "serving") {
             groups.remove(&shard.shard);
         }
@@ -348,7 +351,7 @@ impl Survey {
     }
 
     /// The ranges that the best informed node knows of.
-    pub fn ranges(&self) -> &[RangePicture] {
+    pub fn ranges(&self) -> &[RangeInfo] {
         let statuses = self
             .running()
             .filter(|process| process.ready)

@@ -30,7 +30,7 @@ pub use self::kinds::{Kind, Severity};
 pub(crate) use self::lag::MilestoneHistory;
 pub use self::lag::{LAG_MAX, Milestones};
 pub use self::service::SILENT_MS;
-use super::cluster::Picture;
+use super::cluster::ClusterLayout;
 use super::overview::RouterView;
 use super::status::{NodeStatus, ProcessStatus};
 use crate::metrics::{self, Page};
@@ -44,7 +44,7 @@ pub struct Facts<'a> {
     /// The time of the observation, in Unix milliseconds.
     pub now_ms: u64,
     /// The shard manager's state, if a node knows it.
-    pub picture: Option<&'a Picture>,
+    pub layout: Option<&'a ClusterLayout>,
     /// Each node's status, or why it gives none.
     pub members: BTreeMap<u64, Result<&'a ProcessStatus, &'a str>>,
     /// The nodes of which a second process answers.

@@ -11,7 +11,7 @@ use crate::control::status::{FollowerStatus, GroupStatus};
 
 /// A cluster in which node 1 leads the shard manager and the only shard.
 struct Cluster {
-    picture: Picture,
+    layout: ClusterLayout,
     processes: BTreeMap<u64, ProcessStatus>,
 }
 
@@ -31,20 +31,20 @@ impl Cluster {
             });
             (node, process(json!({"node": node, "manager": group(0), "groups": [group(1)]})))
         });
-        let mut picture = Picture {
+        let mut layout = ClusterLayout {
             shards: vec![Default::default()],
-            ..Picture::default()
+            ..ClusterLayout::default()
         };
-        (picture.shards[0].shard, picture.shards[0].slots) = (1, 16384);
+        (layout.shards[0].shard, layout.shards[0].slots) = (1, 16384);
         Self {
-            picture,
+            layout,
             processes: processes.collect(),
         }
     }
 
     fn facts(&self) -> Facts<'_> {
         Facts {
-            picture: Some(&self.picture),
+            layout: Some(&self.layout),
             members: self
                 .processes
                 .iter()

@@ -13,7 +13,7 @@ const MANAGER: u64 = kvorum_cluster::MANAGER.0;
 impl Facts<'_> {
     pub(super) fn service(&self) -> [Option<Fault>; 8] {
         let outage = self.outage();
-        let known = |node| self.picture.and_then(|picture| picture.node(node));
+        let known = |node| self.layout.and_then(|layout| layout.node(node));
         let is_empty = |node| known(node).is_some_and(|known| known.replicas == 0);
         let is_drained =
             |node| is_empty(node) && known(node).is_some_and(|known| known.state == "draining");
@@ -114,10 +114,10 @@ impl Facts<'_> {
 
     /// Shards that lack replicas, while the shard manager makes none.
     fn too_few_replicas(&self) -> Option<Fault> {
-        let picture = self
-            .picture
-            .filter(|picture| picture.moves.is_empty() && picture.orders.is_empty())?;
-        let short = picture
+        let layout = self
+            .layout
+            .filter(|layout| layout.moves.is_empty() && layout.orders.is_empty())?;
+        let short = layout
             .shards
             .iter()
             .filter(|shard| shard.nodes.len() < usize::from(shard.replicas_wanted));
@@ -140,7 +140,7 @@ impl Facts<'_> {
             let placed = || {
                 Some(
                     &self
-                        .picture?
+                        .layout?
                         .shards
                         .iter()
                         .find(|shard| shard.shard == id)?
@@ -181,10 +181,10 @@ impl Facts<'_> {
         {
             groups.entry(replica.group).or_default().push(replica);
         }
-        let Some(picture) = self.picture else {
+        let Some(layout) = self.layout else {
             return groups;
         };
-        let needed = picture
+        let needed = layout
             .shards
             .iter()
             .filter(|shard| shard.slots > 0 || shard.state == "serving");

@@ -11,7 +11,7 @@ impl Facts<'_> {
     /// Why a node must not stop, a sentence for each group; none if it can. `earlier` is a moment ago.
     #[must_use]
     pub fn obstacles_to_stopping(&self, node: u64, earlier: &Facts<'_>) -> Vec<String> {
-        if self.picture.is_none() {
+        if self.layout.is_none() {
             return vec!["No node knows the shard manager's state.".to_owned()];
         }
         let before = earlier.needed_groups();

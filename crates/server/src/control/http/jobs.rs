@@ -22,7 +22,7 @@ const QUESTIONS_MAX: usize = 8;
 
 /// The reader of jobs, and its concurrency limit.
 #[derive(Clone)]
-struct Desk {
+struct JobReader {
     read: Arc<ReadJobs>,
     places: Places,
 }
@@ -32,20 +32,20 @@ pub(crate) fn pages(read: Arc<ReadJobs>) -> Router {
     Router::new()
         .route("/api/v1/jobs", get(list))
         .route("/api/v1/jobs/{job}", get(one))
-        .with_state(Desk { read, places })
+        .with_state(JobReader { read, places })
 }
 
-async fn list(State(desk): State<Desk>, caller: Caller) -> Response {
-    answer(desk, None, caller).await
+async fn list(State(reader): State<JobReader>, caller: Caller) -> Response {
+    answer(reader, None, caller).await
 }
 
-async fn one(State(desk): State<Desk>, Path(job): Path<String>, caller: Caller) -> Response {
-    answer(desk, Some(job), caller).await
+async fn one(State(reader): State<JobReader>, Path(job): Path<String>, caller: Caller) -> Response {
+    answer(reader, Some(job), caller).await
 }
 
-async fn answer(desk: Desk, job: Option<String>, caller: Caller) -> Response {
-    let read = move || (desk.read)(job.as_deref());
-    let (status, reason) = match desk.places.run(read).await {
+async fn answer(reader: JobReader, job: Option<String>, caller: Caller) -> Response {
+    let read = move || (reader.read)(job.as_deref());
+    let (status, reason) = match reader.places.run(read).await {
         Some(Ok(Some(json))) => {
             let kind = [(header::CONTENT_TYPE, "application/json")];
             let json = match caller {
@@ -122,21 +122,21 @@ mod tests {
             Ok(Some("[]".to_owned()))
         });
         let places = Places::new(QUESTIONS_MAX);
-        let desk = Desk { read, places };
+        let reader = JobReader { read, places };
         runtime.expect("a runtime").block_on(async {
             for _ in 0..QUESTIONS_MAX {
-                let question = tokio::spawn(answer(desk.clone(), None, Caller::Trusted));
+                let question = tokio::spawn(answer(reader.clone(), None, Caller::Trusted));
                 tokio::task::yield_now().await;
                 question.abort();
             }
             for _ in 0..QUESTIONS_MAX {
                 questions.recv().expect("it is read for nobody");
             }
-            let refused = answer(desk.clone(), None, Caller::Trusted).await;
+            let refused = answer(reader.clone(), None, Caller::Trusted).await;
             assert_eq!(refused.status(), StatusCode::SERVICE_UNAVAILABLE);
             drop(answers);
             // The permits are released when the threads finish.
-            while answer(desk.clone(), None, Caller::Trusted).await.status() != StatusCode::OK {
+            while answer(reader.clone(), None, Caller::Trusted).await.status() != StatusCode::OK {
                 std::thread::yield_now();
             }
         });

@@ -23,7 +23,7 @@ use axum::routing::{get, post};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::cluster::{ConfigPicture, ConfigQuery, Failure, Given, Picture};
+use super::cluster::{ClusterLayout, ConfigInfo, ConfigQuery, Failure, Given};
 use super::status::{Member, ProcessStatus};
 use super::{Asked, Phase, Shared, data, health, lock};
 use crate::config::Advertised;
@@ -44,7 +44,7 @@ use auth::{PROOF_HEADER, authorise};
 use jobs::ReadJobs;
 
 /// The time without a published status after which the event loop counts as stuck.
-const LANE_SILENCE_MAX: Duration = Duration::from_secs(5);
+const EVENT_LOOP_SILENCE_MAX: Duration = Duration::from_secs(5);
 /// How long handing over and flushing may take before the process ends anyway.
 const STOP_PATIENCE: Duration = Duration::from_secs(20);
 /// Headers that reveal a proxy. Not every proxy adds one.
@@ -95,7 +95,7 @@ fn router(shared: Arc<Shared>) -> Router {
 /// The liveness probe, for every phase of the process.
 async fn healthz(State(shared): App) -> Response {
     match shared.published() {
-        Some((when, _)) if when.elapsed() > LANE_SILENCE_MAX => {
+        Some((when, _)) if when.elapsed() > EVENT_LOOP_SILENCE_MAX => {
             let silence = when.elapsed().as_secs();
             unavailable(&format!(
                 "the node's event loop has not responded for {silence} s"
@@ -148,7 +148,7 @@ fn readiness(shared: &Shared) -> Result<(), String> {
             Err("this node is half initialised: run the same `kvorum ctl init` again".to_owned())
         }
         (Phase::Started(_), None) => Err("loading".to_owned()),
-        (Phase::Started(_), Some((when, _))) if when.elapsed() > LANE_SILENCE_MAX => {
+        (Phase::Started(_), Some((when, _))) if when.elapsed() > EVENT_LOOP_SILENCE_MAX => {
             Err("the node's event loop does not respond".to_owned())
         }
         (Phase::Started(_), Some((_, status))) => status.ready(),
@@ -237,7 +237,7 @@ pub(crate) fn members(
 /// The cluster as the shard manager knows it.
 async fn cluster(State(shared): App) -> Response {
     match current_state(&shared).await {
-        Ok(state) => axum::Json(Picture::from(&*state)).into_response(),
+        Ok(state) => axum::Json(ClusterLayout::from(&*state)).into_response(),
         Err(reason) => unavailable(&reason),
     }
 }
@@ -248,7 +248,7 @@ async fn config(State(shared): App, Query(wanted): Query<ConfigQuery>) -> Respon
         Ok(state) => state,
         Err(reason) => return unavailable(&reason),
     };
-    match ConfigPicture::of(&state, wanted.number) {
+    match ConfigInfo::of(&state, wanted.number) {
         Ok(config) => axum::Json(config).into_response(),
         Err(reason) => text(StatusCode::NOT_FOUND, format!("{reason}\n")),
     }

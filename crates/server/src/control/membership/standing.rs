@@ -9,7 +9,7 @@ use kvorum_base::NodeId;
 use kvorum_cluster::{NodeState, State};
 
 use super::copies::already_runs;
-use crate::control::cluster::Picture;
+use crate::control::cluster::ClusterLayout;
 use crate::control::discovery::ports::STATUS_PATH;
 use crate::control::status::ProcessStatus;
 use crate::control::{Shared, client};
@@ -38,7 +38,7 @@ impl Shared {
         };
         let known_at = match state.node_state(NodeId(manifest.node)) {
             None => return self.standing_of_newcomer(manifest),
-            Some(NodeState::Gone) => return self.removed(&Picture::from(state), manifest),
+            Some(NodeState::Gone) => return self.removed(&ClusterLayout::from(state), manifest),
             Some(_) => match self.maybe_ask_others(state, manifest) {
                 None => http_of(state, manifest),
                 Some(newer) => match newer.node(manifest.node) {
@@ -61,34 +61,32 @@ impl Shared {
             let http = &member.addresses.http;
             let manager = process_at(http, manifest)?.status?.manager?;
             let is_current = manager.role == "leader" && manager.applied == manager.last;
-            is_current.then(|| picture_at(http))?
+            is_current.then(|| layout_at(http))?
         });
         match current {
-            Some(picture) if picture.node(manifest.node).is_none() => {
-                self.removed(&picture, manifest)
-            }
+            Some(layout) if layout.node(manifest.node).is_none() => self.removed(&layout, manifest),
             _ => Standing::Member,
         }
     }
 
     /// A newer state from another node, if this one has links to fewer than half of them.
-    fn maybe_ask_others(&self, state: &State, manifest: &Manifest) -> Option<Picture> {
+    fn maybe_ask_others(&self, state: &State, manifest: &Manifest) -> Option<ClusterLayout> {
         let nodes = state.nodes().iter();
         let mut others = nodes.filter(|(node, _)| node.get() != manifest.node);
         // There are two links to each peer.
         if self.metrics.peer_links.get() >= others.clone().count() as u64 {
             return None;
         }
-        let own = Picture::from(state).newness();
+        let own = ClusterLayout::from(state).newness();
         others.find_map(|(_, node)| {
             let http = node.addresses.http.to_string();
-            let picture = picture_at(&http)?;
-            (picture.newness() > own && process_at(&http, manifest).is_some()).then_some(picture)
+            let layout = layout_at(&http)?;
+            (layout.newness() > own && process_at(&http, manifest).is_some()).then_some(layout)
         })
     }
 
-    fn removed(&self, picture: &Picture, manifest: &Manifest) -> Standing {
-        let others: Vec<&str> = picture.nodes.iter().map(|node| &*node.http).collect();
+    fn removed(&self, layout: &ClusterLayout, manifest: &Manifest) -> Standing {
+        let others: Vec<&str> = layout.nodes.iter().map(|node| &*node.http).collect();
         let text = self.removal.get_or_init(|| {
             format!(
                 "node {} was removed from its cluster. Stop it, and use the other nodes: {}",
@@ -118,7 +116,7 @@ fn http_of(state: &State, manifest: &Manifest) -> Option<String> {
     Some(own.addresses.http.to_string())
 }
 
-fn picture_at(http: &str) -> Option<Picture> {
+fn layout_at(http: &str) -> Option<ClusterLayout> {
     client::get_soon(http, "/api/v1/cluster").ok()
 }
 

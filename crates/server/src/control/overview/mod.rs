@@ -18,14 +18,14 @@ use kvorum_cluster::{self as cluster, MANAGER, MoveId, State};
 use kvorum_resp::Reason;
 use serde::{Deserialize, Serialize};
 
-use super::cluster::{Picture, ShardPicture};
+use super::cluster::{ClusterLayout, ShardInfo};
 use super::health::{Facts, Fault, Milestones};
 use super::status::{GroupStatus, MoveStatus, NodeStatus, ProcessStatus, last_heard};
-use crate::control::cluster::together::TogetherPicture;
+use crate::control::cluster::together::TogetherInfo;
 use crate::control::journal::Journal;
 use crate::control::standby::Standby;
 use crate::control::status::catch_up::CatchUp;
-use crate::control::status::ranges::RangePicture;
+use crate::control::status::ranges::RangeInfo;
 use crate::router::http::RouterReport;
 
 /// Maximum characters of a router's reason, which is untrusted text.
@@ -66,11 +66,11 @@ pub struct Overview {
     pub slots: Vec<SlotsView>,
     /// The ranges of all ordered databases, in order.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub ranges: Vec<RangePicture>,
+    pub ranges: Vec<RangeInfo>,
     /// Moves of slots that are open.
     pub moves: Vec<MoveView>,
     /// The slots that are kept together.
-    pub together: TogetherPicture,
+    pub together: TogetherInfo,
     /// Orders that are outstanding, in words.
     pub orders: Vec<String>,
 }
@@ -294,17 +294,17 @@ impl Sources<'_> {
         let Some(state) = self.manager else {
             return (blank, Milestones::default());
         };
-        let (picture, said) = (Picture::from(state), Said::by(self.nodes, own));
-        let shards = picture.shards.iter().map(|shard| said.shard(state, shard));
+        let (layout, said) = (ClusterLayout::from(state), Said::by(self.nodes, own));
+        let shards = layout.shards.iter().map(|shard| said.shard(state, shard));
         let moves = state.moves().iter();
-        let nodes = self.nodes(&picture, &said);
+        let nodes = self.nodes(&layout, &said);
         let members = nodes.iter().map(|view| {
             let reason = view.reason.as_deref().unwrap_or_default();
             (view.node, said.nodes.get(&view.node).copied().ok_or(reason))
         });
         let facts = Facts {
             now_ms: self.at_ms,
-            picture: Some(&picture),
+            layout: Some(&layout),
             members: members.collect(),
             running_twice: said.twice.clone(),
             routers: &blank.routers,
@@ -316,8 +316,8 @@ impl Sources<'_> {
             journal: facts.journal().cloned(),
             standby: facts.standby().cloned(),
             closed: facts.is_closed(),
-            config: picture.config,
-            settled: picture.settled,
+            config: layout.config,
+            settled: layout.settled,
             manager: said.group(state, MANAGER).0,
             shards: shards.collect(),
             nodes,
@@ -328,8 +328,8 @@ impl Sources<'_> {
                 .flat_map(|status| status.ranges.clone())
                 .collect(),
             moves: moves.map(|(id, open)| said.moving(*id, open)).collect(),
-            together: picture.together,
-            orders: picture.orders,
+            together: layout.together,
+            orders: layout.orders,
             ..blank
         };
         (overview, milestones)
@@ -346,8 +346,8 @@ impl Sources<'_> {
         routers.map(RouterView::from).collect()
     }
 
-    fn nodes(&self, picture: &Picture, all_said: &Said<'_>) -> Vec<NodeView> {
-        let nodes = picture.nodes.iter().map(|known| {
+    fn nodes(&self, layout: &ClusterLayout, all_said: &Said<'_>) -> Vec<NodeView> {
+        let nodes = layout.nodes.iter().map(|known| {
             let heard = self.nodes.iter().find(|heard| heard.http == known.http);
             let said = all_said.nodes.get(&known.node);
             let status = said.and_then(|said| said.status.as_ref());
@@ -441,7 +441,7 @@ impl<'a> Said<'a> {
         all
     }
 
-    fn shard(&self, state: &State, known: &ShardPicture) -> ShardView {
+    fn shard(&self, state: &State, known: &ShardInfo) -> ShardView {
         let (group, newest) = self.group(state, GroupId(known.shard));
         ShardView {
             shard: known.shard,

@@ -21,7 +21,7 @@ use crate::control::health::MilestoneHistory;
 use crate::control::http::auth::unix_ms;
 use crate::control::overview::{Heard, Overview, Sources};
 use crate::control::status::ProcessStatus;
-use crate::control::status::ranges::RangePicture;
+use crate::control::status::ranges::RangeInfo;
 use crate::control::{Shared, http};
 use crate::credentials::Caller;
 use crate::router::http::RouterReport;
@@ -59,7 +59,7 @@ impl Look {
         // Serialising an overview cannot fail.
         let json_of = |overview: &Overview| serde_json::to_string(overview).unwrap_or_default();
         let json = json_of(&overview);
-        overview.ranges.iter_mut().for_each(RangePicture::redact);
+        overview.ranges.iter_mut().for_each(RangeInfo::redact);
         let redacted_json = (!overview.ranges.is_empty()).then(|| json_of(&overview));
         Self {
             overview,

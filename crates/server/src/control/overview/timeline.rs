@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 
 use crate::control::backups::Record;
-use crate::control::cluster::{Picture, ShardPicture};
+use crate::control::cluster::{ClusterLayout, ShardInfo};
 use crate::control::discovery::ask::{Question, ask_all};
 use crate::control::health::named;
 use crate::control::status::NodeStatus;
@@ -151,9 +151,14 @@ impl Notes {
         self.backups = record.clone();
     }
 
-    pub(crate) fn follow_cluster(&mut self, now_ms: u64, before: &Picture, picture: &Picture) {
+    pub(crate) fn follow_cluster(
+        &mut self,
+        now_ms: u64,
+        before: &ClusterLayout,
+        layout: &ClusterLayout,
+    ) {
         let mut moved = BTreeMap::<_, u32>::new();
-        for pair in owners(before).into_iter().zip(owners(picture)) {
+        for pair in owners(before).into_iter().zip(owners(layout)) {
             if let (Some(from), Some(to)) = pair
                 && from != to
             {
@@ -168,7 +173,7 @@ impl Notes {
             .iter()
             .map(|shard| (shard.shard, &shard.nodes))
             .collect();
-        for ShardPicture { shard, nodes, .. } in &picture.shards {
+        for ShardInfo { shard, nodes, .. } in &layout.shards {
             if !nodes.is_empty() && placed.get(shard) != Some(&nodes) {
                 self.note(
                     now_ms,
@@ -181,9 +186,9 @@ impl Notes {
 }
 
 /// The shard of each slot.
-fn owners(picture: &Picture) -> Vec<Option<u64>> {
+fn owners(layout: &ClusterLayout) -> Vec<Option<u64>> {
     let mut owners = vec![None; kvorum_base::slot::SLOT_COUNT.into()];
-    for shard in &picture.shards {
+    for shard in &layout.shards {
         for (first, last) in &shard.runs {
             owners[usize::from(*first)..=usize::from(*last)].fill(Some(shard.shard));
         }

@@ -20,7 +20,7 @@ use crate::control::standby::Standby;
 use crate::identity::level_first;
 use crate::sockets::TICK;
 use catch_up::CatchUp;
-use ranges::RangePicture;
+use ranges::RangeInfo;
 use routing::Routing;
 use statistics::{Spread, Statistics};
 
@@ -121,7 +121,7 @@ pub struct NodeStatus {
     pub groups: Vec<GroupStatus>,
     /// The ranges of all ordered databases in order, as far as it has heard of them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub ranges: Vec<RangePicture>,
+    pub ranges: Vec<RangeInfo>,
     /// Monotonic counters, by name.
     pub counters: BTreeMap<String, u64>,
 }
@@ -400,7 +400,7 @@ impl From<&Status> for NodeStatus {
             moves: status.moves.iter().map(MoveStatus::from).collect(),
             manager: status.manager.as_ref().map(GroupStatus::from),
             groups: status.groups.iter().map(GroupStatus::from).collect(),
-            ranges: status.ranges.iter().map(RangePicture::from).collect(),
+            ranges: status.ranges.iter().map(RangeInfo::from).collect(),
             counters: counters(&status.counters),
             // `vitals` has the other fields.
             ..Self::default()

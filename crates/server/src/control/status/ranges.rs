@@ -11,7 +11,7 @@ const LABEL_CHARS_MAX: usize = 24;
 /// A range, as its primary last reported it.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default)]
-pub struct RangePicture {
+pub struct RangeInfo {
     pub database: u8,
     /// A short name for readers: `i-p`, or `user:1..user:5`.
     pub label: String,
@@ -39,7 +39,7 @@ pub struct RangePicture {
     pub redacted: bool,
 }
 
-impl RangePicture {
+impl RangeInfo {
     /// Withholds the bounds, which are prefixes of keys.
     pub(crate) fn redact(&mut self) {
         // It sorts after all hexadecimal digits, so a program that looks a key up finds no range instead of
@@ -55,7 +55,7 @@ impl RangePicture {
     }
 }
 
-impl From<&RangeNote> for RangePicture {
+impl From<&RangeNote> for RangeInfo {
     fn from(note: &RangeNote) -> Self {
         Self {
             database: note.bounds.database,

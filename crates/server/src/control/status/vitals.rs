@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::control::cluster::Picture;
+use crate::control::cluster::ClusterLayout;
 use crate::control::http::auth::unix_ms;
 use crate::control::status::NodeStatus;
 use crate::control::{Shared, lock};
@@ -45,15 +45,15 @@ impl Vitals {
         status.certificate_expiry_s = kvorum_tls::of_process().figures().expiry_seconds;
     }
 
-    fn follow(&mut self, status: &NodeStatus, before: &Picture, picture: &Picture) {
+    fn follow(&mut self, status: &NodeStatus, before: &ClusterLayout, layout: &ClusterLayout) {
         let now_ms = status.uptime_ms;
         let oom_replies = status.statistics.refusals.get("OOM").copied().unwrap_or(0);
         if oom_replies > self.oom_replies {
             (self.oom_replies, self.refuses_until_ms) = (oom_replies, now_ms + REFUSAL_MS);
         }
-        let shards = || picture.shards.iter();
+        let shards = || layout.shards.iter();
         let is_in_place =
-            picture.moves.is_empty() && shards().all(|shard| shard.slots == shard.slots_wanted);
+            layout.moves.is_empty() && shards().all(|shard| shard.slots == shard.slots_wanted);
         let has_moved = shards()
             .map(|shard| &shard.runs)
             .ne(before.shards.iter().map(|shard| &shard.runs));
@@ -97,13 +97,13 @@ fn watch(shared: &Shared) {
         }
         if let (Some((_, status)), Some(state)) = (shared.published(), shared.cluster()) {
             let (known, before) =
-                before.get_or_insert_with(|| (state.clone(), Picture::from(&*state)));
-            let changed = (!Arc::ptr_eq(known, &state)).then(|| Picture::from(&*state));
+                before.get_or_insert_with(|| (state.clone(), ClusterLayout::from(&*state)));
+            let changed = (!Arc::ptr_eq(known, &state)).then(|| ClusterLayout::from(&*state));
             vitals.follow(&status, before, changed.as_ref().unwrap_or(before));
             lock(&shared.timeline).follow_node(unix_ms(), &status);
-            if let Some(picture) = changed {
-                lock(&shared.timeline).follow_cluster(unix_ms(), before, &picture);
-                (*known, *before) = (state, picture);
+            if let Some(layout) = changed {
+                lock(&shared.timeline).follow_cluster(unix_ms(), before, &layout);
+                (*known, *before) = (state, layout);
             }
         }
         *lock(&shared.vitals) = vitals;
@@ -114,17 +114,17 @@ fn watch(shared: &Shared) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::control::cluster::MovePicture;
+    use crate::control::cluster::MoveInfo;
     use crate::control::status::MoveStatus;
 
     #[test]
     fn a_move_that_starts_again_and_again_makes_no_progress() {
-        let moving = Picture {
-            moves: vec![MovePicture::default()],
-            ..Picture::default()
+        let moving = ClusterLayout {
+            moves: vec![MoveInfo::default()],
+            ..ClusterLayout::default()
         };
         let mut vitals = Vitals::default();
-        let mut stalled_ms = |uptime_ms, sent_bytes, picture| {
+        let mut stalled_ms = |uptime_ms, sent_bytes, layout| {
             let moves = vec![MoveStatus {
                 sent_bytes,
                 ..MoveStatus::default()
@@ -135,8 +135,8 @@ mod tests {
                     moves,
                     ..NodeStatus::default()
                 },
-                picture,
-                picture,
+                layout,
+                layout,
             );
             vitals.moves_stalled_ms
         };
@@ -145,6 +145,6 @@ mod tests {
             steps.map(|(ms, bytes)| stalled_ms(ms, bytes, &moving)),
             [0, 1000, 2000, 0, 1000]
         );
-        assert_eq!(stalled_ms(6000, 0, &Picture::default()), 0);
+        assert_eq!(stalled_ms(6000, 0, &ClusterLayout::default()), 0);
     }
 }

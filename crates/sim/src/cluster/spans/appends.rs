@@ -76,7 +76,7 @@ fn alone(command: Request) -> Step {
 impl Spanner {
     /// One activity of this theme.
     pub(super) async fn appends(&mut self) {
-        let kind = if self.round.is_multiple_of(3) {
+        let kind = if self.phase.is_multiple_of(3) {
             "list"
         } else {
             "text"
@@ -97,7 +97,7 @@ impl Spanner {
         }
     }
 
-    /// Makes one string of this round large, unless somebody has begun it.
+    /// Makes one string of this phase large, unless somebody has begun it.
     pub(super) async fn add_ballast(&self) {
         let key = self.keys("text", 4).remove(self.direct.number / 2 % 4);
         self.reply_to(&["EVAL", BALLAST, "1", &key, &BALLAST_BYTES.to_string()])

@@ -1,5 +1,5 @@
 //! One step counts in a document, appends an item to another, and adds it to a Bloom filter. The three keys
-//! lie in different slots and outlive the rounds, so they must agree after every move, loan and crash.
+//! lie in different slots and outlive the phases, so they must agree after every move, loan and crash.
 
 use kvorum_kv::Rule;
 

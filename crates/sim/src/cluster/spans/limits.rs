@@ -9,7 +9,7 @@ use crate::cluster::coverage::Mark;
 use crate::cluster::reply::Reply;
 use crate::cluster::workload::request;
 
-/// Its arguments: rounds of work, and the length of a string that it makes between two writes.
+/// Its arguments: iterations of work, and the length of a string that it makes between two writes.
 const SCRIPT: &str = "local drawn = math.random(1e9) \
     for _, key in ipairs(KEYS) do \
       redis.call('SET', key, drawn) for i = 1, ARGV[1] do end pcall(string.rep, 'x', ARGV[2]) \
@@ -24,9 +24,9 @@ impl Spanner {
         let [one, other, third] = &self.shuffled("drawn", 3)[..] else {
             unreachable!("three keys")
         };
-        let (rounds, overruns) = (self.below(1000).to_string(), self.below(4) == 0);
+        let (iterations, overruns) = (self.below(1000).to_string(), self.below(4) == 0);
         let len = if overruns { "2000000000" } else { "1" };
-        let script = request(&["EVAL", SCRIPT, "3", one, other, third, &rounds, len]);
+        let script = request(&["EVAL", SCRIPT, "3", one, other, third, &iterations, len]);
         match self.routed().ask(&[script]).await.pop() {
             Some(Answer::Done(Reply::Int(_))) if overruns => {
                 cluster.fail("transactions", "a script has caught its limit".to_owned());

@@ -108,7 +108,7 @@ impl Spanner {
     }
 
     async fn add_up(&self, views: &[View], before: &str) {
-        let round = self
+        let phase = self
             .cluster
             .spans
             .borrow()
@@ -117,7 +117,7 @@ impl Spanner {
             .copied()
             .unwrap_or_default();
         let accounts =
-            (0..ACCOUNTS).map(|index| super::tagged(round + index, &format!("account.{round}")));
+            (0..ACCOUNTS).map(|index| super::tagged(phase + index, &format!("account.{phase}")));
         let mut values = Vec::new();
         for key in [before.to_owned()].into_iter().chain(accounts) {
             let Some(value) = self.value_in(views, &key).await else {
@@ -128,7 +128,7 @@ impl Spanner {
         self.cluster.hit(Mark::MarksCounted);
         if values[0] != 1 || values[1..].iter().sum::<i64>() != 0 {
             let text =
-                format!("{before} and the accounts of round {round} hold {values:?} in {views:?}");
+                format!("{before} and the accounts of round {phase} hold {values:?} in {views:?}");
             self.cluster.fail("marks", text);
         }
     }

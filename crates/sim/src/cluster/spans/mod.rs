@@ -2,7 +2,7 @@
 //!
 //! They take the cluster for one Redis. All of them work at the same moments, on the same few keys, and rest
 //! in between: loans go wrong where they meet, and a seed can afford only some hundreds of them. Each such
-//! *round* has one theme and keys of its own. The keys lie in a few slots, which the shard manager likes to
+//! *phase* has one theme and keys of its own. The keys lie in a few slots, which the shard manager likes to
 //! move.
 //!
 //! - [`appends`]: lists of numbers, from which the order of all transactions follows;
@@ -42,8 +42,8 @@ use crate::world::{Joining, Time, ms};
 /// How many slots the keys lie in.
 const TAGS: u64 = 11;
 
-/// From the beginning of one round to that of the next.
-pub(super) const ROUND_MS: u64 = 1_500;
+/// From the beginning of one phase to that of the next.
+pub(super) const PHASE_MS: u64 = 1_500;
 
 /// The number of the first of these clients; the others have lower ones.
 const NUMBER_FIRST: usize = 100;
@@ -52,7 +52,7 @@ const NUMBER_FIRST: usize = 100;
 const SCRIPT: &str = "local r,i={},1 while ARGV[i] do local n=i+ARGV[i] \
                       r[#r+1]=redis.call(unpack(ARGV,i+1,n)) i=n+1 end return r";
 
-/// What the clients do in a round.
+/// What the clients do in a phase.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Theme {
     /// They append numbers and read them.
@@ -114,9 +114,9 @@ pub(super) struct Records {
     transactions: Vec<Transaction>,
     /// The last number that was handed out to be appended.
     number: u64,
-    /// The rounds that had transfers.
+    /// The phases that had transfers.
     banks: BTreeSet<u64>,
-    /// The rounds whose chains are known to be filled.
+    /// The phases whose chains are known to be filled.
     chains: BTreeSet<u64>,
     /// The databases that are known to be ordered.
     ordered: BTreeSet<u8>,
@@ -207,7 +207,7 @@ struct Spanner {
     worker: Worker,
     /// Its other connection, as a cluster client.
     direct: Client,
-    round: u64,
+    phase: u64,
     /// The token of its session, and the last number that it used there.
     session: Option<(String, u64)>,
     /// What its own ordered database holds.
@@ -253,7 +253,7 @@ impl Spanner {
             cluster: Rc::clone(cluster),
             worker: Worker::new(cluster, NUMBER_FIRST + 2 * index),
             direct: Client::new(cluster, NUMBER_FIRST + 2 * index + 1),
-            round: 0,
+            phase: 0,
             session: None,
             own: ranges::Own::new(index),
             ledger: documents::Ledger::default(),
@@ -273,15 +273,15 @@ impl Spanner {
             return;
         }
         loop {
-            self.round = world.now().as_millis() / ROUND_MS + 1;
+            self.phase = world.now().as_millis() / PHASE_MS + 1;
             world
-                .sleep(Time::from_millis(self.round * ROUND_MS) - world.now())
+                .sleep(Time::from_millis(self.phase * PHASE_MS) - world.now())
                 .await;
-            let theme = options.themes[self.round as usize % options.themes.len()];
-            if theme == Theme::Appends && self.round % 3 == 2 {
+            let theme = options.themes[self.phase as usize % options.themes.len()];
+            if theme == Theme::Appends && self.phase % 3 == 2 {
                 self.add_ballast().await;
             }
-            for _ in 0..options.round_activities {
+            for _ in 0..options.phase_activities {
                 self.think(10).await;
                 if cluster.is_closing.get() {
                     return;
@@ -312,11 +312,11 @@ impl Spanner {
         self.cluster.world.sleep(ms(self.below(most_ms))).await;
     }
 
-    /// This round's keys of one kind.
+    /// This phase's keys of one kind.
     fn keys(&self, kind: &str, count: u64) -> Vec<String> {
-        let name = format!("{kind}.{}", self.round);
+        let name = format!("{kind}.{}", self.phase);
         (0..count)
-            .map(|index| tagged(self.round + index, &name))
+            .map(|index| tagged(self.phase + index, &name))
             .collect()
     }
 

@@ -52,7 +52,7 @@ fn contents(replies: &[Reply]) -> Vec<Reply> {
 impl Spanner {
     /// One activity of this theme.
     pub(super) async fn transfers(&self) {
-        self.cluster.spans.borrow_mut().banks.insert(self.round);
+        self.cluster.spans.borrow_mut().banks.insert(self.phase);
         let accounts = self.shuffled("account", ACCOUNTS);
         if self.below(5) < 2 {
             if let Fate::Run(balances) = self.ask_one(&self.step(gets(&accounts))).await {
@@ -89,14 +89,14 @@ impl Spanner {
     fn check_sum(&self, balances: &[Reply]) {
         let balances: Vec<Option<i64>> = balances.iter().map(integer).collect();
         if balances.iter().copied().sum::<Option<i64>>() != Some(0) {
-            let text = format!("the accounts of round {} hold {balances:?}", self.round);
+            let text = format!("the accounts of round {} hold {balances:?}", self.phase);
             self.cluster.fail("conservation", text);
         }
     }
 
     /// One activity of this theme.
     pub(super) async fn chains(&self) {
-        if !self.cluster.spans.borrow().chains.contains(&self.round) {
+        if !self.cluster.spans.borrow().chains.contains(&self.phase) {
             return self.fill().await;
         }
         match self.below(12) {
@@ -127,7 +127,7 @@ impl Spanner {
         let mut words = vec!["EVAL", FILL, "4"];
         words.extend(keys.iter().chain(&sizes).map(String::as_str));
         match self.reply_to(&words).await {
-            Some(Reply::Int(_)) => drop(self.cluster.spans.borrow_mut().chains.insert(self.round)),
+            Some(Reply::Int(_)) => drop(self.cluster.spans.borrow_mut().chains.insert(self.phase)),
             Some(other) => self
                 .cluster
                 .fail("replies", format!("filling {keys:?} -> {other:?}")),
@@ -173,7 +173,7 @@ impl Spanner {
         let probes = self.shuffled("probe", QUEUES);
         let commands = vec![
             request(&["EXISTS", &probes[0]]),
-            request(&["KEYS", &format!("*shelf-?.{}", self.round)]),
+            request(&["KEYS", &format!("*shelf-?.{}", self.phase)]),
             request(&["DBSIZE"]),
             request(&["SET", &probes[1], "1"]),
             request(&["DBSIZE"]),
@@ -201,7 +201,7 @@ impl Spanner {
             _ => {
                 let text = format!(
                     "a count of the keys of round {} gives {replies:?}",
-                    self.round
+                    self.phase
                 );
                 self.cluster.fail("conservation", text);
             }
@@ -224,7 +224,7 @@ impl Spanner {
         let mut elements: Vec<Option<i64>> = contents(queues).iter().map(integer).collect();
         elements.sort_unstable();
         if !elements.iter().copied().eq((1..=ELEMENTS).map(Some)) {
-            let text = format!("the queues of round {} hold {elements:?}", self.round);
+            let text = format!("the queues of round {} hold {elements:?}", self.phase);
             self.cluster.fail("conservation", text);
         }
         let padding = "x".repeat(PART_BYTES);
@@ -238,18 +238,18 @@ impl Spanner {
             .collect();
         let found = contents(shelves);
         if found != wanted {
-            let (round, count) = (self.round, found.len());
+            let (phase, count) = (self.phase, found.len());
             let text = format!(
-                "the {count} parts on the shelves of round {round} are not the two parcels"
+                "the {count} parts on the shelves of round {phase} are not the two parcels"
             );
             self.cluster.fail("conservation", text);
         }
     }
 
-    /// Takes stock of all rounds.
+    /// Takes stock of all phases.
     pub(super) async fn judge_stocks(&mut self, records: &Records) {
-        for round in &records.banks {
-            self.round = *round;
+        for phase in &records.banks {
+            self.phase = *phase;
             if let Some(balances) = self
                 .read_at_last(gets(&self.keys("account", ACCOUNTS)))
                 .await
@@ -257,8 +257,8 @@ impl Spanner {
                 self.check_sum(&balances);
             }
         }
-        for round in &records.chains {
-            self.round = *round;
+        for phase in &records.chains {
+            self.phase = *phase;
             if let Some(replies) = self.read_at_last(self.inventory()).await {
                 self.check_inventory(&replies);
             }

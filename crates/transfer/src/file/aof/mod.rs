@@ -4,8 +4,8 @@
 //! passed since, and an interrupted import would run them twice. So they are replayed here, by the code that
 //! shards run, and the result is imported like any RDB file.
 //!
-//! Only keys that some command names are held, and only a share of them in each *round* over the files. Keys
-//! that occur in one command with another key are all in the first round.
+//! Only keys that some command names are held, and only a share of them in each *pass* over the files. Keys
+//! that occur in one command with another key are all in the first pass.
 
 mod changes;
 pub(crate) mod replay;
@@ -25,8 +25,8 @@ use crate::libraries::Libraries;
 use crate::progress::Progress;
 use crate::report::Report;
 
-/// The data of one round, about.
-const ROUND_BYTES: u64 = 256 << 20;
+/// The approximate size of the data that one pass holds in memory.
+const PASS_BYTES: u64 = 256 << 20;
 /// What a word takes in memory besides its bytes, about.
 const WORD_BYTES: u64 = 24;
 /// Bits of a [`KeySet`].
@@ -122,10 +122,10 @@ impl<'a> Log<'a> {
     /// The database that a key of the base ends in; `None` if it is flushed, or left to the replay.
     pub(super) fn database_of_unchanged(&self, database: u64, key: &[u8]) -> Option<u64> {
         let is_flushed = self.is_all_flushed || self.flushed.contains(&database);
-        (!is_flushed && self.round_of(key, 1).is_none()).then(|| self.swaps.present(database))
+        (!is_flushed && self.pass_of(key, 1).is_none()).then(|| self.swaps.present(database))
     }
 
-    fn round_of(&self, key: &[u8], rounds: u64) -> Option<u64> {
+    fn pass_of(&self, key: &[u8], passes: u64) -> Option<u64> {
         if self.patterns.iter().any(|pattern| pattern.matches(key)) {
             return Some(0);
         }
@@ -135,7 +135,7 @@ impl<'a> Log<'a> {
         Some(if self.linked.contains(digest) {
             0
         } else {
-            digest % rounds
+            digest % passes
         })
     }
 
@@ -152,7 +152,7 @@ impl<'a> Log<'a> {
             each_key(base, |key, reader| {
                 if key
                     .name
-                    .is_some_and(|name| self.round_of(&name, 1).is_some())
+                    .is_some_and(|name| self.pass_of(&name, 1).is_some())
                 {
                     let mut outline = Outline::new(key.encoding.kind(), i64::MIN);
                     reader.value(outline.visitor())?;
@@ -161,12 +161,12 @@ impl<'a> Log<'a> {
                 Ok(())
             })?;
         }
-        self.replay_in(bytes.div_ceil(ROUND_BYTES), base, pattern, report)
+        self.replay_in(bytes.div_ceil(PASS_BYTES), base, pattern, report)
     }
 
     fn replay_in(
         &self,
-        rounds: u64,
+        passes: u64,
         base: Option<&Opened>,
         pattern: &[u8],
         report: &mut Report,
@@ -183,8 +183,8 @@ impl<'a> Log<'a> {
             &mut progress,
         );
         let mut lost = Vec::new();
-        for round in 0..rounds {
-            let is_due = |key: &[u8]| self.round_of(key, rounds) == Some(round);
+        for pass in 0..passes {
+            let is_due = |key: &[u8]| self.pass_of(key, passes) == Some(pass);
             let mut replay = Replay::new();
             if let Some(base) = base {
                 each_key(base, |key, reader| {
@@ -228,16 +228,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn many_rounds_make_what_one_makes() {
+    fn many_passes_make_what_one_makes() {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../rdb/tests/files/redis-8.8.aof");
         let files = Opened::all(&path).expect("the files");
         let libraries = &mut Libraries::default();
         let log =
             Log::read(&files, files[0].len, libraries, &mut Report::default()).expect("the log");
-        let keys_after = |rounds| {
+        let keys_after = |passes| {
             let (mut report, mut keys) = (Report::default(), Vec::new());
             let (file, _) = log
-                .replay_in(rounds, files.first(), b"*", &mut report)
+                .replay_in(passes, files.first(), b"*", &mut report)
                 .expect("a replay");
             let read = each_key(&file, |key, reader| {
                 let mut outline = Outline::new(key.encoding.kind(), 0);

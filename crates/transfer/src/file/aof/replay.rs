@@ -1,4 +1,4 @@
-//! The keys of one round, and how a logged command is run on them.
+//! The keys of one pass, and how a logged command is run on them.
 //!
 //! A server logs only what took effect. So conditions need no test, and an error means that kvorum cannot do
 //! what the server did: the key is then *lost*, until a command replaces it.

@@ -1,4 +1,4 @@
-//! The outputs of maps from one worker to another.
+//! Serves the outputs of maps to other workers, and fetches theirs.
 //!
 //! A worker of a cluster keeps the run files of its maps and serves them, a partition at a time. A connection
 //! begins with the proof of the secret; then each request is a frame, and its answer a frame and the bytes
@@ -289,7 +289,8 @@ mod tests {
 
     #[test]
     fn a_partition_comes_as_it_was_written_and_what_is_missing_is_told_from_who_is() {
-        let dir = std::env::temp_dir().join(format!("kvorum-mr-shelf-{}", std::process::id()));
+        let dir =
+            std::env::temp_dir().join(format!("kvorum-mr-map-outputs-{}", std::process::id()));
         let job = folder(&dir, &JobId::parse("wc-1").expect("a name"));
         std::fs::create_dir_all(&job).expect("a directory");
         let mut run = RunWriter::create(&job.join(map(1).to_string()), 2).expect("a file");

@@ -1,4 +1,4 @@
-//! The loop of a job's host: hear, step, write once, sync once, then speak.
+//! Drives a job's coordinator: reads all events, steps, writes once, syncs once, then sends.
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
@@ -35,7 +35,7 @@ struct Connection {
 }
 
 /// Everything that a running job needs.
-struct Desk {
+struct Driver {
     results: Results,
     /// Without the splits.
     job: Job,
@@ -107,7 +107,7 @@ pub(crate) fn run(
             let _ = to.send(Heard::Written { reduce, result });
         })
     });
-    let mut desk = Desk {
+    let mut driver = Driver {
         results,
         exporter,
         job,
@@ -126,9 +126,9 @@ pub(crate) fn run(
         unsynced: None,
         outcome: None,
     };
-    desk.take_office(effects)?;
-    desk.serve(&heard)?;
-    let report = desk.close()?;
+    driver.take_over(effects)?;
+    driver.serve(&heard)?;
+    let report = driver.close()?;
     if let Some(keeper) = keeper.filter(|_| report.is_some()) {
         keeper.let_go();
     }
@@ -146,9 +146,9 @@ fn rules(job: &Job) -> Rules {
     }
 }
 
-impl Desk {
+impl Driver {
     /// Claims the epoch, and carries out the first effects of the coordinator.
-    fn take_office(&mut self, effects: Vec<Effect>) -> Result<()> {
+    fn take_over(&mut self, effects: Vec<Effect>) -> Result<()> {
         if let Some(tenure) = self.ledger.tenure() {
             tenure.claim(self.coordinator.epoch())?;
         }

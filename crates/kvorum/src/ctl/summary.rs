@@ -1,6 +1,6 @@
 //! The cluster on one screen: the shard manager, the shards, the nodes.
 
-use kvorum_server::control::cluster::{NodePicture, Picture};
+use kvorum_server::control::cluster::{ClusterLayout, NodeInfo};
 use kvorum_server::control::health::SILENT_MS;
 use kvorum_server::control::status::catch_up::progress;
 use kvorum_server::control::status::{FollowerStatus, GroupStatus, ProcessStatus};
@@ -13,7 +13,7 @@ use super::{ranges, together};
 /// Prints a line for each group and each node.
 pub(super) fn print(survey: &Survey) {
     for (id, group) in &survey.groups() {
-        println!("  {}", line_of(*id, group, survey.picture.as_ref()));
+        println!("  {}", line_of(*id, group, survey.layout.as_ref()));
         let transfers = group
             .primary()
             .into_iter()
@@ -22,7 +22,7 @@ pub(super) fn print(survey: &Survey) {
             println!("    {line}");
         }
     }
-    if let Some(line) = survey.picture.as_ref().and_then(together::summary) {
+    if let Some(line) = survey.layout.as_ref().and_then(together::summary) {
         println!("  {line}");
     }
     for (node, member) in &survey.members {
@@ -32,7 +32,7 @@ pub(super) fn print(survey: &Survey) {
     if let Some(line) = one_redis_line(members.filter_map(|(_, member)| member.status.as_ref())) {
         println!("  {line}");
     }
-    if let Some(line) = survey.picture.as_ref().and_then(survival_note) {
+    if let Some(line) = survey.layout.as_ref().and_then(survival_note) {
         println!("  {line}");
     }
 }
@@ -69,18 +69,10 @@ fn transfers(survey: &Survey, primary: &GroupStatus) -> impl Iterator<Item = Str
 }
 
 /// The single zones and hosts that the cluster cannot do without. That may be as the operator wants it.
-fn survival_note(picture: &Picture) -> Option<String> {
-    let zones = picture
-        .vital_zones
-        .iter()
-        .map(|zone| format!("zone {zone}"));
+fn survival_note(layout: &ClusterLayout) -> Option<String> {
+    let zones = layout.vital_zones.iter().map(|zone| format!("zone {zone}"));
     let all: Vec<_> = zones
-        .chain(
-            picture
-                .vital_hosts
-                .iter()
-                .map(|host| format!("host {host}")),
-        )
+        .chain(layout.vital_hosts.iter().map(|host| format!("host {host}")))
         .collect();
     (!all.is_empty()).then(|| {
         format!(
@@ -91,7 +83,7 @@ fn survival_note(picture: &Picture) -> Option<String> {
 }
 
 /// A node's zone, for the end of its line.
-pub(super) fn zone_of(node: &NodePicture) -> String {
+pub(super) fn zone_of(node: &NodeInfo) -> String {
     node.zone
         .as_ref()
         .map_or_else(String::new, |zone| format!("  zone {zone}"))
@@ -105,7 +97,7 @@ pub(crate) fn one_redis_line<'a>(nodes: impl Iterator<Item = &'a ProcessStatus>)
 }
 
 /// A group: what it has, and who has it.
-fn line_of(id: u64, group: &Group<'_>, manager: Option<&Picture>) -> String {
+fn line_of(id: u64, group: &Group<'_>, manager: Option<&ClusterLayout>) -> String {
     let (leader, newest) = (group.primary(), group.newest());
     let shard = manager.and_then(|manager| manager.shards.iter().find(|shard| shard.shard == id));
     let mut line = match (id, shard) {

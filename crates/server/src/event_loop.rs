@@ -1,6 +1,6 @@
-//! A lane: one thread with its loop, its connections, its groups and its log.
+//! A node's event loop: one thread with its connections, its groups and its log.
 //!
-//! Its loop is that of [`crate::sockets`]. The driver also hands in what the disk threads reported, and
+//! The loop is that of [`crate::sockets`]. The driver also hands in what the disk threads reported, and
 //! makes one batch of the log for what all clients sent in a turn.
 //!
 //! A wake-up from another thread needs care: tokio puts such a task into a second queue, which it
@@ -42,7 +42,7 @@ use crate::step_threads::StepThreads;
 /// How often the status is published.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Why a lane ended.
+/// Why an event loop ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum End {
     /// It was asked to, and has handed over.
@@ -51,7 +51,7 @@ pub enum End {
     Broken(String),
 }
 
-/// What a lane is made of.
+/// The parts that an event loop starts with.
 pub struct Parts {
     /// The core.
     pub started: Started,
@@ -87,15 +87,15 @@ pub struct Parts {
     pub managed: Box<dyn Fn(u64, Answer)>,
 }
 
-/// One lane, shared by its tasks on its one thread.
-pub(crate) struct Lane {
+/// One event loop, shared by its tasks on its one thread.
+pub(crate) struct EventLoop {
     core: RefCell<Core>,
     /// Wakes the driver.
     wakeup: Rc<Wakeup>,
     metrics: Arc<Metrics>,
 }
 
-/// What a lane's tasks work on, one at a time.
+/// The state that the event loop's tasks share; one task uses it at a time.
 pub(crate) struct Core {
     /// The node, with its clients and the links of its front end.
     pub(crate) sockets: Sockets<Node>,
@@ -126,22 +126,22 @@ pub(crate) struct Core {
     end: Option<End>,
 }
 
-/// Runs a lane to its end on the calling thread.
+/// Runs an event loop to its end on the calling thread.
 ///
 /// # Errors
 /// If the runtime or the listeners cannot be started.
 pub fn run(parts: Parts) -> io::Result<End> {
     let runtime = runtime()?;
     let end = runtime.block_on(async {
-        let lane = Lane::start(parts)?;
-        let driven = lane.clone();
+        let event_loop = EventLoop::start(parts)?;
+        let driven = event_loop.clone();
         let end = run_driver(async move { driven.drive().await }).await?;
-        io::Result::Ok((end, lane))
+        io::Result::Ok((end, event_loop))
     });
     // Tasks hold sockets; whoever waits on them is told by their closing, not before the end is known.
     runtime.shutdown_background();
-    let (end, lane) = end?;
-    let core = &mut *lane.core();
+    let (end, event_loop) = end?;
+    let core = &mut *event_loop.core();
     if end == End::Shutdown {
         core.sockets.io.stop();
     }
@@ -149,7 +149,7 @@ pub fn run(parts: Parts) -> io::Result<End> {
     Ok(end)
 }
 
-impl Lane {
+impl EventLoop {
     /// Starts listening, dialling and ticking.
     fn start(parts: Parts) -> io::Result<Rc<Self>> {
         let (node, effects) = (parts.started.node, parts.started.effects);
@@ -178,28 +178,29 @@ impl Lane {
             managed: parts.managed,
             end: None,
         };
-        let lane = Rc::new(Self {
+        let event_loop = Rc::new(Self {
             core: RefCell::new(core),
             wakeup,
             metrics: parts.metrics,
         });
-        lane.core().publish();
+        event_loop.core().publish();
 
-        lane.core().follow_peers(&lane, parts.members);
+        event_loop.core().follow_peers(&event_loop, parts.members);
         let listener = parts.peers.listen()?;
-        accept_clients(&lane, parts.clients, PortMode::Primary)?;
-        accept_clients(&lane, parts.replicas, PortMode::Replica)?;
+        accept_clients(&event_loop, parts.clients, PortMode::Primary)?;
+        accept_clients(&event_loop, parts.replicas, PortMode::Replica)?;
         if let Some(bound) = parts.redis {
-            lane.core().redis_listener = Some(accept_clients(&lane, bound, PortMode::Redis)?);
+            event_loop.core().redis_listener =
+                Some(accept_clients(&event_loop, bound, PortMode::Redis)?);
         }
         if let Some(bound) = parts.sentinel {
-            accept_clients(&lane, bound, PortMode::Sentinel)?;
+            accept_clients(&event_loop, bound, PortMode::Sentinel)?;
         }
-        tokio::task::spawn_local(accept_peers(lane.clone(), listener));
-        tokio::task::spawn_local(tick(lane.clone()));
-        tokio::task::spawn_local(relay_input(lane.clone()));
-        tokio::task::spawn_local(relay(lane.clone(), parts.mail_wake));
-        Ok(lane)
+        tokio::task::spawn_local(accept_peers(event_loop.clone(), listener));
+        tokio::task::spawn_local(tick(event_loop.clone()));
+        tokio::task::spawn_local(relay_input(event_loop.clone()));
+        tokio::task::spawn_local(relay(event_loop.clone(), parts.mail_wake));
+        Ok(event_loop)
     }
 
     pub(crate) fn core(&self) -> RefMut<'_, Core> {
@@ -228,14 +229,14 @@ impl Lane {
 }
 
 /// Wakes the driver for what other threads sent.
-async fn relay(lane: Rc<Lane>, mail_wake: Arc<Notify>) {
+async fn relay(event_loop: Rc<EventLoop>, mail_wake: Arc<Notify>) {
     loop {
         mail_wake.notified().await;
-        lane.wakeup.notify();
+        event_loop.wakeup.notify();
     }
 }
 
-impl Keeper for Lane {
+impl Keeper for EventLoop {
     type Host = Node;
 
     fn sockets(&self) -> RefMut<'_, Sockets<Node>> {
@@ -294,7 +295,7 @@ impl Core {
     }
 
     /// One turn; `Some` if it was the last.
-    fn turn(&mut self, lane: &Rc<Lane>) -> Option<End> {
+    fn turn(&mut self, event_loop: &Rc<EventLoop>) -> Option<End> {
         self.synced_in_turn = false;
         self.sockets.begin_turn();
         while let Ok(mail) = self.mail.try_recv() {
@@ -320,7 +321,7 @@ impl Core {
         }
         loop {
             self.hand_in(Event::EndOfTurn);
-            if !self.carry_out_all(lane) {
+            if !self.carry_out_all(event_loop) {
                 break;
             }
         }
@@ -411,7 +412,7 @@ impl Core {
 
     /// Carries out the effects in order; says whether that made new events, so that the turn has to be
     /// ended again.
-    fn carry_out_all(&mut self, lane: &Rc<Lane>) -> bool {
+    fn carry_out_all(&mut self, event_loop: &Rc<EventLoop>) -> bool {
         // Only a sync releases the replies to writes: what is answered without one is a read.
         let answers = self
             .sockets
@@ -445,7 +446,7 @@ impl Core {
                 // An inline sync holds up everything: what leaves now, leaves before it.
                 inline = inline.or(self.disk.begin(append, turn));
             } else {
-                self.carry_out(lane, effect);
+                self.carry_out(event_loop, effect);
             }
             if self.end.is_some() {
                 return false;
@@ -470,15 +471,15 @@ impl Core {
         again
     }
 
-    fn carry_out(&mut self, lane: &Rc<Lane>, effect: Effect) {
+    fn carry_out(&mut self, event_loop: &Rc<EventLoop>, effect: Effect) {
         match effect {
             Effect::Append { .. } => unreachable!("appends are carried out by the caller"),
             Effect::RaiseLevel(level) => self.disk.raise_level(level),
             Effect::PrepareSegment { segment } => self.disk.prepare(segment),
             Effect::FreeSegment { segment } => self.disk.free(segment),
-            Effect::Send { to, link, frame } => self.send(lane, to, link, frame),
-            Effect::Tell { to, frame } => self.tell(lane, to, frame),
-            Effect::Front(effect) => self.sockets.carry_out(lane, effect),
+            Effect::Send { to, link, frame } => self.send(event_loop, to, link, frame),
+            Effect::Tell { to, frame } => self.tell(event_loop, to, frame),
+            Effect::Front(effect) => self.sockets.carry_out(event_loop, effect),
             Effect::StoreSnapshot {
                 group,
                 number,
@@ -503,7 +504,7 @@ impl Core {
             }
             Effect::Discard(discarded) => self.disk.discard(discarded),
             Effect::DropSnapshot { group, number } => self.disk.drop_snapshot(group, number),
-            Effect::Peers(peers) => self.follow_peers(lane, addresses(&peers)),
+            Effect::Peers(peers) => self.follow_peers(event_loop, addresses(&peers)),
             Effect::Again => self.ends_again = true,
             Effect::Continue => self.goes_on = true,
             Effect::Managed { token, answer } => (self.managed)(token, *answer),
@@ -517,7 +518,7 @@ impl Core {
         }
     }
 
-    /// Ends the lane if a thread could not be started: the node would wait for its answer for ever.
+    /// Ends the event loop if a thread could not be started: the node would wait for its answer for ever.
     fn need_thread(&mut self, purpose: &str, started: io::Result<()>) {
         if let Err(error) = started {
             self.end = Some(End::Broken(format!(

@@ -1,11 +1,11 @@
-//! The schedule that most scenarios of the key-value labs share: three rounds in which clerks work
+//! The schedule that most scenarios of the key-value labs share: three iterations in which clerks work
 //! while servers are cut from each other and restarted, each ended by a look at what is there.
 //!
 //! It is the later years' form, which is the earlier ones' two in one: whatever a clerk does goes into
 //! the history, and clerks work on keys of their own, where each knows what must be there, or all on
 //! the same ones.
 //!
-//! The originals' clerks ask without a pause, and their machine sets the pace. Here a round's work
+//! The originals' clerks ask without a pause, and their machine sets the pace. Here an iteration's work
 //! would depend on how quick the simulated disk is drawn, so clerks pause between operations: about
 //! as many operations are done in every scenario, however many clerks do them. Without pauses is
 //! [`run_speed`].
@@ -20,19 +20,19 @@ use crate::world::{Joining, ms};
 
 /// The labs' "election timeout".
 const ELECTION_TIMEOUT: Duration = ms(1000);
-const ROUNDS: usize = 3;
+const ITERATIONS: usize = 3;
 /// Once everything is whole again a client's last operation, however long it has waited, ends within
 /// this time. In the labs it only has to end before the test does.
 const LAST_OPERATION_MAX: Duration = Duration::from_secs(10);
 /// The mean pause of one clerk alone, in milliseconds. More clerks pause longer in proportion.
 const PAUSE_MS: u64 = 4;
 
-/// What happens in the rounds.
+/// What happens in the iterations.
 #[derive(Clone, Copy, Default, Debug)]
-pub struct Rounds {
+pub struct Schedule {
     /// How many clerks work.
     pub clerks: usize,
-    /// Whether all servers are restarted in each round.
+    /// Whether all servers are restarted in each iteration.
     pub crash: bool,
     /// Whether servers are cut from each other all the time.
     pub partitions: bool,
@@ -40,7 +40,7 @@ pub struct Rounds {
     pub random_keys: bool,
 }
 
-impl Rounds {
+impl Schedule {
     /// So many clerks, each with a key of its own, and nothing goes wrong.
     #[must_use]
     pub fn of(clerks: usize) -> Self {
@@ -73,9 +73,9 @@ pub fn check_appends(value: &str, client: usize, count: usize) {
     }
 }
 
-/// Runs the rounds.
-pub async fn run_rounds(kv: &KvCluster, plan: Rounds) {
-    for _ in 0..ROUNDS {
+/// Runs the iterations.
+pub async fn run_schedule(kv: &KvCluster, plan: Schedule) {
+    for _ in 0..ITERATIONS {
         let stop = Rc::new(Cell::new(false));
         let clients: Vec<Joining<usize>> = (0..plan.clerks)
             .map(|client| {
@@ -160,7 +160,7 @@ async fn work(
     kv: KvCluster,
     clerk: Clerk,
     client: usize,
-    plan: Rounds,
+    plan: Schedule,
     stop: Rc<Cell<bool>>,
 ) -> usize {
     let own = client.to_string();

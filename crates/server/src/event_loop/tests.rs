@@ -1,4 +1,4 @@
-//! The shape of the loop, counted. The clients are on the same thread as the lane: they write while it
+//! The shape of the loop, counted. The clients are on the same thread as the event loop: they write while it
 //! stands still, so that what is ready together does not depend on how threads are scheduled.
 
 use std::cell::Cell;
@@ -25,7 +25,7 @@ use crate::testing::TempDir;
 use kvorum_secret::Secret;
 
 const PATIENCE: Duration = Duration::from_secs(20);
-/// The first connection of a lane.
+/// The first connection of an event loop.
 const FIRST: SocketId = SocketId::Client(ConnId {
     index: 0,
     generation: 1,
@@ -33,7 +33,7 @@ const FIRST: SocketId = SocketId::Client(ConnId {
 
 struct Rig {
     runtime: LocalRuntime,
-    lane: Rc<Lane>,
+    event_loop: Rc<EventLoop>,
     address: SocketAddr,
     dir: TempDir,
 }
@@ -42,13 +42,13 @@ struct Rig {
 const FAULTS: &str = "faults";
 
 fn rig(max_clients: u32) -> Rig {
-    rig_in(TempDir::new("lane"), (max_clients, 1), 1 << 20)
+    rig_in(TempDir::new("event-loop"), (max_clients, 1), 1 << 20)
 }
 
 /// Runs a test without I/O threads, and with three.
 fn with_any_threads(test: impl Fn(Rig)) {
     for threads in [1, 4] {
-        test(rig_in(TempDir::new("lane"), (10, threads), 1 << 20));
+        test(rig_in(TempDir::new("event-loop"), (10, threads), 1 << 20));
     }
 }
 
@@ -109,23 +109,23 @@ fn rig_in(dir: TempDir, (max_clients, threads): (u32, u16), segment_bytes: u32) 
         publish: Box::new(|_| {}),
         managed: Box::new(|_, _| ()),
     };
-    let start = async { Lane::start(parts) };
-    let lane = runtime.block_on(start).expect("a lane");
-    let driver = lane.clone();
+    let start = async { EventLoop::start(parts) };
+    let event_loop = runtime.block_on(start).expect("an event loop");
+    let driver = event_loop.clone();
     runtime.spawn_local(async move { driver.drive().await });
     Rig {
         runtime,
-        lane,
+        event_loop,
         address,
         dir,
     }
 }
 
 impl Rig {
-    /// Lets the lane run until this holds.
+    /// Lets the event loop run until this holds.
     fn run_until(&self, what: &str, done: impl Fn(&SocketMetrics) -> bool) {
         let begin = Instant::now();
-        while !done(&self.lane.metrics.sockets) {
+        while !done(&self.event_loop.metrics.sockets) {
             assert!(begin.elapsed() < PATIENCE, "waited for: {what}");
             self.runtime.block_on(tokio::task::yield_now());
         }
@@ -148,16 +148,16 @@ impl Rig {
 #[test]
 fn one_turn_carries_what_all_clients_sent() {
     const CLIENTS: usize = 500;
-    const ROUNDS: u64 = 20;
+    const ITERATIONS: u64 = 20;
     let rig = rig(10_000);
     let mut clients = rig.connect(CLIENTS);
-    let metrics = rig.lane.metrics.sockets.clone();
+    let metrics = rig.event_loop.metrics.sockets.clone();
     let (turns, reads) = (metrics.turns.get(), metrics.client_reads.get());
-    for round in 1..=ROUNDS {
+    for iteration in 1..=ITERATIONS {
         for client in &mut clients {
             client.write_all(b"PING\r\n").expect("sent");
         }
-        let wanted = 7 * CLIENTS as u64 * round;
+        let wanted = 7 * CLIENTS as u64 * iteration;
         rig.run_until("all answered", |metrics| {
             metrics.client_bytes_out.get() == wanted
         });
@@ -167,7 +167,7 @@ fn one_turn_carries_what_all_clients_sent() {
             assert_eq!(&reply, b"+PONG\r\n");
         }
     }
-    let requests = CLIENTS as u64 * ROUNDS;
+    let requests = CLIENTS as u64 * ITERATIONS;
     let turns = metrics.turns.get() - turns;
     let reads = metrics.client_reads.get() - reads;
     assert_eq!(reads, requests, "one read delivers one small request");
@@ -180,10 +180,10 @@ fn one_turn_carries_what_all_clients_sent() {
 #[test]
 fn many_events_cause_no_empty_turn() {
     let rig = rig(10);
-    let turns = || rig.lane.metrics.sockets.turns.get();
+    let turns = || rig.event_loop.metrics.sockets.turns.get();
     let turns_for_three_events = |_| {
         let before = turns();
-        (0..3).for_each(|_| rig.lane.wakeup.notify());
+        (0..3).for_each(|_| rig.event_loop.wakeup.notify());
         rig.run_until("a turn", |_| turns() > before);
         turns() - before
     };
@@ -196,12 +196,12 @@ fn many_events_cause_no_empty_turn() {
 fn a_pipeline_is_one_read_and_one_write() {
     with_any_threads(|rig| {
         let mut clients = rig.connect(1);
-        let reads = rig.lane.metrics.sockets.client_reads.get();
+        let reads = rig.event_loop.metrics.sockets.client_reads.get();
         clients[0]
             .write_all(&b"PING\r\n".repeat(1000))
             .expect("sent");
         rig.run_until("answered", |metrics| metrics.client_bytes_out.get() == 7000);
-        assert_eq!(rig.lane.metrics.sockets.client_reads.get() - reads, 1);
+        assert_eq!(rig.event_loop.metrics.sockets.client_reads.get() - reads, 1);
     });
 }
 
@@ -210,10 +210,10 @@ fn a_pipeline_is_one_read_and_one_write() {
 #[test]
 fn missed_ticks_are_one_tick() {
     let rig = rig(10);
-    let uptime = || rig.lane.sockets().host.status().uptime_ms;
+    let uptime = || rig.event_loop.sockets().host.status().uptime_ms;
     rig.run_until("a tick", |_| uptime() > 0);
     let before = uptime();
-    let turns = rig.lane.metrics.sockets.turns.get();
+    let turns = rig.event_loop.metrics.sockets.turns.get();
     std::thread::sleep(20 * TICK);
     rig.run_until("a turn", |metrics| metrics.turns.get() > turns);
     assert!(
@@ -229,7 +229,7 @@ fn missed_ticks_are_one_tick() {
 fn a_long_apply_leaves_room_for_everything_else() {
     const SETS: usize = 14;
     const VALUE: usize = 1 << 20;
-    let rig = rig_in(TempDir::new("lane"), (10, 1), 32 << 20);
+    let rig = rig_in(TempDir::new("event-loop"), (10, 1), 32 << 20);
     let mut clients = rig.connect(1);
     let mut client = clients.remove(0);
     client.write_all(b"SET a 1\r\n").expect("sent");
@@ -250,24 +250,24 @@ fn a_long_apply_leaves_room_for_everything_else() {
     std::fs::write(rig.dir.path().join(FAULTS), "").expect("written");
     let mut pauses = 0;
     let out = 5 * (SETS as u64 + 1);
-    while rig.lane.metrics.sockets.client_bytes_out.get() < out {
+    while rig.event_loop.metrics.sockets.client_bytes_out.get() < out {
         rig.runtime.block_on(tokio::task::yield_now());
-        let group = rig.lane.sockets().host.status().groups.remove(0);
+        let group = rig.event_loop.sockets().host.status().groups.remove(0);
         pauses += u32::from(group.applied < group.commit);
     }
-    assert!(pauses >= 2, "the lane paused {pauses} times");
+    assert!(pauses >= 2, "the event loop paused {pauses} times");
 }
 
 #[test]
 fn a_stale_snapshot_goes_once_the_log_has_started() {
-    let dir = TempDir::new("lane");
+    let dir = TempDir::new("event-loop");
     let snapshots = dir.path().join(SNAPSHOT_DIR);
     std::fs::create_dir(&snapshots).expect("made");
     let stale = snapshots.join("group-1-snapshot-7");
     std::fs::write(&stale, b"state").expect("written");
     std::fs::write(dir.path().join(FAULTS), "sync-hang").expect("written");
     let rig = rig_in(dir, (10, 1), 1 << 20);
-    let turns = rig.lane.metrics.sockets.turns.get();
+    let turns = rig.event_loop.metrics.sockets.turns.get();
     rig.run_until("some ticks", |metrics| metrics.turns.get() > turns + 5);
     assert!(stale.exists(), "nothing is synced yet");
     std::fs::write(rig.dir.path().join(FAULTS), "").expect("written");
@@ -292,13 +292,13 @@ fn a_place_is_used_again_under_another_generation() {
         drop(clients);
         rig.run_until("closed", |metrics| metrics.clients_open.get() == 0);
         let _again = rig.connect(1);
-        assert!(rig.lane.core().sockets.table.get(FIRST).is_none());
+        assert!(rig.event_loop.core().sockets.table.get(FIRST).is_none());
         let fresh = ConnId {
             index: 0,
             generation: 2,
         };
         assert!(
-            rig.lane
+            rig.event_loop
                 .core()
                 .sockets
                 .table
@@ -328,9 +328,9 @@ fn a_blocked_client_gets_everything_later() {
                 .get(FIRST)
                 .is_some_and(|client| client.paused)
         };
-        rig.run_until("a pause", |_| paused(&mut rig.lane.core()));
+        rig.run_until("a pause", |_| paused(&mut rig.event_loop.core()));
         assert!(
-            rig.lane.metrics.sockets.client_bytes_in.get() < asked,
+            rig.event_loop.metrics.sockets.client_bytes_in.get() < asked,
             "not read while nothing can be written"
         );
         let reader = std::thread::spawn(move || {
@@ -349,7 +349,7 @@ fn a_blocked_client_gets_everything_later() {
 #[test]
 fn sockets_change_their_thread_under_traffic() {
     const ECHOES: u32 = 100_000;
-    let rig = rig_in(TempDir::new("lane"), (10, 3), 1 << 20);
+    let rig = rig_in(TempDir::new("event-loop"), (10, 3), 1 << 20);
     let echo = |client: StdStream| {
         let mut writer = client.try_clone().expect("a clone");
         let writing = std::thread::spawn(move || {
@@ -372,7 +372,7 @@ fn sockets_change_their_thread_under_traffic() {
     let clients = Vec::from_iter(rig.connect(3).into_iter().map(echo));
     let (wants_threads, moves) = (Cell::new(true), Cell::new(0));
     rig.run_until("all echoes", |_| {
-        let sockets = &mut rig.lane.core().sockets;
+        let sockets = &mut rig.event_loop.core().sockets;
         let is_there =
             |first: &mut Socket| matches!(first.place, Place::Thread(_)) == wants_threads.get();
         if sockets.table.get(FIRST).is_some_and(is_there) {
@@ -404,14 +404,14 @@ fn a_pause_ends_also_if_nothing_was_blocked() {
         rig.run_until("stored", |metrics| metrics.client_bytes_out.get() == 5);
         client.read_exact(&mut [0; 5]).expect("an OK");
         let reply = (VALUE + "$60000\r\n\r\n".len()) as u64;
-        for round in 1..=20 {
+        for iteration in 1..=20 {
             client.write_all(&b"GET k\r\n".repeat(GETS)).expect("sent");
             let mut reader = client.try_clone().expect("a clone");
             let reading = std::thread::spawn(move || {
                 let mut replies = vec![0; GETS * reply as usize];
                 reader.read_exact(&mut replies).expect("all replies");
             });
-            let wanted = 5 + round * GETS as u64 * reply;
+            let wanted = 5 + iteration * GETS as u64 * reply;
             rig.run_until("all answered", |metrics| {
                 metrics.client_bytes_out.get() >= wanted
             });
@@ -433,7 +433,7 @@ fn a_pause_ends_also_if_it_began_before_there_was_output() {
             format!("*2\r\n$4\r\nECHO\r\n$60000\r\n{word}\r\n").repeat(ECHOES)
         );
         let answered = format!("+OK\r\n{}", format!("$60000\r\n{word}\r\n").repeat(ECHOES));
-        for round in 1..=20 {
+        for iteration in 1..=20 {
             let (mut writer, asked) = (client.try_clone().expect("a clone"), asked.clone());
             let writing =
                 std::thread::spawn(move || writer.write_all(asked.as_bytes()).expect("sent"));
@@ -443,7 +443,7 @@ fn a_pause_ends_also_if_it_began_before_there_was_output() {
                 reader.read_exact(&mut replies).expect("all replies");
                 replies
             });
-            let wanted = round * answered.len() as u64;
+            let wanted = iteration * answered.len() as u64;
             rig.run_until("all answered", |metrics| {
                 metrics.client_bytes_out.get() >= wanted
             });

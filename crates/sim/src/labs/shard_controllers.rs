@@ -172,7 +172,7 @@ pub async fn take_over(shards: &ShardCluster) {
     shards.settle().await;
 }
 
-/// One round of the labs' failover: a controller is cut off in the middle of a change that cannot end,
+/// One iteration of the labs' failover: a controller is cut off in the middle of a change that cannot end,
 /// since a group is down; that comes back, and another controller takes over.
 ///
 /// The labs' first controller works for 1 to 1.4 seconds. Here for longer, or it would be in the middle of
@@ -205,7 +205,7 @@ pub async fn fail_over(shards: &ShardCluster, table: &Table, comes_back: bool) {
     }
     table.check_all(&shards.clerk(&shards.all())).await;
     if joins {
-        // The next round begins as this one, with one group.
+        // The next iteration begins as this one, with one group.
         Controller::new(shards).change(group, false).await;
     }
 }
