@@ -35,6 +35,8 @@ pub const HTTP_PORT_OFFSET: u16 = 200;
 pub const SENTINEL_PORT_OFFSET: u16 = 250;
 /// The name that Sentinel clients ask for, where not said otherwise.
 pub const SENTINEL_NAME: &str = "mymaster";
+/// The default of `--max-clients`, for nodes and routers.
+pub(crate) const CLIENTS_MAX_DEFAULT: u32 = 10_000;
 
 /// The settings of one node, complete and checked.
 #[derive(Clone, Debug)]

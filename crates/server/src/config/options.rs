@@ -2,7 +2,7 @@
 //!
 //! One struct, [`NodeOptions`], is at once the command line and the file, so that the two cannot
 //! drift apart: `--peer-listen`, `KVORUM_PEER_LISTEN` and `peer-listen = ...` are one field. A flag
-//! beats the environment, which beats the file.
+//! beats the environment, which beats the file. A router takes the flags that it shares from here.
 
 use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroUsize;
@@ -16,7 +16,8 @@ use serde::Deserialize;
 
 use super::values::{Interval, Listen, LogFormat, LogLevel, RedisListen, Size, SyncMode};
 use super::{
-    Advertised, HTTP_PORT_OFFSET, PEER_PORT_OFFSET, REPLICA_PORT_OFFSET, SentinelPort, Settings,
+    Advertised, CLIENTS_MAX_DEFAULT, HTTP_PORT_OFFSET, PEER_PORT_OFFSET, REPLICA_PORT_OFFSET,
+    SentinelPort, Settings,
 };
 use crate::control::backups::Schedule;
 use crate::memory;
@@ -355,7 +356,7 @@ impl NodeOptions {
             http_login: options.http_login,
             links_need_secret: options.links_need_secret,
             tls,
-            max_clients: options.max_clients.unwrap_or(10_000).max(1),
+            max_clients: options.max_clients.unwrap_or(CLIENTS_MAX_DEFAULT).max(1),
             threads: crate::threads::settle(options.threads, options.nodes_here.unwrap_or(1))?,
             max_memory: match options.max_memory {
                 Some(Size(0)) => None,

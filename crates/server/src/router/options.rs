@@ -1,13 +1,13 @@
-//! What a router is given: flags, or the environment.
+//! The options of a router, from flags and the environment.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{Arg, Args, Command};
 use kvorum_secret::Secret;
 use kvorum_tls::{Mode, Tls};
 
-use crate::config::{Listen, LogFormat, LogLevel};
+use crate::config::{CLIENTS_MAX_DEFAULT, Listen, LogFormat, LogLevel, NodeOptions};
 
 /// Options of `kvorum router`.
 #[derive(Args, Clone, Debug)]
@@ -20,7 +20,7 @@ pub struct RouterOptions {
         value_parser = listen_address,
         default_value = "127.0.0.1:7379"
     )]
-    pub listen: SocketAddr,
+    listen: SocketAddr,
 
     /// Client or HTTP addresses of some nodes. The router finds the other nodes through them. One
     /// address is enough, but more are safer
@@ -31,55 +31,38 @@ pub struct RouterOptions {
         value_delimiter = ',',
         required = true
     )]
-    pub cluster: Vec<String>,
+    cluster: Vec<String>,
 
     /// Address for HTTP: health and metrics [default: --listen with port + 1]
     #[arg(long, env = "KVORUM_ROUTER_HTTP", value_name = "HOST:PORT", value_parser = listen_address)]
-    pub http: Option<SocketAddr>,
+    http: Option<SocketAddr>,
 
     /// Password of the nodes, which clients must also give; required to listen beyond loopback.
     /// Prefer the environment, because other users of this machine can read flags
-    #[arg(
-        long,
-        env = "KVORUM_PASSWORD",
-        value_name = "TEXT",
-        hide_env_values = true
-    )]
-    pub password: Option<String>,
+    #[arg(long, like_node())]
+    password: Option<String>,
 
     /// File with the cluster's secret. If the router has the secret, nodes answer in any order, so
     /// a slow request delays no other request. Nodes with --links-need-secret refuse a router
     /// without the secret. The router reloads the file when it changes
     #[arg(long, env = "KVORUM_ROUTER_SECRET_FILE", value_name = "FILE")]
-    pub secret_file: Option<PathBuf>,
+    secret_file: Option<PathBuf>,
 
     /// ACL file in the Redis format, for ACL LOAD and ACL SAVE. Unlike a node, a router does not
     /// read the file at startup
-    #[arg(long, env = "KVORUM_ACLFILE", value_name = "FILE")]
-    pub aclfile: Option<PathBuf>,
+    #[arg(long, like_node())]
+    aclfile: Option<PathBuf>,
 
-    /// Show the dashboard, the API and the metrics only to users who may call INFO; health checks stay open
-    #[arg(long, env = "KVORUM_HTTP_LOGIN")]
-    pub http_login: bool,
-
-    /// File with the TLS certificate for all ports (PEM), followed by any intermediate
-    /// certificates. The process reloads the TLS files when they change
-    #[arg(long, env = "KVORUM_TLS_CERT", value_name = "FILE")]
-    pub tls_cert: Option<PathBuf>,
-
-    /// File with the private key of --tls-cert (PEM)
-    #[arg(long, env = "KVORUM_TLS_KEY", value_name = "FILE")]
-    pub tls_key: Option<PathBuf>,
-
-    /// File with the certificate authorities that sign node and client certificates (PEM) [default:
-    /// the system's authorities, and no client certificates]
-    #[arg(long, env = "KVORUM_TLS_CA", value_name = "FILE")]
-    pub tls_ca: Option<PathBuf>,
-
-    /// Which connections use TLS. To turn TLS on in a running cluster, step through allow, prefer
-    /// and require [default: require]
-    #[arg(long, env = "KVORUM_TLS_MODE", value_name = "MODE")]
-    pub tls_mode: Option<Mode>,
+    #[arg(long, like_node())]
+    http_login: bool,
+    #[arg(long, like_node())]
+    tls_cert: Option<PathBuf>,
+    #[arg(long, like_node())]
+    tls_key: Option<PathBuf>,
+    #[arg(long, like_node())]
+    tls_ca: Option<PathBuf>,
+    #[arg(long, like_node())]
+    tls_mode: Option<Mode>,
 
     /// Time limit for a request, in milliseconds. After this time the router refuses the request or
     /// reports its outcome as unknown
@@ -89,37 +72,53 @@ pub struct RouterOptions {
         value_name = "MS",
         default_value_t = 5000
     )]
-    pub deadline_ms: u64,
+    deadline_ms: u64,
 
     /// This flag has no effect: a transaction is atomic over any keys
     #[arg(long, env = "KVORUM_ROUTER_SPLIT_TRANSACTIONS")]
-    pub split_transactions: bool,
+    split_transactions: bool,
 
     /// Maximum number of client connections
-    #[arg(
-        long,
-        env = "KVORUM_MAX_CLIENTS",
-        value_name = "N",
-        default_value_t = 10_000
-    )]
-    pub max_clients: u32,
+    #[arg(long, like_node(), default_value_t = CLIENTS_MAX_DEFAULT)]
+    max_clients: u32,
 
     /// Number of cores to use. Above 1, other threads serve the clients' sockets; without this flag, only
     /// under load [default: the cores that the process may use]
-    #[arg(long, env = "KVORUM_THREADS", value_name = "N")]
-    pub threads: Option<u16>,
+    #[arg(long, like_node())]
+    threads: Option<u16>,
 
-    /// Lowest level to log: error, warn, info, debug [default: info]
-    #[arg(long, env = "KVORUM_LOG_LEVEL", value_name = "LEVEL")]
-    pub log_level: Option<LogLevel>,
-
-    /// Log format: text or json [default: text]
-    #[arg(long, env = "KVORUM_LOG_FORMAT", value_name = "FORMAT")]
-    pub log_format: Option<LogFormat>,
+    #[arg(long, like_node())]
+    log_level: Option<LogLevel>,
+    #[arg(long, like_node())]
+    log_format: Option<LogFormat>,
 
     /// Stop, as on SIGTERM, when standard input ends: for a parent that must not leave processes behind
-    #[arg(long, hide = true)]
-    pub stop_with_stdin: bool,
+    #[arg(long, like_node())]
+    stop_with_stdin: bool,
+}
+
+/// The flags that a router shares with a node are defined in [`NodeOptions`]. A struct that both flatten would
+/// change the order of the help, and serde would no longer name the line of an error in a node's file.
+trait SharedFlag {
+    /// The node's flag of this name. It keeps its own help, if it has one.
+    fn like_node(self) -> Self;
+}
+
+impl SharedFlag for Arg {
+    fn like_node(self) -> Self {
+        let node = NodeOptions::augment_args(Command::new("node"));
+        let flag = node
+            .get_arguments()
+            .find(|flag| flag.get_id() == self.get_id());
+        let flag = flag
+            .expect("a node has this flag")
+            .clone()
+            .display_order(None);
+        match self.get_help() {
+            Some(help) => flag.help(help.clone()),
+            None => flag,
+        }
+    }
 }
 
 fn listen_address(text: &str) -> Result<SocketAddr, String> {
