@@ -140,8 +140,9 @@ impl Coordinator {
             .iter()
             .filter(|map| map.winner().is_some())
             .count();
-        if !planted.has(bugs::ATTEMPT_NUMBERS_REUSED) || this.epoch == 0 {
-            this.epoch += 1;
+        this.epoch += 1;
+        if planted.has(bugs::ATTEMPT_NUMBERS_REUSED) && this.epoch > 1 {
+            this.epoch -= 1;
         }
         this.epoch_seq = this.record(Record::Epoch(this.epoch), effects);
         this
@@ -399,8 +400,10 @@ impl Coordinator {
         let task = self.task(id.task);
         let was_done = task.winner().is_some();
         let took = task.take(id).map(|attempt| now - attempt.started);
-        let open = task.state == State::Open;
-        if took.is_none() && !late && !(unfenced && open) {
+        // Only an attempt that still holds its lease may win.
+        let holds_lease = took.is_some();
+        let wins_by_bug = late || unfenced && task.state == State::Open;
+        if !holds_lease && !wins_by_bug {
             // It lost its lease, another one won, or it is reported twice. The winner's own second
             // report must not remove the winner's files.
             if task.state != State::Chosen(id) && task.winner() != Some(id) {

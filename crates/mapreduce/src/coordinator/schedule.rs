@@ -94,13 +94,12 @@ impl Coordinator {
     }
 
     fn maps_are_done(&self) -> bool {
+        let are_done = self.maps_done == self.maps.len();
         if self.planted.has(bugs::REDUCE_BEFORE_MAPS) {
-            return self
-                .maps
-                .iter()
-                .all(|map| map.state != State::Open || !map.running.is_empty());
+            let has_begun = |map: &Task| map.state != State::Open || !map.running.is_empty();
+            return self.maps.iter().all(has_begun);
         }
-        self.maps_done == self.maps.len()
+        are_done
     }
 
     /// The tasks of the present phase: the reduces, once every map has a durable winner.
