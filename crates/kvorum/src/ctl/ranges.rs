@@ -2,8 +2,7 @@
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use kvorum_base::name::DATABASES;
@@ -187,16 +186,8 @@ fn ask(named: &[String], words: &[&[u8]]) -> Result<(), String> {
 }
 
 fn wait(named: &[String], what: &str, is_so: impl Fn(&Survey) -> bool) -> Result<(), String> {
-    let began = Instant::now();
-    while !is_so(&Survey::take(named)) {
-        if began.elapsed() > PATIENCE {
-            return Err(format!(
-                "{what}: see 'kvorum ctl status', then run this command again"
-            ));
-        }
-        sleep(LOOK);
-    }
-    Ok(())
+    Survey::poll(named, PATIENCE, LOOK, |survey| is_so(survey).then_some(()))
+        .ok_or_else(|| format!("{what}: see 'kvorum ctl status', then run this command again"))
 }
 
 fn list(named: &[String], database: Option<u8>, access: &Access) -> Result<(), String> {

@@ -1,8 +1,7 @@
 //! `kvorum ctl upgrade`: holds the cluster's level, so that an upgrade can be undone, and ends that hold.
 
 use std::collections::BTreeSet;
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Subcommand;
 use kvorum_client::Runtime;
@@ -170,19 +169,13 @@ fn catalog(named: &[String], order: Option<Order>) -> Result<Catalog, String> {
 
 /// Waits until two reports in a row meet a condition, and returns the second.
 fn wait(named: &[String], what: &str, is_so: impl Fn(&Report) -> bool) -> Result<Report, String> {
-    let (began, mut was_so) = (Instant::now(), false);
-    while began.elapsed() < PATIENCE {
-        let report = Report::of(&Survey::take(named));
+    let mut was_so = false;
+    let report = Survey::poll(named, PATIENCE, LOOK, |survey| {
+        let report = Report::of(survey);
         let is_so = report.level > 0 && is_so(&report);
-        if is_so && was_so {
-            return Ok(report);
-        }
-        was_so = is_so;
-        sleep(LOOK);
-    }
-    Err(format!(
-        "{what}: see `kvorum ctl status`, then run this command again"
-    ))
+        (std::mem::replace(&mut was_so, is_so) && is_so).then_some(report)
+    });
+    report.ok_or_else(|| format!("{what}: see `kvorum ctl status`, then run this command again"))
 }
 
 impl Report {

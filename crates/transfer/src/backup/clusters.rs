@@ -169,7 +169,7 @@ impl Folder {
         let own = self.newest_first(cluster);
         let scheduled = own.into_iter().find(|backup| backup.every_ms.is_some());
         // An old journal may be unreadable, as in an archive tier. Its bases still tell of the cluster.
-        let mark = Archive::new(self.place.clone(), cluster).last_mark();
+        let mark = Archive::new(self.place.clone(), cluster).last_readable_mark();
         let mark = mark.ok().flatten().filter(|mark| {
             scheduled.is_none_or(|last| last.journal.is_some() || last.moment_ms <= mark.moment_ms)
         });

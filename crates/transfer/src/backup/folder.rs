@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::pin::Copies;
 use super::place::{LIST, Place};
-use super::retention::{Peak, peaks_before};
+use super::retention::{Peak, is_sharp_drop, peaks_before};
 use super::times::{MOMENT_MS_MAX, moment_of_name, name_of_moment};
 use crate::error::{Result, failed};
 use crate::file::open::Opened;
@@ -348,7 +348,7 @@ impl Folder {
     pub fn peak_above<'a>(&self, backup: &'a Backup) -> Option<&'a Peak> {
         let above = self
             .peaks_of(backup)
-            .filter(|peak| peak.is_far_above(backup));
+            .filter(|peak| is_sharp_drop(peak.keys, backup.keys));
         above.max_by_key(|peak| peak.keys)
     }
 

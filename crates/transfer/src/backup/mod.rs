@@ -26,6 +26,7 @@ pub use self::audit::{Audit, audit};
 use self::folder::Piece;
 pub use self::folder::{Backup, Folder};
 pub use self::place::check_place;
+pub(crate) use self::retention::is_sharp_drop;
 pub use self::retention::{Peak, Retention};
 pub(crate) use self::times::since_of;
 pub use self::times::{name_of_moment, time_of, until_of};

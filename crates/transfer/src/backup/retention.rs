@@ -84,10 +84,6 @@ impl Retention {
 }
 
 impl Peak {
-    pub(super) fn is_far_above(&self, backup: &Backup) -> bool {
-        backup.keys.saturating_mul(2) < self.keys
-    }
-
     /// Points the operator from a later backup to this one.
     pub fn advice(&self, later: &Backup) -> String {
         let Self { name, keys } = self;
@@ -98,6 +94,11 @@ impl Peak {
             later.keys
         )
     }
+}
+
+/// Whether under half of the earlier number of keys is left.
+pub(crate) fn is_sharp_drop(keys_before: u64, keys_after: u64) -> bool {
+    keys_after.saturating_mul(2) < keys_before
 }
 
 /// The peaks that a backup notes, oldest first, given the backups before it.
@@ -111,12 +112,14 @@ pub(super) fn peaks_before(backup: &Backup, earlier: &BTreeMap<String, Backup>) 
         return peaks;
     }
     let recent_ms = Some(backup.moment_ms.saturating_sub(PEAK_LIFE_MS));
-    peaks.retain(|peak| peak.is_far_above(backup) || moment_of_name(&peak.name) >= recent_ms);
+    peaks.retain(|peak| {
+        is_sharp_drop(peak.keys, backup.keys) || moment_of_name(&peak.name) >= recent_ms
+    });
     let peak = Peak {
         name: before.name(),
         keys: before.keys,
     };
-    if peak.is_far_above(backup) {
+    if is_sharp_drop(peak.keys, backup.keys) {
         let smallest = (0..peaks.len()).min_by_key(|at| peaks[*at].keys);
         if let Some(smallest) = smallest.filter(|_| peaks.len() >= PEAKS_MAX) {
             peaks.remove(smallest);

@@ -125,13 +125,15 @@ impl Archive {
             .unwrap_or(header))
     }
 
-    /// The header of the latest mark that can be read.
+    /// The journal's last mark; `None` if its batch is missing or damaged.
     pub(crate) fn last_mark(&self) -> Result<Option<Header>> {
-        let last = sound(self.batch(self.last_number()?.unwrap_or(0)))?;
-        let headers = last
-            .map(|batch| batch.header)
-            .into_iter()
-            .chain(self.idle()?);
+        let last = self.last_header()?;
+        last.map(|header| self.with_idle(header)).transpose()
+    }
+
+    /// As [`Self::last_mark`], but the idle mark counts also without its batch.
+    pub(crate) fn last_readable_mark(&self) -> Result<Option<Header>> {
+        let headers = self.last_header()?.into_iter().chain(self.idle()?);
         Ok(headers.max_by_key(|header| header.moment_ms))
     }
 
@@ -248,6 +250,11 @@ impl Archive {
 
     pub(super) fn path_of(&self, number: u64) -> String {
         format!("{}/{}", self.place, self.name_of(number))
+    }
+
+    fn last_header(&self) -> Result<Option<Header>> {
+        let last = sound(self.batch(self.last_number()?.unwrap_or(0)))?;
+        Ok(last.map(|batch| batch.header))
     }
 
     fn has_body(&self, id: BatchId) -> Result<bool> {

@@ -155,7 +155,7 @@ impl Watch<'_> {
     /// Warns while marks are overdue, and fails once another cluster has the place.
     fn check(&mut self, archive: &Archive) -> Result<()> {
         let mark = archive
-            .last_mark()?
+            .last_readable_mark()?
             .map(|last| (last.moment_ms, last.every_ms));
         if let Some(mark) = mark.filter(|mark| *mark != self.mark) {
             (self.mark, self.seen, self.quiet_ms) = (mark, Instant::now(), 0);

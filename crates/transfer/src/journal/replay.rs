@@ -13,7 +13,7 @@ use kvorum_base::name::DATABASES;
 use kvorum_rdb::{Key, Version};
 
 use self::drops::DropFinder;
-use super::archive::{Archive, sound};
+use super::archive::Archive;
 use super::base;
 use super::batch::{Definitions, Header};
 use super::frames::{Command, Spool, each_command};
@@ -67,10 +67,7 @@ impl<'a> Changes<'a> {
             return Ok(None);
         };
         let archive = Archive::of(folder, base);
-        let newest = sound(archive.batch(archive.last_number()?.unwrap_or(0)))?;
-        let newest = newest
-            .map(|batch| archive.with_idle(batch.header))
-            .transpose()?;
+        let newest = archive.last_mark()?;
         let is_newest_base = folder
             .bases()
             .all(|(other, _)| other.moment_ms <= base.moment_ms);

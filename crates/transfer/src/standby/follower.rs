@@ -14,7 +14,7 @@ use kvorum_kv::ranges::is_among;
 
 use super::checkpoint::{Checkpoint, Position, Work, own_database};
 use super::copy::{Access, DataCopy};
-use super::source::{FORCE_BASE, last_mark, why_outdated};
+use super::source::{FORCE_BASE, why_outdated};
 use super::{Status, password};
 use crate::backup::Folder;
 use crate::backup::place::Place;
@@ -282,7 +282,7 @@ impl Term<'_, '_> {
             .ok_or_else(|| failed!("{why}. The standby waits for a new base: {FORCE_BASE}"))?;
         if applied.is_none()
             && let Some(why) =
-                why_outdated(&self.archive, base, last_mark(&self.archive)?.as_ref())?
+                why_outdated(&self.archive, base, self.archive.last_mark()?.as_ref())?
         {
             return Err(why.into());
         }

@@ -13,7 +13,7 @@ use kvorum_kv::ranges::is_among;
 
 use super::checkpoint::{Checkpoint, own_database};
 use super::copy::Access;
-use super::source::{await_current, check_whole, last_mark};
+use super::source::{await_current, check_whole};
 use super::switch::{NO_STANDBY, fit_catalog, load_functions, open, opening_database, take_over};
 use crate::backup::Folder;
 use crate::backup::place::Place;
@@ -79,7 +79,7 @@ pub fn follow(connector: &Connector, options: &Options<'_>) -> Result<Ordered> {
         folder = await_current(read, deletes && !options.allows_stopped)?;
     }
     let base = Archive::newest_base(&folder)?;
-    let last = last_mark(&Archive::of(&folder, base))?;
+    let last = Archive::of(&folder, base).last_mark()?;
     if deletes {
         check_whole(&folder, base, last.as_ref())?;
     }

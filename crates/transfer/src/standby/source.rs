@@ -21,7 +21,7 @@ use crate::backup::place::{Place, make_dir};
 use crate::backup::{Backup, Folder, time_of};
 use crate::dump::unwritten;
 use crate::error::{Error, Result, failed};
-use crate::journal::archive::{Archive, sound};
+use crate::journal::archive::Archive;
 use crate::journal::batch::Header;
 use crate::journal::{files, is_late, verify};
 use crate::moment::nodes::Nodes;
@@ -34,13 +34,6 @@ const BASE_PATIENCE_MS: u64 = 50_000;
 
 /// What the operator does for a standby that lacks a base.
 pub(super) const FORCE_BASE: &str = "run 'kvorum ctl backup base' at the source";
-
-/// The last mark of a journal; `None` if its batch is missing or damaged.
-pub(super) fn last_mark(archive: &Archive) -> Result<Option<Header>> {
-    let last = sound(archive.batch(archive.last_number()?.unwrap_or(0)))?;
-    last.map(|batch| archive.with_idle(batch.header))
-        .transpose()
-}
 
 /// Why the batches behind a base do not lead to the source's present data, if that is known.
 pub(super) fn why_outdated(
@@ -75,7 +68,7 @@ pub(super) fn await_current(
         let folder = read()?;
         let base = Archive::newest_base(&folder)?;
         let archive = Archive::of(&folder, base);
-        let last = last_mark(&archive)?;
+        let last = archive.last_mark()?;
         let (moment_ms, every_ms) =
             (last.as_ref()).map_or((base.moment_ms, 0), |last| (last.moment_ms, last.every_ms));
         let is_first_look = first_ms.is_none();

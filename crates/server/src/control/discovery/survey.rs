@@ -5,6 +5,7 @@
 //! of the shard manager says who the members are, and a process is matched to a member by cluster and id.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
 use kvorum_base::SlotSet;
 use kvorum_client::Login;
@@ -127,6 +128,23 @@ impl Survey {
     /// Asks the named nodes, or the default ones, and all nodes that they know of.
     pub fn take(named: &[String]) -> Self {
         Self::from_named(ask_named(named))
+    }
+
+    /// Takes surveys, `interval` apart, until `check` accepts one. `None` after `timeout`.
+    pub fn poll<T>(
+        named: &[String],
+        timeout: Duration,
+        interval: Duration,
+        mut check: impl FnMut(&Self) -> Option<T>,
+    ) -> Option<T> {
+        let began = Instant::now();
+        loop {
+            let found = check(&Self::take(named));
+            if found.is_some() || began.elapsed() > timeout {
+                return found;
+            }
+            std::thread::sleep(interval);
+        }
     }
 
     fn from_named(named: Vec<Answer>) -> Self {

@@ -3,7 +3,7 @@
 
 use super::Options;
 use crate::backup::times::moment_of_name;
-use crate::backup::{Backup, Folder, Peak, name_of_moment};
+use crate::backup::{Backup, Folder, Peak, is_sharp_drop, name_of_moment};
 use crate::error::{Result, failed};
 use crate::journal::replay::drops::{CountedMark, drop_around, sample_above};
 use crate::progress::notice;
@@ -28,9 +28,9 @@ fn last_before_drop(
     let is_best = |mark: &CountedMark| {
         let replaces = |peak: &Peak| {
             mark.keys > peak.keys
-                || mark.moment_ms >= moment_of(peak) && mark.keys.saturating_mul(2) >= peak.keys
+                || mark.moment_ms >= moment_of(peak) && !is_sharp_drop(peak.keys, mark.keys)
         };
-        mark.is_far_above(backup.keys) && peak.is_none_or(replaces)
+        is_sharp_drop(mark.keys, backup.keys) && peak.is_none_or(replaces)
     };
     let mark = replayed.filter(is_best).or_else(|| {
         let refused_keys = backup.keys.saturating_mul(REFUSED_DROP_FACTOR);

@@ -7,7 +7,7 @@
 use kvorum_kv::catalog::INDEX_ROW;
 
 use crate::backup::folder::{REQUESTS_AT_ONCE, concurrently};
-use crate::backup::{Backup, Folder};
+use crate::backup::{Backup, Folder, is_sharp_drop};
 use crate::journal::archive::Archive;
 use crate::journal::batch::{BatchId, Header};
 
@@ -32,13 +32,6 @@ pub(crate) struct DropFinder {
     pub(crate) found: Option<CountedMark>,
 }
 
-impl CountedMark {
-    /// Whether a drop from this mark to that number of keys is sharp.
-    pub(crate) fn is_far_above(self, keys: u64) -> bool {
-        keys.saturating_mul(2) < self.keys
-    }
-}
-
 impl DropFinder {
     pub(super) fn add(&mut self, header: &Header) {
         let has_indexes = (header.definitions.as_ref()).map_or(self.has_indexes, |definitions| {
@@ -53,7 +46,7 @@ impl DropFinder {
         };
         self.top = falls.then(|| self.top.filter(|_| !was_idle).unwrap_or(before));
         let mut candidates = self.found.into_iter().chain(self.top);
-        self.found = candidates.find(|mark| mark.is_far_above(header.keys));
+        self.found = candidates.find(|mark| is_sharp_drop(mark.keys, header.keys));
         self.last = CountedMark {
             moment_ms: header.moment_ms,
             keys: header.keys,
