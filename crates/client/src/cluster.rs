@@ -77,7 +77,7 @@ pub enum Purpose {
 /// A client of a whole cluster. It connects when a request needs it.
 pub struct Cluster {
     login: Login,
-    purpose: Purpose,
+    pub(crate) purpose: Purpose,
     places: Places,
     /// By address, each with the database that it has selected.
     links: BTreeMap<String, (Link, u8)>,

@@ -99,6 +99,13 @@ pub fn error_text(reply: &[u8]) -> Option<String> {
     Some(String::from_utf8_lossy(text).trim_end().to_owned())
 }
 
+/// A reply as text, without the dash of an error.
+#[must_use]
+pub fn reply_text(reply: &[u8]) -> String {
+    let text = String::from_utf8_lossy(reply);
+    text.trim_start_matches('-').trim_end().to_owned()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -3,6 +3,7 @@
 //! - A [`Link`] is one connection that speaks the Redis protocol.
 //! - A [`Cluster`] has links to many nodes. It follows redirects, and repeats requests through failovers.
 //!   [`Places`] is its map of slots, and [`Retry`] its reading of error replies.
+//! - [`mark`] pins views of all shards at one moment.
 //! - [`http`] sends one HTTP request, and [`api`] asks a node's JSON pages with it.
 //! - [`credentials`] has the secret and the login of this process, and [`ports`] finds a client port.
 //! - [`printable`] escapes what a tool has read, before the tool prints it.
@@ -15,13 +16,14 @@ pub mod credentials;
 mod error;
 pub mod http;
 mod link;
+pub mod mark;
 mod places;
 pub mod ports;
 mod runtime;
 mod terminal;
 
 pub use cluster::{Cluster, Purpose, Request};
-pub use error::{Error, Result, Retry, error_text};
+pub use error::{Error, Result, Retry, error_text, reply_text};
 pub use link::{Link, Login};
 pub use places::Places;
 pub use runtime::Runtime;

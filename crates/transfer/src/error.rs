@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use crate::target::said;
+use kvorum_client::reply_text;
 
 /// The result of a transfer, or of a step of one.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -87,7 +87,7 @@ pub(crate) use failed;
 
 impl Error {
     pub(crate) fn of_reply(reply: &[u8]) -> Self {
-        Self::Reply(said(reply))
+        Self::Reply(reply_text(reply))
     }
 
     /// Whether this is an error reply that begins with this text.

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::thread::sleep;
 
+use kvorum_client::reply_text;
 use kvorum_kv::catalog::INDEX_ROW;
 use kvorum_kv::limits::INDEXES_MAX;
 use kvorum_kv::search::{DATABASE, Definition, rows};
@@ -18,7 +19,6 @@ use crate::progress::notice;
 use crate::report::{Report, name_of};
 use crate::source::Source;
 use crate::streams::{Words, texts};
-use crate::target::said;
 
 /// What a report says of the indexes in a file.
 pub(crate) const IN_FILES: &str = "modules have search indexes, which are not read from files: run FT.CREATE \
@@ -34,7 +34,7 @@ impl Indexes {
     pub(crate) async fn add(&mut self, source: &mut Source, report: &mut Report) -> Result<()> {
         let listed = source.reply_to(&[b"FT._LIST"]).await?;
         if listed.starts_with(b"-NOPERM") {
-            notice(&format!("warning: {NOT_COPIED}: {}", said(&listed)));
+            notice(&format!("warning: {NOT_COPIED}: {}", reply_text(&listed)));
         }
         for name in texts(&listed) {
             match Definition::words_of_info(&source.reply_to(&[b"FT.INFO", &name]).await?) {
@@ -105,7 +105,7 @@ impl Import {
             // A request that was sent again has met its own index.
             match self.index_in_target(name).await? {
                 Some(_) => self.report.indexes += 1,
-                None => drop(self.report.refused.insert(shown(name), said(&reply))),
+                None => drop(self.report.refused.insert(shown(name), reply_text(&reply))),
             }
         }
         Ok(())

@@ -4,13 +4,14 @@
 
 use std::collections::BTreeMap;
 
+use kvorum_client::reply_text;
 use kvorum_rdb::libraries_in;
 
 use crate::error::{Error, Result, failed};
 use crate::import::Import;
 use crate::report::name_of;
 use crate::streams::{lists, text_in};
-use crate::target::{Target, said};
+use crate::target::Target;
 
 /// The request whose reply [`Libraries::add_listed`] takes.
 pub(crate) const LIST: [&[u8]; 3] = [b"FUNCTION", b"LIST", b"WITHCODE"];
@@ -156,7 +157,7 @@ impl Import {
         let reply = self.target.read(b"", &words).await?;
         let is_refused = reply.starts_with(b"-");
         self.report.libraries += u64::from(!is_refused);
-        Ok(is_refused.then(|| said(&reply)))
+        Ok(is_refused.then(|| reply_text(&reply)))
     }
 }
 

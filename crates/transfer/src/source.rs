@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use kvorum_base::SlotSet;
 use kvorum_base::slot::slot_of_key;
-use kvorum_client::{Link, Places};
+use kvorum_client::{Link, Places, reply_text};
 use kvorum_resp::answer::Elements;
 use kvorum_resp::request::put_words;
 use kvorum_tls::Tls;
@@ -16,7 +16,7 @@ use crate::libraries::{self, Libraries};
 use crate::plain::{PlainType, words_of};
 use crate::report::Report;
 use crate::store::number;
-use crate::target::{longest_word, said};
+use crate::target::longest_word;
 use crate::units::now_ms;
 
 /// Keys that are asked for at once.
@@ -217,8 +217,8 @@ impl Source {
     pub(crate) fn refusal(&self, command: &[u8], error: &[u8]) -> Error {
         Error::SourceRefuses {
             server: self.server.clone(),
-            command: said(command),
-            reply: said(error),
+            command: reply_text(command),
+            reply: reply_text(error),
         }
     }
 

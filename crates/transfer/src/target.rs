@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use kvorum_base::slot::{SLOT_COUNT, slot_of_key};
-use kvorum_client::{Cluster, Login, Purpose, Request};
+use kvorum_client::{Cluster, Login, Purpose, Request, reply_text};
 use kvorum_kv::limits::KEY_BYTES_MAX;
 use kvorum_kv::ranges::is_among;
 use kvorum_resp::InputLimits;
@@ -458,7 +458,7 @@ fn outcome(reply: &[u8]) -> Result<Put> {
         Some(Element::Null) => return Ok(Put::There),
         Some(Element::Text(_)) => return Ok(Put::Done),
         Some(Element::Array(count)) => count,
-        _ => return refusal(said(reply)),
+        _ => return refusal(reply_text(reply)),
     };
     for at in 0..count {
         match elements.element() {
@@ -493,11 +493,6 @@ pub(crate) fn is_too_long(words: &[&[u8]]) -> bool {
 /// The longest string or element, in bytes.
 pub(crate) fn longest_word() -> u64 {
     u64::from(InputLimits::default().bulk_bytes_max)
-}
-
-pub(crate) fn said(reply: &[u8]) -> String {
-    let text = String::from_utf8_lossy(reply);
-    text.trim_start_matches('-').trim_end().to_owned()
 }
 
 fn is_len(reply: &[u8], len: usize) -> bool {

@@ -26,6 +26,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use kvorum_base::{Slot, SlotSet};
+use kvorum_resp::covered::slot_words;
 
 use crate::error::{Error, Result};
 use crate::store::PATIENCE;
@@ -189,13 +190,6 @@ fn covered(reply: &Reply) -> Option<SlotSet> {
     (!slots.is_empty()).then_some(slots)
 }
 
-/// A request with the runs of these slots behind it.
-fn with_slots(mut request: Vec<String>, slots: &SlotSet) -> Vec<String> {
-    let ends = slots.runs().flat_map(|(first, last)| [first, last]);
-    request.extend(ends.map(|slot| slot.to_string()));
-    request
-}
-
 /// Why a command did not cover all slots.
 enum Uncovered {
     /// This node refused, in these words.
@@ -233,8 +227,9 @@ fn cover(
     let (mut left, mut at, mut next_seed) = (SlotSet::all(), seeds[0].clone(), 0);
     let (mut number, mut redirects, mut seams) = (0, 0, 0i64);
     loop {
-        let request = with_slots(words(number), &left);
-        let request: Vec<&[u8]> = request.iter().map(String::as_bytes).collect();
+        let request = words(number).into_iter().map(String::into_bytes);
+        let request = Vec::from_iter(request.chain(slot_words(&left)));
+        let request: Vec<&[u8]> = request.iter().map(Vec::as_slice).collect();
         let reason = match store.try_at(&at, &request) {
             Try::Reply(reply) => {
                 let Some(slots) = covered(&reply) else {

@@ -8,6 +8,7 @@ use std::io;
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
+use kvorum_client::mark::{self, Failure, Mark, Shard};
 use kvorum_client::{Cluster, Login, Purpose, Request, Retry, Runtime};
 use kvorum_resp::answer::{Element, Elements};
 use kvorum_resp::request::put_words;
@@ -163,6 +164,12 @@ impl Store {
         let (replies, error) = sent.unwrap_or_else(|error| (Vec::new(), Some(error)));
         let replies = replies.iter().map(|reply| decode(reply));
         (replies.collect(), error.map(io::Error::other))
+    }
+
+    /// Tries once to take a mark: see [`mark::try_once`].
+    pub(crate) fn mark(&mut self, shards: &[Shard], hold_ms: u64) -> Result<Mark, Failure> {
+        self.wait(async |cluster| Ok(mark::try_once(cluster, shards, hold_ms, false).await))
+            .unwrap_or_else(|error| Err(Failure::Spoiled(error.into())))
     }
 
     fn wait<T>(

@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 
 use kvorum_base::SlotSet;
 use kvorum_client::Runtime;
+use kvorum_client::mark::{FIRST_HOLD_MS, HOLD_MS_MAX};
 use kvorum_kv::catalog::{
     CLOSED_ROW, Catalog, LIBRARY_ROW, RESTORING_ROW, STANDBY_WRITER, is_of_front_ends, rows_of,
 };
-use kvorum_kv::limits::MARK_MS_MAX;
 use kvorum_resp::answer::Elements;
 
 use super::batch::Definitions;
@@ -20,7 +20,7 @@ use super::frames::{Spool, each_command};
 use crate::error::{Error, Result};
 use crate::moment::keeper::Keeper;
 use crate::moment::nodes::Nodes;
-use crate::moment::{FIRST_WAIT_MS, Moment, OLDER_NODE, View};
+use crate::moment::{Moment, OLDER_NODE, View};
 use crate::streams::words;
 use crate::target::is_unfinished;
 use crate::topology::{Connector, Shard};
@@ -112,11 +112,11 @@ impl<'a> Tracker<'a> {
     /// one. Only [`Error::ViewLost`] is final. Both marks are kept until the next [`Self::accept`].
     pub(crate) fn next(&mut self) -> Result<(Mark, [Spool; 2])> {
         let since = *self.failing_since.get_or_insert_with(Instant::now);
-        let wait_ms = match since.elapsed() < PATIENT_AFTER {
-            true => FIRST_WAIT_MS,
-            false => (since.elapsed().as_secs() * FIRST_WAIT_MS).min(MARK_MS_MAX / 2),
+        let hold_ms = match since.elapsed() < PATIENT_AFTER {
+            true => FIRST_HOLD_MS,
+            false => (since.elapsed().as_secs() * FIRST_HOLD_MS).min(HOLD_MS_MAX),
         };
-        match self.try_next(wait_ms) {
+        match self.try_next(hold_ms) {
             Ok(next) => {
                 (self.failing_since, self.missing_since) = (None, None);
                 Ok(next)
@@ -135,7 +135,7 @@ impl<'a> Tracker<'a> {
         }
     }
 
-    fn try_next(&mut self, wait_ms: u64) -> Result<(Mark, [Spool; 2])> {
+    fn try_next(&mut self, hold_ms: u64) -> Result<(Mark, [Spool; 2])> {
         let mut link = self
             .link
             .take()
@@ -145,7 +145,7 @@ impl<'a> Tracker<'a> {
             .as_ref()
             .map_or(&[][..], |last| &last.moment.views);
         self.keeper.keep(&link.nodes.addresses, old.to_vec());
-        let moment = Moment::try_once(&mut link.nodes, &link.shards, wait_ms)?;
+        let moment = Moment::try_once(&mut link.nodes, &link.shards, hold_ms)?;
         let new = moment.views.clone();
         self.keeper
             .keep(&link.nodes.addresses, [old, &new].concat());

@@ -1,44 +1,19 @@
-//! Views of all shards that show one moment: this is the client of [`kvorum_kv::mark`], which has the proof.
-//!
-//! A failover, a sealed slot or a slow reply spoils a mark. The next try asks the shards to wait longer.
-//!
-//! Failovers and late messages can never fake a mark. These are the choices behind it:
-//!
-//! - **The check is a read**, instead of an entry directly behind the first. Both prove that nothing was
-//!   committed in between. The read needs no sync, and clocks and checkpoints may go on.
-//! - **The views must cover all slots**, instead of a shard manager that stands still to say which shards
-//!   there are. A slot has one owner at any moment, and a sealed slot has none. So coverage names the shards
-//!   and rules out seals.
-//! - **Beside a shard without a primary, a mark passes all locks and names their slots**, instead of passing
-//!   only the locks that wait for that shard. Apply need not know which shard is down. The price is a few
-//!   more uncertain slots.
-//! - **A client drives the rounds, under a random name**, instead of the shard manager's primary with rising
-//!   numbers. No rule depends on which process asks, and the peers' protocol stays as it is. The price is
-//!   that writes wait for the client's round trips.
-//!
-//! `kvorum-sim --marks` takes marks among transfers, moves and failovers.
+//! Views of all shards that show one moment: finds the shards, and has [`kvorum_client::mark`] pin the views.
 
 pub(crate) mod keeper;
 pub(crate) mod nodes;
 pub(crate) mod pages;
 
-use std::thread::sleep;
-use std::time::Instant;
-
 use kvorum_base::SlotSet;
-use kvorum_client::Retry;
-use kvorum_kv::limits::MARK_MS_MAX;
+use kvorum_client::mark::{self, Backoff, Failure};
 use kvorum_secret::{random, to_hex};
 use serde::{Deserialize, Serialize};
 
-use self::nodes::{Covered, Nodes, covered, ends_of};
+use self::nodes::{Nodes, ShardReply};
 use crate::error::{Error, Result, failed};
 use crate::store::number;
-use crate::target::{PATIENCE, PAUSE, said};
+use crate::target::PATIENCE;
 use crate::topology::{Connector, Shard};
-
-/// For how many milliseconds the shards hold writes back at most, at the first try.
-pub(crate) const FIRST_WAIT_MS: u64 = 100;
 
 pub(crate) const OLDER_NODE: &str = "a node runs an older program: upgrade all nodes first";
 
@@ -87,17 +62,11 @@ pub(crate) struct Moment {
     pub(crate) uncertain: SlotSet,
 }
 
-/// Why a try gave no mark.
-enum Failure {
-    Spoiled(String),
-    Refused(Error),
-}
-
 impl Moment {
     /// Of all slots, with no key lent.
     pub(crate) fn take(nodes: &mut Nodes<'_>) -> Result<Self> {
         Self::take_of(nodes, false, |nodes| {
-            let shard = |part: Covered| Shard {
+            let shard = |part: ShardReply| Shard {
                 keys: number(&part.result).unwrap_or_default(),
                 slots: part.slots,
                 primary: part.address,
@@ -125,26 +94,21 @@ impl Moment {
         is_forced: bool,
         find: impl Fn(&mut Nodes<'_>) -> Result<Vec<Shard>>,
     ) -> Result<Self> {
-        let (began, mut wait_ms, mut pause) = (Instant::now(), FIRST_WAIT_MS, PAUSE);
+        let mut backoff = Backoff::new(PATIENCE);
         loop {
             let shards = find(nodes)?;
-            match Self::attempt(nodes, &shards, wait_ms, is_forced) {
+            match Self::attempt(nodes, &shards, backoff.hold_ms, is_forced) {
                 Ok(moment) => return Ok(moment),
-                Err(Failure::Spoiled(_)) if began.elapsed() <= PATIENCE => sleep(pause),
-                Err(failure) => return Err(failure.into()),
+                Err(failure) => backoff.pause_after(failure)?,
             }
-            (wait_ms, pause) = (
-                (2 * wait_ms).min(MARK_MS_MAX / 2),
-                (2 * pause).min(PATIENCE / 10),
-            );
         }
     }
 
-    /// One try at shards that are known already. Writes wait for at most `wait_ms`.
-    pub(crate) fn try_once(nodes: &mut Nodes<'_>, shards: &[Shard], wait_ms: u64) -> Result<Self> {
+    /// One try at shards that are known already. Writes wait for at most `hold_ms`.
+    pub(crate) fn try_once(nodes: &mut Nodes<'_>, shards: &[Shard], hold_ms: u64) -> Result<Self> {
         match SlotSet::of_runs(shards.iter().flat_map(|shard| shard.slots.runs())) == SlotSet::all()
         {
-            true => Ok(Self::attempt(nodes, shards, wait_ms, false)?),
+            true => Ok(Self::attempt(nodes, shards, hold_ms, false)?),
             false => Err("some slots have no primary".into()),
         }
     }
@@ -152,7 +116,7 @@ impl Moment {
     fn attempt(
         nodes: &mut Nodes<'_>,
         shards: &[Shard],
-        wait_ms: u64,
+        hold_ms: u64,
         is_forced: bool,
     ) -> Result<Self, Failure> {
         let tag = to_hex(&random::<8>());
@@ -162,92 +126,32 @@ impl Moment {
             primary: shard.primary.clone(),
         };
         let views: Vec<View> = shards.iter().enumerate().map(view).collect();
-        let marked = mark(nodes, &views, wait_ms, is_forced);
-        // A shard that does not hear this goes on by itself.
-        drop(ask_all(nodes, &views, "END", false, None));
-        let (clock_ms, uncertain) = marked.inspect_err(|_| nodes.let_go(&views))?;
+        let shard = |view: &View| mark::Shard {
+            view: view.name.clone(),
+            primary: view.primary.clone(),
+            slots: view.slots(),
+        };
+        let marked = nodes.mark(&Vec::from_iter(views.iter().map(shard)), hold_ms, is_forced);
+        let mark = marked.inspect_err(|_| nodes.let_go(&views))?;
         Ok(Self {
             views,
-            clock_ms,
+            clock_ms: mark.clock_ms,
             keys: shards.iter().map(|shard| shard.keys).sum(),
-            uncertain,
+            uncertain: mark.lent,
         })
     }
 }
 
 impl From<Failure> for Error {
     fn from(failure: Failure) -> Self {
-        match failure {
-            Failure::Refused(why) if why.is_reply("ERR unknown") => OLDER_NODE.into(),
-            Failure::Refused(why) => why,
-            Failure::Spoiled(why) => failed!("cannot pause all shards at the same moment: {why}"),
-        }
-    }
-}
-
-/// One try; gives the latest clock, and the slots with lent keys.
-fn mark(
-    nodes: &mut Nodes<'_>,
-    views: &[View],
-    wait_ms: u64,
-    is_forced: bool,
-) -> Result<(u64, SlotSet), Failure> {
-    if !is_forced {
-        ask_all(nodes, views, "CALM", false, Some(2 * wait_ms))?;
-    }
-    let begun = ask_all(
-        nodes,
-        views,
-        if is_forced { "FORCE" } else { "BEGIN" },
-        true,
-        Some(wait_ms),
-    )?;
-    if ask_all(nodes, views, "CHECK", true, None)?
-        .iter()
-        .any(|stands| number(stands).ok() != Some(1))
-    {
-        let why =
-            format!("a shard resumed writes before all shards had answered within {wait_ms} ms");
-        return Err(Failure::Spoiled(why));
-    }
-    let (mut clock_ms, mut lent) = (0, Vec::new());
-    for result in &begun {
-        let (slots, clock) = covered(result).unwrap_or((SlotSet::none(), result));
-        clock_ms = clock_ms.max(number(clock).map_err(Failure::Refused)?);
-        lent.extend(slots.runs());
-    }
-    Ok((clock_ms, SlotSet::of_runs(lent)))
-}
-
-/// Sends a step of the mark to all shards at once, and gives their results.
-fn ask_all(
-    nodes: &mut Nodes<'_>,
-    views: &[View],
-    step: &str,
-    names_view: bool,
-    ms: Option<u64>,
-) -> Result<Vec<Vec<u8>>, Failure> {
-    let request = |_, view: &View| {
-        let mut words = vec![b"KVORUM.MARK".to_vec(), step.into()];
-        words.extend(names_view.then(|| view.name.clone().into_bytes()));
-        words.extend(ms.map(|ms| ms.to_string().into_bytes()));
-        words.extend(ends_of(&view.slots()));
-        words
-    };
-    let replies = nodes
-        .ask_primaries(views, request)
-        .map_err(|error| Failure::Spoiled(error.to_string()))?;
-    let result = |(view, reply): (&View, &Vec<u8>)| match covered(reply) {
-        Some((slots, result)) if slots == view.slots() => Ok(result.to_vec()),
-        Some(_) => Err(Failure::Spoiled("slots have moved".into())),
-        None => Err(match said(reply) {
-            text if Retry::of(&text).is_some_and(|retry| retry != Retry::Loading) => {
-                Failure::Spoiled(text)
+        let why = match failure {
+            Failure::Refused(text) if text.starts_with("ERR unknown") => return OLDER_NODE.into(),
+            Failure::Refused(text) => return Self::Reply(text),
+            Failure::Spoiled(why) => why,
+            Failure::Late(ms) => {
+                format!("a shard resumed writes before all shards had answered within {ms} ms")
             }
-            // The views of clients that were killed end soon.
-            text if text.starts_with("VIEWLIMIT ") => Failure::Spoiled(text),
-            text => Failure::Refused(Error::Reply(text)),
-        }),
-    };
-    views.iter().zip(&replies).map(result).collect()
+        };
+        failed!("cannot pause all shards at the same moment: {why}")
+    }
 }

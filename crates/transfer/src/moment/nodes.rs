@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use kvorum_base::SlotSet;
-use kvorum_base::slot::SLOT_COUNT;
+use kvorum_client::mark::{self, Failure, Mark};
 use kvorum_client::{Cluster, Login, Purpose, Runtime};
 use kvorum_kv::Catalog;
 use kvorum_resp::answer::Elements;
+use kvorum_resp::covered::{Covered, slot_words};
 use kvorum_resp::request::put_words;
 
 use super::View;
@@ -16,11 +17,11 @@ use crate::streams::{Words, words};
 use crate::target::PATIENCE;
 use crate::topology::{Connector, Topology};
 
-/// How long a word about a view is repeated. A view that hears nothing ends by itself.
+/// How long a request about a view is repeated. A view that is not renewed ends by itself.
 const BRIEFLY: Duration = Duration::from_secs(5);
 
 /// Some slots, the node whose primary answered for them, and its result.
-pub(crate) struct Covered {
+pub(crate) struct ShardReply {
     pub(crate) slots: SlotSet,
     pub(crate) address: String,
     pub(crate) result: Vec<u8>,
@@ -74,6 +75,17 @@ impl<'a> Nodes<'a> {
         self.cluster.reply_patience = BRIEFLY;
     }
 
+    /// Tries once to take a mark: see [`mark::try_once`].
+    pub(super) fn mark(
+        &mut self,
+        shards: &[mark::Shard],
+        hold_ms: u64,
+        is_forced: bool,
+    ) -> Result<Mark, Failure> {
+        let marked = mark::try_once(&mut self.cluster, shards, hold_ms, is_forced);
+        self.runtime.block_on(marked)
+    }
+
     /// Sends a short request to the primary of each view, and only then waits for the replies. `request` gets
     /// the view with its index.
     pub(crate) fn ask_primaries(
@@ -113,24 +125,26 @@ impl<'a> Nodes<'a> {
     }
 
     /// Sends a command that names slots behind these words, until each slot is covered once.
-    pub(crate) fn cover(&mut self, words: &[&[u8]]) -> Result<Vec<Covered>> {
+    pub(crate) fn cover(&mut self, words: &[&[u8]]) -> Result<Vec<ShardReply>> {
         let (mut left, mut parts) = (SlotSet::all(), Vec::new());
         while !left.is_empty() {
-            let ends = ends_of(&left);
+            let ends = Vec::from_iter(slot_words(&left));
             let words: Vec<&[u8]> = words
                 .iter()
                 .copied()
                 .chain(ends.iter().map(Vec::as_slice))
                 .collect();
             let (address, reply) = self.ask_primary(&words, PATIENCE)?;
-            let (slots, result) = covered(&reply)
-                .filter(|(slots, _)| !slots.is_empty())
+            // The seam is ignored: marks have their own proof, and a restore counts and empties a cluster
+            // that no client uses.
+            let Covered { slots, result, .. } = Covered::read(&reply)
+                .filter(|covered| !covered.slots.is_empty())
                 .ok_or(Error::Protocol)?;
             left.remove_all(&slots);
-            parts.push(Covered {
+            parts.push(ShardReply {
                 slots,
                 address,
-                result: result.to_vec(),
+                result: result.rest().to_vec(),
             });
         }
         Ok(parts)
@@ -172,7 +186,7 @@ impl<'a> Nodes<'a> {
         Ok(Catalog::decode(catalog).unwrap_or_default())
     }
 
-    /// Has views last for so long from now, as far as their shards answer.
+    /// Renews views for `life` from now, as far as their shards answer.
     pub(crate) fn keep(&mut self, views: &[View], life: Duration) {
         let seconds = life.as_secs().to_string();
         for view in views {
@@ -246,30 +260,4 @@ impl<'a> Nodes<'a> {
         self.cover(&kvorum_kv::installing(catalog.encoded()))
             .map(drop)
     }
-}
-
-/// The words that name slots.
-pub(super) fn ends_of(slots: &SlotSet) -> Vec<Vec<u8>> {
-    let ends = slots.runs().flat_map(<[u16; 2]>::from);
-    ends.map(|slot| slot.to_string().into_bytes()).collect()
-}
-
-/// The slots that a reply covers, and its result.
-pub(super) fn covered(reply: &[u8]) -> Option<(SlotSet, &[u8])> {
-    let (mut elements, mut slots) = (Elements::new(reply), SlotSet::none());
-    let has_seam = elements.array()? == 3;
-    for _ in 0..elements.array()? {
-        elements.array()?;
-        let mut slot = || {
-            u16::try_from(elements.integer()?)
-                .ok()
-                .filter(|slot| *slot < SLOT_COUNT)
-        };
-        slots.insert_run(slot()?, slot()?);
-    }
-    if has_seam {
-        // Marks have their own proof, and a restore counts and empties a cluster that no client uses.
-        elements.integer()?;
-    }
-    Some((slots, elements.rest()))
 }

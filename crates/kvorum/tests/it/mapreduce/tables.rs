@@ -3,6 +3,7 @@
 use std::sync::mpsc::{TryRecvError, channel};
 
 use kvorum_base::Prng;
+use kvorum_kv::limits::VIEWS_MAX;
 
 use crate::support::nodes::{cluster_of, signal};
 use crate::support::process::{Running, TempDir, kvorum, succeeds, wait_for};
@@ -117,6 +118,32 @@ fn hashes_and_json_strings_of_any_database_are_rows() {
     run(&dir, &format!("{sum} --input {store} --output {store}/5")).expect("strings");
     assert_eq!(ask(client, "GET Elsewhere"), bulk("100"));
     assert_eq!(ask(client, "DBSIZE"), Reply::Integer(6));
+}
+
+#[test]
+fn a_report_waits_until_a_shard_has_room_for_its_view() {
+    let dir = TempDir::new();
+    let nodes = cluster_of(&dir, 1, 1, |_| Vec::new(), &[]);
+    let port = nodes[0].redis_port();
+    ask(
+        &mut Client::connect(port).expect("a node"),
+        "HSET account balance 10",
+    );
+    let client = &mut Client::connect(nodes[0].port).expect("a node");
+    for view in 0..VIEWS_MAX {
+        ask(client, &format!("KVORUM.VIEW PIN other:{view} 600 0 16383"));
+    }
+    let report = format!("--app group --sum balance --input kv://127.0.0.1:{port} --output out");
+    let output = std::thread::scope(|scope| {
+        let job = scope.spawn(|| run(&dir, &report));
+        wait_for("a mark that is refused", || {
+            let errors = format!("{:?}", ask(client, "INFO errorstats"));
+            (errors.contains("errorstat_VIEWLIMIT") || job.is_finished()).then_some(())
+        });
+        ask(client, "KVORUM.VIEW DROP other:0");
+        job.join().expect("no panic")
+    });
+    assert_eq!(output.as_deref(), Ok("sum_balance\n10\n"));
 }
 
 #[test]

@@ -1,0 +1,178 @@
+//! The client of `KVORUM.MARK`, which pins views of all shards at one moment, for backups, the journal and
+//! MapReduce. `crates/kv/src/command/admin/mark.rs` has the proof.
+//!
+//! A failover, a sealed slot or a slow reply spoils a mark. The next try asks the shards to wait longer.
+//!
+//! Failovers and late messages can never fake a mark. These are the choices behind it:
+//!
+//! - **The check is a read**, instead of an entry directly behind the first. Both prove that nothing was
+//!   committed in between. The read needs no sync, and clocks and checkpoints may go on.
+//! - **The views must cover all slots**, instead of a shard manager that stands still to say which shards
+//!   there are. A slot has one owner at any moment, and a sealed slot has none. So coverage names the shards
+//!   and rules out seals.
+//! - **Beside a shard without a primary, a mark passes all locks and names their slots**, instead of passing
+//!   only the locks that wait for that shard. Apply need not know which shard is down. The price is a few
+//!   more uncertain slots.
+//! - **A client drives the steps, under a random name**, instead of the shard manager's primary with rising
+//!   numbers. No rule depends on which process asks, and the peers' protocol stays as it is. The price is
+//!   that writes wait for the client's round trips.
+//!
+//! `kvorum-sim --marks` takes marks among transfers, moves and failovers.
+
+use std::time::{Duration, Instant};
+
+use kvorum_base::SlotSet;
+use kvorum_resp::answer::Elements;
+use kvorum_resp::covered::{Covered, slot_words};
+use kvorum_resp::request::put_words;
+
+use crate::{Cluster, Purpose, Retry, reply_text};
+
+/// For how many milliseconds the shards hold writes back at most, at the first try.
+pub const FIRST_HOLD_MS: u64 = 100;
+/// The limit of that time. CALM asks for twice as much, and a shard grants at most two seconds.
+pub const HOLD_MS_MAX: u64 = 1000;
+const FIRST_PAUSE: Duration = Duration::from_millis(50);
+
+/// A shard that is to pin a view.
+pub struct Shard {
+    /// The name of the view. Each try needs new names.
+    pub view: String,
+    /// The client address of the shard's primary.
+    pub primary: String,
+    /// All slots of the shard.
+    pub slots: SlotSet,
+}
+
+/// A mark that counts.
+pub struct Mark {
+    /// The latest clock of any view, in milliseconds since 1970.
+    pub clock_ms: u64,
+    /// The slots with keys that were lent. Only a forced mark has any.
+    pub lent: SlotSet,
+}
+
+/// Why a try gave no mark. The caller drops the views of that try.
+pub enum Failure {
+    /// A shard resumed writes before its check. This many milliseconds were too few.
+    Late(u64),
+    /// Another try may succeed; with the reason.
+    Spoiled(String),
+    /// The text of a final error reply.
+    Refused(String),
+}
+
+/// Paces the tries of one mark.
+pub struct Backoff {
+    /// For how long the next try holds writes back at most.
+    pub hold_ms: u64,
+    pause: Duration,
+    timeout: Duration,
+    began: Instant,
+}
+
+impl Backoff {
+    /// No try is repeated once `timeout` has passed.
+    #[must_use]
+    pub fn new(timeout: Duration) -> Self {
+        Self {
+            hold_ms: FIRST_HOLD_MS,
+            pause: FIRST_PAUSE,
+            timeout,
+            began: Instant::now(),
+        }
+    }
+
+    /// Sleeps until the next try, or returns the failure if it is final.
+    pub fn pause_after(&mut self, failure: Failure) -> Result<(), Failure> {
+        if matches!(failure, Failure::Refused(_)) || self.began.elapsed() > self.timeout {
+            return Err(failure);
+        }
+        std::thread::sleep(self.pause);
+        self.hold_ms = (2 * self.hold_ms).min(HOLD_MS_MAX);
+        self.pause = (2 * self.pause).min(self.timeout / 10);
+        Ok(())
+    }
+}
+
+/// Tries once to take a mark. Writes wait for at most `hold_ms`. A forced mark does not wait for lent keys.
+pub async fn try_once(
+    cluster: &mut Cluster,
+    shards: &[Shard],
+    hold_ms: u64,
+    is_forced: bool,
+) -> Result<Mark, Failure> {
+    let marked = pin_and_check(cluster, shards, hold_ms, is_forced).await;
+    // A shard that does not hear this goes on by itself.
+    drop(ask_all(cluster, shards, |_| "END".to_owned()).await);
+    marked
+}
+
+async fn pin_and_check(
+    cluster: &mut Cluster,
+    shards: &[Shard],
+    hold_ms: u64,
+    is_forced: bool,
+) -> Result<Mark, Failure> {
+    if !is_forced {
+        ask_all(cluster, shards, |_| format!("CALM {}", 2 * hold_ms)).await?;
+    }
+    let begin = if is_forced { "FORCE" } else { "BEGIN" };
+    let begun = ask_all(cluster, shards, |view| format!("{begin} {view} {hold_ms}")).await?;
+    let checks = ask_all(cluster, shards, |view| format!("CHECK {view}")).await?;
+    if checks.iter().any(|check| number(check) != Some(1)) {
+        return Err(Failure::Late(hold_ms));
+    }
+    let (mut clock_ms, mut lent) = (0, Vec::new());
+    for result in &begun {
+        // FORCE names the slots with lent keys before its clock.
+        let forced = Covered::read(result);
+        let clock = forced
+            .as_ref()
+            .map_or(&result[..], |forced| forced.result.rest());
+        clock_ms = clock_ms.max(number(clock).ok_or_else(|| Failure::Refused(reply_text(clock)))?);
+        lent.extend(forced.iter().flat_map(|forced| forced.slots.runs()));
+    }
+    let lent = SlotSet::of_runs(lent);
+    Ok(Mark { clock_ms, lent })
+}
+
+/// Sends one step to all shards at once, and returns their results. `step` makes the arguments from the name
+/// of a view.
+async fn ask_all(
+    cluster: &mut Cluster,
+    shards: &[Shard],
+    step: impl Fn(&str) -> String,
+) -> Result<Vec<Vec<u8>>, Failure> {
+    let requests = Vec::from_iter(shards.iter().map(|shard| {
+        let command = format!("KVORUM.MARK {}", step(&shard.view));
+        let (slots, mut bytes) = (Vec::from_iter(slot_words(&shard.slots)), Vec::new());
+        let words = command.split(' ').map(str::as_bytes);
+        put_words(
+            &mut bytes,
+            &Vec::from_iter(words.chain(slots.iter().map(Vec::as_slice))),
+        );
+        (shard.primary.as_str(), bytes)
+    }));
+    let replies = cluster.ask_together(&requests).await;
+    let replies = replies.map_err(|error| Failure::Spoiled(error.to_string()))?;
+    let result = |(shard, reply): (&Shard, &Vec<u8>)| match Covered::read(reply) {
+        Some(covered) if covered.slots == shard.slots => Ok(covered.result.rest().to_vec()),
+        Some(_) => Err(Failure::Spoiled("slots have moved".into())),
+        None => Err(failure_of(reply_text(reply), cluster.purpose)),
+    };
+    shards.iter().zip(&replies).map(result).collect()
+}
+
+fn failure_of(error: String, purpose: Purpose) -> Failure {
+    match (Retry::of(&error), purpose) {
+        // The views of clients that were killed end soon.
+        (None, _) if error.starts_with("VIEWLIMIT ") => Failure::Spoiled(error),
+        (None, _) | (Some(Retry::Loading), Purpose::Shards) => Failure::Refused(error),
+        (Some(_), _) => Failure::Spoiled(error),
+    }
+}
+
+fn number(reply: &[u8]) -> Option<u64> {
+    Elements::new(reply).integer()?.try_into().ok()
+}
