@@ -97,7 +97,7 @@ pub struct RouterOptions {
     stop_with_stdin: bool,
 }
 
-/// The flags that a router shares with a node are defined in [`NodeOptions`]. A struct that both flatten would
+/// The flags that a router shares with a node are defined in [`NodeOptions`]. A flattened common struct would
 /// change the order of the help, and serde would no longer name the line of an error in a node's file.
 trait SharedFlag {
     /// The node's flag of this name. It keeps its own help, if it has one.
