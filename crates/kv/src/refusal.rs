@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use kvorum_keyspace::{Keyspace, Limit};
-use kvorum_resp::{Args, Replies};
+use kvorum_resp::{Args, BadOption, Replies};
 
 use crate::limits::{self, KEY_BYTES_MAX};
 
@@ -34,8 +34,8 @@ pub(crate) fn is_of_nodes(text: &[u8]) -> bool {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Refusal(Cow<'static, [u8]>);
 
-pub(crate) const SYNTAX: Refusal = fixed("ERR syntax error");
-pub(crate) const NOT_AN_INTEGER: Refusal = fixed("ERR value is not an integer or out of range");
+pub(crate) const SYNTAX: Refusal = fixed(BadOption::Syntax.text());
+pub(crate) const NOT_AN_INTEGER: Refusal = fixed(BadOption::NotAnInteger.text());
 pub(crate) const NOT_A_FLOAT: Refusal = fixed("ERR value is not a valid float");
 pub(crate) const OVERFLOW: Refusal = fixed("ERR increment or decrement would overflow");
 pub(crate) const DECREMENT_OVERFLOW: Refusal = fixed("ERR decrement would overflow");
@@ -76,6 +76,12 @@ pub(crate) use refusing;
 impl From<kvorum_json::Error> for Refusal {
     fn from(error: kvorum_json::Error) -> Self {
         Self::new(format!("ERR {error}"))
+    }
+}
+
+impl From<BadOption> for Refusal {
+    fn from(bad: BadOption) -> Self {
+        fixed(bad.text())
     }
 }
 

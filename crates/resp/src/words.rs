@@ -159,7 +159,7 @@ pub enum BadOption {
 impl BadOption {
     /// The error reply, in Redis's words.
     #[must_use]
-    pub fn text(self) -> &'static str {
+    pub const fn text(self) -> &'static str {
         match self {
             Self::Syntax => "ERR syntax error",
             Self::NotAnInteger => "ERR value is not an integer or out of range",

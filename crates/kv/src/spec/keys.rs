@@ -4,19 +4,19 @@
 
 use std::ops::Range;
 
-use kvorum_resp::Args;
 use kvorum_resp::number::parse_integer;
+use kvorum_resp::{Args, Keyword};
 
 use crate::encode::Decoded;
 
 /// Where a command's keys are among its arguments.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Keys {
-    /// Nowhere.
+    /// The command has no keys.
     None,
-    /// From one position to another, every so many; a negative last counts from the end.
+    /// Evenly spaced keys between two positions; a negative last position counts from the end.
     Range {
-        /// The first key's position; the name has 0.
+        /// The first key's position; the command name is at 0.
         first: i32,
         /// The last key's position.
         last: i32,
@@ -30,28 +30,28 @@ pub enum Keys {
     },
     /// A count of keys, followed by the keys.
     Counted {
-        /// The position of their number.
+        /// The position of the count.
         at: usize,
-        /// Whether argument 1 is a key too: where the result goes.
+        /// Whether argument 1 is a destination key.
         has_target: bool,
-        /// The distance between two of them.
+        /// The distance between two keys.
         step: usize,
     },
-    /// Argument 1, and the one behind the last option that names where the result goes.
+    /// Argument 1, and the destination key behind the last STORE or STOREDIST option.
     Storing {
-        /// The position from which on there are options.
+        /// The position of the first option.
         from: usize,
-        /// The options that have arguments, in lower case, and how many; those that begin with `store` name
-        /// the key.
+        /// The options that have arguments, in lower case, with the number of their arguments. An option
+        /// that begins with `store` names the destination.
         options: &'static [(&'static str, usize)],
     },
     /// The watched keys of a transaction, and the keys of its commands.
     Transaction,
     /// The keys of the members of a burst.
     Burst,
-    /// The first half of what is behind the word STREAMS.
+    /// The first half of the arguments behind the word STREAMS.
     Streams {
-        /// From which argument on clients may look for the word.
+        /// The position from which clients search for STREAMS.
         from: i32,
     },
 }
@@ -76,7 +76,7 @@ pub(crate) const ONE_KEY: Keys = Keys::range(1, 1, 1);
 pub(crate) const SECOND_KEY: Keys = Keys::range(2, 2, 1);
 /// All arguments are keys.
 pub(crate) const ALL_KEYS: Keys = Keys::range(1, -1, 1);
-/// Keys and values take turns.
+/// Keys and values alternate.
 pub(crate) const KEYS_AND_VALUES: Keys = Keys::range(1, -1, 2);
 
 impl Keys {
@@ -102,7 +102,7 @@ impl<'a> Decoded<'a> {
     }
 }
 
-/// The positions of the keys among so many arguments: the first, the one behind the last, and the distance.
+/// The positions of the keys among `len` arguments: the first, the one behind the last, and the step.
 #[inline]
 pub(crate) fn range_of(keys: Keys, len: usize, name: i32) -> (usize, usize, usize) {
     let (first, last, step) = match keys {
@@ -116,8 +116,8 @@ pub(crate) fn range_of(keys: Keys, len: usize, name: i32) -> (usize, usize, usiz
     ((first - name) as usize, end, step as usize)
 }
 
-/// The positions of keys that the arguments themselves tell, among so many: none if they are wrong, which the
-/// command refuses; and the one that a result goes to.
+/// The positions of the keys that depend on the arguments' values, and the position of the destination.
+/// Invalid arguments give no keys: the command refuses them.
 pub(crate) fn told<'a>(
     keys: Keys,
     len: usize,
@@ -149,7 +149,7 @@ pub(crate) fn told<'a>(
     target.chain(rest.step_by(distance))
 }
 
-/// The position of the key that an option names for the result. The last one counts.
+/// The position of the destination key that an option names. The last such option counts.
 fn stored_at<'a>(
     keys: Keys,
     len: usize,
@@ -174,12 +174,12 @@ fn stored_at<'a>(
     stored
 }
 
-/// The key that a logged command is to keep its result under: the same that was found before it was logged.
+/// The destination key of a logged command. It is the same key that was found before logging.
 pub(crate) fn stored_key(keys: Keys, args: Args<'_>) -> Option<&[u8]> {
     stored_at(keys, args.len(), 1, |at| args.get(at)).map(|at| args.get(at))
 }
 
-/// The positions of the keys among so many arguments, of which the first options are at `at`.
+/// The positions of the keys of XREAD or XREADGROUP among `len` arguments. The options begin at `at`.
 pub(crate) fn keys_at<'a>(
     mut at: usize,
     len: usize,
@@ -198,7 +198,7 @@ pub(crate) fn keys_at<'a>(
 /// How many words an option has, itself included. CLAIM and its number pass as two options, so that the keys
 /// of a request are the same at every level.
 pub(crate) fn words_of(option: &[u8]) -> usize {
-    match option.to_ascii_lowercase().as_slice() {
+    match &*Keyword::of(option) {
         b"group" => 3,
         b"block" | b"kvorum.block" | b"count" => 2,
         _ => 1,

@@ -13,7 +13,7 @@ use kvorum_keyspace::collection::{
 };
 use kvorum_keyspace::{Found, Keyspace, Located, Rule, ValueRef};
 use kvorum_resp::number::{parse_integer, put_double};
-use kvorum_resp::{Args, Replies};
+use kvorum_resp::{Args, Replies, Words};
 
 use crate::encode::{Encoder, as_it_is};
 use crate::glob;
@@ -101,7 +101,7 @@ pub(super) fn settle<'a>(
     Some((at, len))
 }
 
-/// The element of a hash or set that has this member, unless it has ended.
+/// The element of a hash or set that has this member, unless it has expired.
 pub(crate) fn find_member<'a>(
     keyspace: &Keyspace,
     finder: &Finder,
@@ -404,23 +404,16 @@ impl Default for Options<'_> {
 impl<'a> Options<'a> {
     fn parse(args: Args<'a>, knows_novalues: bool) -> Result<Self, Refusal> {
         let mut options = Self::default();
-        let mut rest = args.iter();
-        while let Some(word) = rest.next() {
-            if knows_novalues && word.eq_ignore_ascii_case(b"novalues") {
-                options.has_values = false;
-                continue;
-            }
-            let value = rest.next().ok_or(SYNTAX)?;
-            if word.eq_ignore_ascii_case(b"count") {
-                let count = integer(value)?;
-                options.count = u64::try_from(count)
-                    .ok()
-                    .filter(|count| *count > 0)
-                    .ok_or(SYNTAX)?;
-            } else if word.eq_ignore_ascii_case(b"match") {
-                options.pattern = Some(value);
-            } else {
-                return Err(SYNTAX);
+        let mut words = Words::new(args);
+        while let Some(option) = words.keyword() {
+            match &*option {
+                b"novalues" if knows_novalues => options.has_values = false,
+                b"count" => match words.integer()? {
+                    ..=0 => return Err(SYNTAX),
+                    count => options.count = count.unsigned_abs(),
+                },
+                b"match" => options.pattern = Some(words.value()?),
+                _ => return Err(SYNTAX),
             }
         }
         Ok(options)

@@ -79,16 +79,12 @@ fn resolve_renamenx(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal
 
 fn resolve_copy(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     let (mut mode, mut target) = (mode::COPY | mode::IF_ABSENT, Cow::Borrowed(args.get(2)));
-    let mut rest = args.iter().skip(3);
-    while let Some(word) = rest.next() {
-        if word.eq_ignore_ascii_case(b"replace") {
-            mode = mode::COPY;
-        } else if word.eq_ignore_ascii_case(b"db")
-            && let Some(number) = rest.next()
-        {
-            target = name_of(parse_database(number)?, key_of(args.get(2)));
-        } else {
-            return Err(SYNTAX);
+    let mut words = args.words_from(3);
+    while let Some(option) = words.keyword() {
+        match &*option {
+            b"replace" => mode = mode::COPY,
+            b"db" => target = name_of(parse_database(words.value()?)?, key_of(args.get(2))),
+            _ => return Err(SYNTAX),
         }
     }
     encode((args.get(1), &target), mode, out)
@@ -100,7 +96,7 @@ fn resolve_move(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     encode((args.get(1), &target), mode, out)
 }
 
-/// The number of a database.
+/// Parses the number of a database.
 pub(crate) fn parse_database(text: &[u8]) -> Result<u8, Refusal> {
     let number = parse_integer(text).ok_or(NOT_AN_INTEGER)?;
     let number = u8::try_from(number).ok();
@@ -122,7 +118,7 @@ fn encode((from, to): (&[u8], &[u8]), mode: u8, out: &mut Encoder<'_>) -> Result
     Ok(())
 }
 
-/// The keyspace event for the key of this number.
+/// The keyspace event for the source or the destination, by the key's index.
 fn word_for(args: Args<'_>, at: usize) -> &'static str {
     let mode = args.get(2)[0];
     match (mode & mode::COPY != 0, mode & mode::IF_THERE != 0, at) {

@@ -11,14 +11,13 @@ use kvorum_base::Slot;
 use kvorum_base::name::{name_of, parts_of};
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_keyspace::{Keyspace, Position, Rule, StoredKey, ValueRef};
-use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, ArgsBuf, Replies};
 
 use crate::command::admin::{ranges, sweep};
 use crate::command::keys::everywhere;
 use crate::glob;
 use crate::limits::{SCAN_COUNT_MAX, SCAN_SKIPPED_MAX, SKIPPED_KEY_UNITS};
-use crate::refusal::{INVALID_CURSOR, NOT_AN_INTEGER, Refusal, SLOW_PATTERN, SYNTAX};
+use crate::refusal::{INVALID_CURSOR, Refusal, SLOW_PATTERN, SYNTAX};
 use crate::spec::{AllKeys, Categories, Clock, Group, Spec};
 
 const SCAN: u16 = 128;
@@ -74,15 +73,19 @@ impl From<Position> for Request<'_> {
     }
 }
 
-/// The name of the option that bounds a walk.
+/// The internal option that limits a SCAN to a range of slots.
 pub(crate) const WITHIN: &[u8] = b"kvorum.within";
 
-/// The cursor of a walk and the slot that it points into; `None` if it is no cursor.
+/// The cursor of a SCAN request and the slot that it points into; `None` if the cursor is invalid.
 #[must_use]
 pub fn cursor_in(args: Args<'_>) -> Option<(u64, Slot)> {
-    let digits = std::str::from_utf8(args.get(1)).ok()?;
-    let cursor = digits.parse().ok()?;
+    let cursor = parse_cursor(args.get(1)).ok()?;
     Some((cursor, Position::of_cursor(cursor).slot()))
+}
+
+fn parse_cursor(text: &[u8]) -> Result<u64, Refusal> {
+    let digits = str::from_utf8(text).map_err(|_| INVALID_CURSOR)?;
+    digits.parse().map_err(|_| INVALID_CURSOR)
 }
 
 /// Restricts a SCAN to go from this cursor to the end of a slot. The cursor after that is `beyond`.
@@ -101,34 +104,25 @@ pub fn scan_within(args: Args<'_>, cursor: u64, last: Slot, beyond: u64) -> Args
 impl<'a> Request<'a> {
     /// Reads the cursor and the options behind it.
     pub(crate) fn parse(args: Args<'a>) -> Result<Self, Refusal> {
-        let cursor = std::str::from_utf8(args.get(0)).ok();
-        let from = cursor
-            .and_then(|digits| digits.parse().ok())
-            .ok_or(INVALID_CURSOR)?;
-        let mut request = Self::from(Position::of_cursor(from));
-        let mut rest = args.iter().skip(1);
-        while let Some(word) = rest.next() {
-            let value = rest.next().ok_or(SYNTAX)?;
-            if word.eq_ignore_ascii_case(b"match") {
-                let (database, pattern) = parts_of(value);
-                request.database = database;
-                request.pattern = (pattern != b"*").then_some(pattern);
-            } else if word.eq_ignore_ascii_case(b"count") {
-                let count = parse_integer(value).ok_or(NOT_AN_INTEGER)?;
-                if count < 1 {
-                    return Err(SYNTAX);
+        let mut request = Self::from(Position::of_cursor(parse_cursor(args.get(0))?));
+        let mut words = args.words_from(1);
+        while let Some(option) = words.keyword() {
+            match &*option {
+                b"match" => {
+                    let (database, pattern) = parts_of(words.value()?);
+                    request.database = database;
+                    request.pattern = (pattern != b"*").then_some(pattern);
                 }
-                request.count = (count as u64).min(SCAN_COUNT_MAX);
-            } else if word.eq_ignore_ascii_case(b"type") {
-                request.type_name = Some(value);
-            } else if word.eq_ignore_ascii_case(WITHIN) {
-                let slot = sweep::slot_number(value).ok_or(SYNTAX)?;
-                request.last_slot = Slot(slot);
-                let beyond = rest.next().and_then(|text| std::str::from_utf8(text).ok());
-                let beyond = beyond.and_then(|digits| digits.parse().ok());
-                request.beyond = beyond.ok_or(INVALID_CURSOR)?;
-            } else {
-                return Err(SYNTAX);
+                b"count" => match words.integer()? {
+                    ..=0 => return Err(SYNTAX),
+                    count => request.count = (count as u64).min(SCAN_COUNT_MAX),
+                },
+                b"type" => request.type_name = Some(words.value()?),
+                WITHIN => {
+                    request.last_slot = Slot(sweep::slot_number(words.value()?).ok_or(SYNTAX)?);
+                    request.beyond = parse_cursor(words.next().ok_or(INVALID_CURSOR)?)?;
+                }
+                _ => return Err(SYNTAX),
             }
         }
         Ok(request)
@@ -140,7 +134,7 @@ impl<'a> Request<'a> {
         (database == self.database).then_some(key)
     }
 
-    /// The key, if the walk is to show it; `None` if the pattern has used up its steps.
+    /// The key, if SCAN is to return it; `None` if the pattern has used up its steps.
     pub(crate) fn shown<'k>(
         &self,
         keyspace: &Keyspace,

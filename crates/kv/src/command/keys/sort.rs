@@ -22,7 +22,7 @@ use crate::limits::{COMBINED_ELEMENTS_MAX, KEY_BYTES_MAX, PLACE_UNITS, SORTED_BY
 use crate::refusal::{Refusal, SYNTAX, WRONG_TYPE, fixed, printed};
 use crate::spec::keys::stored_key;
 use crate::spec::{Categories, Event, Flags, Group, KeyHint, Keys, ONE_KEY, Spec, Traits};
-use crate::types::collections::{element_of, find_member, integer};
+use crate::types::collections::{element_of, find_member};
 use crate::types::strings::reply_text;
 
 const SORT: u16 = 205;
@@ -113,7 +113,7 @@ impl<'a> Pattern<'a> {
         })
     }
 
-    /// Whether all keys that it can name lie in a slot: they have its tag before the star.
+    /// Whether all keys that the pattern can name lie in a slot: they have its tag before the star.
     fn is_in(self, slot: Slot) -> bool {
         let mut tags = self.before.splitn(2, |byte| *byte == b'{').skip(1);
         let tag_len = tags
@@ -140,13 +140,13 @@ enum Get<'a> {
 #[derive(Debug)]
 struct Request<'a> {
     by: Option<Pattern<'a>>,
-    /// Whether the order stays: BY names no other keys.
+    /// Whether sorting is skipped, because the BY pattern has no star.
     is_unsorted: bool,
     gets: Vec<Get<'a>>,
     is_text: bool,
     is_falling: bool,
     offset: i64,
-    /// Negative: all.
+    /// The count of LIMIT; negative for all elements.
     limit: i64,
 }
 
@@ -163,20 +163,18 @@ impl<'a> Request<'a> {
             offset: 0,
             limit: -1,
         };
-        let mut rest = args.iter().skip(1);
-        while let Some(word) = rest.next() {
-            let mut value = || rest.next().ok_or(SYNTAX);
-            match word.to_ascii_lowercase().as_slice() {
+        let mut words = args.words_from(1);
+        while let Some(option) = words.keyword() {
+            match &*option {
                 b"asc" => request.is_falling = false,
                 b"desc" => request.is_falling = true,
                 b"alpha" => request.is_text = true,
-                b"limit" => {
-                    let (offset, limit) = (value()?, value()?);
-                    (request.offset, request.limit) = (integer(offset)?, integer(limit)?);
+                b"limit" if words.has(2) => {
+                    (request.offset, request.limit) = (words.integer()?, words.integer()?)
                 }
-                b"store" if may_store => _ = value()?,
-                b"by" => request.sort_by(value()?, slot)?,
-                b"get" => request.gets.push(parse_get(value()?, slot)?),
+                b"store" if may_store => _ = words.value()?,
+                b"by" => request.sort_by(words.value()?, slot)?,
+                b"get" => request.gets.push(parse_get(words.value()?, slot)?),
                 _ => return Err(SYNTAX),
             }
         }
@@ -230,7 +228,7 @@ impl<'k> Told<'k> {
 /// Looks up the keys that patterns name.
 struct Looker<'k> {
     keyspace: &'k Keyspace,
-    /// How many elements and keys it has looked at, and their bytes.
+    /// The number of elements and keys examined so far, and their bytes.
     looked: (u64, usize),
     /// The database of the sorted key, and of all keys that patterns name.
     database: u8,
@@ -352,7 +350,7 @@ fn parse_number(text: &[u8]) -> Option<f64> {
     (number.is_normal() || is_zero || is_named).then_some(number)
 }
 
-/// The elements that are asked for, in the order that they have in their key.
+/// The requested elements, in their stored order.
 fn unsorted<'k>(
     request: &Request<'_>,
     source: CollectionRef<'k>,
@@ -375,7 +373,7 @@ fn unsorted<'k>(
     Ok(elements)
 }
 
-/// The elements that are asked for, sorted.
+/// The requested elements, sorted.
 fn sorted<'k>(
     request: &Request<'_>,
     source: CollectionRef<'k>,

@@ -1,6 +1,6 @@
 //! COMMAND: describes the table to clients, which use it to find keys, choose replicas and print help.
 
-use kvorum_resp::{Args, Replies};
+use kvorum_resp::{Args, Keyword, Replies};
 
 use crate::command::{keys_of, table};
 use crate::glob;
@@ -135,7 +135,7 @@ enum Found {
     Unknown,
 }
 
-/// The key specifications. The first key has one of its own if something else is done with it.
+/// The key specifications. The first key has its own if its access flags differ from the others'.
 fn describe_keys(spec: &Spec, replies: &mut Replies<'_>) {
     let one = Found::Range { last: 0, step: 1 };
     let has_first = !spec.first_access.is_empty();
@@ -276,36 +276,20 @@ fn list(args: Args<'_>, replies: &mut Replies<'_>) {
 
 /// The command and subcommand names that pass a filter; `None` for an unknown filter.
 fn filtered(filter: &[u8], value: &[u8]) -> Option<Vec<&'static str>> {
-    let is = |name: &[u8]| filter.eq_ignore_ascii_case(name);
-    let every = table::with_subcommands();
-    if is(b"module") {
-        let mut modules = super::MODULES.iter();
-        let group = modules
-            .find(|(name, _)| name.as_bytes() == value)
-            .map(|(_, group)| *group);
-        Some(
-            every
-                .filter(|spec| Some(spec.group) == group)
-                .map(|spec| spec.name)
-                .collect(),
-        )
-    } else if is(b"pattern") {
-        Some(
-            every
-                .filter(|spec| glob::matches_ignoring_case(value, spec.name.as_bytes()))
-                .map(|spec| spec.name)
-                .collect(),
-        )
-    } else if is(b"aclcat") {
-        let in_category = |spec: &&Spec| {
-            spec.all_categories()
-                .names()
-                .any(|name| name.as_bytes()[1..].eq_ignore_ascii_case(value))
-        };
-        Some(every.filter(in_category).map(|spec| spec.name).collect())
-    } else {
-        None
-    }
+    let passes: &dyn Fn(&Spec) -> bool = match &*Keyword::of(filter) {
+        b"module" => &|spec| {
+            let mut modules = super::MODULES.iter();
+            modules.any(|(name, group)| name.as_bytes() == value && *group == spec.group)
+        },
+        b"pattern" => &|spec| glob::matches_ignoring_case(value, spec.name.as_bytes()),
+        b"aclcat" => &|spec| {
+            let mut names = spec.all_categories().names();
+            names.any(|name| name.as_bytes()[1..].eq_ignore_ascii_case(value))
+        },
+        _ => return None,
+    };
+    let passing = table::with_subcommands().filter(|spec| passes(spec));
+    Some(passing.map(|spec| spec.name).collect())
 }
 
 fn getkeys(args: Args<'_>, replies: &mut Replies<'_>) {

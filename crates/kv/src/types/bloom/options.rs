@@ -1,8 +1,8 @@
 //! The options of a new Bloom filter, in BF.RESERVE and BF.INSERT.
 
 use kvorum_rdb::bloom::Header;
-use kvorum_resp::Args;
 use kvorum_resp::number::parse_integer;
+use kvorum_resp::{Args, Words};
 
 use super::filter::new_header;
 use super::{Done, NOT_FOUND};
@@ -34,14 +34,14 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Reads the arguments behind the key.
+    /// Parses the arguments of BF.RESERVE behind the key.
     pub(super) fn of_reserve(args: Args<'_>) -> Done<Self> {
-        let (mut options, mut words) = (Self::default(), args.iter());
-        options.set(b"ERROR", &mut words)?;
-        options.set(b"CAPACITY", &mut words)?;
-        while let Some(word) = words.next() {
-            match &word.to_ascii_uppercase()[..] {
-                option @ (b"EXPANSION" | b"NONSCALING") => options.set(option, &mut words)?,
+        let (mut options, mut words) = (Self::default(), Words::new(args));
+        options.set(b"error", &mut words)?;
+        options.set(b"capacity", &mut words)?;
+        while let Some(option) = words.keyword() {
+            match &*option {
+                b"expansion" | b"nonscaling" => options.set(&option, &mut words)?,
                 _ => return Err(SYNTAX),
             }
         }
@@ -51,29 +51,28 @@ impl Options {
         }
     }
 
-    /// Reads the arguments behind the key. Returns the items too.
+    /// Parses the arguments of BF.INSERT behind the key, and returns the items too.
     pub(super) fn of_insert(args: Args<'_>) -> Done<(Self, Args<'_>)> {
-        let (mut options, mut words) = (Self::default(), args.iter());
-        while let Some(word) = words
-            .next()
-            .filter(|word| !word.eq_ignore_ascii_case(b"ITEMS"))
+        let (mut options, mut words) = (Self::default(), Words::new(args));
+        while !words.accept("items")
+            && let Some(option) = words.keyword()
         {
-            options.set(&word.to_ascii_uppercase(), &mut words)?;
+            options.set(&option, &mut words)?;
         }
-        match words.len() {
-            0 => Err(wrong_arity("bf.insert")),
-            items => Ok((options, args.skip(args.len() - items))),
+        match words.has(1) {
+            true => Ok((options, words.rest())),
+            false => Err(wrong_arity("bf.insert")),
         }
     }
 
-    fn set<'a>(&mut self, option: &[u8], words: &mut impl Iterator<Item = &'a [u8]>) -> Done {
-        let mut value = || words.next().ok_or(SYNTAX);
+    fn set(&mut self, option: &[u8], words: &mut Words<'_>) -> Done {
+        let mut value = || words.value();
         match option {
-            b"CAPACITY" => self.capacity = bounded("capacity", value()?, (1, FILTER_CAPACITY_MAX))?,
-            b"EXPANSION" => {
+            b"capacity" => self.capacity = bounded("capacity", value()?, (1, FILTER_CAPACITY_MAX))?,
+            b"expansion" => {
                 self.growth = Some(bounded("expansion", value()?, (0, FILTER_GROWTH_MAX))? as u32);
             }
-            b"ERROR" => match String::from_utf8_lossy(value()?).parse::<f64>() {
+            b"error" => match String::from_utf8_lossy(value()?).parse::<f64>() {
                 Ok(rate) if rate > 0.0 && rate < 1.0 => self.error_rate = rate.min(ERROR_RATE_MAX),
                 Ok(_) => {
                     return Err(fixed(
@@ -82,8 +81,8 @@ impl Options {
                 }
                 Err(_) => return Err(fixed("ERR bad error rate")),
             },
-            b"NONSCALING" => self.is_fixed = true,
-            b"NOCREATE" => self.creates = false,
+            b"nonscaling" => self.is_fixed = true,
+            b"nocreate" => self.creates = false,
             _ => return Err(SYNTAX),
         }
         Ok(())

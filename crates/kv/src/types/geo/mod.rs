@@ -5,7 +5,7 @@
 
 use kvorum_keyspace::Keyspace;
 use kvorum_keyspace::collection::{CollectionRef, Kind};
-use kvorum_resp::{Args, Replies};
+use kvorum_resp::{Args, Keyword, Replies};
 
 use crate::encode::Encoder;
 use crate::refusal::{NOT_A_FLOAT, Refusal, SYNTAX, fixed};
@@ -74,9 +74,9 @@ fn parse_place(longitude: &[u8], latitude: &[u8]) -> Result<Coordinates, Refusal
     )))
 }
 
-/// How many meters a unit has.
+/// Parses a unit of distance, and returns its length in meters.
 fn parse_unit(text: &[u8]) -> Result<f64, Refusal> {
-    match text.to_ascii_lowercase().as_slice() {
+    match &*Keyword::of(text) {
         b"m" => Ok(1.0),
         b"km" => Ok(1000.0),
         b"ft" => Ok(0.3048),
@@ -85,19 +85,14 @@ fn parse_unit(text: &[u8]) -> Result<f64, Refusal> {
     }
 }
 
-/// A ZADD with the scores of the places.
+/// Encodes GEOADD as a ZADD whose scores are the geohashes.
 fn resolve_geoadd(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    let (mut flags, mut first) = (0, 2);
-    while first < args.len() {
-        flags |= match args.get(first).to_ascii_lowercase().as_slice() {
-            b"nx" => how::NX,
-            b"xx" => how::XX,
-            b"ch" => how::CH,
-            _ => break,
-        };
-        first += 1;
+    let options = [("nx", how::NX), ("xx", how::XX), ("ch", how::CH)];
+    let (mut flags, mut words) = (0, args.words_from(2));
+    while let Some((_, flag)) = options.iter().find(|(name, _)| words.accept(name)) {
+        flags |= flag;
     }
-    let places = args.skip(first);
+    let places = words.rest();
     let is_both = flags & how::NX != 0 && flags & how::XX != 0;
     if places.is_empty() || !places.len().is_multiple_of(3) || is_both {
         return Err(SYNTAX);
@@ -113,7 +108,7 @@ fn resolve_geoadd(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> 
     Ok(())
 }
 
-/// Where a member is, if it is there.
+/// The coordinates of a member; `None` if the member is absent.
 fn find_place(keyspace: &Keyspace, set: CollectionRef<'_>, member: &[u8]) -> Option<Coordinates> {
     set.score_of(keyspace.locator(), member).map(place_of)
 }

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use kvorum_keyspace::Keyspace;
 use kvorum_keyspace::collection::{CollectionRef, Kind, Rank, WordBytes, put, score};
-use kvorum_resp::{Args, Replies};
+use kvorum_resp::{Args, Replies, Words};
 
 use super::cells::{Coordinates, Shape, place_of};
 use super::{TELLS, find_place, parse_place, parse_unit, tell_distance, tell_place};
@@ -16,7 +16,7 @@ use crate::limits::{COMBINED_ELEMENTS_MAX, PLACE_UNITS};
 use crate::refusal::{Refusal, SYNTAX, fixed, printed};
 use crate::spec::keys::stored_key;
 use crate::spec::{Clock, Event, Flags, Group, KeyHint, Keys, ONE_KEY, Spec, TWO_KEYS, Traits};
-use crate::types::collections::{as_most, integer, look};
+use crate::types::collections::{as_most, look};
 use crate::types::sorted_sets::parse_score;
 
 const GEORADIUS: u16 = 213;
@@ -154,7 +154,7 @@ struct Request {
     /// Meters per unit of the replied distances.
     unit: f64,
     is_falling: Option<bool>,
-    /// How many members at most; zero: all.
+    /// COUNT: the most members to reply; zero for all.
     count: u64,
     /// ANY: accept any matches, not only the nearest.
     is_any: bool,
@@ -207,9 +207,9 @@ impl Request {
     /// Reads a request in Redis's order of errors.
     fn parse(asked: Asked<'_, '_>) -> Result<Self, Refusal> {
         let mut request = Self::default();
-        let mut at = request.parse_beginning(asked)?;
-        while at < asked.args.len() {
-            at += 1 + request.parse_option(asked, at)?;
+        let mut words = asked.args.words_from(request.parse_beginning(asked)?);
+        while let Some(option) = words.keyword() {
+            request.parse_option(asked, &option, &mut words)?;
         }
         request.check(asked)?;
         Ok(request)
@@ -263,73 +263,52 @@ impl Request {
         Ok(())
     }
 
-    /// Reads the option at this place, and gives how many arguments belong to it.
-    fn parse_option(&mut self, asked: Asked<'_, '_>, at: usize) -> Result<usize, Refusal> {
-        let args = asked.args;
-        let left = args.len() - at - 1;
-        let word = args.get(at).to_ascii_lowercase();
-        match word.as_slice() {
+    /// Parses one option, given in lower case, and takes its values from `words`.
+    fn parse_option(
+        &mut self,
+        asked: Asked<'_, '_>,
+        option: &[u8],
+        words: &mut Words<'_>,
+    ) -> Result<(), Refusal> {
+        let is_search = asked.way.form == Form::Search;
+        let is_circle = matches!(self.shape, Some(Shape::Circle { .. }));
+        let is_box = matches!(self.shape, Some(Shape::Box { .. }));
+        match option {
             b"withdist" => self.with_distance = true,
             b"withhash" => self.with_score = true,
             b"withcoord" => self.with_place = true,
             b"any" => self.is_any = true,
-            b"asc" | b"desc" => self.is_falling = Some(word == b"desc"),
-            b"count" if left >= 1 => {
-                let count = integer(args.get(at + 1))?;
-                let count = u64::try_from(count).ok().filter(|count| *count > 0);
-                self.count = count.ok_or(COUNT_TOO_LOW)?;
-                return Ok(1);
-            }
-            _ if asked.way.form == Form::Search => return self.parse_area(asked, at, &word),
-            b"store" | b"storedist" if left >= 1 && asked.way.may_store => {
+            b"asc" | b"desc" => self.is_falling = Some(option == b"desc"),
+            b"count" => match words.integer()? {
+                ..=0 => return Err(COUNT_TOO_LOW),
+                count => self.count = count.unsigned_abs(),
+            },
+            b"store" | b"storedist" if !is_search && asked.way.may_store => {
+                words.value()?;
                 self.stores = true;
-                self.stores_distance = word == b"storedist";
-                return Ok(1);
+                self.stores_distance = option == b"storedist";
+            }
+            // Only GEOSEARCH has the other options.
+            _ if !is_search => return Err(SYNTAX),
+            b"storedist" if asked.way.may_store => self.stores_distance = true,
+            b"frommember" if !self.has_place => {
+                self.middle = asked.place_of(words.value()?)?;
+                self.has_member = true;
+            }
+            b"fromlonlat" if !self.has_member => {
+                self.middle = Some(parse_place(words.value()?, words.value()?)?);
+                self.has_place = true;
+            }
+            b"byradius" if !is_box => self.parse_circle(words.value()?, words.value()?)?,
+            b"bybox" if !is_circle => {
+                self.parse_box(words.value()?, words.value()?, words.value()?)?
             }
             _ => return Err(SYNTAX),
         }
-        Ok(0)
+        Ok(())
     }
 
-    /// Parses the options that only GEOSEARCH has.
-    fn parse_area(
-        &mut self,
-        asked: Asked<'_, '_>,
-        at: usize,
-        word: &[u8],
-    ) -> Result<usize, Refusal> {
-        let args = asked.args;
-        let left = args.len() - at - 1;
-        let is_circle = matches!(self.shape, Some(Shape::Circle { .. }));
-        let is_box = matches!(self.shape, Some(Shape::Box { .. }));
-        match word {
-            b"storedist" if asked.way.may_store => {
-                self.stores_distance = true;
-                Ok(0)
-            }
-            b"frommember" if left >= 1 && !self.has_place => {
-                self.middle = asked.place_of(args.get(at + 1))?;
-                self.has_member = true;
-                Ok(1)
-            }
-            b"fromlonlat" if left >= 2 && !self.has_member => {
-                self.middle = Some(parse_place(args.get(at + 1), args.get(at + 2))?);
-                self.has_place = true;
-                Ok(2)
-            }
-            b"byradius" if left >= 2 && !is_box => {
-                self.parse_circle(args.get(at + 1), args.get(at + 2))?;
-                Ok(2)
-            }
-            b"bybox" if left >= 3 && !is_circle => {
-                self.parse_box(args.get(at + 1), args.get(at + 2), args.get(at + 3))?;
-                Ok(3)
-            }
-            _ => Err(SYNTAX),
-        }
-    }
-
-    /// Whether the options go together.
+    /// Refuses options that do not go together.
     fn check(&self, asked: Asked<'_, '_>) -> Result<(), Refusal> {
         let is_search = asked.way.form == Form::Search;
         if self.stores && (self.with_distance || self.with_score || self.with_place) {
@@ -360,7 +339,7 @@ impl Request {
         Ok(())
     }
 
-    /// The members in the area, as many and in the order as is asked for.
+    /// The members in the area, in the requested order and up to COUNT.
     fn find<'a>(
         &self,
         keyspace: &Keyspace,

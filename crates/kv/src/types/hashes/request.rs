@@ -2,7 +2,7 @@
 //!
 //! A request that Redis or Valkey takes is taken. Any other is refused in the words of Redis.
 
-use kvorum_resp::Args;
+use kvorum_resp::{Args, Words};
 
 use crate::encode::Ends;
 use crate::refusal::{Refusal, fixed, shown, wrong_arity};
@@ -53,18 +53,13 @@ pub(super) struct Expire<'a> {
 impl<'a> Expire<'a> {
     pub(super) fn parse(args: Args<'a>, unit: Unit, name: &str) -> Result<Self, Refusal> {
         let ends = time(args.get(0), unit, name)?;
-        let (mut conditions, mut fields, mut at) = (0, None, 1);
-        while at < args.len() {
-            let word = args.get(at);
-            at += 1;
-            if !word.eq_ignore_ascii_case(b"fields") {
-                conditions |= conditions::of(word).ok_or_else(|| unknown(word))?;
-            } else if fields.is_some() {
-                return Err(FIELDS_TWICE);
-            } else if at + 1 >= args.len() {
-                return Err(FIELDS_ALONE);
-            } else {
-                fields = Some(counted(args, &mut at, 1, COUNT_OF_EXPIRE)?);
+        let (mut conditions, mut fields, mut words) = (0, None, args.words_from(1));
+        while let Some(word) = words.keyword() {
+            match &*word {
+                b"fields" if fields.is_some() => return Err(FIELDS_TWICE),
+                b"fields" if !words.has(2) => return Err(FIELDS_ALONE),
+                b"fields" => fields = Some(counted(&mut words, 1, COUNT_OF_EXPIRE)?),
+                _ => conditions |= conditions::of(word.text).ok_or_else(|| unknown(word.text))?,
             }
         }
         let fields = fields.ok_or(NO_FIELDS)?;
@@ -99,30 +94,25 @@ impl<'a> Change<'a> {
             false => ((b"persist", Ends::Never), TWO_TIMES_OF_GET),
         };
         let (mut ends, mut needs_fields, mut needs_key) = (None, None, None);
-        let (mut unit, mut fields, mut at) = (None, None, 0);
-        while at < args.len() {
-            let word = args.get(at);
-            let is = |name: &[u8]| word.eq_ignore_ascii_case(name);
-            at += 1;
-            if is(b"fields") && fields.is_some() {
-                return Err(FIELDS_TWICE);
-            } else if is(b"fields") && at == args.len() {
-                return Err(wrong_arity(name));
-            } else if is(b"fields") {
-                fields = Some(counted(args, &mut at, width, COUNT_OF_OTHERS)?);
-            } else if let Some(said) = Unit::of(word) {
-                choose(&mut unit, Some(said), &two_times)?;
-                let text = args.part(at, 1).ok_or(NO_TIME)?.get(0);
-                (ends, at) = (Some(time(text, said, name)?), at + 1);
-            } else if is(timeless.0) {
-                choose(&mut unit, None, &two_times)?;
-                ends = Some(timeless.1);
-            } else if is_set && (is(b"fxx") || is(b"fnx")) {
-                choose(&mut needs_fields, is(b"fxx"), &TWO_OF_FIELDS)?;
-            } else if is_set && (is(b"xx") || is(b"nx")) {
-                choose(&mut needs_key, is(b"xx"), &TWO_OF_KEY)?;
-            } else {
-                return Err(unknown(word));
+        let (mut unit, mut fields, mut words) = (None, None, Words::new(args));
+        while let Some(word) = words.keyword() {
+            match &*word {
+                b"fields" if fields.is_some() => return Err(FIELDS_TWICE),
+                b"fields" if !words.has(1) => return Err(wrong_arity(name)),
+                b"fields" => fields = Some(counted(&mut words, width, COUNT_OF_OTHERS)?),
+                b"fxx" | b"fnx" if is_set => {
+                    choose(&mut needs_fields, *word == *b"fxx", &TWO_OF_FIELDS)?
+                }
+                b"xx" | b"nx" if is_set => choose(&mut needs_key, *word == *b"xx", &TWO_OF_KEY)?,
+                option if option == timeless.0 => {
+                    choose(&mut unit, None, &two_times)?;
+                    ends = Some(timeless.1);
+                }
+                _ => {
+                    let given = Unit::of(word.text).ok_or_else(|| unknown(word.text))?;
+                    choose(&mut unit, Some(given), &two_times)?;
+                    ends = Some(time(words.next().ok_or(NO_TIME)?, given, name)?);
+                }
             }
         }
         Ok(Self {
@@ -144,16 +134,13 @@ fn choose<T: Copy + Eq>(chosen: &mut Option<T>, one: T, refusal: &Refusal) -> Re
 
 /// Takes a count and as many fields, of `width` words each.
 fn counted<'a>(
-    args: Args<'a>,
-    at: &mut usize,
+    words: &mut Words<'a>,
     width: usize,
     no_count: Refusal,
 ) -> Result<Args<'a>, Refusal> {
-    let count = at_least(args.get(*at), 1, no_count.clone())?;
+    let count = at_least(words.value()?, 1, no_count.clone())?;
     let count = i32::try_from(count).map_err(|_| no_count)? as usize;
-    let fields = args.part(*at + 1, count * width).ok_or(TOO_FEW)?;
-    *at += 1 + fields.len();
-    Ok(fields)
+    words.values(count * width).ok_or(TOO_FEW)
 }
 
 fn time(text: &[u8], unit: Unit, name: &str) -> Result<Ends, Refusal> {

@@ -8,12 +8,12 @@ use kvorum_json::limits::OUTPUT_BYTES_MAX;
 use kvorum_json::{Document, Indentation, Step, Type, Value, put_string, unescape};
 use kvorum_keyspace::Keyspace;
 use kvorum_keyspace::collection::Kind;
-use kvorum_resp::{Args, Replies, Version};
+use kvorum_resp::{Args, Keyword, Replies, Version, Words};
 
 use super::access::{Done, NO_KEY, Results, Target, inspect};
 use super::scalars::put_number;
 use crate::limits::JSON_BYTE_UNITS;
-use crate::refusal::{Refusal, SYNTAX, fixed};
+use crate::refusal::{Refusal, fixed};
 use crate::types::collections::typed;
 
 const ONLY_STRINGS: Refusal = fixed("ERR kvorum has no FORMAT but STRING");
@@ -63,19 +63,16 @@ pub(super) fn get(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>
 }
 
 fn options_of_get(args: Args<'_>) -> Done<(Indentation<'_>, Vec<&[u8]>)> {
-    let (mut indentation, mut paths, mut words) = (Indentation::default(), Vec::new(), args.iter());
-    while let Some(word) = words.next() {
-        let is = |option: &str| word.eq_ignore_ascii_case(option.as_bytes());
-        let mut value = || words.next().ok_or(SYNTAX);
-        match () {
-            () if is("INDENT") => indentation.indent = value()?,
-            () if is("NEWLINE") => indentation.newline = value()?,
-            () if is("SPACE") => indentation.space = value()?,
-            () if is("FORMAT") && !value()?.eq_ignore_ascii_case(b"STRING") => {
-                return Err(ONLY_STRINGS);
-            }
-            () if is("FORMAT") || is("NOESCAPE") => {}
-            () => paths.push(word),
+    let (mut indentation, mut paths) = (Indentation::default(), Vec::new());
+    let mut words = Words::new(args);
+    while let Some(word) = words.keyword() {
+        match &*word {
+            b"indent" => indentation.indent = words.value()?,
+            b"newline" => indentation.newline = words.value()?,
+            b"space" => indentation.space = words.value()?,
+            b"format" if *Keyword::of(words.value()?) != *b"string" => return Err(ONLY_STRINGS),
+            b"format" | b"noescape" => {}
+            _ => paths.push(word.text),
         }
     }
     Ok((indentation, paths))

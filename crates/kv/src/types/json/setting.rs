@@ -26,17 +26,17 @@ enum Mode {
 
 pub(super) fn set(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let (mut mode, mut precision) = (Mode::Always, None);
-    let mut options = args.iter().skip(3).map(<[u8]>::to_ascii_uppercase);
-    while let Some(option) = options.next() {
-        match (&option[..], mode) {
-            (b"NX", Mode::Always) => mode = Mode::IfAbsent,
-            (b"XX", Mode::Always) => mode = Mode::IfPresent,
-            (b"FPHA", _) => {
-                precision = match options.next().as_deref() {
-                    Some(b"FP16") => Some(Precision::Float16),
-                    Some(b"BF16") => Some(Precision::Bfloat16),
-                    Some(b"FP32") => Some(Precision::Float32),
-                    Some(b"FP64") => None,
+    let mut words = args.words_from(3);
+    while let Some(option) = words.keyword() {
+        match (&*option, mode) {
+            (b"nx", Mode::Always) => mode = Mode::IfAbsent,
+            (b"xx", Mode::Always) => mode = Mode::IfPresent,
+            (b"fpha", _) => {
+                precision = match words.keyword().as_deref() {
+                    Some(b"fp16") => Some(Precision::Float16),
+                    Some(b"bf16") => Some(Precision::Bfloat16),
+                    Some(b"fp32") => Some(Precision::Float32),
+                    Some(b"fp64") => None,
                     _ => return Err(UNKNOWN_PRECISION),
                 }
             }
@@ -110,7 +110,7 @@ struct Planned<'a> {
     old_bytes: u64,
 }
 
-/// Plans a write to the key and the path at the beginning of `args`; `None` if it has no place.
+/// Plans a write to the key and the path at the beginning of `args`; `None` if nothing is written.
 fn plan<'a>(
     keyspace: &mut Keyspace,
     args: Args<'a>,

@@ -10,7 +10,7 @@ use kvorum_resp::{Args, Replies};
 use crate::encode::{Encoder, as_it_is};
 use crate::refusal::{Refusal, SYNTAX, fixed, wrong_arity};
 use crate::spec::{Apply, Clock, Cost, Event, Flags, Group, ONE_KEY, Spec};
-use crate::types::collections::{amount, as_most, integer, look, settle, signed};
+use crate::types::collections::{amount, as_most, at_least, integer, look, settle, signed};
 
 pub(super) use description::TYPE;
 
@@ -47,9 +47,9 @@ const RANK_ZERO: Refusal = fixed(
 const COUNT_NEGATIVE: Refusal = fixed("ERR COUNT can't be negative");
 const MAXLEN_NEGATIVE: Refusal = fixed("ERR MAXLEN can't be negative");
 
-/// At the end of a list, not at its beginning.
+/// The tail of a list, not its head.
 const TAIL: bool = true;
-/// Only if there is a list.
+/// Only if the list exists.
 const IF_THERE: bool = true;
 
 const INSERTS: &[&str] = &["RW", "insert"];
@@ -372,7 +372,7 @@ fn apply_lrem(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
         equal.reverse();
     }
     if !equal.is_empty() {
-        // The last one first, so that the others stay where they are.
+        // Remove from the back, so that the other indexes stay valid.
         keyspace.edit_collection(at, Kind::List, |list| {
             list.take_places(equal.iter().copied());
         });
@@ -460,21 +460,16 @@ impl Wanted {
             count: None,
             most: 0,
         };
-        let mut rest = args.iter().skip(3);
-        while let Some(word) = rest.next() {
-            let value = rest.next().ok_or(SYNTAX)?;
-            let positive = |refusal| super::collections::at_least(value, 0, refusal);
-            if word.eq_ignore_ascii_case(b"rank") {
-                wanted.rank = signed(value)?;
-                if wanted.rank == 0 {
-                    return Err(RANK_ZERO);
-                }
-            } else if word.eq_ignore_ascii_case(b"count") {
-                wanted.count = Some(positive(COUNT_NEGATIVE)?);
-            } else if word.eq_ignore_ascii_case(b"maxlen") {
-                wanted.most = positive(MAXLEN_NEGATIVE)?;
-            } else {
-                return Err(SYNTAX);
+        let mut words = args.words_from(3);
+        while let Some(option) = words.keyword() {
+            match &*option {
+                b"rank" => match signed(words.value()?)? {
+                    0 => return Err(RANK_ZERO),
+                    rank => wanted.rank = rank,
+                },
+                b"count" => wanted.count = Some(at_least(words.value()?, 0, COUNT_NEGATIVE)?),
+                b"maxlen" => wanted.most = at_least(words.value()?, 0, MAXLEN_NEGATIVE)?,
+                _ => return Err(SYNTAX),
             }
         }
         Ok(wanted)

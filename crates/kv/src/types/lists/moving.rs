@@ -3,7 +3,7 @@
 use kvorum_base::name::key_of;
 use kvorum_keyspace::Keyspace;
 use kvorum_keyspace::collection::Kind;
-use kvorum_resp::{Args, Replies};
+use kvorum_resp::{Args, Keyword, Replies};
 
 use super::{TAIL, TAKES, pop};
 use crate::encode::{Encoder, as_it_is};
@@ -48,12 +48,10 @@ pub(super) const SPECS: &[Spec] = &[
 
 /// Parses LEFT or RIGHT; `true` for the tail.
 pub(super) fn is_tail(word: &[u8]) -> Result<bool, Refusal> {
-    if word.eq_ignore_ascii_case(b"right") {
-        Ok(TAIL)
-    } else if word.eq_ignore_ascii_case(b"left") {
-        Ok(!TAIL)
-    } else {
-        Err(SYNTAX)
+    match &*Keyword::of(word) {
+        b"right" => Ok(TAIL),
+        b"left" => Ok(!TAIL),
+        _ => Err(SYNTAX),
     }
 }
 
@@ -116,24 +114,19 @@ pub(crate) fn taken_of<'a>(
     args: Args<'a>,
     check: impl Fn(&[u8]) -> Result<bool, Refusal>,
 ) -> Result<(Args<'a>, &'a [u8], u64), Refusal> {
-    let keys = at_least(args.get(0), 1, NUMKEYS)?;
-    let keys = usize::try_from(keys)
-        .ok()
-        .and_then(|keys| args.part(1, keys));
-    let keys = keys
-        .filter(|keys| keys.len() + 1 < args.len())
-        .ok_or(SYNTAX)?;
-    let word = args.get(keys.len() + 1);
-    check(word)?;
-    let (mut count, mut rest) = (None, args.iter().skip(keys.len() + 2));
-    while let Some(option) = rest.next() {
-        let value = rest.next().ok_or(SYNTAX)?;
-        if count.is_some() || !option.eq_ignore_ascii_case(b"count") {
-            return Err(SYNTAX);
-        }
-        count = Some(at_least(value, 1, COUNT)?);
+    let mut words = args.words_from(1);
+    let keys = usize::try_from(at_least(args.get(0), 1, NUMKEYS)?).ok();
+    let keys = keys.and_then(|keys| words.values(keys)).ok_or(SYNTAX)?;
+    let end = words.value()?;
+    check(end)?;
+    let count = match words.accept("count") {
+        true => at_least(words.value()?, 1, COUNT)?,
+        false => 1,
+    };
+    if words.has(1) {
+        return Err(SYNTAX);
     }
-    Ok((keys, word, count.unwrap_or(1)))
+    Ok((keys, end, count))
 }
 
 pub(super) fn resolve_lmpop(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {

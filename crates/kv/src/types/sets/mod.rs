@@ -408,21 +408,17 @@ fn sintercard(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     }
 }
 
-/// Counted keys, and how many common members are to be counted at most.
+/// Parses the keys and the LIMIT of SINTERCARD.
 fn keys_and_limit(args: Args<'_>) -> Result<(Args<'_>, usize), Refusal> {
-    let count = at_least(args.get(1), 1, NUMKEYS)?;
-    let keys = usize::try_from(count)
-        .ok()
-        .and_then(|count| args.part(2, count));
+    let count = usize::try_from(at_least(args.get(1), 1, NUMKEYS)?).ok();
+    let (mut limit, mut words) = (0, args.words_from(2));
+    let keys = count.and_then(|count| words.values(count));
     let keys = keys.ok_or(TOO_MANY_KEYS)?;
-    let mut limit = 0;
-    let mut rest = args.iter().skip(2 + keys.len());
-    while let Some(word) = rest.next() {
-        let value = rest.next().ok_or(SYNTAX)?;
-        if !word.eq_ignore_ascii_case(b"limit") {
-            return Err(SYNTAX);
-        }
-        limit = at_least(value, 0, LIMIT_NEGATIVE)?;
+    while words.accept("limit") {
+        limit = at_least(words.value()?, 0, LIMIT_NEGATIVE)?;
+    }
+    if words.has(1) {
+        return Err(SYNTAX);
     }
     Ok((keys, as_most(limit)))
 }

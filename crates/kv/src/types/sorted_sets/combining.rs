@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use kvorum_keyspace::collection::{CollectionRef, Finder, Kind, WordBytes, put, score};
 use kvorum_keyspace::{Keyspace, Locator, ValueRef};
-use kvorum_resp::{Args, Replies};
+use kvorum_resp::{Args, Replies, Words};
 
 use super::{TELLS, parse_score, tell_pairs};
 use crate::encode::{Encoder, as_it_is};
@@ -71,7 +71,7 @@ const fn combine(operation: u16, name: &'static str, run: Read) -> Spec {
         .clock(Clock::Unused)
 }
 
-/// The name of a command in the one error text that has it.
+/// The name of a command, for the only error that quotes it.
 fn name_of(operation: u16) -> &'static str {
     match operation {
         ZUNIONSTORE => "zunionstore",
@@ -148,7 +148,7 @@ struct Request<'a> {
     sources: Vec<Source<'a>>,
     aggregate: Aggregate,
     with_scores: bool,
-    /// How many members at most; zero: all.
+    /// LIMIT: the most members to count; zero for all.
     limit: u64,
 }
 
@@ -203,32 +203,26 @@ impl<'a> Request<'a> {
         let is_kept = matches!(operation, ZUNIONSTORE | ZINTERSTORE | ZDIFFSTORE);
         let is_counted = operation == ZINTERCARD;
         let is_weighed = !is_counted && !matches!(operation, ZDIFF | ZDIFFSTORE);
-        let mut at = 0;
-        while at < args.len() {
-            let is = |word: &[u8]| args.get(at).eq_ignore_ascii_case(word);
-            let left = args.len() - at;
-            if is_weighed && left > self.sources.len() && is(b"weights") {
-                for source in &mut self.sources {
-                    at += 1;
-                    source.weight = parse_score(args.get(at)).ok_or(WEIGHT_NO_FLOAT)?;
+        let mut words = Words::new(args);
+        while let Some(option) = words.keyword() {
+            match &*option {
+                b"weights" if is_weighed && words.has(self.sources.len()) => {
+                    for source in &mut self.sources {
+                        source.weight = parse_score(words.value()?).ok_or(WEIGHT_NO_FLOAT)?;
+                    }
                 }
-            } else if is_weighed && left >= 2 && is(b"aggregate") {
-                at += 1;
-                self.aggregate = match args.get(at).to_ascii_lowercase().as_slice() {
-                    b"sum" => Aggregate::Sum,
-                    b"min" => Aggregate::Least,
-                    b"max" => Aggregate::Most,
-                    _ => return Err(SYNTAX),
-                };
-            } else if !is_kept && !is_counted && is(b"withscores") {
-                self.with_scores = true;
-            } else if is_counted && left >= 2 && is(b"limit") {
-                at += 1;
-                self.limit = at_least(args.get(at), 0, LIMIT_NEGATIVE)?;
-            } else {
-                return Err(SYNTAX);
+                b"aggregate" if is_weighed => {
+                    self.aggregate = match words.keyword().as_deref() {
+                        Some(b"sum") => Aggregate::Sum,
+                        Some(b"min") => Aggregate::Least,
+                        Some(b"max") => Aggregate::Most,
+                        _ => return Err(SYNTAX),
+                    };
+                }
+                b"withscores" if !is_kept && !is_counted => self.with_scores = true,
+                b"limit" if is_counted => self.limit = at_least(words.value()?, 0, LIMIT_NEGATIVE)?,
+                _ => return Err(SYNTAX),
             }
-            at += 1;
         }
         Ok(())
     }

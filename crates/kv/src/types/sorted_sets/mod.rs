@@ -3,7 +3,7 @@
 use kvorum_base::name::key_of;
 use kvorum_keyspace::Keyspace;
 use kvorum_keyspace::collection::{CollectionRef, Element, Kind, Rank, score};
-use kvorum_resp::{Args, Replies};
+use kvorum_resp::{Args, Keyword, Replies};
 
 use crate::encode::{Encoder, as_it_is, number};
 use crate::refusal::{NOT_A_FLOAT, Refusal, SYNTAX, fixed, wrong_arity};
@@ -151,9 +151,9 @@ const fn popping<const OPERATION: u16>(name: &'static str, apply: Apply) -> Spec
 
 /// The option flags of ZADD.
 pub(crate) mod how {
-    /// Only members that are not there.
+    /// Only add new members.
     pub(crate) const NX: u8 = 1;
-    /// Only members that are there.
+    /// Only update existing members.
     pub(crate) const XX: u8 = 2;
     /// Only to a higher score.
     pub(crate) const GT: u8 = 4;
@@ -165,13 +165,13 @@ pub(crate) mod how {
     pub(crate) const INCR: u8 = 32;
 }
 
-const OPTIONS: [(&[u8], u8); 6] = [
-    (b"nx", how::NX),
-    (b"xx", how::XX),
-    (b"gt", how::GT),
-    (b"lt", how::LT),
-    (b"ch", how::CH),
-    (b"incr", how::INCR),
+const OPTIONS: [(&str, u8); 6] = [
+    ("nx", how::NX),
+    ("xx", how::XX),
+    ("gt", how::GT),
+    ("lt", how::LT),
+    ("ch", how::CH),
+    ("incr", how::INCR),
 ];
 
 /// Parses a score: finite, or an infinity by name. Hexadecimal notation is refused.
@@ -198,17 +198,12 @@ fn resolve_zincrby(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal>
 
 /// Encodes what [`apply_zadd`] applies.
 fn encode_zadd(args: Args<'_>, mut flags: u8, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    let mut first = 2;
-    while first < args.len() {
-        let is_given = |(name, _): &&(&[u8], u8)| args.get(first).eq_ignore_ascii_case(name);
-        let Some((_, flag)) = OPTIONS.iter().find(is_given) else {
-            break;
-        };
+    let mut words = args.words_from(2);
+    while let Some((_, flag)) = OPTIONS.iter().find(|(name, _)| words.accept(name)) {
         flags |= flag;
-        first += 1;
     }
     let has = |flag: u8| flags & flag != 0;
-    let pairs = args.skip(first);
+    let pairs = words.rest();
     if pairs.is_empty() || pairs.len() % 2 == 1 {
         return Err(SYNTAX);
     }
@@ -322,7 +317,7 @@ fn apply_pop<const IS_MAX: bool>(
     }
 }
 
-/// Members with their scores, each pair in a list of its own where the protocol has such.
+/// Replies members with their scores; in RESP3 each pair is an array.
 fn tell_pairs<M: AsRef<[u8]>>(pairs: &[(M, f64)], replies: &mut Replies<'_>) {
     replies.pairs(pairs.len());
     for (member, score) in pairs {
@@ -363,12 +358,10 @@ fn pop(
 }
 
 fn is_max(word: &[u8]) -> Result<bool, Refusal> {
-    if word.eq_ignore_ascii_case(b"max") {
-        Ok(MAX)
-    } else if word.eq_ignore_ascii_case(b"min") {
-        Ok(!MAX)
-    } else {
-        Err(SYNTAX)
+    match &*Keyword::of(word) {
+        b"max" => Ok(MAX),
+        b"min" => Ok(!MAX),
+        _ => Err(SYNTAX),
     }
 }
 
@@ -458,7 +451,7 @@ fn rank<const IS_MAX: bool>(keyspace: &Keyspace, args: Args<'_>, replies: &mut R
     }
 }
 
-/// Elements as members, with their scores if they are asked for.
+/// Replies the members of elements, with their scores on request.
 fn tell_elements(elements: &[Element<'_>], with_scores: bool, replies: &mut Replies<'_>) {
     if with_scores {
         replies.pairs(elements.len());

@@ -144,7 +144,7 @@ struct Score {
 /// The ends of a range, the lower one first.
 #[derive(Clone, Copy, Debug)]
 enum Ends<'a> {
-    /// Both included; negative ones count from the end, in the direction that is asked for.
+    /// Inclusive ranks in the requested direction; negative ones count from the end.
     Places(i64, i64),
     Scores(Score, Score),
     Bytes(Bytes<'a>, Bytes<'a>),
@@ -224,7 +224,7 @@ struct Request<'a> {
     ends: Ends<'a>,
     is_falling: bool,
     offset: i64,
-    /// Negative: all.
+    /// The count of LIMIT; negative for all members.
     limit: i64,
     with_scores: bool,
 }
@@ -238,25 +238,17 @@ impl<'a> Request<'a> {
         is_kept: bool,
     ) -> Result<Self, Refusal> {
         let is_open = by == ANY;
-        let (mut offset, mut limit, mut with_scores, mut at) = (0, -1, false, 2);
-        while at < args.len() {
-            let is = |word: &[u8]| args.get(at).eq_ignore_ascii_case(word);
-            if !is_kept && is(b"withscores") {
-                with_scores = true;
-            } else if is(b"limit") && at + 2 < args.len() {
-                offset = integer(args.get(at + 1))?;
-                limit = integer(args.get(at + 2))?;
-                at += 2;
-            } else if is_open && !is_falling && is(b"rev") {
-                is_falling = true;
-            } else if by == ANY && is(b"bylex") {
-                by = BYTES;
-            } else if by == ANY && is(b"byscore") {
-                by = SCORES;
-            } else {
-                return Err(SYNTAX);
+        let (mut offset, mut limit, mut with_scores) = (0, -1, false);
+        let mut words = args.words_from(2);
+        while let Some(option) = words.keyword() {
+            match &*option {
+                b"withscores" if !is_kept => with_scores = true,
+                b"limit" if words.has(2) => (offset, limit) = (words.integer()?, words.integer()?),
+                b"rev" if is_open && !is_falling => is_falling = true,
+                b"bylex" if by == ANY => by = BYTES,
+                b"byscore" if by == ANY => by = SCORES,
+                _ => return Err(SYNTAX),
             }
-            at += 1;
         }
         if limit != -1 && matches!(by, ANY | PLACES) {
             return Err(LIMIT_OF_PLACES);
@@ -277,7 +269,7 @@ impl<'a> Request<'a> {
         })
     }
 
-    /// The places that are asked for, by rising scores.
+    /// The ranks of the requested members, by rising scores.
     fn places(&self, keyspace: &Keyspace, row: Row<'_>) -> Range<u64> {
         let Range { start, end } =
             self.ends

@@ -1,7 +1,7 @@
 //! Parses the arguments of XADD and XTRIM: the new id, and the entries to trim.
 
 use kvorum_keyspace::collection::stream::{Id, StreamEdit, StreamRef};
-use kvorum_resp::Args;
+use kvorum_resp::{Args, Words};
 
 use super::deleting::References;
 use super::ids::{number, parse_id};
@@ -23,18 +23,18 @@ const TOGETHER: u64 = 100;
 /// The default LIMIT of approximate trimming.
 const LIMIT: u64 = 100 * TOGETHER;
 
-/// The id that an entry shall have.
+/// The id that XADD requests for its entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Wanted {
     /// An id from the clock.
     Next,
-    /// Any in this millisecond.
+    /// The next free id in this millisecond.
     Within(u64),
     /// An explicit id.
     This(Id),
 }
 
-/// Which entries may stay.
+/// The entries that trimming keeps.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Kept {
     /// MAXLEN: this many of the newest entries.
@@ -48,10 +48,10 @@ enum Kept {
 pub(super) struct Options {
     pub(super) id: Option<Wanted>,
     /// NOMKSTREAM: the stream must exist.
-    pub(super) is_for_old: bool,
+    pub(super) needs_stream: bool,
     kept: Option<Kept>,
     references: Option<References>,
-    is_rough: bool,
+    is_approximate: bool,
     /// The most entries that approximate trimming removes; zero for no limit.
     limit: u64,
     /// The number of parsed arguments, including the id.
@@ -67,7 +67,7 @@ impl Wanted {
         }
     }
 
-    /// The id, if it can be above the last one.
+    /// The id of the new entry; `None` if it would not be above `last`.
     pub(super) fn behind(self, last: Id, now_ms: u64) -> Option<Id> {
         let first = |ms| Id { ms, sequence: 0 };
         let id = match self {
@@ -89,53 +89,47 @@ impl Options {
     ) -> Result<Self, Refusal> {
         let mut options = Self {
             id: None,
-            is_for_old: false,
+            needs_stream: false,
             kept: None,
             references: None,
-            is_rough: false,
+            is_approximate: false,
             limit: LIMIT,
             len: 0,
         };
-        let (mut at, mut has_limit) = (0, false);
-        while at < args.len() && options.id.is_none() {
-            let is = |word: &[u8]| args.get(at).eq_ignore_ascii_case(word);
-            let left = args.len() - at - 1;
-            if left > 0 && (is(b"maxlen") || is(b"minid")) {
-                if options.kept.is_some() {
-                    return Err(TWO_WAYS);
+        let (mut words, mut has_limit) = (Words::new(args), false);
+        while options.id.is_none()
+            && let Some(word) = words.keyword()
+        {
+            let references = References::of(word.text).filter(|_| knows_references);
+            match &*word {
+                b"maxlen" | b"minid" if words.has(1) => {
+                    if options.kept.is_some() {
+                        return Err(TWO_WAYS);
+                    }
+                    let has_sign = words.has(2) && matches!(words.peek(), Some(b"~" | b"="));
+                    options.is_approximate = has_sign && words.value()? == b"~";
+                    options.kept = Some(match &*word {
+                        b"maxlen" => Kept::Last(not_negative(words.value()?, LENGTH_NEGATIVE)?),
+                        _ => Kept::From(parse_id(words.value()?)?),
+                    });
                 }
-                let sign = args.get(at + 1);
-                let has_sign = left > 1 && matches!(sign, b"~" | b"=");
-                options.is_rough = has_sign && sign == b"~";
-                let value = args.get(at + 1 + usize::from(has_sign));
-                options.kept = Some(match is(b"maxlen") {
-                    true => Kept::Last(not_negative(value, LENGTH_NEGATIVE)?),
-                    false => Kept::From(parse_id(value)?),
-                });
-                at += 1 + usize::from(has_sign);
-            } else if left > 0 && is(b"limit") {
-                at += 1;
-                options.limit = not_negative(args.get(at), LIMIT_NEGATIVE)?;
-                has_limit = true;
-            } else if let Some(references) = References::of(args.get(at))
-                && knows_references
-                && options.references.is_none()
-            {
-                options.references = Some(references);
-            } else if is_adding && is(b"nomkstream") {
-                options.is_for_old = true;
-            } else if is_adding {
-                options.id = Some(Wanted::parse(args.get(at))?);
-            } else {
-                return Err(SYNTAX);
+                b"limit" if words.has(1) => {
+                    options.limit = not_negative(words.value()?, LIMIT_NEGATIVE)?;
+                    has_limit = true;
+                }
+                _ if references.is_some() && options.references.is_none() => {
+                    options.references = references
+                }
+                b"nomkstream" if is_adding => options.needs_stream = true,
+                _ if is_adding => options.id = Some(Wanted::parse(word.text)?),
+                _ => return Err(SYNTAX),
             }
-            at += 1;
         }
-        options.len = at;
+        options.len = args.len() - words.rest().len();
         match options.kept {
             None if has_limit && options.limit > 0 => Err(LIMIT_OF_NOTHING),
             None if !is_adding => Err(NO_WAY),
-            _ if has_limit && !options.is_rough => Err(LIMIT_OF_EXACT),
+            _ if has_limit && !options.is_approximate => Err(LIMIT_OF_EXACT),
             _ => Ok(options),
         }
     }
@@ -159,7 +153,7 @@ impl Options {
             .filter(|references| *references != References::Kept)
     }
 
-    /// How many of the first entries go, if no group holds them.
+    /// The number of oldest entries to trim, unless a group holds them.
     pub(super) fn surplus(&self, stream: StreamRef<'_>) -> u64 {
         let Some(kept) = self.kept else { return 0 };
         let len = stream.len();
@@ -167,7 +161,7 @@ impl Options {
             Kept::Last(most) => len.saturating_sub(most),
             Kept::From(id) => stream.places(id, Id::MAX).start,
         };
-        if !self.is_rough {
+        if !self.is_approximate {
             return surplus;
         }
         let most = match self.limit {

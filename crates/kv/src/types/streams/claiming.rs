@@ -112,7 +112,7 @@ fn apply_xack(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
     }
 }
 
-/// Which pending entries XPENDING is asked for.
+/// The filter of the extended form of XPENDING.
 struct Range<'a> {
     idle_ms: u64,
     from: Id,
@@ -334,42 +334,31 @@ impl Claim {
             .skip(1)
             .map_while(|id| parse_id(id).ok())
             .collect();
-        let mut rest = args.iter().skip(1 + ids.len());
+        let mut words = args.words_from(1 + ids.len());
         let mut claim = Self {
             idle_ms,
             ids,
             delivered_ms: now_ms,
             ..Self::default()
         };
-        while let Some(word) = rest.next() {
-            let is = |option: &[u8]| word.eq_ignore_ascii_case(option);
-            if is(b"force") {
-                claim.is_forced = true;
-                continue;
-            }
-            if is(b"justid") {
-                claim.is_only_ids = true;
-                continue;
-            }
-            let value = rest.next().ok_or_else(|| unknown_option(word))?;
-            if is(b"idle") || is(b"time") {
-                let refusal = if is(b"idle") { NO_IDLE_GIVEN } else { NO_TIME };
-                let ms = integer(value).map_err(|_| refusal)?;
-                let delivered = if is(b"idle") {
-                    now.saturating_sub(ms)
-                } else {
-                    ms
-                };
-                // An impossible time becomes the current time: clients have clocks of their own.
-                let delivered = u64::try_from(delivered).ok();
-                claim.delivered_ms = delivered.filter(|ms| *ms <= now_ms).unwrap_or(now_ms);
-            } else if is(b"retrycount") {
-                let times = integer(value).map_err(|_| NO_TIMES)?;
-                claim.times = u64::try_from(times).ok();
-            } else if is(b"lastid") {
-                claim.last = parse_id(value)?;
-            } else {
-                return Err(unknown_option(word));
+        // An impossible time becomes the current time: clients have clocks of their own.
+        let possible = |ms: i64| u64::try_from(ms).map_or(now_ms, |ms| ms.min(now_ms));
+        while let Some(option) = words.keyword() {
+            match &*option {
+                b"force" => claim.is_forced = true,
+                b"justid" => claim.is_only_ids = true,
+                b"idle" if words.has(1) => {
+                    let idle_ms = words.integer().map_err(|_| NO_IDLE_GIVEN)?;
+                    claim.delivered_ms = possible(now.saturating_sub(idle_ms));
+                }
+                b"time" if words.has(1) => {
+                    claim.delivered_ms = possible(words.integer().map_err(|_| NO_TIME)?)
+                }
+                b"retrycount" if words.has(1) => {
+                    claim.times = u64::try_from(words.integer().map_err(|_| NO_TIMES)?).ok()
+                }
+                b"lastid" if words.has(1) => claim.last = parse_id(words.value()?)?,
+                _ => return Err(unknown_option(option.text)),
             }
         }
         Ok(claim)
@@ -489,19 +478,18 @@ impl AutoClaim {
             from: parse_start(args.get(1))?,
             count: 100,
         };
-        let mut rest = args.iter().skip(2);
-        while let Some(word) = rest.next() {
-            if word.eq_ignore_ascii_case(b"justid") {
-                request.claim.is_only_ids = true;
-                continue;
+        let mut words = args.words_from(2);
+        while let Some(option) = words.keyword() {
+            match &*option {
+                b"justid" => request.claim.is_only_ids = true,
+                b"count" => match integer(words.value()?) {
+                    Ok(count @ 1..=COUNT_MAX) => {
+                        request.count = count.unsigned_abs().min(STREAM_ENTRIES_AT_ONCE)
+                    }
+                    _ => return Err(NO_COUNT),
+                },
+                _ => return Err(SYNTAX),
             }
-            let value = rest.next().ok_or(SYNTAX)?;
-            if !word.eq_ignore_ascii_case(b"count") {
-                return Err(SYNTAX);
-            }
-            let count = integer(value).ok().filter(|count| *count <= COUNT_MAX);
-            let count = count.filter(|count| *count > 0).ok_or(NO_COUNT)?;
-            request.count = count.unsigned_abs().min(STREAM_ENTRIES_AT_ONCE);
         }
         Ok(request)
     }

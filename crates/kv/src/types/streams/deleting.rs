@@ -5,7 +5,7 @@
 use kvorum_keyspace::Keyspace;
 use kvorum_keyspace::collection::Kind;
 use kvorum_keyspace::collection::stream::{Group, Id, StreamEdit, StreamRef};
-use kvorum_resp::{Args, Replies};
+use kvorum_resp::{Args, Keyword, Replies, Words};
 
 use super::ids::parse_id;
 use super::{edit, stream_of};
@@ -68,22 +68,21 @@ pub(super) enum References {
 
 impl References {
     pub(super) fn of(word: &[u8]) -> Option<Self> {
-        let all = [
-            (&b"keepref"[..], Self::Kept),
-            (b"delref", Self::Deleted),
-            (b"acked", Self::Awaited),
-        ];
-        let mut all = all.into_iter();
-        Some(all.find(|(name, _)| word.eq_ignore_ascii_case(name))?.1)
+        match &*Keyword::of(word) {
+            b"keepref" => Some(Self::Kept),
+            b"delref" => Some(Self::Deleted),
+            b"acked" => Some(Self::Awaited),
+            _ => None,
+        }
     }
 
-    /// The groups that have to be looked at.
+    /// The groups whose references must be checked.
     fn groups(self, stream: StreamRef<'_>) -> Vec<Group> {
         let groups = stream.groups().take_while(|_| self != Self::Kept);
         groups.map(|(_, group)| group).collect()
     }
 
-    /// Clears the way for the removal of an entry; false if it has to stay.
+    /// Handles the groups' references to an entry. Returns whether the entry may be removed.
     fn release(self, stream: &mut StreamEdit<'_, '_>, groups: &[Group], id: Id) -> bool {
         stream.count_places(groups.len() as u64);
         if self == Self::Awaited {
@@ -135,16 +134,13 @@ impl References {
 
 /// Parses the arguments after the key and any group.
 fn parse(args: Args<'_>) -> Result<(References, Args<'_>), Refusal> {
-    let (mut references, mut ids, mut at) = (None, None, 0);
-    while at < args.len() {
-        let word = args.get(at);
-        at += 1;
-        if let Some(said) = References::of(word).filter(|_| references.is_none()) {
-            references = Some(said);
-        } else if word.eq_ignore_ascii_case(b"ids") && at < args.len() {
-            let count = at_least(args.get(at), 1, NO_COUNT)?.min(args.len() as u64) as usize;
-            ids = Some(args.part(at + 1, count).ok_or(OTHER_COUNT)?);
-            at += 1 + count;
+    let (mut references, mut ids, mut words) = (None, None, Words::new(args));
+    while let Some(word) = words.next() {
+        if word.eq_ignore_ascii_case(b"ids") {
+            let count = at_least(words.value()?, 1, NO_COUNT)?.min(args.len() as u64) as usize;
+            ids = Some(words.values(count).ok_or(OTHER_COUNT)?);
+        } else if references.is_none() {
+            references = Some(References::of(word).ok_or(SYNTAX)?);
         } else {
             return Err(SYNTAX);
         }

@@ -4,7 +4,7 @@ use kvorum_base::name::key_of;
 use kvorum_keyspace::collection::Kind;
 use kvorum_keyspace::collection::stream::{Group, Id};
 use kvorum_keyspace::{Keyspace, Rule};
-use kvorum_resp::{Args, Replies};
+use kvorum_resp::{Args, Replies, Words};
 
 use super::claiming::{XAUTOCLAIM, XCLAIM};
 use super::ids::{parse_any, parse_id};
@@ -15,7 +15,7 @@ use crate::encode::{Encoder, as_it_is};
 use crate::limits::{PENDING_LET_GO_MAX, PLACE_UNITS};
 use crate::refusal::{Refusal, fixed, shown, wrong_subcommand};
 use crate::spec::{Apply, Clock, Event, Flags, Group as Page, SECOND_KEY, Spec};
-use crate::types::collections::{integer, settle};
+use crate::types::collections::settle;
 
 const CREATE: u16 = 268;
 const SETID: u16 = 269;
@@ -90,20 +90,16 @@ impl Options {
     /// `None` for an unknown option.
     fn parse(args: Args<'_>, is_create: bool) -> Result<Option<Self>, Refusal> {
         let mut options = Self::default();
-        let mut rest = args.iter();
-        while let Some(word) = rest.next() {
-            if is_create && word.eq_ignore_ascii_case(b"mkstream") {
-                options.makes_stream = true;
-                continue;
+        let mut words = Words::new(args);
+        while let Some(option) = words.keyword() {
+            match &*option {
+                b"mkstream" if is_create => options.makes_stream = true,
+                b"entriesread" if words.has(1) => match words.integer()? {
+                    -1 => options.read = None,
+                    read => options.read = Some(u64::try_from(read).map_err(|_| READ_NEGATIVE)?),
+                },
+                _ => return Ok(None),
             }
-            let value = rest.next();
-            let Some(value) = value.filter(|_| word.eq_ignore_ascii_case(b"entriesread")) else {
-                return Ok(None);
-            };
-            options.read = match integer(value)? {
-                -1 => None,
-                read => Some(u64::try_from(read).map_err(|_| READ_NEGATIVE)?),
-            };
         }
         Ok(Some(options))
     }

@@ -16,7 +16,7 @@ use crate::encode::{Encoder, as_it_is};
 use crate::limits::{STREAM_BYTES_AT_ONCE, STREAM_ENTRIES_AT_ONCE};
 use crate::refusal::{Refusal, SYNTAX, fixed, shown, wrong_arity};
 use crate::spec::{Clock, Cost, Event, Flags, Group, ONE_KEY, Spec};
-use crate::types::collections::{integer, settle};
+use crate::types::collections::settle;
 use crate::types::lists::NO_SUCH_KEY;
 use adding::{Options, Wanted};
 use ids::parse_id;
@@ -203,7 +203,7 @@ fn apply_xadd(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
     let Some((at, len)) = settle(keyspace, args.get(0), Kind::Stream, replies) else {
         return;
     };
-    if len == 0 && options.is_for_old {
+    if len == 0 && options.needs_stream {
         return replies.null();
     }
     let (now, fields) = (keyspace.clock().get(), args.skip(1 + options.len));
@@ -290,19 +290,17 @@ impl Marks {
             added: None,
             deleted: Id::MIN,
         };
-        let mut rest = args.iter().skip(1);
-        while let Some(word) = rest.next() {
-            let value = rest.next().ok_or(SYNTAX)?;
-            if word.eq_ignore_ascii_case(b"entriesadded") {
-                let added = u64::try_from(integer(value)?);
-                marks.added = Some(added.map_err(|_| ADDED_NEGATIVE)?);
-            } else if word.eq_ignore_ascii_case(b"maxdeletedid") {
-                marks.deleted = parse_id(value)?;
-                if marks.last < marks.deleted {
-                    return Err(BELOW_GIVEN);
+        let mut words = args.words_from(1);
+        while let Some(option) = words.keyword() {
+            match &*option {
+                b"entriesadded" => {
+                    marks.added = Some(u64::try_from(words.integer()?).map_err(|_| ADDED_NEGATIVE)?)
                 }
-            } else {
-                return Err(SYNTAX);
+                b"maxdeletedid" => match parse_id(words.value()?)? {
+                    deleted if marks.last < deleted => return Err(BELOW_GIVEN),
+                    deleted => marks.deleted = deleted,
+                },
+                _ => return Err(SYNTAX),
             }
         }
         Ok(marks)

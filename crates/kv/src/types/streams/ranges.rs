@@ -10,7 +10,7 @@ use kvorum_resp::{Args, Replies};
 
 use super::ids::{parse_end, parse_start};
 use crate::refusal::{Refusal, SYNTAX};
-use crate::types::collections::{self, integer};
+use crate::types::collections::{self};
 
 /// The stream of a key; empty if the key is absent. Writes the error reply for another type.
 pub(super) fn look<'a>(
@@ -75,7 +75,7 @@ pub(crate) fn tell_entries(
     }
 }
 
-/// The ends of a range, the first id first, and how many entries of it; `None` for all.
+/// The arguments of XRANGE and XREVRANGE: the lower id, the upper id, and COUNT if it is given.
 struct Request {
     from: Id,
     to: Id,
@@ -96,13 +96,12 @@ impl Request {
             to: parse_end(to)?,
             count: None,
         };
-        let mut rest = args.iter().skip(2);
-        while let Some(word) = rest.next() {
-            let value = rest.next().ok_or(SYNTAX)?;
-            if !word.eq_ignore_ascii_case(b"count") {
-                return Err(SYNTAX);
+        let mut words = args.words_from(2);
+        while let Some(option) = words.keyword() {
+            match &*option {
+                b"count" => request.count = Some(words.integer()?.max(0).unsigned_abs()),
+                _ => return Err(SYNTAX),
             }
-            request.count = Some(integer(value)?.max(0).unsigned_abs());
         }
         Ok(request)
     }

@@ -10,7 +10,7 @@ use kvorum_base::name::key_of;
 use kvorum_keyspace::collection::Kind;
 use kvorum_keyspace::collection::stream::{Consumer, Group, Id, Pending, StreamEdit, StreamRef};
 use kvorum_keyspace::{Keyspace, Rule};
-use kvorum_resp::{Args, Replies};
+use kvorum_resp::{Args, Replies, Words};
 
 use super::claiming::longest_idle;
 use super::ids::parse_id;
@@ -22,7 +22,7 @@ use crate::encode::{Encoder, as_it_is};
 use crate::refusal::{Refusal, SYNTAX, fixed};
 use crate::spec::keys::{keys_at, words_of};
 use crate::spec::{Clock, Cost, Event, Flags, Group as Page, Keys, Spec, Split};
-use crate::types::collections::{integer, settle};
+use crate::types::collections::settle;
 use crate::types::timeouts::whole_milliseconds;
 
 pub(super) const XREADGROUP: u16 = 264;
@@ -105,16 +105,16 @@ pub(crate) fn is_well_formed(args: Args<'_>) -> bool {
 
 #[derive(Clone, Copy)]
 pub(super) struct Request<'a> {
-    /// The names of the group and the consumer; of XREAD there are none.
+    /// The names of the group and the consumer; `None` for XREAD.
     pub(super) reader: Option<(&'a [u8], &'a [u8])>,
     /// The BLOCK timeout in milliseconds; 0 waits for ever.
     pub(super) wait_ms: Option<u64>,
     /// Whether a read that finds nothing replies the resolved ids: see [`PINNING`].
     is_pinning: bool,
-    /// How many entries of each stream at most.
+    /// COUNT: the most entries to reply for each stream.
     pub(super) count: u64,
     /// NOACK: delivered entries count as acknowledged.
-    is_forgotten: bool,
+    is_noack: bool,
     /// The minimum idle time of CLAIM. Claimed entries come before new ones.
     pub(super) idle_ms: Option<u64>,
     pub(super) keys: Args<'a>,
@@ -129,64 +129,52 @@ impl<'a> Request<'a> {
 
     /// Parses a request at a level that may not know CLAIM.
     fn parse_with(args: Args<'a>, is_group: bool, knows_claim: bool) -> Result<Self, Refusal> {
-        let (mut reader, mut count, mut is_forgotten, mut at) = (None, u64::MAX, false, 0);
+        let (mut reader, mut count, mut is_noack) = (None, u64::MAX, false);
         let (mut wait_ms, mut is_pinning, mut idle_ms) = (None, false, None);
-        while at < args.len() {
-            let is = |word: &[u8]| args.get(at).eq_ignore_ascii_case(word);
-            let left = args.len() - at - 1;
-            if (is(b"block") || !is_group && is(PINNING)) && left > 0 {
-                is_pinning = is(PINNING);
-                wait_ms = Some(whole_milliseconds(args.get(at + 1)).map_err(fixed)?);
-            } else if is(b"count") && left > 0 {
-                count = match integer(args.get(at + 1))? {
-                    ..=0 => u64::MAX,
-                    count => count.unsigned_abs(),
-                };
-            } else if knows_claim && is(b"claim") && left > 0 {
-                if !is_group {
-                    return Err(CLAIM_OF_NONE);
+        let mut words = Words::new(args);
+        while !words.accept("streams") {
+            let option = words.keyword().ok_or(SYNTAX)?;
+            match &*option {
+                b"kvorum.block" if is_group => return Err(SYNTAX),
+                b"block" | b"kvorum.block" => {
+                    is_pinning = *option != *b"block";
+                    wait_ms = Some(whole_milliseconds(words.value()?).map_err(fixed)?);
                 }
-                at += 1;
-                let ms = integer(args.get(at)).map_err(|_| NO_IDLE)?;
-                idle_ms = Some(u64::try_from(ms).map_err(|_| IDLE_NEGATIVE)?);
-            } else if is(b"streams") && left > 0 {
-                if left % 2 == 1 {
-                    return Err(if is_group {
-                        UNBALANCED_GROUP
-                    } else {
-                        UNBALANCED
-                    });
+                b"count" => match words.integer()? {
+                    ..=0 => count = u64::MAX,
+                    given => count = given.unsigned_abs(),
+                },
+                b"claim" if knows_claim && words.has(1) => {
+                    if !is_group {
+                        return Err(CLAIM_OF_NONE);
+                    }
+                    let ms = words.integer().map_err(|_| NO_IDLE)?;
+                    idle_ms = Some(u64::try_from(ms).map_err(|_| IDLE_NEGATIVE)?);
                 }
-                if is_group && reader.is_none() {
-                    return Err(NO_GROUP_GIVEN);
-                }
-                let keys = args.part(at + 1, left / 2).ok_or(SYNTAX)?;
-                return Ok(Self {
-                    reader,
-                    wait_ms,
-                    is_pinning,
-                    count,
-                    is_forgotten,
-                    idle_ms,
-                    keys,
-                    ids: args.skip(at + 1 + left / 2),
-                });
-            } else if is(b"group") && left > 1 {
-                if !is_group {
-                    return Err(GROUP_OF_NONE);
-                }
-                reader = Some((args.get(at + 1), args.get(at + 2)));
-            } else if is(b"noack") {
-                if !is_group {
-                    return Err(NOACK_OF_NONE);
-                }
-                is_forgotten = true;
-            } else {
-                return Err(SYNTAX);
+                b"group" if is_group => reader = Some((words.value()?, words.value()?)),
+                b"group" if words.has(2) => return Err(GROUP_OF_NONE),
+                b"noack" if is_group => is_noack = true,
+                b"noack" => return Err(NOACK_OF_NONE),
+                _ => return Err(SYNTAX),
             }
-            at += words_of(args.get(at));
         }
-        Err(SYNTAX)
+        let keys = match words.rest().len() {
+            0 => return Err(SYNTAX),
+            left if left % 2 == 1 && is_group => return Err(UNBALANCED_GROUP),
+            left if left % 2 == 1 => return Err(UNBALANCED),
+            _ if is_group && reader.is_none() => return Err(NO_GROUP_GIVEN),
+            left => words.values(left / 2).ok_or(SYNTAX)?,
+        };
+        Ok(Self {
+            reader,
+            wait_ms,
+            is_pinning,
+            count,
+            is_noack,
+            idle_ms,
+            keys,
+            ids: words.rest(),
+        })
     }
 
     pub(super) fn streams(&self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + use<'a> {
@@ -194,7 +182,7 @@ impl<'a> Request<'a> {
     }
 }
 
-/// The first of these places, as many as are asked for and have room.
+/// The longest prefix of `places` that has at most `count` entries and fits into the reply.
 fn fitting(stream: StreamRef<'_>, places: Range<u64>, count: u64, room: &mut Room) -> Range<u64> {
     let most = places.end.min(places.start.saturating_add(count));
     let entries = stream.entries(places.start..most);
@@ -432,7 +420,7 @@ fn deliver(
             let places = fitting(stream.view(), places, request.count, room);
             (!places.is_empty()).then(|| {
                 let ids = move_on(stream.view(), &mut group, places.clone(), level);
-                if !request.is_forgotten {
+                if !request.is_noack {
                     consumer.active_ms = Some(now_ms);
                     let pending = Pending {
                         consumer: consumer.number,
@@ -484,7 +472,7 @@ fn own(
         .collect()
 }
 
-/// Notes that entries that are still there were delivered once more.
+/// Records one more delivery of each entry that still exists.
 fn tell_again(stream: &mut StreamEdit<'_, '_>, group: u64, told: Told, now_ms: u64) -> Told {
     for (id, place) in &told {
         let pending = stream.view().pending_at(group, *id);

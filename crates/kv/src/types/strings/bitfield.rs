@@ -11,11 +11,11 @@ use std::ops::Range;
 
 use kvorum_keyspace::{Keyspace, Located, Rule, Text};
 use kvorum_resp::number::parse_integer;
-use kvorum_resp::{Args, Replies};
+use kvorum_resp::{Args, Keyword, Replies};
 
 use crate::encode::{Encoder, number};
 use crate::limits::VALUE_BYTES_MAX;
-use crate::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX};
+use crate::refusal::{Refusal, SYNTAX};
 use crate::spec::{Clock, Cost, Event, Flags, Group, ONE_KEY, Spec};
 use crate::types::strings::bits::{WRONG_OFFSET, parse_offset};
 use crate::types::strings::{has_word, string_bytes_max, text, text_or_reply};
@@ -119,7 +119,7 @@ impl Step {
             Verb::Get => return Some(old),
             Verb::Add => i128::from(old) + i128::from(self.operand),
             Verb::Set if self.is_signed => i128::from(self.operand),
-            // A negative operand is a large one here.
+            // A negative operand is read as a large unsigned number.
             Verb::Set => i128::from(self.operand as u64),
         };
         let new = self.fit(wanted)?;
@@ -164,7 +164,7 @@ fn span(text: &[u8], offset: usize) -> u128 {
     u128::from_be_bytes(span)
 }
 
-/// How far a number of this width is from the low end of its span.
+/// The distance in bits between a field of this width and the low end of its span.
 fn shift(offset: usize, width: u8) -> usize {
     128 - offset % 8 - usize::from(width)
 }
@@ -185,36 +185,33 @@ fn write(text: &mut [u8], offset: usize, width: u8, bits: u64) {
 
 /// The steps of a request, in Redis's order of errors.
 fn parse(args: Args<'_>, has_long_strings: bool) -> Result<Vec<Step>, Refusal> {
-    let (mut steps, mut overflow, mut at) = (Vec::new(), Overflow::Wrap, 2);
-    while at < args.len() {
-        let left = args.len() - at - 1;
-        let verb = match args.get(at).to_ascii_lowercase().as_slice() {
-            b"get" if left >= 2 => Verb::Get,
-            b"set" if left >= 3 => Verb::Set,
-            b"incrby" if left >= 3 => Verb::Add,
-            b"overflow" if left >= 1 => {
-                overflow = match args.get(at + 1).to_ascii_lowercase().as_slice() {
+    let (mut steps, mut overflow, mut words) = (Vec::new(), Overflow::Wrap, args.words_from(2));
+    while let Some(word) = words.keyword() {
+        let verb = match &*word {
+            b"get" if words.has(2) => Verb::Get,
+            b"set" if words.has(3) => Verb::Set,
+            b"incrby" if words.has(3) => Verb::Add,
+            b"overflow" => {
+                overflow = match &*Keyword::of(words.value()?) {
                     b"wrap" => Overflow::Wrap,
                     b"sat" => Overflow::Saturate,
                     b"fail" => Overflow::Fail,
                     _ => return Err(Refusal::new("ERR Invalid OVERFLOW type specified")),
                 };
-                at += 2;
                 continue;
             }
             _ => return Err(SYNTAX),
         };
-        let (is_signed, width) = parse_type(args.get(at + 1))?;
-        let offset = parse_offset(args.get(at + 2), Some(width), has_long_strings)?;
+        let (is_signed, width) = parse_type(words.value()?)?;
+        let offset = parse_offset(words.value()?, Some(width), has_long_strings)?;
         let last_byte = (offset + u64::from(width) - 1) / 8;
         if verb != Verb::Get && last_byte >= string_bytes_max(has_long_strings) as u64 {
             return Err(Refusal::new(WRONG_OFFSET));
         }
         let operand = match verb {
             Verb::Get => 0,
-            _ => parse_integer(args.get(at + 3)).ok_or(NOT_AN_INTEGER)?,
+            _ => words.integer()?,
         };
-        at += if verb == Verb::Get { 3 } else { 4 };
         steps.push(Step {
             verb,
             overflow,

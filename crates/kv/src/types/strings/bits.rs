@@ -144,12 +144,10 @@ impl Part {
     /// after it for BITCOUNT.
     fn parse(args: Args<'_>, at: usize, unit_first: bool) -> Result<Self, Refusal> {
         let number = |at: usize| parse_integer(args.get(at)).ok_or(NOT_AN_INTEGER);
-        let has = |at: usize| args.len() > at;
-        let end = || has(at + 1).then(|| number(at + 1)).transpose();
-        let unit = || match has(at + 2).then(|| args.get(at + 2).to_ascii_lowercase()) {
-            None => Ok(false),
-            Some(unit) if unit == b"byte" => Ok(false),
-            Some(unit) if unit == b"bit" => Ok(true),
+        let end = || (args.len() > at + 1).then(|| number(at + 1)).transpose();
+        let unit = || match args.words_from(at + 2).keyword().as_deref() {
+            None | Some(b"byte") => Ok(false),
+            Some(b"bit") => Ok(true),
             Some(_) => Err(SYNTAX),
         };
         let start = number(at)?;
@@ -327,7 +325,7 @@ impl Work for Look {
     }
 }
 
-/// A number that is known at once.
+/// A result that needs no scan.
 #[derive(Debug)]
 struct Known(i64);
 

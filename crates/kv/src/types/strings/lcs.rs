@@ -7,11 +7,10 @@
 
 use bytes::Bytes;
 use kvorum_keyspace::Keyspace;
-use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
 use crate::limits::LCS_TABLE_BYTES_MAX;
-use crate::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX};
+use crate::refusal::{Refusal, SYNTAX};
 use crate::spec::{Clock, Cost, Group, Spec, TWO_KEYS};
 use crate::types::strings::text;
 use crate::work::Work;
@@ -28,28 +27,25 @@ pub(super) const SPECS: &[Spec] = &[Spec::long(LCS, "lcs", -3, lcs)
 
 #[derive(Clone, Copy, Default, Debug)]
 struct Options {
-    /// Only the length.
+    /// LEN: reply only the length.
     length: bool,
     /// IDX: the positions of the matching runs.
     places: bool,
     with_lengths: bool,
-    /// Shorter runs are left out.
+    /// MINMATCHLEN: shorter runs are left out.
     length_min: i64,
 }
 
 impl Options {
     fn parse(args: Args<'_>) -> Result<Self, Refusal> {
         let mut options = Self::default();
-        let mut rest = args.iter().skip(3);
-        while let Some(word) = rest.next() {
-            match word.to_ascii_lowercase().as_slice() {
+        let mut words = args.words_from(3);
+        while let Some(option) = words.keyword() {
+            match &*option {
                 b"idx" => options.places = true,
                 b"len" => options.length = true,
                 b"withmatchlen" => options.with_lengths = true,
-                b"minmatchlen" => {
-                    let length = parse_integer(rest.next().ok_or(SYNTAX)?);
-                    options.length_min = length.ok_or(NOT_AN_INTEGER)?;
-                }
+                b"minmatchlen" => options.length_min = words.integer()?,
                 _ => return Err(SYNTAX),
             }
         }
@@ -89,7 +85,7 @@ struct Table {
     runs: Vec<Run>,
 }
 
-/// Bytes that both strings have in a row: where they begin in each, and how many.
+/// A common run of bytes: its start in each string, and its length.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Run {
     starts: [usize; 2],

@@ -18,7 +18,6 @@ use kvorum_base::name::{name_of, parts_of};
 use kvorum_base::{Slot, SlotSet};
 use kvorum_keyspace::ranges::{Bounds, Place};
 use kvorum_keyspace::{Keyspace, Position, StoredKey, ValueRef};
-use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, ArgsBuf, Replies};
 
 use super::{NOT_IN_RANGES, PAGE, not_ordered};
@@ -48,7 +47,7 @@ pub struct Query<'a> {
     pub to: &'a [u8],
     /// Whether the last key comes first.
     pub is_reversed: bool,
-    /// How many keys at most.
+    /// LIMIT: the most keys to reply.
     pub limit: u64,
     /// Whether each key is followed by its value.
     pub has_values: bool,
@@ -64,19 +63,17 @@ impl<'a> Query<'a> {
             limit: RANGE_KEYS_DEFAULT,
             has_values: false,
         };
-        // One byte more names the place behind the longest key.
+        // A bound may have one more byte than a key, to name the position behind the longest key.
         if query.from.len().max(query.to.len()) > KEY_BYTES_MAX + 1 {
             return Err(key_too_long());
         }
-        let mut options = args.iter().skip(2);
-        while let Some(word) = options.next() {
-            match &word.to_ascii_lowercase()[..] {
+        let mut words = args.words_from(2);
+        while let Some(option) = words.keyword() {
+            match &*option {
                 b"rev" => query.is_reversed = true,
                 b"withvalues" => query.has_values = true,
                 b"limit" => {
-                    let limit = parse_integer(options.next().ok_or(SYNTAX)?);
-                    let limit = u64::try_from(limit.ok_or(NOT_AN_INTEGER)?);
-                    query.limit = limit.map_err(|_| MUST_BE_POSITIVE)?;
+                    query.limit = u64::try_from(words.integer()?).map_err(|_| MUST_BE_POSITIVE)?
                 }
                 _ => return Err(SYNTAX),
             }
@@ -109,7 +106,7 @@ impl<'a> Query<'a> {
         }
     }
 
-    /// The request for its first part.
+    /// The request for the query's first part.
     #[must_use]
     pub fn words(&self, database: u8) -> ArgsBuf {
         let (database, limit) = (database.to_string(), self.limit.to_string());
@@ -192,11 +189,11 @@ impl<'a> Part<'a> {
             if stopped.is_some() || is_last {
                 return stopped;
             }
-            match keyspace.range_at(edge).filter(|_| !self.is_full(query)) {
-                Some(next) => (bounds, slot) = next,
-                None if keyspace.has_planted(bugs::PART_CLAIMS_THE_REST) => return None,
-                None => return Some(edge.key),
-            }
+            let Some(next) = keyspace.range_at(edge).filter(|_| !self.is_full(query)) else {
+                let next_part = Some(edge.key);
+                return next_part.filter(|_| !keyspace.has_planted(bugs::PART_CLAIMS_THE_REST));
+            };
+            (bounds, slot) = next;
         }
     }
 }

@@ -99,7 +99,7 @@ mod restore {
     pub(crate) const REPLACE: u8 = 1;
     /// The request has an error that Redis reports only if the key is absent; its text replaces the value.
     pub(crate) const REFUSED: u8 = 2;
-    /// A whole payload of Redis is in the place of the value, and the type means nothing.
+    /// The value is a whole payload of Redis, and the logged type is ignored.
     pub(super) const OF_REDIS: u8 = 4;
 }
 
@@ -138,25 +138,20 @@ fn resolve_restore(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal>
 /// Returns whether REPLACE and ABSTTL are set. IDLETIME and FREQ are validated and dropped: eviction does not
 /// use them.
 fn parse_options(args: Args<'_>) -> Result<(bool, bool), Refusal> {
-    let (mut replaces, mut is_absolute, mut age) = (false, false, None);
-    let mut rest = args.iter().skip(4);
-    while let Some(word) = rest.next() {
-        let word = word.to_ascii_lowercase();
-        match word.as_slice() {
+    let (mut replaces, mut is_absolute) = (false, false);
+    let (mut has_idle_time, mut has_frequency, mut words) = (false, false, args.words_from(4));
+    while let Some(option) = words.keyword() {
+        match &*option {
             b"replace" => replaces = true,
             b"absttl" => is_absolute = true,
-            b"idletime" | b"freq" if age.as_ref().is_none_or(|other| *other == word) => {
-                let value = parse_integer(rest.next().ok_or(SYNTAX)?).ok_or(NOT_AN_INTEGER)?;
-                if word == b"idletime" && value < 0 {
-                    return Err(Refusal::new("ERR Invalid IDLETIME value, must be >= 0"));
-                }
-                if word == b"freq" && !(0..=255).contains(&value) {
-                    return Err(Refusal::new(
-                        "ERR Invalid FREQ value, must be >= 0 and <= 255",
-                    ));
-                }
-                age = Some(word);
-            }
+            b"idletime" if !has_frequency => match words.integer()? {
+                0.. => has_idle_time = true,
+                _ => return Err(fixed("ERR Invalid IDLETIME value, must be >= 0")),
+            },
+            b"freq" if !has_idle_time => match words.integer()? {
+                0..=255 => has_frequency = true,
+                _ => return Err(fixed("ERR Invalid FREQ value, must be >= 0 and <= 255")),
+            },
             _ => return Err(SYNTAX),
         }
     }
@@ -183,7 +178,7 @@ fn apply_restore(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<
     if flags & restore::REFUSED != 0 {
         return replies.error_bytes(args.get(2));
     }
-    // Bad data is refused even if the key would end at once.
+    // Bad data is refused even if the key would expire at once.
     let of_redis = (flags & restore::OF_REDIS != 0).then(|| redis::restored(keyspace, args.get(2)));
     if matches!(of_redis, Some(None)) {
         return BAD_DATA.reply(replies);
@@ -226,7 +221,7 @@ fn put(keyspace: &mut Keyspace, at: Located<'_>, value: Restored<'_>, lifetime: 
 /// Fuzz target: panics unless the input is refused, or makes a valid value that survives DUMP and RESTORE.
 pub fn fuzz(data: &[u8]) {
     first::fuzz(data);
-    // A fuzzer does not find a checksum, so the bytes get theirs here.
+    // A fuzzer cannot guess a checksum, so append the right one.
     for version in [kvorum_rdb::Version::Redis74, kvorum_rdb::Version::Valkey9] {
         if let Some(once) = restored_and_dumped(&kvorum_rdb::seal_payload(data.to_vec(), version)) {
             assert_eq!(restored_and_dumped(&once).as_ref(), Some(&once));

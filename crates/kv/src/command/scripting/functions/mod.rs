@@ -296,16 +296,18 @@ fn stats(keyspace: &Keyspace, _: Args<'_>, replies: &mut Replies<'_>) {
 
 /// FUNCTION LIST [LIBRARYNAME pattern] [WITHCODE].
 fn list(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    let (mut pattern, mut has_code, mut options) = (None, false, args.iter().skip(2));
-    while let Some(option) = options.next() {
-        if !has_code && option.eq_ignore_ascii_case(b"withcode") {
-            has_code = true;
-        } else if pattern.is_some() || !option.eq_ignore_ascii_case(b"libraryname") {
-            return replies.error_bytes(&[b"ERR Unknown argument ", shown(option)].concat());
-        } else if let Some(given) = options.next() {
-            pattern = Some(given.to_ascii_lowercase());
-        } else {
-            return replies.error("ERR library name argument was not given");
+    let (mut pattern, mut has_code, mut words) = (None, false, args.words_from(2));
+    while let Some(option) = words.keyword() {
+        match &*option {
+            b"withcode" if !has_code => has_code = true,
+            b"libraryname" if pattern.is_none() => match words.next() {
+                Some(given) => pattern = Some(given.to_ascii_lowercase()),
+                None => return replies.error("ERR library name argument was not given"),
+            },
+            _ => {
+                return replies
+                    .error_bytes(&[b"ERR Unknown argument ", shown(option.text)].concat());
+            }
         }
     }
     let (rows, mut steps) = (keyspace.catalog().rows(), glob::STEPS_AT_ONCE);
