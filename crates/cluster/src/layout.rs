@@ -114,7 +114,8 @@ fields! {
     Witness { group, node }
 
     ReportedState {
-        primaries, moves, group_bytes, slot_bytes, full, silent, unfit, meetings, memory_limits, grows
+        primaries, moves, group_bytes, slot_bytes, full, silent, unfit, indexing, failed_hand_overs, meetings,
+        memory_limits, grows,
     }
     Primary { term, node }
     Progress { attempt, phase, slots_done, bytes_done, bytes_total }

@@ -145,7 +145,7 @@ pub use nodes::{Address, Addresses, Capacity, Health, Node, NodeState};
 pub use numbers::{ConfigNumber, IssuerId, MoveId, OrderNumber};
 pub use orders::{Addressee, Order, Outcome, Task};
 pub use placement::place;
-pub use plan::{next_commands, next_commands_without, wait_for_room};
+pub use plan::{next_commands, wait_for_room};
 pub use primaries::preferred_primaries;
 pub use rebalance::{rebalance, shares};
 pub use recovery::Recovery;

@@ -32,24 +32,10 @@ use crate::state::State;
 /// and then, for what was refused or came to nothing.
 #[must_use]
 pub fn next_commands(state: &State, reported: &ReportedState) -> Vec<Command> {
-    next_commands_without(state, reported, |_| false)
-}
-
-/// [`next_commands`] without the hand-overs that must wait. They hold nothing else up.
-#[must_use]
-pub fn next_commands_without(
-    state: &State,
-    reported: &ReportedState,
-    must_wait: impl Fn(&Command) -> bool,
-) -> Vec<Command> {
     let mut commands = replica_changes(state, reported);
     commands.extend(retirements(state));
     commands.extend(moves(state, reported));
-    commands.extend(
-        transfers(state, reported)
-            .into_iter()
-            .filter(|transfer| !must_wait(transfer)),
-    );
+    commands.extend(transfers(state, reported));
     commands.extend(bringing_together(state, reported));
     if commands.is_empty() {
         commands.extend(growth::next_step(state, reported));

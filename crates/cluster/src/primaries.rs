@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kvorum_base::{GroupId, NodeId, ReplicaId};
 
 use crate::command::Command;
-use crate::nodes::NodeState;
+use crate::nodes::{Node, NodeState};
 use crate::orders::Task;
 use crate::reported::ReportedState;
 use crate::shards::{MANAGER, Shard, Stage};
@@ -31,7 +31,13 @@ pub(crate) fn transfers(state: &State, reported: &ReportedState) -> Vec<Command>
         let shard = &state.shards()[group];
         let target = shard.replicas[to].node;
         let leads = reported.primary(*group);
-        leads.is_some_and(|leads| leads != target && may_hand_over(state, *group, shard, leads))
+        leads.is_some_and(|leads| {
+            // A hand-over that only evens out the load does not go to a node where searches may have to scan.
+            let awaits_indexes = reported.indexing.contains(&target)
+                && state.nodes().get(&leads).is_some_and(Node::is_in);
+            let must_wait = awaits_indexes || reported.failed_hand_overs.get(group) == Some(to);
+            leads != target && !must_wait && may_hand_over(state, *group, shard, leads)
+        })
     });
     leaders
         .into_iter()

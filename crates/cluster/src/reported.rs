@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kvorum_base::{GroupId, Malformed, NodeId, Slot, Term};
+use kvorum_base::{GroupId, Malformed, NodeId, ReplicaId, Slot, Term};
 
 use crate::codec::{open, seal};
 use crate::numbers::MoveId;
@@ -69,6 +69,10 @@ pub struct ReportedState {
     pub silent: BTreeSet<NodeId>,
     /// Nodes that say that they should not lead.
     pub unfit: BTreeSet<NodeId>,
+    /// Nodes that may still be building their search indexes.
+    pub indexing: BTreeSet<NodeId>,
+    /// For each group, the replica to which a hand-over has failed too recently for another attempt.
+    pub failed_hand_overs: BTreeMap<GroupId, ReplicaId>,
     /// Pairs of slots that belong together, the lower first.
     pub meetings: BTreeMap<(Slot, Slot), Reason>,
     /// The nodes' present limits on memory, which CONFIG SET may have changed; 0 for none.

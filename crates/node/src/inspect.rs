@@ -12,6 +12,7 @@ use kvorum_shard::{Summary, Taken};
 
 use crate::node::Node;
 use crate::status::Counters;
+use crate::store::orders::recovery::recoveries;
 
 /// What one replica holds.
 #[derive(Clone, Copy, Debug)]
@@ -36,7 +37,7 @@ impl Node {
     /// What the replica of a group on this node holds, if there is one.
     #[must_use]
     pub fn inspect(&self, group: GroupId) -> Option<Inspection<'_>> {
-        let group = self.store.group(group)?;
+        let group = self.store.groups.by_id(group)?;
         let state = group.summary();
         Some(Inspection {
             raft: &group.raft,
@@ -57,24 +58,21 @@ impl Node {
     /// Whether the replica here waits before this command.
     #[must_use]
     pub fn is_paused_before(&self, place: Place) -> bool {
-        self.store
-            .group(place.group)
+        (self.store.groups.by_id(place.group))
             .is_some_and(|group| group.executor.pauses.contains(&place))
     }
 
     /// Whether the replica here has begun this command's entry, or had applied it in an earlier life.
     #[must_use]
     pub fn has_reached(&self, place: Place) -> bool {
-        self.store
-            .group(place.group)
+        (self.store.groups.by_id(place.group))
             .is_some_and(|group| group.has_reached(place, self.wal()))
     }
 
     /// Whether the log here has a step of a loan or a move from this command on.
     #[must_use]
     pub fn deals_with_others_from(&self, place: Place) -> bool {
-        self.store
-            .group(place.group)
+        (self.store.groups.by_id(place.group))
             .is_some_and(|group| group.deals_with_others_from(place))
     }
 
@@ -86,13 +84,17 @@ impl Node {
     /// The open orders of which this node can prove what became of them, with the proof.
     #[must_use]
     pub fn evidence(&self) -> Vec<(OrderNumber, Outcome)> {
-        self.store.evidence()
+        let store = &self.store;
+        match store.serving() {
+            true => store.hosting.evidence(&store.groups, &store.env),
+            false => Vec::new(),
+        }
     }
 
     /// The recoveries that the logs here know and the manager's state does not show.
     #[must_use]
     pub fn recoveries(&self) -> Vec<Command> {
-        self.store.recoveries()
+        recoveries(&self.store.groups, &self.store.env)
     }
 
     /// What only ever grows; cheaper than the whole status.

@@ -73,7 +73,7 @@ pub const TURN_UNITS: u64 = 20_000_000;
 
 /// How often in a turn the groups go on with requests that their answers have freed. The rest is left to the
 /// next turn, so that sockets are read in between.
-pub const ROUNDS_PER_TURN: u32 = 4;
+pub const PASSES_PER_TURN: u32 = 4;
 
 /// Bytes of committed entries that a primary has not applied. Beyond it writes are held, and a router's are
 /// refused with TRYAGAIN. A few bytes can ask for much work, and what waits for it is in memory.

@@ -24,12 +24,14 @@ use crate::background::{Chore, Foreground, WINDOW_TICKS};
 use crate::clients::Clients;
 use crate::effect::{Discarded, Effect, StopReason};
 use crate::event::{Control, Event};
-use crate::limits::{FAREWELL_TICKS, ROUNDS_PER_TURN};
+use crate::limits::{FAREWELL_TICKS, PASSES_PER_TURN};
 use crate::log::Log;
 use crate::replica::Replica;
 use crate::status::Status;
 use crate::store::Store;
 use crate::store::backend::cluster_commands::EncodedMaps;
+use crate::store::backend::questions::leaderships;
+use crate::store::backend::reach::takes_bursts;
 use crate::topology::voter_nodes;
 
 /// All groups and clients of one machine, as a state machine.
@@ -49,8 +51,8 @@ impl Node {
     pub(crate) fn new(mut store: Store) -> Self {
         let mut clients = Clients::new(&store.env.config);
         store.follow_policies(&clients.front);
-        store.follow_hold(clients.front.catalog());
-        clients.front.set_bursts(store.takes_bursts());
+        store.follow_hold(&clients.front);
+        (clients.front).set_bursts(takes_bursts(&store.groups, &store.env, &store.shared.peers));
         clients.front.set_led(Vec::new());
         Self {
             store,
@@ -88,7 +90,7 @@ impl Node {
             } => store.snapshot_stored(group, number, result, effects),
             Event::PieceStored { group, number } => store.piece_stored(group, number),
             Event::LogRead(read) => store.log_read(*read),
-            Event::GraphsLoaded(loaded) => store.loaded_graphs.push(*loaded),
+            Event::GraphsLoaded(loaded) => store.indexes.graphs_loaded(*loaded),
             Event::StateLoaded { group, result } => store.state_loaded(group, *result, effects),
             Event::LongStepEnded(step) => {
                 effects.extend(store.end_long_step(step).map(Effect::Discard));
@@ -104,12 +106,11 @@ impl Node {
                     pace_background(store, front);
                 }
                 store.tick(effects);
-                store.share_catalog(front);
-                store.follow_policies(front);
-                store.follow_hold(front.catalog());
+                store.follow_catalog(front);
+                store.follow_hold(front);
                 front.take_ranges(&store.env.ranges);
-                front.set_bursts(store.takes_bursts());
-                front.set_led(store.leaderships());
+                front.set_bursts(takes_bursts(&store.groups, &store.env, &store.shared.peers));
+                front.set_led(leaderships(&store.groups, &store.shared.log));
                 store.tell_health(front);
                 store.watch_links(front);
                 self.go_on_stopping(effects);
@@ -150,8 +151,8 @@ impl Node {
         let (store, front) = (&mut self.store, &mut self.clients.front);
         let has_work = front.retries_held() || front.has_work();
         if has_work {
-            // A slot or an office may have come or gone in this turn.
-            store.slot_table.update(&store.groups);
+            // A slot or a leadership may have come or gone in this turn.
+            store.groups.update_slots();
             store.look_for_room();
             front.advance(store);
         }
@@ -165,7 +166,7 @@ impl Node {
         if std::mem::take(&mut self.owes_apply) || !self.store.serving() {
             return false;
         }
-        for group in &mut self.store.groups {
+        for group in self.store.groups.iter_mut() {
             group.drive_raft(effects, &self.store.env, &mut self.store.shared);
         }
         if !self.store.groups.iter().any(Replica::has_to_apply) {
@@ -180,7 +181,8 @@ impl Node {
 
     fn end_of_turn(&mut self, effects: &mut Vec<Effect>) {
         self.advance_front();
-        self.store.make_room();
+        let store = &mut self.store;
+        (store.memory).make_room(&mut store.groups, &store.env, &mut store.shared);
         if self.hands_out_first(effects) {
             effects.push(Effect::Again);
             return;
@@ -188,30 +190,30 @@ impl Node {
         if self.store.serving() {
             self.store.begin_turn();
             let first = std::mem::take(&mut self.first_group);
-            for round in 1..=ROUNDS_PER_TURN {
+            for pass in 1..=PASSES_PER_TURN {
                 self.end_turns_of_groups(first, effects);
-                if round == ROUNDS_PER_TURN || !self.advance_front() {
+                if pass == PASSES_PER_TURN || !self.advance_front() {
                     break;
                 }
             }
-            self.store
-                .keep_up_indexes(self.clients.long_reads.running(), effects);
-            self.store.manager_end_of_turn();
-            self.store.slot_table.update(&self.store.groups);
-            for group in &mut self.store.groups {
-                group.maybe_begin_long_step(&self.store.env, &mut self.store.shared);
+            let (store, long_reads) = (&mut self.store, self.clients.long_reads.running());
+            let (groups, env, shared) = (&mut store.groups, &mut store.env, &mut store.shared);
+            (store.indexes).keep_up(long_reads, groups, effects, env, shared);
+            store.manager.end_of_turn(groups, env, shared);
+            groups.update_slots();
+            for group in groups.iter_mut() {
+                group.maybe_begin_long_step(env, shared);
             }
         }
         self.hand_over_notices();
         let (store, Clients { front, long_reads }) = (&mut self.store, &mut self.clients);
         store.shared.out.counters.turns += 1;
-        if store.has_newer_policies() {
+        if store.groups.has_newer_policies(&store.shared.eviction) {
             // The next request may come from the client that has set them.
-            store.share_catalog(front);
-            store.follow_policies(front);
+            store.follow_catalog(front);
         }
-        store.measure_room();
-        store.answer_waits(front);
+        (store.memory).measure_room(&mut store.groups, &store.env, &mut store.shared);
+        store.waits.answer(front, &store.groups, store.env.now_tick);
         long_reads.go_on(front);
         store.forward_published(front);
         store.seal(effects);
@@ -269,7 +271,7 @@ impl Node {
         if in_time && (forwards || self.store.serving() && (busy || self.says_farewell())) {
             return;
         }
-        for group in &mut self.store.groups {
+        for group in self.store.groups.iter_mut() {
             group.give_up_writes(&self.store.env, &mut self.store.shared);
         }
         self.hand_over_notices();
@@ -343,7 +345,7 @@ impl Node {
     /// If one does not hold.
     pub fn check(&self) {
         self.clients.front.check();
-        for group in &self.store.groups {
+        for group in self.store.groups.iter() {
             group.raft.check();
             if let Some(state) = group.summary() {
                 state.check();
@@ -352,7 +354,7 @@ impl Node {
         }
     }
 
-    /// A picture of the node as it is now.
+    /// The current status, for the operator.
     #[must_use]
     pub fn status(&self) -> Status {
         self.store.status(self.clients.front.status())

@@ -10,7 +10,7 @@ use kvorum_base::NodeId;
 use crate::background::Background;
 use crate::co_access::CoAccess;
 use crate::config::Member;
-use crate::effect::Effect;
+use crate::effect::{Effect, Level};
 use crate::env::Env;
 use crate::eviction::Eviction;
 use crate::eviction::backlog::Backlogs;
@@ -80,6 +80,15 @@ impl Shared {
         shared
     }
 
+    /// Records that a node has lost promises, as reported by itself or by another node.
+    pub(crate) fn peer_lost(&mut self, from: NodeId) {
+        if self.peers.mark_lost(from) {
+            let text =
+                format!("node {from} lost data that it had acknowledged and must be replaced");
+            self.out.note(Level::Error, None, text);
+        }
+    }
+
     /// Takes the shard manager's state, unless a newer one is known. Every replica of the manager and every
     /// node that watches has the same at the same entry.
     pub(crate) fn learn(&mut self, cluster: &Arc<kvorum_cluster::State>, env: &mut Env) {
@@ -92,7 +101,7 @@ impl Shared {
         }
     }
 
-    /// Where nodes are reached changes, and nodes come and go.
+    /// Updates the members and their addresses from the shard manager's state.
     fn learn_nodes(&mut self, cluster: &kvorum_cluster::State, env: &mut Env) {
         let own = env.config.node;
         env.config

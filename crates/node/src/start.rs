@@ -60,10 +60,7 @@ impl Node {
             start_group(hosted, snapshot, &env, &mut shared, seed)
         });
         let started = started.collect();
-        let mut store = Store::with_groups(env, shared, started);
-        store.hosting.over = over;
-        store.seed = seed;
-        store.slot_table.update(&store.groups);
+        let mut store = Store::new(env, shared, started, over, seed);
         store.retain_logs();
         store.shared.out.take_notes(effects);
         Self::new(store)
@@ -76,7 +73,7 @@ impl Node {
         let log = Log::closed(config.log.clone());
         let mut env = Env::new(config);
         let shared = Shared::new(log, &mut env);
-        let mut store = Store::with_groups(env, shared, Vec::new());
+        let mut store = Store::new(env, shared, Vec::new(), OrderNumber::default(), 0);
         store.lost = Some(reason.to_owned());
         store.shared.peers.is_silenced = true;
         Self::new(store)
@@ -91,8 +88,9 @@ fn first_groups<'a>(
     config: &Config,
     log: &mut Log,
 ) -> Vec<Hosted<'a>> {
-    let repeats = config.planted.has(bugs::DELETED_REPLICA_MADE_AGAIN);
-    if over > OrderNumber::default() && !repeats {
+    let mut may_create = over == OrderNumber::default();
+    may_create |= config.planted.has(bugs::DELETED_REPLICA_MADE_AGAIN);
+    if !may_create {
         return Vec::new();
     }
     let (node, specs) = (config.node, &config.groups);

@@ -76,6 +76,11 @@ impl Env {
         self.now_tick < 2 * u64::from(self.config.election_ticks_max)
     }
 
+    /// The newest known state of the shard manager.
+    pub(crate) fn cluster(&self) -> Option<&kvorum_cluster::State> {
+        self.topology.cluster.as_deref()
+    }
+
     pub(crate) fn now(&self) -> Now {
         Now {
             tick: self.now_tick,

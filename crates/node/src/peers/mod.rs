@@ -46,7 +46,7 @@ struct Peer {
     lost: bool,
     /// Whether a link to it has broken since it was last heard.
     is_reset: bool,
-    /// Whether a frame was sent to it since the last round of greetings.
+    /// Whether a frame was sent to it since the last greetings.
     is_spoken_to: bool,
     /// Whether it gets a frame in this turn even if there is no message.
     is_greeted: bool,
@@ -326,6 +326,13 @@ impl Peers {
     /// Sends something to the shard manager's primary, or from it.
     pub(crate) fn send_manager(&mut self, node: NodeId, message: ManagerMessage) {
         self.push(node, Link::Bulk, PeerMessage::Manager(message));
+    }
+
+    /// Sends a message about the shard manager's data to all other nodes.
+    pub(crate) fn broadcast_manager(&mut self, message: &ManagerMessage) {
+        for peer in self.peers.values_mut() {
+            peer.bulk.push(PeerMessage::Manager(message.clone()));
+        }
     }
 
     /// Frames tell the other nodes this limit from now on.

@@ -15,26 +15,46 @@ use kvorum_base::Index;
 use kvorum_cluster::MANAGER;
 use kvorum_kv::Catalog;
 
-use super::Store;
+use super::replicas::Replicas;
 use crate::bugs;
+use crate::config::Config;
 use crate::format::peer::Hold;
+use crate::peers::Peers;
 use crate::upgrade::{LEVEL_HOLDS, Order};
 
-impl Store {
+#[derive(Debug)]
+pub(crate) struct UpgradeHold {
+    /// The last index that the shard manager's log had at the start, until it is applied. Then zero.
+    inherited_index: Index,
+}
+
+impl UpgradeHold {
+    pub(super) fn new() -> Self {
+        Self {
+            inherited_index: Index(u64::MAX),
+        }
+    }
+
     /// Decides whether this node holds the upgrade. Call this at the start, and at each tick.
-    pub(crate) fn follow_hold(&mut self, known: &Catalog) {
-        let level_max = u32::from(self.env.config.level_max);
+    pub(crate) fn follow(
+        &mut self,
+        known: &Catalog,
+        groups: &Replicas,
+        config: &Config,
+        peers: &mut Peers,
+    ) {
+        let level_max = u32::from(config.level_max);
         if level_max < LEVEL_HOLDS {
             return;
         }
-        let own = self.summaries().map(|state| &**state.catalog());
+        let own = groups.summaries().map(|state| &**state.catalog());
         let newest = own.chain([known]).max_by_key(|catalog| catalog.version());
         let is_held = match newest.and_then(Order::of) {
             Some(Order::Hold) => true,
             Some(Order::Finish(level)) if level >= level_max => false,
-            _ => self.env.config.holds_upgrade,
+            _ => config.holds_upgrade,
         };
-        let manager = self.group(MANAGER).filter(|_| self.lost.is_none());
+        let manager = groups.by_id(MANAGER);
         let (applied, last) = manager.map_or((Index::ZERO, Index::ZERO), |manager| {
             let state = manager.summary();
             let applied = state.map_or(Index::ZERO, |state| state.applied());
@@ -44,10 +64,9 @@ impl Store {
             true => self.inherited_index.min(last),
             false => Index::ZERO,
         };
-        if self.env.config.planted.has(bugs::OLD_CATALOG_TRUSTED) {
+        if config.planted.has(bugs::OLD_CATALOG_TRUSTED) {
             self.inherited_index = Index::ZERO;
         }
-        let peers = &mut self.shared.peers;
         peers.set_hold(match is_held {
             true => Hold::At(peers.level_in_use as u8),
             false if applied < self.inherited_index => Hold::Unsure,

@@ -7,88 +7,103 @@
 
 use kvorum_kv::search::{Upkeep, do_upkeep, restore_graphs};
 
-use super::Store;
+use super::replicas::Replicas;
 use crate::background::Chore;
+use crate::config::Config;
 use crate::effect::Effect;
-use crate::graph_files::GraphFiles;
+use crate::env::Env;
+use crate::graph_files::{GraphFiles, LoadedGraphs};
 use crate::limits::{INDEX_OVERDRAFT_DIVISOR, INDEX_UNITS_PER_IDLE_TURN, INDEX_UNITS_PER_TURN};
+use crate::shared::Shared;
 
-impl Store {
+#[derive(Default, Debug)]
+pub(crate) struct Indexes {
+    /// HNSW cache files that were read, kept until their shards are back on this thread.
+    graphs: Vec<LoadedGraphs>,
+}
+
+impl Indexes {
+    pub(crate) fn graphs_loaded(&mut self, loaded: LoadedGraphs) {
+        self.graphs.push(loaded);
+    }
+
     /// Runs at the end of a turn, before any shard leaves for another thread.
-    pub(crate) fn keep_up_indexes(&mut self, long_reads: usize, effects: &mut Vec<Effect>) {
-        let (count, mut upkeep, mut jobs) = (self.groups.len(), None, Vec::new());
-        self.loaded_graphs
-            .retain(|loaded| self.groups.iter().any(|group| group.id == loaded.group));
-        let first = self.first_to_index();
+    pub(crate) fn keep_up(
+        &mut self,
+        long_reads: usize,
+        groups: &mut Replicas,
+        effects: &mut Vec<Effect>,
+        env: &Env,
+        shared: &mut Shared,
+    ) {
+        let (count, mut upkeep, mut jobs) = (groups.len(), None, Vec::new());
+        self.graphs
+            .retain(|loaded| groups.by_id(loaded.group).is_some());
+        let first = first_to_index(groups, env.now_tick);
         for at in (0..count).map(|at| (at + first) % count) {
-            let (group, here) = (self.groups[at].id, self.groups[at].executor.here());
-            if !here.is_some_and(|(shard, _)| {
-                shard.keyspace().has_indexes() || !self.loaded_graphs.is_empty()
-            }) {
+            let (group, here) = (groups[at].id, groups[at].executor.here());
+            if !here
+                .is_some_and(|(shard, _)| shard.keyspace().has_indexes() || !self.graphs.is_empty())
+            {
                 continue;
             }
-            let upkeep = upkeep.get_or_insert_with(|| self.upkeep_of_turn(long_reads));
-            let Some((shard, _)) = self.groups[at].executor.here() else {
+            let upkeep =
+                upkeep.get_or_insert_with(|| upkeep_of_turn(long_reads, groups, env, shared));
+            let Some((shard, _)) = groups[at].executor.here() else {
                 continue;
             };
-            for loaded in self
-                .loaded_graphs
-                .extract_if(.., |loaded| loaded.group == group)
-            {
+            for loaded in self.graphs.extract_if(.., |loaded| loaded.group == group) {
                 restore_graphs(shard.keyspace(), loaded.index, loaded.files);
             }
             if let spent @ 1.. = do_upkeep(shard.keyspace(), *upkeep, &mut jobs) {
                 // Work beyond the budget is that of writers and readers, and must not starve other upkeep.
-                let charged = spent.min(2 * self.budgeted_units().min(upkeep.units));
-                self.shared.background.spend(Chore::Upkeep, charged);
-                self.shared.out.more_to_do |= spent >= upkeep.units / 2;
+                let charged = spent.min(2 * budgeted_units(&env.config, shared).min(upkeep.units));
+                shared.background.spend(Chore::Upkeep, charged);
+                shared.out.more_to_do |= spent >= upkeep.units / 2;
                 upkeep.units = upkeep.units.saturating_sub(spent);
             }
             for job in jobs.drain(..) {
-                let hosted = self.groups.iter().map(|group| group.id).collect();
+                let hosted = groups.iter().map(|group| group.id).collect();
                 effects.push(Effect::GraphFiles(GraphFiles { group, job, hosted }.into()));
             }
         }
     }
+}
 
-    /// Searches go to primaries, so one that builds comes first in three of four ticks.
-    fn first_to_index(&self) -> usize {
-        let tick = self.env.now_tick as usize;
-        let building = self
-            .groups
-            .iter()
-            .position(|group| group.raft.is_leader() && group.lacks_indexes());
-        building
-            .filter(|_| !tick.is_multiple_of(4))
-            .unwrap_or(tick / 4)
+/// The position of the replica to serve first. Searches go to primaries, so a primary that still builds its
+/// indexes comes first in three of four ticks.
+fn first_to_index(groups: &Replicas, now_tick: u64) -> usize {
+    let tick = now_tick as usize;
+    let building = groups
+        .iter()
+        .position(|group| group.raft.is_leader() && group.lacks_indexes());
+    building
+        .filter(|_| !tick.is_multiple_of(4))
+        .unwrap_or(tick / 4)
+}
+
+fn budgeted_units(config: &Config, shared: &Shared) -> u64 {
+    let background = &shared.background;
+    let applied_units = config.turn_units.saturating_sub(shared.budget.apply_units);
+    match background.rate_of(Chore::Upkeep) {
+        None => INDEX_UNITS_PER_IDLE_TURN,
+        Some(_) if background.has_room(Chore::Upkeep) => INDEX_UNITS_PER_TURN + applied_units / 2,
+        Some(_) => 0,
     }
+}
 
-    fn budgeted_units(&self) -> u64 {
-        let background = &self.shared.background;
-        let applied_units = self
-            .env
-            .config
-            .turn_units
-            .saturating_sub(self.shared.budget.apply_units);
-        match background.rate_of(Chore::Upkeep) {
-            None => INDEX_UNITS_PER_IDLE_TURN,
-            Some(_) if background.has_room(Chore::Upkeep) => {
-                INDEX_UNITS_PER_TURN + applied_units / 2
-            }
-            Some(_) => 0,
-        }
-    }
-
-    fn upkeep_of_turn(&self, long_reads: usize) -> Upkeep {
-        let (units, limit) = (self.budgeted_units(), self.env.config.memory_bytes_max);
-        Upkeep {
-            units: units
-                .max(INDEX_UNITS_PER_IDLE_TURN.min(long_reads as u64 * INDEX_UNITS_PER_TURN)),
-            is_off: !self.env.config.builds_indexes,
-            may_grow: !self.env.is_memory_exhausted
-                && limit.is_none_or(|limit| {
-                    self.memory_bytes() < limit.saturating_add(limit / INDEX_OVERDRAFT_DIVISOR)
-                }),
-        }
+fn upkeep_of_turn(long_reads: usize, groups: &Replicas, env: &Env, shared: &Shared) -> Upkeep {
+    let (units, limit) = (
+        budgeted_units(&env.config, shared),
+        env.config.memory_bytes_max,
+    );
+    Upkeep {
+        units: units.max(INDEX_UNITS_PER_IDLE_TURN.min(long_reads as u64 * INDEX_UNITS_PER_TURN)),
+        is_off: !env.config.builds_indexes,
+        may_grow: !env.is_memory_exhausted
+            && limit.is_none_or(|limit| {
+                groups.memory_bytes(&env.config)
+                    < limit.saturating_add(limit / INDEX_OVERDRAFT_DIVISOR)
+            }),
     }
 }

@@ -1,16 +1,14 @@
 //! Hands the messages of other nodes to the replicas and the front end.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use kvorum_base::{GroupId, Index, NodeId, ReplicaId};
 use kvorum_front::Front;
 use kvorum_front::limits::CONFIRMATION_MS_MAX;
 use kvorum_raft::Message;
 
-use super::{Store, replica_of};
+use super::Store;
 use crate::config::LEVEL_MAX;
-use crate::effect::{Level, Link};
+use crate::effect::Link;
 use crate::format::loans::LoanMessage;
 use crate::format::moves::MoveMessage;
 use crate::format::peer::{self, Ask, PeerMessage};
@@ -42,9 +40,7 @@ impl Store {
             // nothing but `Lost`, or two lost nodes would answer each other for ever.
             let says_more = |message: &PeerMessage| !matches!(message, PeerMessage::Lost);
             if messages.iter().any(says_more) {
-                self.shared
-                    .peers
-                    .push(from, Link::Urgent, PeerMessage::Lost);
+                (self.shared.peers).push(from, Link::Urgent, PeerMessage::Lost);
             }
             return;
         }
@@ -57,6 +53,7 @@ impl Store {
     }
 
     fn peer_message(&mut self, from: NodeId, message: PeerMessage, front: &mut Front) {
+        let (groups, env, shared) = (&mut self.groups, &mut self.env, &mut self.shared);
         match message {
             PeerMessage::Raft {
                 group,
@@ -64,16 +61,16 @@ impl Store {
                 to,
                 message,
             } => self.raft_message(from, group, replica, to, message),
-            PeerMessage::Lost => self.peer_lost(from),
-            PeerMessage::ShortOfDisk => self.env.disk_space.hear(from),
-            PeerMessage::Fitness(is_fit) => self.env.fitness.hear(from, is_fit),
-            PeerMessage::PortUnreachable => self.env.fitness.hear_complaint(from),
-            PeerMessage::ClockWrong => self.env.clocks.disown(from),
-            PeerMessage::Hint(hint) => self.hear_hint(from, hint),
+            PeerMessage::Lost => shared.peer_lost(from),
+            PeerMessage::ShortOfDisk => env.disk_space.hear(from),
+            PeerMessage::Fitness(is_fit) => env.fitness.hear(from, is_fit),
+            PeerMessage::PortUnreachable => env.fitness.hear_complaint(from),
+            PeerMessage::ClockWrong => env.clocks.disown(from),
+            PeerMessage::Hint(hint) => self.memory.hear_hint(from, hint, groups, env, shared),
             PeerMessage::RangeRead(group, name) => self.range_read_elsewhere(group, &name),
             PeerMessage::Storing(group) => {
-                if let Some(group) = replica_of(&mut self.groups, group) {
-                    group.snapshots.stored_elsewhere(self.env.now_tick);
+                if let Some(group) = groups.by_id_mut(group) {
+                    group.snapshots.stored_elsewhere(env.now_tick);
                 }
             }
             PeerMessage::LogFloor(group, floor) => self.hear_log_floor(group, floor),
@@ -85,32 +82,32 @@ impl Store {
                 index,
                 hash,
             } => {
-                if let Some(at) = self.position_of_member(group, replica, from)
-                    && self.groups[at].leading()
+                if let Some(group) = groups.with_member(group, replica, from)
+                    && group.leading()
                 {
-                    self.groups[at].checkpoint_reported(index, replica, hash, &mut self.shared);
+                    group.checkpoint_reported(index, replica, hash, shared);
                 }
             }
             PeerMessage::StateWanted { group, replica } => {
-                if let Some(at) = self.position_of_member(group, replica, from) {
-                    self.groups[at].state_asked(replica);
+                if let Some(group) = groups.with_member(group, replica, from) {
+                    group.state_asked(replica);
                 }
             }
             PeerMessage::Move(message) => self.move_message(from, &message),
             PeerMessage::Loan(message) => self.loan_message(from, message),
             PeerMessage::Asked(ask, wish) => {
                 // A non-member has no state that may be read.
-                if let Some(at) = self.position_of_member(ask.group, ask.replica, from) {
-                    self.groups[at].asked_by_follower(from, ask, wish, &self.env, &mut self.shared);
+                if let Some(group) = groups.with_member(ask.group, ask.replica, from) {
+                    group.asked_by_follower(from, ask, wish, env, shared);
                 }
             }
             PeerMessage::ReadIndex(ask, index) => self.hear_read_index(&ask, index),
-            PeerMessage::Manager(message) => self.manager_message(from, message),
+            PeerMessage::Manager(said) => self.manager.receive(from, said, groups, env, shared),
             PeerMessage::Published(message) => {
                 front.told_by_peer(self.shared.peers.describe(from, self.is_recent()), &message);
             }
             PeerMessage::Leads { group, term } => {
-                self.shared.peers.heard_of_primary(group, (term, from));
+                shared.peers.heard_of_primary(group, (term, from))
             }
             PeerMessage::Diverged {
                 group,
@@ -118,20 +115,13 @@ impl Store {
                 index,
                 hash,
             } => {
-                if let Some(own) = replica_of(&mut self.groups, group)
+                if let Some(own) = groups.by_id_mut(group)
                     && (own.replica, own.raft.primary()) == (replica, Some(from))
                 {
-                    own.diverged(index, hash, &mut self.shared);
+                    own.diverged(index, hash, shared);
                 }
             }
         }
-    }
-
-    /// The group's index in `groups`, if `replica` is a member on the node `on`.
-    fn position_of_member(&self, id: GroupId, replica: ReplicaId, on: NodeId) -> Option<usize> {
-        let at = self.groups.iter().position(|group| group.id == id)?;
-        let nodes = &self.groups[at].raft.membership().nodes;
-        (nodes.get(&replica) == Some(&on)).then_some(at)
     }
 
     fn raft_message(
@@ -142,7 +132,7 @@ impl Store {
         to: ReplicaId,
         message: Message,
     ) {
-        let group = replica_of(&mut self.groups, id);
+        let group = self.groups.by_id_mut(id);
         let Some(group) = group.filter(|group| group.replica == to) else {
             // A message never creates a replica.
             let gone = PeerMessage::Gone {
@@ -163,39 +153,37 @@ impl Store {
             return;
         }
         let pressure = group.pressure(&self.env, &self.shared);
-        group
-            .raft
-            .receive(replica, message, pressure, &self.env, &self.shared.log);
+        (group.raft).receive(replica, message, pressure, &self.env, &self.shared.log);
+    }
+
+    /// Records that a group's leader keeps no entries up to `floor` for any member.
+    fn hear_log_floor(&mut self, id: GroupId, floor: Index) {
+        if let Some(group) = self
+            .groups
+            .by_id_mut(id)
+            .filter(|group| !group.raft.is_leader())
+        {
+            group.raft.retention.set_floor(floor);
+        }
     }
 
     fn hear_read_index(&mut self, ask: &Ask, index: Index) {
-        if let Some(group) = replica_of(&mut self.groups, ask.group) {
+        if let Some(group) = self.groups.by_id_mut(ask.group) {
             let (raft, peers) = (&mut group.raft, &self.shared.peers);
             (group.requests).read_index_told(ask, index, raft, &self.env, peers);
         }
     }
 
-    pub(crate) fn loan_message(&mut self, from: NodeId, message: LoanMessage) {
-        if let Some(group) = replica_of(&mut self.groups, message.to) {
-            group
-                .loans
-                .receive(from, message, &group.raft, &group.executor);
+    pub(super) fn loan_message(&mut self, from: NodeId, message: LoanMessage) {
+        if let Some(group) = self.groups.by_id_mut(message.to) {
+            (group.loans).receive(from, message, &group.raft, &group.executor);
         }
     }
 
-    pub(crate) fn move_message(&mut self, from: NodeId, message: &MoveMessage) {
+    pub(super) fn move_message(&mut self, from: NodeId, message: &MoveMessage) {
         let shared = &mut self.shared;
-        if let Some(group) = replica_of(&mut self.groups, message.to) {
+        if let Some(group) = self.groups.by_id_mut(message.to) {
             group.mover(&self.env, shared).move_message(from, message);
-        }
-    }
-
-    /// Records that a node has lost promises, as reported by itself or by another node.
-    pub(crate) fn peer_lost(&mut self, from: NodeId) {
-        if self.shared.peers.mark_lost(from) {
-            let text =
-                format!("node {from} lost data that it had acknowledged and must be replaced");
-            self.shared.out.note(Level::Error, None, text);
         }
     }
 
@@ -209,10 +197,5 @@ impl Store {
     fn is_recent(&self) -> impl Fn(u64) -> bool + use<> {
         let (serves, now, tick_ms) = (self.serving(), self.env.now_tick, self.env.config.tick_ms);
         move |tick| serves && (now - tick) * tick_ms < CONFIRMATION_MS_MAX
-    }
-
-    pub(crate) fn failed_nodes(&self) -> BTreeSet<NodeId> {
-        let env = &self.env;
-        (self.shared.peers).failed(&env.config, env.now_tick, |node| env.grace_ticks_of(node))
     }
 }

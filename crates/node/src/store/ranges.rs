@@ -15,49 +15,25 @@ use kvorum_base::{GroupId, Slot};
 use kvorum_front::RangeTable;
 use kvorum_kv::ranges::Place;
 
-use super::replica_of;
+use crate::env::Env;
 use crate::format::manager::ManagerMessage;
+use crate::log::Log;
+use crate::peers::Peers;
+use crate::replica::Replica;
 use crate::store::Store;
 
 impl Store {
     /// Counts a sampled read that a follower has reported.
     pub(crate) fn range_read_elsewhere(&mut self, id: GroupId, name: &[u8]) {
         let limits = self.env.config.ranges;
-        if let Some(group) = replica_of(&mut self.groups, id) {
-            group
-                .ranges
-                .count_load(name, limits.requests_per_sample(), &limits, &group.executor);
+        if let Some(group) = self.groups.by_id_mut(id) {
+            (group.ranges).count_load(name, limits.requests_per_sample(), &limits, &group.executor);
         }
-    }
-
-    /// Lets the local primaries split and join their ranges, and reports the ranges to all nodes.
-    pub(crate) fn tick_ranges(&mut self) {
-        let mut report = Vec::new();
-        for group in &mut self.groups {
-            let log = &self.shared.log;
-            let (raft, executor, batches) =
-                (&group.raft, &group.executor, &mut group.requests.batches);
-            group
-                .ranges
-                .tick(&mut report, raft, executor, batches, &self.env, log);
-        }
-        if report.is_empty() {
-            return;
-        }
-        self.hear_ranges(&report);
-        let (shared, message) = (&mut self.shared, ManagerMessage::Ranges(report.into()));
-        for node in self.env.config.members.keys() {
-            shared.peers.send_manager(*node, message.clone());
-        }
-    }
-
-    pub(crate) fn hear_ranges(&mut self, report: &[u8]) {
-        Arc::make_mut(&mut self.env.ranges).learn(report);
     }
 
     /// The slot of the range at a place. A primary here knows better than the table.
     pub(crate) fn slot_at(&self, place: Place<'_>) -> Option<Slot> {
-        let led = self.leaders();
+        let led = self.groups.leaders();
         let mut found = led.filter_map(|group| group.summary()?.range_at(place));
         (found.next().map(|(_, slot)| slot)).or_else(|| self.env.ranges.slot_at(place))
     }
@@ -71,4 +47,18 @@ impl Store {
             .then(|| self.slot_at(Place::of_name(name)));
         in_range.flatten().unwrap_or_else(|| slot_of(name))
     }
+}
+
+/// Lets the local primaries split and join their ranges, and reports the ranges to all nodes.
+pub(super) fn tick_ranges(groups: &mut [Replica], env: &mut Env, log: &Log, peers: &mut Peers) {
+    let mut report = Vec::new();
+    for group in groups {
+        let (raft, executor, batches) = (&group.raft, &group.executor, &mut group.requests.batches);
+        (group.ranges).tick(&mut report, raft, executor, batches, env, log);
+    }
+    if report.is_empty() {
+        return;
+    }
+    Arc::make_mut(&mut env.ranges).learn(&report);
+    peers.broadcast_manager(&ManagerMessage::Ranges(report.into()));
 }

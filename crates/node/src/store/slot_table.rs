@@ -30,7 +30,7 @@ fn rank(group: &Replica) -> Rank {
 
 /// For each slot, the index of the serving replica. Rebuilt when a replica's slots or rank change.
 #[derive(Debug)]
-pub(crate) struct SlotTable {
+pub(super) struct SlotTable {
     groups: Box<[u16]>,
     made_of: Vec<(Rank, Arc<SlotSet>)>,
 }
@@ -45,14 +45,14 @@ impl Default for SlotTable {
 }
 
 impl SlotTable {
-    /// The index in `Store::groups` of the replica that serves a slot.
-    pub(crate) fn group_of(&self, slot: Slot) -> Option<usize> {
+    /// The position of the replica that serves a slot.
+    pub(super) fn group_of(&self, slot: Slot) -> Option<usize> {
         let group = self.groups[usize::from(slot.get())];
         (group != NOWHERE).then_some(usize::from(group))
     }
 
     /// Rebuilds the table if any replica has changed.
-    pub(crate) fn update(&mut self, groups: &[Replica]) {
+    pub(super) fn update(&mut self, groups: &[Replica]) {
         let is_same = |(group, (known, set)): (&Replica, &(Rank, Arc<SlotSet>))| {
             // A shared set is never modified, so equal pointers mean equal sets.
             rank(group) == *known && Arc::ptr_eq(group.served(), set)

@@ -4,16 +4,18 @@
 //! was never proposed, so errors on which clients retry are safe.
 
 use kvorum_base::name::database_of;
-use kvorum_base::{GroupId, MoveId, NodeId, Slot};
-use kvorum_front::{Admission, Order, Origin, PortMode, Reason, Rejection, ReplyTo, Request};
+use kvorum_base::slot::SLOT_COUNT;
+use kvorum_base::{GroupId, NodeId, Slot};
+use kvorum_front::{
+    Admission, Order, Origin, PortMode, Question, Reason, Rejection, ReplyTo, Request,
+};
 use kvorum_kv::ranges::NOT_IN_RANGES;
-use kvorum_kv::{Blocked, Keys, Operation, asks_for_usage, burst, standby};
-use kvorum_shard::moves::Whereabouts;
+use kvorum_kv::{Blocked, Keys, Operation, asks_for_usage, burst, keys_of, standby};
 
-use super::questions::refusal_of_id;
-use super::reach::{Way, must_go_alone};
+use super::questions::{log_question, refusal_of_id};
+use super::reach::{Way, must_go_alone, refusal_by_order, refuse_for_level, way_of};
 use crate::bugs;
-use crate::clients::{encode, redirect};
+use crate::clients::{encode, number_at, redirect};
 use crate::format::loans::{LoanStep, put_step};
 use crate::limits::BLOCKED_TRY_TICKS;
 use crate::replica::Replica;
@@ -21,22 +23,12 @@ use crate::replica::leader::loans::bursts::patience_ticks;
 use crate::replica::requests::Requests;
 use crate::replica::requests::batch::BatchNumber;
 use crate::store::Store;
+use crate::store::replicas::Elsewhere;
 
 pub(super) const NO_PRIMARY_YET: Admission = Admission::Later(
     "TRYAGAIN no primary of this shard is known here; nothing was done",
     0,
 );
-
-/// The location of a slot that no local group serves.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Elsewhere {
-    /// The node to redirect to.
-    At(NodeId),
-    /// The slot is moving, or its primary is not known yet.
-    Unknown,
-    /// No shard owns the slot.
-    Nowhere,
-}
 
 /// The last batch of a group that a connection wrote to; 0 for none.
 pub(super) fn last_write(order: Option<&Order>, group: GroupId) -> BatchNumber {
@@ -63,7 +55,7 @@ impl Store {
             (Some(home), _) => (home, true),
             (None, None) => return self.admit_keyless(request, order),
             _ if !request.is_routed
-                && let Some(refusal) = self.refusal_by_order(request) =>
+                && let Some(refusal) = refusal_by_order(request, &self.env) =>
             {
                 return refusal;
             }
@@ -75,16 +67,38 @@ impl Store {
         self.admit_to_slot(request, order, (slot, has_many_slots))
     }
 
+    /// Admits `KVORUM.LINK RECEIPT`, `COPIES` and `FEED`. The last two are reads, which no deposed primary
+    /// answers.
+    pub(super) fn admit_question(&mut self, request: &Request<'_>) -> Admission {
+        let args = request.operation.args;
+        match args.len() {
+            _ if !self.serving() => NO_PRIMARY_YET,
+            3 if let Some(question) = Question::decode(args.get(2)) => log_question(
+                &mut self.groups,
+                request.to,
+                &question,
+                &self.env,
+                &self.shared.log,
+            ),
+            3 | 5
+                if let Some(slot) = number_at(args, 2).filter(|slot| *slot < SLOT_COUNT.into()) =>
+            {
+                self.admit_to_slot(request, None, (Slot(slot as u16), false))
+            }
+            _ => Admission::error("ERR this is no valid question"),
+        }
+    }
+
     pub(super) fn admit_to_slot(
         &mut self,
         request: &Request<'_>,
         order: Option<&mut Order>,
         (slot, has_many_slots): (Slot, bool),
     ) -> Admission {
-        if let Some(at) = self.slot_table.group_of(slot) {
+        if let Some(at) = self.groups.position_of(slot) {
             return self.admit_to_group(request, order, at, (slot, has_many_slots));
         }
-        match self.elsewhere(slot) {
+        match self.groups.elsewhere(slot, &self.env, &self.shared.peers) {
             Elsewhere::At(node) => Admission::Refused(self.redirect(slot, node)),
             Elsewhere::Unknown => NO_PRIMARY_YET,
             Elsewhere::Nowhere => {
@@ -104,18 +118,20 @@ impl Store {
         let is_write = request.operation.is_write();
         let is_behind_write = !request.is_alone
             && last_write(order.as_deref(), group.id) > group.requests.batches.resolved();
-        let way = self.way_of(group, request, has_many_slots);
+        let way = way_of(
+            group,
+            request,
+            has_many_slots,
+            &self.env,
+            &self.shared.peers,
+        );
         let is_logged = is_write || matches!(way, Ok(Way::Gathering));
         let is_wrong_port = is_logged && request.mode == PortMode::Replica;
         // A follower does not know the outcome of a pending write, and only the primary has wait queues.
         let may_follow =
             request.reads_at_replicas && !is_logged && !request.waits && !is_behind_write;
         if is_wrong_port || !(group.leading() || may_follow && group.follows(own)) {
-            return match group
-                .raft
-                .primary()
-                .filter(|node| *node != own || is_wrong_port)
-            {
+            return match (group.raft.primary()).filter(|node| *node != own || is_wrong_port) {
                 Some(primary) => Admission::Refused(self.redirect(slot, primary)),
                 None => NO_PRIMARY_YET,
             };
@@ -131,7 +147,8 @@ impl Store {
         let way = match way {
             Ok(way) => way,
             Err(Admission::Refused(rejection)) if request.is_routed => {
-                return self.refuse_for_level(at, ReplyTo { slot, ..request.to }, &rejection);
+                let to = ReplyTo { slot, ..request.to };
+                return refuse_for_level(&mut self.groups[at], to, &rejection, &self.env);
             }
             Err(admission) => return admission,
         };
@@ -174,6 +191,25 @@ impl Store {
         None
     }
 
+    /// Counts the members of a burst as requests of a group, and as load of their ranges.
+    fn count_members(&mut self, at: usize, burst: &Operation<'_>) {
+        let (group, shared) = (&mut self.groups[at], &mut self.shared);
+        if !burst::runs_members(burst.spec, burst.args) {
+            return;
+        }
+        let has_ranges = group.summary().is_some_and(|state| state.ordered() != 0);
+        for member in burst::members(burst.args) {
+            shared.out.counters.count_request(member.spec.is_write());
+            if has_ranges
+                && let Some(name) = keys_of(member.spec, member.args()).next()
+                && self.env.ranges.is_ordered(name)
+            {
+                let peers = &mut shared.peers;
+                (group.ranges).count_request(name, &group.raft, &group.executor, &self.env, peers);
+            }
+        }
+    }
+
     /// Gives an admitted request to its group.
     #[inline]
     fn take(
@@ -198,7 +234,6 @@ impl Store {
         // Many blocking commands find nothing. A majority confirms that as for a read, so they need no entry.
         let waits_in = group.keys().filter(|_| request.waits && is_write);
         let only_looks = waits_in.is_some_and(|keys| Blocked { spec, args }.finds_nothing(keys));
-        let may_overtake = self.env.config.planted.has(bugs::READ_OVERTAKES_WRITE);
         let to = ReplyTo { slot, ..request.to };
         if way == Way::Gathering {
             let mut command = Vec::with_capacity(2 * args.len() + args.payload_bytes());
@@ -216,18 +251,17 @@ impl Store {
             let until_tick = patience.map_or(u64::MAX, |ticks| self.env.now_tick + ticks);
             let deadline_tick = request.deadline_tick.min(until_tick);
             let group = &mut self.groups[at];
-            group.loans.begin(
-                to,
-                command,
-                &Request {
-                    deadline_tick,
-                    ..*request
-                },
-                &group.raft,
-            );
+            let request = Request {
+                deadline_tick,
+                ..*request
+            };
+            group.loans.begin(to, command, &request, &group.raft);
             return Admission::Taken;
         }
-        if is_write && !only_looks || is_behind_write && !may_overtake {
+        // A read behind a pending write of its connection takes its place in the log.
+        let mut follows_write = is_behind_write;
+        follows_write &= !self.env.config.planted.has(bugs::READ_OVERTAKES_WRITE);
+        if is_write && !only_looks || follows_write {
             return self.log((request, way), to, order, at);
         }
         if let Some(order) = order.filter(|order| !order.reads.contains(&group.id)) {
@@ -282,29 +316,6 @@ impl Store {
             });
         }
         add(request.operation, to).map_or_else(Admission::Refused, |()| Admission::Taken)
-    }
-
-    /// Locates a slot that no local group serves.
-    pub(super) fn elsewhere(&self, slot: Slot) -> Elsewhere {
-        let states = self.summaries();
-        let known = states.filter_map(|state| state.moves().whereabouts(slot));
-        // The local logs do not know where later owners have moved the slot.
-        let cluster = self.cluster();
-        let told = cluster.map_or(MoveId::ZERO, |cluster| cluster.brought_by(slot));
-        let newest = known.max().filter(|(id, _)| *id >= told);
-        let own = self.env.config.node;
-        let primary_of = |group| self.shared.peers.primary_of(group);
-        let mut others = self.shards_elsewhere();
-        let node = match newest.map(|(_, whose)| whose) {
-            Some(Whereabouts::Moving) => None,
-            // If the new owner's primary is local, it has not applied the move yet, but soon will.
-            Some(Whereabouts::At(group)) => primary_of(group).filter(|node| *node != own),
-            None => match others.find(|(_, shard)| shard.slots.contains(slot)) {
-                Some((group, _)) => self.node_to_ask(*group),
-                None => return Elsewhere::Nowhere,
-            },
-        };
-        node.map_or(Elsewhere::Unknown, Elsewhere::At)
     }
 
     pub(super) fn redirect(&mut self, slot: Slot, primary: NodeId) -> Rejection {

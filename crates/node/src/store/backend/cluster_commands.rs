@@ -20,31 +20,35 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kvorum_base::slot::{SLOT_COUNT, slot_of_key};
-use kvorum_base::{GroupId, NodeId, ReplicaId, Slot, SlotSet};
+use kvorum_base::{GroupId, NodeId, ReplicaId, Slot, SlotSet, Term};
 use kvorum_cluster::MANAGER;
 use kvorum_front::{PortMode, info_lines};
 use kvorum_kv::{NodeCommand as Is, printed};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, OutBuf, Replies};
 
+use super::slot_stats::slot_stats;
 use crate::config::{Config, node_name};
+use crate::env::Env;
 use crate::format::peer::Wish;
+use crate::peers::Peers;
 use crate::replica::Replica;
 use crate::store::Store;
+use crate::store::replicas::Replicas;
 
 /// One shard as it is reported to clients.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct ShardFacts {
-    pub(crate) group: GroupId,
-    pub(crate) slots: Arc<SlotSet>,
+struct ShardFacts {
+    group: GroupId,
+    slots: Arc<SlotSet>,
     /// All replicas, including the primary.
-    pub(crate) replicas: BTreeMap<ReplicaId, NodeId>,
+    replicas: BTreeMap<ReplicaId, NodeId>,
     /// The node of the last known primary.
-    pub(crate) primary: Option<NodeId>,
+    primary: Option<NodeId>,
     /// Whether `primary` is believed to lead now.
-    pub(crate) primary_known: bool,
-    pub(crate) applied: u64,
-    pub(crate) term: u64,
+    primary_known: bool,
+    applied: u64,
+    term: u64,
 }
 
 /// A node as a primary, or one of its replicas, as it is announced.
@@ -75,10 +79,11 @@ impl Store {
         args: Args<'_>,
         replies: &mut Replies<'_>,
     ) {
+        let (groups, env, peers) = (&mut self.groups, &self.env, &mut self.shared.peers);
         let facts = Facts {
-            config: &self.env.config,
-            shards: &self.shard_facts(),
-            failed: self.failed_nodes(),
+            config: &env.config,
+            shards: &shard_facts(groups, env, peers),
+            failed: peers.failed(&env.config, env.now_tick, |node| env.grace_ticks_of(node)),
             mode,
         };
         match command {
@@ -89,9 +94,9 @@ impl Store {
             Is::ClusterMyshardid => facts.my_shard(replies),
             Is::ClusterReplicas => facts.replicas(args.get(2), replies),
             Is::ClusterKeyslot => replies.integer(slot_of_key(args.get(2)).get().into()),
-            Is::ClusterGetkeysinslot | Is::ClusterCountkeysinslot => self.in_slot(args, replies),
-            Is::ClusterSlotStats => self.slot_stats(mode, args, replies),
-            Is::ClusterFailover => match self.fail_over(mode, args) {
+            Is::ClusterGetkeysinslot | Is::ClusterCountkeysinslot => in_slot(groups, args, replies),
+            Is::ClusterSlotStats => slot_stats(groups, mode, args, replies),
+            Is::ClusterFailover => match fail_over(groups, mode, args, env, peers) {
                 Ok(()) => replies.ok(),
                 Err(text) => replies.error(text),
             },
@@ -100,60 +105,98 @@ impl Store {
             other => unreachable!("{other:?} is no cluster command"),
         }
     }
+}
 
-    /// `CLUSTER COUNTKEYSINSLOT`, or with a limit `GETKEYSINSLOT`: a bounded look at the state of this node.
-    fn in_slot(&self, args: Args<'_>, replies: &mut Replies<'_>) {
-        const KEYS_MAX: i64 = 10_000;
-        const SLOTS: i64 = SLOT_COUNT as i64;
-        let numbers: Option<Vec<i64>> = args.iter().skip(2).map(parse_integer).collect();
-        let state = |slot| Some((self.summary_of(Slot(slot as u16))?, Slot(slot as u16)));
-        match numbers.as_deref() {
-            None => replies.error("ERR value is not an integer or out of range"),
-            Some(&[slot @ 0..SLOTS]) => {
-                replies.integer(state(slot).map_or(0, |(keys, slot)| keys.slot_len(slot)) as i64);
-            }
-            // The front end waits for the keys, but a transaction may then take long to commit.
-            Some([0..SLOTS, (0..)]) if self.groups.iter().any(Replica::hides_keys) => {
-                replies.error("TRYAGAIN a shard is busy: send this command outside MULTI");
-            }
-            Some(&[slot @ 0..SLOTS, limit @ (0..)]) => {
-                let limit = limit.min(KEYS_MAX) as usize;
-                let found = state(slot)
-                    .and_then(|(state, slot)| Some(state.keys()?.keys_in_slot(slot, limit)));
-                replies.array(found.as_ref().map_or(0, Vec::len));
-                found.iter().flatten().for_each(|key| replies.bulk(key));
-            }
-            Some([_]) => replies.error("ERR Invalid slot"),
-            Some(_) => replies.error("ERR Invalid slot or number of keys"),
+/// Describes each shard for clients, from the local replica if it has a state and otherwise from hints.
+fn shard_facts(groups: &Replicas, env: &Env, peers: &Peers) -> Vec<ShardFacts> {
+    let here = groups.shards().filter(|group| group.executor.has_state());
+    let here = here.map(|group| ShardFacts {
+        group: group.id,
+        slots: Arc::clone(group.served()),
+        replicas: group.raft.membership().nodes.clone(),
+        primary: group.raft.last_known_primary(),
+        primary_known: group.raft.primary().is_some(),
+        applied: group.summary().map_or(0, |state| state.applied().get()),
+        term: group.raft.term().get(),
+    });
+    let elsewhere = groups.shards_elsewhere(env).map(|(group, shard)| {
+        let term = peers.announced_primary(*group).map(|(term, _)| term);
+        let primary = peers.primary_of(*group);
+        ShardFacts {
+            group: *group,
+            slots: Arc::clone(&shard.slots),
+            replicas: shard.replicas.clone(),
+            primary: primary.or(shard.replicas.values().next().copied()),
+            primary_known: primary.is_some(),
+            applied: 0,
+            term: term.map_or(0, Term::get),
+        }
+    });
+    let mut facts: Vec<_> = here.chain(elsewhere).collect();
+    facts.sort_by_key(|shard| shard.group);
+    facts
+}
+
+/// `CLUSTER COUNTKEYSINSLOT`, or with a limit `GETKEYSINSLOT`: a bounded look at the state of this node.
+fn in_slot(groups: &Replicas, args: Args<'_>, replies: &mut Replies<'_>) {
+    const KEYS_MAX: i64 = 10_000;
+    const SLOTS: i64 = SLOT_COUNT as i64;
+    let numbers: Option<Vec<i64>> = args.iter().skip(2).map(parse_integer).collect();
+    let state = |slot| {
+        Some((
+            groups.by_slot(Slot(slot as u16))?.summary()?,
+            Slot(slot as u16),
+        ))
+    };
+    match numbers.as_deref() {
+        None => replies.error("ERR value is not an integer or out of range"),
+        Some(&[slot @ 0..SLOTS]) => {
+            replies.integer(state(slot).map_or(0, |(keys, slot)| keys.slot_len(slot)) as i64);
+        }
+        // The front end waits for the keys, but a transaction may then take long to commit.
+        Some([0..SLOTS, (0..)]) if groups.iter().any(Replica::hides_keys) => {
+            replies.error("TRYAGAIN a shard is busy: send this command outside MULTI");
+        }
+        Some(&[slot @ 0..SLOTS, limit @ (0..)]) => {
+            let limit = limit.min(KEYS_MAX) as usize;
+            let found =
+                state(slot).and_then(|(state, slot)| Some(state.keys()?.keys_in_slot(slot, limit)));
+            replies.array(found.as_ref().map_or(0, Vec::len));
+            found.iter().flatten().for_each(|key| replies.bulk(key));
+        }
+        Some([_]) => replies.error("ERR Invalid slot"),
+        Some(_) => replies.error("ERR Invalid slot or number of keys"),
+    }
+}
+
+/// `CLUSTER FAILOVER`, at the port for replicas: the primaries of the shards that are followed here are
+/// asked to hand over to this node. As in Redis, `OK` only means that the failover has started.
+fn fail_over(
+    groups: &mut Replicas,
+    mode: PortMode,
+    args: Args<'_>,
+    env: &Env,
+    peers: &mut Peers,
+) -> Result<(), &'static str> {
+    const FORCED: &str = "ERR FORCE and TAKEOVER are not supported: a majority of a shard whose primary \
+        is gone elects another by itself, and without a majority acknowledged writes would be lost";
+    match args.keyword(2).as_deref() {
+        Some(b"force" | b"takeover") if args.len() == 3 => return Err(FORCED),
+        Some(_) => return Err("ERR syntax error"),
+        None if mode != PortMode::Replica => {
+            return Err("ERR You should send CLUSTER FAILOVER to a replica");
+        }
+        None => {}
+    }
+    let mut result = Err("ERR I'm a replica but my master is unknown to me");
+    for group in groups.iter_mut() {
+        if group.id != MANAGER && group.follows(env.config.node) {
+            let (raft, executor) = (&group.raft, &group.executor);
+            (group.requests).ask(Wish::Leadership, raft, executor, env, peers);
+            result = Ok(());
         }
     }
-
-    /// `CLUSTER FAILOVER`, at the port for replicas: the primaries of the shards that are followed here are
-    /// asked to hand over to this node. As in Redis, `OK` only means that the failover has started.
-    fn fail_over(&mut self, mode: PortMode, args: Args<'_>) -> Result<(), &'static str> {
-        const FORCED: &str = "ERR FORCE and TAKEOVER are not supported: a majority of a shard whose primary \
-            is gone elects another by itself, and without a majority acknowledged writes would be lost";
-        match args.keyword(2).as_deref() {
-            Some(b"force" | b"takeover") if args.len() == 3 => return Err(FORCED),
-            Some(_) => return Err("ERR syntax error"),
-            None if mode != PortMode::Replica => {
-                return Err("ERR You should send CLUSTER FAILOVER to a replica");
-            }
-            None => {}
-        }
-        let mut result = Err("ERR I'm a replica but my master is unknown to me");
-        for group in &mut self.groups {
-            if group.id != MANAGER && group.follows(self.env.config.node) {
-                let peers = &mut self.shared.peers;
-                let (raft, executor) = (&group.raft, &group.executor);
-                group
-                    .requests
-                    .ask(Wish::Leadership, raft, executor, &self.env, peers);
-                result = Ok(());
-            }
-        }
-        result
-    }
+    result
 }
 
 impl<'a> Facts<'a> {

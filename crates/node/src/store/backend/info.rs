@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use kvorum_front::{PortMode, Process, human, info_lines};
 use kvorum_resp::Replies;
 
-use crate::config::Member;
+use crate::config::{Config, Member};
 use crate::limits::LOG_CACHE_BYTES;
 use crate::replica::Replica;
 use crate::status::{FollowerStatus, GroupStatus};
 use crate::store::Store;
+use crate::store::replicas::Replicas;
 
 impl Store {
     pub(super) fn put_info(
@@ -21,9 +22,12 @@ impl Store {
     ) {
         let (config, counters) = (&self.env.config, &self.shared.out.counters);
         let snapshot = &self.last_snapshot;
-        let groups = || self.shards().map(Replica::status);
-        let lookups = || self.summaries().map(|state| state.lookups());
-        let (dataset, resident) = (self.memory_bytes(), process.memory_bytes);
+        let groups = || self.groups.shards().map(Replica::status);
+        let lookups = || self.groups.summaries().map(|state| state.lookups());
+        let (dataset, resident) = (
+            self.groups.memory_bytes(&self.env.config),
+            process.memory_bytes,
+        );
         match section {
             "Memory" => info_lines!(text,
                 "used_memory": dataset,
@@ -59,13 +63,13 @@ impl Store {
                 "keyspace_hits": lookups().map(|(hits, _)| hits).sum::<u64>(),
                 "keyspace_misses": lookups().map(|(_, misses)| misses).sum::<u64>(),
             ),
-            "Replication" => self.replication(mode, text),
+            "Replication" => replication(&self.groups, mode, config, text),
             "Keyspace" => keyspace(
                 &groups().filter(|group| group.leading).collect::<Vec<_>>(),
                 text,
             ),
             "Raft" => {
-                info_lines!(text, "node_id": config.node, "groups": self.shards().count());
+                info_lines!(text, "node_id": config.node, "groups": self.groups.shards().count());
                 for (id, line) in groups().map(|group| (group.group, group_line(&group))) {
                     info_lines!(text, "group{id}": line);
                 }
@@ -73,80 +77,85 @@ impl Store {
             _ => {}
         }
     }
+}
 
-    /// At the port for replicas: the primary of the first shard that is followed here, and the applied index.
-    fn followed(&self, mode: PortMode) -> Option<(&Member, u64)> {
-        let config = &self.env.config;
-        let mut shards = self.shards().filter(|_| mode == PortMode::Replica);
-        let group = shards.find(|group| group.follows(config.node))?;
-        let primary = config.members.get(&group.raft.primary()?)?;
-        Some((primary, group.summary()?.applied().get()))
-    }
+/// At the port for replicas: the primary of the first shard that is followed here, and the applied index.
+fn followed<'a>(
+    groups: &Replicas,
+    mode: PortMode,
+    config: &'a Config,
+) -> Option<(&'a Member, u64)> {
+    let mut shards = groups.shards().filter(|_| mode == PortMode::Replica);
+    let group = shards.find(|group| group.follows(config.node))?;
+    let primary = config.members.get(&group.raft.primary()?)?;
+    Some((primary, group.summary()?.applied().get()))
+}
 
-    /// The applied index and the followers of the first shard that this node leads.
-    fn led(&self) -> Option<(u64, Vec<(&Member, FollowerStatus)>)> {
-        let group = self.shards().find(|group| group.leading())?.status();
-        let with_member = |follower: FollowerStatus| {
-            Some((self.env.config.members.get(&follower.node)?, follower))
-        };
-        let followers = group.followers.into_iter().filter_map(with_member);
-        Some((group.applied, followers.collect()))
-    }
+/// The applied index and the followers of the first shard that this node leads.
+fn led<'a>(
+    groups: &Replicas,
+    config: &'a Config,
+) -> Option<(u64, Vec<(&'a Member, FollowerStatus)>)> {
+    let group = groups.shards().find(|group| group.leading())?.status();
+    let with_member =
+        |follower: FollowerStatus| Some((config.members.get(&follower.node)?, follower));
+    let followers = group.followers.into_iter().filter_map(with_member);
+    Some((group.applied, followers.collect()))
+}
 
-    fn replication(&self, mode: PortMode, text: &mut String) {
-        if let Some((primary, applied)) = self.followed(mode) {
-            return info_lines!(text,
-                "role": "slave",
-                "master_host": primary.host,
-                "master_port": primary.port,
-                "master_link_status": "up",
-                "master_last_io_seconds_ago": 0,
-                "master_sync_in_progress": 0,
-                "slave_repl_offset": applied,
-                "slave_priority": 100,
-                "slave_read_only": 1,
-                "connected_slaves": 0,
-                "master_repl_offset": applied,
-            );
-        }
-        let (_, followers) = self.led().unwrap_or_default();
-        info_lines!(text,
-            "role": "master",
-            "connected_slaves": followers.len(),
-            "repl_backlog_active": u8::from(self.shards().any(Replica::leading)),
-            "repl_backlog_size": LOG_CACHE_BYTES,
-            "master_repl_offset": self.shards().map(|group| group.status().applied).fold(0, u64::max),
+fn replication(groups: &Replicas, mode: PortMode, config: &Config, text: &mut String) {
+    if let Some((primary, applied)) = followed(groups, mode, config) {
+        return info_lines!(text,
+            "role": "slave",
+            "master_host": primary.host,
+            "master_port": primary.port,
+            "master_link_status": "up",
+            "master_last_io_seconds_ago": 0,
+            "master_sync_in_progress": 0,
+            "slave_repl_offset": applied,
+            "slave_priority": 100,
+            "slave_read_only": 1,
+            "connected_slaves": 0,
+            "master_repl_offset": applied,
         );
-        for (number, (Member { host, port, .. }, follower)) in followers.iter().enumerate() {
-            let offset = follower.matched;
-            let lag = follower.silent_ticks * self.env.config.tick_ms / 1000;
-            let line = format!("ip={host},port={port},state=online,offset={offset},lag={lag}");
-            info_lines!(text, "slave{number}": line);
-        }
     }
+    let (_, followers) = led(groups, config).unwrap_or_default();
+    info_lines!(text,
+        "role": "master",
+        "connected_slaves": followers.len(),
+        "repl_backlog_active": u8::from(groups.shards().any(Replica::leading)),
+        "repl_backlog_size": LOG_CACHE_BYTES,
+        "master_repl_offset": groups.shards().map(|group| group.status().applied).fold(0, u64::max),
+    );
+    for (number, (Member { host, port, .. }, follower)) in followers.iter().enumerate() {
+        let offset = follower.matched;
+        let lag = follower.silent_ticks * config.tick_ms / 1000;
+        let line = format!("ip={host},port={port},state=online,offset={offset},lag={lag}");
+        info_lines!(text, "slave{number}": line);
+    }
+}
 
-    /// `ROLE`: a primary with the followers of the first shard that it leads; at the port for replicas, a
-    /// replica.
-    pub(super) fn role(&self, mode: PortMode, replies: &mut Replies<'_>) {
-        if let Some((primary, applied)) = self.followed(mode) {
-            replies.array(5);
-            replies.bulk(b"slave");
-            replies.bulk(primary.host.as_bytes());
-            replies.integer(primary.port.into());
-            replies.bulk(b"connected");
-            return replies.integer(applied as i64);
-        }
-        let (applied, followers) = self.led().unwrap_or_default();
+/// `ROLE`: a primary with the followers of the first shard that it leads; at the port for replicas, a
+/// replica.
+pub(super) fn role(groups: &Replicas, mode: PortMode, config: &Config, replies: &mut Replies<'_>) {
+    if let Some((primary, applied)) = followed(groups, mode, config) {
+        replies.array(5);
+        replies.bulk(b"slave");
+        replies.bulk(primary.host.as_bytes());
+        replies.integer(primary.port.into());
+        replies.bulk(b"connected");
+        return replies.integer(applied as i64);
+    }
+    let (applied, followers) = led(groups, config).unwrap_or_default();
+    replies.array(3);
+    replies.bulk(b"master");
+    replies.integer(applied as i64);
+    replies.array(followers.len());
+    for (member, follower) in followers {
         replies.array(3);
-        replies.bulk(b"master");
-        replies.integer(applied as i64);
-        replies.array(followers.len());
-        for (member, follower) in followers {
-            replies.array(3);
-            replies.bulk(member.host.as_bytes());
-            replies.bulk(member.port.to_string().as_bytes());
-            replies.bulk(follower.matched.to_string().as_bytes());
-        }
+        replies.bulk(member.host.as_bytes());
+        replies.bulk(member.port.to_string().as_bytes());
+        replies.bulk(follower.matched.to_string().as_bytes());
     }
 }
 

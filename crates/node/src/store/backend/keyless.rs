@@ -17,6 +17,7 @@ use kvorum_resp::{Args, ArgsBuf};
 use super::admission::NO_PRIMARY_YET;
 use crate::replica::Replica;
 use crate::store::Store;
+use crate::store::replicas::Replicas;
 
 const READONLY: &str = "READONLY You can't write against a read only replica.";
 const END_OF_WALK: &[u8] = b"*2\r\n$1\r\n0\r\n*0\r\n";
@@ -35,12 +36,12 @@ fn covered(groups: &[Replica], mode: PortMode) -> Vec<&Replica> {
     groups.iter().filter(is_covered).collect()
 }
 
-impl Store {
-    /// Whether a group that would be [`covered`] is still loading.
-    fn misses(&self, mode: PortMode) -> bool {
-        mode == PortMode::Replica && self.groups.iter().any(|group| group.executor.loads_soon())
-    }
+/// Whether a group that would be [`covered`] is still loading.
+fn is_loading(groups: &[Replica], mode: PortMode) -> bool {
+    mode == PortMode::Replica && groups.iter().any(|group| group.executor.loads_soon())
+}
 
+impl Store {
     pub(super) fn admit_keyless(
         &mut self,
         request: &Request<'_>,
@@ -54,7 +55,7 @@ impl Store {
             return self.admit_to_slot(request, order, (slot, false));
         }
         if let Some(view) = kvorum_kv::named_view(spec, args) {
-            let Some((at, state)) = self.holder_of(view) else {
+            let Some((at, state)) = self.groups.holder_of(view) else {
                 return Admission::error(NO_VIEW);
             };
             return self.admit_to_group(request, order, at, (first_slot(state.served()), false));
@@ -66,13 +67,18 @@ impl Store {
             &groups[..],
         ) {
             (Some(Err(text)), ..) => return Admission::error(text),
-            (Some(Ok(named)), ..) => (first_slot(&named), self.narrowed(request.operation, &named)),
+            (Some(Ok(named)), ..) => (
+                first_slot(&named),
+                narrowed(&self.groups, request.operation, &named),
+            ),
             _ if spec.is_write() && request.mode == PortMode::Replica => {
                 return Admission::Refused(Rejection::unavailable(READONLY));
             }
             // A one-Redis client's command runs in the same shard, whichever node receives it.
             (_, Spread::One, _) if request.is_routed => (Slot::default(), None),
-            (_, Spread::Sum | Spread::Join | Spread::Walk, _) if self.misses(request.mode) => {
+            (_, Spread::Sum | Spread::Join | Spread::Walk, _)
+                if is_loading(&self.groups, request.mode) =>
+            {
                 return NO_PRIMARY_YET;
             }
             (.., []) => (Slot::default(), None),
@@ -116,11 +122,8 @@ impl Store {
         wish: Wish,
     ) -> Admission {
         let (now_tick, tick_ms) = (self.env.now_tick, self.env.config.tick_ms);
-        let Some(at) = self
-            .slot_table
-            .group_of(slot)
-            .filter(|at| self.groups[*at].leading())
-        else {
+        let serving = self.groups.position_of(slot);
+        let Some(at) = serving.filter(|at| self.groups[*at].leading()) else {
             return self.admit_to_slot(request, order, (slot, false));
         };
         let group = &mut self.groups[at];
@@ -141,10 +144,7 @@ impl Store {
         }
         let admission = self.admit_to_slot(request, order, (slot, false));
         if let (Admission::Taken, Wish::NoWrites { ms }) = (&admission, wish) {
-            self.groups[at]
-                .requests
-                .batches
-                .hold_until(now_tick + ms.div_ceil(tick_ms));
+            (self.groups[at].requests.batches).hold_until(now_tick + ms.div_ceil(tick_ms));
         }
         admission
     }
@@ -162,15 +162,15 @@ impl Store {
             _ => NO_PRIMARY_YET,
         }
     }
+}
 
-    /// Narrows a request that names slots to the slots served by the group of its first slot.
-    fn narrowed(&self, operation: &Operation<'_>, named: &SlotSet) -> Option<ArgsBuf> {
-        let Operation { spec, args, .. } = *operation;
-        let state = self.summary_of(first_slot(named))?;
-        let asked = named.common(state.served());
-        let at_once = state.flushed_at_once(spec, args, &asked);
-        kvorum_kv::narrow_sweep(spec, args, &at_once.unwrap_or(asked))
-    }
+/// Narrows a request that names slots to the slots served by the group of its first slot.
+fn narrowed(groups: &Replicas, operation: &Operation<'_>, named: &SlotSet) -> Option<ArgsBuf> {
+    let Operation { spec, args, .. } = *operation;
+    let state = groups.by_slot(first_slot(named))?.summary()?;
+    let asked = named.common(state.served());
+    let at_once = state.flushed_at_once(spec, args, &asked);
+    kvorum_kv::narrow_sweep(spec, args, &at_once.unwrap_or(asked))
 }
 
 /// Limits a `SCAN` call to the next run of slots that one group serves; `None` after the last.

@@ -2,17 +2,15 @@
 //!
 //! - [`admission`]: which group takes a request; [`keyless`]: if it names no key; [`room`]: if it has room;
 //! - [`reach`]: whether it needs other shards, or may meet a lock;
-//! - [`bursts`]: the commands of pipelines;
 //! - [`questions`]: queries of front ends about logs;
 //! - [`cluster_commands`], [`info`], [`wait_command`]: queries of cluster clients about node and cluster.
 
 mod admission;
-mod bursts;
 pub(crate) mod cluster_commands;
 mod info;
 mod keyless;
-mod questions;
-mod reach;
+pub(crate) mod questions;
+pub(crate) mod reach;
 mod room;
 mod slot_stats;
 pub(crate) mod wait_command;
@@ -26,33 +24,16 @@ use kvorum_shard::Summary;
 use crate::limits::SHOWN_KEYS_TICKS;
 use crate::replica::Replica;
 use crate::store::Store;
-use admission::Elsewhere;
-
-impl Store {
-    /// The group that serves a slot and is led here.
-    fn led_group(&self, slot: Slot) -> Option<&Replica> {
-        Some(&self.groups[self.slot_table.group_of(slot)?]).filter(|group| group.leading())
-    }
-
-    /// The group that has a pinned view, and its state. A view stays there, wherever the slots go.
-    fn holder_of(&self, view: &[u8]) -> Option<(usize, &Summary)> {
-        let mut all =
-            (0..self.groups.len()).filter_map(|at| Some((at, self.groups[at].summary()?)));
-        all.find(|(_, state)| state.shows(view).is_some())
-    }
-}
+use crate::store::replicas::Elsewhere;
 
 impl Groups for Store {
     fn leads(&self, slot: Slot) -> bool {
-        self.led_group(slot).is_some()
+        self.groups.leader_of(slot).is_some()
     }
 
     fn follows_closely(&self, slot: Slot) -> bool {
-        self.slot_table.group_of(slot).is_some_and(|at| {
-            let group = &self.groups[at];
-            group
-                .requests
-                .follows_closely(&group.raft, &group.executor, &self.env)
+        self.groups.by_slot(slot).is_some_and(|group| {
+            (group.requests).follows_closely(&group.raft, &group.executor, &self.env)
         })
     }
 
@@ -61,7 +42,7 @@ impl Groups for Store {
     }
 
     fn replica_of(&self, slot: Slot) -> Option<usize> {
-        self.slot_table.group_of(slot)
+        self.groups.position_of(slot)
     }
 
     fn versions(&self, replica: usize, names: &[&[u8]]) -> Option<Vec<u8>> {
@@ -69,12 +50,10 @@ impl Groups for Store {
     }
 
     fn lacks(&self, name: &[u8]) -> bool {
-        let group = self.slot_table.group_of(self.slot_of_key(name));
-        group
-            .and_then(|at| self.groups[at].keys())
-            .is_some_and(|keyspace| {
-                keyspace.serves(name) && keyspace.found(keyspace.locate(name)).is_none()
-            })
+        let group = self.groups.by_slot(self.slot_of_key(name));
+        group.and_then(Replica::keys).is_some_and(|keyspace| {
+            keyspace.serves(name) && keyspace.found(keyspace.locate(name)).is_none()
+        })
     }
 
     fn has_sole_voter(&self) -> bool {
@@ -83,12 +62,11 @@ impl Groups for Store {
 
     fn state_for(&mut self, read: &LocalRead<'_>) -> Option<&Keyspace> {
         // The front end voids the rounds when it learns of new ranges, which may be a tick later.
-        if !self.serving() || self.lost.is_some() || read.ranges.changes != self.env.ranges.changes
-        {
+        if !self.serving() || read.ranges.changes != self.env.ranges.changes {
             return None;
         }
         let first = keys_of(read.spec, read.args).next()?;
-        let at = self.slot_table.group_of(self.slot_of_key(first))?;
+        let at = self.groups.position_of(self.slot_of_key(first))?;
         let (group, peers) = (&mut self.groups[at], &mut self.shared.peers);
         if !group.admit_local_read(read, &self.env, peers) {
             return None;
@@ -104,7 +82,7 @@ impl Groups for Store {
     fn warm(&self, names: &[&[u8]]) {
         let places: [_; WARM_KEYS_MAX] = std::array::from_fn(|at| match self.groups.len() {
             1 => Some(0),
-            _ => self.slot_table.group_of(self.slot_of_key(names.get(at)?)),
+            _ => self.groups.position_of(self.slot_of_key(names.get(at)?)),
         });
         for (at, group) in self.groups.iter().enumerate() {
             if let Some(keyspace) = group.keys().filter(|_| places.contains(&Some(at))) {
@@ -120,20 +98,21 @@ impl Groups for Store {
     fn submit(&mut self, request: &Request<'_>, order: Option<&mut Order>) -> Admission {
         match request.operation.spec.run {
             Run::Node(NodeCommand::Link) => self.admit_question(request),
-            Run::Node(_) => self.begin_wait(request, order.as_deref()),
+            Run::Node(_) => (self.waits).begin(request, order.as_deref(), &self.groups, &self.env),
             _ => self.admit(request, order),
         }
     }
 
     fn supply(&self, key: &[u8], demand: &Demand) -> Option<u64> {
-        let keyspace = self.led_group(self.slot_of_key(key))?.keys()?;
+        let keyspace = self.groups.leader_of(self.slot_of_key(key))?.keys()?;
         keyspace
             .serves(key)
             .then(|| demand.supply(keyspace, key).unwrap_or(0))
     }
 
     fn hides(&self, key: &[u8]) -> bool {
-        self.led_group(self.slot_of_key(key))
+        self.groups
+            .leader_of(self.slot_of_key(key))
             .is_some_and(Replica::hides_keys)
     }
 
@@ -144,13 +123,12 @@ impl Groups for Store {
 
     fn redirection(&mut self, mode: PortMode, slot: Slot) -> Option<Rejection> {
         let own = self.serving().then_some(self.env.config.node)?;
-        let node = match self.slot_table.group_of(slot) {
+        let node = match self.groups.by_slot(slot) {
             // The port for replicas takes no transactions, even where this node leads.
-            Some(at) => self.groups[at]
-                .raft
-                .primary()
-                .filter(|node| *node != own || mode == PortMode::Replica)?,
-            None => match self.elsewhere(slot) {
+            Some(group) => {
+                (group.raft.primary()).filter(|node| *node != own || mode == PortMode::Replica)?
+            }
+            None => match self.groups.elsewhere(slot, &self.env, &self.shared.peers) {
                 Elsewhere::At(node) => node,
                 Elsewhere::Unknown | Elsewhere::Nowhere => return None,
             },
@@ -166,10 +144,10 @@ impl Groups for Store {
         replies: &mut Replies<'_>,
     ) {
         match command {
-            NodeCommand::Role => self.role(mode, replies),
+            NodeCommand::Role => info::role(&self.groups, mode, &self.env.config, replies),
             NodeCommand::Lastsave => replies.integer((self.last_snapshot.at.get() / 1000) as i64),
             // No majority is asked: a committed entry took the view, and it never changes.
-            NodeCommand::ViewRead => match self.holder_of(args.get(2)) {
+            NodeCommand::ViewRead => match self.groups.holder_of(args.get(2)) {
                 Some((_, state)) => state.read_view(args, replies),
                 None => replies.error(NO_VIEW),
             },
@@ -182,10 +160,8 @@ impl Groups for Store {
     }
 
     fn dataset(&self) -> (u64, u64) {
-        (
-            self.summaries().map(Summary::len).sum(),
-            self.memory_bytes(),
-        )
+        let keys = self.groups.summaries().map(Summary::len).sum();
+        (keys, self.groups.memory_bytes(&self.env.config))
     }
 
     fn settings(&self) -> Vec<(&'static str, String)> {

@@ -19,8 +19,10 @@ use kvorum_resp::ArgsBuf;
 use kvorum_shard::Summary;
 
 use crate::bugs;
+use crate::clients::DISSOLVED;
+use crate::env::Env;
+use crate::peers::Peers;
 use crate::replica::Replica;
-use crate::store::Store;
 
 const JUST_STARTING: Admission =
     Admission::Later("TRYAGAIN the shard is just starting; nothing was done", 0);
@@ -38,155 +40,185 @@ pub(super) enum Way {
     Gathering,
 }
 
-impl Store {
-    /// Decides how a request reaches its keys. `Err` if it must wait or is refused.
-    #[inline]
-    pub(super) fn way_of(
-        &self,
-        group: &Replica,
-        request: &Request<'_>,
-        has_many_slots: bool,
-    ) -> Result<Way, Admission> {
-        let operation = request.operation;
-        if operation.is_burst() {
-            return self.way_of_burst(group, operation, request.home.is_some());
-        }
-        if std::ptr::eq(operation.spec, &raw const LOOK) {
-            // Its answer names the keys of other shards.
-            return Ok(Way::Plain);
-        }
-        let level = group.summary().map(Summary::level);
-        if level.is_some_and(|level| !operation.is_known_at(level)) {
-            self.keep_out_of_log(group, request)?;
-        }
-        if request.is_routed && group.executor.lends() {
-            let is_here = |name| group.summary().is_some_and(|state| state.serves(name));
-            // With ranges, a key and the key of the same name in another database may lie in two shards.
-            let has_ranges = group.summary().is_some_and(|state| state.ordered() != 0);
-            let is_guarded = || operation.is_write() && group.loans.requests.guards(operation);
-            // A script that uses only its declared keys saves every replica the undo log.
-            let may_leave = || {
-                has_ranges
-                    || operation.transaction.is_some()
-                    || !names_all_keys(operation.spec, operation.args)
-            };
-            return Ok(match () {
-                () if request.home.is_some() || has_ranges && hides_key(operation) => {
-                    Way::Gathering
-                }
-                () if has_many_slots && !operation.names().all(is_here) || is_guarded() => {
-                    Way::Gathering
-                }
-                () if operation.is_write() && operation.finds_keys() && may_leave() => Way::Finding,
-                () => Way::Plain,
-            });
-        }
-        if request.is_routed
-            && (has_many_slots || operation.finds_keys())
-            && (self.coming_level(group)).is_some_and(|level| Rule::Loans.holds_at(level))
-        {
-            return Err(JUST_STARTING);
-        }
-        // Success must not depend on where two keys happen to lie.
-        if has_many_slots && **group.served() != SlotSet::all() {
-            return Err(Admission::Refused(Rejection::CROSS_SLOT));
-        }
-        match operation
-            .transaction
-            .as_ref()
-            .map(|transaction| transaction.check_keyed())
-        {
-            Some(Err(refusal)) => Err(Admission::error(refusal)),
-            _ => Ok(Way::Plain),
-        }
+/// Decides how a request reaches its keys. `Err` if it must wait or is refused.
+#[inline]
+pub(super) fn way_of(
+    group: &Replica,
+    request: &Request<'_>,
+    has_many_slots: bool,
+    env: &Env,
+    peers: &Peers,
+) -> Result<Way, Admission> {
+    let operation = request.operation;
+    if operation.is_burst() {
+        return way_of_burst(group, operation, request.home.is_some(), env.now_tick);
     }
-
-    /// Keeps a request out of the log if an older program could not apply it. A read enters the log only
-    /// among the writes of a cluster client, so it goes alone.
-    #[cold]
-    fn keep_out_of_log(&self, group: &Replica, request: &Request<'_>) -> Result<(), Admission> {
-        let is_coming = || {
-            let level = self.coming_level(group);
-            level.is_some_and(|level| request.operation.is_known_at(level))
+    if std::ptr::eq(operation.spec, &raw const LOOK) {
+        // Its answer names the keys of other shards.
+        return Ok(Way::Plain);
+    }
+    let level = group.summary().map(Summary::level);
+    if level.is_some_and(|level| !operation.is_known_at(level)) {
+        keep_out_of_log(group, request, env, peers)?;
+    }
+    if request.is_routed && group.executor.lends() {
+        let is_here = |name| group.summary().is_some_and(|state| state.serves(name));
+        // With ranges, a key and the key of the same name in another database may lie in two shards.
+        let has_ranges = group.summary().is_some_and(|state| state.ordered() != 0);
+        let is_guarded = || operation.is_write() && group.loans.requests.guards(operation);
+        // A script that uses only its declared keys saves every replica the undo log.
+        let may_leave = || {
+            has_ranges
+                || operation.transaction.is_some()
+                || !names_all_keys(operation.spec, operation.args)
         };
-        match request.operation.is_write() || request.operation.finds_keys() {
-            false if request.to.origin == Origin::Client && !request.is_alone => {
-                Err(Admission::Alone)
+        return Ok(match () {
+            () if request.home.is_some() || has_ranges && hides_key(operation) => Way::Gathering,
+            () if has_many_slots && !operation.names().all(is_here) || is_guarded() => {
+                Way::Gathering
             }
-            false => Ok(()),
-            true if is_coming() => Err(JUST_STARTING),
-            true => Err(Admission::error(NOT_UPGRADED)),
-        }
+            () if operation.is_write() && operation.finds_keys() && may_leave() => Way::Finding,
+            () => Way::Plain,
+        });
     }
+    if request.is_routed
+        && (has_many_slots || operation.finds_keys())
+        && coming_level(group, env, peers).is_some_and(|level| Rule::Loans.holds_at(level))
+    {
+        return Err(JUST_STARTING);
+    }
+    // Success must not depend on where two keys happen to lie.
+    if has_many_slots && **group.served() != SlotSet::all() {
+        return Err(Admission::Refused(Rejection::CROSS_SLOT));
+    }
+    match (operation.transaction.as_ref()).map(|transaction| transaction.check_keyed()) {
+        Some(Err(refusal)) => Err(Admission::error(refusal)),
+        _ => Ok(Way::Plain),
+    }
+}
 
-    /// Refuses a request for the group's level, once a round of reads has confirmed that level. Otherwise:
-    ///
-    /// 1. The primary is paused. The others elect another one, which raises the level.
-    /// 2. The old primary wakes and refuses an `MSET`. Its front end splits it, and other clients see half of
-    ///    it.
-    ///
-    /// The placeholder read has the level as a second word. If that has risen, the request is tried again.
-    pub(super) fn refuse_for_level(
-        &mut self,
-        at: usize,
-        to: ReplyTo,
-        rejection: &Rejection,
-    ) -> Admission {
-        if self.env.config.planted.has(bugs::LEVEL_REFUSAL_UNCONFIRMED) {
-            return Admission::Refused(rejection.clone());
-        }
-        // An empty text stands for the one rejection after which a front end splits the request.
-        let text = (*rejection.reason() != Reason::CrossSlot).then(|| rejection.text());
-        let level = self.groups[at].summary().map_or(0, Summary::level);
-        let (words, now_tick): (ArgsBuf, _) = (
-            [text.unwrap_or_default(), &level.to_le_bytes()]
-                .iter()
-                .collect(),
-            self.env.now_tick,
-        );
-        self.groups[at]
-            .requests
-            .reads
-            .push(to, &REFUSAL, words.as_args(), (now_tick, now_tick));
-        Admission::Taken
+fn way_of_burst(
+    group: &Replica,
+    burst: &Operation<'_>,
+    has_moved: bool,
+    now_tick: u64,
+) -> Result<Way, Admission> {
+    let dissolved = Err(Admission::Later(DISSOLVED, 0));
+    let Some(state) = group.summary().filter(|state| state.follows(Rule::Bursts)) else {
+        return dissolved;
+    };
+    let is_here = !has_moved && burst.names().all(|name| state.serves(name));
+    if !burst.is_write() {
+        return if is_here { Ok(Way::Plain) } else { dissolved };
     }
+    let is_held_back = |name| group.moves.holds_back(state.slot_of(name), now_tick);
+    if !group.moves.is_idle() && burst.names().any(is_held_back) {
+        return dissolved;
+    }
+    let has_ranges = state.ordered() != 0;
+    if !is_here || has_ranges && burst.has_member(&hides_key) || group.loans.requests.guards(burst)
+    {
+        return Ok(Way::Gathering);
+    }
+    match burst.finds_keys() && (has_ranges || !names_all_keys(burst.spec, burst.args)) {
+        true => Ok(Way::Finding),
+        false => Ok(Way::Plain),
+    }
+}
 
-    /// A cluster client cannot use the keys of an ordered database, not even as the target of `COPY` or
-    /// `MOVE`.
-    #[inline]
-    pub(super) fn refusal_by_order(&self, request: &Request<'_>) -> Option<Admission> {
-        let (table, operation) = (&self.env.ranges, request.operation);
-        if table.ordered() == 0 {
-            return None;
-        }
-        let mut logged = Vec::new();
-        let is_resolved = hides_key(operation) && operation.resolve(&mut logged).is_ok();
-        let hidden = is_resolved.then(|| keys_of_encoded(&logged));
-        let mut names = operation
-            .names()
-            .chain(hidden.iter().flatten().map(Vec::as_slice));
-        let database = database_of(names.find(|name| table.is_ordered(name))?);
-        let port = self.env.config.members[&self.env.config.node].port;
-        Some(Admission::Refused(Rejection::new(
-            Reason::Ordered,
-            not_for_cluster_clients(database, port),
-        )))
+/// Keeps a request out of the log if an older program could not apply it. A read enters the log only
+/// among the writes of a cluster client, so it goes alone.
+#[cold]
+fn keep_out_of_log(
+    group: &Replica,
+    request: &Request<'_>,
+    env: &Env,
+    peers: &Peers,
+) -> Result<(), Admission> {
+    let is_coming = || {
+        let level = coming_level(group, env, peers);
+        level.is_some_and(|level| request.operation.is_known_at(level))
+    };
+    match request.operation.is_write() || request.operation.finds_keys() {
+        false if request.to.origin == Origin::Client && !request.is_alone => Err(Admission::Alone),
+        false => Ok(()),
+        true if is_coming() => Err(JUST_STARTING),
+        true => Err(Admission::error(NOT_UPGRADED)),
     }
+}
 
-    /// The level to which a group is being raised, or may be as soon as the other nodes are heard.
-    fn coming_level(&self, group: &Replica) -> Option<u32> {
-        let (env, peers) = (&self.env, &self.shared.peers);
-        let level = env.common_level(&group.raft.membership().nodes, peers);
-        let level = level.or(env.has_just_begun().then_some(env.config.level_max));
-        let ahead = group.raft.level_ahead(&group.executor);
-        let ahead = ahead.filter(|_| !self.env.config.planted.has(bugs::LEVEL_IN_LOG_IGNORED));
-        level.map(u32::from).max(ahead)
+/// Refuses a request for the group's level, once a round of reads has confirmed that level. Otherwise:
+///
+/// 1. The primary is paused. The others elect another one, which raises the level.
+/// 2. The old primary wakes and refuses an `MSET`. Its front end splits it, and other clients see half of
+///    it.
+///
+/// The placeholder read has the level as a second word. If that has risen, the request is tried again.
+pub(super) fn refuse_for_level(
+    group: &mut Replica,
+    to: ReplyTo,
+    rejection: &Rejection,
+    env: &Env,
+) -> Admission {
+    if env.config.planted.has(bugs::LEVEL_REFUSAL_UNCONFIRMED) {
+        return Admission::Refused(rejection.clone());
     }
+    // An empty text stands for the one rejection after which a front end splits the request.
+    let text = (*rejection.reason() != Reason::CrossSlot).then(|| rejection.text());
+    let level = group.summary().map_or(0, Summary::level).to_le_bytes();
+    let words: ArgsBuf = [text.unwrap_or_default(), &level].iter().collect();
+    (group.requests.reads).push(to, &REFUSAL, words.as_args(), (env.now_tick, env.now_tick));
+    Admission::Taken
+}
+
+/// A cluster client cannot use the keys of an ordered database, not even as the target of `COPY` or
+/// `MOVE`.
+#[inline]
+pub(super) fn refusal_by_order(request: &Request<'_>, env: &Env) -> Option<Admission> {
+    let (table, operation) = (&env.ranges, request.operation);
+    if table.ordered() == 0 {
+        return None;
+    }
+    let mut logged = Vec::new();
+    let is_resolved = hides_key(operation) && operation.resolve(&mut logged).is_ok();
+    let hidden = is_resolved.then(|| keys_of_encoded(&logged));
+    let mut names = operation
+        .names()
+        .chain(hidden.iter().flatten().map(Vec::as_slice));
+    let database = database_of(names.find(|name| table.is_ordered(name))?);
+    let port = env.config.members[&env.config.node].port;
+    Some(Admission::Refused(Rejection::new(
+        Reason::Ordered,
+        not_for_cluster_clients(database, port),
+    )))
+}
+
+/// The level to which a group is being raised, or may be as soon as the other nodes are heard.
+fn coming_level(group: &Replica, env: &Env, peers: &Peers) -> Option<u32> {
+    let level = env.common_level(&group.raft.membership().nodes, peers);
+    let level = level.or(env.has_just_begun().then_some(env.config.level_max));
+    let mut ahead = group.raft.level_ahead(&group.executor);
+    ahead.take_if(|_| env.config.planted.has(bugs::LEVEL_IN_LOG_IGNORED));
+    level.map(u32::from).max(ahead)
+}
+
+/// Whether the cluster takes bursts, or is about to. In doubt it does: a refused burst costs only time,
+/// and a front end without bursts does not keep a connection's order.
+pub(crate) fn takes_bursts(groups: &[Replica], env: &Env, peers: &Peers) -> bool {
+    let serving = groups.iter().filter(|group| !group.served().is_empty());
+    let level = serving.map(|group| group.raft.level()).max();
+    if Rule::Bursts.holds_at(peers.level_in_use.max(level.unwrap_or(0))) {
+        return true;
+    }
+    let is_in_doubt = level.is_none() || env.has_just_begun();
+    let common = env.common_level(&Default::default(), peers);
+    let coming = common.or(is_in_doubt.then_some(env.config.level_max));
+    coming.is_some_and(|level| Rule::Bursts.holds_at(level.into()))
 }
 
 /// Whether an operation includes `COPY` or `MOVE`. Their arguments lack the full name of a target key in
 /// another database.
-pub(super) fn hides_key(operation: &Operation<'_>) -> bool {
+fn hides_key(operation: &Operation<'_>) -> bool {
     let is_one = |spec: &Spec| spec.has(Traits::HIDES_TARGET);
     let queued = (operation.transaction.iter()).flat_map(|transaction| transaction.commands());
     is_one(operation.spec)
@@ -206,9 +238,7 @@ pub(super) fn must_go_alone(group: &Replica, request: &Request<'_>, has_reads: b
         return true;
     }
     let (raft, executor, batches) = (&group.raft, &group.executor, &group.requests.batches);
-    if !group.loans.may_have_locks(raft, executor, batches)
-        || executor.has_planted(bugs::PIPELINE_PASSES_LOCK)
-    {
+    if !group.loans.may_have_locks(raft, executor, batches) {
         return false;
     }
     let may_meet_lock = |operation: &Operation<'_>| {
@@ -219,9 +249,11 @@ pub(super) fn must_go_alone(group: &Replica, request: &Request<'_>, has_reads: b
                 .any(|name| group.loans.may_be_locked(name, raft, executor, batches))
             || hides_key(operation)
     };
-    may_meet_lock(request.operation)
-        || has_reads
-            && group.requests.reads.any_of(request.to.conn, |spec, args| {
-                may_meet_lock(&Operation::plain(spec, args))
-            })
+    let may_read_meet_lock = || {
+        (group.requests.reads).any_of(request.to.conn, |spec, args| {
+            may_meet_lock(&Operation::plain(spec, args))
+        })
+    };
+    let must_go_alone = || may_meet_lock(request.operation) || has_reads && may_read_meet_lock();
+    !executor.has_planted(bugs::PIPELINE_PASSES_LOCK) && must_go_alone()
 }

@@ -15,10 +15,11 @@ use kvorum_kv::{OUT_OF_MEMORY, Operation};
 
 use super::reach::Way;
 use crate::bugs;
-use crate::effect::{Discarded, Effect, Level};
+use crate::env::Env;
 use crate::limits::{
     UNAPPLIED_BYTES_MAX, UNCOMMITTED_BYTES_MAX, UNSYNCED_CACHE_FACTOR, WAITING_REQUESTS_MAX,
 };
+use crate::log::Log;
 use crate::replica::Replica;
 use crate::store::Store;
 
@@ -43,6 +44,11 @@ fn may_add_data(operation: &Operation<'_>) -> bool {
     operation.needs_memory() || operation.finds_keys() || operation.session.is_some()
 }
 
+/// Holds a request back until the group, which is behind, has caught up.
+fn later(group: &Replica, text: &'static str) -> Admission {
+    Admission::Later(text, group.executor.applied_tick())
+}
+
 impl Store {
     /// Delays or refuses a request for which the group has no room. `None` if it may proceed.
     #[inline]
@@ -60,23 +66,17 @@ impl Store {
             Some(Admission::Later(KEYS_AWAITED, 0))
         } else if !request.operation.is_write() {
             (!group.requests.reads.has_room()).then_some(Admission::Later(READS_BEHIND, 0))
-        } else if self.log_is_full(group, request.operation) {
+        } else if log_is_full(group, request.operation, &self.shared.log) {
             Some(Admission::error(DISK_FULL))
         } else if (self.env.disk_space.is_short()
             || (self.env).lacks_space_elsewhere(&group.raft, &self.shared.peers))
             && request.operation.needs_memory()
         {
             Some(Admission::error(DISK_SHORT))
-        } else if group
-            .evictor
-            .room()
-            .is_some_and(|room| !room.takes_more(group.coming_bytes()))
+        } else if (group.evictor.room()).is_some_and(|room| !room.takes_more(group.coming_bytes()))
             && may_add_data(request.operation)
         {
-            Some(Admission::Later(
-                EVICTION_BEHIND,
-                group.executor.applied_tick(),
-            ))
+            Some(later(group, EVICTION_BEHIND))
         } else if self.memory_is_full(group)
             && group.evictor.room().is_none()
             && let Some(admission) = self.without_memory(group, request.operation)
@@ -85,85 +85,34 @@ impl Store {
         } else if request.was_held && request.to.origin == Origin::Client && group.admits_held {
             None
         } else {
-            Some(Admission::Later(
-                self.overload(group)?,
-                group.executor.applied_tick(),
-            ))
+            Some(later(group, overload(group, &self.env, &self.shared.log)?))
         }
     }
 
     /// Delays or refuses a write while a node is full and nothing is evicted. `None` if it may proceed.
     fn without_memory(&self, group: &Replica, operation: &Operation<'_>) -> Option<Admission> {
-        let waits =
-            !self.knows_room(group) && !self.env.config.planted.has(bugs::ROOM_UNKNOWN_REFUSED);
+        let eviction = &self.shared.eviction;
+        // A new primary may have a policy in entries that it has yet to apply, and measures its room only at
+        // the end of a turn.
+        let knows_room = group.may_drive()
+            && !self.groups.has_newer_policies(eviction)
+            && (!eviction.is_on() || group.evictor.has_measured(&group.raft));
+        let waits = !knows_room && !self.env.config.planted.has(bugs::ROOM_UNKNOWN_REFUSED);
         if waits && may_add_data(operation) {
             return Some(Admission::Later(ROOM_UNKNOWN, 0));
         }
         if self.shared.backlogs.concern(&group.raft) && may_add_data(operation) {
-            return Some(Admission::Later(
-                EXPIRY_BEHIND,
-                group.executor.applied_tick(),
-            ));
+            return Some(later(group, EXPIRY_BEHIND));
         }
         (operation.needs_memory()).then(|| Admission::error(OUT_OF_MEMORY))
-    }
-
-    /// Pinned views keep the values that clients delete, so they are dropped when the process runs out of
-    /// memory.
-    pub(crate) fn set_memory_exhausted(&mut self, is_exhausted: bool, effects: &mut Vec<Effect>) {
-        self.env.is_memory_exhausted = is_exhausted;
-        if is_exhausted {
-            let text =
-                "this process is nearly out of memory: it drops its views, and takes no more data";
-            self.shared.out.note(Level::Warn, None, text.to_owned());
-            let states = self
-                .groups
-                .iter_mut()
-                .flat_map(|group| group.executor.summary_mut());
-            effects.extend(
-                states.map(|state| Effect::Discard(Discarded::new(state.take_view_contents()))),
-            );
-        }
     }
 
     /// Notes which groups have room, before held requests are tried. Such a group takes all of them: they are
     /// in memory already, and else the first few connections could take the room every time.
     pub(crate) fn look_for_room(&mut self) {
-        self.measure_room();
-        for at in 0..self.groups.len() {
-            self.groups[at].admits_held = self.overload(&self.groups[at]).is_none();
-        }
-    }
-
-    /// Without a next segment, the rest of the log is kept for writes that certainly add no data.
-    #[inline]
-    fn log_is_full(&self, group: &Replica, operation: &Operation<'_>) -> bool {
-        let log = &self.shared.log;
-        !log.writable()
-            || log.lacks_room()
-                && (may_add_data(operation)
-                    || !log.takes(
-                        operation.args.payload_bytes() + group.requests.batches.unproposed_bytes(),
-                    ))
-    }
-
-    /// The error text that names the bottleneck, if too many of the group's writes are waiting.
-    fn overload(&self, group: &Replica) -> Option<&'static str> {
-        let uncommitted =
-            group.requests.batches.unproposed_bytes() + group.raft.uncommitted_bytes();
-        let unsynced_bytes_max = self.env.log_cache_bytes() * UNSYNCED_CACHE_FACTOR;
-        if uncommitted as u64 >= UNCOMMITTED_BYTES_MAX.min(self.env.buffer_bytes) {
-            Some(REPLICAS_BEHIND)
-        } else if self.shared.log.pending_bytes() as u64 >= unsynced_bytes_max {
-            Some(DISK_BEHIND)
-        } else if group
-            .summary()
-            .is_some_and(|state| state.index_load().dirty_keys > DIRTY_KEYS_MAX)
-        {
-            Some(INDEXES_BEHIND)
-        } else {
-            (group.raft.unapplied_bytes() as u64 >= UNAPPLIED_BYTES_MAX.min(self.env.buffer_bytes))
-                .then_some(APPLY_BEHIND)
+        (self.memory).measure_room(&mut self.groups, &self.env, &mut self.shared);
+        for group in self.groups.iter_mut() {
+            group.admits_held = overload(group, &self.env, &self.shared.log).is_none();
         }
     }
 
@@ -173,8 +122,36 @@ impl Store {
     fn memory_is_full(&self, group: &Replica) -> bool {
         let own = self.env.config.memory_bytes_max;
         let mut members = group.raft.membership().nodes.values();
-        own.is_some_and(|limit| self.memory_bytes() >= limit)
+        own.is_some_and(|limit| self.groups.memory_bytes(&self.env.config) >= limit)
             || self.shared.peers.may_lack_room()
                 && members.any(|node| self.shared.peers.room_at(*node) == Some(0))
+    }
+}
+
+/// Without a next segment, the rest of the log is kept for writes that certainly add no data.
+#[inline]
+fn log_is_full(group: &Replica, operation: &Operation<'_>, log: &Log) -> bool {
+    !log.writable()
+        || log.lacks_room()
+            && (may_add_data(operation)
+                || !log.takes(
+                    operation.args.payload_bytes() + group.requests.batches.unproposed_bytes(),
+                ))
+}
+
+/// The error text that names the bottleneck, if too many of the group's writes are waiting.
+fn overload(group: &Replica, env: &Env, log: &Log) -> Option<&'static str> {
+    let uncommitted = group.requests.batches.unproposed_bytes() + group.raft.uncommitted_bytes();
+    let unsynced_bytes_max = env.log_cache_bytes() * UNSYNCED_CACHE_FACTOR;
+    if uncommitted as u64 >= UNCOMMITTED_BYTES_MAX.min(env.buffer_bytes) {
+        Some(REPLICAS_BEHIND)
+    } else if log.pending_bytes() as u64 >= unsynced_bytes_max {
+        Some(DISK_BEHIND)
+    } else if (group.summary()).is_some_and(|state| state.index_load().dirty_keys > DIRTY_KEYS_MAX)
+    {
+        Some(INDEXES_BEHIND)
+    } else {
+        (group.raft.unapplied_bytes() as u64 >= UNAPPLIED_BYTES_MAX.min(env.buffer_bytes))
+            .then_some(APPLY_BEHIND)
     }
 }

@@ -10,7 +10,7 @@ use kvorum_kv::wrong_subcommand;
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
-use crate::store::Store;
+use crate::store::replicas::Replicas;
 
 const METRIC: &[u8] = b"key-count";
 
@@ -25,38 +25,41 @@ enum Asked {
     },
 }
 
-impl Store {
-    /// The port for replicas reports the slots of the shards that this node follows, the other port those
-    /// that it leads: so all primaries together report each slot once.
-    pub(super) fn slot_stats(&self, mode: PortMode, args: Args<'_>, replies: &mut Replies<'_>) {
-        let asked = match Asked::parse(args) {
-            Ok(asked) => asked,
-            Err(text) => return replies.error_bytes(&text),
-        };
-        let counted = |slot: u16| {
-            let group = &self.groups[self.slot_table.group_of(Slot(slot))?];
-            let keys = group.summary()?.slot_len(Slot(slot));
-            (group.leading() != (mode == PortMode::Replica)).then_some((slot, keys))
-        };
-        let mut slots: Vec<(u16, u64)> = match &asked {
-            Asked::Range(range) => range.clone().filter_map(counted).collect(),
-            Asked::Ordered { .. } => (0..SLOT_COUNT).filter_map(counted).collect(),
-        };
-        if let Asked::Ordered { limit, is_rising } = asked {
-            match is_rising {
-                true => slots.sort_by_key(|(_, keys)| *keys),
-                false => slots.sort_by_key(|(_, keys)| Reverse(*keys)),
-            }
-            slots.truncate(limit);
+/// The port for replicas reports the slots of the shards that this node follows, the other port those
+/// that it leads: so all primaries together report each slot once.
+pub(super) fn slot_stats(
+    groups: &Replicas,
+    mode: PortMode,
+    args: Args<'_>,
+    replies: &mut Replies<'_>,
+) {
+    let asked = match Asked::parse(args) {
+        Ok(asked) => asked,
+        Err(text) => return replies.error_bytes(&text),
+    };
+    let counted = |slot: u16| {
+        let group = groups.by_slot(Slot(slot))?;
+        let keys = group.summary()?.slot_len(Slot(slot));
+        (group.leading() != (mode == PortMode::Replica)).then_some((slot, keys))
+    };
+    let mut slots: Vec<(u16, u64)> = match &asked {
+        Asked::Range(range) => range.clone().filter_map(counted).collect(),
+        Asked::Ordered { .. } => (0..SLOT_COUNT).filter_map(counted).collect(),
+    };
+    if let Asked::Ordered { limit, is_rising } = asked {
+        match is_rising {
+            true => slots.sort_by_key(|(_, keys)| *keys),
+            false => slots.sort_by_key(|(_, keys)| Reverse(*keys)),
         }
-        replies.array(slots.len());
-        for (slot, keys) in slots {
-            replies.array(2);
-            replies.integer(slot.into());
-            replies.map(1);
-            replies.bulk(METRIC);
-            replies.integer(keys as i64);
-        }
+        slots.truncate(limit);
+    }
+    replies.array(slots.len());
+    for (slot, keys) in slots {
+        replies.array(2);
+        replies.integer(slot.into());
+        replies.map(1);
+        replies.bulk(METRIC);
+        replies.integer(keys as i64);
     }
 }
 

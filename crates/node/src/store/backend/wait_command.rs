@@ -7,13 +7,14 @@ use kvorum_base::GroupId;
 use kvorum_front::{Admission, Front, Order, ReplyTo, Request};
 
 use super::admission::last_write;
+use crate::env::Env;
 use crate::replica::Replica;
 use crate::replica::requests::batch::BatchNumber;
-use crate::store::Store;
+use crate::store::replicas::Replicas;
 
 /// A pending `WAIT` command.
 #[derive(Debug)]
-pub(crate) struct Wait {
+struct Wait {
     to: ReplyTo,
     /// The groups that have not been counted, with the connection's last write to each.
     open: Vec<(BatchNumber, GroupId)>,
@@ -24,19 +25,28 @@ pub(crate) struct Wait {
     until_tick: Option<u64>,
 }
 
-impl Store {
-    pub(super) fn begin_wait(&mut self, request: &Request<'_>, order: Option<&Order>) -> Admission {
+#[derive(Default, Debug)]
+pub(crate) struct Waits(Vec<Wait>);
+
+impl Waits {
+    pub(super) fn begin(
+        &mut self,
+        request: &Request<'_>,
+        order: Option<&Order>,
+        groups: &Replicas,
+        env: &Env,
+    ) -> Admission {
         let (wanted, ms) = match kvorum_kv::wait_numbers(request.operation.args) {
             Ok(numbers) => numbers,
             Err(text) => return Admission::error(text),
         };
-        let led = self.shards().filter(|group| group.leading());
+        let led = groups.shards().filter(|group| group.leading());
         let mut open = Vec::from_iter(led.map(|group| (last_write(order, group.id), group.id)));
         // Keep the groups that the connection wrote to. If there are none, count the followers of one group.
         open.sort_by_key(|(batch, _)| std::cmp::Reverse(*batch));
         open.truncate(open.partition_point(|(batch, _)| *batch > 0).max(1));
-        let until_tick = (ms > 0).then(|| self.env.now_tick + ms.div_ceil(self.env.config.tick_ms));
-        self.waits.push(Wait {
+        let until_tick = (ms > 0).then(|| env.now_tick + ms.div_ceil(env.config.tick_ms));
+        self.0.push(Wait {
             to: request.to,
             open,
             wanted,
@@ -47,11 +57,11 @@ impl Store {
     }
 
     /// Answers every `WAIT` that has enough replicas or has timed out.
-    pub(crate) fn answer_waits(&mut self, front: &mut Front) {
-        for mut wait in std::mem::take(&mut self.waits) {
-            let is_due = wait.until_tick.unwrap_or(u64::MAX) <= self.env.now_tick;
+    pub(crate) fn answer(&mut self, front: &mut Front, groups: &Replicas, now_tick: u64) {
+        for mut wait in std::mem::take(&mut self.0) {
+            let is_due = wait.until_tick.unwrap_or(u64::MAX) <= now_tick;
             wait.open.retain(|(batch, id)| {
-                let group = self.group(*id);
+                let group = groups.by_id(*id);
                 let resolved = group.filter(|group| *batch <= group.requests.batches.resolved());
                 let count = resolved.map(followers_up_to_date);
                 let goes_on =
@@ -66,7 +76,7 @@ impl Store {
                     replies.integer(wait.least.unwrap_or(0) as i64);
                 });
             } else if !front.is_gone(wait.to) {
-                self.waits.push(wait);
+                self.0.push(wait);
             }
         }
     }

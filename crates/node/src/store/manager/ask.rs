@@ -9,9 +9,10 @@ use std::collections::BTreeMap;
 use kvorum_base::{Index, NodeId, Term};
 use kvorum_cluster::{MANAGER, Refusal, Reply, Request};
 
-use crate::effect::Effect;
+use crate::env::Env;
 use crate::format::manager::{Answer, ManagerMessage};
-use crate::store::Store;
+use crate::shared::Shared;
+use crate::store::replicas::Replicas;
 
 /// The recipient of a request's answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -48,7 +49,7 @@ struct WaitingRequest {
 pub(crate) struct Asks {
     held: Vec<WaitingRequest>,
     /// Requests forwarded to another node, by number.
-    handed: BTreeMap<u64, (NodeId, WaitingRequest)>,
+    forwarded: BTreeMap<u64, (NodeId, WaitingRequest)>,
     proposed: Vec<Proposed>,
     /// Answers to be delivered at the end of the turn.
     answers: Vec<(Who, Answer)>,
@@ -59,7 +60,7 @@ pub(crate) struct Asks {
 
 impl Asks {
     /// Resolves the proposed requests up to an entry that the manager's local replica has applied.
-    pub(crate) fn applied(&mut self, index: Index, term: Term, reply: Reply) {
+    pub(super) fn applied(&mut self, index: Index, term: Term, reply: Reply) {
         let mut reply = Some(reply);
         for own in self.proposed.extract_if(.., |own| own.index <= index) {
             let answer = match (own.index == index, own.term == term) {
@@ -82,7 +83,8 @@ impl Asks {
     /// Handles another node's answer to a forwarded request.
     pub(super) fn answered(&mut self, from: NodeId, number: u64, answer: Answer) {
         let is_asked = |_: &u64, (asked, _): &mut (NodeId, WaitingRequest)| *asked == from;
-        let Some((_, (_, held))) = self.handed.extract_if(number..=number, is_asked).next() else {
+        let Some((_, (_, held))) = self.forwarded.extract_if(number..=number, is_asked).next()
+        else {
             return;
         };
         match answer {
@@ -93,41 +95,45 @@ impl Asks {
     }
 
     /// Whether any proposal of the planner is outstanding.
-    pub(super) fn plans(&self) -> bool {
+    pub(super) fn has_open_plan(&self) -> bool {
         self.proposed.iter().any(|own| own.who == Who::Planner)
     }
-}
 
-impl Store {
     /// Proposes a request to the shard manager, or forwards it to the manager's primary.
-    pub(crate) fn manage(&mut self, request: Request, who: Who) {
+    pub(crate) fn submit(
+        &mut self,
+        request: Request,
+        who: Who,
+        groups: &mut Replicas,
+        env: &Env,
+        shared: &mut Shared,
+    ) {
         if !request.reads_back() {
             let refused = Answer::Replied(Reply::Refused(Refusal::Malformed));
-            return self.manager.asks.answers.push((who, refused));
+            return self.answers.push((who, refused));
         }
-        let since_tick = self.env.now_tick;
-        self.hand_on(WaitingRequest {
+        let waiting = WaitingRequest {
             request,
             who,
-            since_tick,
-        });
+            since_tick: env.now_tick,
+        };
+        self.route(waiting, groups, env, shared);
     }
 
-    fn hand_on(&mut self, held: WaitingRequest) {
-        let own = self.env.config.node;
-        let (groups, shared) = (&mut self.groups, &mut self.shared);
-        let here = groups.iter_mut().find(|group| group.id == MANAGER);
-        if let Some(group) = here
-            && group.leading()
-        {
-            if let Some(index) =
-                group
-                    .raft
-                    .propose_request(&held.request, &group.executor, &self.env, &shared.log)
-            {
-                self.manager.asks.proposed.push(Proposed {
+    fn route(
+        &mut self,
+        held: WaitingRequest,
+        groups: &mut Replicas,
+        env: &Env,
+        shared: &mut Shared,
+    ) {
+        let own = env.config.node;
+        if let Some(group) = groups.by_id_mut(MANAGER).filter(|group| group.leading()) {
+            let (raft, executor) = (&mut group.raft, &group.executor);
+            if let Some(index) = raft.propose_request(&held.request, executor, env, &shared.log) {
+                self.proposed.push(Proposed {
                     index,
-                    term: group.raft.term(),
+                    term: raft.term(),
                     who: held.who,
                     since_tick: held.since_tick,
                 });
@@ -136,73 +142,53 @@ impl Store {
         } else if let Some(node) = shared.peers.primary_of(MANAGER).filter(|node| *node != own)
             && !matches!(held.who, Who::Peer(..))
         {
-            let number = shared.log.incarnation() << 32 | self.manager.asks.next_number;
-            self.manager.asks.next_number += 1;
+            let number = shared.log.incarnation() << 32 | self.next_number;
+            self.next_number += 1;
             let request = held.request.clone();
             let ask = ManagerMessage::Ask { number, request };
             if held.who != Who::Nobody {
-                self.manager.asks.handed.insert(number, (node, held));
+                self.forwarded.insert(number, (node, held));
             }
             return shared.peers.send_manager(node, ask);
         }
         match held.who {
-            Who::Operator(_) => self.manager.asks.held.push(held),
+            Who::Operator(_) => self.held.push(held),
             // The sender may know better by now who is primary.
-            who => self.manager.asks.answers.push((who, Answer::NotDone)),
+            who => self.answers.push((who, Answer::NotDone)),
         }
     }
 
-    /// Handles a request forwarded by another node, unless it is a duplicate.
-    pub(super) fn asked(&mut self, from: NodeId, number: u64, request: Request) {
-        let last = self.manager.asks.numbers.entry(from).or_default();
-        if *last < number {
-            *last = number;
-            self.manage(request, Who::Peer(from, number));
-        }
+    /// Records the number of a request that another node has forwarded. Returns false for a duplicate.
+    pub(super) fn is_new(&mut self, from: NodeId, number: u64) -> bool {
+        let last = self.numbers.entry(from).or_default();
+        let is_new = *last < number;
+        *last = number.max(*last);
+        is_new
     }
 
     /// Retries the requests that wait for a primary.
-    pub(super) fn ask_held(&mut self) {
-        for held in std::mem::take(&mut self.manager.asks.held) {
-            self.hand_on(held);
+    pub(super) fn retry_held(&mut self, groups: &mut Replicas, env: &Env, shared: &mut Shared) {
+        for held in std::mem::take(&mut self.held) {
+            self.route(held, groups, env, shared);
         }
     }
 
     /// Answers requests past their deadline: held ones as not done, the others as unknown.
-    pub(super) fn give_up_asks(&mut self) {
-        let deadline = self.env.config.deadline_ticks;
-        let Some(tick) = self.env.now_tick.checked_sub(deadline) else {
+    pub(super) fn time_out(&mut self, env: &Env) {
+        let Some(tick) = env.now_tick.checked_sub(env.config.deadline_ticks) else {
             return;
         };
-        let asks = &mut self.manager.asks;
-        let late = asks.held.extract_if(.., |held| held.since_tick <= tick);
-        asks.answers
-            .extend(late.map(|held| (held.who, Answer::NotDone)));
-        let late = asks
-            .handed
-            .extract_if(.., |_, (_, held)| held.since_tick <= tick);
-        asks.answers
-            .extend(late.map(|(_, (_, held))| (held.who, Answer::Unknown)));
-        let late = asks.proposed.extract_if(.., |own| own.since_tick <= tick);
-        asks.answers
-            .extend(late.map(|own| (own.who, Answer::Unknown)));
+        let answers = &mut self.answers;
+        let late = self.held.extract_if(.., |held| held.since_tick <= tick);
+        answers.extend(late.map(|held| (held.who, Answer::NotDone)));
+        let late = (self.forwarded).extract_if(.., |_, (_, held)| held.since_tick <= tick);
+        answers.extend(late.map(|(_, (_, held))| (held.who, Answer::Unknown)));
+        let late = self.proposed.extract_if(.., |own| own.since_tick <= tick);
+        answers.extend(late.map(|own| (own.who, Answer::Unknown)));
     }
 
-    pub(super) fn deliver_answers(&mut self) {
-        for (who, answer) in std::mem::take(&mut self.manager.asks.answers) {
-            match who {
-                Who::Nobody => {}
-                Who::Planner => self.manager.planner.answered(&answer),
-                Who::Operator(token) => self.shared.out.later(Effect::Managed {
-                    token,
-                    answer: Box::new(answer),
-                }),
-                Who::Peer(node, number) => {
-                    let answer = ManagerMessage::Answer { number, answer };
-                    self.shared.peers.send_manager(node, answer);
-                }
-            }
-        }
+    pub(super) fn take_answers(&mut self) -> Vec<(Who, Answer)> {
+        std::mem::take(&mut self.answers)
     }
 }
 
@@ -257,8 +243,8 @@ mod tests {
             since_tick: 0,
         };
         let mut asks = Asks::default();
-        asks.handed.insert(1, (NodeId(2), held(7)));
-        asks.handed.insert(2, (NodeId(2), held(8)));
+        asks.forwarded.insert(1, (NodeId(2), held(7)));
+        asks.forwarded.insert(2, (NodeId(2), held(8)));
         asks.answered(NodeId(3), 1, Answer::Unknown);
         assert!(asks.answers.is_empty());
         asks.answered(NodeId(2), 1, Answer::NotDone);

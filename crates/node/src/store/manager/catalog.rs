@@ -12,13 +12,18 @@ use kvorum_cluster::MANAGER;
 use kvorum_front::{Front, Setting, Tuning};
 use kvorum_kv::Catalog;
 
+use crate::config::Config;
 use crate::effect::Level;
+use crate::env::Env;
 use crate::format::manager::ManagerMessage;
 use crate::limits::{CATALOG_TICKS, CUT_OFF_TICKS};
-use crate::store::Store;
+use crate::peers::Peers;
+use crate::shared::Shared;
+use crate::store::replicas::Replicas;
+use crate::turn::Outbox;
 
 #[derive(Debug, Default)]
-pub(super) struct Catalogs {
+pub(crate) struct Catalogs {
     newest: Arc<Catalog>,
     /// The version last announced to the other nodes.
     told: u64,
@@ -31,98 +36,92 @@ pub(super) struct Catalogs {
     cut_off_ticks: u64,
 }
 
-impl Store {
+impl Catalogs {
     /// Spreads the newest catalog among the front end, the replicas and the other nodes. Called every tick.
-    pub(crate) fn share_catalog(&mut self, front: &mut Front) {
-        for state in self.summaries() {
+    pub(crate) fn share(
+        &mut self,
+        front: &mut Front,
+        groups: &Replicas,
+        is_lost: bool,
+        env: &mut Env,
+        shared: &mut Shared,
+    ) {
+        for state in groups.summaries() {
             front.take_catalog(state.catalog());
         }
-        let (shared, version) = (&mut self.shared, front.catalog().version());
-        let catalogs = &mut self.manager.catalogs;
-        if version.max(catalogs.newest.version()) == 0 {
+        if front.catalog().version().max(self.newest.version()) == 0 {
             return;
         }
-        front.take_catalog(&catalogs.newest);
-        catalogs.newest = Arc::clone(front.catalog());
-        let version = catalogs.newest.version();
-        let is_news = std::mem::replace(&mut catalogs.told, version) != version;
-        if self.lost.is_none() && (is_news || self.env.now_tick.is_multiple_of(CATALOG_TICKS)) {
-            for node in self.env.config.members.keys() {
-                shared
-                    .peers
-                    .send_manager(*node, ManagerMessage::HasCatalog(version));
-            }
+        front.take_catalog(&self.newest);
+        self.newest = Arc::clone(front.catalog());
+        let version = self.newest.version();
+        let is_news = std::mem::replace(&mut self.told, version) != version;
+        if !is_lost && (is_news || env.now_tick.is_multiple_of(CATALOG_TICKS)) {
+            (shared.peers).broadcast_manager(&ManagerMessage::HasCatalog(version));
         }
-        self.follow_tuning(front.tuning());
+        self.follow_tuning(front.tuning(), &mut env.config, shared);
         if front.users().is_some_and(|users| users.are_stored()) {
-            self.maybe_say_cut_off();
+            self.maybe_warn_cut_off(env.now_tick, &shared.peers, &mut shared.out);
         }
     }
 
-    pub(super) fn peer_has_catalog(&mut self, from: NodeId, version: u64) {
-        let (catalogs, now_tick) = (&mut self.manager.catalogs, self.env.now_tick);
-        if version > catalogs.newest.version() && now_tick >= catalogs.next_ask_tick {
-            catalogs.next_ask_tick = now_tick + CATALOG_TICKS;
-            self.shared
-                .peers
-                .send_manager(from, ManagerMessage::WantsCatalog);
+    pub(super) fn has_indexes(&self) -> bool {
+        self.newest.has_indexes()
+    }
+
+    /// Asks a node for its catalog if the version that it has announced is newer.
+    pub(super) fn hear_version(
+        &mut self,
+        from: NodeId,
+        version: u64,
+        now_tick: u64,
+        peers: &mut Peers,
+    ) {
+        if version > self.newest.version() && now_tick >= self.next_ask_tick {
+            self.next_ask_tick = now_tick + CATALOG_TICKS;
+            peers.send_manager(from, ManagerMessage::WantsCatalog);
         }
     }
 
-    pub(super) fn knows_of_indexes(&self) -> bool {
-        self.manager.catalogs.newest.has_indexes()
+    pub(super) fn send(&self, to: NodeId, peers: &mut Peers) {
+        let encoded = Bytes::copy_from_slice(self.newest.encoded());
+        peers.send_manager(to, ManagerMessage::Catalog(encoded));
     }
 
-    pub(super) fn peer_wants_catalog(&mut self, from: NodeId) {
-        let encoded = Bytes::copy_from_slice(self.manager.catalogs.newest.encoded());
-        self.shared
-            .peers
-            .send_manager(from, ManagerMessage::Catalog(encoded));
-    }
-
-    pub(super) fn peer_sent_catalog(&mut self, encoded: &[u8]) {
-        let catalogs = &mut self.manager.catalogs;
+    pub(super) fn receive(&mut self, encoded: &[u8]) {
         let catalog = Catalog::decode(encoded);
-        if let Some(catalog) = catalog.filter(|new| new.version() > catalogs.newest.version()) {
-            (catalogs.newest, catalogs.next_ask_tick) = (Arc::new(catalog), 0);
+        if let Some(catalog) = catalog.filter(|new| new.version() > self.newest.version()) {
+            (self.newest, self.next_ask_tick) = (Arc::new(catalog), 0);
         }
     }
 
-    fn follow_tuning(&mut self, tuning: &Tuning) {
-        let shared = &mut self.shared;
-        let (catalogs, config) = (&mut self.manager.catalogs, &mut self.env.config);
-        if *tuning == catalogs.tuning {
+    fn follow_tuning(&mut self, tuning: &Tuning, config: &mut Config, shared: &mut Shared) {
+        if *tuning == self.tuning {
             return;
         }
-        catalogs.tuning = tuning.clone();
+        self.tuning = tuning.clone();
         let given = (config.memory_bytes_max, config.move_bytes_per_tick);
-        let (memory, moves) = *catalogs.given.get_or_insert(given);
+        let (memory, moves) = *self.given.get_or_insert(given);
         let limit = |bytes| Some(bytes).filter(|bytes| *bytes > 0);
         config.memory_bytes_max = tuning.get(Setting::MaxMemory).map_or(memory, limit);
         let per_tick = |bytes: u64| (bytes / 1000).saturating_mul(config.tick_ms).max(1);
         config.move_bytes_per_tick = tuning.get(Setting::MoveBandwidth).map(per_tick).or(moves);
         let floor = tuning.get(Setting::BackgroundBandwidthMin);
-        shared
-            .background
-            .set_floor(floor.unwrap_or(config.background_bytes_min));
+        (shared.background).set_floor(floor.unwrap_or(config.background_bytes_min));
         shared.peers.set_memory_limit(config.memory_bytes_max);
     }
 
-    fn maybe_say_cut_off(&mut self) {
-        let shared = &mut self.shared;
-        let primary = shared.peers.primary_of(MANAGER);
-        let is_heard =
-            |node| shared.peers.silent_ticks(node, self.env.now_tick) < CATALOG_TICKS * 4;
-        let ticks = &mut self.manager.catalogs.cut_off_ticks;
-        *ticks = if primary.is_some_and(is_heard) {
-            0
+    fn maybe_warn_cut_off(&mut self, now_tick: u64, peers: &Peers, out: &mut Outbox) {
+        let is_heard = |node| peers.silent_ticks(node, now_tick) < CATALOG_TICKS * 4;
+        if peers.primary_of(MANAGER).is_some_and(is_heard) {
+            self.cut_off_ticks = 0;
         } else {
-            *ticks + 1
-        };
-        if *ticks == CUT_OFF_TICKS {
+            self.cut_off_ticks += 1;
+        }
+        if self.cut_off_ticks == CUT_OFF_TICKS {
             let text = "this node cannot reach the shard manager: users keep their last known \
                  permissions on this node";
-            shared.out.note(Level::Warn, None, text.to_owned());
+            out.note(Level::Warn, None, text.to_owned());
         }
     }
 }

@@ -11,12 +11,14 @@
 //! every node  ◄────── state ──────────┘
 //! ```
 //!
-//! - [`ask`]: forwards requests to the primary, and returns its answers;
-//! - [`watch`]: distributes the newest state from the primary to every node;
-//! - [`catalog`]: the same for users and settings;
-//! - [`evidence`]: reports the decisions of local groups until the state reflects them;
-//! - [`balance`]: which range moves to which shard;
-//! - [`plan`]: the commands that the primary proposes by itself.
+//! | part | job |
+//! |---|---|
+//! | [`ask`] | forwards requests to the primary, and returns its answers |
+//! | [`reports`] | sends this node's report; on the primary, turns all reports into the planner's input |
+//! | [`plan`] | on the primary, chooses the commands that it proposes by itself; [`balance`] for ranges |
+//! | [`evidence`] | reports the decisions of local groups until the state reflects them |
+//! | [`watch`] | distributes the newest state from the primary to every node |
+//! | [`catalog`] | distributes the newest users and settings |
 //!
 //! No guarantee to clients depends on this module. A node that cannot reach the manager keeps serving.
 //!
@@ -30,106 +32,137 @@ mod balance;
 mod catalog;
 mod evidence;
 mod plan;
+mod reports;
 mod watch;
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use kvorum_base::{Index, NodeId};
-use kvorum_cluster::MANAGER;
+use kvorum_base::NodeId;
+use kvorum_cluster::{MANAGER, State};
 
-use crate::format::manager::{ManagerMessage, Report};
-use crate::limits::{MANAGER_LOOK_TICKS, REPORT_TICKS};
-use crate::store::Store;
-use ask::Asks;
+use super::orders::hosting::Hosting;
+use super::replicas::Replicas;
+use crate::effect::Effect;
+use crate::env::Env;
+use crate::format::manager::ManagerMessage;
+use crate::limits::MANAGER_LOOK_TICKS;
+use crate::replica::Replica;
+use crate::shared::Shared;
+use ask::{Asks, Who};
 use catalog::Catalogs;
 use evidence::Evidences;
 use plan::Planner;
-use watch::Watchers;
+use reports::Reports;
+use watch::{Watchers, hear_state_changes, maybe_pass_state_on};
 
 /// A node's state for talking to the shard manager. It is not persisted.
 #[derive(Debug, Default)]
 pub(crate) struct Manager {
-    pub(crate) asks: Asks,
-    catalogs: Catalogs,
+    pub(super) asks: Asks,
+    reports: Reports,
+    pub(super) planner: Planner,
     evidences: Evidences,
-    planner: Planner,
     watchers: Watchers,
-    /// Each node's last report to this node as the current or a former primary, and its tick.
-    reports: BTreeMap<NodeId, (Report, u64)>,
-    /// The newness of the state that this node last reported as held.
-    reported: Index,
+    pub(super) catalogs: Catalogs,
 }
 
-impl Store {
+impl Manager {
     /// Runs the periodic work: evidence, planning, state distribution, reports and timeouts.
-    pub(crate) fn tick_manager(&mut self) {
-        let now = self.env.now_tick;
-        if now.is_multiple_of(MANAGER_LOOK_TICKS) {
-            self.tell_evidence();
-            self.plan();
-            self.push_state();
-            self.ask_held();
-        }
-        let held = self.cluster().map(kvorum_cluster::State::newness);
-        // A node with a replica of the manager is not sent states, so it need not acknowledge them.
-        let watches = self.group(MANAGER).is_none();
-        let is_news = watches && held.unwrap_or_default() != self.manager.reported;
-        if now.is_multiple_of(REPORT_TICKS) || is_news {
-            self.report();
-        }
-        if now.is_multiple_of(2 * REPORT_TICKS) {
-            self.maybe_seek_state();
-        }
-        (self.shared.co_access).tick(&self.env, &mut self.shared.peers);
-        self.give_up_asks();
-    }
-
-    /// Adopts the state applied in this turn, and delivers answers.
-    pub(crate) fn manager_end_of_turn(&mut self) {
-        self.learn_from_own_replica();
-        for (index, term, reply) in self.shared.out.manager_replies.drain(..) {
-            self.manager.asks.applied(index, term, reply);
-        }
-        self.deliver_answers();
-    }
-
-    pub(crate) fn manager_message(&mut self, from: NodeId, message: ManagerMessage) {
-        let now = self.env.now_tick;
-        match message {
-            ManagerMessage::Ask { number, request } => self.asked(from, number, request),
-            ManagerMessage::Answer { number, answer } => {
-                self.manager.asks.answered(from, number, answer);
+    pub(super) fn tick(
+        &mut self,
+        hosting: &Hosting,
+        groups: &mut Replicas,
+        env: &Env,
+        shared: &mut Shared,
+    ) {
+        let (asks, reports) = (&mut self.asks, &mut self.reports);
+        let has_indexes = self.catalogs.has_indexes();
+        if env.now_tick.is_multiple_of(MANAGER_LOOK_TICKS) {
+            for command in self.evidences.take_due(hosting, groups, env) {
+                asks.submit(command.into(), Who::Nobody, groups, env, shared);
             }
+            let plan =
+                (self.planner).plan(primary(groups), asks, reports, has_indexes, env, shared);
+            for command in plan.unwrap_or_default() {
+                asks.submit(command.into(), Who::Planner, groups, env, shared);
+            }
+            (self.watchers).push_state(primary(groups), reports, env.now_tick, &mut shared.peers);
+            asks.retry_held(groups, env, shared);
+        }
+        reports.tick(groups, has_indexes, env, shared);
+        shared.co_access.tick(env, &mut shared.peers);
+        asks.time_out(env);
+    }
+
+    /// Adopts the state that the manager's local replica has applied in this turn, and delivers answers.
+    pub(crate) fn end_of_turn(&mut self, groups: &Replicas, env: &mut Env, shared: &mut Shared) {
+        let state = groups.by_id(MANAGER).and_then(Replica::summary);
+        if let Some(manager) = state.and_then(|state| state.header().manager.as_ref()) {
+            shared.learn(manager, env);
+        }
+        for (index, term, reply) in shared.out.manager_replies.drain(..) {
+            self.asks.applied(index, term, reply);
+        }
+        for (who, answer) in self.asks.take_answers() {
+            match who {
+                Who::Nobody => {}
+                Who::Planner => self.planner.answered(&answer),
+                Who::Operator(token) => shared.out.later(Effect::Managed {
+                    token,
+                    answer: Box::new(answer),
+                }),
+                Who::Peer(node, number) => {
+                    (shared.peers).send_manager(node, ManagerMessage::Answer { number, answer });
+                }
+            }
+        }
+    }
+
+    pub(super) fn receive(
+        &mut self,
+        from: NodeId,
+        message: ManagerMessage,
+        groups: &mut Replicas,
+        env: &mut Env,
+        shared: &mut Shared,
+    ) {
+        let now = env.now_tick;
+        match message {
+            ManagerMessage::Ask { number, request } => {
+                if self.asks.is_new(from, number) {
+                    (self.asks).submit(request, Who::Peer(from, number), groups, env, shared);
+                }
+            }
+            ManagerMessage::Answer { number, answer } => self.asks.answered(from, number, answer),
             ManagerMessage::Report(report) => {
                 for node in &report.lost {
-                    self.peer_lost(*node);
+                    shared.peer_lost(*node);
                 }
-                self.maybe_pass_state_on(from, report.held);
-                self.manager.reports.insert(from, (report, now));
+                maybe_pass_state_on(from, report.held, env, &mut shared.peers);
+                self.reports.hear(from, report, now);
             }
-            ManagerMessage::Meetings(meetings) => {
-                self.shared.co_access.hear(from, meetings, now);
+            ManagerMessage::Meetings(meetings) => shared.co_access.hear(from, meetings, now),
+            ManagerMessage::HasCatalog(version) => {
+                (self.catalogs).hear_version(from, version, now, &mut shared.peers);
             }
-            ManagerMessage::HasCatalog(version) => self.peer_has_catalog(from, version),
-            ManagerMessage::WantsCatalog => self.peer_wants_catalog(from),
-            ManagerMessage::Catalog(encoded) => self.peer_sent_catalog(&encoded),
-            ManagerMessage::Ranges(report) => self.hear_ranges(&report),
+            ManagerMessage::WantsCatalog => self.catalogs.send(from, &mut shared.peers),
+            ManagerMessage::Catalog(encoded) => self.catalogs.receive(&encoded),
+            ManagerMessage::Ranges(report) => Arc::make_mut(&mut env.ranges).learn(&report),
             ManagerMessage::StateChanges { old, new, changes } => {
-                self.hear_state_changes(from, (old, new), &changes);
+                hear_state_changes(from, (old, new), &changes, env, shared);
             }
-            ManagerMessage::WantsState => self.manager.watchers.forget(from),
+            ManagerMessage::WantsState => self.watchers.forget(from),
             ManagerMessage::State(bytes) => {
                 // If the format is too new for this program, keep the old state.
-                if let Ok(state) = kvorum_cluster::State::decode(&bytes) {
-                    self.shared.learn(&state.into(), &mut self.env);
+                if let Ok(state) = State::decode(&bytes) {
+                    shared.learn(&state.into(), env);
                 }
             }
         }
     }
+}
 
-    /// The index in `groups` of the manager's replica, if it leads and has applied an entry of its term.
-    fn manager_seat(&self) -> Option<usize> {
-        let at = self.groups.iter().position(|group| group.id == MANAGER)?;
-        self.groups[at].may_drive().then_some(at)
-    }
+/// The manager's local replica, if it leads and has applied an entry of its term.
+fn primary(groups: &Replicas) -> Option<&Replica> {
+    groups.by_id(MANAGER).filter(|group| group.may_drive())
 }

@@ -1,28 +1,36 @@
-//! The commands that the manager's primary proposes by itself: the next steps of the plan, and node health.
+//! The commands that the manager's primary proposes by itself. In this order:
 //!
+//! 1. the health of nodes ([`Reports::health_commands`]);
+//! 2. the next steps towards the desired state ([`next_commands`]): replicas, moves, primaries, bundles and
+//!    new shards;
+//! 3. if there are none, and no slot has moved for a while, the move of one range ([`balance`]).
+//!
+//! Those functions are pure. The [`Planner`] owns the timing: when a plan is due, and which steps must wait.
 //! A plan is made only after the previous one is fully applied, so that none is made twice. If a whole plan
 //! is refused, the next one backs off exponentially, since its inputs have not changed.
 
 use std::collections::BTreeMap;
 
-use kvorum_base::{GroupId, NodeId, ReplicaId};
+use kvorum_base::{GroupId, ReplicaId};
 use kvorum_cluster::{
-    Command, Health, MANAGER, Mode, Node, Reply, ReportedState, Room, State, Witness,
-    next_commands_without, wait_for_room,
+    Command, Mode, Reply, ReportedState, Room, State, next_commands, wait_for_room,
 };
 use kvorum_kv::Rule;
 
-use super::ask::Who;
+use super::ask::Asks;
 use super::balance;
+use super::reports::Reports;
+use crate::env::Env;
 use crate::format::manager::Answer;
 use crate::limits::{
     HAND_OVER_DOUBLINGS_MAX, HAND_OVER_ELECTIONS, MANAGER_LOOK_TICKS, PLAN_COMMANDS_MAX,
-    PLAN_PAUSE_TICKS_MAX, RANGE_BALANCE_TICKS, REPORT_TICKS,
+    PLAN_PAUSE_TICKS_MAX, RANGE_BALANCE_TICKS,
 };
-use crate::store::Store;
+use crate::replica::Replica;
+use crate::shared::Shared;
 
 #[derive(Debug, Default)]
-pub(super) struct Planner {
+pub(crate) struct Planner {
     /// Since when this node may plan.
     since_tick: Option<u64>,
     /// Earliest tick for the next plan.
@@ -33,9 +41,9 @@ pub(super) struct Planner {
     was_done: bool,
     /// The answers to the last plan are not evaluated yet.
     is_open: bool,
-    /// When there was last something to do, or the balance of ranges was looked at.
+    /// The last tick with a command to propose, an open move, or a check of the balance of ranges.
     busy_tick: u64,
-    /// Why slots do not move.
+    /// Why slots wait for room, if they do.
     wait: Option<String>,
     /// When each shard that could be retired was first seen so.
     emptied_ticks: BTreeMap<GroupId, u64>,
@@ -43,6 +51,7 @@ pub(super) struct Planner {
     hand_overs: BTreeMap<GroupId, HandOver>,
 }
 
+/// Hand-overs that keep failing back off, since a sick node of an older release does not report itself unfit.
 #[derive(Debug)]
 struct HandOver {
     to: ReplicaId,
@@ -51,6 +60,66 @@ struct HandOver {
 }
 
 impl Planner {
+    /// The commands to propose now. `primary` is the manager's local replica, if it may act as the primary.
+    pub(super) fn plan(
+        &mut self,
+        primary: Option<&Replica>,
+        asks: &Asks,
+        reports: &Reports,
+        has_indexes: bool,
+        env: &Env,
+        shared: &Shared,
+    ) -> Option<Vec<Command>> {
+        let now = env.now_tick;
+        let Some(primary) = primary else {
+            *self = Self::default();
+            return None;
+        };
+        let since = *self.since_tick.get_or_insert(now);
+        if asks.has_open_plan() || !self.is_due(now) {
+            return None;
+        }
+        let cluster = env.cluster()?;
+        if cluster.together().mode == Mode::NotBegun
+            && (primary.summary()).is_some_and(|state| state.follows(Rule::Bundles))
+        {
+            return Some(vec![Command::BeginTogether]);
+        }
+        if !reports.are_complete(cluster, since, now) {
+            return None;
+        }
+        let mut commands = reports.health_commands(cluster, since, env, &shared.peers);
+        let mut reported = reports.to_state(cluster, has_indexes, env, shared);
+        self.forget_done_hand_overs(cluster, &reported);
+        let paused = (self.hand_overs.iter()).filter(|(_, last)| now < last.not_before_tick);
+        reported.failed_hand_overs = paused.map(|(group, last)| (*group, last.to)).collect();
+        commands.extend(next_commands(cluster, &reported));
+        self.delay_retirements(&mut commands, now, env.config.retirement_delay_ticks);
+        let is_idle = commands.is_empty();
+        self.wait = is_idle.then(|| wait_for_room(cluster, &reported)).flatten();
+        if !is_idle || !cluster.moves().is_empty() {
+            self.busy_tick = now;
+        } else if now >= self.busy_tick.max(since) + RANGE_BALANCE_TICKS {
+            self.busy_tick = now;
+            let (room, limits) = (Room::new(cluster, &reported), env.range_limits());
+            commands.extend(balance::command(cluster, &room, &env.ranges, &limits));
+        }
+        commands.truncate(PLAN_COMMANDS_MAX);
+        self.is_open = !commands.is_empty();
+        let attempt_ticks = HAND_OVER_ELECTIONS * u64::from(env.config.election_ticks_max);
+        for command in &commands {
+            if let Command::Transfer { group, to } = *command {
+                self.note_hand_over(group, to, now, attempt_ticks);
+            }
+        }
+        Some(commands)
+    }
+
+    /// Why slots wait for room, if they do and this node is the manager's primary.
+    pub(crate) fn wait_for_room(&self) -> Option<String> {
+        self.wait.clone()
+    }
+
     pub(super) fn answered(&mut self, answer: &Answer) {
         self.was_done |= matches!(answer, Answer::Replied(reply)
             if !matches!(reply, Reply::Refused(_)));
@@ -67,16 +136,6 @@ impl Planner {
             self.emptied_ticks.insert(*group, since);
             now - since >= delay_ticks
         });
-    }
-
-    /// Whether this is a hand-over that has failed too recently. A sick node of an older release does not say
-    /// so.
-    fn backs_off(&self, command: &Command, now: u64) -> bool {
-        let Command::Transfer { group, to } = command else {
-            return false;
-        };
-        (self.hand_overs.get(group))
-            .is_some_and(|last| last.to == *to && now < last.not_before_tick)
     }
 
     /// The second attempt follows the first at once. Then the pause doubles from `attempt_ticks` on.
@@ -117,227 +176,5 @@ impl Planner {
             self.not_before_tick = now + self.pause_ticks;
         }
         now >= self.not_before_tick
-    }
-}
-
-impl Store {
-    /// On the manager's primary, proposes the next commands.
-    pub(super) fn plan(&mut self) {
-        let now = self.env.now_tick;
-        let Some(seat) = self.manager_seat() else {
-            self.manager.planner = Planner::default();
-            return;
-        };
-        let planner = &mut self.manager.planner;
-        let since = *planner.since_tick.get_or_insert(now);
-        if self.manager.asks.plans() || !self.manager.planner.is_due(now) {
-            return;
-        }
-        let Some(cluster) = self.env.topology.cluster.clone() else {
-            return;
-        };
-        let state = self.groups[seat].summary();
-        if cluster.together().mode == Mode::NotBegun
-            && state.is_some_and(|state| state.follows(Rule::Bundles))
-        {
-            return self.manage(Command::BeginTogether.into(), Who::Planner);
-        }
-        if !self.knows_enough(&cluster, since) {
-            return;
-        }
-        let mut commands = self.health_commands(&cluster, since);
-        let reported = self.reported(&cluster);
-        self.manager
-            .planner
-            .forget_done_hand_overs(&cluster, &reported);
-        commands.extend(next_commands_without(&cluster, &reported, |transfer| {
-            self.manager.planner.backs_off(transfer, now)
-                || self.awaits_indexes(transfer, &cluster, &reported)
-        }));
-        let limits = self.env.range_limits();
-        let planner = &mut self.manager.planner;
-        planner.delay_retirements(&mut commands, now, self.env.config.retirement_delay_ticks);
-        planner.wait = commands
-            .is_empty()
-            .then(|| wait_for_room(&cluster, &reported))
-            .flatten();
-        if !commands.is_empty() || !cluster.moves().is_empty() {
-            planner.busy_tick = now;
-        } else if now >= planner.busy_tick.max(since) + RANGE_BALANCE_TICKS {
-            planner.busy_tick = now;
-            commands.extend(balance::command(
-                &cluster,
-                &Room::new(&cluster, &reported),
-                &self.env.ranges,
-                &limits,
-            ));
-        }
-        commands.truncate(PLAN_COMMANDS_MAX);
-        self.manager.planner.is_open = !commands.is_empty();
-        let attempt_ticks = HAND_OVER_ELECTIONS * u64::from(self.env.config.election_ticks_max);
-        for command in commands {
-            if let Command::Transfer { group, to } = command {
-                self.manager
-                    .planner
-                    .note_hand_over(group, to, now, attempt_ticks);
-            }
-            self.manage(command.into(), Who::Planner);
-        }
-    }
-
-    /// Whether this is a hand-over that only evens out the load, to a node where searches may have to scan.
-    fn awaits_indexes(&self, command: &Command, cluster: &State, reported: &ReportedState) -> bool {
-        let Command::Transfer { group, to } = command else {
-            return false;
-        };
-        let source = reported
-            .primary(*group)
-            .and_then(|node| cluster.nodes().get(&node));
-        let target = self
-            .manager
-            .reports
-            .get(&cluster.shards()[group].replicas[to].node);
-        // An old report may be from before a restart.
-        self.knows_of_indexes()
-            && source.is_some_and(Node::is_in)
-            && target.is_none_or(|(report, tick)| {
-                report.builds_indexes || tick + 2 * REPORT_TICKS < self.env.now_tick
-            })
-    }
-
-    /// As primary: why slots wait for room, if they do.
-    pub(crate) fn wait_for_room(&self) -> Option<String> {
-        self.manager.planner.wait.clone()
-    }
-
-    /// Whether all live nodes have reported to this primary, or had the time to: a plan that knows no sizes
-    /// would put replicas where there is no room for them.
-    fn knows_enough(&self, cluster: &State, since: u64) -> bool {
-        let mut alive = (cluster.nodes().iter()).filter(|(_, node)| node.health == Health::Alive);
-        let reports = &self.manager.reports;
-        let has_said = |(node, _): (&NodeId, _)| {
-            let report = reports.get(node);
-            report.is_some_and(|(_, tick)| *tick >= since)
-        };
-        self.env.now_tick >= since + 2 * REPORT_TICKS || alive.all(has_said)
-    }
-
-    /// The state that the nodes have reported, as input for the plan.
-    fn reported(&self, cluster: &State) -> ReportedState {
-        let mut reported = ReportedState::default();
-        for (node, (report, _)) in &self.manager.reports {
-            for led in &report.led {
-                if reported.hear_primary(led.group, led.term, *node) {
-                    reported.hear_sizes(led.group, led.bytes, []);
-                }
-            }
-            reported.slot_bytes.extend(report.slots.iter().copied());
-            if report.is_full {
-                reported.full.insert(*node);
-            }
-        }
-        let (peers, now) = (&self.shared.peers, self.env.now_tick);
-        let others = cluster
-            .nodes()
-            .keys()
-            .filter(|node| **node != self.env.config.node);
-        let silent = others.filter(|node| peers.silent_ticks(**node, now) >= 2 * REPORT_TICKS);
-        reported.silent.extend(silent);
-        reported.unfit.extend(
-            cluster
-                .nodes()
-                .keys()
-                .filter(|node| !self.env.is_fit(**node)),
-        );
-        let limit_of = |node: &NodeId| {
-            let (lasting, limit) = peers.memory_at(*node)?;
-            let hosted = cluster
-                .shards()
-                .iter()
-                .filter(|(_, shard)| shard.replicas.values().any(|replica| replica.node == *node));
-            let bytes: u64 = hosted
-                .filter_map(|(group, _)| reported.group_bytes.get(group))
-                .sum();
-            // Evictable bytes count as free memory.
-            let evictable = bytes.saturating_sub(lasting)
-                * u64::from(limit > 0 && self.shared.eviction.is_on());
-            Some((*node, limit.saturating_add(evictable)))
-        };
-        reported.memory_limits = cluster.nodes().keys().filter_map(limit_of).collect();
-        reported.grows = self.env.config.adds_shards;
-        let since_tick = now.saturating_sub(2 * self.env.config.meeting_ticks);
-        let meetings = &self.shared.co_access;
-        let reports = self.manager.reports.iter();
-        let heard = reports.filter(|(node, _)| {
-            cluster.nodes().contains_key(node) && !reported.silent.contains(node)
-        });
-        let sizes_tick = heard.map(|(_, (_, tick))| *tick).min().unwrap_or(0);
-        meetings.add_to(&mut reported, since_tick, sizes_tick);
-        reported.forget_what_is_over(cluster);
-        reported
-    }
-
-    /// Commands that report nodes as dead, alive again, or damaged.
-    fn health_commands(&self, cluster: &State, since: u64) -> Vec<Command> {
-        let (now, config) = (self.env.now_tick, &self.env.config);
-        let mut commands = Vec::new();
-        for (&node, known) in cluster.nodes().iter().filter(|(id, _)| **id != config.node) {
-            let directory = known.directory;
-            if self.shared.peers.is_lost(node) && known.health != Health::Damaged {
-                commands.push(Command::ReportDamaged { node, directory });
-                continue;
-            }
-            let silent = self.shared.peers.silent_ticks(node, now).min(now - since);
-            match known.health {
-                Health::Dead if silent < 2 * REPORT_TICKS && now - since >= 2 * REPORT_TICKS => {
-                    commands.push(Command::ReportAlive { node, directory });
-                }
-                Health::Alive if silent >= config.node_dead_ticks => {
-                    let mut witnesses = self.witnesses(node);
-                    witnesses.extend(self.speaks_for(cluster, node, since));
-                    commands.push(Command::ReportDead { node, witnesses });
-                }
-                _ => {}
-            }
-        }
-        commands
-    }
-
-    /// Makes this primary the witness for each group of a silent node in which most voters are silent.
-    /// Otherwise the nodes of a group on dedicated nodes would never be declared dead if all of them failed,
-    /// and work that waits for that group would count as making progress.
-    fn speaks_for(&self, cluster: &State, silent: NodeId, since: u64) -> Vec<Witness> {
-        let (now, config) = (self.env.now_tick, &self.env.config);
-        let is_silent = |node: NodeId| {
-            let ticks = self.shared.peers.silent_ticks(node, now).min(now - since);
-            node != config.node && ticks >= config.node_dead_ticks
-        };
-        let shards = cluster.shards().iter().filter(|(group, shard)| {
-            let silents = shard.voters().filter(|(_, node)| is_silent(*node)).count();
-            let is_there = shard.voters().any(|(_, node)| node == silent);
-            **group != MANAGER && is_there && silents * 2 > shard.voters().count()
-        });
-        let node = config.node;
-        shards.map(|(&group, _)| Witness { group, node }).collect()
-    }
-
-    /// The primaries that have not heard from a node for long enough to declare it dead.
-    fn witnesses(&self, silent: NodeId) -> Vec<Witness> {
-        let dead_ms = self.env.config.node_dead_ticks * self.env.config.tick_ms;
-        let mut witnesses = Vec::new();
-        for (node, (report, tick)) in &self.manager.reports {
-            let misses = report.silent.iter().any(|(other, ms)| {
-                *other == silent && ms + 3 * REPORT_TICKS * self.env.config.tick_ms >= dead_ms
-            });
-            if !misses || self.env.now_tick - tick > 3 * REPORT_TICKS {
-                continue;
-            }
-            let led = report.led.iter().filter(|led| led.group != MANAGER);
-            witnesses.extend(led.map(|led| Witness {
-                group: led.group,
-                node: *node,
-            }));
-        }
-        witnesses
     }
 }

@@ -1,8 +1,7 @@
 //! Adds and removes replicas on the shard manager's orders.
 //!
-//! - [`hosting`]: a node creates and deletes replicas;
+//! - [`hosting`]: a node creates and deletes replicas, and proves the outcomes of orders;
 //! - `replica/leader/members.rs`: a group adds and removes members through its log;
-//! - [`evidence`]: the outcome of an order, for the shard manager;
 //! - [`recovery`]: a group continues with one replica, since the others are lost for good.
 //!
 //! # A replica is created once
@@ -42,6 +41,5 @@
 //! - A removed replica stops standing for election as soon as the manager tells it. It stays until the order
 //!   to delete it.
 
-mod evidence;
 pub(crate) mod hosting;
-mod recovery;
+pub(crate) mod recovery;

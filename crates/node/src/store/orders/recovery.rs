@@ -21,79 +21,85 @@ use kvorum_raft::RecoveryRefused;
 use kvorum_shard::members_of;
 
 use crate::effect::Level;
+use crate::env::Env;
 use crate::replica::Replica;
 use crate::replica::consensus::candidacy::hears_majority;
-use crate::store::Store;
+use crate::shared::Shared;
+use crate::store::replicas::Replicas;
 
 /// Terms and ids from an operator must fit into this number of bits, so that incrementing them cannot wrap.
 const NUMBER_BITS: u32 = 60;
 
-impl Store {
-    /// Recovers the shard manager's group from the local replica.
-    pub(crate) fn recover_manager(&mut self, term: Term) -> Result<(), Refusal> {
-        let group = self.group(MANAGER).and_then(Replica::summary);
-        let manager = group.and_then(|state| state.header().manager.as_ref());
-        let floor = manager
-            .ok_or(Refusal::CannotRecover(MANAGER))?
-            .manager_floor();
-        self.recover_group(MANAGER, term, floor)
-    }
+/// Recovers the shard manager's group from the local replica.
+pub(crate) fn recover_manager(
+    term: Term,
+    groups: &mut Replicas,
+    env: &Env,
+    shared: &mut Shared,
+) -> Result<(), Refusal> {
+    let group = groups.by_id(MANAGER).and_then(Replica::summary);
+    let manager = group.and_then(|state| state.header().manager.as_ref());
+    let floor = manager
+        .ok_or(Refusal::CannotRecover(MANAGER))?
+        .manager_floor();
+    recover_group(MANAGER, term, floor, groups, env, shared)
+}
 
-    /// Recovers a group from the local replica. `term` is the highest term seen at any of its replicas. Other
-    /// replicas with ids below `floor` are excluded.
-    pub(super) fn recover_group(
-        &mut self,
-        id: GroupId,
-        term: Term,
-        floor: ReplicaId,
-    ) -> Result<(), Refusal> {
-        let cannot = Refusal::CannotRecover(id);
-        let is_sane = (term.get() | floor.get()) >> NUMBER_BITS == 0;
-        let is_able = self.serving() && self.shared.log.writable();
-        let (groups, shared) = (&mut self.groups, &mut self.shared);
-        let group = groups.iter_mut().find(|group| group.id == id);
-        let group = group.filter(|group| group.executor.has_state() && is_sane && is_able);
-        let group = group.ok_or(cannot)?;
-        if hears_majority(group.raft.membership(), &self.env, &shared.peers) {
-            return Err(Refusal::HasMajority(id));
+/// Recovers a group from the local replica. `term` is the highest term seen at any of its replicas. Other
+/// replicas with ids below `floor` are excluded.
+pub(super) fn recover_group(
+    id: GroupId,
+    term: Term,
+    floor: ReplicaId,
+    groups: &mut Replicas,
+    env: &Env,
+    shared: &mut Shared,
+) -> Result<(), Refusal> {
+    let cannot = Refusal::CannotRecover(id);
+    let is_sane = (term.get() | floor.get()) >> NUMBER_BITS == 0;
+    let is_able = shared.log.is_started() && shared.log.writable();
+    let group = groups.by_id_mut(id);
+    let group = group.filter(|group| group.executor.has_state() && is_sane && is_able);
+    let group = group.ok_or(cannot)?;
+    if hears_majority(group.raft.membership(), env, &shared.peers) {
+        return Err(Refusal::HasMajority(id));
+    }
+    match group.raft.recover(term, floor) {
+        Ok(at) => {
+            let text = format!(
+                "continues with replica {} alone from entry {at}, as an operator ordered: \
+                 writes that only the other replicas had are lost",
+                group.replica
+            );
+            shared.out.note(Level::Warn, Some(id), text);
+            Ok(())
         }
-        match group.raft.recover(term, floor) {
-            Ok(at) => {
-                let text = format!(
-                    "continues with replica {} alone from entry {at}, as an operator ordered: \
-                     writes that only the other replicas had are lost",
-                    group.replica
-                );
-                shared.out.note(Level::Warn, Some(id), text);
-                Ok(())
-            }
-            Err(RecoveryRefused::HasLeader) => Err(Refusal::HasMajority(id)),
-            Err(refused) => {
-                let text = format!("cannot recover from this replica: {refused}");
-                shared.out.note(Level::Warn, Some(id), text);
-                Err(cannot)
-            }
+        Err(RecoveryRefused::HasLeader) => Err(Refusal::HasMajority(id)),
+        Err(refused) => {
+            let text = format!("cannot recover from this replica: {refused}");
+            shared.out.note(Level::Warn, Some(id), text);
+            Err(cannot)
         }
     }
+}
 
-    /// Commands that report the recoveries of local groups which the known state of the manager lacks.
-    pub(crate) fn recoveries(&self) -> Vec<Command> {
-        let Some(cluster) = &self.env.topology.cluster else {
-            return Vec::new();
-        };
-        let known = |group: &Replica| cluster.shards().get(&group.id).map(|shard| shard.floor);
-        let leading = self.groups.iter().filter(|group| group.may_drive());
-        let told = leading.filter_map(|group| {
-            let membership = &group.summary()?.header().membership;
-            if known(group)? >= membership.floor || membership.is_joint() {
-                return None;
-            }
-            Some(Command::RecordRecovery {
-                group: group.id,
-                members: members_of(membership),
-                floor: membership.floor,
-            })
-        });
-        told.collect()
-    }
+/// Commands that report the recoveries of local groups which the known state of the manager lacks.
+pub(crate) fn recoveries(groups: &Replicas, env: &Env) -> Vec<Command> {
+    let Some(cluster) = env.cluster() else {
+        return Vec::new();
+    };
+    let known = |group: &Replica| cluster.shards().get(&group.id).map(|shard| shard.floor);
+    let leading = groups.iter().filter(|group| group.may_drive());
+    let told = leading.filter_map(|group| {
+        let membership = &group.summary()?.header().membership;
+        if known(group)? >= membership.floor || membership.is_joint() {
+            return None;
+        }
+        Some(Command::RecordRecovery {
+            group: group.id,
+            members: members_of(membership),
+            floor: membership.floor,
+        })
+    });
+    told.collect()
 }

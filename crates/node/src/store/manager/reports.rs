@@ -1,0 +1,302 @@
+//! The nodes' reports to the manager's primary: who leads, who is silent, and how large shards and slots are.
+//!
+//! Each node makes its report with [`own_report`]. The primary keeps the last report of each node, and
+//! derives the planner's input and the health of nodes from them.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use kvorum_base::{Index, NodeId, Slot, SlotSet};
+use kvorum_cluster::limits::{MOVE_BYTES_MAX, MOVE_SLOTS_MAX};
+use kvorum_cluster::{
+    Command, Health, MANAGER, Mode, ReportedState, State, Witness, reported_slot_bytes,
+};
+
+use crate::env::Env;
+use crate::format::manager::{Led, ManagerMessage, Report};
+use crate::limits::{HEAVY_SLOTS_MAX, LARGE_SLOTS_MAX, REPORT_TICKS};
+use crate::peers::Peers;
+use crate::replica::Replica;
+use crate::shared::Shared;
+use crate::store::replicas::Replicas;
+
+/// The slot size above which a move reaches its byte limit before its slot limit.
+const LARGE: u64 = MOVE_BYTES_MAX / MOVE_SLOTS_MAX as u64;
+
+#[derive(Debug, Default)]
+pub(super) struct Reports {
+    /// Each node's last report to this node as the current or a former primary, and its tick.
+    by_node: BTreeMap<NodeId, (Report, u64)>,
+    /// The newness of the state that this node last reported as held.
+    acknowledged: Index,
+}
+
+impl Reports {
+    /// Sends this node's report to the manager's primary when it is due. While no primary is heard, it also
+    /// goes to all nodes, so that one with a newer state sends that state. Otherwise:
+    ///
+    /// 1. Node 2 is down while node 4 joins and becomes the manager's primary.
+    /// 2. Node 2 returns. Only node 4 would tell it of node 4, over a link that node 2 has to dial.
+    pub(super) fn tick(
+        &mut self,
+        groups: &Replicas,
+        has_indexes: bool,
+        env: &Env,
+        shared: &mut Shared,
+    ) {
+        let (now, own, held) = (
+            env.now_tick,
+            env.config.node,
+            env.cluster().map(State::newness),
+        );
+        // A node with a replica of the manager is not sent states, so it need not acknowledge them.
+        let is_news =
+            groups.by_id(MANAGER).is_none() && held.unwrap_or_default() != self.acknowledged;
+        if !now.is_multiple_of(REPORT_TICKS) && !is_news {
+            return;
+        }
+        let report = own_report(groups, has_indexes, env, shared);
+        let (primary, peers) = (shared.peers.primary_of(MANAGER), &mut shared.peers);
+        self.acknowledged = report.held;
+        match primary.filter(|node| *node != own) {
+            Some(node) => peers.send_manager(node, ManagerMessage::Report(report.clone())),
+            None => self.hear(own, report.clone(), now),
+        }
+        let is_heard = primary.is_some_and(|node| peers.silent_ticks(node, now) < 2 * REPORT_TICKS);
+        if now.is_multiple_of(2 * REPORT_TICKS) && held.is_some() && !is_heard {
+            peers.broadcast_manager(&ManagerMessage::Report(report));
+        }
+    }
+
+    pub(super) fn hear(&mut self, from: NodeId, report: Report, now_tick: u64) {
+        self.by_node.insert(from, (report, now_tick));
+    }
+
+    /// The newness of the state that a node holds, if it has reported.
+    pub(super) fn held_by(&self, node: NodeId) -> Option<Index> {
+        self.by_node.get(&node).map(|(report, _)| report.held)
+    }
+
+    /// Whether all live nodes have reported since the tick `since`, or had the time to: a plan that knows no
+    /// sizes would put replicas where there is no room for them.
+    pub(super) fn are_complete(&self, cluster: &State, since: u64, now_tick: u64) -> bool {
+        let mut alive = (cluster.nodes().iter()).filter(|(_, node)| node.health == Health::Alive);
+        let has_reported = |node| {
+            self.by_node
+                .get(node)
+                .is_some_and(|(_, tick)| *tick >= since)
+        };
+        now_tick >= since + 2 * REPORT_TICKS || alive.all(|(node, _)| has_reported(node))
+    }
+
+    /// The planner's input. `has_indexes`: the catalog has search indexes.
+    pub(super) fn to_state(
+        &self,
+        cluster: &State,
+        has_indexes: bool,
+        env: &Env,
+        shared: &Shared,
+    ) -> ReportedState {
+        let mut reported = ReportedState::default();
+        for (node, (report, _)) in &self.by_node {
+            for led in &report.led {
+                if reported.hear_primary(led.group, led.term, *node) {
+                    reported.hear_sizes(led.group, led.bytes, []);
+                }
+            }
+            reported.slot_bytes.extend(report.slots.iter().copied());
+            if report.is_full {
+                reported.full.insert(*node);
+            }
+        }
+        let (peers, now, nodes) = (&shared.peers, env.now_tick, cluster.nodes().keys().copied());
+        let is_silent = |node: &NodeId| {
+            *node != env.config.node && peers.silent_ticks(*node, now) >= 2 * REPORT_TICKS
+        };
+        // An old report may be from before a restart.
+        let may_be_indexing = |node: &NodeId| {
+            let last = self.by_node.get(node);
+            has_indexes
+                && last.is_none_or(|(report, tick)| {
+                    report.builds_indexes || tick + 2 * REPORT_TICKS < now
+                })
+        };
+        reported.silent = nodes.clone().filter(is_silent).collect();
+        reported.unfit = nodes.clone().filter(|node| !env.is_fit(*node)).collect();
+        reported.indexing = nodes.clone().filter(may_be_indexing).collect();
+        let limit_of = |node: NodeId| {
+            let (lasting, limit) = peers.memory_at(node)?;
+            let hosted = (cluster.shards().iter())
+                .filter(|(_, shard)| shard.replicas.values().any(|replica| replica.node == node));
+            let sizes = hosted.filter_map(|(group, _)| reported.group_bytes.get(group));
+            // Evictable bytes count as free memory.
+            let evictable = sizes.sum::<u64>().saturating_sub(lasting)
+                * u64::from(limit > 0 && shared.eviction.is_on());
+            Some((node, limit.saturating_add(evictable)))
+        };
+        reported.memory_limits = nodes.filter_map(limit_of).collect();
+        reported.grows = env.config.adds_shards;
+        let since_tick = now.saturating_sub(2 * env.config.meeting_ticks);
+        let heard = self.by_node.iter().filter(|(node, _)| {
+            cluster.nodes().contains_key(node) && !reported.silent.contains(node)
+        });
+        let sizes_tick = heard.map(|(_, (_, tick))| *tick).min().unwrap_or(0);
+        (shared.co_access).add_to(&mut reported, since_tick, sizes_tick);
+        reported.forget_what_is_over(cluster);
+        reported
+    }
+
+    /// Commands that report nodes as dead, alive again, or damaged. This node has led since the tick `since`.
+    pub(super) fn health_commands(
+        &self,
+        cluster: &State,
+        since: u64,
+        env: &Env,
+        peers: &Peers,
+    ) -> Vec<Command> {
+        let (now, config) = (env.now_tick, &env.config);
+        let mut commands = Vec::new();
+        for (&node, known) in cluster.nodes().iter().filter(|(id, _)| **id != config.node) {
+            let directory = known.directory;
+            if peers.is_lost(node) && known.health != Health::Damaged {
+                commands.push(Command::ReportDamaged { node, directory });
+                continue;
+            }
+            let silent = peers.silent_ticks(node, now).min(now - since);
+            match known.health {
+                Health::Dead if silent < 2 * REPORT_TICKS && now - since >= 2 * REPORT_TICKS => {
+                    commands.push(Command::ReportAlive { node, directory });
+                }
+                Health::Alive if silent >= config.node_dead_ticks => {
+                    let mut witnesses = self.witnesses(node, env);
+                    witnesses.extend(speaks_for(cluster, node, since, env, peers));
+                    commands.push(Command::ReportDead { node, witnesses });
+                }
+                _ => {}
+            }
+        }
+        commands
+    }
+
+    /// The primaries that have not heard from a node for long enough to declare it dead.
+    fn witnesses(&self, silent: NodeId, env: &Env) -> Vec<Witness> {
+        let dead_ms = env.config.node_dead_ticks * env.config.tick_ms;
+        let mut witnesses = Vec::new();
+        for (node, (report, tick)) in &self.by_node {
+            let misses = report.silent.iter().any(|(other, ms)| {
+                *other == silent && ms + 3 * REPORT_TICKS * env.config.tick_ms >= dead_ms
+            });
+            if !misses || env.now_tick - tick > 3 * REPORT_TICKS {
+                continue;
+            }
+            let led = report.led.iter().filter(|led| led.group != MANAGER);
+            witnesses.extend(led.map(|led| Witness {
+                group: led.group,
+                node: *node,
+            }));
+        }
+        witnesses
+    }
+}
+
+/// Makes this primary the witness for each group of a silent node in which most voters are silent.
+/// Otherwise the nodes of a group on dedicated nodes would never be declared dead if all of them failed,
+/// and work that waits for that group would count as making progress.
+fn speaks_for(
+    cluster: &State,
+    silent: NodeId,
+    since: u64,
+    env: &Env,
+    peers: &Peers,
+) -> Vec<Witness> {
+    let (now, config) = (env.now_tick, &env.config);
+    let is_silent = |node: NodeId| {
+        let ticks = peers.silent_ticks(node, now).min(now - since);
+        node != config.node && ticks >= config.node_dead_ticks
+    };
+    let shards = cluster.shards().iter().filter(|(group, shard)| {
+        let silents = shard.voters().filter(|(_, node)| is_silent(*node)).count();
+        let is_there = shard.voters().any(|(_, node)| node == silent);
+        **group != MANAGER && is_there && silents * 2 > shard.voters().count()
+    });
+    let node = config.node;
+    shards.map(|(&group, _)| Witness { group, node }).collect()
+}
+
+/// This node's report. `has_indexes`: the catalog has search indexes.
+fn own_report(groups: &Replicas, has_indexes: bool, env: &Env, shared: &Shared) -> Report {
+    let (mut led, mut silent) = (Vec::new(), BTreeMap::new());
+    for group in groups.leaders() {
+        let state = group.summary().expect("a primary has a state");
+        led.push(Led {
+            group: group.id,
+            term: group.raft.term(),
+            bytes: state.memory_bytes(),
+        });
+        for node in group.raft.membership().nodes.values() {
+            let ticks = shared.peers.silent_ticks(*node, env.now_tick);
+            if ticks > 0 {
+                silent.insert(*node, ticks * env.config.tick_ms);
+            }
+        }
+    }
+    let is_building = |group: &Replica| group.executor.loads_soon() || group.awaits_indexes(env);
+    Report {
+        held: env.cluster().map(State::newness).unwrap_or_default(),
+        led,
+        silent: silent.into_iter().collect(),
+        slots: (env.cluster()).map_or_else(Vec::new, |cluster| large_slots(groups, cluster)),
+        lost: shared.peers.lost().collect(),
+        is_full: shared.log.is_full() || env.disk_space.is_short(),
+        builds_indexes: has_indexes && groups.iter().any(is_building),
+    }
+}
+
+/// Slots of groups led here that have to move, and are much larger than most; and the heavy ones.
+fn large_slots(groups: &Replicas, cluster: &State) -> Vec<(Slot, u64)> {
+    let mut large = Vec::new();
+    let wanted = &cluster.newest().slots;
+    for group in groups.leaders() {
+        let id = Some(group.id);
+        let mut leaving = SlotSet::none();
+        for (first, last, _) in wanted.runs().filter(|(_, _, wanted)| **wanted != id) {
+            let here = |slot: &Slot| group.served().contains(*slot);
+            for slot in (first..=last).map(Slot).filter(here) {
+                leaving.insert(slot);
+            }
+        }
+        if leaving.is_empty() {
+            continue;
+        }
+        let state = group.summary().expect("a primary has a state");
+        let sizes = state.memory_by_slot(&leaving);
+        let least = reported_slot_bytes(state.memory_bytes(), group.served().len().into());
+        large.extend(sizes.filter(|(_, bytes)| *bytes > least));
+    }
+    large.sort_unstable();
+    large.truncate(LARGE_SLOTS_MAX);
+    if cluster.together().mode != Mode::NotBegun {
+        let heavy = heavy_slots(groups).into_iter();
+        large.extend(heavy.take(LARGE_SLOTS_MAX - large.len()));
+    }
+    // Deduplicate and sort by slot.
+    BTreeMap::from_iter(large).into_iter().collect()
+}
+
+/// Large slots with more than twice the usual bytes of their shard, the largest first. When slots are
+/// brought together, the others should go to them. A full node gives them away first.
+fn heavy_slots(groups: &Replicas) -> Vec<(Slot, u64)> {
+    let mut heavy = Vec::new();
+    for group in groups.leaders() {
+        let state = group.summary().expect("a primary has a state");
+        let (bytes, served) = (state.memory_bytes(), group.served());
+        if bytes > LARGE {
+            let least = LARGE.max(2 * bytes / served.len().max(1) as u64);
+            let sizes = state.memory_by_slot(served);
+            heavy.extend(sizes.filter(|(_, bytes)| *bytes > least));
+        }
+    }
+    heavy.sort_unstable_by_key(|(slot, bytes)| (Reverse(*bytes), *slot));
+    heavy.truncate(HEAVY_SLOTS_MAX);
+    heavy
+}

@@ -1,0 +1,173 @@
+//! The log that all replicas share, and their snapshot files: hands work to the disk, and takes its results.
+
+use kvorum_base::GroupId;
+
+use super::Store;
+use crate::effect::{Discarded, Effect, Level};
+use crate::format::chunk::Loaded;
+use crate::log::{BatchSeq, Durable, LogRead};
+use crate::replica::consensus::retention::Allowance;
+
+impl Store {
+    /// Emits the frames for peers and the log batch gathered so far.
+    pub(crate) fn seal(&mut self, effects: &mut Vec<Effect>) {
+        let (node, now_tick) = (self.env.config.node, self.env.now_tick);
+        let wall = self.env.clocks.of(node, now_tick);
+        self.shared.peers.flush(wall, effects);
+        let before = effects.len();
+        self.shared.log.seal(effects);
+        if self.shared.log.waits_for_segment() {
+            self.disk_watch.awaits_segment(now_tick);
+        }
+        for effect in &effects[before..] {
+            if let Effect::Append { frame, .. } = effect {
+                self.shared.out.counters.log_batches += 1;
+                self.shared.out.counters.log_bytes += frame.len() as u64;
+                self.disk_watch.appended(now_tick);
+            }
+        }
+    }
+
+    pub(crate) fn synced(&mut self, upto: BatchSeq, effects: &mut Vec<Effect>) {
+        let (log, out) = (&mut self.shared.log, &mut self.shared.out);
+        self.disk_watch.synced(&mut self.groups, &mut self.env, out);
+        log.synced(upto, &mut self.durable, effects);
+        for done in self.durable.drain(..) {
+            match done {
+                Durable::Started => {
+                    out.note(Level::Info, None, "the log is ready".to_owned());
+                    out.groups_changed = true;
+                }
+                Durable::Persisted { group, seq } => {
+                    if let Some(group) = self.groups.by_id_mut(group) {
+                        group.raft.persisted(seq);
+                    }
+                }
+                Durable::Snapshot { group, number } => {
+                    if let Some(group) = self.groups.by_id_mut(group) {
+                        group.snapshots.file_referred(number, effects);
+                    }
+                }
+                Durable::Removed { group } => self.hosting.removal_synced(group, effects),
+                Durable::Orders(upto) => self.hosting.orders_synced(upto),
+                Durable::Created { .. } => {}
+            }
+        }
+    }
+
+    /// Has every group keep the log that its members need, and no more.
+    pub(crate) fn retain_logs(&mut self) {
+        let (shared, data_bytes) = (&self.shared, self.groups.logical_bytes());
+        let allowance = Allowance {
+            room: self.env.disk_space.room,
+            oldest_segment: shared
+                .log
+                .oldest_segment_within(data_bytes.max(self.env.config.log.target_bytes)),
+        };
+        for group in self.groups.iter_mut() {
+            group.retain_log(allowance, &self.env, &mut self.shared);
+        }
+    }
+
+    /// Frees unneeded segments. A group that blocks the oldest one carries its entries forward, or is due
+    /// for a snapshot.
+    pub(super) fn free_log(&mut self, effects: &mut Vec<Effect>) {
+        self.shared.log.free(effects);
+        let snapshots_bytes = self
+            .groups
+            .iter()
+            .map(|group| group.snapshots.file_bytes(&group.executor))
+            .sum();
+        // Handle the blockers before asking for a segment again: a full disk is what makes groups block.
+        for blocker in self.shared.log.blockers() {
+            let Some(group) = self.groups.by_id_mut(blocker.group) else {
+                continue;
+            };
+            let carried = group
+                .raft
+                .live_entries(blocker.first, blocker.last, &group.executor)
+                .is_some_and(|entries| self.shared.log.carry(blocker.group, entries));
+            if carried {
+                self.shared.out.counters.carries += 1;
+            } else {
+                let (executor, log) = (&group.executor, &self.shared.log);
+                group
+                    .snapshots
+                    .keeps_oldest_segment(snapshots_bytes, executor, &self.env, log);
+            }
+        }
+        self.shared.log.ask_again();
+    }
+
+    /// Handles the result of reading entries for a follower from the disk.
+    pub(crate) fn log_read(&mut self, read: LogRead) {
+        let Self { groups, shared, .. } = self;
+        shared.log.end_read(&read);
+        let Some(group) = groups.by_id_mut(read.group) else {
+            return;
+        };
+        match read.result {
+            // The replica that asked may have been replaced by a new one meanwhile.
+            Ok(entries) if read.base.0 + entries.len() as u64 > group.raft.commit() => {}
+            Ok(entries) => {
+                shared.out.counters.entries_read += entries.len() as u64;
+                group.raft.entries_ready(read.to, read.base, entries);
+            }
+            Err(reason) => {
+                let text = format!(
+                    "cannot read {reason}; replica {} gets a snapshot instead",
+                    read.to
+                );
+                shared.out.note(Level::Warn, Some(read.group), text);
+                group.raft.entries_refused(read.to);
+            }
+        }
+    }
+
+    pub(crate) fn piece_stored(&mut self, id: GroupId, number: u64) {
+        if let Some(group) = self.groups.by_id_mut(id) {
+            group.snapshots.piece_stored(number, self.env.now_tick);
+        }
+    }
+
+    pub(crate) fn snapshot_stored(
+        &mut self,
+        id: GroupId,
+        number: u64,
+        result: Result<u64, String>,
+        effects: &mut Vec<Effect>,
+    ) {
+        // A patch that is no longer wanted may have lost its base.
+        if self
+            .groups
+            .by_id(id)
+            .is_some_and(|group| group.snapshots.awaits_file(number))
+        {
+            self.last_snapshot.has_failed = result.is_err();
+        }
+        if result.is_ok() {
+            self.last_snapshot.commands = self.shared.out.counters.commands_applied;
+            let wall = self.env.clocks.of(self.env.config.node, self.env.now_tick);
+            self.last_snapshot.at = wall.unwrap_or_default();
+        }
+        if let Some(group) = self.groups.by_id_mut(id) {
+            group.snapshot_stored(number, result, effects, &self.env, &mut self.shared);
+        } else {
+            // The file's replica was deleted meanwhile.
+            effects.push(Effect::DropSnapshot { group: id, number });
+        }
+    }
+
+    pub(crate) fn state_loaded(
+        &mut self,
+        id: GroupId,
+        result: Result<Loaded, String>,
+        effects: &mut Vec<Effect>,
+    ) {
+        match self.groups.by_id_mut(id) {
+            Some(group) => group.state_loaded(result, &self.env, &mut self.shared),
+            None => effects.push(Effect::Discard(Discarded::new(result))),
+        }
+        self.groups.update_slots();
+    }
+}
