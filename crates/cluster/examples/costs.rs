@@ -13,7 +13,7 @@ use kvorum_cluster::{
     ReportedState, Settings, ShardRef, SlotRuns, State, next_commands, place,
 };
 
-const ROUNDS: u32 = 20;
+const ITERATIONS: u32 = 20;
 
 fn address(host: u64, port: u16) -> Address {
     Address {
@@ -63,17 +63,17 @@ fn plan(nodes: u64, shards: u64) -> Plan {
 }
 
 fn least<T>(mut run: impl FnMut() -> T) -> Duration {
-    let times = (0..ROUNDS).map(|_| {
+    let times = (0..ITERATIONS).map(|_| {
         let start = Instant::now();
         black_box(run());
         start.elapsed()
     });
-    times.min().expect("rounds")
+    times.min().expect("iterations")
 }
 
 /// The least time of a command on a copy of the state.
 fn apply(state: &State, command: &Command) -> Duration {
-    let times = (0..ROUNDS).map(|_| {
+    let times = (0..ITERATIONS).map(|_| {
         let mut state = state.clone();
         let index = state.applied().next();
         let request = command.clone().into();
@@ -81,7 +81,7 @@ fn apply(state: &State, command: &Command) -> Duration {
         black_box(state.apply(index, &request));
         start.elapsed()
     });
-    times.min().expect("rounds")
+    times.min().expect("iterations")
 }
 
 fn join(state: &State) -> Command {

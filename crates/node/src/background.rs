@@ -78,7 +78,6 @@ struct Measure {
     is_used_up: bool,
 }
 
-/// The budget.
 #[derive(Debug, Default)]
 pub(crate) struct Background {
     /// The least bytes a second, as the operator has set it.

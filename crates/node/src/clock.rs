@@ -31,7 +31,7 @@ use kvorum_base::{NodeId, UnixMillis};
 use crate::limits::CLOCKS_AGREE_MS;
 
 /// The wall clocks of this node and its peers, read at known ticks.
-#[derive(Debug)]
+#[derive(Default, Debug)]
 pub(crate) struct Clocks {
     /// Each node's last known wall clock, and the tick at which it was heard.
     readings: BTreeMap<NodeId, (UnixMillis, u64)>,
@@ -60,14 +60,9 @@ struct Anchor {
 impl Clocks {
     pub(crate) fn new(tick_ms: u64, keep_ticks: u64) -> Self {
         Self {
-            readings: BTreeMap::new(),
             tick_ms,
             keep_ticks,
-            anchor: None,
-            trusted: None,
-            last_us: 0,
-            stale_until_tick: 0,
-            disowned: None,
+            ..Self::default()
         }
     }
 

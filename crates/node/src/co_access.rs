@@ -48,9 +48,9 @@ pub(crate) struct CoAccess {
     hauls: BTreeMap<Pair, (u32, u32)>,
     /// The slots of the request that is being counted.
     slots: Vec<Slot>,
-    /// What nodes told this one, which is the shard manager's primary or was, and when.
+    /// Each node's last report to this node as the manager's current or former primary, and its tick.
     told: BTreeMap<NodeId, (Vec<Meeting>, u64)>,
-    /// Since when each pair of large values has been among that.
+    /// The tick at which each pair with large values first appeared in those reports.
     large_since: BTreeMap<Pair, u64>,
 }
 
@@ -115,7 +115,7 @@ impl CoAccess {
         }
     }
 
-    /// Ends a window in which so many requests are often. Gives the pairs that belong together.
+    /// Ends a window, and returns the pairs that belong together. A pair needs `requests_min` requests.
     fn end_window(&mut self, requests_min: u32, window_ms: u64) -> BTreeMap<Pair, Reason> {
         let (uses, mut pairs) = (
             std::mem::take(&mut self.uses),

@@ -25,7 +25,6 @@ const CLIENT_IDS_PER_NODE: u64 = 100_000_000_000;
 #[derive(Clone, Debug)]
 pub struct Config {
     pub node: NodeId,
-    /// The cluster that it belongs to.
     pub cluster: ClusterId,
     /// How often this node was started; part of its boot identity.
     pub incarnation: u64,
@@ -50,9 +49,7 @@ pub struct Config {
     pub password: Option<String>,
     /// Who may open a link.
     pub links: LinkKeys,
-    /// How long a tick is, in milliseconds.
     pub tick_ms: u64,
-    /// Ticks between heartbeats.
     pub heartbeat_ticks: u32,
     /// The shortest time without a primary after which a replica stands for election.
     pub election_ticks_min: u32,
@@ -161,28 +158,19 @@ pub struct Member {
     pub replica_host: String,
     /// The port for clients that read from replicas.
     pub replica_port: u16,
-    /// The port for the other nodes.
     pub peer_port: u16,
-    /// The port of the HTTP interface.
     pub http_port: u16,
 }
 
 impl From<&Addresses> for Member {
     fn from(addresses: &Addresses) -> Self {
-        let Addresses {
-            client,
-            replica,
-            peer,
-            http,
-            labels: _,
-        } = addresses;
         Self {
-            host: client.host.clone(),
-            port: client.port,
-            replica_host: replica.host.clone(),
-            replica_port: replica.port,
-            peer_port: peer.port,
-            http_port: http.port,
+            host: addresses.client.host.clone(),
+            port: addresses.client.port,
+            replica_host: addresses.replica.host.clone(),
+            replica_port: addresses.replica.port,
+            peer_port: addresses.peer.port,
+            http_port: addresses.http.port,
         }
     }
 }
@@ -261,14 +249,9 @@ pub(crate) fn batch_bytes(config: &Config) -> usize {
 
 /// Where the primary of a shard should be, as far as this node remembers.
 pub(crate) fn preferred_node(config: &Config, id: GroupId) -> Option<NodeId> {
+    let mut founded = config.groups.iter();
     match &config.known {
         Some(cluster) => cluster.shards().get(&id)?.preferred_node(),
-        None => {
-            config
-                .groups
-                .iter()
-                .find(|spec| spec.group == id)?
-                .preferred
-        }
+        None => founded.find(|spec| spec.group == id)?.preferred,
     }
 }

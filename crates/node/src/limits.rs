@@ -100,14 +100,14 @@ pub const PATCH_OLD_PERCENT_MIN: u64 = 60;
 /// Steps of freeing memory or indexing keys in one tick of a group: a few milliseconds.
 pub const UPKEEP_STEPS_PER_TICK: u32 = 8;
 
-/// Slots are sealed when the last round of their stream had no more bytes than this: about what is left to be
+/// Slots are sealed when the last pass of their stream had no more bytes than this: about what is left to be
 /// sent while nobody can write to them.
 pub const MOVE_SEAL_BYTES: usize = 256 << 10;
 
-/// The second round of a move yields to clients while it is so many times smaller than the first.
+/// The second pass of a move yields to clients while it is smaller by this factor than the first.
 pub const MOVE_SHRINKING: u64 = 8;
 
-/// Rounds after which writes to the moving slots wait at admission: the stream does not catch up with them.
+/// Passes after which writes to the moving slots wait at admission: the stream does not catch up with them.
 pub const MOVE_ROUNDS_FREE: u32 = 6;
 
 /// Ticks since its last word within which the target of a move counts as there.
@@ -135,18 +135,18 @@ pub const BLOCKED_TRY_TICKS: u64 = 40;
 /// A value of so many logical bytes draws a request to its shard: one more hop costs less than its journey.
 pub const HOME_AT_BYTES: u64 = 32 << 10;
 
-/// One round of a request with remote keys takes about as long as the journey of collections of so many
-/// logical bytes.
+/// The logical bytes of collections whose transfer takes about as long as one round trip of a request with
+/// remote keys.
 pub const ROUND_BYTES: u64 = 8 << 10;
 
-/// A collection may be remote if so many of its size are worth a round. A string may be from so many times
-/// [`ROUND_BYTES`] on.
+/// A collection may be remote from [`ROUND_BYTES`] divided by this factor on, and a string from
+/// [`ROUND_BYTES`] times this factor on.
 pub(crate) const ROUND_VALUES_MAX: u64 = 4;
 
-/// The requests of a home that ask for rounds on one key at a time: one has it, and the next is ready.
+/// The requests of a home that make round trips for one key at a time: one has it, and the next is ready.
 pub(crate) const ASKING_RIVALS_MAX: u64 = 2;
 
-/// After so many rounds the values travel, if they can: the request's deadline must leave time for that.
+/// Round trips after which the values travel, if they can: the request's deadline must leave time for that.
 pub(crate) const ROUNDS_MAX: u64 = 64;
 
 /// No burst waits for the journey of so many bytes, and slots are bundled to avoid it. Before level 4, the
@@ -302,7 +302,7 @@ pub const LOST_NOTE_TICKS: u64 = 6000;
 /// that is on its way when its connection closes has an unknown outcome for whoever sent it.
 pub const FAREWELL_TICKS: u64 = 50;
 
-/// The piece size of a snapshot in transfer, in bytes: small enough not to hold the lane.
+/// The piece size of a snapshot in transfer, in bytes: small enough not to stall the event loop.
 pub const CHUNK_BYTES: usize = 256 << 10;
 
 /// The piece size of a snapshot file, in bytes: the least that is synced by itself. The log's syncs wait
@@ -388,10 +388,10 @@ pub(crate) const SNAPSHOT_AFTER_UNITS_PER_BYTE: u64 = 100;
 /// same for a moment.
 pub(crate) const SKEWED_SECONDS_MIN: u64 = 3;
 
-/// A request with more keys is not looked at key by key in a round of the queue in which it surely waits.
+/// A request with more keys is not looked at key by key in a scan of the queue in which it surely waits.
 pub(crate) const FEW_KEYS: usize = 64;
 
-/// A request with more keys reserves all keys while it waits in the queue of loans. Each round of the queue
+/// A request with more keys reserves all keys while it waits in the queue of loans. Each scan of the queue
 /// would look at every one.
 pub(crate) const MANY_KEYS: usize = 20_000;
 

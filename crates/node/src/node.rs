@@ -39,9 +39,9 @@ use crate::topology::voter_nodes;
 pub struct Node {
     pub(crate) store: Store,
     clients: Clients,
-    /// Since when nothing but its clients keeps it from ending.
+    /// The tick since which only connected clients have delayed the shutdown.
     farewell_since: Option<u64>,
-    /// What disk and peers need was handed out; the state is next.
+    /// The last turn ended with the log batch and the frames, and has yet to apply entries.
     owes_apply: bool,
     /// The group that comes first in the next turn.
     first_group: usize,
@@ -145,7 +145,7 @@ impl Node {
         }
     }
 
-    /// Lets the front end go on with what waited; says whether anything did.
+    /// Lets the front end continue its waiting requests. Returns whether there were any.
     fn advance_front(&mut self) -> bool {
         self.hand_over_notices();
         let (store, front) = (&mut self.store, &mut self.clients.front);
@@ -159,9 +159,9 @@ impl Node {
         has_work
     }
 
-    /// Seals what disk and peers are to have, if the state is to be changed as well: they work while it
-    /// is. Applying a batch takes as long as syncing the next; one behind the other, a busy shard would
-    /// do half as much. Says whether there is something to apply after it.
+    /// Emits the log batch and the frames before entries are applied, so that disk and peers work meanwhile.
+    /// Applying a batch takes as long as syncing the next; one behind the other, a busy shard would do half
+    /// as much. Returns whether the turn ends here, with entries left to apply.
     fn hands_out_first(&mut self, effects: &mut Vec<Effect>) -> bool {
         if std::mem::take(&mut self.owes_apply) || !self.store.serving() {
             return false;

@@ -118,14 +118,12 @@ impl Replay {
                 }
             };
             let needed = 0..found.shed_len();
-            groups.insert(
-                *id,
-                Replaying {
-                    shard,
-                    needed,
-                    file,
-                },
-            );
+            let replaying = Replaying {
+                shard,
+                needed,
+                file,
+            };
+            groups.insert(*id, replaying);
         }
         Self {
             recovered,
@@ -182,15 +180,13 @@ impl Replay {
         for (id, group) in self.groups {
             if let Some(shard) = group.shard {
                 let ((header, keyspace), (bytes, base)) = (shard.into_snapshot()?, group.file);
-                self.snapshots.insert(
-                    id,
-                    Ok(Loaded {
-                        header,
-                        keyspace,
-                        bytes,
-                        base,
-                    }),
-                );
+                let loaded = Loaded {
+                    header,
+                    keyspace,
+                    bytes,
+                    base,
+                };
+                self.snapshots.insert(id, Ok(loaded));
             }
         }
         Some((self.recovered, self.snapshots))

@@ -8,7 +8,7 @@ use kvorum_base::{GroupId, MoveId, NodeId, ReplicaId};
 pub use kvorum_front::RangeNote;
 pub use kvorum_front::status::{Class, CommandStatus, Powers};
 
-/// A picture of a node at one moment.
+/// The status of a node at one moment.
 #[derive(Clone, Default, Debug)]
 pub struct Status {
     pub node: NodeId,
@@ -16,7 +16,6 @@ pub struct Status {
     pub name: String,
     /// How often it was started.
     pub incarnation: u64,
-    /// The port for clients.
     pub port: u16,
     /// Milliseconds since its start, by ticks.
     pub uptime_ms: u64,
@@ -43,7 +42,6 @@ pub struct Status {
     pub memory_bytes_max: Option<u64>,
     /// When the last snapshot was stored, in Unix milliseconds; 0 for never.
     pub last_snapshot_ms: u64,
-    /// The last attempt to store a snapshot failed.
     pub snapshot_failed: bool,
     /// Bytes of the log's files that hold something.
     pub log_bytes: u64,
@@ -51,7 +49,6 @@ pub struct Status {
     pub unsynced_bytes: u64,
     /// How large the batches were that this node proposed.
     pub batches: Batches,
-    /// What only ever grows.
     pub counters: Counters,
     /// The highest level that this node can apply.
     pub level_max: u16,
@@ -67,7 +64,6 @@ pub struct Status {
     pub groups: Vec<GroupStatus>,
     /// The ranges of all shards, as far as it has heard.
     pub ranges: Vec<RangeNote>,
-    /// Its clients.
     pub front: kvorum_front::Status,
 }
 
@@ -94,7 +90,6 @@ pub struct PeerStatus {
     pub incarnation: u64,
 }
 
-/// How large the batches of writes were.
 #[derive(Clone, Default, Debug)]
 pub struct Batches {
     /// Commands in each.
@@ -103,7 +98,6 @@ pub struct Batches {
     pub bytes: Powers,
 }
 
-/// What only ever grows.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Counters {
     pub connections_opened: u64,
@@ -113,9 +107,7 @@ pub struct Counters {
     pub reads: u64,
     /// Of these, writes.
     pub writes: u64,
-    /// Error replies.
     pub errors: u64,
-    /// Requests answered by a redirect.
     pub redirects: u64,
     /// Writes whose outcome was called unknown.
     pub unknown: u64,
@@ -139,7 +131,6 @@ pub struct Counters {
     pub elections: u64,
     /// Times that this node became a primary.
     pub elected: u64,
-    /// Turns of the loop.
     pub turns: u64,
     /// Heartbeats sent to replicas; most carry a read round.
     pub heartbeats_sent: u64,
@@ -192,9 +183,9 @@ pub struct Counters {
     pub replicas_deleted: u64,
     /// Orders whose refusal was applied.
     pub orders_refused: u64,
-    /// Messages to whoever listens that clients of this node have sent.
+    /// Messages that clients of this node have published.
     pub published: u64,
-    /// Connections closed since they listened and did not read.
+    /// Subscribers that were disconnected because they did not read.
     pub deaf: u64,
 }
 
@@ -226,7 +217,7 @@ pub struct MoveStatus {
     pub since_ms: u64,
 }
 
-/// A picture of one replica.
+/// The status of one replica.
 #[derive(Clone, Default, Debug)]
 pub struct GroupStatus {
     pub group: GroupId,
@@ -289,7 +280,6 @@ pub struct GroupStatus {
     pub state_hash: u64,
     /// The logged clock, in Unix milliseconds.
     pub clock_ms: u64,
-    /// Whether a snapshot file is being written.
     pub snapshot_running: bool,
     /// The last entry that the newest durable snapshot covers.
     pub snapshot_index: u64,

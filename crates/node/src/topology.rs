@@ -13,7 +13,6 @@ use crate::config::Config;
 /// A shard, as this node was told of it.
 #[derive(Debug)]
 pub(crate) struct KnownShard {
-    /// The slots that it had.
     pub(crate) slots: Arc<SlotSet>,
     /// Its replicas and where they live; the first is as good as any to be asked.
     pub(crate) replicas: BTreeMap<ReplicaId, NodeId>,
@@ -25,9 +24,9 @@ pub(crate) struct Topology {
     pub(crate) cluster: Option<Arc<kvorum_cluster::State>>,
     /// All shards: at first those that the cluster was made with, then as the shard manager has it.
     pub(crate) shards: BTreeMap<GroupId, KnownShard>,
-    /// How many replicas of them each node has.
-    crowds: BTreeMap<NodeId, u64>,
-    /// The version of what the manager shows that they and the members are of.
+    /// The number of replicas on each node.
+    replica_counts: BTreeMap<NodeId, u64>,
+    /// The epoch of the manager's state from which the shards and the members were taken.
     learnt_epoch: Epoch,
 }
 
@@ -36,7 +35,7 @@ impl Topology {
         let shards = shards_of(config);
         Self {
             cluster: None,
-            crowds: crowds_of(&shards),
+            replica_counts: count_replicas(&shards),
             shards,
             learnt_epoch: Epoch::ZERO,
         }
@@ -44,11 +43,11 @@ impl Topology {
 
     /// How many replicas of shards a node has: all of them share its memory.
     pub(crate) fn replicas_on(&self, node: NodeId) -> u64 {
-        self.crowds.get(&node).copied().unwrap_or(1)
+        self.replica_counts.get(&node).copied().unwrap_or(1)
     }
 
     pub(crate) fn has_replicas_on(&self, node: NodeId) -> bool {
-        self.crowds.contains_key(&node)
+        self.replica_counts.contains_key(&node)
     }
 
     /// Takes a newer state of the shard manager; says whether nodes may have changed.
@@ -56,8 +55,9 @@ impl Topology {
         self.cluster = Some(Arc::clone(cluster));
         let is_new = std::mem::replace(&mut self.learnt_epoch, cluster.epoch()) != cluster.epoch();
         // Retiring a shard begins no epoch: no slot changes its owner.
-        let has_retired = self.shards.keys().any(|group| is_retired(cluster, *group));
-        if is_new || has_retired && !planted.has(bugs::RETIRED_SHARD_KEPT) {
+        let mut has_retired = self.shards.keys().any(|group| is_retired(cluster, *group));
+        has_retired &= !planted.has(bugs::RETIRED_SHARD_KEPT);
+        if is_new || has_retired {
             self.learn_shards(cluster);
         }
         is_new
@@ -80,7 +80,7 @@ impl Topology {
             (*group, KnownShard { slots, replicas })
         });
         self.shards = known.collect();
-        self.crowds = crowds_of(&self.shards);
+        self.replica_counts = count_replicas(&self.shards);
     }
 
     /// The nodes of a shard's voters.
@@ -95,12 +95,12 @@ fn is_retired(cluster: &kvorum_cluster::State, group: GroupId) -> bool {
 }
 
 /// How many replicas of these shards each node has.
-fn crowds_of(shards: &BTreeMap<GroupId, KnownShard>) -> BTreeMap<NodeId, u64> {
-    let mut crowds = BTreeMap::new();
+fn count_replicas(shards: &BTreeMap<GroupId, KnownShard>) -> BTreeMap<NodeId, u64> {
+    let mut replica_counts = BTreeMap::new();
     for node in shards.values().flat_map(|shard| shard.replicas.values()) {
-        *crowds.entry(*node).or_default() += 1;
+        *replica_counts.entry(*node).or_default() += 1;
     }
-    crowds
+    replica_counts
 }
 
 /// The shards that the cluster was made with.

@@ -220,8 +220,12 @@ fn lies_with_a_right_checksum_do_no_harm() {
     .encode();
     let mut prng = Prng::new(11);
     let mut believed = 0;
-    for round in 0..30_000 {
-        let source = if round % 3 == 0 { &request[1..] } else { body };
+    for iteration in 0..30_000 {
+        let source = if iteration % 3 == 0 {
+            &request[1..]
+        } else {
+            body
+        };
         let mut bytes = source.to_vec();
         for _ in 0..prng.range(1, 3) {
             let at = prng.index(bytes.len());

@@ -99,7 +99,7 @@ fn a_dead_node_is_replaced_and_none_else_at_the_same_time() {
     world.settle();
     kill(&mut world, 2);
     kill(&mut world, 5);
-    let mut rounds = 0;
+    let mut iterations = 0;
     loop {
         let leaving: std::collections::BTreeSet<NodeId> = world
             .state
@@ -113,12 +113,12 @@ fn a_dead_node_is_replaced_and_none_else_at_the_same_time() {
         for command in commands {
             assert!(!matches!(world.apply(command), Reply::Refused(_)));
         }
-        rounds += 1;
+        iterations += 1;
         if !world.obey() {
             break;
         }
     }
-    assert!(rounds > 8, "it takes several steps");
+    assert!(iterations > 8, "it takes several steps");
     world.settle();
     assert_eq!((replicas_on(&world, 2), replicas_on(&world, 5)), (0, 0));
     // What the dead should delete stays ordered until they are removed or come back.

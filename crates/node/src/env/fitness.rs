@@ -109,10 +109,7 @@ impl Env {
         let is_due = self.is_at_full_second();
         if is_due {
             self.watch_clock(peers, out);
-            let Fitness {
-                complaints, unfit, ..
-            } = &mut self.fitness;
-            for reports in [complaints, unfit] {
+            for reports in [&mut self.fitness.complaints, &mut self.fitness.unfit] {
                 reports.retain(|_, seconds| {
                     *seconds -= 1;
                     *seconds > 0
@@ -123,7 +120,8 @@ impl Env {
         fitness.bad_disk_seconds =
             (fitness.bad_disk_seconds + u64::from(is_due)) * u64::from(has_bad_disk);
         // Only a lasting fault is told, but its end at once: this node may ask for its primaries back.
-        let is_fit = fitness.is_fit() || self.config.planted.has(bugs::UNFITNESS_UNTOLD);
+        let mut is_fit = fitness.is_fit();
+        is_fit |= self.config.planted.has(bugs::UNFITNESS_UNTOLD);
         if is_fit && fitness.has_said_unfit || !is_fit && is_due {
             fitness.has_said_unfit = !is_fit;
             for node in self.config.members.keys() {

@@ -36,20 +36,16 @@ impl Env {
             *longest = ticks.max(*longest);
         };
         let announced = front.stalls();
-        announced
-            .iter()
-            .for_each(|(node, stall)| note(*node, stall.ticks));
-        if announced
-            .values()
-            .any(|stall| stall.large_request_ticks > 0)
-        {
+        for (node, stall) in announced.iter() {
+            note(*node, stall.ticks);
+        }
+        if (announced.values()).any(|stall| stall.large_request_ticks > 0) {
             for (group, shard) in &self.topology.shards {
                 let primary = peers.primary_of(*group);
                 if let Some(stall) = primary.and_then(|primary| announced.get(&primary)) {
-                    shard
-                        .replicas
-                        .values()
-                        .for_each(|node| note(*node, stall.large_request_ticks));
+                    for node in shard.replicas.values() {
+                        note(*node, stall.large_request_ticks);
+                    }
                 }
             }
         }

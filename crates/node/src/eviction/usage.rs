@@ -206,12 +206,12 @@ mod tests {
     #[test]
     fn a_key_in_use_keeps_its_cell_while_the_table_grows_and_overflows() {
         let (mut usage, mut prng, hot) = (Usage::new(), Prng::new(1), 0x1234_5678_9abc);
-        for round in 0..100 {
-            if round % 10 == 0 {
+        for step in 0..100 {
+            if step % 10 == 0 {
                 usage.touch(&[hot], 0);
             }
             usage.touch(&Vec::from_iter((0..2000).map(|_| prng.next_u64())), 0);
-            usage.tick(round * 400);
+            usage.tick(step * 400);
         }
         assert_eq!(
             usage.of(hot),

@@ -26,6 +26,8 @@ use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{GroupId, Index, Malformed, NodeId, Reader, Slot, Term};
 use kvorum_cluster::{Reason, Reply, Request};
 
+use super::put_numbers;
+
 /// What became of a request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Answer {
@@ -83,7 +85,6 @@ pub enum ManagerMessage {
         number: u64,
         answer: Answer,
     },
-    /// What a node knows.
     Report(Report),
     /// The shard manager's state, encoded.
     State(Bytes),
@@ -137,7 +138,6 @@ pub fn message_bytes(message: &ManagerMessage) -> usize {
     }
 }
 
-/// Appends a message.
 pub fn put_message(out: &mut Vec<u8>, message: &ManagerMessage) {
     match message {
         ManagerMessage::Ask { number, request } => {
@@ -178,7 +178,7 @@ pub fn put_message(out: &mut Vec<u8>, message: &ManagerMessage) {
         }
         ManagerMessage::StateChanges { old, new, changes } => {
             out.push(10);
-            super::put_numbers(out, &[old.get(), new.get()]);
+            put_numbers(out, &[old.get(), new.get()]);
             put_block(out, changes);
         }
         ManagerMessage::WantsState => out.push(11),
@@ -196,22 +196,17 @@ fn put_report(out: &mut Vec<u8>, report: &Report) {
         builds_indexes,
     } = report;
     out.push(3);
-    put_varint(out, held.get());
-    put_varint(out, led.len() as u64);
+    put_numbers(out, &[held.get(), led.len() as u64]);
     for Led { group, term, bytes } in led {
-        for number in [group.get(), term.get(), *bytes] {
-            put_varint(out, number);
-        }
+        put_numbers(out, &[group.get(), term.get(), *bytes]);
     }
     put_varint(out, silent.len() as u64);
     for (node, silent_ms) in silent {
-        put_varint(out, node.get());
-        put_varint(out, *silent_ms);
+        put_numbers(out, &[node.get(), *silent_ms]);
     }
     put_varint(out, slots.len() as u64);
     for (slot, bytes) in slots {
-        put_varint(out, u64::from(slot.get()));
-        put_varint(out, *bytes);
+        put_numbers(out, &[slot.get().into(), *bytes]);
     }
     put_varint(out, lost.len() as u64);
     for node in lost {
@@ -228,9 +223,10 @@ fn put_meetings(out: &mut Vec<u8>, meetings: &[Meeting]) {
             Reason::Often { per_second } => *per_second,
             Reason::Large => 0,
         };
-        for number in [lower.get().into(), higher.get().into(), per_second] {
-            put_varint(out, number.into());
-        }
+        put_numbers(
+            out,
+            &[lower.get().into(), higher.get().into(), per_second.into()],
+        );
     }
 }
 

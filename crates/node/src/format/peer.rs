@@ -95,7 +95,6 @@ pub struct PeerHeader {
     pub level: u16,
     /// Whether the sender lets levels rise.
     pub hold: Hold,
-    /// The sender's wall clock.
     pub wall: UnixMillis,
     /// How many logical bytes the sender has room for; 0 for no limit.
     pub memory_limit: u64,
@@ -145,11 +144,7 @@ pub enum PeerMessage {
         hash: u64,
     },
     /// A replica has its log and lost its state: it asks its primary for a snapshot.
-    StateWanted {
-        group: GroupId,
-        /// The replica that asks.
-        replica: ReplicaId,
-    },
+    StateWanted { group: GroupId, replica: ReplicaId },
     /// The state of a replica is not that of the majority: it has to drop it.
     Diverged {
         group: GroupId,
@@ -161,11 +156,7 @@ pub enum PeerMessage {
         hash: u64,
     },
     /// The sender leads a group of which the receiver has no replica: where to send clients.
-    Leads {
-        group: GroupId,
-        /// The term in which it leads.
-        term: Term,
-    },
+    Leads { group: GroupId, term: Term },
     /// From the primary of one group to that of another, about slots that move between them.
     Move(MoveMessage),
     /// A replica wants something of its primary.
@@ -203,7 +194,6 @@ pub enum PeerMessage {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Ask {
     pub group: GroupId,
-    /// The replica that asks.
     pub replica: ReplicaId,
     /// Which life of its node it asks in.
     pub incarnation: u64,

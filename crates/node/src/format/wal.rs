@@ -1,7 +1,7 @@
 //! The records of the write-ahead log.
 //!
-//! One stream of records serves all groups of a lane. A record belongs to one group, and a group's
-//! records are numbered, so that streams can be merged when the number of lanes changes and a missing
+//! One stream of records serves all groups of a node. A record belongs to one group, and a group's
+//! records are numbered, so that streams can be merged when the number of logs changes and a missing
 //! record is noticed.
 //!
 //! | offset | size | field | |

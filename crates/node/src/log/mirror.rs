@@ -208,15 +208,11 @@ impl GroupMirror {
     }
 
     fn truncate(&mut self, last: Index) {
-        while self.spans.back().is_some_and(|span| span.first > last) {
-            self.spans.pop_back();
-        }
+        while self.spans.pop_back_if(|span| span.first > last).is_some() {}
         if let Some(span) = self.spans.back_mut() {
             span.last = span.last.min(last);
         }
-        while self.marks.back().is_some_and(|(index, _)| *index > last) {
-            self.marks.pop_back();
-        }
+        while self.marks.pop_back_if(|(index, _)| *index > last).is_some() {}
         self.last = last;
     }
 
@@ -237,23 +233,13 @@ impl GroupMirror {
     fn set_snapshot(&mut self, snapshot: SnapshotRef, membership: &Arc<Membership>) {
         self.snapshot = snapshot;
         self.membership = Arc::clone(membership);
-        while self
-            .spans
-            .front()
-            .is_some_and(|span| span.last <= snapshot.index)
-        {
-            self.spans.pop_front();
-        }
+        let is_covered = |span: &mut Span| span.last <= snapshot.index;
+        while self.spans.pop_front_if(is_covered).is_some() {}
         if let Some(span) = self.spans.front_mut() {
             span.first = span.first.max(snapshot.index.next());
         }
-        while let Some(&(_, bytes)) = self
-            .marks
-            .front()
-            .filter(|(index, _)| *index <= snapshot.index)
-        {
+        while let Some((_, bytes)) = self.marks.pop_front_if(|(at, _)| *at <= snapshot.index) {
             self.bytes_at_snapshot = bytes;
-            self.marks.pop_front();
         }
         let is_other_history = self
             .index
@@ -328,18 +314,17 @@ impl Mirror {
                 self.orders = self.orders.max(*upto);
                 return Ok(());
             }
-            _ => {}
-        }
-        if let Record::Created {
-            replica,
-            membership,
-        } = record
-        {
-            if self.groups.contains_key(group) {
-                return Err("a group is created twice");
+            Record::Created {
+                replica,
+                membership,
+            } => {
+                if self.groups.contains_key(group) {
+                    return Err("a group is created twice");
+                }
+                let created = GroupMirror::new(*replica, Arc::clone(membership));
+                self.groups.insert(*group, created);
             }
-            let created = GroupMirror::new(*replica, Arc::clone(membership));
-            self.groups.insert(*group, created);
+            _ => {}
         }
         let Some(mirror) = self.groups.get_mut(group) else {
             return Err("a record of an unknown group");

@@ -1,6 +1,6 @@
-//! The write-ahead log as pure bytes: one stream of batches for all groups of a lane.
+//! The write-ahead log as pure bytes: one stream of batches for all groups of a node.
 //!
-//! All groups of a lane share one log, so that one write and one sync serve whatever all of them have
+//! All groups of a node share one log, so that one write and one sync serve whatever all of them have
 //! to make durable in a turn. The log is a chain of *segments*, files of equal size that are recycled;
 //! each is filled with *batches* ([`frame`], what one sync makes durable), which hold *records*
 //! (`format::wal`).

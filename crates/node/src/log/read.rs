@@ -106,18 +106,11 @@ impl Log {
     }
 
     pub(crate) fn end_read(&mut self, read: &LogRead) {
-        if let Some(at) = self
-            .being_read
-            .iter()
-            .position(|segment| *segment == read.segment)
-        {
+        if let Some(at) = self.being_read.iter().position(|id| *id == read.segment) {
             self.being_read.swap_remove(at);
         }
-        if let Some(mirror) = self
-            .mirror
-            .groups
-            .get_mut(&read.group)
-            .filter(|_| read.result.is_err())
+        if read.result.is_err()
+            && let Some(mirror) = self.mirror.groups.get_mut(&read.group)
         {
             mirror.index.free(read.segment);
         }

@@ -84,15 +84,15 @@ impl Log {
     }
 
     fn reset_record(&self, snapshot: SnapshotRef, membership: Arc<Membership>) -> Record {
-        if self.options.planted.has(bugs::RESET_MISSING) {
-            return Record::Snapshot {
+        match self.options.planted.has(bugs::RESET_MISSING) {
+            false => Record::Reset {
                 snapshot,
                 membership,
-            };
-        }
-        Record::Reset {
-            snapshot,
-            membership,
+            },
+            true => Record::Snapshot {
+                snapshot,
+                membership,
+            },
         }
     }
 
@@ -125,10 +125,7 @@ impl Log {
 
     /// The highest written hint of a group, or its snapshot's index. The replica has once applied that entry.
     pub(crate) fn hinted_commit(&self, group: GroupId) -> Index {
-        self.mirror
-            .groups
-            .get(&group)
-            .map_or(Index::ZERO, |mirror| mirror.commit())
+        (self.mirror.groups.get(&group)).map_or(Index::ZERO, |mirror| mirror.commit())
     }
 
     /// Notes how far a group is known to be committed. Written with the next batch that is written
@@ -150,10 +147,8 @@ impl Log {
         snapshot: SnapshotRef,
         membership: Arc<Membership>,
     ) -> bool {
-        let newer = self
-            .recorded
-            .get(&group)
-            .is_some_and(|recorded| snapshot.replaces(&recorded.snapshot));
+        let recorded = self.recorded.get(&group);
+        let newer = recorded.is_some_and(|recorded| snapshot.replaces(&recorded.snapshot));
         if newer {
             let record = Record::Snapshot {
                 snapshot,

@@ -209,9 +209,7 @@ impl Image {
             Record::Append(entries) => {
                 let live = self.entries.entry(group).or_default();
                 let first = entries[0].index;
-                while live.back().is_some_and(|entry| entry.index >= first) {
-                    live.pop_back();
-                }
+                while live.pop_back_if(|entry| entry.index >= first).is_some() {}
                 live.extend(entries);
             }
             Record::Carry { entries, .. } => {
@@ -222,9 +220,7 @@ impl Image {
             }
             Record::Snapshot { snapshot, .. } => {
                 let live = self.entries.entry(group).or_default();
-                while live.front().is_some_and(|e| e.index <= snapshot.index) {
-                    live.pop_front();
-                }
+                while live.pop_front_if(|e| e.index <= snapshot.index).is_some() {}
             }
             Record::Head { .. }
             | Record::Checkpoint(_)
@@ -407,12 +403,7 @@ impl Recovery {
         self.proofs.synced = self.proofs.synced.max(batch.header.synced);
         self.apply_proven()?;
         if batch.offset == 0 {
-            while self
-                .held
-                .back()
-                .is_some_and(|(_, old)| old.header.seq >= seq)
-            {
-                self.held.pop_back();
+            while (self.held.pop_back_if(|(_, old)| old.header.seq >= seq)).is_some() {
                 self.next = self.next.map(|next| BatchSeq(next.0 - 1));
             }
         }
@@ -473,7 +464,7 @@ impl Recovery {
             if let Record::Head { incarnation, .. } = &placed.record {
                 self.incarnation = *incarnation;
             }
-            !matches!(placed.record, Record::Head { .. } | Record::Checkpoint(_))
+            !is_head(placed)
         });
     }
 
@@ -535,10 +526,7 @@ impl Recovery {
         let mirror = self.image.mirror.clone();
         let mut tail = Vec::new();
         for (segment, batch) in std::mem::take(&mut self.held) {
-            let records = batch.records.iter();
-            let kept = records.filter(|placed| {
-                !matches!(placed.record, Record::Head { .. } | Record::Checkpoint(_))
-            });
+            let kept = batch.records.iter().filter(|placed| !is_head(placed));
             tail.extend(kept.map(|placed| ((segment, batch.offset), placed.clone())));
             self.apply(segment, batch).map_err(anywhere)?;
         }
@@ -571,27 +559,27 @@ impl Recovery {
     fn judge_stops(&self) -> Result<(), Damage> {
         let planted = self.options.planted;
         for (segment, expected, stop) in &self.stops {
-            let damage = |why: &str| Damage {
-                segment: Some(*segment),
-                text: format!("batch {expected} at byte {}: {why}", stop.offset),
-            };
+            let is_proven = self.proofs.cover((*segment, stop.offset));
+            let proof = is_proven.then_some("a later batch says that something synced stood here");
+            let mut damage = stop.damage.as_deref().or(proof);
             if planted.has(bugs::TORN_TAKEN_FOR_DAMAGE) && stop.begun {
-                return Err(damage("it is torn"));
+                damage = Some("it is torn");
+            } else if planted.has(bugs::DAMAGE_TAKEN_FOR_TORN) {
+                damage = None;
             }
-            if planted.has(bugs::DAMAGE_TAKEN_FOR_TORN) {
-                continue;
-            }
-            if let Some(why) = &stop.damage {
-                return Err(damage(why));
-            }
-            if self.proofs.cover((*segment, stop.offset)) {
-                return Err(damage(
-                    "a later batch says that something synced stood here",
-                ));
+            if let Some(why) = damage {
+                return Err(Damage {
+                    segment: Some(*segment),
+                    text: format!("batch {expected} at byte {}: {why}", stop.offset),
+                });
             }
         }
         Ok(())
     }
+}
+
+fn is_head(placed: &Placed) -> bool {
+    matches!(placed.record, Record::Head { .. } | Record::Checkpoint(_))
 }
 
 /// A segment's first batch opens with a head and its checkpoints, and no other batch has any.
@@ -603,8 +591,6 @@ fn check_shape(batch: &Batch) -> Result<(), String> {
         }
         _ => 0,
     };
-    let is_head =
-        |placed: &Placed| matches!(placed.record, Record::Head { .. } | Record::Checkpoint(_));
     let leading = batch.records.iter().take_while(|p| is_head(p)).count();
     let all = batch.records.iter().filter(|p| is_head(p)).count();
     if leading != heads || all != heads {

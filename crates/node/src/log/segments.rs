@@ -42,7 +42,7 @@ use super::mirror::Mirror;
 use super::recover::{Recovered, RecoveredGroup};
 use super::{BatchSeq, LogEffect, LogOptions, SegmentId};
 use crate::bugs;
-use crate::format::wal::{Checkpoint, Record, SnapshotRef};
+use crate::format::wal::{Record, SnapshotRef};
 
 /// Something has become durable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -100,7 +100,6 @@ pub(super) struct Pending {
 /// Whether there is room for more entries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Room {
-    /// There is.
     Ready,
     /// The next segment is being made and little is left of the present one: new writes should wait.
     /// What others have proposed may still be recorded; it waits here, and a primary sends only so much
@@ -223,28 +222,23 @@ impl Log {
         };
         log.mirror.configure(&log.options);
         for (group, mirror) in &log.mirror.groups {
-            let Checkpoint {
-                snapshot,
-                membership,
-                last,
-                ..
-            } = mirror.checkpoint();
+            let checkpoint = mirror.checkpoint();
             let recorded = Recorded {
-                snapshot,
-                membership,
-                last,
+                snapshot: checkpoint.snapshot,
+                membership: checkpoint.membership,
+                last: checkpoint.last,
             };
             log.recorded.insert(*group, recorded);
         }
         for (spot, placed) in resume.tail {
-            if log.options.planted.has(bugs::RECOVERED_TAIL_NOT_SYNCED) {
+            if !log.options.planted.has(bugs::RECOVERED_TAIL_NOT_SYNCED) {
+                log.push(placed.group, placed.record, None);
+            } else {
                 log.note_recorded(placed.group, &placed.record);
                 log.mirror
                     .apply(spot, &placed)
                     .expect("recovery has applied it");
                 (log.next, log.previous) = (resume.end, resume.last);
-            } else {
-                log.push(placed.group, placed.record, None);
             }
         }
         log.recovered_left = log.pending.len();
@@ -281,9 +275,7 @@ impl Log {
                 mirror.index.free(oldest);
             }
             effects.push(LogEffect::FreeSegment(oldest).into());
-            if self.ahead == Ahead::Refused {
-                self.ahead = Ahead::Wanted;
-            }
+            self.ask_again();
         }
     }
 
@@ -491,14 +483,10 @@ impl Log {
                 .term_at(first)
                 .and(mirror.index.term_at(applied))?;
         }
-        let Checkpoint {
-            replica,
-            hard_state,
-            ..
-        } = mirror.checkpoint();
+        let checkpoint = mirror.checkpoint();
         let found = RecoveredGroup {
-            replica,
-            hard_state,
+            replica: checkpoint.replica,
+            hard_state: checkpoint.hard_state,
             snapshot: recorded.snapshot,
             membership: Arc::clone(&recorded.membership),
             entries: Vec::new(),

@@ -1,6 +1,6 @@
 //! The operator's limit on the bytes of moves that a node sends: one account for all of its groups.
 //!
-//! A piece leaves whenever the account is above zero, and a round that clients wait for leaves in any case.
+//! A piece leaves whenever the account is above zero, and a pass that clients wait for leaves in any case.
 //! What they take beyond the account is a debt, which later ticks pay back. So the limit holds as a mean.
 
 use crate::config::Config;
@@ -12,7 +12,6 @@ const SAVED_TICKS: u64 = 10;
 /// A move repeats pieces with at most one of so many parts of the bandwidth.
 const REPEATED_PART: u64 = 8;
 
-/// The account.
 #[derive(Debug, Default)]
 pub(crate) struct Bandwidth {
     /// What each tick adds; `None` without a limit.
@@ -21,7 +20,6 @@ pub(crate) struct Bandwidth {
 }
 
 impl Bandwidth {
-    /// A tick has passed.
     pub(crate) fn tick(&mut self, config: &Config) {
         self.bytes_per_tick = config.move_bytes_per_tick;
         let added = self.bytes_per_tick.unwrap_or(u64::MAX);

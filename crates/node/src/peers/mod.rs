@@ -26,7 +26,6 @@ use crate::status::PeerStatus;
 /// followers from their disks.
 pub(crate) const LEVEL_SCALED: u32 = LEVEL_FIRST + 3;
 
-/// One peer.
 #[derive(Debug, Default)]
 struct Peer {
     urgent: Vec<PeerMessage>,
@@ -154,11 +153,8 @@ impl Peers {
     /// Tells all nodes that this one's disk is short of space.
     pub(crate) fn tell_short_of_disk(&mut self) {
         let least = level_of(&PeerMessage::ShortOfDisk);
-        for peer in self
-            .peers
-            .values_mut()
-            .filter(|peer| peer.level.map(u32::from) >= Some(least))
-        {
+        let peers = self.peers.values_mut();
+        for peer in peers.filter(|peer| peer.level.map(u32::from) >= Some(least)) {
             peer.urgent.push(PeerMessage::ShortOfDisk);
         }
     }
@@ -214,7 +210,7 @@ impl Peers {
         }
     }
 
-    /// Somebody says that it leads a group: the highest term counts.
+    /// Records that a node claims to lead a group. The highest term counts.
     pub(crate) fn heard_of_primary(&mut self, group: GroupId, said: (Term, NodeId)) {
         let known = self.primaries.entry(group).or_insert(said);
         *known = (*known).max(said);
@@ -372,9 +368,8 @@ impl Peers {
 
     /// Tells all nodes but these that this one leads the group.
     pub(crate) fn announce(&mut self, group: GroupId, term: Term, members: &[NodeId]) {
-        let others: Vec<NodeId> = self.peers.keys().copied().collect();
-        for node in others.into_iter().filter(|node| !members.contains(node)) {
-            self.push(node, Link::Bulk, PeerMessage::Leads { group, term });
+        for (_, peer) in (self.peers.iter_mut()).filter(|(node, _)| !members.contains(node)) {
+            peer.bulk.push(PeerMessage::Leads { group, term });
         }
     }
 

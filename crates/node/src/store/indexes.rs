@@ -14,6 +14,7 @@ use crate::effect::Effect;
 use crate::env::Env;
 use crate::graph_files::{GraphFiles, LoadedGraphs};
 use crate::limits::{INDEX_OVERDRAFT_DIVISOR, INDEX_UNITS_PER_IDLE_TURN, INDEX_UNITS_PER_TURN};
+use crate::replica::Replica;
 use crate::shared::Shared;
 
 #[derive(Default, Debug)]
@@ -42,9 +43,8 @@ impl Indexes {
         let first = first_to_index(groups, env.now_tick);
         for at in (0..count).map(|at| (at + first) % count) {
             let (group, here) = (groups[at].id, groups[at].executor.here());
-            if !here
-                .is_some_and(|(shard, _)| shard.keyspace().has_indexes() || !self.graphs.is_empty())
-            {
+            let has_graphs = !self.graphs.is_empty();
+            if !here.is_some_and(|(shard, _)| shard.keyspace().has_indexes() || has_graphs) {
                 continue;
             }
             let upkeep =
@@ -73,13 +73,11 @@ impl Indexes {
 /// The position of the replica to serve first. Searches go to primaries, so a primary that still builds its
 /// indexes comes first in three of four ticks.
 fn first_to_index(groups: &Replicas, now_tick: u64) -> usize {
-    let tick = now_tick as usize;
-    let building = groups
-        .iter()
-        .position(|group| group.raft.is_leader() && group.lacks_indexes());
-    building
-        .filter(|_| !tick.is_multiple_of(4))
-        .unwrap_or(tick / 4)
+    let is_building = |group: &Replica| group.raft.is_leader() && group.lacks_indexes();
+    match groups.iter().position(is_building) {
+        Some(at) if !now_tick.is_multiple_of(4) => at,
+        _ => now_tick as usize / 4,
+    }
 }
 
 fn budgeted_units(config: &Config, shared: &Shared) -> u64 {
@@ -93,17 +91,13 @@ fn budgeted_units(config: &Config, shared: &Shared) -> u64 {
 }
 
 fn upkeep_of_turn(long_reads: usize, groups: &Replicas, env: &Env, shared: &Shared) -> Upkeep {
-    let (units, limit) = (
-        budgeted_units(&env.config, shared),
-        env.config.memory_bytes_max,
-    );
+    let units = budgeted_units(&env.config, shared);
+    let is_within = |limit: u64| {
+        groups.memory_bytes(&env.config) < limit.saturating_add(limit / INDEX_OVERDRAFT_DIVISOR)
+    };
     Upkeep {
         units: units.max(INDEX_UNITS_PER_IDLE_TURN.min(long_reads as u64 * INDEX_UNITS_PER_TURN)),
         is_off: !env.config.builds_indexes,
-        may_grow: !env.is_memory_exhausted
-            && limit.is_none_or(|limit| {
-                groups.memory_bytes(&env.config)
-                    < limit.saturating_add(limit / INDEX_OVERDRAFT_DIVISOR)
-            }),
+        may_grow: !env.is_memory_exhausted && env.config.memory_bytes_max.is_none_or(is_within),
     }
 }

@@ -116,20 +116,15 @@ impl Memory {
         {
             *lowered = Some((used - evictable / 8, now_tick));
         }
-        let limit = env
-            .config
-            .memory_bytes_max
+        let limit = (env.config.memory_bytes_max)
             .map(|given| lowered.map_or(given, |(lower, _)| lower.min(given)));
         peers.set_memory_limit(limit);
-        peers.set_memory_used(
-            (used - evictable).max(limit.filter(|_| env.is_memory_exhausted).unwrap_or(0)),
-        );
+        let least = limit.filter(|_| env.is_memory_exhausted).unwrap_or(0);
+        peers.set_memory_used((used - evictable).max(least));
         // The last report of a node that died full must not stop writes for ever.
         for &node in env.config.members.keys() {
             if !env.hears(node, peers) {
-                let hosted = groups
-                    .iter()
-                    .filter(|group| group.raft.has_replica_on(node));
+                let hosted = (groups.iter()).filter(|group| group.raft.has_replica_on(node));
                 let lasting = hosted
                     .map(|group| group.executor.memory_bytes() - group.evictable_bytes(eviction));
                 peers.assume_memory_used(node, lasting.sum());

@@ -23,11 +23,8 @@ impl Store {
             return;
         };
         let level_max = self.env.config.level_max;
-        if level_max < LEVEL_MAX
-            && messages
-                .iter()
-                .any(|said| level_of(said) > level_max.into())
-        {
+        let is_too_new = |message| level_of(message) > level_max.into();
+        if level_max < LEVEL_MAX && messages.iter().any(is_too_new) {
             // This node emulates an older program, which could not have read the frame.
             self.shared.out.counters.frames_malformed += 1;
             return;
@@ -82,9 +79,8 @@ impl Store {
                 index,
                 hash,
             } => {
-                if let Some(group) = groups.with_member(group, replica, from)
-                    && group.leading()
-                {
+                let group = groups.with_member(group, replica, from);
+                if let Some(group) = group.filter(|group| group.leading()) {
                     group.checkpoint_reported(index, replica, hash, shared);
                 }
             }
@@ -107,7 +103,7 @@ impl Store {
                 front.told_by_peer(self.shared.peers.describe(from, self.is_recent()), &message);
             }
             PeerMessage::Leads { group, term } => {
-                shared.peers.heard_of_primary(group, (term, from))
+                shared.peers.heard_of_primary(group, (term, from));
             }
             PeerMessage::Diverged {
                 group,
@@ -158,11 +154,8 @@ impl Store {
 
     /// Records that a group's leader keeps no entries up to `floor` for any member.
     fn hear_log_floor(&mut self, id: GroupId, floor: Index) {
-        if let Some(group) = self
-            .groups
-            .by_id_mut(id)
-            .filter(|group| !group.raft.is_leader())
-        {
+        let group = self.groups.by_id_mut(id);
+        if let Some(group) = group.filter(|group| !group.raft.is_leader()) {
             group.raft.retention.set_floor(floor);
         }
     }
@@ -181,9 +174,8 @@ impl Store {
     }
 
     pub(super) fn move_message(&mut self, from: NodeId, message: &MoveMessage) {
-        let shared = &mut self.shared;
         if let Some(group) = self.groups.by_id_mut(message.to) {
-            group.mover(&self.env, shared).move_message(from, message);
+            (group.mover(&self.env, &mut self.shared)).move_message(from, message);
         }
     }
 

@@ -26,7 +26,6 @@ mod messages;
 pub(crate) mod orders;
 mod ranges;
 mod replicas;
-mod slot_table;
 mod status;
 mod storage;
 
@@ -208,27 +207,24 @@ impl Store {
 
     /// Exchanges the newest catalog with the front end and the other nodes, and puts its settings in force.
     pub(crate) fn follow_catalog(&mut self, front: &mut Front) {
-        let (env, shared, is_lost) = (&mut self.env, &mut self.shared, self.lost.is_some());
-        (self.manager.catalogs).share(front, &self.groups, is_lost, env, shared);
+        (self.manager.catalogs).share(front, &self.groups, &mut self.env, &mut self.shared);
         self.follow_policies(front);
     }
 
     /// Puts the newest eviction policies in force.
     pub(crate) fn follow_policies(&mut self, front: &Front) {
-        if !self.shared.eviction.follow(front, &self.env.config) {
-            return;
-        }
-        for group in self.groups.iter_mut() {
-            group.evictor = Evictor::default();
-            group.count_uses(false, &self.env, &mut self.shared);
+        if self.shared.eviction.follow(front, &self.env.config) {
+            for group in self.groups.iter_mut() {
+                group.evictor = Evictor::default();
+                group.count_uses(false, &self.env, &mut self.shared);
+            }
         }
     }
 
     /// Decides whether this node holds an upgrade.
     pub(crate) fn follow_hold(&mut self, front: &Front) {
         let (config, peers) = (&self.env.config, &mut self.shared.peers);
-        self.hold
-            .follow(front.catalog(), &self.groups, config, peers);
+        (self.hold).follow(front.catalog(), &self.groups, config, peers);
     }
 
     /// Pinned views keep the values that clients delete, so they are dropped when the process runs out of
@@ -297,13 +293,13 @@ impl Store {
 
     /// Delivers messages between local groups and refills the turn's work budget.
     pub(crate) fn begin_turn(&mut self) {
-        for message in std::mem::take(&mut shared.moving.loopback) {
-            self.move_message(env.config.node, &message);
+        for message in std::mem::take(&mut self.shared.moving.loopback) {
+            self.move_message(self.env.config.node, &message);
         }
-        for message in std::mem::take(&mut shared.peers.loopback) {
-            self.loan_message(env.config.node, message);
+        for message in std::mem::take(&mut self.shared.peers.loopback) {
+            self.loan_message(self.env.config.node, message);
         }
-        shared.budget.begin_turn(env.config.turn_units);
+        self.shared.budget.begin_turn(self.env.config.turn_units);
     }
 }
 

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
 
-use kvorum_base::{GroupId, MoveId, NodeId, ReplicaId, Slot};
+use kvorum_base::slot::SLOT_COUNT;
+use kvorum_base::{GroupId, MoveId, NodeId, ReplicaId, Slot, SlotSet};
 use kvorum_cluster::MANAGER;
 use kvorum_shard::Summary;
 use kvorum_shard::moves::Whereabouts;
 
-use super::slot_table::SlotTable;
 use crate::config::Config;
 use crate::env::Env;
 use crate::eviction::Eviction;
@@ -17,11 +18,35 @@ use crate::peers::Peers;
 use crate::replica::Replica;
 use crate::topology::KnownShard;
 
+/// In the slot table: no replica here serves the slot.
+const NOWHERE: u16 = u16::MAX;
+
 /// At most one replica of each group. As a slice they are sorted by group id.
 #[derive(Debug)]
 pub(crate) struct Replicas {
     sorted: Vec<Replica>,
-    slot_table: SlotTable,
+    /// For each slot, the position of the serving replica, so that admission needs one look-up. A replica
+    /// without a state serves no slot.
+    slot_table: Box<[u16]>,
+    /// The rank and the slots of each replica when the table was built.
+    made_of: Vec<(Rank, Arc<SlotSet>)>,
+}
+
+/// Precedence among replicas that claim a slot. A follower of the old group may not know of a move yet, but a
+/// leader does.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Rank {
+    Stateless,
+    Follows,
+    Leads,
+}
+
+fn rank(group: &Replica) -> Rank {
+    match (group.leading(), group.executor.has_state()) {
+        (true, _) => Rank::Leads,
+        (false, true) => Rank::Follows,
+        (false, false) => Rank::Stateless,
+    }
 }
 
 /// The location of a slot that no local group serves.
@@ -53,9 +78,13 @@ impl DerefMut for Replicas {
 
 impl Replicas {
     pub(super) fn new(sorted: Vec<Replica>) -> Self {
-        let mut slot_table = SlotTable::default();
-        slot_table.update(&sorted);
-        Self { sorted, slot_table }
+        let mut replicas = Self {
+            sorted,
+            slot_table: vec![NOWHERE; usize::from(SLOT_COUNT)].into(),
+            made_of: Vec::new(),
+        };
+        replicas.update_slots();
+        replicas
     }
 
     pub(super) fn insert(&mut self, replica: Replica) {
@@ -71,9 +100,27 @@ impl Replicas {
         Some(removed)
     }
 
-    /// Updates the look-up by slot, after a replica's slots or role may have changed.
+    /// Rebuilds the slot table if any replica's slots or rank have changed.
     pub(crate) fn update_slots(&mut self) {
-        self.slot_table.update(&self.sorted);
+        let groups = &self.sorted;
+        let is_same = |(group, (known, set)): (&Replica, &(Rank, Arc<SlotSet>))| {
+            // A shared set is never modified, so equal pointers mean equal sets.
+            rank(group) == *known && Arc::ptr_eq(group.served(), set)
+        };
+        if self.made_of.len() == groups.len() && groups.iter().zip(&self.made_of).all(is_same) {
+            return;
+        }
+        let made_of = (groups.iter()).map(|group| (rank(group), Arc::clone(group.served())));
+        self.made_of = made_of.collect();
+        self.slot_table.fill(NOWHERE);
+        for rank in [Rank::Follows, Rank::Leads] {
+            let sets = self.made_of.iter().enumerate();
+            for (place, (_, set)) in sets.filter(|(_, (known, _))| *known == rank) {
+                for (first, last) in set.runs() {
+                    self.slot_table[usize::from(first)..=usize::from(last)].fill(place as u16);
+                }
+            }
+        }
     }
 
     pub(crate) fn by_id(&self, id: GroupId) -> Option<&Replica> {
@@ -102,7 +149,8 @@ impl Replicas {
     /// The position of the replica that serves a slot.
     #[inline]
     pub(super) fn position_of(&self, slot: Slot) -> Option<usize> {
-        self.slot_table.group_of(slot)
+        let at = self.slot_table[usize::from(slot.get())];
+        (at != NOWHERE).then_some(usize::from(at))
     }
 
     #[inline]
@@ -153,9 +201,7 @@ impl Replicas {
 
     /// About the size of snapshots of all replicas.
     pub(super) fn logical_bytes(&self) -> u64 {
-        self.iter()
-            .map(|group| group.executor.logical_bytes())
-            .sum()
+        (self.iter().map(|group| group.executor.logical_bytes())).sum()
     }
 
     pub(super) fn evictable_bytes(&self, eviction: &Eviction) -> u64 {
@@ -187,11 +233,9 @@ impl Replicas {
 
     /// Locates a slot that no local group serves.
     pub(super) fn elsewhere(&self, slot: Slot, env: &Env, peers: &Peers) -> Elsewhere {
-        let states = self.summaries();
-        let known = states.filter_map(|state| state.moves().whereabouts(slot));
+        let known = (self.summaries()).filter_map(|state| state.moves().whereabouts(slot));
         // The local logs do not know where later owners have moved the slot.
-        let cluster = env.cluster();
-        let told = cluster.map_or(MoveId::ZERO, |cluster| cluster.brought_by(slot));
+        let told = (env.cluster()).map_or(MoveId::ZERO, |cluster| cluster.brought_by(slot));
         let newest = known.max().filter(|(id, _)| *id >= told);
         let own = env.config.node;
         let mut others = self.shards_elsewhere(env);

@@ -59,9 +59,7 @@ impl Store {
             holds_upgrade: peers.holds_upgrade(),
             peers: peers.status(self.env.now_tick),
             counters,
-            moves: self
-                .groups
-                .leaders()
+            moves: (self.groups.leaders())
                 .flat_map(|group| group.moves.status(&group.executor, &self.env))
                 .collect(),
             manager: self.groups.by_id(MANAGER).map(status_of),
@@ -89,10 +87,7 @@ impl Store {
         let (heard, down): (Vec<_>, Vec<_>) = (members.clone())
             .filter(|node| self.env.topology.has_replicas_on(*node))
             .partition(|node| silent_ms(*node) <= down_after_ms);
-        let own = self
-            .env
-            .cluster()
-            .and_then(|cluster| cluster.nodes().get(&config.node));
+        let own = (self.env.cluster()).and_then(|cluster| cluster.nodes().get(&config.node));
         // Nodes at the first level send no frames while idle, so their silence proves nothing.
         let health = if heard.len() < down.len() && shared.peers.level_in_use > LEVEL_FIRST {
             Health::CutOff
@@ -126,7 +121,6 @@ impl Store {
         let has_failed = |member: &Member| failed.contains(&&*address(&member.host, member.port));
         let down = members.iter().filter(|(_, member)| has_failed(member));
         let down = Vec::from_iter(down.map(|(node, _)| *node));
-        let shared = &mut self.shared;
-        (self.env).watch_links(&down, &mut shared.peers, &mut shared.out);
+        (self.env).watch_links(&down, &mut self.shared.peers, &mut self.shared.out);
     }
 }

@@ -57,12 +57,10 @@ impl Store {
 
     /// Has every group keep the log that its members need, and no more.
     pub(crate) fn retain_logs(&mut self) {
-        let (shared, data_bytes) = (&self.shared, self.groups.logical_bytes());
+        let bytes_max = (self.groups.logical_bytes()).max(self.env.config.log.target_bytes);
         let allowance = Allowance {
             room: self.env.disk_space.room,
-            oldest_segment: shared
-                .log
-                .oldest_segment_within(data_bytes.max(self.env.config.log.target_bytes)),
+            oldest_segment: self.shared.log.oldest_segment_within(bytes_max),
         };
         for group in self.groups.iter_mut() {
             group.retain_log(allowance, &self.env, &mut self.shared);
@@ -72,31 +70,24 @@ impl Store {
     /// Frees unneeded segments. A group that blocks the oldest one carries its entries forward, or is due
     /// for a snapshot.
     pub(super) fn free_log(&mut self, effects: &mut Vec<Effect>) {
-        self.shared.log.free(effects);
-        let snapshots_bytes = self
-            .groups
-            .iter()
-            .map(|group| group.snapshots.file_bytes(&group.executor))
-            .sum();
+        let (groups, log) = (&mut self.groups, &mut self.shared.log);
+        log.free(effects);
+        let files = (groups.iter()).map(|group| group.snapshots.file_bytes(&group.executor));
+        let snapshots_bytes = files.sum();
         // Handle the blockers before asking for a segment again: a full disk is what makes groups block.
-        for blocker in self.shared.log.blockers() {
-            let Some(group) = self.groups.by_id_mut(blocker.group) else {
+        for blocker in log.blockers() {
+            let Some(group) = groups.by_id_mut(blocker.group) else {
                 continue;
             };
-            let carried = group
-                .raft
-                .live_entries(blocker.first, blocker.last, &group.executor)
-                .is_some_and(|entries| self.shared.log.carry(blocker.group, entries));
-            if carried {
+            let (raft, executor) = (&group.raft, &group.executor);
+            let live = raft.live_entries(blocker.first, blocker.last, executor);
+            if live.is_some_and(|entries| log.carry(blocker.group, entries)) {
                 self.shared.out.counters.carries += 1;
             } else {
-                let (executor, log) = (&group.executor, &self.shared.log);
-                group
-                    .snapshots
-                    .keeps_oldest_segment(snapshots_bytes, executor, &self.env, log);
+                (group.snapshots).keeps_oldest_segment(snapshots_bytes, executor, &self.env, log);
             }
         }
-        self.shared.log.ask_again();
+        log.ask_again();
     }
 
     /// Handles the result of reading entries for a follower from the disk.
@@ -137,12 +128,9 @@ impl Store {
         result: Result<u64, String>,
         effects: &mut Vec<Effect>,
     ) {
+        let group = self.groups.by_id_mut(id);
         // A patch that is no longer wanted may have lost its base.
-        if self
-            .groups
-            .by_id(id)
-            .is_some_and(|group| group.snapshots.awaits_file(number))
-        {
+        if (group.as_ref()).is_some_and(|group| group.snapshots.awaits_file(number)) {
             self.last_snapshot.has_failed = result.is_err();
         }
         if result.is_ok() {
@@ -150,7 +138,7 @@ impl Store {
             let wall = self.env.clocks.of(self.env.config.node, self.env.now_tick);
             self.last_snapshot.at = wall.unwrap_or_default();
         }
-        if let Some(group) = self.groups.by_id_mut(id) {
+        if let Some(group) = group {
             group.snapshot_stored(number, result, effects, &self.env, &mut self.shared);
         } else {
             // The file's replica was deleted meanwhile.

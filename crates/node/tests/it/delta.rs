@@ -11,7 +11,7 @@ use kvorum_kv::{
 };
 use kvorum_node::format::delta::{self, put_change, read_change};
 
-use crate::formats::{assert_golden, drive, rounds};
+use crate::formats::{assert_golden, drive, iterations};
 use crate::snapshots::{SECRET, random_keyspace, write};
 
 fn encoded(change: &Change<'_>) -> Vec<u8> {
@@ -186,7 +186,7 @@ fn what_is_no_change_is_refused() {
 }
 
 /// Takes in what changed, by way of bytes.
-fn round(source: &Keyspace, slots: &SlotSet, old: Option<Frozen>, target: &mut Keyspace) -> Frozen {
+fn pass(source: &Keyspace, slots: &SlotSet, old: Option<Frozen>, target: &mut Keyspace) -> Frozen {
     let mut delta = Delta::new(old, source.freeze(slots));
     let mut bytes = Vec::new();
     while let Some(change) = delta.next_change() {
@@ -203,7 +203,7 @@ fn round(source: &Keyspace, slots: &SlotSet, old: Option<Frozen>, target: &mut K
 
 #[test]
 fn slots_arrive_whole_by_way_of_bytes() {
-    for seed in 0..rounds(20) {
+    for seed in 0..iterations(20) {
         let mut prng = Prng::new(seed);
         let writes = prng.below(1500);
         let mut source = random_keyspace(&mut prng, writes);
@@ -216,7 +216,7 @@ fn slots_arrive_whole_by_way_of_bytes() {
         let mut target = Keyspace::serving(SECRET, served, SessionId(1));
         let mut old = None;
         for _ in 0..3 {
-            old = Some(round(&source, &slots, old.take(), &mut target));
+            old = Some(pass(&source, &slots, old.take(), &mut target));
             assert_eq!(
                 target.slots_hash(&slots),
                 source.slots_hash(&slots),

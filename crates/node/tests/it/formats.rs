@@ -17,7 +17,7 @@ use kvorum_raft::{
 };
 
 /// How many inputs the fuzz functions get, per format.
-pub(crate) fn rounds(normal: u64) -> u64 {
+pub(crate) fn iterations(normal: u64) -> u64 {
     let more = std::env::var("KVORUM_ROUNDS").ok();
     more.map_or(normal, |text| {
         text.parse().expect("KVORUM_ROUNDS is a number")
@@ -730,7 +730,7 @@ pub(crate) fn drive(seed: u64, samples: &[Vec<u8>], fuzz: fn(&[u8])) {
     for sample in samples {
         fuzz(sample);
     }
-    for _ in 0..rounds(2000) {
+    for _ in 0..iterations(2000) {
         let mut bytes = match prng.pick(samples) {
             Some(sample) if prng.chance(9, 10) => sample.clone(),
             _ => (0..prng.below(200))

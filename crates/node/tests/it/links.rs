@@ -6,7 +6,7 @@ use kvorum_base::{ConnId, NodeId};
 use kvorum_front::{self as front, Event, LinkId, LinkKeys, PortMode, RouterCore};
 use kvorum_node::Config;
 
-use crate::replicas::Desk;
+use crate::replicas::Fixture;
 
 /// The node's number for the link, and the router's for its clients.
 const LINK: ConnId = conn(0);
@@ -30,13 +30,13 @@ fn opened(conn: ConnId, mode: PortMode) -> Event<'static> {
 }
 
 /// Lets both work and talk for a while. The node's disk does nothing.
-fn talk(router: &mut RouterCore, link: LinkId, desk: &mut Desk) {
+fn talk(router: &mut RouterCore, link: LinkId, fixture: &mut Fixture) {
     for _ in 0..10 {
         router.step(Event::EndOfTurn, &mut Vec::new());
         let data = &std::mem::take(router.front().link_output(link).expect("a link")).to_vec();
-        desk.event(kvorum_node::Event::Front(Event::Bytes { conn: LINK, data }));
-        desk.turn();
-        let data = &std::mem::take(desk.node.front().output(LINK).expect("a link")).to_vec();
+        fixture.event(kvorum_node::Event::Front(Event::Bytes { conn: LINK, data }));
+        fixture.turn();
+        let data = &std::mem::take(fixture.node.front().output(LINK).expect("a link")).to_vec();
         router.step(Event::LinkBytes { link, data }, &mut Vec::new());
     }
 }
@@ -52,11 +52,11 @@ fn on_a_numbered_link_a_write_that_waits_for_the_disk_delays_no_other_client() {
             links: secret,
             ..crate::host::config(NodeId(1), 1, 1 << 20, 1 << 20)
         };
-        let mut desk = Desk::start_as(config, BTreeMap::new(), usize::MAX);
+        let mut fixture = Fixture::start_as(config, BTreeMap::new(), usize::MAX);
         for _ in 0..200 {
-            desk.event(kvorum_node::Event::Tick);
-            desk.turn();
-            desk.sync();
+            fixture.event(kvorum_node::Event::Tick);
+            fixture.turn();
+            fixture.sync();
         }
         let mut router = RouterCore::new(front::Config {
             seeds: vec!["127.0.0.1:7001".to_owned()],
@@ -71,19 +71,19 @@ fn on_a_numbered_link_a_write_that_waits_for_the_disk_delays_no_other_client() {
         let [front::Effect::Dial { link, .. }] = effects[..] else {
             panic!("{effects:?}")
         };
-        desk.event(kvorum_node::Event::Front(opened(LINK, PortMode::Primary)));
+        fixture.event(kvorum_node::Event::Front(opened(LINK, PortMode::Primary)));
         router.step(Event::LinkUp { link }, effects);
         for (conn, data) in [(WRITER, &b"SET a 1\r\n"[..]), (READER, b"GET b\r\n")] {
             router.step(opened(conn, PortMode::Redis), effects);
             router.step(Event::Bytes { conn, data }, effects);
-            talk(&mut router, link, &mut desk);
+            talk(&mut router, link, &mut fixture);
         }
         let told = |router: &mut RouterCore| {
             [WRITER, READER].map(|conn| router.front().output(conn).expect("a client").to_vec())
         };
         assert_eq!(told(&mut router), [b"", early]);
-        desk.sync();
-        talk(&mut router, link, &mut desk);
+        fixture.sync();
+        talk(&mut router, link, &mut fixture);
         assert_eq!(told(&mut router), [b"+OK\r\n", b"$-1\r\n"]);
     }
 }

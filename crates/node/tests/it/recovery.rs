@@ -10,13 +10,13 @@ use kvorum_cluster::{
 use kvorum_node::Event;
 use kvorum_node::format::peer::{self, PeerHeader};
 
-use crate::replicas::{Desk, Manager, NODE, addresses};
+use crate::replicas::{Fixture, Manager, NODE, addresses};
 
 /// Ticks after which nobody can have been heard lately, and an election is over.
 const LONG: usize = 500;
 
 /// A shard with a replica on the node at hand and two on others, which never say a word.
-fn alone() -> (Manager, Desk, GroupId) {
+fn alone() -> (Manager, Fixture, GroupId) {
     let mut manager = Manager::new();
     let cluster = manager.0.cluster();
     manager.apply(Command::RegisterNode {
@@ -35,22 +35,22 @@ fn alone() -> (Manager, Desk, GroupId) {
         panic!("it joins");
     };
     let orders: Vec<OrderNumber> = manager.0.orders().keys().copied().collect();
-    let mut desk = Desk::start(BTreeMap::new());
-    desk.tell(&manager.0);
-    desk.sync();
+    let mut fixture = Fixture::start(BTreeMap::new());
+    fixture.tell(&manager.0);
+    fixture.sync();
     for order in orders {
         manager.close(order, Outcome::Created);
     }
-    desk.tell(&manager.0);
-    pass(&mut desk, LONG);
-    (manager, desk, groups[0])
+    fixture.tell(&manager.0);
+    pass(&mut fixture, LONG);
+    (manager, fixture, groups[0])
 }
 
-fn pass(desk: &mut Desk, ticks: usize) {
+fn pass(fixture: &mut Fixture, ticks: usize) {
     for _ in 0..ticks {
-        desk.event(Event::Tick);
-        desk.turn();
-        desk.sync();
+        fixture.event(Event::Tick);
+        fixture.turn();
+        fixture.sync();
     }
 }
 
@@ -67,51 +67,59 @@ fn order(manager: &mut Manager, group: GroupId) -> OrderNumber {
     order
 }
 
-fn leads(desk: &Desk, group: GroupId) -> bool {
-    let replica = desk.node.inspect(group).expect("it is there");
+fn leads(fixture: &Fixture, group: GroupId) -> bool {
+    let replica = fixture.node.inspect(group).expect("it is there");
     replica.raft.is_leader()
 }
 
-fn voters(desk: &Desk, group: GroupId) -> usize {
-    let replica = desk.node.inspect(group).expect("it is there");
+fn voters(fixture: &Fixture, group: GroupId) -> usize {
+    let replica = fixture.node.inspect(group).expect("it is there");
     replica.raft.membership().voters.len()
 }
 
 #[test]
 fn a_replica_goes_on_alone_and_the_manager_hears_of_it() {
-    let (mut manager, mut desk, group) = alone();
-    assert!(!leads(&desk, group));
-    assert_eq!(desk.node.recoveries(), []);
+    let (mut manager, mut fixture, group) = alone();
+    assert!(!leads(&fixture, group));
+    assert_eq!(fixture.node.recoveries(), []);
     let order = order(&mut manager, group);
 
     // The power fails before it is on the disk: nothing has happened, and it happens with the next telling.
-    desk.tell(&manager.0);
-    desk = desk.restart();
-    assert_eq!(voters(&desk, group), 3);
-    desk.tell(&manager.0);
-    pass(&mut desk, LONG);
+    fixture.tell(&manager.0);
+    fixture = fixture.restart();
+    assert_eq!(voters(&fixture, group), 3);
+    fixture.tell(&manager.0);
+    pass(&mut fixture, LONG);
     assert!(
-        !leads(&desk, group),
+        !leads(&fixture, group),
         "who was just started hears whoever comes"
     );
-    assert_eq!(desk.node.evidence(), [(order, Outcome::Refused)]);
+    assert_eq!(fixture.node.evidence(), [(order, Outcome::Refused)]);
     manager.close(order, Outcome::Refused);
 
     let order = self::order(&mut manager, group);
-    desk.tell(&manager.0);
-    assert!(!leads(&desk, group), "nothing is durable yet");
-    desk.sync();
-    pass(&mut desk, 1);
-    assert!(leads(&desk, group));
-    assert!(desk.node.inspect(group).expect("it is there").raft.term() > Term(1 << 32));
-    assert_eq!(desk.node.evidence(), [], "it is no order like others");
+    fixture.tell(&manager.0);
+    assert!(!leads(&fixture, group), "nothing is durable yet");
+    fixture.sync();
+    pass(&mut fixture, 1);
+    assert!(leads(&fixture, group));
+    assert!(
+        fixture
+            .node
+            .inspect(group)
+            .expect("it is there")
+            .raft
+            .term()
+            > Term(1 << 32)
+    );
+    assert_eq!(fixture.node.evidence(), [], "it is no order like others");
 
     // Told again after a restart it is not done again, and is told to the manager as before.
-    desk = desk.restart();
-    desk.tell(&manager.0);
-    pass(&mut desk, LONG);
-    assert!(leads(&desk, group));
-    let told = desk.node.recoveries();
+    fixture = fixture.restart();
+    fixture.tell(&manager.0);
+    pass(&mut fixture, LONG);
+    assert!(leads(&fixture, group));
+    let told = fixture.node.recoveries();
     let [record @ Command::RecordRecovery { members, floor, .. }] = told.as_slice() else {
         panic!("{told:?}");
     };
@@ -119,9 +127,9 @@ fn a_replica_goes_on_alone_and_the_manager_hears_of_it() {
     let next = manager.0.orders()[&order].task.clone();
     assert!(matches!(next, Task::Recover { floor: ordered, .. } if ordered == *floor));
     manager.apply(record.clone());
-    desk.tell(&manager.0);
-    pass(&mut desk, 1);
-    assert_eq!(desk.node.recoveries(), []);
+    fixture.tell(&manager.0);
+    pass(&mut fixture, 1);
+    assert_eq!(fixture.node.recoveries(), []);
     let shard = &manager.0.shards()[&group];
     assert_eq!(shard.voters().count(), 1);
     assert!(shard.has_let_go(ReplicaId(floor.get() - 1)));
@@ -129,7 +137,7 @@ fn a_replica_goes_on_alone_and_the_manager_hears_of_it() {
 
 #[test]
 fn nobody_goes_on_alone_while_a_majority_is_heard() {
-    let (mut manager, mut desk, group) = alone();
+    let (mut manager, mut fixture, group) = alone();
     let header = PeerHeader {
         level: 1,
         hold: peer::Hold::Off,
@@ -138,28 +146,28 @@ fn nobody_goes_on_alone_while_a_majority_is_heard() {
         memory_used: 0,
         incarnation: 1,
     };
-    desk.event(Event::Peer {
+    fixture.event(Event::Peer {
         from: NodeId(3),
         frame: Bytes::from(peer::encode(&header, &[]).concat()).slice(peer::PREFIX_BYTES..),
     });
     let order = order(&mut manager, group);
-    desk.tell(&manager.0);
-    pass(&mut desk, 1);
-    assert_eq!(voters(&desk, group), 3);
-    assert_eq!(desk.node.evidence(), [(order, Outcome::Refused)]);
+    fixture.tell(&manager.0);
+    pass(&mut fixture, 1);
+    assert_eq!(voters(&fixture, group), 3);
+    assert_eq!(fixture.node.evidence(), [(order, Outcome::Refused)]);
     let later = manager.0.clone();
     manager.close(order, Outcome::Refused);
 
     // Silent again, but that order is over, whoever tells of it.
-    pass(&mut desk, LONG);
-    desk.tell(&later);
-    pass(&mut desk, LONG);
-    assert!(!leads(&desk, group));
+    pass(&mut fixture, LONG);
+    fixture.tell(&later);
+    pass(&mut fixture, LONG);
+    assert!(!leads(&fixture, group));
 }
 
 #[test]
 fn a_recovered_shard_leaves_its_old_orders_alone() {
-    let (mut manager, mut desk, group) = alone();
+    let (mut manager, mut fixture, group) = alone();
     let order = order(&mut manager, group);
     let replica = manager.0.shards()[&group]
         .replica_on(NodeId(1))
@@ -174,9 +182,9 @@ fn a_recovered_shard_leaves_its_old_orders_alone() {
     let refused = manager.0.apply(index, &change.into());
     let outstanding = Reply::Refused(Refusal::OrderOutstanding(order));
     assert_eq!(refused, outstanding, "not while that is open");
-    desk.tell(&manager.0);
-    pass(&mut desk, 2);
-    for command in desk.node.recoveries() {
+    fixture.tell(&manager.0);
+    pass(&mut fixture, 2);
+    for command in fixture.node.recoveries() {
         manager.apply(command);
     }
     // The lost ones are to be deleted, wherever they are.

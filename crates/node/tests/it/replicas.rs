@@ -117,7 +117,7 @@ impl Manager {
 }
 
 /// The node, and a disk that holds what was synced.
-pub(crate) struct Desk {
+pub(crate) struct Fixture {
     pub(crate) node: Node,
     segments: BTreeMap<SegmentId, Vec<u8>>,
     unsynced: Vec<(SegmentId, u32, BatchSeq, Bytes)>,
@@ -137,7 +137,7 @@ fn config() -> Config {
     }
 }
 
-impl Desk {
+impl Fixture {
     pub(crate) fn start(segments: BTreeMap<SegmentId, Vec<u8>>) -> Self {
         Self::start_with_room(segments, usize::MAX)
     }
@@ -158,17 +158,17 @@ impl Desk {
         let recovered = recovery.finish().expect("an intact log");
         let mut effects = Vec::new();
         let node = Node::start(config, Some(recovered), Snapshots::new(), 1, &mut effects);
-        let mut desk = Self {
+        let mut fixture = Self {
             node,
             segments,
             unsynced: Vec::new(),
             room,
         };
-        desk.carry_out(effects);
-        desk.event(Event::Wall(UnixMillis(1_000_000)));
-        desk.turn();
-        desk.sync();
-        desk
+        fixture.carry_out(effects);
+        fixture.event(Event::Wall(UnixMillis(1_000_000)));
+        fixture.turn();
+        fixture.sync();
+        fixture
     }
 
     /// The power fails: what was not synced is gone.
@@ -238,58 +238,62 @@ impl Desk {
 
 #[test]
 fn a_founder_is_made_once_and_leads_alone() {
-    let (mut manager, mut desk) = (Manager::new(), Desk::start(BTreeMap::new()));
+    let (mut manager, mut fixture) = (Manager::new(), Fixture::start(BTreeMap::new()));
     let (group, order) = manager.found();
-    desk.tell(&manager.0);
-    assert!(desk.hosts(group));
-    assert_eq!(desk.node.evidence(), [], "nothing is durable yet");
-    desk.sync();
-    assert_eq!(desk.node.evidence(), [(order, Outcome::Created)]);
+    fixture.tell(&manager.0);
+    assert!(fixture.hosts(group));
+    assert_eq!(fixture.node.evidence(), [], "nothing is durable yet");
+    fixture.sync();
+    assert_eq!(fixture.node.evidence(), [(order, Outcome::Created)]);
     for _ in 0..200 {
-        desk.event(Event::Tick);
-        desk.turn();
-        desk.sync();
+        fixture.event(Event::Tick);
+        fixture.turn();
+        fixture.sync();
     }
-    let status = desk.node.status();
+    let status = fixture.node.status();
     let made = status.groups.first().expect("the replica");
     assert!(made.leading && made.slots.is_empty(), "{made:?}");
 
-    let mut desk = desk.restart();
-    assert!(desk.hosts(group), "the log knows it");
-    desk.tell(&manager.0);
-    desk.sync();
-    assert_eq!(desk.node.evidence(), [(order, Outcome::Created)]);
-    assert_eq!(desk.node.counters().replicas_made, 0);
+    let mut fixture = fixture.restart();
+    assert!(fixture.hosts(group), "the log knows it");
+    fixture.tell(&manager.0);
+    fixture.sync();
+    assert_eq!(fixture.node.evidence(), [(order, Outcome::Created)]);
+    assert_eq!(fixture.node.counters().replicas_made, 0);
 }
 
 #[test]
 fn a_deleted_replica_is_never_made_again() {
-    let (mut manager, mut desk) = (Manager::new(), Desk::start(BTreeMap::new()));
+    let (mut manager, mut fixture) = (Manager::new(), Fixture::start(BTreeMap::new()));
     let (group, made) = manager.found();
     let long_ago = manager.0.clone();
-    desk.tell(&manager.0);
-    desk.sync();
+    fixture.tell(&manager.0);
+    fixture.sync();
     let deleted = manager.retire(group, made);
 
-    desk.tell(&manager.0);
-    assert!(!desk.hosts(group));
-    assert_eq!(desk.node.evidence(), [], "a power cut would bring it back");
-    desk = desk.restart();
-    assert!(desk.hosts(group), "as said");
-    desk.tell(&manager.0);
-    desk.sync();
-    assert_eq!(desk.node.evidence(), [(deleted, Outcome::Deleted)]);
+    fixture.tell(&manager.0);
+    assert!(!fixture.hosts(group));
+    assert_eq!(
+        fixture.node.evidence(),
+        [],
+        "a power cut would bring it back"
+    );
+    fixture = fixture.restart();
+    assert!(fixture.hosts(group), "as said");
+    fixture.tell(&manager.0);
+    fixture.sync();
+    assert_eq!(fixture.node.evidence(), [(deleted, Outcome::Deleted)]);
 
-    let mut desk = desk.restart();
-    desk.tell(&long_ago);
-    desk.sync();
-    assert!(!desk.hosts(group));
-    assert_eq!(desk.node.evidence(), [(made, Outcome::Refused)]);
+    let mut fixture = fixture.restart();
+    fixture.tell(&long_ago);
+    fixture.sync();
+    assert!(!fixture.hosts(group));
+    assert_eq!(fixture.node.evidence(), [(made, Outcome::Refused)]);
 }
 
 #[test]
 fn a_replica_that_joins_waits_for_the_state_of_its_group() {
-    let (mut manager, mut desk) = (Manager::new(), Desk::start(BTreeMap::new()));
+    let (mut manager, mut fixture) = (Manager::new(), Fixture::start(BTreeMap::new()));
     let group = GroupId(1);
     let wanted = 2;
     manager.apply(Command::SetReplicas { group, wanted });
@@ -300,56 +304,56 @@ fn a_replica_that_joins_waits_for_the_state_of_its_group() {
         remove: None,
     });
     let order = manager.order();
-    desk.tell(&manager.0);
-    desk.sync();
-    let waits = |desk: &Desk| {
-        let replica = desk.node.inspect(group).expect("it is there");
+    fixture.tell(&manager.0);
+    fixture.sync();
+    let waits = |fixture: &Fixture| {
+        let replica = fixture.node.inspect(group).expect("it is there");
         assert!(replica.state.is_none() && !replica.raft.is_leader());
     };
-    waits(&desk);
-    let mut desk = desk.restart();
-    waits(&desk);
-    desk.tell(&manager.0);
+    waits(&fixture);
+    let mut fixture = fixture.restart();
+    waits(&fixture);
+    fixture.tell(&manager.0);
     for _ in 0..300 {
-        desk.event(Event::Tick);
-        desk.turn();
-        desk.sync();
+        fixture.event(Event::Tick);
+        fixture.turn();
+        fixture.sync();
     }
-    waits(&desk);
-    assert_eq!(desk.node.evidence(), [(order, Outcome::Created)]);
+    waits(&fixture);
+    assert_eq!(fixture.node.evidence(), [(order, Outcome::Created)]);
 }
 
 #[test]
 fn a_full_disk_takes_no_replica_until_there_is_room() {
     let mut manager = Manager::new();
-    let mut desk = Desk::start_with_room(BTreeMap::new(), 1);
-    assert!(desk.node.status().disk_full);
+    let mut fixture = Fixture::start_with_room(BTreeMap::new(), 1);
+    assert!(fixture.node.status().disk_full);
     let (group, order) = manager.found();
-    desk.tell(&manager.0);
-    desk.sync();
-    assert!(!desk.hosts(group));
-    assert_eq!(desk.node.evidence(), []);
-    let mut desk = desk.restart();
-    assert!(!desk.node.status().disk_full);
-    desk.tell(&manager.0);
-    desk.sync();
-    assert!(desk.hosts(group));
-    assert_eq!(desk.node.evidence(), [(order, Outcome::Created)]);
+    fixture.tell(&manager.0);
+    fixture.sync();
+    assert!(!fixture.hosts(group));
+    assert_eq!(fixture.node.evidence(), []);
+    let mut fixture = fixture.restart();
+    assert!(!fixture.node.status().disk_full);
+    fixture.tell(&manager.0);
+    fixture.sync();
+    assert!(fixture.hosts(group));
+    assert_eq!(fixture.node.evidence(), [(order, Outcome::Created)]);
 }
 
 #[test]
 fn a_full_disk_lets_a_replica_go() {
-    let (mut manager, mut desk) = (Manager::new(), Desk::start(BTreeMap::new()));
+    let (mut manager, mut fixture) = (Manager::new(), Fixture::start(BTreeMap::new()));
     let (group, made) = manager.found();
-    desk.tell(&manager.0);
-    desk.sync();
+    fixture.tell(&manager.0);
+    fixture.sync();
     let deleted = manager.retire(group, made);
-    let mut desk = Desk::start_with_room(desk.segments, 1);
-    assert!(desk.node.status().disk_full && desk.hosts(group));
-    desk.tell(&manager.0);
-    desk.sync();
-    assert!(!desk.hosts(group));
-    assert_eq!(desk.node.evidence(), [(deleted, Outcome::Deleted)]);
+    let mut fixture = Fixture::start_with_room(fixture.segments, 1);
+    assert!(fixture.node.status().disk_full && fixture.hosts(group));
+    fixture.tell(&manager.0);
+    fixture.sync();
+    assert!(!fixture.hosts(group));
+    assert_eq!(fixture.node.evidence(), [(deleted, Outcome::Deleted)]);
 }
 
 #[test]
@@ -362,32 +366,37 @@ fn a_request_over_the_keys_of_several_groups_counts_once() {
     };
     let groups = vec![half(1, 0, 8191), half(2, 8192, 16383)];
     let config = Config { groups, ..config() };
-    let mut desk = Desk::start_as(config, BTreeMap::new(), usize::MAX);
-    let later = |desk: &mut Desk| {
+    let mut fixture = Fixture::start_as(config, BTreeMap::new(), usize::MAX);
+    let later = |fixture: &mut Fixture| {
         for _ in 0..200 {
-            desk.event(Event::Tick);
-            desk.turn();
-            desk.sync();
+            fixture.event(Event::Tick);
+            fixture.turn();
+            fixture.sync();
         }
     };
-    later(&mut desk);
+    later(&mut fixture);
     let conn = ConnId {
         index: 0,
         generation: 0,
     };
-    desk.event(Event::Front(kvorum_front::Event::Opened {
+    fixture.event(Event::Front(kvorum_front::Event::Opened {
         local_address: "",
         conn,
         address: "127.0.0.1:1",
         mode: PortMode::Primary,
     }));
     let data = b"SET a 1\r\nGET a\r\nDBSIZE\r\nFLUSHALL\r\n";
-    desk.event(Event::Front(kvorum_front::Event::Bytes { conn, data }));
-    desk.turn();
-    later(&mut desk);
-    let replies = desk.node.front().output(conn).expect("a client").to_vec();
+    fixture.event(Event::Front(kvorum_front::Event::Bytes { conn, data }));
+    fixture.turn();
+    later(&mut fixture);
+    let replies = fixture
+        .node
+        .front()
+        .output(conn)
+        .expect("a client")
+        .to_vec();
     let replies = String::from_utf8_lossy(&replies);
     assert_eq!(replies, "+OK\r\n$1\r\n1\r\n:1\r\n+OK\r\n");
-    let counters = desk.node.counters();
+    let counters = fixture.node.counters();
     assert_eq!((counters.reads, counters.writes), (2, 2));
 }

@@ -13,7 +13,7 @@ use kvorum_raft::Membership;
 use kvorum_resp::{ArgsBuf, Replies};
 use kvorum_shard::Taken;
 
-use crate::formats::{assert_golden, drive, hex, rounds};
+use crate::formats::{assert_golden, drive, hex, iterations};
 
 /// The secret that `chunk::fuzz` uses too.
 pub(crate) const SECRET: [u8; 16] = [3; 16];
@@ -130,7 +130,7 @@ fn read<'a>(pieces: impl IntoIterator<Item = &'a Vec<u8>>) -> Result<Loaded, Chu
 
 #[test]
 fn what_goes_in_comes_out() {
-    for seed in 0..rounds(60) {
+    for seed in 0..iterations(60) {
         let mut prng = Prng::new(seed);
         let writes = prng.below(300);
         let keyspace = random_keyspace(&mut prng, writes);
@@ -295,7 +295,7 @@ fn read_patch(patch: &[u8], base: &[u8], prng: &mut Prng) -> Result<Loaded, Chun
 /// Also over the file of a keyspace with another history, whose versions promise keys that it lacks.
 #[test]
 fn a_patch_and_its_base_are_the_state() {
-    for seed in 0..rounds(40) {
+    for seed in 0..iterations(40) {
         let mut prng = Prng::new(seed);
         let old = random_keyspace(&mut Prng::new(seed), prng.below(200));
         let new = random_keyspace(&mut Prng::new(seed + seed % 2), prng.below(300));

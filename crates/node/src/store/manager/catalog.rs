@@ -42,7 +42,6 @@ impl Catalogs {
         &mut self,
         front: &mut Front,
         groups: &Replicas,
-        is_lost: bool,
         env: &mut Env,
         shared: &mut Shared,
     ) {
@@ -56,7 +55,7 @@ impl Catalogs {
         self.newest = Arc::clone(front.catalog());
         let version = self.newest.version();
         let is_news = std::mem::replace(&mut self.told, version) != version;
-        if !is_lost && (is_news || env.now_tick.is_multiple_of(CATALOG_TICKS)) {
+        if is_news || env.now_tick.is_multiple_of(CATALOG_TICKS) {
             (shared.peers).broadcast_manager(&ManagerMessage::HasCatalog(version));
         }
         self.follow_tuning(front.tuning(), &mut env.config, shared);

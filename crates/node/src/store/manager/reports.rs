@@ -44,11 +44,8 @@ impl Reports {
         env: &Env,
         shared: &mut Shared,
     ) {
-        let (now, own, held) = (
-            env.now_tick,
-            env.config.node,
-            env.cluster().map(State::newness),
-        );
+        let (now, own) = (env.now_tick, env.config.node);
+        let held = env.cluster().map(State::newness);
         // A node with a replica of the manager is not sent states, so it need not acknowledge them.
         let is_news =
             groups.by_id(MANAGER).is_none() && held.unwrap_or_default() != self.acknowledged;
@@ -81,11 +78,7 @@ impl Reports {
     /// sizes would put replicas where there is no room for them.
     pub(super) fn are_complete(&self, cluster: &State, since: u64, now_tick: u64) -> bool {
         let mut alive = (cluster.nodes().iter()).filter(|(_, node)| node.health == Health::Alive);
-        let has_reported = |node| {
-            self.by_node
-                .get(node)
-                .is_some_and(|(_, tick)| *tick >= since)
-        };
+        let has_reported = |node| (self.by_node.get(node)).is_some_and(|(_, tick)| *tick >= since);
         now_tick >= since + 2 * REPORT_TICKS || alive.all(|(node, _)| has_reported(node))
     }
 

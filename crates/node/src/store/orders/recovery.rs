@@ -39,9 +39,7 @@ pub(crate) fn recover_manager(
 ) -> Result<(), Refusal> {
     let group = groups.by_id(MANAGER).and_then(Replica::summary);
     let manager = group.and_then(|state| state.header().manager.as_ref());
-    let floor = manager
-        .ok_or(Refusal::CannotRecover(MANAGER))?
-        .manager_floor();
+    let floor = (manager.ok_or(Refusal::CannotRecover(MANAGER))?).manager_floor();
     recover_group(MANAGER, term, floor, groups, env, shared)
 }
 

@@ -1,12 +1,13 @@
 //! What it costs a replica to catch up, counted. Each node keeps far less log in memory than the follower
 //! misses.
 
-use kvorum_base::{NodeId, Planted};
+use kvorum_base::NodeId;
 use kvorum_node::bugs;
 use kvorum_node::limits::CATCH_UP_PATIENCE_SECONDS;
 use kvorum_node::status::CatchUpStatus;
 use kvorum_node::{Control, Event, LEVEL_MAX};
 
+use super::races::both_ways;
 use super::{Bench, GROUP, SEGMENT_BYTES};
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
@@ -62,6 +63,13 @@ impl Bench {
         self.tick(210);
     }
 
+    /// Stops a follower, which then misses these writes and the snapshots that cover them.
+    fn leave_behind(&mut self, follower: NodeId, writes: u64) {
+        self.stop(follower, true);
+        self.overwrite(writes);
+        self.store_snapshots();
+    }
+
     fn segments_of(&self, id: NodeId) -> u64 {
         self.status_of(id).log_bytes / u64::from(SEGMENT_BYTES)
     }
@@ -102,9 +110,7 @@ impl Bench {
 fn a_follower_gets_what_it_missed_from_the_disk_and_the_log_is_then_freed() {
     let mut bench = Bench::filled(None);
     let (leader, absent) = (bench.leader(), bench.some_follower());
-    bench.stop(absent, true);
-    bench.overwrite(300);
-    bench.store_snapshots();
+    bench.leave_behind(absent, 300);
     let left = bench.catch_up_of(absent).expect("it is behind").left_bytes;
     assert!((300_000..340_000).contains(&left), "{left}");
     assert!(bench.segments_of(leader) >= 7);
@@ -119,9 +125,7 @@ fn a_follower_gets_what_it_missed_from_the_disk_and_the_log_is_then_freed() {
 fn restarts_and_an_election_meanwhile_cost_no_snapshot() {
     let mut bench = Bench::filled(None);
     let (leader, absent) = (bench.leader(), bench.some_follower());
-    bench.stop(absent, true);
-    bench.overwrite(300);
-    bench.store_snapshots();
+    bench.leave_behind(absent, 300);
     for id in [bench.some_follower(), leader] {
         bench.stop(id, true);
         bench.start(id);
@@ -141,9 +145,7 @@ fn restarts_and_an_election_meanwhile_cost_no_snapshot() {
 fn no_log_is_kept_that_costs_more_than_a_snapshot() {
     let mut bench = Bench::filled(None);
     let absent = bench.some_follower();
-    bench.stop(absent, true);
-    bench.overwrite(KEYS + 200);
-    bench.store_snapshots();
+    bench.leave_behind(absent, KEYS + 200);
     assert!(
         bench
             .running()
@@ -157,9 +159,7 @@ fn no_log_is_kept_that_costs_more_than_a_snapshot() {
 #[test]
 fn no_log_is_kept_for_a_dead_node_or_on_a_tight_disk() {
     let mut bench = Bench::filled(None);
-    bench.stop(bench.some_follower(), true);
-    bench.overwrite(300);
-    bench.store_snapshots();
+    bench.leave_behind(bench.some_follower(), 300);
     let (leader, follower) = (bench.leader(), bench.some_follower());
     bench.event(follower, Event::DiskSpace(KEYS * VALUE_BYTES * 3 / 2));
     bench.tick(110);
@@ -173,9 +173,7 @@ fn no_log_is_kept_for_a_dead_node_or_on_a_tight_disk() {
 fn a_bad_sector_in_the_old_log_ends_in_a_snapshot() {
     let mut bench = Bench::filled(None);
     let (leader, absent) = (bench.leader(), bench.some_follower());
-    bench.stop(absent, true);
-    bench.overwrite(300);
-    bench.store_snapshots();
+    bench.leave_behind(absent, 300);
     let segments = &mut bench.hosts.get_mut(&leader).expect("a host").disk.segments;
     segments.values_mut().nth(3).expect("an old segment")[10_000..12_000].fill(1);
     bench.start(absent);
@@ -194,9 +192,7 @@ fn a_state_that_made_room_for_a_snapshot_is_loaded_again_when_that_breaks_off() 
     let receiver = bench.some_follower();
     bench.overwrite(50);
     let before = bench.status_of(receiver).groups[0].keys;
-    bench.stop(receiver, true);
-    bench.overwrite(KEYS + 200);
-    bench.store_snapshots();
+    bench.leave_behind(receiver, KEYS + 200);
     bench.start(receiver);
     bench.receive_pieces(receiver, 20);
     let others = NODES.into_iter().filter(|id| *id != receiver);
@@ -215,7 +211,7 @@ fn a_state_that_made_room_for_a_snapshot_is_loaded_again_when_that_breaks_off() 
 /// With the planted bug the replica waits for further pieces, which shows that it had some.
 #[test]
 fn a_replica_without_a_state_asks_again_when_its_sender_falls() {
-    let keys = [Planted::default(), Planted::with(bugs::STATE_ASKED_ONCE)].map(|planted| {
+    let keys = both_ways(bugs::STATE_ASKED_ONCE, |Bench { planted, .. }| {
         let mut bench = Bench::filled(None);
         let (sender, receiver) = (bench.leader(), bench.some_follower());
         bench.store_snapshots();
@@ -237,9 +233,7 @@ fn a_replica_without_a_state_asks_again_when_its_sender_falls() {
 fn a_receiver_whose_disk_hangs_does_not_keep_the_log_of_its_primary() {
     let mut bench = Bench::filled(None);
     let (leader, receiver) = (bench.leader(), bench.some_follower());
-    bench.stop(receiver, true);
-    bench.overwrite(KEYS + 200);
-    bench.store_snapshots();
+    bench.leave_behind(receiver, KEYS + 200);
     bench.start(receiver);
     bench
         .hosts

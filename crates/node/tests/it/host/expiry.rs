@@ -35,16 +35,16 @@ fn a_writer_cannot_outrun_the_removal_of_keys_or_fields() {
     ] {
         let (mut bench, mut sizes) = (bench(2 << 20), Vec::new());
         bench.ask(&["HSET b stays 1"]);
-        for round in 10..30 {
+        for iteration in 10..30 {
             // The write is on its way at the tick, so no empty entry comes before it.
             bench.trace.clear();
             bench.send(
                 "a",
                 NODES[0],
-                &[repeated(3000, &call.replace('#', &round.to_string()))],
+                &[repeated(3000, &call.replace('#', &iteration.to_string()))],
             );
             bench.tick(1);
-            assert_eq!(bench.trace, "a: :1\n", "{call} in round {round}");
+            assert_eq!(bench.trace, "a: :1\n", "{call} in iteration {iteration}");
             sizes.push(bench.status_of(NODES[0]).groups[1].logical_bytes);
         }
         assert!(sizes.iter().all(|size| *size <= 3 * sizes[0]), "{sizes:?}");

@@ -11,10 +11,8 @@ impl Bench {
 
     fn with_threads_and(second_shard: Option<Slot>) -> (Self, NodeId) {
         let mut bench = Self::new();
-        (bench.second_shard, bench.preferred) = (second_shard, second_shard.map(|_| NODES[0]));
         (bench.program, bench.parallel_units_min) = (kvorum_node::LEVEL_MAX, Some(0));
-        bench.make(3);
-        bench.tick(300);
+        bench.make_three_nodes(second_shard);
         let primary = primary(&mut bench);
         assert_eq!(bench.exchange("c", primary, "SET k 1"), "c: +OK\n");
         bench.tick(2);
@@ -135,8 +133,12 @@ fn a_waiting_client_is_served_although_the_state_is_always_away() {
     bench.exchange("c", primary, "INCR k");
     assert_eq!(bench.exchange("d", primary, "BLPOP jobs 0"), "");
     let mut replies = String::new();
-    for round in 0..10 {
-        let line = if round == 2 { "RPUSH jobs x" } else { "INCR k" };
+    for iteration in 0..10 {
+        let line = if iteration == 2 {
+            "RPUSH jobs x"
+        } else {
+            "INCR k"
+        };
         bench.exchange("c", primary, line);
         replies += &bench.end_steps();
     }

@@ -23,7 +23,12 @@ pub(super) fn both_ways<T>(bug: Bug, scene: impl Fn(Bench) -> T) -> [T; 2] {
 impl Bench {
     /// Three nodes. The first leads both shards, and the second shard has the tag `{b}`.
     pub(super) fn make_two_shards(&mut self) {
-        (self.second_shard, self.preferred) = (Some(slot_of(b"b")), Some(NODES[0]));
+        self.make_three_nodes(Some(slot_of(b"b")));
+    }
+
+    /// Starts three nodes and waits for their primaries. With a second shard, the first node leads both.
+    pub(super) fn make_three_nodes(&mut self, second_shard: Option<Slot>) {
+        (self.second_shard, self.preferred) = (second_shard, second_shard.map(|_| NODES[0]));
         self.make(3);
         self.tick(300);
     }

@@ -20,20 +20,24 @@ fn a_large_read_over_shards_shows_no_half_of_a_write_and_borrows_nothing() {
         (status.front.counters.splits, status.counters.loans)
     };
     // The writes come at each step of the read in turn: first `a`, and `b` once that is acknowledged.
-    let rounds = 10..40;
-    for round in rounds.clone() {
-        let before = round - 1;
+    let iterations = 10..40;
+    for iteration in iterations.clone() {
+        let before = iteration - 1;
         bench.ask(&[&format!("SET a {before}"), &format!("SET b {before}")]);
         bench.send("redis-r", NODES[0], &request);
-        (10..round).for_each(|_| _ = bench.deliver_one());
+        (10..iteration).for_each(|_| _ = bench.deliver_one());
         let held = std::mem::take(&mut bench.network);
         for key in ["a", "b"] {
-            bench.send("w", NODES[0], &[format!("SET {key} {round}")]);
+            bench.send("w", NODES[0], &[format!("SET {key} {iteration}")]);
             bench.settle();
         }
         bench.network.extend(held);
         bench.tick(15);
-        let allowed = [(before, before), (round, before), (round, round)];
+        let allowed = [
+            (before, before),
+            (iteration, before),
+            (iteration, iteration),
+        ];
         let is_told = |(a, b)| {
             bench
                 .trace
@@ -42,6 +46,6 @@ fn a_large_read_over_shards_shows_no_half_of_a_write_and_borrows_nothing() {
         assert!(allowed.into_iter().any(is_told), "{:.80}", bench.trace);
     }
     let (tries, loans) = counts(&bench);
-    assert!(tries > rounds.len() as u64, "no read met a write");
+    assert!(tries > iterations.len() as u64, "no read met a write");
     assert_eq!(loans, 0);
 }

@@ -8,7 +8,7 @@ mod world;
 use kvorum_base::{Planted, Prng};
 use kvorum_node::log::{self, LogOptions};
 
-use crate::formats::rounds;
+use crate::formats::iterations;
 use world::{World, recover};
 
 /// Lives and deaths: what was synced is there exactly, and what was not is there as a prefix.
@@ -34,7 +34,7 @@ fn lives(seed: u64, planted: Planted) {
 
 #[test]
 fn what_was_synced_survives() {
-    for seed in 0..rounds(150) {
+    for seed in 0..iterations(150) {
         run_seed(seed, || lives(seed, Planted::default()));
     }
 }
@@ -57,7 +57,7 @@ fn run_seed(seed: u64, run: impl FnOnce()) {
 /// A flipped bit in what was synced is damage, wherever it is.
 #[test]
 fn a_flipped_bit_is_damage() {
-    for seed in 0..rounds(60) {
+    for seed in 0..iterations(60) {
         run_seed(seed, || flip(seed, Planted::default()));
     }
 }
@@ -99,7 +99,7 @@ fn flip(seed: u64, planted: Planted) {
 /// A flipped bit anywhere else is damage or does no harm.
 #[test]
 fn a_flipped_bit_elsewhere_loses_nothing() {
-    for seed in 0..rounds(60) {
+    for seed in 0..iterations(60) {
         run_seed(seed, || {
             let mut world = aged(seed);
             world.crash(seed % 4 < 2);
@@ -123,7 +123,7 @@ fn a_flipped_bit_elsewhere_loses_nothing() {
 #[test]
 fn a_lost_write_is_damage() {
     let mut found = 0;
-    for seed in 0..rounds(60) {
+    for seed in 0..iterations(60) {
         run_seed(seed, || {
             let mut world = aged(seed);
             world.crash(false);
@@ -152,7 +152,7 @@ fn a_lost_write_is_damage() {
 /// A segment that is not there is damage, unless nothing in it was needed.
 #[test]
 fn a_missing_segment_is_damage_or_was_not_needed() {
-    for seed in 0..rounds(60) {
+    for seed in 0..iterations(60) {
         run_seed(seed, || {
             let mut world = aged(seed);
             world.crash(seed % 4 < 2);
@@ -175,7 +175,7 @@ fn a_missing_segment_is_damage_or_was_not_needed() {
 #[test]
 fn any_bytes_as_segments() {
     let mut prng = Prng::new(5);
-    for seed in 0..rounds(60) {
+    for seed in 0..iterations(60) {
         let mut world = aged(seed);
         world.options = LogOptions {
             salt: 0,
