@@ -455,15 +455,9 @@ impl Cluster {
     fn start(&mut self, place: usize) -> Result<(), String> {
         let node = &mut self.nodes[place];
         let log_path = self.options.dir.join(format!("node-{}.log", node.number));
-        let log = private_file().append(true).open(&log_path);
-        let log = log.map_err(|error| format!("cannot write {}: {error}", log_path.display()))?;
-        let log_too = log.try_clone().map_err(|error| error.to_string())?;
-        let child = process_of(&self.program)
+        let child = process_of(&self.program, &log_path)?
             .args(node.arguments())
             .arg("--stop-with-stdin")
-            .stdin(Stdio::piped())
-            .stdout(log)
-            .stderr(log_too)
             .spawn()
             .map_err(|error| format!("cannot start node {}: {error}", node.number))?;
         let line = format!(
@@ -670,13 +664,17 @@ impl Node {
     }
 }
 
-/// A process to be started. Only `--tls` decides on its TLS: the variables may be set for tools.
-fn process_of(program: &Path) -> Command {
+/// A process that writes to a log. Only `--tls` decides on its TLS: the variables may be set for tools.
+fn process_of(program: &Path, log_path: &Path) -> Result<Command, String> {
+    let log = private_file().append(true).open(log_path);
+    let log = log.map_err(|error| format!("cannot write {}: {error}", log_path.display()))?;
+    let log_too = log.try_clone().map_err(|error| error.to_string())?;
     let mut command = Command::new(program);
+    command.stdin(Stdio::piped()).stdout(log).stderr(log_too);
     for name in kvorum_tls::settings::VARIABLES {
         command.env_remove(name);
     }
-    command
+    Ok(command)
 }
 
 /// A command as somebody can type it.

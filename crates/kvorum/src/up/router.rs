@@ -1,12 +1,12 @@
 //! The router of `kvorum up`: one more process, in front of the nodes.
 
 use std::path::{Path, PathBuf};
-use std::process::{Child, ExitStatus, Stdio};
+use std::process::{Child, ExitStatus};
 use std::time::Instant;
 
 use kvorum_secret::Secret;
 use kvorum_server::control::client::get;
-use kvorum_server::disk::{private_file, replace_file};
+use kvorum_server::disk::replace_file;
 use kvorum_server::identity::Manifest;
 use kvorum_server::router::http::RouterReport;
 use kvorum_server::secrets::Secrets;
@@ -59,16 +59,9 @@ impl RouterProcess {
 
     /// Starts it and says so.
     pub(super) fn start(&mut self, program: &Path, dir: &Path) -> Result<(), String> {
-        let log_path = dir.join("router.log");
-        let log = private_file().append(true).open(&log_path);
-        let log = log.map_err(|error| format!("cannot write {}: {error}", log_path.display()))?;
-        let log_too = log.try_clone().map_err(|error| error.to_string())?;
-        let child = super::process_of(program)
+        let child = super::process_of(program, &dir.join("router.log"))?
             .args(self.arguments())
             .arg("--stop-with-stdin")
-            .stdin(Stdio::piped())
-            .stdout(log)
-            .stderr(log_too)
             .spawn()
             .map_err(|error| format!("cannot start the router: {error}"))?;
         println!(

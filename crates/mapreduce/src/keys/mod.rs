@@ -25,8 +25,8 @@ pub(crate) mod write;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use kvorum_base::{Slot, SlotSet};
-use kvorum_resp::covered::slot_words;
+use kvorum_base::SlotSet;
+use kvorum_resp::covered::{Covered, slot_words};
 
 use crate::error::{Error, Result};
 use crate::store::PATIENCE;
@@ -165,31 +165,6 @@ impl SlotMap {
     }
 }
 
-/// The slots that a reply says are covered.
-fn covered(reply: &Reply) -> Option<SlotSet> {
-    let Reply::Array(parts) = reply else {
-        return None;
-    };
-    let Some(Reply::Array(runs)) = parts.first() else {
-        return None;
-    };
-    let number = |reply: &Reply| match reply {
-        Reply::Integer(slot) => u16::try_from(*slot).ok(),
-        _ => None,
-    };
-    let mut slots = SlotSet::none();
-    for run in runs {
-        let Reply::Array(ends) = run else {
-            return None;
-        };
-        let (first, last) = (number(ends.first()?)?, number(ends.get(1)?)?);
-        for slot in first..=last.min(kvorum_base::slot::SLOT_COUNT - 1) {
-            slots.insert(Slot(slot));
-        }
-    }
-    (!slots.is_empty()).then_some(slots)
-}
-
 /// Why a command did not cover all slots.
 enum Uncovered {
     /// This node refused, in these words.
@@ -230,20 +205,15 @@ fn cover(
         let request = words(number).into_iter().map(String::into_bytes);
         let request = Vec::from_iter(request.chain(slot_words(&left)));
         let request: Vec<&[u8]> = request.iter().map(Vec::as_slice).collect();
-        let reason = match store.try_at(&at, &request) {
-            Try::Reply(reply) => {
-                let Some(slots) = covered(&reply) else {
-                    let text = match reply {
-                        Reply::Error(text) => text,
-                        other => format!("{:?} is answered with {other:?}", words(number)),
-                    };
-                    return Err(Uncovered::Refused(at, text));
-                };
-                if let Reply::Array(parts) = &reply
-                    && let [_, Reply::Integer(seam), _] = parts[..]
-                {
-                    seams = seams.wrapping_add(seam);
-                }
+        let reply = store.ask_at(&at, &request);
+        let covered = reply.as_deref().ok().and_then(Covered::read);
+        let covered = covered.map(|covered| (covered.slots, covered.seam));
+        let reason = match covered
+            .filter(|(slots, _)| !slots.is_empty())
+            .ok_or_else(|| Try::of(reply))
+        {
+            Ok((slots, seam)) => {
+                seams = seams.wrapping_add(seam);
                 left.remove_all(&slots);
                 done(number, &at, slots);
                 redirects = 0;
@@ -252,7 +222,12 @@ fn cover(
                 }
                 String::new()
             }
-            Try::Elsewhere(to) => {
+            Err(Try::Reply(Reply::Error(text))) => return Err(Uncovered::Refused(at, text)),
+            Err(Try::Reply(other)) => {
+                let text = format!("{:?} is answered with {other:?}", words(number));
+                return Err(Uncovered::Refused(at, text));
+            }
+            Err(Try::Elsewhere(to)) => {
                 let reason = format!("{at} leads to {to}");
                 at = to;
                 redirects += 1;
@@ -262,7 +237,7 @@ fn cover(
                 }
                 reason
             }
-            Try::Again(reason) => {
+            Err(Try::Again(reason)) => {
                 next_seed += 1;
                 at.clone_from(&seeds[next_seed % seeds.len()]);
                 std::thread::sleep(PAUSE);

@@ -49,13 +49,24 @@ pub(crate) struct Store {
     runtime: Option<Runtime>,
 }
 
-/// What one try came to.
+/// The outcome of one try.
 pub(crate) enum Try {
     Reply(Reply),
-    /// Not there: ask this one.
+    /// A redirect to this address.
     Elsewhere(String),
-    /// Ask again, somewhere.
+    /// Another try may succeed; with the reason.
     Again(String),
+}
+
+impl Try {
+    pub(crate) fn of(reply: kvorum_client::Result<Vec<u8>>) -> Self {
+        match reply.map(|reply| decode(&reply)) {
+            Ok(Reply::Error(text)) => judge(text),
+            Ok(reply) => Self::Reply(reply),
+            Err(error) if error.is_denied() => Self::Reply(Reply::Error(error.into())),
+            Err(error) => Self::Again(error.into()),
+        }
+    }
 }
 
 impl Store {
@@ -138,15 +149,14 @@ impl Store {
         self.ask(key, &[b"APPEND", key.as_bytes(), value]).map(drop)
     }
 
-    /// Asks this one, and once: for whoever knows where to ask, and what to do if that was in vain.
+    /// Sends a request to one server, once. The caller decides whether and where to ask again.
     pub(crate) fn try_at(&mut self, at: &str, words: &[&[u8]]) -> Try {
-        let reply = self.wait(async |cluster| cluster.ask_at(at, words).await);
-        match reply.map(|reply| decode(&reply)) {
-            Ok(Reply::Error(text)) => judge(text),
-            Ok(reply) => Try::Reply(reply),
-            Err(error) if error.is_denied() => Try::Reply(Reply::Error(error.into())),
-            Err(error) => Try::Again(error.into()),
-        }
+        Try::of(self.ask_at(at, words))
+    }
+
+    /// As [`Self::try_at`], but the reply is not decoded.
+    pub(crate) fn ask_at(&mut self, at: &str, words: &[&[u8]]) -> kvorum_client::Result<Vec<u8>> {
+        self.wait(async |cluster| cluster.ask_at(at, words).await)
     }
 
     /// Sends requests in one pipeline, and gives what was answered before anything went wrong: behind that

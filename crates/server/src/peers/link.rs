@@ -336,13 +336,8 @@ async fn read_link(
 ) {
     let mut frames = Frames::default();
     let reason = std::future::poll_fn(|context| {
-        poll_read(
-            &mut event_loop.core(),
-            node,
-            &mut frames,
-            &mut socket,
-            context,
-        )
+        let core = &mut event_loop.core();
+        poll_read(core, node, &mut frames, &mut socket, context)
     })
     .await;
     event_loop.core().link_down(node, link, serial, &reason);
