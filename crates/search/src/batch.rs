@@ -5,7 +5,7 @@
 
 use crate::error::Result;
 use crate::limits::{BATCH_BYTES, BATCH_ROWS_MAX};
-use crate::syntax::Words;
+use crate::syntax::{Grammar, Words};
 
 pub(crate) const RESUME: &str = "_RESUME";
 
@@ -21,9 +21,9 @@ pub(crate) struct Batch {
 impl Batch {
     pub(crate) fn parse(words: &mut Words<'_>) -> Result<Self> {
         Ok(Self {
-            last_key: words.value(RESUME)?.to_vec(),
-            delivered: words.integer(RESUME)?,
-            rows: words.integer(RESUME)?,
+            last_key: words.value_of(RESUME)?.to_vec(),
+            delivered: words.integer_of(RESUME)?,
+            rows: words.integer_of(RESUME)?,
         })
     }
 

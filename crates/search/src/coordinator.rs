@@ -1,7 +1,7 @@
 //! A search at the front end: it sends one request to all shards, and merges their partial results.
 //!
-//! A search that ranks text has two rounds. The first counts documents and words, so that in the second all
-//! shards score with the same statistics. Shards keep nothing between rounds, so slots may move meanwhile.
+//! A search that ranks text has two phases. The first counts documents and words, so that in the second all
+//! shards score with the same statistics. Shards keep nothing between phases, so slots may move meanwhile.
 //!
 //! A page far down in the results takes two searches: one finds its keys, and one loads only those.
 
@@ -23,7 +23,7 @@ pub struct Coordinator {
     definition: Arc<Definition>,
     plan: Plan,
     request: Vec<u8>,
-    /// The sums so far, during a counting round.
+    /// The sums so far, during a counting phase.
     counts: Option<Counts>,
     deep_page: Option<DeepPage>,
 }
@@ -37,7 +37,7 @@ struct DeepPage {
     located: Option<Answer>,
 }
 
-/// What follows a round.
+/// The outcome of a phase.
 #[derive(Debug)]
 pub enum Next {
     /// All shards must get the new [`Coordinator::request`].
@@ -47,7 +47,7 @@ pub enum Next {
 }
 
 impl Coordinator {
-    /// Checks the words behind the name of the index.
+    /// Parses and plans the arguments behind the name of the index.
     pub fn new(command: Command, words: &[&[u8]], definition: Arc<Definition>) -> Result<Self> {
         let mut coordinator = Self::direct(command, words, definition)?;
         if coordinator.plan.is_deep {
@@ -75,12 +75,12 @@ impl Coordinator {
         })
     }
 
-    /// The bytes for [`ShardSearch::begin`](crate::ShardSearch::begin) in this round.
+    /// The bytes for [`ShardSearch::begin`](crate::ShardSearch::begin) in this phase.
     pub fn request(&self) -> &[u8] {
         &self.request
     }
 
-    /// Merges the partial result of slots that no other one of this round covers. An error ends the search.
+    /// Merges a shard's partial result. Each slot must come once in a phase. An error ends the search.
     pub fn add(&mut self, partial: &[u8]) -> Result<()> {
         let mut reader = request::open(partial)?;
         if let Some(counts) = &mut self.counts {
@@ -95,7 +95,7 @@ impl Coordinator {
         Ok(reader.end("partial result")?)
     }
 
-    /// The memory of the rows or groups that this round has merged so far.
+    /// The memory of the rows or groups that this phase has merged so far.
     pub fn memory_bytes(&self) -> usize {
         self.plan
             .branches
@@ -104,7 +104,7 @@ impl Coordinator {
             .sum()
     }
 
-    /// Ends the round, when the partial results cover all slots.
+    /// Ends the phase, when the partial results cover all slots.
     pub fn end_round(&mut self) -> Result<Next> {
         match (self.counts.take(), self.plan.format) {
             (Some(counts), Format::Info) => Ok(Next::Done(Answer::of_report(
@@ -180,7 +180,7 @@ impl Coordinator {
                 (by_text, Some(by_vector.pass_through(stages.clone())?))
             }
             (Some(fusion), _) => (fusion.fuse(tables), None),
-            (None, _) => (tables.next().expect("no round after the answer"), None),
+            (None, _) => (tables.next().expect("no phase after the answer"), None),
         };
         Answer::of_table(table.pass_through(stages)?, columns, format)
             .with_second_list(by_vector)

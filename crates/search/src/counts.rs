@@ -1,4 +1,4 @@
-//! What a counting round sums over the shards: the statistics of scores, and the figures of FT.INFO.
+//! What a counting phase sums over the shards: the statistics of scores, and the figures of FT.INFO.
 //!
 //! Documents, failures and statistics are exact at each shard's moment, except that FT.INFO takes the far
 //! rest of a build as valid. Sizes are those of the indexes.

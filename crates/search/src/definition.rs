@@ -14,7 +14,7 @@ use kvorum_keyspace::collection::Kind;
 use crate::error::{Error, Result, check_limit};
 use crate::limits::{DEFINITION_BYTES_MAX, FIELDS_MAX, PATH_UNITS_MAX};
 use crate::report::Report;
-use crate::syntax::{Words, bad_arguments, name_of, named, slices};
+use crate::syntax::{Grammar, Words, bad_arguments, name_of, named, slices};
 use crate::text::{Language, STOPWORDS, lowercase};
 pub(crate) use field::{Field, FieldType, Flag, VectorOptions};
 
@@ -62,7 +62,7 @@ impl Definition {
             fields: Vec::new(),
         };
         let mut words = Words::new(words);
-        words.value("FT.CREATE")?;
+        words.value_of("FT.CREATE")?;
         while !words.accept("SCHEMA") {
             definition.parse_option(&mut words)?;
         }
@@ -82,7 +82,7 @@ impl Definition {
         words.expect("ADD")?;
         // Behind the stored words, an option would change the last field.
         let mut last = self.fields.last().expect("a schema has a field").clone();
-        if words.rest().is_empty() || last.parse_option(&mut words)? {
+        if !words.has(1) || last.parse_option(&mut words)? {
             return Err(bad_arguments("ADD"));
         }
         Self::parse(&[&slices(&self.words), words.rest()].concat())
@@ -181,10 +181,10 @@ impl Definition {
 
     fn parse_option(&mut self, words: &mut Words<'_>) -> Result<()> {
         let option = words
-            .keyword()
+            .option()
             .ok_or_else(|| Error::new("No schema found"))?;
         match option.as_str() {
-            "ON" => self.kind = named(KINDS, "key type", words.value(&option)?)?,
+            "ON" => self.kind = named(KINDS, "key type", words.value_of(&option)?)?,
             "PREFIX" => self.prefixes.extend(
                 words
                     .counted(&option)?
@@ -192,8 +192,8 @@ impl Definition {
                     .iter()
                     .map(|word| word.to_vec()),
             ),
-            "SCORE" => self.score = words.magnitude(&option)?,
-            "LANGUAGE" => self.language = Language::parse(words.value(&option)?)?,
+            "SCORE" => self.score = words.magnitude_of(&option)?,
+            "LANGUAGE" => self.language = Language::parse(words.value_of(&option)?)?,
             "STOPWORDS" => {
                 let stopwords = words.counted(&option)?.rest();
                 self.stopwords = Some(stopwords.iter().map(|word| lowercase(word)).collect());
@@ -205,8 +205,8 @@ impl Definition {
     }
 
     fn parse_fields(&mut self, mut words: Words<'_>) -> Result<()> {
-        while self.fields.is_empty() || !words.rest().is_empty() {
-            let identifier = Identifier::parse(words.value("SCHEMA")?, self.kind == Kind::Json)?;
+        while self.fields.is_empty() || words.has(1) {
+            let identifier = Identifier::parse(words.value_of("SCHEMA")?, self.kind == Kind::Json)?;
             let field = Field::parse(identifier, &mut words)?;
             if self.field_named(field.name()).is_some() {
                 return Err(Error::about("Duplicate field in schema -", field.name()));

@@ -11,7 +11,7 @@
 //! 3. It calls [`ShardSearch::scan`] once for each key that is dirty or lies in a slot that is not indexed.
 //! 4. It calls [`ShardSearch::step`] until that returns true, and sends what [`ShardSearch::finish`] gives.
 //! 5. The front end [adds](Coordinator::add) these partial results, and [ends](Coordinator::end_round) the
-//!    round. It gets either another round or the [`Answer`], which may become a [`Cursor`].
+//!    phase. It gets either another phase or the [`Answer`], which may become a [`Cursor`].
 //!
 //! Work is counted in *units* of about a nanosecond. They are estimates, so a run is deterministic.
 //!
@@ -21,7 +21,7 @@
 //! |---|---|
 //! | `fuzzing` | the fuzz target |
 //! | `coordinator`, `shard` | a search at the front end, and at a shard |
-//! | `answer`, `request`, `counts` | replies; messages; the sums of a counting round |
+//! | `answer`, `request`, `counts` | replies; messages; the sums of a counting phase |
 //! | `plan` | the arguments of commands |
 //! | `pipeline`, `index` | sorting, grouping and expressions; the inverted index |
 //! | `query` | the query language, and its meaning for one document |

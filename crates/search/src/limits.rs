@@ -55,7 +55,7 @@ pub const RESULT_BYTES_MAX: usize = 128 * 1024 * 1024;
 /// Bytes of the names of properties in one reply. Rows hold no names, so [`RESULT_BYTES_MAX`] misses them.
 pub const NAMES_BYTES_MAX: usize = RESULT_BYTES_MAX;
 
-/// A page of a cursor ends after so many bytes of names. Reading it waits for no memory.
+/// Bytes of names after which a page of a cursor ends. Reading a page waits for no memory.
 pub const PAGE_NAMES_BYTES: usize = 4 << 20;
 
 /// Bytes of the vectors, arrays and sort values of one document, over all fields. Many fields may select one
@@ -65,7 +65,7 @@ pub const DOCUMENT_SELECTED_BYTES_MAX: usize = 64 << 20;
 /// Keys in one answer to [`Command::Keys`](crate::Command::Keys), so that an index is emptied in batches.
 pub const KEYS_MAX: usize = 10_000;
 
-/// Work of one round at one shard. It bounds how long a search without a timeout holds its view.
+/// Work of one phase at one shard. It bounds how long a search without a timeout holds its view.
 pub const SEARCH_UNITS_MAX: u64 = 120_000_000_000;
 
 /// Work that cannot be sliced: a query or a path on one document, or the expressions at the front end.
@@ -94,7 +94,7 @@ pub const DOCUMENT_VECTORS_MAX: usize = 4096;
 /// clock decides: programs ask for 10 ms, which a round trip between zones may take.
 pub(crate) const UNITS_PER_TIMEOUT_MS: u64 = 2_000_000;
 
-/// A shard sorts up to so many rows, so that an index and a scan give the same bytes. More would stall it.
+/// The most rows that a shard sorts, so that an index and a scan give the same bytes. More would stall it.
 pub(crate) const COMPARABLE_ROWS_MAX: usize = 10_000;
 
 /// Rows of a cursor's batch, unless a page has more. The front end merges them in one step.
@@ -103,7 +103,7 @@ pub(crate) const BATCH_ROWS_MAX: usize = 10_000;
 /// The memory that a cursor's batch aims at.
 pub(crate) const BATCH_BYTES: usize = 2 * 1024 * 1024;
 
-/// FT.SEARCH loads the content of up to so many rows that its LIMIT skips. More are worth another round.
+/// The most skipped rows whose content FT.SEARCH loads. With a greater offset, another phase is cheaper.
 pub(crate) const SKIPPED_ROWS_MAX: usize = 500;
 
 /// Attempts of a search with a large offset to load only its page. Then it loads the skipped rows too.

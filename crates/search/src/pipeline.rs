@@ -22,7 +22,7 @@ use crate::definition::Definition;
 use crate::error::{Error, Result, check_limit};
 use crate::limits::{RESULT_BYTES_MAX, SORT_KEYS_MAX, UNSLICED_UNITS_MAX};
 use crate::query::Parameters;
-use crate::syntax::Words;
+use crate::syntax::{Grammar, Words};
 use crate::value::{Row, Value, add_count};
 pub(crate) use columns::{Column, Columns, Source, property_name, unknown_property};
 use expression::Expression;
@@ -112,18 +112,18 @@ impl<'a> Clause<'a> {
             "LOAD" if words.accept("*") => Self::LoadAll,
             "LOAD" => Self::Load(words.counted(keyword)?),
             "APPLY" => {
-                let expression = words.value(keyword)?;
+                let expression = words.value_of(keyword)?;
                 Self::Apply {
                     expression,
                     name: words.optional("AS")?.unwrap_or(expression),
                 }
             }
-            "FILTER" => Self::Filter(words.value(keyword)?),
+            "FILTER" => Self::Filter(words.value_of(keyword)?),
             "GROUPBY" => Self::Group(GroupClause::parse(words)?),
             "SORTBY" => Self::Sort {
                 keys: words.counted(keyword)?,
                 max: if words.accept("MAX") {
-                    words.integer("MAX")?
+                    words.integer_of("MAX")?
                 } else {
                     0
                 },
@@ -407,7 +407,7 @@ impl Table {
 
 /// Parses the offset and the count of LIMIT.
 pub(crate) fn parse_limit(words: &mut Words<'_>) -> Result<(usize, usize)> {
-    match (words.integer("LIMIT")?, words.integer("LIMIT")?) {
+    match (words.integer_of("LIMIT")?, words.integer_of("LIMIT")?) {
         (1.., 0) => Err(Error::new("A LIMIT of 0 results needs the offset 0")),
         limit => Ok(limit),
     }

@@ -18,7 +18,7 @@ use crate::error::{Error, Result, check_limit};
 use crate::limits::{CURSOR_IDLE_MS_MAX, KEYS_MAX, REQUEST_BYTES_MAX};
 use crate::pipeline::{Builder, GroupClause, Pipeline, SortKey, Source, Stage};
 use crate::query::{Query, Scorer, Statistics};
-use crate::syntax::Words;
+use crate::syntax::{Grammar, Words};
 pub(crate) use hybrid::Fusion;
 use options::Options;
 
@@ -75,7 +75,7 @@ pub(crate) enum Format {
     Keys,
 }
 
-/// What FT.SEARCH tells of each document besides its key.
+/// The parts of each document that FT.SEARCH replies besides its key.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct SearchFormat {
     pub(crate) score_column: Option<usize>,
@@ -114,10 +114,13 @@ impl CursorOptions {
     fn accept(cursor: &mut Option<Self>, option: &str, words: &mut Words<'_>) -> Result<bool> {
         match (option, cursor.as_mut()) {
             ("WITHCURSOR", _) => *cursor = Some(Self::DEFAULT),
-            ("COUNT", Some(cursor)) => cursor.count = words.integer::<NonZeroUsize>(option)?.get(),
+            ("COUNT", Some(cursor)) => {
+                cursor.count = words.integer_of::<NonZeroUsize>(option)?.get();
+            }
             ("MAXIDLE", Some(cursor)) => {
                 // redis-py sends a fraction.
-                cursor.max_idle_ms = (words.magnitude(option)? as u64).clamp(1, CURSOR_IDLE_MS_MAX);
+                cursor.max_idle_ms =
+                    (words.magnitude_of(option)? as u64).clamp(1, CURSOR_IDLE_MS_MAX);
             }
             _ => return Ok(false),
         }
@@ -135,7 +138,7 @@ impl Plan {
             Command::Aggregate => return aggregate::plan(words, definition),
             Command::Hybrid => return hybrid::plan(words, definition),
             Command::TagValues => {
-                group_by_tag(words.value("FT.TAGVALS")?, definition, &mut builder)?;
+                group_by_tag(words.value_of("FT.TAGVALS")?, definition, &mut builder)?;
                 Format::TagValues
             }
             Command::Info => Format::Info,
@@ -156,7 +159,7 @@ impl Plan {
         ))
     }
 
-    /// Whether a first round must count documents and words.
+    /// Whether a first phase must count documents and words.
     pub(crate) fn needs_counts(&self) -> bool {
         let first = &self.branches[0];
         matches!(self.format, Format::Info)

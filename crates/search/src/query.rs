@@ -18,7 +18,7 @@ use crate::definition::FieldId;
 use crate::error::{Error, Result, check_limit};
 use crate::geo::Circle;
 use crate::limits::REQUEST_BYTES_MAX;
-use crate::syntax::Words;
+use crate::syntax::{Grammar, Words};
 use crate::text::{Language, Pattern};
 pub(crate) use fields::range;
 pub(crate) use matcher::{Matcher, Vectors};
@@ -145,7 +145,11 @@ impl Proximity {
 impl<'a> Parameters<'a> {
     pub(crate) fn extend(&mut self, mut words: Words<'a>) -> Result<()> {
         while let Some(name) = words.next() {
-            if self.values.insert(name, words.value("PARAMS")?).is_some() {
+            if self
+                .values
+                .insert(name, words.value_of("PARAMS")?)
+                .is_some()
+            {
                 return Err(Error::about("Duplicate parameter", name));
             }
         }

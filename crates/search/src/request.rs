@@ -5,7 +5,7 @@
 //! | version 1 | [`VERSION`] |
 //! | command 1 | the number of the [`Command`] |
 //! | varint count, blocks | the client's words behind the name of the index |
-//! | the rest | in a second round, the summed statistics; else nothing |
+//! | the rest | in a second phase, the summed statistics; else nothing |
 //!
 //! A partial result is the version, and then either the counts, or a block for each branch of the plan.
 //! Such a block has the number of matches, and the rows or groups of the shard.

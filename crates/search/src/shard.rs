@@ -1,4 +1,4 @@
-//! One round of a search at one shard.
+//! One phase of a search at one shard.
 //!
 //! The answer is that of a scan of the shard at one moment. The index only saves work: where a record may be
 //! wrong, the search excludes it, and evaluates the key itself. So an index that lags costs time, never
@@ -32,7 +32,7 @@ use selection::{Selection, Sources};
 /// The work of parsing and planning, for each byte of a request.
 const REQUEST_BYTE_UNITS: u64 = 20;
 
-/// A shard's part of one round. Call [`Self::scan`] for keys, then [`Self::step`], then [`Self::finish`].
+/// A shard's part of one phase. Call [`Self::scan`] for keys, then [`Self::step`], then [`Self::finish`].
 pub struct ShardSearch {
     snapshot: Snapshot,
     clock: UnixMillis,

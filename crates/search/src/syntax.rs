@@ -6,79 +6,72 @@ use std::str::FromStr;
 use crate::error::{Error, Result, check_limit, excerpt};
 use crate::limits::DEPTH_MAX;
 
-/// The arguments of a command that are not read yet.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Words<'a>(&'a [&'a [u8]]);
+/// The cursor over the arguments of a command, or over the words in a query's brackets.
+pub(crate) type Words<'a> = kvorum_resp::Words<'a, &'a [&'a [u8]]>;
 
-impl<'a> Words<'a> {
-    pub(crate) fn new(words: &'a [&'a [u8]]) -> Self {
-        Self(words)
-    }
-
-    pub(crate) fn rest(self) -> &'a [&'a [u8]] {
-        self.0
-    }
-
-    pub(crate) fn next(&mut self) -> Option<&'a [u8]> {
-        self.0.split_off_first().copied()
-    }
-
-    /// Takes the next word, in upper case.
-    pub(crate) fn keyword(&mut self) -> Option<String> {
-        self.next().map(keyword)
-    }
-
-    /// Takes the next word if it is this keyword.
-    pub(crate) fn accept(&mut self, keyword: &str) -> bool {
-        let is_keyword = |word: &&[u8]| word.eq_ignore_ascii_case(keyword.as_bytes());
-        self.0.first().is_some_and(is_keyword) && self.next().is_some()
-    }
-
-    pub(crate) fn expect(&mut self, keyword: &str) -> Result<()> {
-        (self.accept(keyword).then_some(())).ok_or_else(|| Error::about("Expected", keyword))
-    }
-
-    /// Takes the argument of an option.
-    pub(crate) fn value(&mut self, option: &str) -> Result<&'a [u8]> {
-        self.next().ok_or_else(|| bad_arguments(option))
-    }
-
+/// Adds the grammar of the FT.* commands to [`Words`]. An error names the `option` whose argument is bad.
+pub(crate) trait Grammar<'a>: Sized {
+    /// Takes the next word in upper case, as errors quote it.
+    fn option(&mut self) -> Option<String>;
+    fn expect(&mut self, keyword: &str) -> Result<()>;
+    fn value_of(&mut self, option: &str) -> Result<&'a [u8]>;
+    fn values_of(&mut self, count: usize, option: &str) -> Result<Self>;
     /// Takes an option with its argument, if it comes next.
-    pub(crate) fn optional(&mut self, option: &str) -> Result<Option<&'a [u8]>> {
-        self.accept(option).then(|| self.value(option)).transpose()
+    fn optional(&mut self, option: &str) -> Result<Option<&'a [u8]>>;
+    fn has_count(&self) -> bool;
+    /// Takes an optional `ASC` or `DESC`, and returns whether it was `DESC`.
+    fn descending(&mut self) -> bool;
+    /// Refuses any further word.
+    fn end(self) -> Result<()>;
+
+    fn integer_of<T: FromStr>(&mut self, option: &str) -> Result<T> {
+        parse(self.value_of(option)?).ok_or_else(|| bad_arguments(option))
     }
 
-    pub(crate) fn integer<T: FromStr>(&mut self, option: &str) -> Result<T> {
-        parse(self.value(option)?).ok_or_else(|| bad_arguments(option))
-    }
-
-    pub(crate) fn magnitude(&mut self, option: &str) -> Result<f64> {
-        magnitude(self.value(option)?).ok_or_else(|| bad_arguments(option))
-    }
-
-    pub(crate) fn take(&mut self, count: usize, option: &str) -> Result<Self> {
-        (self.0.split_off(..count).map(Self)).ok_or_else(|| bad_arguments(option))
-    }
-
-    pub(crate) fn has_count(self) -> bool {
-        self.0
-            .first()
-            .is_some_and(|word| parse::<usize>(word).is_some())
+    fn magnitude_of(&mut self, option: &str) -> Result<f64> {
+        magnitude(self.value_of(option)?).ok_or_else(|| bad_arguments(option))
     }
 
     /// Takes a count and that many words.
-    pub(crate) fn counted(&mut self, option: &str) -> Result<Self> {
-        let count = self.integer(option)?;
-        self.take(count, option)
+    fn counted(&mut self, option: &str) -> Result<Self> {
+        let count = self.integer_of(option)?;
+        self.values_of(count, option)
+    }
+}
+
+impl<'a> Grammar<'a> for Words<'a> {
+    fn option(&mut self) -> Option<String> {
+        self.next().map(keyword)
     }
 
-    /// Takes an optional `ASC` or `DESC`, and returns whether it was `DESC`.
-    pub(crate) fn descending(&mut self) -> bool {
+    fn expect(&mut self, keyword: &str) -> Result<()> {
+        (self.accept(keyword).then_some(())).ok_or_else(|| Error::about("Expected", keyword))
+    }
+
+    fn value_of(&mut self, option: &str) -> Result<&'a [u8]> {
+        self.next().ok_or_else(|| bad_arguments(option))
+    }
+
+    fn values_of(&mut self, count: usize, option: &str) -> Result<Self> {
+        (self.values(count).map(Self::new)).ok_or_else(|| bad_arguments(option))
+    }
+
+    fn optional(&mut self, option: &str) -> Result<Option<&'a [u8]>> {
+        self.accept(option)
+            .then(|| self.value_of(option))
+            .transpose()
+    }
+
+    fn has_count(&self) -> bool {
+        self.peek().and_then(parse::<usize>).is_some()
+    }
+
+    fn descending(&mut self) -> bool {
         !self.accept("ASC") && self.accept("DESC")
     }
 
-    pub(crate) fn end(mut self) -> Result<()> {
-        self.next()
+    fn end(self) -> Result<()> {
+        self.peek()
             .map_or(Ok(()), |word| Err(Error::unsupported("argument", word)))
     }
 }

@@ -201,9 +201,9 @@ impl Row {
         }
     }
 
-    /// Orders rows that a sort finds equal. Shorter keys come first, so `doc:9` precedes `doc:10`.
+    /// Orders rows that a sort finds equal.
     pub(crate) fn break_tie(&self, other: &Self) -> Ordering {
-        (self.rank, self.key.len(), &self.key).cmp(&(other.rank, other.key.len(), &other.key))
+        (self.rank.cmp(&other.rank)).then_with(|| compare_keys(&self.key, &other.key))
     }
 
     pub(crate) fn memory_bytes(&self) -> usize {
@@ -223,6 +223,11 @@ impl Row {
             values: decode_values(reader, width)?,
         })
     }
+}
+
+/// The order of keys in results. Shorter keys come first, so `doc:9` precedes `doc:10`.
+pub(crate) fn compare_keys(one: &[u8], other: &[u8]) -> Ordering {
+    (one.len(), one).cmp(&(other.len(), other))
 }
 
 pub(crate) fn decode_values(reader: &mut Reader<'_>, count: usize) -> Result<Vec<Value>> {

@@ -8,7 +8,7 @@ use kvorum_vectors::{Algorithm, ElementType, Metric, Space};
 use super::Identifier;
 use crate::error::{Error, Result};
 use crate::report::Report;
-use crate::syntax::{Words, bad_arguments, name_of, named};
+use crate::syntax::{Grammar, Words, bad_arguments, name_of, named};
 use crate::text::lowercase;
 
 const TYPES: &[(&str, FieldType)] = &[
@@ -193,15 +193,15 @@ impl Field {
 
     /// Returns `false` if the next word is no option, and so begins another field.
     pub(super) fn parse_option(&mut self, words: &mut Words<'_>) -> Result<bool> {
-        if let Some(flag) = words.rest().first().and_then(|word| self.flag_named(word)) {
+        if let Some(flag) = words.peek().and_then(|word| self.flag_named(word)) {
             words.next();
             self.flags |= 1 << flag as u8;
         } else if begins_field(*words) {
             return Ok(false);
         } else if self.kind == FieldType::Text && words.accept("WEIGHT") {
-            self.weight = words.magnitude("WEIGHT")?;
+            self.weight = words.magnitude_of("WEIGHT")?;
         } else if self.kind == FieldType::Tag && words.accept("SEPARATOR") {
-            let [separator] = words.value("SEPARATOR")? else {
+            let [separator] = words.value_of("SEPARATOR")? else {
                 return Err(bad_arguments("SEPARATOR: it must be a single character"));
             };
             self.separator = Some(*separator);
@@ -216,23 +216,25 @@ impl Field {
 
 impl VectorOptions {
     fn parse(words: &mut Words<'_>) -> Result<Self> {
-        let has_graph = named(ALGORITHMS, "vector algorithm", words.value("VECTOR")?)?;
+        let has_graph = named(ALGORITHMS, "vector algorithm", words.value_of("VECTOR")?)?;
         let mut words = words.counted("VECTOR")?;
         let (mut element_type, mut dimensions, mut metric) = (None, None, None);
         let (mut m, mut ef_construction, mut ef_runtime, mut epsilon) = (16, 200, 10, 0.01);
-        while let Some(option) = words.keyword() {
+        while let Some(option) = words.option() {
             match option.as_str() {
                 "TYPE" => {
-                    element_type = Some(named(ELEMENT_TYPES, &option, words.value(&option)?)?);
+                    element_type = Some(named(ELEMENT_TYPES, &option, words.value_of(&option)?)?);
                 }
-                "DIM" => dimensions = Some(words.integer(&option)?),
-                "DISTANCE_METRIC" => metric = Some(named(METRICS, &option, words.value(&option)?)?),
-                "M" if has_graph => m = words.integer(&option)?,
-                "EF_CONSTRUCTION" if has_graph => ef_construction = words.integer(&option)?,
-                "EF_RUNTIME" if has_graph => ef_runtime = words.integer(&option)?,
-                "EPSILON" if has_graph => epsilon = words.magnitude(&option)?,
+                "DIM" => dimensions = Some(words.integer_of(&option)?),
+                "DISTANCE_METRIC" => {
+                    metric = Some(named(METRICS, &option, words.value_of(&option)?)?);
+                }
+                "M" if has_graph => m = words.integer_of(&option)?,
+                "EF_CONSTRUCTION" if has_graph => ef_construction = words.integer_of(&option)?,
+                "EF_RUNTIME" if has_graph => ef_runtime = words.integer_of(&option)?,
+                "EPSILON" if has_graph => epsilon = words.magnitude_of(&option)?,
                 // These only tune Redis's allocations.
-                "INITIAL_CAP" | "BLOCK_SIZE" => _ = words.integer::<u64>(&option)?,
+                "INITIAL_CAP" | "BLOCK_SIZE" => _ = words.integer_of::<u64>(&option)?,
                 _ => return Err(Error::unsupported("vector attribute", option)),
             }
         }

@@ -10,7 +10,7 @@ use super::columns::{Columns, Source, property_name};
 use super::reducer::Reducer;
 use crate::error::{Result, check_limit};
 use crate::limits::{GROUPS_PER_ROW_MAX, UNSLICED_UNITS_MAX};
-use crate::syntax::Words;
+use crate::syntax::{Grammar, Words};
 use crate::value::{self, Row, Value, decode_values};
 
 /// The work of finding a group, or of updating one reducer.

@@ -13,7 +13,7 @@ use super::columns::Columns;
 use super::sort::SortKey;
 use super::sum::Sum;
 use crate::error::{Error, Result};
-use crate::syntax::{Words, bad_arguments, keyword};
+use crate::syntax::{Grammar, Words, bad_arguments, keyword};
 use crate::value::{Row, Value, add_count};
 
 /// The memory of an entry of a B-tree or a heap, beyond its value.
@@ -75,7 +75,7 @@ impl Reducer {
         columns: &mut Columns<'_>,
     ) -> Result<Self> {
         let name = keyword(name);
-        let mut column = |words: &mut Words<'_>| columns.resolve(words.value(&name)?);
+        let mut column = |words: &mut Words<'_>| columns.resolve(words.value_of(&name)?);
         let moments = |column, moment| Self::Moments {
             column,
             moment,
@@ -103,7 +103,7 @@ impl Reducer {
                 histogram(column(&mut words)?, Summary::CountDistinct)
             }
             "TOLIST" => histogram(column(&mut words)?, Summary::List),
-            "QUANTILE" => match (column(&mut words)?, words.magnitude(&name)?) {
+            "QUANTILE" => match (column(&mut words)?, words.magnitude_of(&name)?) {
                 (column, share @ ..=1.0) => histogram(column, Summary::Quantile(share)),
                 _ => return Err(bad_arguments(&name)),
             },
@@ -120,7 +120,7 @@ impl Reducer {
             },
             "RANDOM_SAMPLE" => Self::Sample {
                 column: column(&mut words)?,
-                size: words.integer(&name)?,
+                size: words.integer_of(&name)?,
                 drawn: BinaryHeap::new(),
             },
             _ => return Err(Error::unsupported("reducer", &name)),

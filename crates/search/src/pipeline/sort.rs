@@ -10,7 +10,7 @@ use super::check_memory;
 use crate::batch::Batch;
 use crate::error::Result;
 use crate::limits::COMPARABLE_ROWS_MAX;
-use crate::value::{Row, Value};
+use crate::value::{Row, Value, compare_keys};
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SortKey {
@@ -107,7 +107,7 @@ impl TopRows {
         self.sort = self.sort.clone().limited(offset, count);
     }
 
-    /// How many rows are wanted, if their keys alone decide which.
+    /// The number of wanted rows, if their keys alone decide the order.
     pub(super) fn wanted_by_key(&self) -> Option<usize> {
         (self.sort.keys.is_empty() || self.sort.end == 0).then_some(self.sort.end)
     }
@@ -123,7 +123,7 @@ impl TopRows {
     }
 
     pub(super) fn passes_over(&self, key: &[u8]) -> bool {
-        let follows = |other: &[u8]| (key.len(), key) > (other.len(), other);
+        let follows = |other: &[u8]| compare_keys(key, other).is_gt();
         self.last_key().is_some_and(|last| {
             !follows(last) || self.is_pruned && follows(&self.rows[self.sort.end - 1].key)
         })

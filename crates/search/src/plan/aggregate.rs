@@ -6,13 +6,13 @@ use crate::definition::Definition;
 use crate::error::Result;
 use crate::pipeline::{Builder, Clause, Source};
 use crate::query::Scorer;
-use crate::syntax::Words;
+use crate::syntax::{Grammar, Words};
 
 pub(super) fn plan(mut words: Words<'_>, definition: &Definition) -> Result<Plan> {
-    let text = words.value("FT.AGGREGATE")?;
+    let text = words.value_of("FT.AGGREGATE")?;
     let (mut options, mut clauses) = (Options::new(1), Vec::new());
     let (mut adds_scores, mut cursor, mut batch) = (false, None, None);
-    while let Some(option) = words.keyword() {
+    while let Some(option) = words.option() {
         match option.as_str() {
             "ADDSCORES" => adds_scores = true,
             RESUME => batch = Some(Batch::parse(&mut words)?),

@@ -12,7 +12,7 @@ use crate::definition::Definition;
 use crate::error::{Error, Result};
 use crate::pipeline::{Builder, Clause, Sort, SortKey, Source, Stage, Table, property_name};
 use crate::query::{Node, Probe, Query, Scorer};
-use crate::syntax::{Words, bad_arguments, keyword, magnitude, parse};
+use crate::syntax::{Grammar, Words, bad_arguments, keyword, magnitude, parse};
 use crate::value::Row;
 
 /// The first three columns. The second holds the distance until the fusion, and the similarity after it.
@@ -55,19 +55,19 @@ struct CombineClause<'a> {
 
 pub(super) fn plan(mut words: Words<'_>, definition: &Definition) -> Result<Plan> {
     words.expect("SEARCH")?;
-    let text = words.value("SEARCH")?;
+    let text = words.value_of("SEARCH")?;
     let (mut options, mut text_alias) = (Options::new(2), None);
     while !words.accept("VSIM") {
-        match keyword(words.value("VSIM")?).as_str() {
-            "SCORER" => options.scorer = Some(Scorer::parse(words.value("SCORER")?)?),
-            YIELD => text_alias = Some(words.value(YIELD)?),
+        match keyword(words.value_of("VSIM")?).as_str() {
+            "SCORER" => options.scorer = Some(Scorer::parse(words.value_of("SCORER")?)?),
+            YIELD => text_alias = Some(words.value_of(YIELD)?),
             other => return Err(Error::unsupported("argument", other)),
         }
     }
     let mut vector = VectorClause::parse(&mut words)?;
     let combine = CombineClause::parse(&mut words)?;
     let (mut clauses, mut cursor) = (Vec::new(), None);
-    while let Some(option) = words.keyword() {
+    while let Some(option) = words.option() {
         // NOSORT allows any order, also the sorted one.
         if option != "NOSORT"
             && !CursorOptions::accept(&mut cursor, &option, &mut words)?
@@ -120,8 +120,8 @@ pub(super) fn plan(mut words: Words<'_>, definition: &Definition) -> Result<Plan
 impl<'a> VectorClause<'a> {
     fn parse(words: &mut Words<'a>) -> Result<Self> {
         let mut clause = Self {
-            field: property_name(words.value("VSIM")?),
-            vector: words.value("VSIM")?,
+            field: property_name(words.value_of("VSIM")?),
+            vector: words.value_of("VSIM")?,
             is_range: words.accept("RANGE"),
             attributes: BTreeMap::new(),
             filter: None,
@@ -135,9 +135,9 @@ impl<'a> VectorClause<'a> {
                 let mut filter = if words.has_count() {
                     words.counted("FILTER")?
                 } else {
-                    words.take(1, "FILTER")?
+                    words.values_of(1, "FILTER")?
                 };
-                clause.filter = Some(filter.value("FILTER")?);
+                clause.filter = Some(filter.value_of("FILTER")?);
                 clause.add_attributes(filter)?;
             } else if let Some(name) = [YIELD, "POLICY", "BATCH_SIZE"]
                 .into_iter()
@@ -145,7 +145,7 @@ impl<'a> VectorClause<'a> {
             {
                 clause
                     .attributes
-                    .insert(name.to_owned(), words.value(name)?);
+                    .insert(name.to_owned(), words.value_of(name)?);
             } else {
                 return Ok(clause);
             }
@@ -153,8 +153,8 @@ impl<'a> VectorClause<'a> {
     }
 
     fn add_attributes(&mut self, mut words: Words<'a>) -> Result<()> {
-        while let Some(name) = words.keyword() {
-            let value = words.value(&name)?;
+        while let Some(name) = words.option() {
+            let value = words.value_of(&name)?;
             self.attributes.insert(name, value);
         }
         Ok(())
@@ -218,13 +218,15 @@ impl<'a> CombineClause<'a> {
         } else {
             Words::new(&[])
         };
-        while let Some(name) = arguments.keyword() {
+        while let Some(name) = arguments.option() {
             match (name.as_str(), &mut clause.method) {
                 ("CONSTANT", Method::ReciprocalRank { constant: number })
                 | ("ALPHA", Method::Linear([number, _]))
-                | ("BETA", Method::Linear([_, number])) => *number = arguments.magnitude(&name)?,
-                ("WINDOW", _) => clause.window = arguments.integer(&name)?,
-                (YIELD, _) => clause.alias = Some(arguments.value(YIELD)?),
+                | ("BETA", Method::Linear([_, number])) => {
+                    *number = arguments.magnitude_of(&name)?;
+                }
+                ("WINDOW", _) => clause.window = arguments.integer_of(&name)?,
+                (YIELD, _) => clause.alias = Some(arguments.value_of(YIELD)?),
                 _ => return Err(Error::unsupported("argument", name)),
             }
         }

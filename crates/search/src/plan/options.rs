@@ -5,7 +5,7 @@ use crate::error::{Error, Result, check_limit};
 use crate::limits::{FIELDS_MAX, STEPS_MAX};
 use crate::pipeline::{Builder, Clause};
 use crate::query::{Parser, Query, Scorer, Syntax};
-use crate::syntax::Words;
+use crate::syntax::{Grammar, Words};
 use crate::text::Language;
 
 pub(super) struct Options<'a> {
@@ -31,21 +31,21 @@ impl<'a> Options<'a> {
         let syntax = &mut self.syntax;
         match option {
             "PARAMS" => syntax.parameters.extend(words.counted(option)?)?,
-            "DIALECT" => match words.integer(option)? {
+            "DIALECT" => match words.integer_of(option)? {
                 dialect @ 1..=4 => syntax.dialect = dialect,
                 dialect => return Err(Error::unsupported(option, dialect.to_string())),
             },
-            "LANGUAGE" => syntax.language = Some(Language::parse(words.value(option)?)?),
+            "LANGUAGE" => syntax.language = Some(Language::parse(words.value_of(option)?)?),
             "VERBATIM" => syntax.is_verbatim = true,
             "NOSTOPWORDS" => syntax.keeps_stopwords = true,
-            "SLOP" => syntax.proximity.slop = words.integer::<i64>(option)?.try_into().ok(),
+            "SLOP" => syntax.proximity.slop = words.integer_of::<i64>(option)?.try_into().ok(),
             "INORDER" => syntax.proximity.is_in_order = true,
             "INFIELDS" => {
                 syntax.fields = words.counted(option)?.rest();
                 check_limit(syntax.fields.len(), FIELDS_MAX, "fields")?;
             }
-            "SCORER" => self.scorer = Some(Scorer::parse(words.value(option)?)?),
-            "TIMEOUT" => self.timeout_ms = Some(words.integer(option)?).filter(|ms| *ms > 0),
+            "SCORER" => self.scorer = Some(Scorer::parse(words.value_of(option)?)?),
+            "TIMEOUT" => self.timeout_ms = Some(words.integer_of(option)?).filter(|ms| *ms > 0),
             // The count is always exact.
             "WITHCOUNT" | "WITHOUTCOUNT" => {}
             _ => return Ok(false),

@@ -8,7 +8,7 @@ use crate::pipeline::{
     Builder, Columns, Sort, SortKey, Source, parse_limit, property_name, unknown_property,
 };
 use crate::query::{self, Node, Parameters, Query};
-use crate::syntax::Words;
+use crate::syntax::{Grammar, Words};
 
 #[derive(Default)]
 struct Arguments<'a> {
@@ -24,9 +24,9 @@ struct Arguments<'a> {
 }
 
 pub(super) fn plan(mut words: Words<'_>, definition: &Definition) -> Result<Plan> {
-    let text = words.value("FT.SEARCH")?;
+    let text = words.value_of("FT.SEARCH")?;
     let (mut options, mut arguments) = (Options::new(1), Arguments::default());
-    while let Some(option) = words.keyword() {
+    while let Some(option) = words.option() {
         if !options.accept(&option, &mut words)? {
             arguments.parse(&option, &mut words, definition)?;
         }
@@ -60,10 +60,7 @@ pub(super) fn plan(mut words: Words<'_>, definition: &Definition) -> Result<Plan
             columns.add_hidden(b"", Source::Computed)?,
         ),
     };
-    let has_content = !arguments.no_content
-        && arguments
-            .returned
-            .is_none_or(|words| !words.rest().is_empty());
+    let has_content = !arguments.no_content && arguments.returned.is_none_or(|words| words.has(1));
     match arguments.returned {
         _ if !has_content => {}
         Some(names) => add_returned(names, &query, columns, definition)?,
@@ -94,7 +91,7 @@ impl<'a> Arguments<'a> {
         match option {
             "LIMIT" => self.limit = Some(parse_limit(words)?),
             "SORTBY" => {
-                self.sort_by = Some((property_name(words.value(option)?), words.descending()));
+                self.sort_by = Some((property_name(words.value_of(option)?), words.descending()));
             }
             "RETURN" => self.returned = Some(words.counted(option)?),
             "NOCONTENT" => self.no_content = true,
@@ -103,10 +100,10 @@ impl<'a> Arguments<'a> {
             "WITHSORTKEYS" => self.with_sort_keys = true,
             "FILTER" => self
                 .filters
-                .push(filter(words.take(3, option)?, definition)?),
+                .push(filter(words.values_of(3, option)?, definition)?),
             "GEOFILTER" => self
                 .filters
-                .push(filter(words.take(5, option)?, definition)?),
+                .push(filter(words.values_of(5, option)?, definition)?),
             "INKEYS" => {
                 let keys = words.counted(option)?.rest();
                 check_limit(keys.len(), CLAUSES_MAX, "keys in INKEYS")?;
@@ -120,7 +117,7 @@ impl<'a> Arguments<'a> {
 }
 
 fn filter(mut words: Words<'_>, definition: &Definition) -> Result<Node> {
-    let name = words.value("FILTER")?;
+    let name = words.value_of("FILTER")?;
     let id = definition
         .field_named(name)
         .ok_or_else(|| Error::about("Unknown field", name))?;

@@ -19,7 +19,9 @@ use super::{Form, Node, Probe, Proximity, Query, Syntax, TextTerm};
 use crate::definition::{Definition, FieldId, FieldType, Flag};
 use crate::error::{Error, Result, check_limit};
 use crate::limits::{CLAUSES_MAX, EDITS_MAX, PATTERN_BYTES_MAX, PROBES_MAX};
-use crate::syntax::{Scanner, Words, bad_arguments, keyword, magnitude, named, parse, unescape};
+use crate::syntax::{
+    Grammar, Scanner, Words, bad_arguments, keyword, magnitude, named, parse, unescape,
+};
 use crate::text::{Pattern, is_word_byte, lowercase, tokenize};
 
 type Parsed = Result<Option<Node>>;
@@ -295,11 +297,11 @@ impl<'a> Parser<'a> {
         let words = fields::substitute(words, &self.syntax.parameters)?;
         let mut words = Words::new(&words);
         words.expect("VECTOR_RANGE")?;
-        let radius = words.magnitude("VECTOR_RANGE")?;
+        let radius = words.magnitude_of("VECTOR_RANGE")?;
         self.probes.push(Probe::within(
             self.definition,
             field,
-            words.value("VECTOR_RANGE")?,
+            words.value_of("VECTOR_RANGE")?,
             radius,
         )?);
         words.end()?;
@@ -314,17 +316,17 @@ impl<'a> Parser<'a> {
         )?;
         let mut words = Words::new(&words);
         words.expect("KNN")?;
-        let k = words.integer("KNN")?;
+        let k = words.integer_of("KNN")?;
         let field = unescape(
             words
-                .value("KNN")?
+                .value_of("KNN")?
                 .strip_prefix(b"@")
                 .ok_or_else(|| bad_arguments("KNN"))?,
         );
-        let mut probe = Probe::nearest(self.definition, &field, words.value("KNN")?, k)?;
+        let mut probe = Probe::nearest(self.definition, &field, words.value_of("KNN")?, k)?;
         probe.alias = Some([b"__", &field[..], b"_score"].concat());
-        while let Some(name) = words.keyword() {
-            probe.set(&name, words.value(&name)?)?;
+        while let Some(name) = words.option() {
+            probe.set(&name, words.value_of(&name)?)?;
         }
         for (name, value) in self.attributes()? {
             probe.set(&name, value)?;

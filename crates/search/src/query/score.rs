@@ -82,7 +82,7 @@ impl Scorer {
         };
         let sum = match &matcher.query().root {
             Node::Everything => 1.0,
-            // INKEYS and FILTER do not change a score.
+            // Conditions before a `*`, such as those of INKEYS and FILTER, do not change its score.
             Node::And(children, _)
                 if matcher.query().terms.is_empty()
                     && matches!(children.last(), Some(Node::Everything)) =>
@@ -150,7 +150,7 @@ impl Scoring<'_> {
     }
 
     fn term(&self, term: usize, frequency: f64) -> f64 {
-        // The statistics are a round older than the document, and may not count it.
+        // The statistics are one phase older than the document, and may not count it.
         let matching = self.statistics.frequencies[term].max(1) as f64;
         let documents = matching.max(self.statistics.documents as f64);
         let average_length = self.statistics.length.max(1) as f64 / documents;

@@ -1,4 +1,4 @@
-//! A counting round at one shard: the index's totals, less its excluded documents, plus the scanned ones.
+//! A counting phase at one shard: the index's totals, less its excluded documents, plus the scanned ones.
 
 use roaring::RoaringBitmap;
 use roaring::bitmap::IntoIter;

@@ -35,13 +35,13 @@ pub(super) struct Selection {
     /// The vectors for each probe of the query.
     stores: Vec<kvorum_vectors::Snapshot>,
     collector: Collector,
-    phase: Phase,
+    state: State,
     encoded: Vec<u8>,
     /// The memory that the stage had when its output was taken.
     output_bytes: usize,
 }
 
-enum Phase {
+enum State {
     LookingUp(Lookup),
     Visiting {
         ids: Box<dyn Iterator<Item = u32> + Send>,
@@ -73,7 +73,7 @@ impl Selection {
                 .iter()
                 .map(|probe| index.vectors(probe.field).snapshot())
                 .collect(),
-            phase: Phase::LookingUp(Planner(index.snapshot()).node(&query.root, &query)),
+            state: State::LookingUp(Planner(index.snapshot()).node(&query.root, &query)),
             collector: Collector {
                 scorer,
                 stage,
@@ -99,7 +99,7 @@ impl Selection {
         excluded: &RoaringBitmap,
         budget: &mut Budget,
     ) {
-        let (Some(probe), Phase::LookingUp(lookup)) = (self.query.leading_probe(), &mut self.phase)
+        let (Some(probe), State::LookingUp(lookup)) = (self.query.leading_probe(), &mut self.state)
         else {
             return;
         };
@@ -142,7 +142,7 @@ impl Selection {
             && check_units.get() < GRAPH_UNITS_MAX
         {
             budget.spend(candidates.spent_units());
-            self.phase = Phase::Visiting {
+            self.state = State::Visiting {
                 ids: Box::new(candidates),
                 are_exact: false,
             };
@@ -156,7 +156,7 @@ impl Selection {
         budget: &mut Budget,
     ) -> Result<()> {
         assert!(
-            !matches!(self.phase, Phase::Encoding(_)),
+            !matches!(self.state, State::Encoding(_)),
             "a scan after the steps"
         );
         let matcher = Matcher::new(
@@ -176,25 +176,25 @@ impl Selection {
     ) -> Result<bool> {
         while !budget.is_spent() {
             let len_before = self.encoded.len();
-            match &mut self.phase {
-                Phase::LookingUp(lookup) => {
+            match &mut self.state {
+                State::LookingUp(lookup) => {
                     let are_exact = lookup.is_exact();
                     if let Some(ids) = lookup.run(sources.snapshot, budget) {
                         let first = are_exact
                             .then(|| self.first_by_key(&ids, excluded, sources.snapshot, budget));
                         let ids = first.flatten().unwrap_or_else(|| Arc::unwrap_or_clone(ids));
-                        self.phase = Phase::Visiting {
+                        self.state = State::Visiting {
                             ids: Box::new(ids.into_iter()),
                             are_exact,
                         };
                     }
                 }
-                Phase::Visiting { ids, are_exact } => {
+                State::Visiting { ids, are_exact } => {
                     let Some(id) = ids.next() else {
                         self.output_bytes = self.collector.stage.memory_bytes();
                         let (count, output) = self.collector.stage.take_output();
                         put_varint(&mut self.encoded, count);
-                        self.phase = Phase::Encoding(output);
+                        self.state = State::Encoding(output);
                         continue;
                     };
                     if !excluded.contains(id)
@@ -206,7 +206,7 @@ impl Selection {
                             .offer(&matcher, *are_exact, sources, budget)?;
                     }
                 }
-                Phase::Encoding(Output::Rows(rows)) => {
+                State::Encoding(Output::Rows(rows)) => {
                     let Some(mut row) = rows.pop() else {
                         return Ok(true);
                     };
@@ -215,7 +215,7 @@ impl Selection {
                         .fill_deferred(&mut row, sources.open, budget)?;
                     row.encode(&mut self.encoded);
                 }
-                Phase::Encoding(Output::Groups(groups)) => {
+                State::Encoding(Output::Groups(groups)) => {
                     if !groups.encode_next(&mut self.encoded) {
                         return Ok(true);
                     }

@@ -39,12 +39,12 @@ fn damaged_messages() {
         Indexed::new(schema, ["t=dogs run;g=a;n=1;v=#1", "t=cat;g=b;n=2"]),
         &mut Prng::new(2),
     );
-    for round in 0..2000 {
+    for attempt in 0..2000 {
         show(coordinate(
             indexed.index.definition(),
             &generate("command", prng),
             |request| {
-                let request = if round % 3 == 0 {
+                let request = if attempt % 3 == 0 {
                     &mutate(request.to_vec(), prng)
                 } else {
                     request
