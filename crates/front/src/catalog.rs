@@ -1,4 +1,4 @@
-//! What belongs to the whole cluster: libraries of functions, users, settings and indexes. They are rows of
+//! The state of the whole cluster: libraries of functions, users, settings and indexes. They are rows of
 //! the catalog, and the shard manager's group has the original.
 //!
 //! That group changes *libraries* itself. A sweep then brings the new catalog to the owners of all slots, and
@@ -12,14 +12,9 @@
 //!
 //! A node hands the newest catalog that it has heard of to its front end, which passes it on to routers.
 
-use std::collections::{BTreeMap, VecDeque};
+use kvorum_resp::Replies;
 
-use kvorum_base::ConnId;
-use kvorum_resp::{ArgsBuf, Replies};
-
-use crate::request::Asked;
-
-/// What a request wants of the catalog, and its reply if the rows were as this front end knew them.
+/// The rows that a request changes in the catalog, and its reply if the rows were as this front end knew them.
 #[derive(Default, Debug)]
 pub(crate) struct Change {
     /// Name, before, after.
@@ -50,13 +45,4 @@ impl Change {
         }
         self
     }
-}
-
-/// The changes of users and settings whose clients have no reply yet.
-#[derive(Default, Debug)]
-pub(crate) struct Changes {
-    /// Those that the shard manager has, each with its request.
-    pub(crate) sent: BTreeMap<ConnId, (ArgsBuf, Change)>,
-    /// Those that are made, and the ticks at which their clients are told.
-    pub(crate) spreading: VecDeque<(u64, Asked, Change)>,
 }

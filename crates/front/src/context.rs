@@ -1,5 +1,7 @@
 //! What the parts above the router work with: they send sub-requests, and answer clients.
 
+use std::sync::Arc;
+
 use kvorum_base::Slot;
 use kvorum_kv::command::table;
 use kvorum_kv::{Keys, keys_of, names_all_keys};
@@ -132,6 +134,15 @@ impl Context {
     pub(crate) fn void_rounds(&mut self) {
         if !(self.env.config.planted).has(bugs::ROUND_OUTLIVES_CHANGE) {
             self.clients.stamps.stamp_all();
+        }
+    }
+
+    /// At a router: learns the ranges from a node's report.
+    pub(crate) fn hear_ranges(&mut self, report: &[u8]) {
+        let before = self.env.ranges.changes;
+        Arc::make_mut(&mut self.env.ranges).learn(report);
+        if self.env.ranges.changes != before {
+            self.router.follow_ranges();
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::event::{Effect, Process};
 use crate::ranges::RangeTable;
 use crate::settings::Tuning;
 use crate::staleness::Staleness;
-use crate::statistics::counters::Counters;
+use crate::statistics::counters::{Counters, Rates};
 
 #[derive(Default, Debug)]
 pub(crate) struct Env {
@@ -23,7 +23,7 @@ pub(crate) struct Env {
     /// The monotonic microseconds and the wall clock of the last [`crate::Event::Arrival`].
     pub(crate) arrival: (u64, UnixMillis),
     pub(crate) process: Process,
-    /// The newest that was heard of, and what follows from it.
+    /// The newest catalog that was heard of. The next three fields follow from it.
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) tuning: Tuning,
     /// The bounds of local reads that are in force.
@@ -34,6 +34,7 @@ pub(crate) struct Env {
     /// The cluster is known to take no bursts yet.
     pub(crate) is_upgrading: bool,
     pub(crate) counters: Counters,
+    pub(crate) rates: Rates,
     pub(crate) effects: Vec<Effect>,
 }
 
@@ -57,7 +58,7 @@ impl Env {
         (self.now_tick - tick) * self.config.tick_ms
     }
 
-    /// That of a request that begins now.
+    /// The deadline of a request that begins now.
     pub(crate) fn deadline_tick(&self) -> u64 {
         self.now_tick + self.config.deadline_ticks
     }

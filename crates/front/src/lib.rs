@@ -5,9 +5,10 @@
 //! | modules | job |
 //! |---|---|
 //! | `router_core` | a front end without groups |
-//! | `turn`, `dispatch`, `status` | which part gets an event, a request or an outcome |
-//! | `front` | holds the parts |
+//! | `front` | holds the parts, and chooses which gets an event, a request or an outcome |
+//! | `admin` | commands about the process and the cluster, which use several parts |
 //! | `pipeline`, `fanout`, `blocking`, `pubsub`, `feeds`, `search`, `acl`, `monitor` | the parts |
+//! | `local_reads`, `links`, `status` | more parts, and their figures |
 //! | `context` | what the parts work with |
 //! | `router` | sub-requests in flight, retries, deadlines |
 //! | `connection` | protocol state, login, database, MULTI queue, order of replies |
@@ -15,7 +16,8 @@
 //! | `env`, `catalog`, `users`, `scripts`, `sentinel` | what is known of the process and the cluster |
 //! | `request`, `outcome`, `ranges`, `settings` | values |
 //! | `statistics`, `pause`, `pacer`, `config` | counts and start-up settings |
-//! | `policy`, `staleness` | settings that are lists |
+//! | `staleness` | the setting `local-reads` |
+//! | `policy` | the settings of eviction, and lists by database |
 //! | `event`, `receipt`, `limits`, `bugs`, `proof`, `merge`, `info` | the ground |
 //!
 //! A one-Redis client is promised this:
@@ -31,6 +33,7 @@
 //! end keeps no state that another one would need.
 
 mod acl;
+mod admin;
 mod backend;
 mod blocking;
 pub mod bugs;
@@ -38,7 +41,6 @@ mod catalog;
 mod config;
 mod connection;
 mod context;
-mod dispatch;
 mod env;
 mod event;
 mod fanout;
@@ -46,6 +48,8 @@ mod feeds;
 mod front;
 mod info;
 pub mod limits;
+mod links;
+mod local_reads;
 mod merge;
 mod monitor;
 mod outcome;
@@ -67,7 +71,6 @@ mod settings;
 mod staleness;
 mod statistics;
 pub mod status;
-mod turn;
 mod users;
 
 pub use acl::first::FirstUsers;

@@ -70,7 +70,8 @@ impl Monitors {
         for &conn in &self.clients {
             if Some(conn) != of && !(is_of_link && cx.clients[conn].profile.mode == PortMode::Redis)
             {
-                cx.clients.push(conn, |replies| replies.simple(line));
+                cx.clients
+                    .notice_unstamped(conn, |replies| replies.simple(line));
             }
         }
     }

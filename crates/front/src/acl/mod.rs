@@ -24,7 +24,7 @@ use crate::context::Context;
 use crate::event::Effect;
 use crate::outcome::SYNTAX;
 use crate::request::{Asked, Call};
-use crate::users::user::hash_of;
+use crate::users::user::{User, hash_of};
 use crate::users::{DEFAULT, GivenPassword, Users};
 use denials::{Case, Denials};
 use first::FirstUsers;
@@ -77,6 +77,25 @@ impl Acl {
                     .map(|text| Effect::Note(text.to_owned())),
             );
         }
+    }
+
+    /// After a change of users: gives a connection the new rights of its user, and decides whether it is
+    /// logged in. With `is_first` its login is checked anew. `None` if its user no longer exists.
+    pub(crate) fn renew_login(&self, client: &mut Client, is_first: bool) -> Option<Arc<User>> {
+        let was_in = client.connection.is_authenticated();
+        let certified = client.certified.as_deref().filter(|_| is_first);
+        let certified = certified.and_then(|name| self.users.get(name.as_bytes()));
+        let certified = certified.filter(|user| user.is_on);
+        let named = self.users.get(&client.profile.user);
+        let user = certified.or(named.filter(|user| user.made_ms == client.user_made_ms))?;
+        client.act_as(user);
+        let may_enter = !client.is_barred_from(user);
+        let is_in = match is_first {
+            true => certified.is_some() || may_enter && user.admits_hash(&client.password_hash),
+            false => was_in || may_enter && user.name() == DEFAULT && user.is_open(),
+        };
+        client.connection.set_authenticated(is_in);
+        Some(Arc::clone(user))
     }
 
     /// HELLO: logs in and does what the options say. `Err` is the reply if anything is wrong; then nothing is

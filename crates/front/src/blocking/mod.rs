@@ -38,7 +38,10 @@ use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
 use crate::backend::Via;
+use crate::backend::local::Groups;
 use crate::backend::remote::link::Awaited;
+use crate::backend::remote::wire;
+use crate::connection::client::Client;
 use crate::context::Context;
 use crate::event::PortMode;
 use crate::limits::{STILL_TICKS, WAITING_BYTES_MAX, WAITS_MAP_TICKS};
@@ -282,7 +285,7 @@ impl Blocking {
     }
 
     /// Tries those again that are queued over a link that is gone, or at a node that has not their slot.
-    pub(crate) fn move_waits(&mut self, cx: &mut Context) {
+    fn move_waits(&mut self, cx: &mut Context) {
         let mut lost = Vec::new();
         for wait in self.clients.values() {
             for (number, at) in wait.registrations() {
@@ -419,5 +422,43 @@ impl Blocking {
             .values()
             .flat_map(|wait| kvorum_kv::keys_of(wait.spec, wait.args.as_args()));
         keys.collect::<BTreeSet<_>>().len()
+    }
+
+    /// Wakes the waiters that can be served now, and the waiters whose shard is led elsewhere.
+    pub(crate) fn wake_waiters(&mut self, cx: &mut Context, groups: &dyn Groups) {
+        if std::mem::take(&mut cx.router.routes_changed) {
+            self.move_waits(cx);
+        }
+        for ((conn, number), offer) in cx.router.wait_queues.take_woken(&cx.env, groups) {
+            let clients = &mut cx.clients;
+            match offer {
+                _ if !clients.is_link(conn) => self.woken(cx, Via::Groups, number, offer),
+                None => clients
+                    .push_on_link(conn, wire::READY, |replies| replies.integer(number as i64)),
+                Some(place) => clients.push_on_link(conn, wire::OFFER, |replies| {
+                    replies.array(2);
+                    replies.integer(number as i64);
+                    replies.integer(place as i64);
+                }),
+            }
+        }
+    }
+
+    /// [Kills](Self::kill) the clients that `is_meant` selects.
+    pub(crate) fn kill_all(&mut self, cx: &mut Context, is_meant: impl Fn(&Client) -> bool) {
+        for conn in cx.clients.select(is_meant) {
+            self.kill(cx, conn);
+        }
+    }
+
+    /// Closes each one-Redis client once it has its answers.
+    pub(crate) fn close_redis_clients(&mut self, cx: &mut Context) {
+        for conn in cx.clients.select(Client::is_one_redis) {
+            let client = cx.clients.touch(conn).expect("an open connection");
+            client.has_ended = true;
+            if client.profile.is_blocked {
+                self.kill(cx, conn);
+            }
+        }
     }
 }

@@ -252,9 +252,13 @@ impl Client {
         self.restricted.as_ref()?.rights.carried_by(spec, args)
     }
 
-    /// Ends MULTI and WATCH.
-    pub(crate) fn discard_transaction(&mut self) {
-        self.connection.take_transaction();
-        (self.watched, self.queued_database) = (Vec::new(), None);
+    /// Whether it is a client of a one-Redis port, and no other front end.
+    pub(crate) fn is_one_redis(&self) -> bool {
+        self.profile.mode == PortMode::Redis && !self.is_link() && self.incarnation.is_none()
+    }
+
+    /// Whether it has sent nothing since this tick, and waits for nothing.
+    pub(crate) fn is_idle_since(&self, tick: u64) -> bool {
+        self.profile.active_tick < tick && self.connection.outstanding() == 0 && !self.is_passive()
     }
 }

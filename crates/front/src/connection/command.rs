@@ -1,4 +1,4 @@
-//! CLIENT and SELECT: what a connection can say and ask about itself and others.
+//! CLIENT, SELECT, PING and TIME: commands about a connection and about the other connections.
 
 use std::collections::BTreeMap;
 
@@ -182,4 +182,24 @@ pub(crate) fn on_or_off(args: Args<'_>, replies: &mut Replies<'_>) {
     } else {
         replies.error(SYNTAX);
     }
+}
+
+pub(crate) fn ping(only_listens: bool, args: Args<'_>, replies: &mut Replies<'_>) {
+    match args.len() {
+        3.. => replies.error("ERR wrong number of arguments for 'ping' command"),
+        // The reply looks like a message.
+        _ if only_listens => {
+            replies.array(2);
+            replies.bulk(b"pong");
+            replies.bulk(args.iter().nth(1).unwrap_or_default());
+        }
+        2 => replies.bulk(args.get(1)),
+        _ => replies.simple("PONG"),
+    }
+}
+
+pub(crate) fn tell_time(now_ms: u64, replies: &mut Replies<'_>) {
+    replies.array(2);
+    replies.bulk((now_ms / 1000).to_string().as_bytes());
+    replies.bulk((now_ms % 1000 * 1000).to_string().as_bytes());
 }

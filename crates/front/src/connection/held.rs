@@ -4,12 +4,18 @@
 //! pause and a redirect, and not as an error. Everything that its connection sends later waits unparsed: a
 //! read must not overtake a write.
 
+use kvorum_base::ConnId;
 use kvorum_kv::spec::Flags;
 use kvorum_kv::{NodeCommand, Run, Spec};
-use kvorum_resp::{ArgsBuf, is_before};
+use kvorum_resp::{Args, ArgsBuf, Replies, is_before};
 
-use super::Clients;
+use super::{Clients, command};
+use crate::env::Env;
+use crate::outcome::Rejection;
 use crate::request::{Asked, Call, Cause, Ran};
+
+const NO_SUBSCRIPTION_LINK: &str = "CLUSTERDOWN no node of the cluster has confirmed that it sends \
+     messages to this router; try again";
 
 /// A request with its own copy of the arguments.
 #[derive(Debug)]
@@ -21,6 +27,38 @@ pub(crate) struct Held {
     pub(crate) cause: Cause,
 }
 
+impl Held {
+    /// Before another try: the time spent behind other work does not count against the deadline.
+    pub(crate) fn renew_deadline(&mut self, env: &Env) {
+        if matches!(
+            self.cause,
+            Cause::Pause | Cause::Earlier | Cause::Broadcast | Cause::Keys | Cause::Messages
+        ) {
+            self.deadline_tick = env.deadline_tick();
+        }
+    }
+
+    /// After a failed try: the refusal, if the request has waited for too long.
+    pub(crate) fn refusal_if_overdue(&mut self, env: &Env) -> Option<Rejection> {
+        let refusal = match self.cause {
+            Cause::Group(tick) => {
+                // It waits while the group makes progress. A group that stands still is as good as down.
+                self.deadline_tick = self.deadline_tick.max(tick + env.config.deadline_ticks);
+                Rejection::NO_PRIMARY
+            }
+            Cause::SubscriptionLink => Rejection::unavailable(NO_SUBSCRIPTION_LINK),
+            Cause::Pause
+            | Cause::Earlier
+            | Cause::Broadcast
+            | Cause::Users
+            | Cause::Feeds
+            | Cause::Messages
+            | Cause::Keys => return None,
+        };
+        env.has_passed(self.deadline_tick).then_some(refusal)
+    }
+}
+
 /// CLIENT PAUSE. It holds the clients of this process. Links go on: their clients can go to no other node.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Pause {
@@ -30,7 +68,7 @@ pub(crate) struct Pause {
 
 impl Pause {
     /// Of two pauses the later end counts, and the stricter mode, as in Redis.
-    pub(crate) fn extend(&mut self, now_tick: u64, ticks: u64, holds_reads: bool) {
+    fn extend(&mut self, now_tick: u64, ticks: u64, holds_reads: bool) {
         self.holds_reads = holds_reads || self.holds_reads && now_tick < self.until_tick;
         self.until_tick = self.until_tick.max(now_tick.saturating_add(ticks));
     }
@@ -80,10 +118,72 @@ impl Clients {
         is_next.then_some(()).ok_or(Cause::Earlier)
     }
 
-    /// The same, and the later ones wait until this one is answered.
+    /// Like [`Self::after_earlier`], and later requests wait until this one is answered.
     pub(crate) fn go_alone(&mut self, call: &Call<'_>) -> Ran {
         self.after_earlier(call.asked)?;
         self[call.asked.conn].awaits = Some(call.asked.seq);
         Ok(())
+    }
+
+    /// Keeps a message behind the earlier requests. A message on a link has waited at its own front end.
+    pub(crate) fn keep_message_behind(&self, asked: Asked) -> Ran {
+        match self.is_link(asked.conn) {
+            true => Ok(()),
+            false => self.after_earlier(asked),
+        }
+    }
+
+    /// How many requests wait for a group or for the end of a pause.
+    pub(crate) fn held_count(&self) -> u64 {
+        let held = self.iter().flat_map(|client| &client.held);
+        held.filter(|held| matches!(held.cause, Cause::Group(_) | Cause::Pause))
+            .count() as u64
+    }
+
+    /// Refuses the held requests of a client that `is_refused` selects. Logins go on.
+    pub(crate) fn refuse_held(
+        &mut self,
+        conn: ConnId,
+        rejection: &Rejection,
+        is_refused: impl Fn(&'static Spec, Args<'_>) -> bool,
+    ) {
+        let held = std::mem::take(&mut self[conn].held).into_iter();
+        let (refused, kept): (Vec<_>, Vec<_>) = held.partition(|held| {
+            !held.spec.flags.has(Flags::NO_AUTH) && is_refused(held.spec, held.args.as_args())
+        });
+        self[conn].held = kept.into();
+        for held in refused {
+            self.reject(held.asked, held.args.as_args(), rejection.text());
+            self.resumed.insert(conn);
+        }
+    }
+
+    /// Refuses the held requests of all clients, since the node ends.
+    pub(crate) fn give_up_held(&mut self) {
+        for conn in std::mem::take(&mut self.holding) {
+            while let Some(client) = self.get_mut(conn)
+                && let Some(held) = client.held.pop_front()
+            {
+                self.conclude(held.asked, &Rejection::NO_PRIMARY.into());
+            }
+        }
+    }
+
+    /// CLIENT PAUSE.
+    pub(crate) fn begin_pause(&mut self, env: &Env, args: Args<'_>, replies: &mut Replies<'_>) {
+        match command::pause(args) {
+            Ok((ms, holds_reads)) => {
+                let ticks = ms.div_ceil(env.config.tick_ms);
+                self.pause.extend(env.now_tick, ticks, holds_reads);
+                replies.ok();
+            }
+            Err(text) => replies.error(text),
+        }
+    }
+
+    /// CLIENT UNPAUSE.
+    pub(crate) fn end_pause(&mut self, replies: &mut Replies<'_>) {
+        (self.pause, self.retries_held) = (Pause::default(), true);
+        replies.ok();
     }
 }

@@ -3,7 +3,9 @@
 //! - [`client`], [`profile`]: the state of one; [`handshake`], [`command`]: the commands that change it;
 //! - [`backlog`], [`held`]: input and requests that wait; [`replies`]: the way back;
 //! - [`allowance`]: the memory of large reads;
-//! - [`tracking`], [`tracked`], [`tracking_options`]: what clients have cached.
+//! - [`permission`]: which requests a client may send; [`transaction`]: its MULTI and WATCH;
+//! - [`tracking`], [`tracked`]: the keys that clients have cached; [`tracking_commands`],
+//!   [`tracking_options`]: CLIENT TRACKING.
 
 pub(crate) mod allowance;
 mod backlog;
@@ -11,14 +13,17 @@ pub(crate) mod client;
 pub(crate) mod command;
 pub(crate) mod handshake;
 pub(crate) mod held;
+pub(crate) mod permission;
 pub(crate) mod profile;
 pub(crate) mod replies;
 mod stamps;
 mod tracked;
 pub(crate) mod tracking;
-pub(crate) mod tracking_options;
+mod tracking_commands;
+mod tracking_options;
+pub(crate) mod transaction;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::{Index, IndexMut};
 
 use kvorum_base::ConnId;
@@ -178,11 +183,11 @@ impl Clients {
     /// closed.
     pub(crate) fn notice(&mut self, conn: ConnId, write: impl FnOnce(&mut Replies<'_>)) {
         self.stamps.stamp_message();
-        self.push(conn, write);
+        self.notice_unstamped(conn, write);
     }
 
-    /// The same without a stamp: for lines of MONITOR, which come before their commands have run.
-    pub(crate) fn push(&mut self, conn: ConnId, write: impl FnOnce(&mut Replies<'_>)) {
+    /// Like [`Self::notice`], for the lines of MONITOR: they come before their commands have run.
+    pub(crate) fn notice_unstamped(&mut self, conn: ConnId, write: impl FnOnce(&mut Replies<'_>)) {
         let limits = self.output_limits;
         let Some(client) = self.touch(conn).filter(|client| !client.is_deaf) else {
             return;
@@ -298,6 +303,54 @@ impl Clients {
             .map(|conn| &self[*conn])
             .filter(|client| client.router_http.is_some() && client.is_challenged);
         routers.map(|client| client.profile.conn).collect()
+    }
+
+    /// The routers that have links here, by the address of their HTTP interface, with how many links each
+    /// has. The host is that of the link, or a router could name any host.
+    pub(crate) fn router_addresses(&self) -> Vec<(String, u64)> {
+        let mut found = BTreeMap::new();
+        for client in self.iter() {
+            if let Some(port) = client.router_http
+                && let Some((host, _)) = client.profile.address.rsplit_once(':')
+            {
+                *found.entry(format!("{host}:{port}")).or_default() += 1;
+            }
+        }
+        found.into_iter().collect()
+    }
+
+    /// Describes the routers and nodes whose links have proved another key than this one.
+    pub(crate) fn links_without_key(&self, key: Option<[u8; 32]>) -> Vec<String> {
+        let is_other = |proved| Some(proved) != key;
+        let links = self
+            .iter()
+            .filter(|link| link.is_link() && link.link_key.is_some_and(is_other));
+        let names = links.map(|link| {
+            let address = &link.profile.address;
+            let host = address
+                .rsplit_once(':')
+                .map_or(&**address, |(host, _)| host);
+            match link.router_http {
+                Some(port) => format!("the router at {host}:{port}"),
+                None => format!("a node at {host}"),
+            }
+        });
+        names.collect()
+    }
+
+    /// The connections of the clients that `is_meant` selects.
+    pub(crate) fn select(&self, is_meant: impl Fn(&Client) -> bool) -> Vec<ConnId> {
+        let meant = self.iter().filter(|client| is_meant(client));
+        meant.map(|client| client.profile.conn).collect()
+    }
+
+    pub(crate) fn check(&self) {
+        for client in self.iter() {
+            let conn = client.profile.conn;
+            let is_known = client.held.is_empty() || self.holding.contains(&conn);
+            assert!(is_known, "{conn} is forgotten");
+            client.connection.check();
+        }
     }
 }
 

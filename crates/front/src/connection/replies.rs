@@ -2,7 +2,6 @@
 
 use kvorum_base::ConnId;
 use kvorum_kv::rights::IN_SCRIPT;
-use kvorum_resp::answer::Elements;
 use kvorum_resp::{Args, Outcome as ReplyKind, Replies, Version};
 
 use super::Clients;
@@ -153,31 +152,6 @@ impl Clients {
         }
         (client.connection).reply(asked.seq, |replies| replies.error_bytes(&text));
         self.statistics.rejected(asked.stamp, args, &text);
-    }
-
-    /// The versions for WATCH have come, or will not. A key that is watched already keeps the older version.
-    pub(crate) fn watch_answered(
-        &mut self,
-        asked: Asked,
-        request: Args<'_>,
-        outcome: &Outcome<'_>,
-    ) {
-        let mut elements = match outcome.value() {
-            Ok(reply) => Elements::new(reply),
-            Err(text) => return self.reply_error(asked, text),
-        };
-        elements.array();
-        let keys = request.iter().skip(1);
-        let versions: Option<Vec<_>> = keys.map(|key| Some((key, elements.integer()?))).collect();
-        if let Some(client) = self.get_mut(asked.conn) {
-            for (key, version) in versions.iter().flatten() {
-                if client.watched.iter().all(|(known, _)| known != key) {
-                    client.watched.push((key.to_vec(), *version));
-                }
-            }
-        }
-        let unread = "ERR the versions of the watched keys could not be read";
-        self.reply_ok(asked, versions.map(drop).ok_or(unread));
     }
 
     /// Pushes a word and one value. A link of version 2 tells a push of version 3 from a reply.

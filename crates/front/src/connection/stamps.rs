@@ -1,6 +1,6 @@
 //! When the clients of this front end last saw something that its own replicas may lack.
 //!
-//! A [local read](crate::dispatch::local_reads) needs a round that began after the stamp of its slot. Stamps
+//! A [local read](crate::local_reads) needs a round that began after the stamp of its slot. Stamps
 //! belong to the whole front end, since a pool sends its SET and its GET on different connections. They go by
 //! slot, or steady writes would void every round.
 

@@ -52,7 +52,7 @@ struct Feed {
 impl Feeds {
     /// Has the feeds followed for a while. Says whether a client can begin to track: all shards have
     /// answered, or have had their time.
-    pub(crate) fn want(&mut self, cx: &mut Context) -> bool {
+    fn want(&mut self, cx: &mut Context) -> bool {
         let now_tick = cx.env.now_tick;
         if std::mem::replace(&mut self.until_tick, now_tick + FEED_LINGER_TICKS) <= now_tick {
             self.since_tick = now_tick;
@@ -188,6 +188,11 @@ impl Feeds {
             (key, writer)
         });
         cx.clients.invalidate(changes.collect());
+    }
+
+    /// Whether CLIENT TRACKING has to wait. A feed that began later would make the client drop its cache.
+    pub(crate) fn delays_tracking(&mut self, cx: &mut Context, call: &Call<'_>) -> bool {
+        call.args.get(2).eq_ignore_ascii_case(b"on") && !cx.env.is_upgrading && !self.want(cx)
     }
 }
 

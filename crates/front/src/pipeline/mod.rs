@@ -26,7 +26,7 @@ use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{ConnId, Slot};
 use kvorum_kv::burst::Role;
 use kvorum_kv::{keys_of, names_all_keys, slot_of_keys};
-use kvorum_resp::{Outcome as ReplyKind, Reason, Replies};
+use kvorum_resp::{Args, Outcome as ReplyKind, Reason, Replies};
 
 use crate::backend::local::Groups;
 use crate::bugs;
@@ -35,9 +35,9 @@ use crate::context::Context;
 use crate::env::Env;
 use crate::event::PortMode;
 use crate::limits::{MEMBER_COST_MAX, STALLED_GRACE_DIVISOR};
-use crate::outcome::Rejection;
+use crate::outcome::{Rejection, SYNTAX};
 use crate::request::{Asked, Call, Cause, Ran};
-use crate::settings::Setting;
+use crate::settings::{PIPELINE_ORDERS, Setting};
 use logged::Bursts;
 use plan::Plan;
 use queue::{Flight, Member, Shard, cost_of};
@@ -306,6 +306,17 @@ impl Pipelines {
     pub(crate) fn check(&self) {
         self.queues.check();
     }
+
+    /// The number of requests that are queued here or on their way in the router.
+    pub(crate) fn all_requests(&self, cx: &Context) -> usize {
+        cx.router.len() + self.waiting()
+    }
+
+    /// The bytes of the requests that are queued here or on their way in the router.
+    #[inline]
+    pub(crate) fn all_bytes(&self, cx: &Context) -> usize {
+        cx.router.bytes() + self.bytes()
+    }
 }
 
 /// The slot of a request that uses no other. A command without keys has the first.
@@ -338,4 +349,21 @@ fn shard_of(cx: &Context, name: &[u8], groups: &dyn Groups) -> Shard {
 
 fn grace_tick(env: &Env) -> u64 {
     env.now_tick + env.config.deadline_ticks / STALLED_GRACE_DIVISOR
+}
+
+/// KVORUM.ORDER.
+pub(crate) fn answer_order(
+    env: &Env,
+    client: &mut Client,
+    args: Args<'_>,
+    replies: &mut Replies<'_>,
+) {
+    match (args.len(), args.keyword(1).as_deref()) {
+        (1, _) => replies.bulk(PIPELINE_ORDERS[usize::from(!keeps_order(env, client))].as_bytes()),
+        (2, Some(order @ (b"connection" | b"key"))) => {
+            client.orders_by_key = Some(order == b"key");
+            replies.ok();
+        }
+        _ => replies.error(SYNTAX),
+    }
 }

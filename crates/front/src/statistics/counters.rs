@@ -35,7 +35,7 @@ pub struct Counters {
     pub links_broken: u64,
 }
 
-/// What needs a memory to be told.
+/// The figures of INFO that depend on earlier values: the peak of memory, and rates.
 #[derive(Default, Debug)]
 pub(crate) struct Rates {
     pub(crate) memory_bytes_peak: u64,

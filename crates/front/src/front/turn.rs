@@ -1,22 +1,20 @@
 //! The events of a turn: which part gets each, and how the parts go on at its end.
 
-use std::collections::BTreeMap;
+use kvorum_base::ConnId;
 
-use kvorum_base::{ConnId, NodeId};
-use kvorum_kv::catalog::RequestLimits;
-
+use super::Front;
 use crate::backend::Via;
 use crate::backend::local::Groups;
+use crate::backend::remote::SUBSCRIPTION_LINK;
 use crate::backend::remote::life::Heard;
-use crate::backend::remote::{SUBSCRIPTION_LINK, wire};
 use crate::blocking::End;
+use crate::connection::client::Client;
 use crate::connection::profile::Profile;
 use crate::context::Context;
 use crate::event::{Effect, Event, LinkId, PortMode};
-use crate::front::Front;
-use crate::limits::{PAUSE_TELL_TICKS, PAUSE_WORK_LIMITS_MAX, STOP_GRACE_TICKS};
+use crate::limits::STOP_GRACE_TICKS;
+use crate::links;
 use crate::outcome::Rejection;
-use crate::pause::Stall;
 use crate::settings::Setting;
 
 impl Front {
@@ -29,15 +27,13 @@ impl Front {
                 local_address,
                 mode,
             } => {
-                self.opened(Profile::new(
-                    conn,
-                    mode,
-                    (address, local_address),
-                    self.cx.env.now_tick,
-                ));
+                let addresses = (address, local_address);
+                self.opened(Profile::new(conn, mode, addresses, self.cx.env.now_tick));
             }
             Event::Certified { conn, name } => self.acl.certify(&mut self.cx, conn, name),
-            Event::UsersFile { conn, done } => self.file_is_done(conn, done),
+            Event::UsersFile { conn, done } => {
+                (self.changes).file_is_done(&mut self.cx, &self.acl, conn, done)
+            }
             Event::Closed { conn } => self.closed(conn),
             Event::Ended { conn } => {
                 if let Some(client) = self.cx.clients.touch(conn) {
@@ -76,8 +72,8 @@ impl Front {
                 (self.cx.env.wall, self.cx.clients.statistics.slow.now) = (wall, wall);
             }
             Event::Process(process) => {
-                self.rates.memory_bytes_peak =
-                    self.rates.memory_bytes_peak.max(process.memory_bytes);
+                let peak = &mut self.cx.env.rates.memory_bytes_peak;
+                *peak = process.memory_bytes.max(*peak);
                 self.cx.env.process = process;
             }
             Event::Shutdown => self.shut_down(),
@@ -119,7 +115,7 @@ impl Front {
                     self.resume(conn, true, groups);
                 }
             }
-            self.wake_waiters(groups);
+            self.blocking.wake_waiters(&mut self.cx, groups);
             self.blocking.send_shared_tries(&mut self.cx);
             let Context {
                 env,
@@ -138,29 +134,6 @@ impl Front {
         }
     }
 
-    /// Has the waiters tried again that can be served now, and those whose shard is led elsewhere.
-    fn wake_waiters(&mut self, groups: &dyn Groups) {
-        if std::mem::take(&mut self.cx.router.routes_changed) {
-            self.blocking.move_waits(&mut self.cx);
-        }
-        for ((conn, number), offer) in self.cx.router.wait_queues.take_woken(&self.cx.env, groups) {
-            let clients = &mut self.cx.clients;
-            match offer {
-                _ if !clients.is_link(conn) => {
-                    self.blocking
-                        .woken(&mut self.cx, Via::Groups, number, offer);
-                }
-                None => clients
-                    .push_on_link(conn, wire::READY, |replies| replies.integer(number as i64)),
-                Some(place) => clients.push_on_link(conn, wire::OFFER, |replies| {
-                    replies.array(2);
-                    replies.integer(number as i64);
-                    replies.integer(place as i64);
-                }),
-            }
-        }
-    }
-
     fn link_bytes(&mut self, id: LinkId, data: &[u8]) {
         let Some(link) = self.cx.router.remote.link(id) else {
             return;
@@ -168,11 +141,8 @@ impl Front {
         link.heard_tick = self.cx.env.now_tick;
         let mut reader = std::mem::take(&mut link.reader);
         let read = reader.read(data, |reply| {
-            let heard = self
-                .cx
-                .router
-                .remote
-                .replied(&mut self.cx.env, id.index, reply)?;
+            let Context { env, router, .. } = &mut self.cx;
+            let heard = router.remote.replied(env, id.index, reply)?;
             self.take_heard(id, heard);
             Ok(())
         });
@@ -201,8 +171,8 @@ impl Front {
             }
             Heard::Catalog(encoded) => self.hear_catalog(encoded),
             Heard::Changed(batch) => self.feeds.hear(&mut self.cx, batch),
-            Heard::Ranges(report) => self.hear_ranges(report),
-            Heard::AboutClients(words) => self.answer_node(link, words.as_args()),
+            Heard::Ranges(report) => self.cx.hear_ranges(report),
+            Heard::AboutClients(words) => self.client_commands().answer_node(link, words.as_args()),
             Heard::Called(line) => {
                 self.monitors
                     .show(&mut self.cx, None, &String::from_utf8_lossy(line));
@@ -223,74 +193,26 @@ impl Front {
         self.cx.router.remote.flush(&mut self.cx.env.effects);
     }
 
-    /// A shard of this node is busy in the coming tick, so deadlines pause.
-    pub fn note_busy(&mut self) {
-        self.cx.env.pause.note_busy();
-    }
-
-    /// By how many ticks deadlines are later for that.
-    #[must_use]
-    pub fn paused_ticks(&self) -> u64 {
-        self.cx.env.pause.ticks()
-    }
-
-    /// The part of that pause for which this node itself is the cause.
-    #[must_use]
-    pub fn own_pause_ticks(&self) -> u64 {
-        self.cx.env.pause.own().ticks
-    }
-
-    /// The other nodes that have announced a pause which is not over.
-    #[must_use]
-    pub fn stalls(&self) -> &BTreeMap<NodeId, Stall> {
-        self.cx.env.pause.of_nodes()
-    }
-
-    fn tick_pause(&mut self) {
-        let Context { env, clients, .. } = &mut self.cx;
-        let work_ms = env
-            .catalog
-            .limits()
-            .work_ms
-            .max(RequestLimits::default().work_ms);
-        let is_news = env.pause.tick(
-            env.now_us / 1000 / env.config.tick_ms,
-            work_ms.saturating_mul(PAUSE_WORK_LIMITS_MAX) / env.config.tick_ms,
-        );
-        if env.pause.ticks() < PAUSE_TELL_TICKS
-            || !(is_news || env.now_tick.is_multiple_of(PAUSE_TELL_TICKS))
-            || env.is_upgrading
-        {
-            return;
-        }
-        if env.pause.own().ticks >= PAUSE_TELL_TICKS {
-            self.pubsub.tell_of_pause(env.pause.own());
-        }
-        for conn in clients.routers() {
-            clients.push_on_link(conn, wire::BUSY, |replies| {
-                replies.integer(env.pause.ticks() as i64);
-            });
-        }
-    }
-
     fn tick(&mut self) {
         self.cx.env.now_tick += 1;
-        self.tick_pause();
+        if let Some(stall) = links::tick_pause(&mut self.cx) {
+            self.pubsub.tell_of_pause(stall);
+        }
         self.cx.clients.tick();
         self.pipelines.tick(&self.cx.env);
         self.cx.router.tick(&mut self.cx.env);
         self.settle();
-        if self.cx.env.now_tick * self.cx.env.config.tick_ms % 1000 < self.cx.env.config.tick_ms {
-            self.rates
-                .second(&self.cx.env.counters, &self.cx.env.process);
+        let env = &mut self.cx.env;
+        if env.ms_since(0) % 1000 < env.config.tick_ms {
+            env.rates.second(&env.counters, &env.process);
             self.pubsub.ask_for_key_events(&self.cx);
             self.close_idle();
             self.cx.clients.check_soft_limits();
             self.cx.router.remote.renew_links(&self.cx.env);
-            self.tell_routers_of_ranges();
+            links::tell_ranges(&mut self.cx);
         }
 
-        self.answer_spread(self.cx.env.now_tick);
+        (self.changes).answer_spread(&mut self.cx.clients, self.cx.env.now_tick);
         self.acl.tick_first_users(&mut self.cx);
         self.blocking.tick_waits(&mut self.cx);
         self.pubsub.tick_counts(&self.cx.env);
@@ -314,40 +236,13 @@ impl Front {
         }
     }
 
-    /// Closes the clients that have sent nothing for too long. Those that listen or wait are not idle.
-    fn close_idle(&mut self) {
-        let Some(seconds @ 1..) = self.cx.env.tuning.get(Setting::Timeout) else {
-            return;
-        };
-        let since_tick = self
-            .cx
-            .env
-            .now_tick
-            .saturating_sub(seconds * 1000 / self.cx.env.config.tick_ms);
-        let idle = self.cx.clients.iter().filter(|client| {
-            client.profile.active_tick < since_tick
-                && client.connection.outstanding() == 0
-                && !client.is_passive()
-                && !self.monitors.has(client.profile.conn)
-        });
-        for conn in idle.map(|client| client.profile.conn).collect::<Vec<_>>() {
-            self.blocking.kill(&mut self.cx, conn);
-        }
-    }
-
     fn closed(&mut self, conn: ConnId) {
-        for held in self
-            .cx
-            .clients
-            .close(conn)
-            .iter()
-            .flat_map(|gone| &gone.held)
-        {
+        for held in (self.cx.clients.close(conn).iter()).flat_map(|gone| &gone.held) {
             self.pubsub.publish_unsent(&mut self.cx, held.asked, false);
         }
         self.pubsub.stop_listening(&mut self.cx, conn);
         self.fanout.closed(conn);
-        self.changes.sent.remove(&conn);
+        self.changes.closed(conn);
         self.monitors.end(conn);
         self.blocking.forget_wait(&mut self.cx, conn);
         self.cx.router.wait_queues.closed(conn);
@@ -358,7 +253,7 @@ impl Front {
     fn shut_down(&mut self) {
         self.stopping.get_or_insert(self.cx.env.now_tick);
         self.acl.offer_users(None);
-        self.close_redis_clients();
+        self.blocking.close_redis_clients(&mut self.cx);
     }
 
     /// Whether all one-Redis clients are closed, and no sub-request is on its way.
@@ -366,7 +261,7 @@ impl Front {
     pub fn is_finished(&self) -> bool {
         self.cx.router.len() == 0
             && self.pipelines.is_empty()
-            && self.redis_clients().next().is_none()
+            && !self.cx.clients.iter().any(Client::is_one_redis)
     }
 
     /// Ends once every client has its answers, or none will come any more.
@@ -382,18 +277,10 @@ impl Front {
 
     /// Answers everything that is held or on its way: the node ends.
     pub fn give_up_all(&mut self) {
-        self.answer_spread(u64::MAX);
+        self.changes.answer_spread(&mut self.cx.clients, u64::MAX);
         self.pubsub.confirm_all(&mut self.cx);
-        for conn in std::mem::take(&mut self.cx.clients.holding) {
-            while let Some(client) = self.cx.clients.get_mut(conn)
-                && let Some(held) = client.held.pop_front()
-            {
-                self.cx
-                    .clients
-                    .conclude(held.asked, &Rejection::NO_PRIMARY.into());
-            }
-        }
-        // The end of one sub-request may begin the next round of a read.
+        self.cx.clients.give_up_held();
+        // The end of one sub-request may begin the next phase of a read.
         for _ in 0..2 {
             self.cx.router.give_up_all(&mut self.cx.env);
             self.settle();
@@ -401,5 +288,16 @@ impl Front {
         self.pipelines
             .refuse_all(&mut self.cx, &Rejection::NO_PRIMARY);
         self.settle();
+    }
+
+    /// Closes the clients that have sent nothing for too long. Clients that listen or wait are not idle.
+    fn close_idle(&mut self) {
+        let env = &self.cx.env;
+        if let Some(seconds @ 1..) = env.tuning.get(Setting::Timeout) {
+            let since_tick = (env.now_tick).saturating_sub(seconds * 1000 / env.config.tick_ms);
+            self.blocking.kill_all(&mut self.cx, |client| {
+                client.is_idle_since(since_tick) && !self.monitors.has(client.profile.conn)
+            });
+        }
     }
 }

@@ -2,84 +2,79 @@
 
 use kvorum_base::ConnId;
 use kvorum_kv::NodeCommand as Is;
-use kvorum_resp::{Args, Replies, replay};
+use kvorum_resp::{Replies, replay};
 
+use super::Front;
+use crate::admin::changes::config_set_queued;
+use crate::admin::clients::ClientCommands;
+use crate::admin::config;
+use crate::admin::info::{self, Nodes};
 use crate::backend::local::{Groups, NO_CLUSTER};
-use crate::connection::held::Pause;
 use crate::connection::{command, handshake};
 use crate::event::PortMode;
-use crate::front::Front;
+use crate::info::sections;
 use crate::outcome::SYNTAX;
-use crate::pipeline::keeps_order;
+use crate::pipeline::answer_order;
 use crate::request::{Asked, Call};
 use crate::router::table::Owner;
-use crate::settings::PIPELINE_ORDERS;
 
 impl Front {
-    /// Runs such a command. Those named here change how the connection is answered, or have long replies.
+    /// Runs a command that needs no shard. The commands named here change how the connection is answered,
+    /// or have long replies.
     pub(super) fn run_local(&mut self, call: &Call<'_>, command: Is, groups: &mut dyn Groups) {
         let (asked, mode, args) = (call.asked, call.mode, call.args);
         let Asked { conn, seq, .. } = asked;
-        let client = &mut self.cx.clients[conn];
+        let cx = &mut self.cx;
+        let client = &mut cx.clients[conn];
         match command {
             Is::Ping if args.len() == 1 && !client.profile.only_listens() => {
-                self.cx
-                    .clients
-                    .reply(asked, |replies| replies.simple("PONG"));
+                cx.clients.reply(asked, |replies| replies.simple("PONG"));
             }
-            Is::Hello => match self.acl.hello(&mut self.cx, asked, args) {
+            Is::Hello => match self.acl.hello(cx, asked, args) {
                 Ok(()) => {
-                    let profile = &self.cx.clients[conn].profile;
+                    let profile = &cx.clients[conn].profile;
                     let told = (profile.serial, profile.protocol);
-                    self.cx
-                        .clients
+                    cx.clients
                         .reply(asked, |replies| handshake::welcome(mode, told, replies));
                 }
-                Err(text) => self.cx.clients.reply_error(asked, text),
+                Err(text) => cx.clients.reply_error(asked, text),
             },
             Is::Auth => {
-                let result = self.acl.auth(&mut self.cx, conn, args);
-                self.cx.clients.reply_ok(asked, result);
+                let result = self.acl.auth(cx, conn, args);
+                cx.clients.reply_ok(asked, result);
             }
             Is::Quit => {
                 client.connection.close_after(seq);
-                self.cx.clients.reply_ok(asked, Ok(()));
+                cx.clients.reply_ok(asked, Ok(()));
             }
             Is::Reset => {
                 handshake::reset(client, seq, self.acl.users());
                 self.monitors.end(conn);
-                self.cx.clients.end_tracking(conn);
-                self.pubsub.stop_listening(&mut self.cx, conn);
-                self.cx
-                    .clients
-                    .reply(asked, |replies| replies.simple("RESET"));
+                cx.clients.end_tracking(conn);
+                self.pubsub.stop_listening(cx, conn);
+                cx.clients.reply(asked, |replies| replies.simple("RESET"));
             }
             Is::ClientReply => {
                 let mode = command::reply_mode(args).ok_or(SYNTAX);
                 let result = mode.map(|mode| client.connection.set_reply_mode(seq, mode));
-                self.cx.clients.reply_ok(asked, result);
+                cx.clients.reply_ok(asked, result);
             }
             Is::ClusterSlots | Is::ClusterNodes | Is::ViewRead if mode != PortMode::Redis => {
-                self.cx
-                    .clients
+                cx.clients
                     .reply(asked, |replies| groups.answer(mode, command, args, replies));
             }
             _ => {
                 let mut stored = Vec::new();
                 self.answer_local(call, command, groups, &mut Replies::stored(&mut stored));
-                if !self
-                    .pubsub
-                    .spread_scripts(&mut self.cx, call, &stored, Owner::Client)
-                {
-                    self.cx
-                        .clients
-                        .reply(asked, |replies| replay(&stored, replies));
+                let cx = &mut self.cx;
+                if !self.pubsub.spread_scripts(cx, call, &stored, Owner::Client) {
+                    cx.clients.reply(asked, |replies| replay(&stored, replies));
                 }
             }
         }
     }
 
-    /// Runs one whose reply is not tied to its place in the connection: in a transaction too.
+    /// Runs a command whose reply is not tied to its place in the connection, so also in a transaction.
     pub(super) fn answer_local(
         &mut self,
         call: &Call<'_>,
@@ -88,10 +83,11 @@ impl Front {
         replies: &mut Replies<'_>,
     ) {
         let (conn, mode, args) = (call.asked.conn, call.mode, call.args);
-        let client = &mut self.cx.clients[conn];
+        let (env, clients) = (&self.cx.env, &mut self.cx.clients);
+        let client = &mut clients[conn];
         let profile = &mut client.profile;
         match command {
-            Is::Ping => ping(profile.only_listens(), args, replies),
+            Is::Ping => command::ping(profile.only_listens(), args, replies),
             Is::Select => command::select(&mut profile.database, args, replies),
             Is::Readonly | Is::Readwrite => {
                 client.is_readonly = command == Is::Readonly;
@@ -100,9 +96,9 @@ impl Front {
             Is::Routed => {
                 // Tools send it, and they load keys in bulk.
                 (client.is_routed, client.orders_by_key) = (true, Some(true));
-                replies.integer(self.cx.env.ranges.ordered().into());
+                replies.integer(env.ranges.ordered().into());
             }
-            Is::Order => self.answer_order(conn, args, replies),
+            Is::Order => answer_order(env, client, args, replies),
             Is::Monitor => {
                 self.monitors.begin(conn);
                 replies.ok();
@@ -112,55 +108,36 @@ impl Front {
             Is::ClientGetname => replies.bulk(&profile.name),
             Is::ClientSetname => command::setname(profile, args, replies),
             Is::ClientSetinfo => command::setinfo(profile, args, replies),
-            Is::ClientInfo => replies.verbatim("txt", &(client.line(self.cx.env.now_tick) + "\n")),
+            Is::ClientInfo => replies.verbatim("txt", &(client.line(env.now_tick) + "\n")),
             Is::ClientNoEvict | Is::ClientNoTouch => command::on_or_off(args, replies),
             Is::ClientList
             | Is::ClientKill
             | Is::ClientUnblock
             | Is::Listen(_)
             | Is::Slow(_)
-            | Is::HotKeys => {
-                self.answer_about_clients(call, replies);
-            }
+            | Is::HotKeys => self.client_commands().answer_client(call, replies),
             Is::ClientCaching
             | Is::ClientGetredir
             | Is::ClientTracking
-            | Is::ClientTrackinginfo => self.answer_about_tracking(call, command, replies),
-            Is::ClientPause => self.pause_clients(args, replies),
-            Is::ClientUnpause => {
-                (self.cx.clients.pause, self.cx.clients.retries_held) = (Pause::default(), true);
-                replies.ok();
-            }
-            Is::Latency(command) => self.cx.clients.statistics.answer(command, args, replies),
+            | Is::ClientTrackinginfo => clients.answer_about_tracking(env, call, command, replies),
+            Is::ClientPause => clients.begin_pause(env, args, replies),
+            Is::ClientUnpause => clients.end_pause(replies),
+            Is::Latency(command) => clients.statistics.answer(command, args, replies),
             Is::Script(command) => {
                 let findings = self.fanout.findings(conn);
                 let elsewhere = |hash: &[u8]| findings.is_some_and(|found| found.has_script(hash));
                 self.scripts.answer(command, args, elsewhere, replies);
             }
             Is::Info => replies.verbatim("txt", &self.info(call, groups)),
-            Is::ConfigGet => self.config_get(call, groups, replies),
-            Is::ConfigSet => self.config_set_queued(args, replies),
+            Is::ConfigGet => config::get(&self.cx, &self.nodes(conn, groups), call, replies),
+            Is::ConfigSet => config_set_queued(&mut self.cx, &self.acl, args, replies),
             Is::Acl(command) => self.acl.answer_acl(&self.cx, call, command, replies),
-            Is::ConfigResetstat => self.reset_statistics(groups, replies),
+            Is::ConfigResetstat => self.reset_statistics(conn, groups, replies),
             Is::Unwatch => replies.ok(),
-            Is::Time => tell_time(self.cx.env.wall.get(), replies),
-            Is::MemoryStats => self.memory_stats(mode, groups, replies),
+            Is::Time => command::tell_time(env.wall.get(), replies),
+            Is::MemoryStats => info::memory_stats(&self.cx, mode, groups, replies),
             _ if mode == PortMode::Redis => self.answer_as_one_redis(command, replies),
             _ => groups.answer(mode, command, args, replies),
-        }
-    }
-
-    fn pause_clients(&mut self, args: Args<'_>, replies: &mut Replies<'_>) {
-        match command::pause(args) {
-            Ok((ms, holds_reads)) => {
-                let ticks = ms.div_ceil(self.cx.env.config.tick_ms);
-                self.cx
-                    .clients
-                    .pause
-                    .extend(self.cx.env.now_tick, ticks, holds_reads);
-                replies.ok();
-            }
-            Err(text) => replies.error(text),
         }
     }
 
@@ -190,41 +167,58 @@ impl Front {
         }
     }
 
-    /// KVORUM.ORDER.
-    fn answer_order(&mut self, conn: ConnId, args: Args<'_>, replies: &mut Replies<'_>) {
-        match (args.len(), args.keyword(1).as_deref()) {
-            (1, _) => {
-                replies.bulk(
-                    PIPELINE_ORDERS
-                        [usize::from(!keeps_order(&self.cx.env, &self.cx.clients[conn]))]
-                    .as_bytes(),
-                );
+    fn info(&self, call: &Call<'_>, groups: &dyn Groups) -> String {
+        let (cx, mode, conn) = (&self.cx, call.mode, call.asked.conn);
+        let (client, nodes) = (&cx.clients[conn], self.nodes(conn, groups));
+        let shown = sections(call.args).filter(|section| nodes.shows(section, mode));
+        let texts = shown.map(|section| {
+            let mut text = format!("# {section}\r\n");
+            nodes.put(section, mode, &mut text);
+            match section {
+                "Clients" => info::put_clients(cx, &self.blocking, mode, &mut text),
+                "Memory" => info::put_memory(cx, &self.scripts, &mut text),
+                "Stats" => info::put_stats(cx, &self.pubsub, &self.acl, &mut text),
+                "Router" => info::put_router(cx, &self.pipelines, &mut text),
+                _ => info::put_process(cx, section, client, &mut text),
             }
-            (2, Some(order @ (b"connection" | b"key"))) => {
-                self.cx.clients[conn].orders_by_key = Some(order == b"key");
-                replies.ok();
+            // The front end at the other end of a link has its own last reset.
+            match section == "Stats" && !client.is_link() {
+                true => cx.clients.statistics.since_reset(&text, mode),
+                false => text,
             }
-            _ => replies.error(SYNTAX),
+        });
+        texts.collect::<Vec<_>>().join("\r\n")
+    }
+
+    /// CONFIG RESETSTAT.
+    fn reset_statistics(&mut self, conn: ConnId, groups: &dyn Groups, replies: &mut Replies<'_>) {
+        let texts = [PortMode::Primary, PortMode::Redis].map(|mode| {
+            let mut text = String::new();
+            self.nodes(conn, groups).put("Stats", mode, &mut text);
+            info::put_stats(&self.cx, &self.pubsub, &self.acl, &mut text);
+            text
+        });
+        self.cx.clients.statistics.reset(texts);
+        self.cx.env.rates.memory_bytes_peak = self.cx.env.process.memory_bytes;
+        replies.ok();
+    }
+
+    fn nodes<'a>(&'a self, conn: ConnId, groups: &'a dyn Groups) -> Nodes<'a> {
+        Nodes {
+            env: &self.cx.env,
+            fanout: &self.fanout,
+            conn,
+            groups,
         }
     }
-}
 
-fn ping(only_listens: bool, args: Args<'_>, replies: &mut Replies<'_>) {
-    match args.len() {
-        3.. => replies.error("ERR wrong number of arguments for 'ping' command"),
-        // The reply looks like a message.
-        _ if only_listens => {
-            replies.array(2);
-            replies.bulk(b"pong");
-            replies.bulk(args.iter().nth(1).unwrap_or_default());
+    pub(super) fn client_commands(&mut self) -> ClientCommands<'_> {
+        ClientCommands {
+            cx: &mut self.cx,
+            blocking: &mut self.blocking,
+            fanout: &mut self.fanout,
+            listeners: self.pubsub.listeners(),
+            users: self.acl.users(),
         }
-        2 => replies.bulk(args.get(1)),
-        _ => replies.simple("PONG"),
     }
-}
-
-fn tell_time(now_ms: u64, replies: &mut Replies<'_>) {
-    replies.array(2);
-    replies.bulk((now_ms / 1000).to_string().as_bytes());
-    replies.bulk((now_ms % 1000 * 1000).to_string().as_bytes());
 }

@@ -9,35 +9,38 @@ use kvorum_kv::{NodeCommand as Is, Run, Spec};
 use kvorum_resp::{Args, Replies};
 
 use crate::backend::remote::link::Awaited;
-use crate::blocking::unblock;
+use crate::blocking::{Blocking, unblock};
 use crate::connection::command;
 use crate::connection::profile::Profile;
+use crate::context::Context;
 use crate::event::{LinkId, PortMode};
+use crate::fanout::Fanout;
 use crate::fanout::rows::{Rows, needs_routers};
-use crate::front::Front;
 use crate::limits::SLOW_ENTRIES_SHARED_MAX;
-use crate::pubsub::listeners::tell_counts;
+use crate::pubsub::listeners::{Listeners, tell_counts};
 use crate::request::Call;
 use crate::statistics::hot;
+use crate::users::Users;
 
-impl Front {
+/// The parts that these commands use.
+pub(crate) struct ClientCommands<'a> {
+    pub(crate) cx: &'a mut Context,
+    pub(crate) blocking: &'a mut Blocking,
+    pub(crate) fanout: &'a mut Fanout,
+    pub(crate) listeners: &'a Listeners,
+    pub(crate) users: &'a Users,
+}
+
+impl ClientCommands<'_> {
     /// Answers a client's command.
-    pub(super) fn answer_about_clients(&mut self, call: &Call<'_>, replies: &mut Replies<'_>) {
-        let Call {
-            asked,
-            mode,
-            spec,
-            args,
-            ..
-        } = *call;
+    pub(crate) fn answer_client(&mut self, call: &Call<'_>, replies: &mut Replies<'_>) {
+        let (asked, mode, spec, args) = (call.asked, call.mode, call.spec, call.args);
         let mut rows = match self.run_on_clients((Some(asked.conn), mode), spec, args) {
             Ok(rows) => rows,
             Err(text) => return replies.error_bytes(&text),
         };
-        let findings = self
-            .fanout
-            .findings(asked.conn)
-            .filter(|_| mode == PortMode::Redis);
+        let findings = self.fanout.findings(asked.conn);
+        let findings = findings.filter(|_| mode == PortMode::Redis);
         match findings.and_then(|findings| findings.rows(args)).cloned() {
             // A node has counted the listeners of this router.
             Some(all) if self.cx.env.is_router() && needs_routers(spec) == Some(false) => {
@@ -58,10 +61,7 @@ impl Front {
                 hot::tell(&rows.0, replies);
             }
             (Run::Node(Is::ClientList), ..) => {
-                let lines = rows
-                    .0
-                    .keys()
-                    .map(|line| String::from_utf8_lossy(line) + "\n");
+                let lines = (rows.0.keys()).map(|line| String::from_utf8_lossy(line) + "\n");
                 replies.verbatim("txt", &lines.collect::<String>());
             }
             (Run::Node(Is::ClientKill), 3, 0) => replies.error("ERR No such client"),
@@ -71,15 +71,12 @@ impl Front {
     }
 
     /// KVORUM.LINK CLIENTS.
-    pub(super) fn answer_front_end(&mut self, call: &Call<'_>) {
+    pub(crate) fn answer_front_end(&mut self, call: &Call<'_>) {
         let command = call.args.skip(3);
         let rows = self.run_for_other(command);
         match call.args.get(2) {
-            b"ROUTERS" => self.fanout.relay(&mut self.cx, call.asked, command, rows),
-            _ => self
-                .cx
-                .clients
-                .reply(call.asked, |replies| rows.tell(replies)),
+            b"ROUTERS" => self.fanout.relay(self.cx, call.asked, command, rows),
+            _ => (self.cx.clients).reply(call.asked, |replies| rows.tell(replies)),
         }
     }
 
@@ -90,24 +87,19 @@ impl Front {
             self.run_for_other(words.skip(1))
                 .tell(&mut Replies::stored(&mut rows));
             let answer: [&[u8]; 4] = [b"KVORUM.LINK", b"ROWS", words.get(0), &rows];
-            self.cx.router.remote.touch(link.index).put(
-                answer.into_iter(),
-                Awaited::Nobody,
-                self.cx.env.now_tick,
-            );
+            let link = self.cx.router.remote.touch(link.index);
+            link.put(answer.into_iter(), Awaited::Nobody, self.cx.env.now_tick);
         }
     }
 
-    /// The asker's own front end tells it what is wrong with a command.
+    /// Runs a command for another process. Errors are left to the client's own front end.
     fn run_for_other(&mut self, command: Args<'_>) -> Rows {
-        let spec = kvorum_kv::find(command)
-            .ok()
-            .filter(|spec| needs_routers(spec).is_some());
-        spec.and_then(|spec| {
-            self.run_on_clients((None, PortMode::Redis), spec, command)
-                .ok()
-        })
-        .unwrap_or_default()
+        match kvorum_kv::find(command) {
+            Ok(spec) if needs_routers(spec).is_some() => self
+                .run_on_clients((None, PortMode::Redis), spec, command)
+                .unwrap_or_default(),
+            _ => Rows::default(),
+        }
     }
 
     /// Runs a command on the clients of this process; `own` is the one that has sent it. `Err` is its reply.
@@ -120,7 +112,7 @@ impl Front {
         let (now_tick, mut end) = (self.cx.env.now_tick, None);
         let is_meant = match spec.run {
             Run::Node(Is::Listen(command)) => {
-                return Ok(Rows(self.pubsub.listeners().counts_for(command, args)));
+                return Ok(Rows(self.listeners.counts_for(command, args)));
             }
             Run::Node(Is::Slow(command)) => {
                 let slow = &mut self.cx.clients.statistics.slow;
@@ -128,34 +120,27 @@ impl Front {
             }
             Run::Node(Is::HotKeys) => return Ok(Rows(self.cx.clients.statistics.hot.rows())),
             Run::Node(Is::ClientList) => command::listed(own, args)?,
-            Run::Node(Is::ClientKill) => command::killed(own, args, self.acl.users(), now_tick)?,
+            Run::Node(Is::ClientKill) => command::killed(own, args, self.users, now_tick)?,
             _ => {
                 let (id, how) = unblock(args)?;
                 end = Some(how);
                 Box::new(move |other: &Profile| other.serial as i64 == id)
             }
         };
-        let meant = self
-            .cx
-            .clients
-            .seen_at(mode)
-            .filter(|other| is_meant(other));
+        let clients = &self.cx.clients;
+        let meant = clients.seen_at(mode).filter(|other| is_meant(other));
         let mut meant: Vec<_> = meant
-            .map(|other| (other.conn, self.cx.clients[other.conn].line(now_tick)))
+            .map(|other| (other.conn, clients[other.conn].line(now_tick)))
             .collect();
         if let Some(end) = end {
-            meant.retain(|(conn, _)| self.blocking.end_wait(&mut self.cx, *conn, end));
+            meant.retain(|(conn, _)| self.blocking.end_wait(self.cx, *conn, end));
         } else if matches!(spec.run, Run::Node(Is::ClientKill)) {
-            meant
-                .iter()
-                .for_each(|(conn, _)| self.blocking.kill(&mut self.cx, *conn));
+            for (conn, _) in &meant {
+                self.blocking.kill(self.cx, *conn);
+            }
         }
-        Ok(Rows(
-            meant
-                .into_iter()
-                .map(|(_, line)| (line.into_bytes(), 1))
-                .collect(),
-        ))
+        let lines = meant.into_iter().map(|(_, line)| (line.into_bytes(), 1));
+        Ok(Rows(lines.collect()))
     }
 }
 

@@ -5,17 +5,18 @@ use kvorum_resp::answer::Elements;
 use kvorum_resp::limits::REPLY_TOO_LONG;
 use kvorum_resp::{Args, OutBuf, Outcome as ReplyKind, Replies, replay};
 
+use super::Front;
+use crate::admin::changes::read_answer;
 use crate::backend::{Ticket, legacy};
 use crate::connection::held::Held;
 use crate::connection::replies::Answered;
 use crate::fanout::gather::Goal;
-use crate::front::Front;
 use crate::limits::OUTPUT_BYTES_MAX;
 use crate::outcome::{Outcome, Reason, Rejection};
 use crate::request::{Cause, Origin, ReplyTo};
 use crate::router::table::{Owner, SubRequest};
 
-/// Said of a transaction instead of Redis' words, which do not tell what to do.
+/// The error for a transaction over shards. Redis' own text does not say what to do.
 const SEVERAL_SLOTS: &str = "CROSSSLOT Keys in request don't hash to the same slot: transactions over shards \
     work once all nodes run this version (see 'kvorum ctl status'); nothing was executed";
 
@@ -37,12 +38,8 @@ impl Front {
 
     /// A group lets a blocked client see its keys: it runs [`kvorum_kv::LOOK`].
     pub fn answer_look(&mut self, to: ReplyTo, keyspace: &Keyspace) {
-        match self
-            .cx
-            .router
-            .wait_queues
-            .look(to, keyspace, self.cx.env.now_tick)
-        {
+        let now_tick = self.cx.env.now_tick;
+        match self.cx.router.wait_queues.look(to, keyspace, now_tick) {
             Some(look) => self.pass_on(to, |replies| look.tell(replies)),
             None => self.refuse(to, UNREAD),
         }
@@ -116,7 +113,7 @@ impl Front {
         self.cx.clients.retries_held = true;
     }
 
-    pub(crate) fn attempt_ended(&mut self, ticket: Ticket, outcome: &Outcome<'_>) {
+    pub(super) fn attempt_ended(&mut self, ticket: Ticket, outcome: &Outcome<'_>) {
         let verdict = self.cx.router.verdict_in(&mut self.cx.env, ticket, outcome);
         let outcome = verdict.as_ref().unwrap_or(outcome);
         if let Some(request) = self.cx.router.answered(&mut self.cx.env, ticket, outcome) {
@@ -124,18 +121,14 @@ impl Front {
         }
     }
 
-    /// Tells the parts of the replies and the outcomes that the parts below them have made. That must happen
-    /// before a client's next request runs: it may count on all that the reply to its last one sets off.
+    /// Hands the new replies and outcomes to the parts that wait for them. That must happen before a client's
+    /// next request runs, since the client may count on all effects of its last reply.
     #[inline]
-    pub(crate) fn settle(&mut self) {
+    pub(super) fn settle(&mut self) {
         loop {
-            while let Some(Answered {
-                asked,
-                kind,
-                denial,
-            }) = self.cx.clients.next_answered()
-            {
-                if let Some(sentence) = denial {
+            while let Some(answered) = self.cx.clients.next_answered() {
+                let Answered { asked, kind, .. } = answered;
+                if let Some(sentence) = answered.denial {
                     self.acl
                         .note_denial_in_script(&mut self.cx, asked.conn, &sentence);
                 }
@@ -187,7 +180,12 @@ impl Front {
                 .watch_answered(asked, request.args.as_args(), outcome),
             Owner::Part(part) => self.fanout.part_answered(cx, request, part, outcome),
             Owner::Sweep => self.fanout.sweep_answered(cx, request, outcome),
-            Owner::Search(number) => self.search_answered(number, request, outcome),
+            Owner::Search(number) => {
+                if let Some(catalog) = self.searches.answered(cx, number, request, outcome) {
+                    self.hear_catalog(&catalog);
+                    self.searches.restart(&mut self.cx, number);
+                }
+            }
             Owner::Feed => self.feeds.answered(cx, request.slot, outcome),
             Owner::Copies => self.fanout.copies_answered(cx, request, outcome),
             Owner::InOrder => self.fanout.range_answered(cx, request, outcome),
@@ -201,7 +199,13 @@ impl Front {
                 .registration_answered(cx, request, number, outcome),
             Owner::Look(number) => self.blocking.look_answered(cx, request, number, outcome),
             Owner::Tries(number) => self.blocking.tries_answered(cx, number, outcome),
-            Owner::Manager(_) => self.manager_answered(request, outcome),
+            Owner::Manager(_) => {
+                if let Some((_, catalog)) = read_answer(outcome) {
+                    self.hear_catalog(catalog);
+                }
+                let parts = (&mut self.acl, &mut self.fanout);
+                self.changes.answered(&mut self.cx, parts, request, outcome);
+            }
             Owner::Nobody => _ = cx.clients.resumed.insert(asked.conn),
         }
     }

@@ -1,85 +1,72 @@
-//! Commands that change users, and what a change of users or of the secret means for open connections.
+//! How a front end follows the [`crate::catalog`], and what a change of users or of the secret means for open
+//! connections.
+
+use std::sync::Arc;
 
 use kvorum_base::ConnId;
-use kvorum_kv::spec::Flags;
-use kvorum_kv::{AclCommand, Spec};
+use kvorum_kv::catalog::{INDEX_ROW, RESTORING_ROW, SETTING_ROW, USER_ROW, rows_of};
+use kvorum_kv::{Catalog, Spec};
 use kvorum_resp::Args;
 
-use crate::event::{Effect, PortMode};
-use crate::front::Front;
+use super::Front;
+use crate::admin::config::follow_settings;
+use crate::event::PortMode;
+use crate::links;
 use crate::outcome::Rejection;
 use crate::pubsub::listeners::Kind;
-use crate::request::{Call, Ran};
 use crate::users::user::User;
-use crate::users::{DEFAULT, file};
 
 const USERS_CHANGED: Rejection = Rejection::unavailable(
     "TRYAGAIN this process has just learned of a change of users; nothing was done",
 );
 
 impl Front {
-    /// Takes in the ACL commands that change users or use the file.
-    pub(crate) fn run_acl(&mut self, call: &Call<'_>, command: AclCommand) -> Ran {
-        if !matches!(command, AclCommand::Load | AclCommand::Save) {
-            return self.change_rows(call);
+    pub(super) fn hear_catalog(&mut self, encoded: &[u8]) {
+        if let Some(catalog) = Catalog::decode(encoded) {
+            self.take_catalog(&Arc::new(catalog));
         }
-        self.cx.clients.go_alone(call)?;
-        let conn = call.asked.conn;
-        self.cx.clients[conn].at_file = Some(call.asked);
-        self.cx.env.effects.push(match command {
-            AclCommand::Load => Effect::ReadUsers(conn),
-            _ => Effect::WriteUsers(conn, file::write(self.acl.users())),
-        });
-        Ok(())
     }
 
-    /// The shell has read the file of users, or written it (`Ok(None)`).
-    pub(crate) fn file_is_done(&mut self, conn: ConnId, done: Result<Option<&[u8]>, &str>) {
-        let Some(asked) = self
-            .cx
-            .clients
-            .get_mut(conn)
-            .and_then(|client| client.at_file.take())
-        else {
+    /// Follows a catalog, if that is newer than the known one.
+    pub fn take_catalog(&mut self, catalog: &Arc<Catalog>) {
+        if catalog.version() <= self.cx.env.catalog.version() {
             return;
-        };
-        match done {
-            Ok(Some(text)) => {
-                self.put_rows(asked, [b"ACL", &b"LOAD"[..], text].iter().collect(), None);
-            }
-            Ok(None) => self.cx.clients.reply_ok(asked, Ok(())),
-            Err(why) => self.cx.clients.reply_error(asked, format!("ERR {why}")),
+        }
+        let before = std::mem::replace(&mut self.cx.env.catalog, Arc::clone(catalog));
+        let differs = |kind| !rows_of(before.rows(), kind).eq(rows_of(catalog.rows(), kind));
+        let role = |catalog: &Catalog| (catalog.is_closed(), catalog.is_standby());
+        let has_other_users = differs(USER_ROW);
+        let has_other_settings = differs(SETTING_ROW) || role(&before) != role(catalog);
+        if has_other_users {
+            self.acl.follow_catalog(&mut self.cx);
+            // A version is not below the clock of its change.
+            let up_ms = self.cx.env.now_tick * self.cx.env.config.tick_ms;
+            self.follow_users(
+                before.version() == 0 && catalog.version() + up_ms < self.cx.env.wall.get(),
+            );
+        }
+        if has_other_settings {
+            follow_settings(&mut self.cx, &mut self.pubsub);
+            self.cx.env.is_loading =
+                catalog.is_closed() || catalog.rows().contains_key(RESTORING_ROW);
+        }
+        if has_other_users || has_other_settings || differs(INDEX_ROW) {
+            links::tell_catalog(&mut self.cx);
         }
     }
 
     /// The users have changed: each connection gets the new rights of its user, or is closed. `is_first`:
-    /// they changed before this process began, so it has let clients in by what was outdated.
-    pub(super) fn follow_users(&mut self, is_first: bool) {
-        let all = self
-            .cx
-            .clients
-            .iter()
-            .filter(|client| client.link_key.is_none());
-        for conn in all.map(|client| client.profile.conn).collect::<Vec<_>>() {
+    /// they changed before this process began, so it has admitted clients by outdated rights.
+    fn follow_users(&mut self, is_first: bool) {
+        for conn in self.cx.clients.select(|client| client.link_key.is_none()) {
             let client = &mut self.cx.clients[conn];
             let was_in = client.connection.is_authenticated();
-            let certified = client.certified.as_deref().filter(|_| is_first);
-            let certified = certified.and_then(|name| self.acl.users().get(name.as_bytes()));
-            let certified = certified.filter(|user| user.is_on);
-            let named = self.acl.users().get(&client.profile.user);
-            let user = certified.or(named.filter(|user| user.made_ms == client.user_made_ms));
-            let Some(user) = user.cloned() else {
+            let Some(user) = self.acl.renew_login(client, is_first) else {
                 self.refuse_held(conn, |_, _| true);
                 self.expel(conn);
                 continue;
             };
-            client.act_as(&user);
-            let may_enter = !client.is_barred_from(&user);
-            let is_in = match is_first {
-                true => certified.is_some() || may_enter && user.admits_hash(&client.password_hash),
-                false => was_in || may_enter && user.name() == DEFAULT && user.is_open(),
-            };
-            client.connection.set_authenticated(is_in);
+            let is_in = client.connection.is_authenticated();
             if is_first && (!is_in || !user.rights.are_all()) {
                 self.cx.router.withdraw(conn, &USERS_CHANGED);
                 self.settle();
@@ -94,26 +81,16 @@ impl Front {
         self.settle();
     }
 
-    /// Refuses waiting requests that were let in by rights which are outdated. Logins go on.
+    /// Refuses the waiting requests that were admitted by outdated rights.
     fn refuse_held(&mut self, conn: ConnId, is_outdated: impl Fn(&'static Spec, Args<'_>) -> bool) {
         self.pipelines
             .refuse_of(&mut self.cx, conn, &USERS_CHANGED, |member| {
                 is_outdated(member.spec, member.args.as_args())
             });
-        let held = std::mem::take(&mut self.cx.clients[conn].held).into_iter();
-        let (refused, kept): (Vec<_>, Vec<_>) = held.partition(|held| {
-            !held.spec.flags.has(Flags::NO_AUTH) && is_outdated(held.spec, held.args.as_args())
-        });
-        self.cx.clients[conn].held = kept.into();
-        for held in refused {
-            self.cx
-                .clients
-                .reject(held.asked, held.args.as_args(), USERS_CHANGED.text());
-            self.cx.clients.resumed.insert(conn);
-        }
+        (self.cx.clients).refuse_held(conn, &USERS_CHANGED, is_outdated);
     }
 
-    /// Whether a user may still do what its connection does without asking again.
+    /// Whether a user's rights still cover the subscriptions and the blocking command of its connection.
     fn may_go_on(&self, conn: ConnId, user: &User) -> bool {
         let rights = &user.rights;
         let mut listened = self.pubsub.listeners().names_of(conn).into_iter();
@@ -138,12 +115,7 @@ impl Front {
     pub fn change_link_keys(&mut self, key: [u8; 32], other: Option<[u8; 32]>) {
         (self.cx.env.config.links.key, self.cx.env.config.links.other) = (Some(key), other);
         let is_ended = |proved| proved != key && Some(proved) != other;
-        let ended = self
-            .cx
-            .clients
-            .iter()
-            .filter(|link| link.link_key.is_some_and(is_ended));
-        for conn in ended.map(|link| link.profile.conn).collect::<Vec<_>>() {
+        for conn in (self.cx.clients).select(|link| link.link_key.is_some_and(is_ended)) {
             self.expel(conn);
         }
         self.cx.router.remote.renew_links(&self.cx.env);
@@ -153,14 +125,11 @@ impl Front {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use kvorum_base::UnixMillis;
     use kvorum_base::cursor::{put_block, put_varint};
-    use kvorum_kv::Catalog;
 
     use super::*;
-    use crate::{Config, Event, PortMode, RouterCore};
+    use crate::{Config, Event, RouterCore};
 
     /// A router that has reached no node, with one client.
     fn router() -> RouterCore {

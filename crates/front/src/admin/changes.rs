@@ -1,0 +1,259 @@
+//! Changes of the [`crate::catalog`], from a client's command to its reply: libraries, users, settings and
+//! indexes.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use kvorum_base::ConnId;
+use kvorum_base::name::by_sign;
+use kvorum_kv::catalog::{USER_ROW, rows_of};
+use kvorum_kv::search::DATABASE;
+use kvorum_kv::spec::AllKeys;
+use kvorum_kv::{AclCommand, NodeCommand, Run, SearchCommand};
+use kvorum_resp::answer::Elements;
+use kvorum_resp::{Args, ArgsBuf, Replies, replay};
+
+use super::config::change_of_settings;
+use crate::acl::Acl;
+use crate::catalog::Change;
+use crate::connection::Clients;
+use crate::context::{Context, spec_of};
+use crate::event::{Effect, PortMode};
+use crate::fanout::Fanout;
+use crate::limits::SETTING_SPREAD_TICKS;
+use crate::outcome::Outcome;
+use crate::request::{Asked, Call, NO_CLIENT, Ran};
+use crate::router::table::SubRequest;
+use crate::search::definitions;
+use crate::settings::{NOTIFICATIONS, is_of_shards, must_spread};
+use crate::users::{DEFAULT, file};
+
+const CONTENDED: &str = "TRYAGAIN other clients change the same users, settings or indexes";
+
+/// The number of a change that no client waits for. The requests for the first users have lower ones.
+const UNAWAITED_SEQ: u32 = u32::MAX;
+
+/// The changes of users, settings and indexes whose clients have no reply yet.
+#[derive(Default, Debug)]
+pub(crate) struct Changes {
+    /// The changes that were sent to the shard manager, each with its request.
+    sent: BTreeMap<ConnId, (ArgsBuf, Change)>,
+    /// The changes that are made, and the ticks at which their clients get the reply.
+    spreading: VecDeque<(u64, Asked, Change)>,
+}
+
+impl Changes {
+    /// Begins a change of users, settings or indexes.
+    pub(crate) fn begin(&mut self, cx: &mut Context, acl: &Acl, call: &Call<'_>) -> Ran {
+        cx.clients.go_alone(call)?;
+        self.send(cx, acl, call.asked, call.args.into(), call.deadline_tick);
+        Ok(())
+    }
+
+    /// Begins an ACL command that changes users or uses their file.
+    pub(crate) fn run_acl(
+        &mut self,
+        cx: &mut Context,
+        acl: &Acl,
+        call: &Call<'_>,
+        command: AclCommand,
+    ) -> Ran {
+        if !matches!(command, AclCommand::Load | AclCommand::Save) {
+            return self.begin(cx, acl, call);
+        }
+        cx.clients.go_alone(call)?;
+        let conn = call.asked.conn;
+        cx.clients[conn].at_file = Some(call.asked);
+        cx.env.effects.push(match command {
+            AclCommand::Load => Effect::ReadUsers(conn),
+            _ => Effect::WriteUsers(conn, file::write(acl.users())),
+        });
+        Ok(())
+    }
+
+    /// The shell has read the file of users, or written it (`Ok(None)`).
+    pub(crate) fn file_is_done(
+        &mut self,
+        cx: &mut Context,
+        acl: &Acl,
+        conn: ConnId,
+        done: Result<Option<&[u8]>, &str>,
+    ) {
+        let client = cx.clients.get_mut(conn);
+        let Some(asked) = client.and_then(|client| client.at_file.take()) else {
+            return;
+        };
+        match done {
+            Ok(Some(text)) => {
+                let request = [b"ACL", &b"LOAD"[..], text].iter().collect();
+                self.send(cx, acl, asked, request, cx.env.deadline_tick());
+            }
+            Ok(None) => cx.clients.reply_ok(asked, Ok(())),
+            Err(why) => cx.clients.reply_error(asked, format!("ERR {why}")),
+        }
+    }
+
+    /// Works out the new rows from the catalog that is known here, and sends them to the shard manager.
+    fn send(
+        &mut self,
+        cx: &mut Context,
+        acl: &Acl,
+        asked: Asked,
+        request: ArgsBuf,
+        deadline_tick: u64,
+    ) {
+        let (spec, args) = (spec_of(&request), request.as_args());
+        let change = match spec.run {
+            Run::Node(NodeCommand::Acl(_)) => {
+                let mode = cx.clients[asked.conn].profile.mode;
+                acl.change_of_users(cx, args, mode != PortMode::Redis)
+            }
+            Run::Node(NodeCommand::ConfigSet) => change_of_settings(cx, acl, args),
+            _ => definitions::change(&cx.env.catalog, &cx.clients[asked.conn], (spec, args)),
+        };
+        if change.rows.is_empty() && !change.rests_on_all {
+            return reply(&mut cx.clients, asked, &change);
+        }
+        let words = kvorum_kv::putting(&change.rows);
+        self.sent.insert(asked.conn, (request, change));
+        cx.ask_manager(asked, &words, deadline_tick);
+    }
+
+    /// Handles the shard manager's answer. The front end has followed the catalog in it already.
+    pub(crate) fn answered(
+        &mut self,
+        cx: &mut Context,
+        (acl, fanout): (&mut Acl, &mut Fanout),
+        sub_request: &SubRequest,
+        outcome: &Outcome<'_>,
+    ) {
+        let (asked, answer) = (sub_request.asked, read_answer(outcome));
+        let was_put = answer.map(|(result, _)| Elements::new(result).integer() == Some(1));
+        if asked.key() == (NO_CLIENT, UNAWAITED_SEQ) {
+            return;
+        }
+        if asked.conn == NO_CLIENT {
+            return acl.first_users_answered(cx, sub_request, outcome, was_put);
+        }
+        let change = self.sent.remove(&asked.conn);
+        let Some((result, catalog)) = answer else {
+            return cx.clients.reply(asked, |replies| outcome.tell(replies));
+        };
+        match change {
+            Some((request, change)) if was_put == Some(false) || has_missed_users(cx, &change) => {
+                match cx.env.now_tick < sub_request.deadline_tick {
+                    true => self.send(cx, acl, asked, request, sub_request.deadline_tick),
+                    false => cx.clients.reply_error(asked, CONTENDED),
+                }
+            }
+            Some((request, change))
+                if !catalog.is_empty() && change.rows.iter().any(|[row, ..]| is_of_shards(row)) =>
+            {
+                let call = sub_request.call(&request).with(spec_of(&request), &request);
+                fanout.install(cx, &call, catalog, &change.reply);
+            }
+            Some((_, change)) if change.rows.iter().any(must_spread) => {
+                let tick = cx.env.now_tick + SETTING_SPREAD_TICKS;
+                self.spreading.push_back((tick, asked, change));
+            }
+            Some((_, change)) => reply(&mut cx.clients, asked, &change),
+            None if catalog.is_empty() || needs_no_shard(sub_request) => {
+                (cx.clients).reply(asked, |replies| Outcome::Done(result).tell(replies));
+            }
+            None => fanout.install(cx, &sub_request.call(&sub_request.args), catalog, result),
+        }
+    }
+
+    /// Answers the changes that have had their time to spread by this tick.
+    pub(crate) fn answer_spread(&mut self, clients: &mut Clients, tick: u64) {
+        while let Some((_, asked, change)) = self.spreading.pop_front_if(|(due, ..)| *due <= tick) {
+            reply(clients, asked, &change);
+        }
+    }
+
+    pub(crate) fn closed(&mut self, conn: ConnId) {
+        self.sent.remove(&conn);
+    }
+}
+
+/// Begins a change of the libraries. The shard manager works it out itself.
+pub(crate) fn change_libraries(cx: &mut Context, call: &Call<'_>) -> Ran {
+    cx.clients.go_alone(call)?;
+    let words = kvorum_kv::change_of_catalog(call.args, call.mode != PortMode::Redis);
+    cx.ask_manager(call.asked, &words, call.deadline_tick);
+    Ok(())
+}
+
+/// CONFIG SET in a transaction, which cannot wait for the shard manager. Programs rely on setting
+/// `notify-keyspace-events` there, so that one change is sent once, without waiting for the outcome.
+pub(crate) fn config_set_queued(
+    cx: &mut Context,
+    acl: &Acl,
+    args: Args<'_>,
+    replies: &mut Replies<'_>,
+) {
+    let change = change_of_settings(cx, acl, args);
+    match &change.rows[..] {
+        [] => {}
+        [[row, ..]] if row[1..] == *NOTIFICATIONS.as_bytes() => {
+            let asked = Asked {
+                conn: NO_CLIENT,
+                seq: UNAWAITED_SEQ,
+                ..Asked::default()
+            };
+            let words = kvorum_kv::putting(&change.rows);
+            cx.ask_manager(asked, &words, cx.env.deadline_tick());
+        }
+        _ => {
+            return replies
+                .error("ERR CONFIG SET changes the whole cluster: send it outside MULTI");
+        }
+    }
+    replay(&change.reply, replies);
+}
+
+/// Whether an FT.* command only changes the catalog. FT.DROPINDEX DD first searches for the keys to delete.
+pub(crate) fn changes_indexes(command: SearchCommand, args: Args<'_>) -> bool {
+    use SearchCommand::{AliasAdd, AliasDel, AliasUpdate, Alter, Create, DropIndex};
+    match command {
+        Create | Alter | AliasAdd | AliasUpdate | AliasDel => true,
+        DropIndex => !(args.len() == 3 && args.get(2).eq_ignore_ascii_case(b"DD")),
+        _ => false,
+    }
+}
+
+/// Whether a request flushes the database of the indexes. As in Redis, it drops them too.
+pub(crate) fn flushes_indexes(cx: &Context, call: &Call<'_>) -> bool {
+    let database = || by_sign(call.args.get(call.args.len() - 1)).unwrap_or(0);
+    let is_flush = match call.spec.all_keys {
+        Some(AllKeys::FlushDatabase) => database() == DATABASE,
+        other => other == Some(AllKeys::FlushAll),
+    };
+    is_flush
+        && call.mode != PortMode::Replica
+        && !cx.env.is_loading
+        && !cx.clients.is_link(call.asked.conn)
+        && kvorum_kv::resolve(call.spec, call.args, &mut Vec::new()).is_ok()
+}
+
+/// The result and the encoded catalog in an answer of the shard manager.
+pub(crate) fn read_answer<'a>(outcome: &'a Outcome<'_>) -> Option<(&'a [u8], &'a [u8])> {
+    let mut elements = Elements::new(outcome.value().unwrap_or_default());
+    elements.array()?;
+    elements.raw().zip(elements.text())
+}
+
+fn reply(clients: &mut Clients, asked: Asked, change: &Change) {
+    clients.reply(asked, |replies| replay(&change.reply, replies));
+}
+
+fn has_missed_users(cx: &Context, change: &Change) -> bool {
+    let is_known = |name: &[u8]| change.rows.iter().any(|[row, ..]| row[1..] == *name);
+    let mut names = rows_of(cx.env.catalog.rows(), USER_ROW).map(|(name, _)| name);
+    change.rests_on_all && !names.all(|name| name == DEFAULT || is_known(name))
+}
+
+/// Whether this is a PUT without rows for the shards. Such rows are installed even if the client is gone.
+fn needs_no_shard(request: &SubRequest) -> bool {
+    let mut rows = request.args.as_args().iter().skip(2).step_by(3);
+    kvorum_kv::is_put(request.spec) && !rows.any(is_of_shards)
+}

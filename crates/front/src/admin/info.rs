@@ -1,0 +1,357 @@
+//! INFO: the facts that Redis tools read, with the names they know.
+//!
+//! The lines about the process and its clients are the same at every port. For cluster clients the node adds
+//! those of its own data. One-Redis clients get the totals of all nodes ([`crate::fanout`]).
+
+use std::collections::BTreeMap;
+
+use kvorum_base::ConnId;
+use kvorum_kv::REDIS_VERSION;
+use kvorum_kv::catalog::{FUNCTION_ROW, LIBRARY_ROW, rows_of};
+use kvorum_kv::command::server::{MODULE_VERSION, MODULES};
+use kvorum_kv::search::rows;
+use kvorum_resp::Replies;
+
+use crate::acl::Acl;
+use crate::backend::local::Groups;
+use crate::blocking::Blocking;
+use crate::connection::client::Client;
+use crate::context::Context;
+use crate::env::Env;
+use crate::event::PortMode;
+use crate::fanout::Fanout;
+use crate::info::{field, human, number};
+use crate::info_lines;
+use crate::pipeline::Pipelines;
+use crate::pubsub::PubSub;
+use crate::scripts::Scripts;
+use crate::statistics::{self, Since};
+
+/// The lines of the fullest node that a one-Redis port shows: that node is the first to refuse writes.
+const OF_FULLEST_NODE: [&str; 10] = [
+    "used_memory",
+    "used_memory_human",
+    "used_memory_dataset",
+    "used_memory_overhead",
+    "mem_fragmentation_ratio",
+    "mem_fragmentation_bytes",
+    "mem_aof_buffer",
+    "maxmemory",
+    "maxmemory_human",
+    "maxmemory_db_policies",
+];
+
+/// The sources of the lines about data: this process's node, and the answers of the other nodes.
+pub(crate) struct Nodes<'a> {
+    pub(crate) env: &'a Env,
+    pub(crate) fanout: &'a Fanout,
+    /// The client whose request the other nodes have answered.
+    pub(crate) conn: ConnId,
+    pub(crate) groups: &'a dyn Groups,
+}
+
+impl Nodes<'_> {
+    /// Whether a port shows this section.
+    pub(crate) fn shows(&self, section: &str, mode: PortMode) -> bool {
+        match (section, mode) {
+            ("Keyspace", PortMode::Redis) => self.keys().is_some(),
+            ("Router", mode) => mode == PortMode::Redis,
+            ("Raft", mode) => mode != PortMode::Redis,
+            _ => true,
+        }
+    }
+
+    /// Appends the lines of a section: those of all nodes at a one-Redis port, and else of this node.
+    pub(crate) fn put(&self, section: &str, mode: PortMode, text: &mut String) {
+        match section {
+            _ if mode != PortMode::Redis => {
+                self.groups.info((mode, &self.env.process), section, text);
+            }
+            "Keyspace" => {
+                // Deadlines are not asked for: parsers want the fields.
+                let used = self.keys().into_iter().flatten();
+                for (database, keys) in used.filter(|(_, keys)| **keys > 0) {
+                    info_lines!(text, "db{database}": format!("keys={keys},expires=0,avg_ttl=0"));
+                }
+            }
+            "Memory" => {
+                // Parsers want these fields, also from a router that reaches no node.
+                let unknown = || {
+                    "used_memory:0\nused_memory_human:0B\nmaxmemory:0\nmaxmemory_human:0B"
+                        .to_owned()
+                };
+                let node = self.fullest().unwrap_or_else(unknown);
+                let policy = field(&node, "maxmemory_policy").unwrap_or("noeviction");
+                info_lines!(text, "maxmemory_policy": policy);
+                for name in OF_FULLEST_NODE {
+                    if let Some(value) = field(&node, name) {
+                        info_lines!(text, "{name}": value);
+                    }
+                }
+            }
+            "Persistence" => {
+                let nodes = self.all(section);
+                for name in ["rdb_last_bgsave_status", "aof_last_write_status"] {
+                    let has_failed = nodes.iter().any(|node| field(node, name) == Some("err"));
+                    info_lines!(text, "{name}": if has_failed { "err" } else { "ok" });
+                }
+                for name in ["rdb_saves", "aof_current_size", "aof_buffer_length"] {
+                    let numbers = nodes.iter().map(|node| number(node, name));
+                    info_lines!(text, "{name}": numbers.fold(0, u64::max));
+                }
+                // Every write that was acknowledged until now is on disks.
+                info_lines!(text,
+                    "rdb_changes_since_last_save": 0,
+                    "rdb_bgsave_in_progress": 0,
+                    "rdb_last_save_time": self.env.wall.get() / 1000,
+                );
+            }
+            "Stats" => {
+                let [evicted, expired, hits, misses, installed] =
+                    self.fanout.totals().with(&self.own(section));
+                info_lines!(text,
+                    "expired_keys": expired,
+                    "evicted_keys": evicted,
+                    "keyspace_hits": hits,
+                    "keyspace_misses": misses,
+                    "sync_full": installed,
+                );
+            }
+            "Replication" => {
+                info_lines!(text, "role": "master", "connected_slaves": 0, "master_repl_offset": 0);
+            }
+            _ => {}
+        }
+    }
+
+    /// The number of keys in each database, if all slots were counted.
+    fn keys(&self) -> Option<&BTreeMap<i64, i64>> {
+        self.fanout.findings(self.conn)?.keys.as_ref()
+    }
+
+    /// The lines of this process's node in a section; none at a router.
+    fn own(&self, section: &str) -> String {
+        let mut text = String::new();
+        self.put(section, PortMode::Primary, &mut text);
+        text
+    }
+
+    /// For each node that has answered, a text that includes this section.
+    fn all(&self, section: &str) -> Vec<String> {
+        let findings = self.fanout.findings(self.conn);
+        let mut all = findings.map_or(Vec::new(), |found| found.infos.clone());
+        all.extend(Some(self.own(section)).filter(|own| !own.is_empty()));
+        all
+    }
+
+    /// The INFO of the node that uses the largest share of its memory limit.
+    pub(super) fn fullest(&self) -> Option<String> {
+        self.all("Memory").into_iter().max_by_key(|node| {
+            let (used, limit) = (number(node, "used_memory"), number(node, "maxmemory"));
+            // Of empty nodes, the one with the lowest limit.
+            (
+                ((u128::from(used) + 1) << 48).checked_div(limit.into()),
+                used,
+            )
+        })
+    }
+}
+
+/// The port that a client takes for the server's.
+pub(super) fn port_for(env: &Env, client: &Client) -> u16 {
+    let port = client.profile.local_address.rsplit(':').next();
+    let port = port.filter(|_| client.profile.mode == PortMode::Redis);
+    port.and_then(|port| port.parse().ok())
+        .unwrap_or(env.config.port)
+}
+
+/// The lines of the other sections that every port shows.
+pub(crate) fn put_process(cx: &Context, section: &str, client: &Client, text: &mut String) {
+    let (env, process) = (&cx.env, &cx.env.process);
+    let commands = || cx.clients.statistics.commands(Since::Reset);
+    let is_cluster = client.profile.mode != PortMode::Redis;
+    let uptime_ms = env.now_tick * env.config.tick_ms;
+    let seconds = |us: u64| format!("{}.{:06}", us / 1_000_000, us % 1_000_000);
+    match section {
+        "Server" => info_lines!(text,
+            "redis_version": REDIS_VERSION,
+            "server_name": "kvorum",
+            "kvorum_version": env!("CARGO_PKG_VERSION"),
+            "redis_mode": if is_cluster { "cluster" } else { "standalone" },
+            "os": "Linux",
+            "arch_bits": usize::BITS,
+            "process_id": process.id,
+            "run_id": env.config.run_id,
+            "tcp_port": port_for(env, client),
+            "uptime_in_seconds": uptime_ms / 1000,
+            "uptime_in_days": uptime_ms / 86_400_000,
+            "server_time_usec": env.wall.get() * 1000,
+            "hz": 1000 / env.config.tick_ms,
+            "configured_hz": 1000 / env.config.tick_ms,
+            "io_threads_active": u8::from(process.has_io_threads),
+        ),
+        "Persistence" => info_lines!(text,
+            "loading": u8::from(env.is_loading),
+            "async_loading": 0,
+            "aof_enabled": 1,
+        ),
+        "Replication" => info_lines!(text,
+            "master_failover_state": "no-failover",
+            "master_replid": env.config.run_id,
+            "master_replid2": "0".repeat(40),
+            "second_repl_offset": -1,
+        ),
+        "CPU" => info_lines!(text,
+            "used_cpu_sys": seconds(process.cpu_system_us),
+            "used_cpu_user": seconds(process.cpu_user_us),
+        ),
+        "Cluster" => info_lines!(text, "cluster_enabled": u8::from(is_cluster)),
+        "Modules" => {
+            for (name, _) in MODULES {
+                let rest = "api=1,filters=0,usedby=[],using=[],options=[]";
+                info_lines!(text, "module": format!("name={name},ver={MODULE_VERSION},{rest}"));
+            }
+        }
+        "Search" => {
+            let all = rows::all(&env.catalog);
+            let indexes = all.filter(|(_, row)| rows::alias_in(row).is_none());
+            info_lines!(text, "search_number_of_indexes": indexes.count());
+        }
+        "Commandstats" => statistics::put_commandstats(&commands(), text),
+        "Errorstats" => cx.clients.statistics.put_errorstats(text),
+        "Latencystats" => statistics::put_latencystats(&commands(), text),
+        _ => {}
+    }
+}
+
+pub(crate) fn put_memory(cx: &Context, scripts: &Scripts, text: &mut String) {
+    let (process, peak) = (&cx.env.process, cx.env.rates.memory_bytes_peak);
+    // A one-Redis port may show the data of a node that is larger than this process.
+    let peak = peak.max(number(text, "used_memory"));
+    let rows = |kind| rows_of(cx.env.catalog.rows(), kind);
+    let buffers = |of_links: bool| -> usize {
+        let clients = cx
+            .clients
+            .iter()
+            .filter(|client| client.is_link() == of_links);
+        clients
+            .map(|client| client.input_bytes() + client.connection.output_bytes())
+            .sum()
+    };
+    info_lines!(text,
+        "used_memory_rss": process.memory_bytes,
+        "used_memory_rss_human": human(process.memory_bytes),
+        "used_memory_peak": peak,
+        "used_memory_peak_human": human(peak),
+        "total_system_memory": process.machine_memory_bytes,
+        "total_system_memory_human": human(process.machine_memory_bytes),
+        "number_of_cached_scripts": scripts.len(),
+        "used_memory_scripts": scripts.bytes(),
+        "used_memory_scripts_eval": scripts.bytes(),
+        "used_memory_functions": rows(LIBRARY_ROW).map(|(_, text)| text.len()).sum::<usize>(),
+        "number_of_functions": rows(FUNCTION_ROW).count(),
+        "number_of_libraries": rows(LIBRARY_ROW).count(),
+        "mem_clients_normal": buffers(false),
+        "mem_cluster_links": buffers(true),
+    );
+}
+
+pub(crate) fn put_clients(cx: &Context, blocking: &Blocking, mode: PortMode, text: &mut String) {
+    let most = |bytes: fn(&Client) -> usize| cx.clients.iter().map(bytes).fold(0, usize::max);
+    info_lines!(text,
+        "connected_clients": cx.clients.seen_at(mode).count(),
+        "cluster_connections": 0,
+        "maxclients": cx.env.process.connections_max,
+        "client_recent_max_input_buffer": most(Client::input_bytes),
+        "client_recent_max_output_buffer": most(|client| client.connection.output_bytes()),
+        "blocked_clients": cx.clients.held_count() as usize + match mode {
+            PortMode::Redis => blocking.len(),
+            _ => cx.router.wait_queues.len(),
+        },
+        "tracking_clients": cx.clients.tracked.clients(),
+        "pubsub_clients": cx.clients.seen_at(mode).filter(|one| one.is_listening()).count(),
+        "watching_clients": cx.clients.iter().filter(|one| !one.watched.is_empty()).count(),
+        "clients_in_timeout_table": blocking.with_timeout(),
+        "total_blocking_keys": blocking.keys(),
+    );
+}
+
+pub(crate) fn put_stats(cx: &Context, pubsub: &PubSub, acl: &Acl, text: &mut String) {
+    let [commands, input_bytes, output_bytes] = cx.env.rates.per_second;
+    let [channels, patterns, of_shards] = pubsub.listeners().totals();
+    let kilobytes = |bytes: u64| format!("{:.2}", bytes as f64 / 1024.0);
+    info_lines!(text,
+        "total_connections_received": cx.clients.opened,
+        "total_commands_processed": cx.env.counters.commands,
+        "local_reads": cx.env.counters.local_reads,
+        "instantaneous_ops_per_sec": commands,
+        "total_net_input_bytes": cx.env.counters.input_bytes,
+        "total_net_output_bytes": cx.env.process.output_bytes,
+        "instantaneous_input_kbps": kilobytes(input_bytes),
+        "instantaneous_output_kbps": kilobytes(output_bytes),
+        "rejected_connections": cx.env.process.connections_refused,
+        "tracking_total_keys": cx.clients.tracked.keys(),
+        "latest_fork_usec": 0,
+        "pubsub_channels": channels,
+        "pubsub_patterns": patterns,
+        "pubsubshard_channels": of_shards,
+        "total_error_replies": cx.clients.statistics.errors(),
+        "total_reads_processed": cx.env.process.reads,
+        "total_writes_processed": cx.env.process.writes,
+        "eventloop_cycles": cx.env.process.turns,
+        "client_output_buffer_limit_disconnections": cx.clients.overfull,
+        "acl_access_denied_auth": acl.denied("auth"),
+        "acl_access_denied_cmd": acl.denied("command"),
+        "acl_access_denied_key": acl.denied("key"),
+        "acl_access_denied_channel": acl.denied("channel"),
+    );
+}
+
+pub(crate) fn put_router(cx: &Context, pipelines: &Pipelines, text: &mut String) {
+    let nodes = cx.router.remote.status();
+    info_lines!(text,
+        "nodes": nodes.len(),
+        "slots_known": cx.router.remote.map.known(),
+        "requests_waiting": pipelines.all_requests(cx),
+        "request_bytes_waiting": pipelines.all_bytes(cx),
+        "redirects": cx.env.counters.redirects,
+        "requests_split": cx.env.counters.splits,
+        "outcomes_unknown": cx.env.counters.unknown,
+    );
+    // A MapReduce job finds the nodes by these lines, also the only node of a cluster.
+    if let Some(address) = cx.router.remote.own_address() {
+        info_lines!(text, "this_node": format!("address={address}"));
+    }
+    for (number, node) in nodes.iter().enumerate() {
+        let (address, up, unanswered) = (&node.address, node.links_up, node.unanswered);
+        let line = format!("address={address},links={up},unanswered={unanswered}");
+        info_lines!(text, "node{number}": line);
+    }
+}
+
+/// MEMORY STATS: the figures that are known here, by the names of Redis.
+pub(crate) fn memory_stats(
+    cx: &Context,
+    mode: PortMode,
+    groups: &dyn Groups,
+    replies: &mut Replies<'_>,
+) {
+    let (keys, dataset) = groups.dataset();
+    let stats = [
+        ("peak.allocated", cx.env.rates.memory_bytes_peak),
+        ("total.allocated", cx.env.process.memory_bytes),
+        ("keys.count", keys),
+        ("keys.bytes-per-key", dataset / keys.max(1)),
+        ("dataset.bytes", dataset),
+    ];
+    // The keys of this node are not those of the one Redis.
+    let stats = match mode {
+        PortMode::Redis => &stats[..2],
+        _ => &stats[..],
+    };
+    replies.map(stats.len());
+    for (name, value) in stats {
+        replies.bulk(name.as_bytes());
+        replies.integer(i64::try_from(*value).unwrap_or(i64::MAX));
+    }
+}

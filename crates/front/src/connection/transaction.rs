@@ -1,0 +1,211 @@
+//! MULTI, WATCH and EXEC: the commands that a connection gathers until they go through the log as one command.
+//!
+//! Before EXEC a transaction is only here: the connection queues its commands, and keeps the versions that a
+//! linearizable read gave for its watched keys. So nothing is lost or moved with a slot, and a connection
+//! that ends leaves nothing behind. EXEC makes one write of it, even if it only reads: its shard decides at
+//! one moment whether the versions still hold.
+//!
+//! What a client sends behind WATCH waits for the answer, so the versions are older than all that it reads.
+//!
+//! A queued SELECT names the keys of the commands behind it. The connection gets that database only if EXEC
+//! runs, so the client's next request waits for the outcome.
+//!
+//! A cluster client's command is queued only where its slot is served, since such clients expect the
+//! redirect there. A version is a number of the slot that each change counts up. An absent key has the
+//! version of the slot's last removal, and versions move with their slot. So equal versions prove that the
+//! key is untouched.
+
+use kvorum_kv::command::table;
+use kvorum_kv::rights::Denial;
+use kvorum_kv::{
+    CrossSlot, NodeCommand, Run, ScriptCommand, Spec, Transaction, is_about_all, keys_of,
+    slot_of_keys,
+};
+use kvorum_resp::answer::Elements;
+use kvorum_resp::{Args, ArgsBuf, Replies, TransactionLimits};
+
+use super::Clients;
+use super::client::Client;
+use super::command::select;
+use crate::backend::local::Groups;
+use crate::env::Env;
+use crate::event::PortMode;
+use crate::limits::{WATCHED_BYTES_MAX, WATCHED_KEYS_MAX};
+use crate::outcome::{Outcome, Rejection};
+use crate::request::{Asked, Call};
+use crate::scripts::Scripts;
+use crate::settings::Setting;
+
+pub(crate) const ABORTED: &str = "EXECABORT Transaction discarded because of previous errors.";
+const NOT_ALLOWED: &str = "ERR Command not allowed inside a transaction";
+
+/// The state of a connection's transaction, which EXEC takes.
+pub(crate) struct Queued {
+    pub(crate) commands: kvorum_resp::Transaction,
+    /// The database of the last SELECT among the commands.
+    pub(crate) database: Option<u8>,
+    /// The names of the watched keys, with their versions.
+    pub(crate) watched: Vec<(Vec<u8>, i64)>,
+}
+
+impl Client {
+    /// MULTI. `Err` is the reply.
+    pub(crate) fn begin_transaction(&mut self) -> Result<(), &'static str> {
+        if !self.connection.begin_transaction() {
+            return Err("ERR MULTI calls can not be nested");
+        }
+        self.has_new_rights = false;
+        Ok(())
+    }
+
+    /// Whether the keys of this WATCH fit beside the keys that are watched already.
+    pub(crate) fn has_room_to_watch(&self, args: Args<'_>) -> bool {
+        let bytes: usize = self.watched.iter().map(|(key, _)| key.len()).sum();
+        self.watched.len() + args.len() - 1 <= WATCHED_KEYS_MAX
+            && bytes + args.payload_bytes() <= WATCHED_BYTES_MAX
+    }
+
+    /// Whether a cluster client sends CLUSTER GETKEYSINSLOT, or has queued it.
+    pub(crate) fn lists_local_keys(&mut self, call: &Call<'_>) -> bool {
+        let lists = |spec: &Spec| matches!(spec.run, Run::Node(NodeCommand::ClusterGetkeysinslot));
+        let queue = self.connection.transaction();
+        let queued = queue.iter().flat_map(|queue| queue.queued());
+        call.mode != PortMode::Redis
+            && (lists(call.spec)
+                || queued
+                    .filter_map(|args| table::of_request(args.as_args()))
+                    .any(lists))
+    }
+
+    /// Whether the client's user may still run the queued commands. `Err` says why not.
+    pub(crate) fn check_queue(&mut self) -> Result<(), &'static str> {
+        if !self.has_new_rights {
+            return Ok(());
+        }
+        let (Some(user), Some(queue)) = (&self.restricted, self.connection.transaction()) else {
+            return Ok(());
+        };
+        for words in queue.queued().iter().map(ArgsBuf::as_args) {
+            let Ok(spec) = Transaction::spec_of(words) else {
+                continue;
+            };
+            let denial = user.rights.check(spec, words).err();
+            let of_patterns = user.rights.check_patterns(spec, words).err();
+            match denial.or(of_patterns.map(|_| Denial::Key(0, b""))) {
+                Some(Denial::Command(_)) => {
+                    return Err("no permission to execute the command or subcommand");
+                }
+                Some(Denial::Key(..)) => return Err("no permission to touch the specified keys"),
+                Some(Denial::Channel(..)) => {
+                    return Err("no permission to access one of the channels used as arguments");
+                }
+                None => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends the queueing and the watching for EXEC. `Err` is the reply.
+    pub(crate) fn take_queued(&mut self) -> Result<Queued, &'static str> {
+        let commands = self.connection.take_transaction();
+        let commands = commands.ok_or("ERR EXEC without MULTI")?;
+        let database = self.queued_database.take();
+        let watched = std::mem::take(&mut self.watched);
+        if commands.is_dirty() {
+            return Err(ABORTED);
+        }
+        if let Some(user) = &self.restricted {
+            let queued = commands.queued().iter().map(ArgsBuf::as_args);
+            user.rights.check_size(
+                queued.filter_map(|args| Some((Transaction::spec_of(args).ok()?, args))),
+            )?;
+        }
+        Ok(Queued {
+            commands,
+            database,
+            watched,
+        })
+    }
+
+    /// Ends MULTI and WATCH.
+    pub(crate) fn discard_transaction(&mut self) {
+        self.connection.take_transaction();
+        (self.watched, self.queued_database) = (Vec::new(), None);
+    }
+}
+
+impl Clients {
+    /// Queues a command. Cluster clients look for the redirect here, and not at EXEC.
+    pub(crate) fn queue(
+        &mut self,
+        env: &Env,
+        scripts: &mut Scripts,
+        call: &Call<'_>,
+        groups: &mut dyn Groups,
+    ) {
+        let (asked, spec, args) = (call.asked, call.spec, call.args);
+        let is_select = matches!(spec.run, Run::Node(NodeCommand::Select));
+        let refusal = match slot_of_keys(keys_of(spec, args)) {
+            _ if !spec.may_be_queued() && !is_select => Some(Rejection::error(NOT_ALLOWED)),
+            _ if call.mode == PortMode::Redis => None,
+            _ if is_about_all(spec) => Some(Rejection::error(NOT_ALLOWED)),
+            Err(CrossSlot) => Some(Rejection::CROSS_SLOT),
+            Ok(slot) => slot.and_then(|slot| groups.redirection(call.mode, slot)),
+        };
+        if let Some(rejection) = refusal {
+            return self.reject(asked, args, rejection.text());
+        }
+        if let Run::Node(NodeCommand::Script(load @ ScriptCommand::Load)) = spec.run {
+            // A later command of the transaction may call it.
+            scripts.answer(load, args, |_| false, &mut Replies::nobody());
+        }
+        let client = &mut self[asked.conn];
+        if is_select {
+            let database = client
+                .queued_database
+                .get_or_insert(client.profile.database);
+            select(database, args, &mut Replies::nobody());
+        }
+        let connection = &mut client.connection;
+        let queue = connection.transaction().expect("MULTI came before");
+        let mut limits = TransactionLimits::default();
+        if let Some(most) = env.tuning.get(Setting::MultiCommandsLimit) {
+            limits.commands_max = most as usize;
+        }
+        if queue.queue(args, &limits).is_err() {
+            let text = format!(
+                "ERR the transaction has too many commands or bytes: at most {} commands \
+                 ('multi-commands-limit') and 32 MiB",
+                limits.commands_max
+            );
+            return self.reject(asked, args, text.as_bytes());
+        }
+        // It is not done yet: EXEC is counted for all.
+        connection.reply(asked.seq, |replies| replies.simple("QUEUED"));
+    }
+
+    /// The versions for WATCH have come, or will not. A key that is watched already keeps the older version.
+    pub(crate) fn watch_answered(
+        &mut self,
+        asked: Asked,
+        request: Args<'_>,
+        outcome: &Outcome<'_>,
+    ) {
+        let mut elements = match outcome.value() {
+            Ok(reply) => Elements::new(reply),
+            Err(text) => return self.reply_error(asked, text),
+        };
+        elements.array();
+        let keys = request.iter().skip(1);
+        let versions: Option<Vec<_>> = keys.map(|key| Some((key, elements.integer()?))).collect();
+        if let Some(client) = self.get_mut(asked.conn) {
+            for (key, version) in versions.iter().flatten() {
+                if client.watched.iter().all(|(known, _)| known != key) {
+                    client.watched.push((key.to_vec(), *version));
+                }
+            }
+        }
+        let unread = "ERR the versions of the watched keys could not be read";
+        self.reply_ok(asked, versions.map(drop).ok_or(unread));
+    }
+}

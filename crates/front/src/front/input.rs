@@ -1,0 +1,251 @@
+//! From bytes to requests: is the command known, may this client send it, and can it go on now?
+
+use kvorum_base::ConnId;
+use kvorum_kv::Run;
+use kvorum_kv::spec::{Flags, Group};
+use kvorum_resp::{ArgsBuf, Request, is_before};
+
+use super::Front;
+use crate::backend::local::Groups;
+use crate::connection::held::Held;
+use crate::connection::permission::{is_http, proves_secret};
+use crate::event::PortMode;
+use crate::limits::{INPUT_LIMITS, LARGE_REQUEST_BYTES};
+use crate::local_reads::prefetch_next;
+use crate::pubsub::listeners;
+use crate::receipt::ReceiptId;
+use crate::request::{Asked, Call, Cause, Ran};
+use crate::sentinel::commands::is_common;
+
+impl Front {
+    /// Takes the bytes of one read from a socket.
+    pub(super) fn take_input(&mut self, conn: ConnId, data: &[u8], groups: &mut dyn Groups) {
+        let Some(client) = self.cx.clients.touch(conn) else {
+            return;
+        };
+        client.profile.active_tick = self.cx.env.now_tick;
+        let rest = match client.backlog.is_empty() {
+            true => self.run_requests(conn, data, groups),
+            false => data,
+        };
+        self.cx.clients[conn].backlog.push(rest);
+    }
+
+    /// Runs as much of a client's backlog as there is room for.
+    fn run_backlog(&mut self, conn: ConnId, groups: &mut dyn Groups) {
+        while let Some(client) = self.cx.clients.get_mut(conn)
+            && !(client.must_wait() || client.is_busy())
+            && let Some(data) = client.backlog.peek()
+        {
+            client.profile.active_tick = self.cx.env.now_tick;
+            let rest = self.run_requests(conn, &data, groups);
+            self.cx.clients[conn]
+                .backlog
+                .advance(data.len() - rest.len());
+        }
+    }
+
+    /// Runs all requests that these bytes complete, and gives the bytes behind one that must wait.
+    fn run_requests<'a>(
+        &mut self,
+        conn: ConnId,
+        mut data: &'a [u8],
+        groups: &mut dyn Groups,
+    ) -> &'a [u8] {
+        let (bytes, bytes_max) = (
+            self.pipelines.all_bytes(&self.cx),
+            self.cx.env.config.buffer_bytes,
+        );
+        self.cx.clients[conn].is_rationed = bytes_max.is_some_and(|most| bytes > most);
+        let (mut scratch, mut prefetched) = (std::mem::take(&mut self.scratch), 0usize);
+        while !data.is_empty() {
+            let client = &mut self.cx.clients[conn];
+            if client.must_wait() {
+                break;
+            }
+            let request =
+                (client.connection).next_request_or_reply(&INPUT_LIMITS, &mut data, &mut scratch);
+            let Some(request) = request.filter(|_| !client.is_overfull()) else {
+                data = &[];
+                break;
+            };
+            self.cx.env.counters.commands += 1;
+            let args = request.args;
+            if client.profile.mode == PortMode::Sentinel
+                && !is_common(args)
+                && !is_http(args.get(0))
+            {
+                let sentinel = self.sentinel.as_ref().expect("opened before its port");
+                client.answer_as_sentinel(sentinel, self.acl.users(), &request);
+            } else {
+                self.permit(conn, &request, groups);
+            }
+            self.settle();
+            prefetched = prefetched.saturating_sub(1);
+            if self.local_reads.take_answered() && prefetched == 0 && !data.is_empty() {
+                prefetched = prefetch_next(data, self.cx.clients[conn].database(), groups);
+            }
+        }
+        self.scratch = scratch;
+        let (connection, env) = (&mut self.cx.clients[conn].connection, &mut self.cx.env);
+        let bytes =
+            connection.input_bytes() + connection.transaction().map_or(0, |queue| queue.bytes());
+        if bytes > LARGE_REQUEST_BYTES
+            && !env.is_router()
+            && !env.is_upgrading
+            && env.pause.expect_large()
+        {
+            self.pubsub.tell_of_pause(env.pause.own());
+        }
+        data
+    }
+
+    /// Refuses a request that is wrong or not allowed, and passes any other on.
+    #[inline]
+    fn permit(&mut self, conn: ConnId, request: &Request<'_>, groups: &mut dyn Groups) {
+        let Request { seq, mut args } = *request;
+        let (receipt, _) = ReceiptId::split(args.get(0));
+        if receipt.is_some() && args.len() > 1 && self.cx.clients.is_link(conn) {
+            args = args.skip(1);
+        }
+        let spec = match kvorum_kv::find(args) {
+            Ok(spec) => spec,
+            Err(refusal) => {
+                return self
+                    .cx
+                    .clients
+                    .reject_unknown(&self.cx.env, conn, request, refusal.text());
+            }
+        };
+        let stamp = self.cx.clients.statistics.stamp(spec);
+        let asked = Asked { conn, seq, stamp };
+        let client = &mut self.cx.clients[conn];
+        let is_for_all = || spec.flags.has(Flags::NO_AUTH) || proves_secret(spec, args);
+        if !client.connection.is_authenticated() && !is_for_all() {
+            let reply = client.login_needed(self.acl.users().default_user());
+            return self.cx.clients.reject(asked, args, reply.as_bytes());
+        }
+        if client.profile.only_listens() && !listeners::may_send(spec) {
+            let text = listeners::only_listens(spec);
+            return self.cx.clients.reject(asked, args, text.as_bytes());
+        }
+        client.profile.last_command = spec.name;
+        // A link carries names already.
+        let named = match client.is_link() {
+            true => Ok(None),
+            false => kvorum_kv::named(spec, args, client.database()),
+        };
+        if client.restricted.is_some() && !is_for_all() && !client.is_exempt(spec) {
+            let named = named.as_ref().ok().and_then(Option::as_ref);
+            let named = named.map_or(args, ArgsBuf::as_args);
+            if let Err(text) = self.acl.check_rights(&mut self.cx, conn, spec, named) {
+                return self.cx.clients.reject(asked, args, &text);
+            }
+        }
+        let (env, client) = (&self.cx.env, &self.cx.clients[conn]);
+        if env.is_loading
+            && let Some(text) = client.refusal_while_loading(env, spec)
+        {
+            return self.cx.clients.reject(asked, args, text);
+        }
+        let mode = client.mode_for(env, spec);
+        if mode != PortMode::Redis
+            && env.ranges.ordered() != 0
+            && let Some(text) = client.refusal_by_order(env, spec)
+        {
+            return self.cx.clients.reject(asked, args, text.as_bytes());
+        }
+        self.monitors.show_request(&mut self.cx, conn, spec, args);
+        let named = match named {
+            Ok(named) => named,
+            Err(refusal) => return self.cx.clients.reject(asked, args, refusal.text()),
+        };
+        let named = named.as_ref().map_or(args, ArgsBuf::as_args);
+        self.cx.clients.observe(asked, spec, args, named);
+        let mut call = Call::new(asked, mode, (spec, named), self.cx.env.deadline_tick());
+        call.receipt = receipt;
+        if let Err(cause) = self.prepare(&call, groups) {
+            self.cx.clients.hold_call(&call, cause);
+        }
+    }
+
+    /// Finds the script that a request calls by its hash, then queues or runs the request.
+    #[inline]
+    fn prepare(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
+        if call.mode == PortMode::Redis {
+            self.fanout.broadcast(&mut self.cx, call, &self.scripts)?;
+        }
+        let spelled_out = self.scripts.spelled_out(call.spec, call.args);
+        let spelled_out = spelled_out.as_ref();
+        let spelled_out = spelled_out.map(|(spec, args)| call.with(spec, args));
+        let call = spelled_out.as_ref().unwrap_or(call);
+        let (client, spec) = (&mut self.cx.clients[call.asked.conn], call.spec);
+        let is_run_at_once = matches!(spec.run, Run::Node(command) if command.ends_queueing());
+        if client.connection.transaction().is_some() && !is_run_at_once {
+            (self.cx.clients).queue(&self.cx.env, &mut self.scripts, call, groups);
+            return Ok(());
+        }
+        let may_publish =
+            || spec.is_message() || matches!(spec.group, Group::Scripting | Group::Transactions);
+        if client.profile.is_listening() && may_publish() {
+            // As in Redis, a client gets the reply before the message that it sent to itself.
+            (client.awaits, client.late) = (Some(call.asked.seq), Some(Box::default()));
+        }
+        let with_rights = client.with_rights(spec, call.args);
+        if client.tracker.is_some() {
+            self.cx.clients.track_request(&self.cx.env.config, call);
+        }
+        match with_rights {
+            Some(args) => self.run_or_hold(&call.with(spec, &args), groups),
+            None => self.run_or_hold(call, groups),
+        }
+        Ok(())
+    }
+
+    /// Goes on with a client's held requests, then with its input. Unless `all` is set, only requests are
+    /// tried that a reply can have freed.
+    pub(super) fn resume(&mut self, conn: ConnId, all: bool, groups: &mut dyn Groups) {
+        let is_due = |cause| all || matches!(cause, Cause::Earlier | Cause::Broadcast);
+        while let Some(client) = self.cx.clients.touch(conn)
+            && let Some(&Held { asked, cause, .. }) = client.held.front()
+        {
+            if !is_due(cause) || client.awaits.is_some_and(|seq| is_before(seq, asked.seq)) {
+                return self.cx.clients.holding.extend([conn]);
+            }
+            let held = client.held.pop_front().expect("the first");
+            if let Some(held) = self.try_held(held, groups) {
+                return self.cx.clients.hold(held);
+            }
+            self.settle();
+        }
+        self.run_backlog(conn, groups);
+    }
+
+    /// Runs a held request, or refuses it at its deadline. Returns the request if it must wait longer.
+    fn try_held(&mut self, mut held: Held, groups: &mut dyn Groups) -> Option<Held> {
+        let (env, client) = (&self.cx.env, &self.cx.clients[held.asked.conn]);
+        held.renew_deadline(env);
+        let mode = client.mode_for(env, held.spec);
+        let command = (held.spec, held.args.as_args());
+        let call = Call {
+            was_held: true,
+            receipt: client.tries.get(&held.asked.seq).copied(),
+            ..Call::new(held.asked, mode, command, held.deadline_tick)
+        };
+        held.cause = match held.cause {
+            // CLIENT KILL has dropped the transaction that it may belong to.
+            Cause::Broadcast if client.connection.is_closing() => {
+                let text = "ERR the connection is being closed";
+                self.cx.clients.reply_error(held.asked, text);
+                return None;
+            }
+            Cause::Broadcast => self.prepare(&call, groups).err()?,
+            _ => self.run(&call, groups).err()?,
+        };
+        let Some(refusal) = held.refusal_if_overdue(&self.cx.env) else {
+            return Some(held);
+        };
+        self.cx.clients.conclude(held.asked, &refusal.into());
+        None
+    }
+}

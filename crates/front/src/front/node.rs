@@ -1,0 +1,308 @@
+//! The calls of a node: news from its groups and peers, and its questions. Each goes to the part that owns
+//! the data.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use kvorum_base::{GroupId, NodeId, SlotSet, Term};
+use kvorum_kv::{Changes, KeyEvent, ScriptCall, SideEffects};
+
+use super::Front;
+use crate::backend::remote::wire::put_slots;
+use crate::config::Config;
+use crate::connection::client::Client;
+use crate::event::{Effect, PortMode};
+use crate::feeds::source::ChangedBy;
+use crate::links;
+use crate::pause::Stall;
+use crate::pubsub::delivery::{Delivery, Peer};
+use crate::pubsub::listeners::Message;
+use crate::ranges::RangeTable;
+use crate::receipt::Led;
+use crate::request::ReplyTo;
+use crate::sentinel::{Observation, SWITCH_MASTER, Sentinel, SentinelConfig};
+
+impl Front {
+    /// How many reads and writes were answered since the last call, and how many microseconds they took.
+    /// Commands that wait on purpose do not count.
+    pub fn take_latency(&mut self) -> (u64, u64) {
+        std::mem::take(&mut self.cx.clients.statistics.latency)
+    }
+
+    /// Microseconds of the shell's clock. They may decide when something is done, and nothing else.
+    #[must_use]
+    pub fn now_us(&self) -> u64 {
+        self.cx.env.now_us
+    }
+
+    /// Whether [`Self::advance`] would try held requests again.
+    #[must_use]
+    pub fn retries_held(&self) -> bool {
+        self.cx.clients.retries_held
+    }
+
+    /// Whether the commands of a connection can keep their order over all keys.
+    #[must_use]
+    pub fn has_bursts(&self) -> bool {
+        !self.cx.env.is_upgrading
+    }
+
+    /// Whether no client waits for this reply any more.
+    #[must_use]
+    pub fn is_gone(&self, to: ReplyTo) -> bool {
+        self.cx.clients.get(to.conn).is_none()
+    }
+
+    /// How many bytes of replies there were so far: copying them takes a part of a turn.
+    #[must_use]
+    #[inline]
+    pub fn told_bytes(&self) -> u64 {
+        self.cx.clients.told_bytes
+    }
+
+    /// A primary or the owner of a slot has changed: everything that waits is tried again.
+    pub fn groups_changed(&mut self) {
+        self.cx.void_rounds();
+        self.cx.clients.retries_held = true;
+        self.cx.router.remote.want_map();
+        self.cx.router.wait_queues.signal_all_ready();
+        self.cx.router.wake_all();
+    }
+
+    /// Whether unread replies fill the memory for large reads.
+    #[must_use]
+    #[inline]
+    pub fn lacks_room_for_replies(&self) -> bool {
+        self.cx.clients.room_for_large_reads() == 0
+    }
+
+    /// Notes the memory of the node's long reads, and returns how much they may have.
+    #[must_use]
+    pub fn room_for_long_reads(&mut self, bytes: u64) -> u64 {
+        let clients = &mut self.cx.clients;
+        clients.allowance.long_read_bytes = bytes as usize;
+        clients
+            .room_for_large_reads()
+            .saturating_sub(clients.allowance.search_bytes) as u64
+    }
+
+    /// Whether the request came over a link that has too much unsent output for further replies.
+    #[must_use]
+    #[inline]
+    pub fn is_choked(&self, to: ReplyTo) -> bool {
+        self.cx.clients.is_choked(to)
+    }
+
+    /// Whether any client waits for a key here.
+    #[must_use]
+    #[inline]
+    pub fn has_waiters(&self) -> bool {
+        !self.cx.router.wait_queues.is_empty()
+    }
+
+    /// Whether a client waits for this key here.
+    #[must_use]
+    pub fn is_awaited(&self, name: &[u8]) -> bool {
+        self.cx.router.wait_queues.has_queue(name)
+    }
+
+    /// An entry may have put something into these keys.
+    #[inline]
+    pub fn signal_ready<'a, Keys: Iterator<Item = &'a [u8]>>(
+        &mut self,
+        keys: impl FnOnce() -> Keys,
+    ) {
+        if self.has_waiters() {
+            self.cx.router.wait_queues.signal_ready(keys());
+        }
+    }
+
+    /// Another thread has given a keyspace back.
+    pub fn keys_are_back(&mut self) {
+        self.cx.router.wait_queues.signal_hidden_ready();
+    }
+
+    /// Wakes the clients that wait for keys which scripts have changed. A primary sends the scripts'
+    /// messages.
+    pub fn apply_side_effects(&mut self, effects: &SideEffects, is_primary: bool) {
+        if effects.removed_unnamed {
+            self.cx.router.wait_queues.signal_all_ready();
+        }
+        self.signal_ready(|| effects.touched.iter().map(|name| &name[..]));
+        for words in effects.messages.iter().filter(|_| is_primary) {
+            self.pubsub
+                .publish(&mut self.cx, Message::of(words.as_args()));
+        }
+    }
+
+    /// Ends a turn of pub/sub: returns the messages for the other nodes, and confirms the subscriptions that
+    /// these know of. `peers` are all other nodes, in the order of their ids.
+    pub fn take_deliveries(&mut self, peers: impl Iterator<Item = Peer>) -> Vec<Delivery> {
+        self.pubsub.take_deliveries(&mut self.cx, peers)
+    }
+
+    /// How many messages were published here since the last call.
+    pub fn take_published_count(&mut self) -> u64 {
+        self.pubsub.take_published_count()
+    }
+
+    /// A link to another node has broken.
+    pub fn peer_reset(&mut self, node: NodeId) {
+        self.pubsub.peer_reset(node);
+    }
+
+    /// Another node has sent this message.
+    pub fn told_by_peer(&mut self, from: Peer, message: &Message) {
+        let (scripts, sentinel) = (&mut self.scripts, self.sentinel.as_mut());
+        (self.pubsub).told_by_peer(&mut self.cx, from, message, scripts, sentinel);
+    }
+
+    /// Whether a client of any node subscribes to keyspace notifications.
+    #[must_use]
+    pub fn wants_key_events(&self) -> bool {
+        self.pubsub.wants_key_events(&self.cx)
+    }
+
+    /// Publishes keyspace notifications.
+    pub fn tell_of_keys(&mut self, events: Vec<KeyEvent>) {
+        self.pubsub.tell_of_keys(&mut self.cx, events);
+    }
+
+    /// Whether MONITOR needs the commands that scripts call.
+    #[must_use]
+    pub fn wants_calls(&self) -> bool {
+        self.monitors.wants_calls()
+    }
+
+    /// Shows the commands that a request's scripts have called to the clients of MONITOR.
+    pub fn show_calls(&mut self, to: ReplyTo, calls: Vec<ScriptCall>) {
+        self.monitors.show_calls(&mut self.cx, to, calls);
+    }
+
+    /// Answers KVORUM.LINK FEED for a group whose replica here has proved to be current.
+    pub fn subscribe_to_feed(
+        &mut self,
+        to: ReplyTo,
+        replica: (GroupId, Term),
+        slots: &Arc<SlotSet>,
+    ) {
+        let position = self.sources.subscribe(&self.cx.env, to, replica, slots);
+        self.answer(to, |replies| {
+            replies.array(2);
+            replies.bulk(&position);
+            put_slots(slots, replies);
+        });
+    }
+
+    /// Whether any front end follows the changes of this group here.
+    #[must_use]
+    #[inline]
+    pub fn has_feed(&self, group: GroupId) -> bool {
+        self.sources.has(group)
+    }
+
+    /// Adds changes to the feed of a group.
+    pub fn feed(&mut self, group: GroupId, changes: &Changes, by: ChangedBy) {
+        self.sources.add(&self.cx.env, group, changes, by);
+    }
+
+    /// A shard of this node is busy in the coming tick, so deadlines pause.
+    pub fn note_busy(&mut self) {
+        self.cx.env.pause.note_busy();
+    }
+
+    /// The number of ticks by which busy shards have postponed all deadlines.
+    #[must_use]
+    pub fn paused_ticks(&self) -> u64 {
+        self.cx.env.pause.ticks()
+    }
+
+    /// The part of [`Self::paused_ticks`] that this node itself causes.
+    #[must_use]
+    pub fn own_pause_ticks(&self) -> u64 {
+        self.cx.env.pause.own().ticks
+    }
+
+    /// The other nodes that have announced a pause which is not over.
+    #[must_use]
+    pub fn stalls(&self) -> &BTreeMap<NodeId, Stall> {
+        self.cx.env.pause.of_nodes()
+    }
+
+    /// Takes the groups that the node leads.
+    pub fn set_led(&mut self, led: Vec<Led>) {
+        self.links.set_led(&mut self.cx, led);
+    }
+
+    /// Nodes have joined, or have other addresses: takes the addresses and ports of these settings.
+    pub fn readdress(&mut self, config: &Config) {
+        links::readdress(&mut self.cx, config);
+    }
+
+    /// Takes the node's table of ranges.
+    pub fn take_ranges(&mut self, table: &Arc<RangeTable>) {
+        links::take_ranges(&mut self.cx, table);
+    }
+
+    /// Notes whether the cluster takes bursts.
+    pub fn set_bursts(&mut self, has_bursts: bool) {
+        links::set_bursts(&mut self.cx, has_bursts);
+    }
+
+    /// This node is cut off from the others and misses their messages. Routers are to listen elsewhere.
+    pub fn close_listening_links(&mut self) {
+        for conn in self.cx.clients.routers() {
+            if self.cx.clients[conn].profile.is_listening() {
+                self.blocking.kill(&mut self.cx, conn);
+            }
+        }
+    }
+
+    /// Prepares for the clients of a Sentinel port.
+    pub fn open_sentinel(&mut self, config: SentinelConfig) {
+        self.sentinel = Some(Sentinel::new(config));
+    }
+
+    /// Whether the node must call [`Self::observe`].
+    #[must_use]
+    pub fn has_sentinel(&self) -> bool {
+        self.sentinel.is_some()
+    }
+
+    /// Takes the node's view of the cluster, several times in each election timeout.
+    pub fn observe(&mut self, seen: Observation) {
+        let Some(sentinel) = &mut self.sentinel else {
+            return;
+        };
+        // A node names itself until it has heard the others. That is no news for the log.
+        let has_settled = self.cx.env.ms_since(0) > 2 * seen.down_after_ms;
+        let (was_cut_off, was_given_up) = (sentinel.is_cut_off(), sentinel.is_given_up());
+        for (channel, text) in sentinel.observe(seen, self.cx.env.wall.get()) {
+            self.pubsub
+                .tell_sentinel_clients(&mut self.cx, channel, &text);
+            if has_settled && channel == SWITCH_MASTER {
+                let note = Effect::Note(format!("{channel} {text}"));
+                self.cx.env.effects.push(note);
+            }
+        }
+        // An older node would show the hello to its clients.
+        if !self.cx.env.is_upgrading {
+            self.pubsub.send_sentinel_hello(&sentinel.hello());
+        }
+        let is_given_up = sentinel.is_given_up();
+        if sentinel.is_cut_off() && !was_cut_off {
+            // Most clients ask for the master only when they connect.
+            self.blocking.close_redis_clients(&mut self.cx);
+        }
+        if is_given_up && !was_given_up {
+            // Clients try the next Sentinel after a closed connection, but some give up at a nil or an error.
+            let is_meant = |client: &Client| client.profile.mode == PortMode::Sentinel;
+            self.blocking.kill_all(&mut self.cx, is_meant);
+        }
+    }
+
+    /// Whether this node has a Sentinel port, and hears too few nodes to serve.
+    pub(super) fn is_cut_off(&self) -> bool {
+        self.sentinel.as_ref().is_some_and(Sentinel::is_cut_off)
+    }
+}

@@ -1,0 +1,329 @@
+//! Which part gets a permitted request.
+//!
+//! A one-Redis client's commands for shards join its pipeline. Those of a cluster client or a link go
+//! straight to the groups, borrowed from the socket's bytes: their sender has chosen the node, and follows
+//! redirects itself.
+
+use kvorum_base::SlotSet;
+use kvorum_base::name::name_of;
+use kvorum_base::slot::slot_of;
+use kvorum_kv::{
+    CrossSlot, Keys, ListenCommand, NodeCommand, Operation, Run, SearchCommand, Spec, keys_of,
+    slot_of_keys,
+};
+use kvorum_resp::Args;
+
+use super::Front;
+use crate::admin::changes::{change_libraries, changes_indexes, flushes_indexes};
+use crate::backend::local::{Admission, Groups};
+use crate::bugs;
+use crate::event::PortMode;
+use crate::fanout::gather::Goal;
+use crate::limits::{MESSAGE_BYTES_MAX, REQUEST_BYTES_MAX};
+use crate::merge::merge_of;
+use crate::outcome::Rejection;
+use crate::pipeline::queue::Member;
+use crate::pubsub::listeners::Kind;
+use crate::request::{Call, Cause, Origin, Ran, ReplyTo};
+use crate::router::table::{Owner, SubRequest};
+
+const OF_NODES: &str =
+    "ERR slots and views are an affair of the nodes: ask at a node's --listen port";
+const TOO_LONG: &str = "ERR a message and its channel have at most 33554432 bytes";
+const _: () = assert!(MESSAGE_BYTES_MAX == 33_554_432, "the text says so");
+
+impl Front {
+    #[inline]
+    pub(super) fn run_or_hold(&mut self, call: &Call<'_>, groups: &mut dyn Groups) {
+        if let Err(cause) = self.run(call, groups) {
+            self.cx.clients.hold_call(call, cause);
+        }
+    }
+
+    /// Runs a request, or says why it must wait; then nothing of it has happened.
+    pub(super) fn run(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
+        let (asked, spec, args) = (call.asked, call.spec, call.args);
+        let clients = &self.cx.clients;
+        if clients.pause.holds(spec, self.cx.env.now_tick) && !clients.is_link(asked.conn) {
+            return Err(Cause::Pause);
+        }
+        if self.pubsub.withholds_for(&self.cx, asked.conn) {
+            // Whoever sees the effect of a later command may publish, and count on the subscription.
+            Kind::of(spec.name.as_bytes()).ok_or(Cause::Earlier)?;
+        } else if !(spec.is_of_shards() || spec.is_message() || may_overtake(spec))
+            && (call.mode == PortMode::Redis || clients[asked.conn].is_routed)
+        {
+            clients.after_earlier(asked)?;
+        }
+        match spec.run {
+            Run::Read(_) | Run::Long(_) | Run::Write { .. } => {
+                return self.run_on_keys(call, groups);
+            }
+            Run::Pure(run) => self.cx.clients.reply(asked, |replies| run(args, replies)),
+            Run::Node(NodeCommand::ClusterGetkeysinslot | NodeCommand::Exec)
+                if self.cx.clients[asked.conn].lists_local_keys(call) && !groups.show_keys() =>
+            {
+                return Err(Cause::Keys);
+            }
+            Run::Node(command) if command.is_of_transactions() => {
+                return self.transact(call, command, groups);
+            }
+            Run::Node(NodeCommand::ClientTracking)
+                if self.feeds.delays_tracking(&mut self.cx, call) =>
+            {
+                return Err(Cause::Feeds);
+            }
+            Run::Node(NodeCommand::Function) => return change_libraries(&mut self.cx, call),
+            Run::Node(NodeCommand::ConfigSet) => {
+                return self.changes.begin(&mut self.cx, &self.acl, call);
+            }
+            Run::Node(NodeCommand::Acl(command)) if command.waits() => {
+                return self.changes.run_acl(&mut self.cx, &self.acl, call, command);
+            }
+            Run::Node(NodeCommand::Auth | NodeCommand::Hello)
+                if self.acl.is_too_early(&self.cx, call) =>
+            {
+                return Err(Cause::Users);
+            }
+            Run::Node(NodeCommand::Range | NodeCommand::Waitaof | NodeCommand::Search(_))
+                if self.cx.clients.is_link(asked.conn) =>
+            {
+                let text = format!("ERR a link does not carry {}", spec.name.to_uppercase());
+                self.cx.clients.reply_error(asked, text);
+            }
+            Run::Node(NodeCommand::Range) => return self.fanout.read_in_order(&mut self.cx, call),
+            Run::Node(NodeCommand::Search(command)) => return self.search(call, command),
+            Run::Node(NodeCommand::Listen(_)) => return self.listen(call, groups),
+            Run::Node(NodeCommand::Link) if call.mode != PortMode::Redis => {
+                return self.serve_link(call, groups);
+            }
+            Run::Node(NodeCommand::Await) if call.mode != PortMode::Redis => {
+                self.serve_await(call, groups);
+            }
+            Run::Node(NodeCommand::Wait) if call.mode != PortMode::Redis => {
+                return self.submit(call, groups);
+            }
+            Run::Node(NodeCommand::Wait | NodeCommand::Waitaof) => {
+                return self.fanout.count_copies(&mut self.cx, call);
+            }
+            Run::Node(command) => self.run_local(call, command, groups),
+            Run::Container => unreachable!("{} was found without a subcommand", spec.name),
+        }
+        Ok(())
+    }
+
+    #[inline]
+    fn run_on_keys(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
+        if self.local_reads.maybe_answer(&mut self.cx, call, groups) {
+            return Ok(());
+        }
+        if self.cx.env.catalog.has_indexes() && flushes_indexes(&self.cx, call) {
+            return self.changes.begin(&mut self.cx, &self.acl, call);
+        }
+        if call.spec.waits.is_some() && !self.cx.clients.is_link(call.asked.conn) {
+            match kvorum_kv::waits_ms(call.spec, call.args) {
+                Ok(None) => {}
+                Ok(Some(ms)) => return self.blocking.wait_for_keys(&mut self.cx, call, ms),
+                Err(_)
+                    if call.mode != PortMode::Redis
+                        && kvorum_kv::waits_across_slots(call.spec, call.args) =>
+                {
+                    let outcome = Rejection::CROSS_SLOT.into();
+                    self.cx.clients.conclude(call.asked, &outcome);
+                    return Ok(());
+                }
+                Err(refusal) => {
+                    self.cx.clients.reply_error(call.asked, refusal.text());
+                    return Ok(());
+                }
+            }
+        }
+        if matches!(call.spec.keys, Keys::Transaction) && self.run_with_messages(call, groups)? {
+            return Ok(());
+        }
+        match call.mode {
+            PortMode::Redis => self.route(call, groups),
+            PortMode::Primary | PortMode::Replica => self.submit(call, groups),
+            PortMode::Sentinel => unreachable!("a Sentinel port has let {} in", call.spec.name),
+        }
+    }
+
+    fn route(&mut self, call: &Call<'_>, groups: &dyn Groups) -> Ran {
+        let (asked, spec, args) = (call.asked, call.spec, call.args);
+        if keys_of(spec, args).next().is_none() {
+            if spec.all_keys.is_some() {
+                return self.fanout.sweep(&mut self.cx, call, SlotSet::all());
+            }
+            if let Err(text) = check_keyless(spec, args) {
+                self.cx.clients.reply_error(asked, text);
+                return Ok(());
+            }
+        }
+        if self.pipelines.all_bytes(&self.cx) + args.payload_bytes() > REQUEST_BYTES_MAX {
+            self.cx.clients.conclude(asked, &Rejection::FULL.into());
+            return Ok(());
+        }
+        self.pipelines
+            .join(&mut self.cx, call, self.pubsub.has_deferred(asked), groups)
+    }
+
+    /// Starts the next flight of every queue that has none.
+    pub(super) fn send_pipelines(&mut self, groups: &dyn Groups) {
+        while let Some(member) = self.pipelines.send_bursts(&mut self.cx, groups) {
+            self.send_alone(member);
+        }
+        self.settle();
+    }
+
+    /// A request over several slots goes to the shard of its first key, which borrows the others. A read that
+    /// can be split needs no loan.
+    fn send_alone(&mut self, mut member: Member) {
+        let call @ Call { spec, args, .. } = member.call();
+        let owner = if spec.is_message() {
+            return self.pubsub.send_message(&mut self.cx, &call);
+        } else if merge_of(spec).is_none() || slot_of_keys(keys_of(spec, args)).is_ok() {
+            Owner::Client
+        } else if spec.is_read() {
+            return self
+                .fanout
+                .gather(&mut self.cx, &call, Goal::Moment { tries: 1 });
+        } else if let Err(refusal) = kvorum_kv::resolve(spec, args, &mut Vec::new()) {
+            return self.cx.clients.reply_error(call.asked, refusal.text());
+        } else {
+            Owner::Whole
+        };
+        let slot = slot_of(member.first_key());
+        let args = std::mem::take(&mut member.args);
+        let request = SubRequest::new(&member.call(), args, slot, owner);
+        self.cx.send_request(request);
+    }
+
+    /// Gives the request of a cluster client or a link to the groups.
+    #[inline]
+    pub(super) fn submit(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
+        let origin = self.cx.clients[call.asked.conn].origin;
+        let to = ReplyTo::new(call.asked, origin);
+        match self.cx.router.admit(&mut self.cx.clients, to, call, groups) {
+            Admission::Taken => {}
+            Admission::Answered(reply) => self
+                .cx
+                .clients
+                .reply(call.asked, |replies| replies.encoded(reply)),
+            Admission::Refused(rejection) => self.refuse(to, rejection),
+            Admission::Later(_, tick) if origin == Origin::Client => {
+                return Err(Cause::Group(tick));
+            }
+            // Many clients share a link, and their front end keeps the order.
+            Admission::Later(text, _) => self.refuse(to, Rejection::unavailable(text)),
+            Admission::Alone => {
+                self.cx.clients.go_alone(call)?;
+                let submitted = self.submit(call, groups);
+                return submitted.inspect_err(|_| {
+                    let client = &mut self.cx.clients[to.conn];
+                    client
+                        .awaits
+                        .take_if(|_| client.database_after_exec.is_none());
+                });
+            }
+            Admission::Spread(slots) => return self.fanout.sweep(&mut self.cx, call, *slots),
+        }
+        Ok(())
+    }
+
+    /// Runs a command of pub/sub. A message leaves only when the earlier commands of its connection are done.
+    fn listen(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
+        let Call { asked, args, .. } = *call;
+        let cx = &mut self.cx;
+        if let Some(rejection) = refusal_of_channels(call, cx.clients.is_link(asked.conn), groups) {
+            cx.clients.reply_error(asked, rejection.text());
+        } else if let Some((kind, begins)) = Kind::of(args.get(0)) {
+            self.pubsub.change_listening(cx, call, kind, begins)?;
+        } else if let (Run::Node(command), false) = (call.spec.run, call.spec.is_message()) {
+            self.run_local(call, command, groups);
+        } else if args.payload_bytes() > MESSAGE_BYTES_MAX {
+            cx.clients.reply_error(asked, TOO_LONG);
+        } else if self.pubsub.would_overtake_subscription(args) {
+            return Err(Cause::SubscriptionLink);
+        } else if !cx.env.config.planted.has(bugs::MESSAGE_OVERTAKES) {
+            self.publish_in_order(call, groups)?;
+        } else {
+            self.pubsub.send_message(cx, call);
+        }
+        Ok(())
+    }
+
+    fn publish_in_order(&mut self, call: &Call<'_>, groups: &dyn Groups) -> Ran {
+        if self.pipelines.has_main_queue(call.asked.conn) {
+            self.pubsub.admit_message(&self.cx, call)?;
+            return self.pipelines.join(&mut self.cx, call, false, groups);
+        }
+        self.cx.clients.keep_message_behind(call.asked)?;
+        self.pubsub.admit_message(&self.cx, call)?;
+        self.pubsub.send_message(&mut self.cx, call);
+        Ok(())
+    }
+
+    fn search(&mut self, call: &Call<'_>, command: SearchCommand) -> Ran {
+        if changes_indexes(command, call.args) {
+            return self.changes.begin(&mut self.cx, &self.acl, call);
+        }
+        self.cx.clients.go_alone(call)?;
+        self.searches.begin(&mut self.cx, call, command);
+        Ok(())
+    }
+}
+
+/// Whether a command neither sees nor changes anything that the earlier ones of its connection touch. EXEC
+/// only makes a request of its queue, and that request waits for its turn.
+fn may_overtake(spec: &Spec) -> bool {
+    use NodeCommand::{
+        ClientCaching, ClientReply, Discard, Exec, Multi, Ping, Script, Select, Unwatch,
+    };
+    matches!(
+        spec.run,
+        Run::Pure(_)
+            | Run::Node(
+                ClientCaching
+                    | ClientReply
+                    | Discard
+                    | Exec
+                    | Multi
+                    | Ping
+                    | Script(_)
+                    | Select
+                    | Unwatch
+            )
+    )
+}
+
+/// `Err` is the reply to a one-Redis client's request that names no key, and is for no shard.
+fn check_keyless(spec: &'static Spec, args: Args<'_>) -> Result<(), Vec<u8>> {
+    // A node of the first release does not check all of a transaction.
+    Operation::parse(spec, args)?;
+    let names_slots = kvorum_kv::swept_slots(spec, args).is_some()
+        || kvorum_kv::is_of_manager(spec)
+        || kvorum_kv::named_view(spec, args).is_some();
+    if names_slots {
+        Err(OF_NODES.into())
+    } else {
+        Ok(())
+    }
+}
+
+/// Channels of shards have a slot, and cluster clients look for the redirect there.
+fn refusal_of_channels(
+    call: &Call<'_>,
+    is_link: bool,
+    groups: &mut dyn Groups,
+) -> Option<Rejection> {
+    let leaves = NodeCommand::Listen(ListenCommand::Sunsubscribe);
+    if call.mode == PortMode::Redis || is_link || call.spec.is(leaves) {
+        return None;
+    }
+    let channels = keys_of(call.spec, call.args);
+    let names: Vec<_> = channels.map(|channel| name_of(0, channel)).collect();
+    match slot_of_keys(names.iter().map(|name| &name[..])) {
+        Err(CrossSlot) => Some(Rejection::CROSS_SLOT),
+        Ok(slot) => groups.redirection(call.mode, slot?),
+    }
+}

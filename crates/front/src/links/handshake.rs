@@ -1,0 +1,87 @@
+//! How a connection becomes a link, and proves the cluster's secret.
+
+use kvorum_resp::number::parse_integer;
+
+use super::{brief, push_led};
+use crate::context::Context;
+use crate::proof::{proof, same_bytes};
+use crate::request::{Call, Origin, Ran};
+
+const NO_KIND: &str = "ERR the kinds of link are ROUTER, ORDERED and NUMBERED";
+const NO_PORT: &str = "ERR the port of a router's HTTP interface is a number";
+const NEEDS_SECRET: &str = "ERR this node takes links only with the cluster's secret (--links-need-secret): \
+    start the router with --secret-file";
+const WRONG_SECRET: &str = "ERR that is not the secret of this cluster: check --secret-file";
+
+/// Runs a step of the handshake. `step` is the subcommand of KVORUM.LINK, in lower case.
+pub(crate) fn handshake(cx: &mut Context, call: &Call<'_>, step: &[u8]) -> Ran {
+    let Call { asked, args, .. } = *call;
+    let (client, keys) = (&cx.clients[asked.conn], cx.env.config.links);
+    let challenge = || proof(&keys.salt, &client.profile.serial.to_le_bytes());
+    let word = args.iter().nth(2).unwrap_or_default();
+    let proved = || {
+        let mut accepted = [keys.key, keys.other].into_iter().flatten();
+        accepted.find(|key| same_bytes(&proof(key, &challenge()), word))
+    };
+    match (step, client.is_link()) {
+        (b"challenge", _) => {
+            let challenge = challenge();
+            let client = &mut cx.clients[asked.conn];
+            let incarnation = args
+                .iter()
+                .nth(3)
+                .and_then(|text| str::from_utf8(text).ok()?.parse().ok());
+            (client.is_challenged, client.incarnation) = (true, incarnation);
+            cx.clients.reply(asked, |replies| replies.bulk(&challenge));
+        }
+        (b"router", _) if keys.need_secret => cx.clients.reply_error(asked, NEEDS_SECRET),
+        (b"router", _) => return open_link(cx, call, Origin::OrderedLink, None),
+        (b"ordered" | b"numbered" | b"proof" | b"tool", _) if proved().is_none() => {
+            cx.clients.reply_error(asked, WRONG_SECRET);
+        }
+        (b"ordered", _) => return open_link(cx, call, Origin::OrderedLink, proved()),
+        (b"numbered", _) => return open_link(cx, call, Origin::NumberedLink, proved()),
+        (b"tool", false) => {
+            let key = proved();
+            cx.clients[asked.conn].trust(key);
+            cx.clients.reply_ok(asked, Ok(()));
+        }
+        (b"proof", true) => {
+            cx.clients[asked.conn].link_key = proved();
+            cx.clients.reply_ok(asked, Ok(()));
+        }
+        _ => cx.clients.reply_error(asked, NO_KIND),
+    }
+    Ok(())
+}
+
+fn open_link(cx: &mut Context, call: &Call<'_>, origin: Origin, key: Option<[u8; 32]>) -> Ran {
+    let (asked, conn) = (call.asked, call.asked.conn);
+    cx.clients.after_earlier(asked)?;
+    let port = call.args.iter().nth(2 + usize::from(key.is_some()));
+    let port = port.map(|port| u16::try_from(parse_integer(port)?).ok());
+    if port == Some(None) {
+        cx.clients.reply_error(asked, NO_PORT);
+        return Ok(());
+    }
+    if port.is_some() && cx.clients[conn].is_challenged {
+        brief(cx, conn);
+    }
+    cx.clients.links.insert(conn);
+    push_led(cx, conn, true);
+    let is_tagged = cx.clients[conn].incarnation.is_some() && origin == Origin::NumberedLink;
+    cx.clients.reply(asked, |replies| match is_tagged {
+        true => replies.integer(1),
+        false => replies.ok(),
+    });
+    let client = &mut cx.clients[conn];
+    if key.is_some() {
+        client.trust(key);
+    }
+    (client.origin, client.router_http) = (origin, port.flatten());
+
+    if origin == Origin::NumberedLink {
+        client.connection.number_replies();
+    }
+    Ok(())
+}

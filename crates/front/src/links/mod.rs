@@ -1,0 +1,160 @@
+//! The links of other front ends at this node: how they open, and the pushes that keep them informed.
+//!
+//! Every link hears which groups are led here. A router also hears the catalog, the ranges, the members,
+//! whether the cluster takes bursts, and pauses of deadlines.
+
+pub(crate) mod handshake;
+
+use std::sync::Arc;
+
+use kvorum_base::ConnId;
+use kvorum_kv::catalog::RequestLimits;
+
+use crate::backend::remote::wire;
+use crate::config::Config;
+use crate::context::Context;
+use crate::event::PortMode;
+use crate::limits::{LED_INDEX_TICKS, PAUSE_TELL_TICKS, PAUSE_WORK_LIMITS_MAX};
+use crate::pause::Stall;
+use crate::ranges::RangeTable;
+use crate::receipt::Led;
+
+#[derive(Default, Debug)]
+pub(crate) struct Links {
+    /// The log of a group that is led here has grown since the links were told.
+    has_untold_index: bool,
+}
+
+impl Links {
+    /// Links hear of a new term or new slots at once, and of the indexes now and then.
+    pub(crate) fn set_led(&mut self, cx: &mut Context, led: Vec<Led>) {
+        self.has_untold_index |= cx.router.remote.own_led.as_ref() != Some(&led);
+        let is_news = cx.router.follow_own_lead(&cx.env, led);
+        if is_news || self.has_untold_index && cx.env.now_tick.is_multiple_of(LED_INDEX_TICKS) {
+            self.has_untold_index = false;
+            for conn in cx.clients.links.clone() {
+                push_led(cx, conn, is_news);
+            }
+        }
+    }
+}
+
+/// Takes the addresses and ports of these settings, and tells routers the members.
+pub(crate) fn readdress(cx: &mut Context, config: &Config) {
+    (cx.router.remote).learn(config.own_address.as_deref(), &config.seeds);
+    let own = &mut cx.env.config;
+    (own.port, own.http_port, own.seeds) = (config.port, config.http_port, config.seeds.clone());
+    tell_routers(cx, push_members);
+}
+
+/// Takes the node's table of ranges, and tells routers if it has changed.
+pub(crate) fn take_ranges(cx: &mut Context, table: &Arc<RangeTable>) {
+    if !Arc::ptr_eq(table, &cx.env.ranges)
+        && std::mem::replace(&mut cx.env.ranges, Arc::clone(table)).changes != table.changes
+    {
+        cx.void_rounds();
+        cx.router.follow_ranges();
+        tell_ranges(cx);
+    }
+}
+
+pub(crate) fn tell_ranges(cx: &mut Context) {
+    if cx.env.ranges.ordered() != 0 {
+        tell_routers(cx, push_ranges);
+    }
+}
+
+pub(crate) fn tell_catalog(cx: &mut Context) {
+    tell_routers(cx, push_catalog);
+}
+
+/// Notes whether the cluster takes bursts, and tells routers of a change.
+pub(crate) fn set_bursts(cx: &mut Context, has_bursts: bool) {
+    if has_bursts == cx.env.is_upgrading {
+        cx.env.is_upgrading = !has_bursts;
+        tell_routers(cx, push_bursts);
+    }
+}
+
+/// Counts a tick of the [pause](crate::pause) of deadlines, and tells routers when that is due. Returns this
+/// node's own stall if the other nodes must hear of it too.
+pub(crate) fn tick_pause(cx: &mut Context) -> Option<Stall> {
+    let Context { env, clients, .. } = cx;
+    let work_ms = (env.catalog.limits().work_ms).max(RequestLimits::default().work_ms);
+    let is_news = env.pause.tick(
+        env.now_us / 1000 / env.config.tick_ms,
+        work_ms.saturating_mul(PAUSE_WORK_LIMITS_MAX) / env.config.tick_ms,
+    );
+    if env.pause.ticks() < PAUSE_TELL_TICKS
+        || !(is_news || env.now_tick.is_multiple_of(PAUSE_TELL_TICKS))
+        || env.is_upgrading
+    {
+        return None;
+    }
+    for conn in clients.routers() {
+        clients.push_on_link(conn, wire::BUSY, |replies| {
+            replies.integer(env.pause.ticks() as i64);
+        });
+    }
+    Some(env.pause.own()).filter(|own| own.ticks >= PAUSE_TELL_TICKS)
+}
+
+fn tell_routers(cx: &mut Context, push: fn(&mut Context, ConnId)) {
+    for conn in cx.clients.routers() {
+        push(cx, conn);
+    }
+}
+
+/// Sends the cluster's state to a router's new link, before the link carries a request. A catalog without
+/// rows is sent too: the router may know rows that were removed while it had no link.
+fn brief(cx: &mut Context, conn: ConnId) {
+    if cx.env.catalog.version() > 0 {
+        push_catalog(cx, conn);
+    }
+    push_ranges(cx, conn);
+    push_bursts(cx, conn);
+    push_members(cx, conn);
+}
+
+fn push_led(cx: &mut Context, conn: ConnId, has_slots: bool) {
+    let link = &cx.clients[conn];
+    if link.incarnation.is_some()
+        && link.profile.mode == PortMode::Primary
+        && let Some(led) = &cx.router.remote.own_led
+    {
+        cx.clients.push_on_link(conn, wire::LEADS, |replies| {
+            wire::put_led(led, has_slots, replies);
+        });
+    }
+}
+
+fn push_catalog(cx: &mut Context, conn: ConnId) {
+    let encoded = cx.env.catalog.encoded();
+    (cx.clients).push_on_link(conn, wire::CATALOG, |replies| replies.bulk(encoded));
+}
+
+fn push_ranges(cx: &mut Context, conn: ConnId) {
+    let mut report = Vec::new();
+    cx.env.ranges.notes().for_each(|note| note.put(&mut report));
+    if !report.is_empty() {
+        (cx.clients).push_on_link(conn, wire::RANGES, |replies| replies.bulk(&report));
+    }
+}
+
+fn push_bursts(cx: &mut Context, conn: ConnId) {
+    let has_bursts = i64::from(!cx.env.is_upgrading);
+    (cx.clients).push_on_link(conn, wire::BURSTS, |replies| replies.integer(has_bursts));
+}
+
+/// A router keeps a link to every node, so that it hears of a new primary at once.
+fn push_members(cx: &mut Context, conn: ConnId) {
+    let members = &cx.env.config.seeds;
+    if cx.clients[conn].incarnation.is_some() {
+        cx.clients.push_on_link(conn, wire::MEMBERS, |replies| {
+            replies.array(members.len());
+            for address in members {
+                replies.bulk(address.as_bytes());
+            }
+        });
+    }
+}

@@ -1,0 +1,159 @@
+//! Reads that are answered from the socket's bytes, without asking another node.
+//!
+//! A linearizable read asks a majority. With `local-reads` a database allows bounded staleness instead.
+//!
+//! **Promise.** Such a read sees every write that was acknowledged more than the bound before it. It also
+//! sees all writes that were acknowledged, and all values that were read, through this front end.
+//!
+//! A replica remembers when its last confirmed round of reads *began*. A read needs no round of its own if
+//! that one is younger than the bound, is applied, and began after the
+//! [stamps](crate::connection::Clients::stamps) of its keys. Any other read takes the usual way. No lease is
+//! involved: a wrong clock can only make a read older.
+//!
+//! The only voter of a group is a majority, so it answers in this way in any database.
+//!
+//! | takes a real round | or else |
+//! |---|---|
+//! | a command that is not [listed](kvorum_kv::Spec::may_read_locally) | a time to live grows |
+//! | a command over several shards | MGET shows half a transfer |
+//! | a read behind an unanswered request | it overtakes that request |
+//! | a read of a client with much unsent output | a pipeline of large values passes the limit of output |
+//! | a read between WATCH and EXEC | the transaction rests on a value older than its version |
+//! | a tracking client's read | a stale value is cached for ever |
+//! | a read that comes over a link | a router writes through one node, and reads at one without the stamp |
+//! | a cluster client's read | the same, after a change of primary |
+
+use std::borrow::Cow;
+
+use kvorum_base::Planted;
+use kvorum_base::name::{database_of, name_of};
+use kvorum_kv::{WARM_KEYS_MAX, keys_of, slot_of_keys};
+use kvorum_resp::peek::second_words;
+
+use crate::backend::local::{Groups, LocalRead};
+use crate::bugs;
+use crate::connection::Clients;
+use crate::connection::client::Client;
+use crate::context::Context;
+use crate::event::PortMode;
+use crate::limits::OUTPUT_BYTES_PAUSE;
+use crate::request::Call;
+
+/// The facts about a client that decide whether it may read locally.
+#[derive(Clone, Copy)]
+struct Reader {
+    is_link: bool,
+    is_tracking: bool,
+    /// Its requests pass this front end's router, whose outcomes leave stamps.
+    is_routed: bool,
+}
+
+/// The rule: whether a request may be answered from a replica here. See the table above.
+#[inline]
+fn qualifies(clients: &Clients, client: &Client, reader: Reader, call: &Call<'_>) -> bool {
+    let Call { spec, args, .. } = *call;
+    spec.may_read_locally()
+        && !call.was_held
+        && client.connection.is_next(call.asked.seq)
+        && client.connection.output_bytes() < OUTPUT_BYTES_PAUSE
+        && client.watched.is_empty()
+        && clients.room_for_large_reads() > 0
+        && !reader.is_tracking
+        && !reader.is_link
+        && (reader.is_routed || args.len() == 2 || slot_of_keys(keys_of(spec, args)).is_ok())
+}
+
+impl Reader {
+    #[inline]
+    fn of(client: &Client) -> Self {
+        Self {
+            is_link: client.is_link(),
+            is_tracking: client.tracker.is_some(),
+            is_routed: client.profile.mode == PortMode::Redis,
+        }
+    }
+
+    /// The planted bugs mistake a link or a tracking client for a plain one-Redis client.
+    #[inline]
+    fn with_bugs(mut self, planted: Planted) -> Self {
+        if planted.has(bugs::LINK_READS_LOCALLY) && self.is_link {
+            (self.is_link, self.is_routed) = (false, true);
+        }
+        self.is_tracking &= !planted.has(bugs::TRACKED_READS_LOCALLY);
+        self
+    }
+}
+
+#[derive(Default, Debug)]
+pub(crate) struct LocalReads {
+    /// Whether the last request was a read that was answered at once.
+    has_answered: bool,
+}
+
+impl LocalReads {
+    /// Answers a read at once, if that is allowed. Returns whether it did.
+    #[inline]
+    pub(crate) fn maybe_answer(
+        &mut self,
+        cx: &mut Context,
+        call: &Call<'_>,
+        groups: &mut dyn Groups,
+    ) -> bool {
+        call.spec.is_read()
+            && (cx.clients.stamps.is_on() || groups.has_sole_voter())
+            && self.answer(cx, call, groups)
+    }
+
+    fn answer(&mut self, cx: &mut Context, call: &Call<'_>, groups: &mut dyn Groups) -> bool {
+        let Context { env, clients, .. } = cx;
+        let (asked, spec, args) = (call.asked, call.spec, call.args);
+        let client = &clients[asked.conn];
+        let reader = Reader::of(client).with_bugs(env.config.planted);
+        let qualifies = qualifies(clients, client, reader, call);
+        let Some(first) = keys_of(spec, args).next().filter(|_| qualifies) else {
+            return false;
+        };
+        let (age_ms_max, stamp_us) = match env.staleness.ms_of(database_of(first)) {
+            ms @ 1.. if reader.is_routed && clients.stamps.is_on() => {
+                (ms, clients.stamps.latest(keys_of(spec, args)))
+            }
+            _ => (0, 0),
+        };
+        let read = LocalRead {
+            spec,
+            args,
+            age_ms_max,
+            stamp_us,
+            now: (env.now_us.max(env.arrival.0), env.wall.max(env.arrival.1)),
+            ranges: &env.ranges,
+            told_bytes: clients.told_bytes,
+        };
+        let Some(keyspace) = groups.state_for(&read) else {
+            return false;
+        };
+        env.counters.local_reads += u64::from(age_ms_max > 0);
+        clients.reply(asked, |replies| {
+            kvorum_kv::command::read_contained(spec, args, keyspace, replies);
+        });
+        self.has_answered = true;
+        true
+    }
+
+    /// Whether a read was answered here since the last call.
+    #[inline]
+    pub(crate) fn take_answered(&mut self) -> bool {
+        std::mem::take(&mut self.has_answered)
+    }
+}
+
+/// Prefetches the keys of the requests behind a local read, and returns their number. One after the other,
+/// the reads of a pipeline would each wait for their cache misses.
+pub(crate) fn prefetch_next(data: &[u8], database: u8, groups: &dyn Groups) -> usize {
+    let mut names = [const { Cow::<[u8]>::Borrowed(&[]) }; WARM_KEYS_MAX];
+    let mut count = 0;
+    for (name, key) in names.iter_mut().zip(second_words(data)) {
+        (*name, count) = (name_of(database, key), count + 1);
+    }
+    groups.warm(&names.each_ref().map(|name| &**name)[..count]);
+    count
+}
