@@ -104,7 +104,6 @@ impl Context {
     /// Keeps later local reads from showing less than the outcome of a sub-request.
     fn stamp(&mut self, request: &SubRequest) {
         let (spec, args) = (request.spec, request.args.as_args());
-        let planted = self.env.config.planted;
         let shows_keys = !matches!(
             request.owner,
             Owner::Message { .. }
@@ -113,18 +112,22 @@ impl Context {
                 | Owner::Manager(_)
                 | Owner::Broadcast(_)
         );
-        let bug = if spec.is_write() {
-            bugs::WRITE_UNSTAMPED
-        } else {
-            bugs::REMOTE_READ_UNSTAMPED
-        };
-        if !shows_keys || planted.has(bug) {
+        if !shows_keys {
             return;
         }
         let mut names = keys_of(spec, args).peekable();
         let is_sweep = matches!(request.owner, Owner::Sweep | Owner::InOrder);
-        let lists_all_keys = !is_sweep && names.peek().is_some() && names_all_keys(spec, args);
-        match lists_all_keys || planted.has(bugs::UNDECLARED_UNSTAMPED) {
+        let mut lists_all_keys = !is_sweep && names.peek().is_some() && names_all_keys(spec, args);
+
+        let planted = self.env.config.planted;
+        lists_all_keys |= planted.has(bugs::UNDECLARED_UNSTAMPED);
+        if planted.has(bugs::WRITE_UNSTAMPED) && spec.is_write()
+            || planted.has(bugs::REMOTE_READ_UNSTAMPED) && !spec.is_write()
+        {
+            return;
+        }
+
+        match lists_all_keys {
             true => self.clients.stamps.stamp(names),
             false => self.clients.stamps.stamp_all(),
         }

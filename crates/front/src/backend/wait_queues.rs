@@ -456,12 +456,11 @@ impl WaitQueues {
 
     /// The waiters that must ask another primary about a key which is not led here.
     fn to_send_away(&self, queue: &Queue, key: &[u8], env: &Env) -> Vec<Wake> {
-        let must_go = |entry: &Entry| match entry.has_looked {
-            true => !self.planted.has(bugs::LOOK_OUTLIVES_LEAD),
+        let must_go = |entry: &Entry| {
             // A try is queued for the slot of its first key, and registrations watch the others.
-            false => env
-                .ranges
-                .stay_together(key, entry.blocked().keys().next().unwrap_or_default()),
+            let first = || entry.blocked().keys().next().unwrap_or_default();
+            let must_go = entry.has_looked || env.ranges.stay_together(key, first());
+            must_go && !(self.planted.has(bugs::LOOK_OUTLIVES_LEAD) && entry.has_looked)
         };
         let waiters = queue.waiters.values().map(|(waiter, _)| (*waiter, None));
         waiters

@@ -153,8 +153,7 @@ impl Blocking {
             return;
         };
         let reads_all = wait.blocked().reads_all_keys();
-        let skips = cx.env.config.planted.has(bugs::POP_SKIPS_QUEUES);
-        wait.tried_places = if fails && reads_all || skips && !reads_all {
+        wait.tried_places = if fails && reads_all {
             first..first + 1
         } else if reads_all || end.is_some() && wait.has_run {
             // Other clients may win every race, and only a try of all keys can end the wait then.
@@ -162,6 +161,9 @@ impl Blocking {
         } else {
             0..first + 1
         };
+        if cx.env.config.planted.has(bugs::POP_SKIPS_QUEUES) && !reads_all {
+            wait.tried_places = first..first + 1;
+        }
         wait.leave_other_queues(cx, first);
         wait.is_tried = true;
         let is_tried = |part: &&Part| wait.tried_places.contains(&part.places[0]);

@@ -354,16 +354,12 @@ impl Fanout {
             }
         }
         // A cluster client's sweep is about some shards only.
-        let has_gap = sweep.seam != 0 && !cx.env.config.planted.has(bugs::SEAMS_IGNORED);
-        if sweep.left.is_empty() && has_gap && call.mode == PortMode::Redis {
+        let has_gap = sweep.left.is_empty() && sweep.seam != 0 && call.mode == PortMode::Redis;
+        if has_gap && !cx.env.config.planted.has(bugs::SEAMS_IGNORED) {
             sweep.begin_anew();
             if sweep.tries > SWEEP_TRIES_MAX {
-                return self.sweep_failed(
-                    cx,
-                    &call,
-                    &sweep,
-                    &Rejection::unavailable(WALKING).into(),
-                );
+                let outcome = Rejection::unavailable(WALKING).into();
+                return self.sweep_failed(cx, &call, &sweep, &outcome);
             }
         }
         // One database among others is removed in as many steps as it takes.

@@ -195,11 +195,11 @@ impl Pipelines {
             Outcome::Done(reply) if let Some(answers) = Answers::parse(reply) => {
                 (Some(answers.replies.into_iter()), None)
             }
-            _ if cx.env.config.planted.has(bugs::UNKNOWN_BURST_REPEATED) => (None, None),
             Outcome::Rejected(_) => (None, None),
             Outcome::Unknown(text) => (None, Some(*text)),
             Outcome::Done(_) => (None, Some(REPLIES_LOST)),
         };
+        let doubt = doubt.filter(|_| !cx.env.config.planted.has(bugs::UNKNOWN_BURST_REPEATED));
         for id in self
             .bursts
             .sent

@@ -58,10 +58,10 @@ pub(crate) struct Pipelines {
 /// Whether a client's commands keep their order over all keys.
 pub(crate) fn keeps_order(env: &Env, client: &Client) -> bool {
     let by_setting = || env.tuning.get(Setting::PipelineOrder) == Some(1);
-    client.profile.mode == PortMode::Redis
+    let keeps_order = client.profile.mode == PortMode::Redis
         && !env.is_upgrading
-        && !client.orders_by_key.unwrap_or_else(by_setting)
-        && !env.config.planted.has(bugs::PIPELINE_UNORDERED)
+        && !client.orders_by_key.unwrap_or_else(by_setting);
+    keeps_order && !env.config.planted.has(bugs::PIPELINE_UNORDERED)
 }
 
 impl Pipelines {
@@ -320,22 +320,19 @@ impl Pipelines {
 }
 
 /// The slot of a request that uses no other. A command without keys has the first.
-fn only_slot(
-    env: &Env,
-    &Call {
-        asked, spec, args, ..
-    }: &Call<'_>,
-) -> Option<Slot> {
+fn only_slot(env: &Env, call: &Call<'_>) -> Option<Slot> {
+    let Call { spec, args, .. } = *call;
     let slot = slot_of_keys(keys_of(spec, args)).ok()?.unwrap_or_default();
     if spec.is_message() || !names_all_keys(spec, args) {
-        None
-    } else if env.config.planted.has(crate::bugs::WRITE_OVERTAKES) {
-        Some(Slot(asked.seq as u16 % SLOT_COUNT))
-    } else if env.config.planted.has(bugs::QUEUED_BY_RANGE) {
-        env.ranges.range_of(spec, args).or(Some(slot))
-    } else {
-        Some(slot)
+        return None;
     }
+    if env.config.planted.has(bugs::WRITE_OVERTAKES) {
+        return Some(Slot(call.asked.seq as u16 % SLOT_COUNT));
+    }
+    if env.config.planted.has(bugs::QUEUED_BY_RANGE) {
+        return env.ranges.range_of(spec, args).or(Some(slot));
+    }
+    Some(slot)
 }
 
 /// The shard of a key, as far as known. A wrong guess costs time only.

@@ -273,8 +273,8 @@ impl Pipelines {
         id: QueueId,
         reading: &Reading,
     ) -> Result<(), Halt> {
-        let is_checked =
-            reading.parts.len() > 1 && !cx.env.config.planted.has(bugs::READS_UNCHECKED);
+        let mut is_checked = reading.parts.len() > 1;
+        is_checked &= !cx.env.config.planted.has(bugs::READS_UNCHECKED);
         let mut cursors: Vec<_> = reading
             .parts
             .iter()

@@ -190,10 +190,10 @@ impl PubSub {
             _ if client.is_current_link() => Weight::Counted,
             _ => Weight::One,
         };
-        let must_wait = begins
+        let mut must_wait = begins
             && weight != Weight::Nobody
-            && (!self.confirmations.is_empty() || self.reporter.acknowledged_round().is_some())
-            && !cx.env.config.planted.has(bugs::SUBSCRIBE_CONFIRMED_EARLY);
+            && (!self.confirmations.is_empty() || self.reporter.acknowledged_round().is_some());
+        must_wait &= !cx.env.config.planted.has(bugs::SUBSCRIBE_CONFIRMED_EARLY);
         let mut names = Vec::new();
         let change = |replies: &mut Replies<'_>| {
             names = self

@@ -93,8 +93,8 @@ impl SubscriberCounts {
         if has_restarted || header.is_first {
             remove_counts(&mut self.names, from, &mut source);
         }
-        let follows = header.number.wrapping_sub(1) == source.number
-            || env.config.planted.has(bugs::CENSUS_GAP_IGNORED);
+        let mut follows = header.number.wrapping_sub(1) == source.number;
+        follows |= env.config.planted.has(bugs::CENSUS_GAP_IGNORED);
         source.is_gapless = header.is_first || source.is_gapless && follows && !has_restarted;
         if has_restarted {
             source.least_offset_us = None;
@@ -147,8 +147,8 @@ impl SubscriberCounts {
     /// Whether the node may be spared the messages for which it has reported no subscriber.
     pub(super) fn may_filter(&self, env: &Env, node: NodeId) -> bool {
         self.sources.get(&node).is_some_and(|source| {
-            let is_fresh = source.silent_ms(env) + source.delay_ms < COUNTS_LEASE_MS
-                || env.config.planted.has(bugs::STALE_CENSUS_TRUSTED);
+            let mut is_fresh = source.silent_ms(env) + source.delay_ms < COUNTS_LEASE_MS;
+            is_fresh |= env.config.planted.has(bugs::STALE_CENSUS_TRUSTED);
             source.has_lease && source.is_gapless && is_fresh
         })
     }

@@ -90,22 +90,26 @@ impl Router {
             .remote
             .primary_of(receipt.group)
             .filter(|(term, _)| *term >= receipt.term)?;
-        match env.config.planted.has(bugs::NEW_OWNER_ASKED) {
-            true => self.remote.map.owner(request.target()),
-            false => Some(node),
+        if env.config.planted.has(bugs::NEW_OWNER_ASKED) {
+            return self.remote.map.owner(request.target());
         }
+        Some(node)
     }
 
     /// Stops waiting for the answer to an attempt that a node may have.
     pub(super) fn doubt(&mut self, env: &Env, id: Id) {
         let request = &mut self.table[id];
+        let mut is_lost = false;
         match (request.class, request.question) {
             (Class::Read, _) => {}
             (Class::Once, _) => request.is_in_doubt = true,
             (Class::Message, _) => return self.end(id, NOT_HEARD),
             (Class::Write, Some(_)) => request.is_in_doubt = !request.is_harmless(),
-            (Class::Write, None) if env.config.planted.has(crate::bugs::UNKNOWN_RESENT) => {}
-            (Class::Write, None) => return self.end(id, LINK_BROKE),
+            // Without a receipt nobody can tell whether it has run, so it must not be sent again.
+            (Class::Write, None) => is_lost = true,
+        }
+        if is_lost && !env.config.planted.has(bugs::UNKNOWN_RESENT) {
+            return self.end(id, LINK_BROKE);
         }
         self.table.recall(id);
     }
