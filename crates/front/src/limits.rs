@@ -122,7 +122,7 @@ pub const LINK_DOUBT_TICKS: u64 = 50;
 pub const BROADCAST_TICKS_MAX: u64 = 100;
 
 /// Unknown scripts of one request that the nodes are asked for. The others count as unknown.
-pub const SURVEYED_SCRIPTS_MAX: usize = 1024;
+pub const BROADCAST_SCRIPTS_MAX: usize = 1024;
 
 /// Ticks between two looks at the deadlines of sub-requests.
 pub const DEADLINE_LOOK_TICKS: u64 = 5;
@@ -274,18 +274,18 @@ pub(crate) const LED_INDEX_TICKS: u64 = 10;
 pub(crate) const RELAY_TICKS_MAX: u64 = BROADCAST_TICKS_MAX / 2;
 
 /// Milliseconds between two reports of subscriber counts to a node, if nothing changes.
-pub(crate) const COUNTS_HEARTBEAT_MS: u64 = 500;
+pub(crate) const SUBSCRIBER_COUNTS_HEARTBEAT_MS: u64 = 500;
 
 /// For how many milliseconds a report allows its receiver to filter messages. One heartbeat may be late.
-pub(crate) const COUNTS_LEASE_MS: u64 = 1_200;
+pub(crate) const SUBSCRIBER_COUNTS_LEASE_MS: u64 = 1_200;
 
 /// The most milliseconds that SUBSCRIBE waits for the other nodes: a lease, and the time that the last report
 /// may have travelled. A node that has been silent for so long is not waited for.
-pub const CONFIRMATION_MS_MAX: u64 = COUNTS_LEASE_MS + 300;
+pub const CONFIRMATION_MS_MAX: u64 = SUBSCRIBER_COUNTS_LEASE_MS + 300;
 
 /// Milliseconds without a report after which PUBLISH no longer counts a node's subscribers. Programs before
 /// level 4 report once a second.
-pub(crate) const COUNTS_FORGET_MS: u64 = 2_500;
+pub(crate) const SUBSCRIBER_COUNTS_FORGET_MS: u64 = 2_500;
 
 /// A message of so many bytes gets a frame of its own, which all its receivers share. Among other messages it
 /// might be copied for each of them.
@@ -302,7 +302,7 @@ pub(crate) const ROUTED_MESSAGES_PER_TURN: usize = 32 << 10;
 pub(crate) const MESSAGE_BACKLOG_BYTES_MAX: usize = 256 << 20;
 
 /// Bytes of names in one message about listeners. More go in further messages.
-pub(crate) const COUNTS_MESSAGE_BYTES: usize = 256 << 10;
+pub(crate) const SUBSCRIBER_COUNTS_MESSAGE_BYTES: usize = 256 << 10;
 
 /// Arguments of a request in the slow log, as in Redis. The last one then says how many are left out.
 pub(crate) const SLOW_ARGUMENTS_MAX: usize = 32;

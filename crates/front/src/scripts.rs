@@ -74,7 +74,6 @@ impl Scripts {
         self.bytes
     }
 
-    /// Forgets all of them.
     pub(crate) fn forget(&mut self) {
         *self = Self::default();
     }

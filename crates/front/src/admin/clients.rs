@@ -32,7 +32,6 @@ pub(crate) struct ClientCommands<'a> {
 }
 
 impl ClientCommands<'_> {
-    /// Answers a client's command.
     pub(crate) fn answer_client(&mut self, call: &Call<'_>, replies: &mut Replies<'_>) {
         let (asked, mode, spec, args) = (call.asked, call.mode, call.spec, call.args);
         let mut rows = match self.run_on_clients((Some(asked.conn), mode), spec, args) {

@@ -50,7 +50,6 @@ const IMMUTABLE: [&str; 5] = [
 
 type Settings = BTreeMap<&'static str, String>;
 
-/// CONFIG GET.
 pub(crate) fn get(cx: &Context, nodes: &Nodes<'_>, call: &Call<'_>, replies: &mut Replies<'_>) {
     let (mut found, args) = (settings(cx, nodes, call), call.args);
     found.retain(|name, _| {

@@ -22,7 +22,6 @@ pub(crate) fn reply_mode(args: Args<'_>) -> Option<ReplyMode> {
     }
 }
 
-/// SELECT.
 pub(crate) fn select(selected: &mut u8, args: Args<'_>, replies: &mut Replies<'_>) {
     const LOWEST: i64 = i32::MIN as i64;
     const HIGHEST: i64 = i32::MAX as i64;
@@ -57,7 +56,6 @@ pub(crate) fn check_name(name: &[u8]) -> Result<(), &'static str> {
     }
 }
 
-/// CLIENT SETNAME.
 pub(crate) fn setname(profile: &mut Profile, args: Args<'_>, replies: &mut Replies<'_>) {
     match check_name(args.get(2)) {
         Ok(()) => {
@@ -68,7 +66,6 @@ pub(crate) fn setname(profile: &mut Profile, args: Args<'_>, replies: &mut Repli
     }
 }
 
-/// CLIENT SETINFO.
 pub(crate) fn setinfo(profile: &mut Profile, args: Args<'_>, replies: &mut Replies<'_>) {
     let (option, value) = (args.get(2).to_ascii_lowercase(), args.get(3));
     let field = match option.as_slice() {

@@ -116,9 +116,9 @@ mod tests {
         let (mut table, conn) = (TrackedKeys::default(), ConnId::default());
         (0..100).for_each(|key| table.insert([key].into(), conn));
         table.suspect_all();
-        for round in 0..100 {
-            table.remove(&[round / 2], conn);
-            table.insert([100 + round].into(), conn);
+        for step in 0..100 {
+            table.remove(&[step / 2], conn);
+            table.insert([100 + step].into(), conn);
             if let Some(key) = table.next_suspect() {
                 table.remove(&key, conn);
             }

@@ -23,7 +23,7 @@ use crate::backend::remote::map::NodeAt;
 use crate::connection::client::Client;
 use crate::context::Context;
 use crate::info::{field, number, sections};
-use crate::limits::{BROADCAST_TICKS_MAX, SURVEYED_SCRIPTS_MAX};
+use crate::limits::{BROADCAST_SCRIPTS_MAX, BROADCAST_TICKS_MAX};
 use crate::outcome::Outcome;
 use crate::request::{Asked, Call, Cause, Ran};
 use crate::router::table::{Owner, SubRequest};
@@ -135,7 +135,7 @@ impl Needs {
             }
         };
         let unknown = hashes.filter(|hash| hash.len() == 40 && !is_known(hash));
-        let room = SURVEYED_SCRIPTS_MAX - self.scripts.len();
+        let room = BROADCAST_SCRIPTS_MAX - self.scripts.len();
         self.scripts.extend(unknown.take(room).map(<[u8]>::to_vec));
     }
 
@@ -178,13 +178,13 @@ impl Fanout {
                         | NodeCommand::ConfigResetstat
                 )
             );
-        match !may_need || self.is_surveyed(cx, call, scripts) {
+        match !may_need || self.has_answers(cx, call, scripts) {
             true => Ok(()),
             false => Err(Cause::Broadcast),
         }
     }
 
-    fn is_surveyed(&mut self, cx: &mut Context, call: &Call<'_>, scripts: &Scripts) -> bool {
+    fn has_answers(&mut self, cx: &mut Context, call: &Call<'_>, scripts: &Scripts) -> bool {
         let Asked { conn, seq, .. } = call.asked;
         match self.findings.get(&conn) {
             Some(findings) if findings.seq == seq => return findings.awaited == 0,
@@ -203,7 +203,7 @@ impl Fanout {
         };
         let (questions, nodes) = (
             needs.questions(),
-            cx.router.remote.to_broadcast(cx.env.now_tick),
+            cx.router.remote.reachable_nodes(cx.env.now_tick),
         );
         for question in &questions {
             for node in &nodes {

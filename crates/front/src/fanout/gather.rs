@@ -1,7 +1,7 @@
 //! Requests whose keys lie in several slots: split into a part for each slot, and put together again.
 //!
 //! Reads come here only if they cannot go as a burst: during an upgrade, after a rejection, or with thousands
-//! of keys. To show one moment they take three rounds: the versions of the keys, their values, and the
+//! of keys. To show one moment they take three phases: the versions of the keys, their values, and the
 //! versions again. After three tries in which a version has changed, the read goes to one shard, which
 //! borrows the keys.
 //!
@@ -58,7 +58,7 @@ pub(crate) struct Gather {
     part_of_key: Vec<u32>,
     /// The request of each slot.
     requests: Vec<(Slot, ArgsBuf)>,
-    /// Their outcomes, round after round.
+    /// Their outcomes, phase after phase.
     parts: Vec<Part>,
     awaited: usize,
     /// What the answers hold that have come.
@@ -113,8 +113,8 @@ impl Gather {
         }
     }
 
-    /// Begins a round, and gives the number of its first part.
-    fn begin_round(&mut self) -> usize {
+    /// Begins a phase, and gives the number of its first part.
+    fn begin_phase(&mut self) -> usize {
         let first = self.parts.len();
         self.awaited = self.requests.len();
         self.parts.resize(first + self.awaited, Part::Unknown);
@@ -183,11 +183,11 @@ impl Fanout {
     /// Sends the parts of a request.
     pub(crate) fn gather(&mut self, cx: &mut Context, call: &Call<'_>, goal: Goal) {
         cx.env.counters.splits += 1;
-        self.send_round(cx, call, Gather::new(call.spec, call.args, goal));
+        self.send_phase(cx, call, Gather::new(call.spec, call.args, goal));
     }
 
-    fn send_round(&mut self, cx: &mut Context, call: &Call<'_>, mut gather: Gather) {
-        let first = gather.begin_round();
+    fn send_phase(&mut self, cx: &mut Context, call: &Call<'_>, mut gather: Gather) {
+        let first = gather.begin_phase();
         let is_of_versions =
             matches!(gather.goal, Goal::Moment { .. }) && first != gather.requests.len();
         for (part, (slot, args)) in (first as u32..).zip(&gather.requests) {
@@ -210,7 +210,7 @@ impl Fanout {
             .all(|part| matches!(part, Part::Done(_)));
         let mut versions = gather.parts.chunks(gather.requests.len()).step_by(2);
         match (gather.goal, versions.next(), versions.next()) {
-            (Goal::Moment { .. }, _, None) if is_done => self.send_round(cx, &call, gather),
+            (Goal::Moment { .. }, _, None) if is_done => self.send_phase(cx, &call, gather),
             (Goal::Moment { tries }, before, after) if is_done && before != after => {
                 let call = call.with(gather.spec, &gather.request);
                 match tries < READ_TRIES_MAX {
@@ -268,7 +268,7 @@ mod tests {
         let args = request.as_args();
         let spec = kvorum_kv::find(args).expect("a command");
         let mut gather = Gather::new(spec, args, Goal::Reply);
-        gather.begin_round();
+        gather.begin_phase();
         for (part, outcome) in answers.iter().enumerate() {
             assert_eq!(gather.note(part, outcome), part + 1 == answers.len());
         }

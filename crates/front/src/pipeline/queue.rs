@@ -116,7 +116,7 @@ impl Queue {
         !goes_by_key || fits_burst && self.guests <= MAIN_QUEUE_GUESTS_MAX
     }
 
-    /// That of the first member.
+    /// The deadline of the first member.
     pub(super) fn deadline_tick(&self) -> u64 {
         self.members[0].deadline_tick.max(self.until_tick)
     }

@@ -2,7 +2,7 @@
 //!
 //! The subscription itself holds at once, so a client that PUBLISH has counted gets the message. Only its
 //! confirmation waits, for at most [`CONFIRMATION_MS_MAX`]. Further subscriptions of the connection go on
-//! meanwhile and share rounds: a router that subscribes anew sends thousands.
+//! meanwhile and share epochs: a router that subscribes anew sends thousands.
 //!
 //! - A client's confirmation keeps its place in the connection, and later replies and messages queue behind
 //!   it.
@@ -29,7 +29,7 @@ enum Reply {
 struct Waiting {
     conn: ConnId,
     reply: Reply,
-    round: u64,
+    epoch: u64,
     since_tick: u64,
 }
 
@@ -44,12 +44,12 @@ impl Confirmations {
         self.waiting.is_empty()
     }
 
-    /// Writes the confirmation of a request, and keeps it until a round is acknowledged.
+    /// Writes the confirmation of a request, and keeps it until an epoch is acknowledged.
     pub(super) fn withhold(
         &mut self,
         cx: &mut Context,
         (conn, seq): (ConnId, u32),
-        round: u64,
+        epoch: u64,
         write: impl FnOnce(&mut Replies<'_>),
     ) {
         let client = &mut cx.clients[conn];
@@ -69,15 +69,15 @@ impl Confirmations {
         self.waiting.push_back(Waiting {
             conn,
             reply,
-            round,
+            epoch,
             since_tick: cx.env.now_tick,
         });
     }
 
-    /// Sends the confirmations up to a round, and those that have waited for longer than any lease lasts.
-    pub(super) fn release(&mut self, cx: &mut Context, round: u64) {
+    /// Sends the confirmations up to an epoch, and those that have waited for longer than any lease lasts.
+    pub(super) fn release(&mut self, cx: &mut Context, epoch: u64) {
         while let Some(first) = self.waiting.front()
-            && (first.round <= round || cx.env.ms_since(first.since_tick) >= CONFIRMATION_MS_MAX)
+            && (first.epoch <= epoch || cx.env.ms_since(first.since_tick) >= CONFIRMATION_MS_MAX)
         {
             let Waiting { conn, reply, .. } = self.waiting.pop_front().expect("the first");
             match reply {

@@ -16,7 +16,7 @@
 //!
 //! Noting what becomes of keys costs every write. So a node with a listener for that says so to all others,
 //! at once and then every second, and they note it for a while after that. Before level 4 an event
-//! may be missed in the first milliseconds. Around a failover one may be told twice.
+//! may be missed in the first milliseconds. Aepoch a failover one may be told twice.
 //!
 //! A node drops a message for another node if much waits on that link already: entries must not wait behind
 //! messages.
@@ -49,8 +49,8 @@ use crate::context::Context;
 use crate::env::Env;
 use crate::event::PortMode;
 use crate::limits::{
-    COUNTS_HEARTBEAT_MS, KEY_EVENTS_TICKS, MESSAGE_STEPS_PER_RECEIVER, MESSAGE_STEPS_PER_TURN,
-    ROUTED_MESSAGES_PER_TURN,
+    KEY_EVENTS_TICKS, MESSAGE_STEPS_PER_RECEIVER, MESSAGE_STEPS_PER_TURN, ROUTED_MESSAGES_PER_TURN,
+    SUBSCRIBER_COUNTS_HEARTBEAT_MS,
 };
 use crate::pause::Stall;
 use crate::request::{Asked, Call, Cause, Ran};
@@ -192,7 +192,7 @@ impl PubSub {
         };
         let mut must_wait = begins
             && weight != Weight::Nobody
-            && (!self.confirmations.is_empty() || self.reporter.acknowledged_round().is_some());
+            && (!self.confirmations.is_empty() || self.reporter.acknowledged_epoch().is_some());
         must_wait &= !cx.env.config.planted.has(bugs::SUBSCRIBE_CONFIRMED_EARLY);
         let mut names = Vec::new();
         let change = |replies: &mut Replies<'_>| {
@@ -201,8 +201,8 @@ impl PubSub {
                 .change((conn, weight), (kind, begins), args, replies);
         };
         if must_wait {
-            let round = self.reporter.open_round();
-            self.confirmations.withhold(cx, (conn, seq), round, change);
+            let epoch = self.reporter.open_epoch();
+            self.confirmations.withhold(cx, (conn, seq), epoch, change);
         } else {
             cx.clients[conn].connection.confirm(seq, change);
         }
@@ -340,8 +340,8 @@ impl PubSub {
         }
         deliveries.append(&mut self.answers);
         if !self.confirmations.is_empty() {
-            let round = self.reporter.acknowledged_round().unwrap_or(u64::MAX);
-            self.confirmations.release(cx, round);
+            let epoch = self.reporter.acknowledged_epoch().unwrap_or(u64::MAX);
+            self.confirmations.release(cx, epoch);
         }
         deliveries
     }
@@ -352,7 +352,8 @@ impl PubSub {
 
     /// With each heartbeat a node also asks for the full lists of which it has missed a report.
     pub(crate) fn tick_counts(&mut self, env: &Env) {
-        let is_heartbeat_due = env.ms_since(0) % COUNTS_HEARTBEAT_MS < env.config.tick_ms;
+        let is_heartbeat_due =
+            env.ms_since(0) % SUBSCRIBER_COUNTS_HEARTBEAT_MS < env.config.tick_ms;
         self.reporter.tick(is_heartbeat_due);
         if is_heartbeat_due {
             self.subscriber_counts.forget_silent(env);
@@ -386,8 +387,8 @@ impl PubSub {
             COUNTS => self.hear_report(&cx.env, from.node, text, false),
             LEASED_COUNTS if from.is_current => self.hear_report(&cx.env, from.node, text, true),
             COUNTS_ACKNOWLEDGED if from.is_current && text.starts_with(&own()) => {
-                let round = Reader::new(&text[own().len()..]).u64("round");
-                self.reporter.acknowledge(from.node, round.unwrap_or(0));
+                let epoch = Reader::new(&text[own().len()..]).u64("epoch");
+                self.reporter.acknowledge(from.node, epoch.unwrap_or(0));
             }
             WANTS_COUNTS if text == own() => self.reporter.list_for(from.node),
             SENTINEL_HELLO => {
@@ -404,13 +405,13 @@ impl PubSub {
         }
     }
 
-    /// An unreadable report counts as lost. An acknowledgement is the incarnation and the round, 8 bytes
+    /// An unreadable report counts as lost. An acknowledgement is the incarnation and the epoch, 8 bytes
     /// each.
     fn hear_report(&mut self, env: &Env, from: NodeId, report: &[u8], has_lease: bool) {
-        if let Ok(Some((incarnation, round))) =
+        if let Ok(Some((incarnation, epoch))) =
             self.subscriber_counts.hear(env, from, report, has_lease)
         {
-            let text = [incarnation, round].map(u64::to_le_bytes);
+            let text = [incarnation, epoch].map(u64::to_le_bytes);
             self.answers.push(Delivery::brief(
                 from,
                 COUNTS_ACKNOWLEDGED,

@@ -6,7 +6,7 @@
 //! | number | 8 | one more than that of the last report to this receiver |
 //! | first | 1 | 1 if the report replaces all earlier ones, or 0 |
 //! | unfinished | 1 | only with a lease: 1 if further reports complete this one, or 0 |
-//! | round | 8 | only with a lease: the round to acknowledge, or 0 |
+//! | epoch | 8 | only with a lease: the epoch to acknowledge, or 0 |
 //! | sent | 8 | only with a lease: the sender's monotonic clock, in microseconds |
 //! | counts | - | for each name: its kind (1 byte), the name as a block, its subscribers as a varint |
 //!
@@ -32,8 +32,8 @@ pub(super) struct Header {
 pub(super) struct Lease {
     /// Whether counts are still missing after this report.
     pub(super) is_unfinished: bool,
-    /// The round of subscriptions that the receiver should acknowledge, or 0.
-    pub(super) round: u64,
+    /// The epoch of subscriptions that the receiver should acknowledge, or 0.
+    pub(super) epoch: u64,
     /// The sender's monotonic clock, by which the receiver notices a report that was held up.
     pub(super) sent_us: u64,
 }
@@ -55,7 +55,7 @@ pub(super) fn encode(header: Header, counts: &[u8]) -> Vec<u8> {
     out.push(header.is_first.into());
     if let Some(lease) = header.lease {
         out.push(lease.is_unfinished.into());
-        out.extend_from_slice(&lease.round.to_le_bytes());
+        out.extend_from_slice(&lease.epoch.to_le_bytes());
         out.extend_from_slice(&lease.sent_us.to_le_bytes());
     }
     out.extend_from_slice(counts);
@@ -76,7 +76,7 @@ pub(super) fn decode(
     if has_lease {
         header.lease = Some(Lease {
             is_unfinished: reader.u8("unfinished")? == 1,
-            round: reader.u64("round")?,
+            epoch: reader.u64("epoch")?,
             sent_us: reader.u64("time")?,
         });
     }
@@ -100,7 +100,7 @@ mod tests {
         let start = [[7, 0, 0, 0, 0, 0, 0, 0], [2, 0, 0, 0, 0, 0, 0, 0]].concat();
         let lease = Lease {
             is_unfinished: true,
-            round: 5,
+            epoch: 5,
             sent_us: 9,
         };
         let (count, mut counts) = ((Kind::Pattern, &b"n*"[..], 3), Vec::new());

@@ -1,7 +1,7 @@
 //! Tells the other nodes how many subscribers this one has, and learns when all of them know.
 //!
 //! Each node gets its own numbered stream of reports: the changed counts at the end of a turn, and an empty
-//! report every [`crate::limits::COUNTS_HEARTBEAT_MS`]. Reports may be lost. A node that finds a gap asks for
+//! report every [`crate::limits::SUBSCRIBER_COUNTS_HEARTBEAT_MS`]. Reports may be lost. A node that finds a gap asks for
 //! the full list, and gets one piece of it in each tick.
 //!
 //! Reports to a live node of level 4 carry a *lease*, under which that node sends only the messages that have
@@ -12,7 +12,7 @@
 //! 2. The client tells another client, which publishes at another node.
 //! 3. That node knows no subscriber here, and does not send the message.
 //!
-//! Therefore the subscriptions of a turn form a *round*, which every holder of a lease acknowledges. If one
+//! Therefore the subscriptions of a turn form an *epoch*, which every holder of a lease acknowledges. If one
 //! does not, the confirmation waits until its lease has run out ([`super::confirmations`]).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +24,7 @@ use super::listeners::{Listeners, Message, Name};
 use super::report::{self, Header, Lease};
 use super::{COUNTS, LEASED_COUNTS};
 use crate::env::Env;
-use crate::limits::COUNTS_MESSAGE_BYTES;
+use crate::limits::SUBSCRIBER_COUNTS_MESSAGE_BYTES;
 
 /// The state of the reports to one node.
 #[derive(Default, Debug)]
@@ -32,7 +32,7 @@ struct Stream {
     /// The number of the last report.
     number: u64,
     listing: Listing,
-    /// The last round that the node has acknowledged; `None` while it gets no lease.
+    /// The last epoch that the node has acknowledged; `None` while it gets no lease.
     acknowledged: Option<u64>,
 }
 
@@ -53,10 +53,10 @@ pub(super) struct Reporter {
     changed: BTreeSet<Name>,
     /// Whether anybody listened at the last reports. If not, the changes are the full list.
     had_listeners: bool,
-    /// The last round that was reported.
-    round: u64,
-    /// Whether a subscription waits for the next round.
-    is_round_open: bool,
+    /// The last epoch that was reported.
+    epoch: u64,
+    /// Whether a subscription waits for the next epoch.
+    is_epoch_open: bool,
     has_ticked: bool,
     is_heartbeat_due: bool,
 }
@@ -67,10 +67,10 @@ impl Reporter {
         self.changed.extend(names);
     }
 
-    /// The round that will report the changes so far.
-    pub(super) fn open_round(&mut self) -> u64 {
-        self.is_round_open = true;
-        self.round + 1
+    /// The epoch that will report the changes so far.
+    pub(super) fn open_epoch(&mut self) -> u64 {
+        self.is_epoch_open = true;
+        self.epoch + 1
     }
 
     /// A node asks for the full list.
@@ -80,15 +80,15 @@ impl Reporter {
         }
     }
 
-    pub(super) fn acknowledge(&mut self, node: NodeId, round: u64) {
+    pub(super) fn acknowledge(&mut self, node: NodeId, epoch: u64) {
         let stream = self.streams.get_mut(&node);
         if let Some(known) = stream.and_then(|stream| stream.acknowledged.as_mut()) {
-            *known = round.min(self.round).max(*known);
+            *known = epoch.min(self.epoch).max(*known);
         }
     }
 
-    /// The last round that all holders of a lease have acknowledged; `None` if no node holds one.
-    pub(super) fn acknowledged_round(&self) -> Option<u64> {
+    /// The last epoch that all holders of a lease have acknowledged; `None` if no node holds one.
+    pub(super) fn acknowledged_epoch(&self) -> Option<u64> {
         let streams = self.streams.values();
         streams.filter_map(|stream| stream.acknowledged).min()
     }
@@ -112,7 +112,7 @@ impl Reporter {
         out: &mut Vec<Delivery>,
     ) {
         self.follow_peers(peers);
-        self.round += u64::from(std::mem::take(&mut self.is_round_open));
+        self.epoch += u64::from(std::mem::take(&mut self.is_epoch_open));
         let changes = encode_changes(std::mem::take(&mut self.changed), listeners);
         let had_listeners = std::mem::replace(&mut self.had_listeners, !listeners.is_empty());
         let has_ticked = std::mem::take(&mut self.has_ticked);
@@ -127,7 +127,7 @@ impl Reporter {
             if bodies.is_empty() && is_heartbeat_due && (peer.is_current || had_listeners) {
                 bodies.push(&[]);
             }
-            let messages = stream.number_reports(env, &bodies, is_first, self.round);
+            let messages = stream.number_reports(env, &bodies, is_first, self.epoch);
             // A node before level 3 would pass reports on to its clients.
             if !messages.is_empty() && (peer.is_current || !env.is_upgrading) {
                 out.push(Delivery {
@@ -151,8 +151,8 @@ impl Reporter {
             self.streams = peers.iter().map(stream).collect();
         }
         for (peer, stream) in peers.iter().zip(self.streams.values_mut()) {
-            // A new lease arrives behind the earlier rounds, or behind a gap.
-            let acknowledged = stream.acknowledged.unwrap_or(self.round);
+            // A new lease arrives behind the earlier epochs, or behind a gap.
+            let acknowledged = stream.acknowledged.unwrap_or(self.epoch);
             stream.acknowledged = peer.is_current.then_some(acknowledged);
         }
     }
@@ -169,7 +169,7 @@ impl Stream {
         let mut counts = Vec::new();
         for (kind, name, count) in listeners.counts_after(after.as_ref()) {
             report::put_count(&mut counts, (kind, name, count));
-            if counts.len() > COUNTS_MESSAGE_BYTES {
+            if counts.len() > SUBSCRIBER_COUNTS_MESSAGE_BYTES {
                 self.listing = Listing::After((kind, name.to_vec()));
                 break;
             }
@@ -177,20 +177,20 @@ impl Stream {
         Some(counts)
     }
 
-    /// Makes one report of each body. The last one asks for the round, unless that is acknowledged.
+    /// Makes one report of each body. The last one asks for the epoch, unless that is acknowledged.
     fn number_reports(
         &mut self,
         env: &Env,
         bodies: &[&[u8]],
         is_first: bool,
-        round: u64,
+        epoch: u64,
     ) -> Vec<Message> {
         let numbered = bodies.iter().enumerate().map(|(at, counts)| {
             let is_last = at + 1 == bodies.len();
             let lease = self.acknowledged.map(|acknowledged| Lease {
                 is_unfinished: !is_last || self.listing != Listing::Done,
-                round: if is_last && acknowledged < round {
-                    round
+                epoch: if is_last && acknowledged < epoch {
+                    epoch
                 } else {
                     0
                 },
@@ -218,7 +218,7 @@ fn encode_changes(names: BTreeSet<Name>, listeners: &Listeners) -> Vec<Vec<u8>> 
     for (kind, name) in names {
         if bodies
             .last()
-            .is_none_or(|body| body.len() > COUNTS_MESSAGE_BYTES)
+            .is_none_or(|body| body.len() > SUBSCRIBER_COUNTS_MESSAGE_BYTES)
         {
             bodies.push(Vec::new());
         }

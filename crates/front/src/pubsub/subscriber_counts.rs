@@ -5,7 +5,7 @@
 //!
 //! - Its last report had a lease, by which it promises to confirm no SUBSCRIBE that this node has not
 //!   acknowledged, until the lease has run out ([`super::reporter`]).
-//! - That report is younger than [`COUNTS_LEASE_MS`], and no link to the node has broken since. The time
+//! - That report is younger than [`SUBSCRIBER_COUNTS_LEASE_MS`], and no link to the node has broken since. The time
 //!   counts for which it has waited behind entries, or for this process.
 //! - No report is missing since the last full list. After a gap this node asks for a new list.
 
@@ -19,7 +19,7 @@ use super::names::Names;
 use super::report;
 use crate::bugs;
 use crate::env::Env;
-use crate::limits::{COUNTS_FORGET_MS, COUNTS_LEASE_MS};
+use crate::limits::{SUBSCRIBER_COUNTS_FORGET_MS, SUBSCRIBER_COUNTS_LEASE_MS};
 use crate::settings::notifications::Notifications;
 
 /// The state of the reports from one node.
@@ -73,9 +73,9 @@ pub(super) struct SubscriberCounts {
 }
 
 impl SubscriberCounts {
-    /// Takes a report in. Returns the sender's incarnation and a round, if it wants that acknowledged.
+    /// Takes a report in. Returns the sender's incarnation and an epoch, if it wants that acknowledged.
     ///
-    /// A round is acknowledged after a gap too: the sender then gets all messages.
+    /// An epoch is acknowledged after a gap too: the sender then gets all messages.
     pub(super) fn hear(
         &mut self,
         env: &Env,
@@ -116,8 +116,8 @@ impl SubscriberCounts {
             }
         }
         self.sources.insert(from, source);
-        let round = header.lease.map_or(0, |lease| lease.round);
-        Ok((round > 0).then_some((header.incarnation, round)))
+        let epoch = header.lease.map_or(0, |lease| lease.epoch);
+        Ok((epoch > 0).then_some((header.incarnation, epoch)))
     }
 
     /// A link to the node has broken, so it no longer waits for acknowledgements from here.
@@ -130,7 +130,7 @@ impl SubscriberCounts {
     /// Drops the counts of the nodes that no longer report.
     pub(super) fn forget_silent(&mut self, env: &Env) {
         self.sources.retain(|node, source| {
-            let is_heard = env.ms_since(source.heard_tick) <= COUNTS_FORGET_MS;
+            let is_heard = env.ms_since(source.heard_tick) <= SUBSCRIBER_COUNTS_FORGET_MS;
             if !is_heard {
                 remove_counts(&mut self.names, *node, source);
             }
@@ -147,7 +147,7 @@ impl SubscriberCounts {
     /// Whether the node may be spared the messages for which it has reported no subscriber.
     pub(super) fn may_filter(&self, env: &Env, node: NodeId) -> bool {
         self.sources.get(&node).is_some_and(|source| {
-            let mut is_fresh = source.silent_ms(env) + source.delay_ms < COUNTS_LEASE_MS;
+            let mut is_fresh = source.silent_ms(env) + source.delay_ms < SUBSCRIBER_COUNTS_LEASE_MS;
             is_fresh |= env.config.planted.has(bugs::STALE_CENSUS_TRUSTED);
             source.has_lease && source.is_gapless && is_fresh
         })

@@ -10,7 +10,8 @@ use super::reporter::Reporter;
 use super::subscriber_counts::SubscriberCounts;
 use crate::env::Env;
 use crate::limits::{
-    COUNTS_FORGET_MS, COUNTS_LEASE_MS, COUNTS_MESSAGE_BYTES, SHARED_MESSAGE_BYTES_MIN,
+    SHARED_MESSAGE_BYTES_MIN, SUBSCRIBER_COUNTS_FORGET_MS, SUBSCRIBER_COUNTS_LEASE_MS,
+    SUBSCRIBER_COUNTS_MESSAGE_BYTES,
 };
 
 const NODE: NodeId = NodeId(1);
@@ -65,8 +66,8 @@ impl Pair {
                 &report.text,
                 report.channel == LEASED_COUNTS,
             );
-            if let Some((_, round)) = heard.expect("a report") {
-                self.reporter.acknowledge(NODE, round);
+            if let Some((_, epoch)) = heard.expect("a report") {
+                self.reporter.acknowledge(NODE, epoch);
             }
         }
     }
@@ -99,14 +100,14 @@ fn a_lost_report_ends_filtering_until_it_is_made_up_for() {
     pair.hear(&early);
     assert!(pair.filters());
     pair.subscribe(Kind::Pattern, "n*");
-    let round = pair.reporter.open_round();
+    let epoch = pair.reporter.open_epoch();
     pair.take_reports();
-    assert_eq!(pair.reporter.acknowledged_round(), Some(round - 1));
+    assert_eq!(pair.reporter.acknowledged_epoch(), Some(epoch - 1));
 
     pair.subscribe(Kind::Channel, "news");
     pair.exchange();
     pair.hear(&early);
-    assert_eq!(pair.reporter.acknowledged_round(), Some(round));
+    assert_eq!(pair.reporter.acknowledged_epoch(), Some(epoch));
     assert_eq!((pair.filters(), pair.reached("news")), (false, 2));
     assert_eq!(Vec::from_iter(pair.subscriber_counts.gaps()), [(NODE, 7)]);
 
@@ -125,7 +126,7 @@ fn a_lost_report_ends_filtering_until_it_is_made_up_for() {
 #[test]
 fn a_list_in_pieces_counts_only_when_it_is_whole() {
     let mut pair = Pair::new();
-    let names = ["a", "b", "c"].map(|letter| letter.repeat(COUNTS_MESSAGE_BYTES));
+    let names = ["a", "b", "c"].map(|letter| letter.repeat(SUBSCRIBER_COUNTS_MESSAGE_BYTES));
     for (kind, name) in [Kind::Channel, Kind::Channel, Kind::Shard]
         .into_iter()
         .zip(&names)
@@ -157,13 +158,13 @@ fn a_list_in_pieces_counts_only_when_it_is_whole() {
 #[test]
 fn a_lease_ends_with_silence_a_stall_a_broken_link_or_a_report_without_one() {
     let ends: [fn(&mut Pair); 4] = [
-        |pair| pair.env.now_tick += COUNTS_LEASE_MS / 10,
-        |pair| pair.env.now_us += COUNTS_LEASE_MS * 1000,
+        |pair| pair.env.now_tick += SUBSCRIBER_COUNTS_LEASE_MS / 10,
+        |pair| pair.env.now_us += SUBSCRIBER_COUNTS_LEASE_MS * 1000,
         |pair| pair.subscriber_counts.end_lease(NODE),
         |pair| {
             pair.is_older = true;
             pair.heartbeat();
-            assert_eq!(pair.reporter.acknowledged_round(), None);
+            assert_eq!(pair.reporter.acknowledged_epoch(), None);
         },
     ];
     let mut pair = Pair::new();
@@ -174,7 +175,7 @@ fn a_lease_ends_with_silence_a_stall_a_broken_link_or_a_report_without_one() {
         end(&mut pair);
         assert_eq!((pair.filters(), pair.reached("news")), (false, 1));
     }
-    pair.env.now_tick += COUNTS_FORGET_MS / 10 + 1;
+    pair.env.now_tick += SUBSCRIBER_COUNTS_FORGET_MS / 10 + 1;
     pair.subscriber_counts.forget_silent(&pair.env);
     assert_eq!(pair.reached("news"), 0);
 }
@@ -234,7 +235,7 @@ fn a_report_that_was_held_up_gives_no_lease() {
     let mut pair = Pair::new();
     pair.reporter.tick(true);
     let late = pair.take_reports();
-    pair.env.now_us += 2 * COUNTS_LEASE_MS * 1000;
+    pair.env.now_us += 2 * SUBSCRIBER_COUNTS_LEASE_MS * 1000;
     pair.hear(&late);
     assert!(!pair.filters());
     pair.heartbeat();

@@ -67,7 +67,7 @@ pub(crate) enum Owner {
     Broadcast(NodeAt),
     /// The client that waits for keys under this number.
     Wait(u64),
-    /// Its registration of this number at a key of another slot.
+    /// A blocked client's registration with this number, at a key outside the slot of its first key.
     Registration(u64),
     /// The look of this number, at the keys that a client waits for in one shard.
     Look(u64),
@@ -214,7 +214,7 @@ impl SubRequest {
                 .is_some_and(|question| question.id.term == Term::ZERO)
     }
 
-    /// When it is given up.
+    /// The tick at which the sub-request is given up.
     pub(super) fn last_tick(&self) -> u64 {
         match self.is_in_doubt || self.is_handed() {
             true => self.deadline_tick.max(self.patient_until_tick),
@@ -282,7 +282,7 @@ impl Table {
         std::iter::from_fn(|| self.due.pop_front()).find(is_due)
     }
 
-    /// One goes to a back end.
+    /// Notes that a sub-request goes to a back end.
     pub(super) fn attempt(&mut self, id: Id, via: Via) -> Ticket {
         self.attempts += 1;
         let (attempt, is_handed) = (self.attempts, via == Via::Groups);

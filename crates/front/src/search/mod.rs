@@ -1,6 +1,6 @@
 //! Searches over all shards, at any port.
 //!
-//! A search goes in rounds, and each [counts slots](crate::fanout::sweeps), so it meets a moving slot once.
+//! A search goes in phases, and each [counts slots](crate::fanout::sweeps), so it meets a moving slot once.
 //! Unlike a sweep it asks all shards at once: it divides the slots as the last replies did, and asks again
 //! for those that a reply has not covered. No two open requests name the same slot.
 //!
@@ -79,7 +79,7 @@ struct Search {
     stage: Stage,
     /// The sub-requests without an answer.
     open: usize,
-    /// What the replies of this round have covered, and the sum of their seams.
+    /// What the replies of this phase have covered, and the sum of their seams.
     covered: Vec<SlotSet>,
     seam: i64,
 }
@@ -267,7 +267,7 @@ impl Searches {
             done => done,
         };
         let search = self.running.remove(&number)?;
-        if let Err(text) = done.and_then(|_| self.end_round(cx, search)) {
+        if let Err(text) = done.and_then(|_| self.end_phase(cx, search)) {
             cx.clients.reply_error(asked, text);
         }
         if !self.running.contains_key(&number) {
@@ -276,7 +276,7 @@ impl Searches {
         None
     }
 
-    fn end_round(&mut self, cx: &mut Context, mut search: Search) -> Done {
+    fn end_phase(&mut self, cx: &mut Context, mut search: Search) -> Done {
         let asked = search.order.asked;
         match &mut search.stage {
             Stage::Confirming(stored) => cx
@@ -323,7 +323,7 @@ impl Searches {
                     Next::Done(answer) => return self.reply(cx, &search.order, answer, index),
                 }
                 match search.open {
-                    0 => self.end_round(cx, search)?,
+                    0 => self.end_phase(cx, search)?,
                     _ => drop(self.running.insert(search.number, search)),
                 }
             }

@@ -106,7 +106,7 @@ pub(crate) struct Sentinel {
     master: Hello,
     seen: Observation,
     seen_at_ms: u64,
-    /// When this node last knew no other one that was healthy for longer.
+    /// The last time at which no other node had been healthy for longer than this node.
     eldest_at_ms: u64,
     /// When this node was last not cut off.
     connected_at_ms: u64,

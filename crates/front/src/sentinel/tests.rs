@@ -154,10 +154,10 @@ fn the_hello_of_an_older_node_has_no_vote() {
 
 #[test]
 fn a_master_that_is_heard_again_before_its_hello_stays() {
-    for rounds in [1, 10] {
+    for steps in [1, 10] {
         let mut three = Three::new();
         three.cut_ms[0] = three.now_ms;
-        (0..rounds).for_each(|_| drop(three.run([HEALTHY; 3])));
+        (0..steps).for_each(|_| drop(three.run([HEALTHY; 3])));
         three.heard_ms[2][0] = three.now_ms;
         assert_eq!(three.run([HEALTHY; 3]), [""; 0]);
     }

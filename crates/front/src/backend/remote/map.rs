@@ -41,7 +41,6 @@ impl Default for Map {
 }
 
 impl Map {
-    /// Who serves a slot.
     pub(crate) fn owner(&self, slot: Slot) -> Option<NodeAt> {
         self.owners[usize::from(slot.get())]
     }

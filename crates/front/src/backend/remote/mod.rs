@@ -213,7 +213,7 @@ impl Remote {
     }
 
     /// The other nodes, except those that are known to be away.
-    pub(crate) fn to_broadcast(&self, now_tick: u64) -> Vec<NodeAt> {
+    pub(crate) fn reachable_nodes(&self, now_tick: u64) -> Vec<NodeAt> {
         let is_there =
             |link: &&Link| link.failures == 0 && !link.is_silent(now_tick, LINK_DOUBT_TICKS);
         let there = self.main_links().filter(is_there);
