@@ -1,4 +1,4 @@
-//! What the parts above the router work with: they send sub-requests, and answer clients.
+//! The state that all parts above the router use: they send sub-requests, and answer clients.
 
 use std::sync::Arc;
 
@@ -25,7 +25,12 @@ pub(crate) struct Context {
 impl Context {
     /// Sends a request to the owner of a slot.
     pub(crate) fn send(&mut self, call: &Call<'_>, slot: Slot, owner: Owner) {
-        self.send_request(SubRequest::new(call, call.args.into(), slot, owner));
+        self.send_words(call, call.args.into(), slot, owner);
+    }
+
+    /// Sends a request with these words in place of its own.
+    pub(crate) fn send_words(&mut self, call: &Call<'_>, words: ArgsBuf, slot: Slot, owner: Owner) {
+        self.send_request(SubRequest::new(call, words, slot, owner));
     }
 
     /// Sends a command that the front end has made for a request.
@@ -35,26 +40,14 @@ impl Context {
 
     /// Has a request start over, after a first part of it is done.
     pub(crate) fn run_again(&mut self, call: &Call<'_>) {
-        let deadline_tick = self.env.deadline_tick();
-        self.clients.hold_call(
-            &Call {
-                deadline_tick,
-                ..*call
-            },
-            Cause::Group(0),
-        );
+        let call = call.until(self.env.deadline_tick());
+        self.clients.hold_call(&call, Cause::Group(0));
         self.clients.retries_held = true;
     }
 
     /// Sends a change of the catalog to the shard manager, also that of a cluster client.
     pub(crate) fn ask_manager(&mut self, asked: Asked, words: &ArgsBuf, deadline_tick: u64) {
-        let spec = kvorum_kv::find(words.as_args()).expect("a command of the table");
-        let call = Call::new(
-            asked,
-            PortMode::Redis,
-            (spec, words.as_args()),
-            deadline_tick,
-        );
+        let call = own_call(asked, words, deadline_tick);
         self.send(&call, Slot::default(), Owner::Manager(None));
     }
 
@@ -64,7 +57,7 @@ impl Context {
 
         if let Some(client) = self.clients.get_mut(asked.conn) {
             client.request_bytes += request.args.memory_bytes();
-            // The others are read here, in version 2.
+            // The replies to these owners are parsed here, in version 2.
             if !matches!(
                 owner,
                 Owner::Sweep | Owner::Search(_) | Owner::InOrder | Owner::Broadcast(_)
@@ -148,6 +141,13 @@ impl Context {
             self.router.follow_ranges();
         }
     }
+}
+
+/// A request that the front end has made. It is routed as at a one-Redis port.
+pub(crate) fn own_call(asked: Asked, words: &ArgsBuf, deadline_tick: u64) -> Call<'_> {
+    let args = words.as_args();
+    let spec = kvorum_kv::find(args).expect("a command of the table");
+    Call::new(asked, PortMode::Redis, (spec, args), deadline_tick)
 }
 
 /// The spec of a command that the front end has made or already accepted.

@@ -1,6 +1,7 @@
 //! Which keys may be evicted, and in which order: the settings `maxmemory-policy` and
 //! `maxmemory-db-policies`.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
@@ -100,23 +101,29 @@ impl FromStr for Policy {
     }
 }
 
+/// The pairs of a list such as `0=a,2=b`. An item is `None` if its database is unknown or repeated, or has no
+/// value.
+pub(crate) fn pairs_by_database(text: &str) -> impl Iterator<Item = Option<(u8, &str)>> {
+    let mut words = (text.split([',', '=', ':', ' '])).filter(|word| !word.is_empty());
+    let mut seen = BTreeSet::new();
+    std::iter::from_fn(move || {
+        let database = words.next()?.parse().ok();
+        Some(
+            (database.filter(|number| *number < DATABASES && seen.insert(*number)))
+                .zip(words.next()),
+        )
+    })
+}
+
 impl FromStr for DatabasePolicies {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
         const FORM: &str =
             "write each database from 0 to 15 at most once, as in 1=noeviction,2=allkeys-lru";
-        let (mut all, mut words) = (
-            Self(0),
-            text.split([',', '=', ':', ' '])
-                .filter(|word| !word.is_empty()),
-        );
-        while let Some(word) = words.next() {
-            let database = word
-                .parse()
-                .ok()
-                .filter(|number| *number < DATABASES && all.of(*number).is_none());
-            let (database, policy) = database.zip(words.next()).ok_or(FORM)?;
+        let mut all = Self(0);
+        for pair in pairs_by_database(text) {
+            let (database, policy) = pair.ok_or(FORM)?;
             all.0 += u64::from(policy.parse::<Policy>()?.0 + 1) * 10_u64.pow(database.into());
         }
         Ok(all)

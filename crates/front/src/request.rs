@@ -23,6 +23,15 @@ pub(crate) struct Asked {
 }
 
 impl Asked {
+    /// Names a request that the front end makes for itself.
+    pub(crate) fn by_nobody(seq: u32) -> Self {
+        Self {
+            conn: NO_CLIENT,
+            seq,
+            stamp: Stamp::default(),
+        }
+    }
+
     pub(crate) fn key(self) -> (ConnId, u32) {
         (self.conn, self.seq)
     }
@@ -67,12 +76,21 @@ impl<'a> Call<'a> {
 
     /// The same request with another command in its place.
     pub(crate) fn with<'b>(&self, spec: &'static Spec, args: &'b ArgsBuf) -> Call<'b> {
-        let args = args.as_args();
+        self.with_args(spec, args.as_args())
+    }
+
+    pub(crate) fn with_args<'b>(&self, spec: &'static Spec, args: Args<'b>) -> Call<'b> {
         Call {
             spec,
             args,
             ..*self
         }
+    }
+
+    /// The same request with another deadline.
+    pub(crate) fn until(mut self, deadline_tick: u64) -> Self {
+        self.deadline_tick = deadline_tick;
+        self
     }
 }
 

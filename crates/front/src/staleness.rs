@@ -6,6 +6,7 @@ use std::str::FromStr;
 use kvorum_base::name::DATABASES;
 
 use crate::limits::STALENESS_MS_MAX;
+use crate::policy::pairs_by_database;
 
 /// The milliseconds of each database, written `0=100,2=500`. With 0 its reads are linearizable.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
@@ -36,17 +37,14 @@ impl FromStr for Staleness {
                  milliseconds, as in 0=100,2=500"
             )
         };
-        let mut all = [None; DATABASES as usize];
-        let mut words = (text.split([',', '=', ':', ' '])).filter(|word| !word.is_empty());
-        while let Some(database) = words.next() {
-            let place = database.parse().ok().and_then(|at: usize| all.get_mut(at));
-            let ms = words.next().map(|ms| ms.strip_suffix("ms").unwrap_or(ms));
-            match (place, ms.and_then(|ms| ms.parse().ok())) {
-                (Some(place @ None), Some(ms @ ..=STALENESS_MS_MAX)) => *place = Some(ms),
-                _ => return Err(wrong()),
-            }
+        let mut all = Self::default();
+        for pair in pairs_by_database(text) {
+            let (database, ms) = pair.ok_or_else(wrong)?;
+            let ms = ms.strip_suffix("ms").unwrap_or(ms).parse().ok();
+            all.0[usize::from(database)] =
+                ms.filter(|ms| *ms <= STALENESS_MS_MAX).ok_or_else(wrong)?;
         }
-        Ok(Self(all.map(Option::unwrap_or_default)))
+        Ok(all)
     }
 }
 

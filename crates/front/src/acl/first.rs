@@ -18,7 +18,7 @@ use crate::context::Context;
 use crate::event::Effect;
 use crate::limits::{FIRST_USERS_DEADLINE_TICKS, FIRST_USERS_TICKS};
 use crate::outcome::Outcome;
-use crate::request::{Asked, NO_CLIENT};
+use crate::request::Asked;
 use crate::router::table::SubRequest;
 use crate::users::{DEFAULT, file};
 
@@ -104,11 +104,7 @@ impl Acl {
         };
         users.is_on_its_way = true;
         let words = kvorum_kv::putting(if is_second { &users.rows } else { &[] });
-        let asked = Asked {
-            conn: NO_CLIENT,
-            seq: is_second.into(),
-            ..Asked::default()
-        };
+        let asked = Asked::by_nobody(is_second.into());
         cx.ask_manager(asked, &words, cx.env.now_tick + FIRST_USERS_DEADLINE_TICKS);
     }
 

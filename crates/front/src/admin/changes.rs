@@ -111,7 +111,7 @@ impl Changes {
             _ => definitions::change(&cx.env.catalog, &cx.clients[asked.conn], (spec, args)),
         };
         if change.rows.is_empty() && !change.rests_on_all {
-            return reply(&mut cx.clients, asked, &change);
+            return cx.clients.reply_stored(asked, &change.reply);
         }
         let words = kvorum_kv::putting(&change.rows);
         self.sent.insert(asked.conn, (request, change));
@@ -155,7 +155,7 @@ impl Changes {
                 let tick = cx.env.now_tick + SETTING_SPREAD_TICKS;
                 self.spreading.push_back((tick, asked, change));
             }
-            Some((_, change)) => reply(&mut cx.clients, asked, &change),
+            Some((_, change)) => cx.clients.reply_stored(asked, &change.reply),
             None if catalog.is_empty() || needs_no_shard(sub_request) => {
                 (cx.clients).reply(asked, |replies| Outcome::Done(result).tell(replies));
             }
@@ -166,7 +166,7 @@ impl Changes {
     /// Answers the changes that have had their time to spread by this tick.
     pub(crate) fn answer_spread(&mut self, clients: &mut Clients, tick: u64) {
         while let Some((_, asked, change)) = self.spreading.pop_front_if(|(due, ..)| *due <= tick) {
-            reply(clients, asked, &change);
+            clients.reply_stored(asked, &change.reply);
         }
     }
 
@@ -195,11 +195,7 @@ pub(crate) fn config_set_queued(
     match &change.rows[..] {
         [] => {}
         [[row, ..]] if row[1..] == *NOTIFICATIONS.as_bytes() => {
-            let asked = Asked {
-                conn: NO_CLIENT,
-                seq: UNAWAITED_SEQ,
-                ..Asked::default()
-            };
+            let asked = Asked::by_nobody(UNAWAITED_SEQ);
             let words = kvorum_kv::putting(&change.rows);
             cx.ask_manager(asked, &words, cx.env.deadline_tick());
         }
@@ -240,10 +236,6 @@ pub(crate) fn read_answer<'a>(outcome: &'a Outcome<'_>) -> Option<(&'a [u8], &'a
     let mut elements = Elements::new(outcome.value().unwrap_or_default());
     elements.array()?;
     elements.raw().zip(elements.text())
-}
-
-fn reply(clients: &mut Clients, asked: Asked, change: &Change) {
-    clients.reply(asked, |replies| replay(&change.reply, replies));
 }
 
 fn has_missed_users(cx: &Context, change: &Change) -> bool {

@@ -145,6 +145,7 @@ fn set_all(cx: &Context, acl: &Acl, args: Args<'_>, change: &mut Change) -> Resu
         }
         let fixed = FIXED.iter().find(|(known, _)| *known == name);
         let before = row_in(&cx.env.catalog, &name).unwrap_or_default();
+        let mut put = |after| change.put(SETTING_ROW, name.as_bytes(), before, after);
         if name == NOTIFICATIONS && cx.env.is_upgrading {
             // Programs set it when they start, and an old shard manager may have no catalog.
             continue;
@@ -152,36 +153,24 @@ fn set_all(cx: &Context, acl: &Acl, args: Args<'_>, change: &mut Change) -> Resu
         if let Some((setting, _, is_size, range)) =
             SETTINGS.iter().find(|(_, known, ..)| *known == name)
         {
-            let after = row_of(*setting, value, *is_size, range).map_err(|why| failed(&why))?;
-            change.put(SETTING_ROW, name.as_bytes(), before, after);
+            put(row_of(*setting, value, *is_size, range).map_err(|why| failed(&why))?);
+        } else if name == OUTPUT_LIMITS && value.eq_ignore_ascii_case(UNSET.as_bytes()) {
+            put(Vec::new());
         } else if name == OUTPUT_LIMITS {
-            let after = match value.eq_ignore_ascii_case(UNSET.as_bytes()) {
-                true => String::new(),
-                false => cx
-                    .clients
-                    .output_limits
-                    .with(value)
-                    .map_err(failed)?
-                    .to_string(),
-            };
-            change.put(SETTING_ROW, name.as_bytes(), before, after.into());
+            let limits = cx.clients.output_limits.with(value).map_err(failed)?;
+            put(limits.to_string().into());
         } else if name == LOCAL_READS {
-            let after = row_of_staleness(value).map_err(|why| failed(&why))?;
-            change.put(SETTING_ROW, name.as_bytes(), before, after);
+            put(row_of_staleness(value).map_err(|why| failed(&why))?);
         } else if let Some((_, only)) = fixed {
             if !value.eq_ignore_ascii_case(only.as_bytes()) {
                 return Err(failed(&format!("in kvorum it is always '{only}'")));
             }
         } else if name == PASSWORD {
-            let password = [b">", value].concat();
-            let rules: [&[u8]; 2] = [
-                b"resetpass",
-                if value.is_empty() {
-                    b"nopass"
-                } else {
-                    &password
-                },
-            ];
+            let rule = match value {
+                [] => b"nopass".to_vec(),
+                _ => [b">", value].concat(),
+            };
+            let rules: [&[u8]; 2] = [b"resetpass", &rule];
             acl.set_user(cx, DEFAULT, (rules.into_iter(), false), change)?;
         } else if IMMUTABLE.contains(&&*name) {
             return Err(failed("can't set immutable config"));

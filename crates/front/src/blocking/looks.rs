@@ -87,7 +87,7 @@ impl Wait {
                 slot_of(keys[part.places[0]]),
             );
             let call = self.call(cx.env.deadline_tick());
-            cx.send_request(SubRequest::new(&call, words, slot, Owner::Look(*number)));
+            cx.send_words(&call, words, slot, Owner::Look(*number));
         }
         for part in self
             .parts

@@ -19,7 +19,6 @@ use super::Blocking;
 use crate::backend::Via;
 use crate::context::Context;
 use crate::outcome::Outcome;
-use crate::request::Call;
 use crate::router::table::{Owner, SubRequest};
 
 #[derive(Debug)]
@@ -53,15 +52,9 @@ impl Blocking {
         let Some(wait) = self.clients.get_mut(&conn) else {
             return;
         };
-        let has_others = wait
-            .registrations
-            .values()
-            .any(|registration| !registration.is_with_first);
-        let has_first = wait.at.is_some()
-            || wait
-                .registrations
-                .values()
-                .any(|registration| registration.is_with_first);
+        let are_with_first = || wait.registrations.values().map(|one| one.is_with_first);
+        let has_others = are_with_first().any(|is| !is);
+        let has_first = wait.at.is_some() || are_with_first().any(|is| is);
         if !(has_others && has_first) && keys_of(wait.spec, wait.args.as_args()).nth(1).is_some() {
             for args in waits_by_key(wait.blocked()) {
                 let spec = table::of_request(args.as_args()).expect("a command of the table");
@@ -82,31 +75,14 @@ impl Blocking {
                 }
             }
         }
-        let mut due = Vec::new();
-        for (number, registration) in wait
-            .registrations
-            .iter_mut()
-            .filter(|(_, registration)| registration.is_due)
-        {
-            (registration.is_due, registration.is_on_its_way) = (false, true);
-            due.push((
-                *number,
-                registration.spec,
-                registration.args.clone(),
-                slot_of(registration.key()),
-            ));
-        }
-        for (number, spec, args, slot) in due {
-            let deadline_tick = cx.env.deadline_tick();
-            cx.send(
-                &Call {
-                    spec,
-                    deadline_tick,
-                    ..tried.call(&args)
-                },
-                slot,
-                Owner::Registration(number),
-            );
+        for (number, registration) in &mut wait.registrations {
+            if std::mem::take(&mut registration.is_due) {
+                registration.is_on_its_way = true;
+                let mut call = tried.call(&registration.args).until(cx.env.deadline_tick());
+                call.spec = registration.spec;
+                let slot = slot_of(registration.key());
+                cx.send(&call, slot, Owner::Registration(*number));
+            }
         }
     }
 
@@ -121,11 +97,7 @@ impl Blocking {
             sub_request.asked.conn,
             sub_request.via().filter(|_| outcome.value().is_ok()),
         );
-        let Some(registration) = self
-            .clients
-            .get_mut(&conn)
-            .and_then(|wait| wait.registrations.get_mut(&number))
-        else {
+        let Some(registration) = self.registration(conn, number) else {
             return cx.router.leave_queue(&cx.env, at, conn, number);
         };
         registration.is_on_its_way = false;
@@ -141,14 +113,15 @@ impl Blocking {
 
     /// A registration's key has something, or the registration is lost.
     pub(super) fn registration_woken(&mut self, cx: &mut Context, conn: ConnId, number: u64) {
-        let registration = self
-            .clients
-            .get_mut(&conn)
-            .and_then(|wait| wait.registrations.get_mut(&number));
+        let registration = self.registration(conn, number);
         if let Some(registration) = registration.filter(|registration| !registration.is_on_its_way)
         {
             registration.is_due = true;
             self.go_on(cx, conn);
         }
+    }
+
+    fn registration(&mut self, conn: ConnId, number: u64) -> Option<&mut Registration> {
+        self.clients.get_mut(&conn)?.registrations.get_mut(&number)
     }
 }

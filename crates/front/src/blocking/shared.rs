@@ -25,7 +25,7 @@ use crate::limits::{
 };
 use crate::outcome::Outcome;
 use crate::request::Call;
-use crate::router::table::{Owner, SubRequest};
+use crate::router::table::Owner;
 
 /// A try that waits for a burst.
 #[derive(Debug)]
@@ -192,12 +192,7 @@ impl Blocking {
         };
         let until_tick = cx.env.now_tick + SHARED_TRY_TICKS;
         let owner = Owner::Tries(first.number);
-        cx.send_request(SubRequest::new(
-            &call,
-            builder.into_logged(),
-            slot_of(home),
-            owner,
-        ));
+        cx.send_words(&call, builder.into_logged(), slot_of(home), owner);
         self.shared.sent.insert(
             first.number,
             Burst {

@@ -14,7 +14,7 @@ use crate::context::Context;
 use crate::event::PortMode;
 use crate::limits::OFFER_TICKS;
 use crate::request::{Asked, Call};
-use crate::router::table::{Owner, SubRequest};
+use crate::router::table::Owner;
 
 #[derive(Debug)]
 pub(super) struct Wait {
@@ -123,12 +123,7 @@ impl Wait {
             self.tried_words(),
         );
         let slot = keys_of(self.spec, words.as_args()).first_slot();
-        cx.send_request(SubRequest::new(
-            &call,
-            words,
-            slot,
-            Owner::Wait(self.number),
-        ));
+        cx.send_words(&call, words, slot, Owner::Wait(self.number));
     }
 
     /// Notes that a try has run and found nothing. That says nothing of the keys that it left out.

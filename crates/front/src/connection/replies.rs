@@ -2,7 +2,7 @@
 
 use kvorum_base::ConnId;
 use kvorum_kv::rights::IN_SCRIPT;
-use kvorum_resp::{Args, Outcome as ReplyKind, Replies, Version};
+use kvorum_resp::{Args, Outcome as ReplyKind, Replies, Version, replay};
 
 use super::Clients;
 use super::client::Client;
@@ -126,6 +126,11 @@ impl Clients {
 
     pub(crate) fn reply_error(&mut self, asked: Asked, text: impl AsRef<[u8]>) {
         self.reply(asked, |replies| replies.error_bytes(text.as_ref()));
+    }
+
+    /// Answers with a reply that [`Replies::stored`] has written.
+    pub(crate) fn reply_stored(&mut self, asked: Asked, stored: &[u8]) {
+        self.reply(asked, |replies| replay(stored, replies));
     }
 
     /// Answers with OK, or with this error.

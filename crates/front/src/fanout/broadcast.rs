@@ -39,7 +39,8 @@ const SUMMED: [&str; 5] = [
     "sync_full",
 ];
 
-/// What each node said last of those, by its name: the sums do not fall while a node is away.
+/// Each node's last values of the [`SUMMED`] lines, by its name. So the sums do not
+/// fall while a node is away.
 #[derive(Default, Debug)]
 pub(crate) struct Totals(BTreeMap<String, [u64; SUMMED.len()]>);
 
@@ -194,17 +195,10 @@ impl Fanout {
         if needs == Needs::default() || cx.clients.after_earlier(call.asked).is_err() {
             return needs == Needs::default();
         }
-        let deadline_tick = call
-            .deadline_tick
-            .min(cx.env.now_tick + BROADCAST_TICKS_MAX);
-        let call = Call {
-            deadline_tick,
-            ..*call
-        };
-        let (questions, nodes) = (
-            needs.questions(),
-            cx.router.remote.reachable_nodes(cx.env.now_tick),
-        );
+        let last_tick = cx.env.now_tick + BROADCAST_TICKS_MAX;
+        let call = call.until(call.deadline_tick.min(last_tick));
+        let questions = needs.questions();
+        let nodes = cx.router.remote.reachable_nodes(cx.env.now_tick);
         for question in &questions {
             for node in &nodes {
                 cx.ask(&call, question, Slot::default(), Owner::Broadcast(*node));
@@ -218,12 +212,8 @@ impl Fanout {
         findings.awaited =
             (questions.len() + needs.rows.len()) * nodes.len() + usize::from(needs.keys);
         for (command, needs_routers) in needs.rows {
-            self.ask_for_rows(
-                cx,
-                &call.with(call.spec, &command.iter().collect()),
-                needs_routers,
-                &nodes,
-            );
+            let words = command.iter().collect();
+            self.ask_for_rows(cx, &call.with(call.spec, &words), needs_routers, &nodes);
         }
         self.findings[&conn].awaited == 0
     }
@@ -242,12 +232,8 @@ impl Fanout {
             } else {
                 "NODE"
             };
-            cx.ask(
-                call,
-                &call.args.behind(&["KVORUM.LINK", "CLIENTS", whose]),
-                Slot::default(),
-                Owner::Broadcast(*node),
-            );
+            let words = call.args.behind(&["KVORUM.LINK", "CLIENTS", whose]);
+            cx.ask(call, &words, Slot::default(), Owner::Broadcast(*node));
         }
         if needs_routers && !cx.env.is_router() {
             self.findings.entry(call.asked.conn).or_default().awaited += 1;
@@ -283,12 +269,8 @@ impl Fanout {
             }
         } else if args.get(1) == b"SCRIPTS" && matches!(outcome, Outcome::Done([b'-', ..])) {
             let words = args.skip(2).behind(&["SCRIPT", "EXISTS"]);
-            return cx.ask(
-                &sub_request.call(&words),
-                &words,
-                sub_request.slot,
-                sub_request.owner,
-            );
+            let call = sub_request.call(&words);
+            return cx.ask(&call, &words, sub_request.slot, sub_request.owner);
         } else if elements.array().is_some() {
             for hash in args.iter().skip(2) {
                 match elements.element() {

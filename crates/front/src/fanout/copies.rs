@@ -128,19 +128,15 @@ impl Fanout {
             }
             None => (SlotSet::all(), [0; 2], 0),
         };
-        let waited_ms = (cx.env.now_tick - copies.since_tick) * cx.env.config.tick_ms;
+        let waited_ms = cx.env.ms_since(copies.since_tick);
         let is_over = (1..waited_ms).contains(&copies.timeout_ms)
             || client.has_ended
             || client.connection.is_closing();
         if count < copies.wanted && !is_over {
             // A healthy replica is less than a round trip behind, so the second question needs no pause.
             let is_first = call.args.get(3) == b"0" && outcome.is_definite();
-            ask(
-                cx,
-                &call,
-                (request.slot, place),
-                request.waits.max((!is_first).into()),
-            );
+            let waits = request.waits.max((!is_first).into());
+            ask(cx, &call, (request.slot, place), waits);
         } else {
             copies.least = copies.least.min(count);
             copies.left.remove_all(&slots);

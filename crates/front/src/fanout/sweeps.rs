@@ -288,11 +288,7 @@ impl Fanout {
         reply: &[u8],
     ) {
         let (catalog, reply) = (catalog.to_vec(), reply.to_vec());
-        let deadline_tick = cx.env.deadline_tick();
-        let call = Call {
-            deadline_tick,
-            ..*call
-        };
+        let call = call.until(cx.env.deadline_tick());
         self.begin_sweep(cx, &call, Kind::Install { catalog, reply }, SlotSet::all());
     }
 

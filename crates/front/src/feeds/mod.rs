@@ -23,11 +23,10 @@ use kvorum_resp::answer::Elements;
 use crate::backend::remote::wire::read_slots;
 use crate::bugs;
 use crate::connection::tracking::Writer;
-use crate::context::Context;
-use crate::event::PortMode;
+use crate::context::{Context, own_call};
 use crate::limits::{FEED_LINGER_TICKS, FEED_RENEW_TICKS, FEED_SILENCE_TICKS};
 use crate::outcome::Outcome;
-use crate::request::{Asked, Call, NO_CLIENT};
+use crate::request::{Asked, Call};
 use crate::router::table::Owner;
 use batch::{Author, Batch, Content, FeedPosition};
 
@@ -43,7 +42,7 @@ pub(crate) struct Feeds {
 
 #[derive(Debug)]
 struct Feed {
-    /// That of the next batch.
+    /// The position of the next batch.
     position: FeedPosition,
     slots: SlotSet,
     renewed_tick: u64,
@@ -107,17 +106,8 @@ impl Feeds {
             return;
         };
         let words: ArgsBuf = ["KVORUM.LINK", "FEED", &slot.to_string()].iter().collect();
-        let spec = kvorum_kv::find(words.as_args()).expect("a command of the table");
-        let asked = Asked {
-            conn: NO_CLIENT,
-            ..Asked::default()
-        };
-        let call = Call::new(
-            asked,
-            PortMode::Redis,
-            (spec, words.as_args()),
-            cx.env.now_tick + FEED_SILENCE_TICKS,
-        );
+        let deadline_tick = cx.env.now_tick + FEED_SILENCE_TICKS;
+        let call = own_call(Asked::by_nobody(0), &words, deadline_tick);
         cx.send(&call, slot, Owner::Feed);
     }
 

@@ -78,13 +78,8 @@ impl Front {
             let text = "ERR this command cannot have another home";
             return self.cx.clients.reply_error(call.asked, text);
         };
-        let mut call = Call {
-            spec,
-            args,
-            home,
-            ..*call
-        };
-        call.asked.stamp = self.cx.clients.statistics.stamp(spec);
+        let mut call = call.with_args(spec, args);
+        (call.home, call.asked.stamp) = (home, self.cx.clients.statistics.stamp(spec));
         self.run_or_hold(&call, groups);
     }
 
@@ -114,11 +109,7 @@ impl Front {
         let waits =
             kvorum_kv::find(args).and_then(|spec| Ok((spec, kvorum_kv::waits_ms(spec, args)?)));
         let mut call = match waits {
-            Ok((spec, Some(_))) => Call {
-                spec,
-                args,
-                ..*call
-            },
+            Ok((spec, Some(_))) => call.with_args(spec, args),
             Ok((_, None)) => return clients.reply_error(asked, "ERR this command does not wait"),
             Err(refusal) => return clients.reply_error(asked, refusal.text()),
         };
@@ -158,12 +149,8 @@ impl Front {
         }
         self.cx.env.counters.commands += stamps.len().saturating_sub(1) as u64;
         self.cx.clients[conn].bursts.insert(call.asked.seq, stamps);
-        let call = Call {
-            spec,
-            args,
-            home,
-            ..*call
-        };
+        let mut call = call.with_args(spec, args);
+        call.home = home;
         self.run_or_hold(&call, groups);
     }
 }

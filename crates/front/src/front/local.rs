@@ -2,7 +2,7 @@
 
 use kvorum_base::ConnId;
 use kvorum_kv::NodeCommand as Is;
-use kvorum_resp::{Replies, replay};
+use kvorum_resp::Replies;
 
 use super::Front;
 use crate::admin::changes::config_set_queued;
@@ -68,7 +68,7 @@ impl Front {
                 self.answer_local(call, command, groups, &mut Replies::stored(&mut stored));
                 let cx = &mut self.cx;
                 if !self.pubsub.spread_scripts(cx, call, &stored, Owner::Client) {
-                    cx.clients.reply(asked, |replies| replay(&stored, replies));
+                    cx.clients.reply_stored(asked, &stored);
                 }
             }
         }

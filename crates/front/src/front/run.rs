@@ -25,7 +25,7 @@ use crate::outcome::Rejection;
 use crate::pipeline::queue::Member;
 use crate::pubsub::listeners::Kind;
 use crate::request::{Call, Cause, Origin, Ran, ReplyTo};
-use crate::router::table::{Owner, SubRequest};
+use crate::router::table::Owner;
 
 const OF_NODES: &str =
     "ERR slots and views are an affair of the nodes: ask at a node's --listen port";
@@ -194,8 +194,7 @@ impl Front {
         };
         let slot = slot_of(member.first_key());
         let args = std::mem::take(&mut member.args);
-        let request = SubRequest::new(&member.call(), args, slot, owner);
-        self.cx.send_request(request);
+        self.cx.send_words(&member.call(), args, slot, owner);
     }
 
     /// Gives the request of a cluster client or a link to the groups.

@@ -63,18 +63,6 @@ impl Cursors {
         index: &Arc<Definition>,
     ) -> Done {
         let asked = order.asked;
-        if let Some(Refill { id, read }) = order.refill {
-            let open = self.open.get_mut(&id).ok_or(NOT_FOUND)?;
-            if open.reads != read {
-                return Err(BUSY.into());
-            }
-            if rows::of_definition(&open.index) != rows::of_definition(index) {
-                return Err(CHANGED.into());
-            }
-            open.cursor.refill(first);
-            self.read(cx, asked, id);
-            return Ok(());
-        }
         let sizes = self
             .sizes()
             .chain([first.memory_bytes()])
@@ -93,6 +81,26 @@ impl Cursors {
                 }
             }),
         }
+        Ok(())
+    }
+
+    /// Gives a cursor its next batch, and answers the READ that waits for it.
+    pub(super) fn refill(
+        &mut self,
+        cx: &mut Context,
+        (asked, refill): (Asked, Refill),
+        batch: Cursor,
+        index: &Definition,
+    ) -> Done {
+        let open = self.open.get_mut(&refill.id).ok_or(NOT_FOUND)?;
+        if open.reads != refill.read {
+            return Err(BUSY.into());
+        }
+        if rows::of_definition(&open.index) != rows::of_definition(index) {
+            return Err(CHANGED.into());
+        }
+        open.cursor.refill(batch);
+        self.read(cx, asked, refill.id);
         Ok(())
     }
 

@@ -100,13 +100,9 @@ enum Stage {
 impl Searches {
     pub(crate) fn new(config: &Config) -> Self {
         Self {
-            running: BTreeMap::new(),
-            attempts: 0,
             division: vec![SlotSet::all()],
-            divided_after: 0,
-            parsed: BTreeMap::new(),
             cursors: Cursors::new(crc32c(config.run_id.as_bytes()).into()),
-            memory: Memory::default(),
+            ..Self::default()
         }
     }
 
@@ -141,13 +137,10 @@ impl Searches {
             Some(order) if order.restarts == SWEEP_TRIES_MAX => {
                 cx.clients.reply_error(order.asked, RESTLESS);
             }
-            Some(order) => self.attempt(
-                cx,
-                Order {
-                    restarts: order.restarts + 1,
-                    ..order
-                },
-            ),
+            Some(mut order) => {
+                order.restarts += 1;
+                self.attempt(cx, order);
+            }
             None => {}
         }
     }
@@ -279,30 +272,21 @@ impl Searches {
     fn end_phase(&mut self, cx: &mut Context, mut search: Search) -> Done {
         let asked = search.order.asked;
         match &mut search.stage {
-            Stage::Confirming(stored) => cx
-                .clients
-                .reply(asked, |replies| kvorum_resp::replay(stored, replies)),
+            Stage::Confirming(stored) => cx.clients.reply_stored(asked, stored),
             Stage::Removing(name) => {
                 let name = std::mem::take(name);
                 search.stage = Stage::Confirming(Vec::new());
                 search.delete_key(cx, &name);
                 self.running.insert(search.number, search);
             }
-            Stage::Deleting { is_last: false } => self.attempt(
-                cx,
-                Order {
-                    restarts: 0,
-                    ..search.order
-                },
-            ),
+            Stage::Deleting { is_last: false } => {
+                search.order.restarts = 0;
+                self.attempt(cx, search.order);
+            }
             Stage::Deleting { is_last: true } => {
                 let without_option = search.order.args.as_args().iter().take(2).collect();
-                cx.run_again(
-                    &search
-                        .order
-                        .call(cx)
-                        .with(search.order.spec, &without_option),
-                );
+                let call = search.order.call(cx);
+                cx.run_again(&call.with(call.spec, &without_option));
             }
             Stage::Searching(coordinator, index) => {
                 let covered = std::mem::take(&mut search.covered);
@@ -338,8 +322,12 @@ impl Searches {
         mut answer: Answer,
         index: &Arc<Definition>,
     ) -> Done {
-        answer.set_elapsed_ms(order.elapsed_ms(cx) as f64);
+        answer.set_elapsed_ms(cx.env.ms_since(order.since_tick) as f64);
         match answer.into_cursors() {
+            Ok((batch, _)) if let Some(refill) = order.refill => {
+                self.cursors
+                    .refill(cx, (order.asked, refill), batch, index)?
+            }
             Ok(cursors) => self.cursors.open(cx, order, cursors, index)?,
             Err(answer) => cx.clients.reply(order.asked, |replies| {
                 replies.contained(|replies| answer.reply(replies));
@@ -390,10 +378,6 @@ impl Order {
             (self.spec, self.args.as_args()),
             cx.env.deadline_tick(),
         )
-    }
-
-    fn elapsed_ms(&self, cx: &Context) -> u64 {
-        (cx.env.now_tick - self.since_tick) * cx.env.config.tick_ms
     }
 }
 
@@ -473,28 +457,20 @@ impl Search {
         };
         // After the catalog is installed, all its slots are asked again.
         if is_shard_search(request.spec) {
-            let Covered {
-                slots,
-                seam,
-                mut result,
-            } = Covered::read(reply)
-                .filter(|reply| !reply.slots.is_empty())
-                .ok_or(MALFORMED)?;
-            left.remove_all(&slots);
-            match (
-                result.text().and_then(Verdict::decode).ok_or(MALFORMED)?,
-                &mut self.stage,
-            ) {
+            let covered = Covered::read(reply).filter(|covered| !covered.slots.is_empty());
+            let mut covered = covered.ok_or(MALFORMED)?;
+            left.remove_all(&covered.slots);
+            let verdict = covered.result.text().and_then(Verdict::decode);
+            match (verdict.ok_or(MALFORMED)?, &mut self.stage) {
                 (Verdict::Catalog(catalog), _) => return Ok(Some(catalog.to_vec())),
-                (Verdict::Behind, _) => self.send_for(
-                    cx,
-                    installing(self.catalog.encoded()).iter().collect(),
-                    &slots,
-                ),
+                (Verdict::Behind, _) => {
+                    let words = installing(self.catalog.encoded()).iter().collect();
+                    self.send_for(cx, words, &covered.slots);
+                }
                 (Verdict::Partial(partial), Stage::Searching(coordinator, _)) => {
                     coordinate(|| coordinator.add(partial))?;
-                    self.seam = self.seam.wrapping_add(seam);
-                    self.covered.push(slots);
+                    self.seam = self.seam.wrapping_add(covered.seam);
+                    self.covered.push(covered.slots);
                 }
                 (Verdict::Partial(_), _) => {}
             }
