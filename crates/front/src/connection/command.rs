@@ -6,15 +6,15 @@ use kvorum_base::ConnId;
 use kvorum_base::name::DATABASES;
 use kvorum_kv::printed;
 use kvorum_resp::number::parse_integer;
-use kvorum_resp::{Args, Replies, ReplyMode};
+use kvorum_resp::{Args, Keyword, Replies, ReplyMode};
 
 use super::profile::Profile;
 use crate::outcome::SYNTAX;
 use crate::users::Users;
 
-/// What CLIENT REPLY asks for; `None` if that is wrong.
+/// The mode of CLIENT REPLY; `None` if it is unknown.
 pub(crate) fn reply_mode(args: Args<'_>) -> Option<ReplyMode> {
-    match args.get(2).to_ascii_lowercase().as_slice() {
+    match &*Keyword::of(args.get(2)) {
         b"on" => Some(ReplyMode::On),
         b"off" => Some(ReplyMode::Off),
         b"skip" => Some(ReplyMode::Skip),
@@ -67,13 +67,12 @@ pub(crate) fn setname(profile: &mut Profile, args: Args<'_>, replies: &mut Repli
 }
 
 pub(crate) fn setinfo(profile: &mut Profile, args: Args<'_>, replies: &mut Replies<'_>) {
-    let (option, value) = (args.get(2).to_ascii_lowercase(), args.get(3));
-    let field = match option.as_slice() {
+    let (option, value) = (Keyword::of(args.get(2)), args.get(3));
+    let field = match &*option {
         b"lib-name" => &mut profile.lib_name,
         b"lib-ver" => &mut profile.lib_ver,
         _ => {
-            let option = printed(args.get(2));
-            let text = [b"ERR Unrecognized option '", option, b"'"].concat();
+            let text = [b"ERR Unrecognized option '", printed(option.text), b"'"].concat();
             return replies.error_bytes(&text);
         }
     };
@@ -91,7 +90,7 @@ type Filter<'a> = Box<dyn Fn(&Profile) -> bool + 'a>;
 /// The filter of an option of CLIENT KILL or LIST that the client `own` has sent.
 fn filter<'a>(option: &[u8], value: &'a [u8], own: Option<ConnId>) -> Result<Filter<'a>, Vec<u8>> {
     let unknown = |what: &[u8]| Err([b"ERR ", what, b" '", printed(value), b"'"].concat());
-    Ok(match (option, &value.to_ascii_lowercase()[..]) {
+    Ok(match (option, &*Keyword::of(value)) {
         (b"id", _) => match parse_integer(value) {
             Some(id @ 1..) => Box::new(move |other| other.serial as i64 == id),
             _ => return Err("ERR client-id should be greater than 0".into()),
@@ -173,11 +172,9 @@ pub(crate) fn pause(args: Args<'_>) -> Result<(u64, bool), &'static str> {
 
 /// CLIENT NO-EVICT and NO-TOUCH, which have no effect.
 pub(crate) fn on_or_off(args: Args<'_>, replies: &mut Replies<'_>) {
-    let mode = args.get(2);
-    if mode.eq_ignore_ascii_case(b"on") || mode.eq_ignore_ascii_case(b"off") {
-        replies.ok();
-    } else {
-        replies.error(SYNTAX);
+    match &*Keyword::of(args.get(2)) {
+        b"on" | b"off" => replies.ok(),
+        _ => replies.error(SYNTAX),
     }
 }
 

@@ -19,28 +19,17 @@ pub(crate) struct Hello<'a> {
 
 impl<'a> Hello<'a> {
     pub(crate) fn parse(args: Args<'a>) -> Result<Self, Vec<u8>> {
-        let version = args.iter().nth(1).map(protocol_version).transpose()?;
-        let (mut hello, mut at) = (
-            Self {
-                version,
-                ..Self::default()
-            },
-            2,
-        );
-        while at < args.len() {
-            let left = args.len() - at - 1;
-            match args.get(at).to_ascii_lowercase().as_slice() {
-                b"auth" if left >= 2 => {
-                    hello.credentials = Some((args.get(at + 1), args.get(at + 2)));
-                    at += 3;
-                }
-                b"setname" if left >= 1 => {
-                    check_name(args.get(at + 1))?;
-                    hello.name = Some(args.get(at + 1));
-                    at += 2;
+        let (mut hello, mut words) = (Self::default(), args.words_from(1));
+        hello.version = words.next().map(protocol_version).transpose()?;
+        while let Some(option) = words.keyword() {
+            match &*option {
+                b"auth" if words.has(2) => hello.credentials = words.next().zip(words.next()),
+                b"setname" if let Some(name) = words.next() => {
+                    check_name(name)?;
+                    hello.name = Some(name);
                 }
                 _ => {
-                    let option = printed(args.get(at));
+                    let option = printed(option.text);
                     return Err([b"ERR Syntax error in HELLO option '", option, b"'"].concat());
                 }
             }

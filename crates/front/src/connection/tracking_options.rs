@@ -29,9 +29,9 @@ impl TrackingOptions {
         before: Option<&Self>,
         find: impl Fn(i64) -> Option<ConnId>,
     ) -> Result<Option<Self>, String> {
-        let (mut options, mut words) = (Self::default(), args.iter().skip(3));
-        while let Some(word) = words.next() {
-            match &word.to_ascii_lowercase()[..] {
+        let (mut options, mut words) = (Self::default(), args.words_from(3));
+        while let Some(option) = words.keyword() {
+            match &*option {
                 b"bcast" => options.is_broadcast = true,
                 b"optin" => options.opts_in = true,
                 b"optout" => options.opts_out = true,

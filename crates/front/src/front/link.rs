@@ -11,8 +11,8 @@
 
 use kvorum_base::Slot;
 use kvorum_kv::{Keys, LOOK, Spec, burst};
-use kvorum_resp::Args;
 use kvorum_resp::number::parse_integer;
+use kvorum_resp::{Args, Keyword};
 
 use super::Front;
 use crate::backend::local::Groups;
@@ -29,7 +29,7 @@ impl Front {
         let Call { asked, args, .. } = *call;
         let word = args.iter().nth(2).unwrap_or_default();
         let is_link = self.cx.clients[asked.conn].is_link();
-        match (&args.get(1).to_ascii_lowercase()[..], is_link) {
+        match (&*Keyword::of(args.get(1)), is_link) {
             (b"burst" | b"reads", true) => self.serve_burst(call, (args, None), groups),
             (b"scripts", true) => self.tell_scripts(call),
             (b"receipt" | b"copies" | b"feed", true) => return self.submit(call, groups),
@@ -103,9 +103,10 @@ impl Front {
             let waits = queues.still_waits(waiter);
             return clients.reply(asked, |replies| replies.integer(waits.into()));
         }
-        let is_registration = args.len() > 1 && args.get(0).eq_ignore_ascii_case(b"post");
-        let is_look = args.len() > 1 && args.get(0).eq_ignore_ascii_case(b"look");
-        let args = args.skip((is_registration || is_look).into());
+        let mut words = args.words_from(0);
+        let is_registration = words.has(2) && words.accept("post");
+        let is_look = !is_registration && words.has(2) && words.accept("look");
+        let args = words.rest();
         let waits =
             kvorum_kv::find(args).and_then(|spec| Ok((spec, kvorum_kv::waits_ms(spec, args)?)));
         let mut call = match waits {
