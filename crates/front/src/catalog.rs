@@ -14,7 +14,7 @@
 
 use kvorum_resp::Replies;
 
-/// The rows that a request changes in the catalog, and its reply if the rows were as this front end knew them.
+/// The rows that a request changes, and its reply if the rows were as this front end knew them.
 #[derive(Default, Debug)]
 pub(crate) struct Change {
     /// Name, before, after.

@@ -18,7 +18,7 @@ use crate::request::ReplyTo;
 /// Bytes of a word that are shown: a request can have megabytes, and each who looks on gets a copy.
 const WORD_BYTES_MAX: usize = 1024;
 
-/// Who looks on. They are few, and each costs every request a copy.
+/// The clients of MONITOR. They are few, and each costs every request a copy.
 #[derive(Default, Debug)]
 pub(crate) struct Monitors {
     clients: BTreeSet<ConnId>,

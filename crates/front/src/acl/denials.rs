@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use kvorum_base::UnixMillis;
 use kvorum_resp::Replies;
 
-/// A denial joins one that is alike and at most so old, among so many of the newest.
+/// A denial is merged with an equal one of at most this age, among the newest [`ALIKE_ENTRIES`].
 const ALIKE_MS: u64 = 60_000;
 const ALIKE_ENTRIES: usize = 10;
 /// Bytes that are kept of what a client has sent: a stranger must not fill the memory.

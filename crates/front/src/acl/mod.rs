@@ -41,7 +41,7 @@ const NOT_LOGGED_IN: &str = "NOAUTH HELLO must be called with the client already
 #[derive(Default, Debug)]
 pub(crate) struct Acl {
     users: Arc<Users>,
-    /// Those of this node's file, while the cluster may still take them.
+    /// The users of this node's file, while the cluster may still take them.
     first_users: Option<FirstUsers>,
     denials: Denials,
     passwords_drawn: u64,

@@ -210,9 +210,10 @@ pub(crate) fn config_set_queued(
 /// Whether an FT.* command only changes the catalog. FT.DROPINDEX DD first searches for the keys to delete.
 pub(crate) fn changes_indexes(command: SearchCommand, args: Args<'_>) -> bool {
     use SearchCommand::{AliasAdd, AliasDel, AliasUpdate, Alter, Create, DropIndex};
+    let deletes = args.len() == 3 && args.get(2).eq_ignore_ascii_case(b"DD");
     match command {
         Create | Alter | AliasAdd | AliasUpdate | AliasDel => true,
-        DropIndex => !(args.len() == 3 && args.get(2).eq_ignore_ascii_case(b"DD")),
+        DropIndex => !deletes,
         _ => false,
     }
 }

@@ -42,8 +42,8 @@ pub(crate) struct Client {
     pub(crate) restricted: Option<Arc<User>>,
     pub(crate) user_made_ms: u64,
     /// Its user's rights have changed since MULTI.
-    pub(crate) has_new_rights: bool,
-    /// What it has logged in with: the hash of a password, the name in a certificate.
+    pub(super) has_new_rights: bool,
+    /// Its credentials: the hash of a password, the name in a certificate.
     pub(crate) password_hash: Vec<u8>,
     pub(crate) certified: Option<String>,
 
@@ -63,7 +63,7 @@ pub(crate) struct Client {
     pub(crate) is_readonly: bool,
     /// It has sent KVORUM.ROUTED.
     pub(crate) is_routed: bool,
-    /// What it has chosen in place of the setting `pipeline-order`.
+    /// Its choice by KVORUM.ORDER, which overrides the setting `pipeline-order`.
     pub(crate) orders_by_key: Option<bool>,
     /// Of a link: what the members of its unanswered bursts are counted as.
     pub(crate) bursts: BTreeMap<u32, Vec<Stamp>>,
@@ -72,7 +72,7 @@ pub(crate) struct Client {
     /// The names of the keys that it watches, with the version that each had.
     pub(crate) watched: Vec<(Vec<u8>, i64)>,
     /// The database of the last SELECT in its open transaction.
-    pub(crate) queued_database: Option<u8>,
+    pub(super) queued_database: Option<u8>,
     /// The database that it gets if the EXEC that it [awaits](Self::awaits) runs.
     pub(crate) database_after_exec: Option<u8>,
     pub(crate) order: Order,
@@ -115,7 +115,7 @@ impl Client {
     }
 
     /// Whether it is a link that is told outcomes by tags.
-    pub(crate) fn is_tagged(&self) -> bool {
+    pub(super) fn is_tagged(&self) -> bool {
         self.origin == Origin::NumberedLink && self.incarnation.is_some()
     }
 
@@ -187,7 +187,7 @@ impl Client {
             )
     }
 
-    /// Whether so many of its requests or replies wait inside that no further input should run.
+    /// Whether it has too many unanswered requests or unsent replies to run further input.
     pub(crate) fn is_busy(&self) -> bool {
         self.connection.outstanding() >= CONNECTION_REQUESTS_MAX
             || self.has_enough_requests()

@@ -9,7 +9,7 @@ use super::command::check_name;
 use crate::event::PortMode;
 use crate::users::Users;
 
-/// What HELLO asks for.
+/// The options of HELLO.
 #[derive(Default)]
 pub(crate) struct Hello<'a> {
     pub(crate) version: Option<Version>,

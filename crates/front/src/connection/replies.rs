@@ -175,7 +175,7 @@ impl Clients {
         }
     }
 
-    /// Whether so many replies wait on a link that no more should be made: the link would be closed, and all
+    /// Whether a link has too much unsent output for further replies. With more it would be closed, and all
     /// of its clients would feel that.
     #[inline]
     pub(crate) fn is_choked(&self, to: ReplyTo) -> bool {

@@ -12,12 +12,12 @@ pub(crate) struct SlotStamps {
     by_slot: Vec<u64>,
     of_all: u64,
     now_us: u64,
-    /// A planted bug.
+    /// Set only by a planted bug.
     pub(crate) ignores_messages: bool,
 }
 
 impl SlotStamps {
-    /// What came before the switch has left no stamps, so it stamps everything.
+    /// Turns stamping on or off. Earlier outcomes have left no stamps, so a switch stamps all slots.
     pub(crate) fn switch(&mut self, is_on: bool) {
         if is_on != self.is_on() {
             self.by_slot = vec![0; if is_on { SLOT_COUNT.into() } else { 0 }];

@@ -174,7 +174,7 @@ impl Clients {
         self.get_mut(conn)?.tracker.as_deref_mut()
     }
 
-    pub(crate) fn begin_tracking(&mut self, conn: ConnId, options: TrackingOptions) {
+    pub(super) fn begin_tracking(&mut self, conn: ConnId, options: TrackingOptions) {
         self.tracked.clients.insert(conn);
         self.tracked
             .broadcast

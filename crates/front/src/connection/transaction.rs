@@ -1,4 +1,4 @@
-//! MULTI, WATCH and EXEC: the commands that a connection gathers until they go through the log as one command.
+//! MULTI, WATCH and EXEC: a connection gathers commands until they go through the log as one.
 //!
 //! Before EXEC a transaction is only here: the connection queues its commands, and keeps the versions that a
 //! linearizable read gave for its watched keys. So nothing is lost or moved with a slot, and a connection

@@ -39,8 +39,7 @@ const SUMMED: [&str; 5] = [
     "sync_full",
 ];
 
-/// Each node's last values of the [`SUMMED`] lines, by its name. So the sums do not
-/// fall while a node is away.
+/// Each node's last values of the [`SUMMED`] lines, so that the sums do not fall while a node is away.
 #[derive(Default, Debug)]
 pub(crate) struct Totals(BTreeMap<String, [u64; SUMMED.len()]>);
 
@@ -53,7 +52,7 @@ impl Totals {
     }
 }
 
-/// What the nodes have said for one request.
+/// The nodes' answers for one request.
 #[derive(Default, Debug)]
 pub(crate) struct Findings {
     seq: u32,
@@ -88,7 +87,7 @@ impl Findings {
     }
 }
 
-/// What a request needs from the nodes.
+/// The questions that a request needs the nodes to answer.
 #[derive(Default, PartialEq)]
 struct Needs {
     keys: bool,

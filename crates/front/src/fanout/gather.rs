@@ -28,7 +28,7 @@ use crate::outcome::{Outcome, Rejection};
 use crate::request::Call;
 use crate::router::table::{Owner, SubRequest};
 
-/// What the parts are for.
+/// The result that the parts of a split request are gathered for.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Goal {
     /// The reply, of whatever moments.
@@ -39,7 +39,7 @@ pub(crate) enum Goal {
     Watch,
 }
 
-/// What is known of a part.
+/// The outcome of one part.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Part {
     Done(Vec<u8>),
@@ -61,7 +61,7 @@ pub(crate) struct Gather {
     /// Their outcomes, phase after phase.
     parts: Vec<Part>,
     awaited: usize,
-    /// What the answers hold that have come.
+    /// The size of the answers so far.
     bytes: usize,
 }
 
@@ -242,7 +242,7 @@ impl Fanout {
     ) {
         let (Gathers { open, bytes }, key) = (&mut self.gathers, sub_request.asked.key());
         let gather = open.get_mut(&key).expect("the request of a part");
-        // Of what changes something no answer is long.
+        // The answers to writes are short.
         let has_room = gather.spec.is_write() || *bytes <= GATHERED_BYTES_MAX;
         let full = Rejection::FULL.into();
         *bytes -= gather.bytes;

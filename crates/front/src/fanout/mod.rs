@@ -27,7 +27,7 @@ pub(crate) struct Fanout {
     gathers: Gathers,
     sweeps: BTreeMap<ConnId, Sweep>,
     in_order: BTreeMap<ConnId, InOrder>,
-    /// What the nodes were asked for each client's present request.
+    /// The nodes' answers for each client's present request.
     findings: BTreeMap<ConnId, Findings>,
     relays: rows::Relays,
     copies: BTreeMap<ConnId, copies::Copies>,

@@ -52,10 +52,8 @@ impl Front {
         mut data: &'a [u8],
         groups: &mut dyn Groups,
     ) -> &'a [u8] {
-        let (bytes, bytes_max) = (
-            self.pipelines.all_bytes(&self.cx),
-            self.cx.env.config.buffer_bytes,
-        );
+        let bytes = self.pipelines.all_bytes(&self.cx);
+        let bytes_max = self.cx.env.config.buffer_bytes;
         self.cx.clients[conn].is_rationed = bytes_max.is_some_and(|most| bytes > most);
         let (mut scratch, mut prefetched) = (std::mem::take(&mut self.scratch), 0usize);
         while !data.is_empty() {
@@ -111,10 +109,8 @@ impl Front {
         let spec = match kvorum_kv::find(args) {
             Ok(spec) => spec,
             Err(refusal) => {
-                return self
-                    .cx
-                    .clients
-                    .reject_unknown(&self.cx.env, conn, request, refusal.text());
+                let (env, clients) = (&self.cx.env, &mut self.cx.clients);
+                return clients.reject_unknown(env, conn, request, refusal.text());
             }
         };
         let stamp = self.cx.clients.statistics.stamp(spec);

@@ -9,7 +9,7 @@
 //! | [`Fanout`], [`Searches`] | requests that need several shards or nodes |
 //! | [`Blocking`] | clients that wait for keys |
 //! | [`PubSub`], [`Monitors`] | subscribers and their messages; the clients of MONITOR |
-//! | [`Feeds`], [`Sources`] | the streams of changed keys that are followed here, and that are sent from here |
+//! | [`Feeds`], [`Sources`] | the streams of changed keys that are followed here, and sent from here |
 //! | [`Acl`], [`Scripts`] | users and logins; the texts of scripts |
 //! | [`Changes`] | changes of the catalog that are on their way |
 //! | [`Links`], [`Sentinel`] | the pushes to other front ends; the master that a Sentinel port names |

@@ -229,7 +229,19 @@ impl Front {
         Ok(())
     }
 
-    /// Runs a command of pub/sub. A message leaves only when the earlier commands of its connection are done.
+    /// A message leaves only when the earlier commands of its connection are done.
+    fn publish_in_order(&mut self, call: &Call<'_>, groups: &dyn Groups) -> Ran {
+        if self.pipelines.has_main_queue(call.asked.conn) {
+            self.pubsub.admit_message(&self.cx, call)?;
+            return self.pipelines.join(&mut self.cx, call, false, groups);
+        }
+        self.cx.clients.keep_message_behind(call.asked)?;
+        self.pubsub.admit_message(&self.cx, call)?;
+        self.pubsub.send_message(&mut self.cx, call);
+        Ok(())
+    }
+
+    /// Runs a command of pub/sub.
     fn listen(&mut self, call: &Call<'_>, groups: &mut dyn Groups) -> Ran {
         let Call { asked, args, .. } = *call;
         let cx = &mut self.cx;
@@ -243,22 +255,11 @@ impl Front {
             cx.clients.reply_error(asked, TOO_LONG);
         } else if self.pubsub.would_overtake_subscription(args) {
             return Err(Cause::SubscriptionLink);
-        } else if !cx.env.config.planted.has(bugs::MESSAGE_OVERTAKES) {
-            self.publish_in_order(call, groups)?;
-        } else {
+        } else if cx.env.config.planted.has(bugs::MESSAGE_OVERTAKES) {
             self.pubsub.send_message(cx, call);
+        } else {
+            self.publish_in_order(call, groups)?;
         }
-        Ok(())
-    }
-
-    fn publish_in_order(&mut self, call: &Call<'_>, groups: &dyn Groups) -> Ran {
-        if self.pipelines.has_main_queue(call.asked.conn) {
-            self.pubsub.admit_message(&self.cx, call)?;
-            return self.pipelines.join(&mut self.cx, call, false, groups);
-        }
-        self.cx.clients.keep_message_behind(call.asked)?;
-        self.pubsub.admit_message(&self.cx, call)?;
-        self.pubsub.send_message(&mut self.cx, call);
         Ok(())
     }
 

@@ -32,7 +32,7 @@ impl Front {
             }
             Event::Certified { conn, name } => self.acl.certify(&mut self.cx, conn, name),
             Event::UsersFile { conn, done } => {
-                (self.changes).file_is_done(&mut self.cx, &self.acl, conn, done)
+                (self.changes).file_is_done(&mut self.cx, &self.acl, conn, done);
             }
             Event::Closed { conn } => self.closed(conn),
             Event::Ended { conn } => {

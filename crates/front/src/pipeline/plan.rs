@@ -14,9 +14,9 @@ pub(super) type ShardBits = u64;
 pub(super) enum Plan {
     /// The first member as a request of its own, whose first key is in this shard.
     Alone(Shard),
-    /// So many members, which only read.
+    /// This number of members, which only read.
     Reads(usize),
-    /// So many members through a log. With their shards, if other clients' members may join them.
+    /// This number of members, through a log. With their shards, if other clients' members may join them.
     Logged(usize, Option<ShardBits>),
 }
 

@@ -72,7 +72,7 @@ pub(super) enum Flight {
         shard: Shard,
         deadline_tick: u64,
     },
-    /// So many members at the front of the queue.
+    /// This number of members at the front of the queue.
     Burst(usize),
 }
 

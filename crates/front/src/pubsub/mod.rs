@@ -16,7 +16,7 @@
 //!
 //! Noting what becomes of keys costs every write. So a node with a listener for that says so to all others,
 //! at once and then every second, and they note it for a while after that. Before level 4 an event
-//! may be missed in the first milliseconds. Aepoch a failover one may be told twice.
+//! may be missed in the first milliseconds. Around a failover one may be told twice.
 //!
 //! A node drops a message for another node if much waits on that link already: entries must not wait behind
 //! messages.

@@ -1,8 +1,8 @@
 //! Tells the other nodes how many subscribers this one has, and learns when all of them know.
 //!
 //! Each node gets its own numbered stream of reports: the changed counts at the end of a turn, and an empty
-//! report every [`crate::limits::SUBSCRIBER_COUNTS_HEARTBEAT_MS`]. Reports may be lost. A node that finds a gap asks for
-//! the full list, and gets one piece of it in each tick.
+//! report every [`crate::limits::SUBSCRIBER_COUNTS_HEARTBEAT_MS`]. Reports may be lost. A node that finds a
+//! gap asks for the full list, and gets one piece of it in each tick.
 //!
 //! Reports to a live node of level 4 carry a *lease*, under which that node sends only the messages that have
 //! a subscriber here ([`super::subscriber_counts`]). So a subscription must be known there before it is

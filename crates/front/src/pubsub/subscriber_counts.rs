@@ -5,8 +5,8 @@
 //!
 //! - Its last report had a lease, by which it promises to confirm no SUBSCRIBE that this node has not
 //!   acknowledged, until the lease has run out ([`super::reporter`]).
-//! - That report is younger than [`SUBSCRIBER_COUNTS_LEASE_MS`], and no link to the node has broken since. The time
-//!   counts for which it has waited behind entries, or for this process.
+//! - That report is younger than [`SUBSCRIBER_COUNTS_LEASE_MS`], and no link to the node has broken
+//!   since. Its age includes the time that it has waited behind entries, or for this process.
 //! - No report is missing since the last full list. After a gap this node asks for a new list.
 
 use std::collections::BTreeMap;
@@ -42,7 +42,7 @@ struct Source {
     delay_ms: u64,
 }
 
-/// Two monotonic clocks drift apart by less than one part in so many.
+/// Two monotonic clocks drift apart by less than the elapsed time divided by this number.
 const DRIFT_DIVISOR: u64 = 1000;
 
 impl Source {

@@ -34,7 +34,7 @@ pub(crate) struct Router {
     table: Table,
     /// The attempts that the groups in this process have.
     at_groups: Numbered<Ticket>,
-    /// Those that the router has ended itself, for their owners.
+    /// The sub-requests that the router has ended itself, for their owners.
     ended: VecDeque<(SubRequest, Outcome<'static>)>,
     /// A link has ended, or a key has another owner, since the clients that wait for keys were told.
     pub(crate) routes_changed: bool,

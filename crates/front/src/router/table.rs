@@ -41,11 +41,11 @@ pub(crate) enum Replica {
     Follower,
 }
 
-/// Who gets the answer.
+/// The receiver of a sub-request's outcome.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Owner {
     Client,
-    /// The client, whose message it is; so many clients of this router hear it.
+    /// The client, whose message it is; `heard` counts the receivers at this router.
     Message {
         heard: u64,
     },
@@ -132,7 +132,7 @@ pub(crate) struct SubRequest {
     pub(super) correction: Option<Box<Leadership>>,
     /// Until when a write's outcome is waited for, if that is later than its deadline.
     pub(super) patient_until_tick: u64,
-    /// What its client is told at the deadline.
+    /// The error for its client at the deadline.
     pub(super) rejection: Option<Box<Rejection>>,
 }
 
@@ -325,7 +325,7 @@ impl Table {
         }
     }
 
-    /// That of a ticket, unless it has ended or was recalled.
+    /// The sub-request of a ticket, unless it has ended or was recalled.
     pub(super) fn holder(&mut self, ticket: Ticket) -> Option<&mut SubRequest> {
         let request = self.places[ticket.id as usize].as_mut();
         request.filter(|request| request.attempt == ticket.attempt && request.via().is_some())

@@ -79,7 +79,7 @@ struct Search {
     stage: Stage,
     /// The sub-requests without an answer.
     open: usize,
-    /// What the replies of this phase have covered, and the sum of their seams.
+    /// The slots that the replies of this phase have covered, and the sum of their seams.
     covered: Vec<SlotSet>,
     seam: i64,
 }

@@ -45,7 +45,7 @@ pub struct SentinelConfig {
 /// Whether a node should get clients.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Health {
-    /// It should.
+    /// The node should get clients.
     Healthy,
     /// It serves, but will not for long. It is named only if no other node is healthy.
     Leaving,

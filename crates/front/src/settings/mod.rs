@@ -42,7 +42,7 @@ pub enum Setting {
     BackgroundBandwidthMin,
     /// Taken for programs that set it. No client is ever told BUSY.
     BusyReplyThreshold,
-    /// The same.
+    /// The older name of `busy-reply-threshold`.
     LuaTimeLimit,
     /// Commands in one MULTI.
     MultiCommandsLimit,

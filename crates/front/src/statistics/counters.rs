@@ -11,7 +11,7 @@ pub struct Counters {
     pub input_bytes: u64,
     /// Requests and parts of requests sent to nodes, each attempt counted.
     pub sent: u64,
-    /// Those of them that went to replicas.
+    /// The attempts among `sent` that went to replicas.
     pub at_replicas: u64,
     /// Reads that were answered under `local-reads`, without a round of their own.
     pub local_reads: u64,

@@ -14,7 +14,7 @@ use kvorum_resp::{Args, Replies};
 use super::pending::spelled_out;
 use crate::limits::SLOW_ARGUMENT_BYTES_MAX;
 
-/// What takes as long is slow; as Redis has it, unless told otherwise.
+/// The default of `slowlog-log-slower-than`, as in Redis.
 pub(crate) const SLOW_US: u32 = 10_000;
 /// Entries that are kept.
 pub(crate) const ENTRIES_MAX: usize = 128;
@@ -28,7 +28,7 @@ const LEN_ROW: &[u8] = b"len";
 #[derive(Default, Debug)]
 pub(crate) struct SlowLog {
     pub(crate) now: UnixMillis,
-    /// What CONFIG SET has given in place of the two constants.
+    /// The values of CONFIG SET, which override [`SLOW_US`] and [`ENTRIES_MAX`].
     pub(crate) slow_us: Option<u64>,
     pub(crate) entries_max: Option<usize>,
     /// Encoded [`Entry`]s, the newest first. Each begins with its time and number, so they sort by age.

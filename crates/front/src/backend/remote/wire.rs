@@ -15,7 +15,7 @@
 //! KVORUM.LINK RECEIPT question                 -> the verdict
 //! KVORUM.LINK COPIES slot group index          -> how many disks have a shard's log: see `fanout/copies.rs`
 //! KVORUM.LINK FEED slot                        -> a position; pushes of changed keys: see `crate::feeds`
-//! KVORUM.LINK CLIENTS NODE|ROUTERS command ... -> rows about clients: see `dispatch/clients.rs`
+//! KVORUM.LINK CLIENTS NODE|ROUTERS command ... -> rows about clients: see `admin/clients.rs`
 //! KVORUM.LINK ROWS number rows                 -> OK; a router's answer to a push with such a command
 //! KVORUM.AWAIT number [command ... | STILL]    -> a try of a waiter, a question, or its end
 //! KVORUM.AWAIT number POST command ...         -> a place in the queue of its key, without a try
