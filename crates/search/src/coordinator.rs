@@ -105,7 +105,7 @@ impl Coordinator {
     }
 
     /// Ends the phase, when the partial results cover all slots.
-    pub fn end_round(&mut self) -> Result<Next> {
+    pub fn end_phase(&mut self) -> Result<Next> {
         match (self.counts.take(), self.plan.format) {
             (Some(counts), Format::Info) => Ok(Next::Done(Answer::of_report(
                 counts.into_report(&self.definition),

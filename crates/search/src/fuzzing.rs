@@ -89,7 +89,7 @@ fn run(
     let mut coordinator = Coordinator::new(command, words, definition.clone())?;
     loop {
         coordinator.add(&shard(coordinator.request())?)?;
-        if let Next::Done(answer) = coordinator.end_round()? {
+        if let Next::Done(answer) = coordinator.end_phase()? {
             let mut reply = Vec::new();
             let mut replies = Replies::stored(&mut reply);
             answer.reply(&mut replies);

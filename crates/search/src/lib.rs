@@ -10,7 +10,7 @@
 //! 2. Each shard calls [`ShardSearch::begin`], and takes a view of its keys at the same moment.
 //! 3. It calls [`ShardSearch::scan`] once for each key that is dirty or lies in a slot that is not indexed.
 //! 4. It calls [`ShardSearch::step`] until that returns true, and sends what [`ShardSearch::finish`] gives.
-//! 5. The front end [adds](Coordinator::add) these partial results, and [ends](Coordinator::end_round) the
+//! 5. The front end [adds](Coordinator::add) these partial results, and [ends](Coordinator::end_phase) the
 //!    phase. It gets either another phase or the [`Answer`], which may become a [`Cursor`].
 //!
 //! Work is counted in *units* of about a nanosecond. They are estimates, so a run is deterministic.

@@ -293,7 +293,7 @@ impl Searches {
                 if search.number > self.divided_after {
                     self.division = covered;
                 }
-                match coordinate(|| coordinator.end_round())? {
+                match coordinate(|| coordinator.end_phase())? {
                     Next::Again => self.division.iter().for_each(|slots| search.ask(cx, slots)),
                     Next::Done(answer) if search.order.command == Is::DropIndex => {
                         search.delete(cx, &answer);
@@ -326,7 +326,7 @@ impl Searches {
         match answer.into_cursors() {
             Ok((batch, _)) if let Some(refill) = order.refill => {
                 self.cursors
-                    .refill(cx, (order.asked, refill), batch, index)?
+                    .refill(cx, (order.asked, refill), batch, index)?;
             }
             Ok(cursors) => self.cursors.open(cx, order, cursors, index)?,
             Err(answer) => cx.clients.reply(order.asked, |replies| {

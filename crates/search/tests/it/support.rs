@@ -200,7 +200,7 @@ pub(crate) fn coordinate(
         for partial in shards(coordinator.request())? {
             coordinator.add(&partial)?;
         }
-        if let Next::Done(answer) = coordinator.end_round()? {
+        if let Next::Done(answer) = coordinator.end_phase()? {
             return Ok(answer);
         }
     }
