@@ -13,7 +13,7 @@ use crate::limits::{DOCUMENT_BYTES_MAX, PATH_BYTES_MAX};
 use crate::text::{Child, children, inside, unescape};
 use crate::value::{Document, Node};
 
-/// What a command takes beside its path and its values.
+/// The bytes of a command beside its path and its values.
 const PATCH_BYTES: usize = 48;
 /// The most items that one patch inserts or deletes.
 const ITEMS_AT_ONCE: usize = 512;

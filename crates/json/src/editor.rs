@@ -19,7 +19,7 @@ use crate::value::{Document, Step, Value};
 pub(crate) enum Change<'t> {
     /// Sets a member, or removes it.
     Member(&'t [u8], Option<&'t [u8]>),
-    /// Replaces some items by those in a body.
+    /// Replaces a range of items by the items in a body.
     Items(Range<u64>, &'t [u8]),
 }
 
@@ -62,7 +62,7 @@ fn with_member(body: &[u8], name: &[u8], item: Option<&[u8]>) -> Vec<u8> {
     }
 }
 
-/// What a change of a node does to the rest of the document.
+/// The effect of a node's change on the rest of the document.
 #[derive(Default)]
 struct Effect {
     /// The growth of the text.

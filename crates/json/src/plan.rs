@@ -165,7 +165,7 @@ impl<'t> Plan<'t> {
         Ok(())
     }
 
-    /// Checks the size that a document of so many bytes will have.
+    /// Checks that a document may have `text_len` bytes of text.
     pub fn check_size(&self, text_len: u64) -> Result<(), Error> {
         match (text_len + self.added_bytes).saturating_sub(self.removed_bytes) {
             ..=DOCUMENT_BYTES_MAX => Ok(()),
@@ -262,7 +262,7 @@ fn spares(patch: Value<'_>, location: &[Step<&[u8]>]) -> bool {
     }
 }
 
-/// What a merge patch makes of nothing. Its depth is checked already.
+/// The result of a merge patch on an absent value. The patch's depth is checked already.
 fn without_nulls(patch: Value<'_>) -> Text<'_> {
     fn put_object(object: Value<'_>, out: &mut Vec<u8>) {
         out.push(b'{');

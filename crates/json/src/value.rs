@@ -2,6 +2,7 @@
 //!
 //! A document counts the work of its readers. The count follows from the blocks alone, so every replica
 //! refuses the same paths.
+#![allow(missing_docs, reason = "some names say it all")]
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -167,13 +168,11 @@ impl<'a> Document<'a> {
         }
     }
 
-    /// The whole document.
     #[must_use]
     pub fn root(&self) -> Value<'_> {
         self.value(self.top)
     }
 
-    /// The length of the canonical text.
     #[must_use]
     pub fn text_len(&self) -> u64 {
         self.text_len
@@ -298,7 +297,6 @@ impl<'a> Value<'a> {
         self.document.inspect(|document| document.count(units));
     }
 
-    /// The type.
     #[must_use]
     pub fn kind(self) -> Type {
         match self.node().map_or(self.item[0], |node| node.header.opening) {
@@ -340,7 +338,6 @@ impl<'a> Value<'a> {
             .inspect(|text| self.count(text.len() as u64))
     }
 
-    /// The number of items or members.
     #[must_use]
     pub fn child_count(self) -> u64 {
         self.node().map_or_else(
@@ -380,7 +377,6 @@ impl<'a> Value<'a> {
         })
     }
 
-    /// One child.
     #[must_use]
     pub fn child(self, step: Step<&[u8]>) -> Option<Self> {
         let item = match (step, self.node()) {
@@ -444,7 +440,6 @@ impl<'a> Value<'a> {
         out.into()
     }
 
-    /// The length of the canonical text.
     #[must_use]
     pub fn text_len(self) -> u64 {
         let mut len = 0;

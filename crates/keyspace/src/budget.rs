@@ -16,7 +16,7 @@ use crate::limits::{ELEMENT_UNITS, PLACE_UNITS, STRING_BYTES_PER_UNIT};
 pub struct Meter {
     /// The same on every replica for the same commands.
     certain: Cell<u64>,
-    /// What only this replica had to do.
+    /// The work that only this replica had to do.
     own: Cell<u64>,
 }
 
@@ -57,7 +57,6 @@ impl Meter {
         self.own.set(self.own.get() + units);
     }
 
-    /// All work of this replica.
     pub(crate) fn total(&self) -> u64 {
         self.certain.get() + self.own.get()
     }

@@ -31,7 +31,7 @@ pub const SETTING_ROW: u8 = b's';
 pub const USER_ROW: u8 = b'u';
 /// The definition of a search index, or an alias of one.
 pub const INDEX_ROW: u8 = b'i';
-/// What backups and restores note. No backup has these rows.
+/// The notes of backups and restores. No backup has these rows.
 pub const BACKUP_ROW: u8 = b'b';
 
 /// Whether front ends write the row of this name.
@@ -68,7 +68,7 @@ pub struct RequestLimits {
     pub work_ms: u64,
     /// The reply of a script or a transaction, and of each command in a script.
     pub reply_bytes: u64,
-    /// What the variables of one script hold.
+    /// The most memory for the variables of one script.
     pub script_bytes: u64,
 }
 
@@ -109,7 +109,7 @@ impl RequestLimits {
 #[derive(Default, PartialEq, Eq, Debug)]
 pub struct Catalog {
     version: u64,
-    /// They share the memory of `encoded`.
+    /// The rows, which share the memory of `encoded`.
     rows: Rows,
     encoded: Bytes,
     limits: RequestLimits,
@@ -154,7 +154,7 @@ impl Catalog {
         encoded
     }
 
-    /// Its bytes; none for version 0.
+    /// The encoded catalog; empty for version 0.
     pub fn encoded(&self) -> &[u8] {
         &self.encoded
     }
@@ -210,7 +210,7 @@ mod tests {
 
     #[test]
     fn a_catalog_has_these_bytes_and_the_higher_version_stands() {
-        let mut keyspace = Keyspace::new([0; 16]);
+        let mut keyspace = <Keyspace>::new([0; 16]);
         assert!(keyspace.revise_catalog(&Rows::from([("a".into(), "v".into())])));
         assert_eq!(keyspace.catalog().encoded(), b"\x01\x01a\x01v");
         let before = keyspace.state_hash();

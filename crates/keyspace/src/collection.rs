@@ -63,7 +63,7 @@ pub use word::{Word, WordBytes};
 pub const SMALL_ELEMENTS_MAX: u64 = 128;
 pub(crate) const SMALL_BYTES_MAX: u64 = 16 * 1024;
 
-/// What stands before the leaf of a collection that lies beside its key: `| hash 8 | count 1 | bytes 2 |`.
+/// The header of an inline collection, before its leaf: `| hash 8 | count 1 | bytes 2 |`.
 const INLINE_SUMS_BYTES: usize = 11;
 
 /// The memory that holds the trees of any other collection, beyond that of an inline one.
@@ -78,7 +78,6 @@ pub struct Collection {
     index: Option<Tree>,
 }
 
-/// A borrowed collection.
 #[derive(Clone, Copy)]
 pub struct CollectionRef<'a> {
     kind: Kind,
@@ -153,7 +152,6 @@ impl Collection {
         }
     }
 
-    /// Verifies the invariants; O(n), for tests.
     pub(crate) fn check(&self, locator: &Locator, must_be_whole: bool) {
         self.elements.check(locator);
         let (view, mut encoded) = (self.view(), Vec::new());

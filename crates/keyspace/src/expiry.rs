@@ -6,9 +6,10 @@
 mod moments;
 
 use kvorum_base::name::{DATABASES, database_of};
-use kvorum_base::{Slot, UnixMillis};
+use kvorum_base::{Planted, Slot, UnixMillis};
 
-use crate::limits::CLOCK_WAVER_MS_MAX;
+use crate::bugs;
+use crate::limits::{CLOCK_WAVER_MS_MAX, FIXED_CLOCK_MS_MAX};
 use crate::position::Position;
 use crate::storage::{Directory, Due, Entry, Item, StoredKey};
 use moments::Moments;
@@ -17,11 +18,21 @@ use moments::Moments;
 pub(crate) struct Clock {
     /// The largest clock of any applied entry.
     logged: UnixMillis,
-    /// This replica's estimate of the milliseconds since then, for TTL only. Not replicated.
+    /// The estimated milliseconds since the logged clock, for TTL only. Not replicated.
     elapsed_ms: u64,
+    #[cfg(any(debug_assertions, feature = "planted"))]
+    pub(crate) wall: UnixMillis,
 }
 
 impl Clock {
+    pub(crate) fn for_summary(&self) -> Self {
+        Self {
+            #[cfg(any(debug_assertions, feature = "planted"))]
+            wall: UnixMillis::default(),
+            ..*self
+        }
+    }
+
     #[inline]
     pub(crate) fn logged(&self) -> UnixMillis {
         self.logged
@@ -55,6 +66,27 @@ impl Clock {
             _ => now,
         }
     }
+
+    /// Whether a request's time is fixed, and not too long ago.
+    pub(crate) fn is_recent(&self, fixed: UnixMillis) -> bool {
+        fixed != UnixMillis::ZERO && self.logged - fixed <= FIXED_CLOCK_MS_MAX
+    }
+
+    /// The clock for commands on keys with these deadlines: the request's fixed time, unless that is long ago
+    /// or would bring back a key or field that has expired since.
+    pub(crate) fn for_request(
+        &self,
+        fixed: UnixMillis,
+        mut deadlines: impl Iterator<Item = Due>,
+        planted: Planted,
+    ) -> UnixMillis {
+        let mut revives = deadlines.any(|due| due.may_end_in(fixed..self.logged));
+        revives &= !planted.has(bugs::FIXED_CLOCK_REVIVES);
+        match revives || !self.is_recent(fixed) {
+            true => self.logged,
+            false => fixed,
+        }
+    }
 }
 
 /// The deadlines of the served, unlocked keys. Derived, so no snapshot has it.
@@ -69,7 +101,6 @@ pub(crate) struct Deadlines {
 }
 
 impl Deadlines {
-    /// How many keys have a deadline of their own.
     pub(crate) fn by_database(&self) -> &[u64; DATABASES as usize] {
         &self.by_database
     }
@@ -93,7 +124,6 @@ impl Deadlines {
         (self.at.first()).is_some_and(|(deadline, _)| deadline < clock)
     }
 
-    /// The key that expired first.
     pub(crate) fn expired_key<'a>(
         &self,
         keys: &'a Directory<Entry>,
@@ -102,7 +132,6 @@ impl Deadlines {
         first_due(&self.at, keys, clock, Due::end)
     }
 
-    /// The hash whose field expired first.
     pub(crate) fn expired_field<'a>(
         &self,
         keys: &'a Directory<Entry>,

@@ -19,12 +19,13 @@
 //! take the rows along ([`Change::Fence`](crate::Change::Fence)), where the higher number stands.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_base::UnixMillis;
 
 use crate::hash;
-use crate::limits::FENCE_NAME_BYTES_MAX;
+use crate::limits::{FENCE_LIFE_MS_MAX, FENCE_NAME_BYTES_MAX, FENCES_MAX};
 
 /// All fences of a group: end and name, and the number at which each stands. The first to end is first.
 pub type Fences = BTreeMap<(UnixMillis, Bytes), u64>;
@@ -32,21 +33,99 @@ pub type Fences = BTreeMap<(UnixMillis, Bytes), u64>;
 /// Why a fence is not raised, or a write does not pass it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fenced {
-    /// It stands at this number.
+    /// The fence stands at this number.
     At(u64),
-    /// There is none, or not any more.
+    /// The fence does not exist, or has ended.
     Absent,
-    /// Its end is further away than it may be.
+    /// The fence's end is too far away.
     TooLong,
-    /// There are as many as there may be.
+    /// The limit of fences is reached.
     TooMany,
 }
 
-pub(crate) fn hash_of(fences: &Fences) -> u64 {
-    let rows = fences
-        .iter()
-        .map(|((end, name), number)| hash::numbers([6, end.get(), hash::bytes(name), *number]));
-    rows.fold(0, u64::wrapping_add)
+/// The fences of a shard. Copied on write, since views share them.
+#[derive(Default, Debug)]
+pub(crate) struct FenceTable(Arc<Fences>);
+
+impl FenceTable {
+    pub(crate) fn new(rows: Arc<Fences>) -> Self {
+        Self(rows)
+    }
+
+    pub(crate) fn rows(&self) -> &Arc<Fences> {
+        &self.0
+    }
+
+    pub(crate) fn number(&self, end: UnixMillis, name: &[u8]) -> Option<u64> {
+        self.0.get(&(end, Bytes::copy_from_slice(name))).copied()
+    }
+
+    /// `clock` is the running step's, which may be before `logged_clock`.
+    pub(crate) fn raise(
+        &mut self,
+        end: UnixMillis,
+        name: &[u8],
+        number: u64,
+        clock: UnixMillis,
+        logged_clock: UnixMillis,
+    ) -> Result<(), Fenced> {
+        if end < logged_clock {
+            return Err(Fenced::Absent);
+        }
+        if end > clock + FENCE_LIFE_MS_MAX {
+            return Err(Fenced::TooLong);
+        }
+        let key = (end, Bytes::copy_from_slice(name));
+        match self.0.get(&key) {
+            Some(stands) if *stands > number => return Err(Fenced::At(*stands)),
+            Some(stands) if *stands == number => return Ok(()),
+            None if self.0.len() >= FENCES_MAX => return Err(Fenced::TooMany),
+            _ => {}
+        }
+        Arc::make_mut(&mut self.0).insert(key, number);
+        Ok(())
+    }
+
+    /// Adds a fence that arrives with slots; the higher number wins. No limit applies, since writers may be
+    /// on their way. Returns false for an invalid name.
+    pub(crate) fn stage(
+        &mut self,
+        end: UnixMillis,
+        name: &[u8],
+        number: u64,
+        logged_clock: UnixMillis,
+    ) -> bool {
+        if !is_name(name) {
+            return false;
+        }
+        if end < logged_clock {
+            return true;
+        }
+        let key = (end, Bytes::copy_from_slice(name));
+        if self.0.get(&key).is_none_or(|stands| *stands < number) {
+            Arc::make_mut(&mut self.0).insert(key, number);
+        }
+        true
+    }
+
+    pub(crate) fn next_end(&self) -> Option<UnixMillis> {
+        self.0.first_key_value().map(|((end, _), _)| *end)
+    }
+
+    pub(crate) fn remove_ended(&mut self, clock: UnixMillis, limit: usize) {
+        for _ in 0..limit {
+            if self.next_end().is_none_or(|end| end >= clock) {
+                return;
+            }
+            Arc::make_mut(&mut self.0).pop_first();
+        }
+    }
+
+    pub(crate) fn hash(&self) -> u64 {
+        let rows = (self.0.iter())
+            .map(|((end, name), number)| hash::numbers([6, end.get(), hash::bytes(name), *number]));
+        rows.fold(0, u64::wrapping_add)
+    }
 }
 
 /// Whether a fence can have such a name.

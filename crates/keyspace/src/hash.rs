@@ -123,7 +123,7 @@ pub(crate) fn blocks(data: &[u8], numbers_of: Range<usize>) -> u64 {
         .fold(0, u64::wrapping_add)
 }
 
-/// What the block of this number and this hash adds to [`value`].
+/// The summand of one block in the hash of a [`value`].
 pub(crate) fn share_of_block(number: usize, hash: u64) -> u64 {
     if number == 0 {
         hash

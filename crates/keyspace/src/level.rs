@@ -61,7 +61,7 @@ pub enum Rule {
     Eviction,
     /// A follower names its term when it asks for a read index.
     AsksInTerm,
-    /// The commands of scripts and transactions go to large values in other shards, in rounds.
+    /// The commands of scripts and transactions go to large values in other shards, in round trips.
     RemoteKeys,
     /// An entry removes expired data before its commands, and then as much as they have added.
     ExpiryKeepsPace,

@@ -4,18 +4,21 @@
 //! sessions, and the logged clock. Two replicas that made the same calls hold the same state, and an additive
 //! hash per slot lets them prove it.
 //!
-//! Commands (the crate `kv`) use it to:
+//! The commands of data types (the crate `kv`) get only its [`KeyAccess`], to:
 //!
-//! - read a key ([`Keyspace::get`]) or many ([`Keyspace::keys_from`], [`Keyspace::walk`]);
-//! - write a key: [`Keyspace::locate`] and [`Keyspace::settled`] first, then [`Keyspace::put`],
-//!   [`Keyspace::write`], [`Keyspace::edit_collection`], [`Keyspace::set_deadline`] or [`Keyspace::remove`].
-//!   Only an applied command may write, or replicas would differ;
+//! - read a key ([`KeyAccess::get`]);
+//! - write a key: [`KeyAccess::locate`] and [`KeyAccess::settled`] first, then [`KeyAccess::put`],
+//!   [`KeyAccess::write`], [`KeyAccess::edit_collection`], [`KeyAccess::set_deadline`] or
+//!   [`KeyAccess::remove`]. Only an applied command may write, or replicas would differ;
 //! - work on a [`collection`]: a hash, list, set, sorted set or stream;
+//! - count their work ([`Meter`]), draw random numbers, and ask which [`Rule`] holds at the keyspace's level.
+//!
+//! Transactions, scripts and the commands on a whole shard get the keyspace, to:
+//!
+//! - read many keys ([`Table::keys_from`], [`Table::walk`]);
 //! - run a request once ([`Once`]), pin a view ([`Keyspace::pin`]), keep replaced writers out ([`fences`]);
-//! - keep the keys of a database in order ([`ranges`]);
-//! - find what belongs to the whole cluster ([`catalog`]);
-//! - count their work ([`Meter`]), draw random numbers, and ask which [`Rule`] holds at the keyspace's level;
-//! - leave a [`KeyEvent`], a [`ScriptCall`] or an [`SideEffects`] for the node.
+//! - keep the keys of a database in order ([`ranges`]), and read the cluster's [`catalog`];
+//! - leave a [`KeyEvent`], a [`ScriptCall`] or [`SideEffects`] for the node.
 //!
 //! A node uses it to:
 //!
@@ -32,9 +35,11 @@
 //!
 //! | modules | job |
 //! |---|---|
-//! | `snapshot`, `summary` | copies of the state: snapshots and slot moves |
 //! | `keyspace` | holds the parts, and has the operations that span several |
-//! | `loans`, `undo` | locks and borrowed keys; the undo log |
+//! | `access`, `snapshot` | the keys as commands see them; copies of the state for snapshots and slot moves |
+//! | `step`, `undo`, `rng`, `polls` | the running step and its guard, its undo log, random numbers, polls |
+//! | `table` | the data in slots, with its sums and indexes |
+//! | `loans`, `indexing`, `effects` | locks and borrowed keys; changes for search indexes and for the node |
 //! | `ranges`, `sessions`, `views` | ordered databases, the session table, pinned views |
 //! | `garbage` | frees dropped data in steps |
 //! | `expiry`, `catalog`, `fences` | clock and deadlines; rows that hold for all slots |
@@ -44,47 +49,52 @@
 //! | `budget` | counts work |
 //! | `position`, `hash`, `level`, `limits`, `bugs` | the ground |
 
+mod access;
 mod budget;
 pub mod bugs;
 pub mod catalog;
 pub mod collection;
+mod effects;
 mod expiry;
 pub mod fences;
 mod garbage;
 pub mod hash;
+mod indexing;
 mod keyspace;
 mod level;
 pub mod limits;
 pub mod loans;
+mod polls;
 mod position;
 pub mod ranges;
+mod rng;
 mod sessions;
 mod snapshot;
+mod step;
 mod storage;
-mod summary;
+mod table;
 mod undo;
 pub mod value;
 mod views;
 
+pub use access::{Found, KeyAccess};
 pub use budget::Meter;
 pub use collection::Lifetime;
-pub use keyspace::effects::{Changed, Changes, KeyEvent, SideEffects};
-pub use keyspace::eviction::Resident;
-pub use keyspace::indexing::{Dirty, IndexLoad, KeysAt};
-pub use keyspace::scripts::ScriptCall;
-pub use keyspace::step::{Limit, Pace, Reach, TakenBack, Terms};
-pub use keyspace::{Found, Keyspace};
+pub use effects::{Changed, Changes, Effects, KeyEvent, ScriptCall, SideEffects};
+pub use indexing::{Dirty, IndexLoad, Indexing, KeysAt};
+pub use keyspace::Keyspace;
+pub use keyspace::load::{LoadError, Loader};
 pub use level::{LEVEL_FIRST, LEVEL_MAX, Rule};
 pub use loans::Fixed;
 pub use position::{KeyHash, Located, Locator, Position};
 pub use sessions::{NotRun, Once, Recorded, SessionRow, Token};
-pub use snapshot::age::Versions;
 pub use snapshot::delta::{Change, Delta};
 pub use snapshot::frozen::Frozen;
-pub use snapshot::load::{LoadError, Loader};
 pub use snapshot::view::{Item, KeyItem, MetaItem, SlotItem, View};
+pub use step::{Guard, Limit, Pace, Reach, Step, TakenBack, Terms};
 pub use storage::directory::{WARM_KEYS_MAX, warm_bytes};
 pub use storage::{KeyBucket, KeyWalk, StoredKey};
+pub use table::{Resident, Table, Versions};
 pub use value::chunks::Chunks;
 pub use value::{Fresh, Text, Value, ValueRef};
-pub use views::{NotPinned, PinnedItem, PinnedKeys};
+pub use views::{NotPinned, PinnedItem, PinnedKeys, Views};

@@ -13,7 +13,7 @@ pub const VALUE_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// How long a string may grow, as in Redis: 2^32 bits. Refused in its words.
 pub const STRING_BYTES_MAX: usize = 512 << 20;
 
-/// What a write under a view copies of a string that is longer than one piece.
+/// The bytes that a write under a view copies of a string that is longer than one piece.
 pub(crate) const CHUNK_BYTES: usize = 64 << 10;
 
 /// The longest key and value together that lie in an entry's one allocation. Such entries are
@@ -33,14 +33,14 @@ pub(crate) const LISTED_BYTES_MAX: u64 = 64 * 1024 + 8 * LISTED_MEMBERS_MAX;
 /// How many entries a bucket holds at most: the unit of copying under a view.
 pub(crate) const BUCKET_ITEMS_MAX: usize = 256;
 
-/// The new keys that a bucket's index takes. A scan fetches so many side by side.
+/// The new keys that a bucket's index takes. A scan fetches that many keys side by side.
 pub(crate) const INDEX_UNSORTED_MAX: usize = 16;
 
 /// Two neighbouring buckets that hold together no more than this become one again. Far below the
 /// maximum, so that a few writes do not split and join for ever.
 pub(crate) const BUCKET_ITEMS_JOIN: usize = BUCKET_ITEMS_MAX / 4;
 
-/// What a key costs beyond its own bytes in the accounting of memory; about what is measured.
+/// The accounted memory of a key beyond its own bytes; about the measured overhead.
 pub const KEY_OVERHEAD_BYTES: u64 = 48;
 
 /// How many requests a session may have outstanding, over all shards. A request with a number
@@ -62,7 +62,7 @@ pub const SESSION_LIFE_MS_DEFAULT: u64 = 3_600_000;
 /// what a lost client costs.
 pub const SESSION_LIFE_MS_MAX: u64 = 24 * SESSION_LIFE_MS_DEFAULT;
 
-/// What a session row, and each reply in it, cost beyond their bytes in the accounting of memory.
+/// The accounted memory of a session row, and of each reply in it, beyond their bytes.
 pub(crate) const ROW_OVERHEAD_BYTES: u64 = 64;
 
 /// How far a replica's estimate of the time may step back without a time to live growing, in milliseconds.
@@ -97,7 +97,7 @@ pub const FENCE_NAME_BYTES_MAX: usize = 128;
 /// each change and each move. A change beyond it is refused with an error reply.
 pub const CATALOG_BYTES_MAX: usize = 2 << 20;
 
-/// So many new keys free one bucket of garbage, which mostly has more.
+/// One bucket of garbage is freed for this number of new keys. Most buckets have more keys.
 pub(crate) const KEYS_PER_FREED_BUCKET: u64 = 32;
 
 /// Garbage that is freed in one step, in buckets: a fraction of a millisecond.
@@ -122,25 +122,25 @@ pub(crate) const SPLICE_REMOVED_MAX: u64 = 1024;
 /// A reply that a session keeps also where memory is full, in bytes: whoever frees some has to be told.
 pub(crate) const SHORT_REPLY_BYTES: u64 = 1024;
 
-/// What a command takes that is not about some keys: it looks at the counters of up to 16384 slots.
+/// The work of a command without keys: it looks at the counters of up to 16384 slots.
 pub const KEYLESS_UNITS: u64 = 10_000;
 
 /// Bytes of a string that are copied and hashed in one unit.
 pub(crate) const STRING_BYTES_PER_UNIT: u64 = 4;
 
-/// What an element takes that is looked at among its neighbours, in units.
+/// The work to look at an element among its neighbours, in units.
 pub const ELEMENT_UNITS: u64 = 20;
 
-/// What an element takes that a search from the front passes, in units.
+/// The work to pass an element in a search from the front, in units.
 pub const PASSED_UNITS: u64 = 3;
 
-/// What an element takes that is looked for, or sorted, in units.
+/// The work to find or to sort an element, in units.
 pub const PLACE_UNITS: u64 = 200;
 
-/// What one change of a collection takes, and each element in the second tree of a sorted set, in units.
+/// The work of one change of a collection, and of each element in the second tree of a sorted set, in units.
 pub(crate) const SPLICE_UNITS: u64 = 400;
 
-/// What a bucket takes that is copied because a view holds it, in units.
+/// The work to copy a bucket that a view holds, in units.
 pub(crate) const BUCKET_COPY_UNITS: u64 = 30_000;
 
 /// Keys that are looked at in one step to remove those of one database: about a hundredth of a second. One
@@ -159,7 +159,7 @@ pub(crate) const POLLS_MAX: usize = 1 << 15;
 /// request may.
 pub(crate) const LENT_UNASKED_BYTES_MAX: u64 = 512;
 
-/// A parcel that has so many bytes takes no further value that is not read.
+/// A parcel of this size takes no further value that is not read.
 pub(crate) const PARCEL_UNASKED_BYTES_MAX: usize = 16 << 10;
 
 /// Logical bytes of the values that one loan brings, and by which they may grow: they must travel within a
@@ -202,7 +202,7 @@ pub(crate) const MISSES_MIN: u64 = 1024;
 /// the other keys are not tried either: the lender's event loop waits for all of it.
 pub(crate) const TRIAL_STOPS_MAX: u32 = 2;
 
-/// Each tried command allows so many misses beyond [`MISSES_MIN`], so a long loop needs few rounds.
+/// The misses that each tried command allows beyond [`MISSES_MIN`], so a long loop needs few round trips.
 pub(crate) const MISSES_PER_MATCH: u64 = 16;
 
 /// The work of a burst. Beyond it the commands run one by one.
@@ -214,7 +214,7 @@ pub(crate) const INLINE_REPLY_BYTES_MAX: u64 = 16 << 20;
 /// For how much work a step that lacks a key goes on at least, to find others.
 pub(crate) const FINDING_UNITS_MIN: u64 = 1000 * UNITS_PER_MS;
 
-/// What a step of a loan takes for each of its keys, in units.
+/// The work of a loan's step for each of its keys, in units.
 pub(crate) const LENT_KEY_UNITS: u64 = 2000;
 
 /// The same for each byte of the commands on remote keys.
@@ -232,7 +232,7 @@ pub(crate) fn scratch_min_of(ceiling: u64) -> u64 {
     (ceiling / 4).max(64 << 20)
 }
 
-/// If the names of the keys that one command changes have about so many bytes, all keys count as changed.
+/// If the names of the keys that one command changes exceed about this size, all keys count as changed.
 pub(crate) const CHANGES_BYTES_MAX: usize = 8 << 20;
 
 /// The most uses of keys that are listed in one turn. Eviction does not hear of further ones.

@@ -30,6 +30,7 @@ use std::collections::BTreeMap;
 
 use kvorum_base::{GroupId, Index, Term};
 
+use crate::limits::{LENT_KEY_UNITS, PLACE_UNITS, REMOTE_UNITS_PER_BYTE};
 pub use crate::position::Name;
 pub use borrows::{Borrowed, Phase};
 pub(crate) use borrows::{Borrows, Overgrown};
@@ -56,10 +57,10 @@ pub struct LoanId {
 pub type LockedAt = (Term, Index);
 
 /// The loans of a shard, as a lender and as a home.
-#[derive(Default, Debug)]
-pub struct Loans {
-    pub(crate) locks: Locks,
-    pub(crate) borrows: Borrows,
+#[derive(Clone, Copy, Debug)]
+pub struct Loans<'a> {
+    locks: &'a Locks,
+    borrows: &'a Borrows,
 }
 
 /// Frees the capacity that a large loan has left in a table.
@@ -70,36 +71,58 @@ pub fn shrink<T>(names: &mut ByName<T>) {
     }
 }
 
-impl Loans {
-    pub fn is_empty(&self) -> bool {
+impl<'a> Loans<'a> {
+    #[inline]
+    pub(crate) fn new(locks: &'a Locks, borrows: &'a Borrows) -> Self {
+        Self { locks, borrows }
+    }
+
+    #[inline]
+    pub fn is_empty(self) -> bool {
         self.locks().is_empty() && self.borrowed().is_empty()
     }
 
     /// The loans to other shards.
     #[inline]
-    pub fn locks(&self) -> &BTreeMap<LoanId, Lock> {
+    pub fn locks(self) -> &'a BTreeMap<LoanId, Lock> {
         self.locks.all()
     }
 
     /// The loans from other shards.
-    pub fn borrowed(&self) -> &BTreeMap<LoanId, Borrowed> {
+    pub fn borrowed(self) -> &'a BTreeMap<LoanId, Borrowed> {
         self.borrows.all()
     }
 
-    pub fn lock_on(&self, name: &[u8]) -> Option<LoanId> {
+    pub fn lock_on(self, name: &[u8]) -> Option<LoanId> {
         self.locks.holder(name)
     }
 
-    /// A copy with the partners of the loans and the locked names, but without parcels.
-    pub(crate) fn outline(&self) -> Self {
-        Self {
-            locks: self.locks.outline(),
-            borrows: self.borrows.outline(),
-        }
+    /// About how many bytes the borrowed keys have.
+    pub fn borrowed_bytes(self) -> u64 {
+        self.borrows.bytes()
     }
 
-    /// About how many bytes the borrowed keys have.
-    pub fn borrowed_bytes(&self) -> u64 {
-        self.borrows.bytes()
+    /// At the home: the replies of a loan's trial, as long as they are true.
+    pub fn trial_replies(self, id: LoanId) -> Option<&'a [u8]> {
+        self.borrows.trial_answer(id, REPLIES)
+    }
+
+    /// Whether there are such loans, and each is open with the true results of a [`RemoteTrial`].
+    pub fn has_remote_results(self, loans: &[LoanId]) -> bool {
+        !loans.is_empty()
+            && (loans.iter()).all(|id| self.borrows.trial_answer(*id, RESULTS).is_some())
+    }
+
+    pub(crate) fn units(self, id: LoanId, stored_keys: u64) -> u64 {
+        let lent = self.locks().get(&id).map_or(0, |lock| {
+            let wants = &lock.wants;
+            let remote_bytes = u64::from(wants.has_remote_trial()) * wants.trial.len() as u64;
+            wants.keys.len() as u64 * LENT_KEY_UNITS
+                + remote_bytes * REMOTE_UNITS_PER_BYTE
+                + wants.questions.len() as u64 * stored_keys * PLACE_UNITS
+                + lock.returning.units()
+        });
+        let borrowed = self.borrowed().get(&id);
+        lent + borrowed.map_or(0, |loan| loan.parcel.units())
     }
 }

@@ -80,7 +80,6 @@ pub struct Located<'a> {
 }
 
 impl<'a> Located<'a> {
-    /// The name of the key.
     #[inline]
     pub fn key(self) -> &'a [u8] {
         self.key

@@ -1,6 +1,6 @@
 //! Ordered databases: their keys lie in *ranges*, and all keys of a range lie in one slot.
 //!
-//! So moves, hashes, locks and views work on them as on any slot. What differs is the way from a key to its
+//! So moves, hashes, locks and views work on them as on any slot. They differ in the way from a key to its
 //! slot: the state has the bounds of the ranges in its slots, and only the shard itself can say whether it
 //! has a key. Front ends guess.
 //!
@@ -76,7 +76,7 @@ struct ServedRanges {
 
 /// The replicated table of ranges, with its indexes.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Ranges {
+pub struct Ranges {
     table: Arc<RangeTable>,
     served: ServedRanges,
     sorted: BTreeMap<Slot, Sorted>,
@@ -207,8 +207,14 @@ impl Ranges {
 
     /// The ordered databases, as bits.
     #[inline]
-    pub(crate) fn ordered(&self) -> u16 {
+    pub fn ordered(&self) -> u16 {
         self.table.ordered
+    }
+
+    /// Whether a database is ordered.
+    #[inline]
+    pub fn is_ordered(&self, database: u8) -> bool {
+        is_among(self.table.ordered, database)
     }
 
     /// Whether the slot of a key follows from its name alone.
@@ -226,15 +232,17 @@ impl Ranges {
         found.map_or(self.served.stray, |(_, slot)| slot)
     }
 
+    /// The served range at a place, with its slot.
     #[inline]
-    pub(crate) fn at(&self, place: Place<'_>) -> Option<(&Bounds, Slot)> {
+    pub fn at(&self, place: Place<'_>) -> Option<(&Bounds, Slot)> {
         let ranges = &self.served.in_order;
         let behind = ranges.partition_point(|(bounds, _)| !bounds.begins_above(place));
         let (bounds, slot) = ranges[..behind].last()?;
         bounds.has(place).then_some((bounds, *slot))
     }
 
-    pub(crate) fn in_order(&self) -> impl Iterator<Item = (Slot, &Range)> {
+    /// The served ranges in order, with their slots.
+    pub fn in_order(&self) -> impl Iterator<Item = (Slot, &Range)> {
         let slots = self.served.in_order.iter().map(|(_, slot)| *slot);
         slots.map(|slot| (slot, &self.table.by_slot[&slot]))
     }

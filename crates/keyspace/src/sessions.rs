@@ -26,7 +26,7 @@ const CLOCK_LAG_MS_MAX: u64 = SESSION_LIFE_MS_MAX;
 /// Why a command was not run under its sequence number.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum NotRun {
-    /// It ran before, with this reply.
+    /// The command ran before, with this reply.
     Answered(Bytes),
     /// Another command ran under this number.
     OtherCommand,

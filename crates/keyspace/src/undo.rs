@@ -7,12 +7,11 @@ use std::ops::Range;
 
 use kvorum_base::{SessionId, Slot};
 
-use crate::expiry::Deadlines;
 use crate::limits::INLINE_BYTES_MAX;
 use crate::position::{Name, Position};
-use crate::ranges::Ranges;
 use crate::sessions::SessionRow;
-use crate::storage::{Directory, Entry, KeyCounts, Slots};
+use crate::storage::Entry;
+use crate::table::{SavedKeys, SavedVersions};
 use crate::value::ValueRef;
 
 #[derive(Default, Debug)]
@@ -27,12 +26,8 @@ pub(crate) struct UndoLog {
 pub(crate) enum Record {
     Key(Name, Position, SavedVersions, Before),
     Row(Slot, SessionId, Option<SessionRow>),
-    /// All keys before a flush, with the data that is derived from them.
-    All(Box<(Directory<Entry>, Slots, KeyCounts, Ranges, Deadlines)>),
+    All(Box<SavedKeys>),
 }
-
-/// The version of a key's slot, the slot's last removal, and the last removal in the key's part of a range.
-type SavedVersions = (u64, u64, Option<u64>);
 
 /// A key before a write.
 #[derive(Debug)]

@@ -11,16 +11,14 @@ use bytes::Bytes;
 use crate::collection::{Collection, CollectionRef};
 use crate::value::chunks::Chunks;
 
-/// An owned value.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Value {
     String(Bytes),
-    /// One that is too long for one piece.
+    /// A string that is too long for one piece.
     Chunked(Box<Chunks>),
     Collection(Box<Collection>),
 }
 
-/// A borrowed value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ValueRef<'a> {
     String(Text<'a>),
@@ -46,7 +44,7 @@ pub enum Fresh<'a> {
 }
 
 impl Fresh<'_> {
-    /// How long it is, if it is a string in one piece; else zero.
+    /// The length of a string in one piece; zero for other values.
     pub(crate) fn string_len(self) -> usize {
         match self {
             Self::Text(text) => text.len(),

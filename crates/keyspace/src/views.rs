@@ -9,6 +9,7 @@
 //! knows the view by name, has nothing to show, and says so. Others have it.
 //!
 //! A view ends by the logged clock, so that what nobody asks for any more is not kept for ever.
+#![allow(missing_docs, reason = "some names say it all")]
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -35,7 +36,7 @@ pub struct PinnedItem {
     pub taken: UnixMillis,
     /// The view is dropped when the logged clock has passed this.
     pub end: UnixMillis,
-    /// Its slots: all of them were served here.
+    /// The view's slots, all of which were served here.
     pub slots: Arc<SlotSet>,
 }
 
@@ -82,9 +83,7 @@ impl PinnedItem {
 /// Why a view is not taken.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum NotPinned {
-    /// There is one of this name.
     Exists,
-    /// There are as many as there may be.
     TooMany,
 }
 
@@ -104,7 +103,6 @@ impl<'a> PinnedKeys<'a> {
         self.keys.len()
     }
 
-    /// The keys from a position on.
     pub fn keys_from(self, from: Position) -> impl Iterator<Item = StoredKey<'a>> {
         self.keys.range(from).map(StoredKey)
     }
@@ -139,14 +137,15 @@ impl<'a> PinnedKeys<'a> {
 }
 
 #[derive(Default, Debug)]
-pub(crate) struct Views {
+pub struct Views {
     pinned: BTreeMap<Bytes, Pinned>,
     /// The view that the last command pinned for a mark. Not replicated.
     marked: Option<Bytes>,
 }
 
 impl Views {
-    pub(crate) fn items(&self) -> impl Iterator<Item = &PinnedItem> {
+    /// The pinned views, by name.
+    pub fn items(&self) -> impl Iterator<Item = &PinnedItem> {
         self.pinned.values().map(|pinned| &pinned.item)
     }
 
@@ -230,7 +229,8 @@ impl Views {
         contents.map(|content| &mut content.keys).collect()
     }
 
-    pub(crate) fn take_contents(&mut self) -> impl Send + use<> {
+    /// Takes the keys of all views, to be freed. The views stay known by name, as after a snapshot.
+    pub fn take_contents(&mut self) -> impl Send + use<> {
         let contents = self.pinned.values_mut().map(|pinned| pinned.content.take());
         contents.flatten().collect::<Vec<_>>()
     }
@@ -241,13 +241,21 @@ impl Views {
         }
     }
 
-    #[inline]
-    pub(crate) fn marked(&self) -> Option<&[u8]> {
-        self.marked.as_deref()
+    /// Notes that the command being applied has taken this view for a mark. Only in apply.
+    pub fn mark(&mut self, view: &[u8]) {
+        self.marked = Some(Bytes::copy_from_slice(view));
     }
 
-    pub(crate) fn set_marked(&mut self, name: Option<&[u8]>) {
-        self.marked = name.map(Bytes::copy_from_slice);
+    #[inline]
+    pub(crate) fn unmark(&mut self) {
+        if self.marked.is_some() {
+            self.marked = None;
+        }
+    }
+
+    /// Whether nothing was applied since a mark pinned this view. False after loading a later snapshot.
+    pub fn stands_at(&self, view: &[u8]) -> bool {
+        self.marked.as_deref() == Some(view)
     }
 }
 

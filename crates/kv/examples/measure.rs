@@ -148,8 +148,8 @@ fn groups(keyspace: &mut Keyspace, value: &[u8], warm: bool) {
         let group: Vec<_> = group.iter().map(|bytes| Command::decode(bytes)).collect();
         let start = Instant::now();
         if warm {
-            keyspace.warm(&group, Command::keys);
-            keyspace.warm_slots();
+            keyspace.table().warm(&group, Command::keys);
+            keyspace.table().warm_slots();
         }
         for command in &group {
             command.apply(keyspace, &mut Replies::nobody());
@@ -227,7 +227,7 @@ fn collections() {
     }
 }
 
-/// All of a large collection in one reply: nothing else runs on its lane meanwhile.
+/// All of a large collection in one reply: nothing else runs on the event loop meanwhile.
 fn whole_read(keyspace: &Keyspace, verb: &[u8]) {
     let words: &[&[u8]] = match verb {
         b"HSET" => &[b"HGETALL", b"large"],
@@ -256,7 +256,7 @@ fn views(keyspace: &mut Keyspace, value: &[u8]) {
         "view",
         start.elapsed().as_nanos() as f64 / 1e3
     );
-    let (mut worst, mut total, before) = (0, 0, keyspace.bucket_copies());
+    let (mut worst, mut total, before) = (0, 0, keyspace.table().bucket_copies());
     let mut prng = Prng::new(9);
     let writes = 100_000;
     for _ in 0..writes {
@@ -272,14 +272,14 @@ fn views(keyspace: &mut Keyspace, value: &[u8]) {
         "SET under a view, mean",
         total as f64 / f64::from(writes),
         worst / 1000,
-        keyspace.bucket_copies() - before,
+        keyspace.table().bucket_copies() - before,
     );
     let start = processor_time();
     let mut loader = Loader::new(SECRET);
     while let Some(item) = view.next_item() {
         loader.load(item).expect("an item of a view");
     }
-    let loaded = loader.finish().expect("a whole view");
+    let loaded: Keyspace = loader.finish().expect("a whole view");
     println!(
         "{:<40} {:8.0} ns a key",
         "walk a view and load it",
@@ -321,7 +321,10 @@ fn differences(keyspace: &mut Keyspace, value: &[u8]) {
     }
     let nanos = (processor_time() - start).as_nanos() as f64 / keys;
     println!("{:<40} {nanos:8.0} ns a key", "the same, and taken in");
-    assert_eq!(target.slots_hash(&slots), keyspace.slots_hash(&slots));
+    assert_eq!(
+        target.table().slots_hash(&slots),
+        keyspace.table().slots_hash(&slots)
+    );
 
     let mut old = frozen;
     for writes in [0, 1, 1000, 100_000] {

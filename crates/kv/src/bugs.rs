@@ -30,7 +30,7 @@ kvorum_base::bugs! {
 
 /// See [`APPLY_PANICS`] and [`APPLY_EXHAUSTS_MEMORY`].
 #[inline]
-pub(crate) fn maybe_die(keyspace: &kvorum_keyspace::Keyspace, args: kvorum_resp::Args<'_>) {
+pub(crate) fn maybe_die(keyspace: &kvorum_keyspace::KeyAccess, args: kvorum_resp::Args<'_>) {
     let is_poison = || {
         args.iter()
             .next()

@@ -16,7 +16,7 @@ use std::cmp::Ordering;
 const FRACTION_DIGITS: i32 = 17;
 /// The largest power of ten of a leading digit.
 const POWER_MAX: i32 = 4931;
-/// The smallest.
+/// The smallest decimal exponent.
 const POWER_MIN: i32 = -4951;
 /// Longer texts are no numbers.
 const TEXT_BYTES_MAX: usize = 5 * 1024 - 1;

@@ -183,9 +183,9 @@ pub fn fuzz(data: &[u8]) {
 /// entry, which no proposer knows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Ends {
-    /// Not at all.
+    /// The key does not expire.
     Never,
-    /// As it was.
+    /// The key keeps its deadline.
     AsBefore,
     /// Milliseconds after the entry's clock; negative: before it.
     After(i64),

@@ -34,7 +34,7 @@ pub(crate) struct Trial {
     /// In the pattern, and in the text.
     at: usize,
     read: usize,
-    /// What stands behind the last star, and how far the text is that it has taken.
+    /// The position in the pattern after the last star, and the end of the text that the star has matched.
     star: Option<(usize, usize)>,
 }
 
@@ -77,7 +77,7 @@ pub fn matches_within(pattern: &[u8], text: &[u8], steps: &mut u64) -> Option<bo
     Trial::default().go_on(pattern, text, steps)
 }
 
-/// What all texts begin with that a pattern matches.
+/// The prefix of all texts that a pattern matches.
 pub(crate) fn prefix_of(mut pattern: &[u8]) -> Vec<u8> {
     let mut prefix = Vec::new();
     while prefix.len() < NAME_PATTERN_BYTES_MAX {

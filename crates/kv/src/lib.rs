@@ -20,6 +20,7 @@
 //! | `command` | the command table, dispatch, and all that needs them: transactions, scripts, rights |
 //! | `types` | one folder for each value type, with its commands |
 //! | `spec` | the description of a command |
+//! | `state` | the keyspace with its search indexes and its script interpreter |
 //! | `work`, `encode` | long reads in steps; commands as the log stores them |
 //! | `refusal`, `glob`, `decimal`, `trigonometry` | error replies, patterns, deterministic arithmetic |
 //! | `limits`, `bugs` | every limit with its reason; planted bugs |
@@ -41,6 +42,7 @@ pub mod glob;
 pub mod limits;
 mod refusal;
 pub mod spec;
+mod state;
 mod trigonometry;
 pub mod types;
 pub mod work;
@@ -77,10 +79,10 @@ pub use kvorum_keyspace::collection::{Collection, CollectionRef, Kind};
 pub use kvorum_keyspace::fences::Fences;
 pub use kvorum_keyspace::{
     Change, Changed, Changes, Delta, Fixed, Found, Frozen, IndexLoad, Item, KeyEvent, KeyHash,
-    KeyItem, Keyspace, LEVEL_FIRST, LEVEL_MAX, Lifetime, Limit, LoadError, Loader, MetaItem, Pace,
+    KeyItem, LEVEL_FIRST, LEVEL_MAX, Lifetime, Limit, LoadError, Loader, MetaItem, Pace,
     PinnedItem, Position, Reach, Recorded, Resident, Rule, ScriptCall, SessionRow, SideEffects,
-    SlotItem, TakenBack, Terms, Text, Token, Value, ValueRef, Versions, View, WARM_KEYS_MAX, loans,
-    value, warm_bytes,
+    SlotItem, Table, TakenBack, Terms, Text, Token, Value, ValueRef, Versions, View, WARM_KEYS_MAX,
+    loans, value, warm_bytes,
 };
 pub use limits::{KEYS_REPLY_BYTES_MAX, OUT_OF_MEMORY, TOO_MANY_KEYS, WORK_UNITS_PER_TURN};
 pub use refusal::{NOT_DONE, Refusal, TOO_MANY_CLIENTS, printed, wrong_subcommand};
@@ -88,6 +90,7 @@ pub use spec::{
     AclCommand, Keys, LatencyCommand, ListenCommand, NodeCommand, Run, ScriptCommand,
     SearchCommand, SlowCommand, Spec, Spread, Waits,
 };
+pub use state::Keyspace;
 pub use types::blocked::{Blocked, Demand, LOOK, Preview};
 pub use types::streams::{begin_waiting, go_on_waiting};
 pub use types::timeouts::{wait_numbers, waits_by_key};

@@ -2,7 +2,7 @@
 //! in [`kvorum_keyspace::limits`].
 //!
 //! The bounds on what one command or script does at once hold without a guard: at levels 1 and 2, and in
-//! trials. A guarded step goes by the settings instead ([`kvorum_keyspace::Keyspace::permits`]).
+//! trials. A guarded step goes by the settings instead ([`kvorum_keyspace::KeyAccess::permits`]).
 
 pub use kvorum_keyspace::limits::{
     BORROWED_BYTES_MAX, FENCE_LIFE_MS_MAX, FENCE_NAME_BYTES_MAX, FENCES_MAX, KEY_BYTES_MAX,
@@ -41,7 +41,7 @@ pub(crate) const BURST_UNITS: u64 = 20_000_000;
 /// The same for the bytes of its replies.
 pub(crate) const BURST_REPLY_BYTES: usize = 4 << 20;
 
-/// How much a script may do, in the same units, what its commands do included.
+/// The most work of a script, including its commands, in units of about a nanosecond.
 pub(crate) const SCRIPT_UNITS_MAX: u64 = TRANSACTION_UNITS_MAX;
 
 /// How many bytes a script may ask for, those included that it has let go of again. All of it is freed when
@@ -91,7 +91,7 @@ pub(crate) const SCAN_COUNT_MAX: u64 = 10_000;
 /// without the index of keys.
 pub(crate) const SCAN_SKIPPED_MAX: u64 = 65_536;
 
-/// What each of them counts for, in units of about a nanosecond.
+/// The work of each key that SCAN skips, in units of about a nanosecond.
 pub(crate) const SKIPPED_KEY_UNITS: u64 = 15;
 
 /// How much work a long read does in one turn, in units of about a nanosecond: two milliseconds. All long
@@ -106,7 +106,7 @@ pub(crate) const WORK_UNITS_AT_ONCE: u64 = 10_000_000;
 /// all of many millions of keys would be closed for not reading as fast.
 pub const KEYS_REPLY_BYTES_MAX: usize = 128 << 20;
 
-/// Said then.
+/// The error for a KEYS that matches too many keys.
 pub const TOO_MANY_KEYS: &str = "ERR more than 128 MiB of keys match: SCAN tells them part by part";
 
 /// How many bytes of strings one BITOP looks at: as many as the longest string has. All replicas do it in one
@@ -152,7 +152,7 @@ pub(crate) const RANDOM_MEMBERS_MAX: u64 = 16 * 1024;
 /// Said where a command needs memory and there is none, in Redis's words. It was not run.
 pub const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 
-/// What any command takes, in units of about a nanosecond: to be read, to find its key, to be answered.
+/// The work to read any command, find its key and answer it, in units of about a nanosecond.
 pub(crate) const COMMAND_UNITS: u64 = 300;
 
 /// What a read that goes on in steps counts for when it is begun, in units: as much as its host does of it at
@@ -210,16 +210,18 @@ pub const CARRIED_RIGHTS_BYTES_MAX: usize = 16 << 20;
 /// How many keys KVORUM.RANGE gives if the client does not say.
 pub const RANGE_KEYS_DEFAULT: u64 = 1000;
 
-/// How many keys one part of it looks at: about a millisecond. The front end asks for the next part.
+/// The keys that one part of KVORUM.RANGE looks at: about a millisecond. The front end asks for the next
+/// part.
 pub(crate) const RANGE_PART_KEYS: u64 = 2048;
 
 /// The bytes of keys and values from which on a part is full.
 pub(crate) const RANGE_PART_BYTES: u64 = 1 << 20;
 
-/// Up to so many keys with the beginning of SCAN's pattern, a shard of an ordered database gives all at once.
+/// A shard of an ordered database returns up to this number of keys with the prefix of SCAN's pattern at
+/// once.
 pub(crate) const PREFIX_KEYS_FEW: usize = 1024;
 
-/// If it has more, a page looks at so many keys at least: a million matches then take some hundred pages.
+/// With more keys, a page looks at this number at least: a million matches then take some hundred pages.
 pub(crate) const PREFIX_PAGE_KEYS: u64 = 4096;
 
 /// The work of parsing a byte of JSON. Long numbers take about this much, and strings far less.

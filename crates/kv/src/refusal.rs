@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use kvorum_keyspace::{Keyspace, Limit};
+use kvorum_keyspace::{KeyAccess, Limit};
 use kvorum_resp::{Args, BadOption, Replies};
 
 use crate::limits::{self, KEY_BYTES_MAX};
@@ -103,8 +103,8 @@ impl Refusal {
     }
 
     /// Redis would have run the command, so a guarded step does not go on without it.
-    pub(crate) fn stopping(self, keyspace: &Keyspace) -> Self {
-        keyspace.exceeds(Limit::Fixed(
+    pub(crate) fn stopping(self, keyspace: &KeyAccess) -> Self {
+        keyspace.guard().exceeds(Limit::Fixed(
             String::from_utf8_lossy(self.text()).into_owned(),
         ));
         self

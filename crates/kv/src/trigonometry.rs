@@ -10,10 +10,10 @@
 
 use std::f64::consts::FRAC_PI_2;
 
-/// What π/2 is more than the double that stands for it.
+/// The rounding error of π/2 as a double.
 const FRAC_PI_2_REST: f64 = 6.123_233_995_736_766e-17;
 
-/// What 1/6 is more than the double that stands for it.
+/// The rounding error of 1/6 as a double.
 const SIXTH_REST: f64 = 9.251_858_538_542_97e-18;
 
 /// A number as the sum of two: the nearest double, and what is missing.
@@ -61,7 +61,7 @@ fn polynomial(coefficients: &[f64], x: f64) -> f64 {
 
 /// The sine of up to an eighth of a turn either way.
 fn near_sine(angle: Sum) -> Sum {
-    /// One through 5!, -7!, 9! and so on.
+    /// The reciprocals of 5!, -7!, 9! and so on.
     const SERIES: [f64; 8] = [
         -1.0 / 121_645_100_408_832_000.0,
         1.0 / 355_687_428_096_000.0,
@@ -90,7 +90,7 @@ fn near_sine(angle: Sum) -> Sum {
 
 /// The cosine of up to an eighth of a turn either way.
 fn near_cosine(angle: Sum) -> Sum {
-    /// One through 4!, -6!, 8! and so on.
+    /// The reciprocals of 4!, -6!, 8! and so on.
     const SERIES: [f64; 8] = [
         -1.0 / 6_402_373_705_728_000.0,
         1.0 / 20_922_789_888_000.0,

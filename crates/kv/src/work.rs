@@ -10,12 +10,12 @@
 //! a part of the step, like a write.
 //!
 //! One unit is about a nanosecond of work. [`crate::limits`] says how many there are, and what is done at
-//! once is counted ([`Keyspace::spent`]).
+//! once is counted ([`KeyAccess::spent`]).
 
 use std::fmt::Debug;
 
 use kvorum_base::containment::{FAILED, contained};
-use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::KeyAccess;
 use kvorum_resp::Replies;
 
 use crate::limits::{COMMAND_UNITS, WORK_UNITS_AT_ONCE};
@@ -24,15 +24,15 @@ use crate::refusal::Refusal;
 const TOO_LONG: &str = "ERR this takes too long for a transaction or a session, where everything else \
      waits for it: send it by itself";
 
-/// A read on its way.
+/// A read that runs in steps.
 pub trait Work: Debug + Send {
-    /// Goes on for about so many units; true once it is done.
+    /// Does about `units` of work. Returns true once the read is done.
     fn step(&mut self, units: u64) -> bool;
 
     /// Writes the reply of what is done.
     fn reply(&self, replies: &mut Replies<'_>);
 
-    /// How many units it takes at most, if that is known. By this and the next it is let in.
+    /// The most units that the read takes, if known. Admission goes by this and by [`Self::bytes`].
     fn units(&self) -> u64 {
         u64::MAX
     }
@@ -85,7 +85,7 @@ pub fn step_contained(work: &mut Box<dyn Work>, units: u64) -> bool {
 
 /// Answers where nothing can be answered later. In steps that double, so that what is counted is not more
 /// than twice what was done.
-pub(crate) fn finish(keyspace: &Keyspace, mut work: Box<dyn Work>, replies: &mut Replies<'_>) {
+pub(crate) fn finish(keyspace: &KeyAccess, mut work: Box<dyn Work>, replies: &mut Replies<'_>) {
     let (mut units, mut left) = (COMMAND_UNITS, WORK_UNITS_AT_ONCE);
     while left > 0 {
         keyspace.meter().add(units);

@@ -63,8 +63,8 @@ pub struct Config {
     pub turn_units: u64,
     /// Replaces [`crate::limits::PATIENCE_UNITS`]; with `u64::MAX` no step is handed over.
     pub patience_units: u64,
-    /// Replaces [`crate::limits::ROUND_BYTES`].
-    pub round_bytes: u64,
+    /// Replaces [`crate::limits::ROUND_TRIP_BYTES`].
+    pub round_trip_bytes: u64,
     /// Replaces [`crate::limits::PARALLEL_UNITS_MIN`]; with `None` only long steps are handed over.
     pub parallel_units_min: Option<u64>,
     /// Replaces [`crate::limits::PARALLEL_COMMAND_UNITS_MIN`].

@@ -108,7 +108,7 @@ pub const MOVE_SEAL_BYTES: usize = 256 << 10;
 pub const MOVE_SHRINKING: u64 = 8;
 
 /// Passes after which writes to the moving slots wait at admission: the stream does not catch up with them.
-pub const MOVE_ROUNDS_FREE: u32 = 6;
+pub const MOVE_PASSES_FREE: u32 = 6;
 
 /// Ticks since its last word within which the target of a move counts as there.
 pub const MOVE_HEARD_TICKS: u64 = 10;
@@ -137,17 +137,17 @@ pub const HOME_AT_BYTES: u64 = 32 << 10;
 
 /// The logical bytes of collections whose transfer takes about as long as one round trip of a request with
 /// remote keys.
-pub const ROUND_BYTES: u64 = 8 << 10;
+pub const ROUND_TRIP_BYTES: u64 = 8 << 10;
 
-/// A collection may be remote from [`ROUND_BYTES`] divided by this factor on, and a string from
-/// [`ROUND_BYTES`] times this factor on.
-pub(crate) const ROUND_VALUES_MAX: u64 = 4;
+/// A collection may be remote from [`ROUND_TRIP_BYTES`] divided by this factor on, and a string from
+/// [`ROUND_TRIP_BYTES`] times this factor on.
+pub(crate) const ROUND_TRIP_VALUES_MAX: u64 = 4;
 
 /// The requests of a home that make round trips for one key at a time: one has it, and the next is ready.
 pub(crate) const ASKING_RIVALS_MAX: u64 = 2;
 
 /// Round trips after which the values travel, if they can: the request's deadline must leave time for that.
-pub(crate) const ROUNDS_MAX: u64 = 64;
+pub(crate) const ROUND_TRIPS_MAX: u64 = 64;
 
 /// No burst waits for the journey of so many bytes, and slots are bundled to avoid it. Before level 4, the
 /// commands of a transaction go to a value from this size on.

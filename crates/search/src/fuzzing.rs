@@ -39,7 +39,7 @@ pub fn fuzz(data: &[u8]) {
         Definition::words_of_info(data),
     );
 
-    let (mut keyspace, locator) = (Keyspace::new([0; 16]), &Locator::new([0; 16]));
+    let (mut keyspace, locator) = (<Keyspace>::new([0; 16]), &Locator::new([0; 16]));
     let at = keyspace.locate(b"key");
     keyspace.edit_collection(at, Kind::Hash, |hash| {
         FIELDS.map(|(name, value)| hash.put(name.as_bytes(), value.as_bytes()))

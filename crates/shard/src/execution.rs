@@ -101,16 +101,15 @@ impl Runner<'_> {
         let Some(command) = &logged.command else {
             return self.execute_internal(keyspace, logged.bytes);
         };
-        if logged.id.is_some_and(|id| id.term != self.at.0)
-            && !keyspace.has_planted(bugs::WRITE_OUTLIVES_TERM)
-        {
+        let is_late = logged.id.is_some_and(|id| id.term != self.at.0);
+        if is_late && !keyspace.has_planted(bugs::WRITE_OUTLIVES_TERM) {
             return Executed::TooLate;
         }
         if keyspace.is_closed() && standby::is_refused(command.spec(), command.keys().next()) {
             return Executed::Closed;
         }
         if moves_boundary(command.spec()) {
-            keyspace.set_leaving(self.moves.leaving());
+            keyspace.table_mut().set_leaving(self.moves.leaving());
         }
         let reach = if is_step(logged.bytes) {
             Reach::Cluster
@@ -213,8 +212,9 @@ fn warm_keys(keyspace: &mut Keyspace, group: &[Logged<'_>]) {
         .iter()
         .filter(|logged| logged.bytes.len() <= WARMED_BYTES_MAX)
         .flat_map(|logged| &logged.command);
-    keyspace.warm(small.filter(|command| !command.is_burst()), Command::keys);
-    keyspace.warm_slots();
+    let table = keyspace.table();
+    table.warm(small.filter(|command| !command.is_burst()), Command::keys);
+    table.warm_slots();
 }
 
 /// Ownership is decided here and nowhere else: the slot may have been sealed between admission and this
@@ -226,7 +226,7 @@ fn refusal_of(
     command: &Command<'_>,
     reach: Reach,
 ) -> Option<NotServed> {
-    if !moves.has_sealed && keyspace.ordered() == 0 {
+    if !moves.has_sealed && keyspace.ranges().ordered() == 0 {
         return None;
     }
     let gone = match reach {
@@ -243,7 +243,7 @@ fn refusal_of(
         // For an ordered key of another shard the slot is meaningless. Admission uses the range table.
         let is_ordered = command
             .keys()
-            .any(|name| keyspace.is_ordered(database_of(name)));
+            .any(|name| keyspace.ranges().is_ordered(database_of(name)));
         let whose = moves
             .whereabouts(slot)
             .filter(|_| !is_ordered)
@@ -265,7 +265,7 @@ fn apply_eviction(keyspace: &mut Keyspace, logged: &[u8]) -> u64 {
         return 0;
     }
     let evict = |keys: &[(&[u8], u64)]| {
-        keyspace.warm(keys, |(name, _)| [*name]);
+        keyspace.table().warm(keys, |(name, _)| [*name]);
         keys.iter()
             .filter(|(name, version)| keyspace.evict(name, *version))
             .count() as u64

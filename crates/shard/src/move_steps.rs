@@ -80,10 +80,10 @@ impl Moves {
             return false;
         }
         for slot in out.slots.iter() {
-            keyspace.set_served(slot, false);
+            keyspace.table_mut().set_served(slot, false);
         }
         out.sealed = Some(Sealed {
-            hash: keyspace.slots_hash(&out.slots),
+            hash: keyspace.table().slots_hash(&out.slots),
             clock: keyspace.clock(),
         });
         self.has_sealed = true;
@@ -154,12 +154,13 @@ impl Moves {
         let Some(into) = self.incoming.get_mut(&id) else {
             return false;
         };
-        let checks = !planted.has(bugs::RECEIVED_UNCHECKED);
-        if checks && ((into.attempt, into.next) != (whole.attempt, whole.pieces) || into.broken) {
+        let has_all = (into.attempt, into.next) == (whole.attempt, whole.pieces) && !into.broken;
+        if !has_all && !planted.has(bugs::RECEIVED_UNCHECKED) {
             return false;
         }
-        let is_whole = into.partial.is_empty() && keyspace.slots_hash(&into.slots) == whole.hash;
-        if checks && !is_whole {
+        let is_whole =
+            into.partial.is_empty() && keyspace.table().slots_hash(&into.slots) == whole.hash;
+        if !is_whole && !planted.has(bugs::RECEIVED_UNCHECKED) {
             into.broken = true;
             return true;
         }
@@ -170,9 +171,9 @@ impl Moves {
         for slot in into.slots.iter() {
             #[cfg(any(debug_assertions, feature = "planted"))]
             if planted.has(bugs::VERSIONS_NOT_MOVED) {
-                keyspace.recount_versions(slot);
+                keyspace.table_mut().recount_versions(slot);
             }
-            keyspace.set_served(slot, true);
+            keyspace.table_mut().set_served(slot, true);
             self.given.remove(&slot);
         }
         self.incoming.remove(&id);
@@ -197,7 +198,7 @@ impl Moves {
         };
         if out.sealed.is_some() {
             for slot in out.slots.iter() {
-                keyspace.set_served(slot, true);
+                keyspace.table_mut().set_served(slot, true);
             }
         }
         self.ended.insert(id, Ended::Returned);
@@ -255,7 +256,7 @@ fn whole_block<'a>(reader: &mut Reader<'a>) -> Option<&'a [u8]> {
 
 fn drop_all(keyspace: &mut Keyspace, slots: &SlotSet) {
     for slot in slots.iter() {
-        keyspace.drop_slot(slot);
+        keyspace.table_mut().drop_slot(slot);
     }
 }
 

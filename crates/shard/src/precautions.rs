@@ -3,6 +3,7 @@
 //! The kernel gives a process that it kills no time for an effect. So this is the one place where a core
 //! calls its shell, through a [`Recorder`]. Nothing comes back, and the state is the same with and without
 //! it.
+#![allow(missing_docs, reason = "some names say it all")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -23,11 +24,8 @@ use crate::steps::step_of;
 /// One command in a log. Places of one group are ordered as they are applied.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Place {
-    /// The log's group.
     pub group: GroupId,
-    /// The entry's index.
     pub index: Index,
-    /// The entry's term.
     pub term: Term,
     /// Where the command begins in the payload. The entry's own work is at 0 before its commands, and at
     /// `u32::MAX` after them.
@@ -43,7 +41,7 @@ pub trait Recorder: Debug + Send + Sync {
     fn end(&self, group: GroupId);
 }
 
-/// What a node's earlier crashes mean for apply. Usually nothing.
+/// The effect of a node's earlier crashes on apply. Usually there is none.
 #[derive(Clone, Default, Debug)]
 pub struct Precautions {
     /// The entries that are recorded, by group.

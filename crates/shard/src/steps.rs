@@ -46,10 +46,13 @@ pub(crate) fn apply_step(
         return false;
     }
     match step {
-        LoanStep::Lend(id, wants) if keyspace.has_planted(bugs::LATE_RETURN_APPLIED) => {
-            keyspace.lend(id, LockedAt::default(), wants.into_owned(), run_trial);
+        LoanStep::Lend(id, wants) => {
+            let mut since = entry;
+            if keyspace.has_planted(bugs::LATE_RETURN_APPLIED) {
+                since = LockedAt::default();
+            }
+            keyspace.lend(id, since, wants.into_owned(), run_trial);
         }
-        LoanStep::Lend(id, wants) => keyspace.lend(id, entry, wants.into_owned(), run_trial),
         // A later primary has told the lender that nothing came of this loan.
         LoanStep::Borrow(id, ..) if id.term != entry.0 => {}
         LoanStep::Borrow(id, lock, piece) => keyspace.borrow(id, lock, &piece),
@@ -64,22 +67,22 @@ pub(crate) fn apply_step(
 /// Whether slots may be sealed. A move would lose their locks. And a shard keeps its last slots until its
 /// lenders have everything back, so a retired home owes nothing.
 pub fn may_seal(keyspace: &Keyspace, slots: &SlotSet) -> bool {
-    let loans = keyspace.loans();
-    let is_free = !keyspace.locks_any_of(slots) || keyspace.has_planted(bugs::LOCKED_SLOT_SEALED);
-    let owes_nothing =
-        loans.borrowed().is_empty() || keyspace.has_planted(bugs::HOME_LEAVES_WITH_LOANS);
-    is_free && (owes_nothing || **keyspace.served() != *slots)
+    let mut is_free = !keyspace.table().locks_any_of(slots);
+    let mut may_leave = keyspace.loans().borrowed().is_empty() || **keyspace.served() != *slots;
+    is_free |= keyspace.has_planted(bugs::LOCKED_SLOT_SEALED);
+    may_leave |= keyspace.has_planted(bugs::HOME_LEAVES_WITH_LOANS);
+    is_free && may_leave
 }
 
 /// Whether a plain command has to run as a step that can be taken back.
 #[inline]
 pub(crate) fn may_meet_lock(keyspace: &Keyspace, command: &Command<'_>) -> bool {
     let loans = keyspace.loans();
-    !loans.locks().is_empty()
+    let meets_lock = !loans.locks().is_empty()
         && (command.keys().any(|name| loans.lock_on(name).is_some())
             || meets_all_locks(command.spec())
-            || command.finds_keys())
-        && !(keyspace.has_planted(bugs::MARK_PASSES_LOCKS) && is_of_marks(command.spec()))
+            || command.finds_keys());
+    meets_lock && !(keyspace.has_planted(bugs::MARK_PASSES_LOCKS) && is_of_marks(command.spec()))
 }
 
 /// The result of running a command as a step.
@@ -107,7 +110,7 @@ pub(crate) fn run_as_step(
         _ => (None, Vec::new()),
     };
     let mut ran = Ran::Unseen;
-    if let Some(fixed) = fixed.filter(|_| keyspace.has_remote_results(&trials)) {
+    if let Some(fixed) = fixed.filter(|_| keyspace.loans().has_remote_results(&trials)) {
         let counts = keyspace.step_with_remote(terms, (fixed, &trials), |keyspace| {
             ran = run_for_draft(keyspace, (command, &[]), terms.is_awaited, has_id);
         });
@@ -115,7 +118,7 @@ pub(crate) fn run_as_step(
     }
     let tried = trials
         .iter()
-        .map(|id| keyspace.trial_replies(*id).map(<[u8]>::to_vec));
+        .map(|id| keyspace.loans().trial_replies(*id).map(<[u8]>::to_vec));
     // A command on all keys runs as a step only if there are locks. Do not start it: pinning a view could not
     // be taken back.
     let Some(tried) = tried

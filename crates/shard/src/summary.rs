@@ -24,50 +24,50 @@ pub struct Summary {
     pub(crate) shows_keys: bool,
 }
 
-/// The queries that a summary answers as the real keyspace does.
+/// The queries that a summary answers as the real keyspace does, each with its path from the keyspace.
 macro_rules! queries {
-    ($(fn $name:ident($($argument:ident: $kind:ty),*) -> $result:ty;)*) => {$(
-        #[doc = concat!("See [`Keyspace::", stringify!($name), "`].")]
+    ($(fn $name:ident($($argument:ident: $kind:ty),*) -> $result:ty = $first:ident $(.$next:ident)*;)*) => {$(
+        #[doc = concat!("See `", stringify!($first $(.$next)*), "` of [`Keyspace`].")]
         #[inline]
         pub fn $name(&self, $($argument: $kind),*) -> $result {
-            self.keyspace.$name($($argument),*)
+            self.keyspace.$first $(().$next)* ($($argument),*)
         }
     )*};
 }
 
 impl Summary {
     queries! {
-        fn level() -> u32;
-        fn follows(rule: Rule) -> bool;
-        fn has_planted(bug: Bug) -> bool;
-        fn catalog() -> &Arc<Catalog>;
-        fn is_closed() -> bool;
-        fn clock() -> UnixMillis;
-        fn steadied(now: UnixMillis) -> UnixMillis;
-        fn served() -> &Arc<SlotSet>;
-        fn serves(name: &[u8]) -> bool;
-        fn slot_of(name: &[u8]) -> Slot;
-        fn wants_any_of(wants: &Wants, slots: &SlotSet) -> bool;
-        fn ordered() -> u16;
-        fn is_ordered(database: u8) -> bool;
-        fn ranges() -> impl Iterator<Item = (Slot, &Range)>;
-        fn range_at(place: Place<'_>) -> Option<(&Bounds, Slot)>;
-        fn len() -> u64;
-        fn is_empty() -> bool;
-        fn stored_len() -> u64;
-        fn expiring_len() -> u64;
-        fn slot_len(slot: Slot) -> u64;
-        fn session_rows() -> u64;
-        fn other_databases() -> Vec<(u8, u64)>;
-        fn residents() -> [(u64, u64); DATABASES as usize];
-        fn logical_bytes() -> u64;
-        fn memory_bytes() -> u64;
-        fn index_load() -> kvorum_kv::IndexLoad;
-        fn memory_of(key: Resident<'_>) -> u64;
-        fn slots_bytes(slots: &SlotSet) -> u64;
-        fn lookups() -> (u64, u64);
-        fn shows(view: &[u8]) -> Option<bool>;
-        fn has_views() -> bool;
+        fn level() -> u32 = level;
+        fn follows(rule: Rule) -> bool = follows;
+        fn has_planted(bug: Bug) -> bool = has_planted;
+        fn catalog() -> &Arc<Catalog> = catalog;
+        fn is_closed() -> bool = is_closed;
+        fn clock() -> UnixMillis = clock;
+        fn steadied(now: UnixMillis) -> UnixMillis = steadied;
+        fn served() -> &Arc<SlotSet> = served;
+        fn serves(name: &[u8]) -> bool = serves;
+        fn slot_of(name: &[u8]) -> Slot = slot_of;
+        fn wants_any_of(wants: &Wants, slots: &SlotSet) -> bool = table.wants_any_of;
+        fn ordered() -> u16 = ranges.ordered;
+        fn is_ordered(database: u8) -> bool = ranges.is_ordered;
+        fn ranges() -> impl Iterator<Item = (Slot, &Range)> = ranges.in_order;
+        fn range_at(place: Place<'_>) -> Option<(&Bounds, Slot)> = ranges.at;
+        fn len() -> u64 = len;
+        fn is_empty() -> bool = is_empty;
+        fn stored_len() -> u64 = table.stored_len;
+        fn expiring_len() -> u64 = table.expiring_len;
+        fn slot_len(slot: Slot) -> u64 = table.slot_len;
+        fn session_rows() -> u64 = table.session_rows;
+        fn other_databases() -> Vec<(u8, u64)> = table.other_databases;
+        fn residents() -> [(u64, u64); DATABASES as usize] = table.residents;
+        fn logical_bytes() -> u64 = logical_bytes;
+        fn memory_bytes() -> u64 = memory_bytes;
+        fn index_load() -> kvorum_kv::IndexLoad = table.indexing.load;
+        fn memory_of(key: Resident<'_>) -> u64 = memory_of;
+        fn slots_bytes(slots: &SlotSet) -> u64 = table.slots_bytes;
+        fn lookups() -> (u64, u64) = effects.lookups;
+        fn shows(view: &[u8]) -> Option<bool> = shows;
+        fn has_views() -> bool = has_views;
     }
 
     /// The keyspace to look keys up in; `None` while a parallel step hides them.
@@ -124,7 +124,7 @@ impl Summary {
 
     /// About every `spacing`th key; none while the keys are hidden.
     pub fn sample_visible(&self, spacing: u64, prng: &mut Prng) -> Vec<Resident<'_>> {
-        self.keyspace.sample_residents(spacing, prng)
+        self.keyspace.table().sample_residents(spacing, prng)
     }
 
     /// See [`Keyspace::memory_by_slot`].
@@ -142,9 +142,9 @@ impl Summary {
         kvorum_kv::read_view(&self.keyspace, args, replies);
     }
 
-    /// See [`Keyspace::take_view_contents`]. A shard that is away keeps its own view contents.
+    /// Takes the keys of all pinned views, to be freed. A shard that is away keeps its own view contents.
     pub fn take_view_contents(&mut self) -> impl Send + use<> {
-        self.keyspace.take_view_contents()
+        self.keyspace.views_mut().take_contents()
     }
 
     /// Takes the view of a move, to be freed in steps or with the summary.
@@ -152,9 +152,9 @@ impl Summary {
         self.keyspace.let_go(view);
     }
 
-    /// See [`Keyspace::free_for_work`].
+    /// Frees garbage in proportion to the work since the last call.
     pub fn free_for_work(&mut self) {
-        self.keyspace.free_for_work();
+        self.keyspace.table_mut().free_for_work();
     }
 
     /// See [`Keyspace::set_local_clock`].

@@ -227,7 +227,7 @@ impl Client {
     /// Gives the connection the name and the rights of a user.
     pub(crate) fn act_as(&mut self, user: &Arc<User>) {
         self.profile.user = user.name().to_vec();
-        let restricted = (!user.rights.are_all()).then(|| Arc::clone(user));
+        let restricted = (!user.rights.allows_all()).then(|| Arc::clone(user));
         self.has_new_rights |= restricted != self.restricted;
         (self.restricted, self.user_made_ms) = (restricted, user.made_ms);
     }

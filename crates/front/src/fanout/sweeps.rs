@@ -9,7 +9,7 @@
 //! port stands for; a read begins anew if one of them leaves.
 //!
 //! The keys of an ordered database walk from slot to slot. Each reply about one has a seam, and the sweep
-//! begins anew unless the seams say that every key was covered once ([`kvorum_kv::Keyspace::seam`]).
+//! begins anew unless the seams say that every key was covered once ([`kvorum_kv::Table::seam`]).
 //!
 //! A cursor is a slot and a position in it, the same on every owner; in an ordered database it is a hash, and
 //! each page asks all shards. A sweep begins when the client's earlier

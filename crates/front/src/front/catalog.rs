@@ -67,7 +67,7 @@ impl Front {
                 continue;
             };
             let is_in = client.connection.is_authenticated();
-            if is_first && (!is_in || !user.rights.are_all()) {
+            if is_first && (!is_in || !user.rights.allows_all()) {
                 self.cx.router.withdraw(conn, &USERS_CHANGED);
                 self.settle();
                 self.refuse_held(conn, |_, _| true);
@@ -94,7 +94,7 @@ impl Front {
     fn may_go_on(&self, conn: ConnId, user: &User) -> bool {
         let rights = &user.rights;
         let mut listened = self.pubsub.listeners().names_of(conn).into_iter();
-        rights.are_all()
+        rights.allows_all()
             || self.cx.clients[conn].profile.mode == PortMode::Sentinel
             || !self.cx.clients.is_link(conn)
                 && listened.all(|(kind, name)| rights.may_listen(&name, kind == Kind::Pattern))

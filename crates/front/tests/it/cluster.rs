@@ -158,18 +158,18 @@ impl Cluster {
         let slots = SlotSet::of_runs([(slot.get(), slot.get())]);
         let mut all = Delta::new(None, self.shards[from].freeze(&slots));
         let target = &mut self.shards[to];
-        target.set_served(slot, false);
-        target.drop_slot(slot);
+        target.table_mut().set_served(slot, false);
+        target.table_mut().drop_slot(slot);
         while let Some(change) = all.next_change() {
             assert!(
                 target.stage(&SlotSet::all(), change),
                 "what another shard held"
             );
         }
-        target.set_served(slot, true);
+        target.table_mut().set_served(slot, true);
         let source = &mut self.shards[from];
-        source.set_served(slot, false);
-        source.drop_slot(slot);
+        source.table_mut().set_served(slot, false);
+        source.table_mut().drop_slot(slot);
     }
 
     /// Something that no client of the router does, in the only shard.

@@ -143,7 +143,7 @@ impl<'a> Edit<'a> {
         );
     }
 
-    /// As [`Self::splice`], with elements whose encoding has so many bytes.
+    /// As [`Self::splice`], with elements whose encoded size is known.
     pub(super) fn splice_elements(
         &mut self,
         place: u64,

@@ -8,7 +8,7 @@ use super::stream::Id;
 use super::word::{Word, WordBytes};
 use crate::position::Locator;
 
-/// What orders elements before their names do.
+/// The sort key that orders elements before their names do.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Rank {
     /// The id of a stream's entry. Entries come before the other elements of their stream.

@@ -10,6 +10,7 @@
 //! is written like that, so elements without a deadline pay nothing for it.
 //!
 //! Apply never depends on the packed form in memory, so packing can change without a level.
+#![allow(missing_docs, reason = "some names say it all")]
 
 use kvorum_base::cursor::put_varint;
 use kvorum_base::{Reader, UnixMillis};
@@ -24,7 +25,6 @@ pub(super) const DEADLINE_BYTES: usize = 10;
 pub struct Record<'a> {
     /// The sort key; empty in a list.
     pub key: &'a [u8],
-    /// The payload.
     pub value: &'a [u8],
     /// The expiry time; only a hash field can have one.
     pub deadline: Option<UnixMillis>,
@@ -38,7 +38,6 @@ impl Record<'_> {
         deadline + encoded_len(self.key.len(), self.value.len())
     }
 
-    /// Appends the record.
     #[inline]
     pub fn put(self, out: &mut Vec<u8>) {
         if let Some(deadline) = self.deadline {
@@ -65,7 +64,6 @@ pub(crate) fn encoded_len(key_len: usize, value_len: usize) -> u64 {
     with_length(key_len) + with_length(value_len)
 }
 
-/// An iterator over encoded elements.
 #[derive(Clone, Debug)]
 pub struct Records<'a> {
     rest: &'a [u8],

@@ -30,7 +30,7 @@ impl<'a> CollectionRef<'a> {
         Fields { hash: self, clock }
     }
 
-    /// Whether it is a hash in which a field has a deadline.
+    /// Whether the collection is a hash in which a field has a deadline.
     #[inline]
     pub fn has_deadlines(self) -> bool {
         self.kind == Kind::Hash && self.index().is_some()

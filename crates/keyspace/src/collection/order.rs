@@ -9,7 +9,7 @@
 //! any order is valid for a listed one; so does one that was made before [`Rule::MembersInOrder`] held.
 //!
 //! A listed collection has at most 512 members and 64 KiB. A move sends a collection whole if its form has
-//! changed between two rounds.
+//! changed between two passes.
 //!
 //! [`Rule::MembersInOrder`]: crate::level::Rule::MembersInOrder
 

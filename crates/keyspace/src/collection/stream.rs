@@ -59,7 +59,6 @@ pub struct Id {
     pub sequence: u64,
 }
 
-/// A stream's metadata.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Head {
     /// No new entry has this id or a smaller one.
@@ -72,14 +71,12 @@ pub struct Head {
     groups: u64,
 }
 
-/// A borrowed entry.
 #[derive(Clone, Copy, Debug)]
 pub struct Entry<'a> {
     pub id: Id,
     element: Element<'a>,
 }
 
-/// A consumer group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Group {
     /// Stands for its name in the elements that refer to it.
@@ -111,7 +108,6 @@ pub struct Pending {
     pub times: u64,
 }
 
-/// A borrowed stream.
 #[derive(Clone, Copy, Debug)]
 pub struct StreamRef<'a> {
     row: Row<'a>,
@@ -389,7 +385,6 @@ impl<'a> StreamRef<'a> {
     /// Stands for an absent key.
     pub const EMPTY: StreamRef<'static> = StreamRef { row: Row::EMPTY };
 
-    /// The number of entries.
     pub fn len(self) -> u64 {
         place_of(self.row, &[HEAD])
     }

@@ -60,7 +60,7 @@ pub(crate) struct Child {
     sums: Sums,
     /// The prefix of the subtree's first key: see [`beginning_of`].
     beginning: u64,
-    /// What the subtree and this summary take in memory. It depends on the history.
+    /// The memory of the subtree and this summary. It depends on the history.
     memory_bytes: u64,
 }
 
@@ -70,7 +70,6 @@ pub(crate) enum Node {
     Inner(Arc<Vec<Child>>),
 }
 
-/// A borrowed node.
 #[derive(Clone, Copy, Debug)]
 enum Part<'a> {
     Leaf(&'a [u8]),
@@ -120,7 +119,6 @@ impl Tree {
         self.root.memory_bytes
     }
 
-    /// Verifies the invariants; O(n), for tests.
     pub(crate) fn check(&self, locator: &Locator) {
         self.root.check(self.form, &mut Tools::new(locator));
     }

@@ -1,4 +1,4 @@
-//! Admission by memory, and the count of work.
+//! Admission by memory, eviction, and the count of work.
 //!
 //! The proposer writes into each entry how many logical bytes the keyspace may have. Replicas have the same
 //! count at the same place in the log, so they refuse the same commands. A command, a transaction or a script
@@ -7,65 +7,43 @@
 //! Collections take less memory than their logical size. The proposer's limit goes by that smaller count: it
 //! adds the free memory to the logical bytes. So the count need not be the same on all replicas.
 
+use kvorum_base::{Slot, SlotSet};
+
 use super::Keyspace;
-use crate::budget::Meter;
 use crate::level::Rule;
-use crate::limits::{BUCKET_COPY_UNITS, SHORT_REPLY_BYTES};
+use crate::limits::SHORT_REPLY_BYTES;
+use crate::table::Resident;
 
-/// How much memory the running command may take.
-#[derive(Clone, Copy, Default, Debug)]
-pub(crate) struct Memory {
-    /// The logical bytes from which on commands are refused that need memory.
-    ceiling: Option<u64>,
-    /// A transaction or script has passed that check as a whole.
-    is_admitted: bool,
-}
-
-impl Memory {
-    pub(crate) fn ceiling(self) -> u64 {
-        self.ceiling.unwrap_or(u64::MAX)
-    }
-
-    pub(crate) fn raise_ceiling(&mut self, bytes: u64) {
-        self.ceiling = self.ceiling.map(|ceiling| ceiling.saturating_add(bytes));
-    }
-}
-
-impl Keyspace {
-    /// Where commands count their work.
-    #[inline]
-    pub fn meter(&self) -> &Meter {
-        &self.meter
-    }
-
+impl<D> Keyspace<D> {
     /// All work of this replica so far, in units of about a nanosecond. It only grows.
     #[must_use]
     pub fn spent(&self) -> u64 {
-        self.meter.total() + self.bucket_copies() * BUCKET_COPY_UNITS
+        self.table().spent()
     }
 
     /// Sets the limit of logical bytes that an entry carries, before its first command.
     pub fn set_ceiling(&mut self, bytes: Option<u64>) {
-        self.local.memory.ceiling = bytes;
+        self.access.guard.memory.ceiling = bytes;
     }
 
     /// Whether a command that needs memory is to be refused.
     #[inline]
     pub fn is_full(&self) -> bool {
-        self.logical_bytes() >= self.local.memory.ceiling() && !self.local.memory.is_admitted
+        let memory = self.guard().memory;
+        self.logical_bytes() >= memory.ceiling() && !memory.is_admitted
     }
 
     /// From here to the end of [`Self::as_one`] no command is refused for memory, if the level says so.
     pub fn admit(&mut self) {
-        self.local.memory.is_admitted = self.follows(Rule::WholeSteps);
+        self.access.guard.memory.is_admitted = self.follows(Rule::WholeSteps);
     }
 
     /// Runs a command, which may consist of others.
     #[inline]
     pub fn as_one(&mut self, run: impl FnOnce(&mut Self)) {
-        let was_admitted = self.local.memory.is_admitted;
+        let was_admitted = self.access.guard.memory.is_admitted;
         run(self);
-        self.local.memory.is_admitted = was_admitted;
+        self.access.guard.memory.is_admitted = was_admitted;
     }
 
     /// The longest reply that a session may keep while memory is full: a short one, plus the bytes that the
@@ -80,42 +58,66 @@ impl Keyspace {
     #[must_use]
     #[inline]
     pub fn logical_bytes(&self) -> u64 {
-        self.counts.bytes() + self.sessions.bytes()
+        self.table().logical_bytes()
     }
 
     /// The bytes that count against a node's memory limit. Replicas may differ in this.
     #[must_use]
     #[inline]
     pub fn memory_bytes(&self) -> u64 {
-        self.data_bytes() + self.index_load().memory_bytes
+        self.data_bytes() + self.table().indexing().load().memory_bytes
+    }
+
+    /// A key's share in [`Self::memory_bytes`].
+    pub fn memory_of(&self, key: Resident<'_>) -> u64 {
+        let weight = key.weight();
+        self.with_indexes(weight.bytes - self.counted_savings(weight.saved_bytes))
+    }
+
+    /// The share in [`Self::memory_bytes`] of each of these slots that holds something.
+    pub fn memory_by_slot(&self, slots: &SlotSet) -> impl Iterator<Item = (Slot, u64)> {
+        self.table().slots().touched_in(slots).map(|(slot, state)| {
+            let bytes = state.bytes + state.row_bytes - self.counted_savings(state.saved_bytes);
+            (slot, self.with_indexes(bytes))
+        })
     }
 
     #[inline]
     fn data_bytes(&self) -> u64 {
-        self.logical_bytes() - self.counted_savings(self.counts.saved_bytes())
+        self.logical_bytes() - self.counted_savings(self.table().saved_bytes())
     }
 
     /// The memory of some data together with an even share of the search indexes.
-    pub(crate) fn with_indexes(&self, bytes: u64) -> u64 {
-        match self.index_load().memory_bytes {
-            0 => bytes,
-            all => {
-                bytes
-                    + (u128::from(all) * u128::from(bytes) / u128::from(self.data_bytes().max(1)))
-                        as u64
-            }
-        }
+    fn with_indexes(&self, bytes: u64) -> u64 {
+        let share = match self.table().indexing().load().memory_bytes {
+            0 => 0,
+            all => u128::from(all) * u128::from(bytes) / u128::from(self.data_bytes().max(1)),
+        };
+        bytes + share as u64
     }
 
     /// Packing saves nothing while an older program may have a replica.
     #[inline]
-    pub(crate) fn counted_savings(&self, saved_bytes: u64) -> u64 {
+    pub(super) fn counted_savings(&self, saved_bytes: u64) -> u64 {
         saved_bytes * u64::from(self.follows(Rule::PackedSizes))
     }
 
-    /// How many buckets were copied because a view held them.
-    #[must_use]
-    pub fn bucket_copies(&self) -> u64 {
-        self.keys.copies() + self.sessions.rows().copies()
+    /// Removes a key if it is served, unlocked and at this version. Returns whether it did. Only in apply.
+    pub fn evict(&mut self, name: &[u8], version: u64) -> bool {
+        let at = self.locate(name);
+        self.meter().on_places(1);
+        let is_victim = self.served().contains(at.slot())
+            && self.loans().lock_on(name).is_none()
+            && self
+                .entry(at)
+                .is_some_and(|entry| entry.version() == version);
+        if is_victim {
+            self.wake_readers_of_stream(at);
+            if self.effects().notes_events() {
+                self.effects_mut().note_event("evicted".to_owned(), name);
+            }
+            self.remove(at);
+        }
+        is_victim
     }
 }

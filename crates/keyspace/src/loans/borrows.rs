@@ -230,7 +230,8 @@ impl Borrows {
         }
     }
 
-    pub(super) fn outline(&self) -> Self {
+    /// A copy with the lenders and phases, but without parcels.
+    pub(crate) fn outline(&self) -> Self {
         let mut outline = Self::default();
         for (id, loan) in &self.by_id {
             let parcel = Parcel::default();

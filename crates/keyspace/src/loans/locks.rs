@@ -118,7 +118,7 @@ impl Locks {
     }
 
     #[inline]
-    pub(super) fn holder(&self, name: &[u8]) -> Option<LoanId> {
+    pub(crate) fn holder(&self, name: &[u8]) -> Option<LoanId> {
         match self.by_id.first_key_value()? {
             (id, lock) if lock.wants.is_all() => Some(*id),
             _ => self.by_name.get(name).copied(),
@@ -174,7 +174,8 @@ impl Locks {
         Some((lock.wants, lock.tried.0, lock.returning))
     }
 
-    pub(super) fn outline(&self) -> Self {
+    /// A copy with the partners of the loans and the locked names, but without parcels.
+    pub(crate) fn outline(&self) -> Self {
         let locks = self.by_id.iter().map(|(id, lock)| {
             let wants = Wants {
                 all_here: lock.wants.is_all(),

@@ -58,9 +58,9 @@ const ABSENT: u8 = 255;
 pub struct ParcelPiece {
     /// The term of the primary that packed the parcel.
     pub stream: Term,
-    /// How many bytes come before.
+    /// The number of the parcel's bytes before this piece.
     pub offset: u64,
-    /// Whether none come behind.
+    /// Whether this piece ends the parcel.
     pub is_last: bool,
     /// The bytes.
     pub bytes: Bytes,
@@ -106,7 +106,7 @@ pub(crate) struct Parcel {
 }
 
 impl ParcelPiece {
-    /// Whether it is the next one for a receiver that has come so far.
+    /// Whether this is the next piece for a receiver with this progress.
     pub fn follows(&self, received: (Term, u64)) -> bool {
         (self.stream, self.offset) == received || self.offset == 0 && self.stream > received.0
     }

@@ -1,17 +1,17 @@
 //! Remote keys: a large value stays at its lender, and the commands of any request go there.
 //!
-//! A script shows its commands only while it runs, so a request goes in *rounds*. Each round is an ordinary
-//! loan with a trial:
+//! A script shows its commands only while it runs, so a request goes in *round trips*. Each round trip is an
+//! ordinary loan with a trial:
 //!
 //! 1. The lender locks the keys, and tries the commands that the last run wanted. At first there may be none.
 //! 2. The home runs the request with those replies in a step. If a command was not tried, the run is
-//!    taken back, and gives the commands for the next round.
+//!    taken back, and gives the commands for the next round trip.
 //! 3. Otherwise the run confirms, for each key, the commands up to the last write that it used. The lender
 //!    runs these for good at the return.
 //!
-//! The run that counts rests only on the locks of its own round. Earlier rounds are hints, so nothing is lost
-//! if another request gets a key in between. Time and seed are the same in all rounds; otherwise the id from
-//! an XADD or the member from a SPOP would change the next command each time.
+//! The run that counts rests only on the locks of its own round trip. Earlier round trips are hints, so
+//! nothing is lost if another request gets a key in between. Time and seed are the same in all round trips;
+//! otherwise the id from an XADD or the member from a SPOP would change the next command each time.
 //!
 //! | bytes | fields (numbers are varints) |
 //! |---|---|

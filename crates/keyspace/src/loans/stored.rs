@@ -28,9 +28,9 @@ fn head(id: LoanId, since: LockedAt, parcel: &Parcel, rest: [u64; 2]) -> Vec<u8>
     out
 }
 
-impl Loans {
+impl<'a> Loans<'a> {
     /// Of each loan the bytes before its parcel, and the parcel.
-    fn parts(&self) -> impl Iterator<Item = (Vec<u8>, &Parcel)> {
+    fn parts(self) -> impl Iterator<Item = (Vec<u8>, &'a Parcel)> {
         let locks = self.locks().iter().map(|(id, lock)| {
             let Lock {
                 since,
@@ -57,13 +57,13 @@ impl Loans {
         }))
     }
 
-    pub(crate) fn hash(&self) -> u64 {
+    pub(crate) fn hash(self) -> u64 {
         self.parts().fold(0, |sum, (head, parcel)| {
             hash::numbers([sum, hash::bytes(&head), parcel.hash()])
         })
     }
 
-    pub(crate) fn encode(&self, locator: &Locator) -> Vec<u8> {
+    pub(crate) fn encode(self, locator: &Locator) -> Vec<u8> {
         let mut out = Vec::new();
         for (head, parcel) in self.parts() {
             out.extend(head);

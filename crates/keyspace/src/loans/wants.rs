@@ -20,11 +20,11 @@ pub type ByName<T> = indexmap::IndexMap<Name, T>;
 pub struct Wants {
     /// The keys, and for each whether its value is read.
     pub keys: BTreeMap<Name, bool>,
-    /// What every other shard is asked about all of its keys. Commands know what the bytes mean.
+    /// The questions to every other shard about all of its keys. Commands know what the bytes mean.
     pub questions: BTreeSet<Vec<u8>>,
     /// Commands on these keys that the lender is to try in place of sending the values; empty for none.
     pub trial: Vec<u8>,
-    /// Whether it needs all keys of the shard where it runs. That is no lender's matter, and is not sent.
+    /// Whether the request needs all keys of the shard where it runs. Not sent to lenders.
     pub all_here: bool,
 }
 
@@ -49,7 +49,7 @@ impl Wants {
         self.keys.is_empty() && !self.is_all()
     }
 
-    /// Whether it needs all keys of a shard.
+    /// Whether the request needs all keys of a shard.
     pub fn is_all(&self) -> bool {
         self.all_here || !self.questions.is_empty()
     }

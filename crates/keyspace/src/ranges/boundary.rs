@@ -137,10 +137,12 @@ impl Ranges {
 
     pub(crate) fn carry_removals(&mut self, (lower, upper): Pair, planted: Planted) {
         let theirs = Arc::clone(&self.table.by_slot[&lower].removals);
-        let is_forgetful = planted.has(bugs::WALK_LEAVES_REMOVALS);
         let ours = Arc::make_mut(&mut self.range_mut(upper).removals);
         for (ours, theirs) in ours.iter_mut().zip(theirs.iter()) {
-            *ours = if is_forgetful { 0 } else { *theirs.max(ours) };
+            *ours = *theirs.max(ours);
+        }
+        if planted.has(bugs::WALK_LEAVES_REMOVALS) {
+            ours.fill(0);
         }
     }
 
@@ -165,7 +167,8 @@ impl Ranges {
         self.served = ServedRanges::of(&self.table, served);
     }
 
-    pub(crate) fn middle(&self, slot: Slot) -> Option<&[u8]> {
+    /// A key that halves the keys of a slot's range, if it has two.
+    pub fn middle(&self, slot: Slot) -> Option<&[u8]> {
         let bounds = &self.table.by_slot.get(&slot)?.bounds;
         let below = (self.size(slot).0 as usize / 2).checked_sub(1)?;
         let mut keys = self.keys(slot, bounds).skip(below);

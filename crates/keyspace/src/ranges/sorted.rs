@@ -73,12 +73,14 @@ impl Ranges {
         }
     }
 
-    pub(crate) fn size(&self, slot: Slot) -> (u64, u64) {
+    /// How many keys the range of a slot has, expired ones too, and their logical bytes.
+    pub fn size(&self, slot: Slot) -> (u64, u64) {
         let sorted = self.sorted.get(&slot);
         sorted.map_or((0, 0), |sorted| (sorted.keys.len() as u64, sorted.bytes))
     }
 
-    pub(crate) fn keys<'a>(
+    /// The keys of a slot's range within these bounds, in order, expired ones too. Panics without a range.
+    pub fn keys<'a>(
         &'a self,
         slot: Slot,
         within: &Bounds,

@@ -15,6 +15,7 @@
 //! below that edge is refused, never executed: its answer is forgotten, but it was given.
 //!
 //! Reads are not recorded: to repeat one is harmless.
+#![allow(missing_docs, reason = "some names say it all")]
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -42,9 +43,7 @@ pub struct Recorded {
 /// with `last_sequence`, and holds no number at or below `last_sequence - SESSION_WINDOW`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SessionRow {
-    /// The session.
     pub session: SessionId,
-    /// When the session ends.
     pub end: UnixMillis,
     /// The largest sequence number seen in this slot.
     pub last_sequence: u64,
@@ -55,14 +54,12 @@ pub struct SessionRow {
 /// A session as its token says it: `<id>-<end in ms>`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Token {
-    /// The session.
     pub session: SessionId,
     /// When it ends, by the logged clock of whoever is asked.
     pub end: UnixMillis,
 }
 
 impl Token {
-    /// Reads a token.
     #[must_use]
     pub fn parse(text: &[u8]) -> Option<Self> {
         let dash = text.iter().position(|&byte| byte == b'-')?;

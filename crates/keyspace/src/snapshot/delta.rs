@@ -1,6 +1,6 @@
-//! What changed in some slots between two moments: what a slot move sends, round after round.
+//! What changed in some slots between two moments: what a slot move sends, pass after pass.
 //!
-//! A round takes a [`Frozen`] view and sends what differs from that of the round before; the first has
+//! A pass takes a [`Frozen`] view and sends what differs from that of the pass before; the first has
 //! nothing to differ from and sends all. Nobody notes what was written: [`Difference`] finds it by
 //! what the two views do not share. A change is the state of one thing (key, session row, counters of
 //! a slot) and never a command, so that it means the same wherever and however late it is taken.
@@ -10,7 +10,7 @@
 //! in the order of positions. Counters first, since no key may be newer than its slot.
 //!
 //! A large collection is never one change. A key says what kind it holds, and its elements follow in splices:
-//! at this place so many go, and these come. Where the round before had the collection already, only what is
+//! at this place so many go, and these come. Where the pass before had the collection already, only what is
 //! not shared with it is sent ([`tree`](crate::collection::tree)); so a million members that stay cost
 //! nothing while others come and go.
 //!
@@ -299,7 +299,7 @@ impl Delta {
         self.looked_at + ahead.sum::<u64>()
     }
 
-    /// The later view, for the next round to differ from.
+    /// The later view, for the next pass to differ from.
     #[must_use]
     pub fn into_new(self) -> Frozen {
         self.new

@@ -22,12 +22,12 @@ use crate::bugs;
 use crate::catalog::Catalog;
 use crate::collection::Collection;
 use crate::fences::Fences;
-use crate::keyspace::Keyspace;
 use crate::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::position::Locator;
 use crate::ranges::RangeTable;
 use crate::sessions::SessionRow;
 use crate::storage::{Bucket, Compared, Entry, SlotState, Slots, VERSION_MAX, Walk};
+use crate::table::Table;
 use crate::value::chunks::Chunks;
 use crate::value::{Fresh, Text, ValueRef};
 use crate::views::PinnedItem;
@@ -61,12 +61,12 @@ pub struct MetaItem {
     pub next_session: SessionId,
     /// How many sessions end when, in order.
     pub open_sessions: Vec<(UnixMillis, u64)>,
-    /// The slots whose keys commands see; what else follows is hidden.
+    /// The slots whose keys commands see. Other slots are hidden.
     pub served: Arc<SlotSet>,
-    /// The pinned views, by name; not what they show.
+    /// The pinned views, by name, without their keys.
     pub pinned: Vec<PinnedItem>,
     pub fences: Arc<Fences>,
-    /// What is lent and borrowed, encoded; empty if nothing is.
+    /// The loans, encoded; empty without loans.
     pub loans: Vec<u8>,
 }
 
@@ -74,15 +74,15 @@ pub struct MetaItem {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SlotItem {
     pub slot: Slot,
-    /// How many changes were applied to it.
+    /// The number of changes that were applied to the slot.
     pub version: u64,
     /// The version at the last removal of a key.
     pub last_removal: u64,
     /// How many session items follow.
     pub sessions: u64,
-    /// How many key items follow these.
+    /// The number of key items that follow the session items.
     pub keys: u64,
-    /// The sum of the hashes of them all.
+    /// The sum of the hashes of these sessions and keys.
     pub hash: u64,
 }
 
@@ -97,7 +97,7 @@ pub struct KeyItem<'a> {
 
 impl SlotItem {
     /// Whether there is such a slot and it can have such versions.
-    pub(super) fn is_holdable(&self) -> bool {
+    pub(crate) fn is_holdable(&self) -> bool {
         self.slot.get() < SLOT_COUNT
             && self.last_removal <= self.version
             && self.version <= VERSION_MAX
@@ -106,7 +106,7 @@ impl SlotItem {
 
 impl KeyItem<'_> {
     /// The entry without the elements or chunks that follow.
-    pub(super) fn to_entry(self) -> Entry {
+    pub(crate) fn to_entry(self) -> Entry {
         let Self {
             key,
             value,
@@ -124,8 +124,8 @@ impl KeyItem<'_> {
         }
     }
 
-    /// Whether a keyspace can hold such a key, in a slot that is as new as it.
-    pub(super) fn is_holdable(&self) -> bool {
+    /// Whether the key's name, value and version are within the limits.
+    pub(crate) fn is_holdable(&self) -> bool {
         let is_too_long = match self.value {
             ValueRef::String(text) => text.flat().is_some_and(|flat| flat.len() > VALUE_BYTES_MAX),
             ValueRef::Collection(_) => false,
@@ -141,7 +141,7 @@ pub struct View {
     meta_is_due: bool,
     catalog: Arc<Catalog>,
     catalog_is_due: bool,
-    /// Until they are handed out.
+    /// `None` once the ranges are handed out.
     ranges: Option<Arc<RangeTable>>,
     slots: Slots,
     next_slot: u32,
@@ -150,7 +150,7 @@ pub struct View {
     keys_due: u64,
     /// Of the last key's collection: the places of the elements that are still to come.
     elements: std::ops::Range<u64>,
-    /// Some of them, as they are handed out.
+    /// The elements or ranges that were handed out last, encoded.
     encoded: Vec<u8>,
     /// The offsets of the last key's chunks that are still to come.
     chunks: std::vec::IntoIter<usize>,
@@ -177,7 +177,7 @@ impl<T: Compared> Passage<T> {
         }
     }
 
-    /// Moves on to the next one; buckets that are done are let go.
+    /// Returns the next item, and drops finished buckets.
     fn advance(&mut self) -> &T {
         while (self.bucket.as_ref()).is_none_or(|bucket| self.next >= bucket.len()) {
             self.bucket = self.walk.next_bucket().inspect(|bucket| T::warm(bucket));
@@ -194,65 +194,29 @@ impl<T: Compared> Passage<T> {
     }
 }
 
-impl Keyspace {
-    /// Takes a view of everything as it is now. Microseconds, and a copy of what is borrowed.
-    ///
-    /// Every field of the keyspace is either in the view or named as derived here: a new one does
-    /// not compile until somebody has thought of it.
-    #[must_use]
-    pub fn view(&self) -> View {
-        let Self {
-            keys,
-            slots,
-            served,
-            clock,
-            level,
-            sessions,
-            views,
-            fences,
-            catalog,
-            loans,
-            ranges,
-            planted,
-            locator,
-            counts: _,
-            deadlines: _,
-            garbage: _,
-            meter: _,
-            local: _,
-        } = self;
-        let (next_session, open) = sessions.meta();
-        View {
-            meta: MetaItem {
-                clock: clock.logged(),
-                level: *level,
-                next_session,
-                open_sessions: open.iter().map(|(&end, &count)| (end, count)).collect(),
-                served: Arc::clone(served),
-                pinned: views.items().cloned().collect(),
-                fences: Arc::clone(fences),
-                loans: loans.encode(locator),
-            },
+impl View {
+    pub(crate) fn new(meta: MetaItem, catalog: &Arc<Catalog>, table: &Table) -> Self {
+        let ranges = table.ranges();
+        Self {
+            meta,
             meta_is_due: true,
             catalog: Arc::clone(catalog),
             catalog_is_due: catalog.version() > 0,
             ranges: (ranges.ordered() != 0).then(|| Arc::clone(ranges.table())),
-            slots: slots.clone(),
+            slots: table.slots().clone(),
             next_slot: 0,
             sessions_due: 0,
             keys_due: 0,
             elements: 0..0,
             encoded: Vec::new(),
             chunks: Vec::new().into_iter(),
-            rows: Passage::new(sessions.rows().walk()),
-            keys: Passage::new(keys.walk()),
-            locator: locator.clone(),
-            planted: *planted,
+            rows: Passage::new(table.sessions().rows().walk()),
+            keys: Passage::new(table.keys().walk()),
+            locator: table.locator().clone(),
+            planted: table.planted(),
         }
     }
-}
 
-impl View {
     #[must_use]
     pub fn meta(&self) -> &MetaItem {
         &self.meta

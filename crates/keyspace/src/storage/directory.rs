@@ -342,7 +342,6 @@ impl<T: Clone> Directory<T> {
         }
     }
 
-    /// Verifies the invariants; O(n), for tests.
     pub(crate) fn check(&self) {
         let counted = self.root.check(0, u64::BITS - NODE_BITS);
         assert_eq!(counted, self.len, "items counted and kept count");

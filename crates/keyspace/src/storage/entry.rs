@@ -166,6 +166,13 @@ impl Entry {
         (garbage, units)
     }
 
+    pub(crate) fn string_len(&self) -> Option<usize> {
+        match self.value() {
+            ValueRef::String(text) => Some(text.len()),
+            ValueRef::Collection(_) => None,
+        }
+    }
+
     /// Drops the entry, but leaves the nodes of a large collection to be freed in steps.
     pub(crate) fn into_garbage(self, garbage: &mut Vec<Node>) {
         if let Self::Large(large) = self

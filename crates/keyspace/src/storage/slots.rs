@@ -161,6 +161,13 @@ impl Slots {
         }
     }
 
+    /// The slots of a set that ever changed, in order.
+    pub(crate) fn touched_in(&self, slots: &SlotSet) -> impl Iterator<Item = (Slot, &SlotState)> {
+        slots.runs().flat_map(|(first, last)| {
+            (self.touched_from(first)).take_while(move |(slot, _)| slot.get() <= last)
+        })
+    }
+
     /// The slots that ever changed, from one on, in order.
     pub(crate) fn touched_from(&self, from: u16) -> impl Iterator<Item = (Slot, &SlotState)> {
         let first_page = usize::from(from) / PAGE_SLOTS;

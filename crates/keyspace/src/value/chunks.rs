@@ -49,7 +49,7 @@ impl Chunks {
         &rest[..rest.len().min(self.len - offset)]
     }
 
-    /// All of it, without a copy.
+    /// The whole string in pieces, without a copy.
     pub fn pieces(&self) -> impl Iterator<Item = Bytes> {
         self.chunks.iter().enumerate().map(|(number, chunk)| {
             let len = CHUNK_BYTES.min(self.len - number * CHUNK_BYTES);

@@ -1,4 +1,4 @@
-//! Which commands may be large, and so run under a guard ([`Keyspace::affords`]).
+//! Which commands may be large, and so run under a guard ([`kvorum_keyspace::KeyAccess::affords`]).
 //!
 //! A guard costs an undo log and a copy of the reply, so requests that are surely small have none. That is
 //! judged from the command and the state alone: all replicas must agree on it.
@@ -6,7 +6,7 @@
 //! A burst never becomes a long step. It is refused and its members run alone, since one client's limit must
 //! not undo another's command.
 
-use kvorum_keyspace::{Keyspace, Pace, Rule};
+use kvorum_keyspace::{Pace, Rule};
 use kvorum_resp::{Args, Replies};
 
 use crate::command::compound::{burst, session, transaction};
@@ -15,6 +15,7 @@ use crate::command::{Command, keys_of_applied};
 use crate::limits::{COMMAND_UNITS, UNGUARDED_BYTES_MAX, UNGUARDED_WORDS_MAX};
 use crate::refusal::STOPPED;
 use crate::spec::{Cost, Flags, Group, Keys, Run, Spec};
+use crate::state::Keyspace;
 use Group::{Bitmap, Generic, Geo, Hyperloglog, Kvorum, Scripting, Server, String};
 
 /// How many times faster copying a value into a reply is than processing it.
@@ -166,8 +167,8 @@ pub(super) fn may_begin(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> boo
 /// Stops a guarded step whose reply has grown too long.
 #[inline]
 pub(super) fn check_reply(keyspace: &Keyspace, replies: &Replies<'_>) {
-    if keyspace.is_guarded() && keyspace.reply_room() < Some(replies.size()) {
-        keyspace.lacks_reply_room();
+    if keyspace.guard().is_on() && keyspace.reply_room() < Some(replies.size()) {
+        keyspace.guard().lacks_reply_room();
     }
 }
 

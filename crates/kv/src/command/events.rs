@@ -1,16 +1,17 @@
 //! Which events a command causes (keyspace notifications).
 //!
 //! An event follows from a key's state before and after a command, and from the [`Event`] of its spec. A
-//! command itself notes only events that cannot be seen from outside ([`Keyspace::note_besides`]).
+//! command itself notes only events that cannot be seen from outside
+//! ([`kvorum_keyspace::KeyAccess::note_besides`]).
 
 use std::collections::BTreeSet;
 
 use kvorum_base::UnixMillis;
-use kvorum_keyspace::Keyspace;
 use kvorum_resp::Args;
 
 use crate::command::keys_of_applied;
 use crate::spec::{Event, Group, Keys, Spec, Split, Traits};
+use crate::state::Keyspace;
 
 /// The version and deadline of a key, if it exists.
 type Look = Option<(u64, Option<UnixMillis>)>;
@@ -29,7 +30,7 @@ pub(crate) fn look_before(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> O
             Keys::Wrapped { .. } | Keys::Transaction | Keys::Burst
         ) && spec.group != Group::Scripting
     };
-    let is_told = keyspace.notes_events() && spec.is_write() && is_whole();
+    let is_told = keyspace.effects().notes_events() && spec.is_write() && is_whole();
     let looks = || keys_of_applied(spec, args).map(|name| look_at(keyspace, name));
     is_told.then(|| looks().collect())
 }
@@ -52,7 +53,7 @@ pub(crate) fn note_changes(keyspace: &mut Keyspace, spec: &Spec, args: Args<'_>,
             note_change(keyspace, spec, args, (at, name), after);
         }
     }
-    keyspace.end_command_events();
+    keyspace.effects_mut().end_command_events();
 }
 
 fn note_change(
@@ -72,9 +73,11 @@ fn note_change(
         (Event::Chosen(choose), _) => Some(choose(args, at)),
     };
     if let Some(event) = event {
-        keyspace.note_event(event.replace('|', "-"), name);
+        keyspace
+            .effects_mut()
+            .note_event(event.replace('|', "-"), name);
     }
     if after.is_none() && !spec.has(Traits::NO_DEL_EVENT) {
-        keyspace.note_event("del".to_owned(), name);
+        keyspace.effects_mut().note_event("del".to_owned(), name);
     }
 }

@@ -26,7 +26,6 @@ pub mod table;
 use kvorum_base::name::key_of;
 use kvorum_base::slot::slot_of;
 use kvorum_base::{Slot, SlotSet};
-use kvorum_keyspace::Keyspace;
 use kvorum_resp::{Args, Replies};
 
 use crate::command::compound::transaction::takes_memory;
@@ -35,7 +34,8 @@ use crate::encode::Decoded;
 use crate::limits::{BEGIN_UNITS, COMMAND_UNITS, KEY_BYTES_MAX, KEYLESS_UNITS};
 use crate::refusal::{self, OUT_OF_MEMORY, Refusal};
 use crate::spec::keys::{range_of, told};
-use crate::spec::{AllKeys, Group, Keys, Run, Spec, Spread, Traits};
+use crate::spec::{AllKeys, Group, Handler, Keys, Run, Spec, Spread, Traits};
+use crate::state::Keyspace;
 use crate::types::streams;
 use crate::work::{self, Work};
 use admin::sweep;
@@ -112,7 +112,7 @@ pub fn slot_of_keys<'a>(
 pub struct CrossSlot;
 
 impl CrossSlot {
-    /// How such a request is refused, in Redis' words.
+    /// The error text of Redis for a request across slots.
     pub const TEXT: &'static str = "CROSSSLOT Keys in request don't hash to the same slot";
 }
 
@@ -175,7 +175,8 @@ pub fn waits_across_slots(spec: &Spec, args: Args<'_>) -> bool {
 
 /// Answers a read. Anything else is answered with an error.
 pub fn read(spec: &Spec, args: Args<'_>, keyspace: &Keyspace, replies: &mut Replies<'_>) {
-    if keyspace.has_remote_keys() && remote::maybe_run(Access::Reads(keyspace), spec, args, replies)
+    if keyspace.current_step().has_remote_keys()
+        && remote::maybe_run(Access::Reads(keyspace), spec, args, replies)
     {
         return;
     }
@@ -183,7 +184,8 @@ pub fn read(spec: &Spec, args: Args<'_>, keyspace: &Keyspace, replies: &mut Repl
         return cost::void(replies);
     }
     match spec.run {
-        Run::Read(read) => read(keyspace, args, replies),
+        Run::Read(Handler::Keys(read)) => read(keyspace, args, replies),
+        Run::Read(Handler::Shard(read)) => read(keyspace, args, replies),
         Run::Long(begin) => work::finish(keyspace, begin(keyspace, args), replies),
         Run::Pure(pure) => pure(args, replies),
         Run::Write { .. } | Run::Node(_) | Run::Container => {
@@ -199,7 +201,7 @@ pub fn begin(spec: &Spec, args: Args<'_>, keyspace: &Keyspace) -> Option<Box<dyn
     match spec.run {
         Run::Long(begin) => {
             keyspace.meter().add(BEGIN_UNITS);
-            keyspace.set_peeking(|| false);
+            keyspace.effects().set_peeking(|| false);
             reach::announce(keyspace, spec, args);
             Some(begin(keyspace, args))
         }
@@ -211,8 +213,10 @@ pub fn begin(spec: &Spec, args: Args<'_>, keyspace: &Keyspace) -> Option<Box<dyn
 #[inline]
 fn prepare(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> bool {
     keyspace.meter().add(units_of(spec));
-    keyspace.set_peeking(|| spec.has(Traits::NO_TOUCH));
-    let goes_on = !keyspace.is_guarded() || cost::may_begin(keyspace, spec, args);
+    keyspace
+        .effects()
+        .set_peeking(|| spec.has(Traits::NO_TOUCH));
+    let goes_on = !keyspace.guard().is_on() || cost::may_begin(keyspace, spec, args);
     if goes_on {
         reach::announce(keyspace, spec, args);
     }
@@ -230,7 +234,7 @@ pub fn read_contained(spec: &Spec, args: Args<'_>, keyspace: &Keyspace, replies:
             "a planted panic"
         );
     }) {
-        keyspace.abandon_script();
+        keyspace.derived().abandon_script();
     }
 }
 
@@ -364,7 +368,7 @@ fn read_logged<'a>(bytes: &'a [u8], decoded: &mut Decoded<'a>) -> &'static Spec 
 }
 
 pub(crate) fn run(spec: &Spec, keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    if keyspace.has_remote_keys()
+    if keyspace.current_step().has_remote_keys()
         && remote::maybe_run(Access::Everything(keyspace), spec, args, replies)
     {
         return;
@@ -379,18 +383,24 @@ pub(crate) fn run(spec: &Spec, keyspace: &mut Keyspace, args: Args<'_>, replies:
         Run::Write { apply, .. } => {
             crate::bugs::maybe_die(keyspace, args);
             let before = events::look_before(keyspace, spec, args);
-            keyspace.as_one(|keyspace| apply(keyspace, args, replies));
+            keyspace.as_one(|keyspace| match apply {
+                Handler::Keys(apply) => apply(keyspace, args, replies),
+                Handler::Shard(apply) => apply(keyspace, args, replies),
+            });
             if let Some(before) = before {
                 events::note_changes(keyspace, spec, args, &before);
             }
             if matches!(spec.keys, Keys::None) {
-                keyspace.side_effects_mut().removed_unnamed |=
+                keyspace.effects_mut().side_effects.removed_unnamed |=
                     spec.spread() == Spread::All || sweep::is_logged_sweep(spec);
             }
         }
         Run::Read(read) => {
             keyspace.set_reading_in_log(true);
-            read(keyspace, args, replies);
+            match read {
+                Handler::Keys(read) => read(keyspace, args, replies),
+                Handler::Shard(read) => read(keyspace, args, replies),
+            }
             keyspace.set_reading_in_log(false);
         }
         Run::Long(_) if spec.all_keys == Some(AllKeys::List) => {

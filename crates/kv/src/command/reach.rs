@@ -1,6 +1,5 @@
 //! Which keys a command uses: those that it names, and whether there may be others.
 
-use kvorum_keyspace::Keyspace;
 use kvorum_keyspace::loans::Wants;
 use kvorum_resp::Args;
 
@@ -11,10 +10,11 @@ use crate::command::operation::Operation;
 use crate::command::rights::carried::without_rights;
 use crate::command::{Command, keys_of_applied, table};
 use crate::spec::{Group, Keys, ONE_KEY, Script, Spec, Spread, Traits};
+use crate::state::Keyspace;
 
 /// A placeholder read for a request that a shard refuses for its level.
 /// Its words are the error and that level.
-pub static REFUSAL: Spec = Spec::read(0, "refusal", 1, |_, words, replies| {
+pub static REFUSAL: Spec = Spec::shard_read(0, "refusal", 1, |_, words, replies| {
     replies.error_bytes(words.get(0));
 });
 
@@ -47,7 +47,7 @@ fn finds_keys_in_transaction(spec: &Spec) -> bool {
 /// commands.
 #[inline]
 pub(crate) fn announce(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) {
-    if keyspace.reach().is_some() {
+    if keyspace.current_step().reach().is_some() {
         announce_in_step(keyspace, spec, args);
     }
 }

@@ -64,7 +64,7 @@ bits! {
         DENYOOM = "denyoom",
         /// For operators.
         ADMIN = "admin",
-        /// About messages to whoever listens.
+        /// About pub/sub messages.
         PUBSUB = "pubsub",
         /// Not from scripts.
         NOSCRIPT = "noscript",
@@ -74,7 +74,7 @@ bits! {
         LOADING = "loading",
         /// Allowed on a replica that lost its primary.
         STALE = "stale",
-        /// Not shown to those who look on; what it runs is.
+        /// Hidden from MONITOR, which shows the commands that it runs instead.
         SKIP_MONITOR = "skip_monitor",
         /// Not in the list of slow commands.
         SKIP_SLOWLOG = "skip_slowlog",
@@ -112,16 +112,16 @@ bits! {
         HYPERLOGLOG = "@hyperloglog",
         /// Sorted sets of places on the earth.
         GEO = "@geo",
-        /// Messages to whoever listens.
+        /// Pub/sub commands.
         PUBSUB = "@pubsub",
         /// For operators.
         ADMIN = "@admin",
         FAST = "@fast",
-        /// All others.
+        /// Commands that are not fast.
         SLOW = "@slow",
         /// Commands that may wait for another client.
         BLOCKING = "@blocking",
-        /// Thought should be given.
+        /// Commands that can harm data or service.
         DANGEROUS = "@dangerous",
         CONNECTION = "@connection",
         TRANSACTION = "@transaction",

@@ -8,11 +8,12 @@ pub(crate) mod keys;
 mod node_commands;
 mod properties;
 
-use kvorum_keyspace::{Keyspace, LEVEL_MAX, Rule};
+use kvorum_keyspace::{KeyAccess, LEVEL_MAX, Rule};
 use kvorum_resp::{Args, Replies};
 
 use crate::encode::{Encoder, as_it_is};
 use crate::refusal::Refusal;
+use crate::state::Keyspace;
 use crate::work::Work;
 
 pub use flags::{Categories, Flags, Traits};
@@ -102,12 +103,12 @@ pub struct KeyHint {
     pub behind: Option<(&'static str, i32)>,
 }
 
-/// Answers from the keyspace.
-pub type Read = fn(&Keyspace, Args<'_>, &mut Replies<'_>);
+/// Answers from the keys.
+pub type Read<State = KeyAccess> = fn(&State, Args<'_>, &mut Replies<'_>);
 /// Checks a request and appends the arguments of its encoded form.
 pub type Resolve = fn(Args<'_>, &mut Encoder<'_>) -> Result<(), Refusal>;
 /// Applies encoded arguments. Cannot fail; a refusal is a reply.
-pub type Apply = fn(&mut Keyspace, Args<'_>, &mut Replies<'_>);
+pub type Apply<State = KeyAccess> = fn(&mut State, Args<'_>, &mut Replies<'_>);
 /// Begins a read that may take long: see [`crate::work`].
 pub type Begin = fn(&Keyspace, Args<'_>) -> Box<dyn Work>;
 /// Answers from the request alone.
@@ -123,11 +124,20 @@ pub struct Waits {
     pub for_ms: fn(Args<'_>) -> Result<Option<u64>, Refusal>,
 }
 
+/// The function of a command, by the state that it sees.
+#[derive(Clone, Copy, Debug)]
+pub enum Handler<OfKeys, OfShard> {
+    /// The command of a data type sees only the interface for keys.
+    Keys(OfKeys),
+    /// Any other command sees the whole keyspace.
+    Shard(OfShard),
+}
+
 /// How a command runs.
 #[derive(Clone, Copy, Debug)]
 pub enum Run {
     /// From the keyspace, which it does not change.
-    Read(Read),
+    Read(Handler<Read, Read<Keyspace>>),
     /// A read that runs in steps.
     Long(Begin),
     /// Through the log: resolved by the proposer, applied by every replica.
@@ -135,7 +145,7 @@ pub enum Run {
         /// Request to encoded form.
         resolve: Resolve,
         /// Encoded form to change and reply.
-        apply: Apply,
+        apply: Handler<Apply, Apply<Keyspace>>,
     },
     /// From the request alone.
     Pure(Pure),
@@ -317,16 +327,22 @@ impl Spec {
 
     /// A command that reads the keyspace.
     pub(crate) const fn read(operation: u16, name: &'static str, arity: i32, read: Read) -> Self {
-        let mut spec = Self::new(name, arity, Flags::READONLY, Run::Read(read));
-        spec.operation = operation;
-        spec
+        Self::logged(operation, name, arity, Run::Read(Handler::Keys(read)))
+    }
+
+    /// As [`Self::read`], with the whole keyspace.
+    pub(crate) const fn shard_read(
+        operation: u16,
+        name: &'static str,
+        arity: i32,
+        read: Read<Keyspace>,
+    ) -> Self {
+        Self::logged(operation, name, arity, Run::Read(Handler::Shard(read)))
     }
 
     /// A command that reads the keyspace in steps.
     pub(crate) const fn long(operation: u16, name: &'static str, arity: i32, begin: Begin) -> Self {
-        let mut spec = Self::new(name, arity, Flags::READONLY, Run::Long(begin));
-        spec.operation = operation;
-        spec
+        Self::logged(operation, name, arity, Run::Long(begin))
     }
 
     /// A command that goes through the log.
@@ -337,8 +353,29 @@ impl Spec {
         resolve: Resolve,
         apply: Apply,
     ) -> Self {
-        let run = Run::Write { resolve, apply };
-        let mut spec = Self::new(name, arity, Flags::WRITE, run);
+        let apply = Handler::Keys(apply);
+        Self::logged(operation, name, arity, Run::Write { resolve, apply })
+    }
+
+    /// As [`Self::write`], with the whole keyspace.
+    pub(crate) const fn shard_write(
+        operation: u16,
+        name: &'static str,
+        arity: i32,
+        resolve: Resolve,
+        apply: Apply<Keyspace>,
+    ) -> Self {
+        let apply = Handler::Shard(apply);
+        Self::logged(operation, name, arity, Run::Write { resolve, apply })
+    }
+
+    /// A command that has an operation number for the log.
+    const fn logged(operation: u16, name: &'static str, arity: i32, run: Run) -> Self {
+        let flags = match run {
+            Run::Write { .. } => Flags::WRITE,
+            _ => Flags::READONLY,
+        };
+        let mut spec = Self::new(name, arity, flags, run);
         spec.operation = operation;
         spec
     }
@@ -350,6 +387,15 @@ impl Spec {
         apply: Apply,
     ) -> Self {
         Self::write(OPERATION, name, arity, as_it_is::<OPERATION>, apply)
+    }
+
+    /// As [`Self::verbatim`], with the whole keyspace.
+    pub(crate) const fn shard_verbatim<const OPERATION: u16>(
+        name: &'static str,
+        arity: i32,
+        apply: Apply<Keyspace>,
+    ) -> Self {
+        Self::shard_write(OPERATION, name, arity, as_it_is::<OPERATION>, apply)
     }
 
     /// A command that needs its request only.

@@ -95,13 +95,13 @@ pub enum ListenCommand {
 }
 
 impl ListenCommand {
-    /// Whether it says something to those who listen.
+    /// Whether the command publishes a message.
     #[must_use]
     pub const fn is_message(self) -> bool {
         matches!(self, Self::Publish | Self::Spublish)
     }
 
-    /// Whether it may be in a transaction: all but what changes who listens.
+    /// Whether the command may be in a transaction: all except those that change subscriptions.
     const fn may_be_queued(self) -> bool {
         !matches!(
             self,
@@ -197,7 +197,8 @@ pub enum ScriptCommand {
 }
 
 impl NodeCommand {
-    /// Whether it changes no connection, and answers by itself and at once: then it may be in a transaction.
+    /// Whether the command may be in a transaction: it changes no connection, and answers by itself and at
+    /// once.
     #[must_use]
     pub const fn may_be_queued(self) -> bool {
         match self {
@@ -272,7 +273,7 @@ impl NodeCommand {
         }
     }
 
-    /// Whether it is about what a connection queues and watches.
+    /// Whether the command is about a connection's queued commands and watched keys.
     #[must_use]
     pub const fn is_of_transactions(self) -> bool {
         matches!(
@@ -281,7 +282,7 @@ impl NodeCommand {
         )
     }
 
-    /// Whether it is run at once on a connection that queues what it is sent.
+    /// Whether the command runs at once on a connection inside MULTI.
     #[must_use]
     pub const fn ends_queueing(self) -> bool {
         matches!(

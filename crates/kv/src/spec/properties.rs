@@ -22,15 +22,15 @@ pub(crate) enum Clock {
     Told,
 }
 
-/// What the work of a command grows with, beside its arguments.
+/// The size with which the work of a command grows, beside its arguments.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Cost {
     Nothing,
-    /// Its reply, which is a part of its values.
+    /// The command's reply, which is a part of its values.
     Reply,
-    /// Its values; it asks the guard when it knows how much.
+    /// The command's values; it asks the guard when it knows how much.
     Values,
-    /// Its values, through which it may search from end to end.
+    /// The command's values, through which it may search from end to end.
     Search,
     /// As `Values` from level 5 on, and nothing before.
     Copy,

@@ -2,7 +2,7 @@
 //!
 //! The *place* of a key is its position among the keys that the command waits for.
 
-use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::KeyAccess;
 use kvorum_keyspace::collection::Kind;
 use kvorum_keyspace::collection::stream::Id;
 use kvorum_resp::{Args, ArgsBuf};
@@ -35,7 +35,7 @@ impl Demand {
     /// How many elements a key has for this demand; `u64::MAX` if it can answer any number of clients.
     /// `None` if it holds another type, for which no client is woken.
     #[must_use]
-    pub fn supply(&self, keyspace: &Keyspace, key: &[u8]) -> Option<u64> {
+    pub fn supply(&self, keyspace: &KeyAccess, key: &[u8]) -> Option<u64> {
         let kind = match self {
             Self::List => Kind::List,
             Self::SortedSet => Kind::SortedSet,
@@ -152,7 +152,7 @@ impl<'a> Blocked<'a> {
 
     /// Looks at the keys without running the command.
     #[must_use]
-    pub fn preview(self, keyspace: &Keyspace) -> Preview {
+    pub fn preview(self, keyspace: &KeyAccess) -> Preview {
         if self.reads_all_keys() {
             return streams::preview(self, keyspace);
         }
@@ -167,13 +167,13 @@ impl<'a> Blocked<'a> {
 
     /// Whether it would find nothing now, fail at no key, and need no entry of the log.
     #[must_use]
-    pub fn finds_nothing(self, keyspace: &Keyspace) -> bool {
+    pub fn finds_nothing(self, keyspace: &KeyAccess) -> bool {
         let preview = self.preview(keyspace);
         !preview.must_run && preview.supplies.iter().all(|supply| *supply == Some(0))
     }
 
     /// Notes for XINFO that the consumer of XREADGROUP has asked, although no entry of the log says so.
-    pub fn note_poll(self, keyspace: &Keyspace) {
+    pub fn note_poll(self, keyspace: &KeyAccess) {
         if self.reads_all_keys() {
             streams::note_poll(self, keyspace);
         }

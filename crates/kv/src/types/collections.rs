@@ -11,7 +11,7 @@ use kvorum_base::Prng;
 use kvorum_keyspace::collection::{
     CollectionRef, Edit, Element, Finder, Kind, SMALL_ELEMENTS_MAX, WordBytes, score,
 };
-use kvorum_keyspace::{Found, Keyspace, Located, Rule, ValueRef};
+use kvorum_keyspace::{Found, KeyAccess, Located, Rule, ValueRef};
 use kvorum_resp::number::{parse_integer, put_double};
 use kvorum_resp::{Args, Replies, Words};
 
@@ -71,7 +71,7 @@ pub(super) fn typed(found: Option<Found<'_>>, kind: Kind) -> Result<CollectionRe
 
 /// Looks up a collection for a read, as [`held`] does.
 pub(crate) fn look<'a>(
-    keyspace: &'a Keyspace,
+    keyspace: &'a KeyAccess,
     key: &[u8],
     kind: Kind,
     replies: &mut Replies<'_>,
@@ -82,7 +82,7 @@ pub(crate) fn look<'a>(
 /// The collection of a key, without counting a hit or a miss; empty if the key is absent, `None` for another
 /// type.
 pub(super) fn peek<'a>(
-    keyspace: &'a Keyspace,
+    keyspace: &'a KeyAccess,
     key: &[u8],
     kind: Kind,
 ) -> Option<CollectionRef<'a>> {
@@ -91,7 +91,7 @@ pub(super) fn peek<'a>(
 
 /// Looks up a collection for a write, as [`held`] does. Returns its location and its length.
 pub(super) fn settle<'a>(
-    keyspace: &mut Keyspace,
+    keyspace: &mut KeyAccess,
     key: &'a [u8],
     kind: Kind,
     replies: &mut Replies<'_>,
@@ -103,7 +103,7 @@ pub(super) fn settle<'a>(
 
 /// The element of a hash or set that has this member, unless it has expired.
 pub(crate) fn find_member<'a>(
-    keyspace: &Keyspace,
+    keyspace: &KeyAccess,
     finder: &Finder,
     within: CollectionRef<'a>,
     member: &[u8],
@@ -153,7 +153,7 @@ pub(super) fn resolve_counted_pop<const OPERATION: u16>(
 
 /// HDEL, SREM and ZREM: removes the named fields or members, and replies how many existed.
 pub(super) fn take_out(
-    keyspace: &mut Keyspace,
+    keyspace: &mut KeyAccess,
     args: Args<'_>,
     kind: Kind,
     replies: &mut Replies<'_>,
@@ -177,14 +177,14 @@ pub(super) fn take_out(
 }
 
 /// Whether one step may remove `taken` of `len` elements. Removing all is exempt from the element limit.
-pub(super) fn may_take_out(keyspace: &Keyspace, taken: u64, len: u64) -> bool {
+pub(super) fn may_take_out(keyspace: &KeyAccess, taken: u64, len: u64) -> bool {
     keyspace.permits(taken <= COMBINED_ELEMENTS_MAX || taken == len, 0)
         && keyspace.has_time_for(taken * PLACE_UNITS)
 }
 
 /// Checks that these collections may be combined in one step.
 pub(super) fn check_work<'a>(
-    keyspace: &Keyspace,
+    keyspace: &KeyAccess,
     collections: impl ExactSizeIterator<Item = CollectionRef<'a>>,
 ) -> Result<(), Refusal> {
     let is_alone = collections.len() == 1;
@@ -267,7 +267,7 @@ impl Draws {
     /// an error reply, and gives `None`.
     fn places(
         self,
-        keyspace: &Keyspace,
+        keyspace: &KeyAccess,
         len: u64,
         prng: &mut Prng,
         replies: &mut Replies<'_>,
@@ -318,7 +318,7 @@ pub(crate) fn element_of<'a>(kind: Kind, element: &Element<'a>) -> WordBytes<'a>
 
 /// HRANDFIELD, SRANDMEMBER and ZRANDMEMBER.
 pub(super) fn tell_random(
-    keyspace: &Keyspace,
+    keyspace: &KeyAccess,
     args: Args<'_>,
     kind: Kind,
     replies: &mut Replies<'_>,
@@ -359,7 +359,7 @@ pub(super) fn tell_random(
 
 /// HSCAN, SSCAN, ZSCAN: the cursor, the collection, then the options, in the order in which Redis looks
 /// at them.
-pub(crate) fn scan(keyspace: &Keyspace, args: Args<'_>, kind: Kind, replies: &mut Replies<'_>) {
+pub(crate) fn scan(keyspace: &KeyAccess, args: Args<'_>, kind: Kind, replies: &mut Replies<'_>) {
     let cursor = std::str::from_utf8(args.get(2)).ok();
     let Some(cursor) = cursor.and_then(|digits| digits.parse().ok()) else {
         return INVALID_CURSOR.reply(replies);
@@ -421,7 +421,7 @@ impl<'a> Options<'a> {
 }
 
 fn walk(
-    (keyspace, collection): (&Keyspace, CollectionRef<'_>),
+    (keyspace, collection): (&KeyAccess, CollectionRef<'_>),
     is_listed: bool,
     cursor: u64,
     options: &Options<'_>,

@@ -27,7 +27,7 @@ pub(crate) mod timeouts;
 
 use kvorum_base::UnixMillis;
 use kvorum_keyspace::collection::{CollectionRef, Kind};
-use kvorum_keyspace::{Keyspace, Rule, ValueRef};
+use kvorum_keyspace::{KeyAccess, Rule, ValueRef};
 use kvorum_resp::Replies;
 
 use crate::spec::Spec;
@@ -77,11 +77,11 @@ pub(crate) struct CollectionType {
     /// The reply of OBJECT ENCODING: the form that Redis would choose for a value that was set as a whole.
     pub(crate) encoding: fn(CollectionRef<'_>) -> &'static str,
     /// Writes the whole value as KVORUM.VIEW READ shows it, at the view's clock.
-    pub(crate) reply: fn(&Keyspace, CollectionRef<'_>, UnixMillis, &mut Replies<'_>),
+    pub(crate) reply: fn(&KeyAccess, CollectionRef<'_>, UnixMillis, &mut Replies<'_>),
     /// Emits the RDB parts of a value: see [`rdb::save`].
     pub(crate) save: fn(CollectionRef<'_>, UnixMillis, &mut Place, Sink<'_>) -> Option<()>,
     /// Makes encoded elements from RDB parts; `None` if they are not a valid value.
-    pub(crate) load: fn(&Keyspace, Source<'_>) -> Option<Vec<u8>>,
+    pub(crate) load: fn(&KeyAccess, Source<'_>) -> Option<Vec<u8>>,
     /// Writes the commands that turn the old version into the new one: see [`changes`].
     pub(crate) changes: fn(Versions<'_>, &mut Steps, &mut Changes<'_>) -> Flow,
 }

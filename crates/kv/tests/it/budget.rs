@@ -97,7 +97,7 @@ fn a_session_remembers_no_refusal_for_want_of_memory() {
     let exec = once(2, "KVORUM.EXEC 0 2 2 GET k 3 SET k w");
     assert_eq!(ask(&mut keyspace, &set), refused());
     assert_eq!(ask(&mut keyspace, &exec), refused());
-    assert_eq!(keyspace.session_rows(), 0);
+    assert_eq!(keyspace.table().session_rows(), 0);
     keyspace.set_ceiling(None);
     assert_eq!(ask(&mut keyspace, &set), "+OK\r\n");
     assert_eq!(ask(&mut keyspace, &exec), "*2\r\n$1\r\nv\r\n+OK\r\n");

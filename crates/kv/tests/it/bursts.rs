@@ -80,9 +80,12 @@ fn run_over_shards(cluster: &mut Cluster, home: usize, burst: &[u8]) -> Option<V
         });
     }
     let (keyspace, mut reply) = (&mut cluster.shards[home], Vec::new());
-    let tried = trials
-        .clone()
-        .map(|number| keyspace.trial_replies(id(number)).map(<[u8]>::to_vec));
+    let tried = trials.clone().map(|number| {
+        keyspace
+            .loans()
+            .trial_replies(id(number))
+            .map(<[u8]>::to_vec)
+    });
     let has_run = tried.collect::<Option<Vec<_>>>().is_some_and(|tried| {
         let step = keyspace.step(Reach::Cluster, None, |keyspace| {
             reply = reply_of(|replies| match tried.is_empty() {

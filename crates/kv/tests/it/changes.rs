@@ -118,7 +118,7 @@ impl Journal {
         self.copy.advance_clock(self.source.clock());
         assert_eq!(self.copy.remove_expired(100), 0);
         self.apply(&deletes);
-        if self.copy.ordered() != self.source.ordered() {
+        if self.copy.ranges().ordered() != self.source.ranges().ordered() {
             assert_eq!(run(&mut self.copy, "KVORUM.RANGES ORDER 0"), "+OK\r\n");
         }
         self.apply(&writes);
@@ -294,7 +294,7 @@ fn a_database_becomes_ordered_and_its_keys_walk() {
                 run(source, "FLUSHALL"),
                 run(source, "KVORUM.RANGES ORDER 0"),
             ]),
-            1..60 if source.ordered() != 0 => ranges::meddle(source, prng),
+            1..60 if source.ranges().ordered() != 0 => ranges::meddle(source, prng),
             60..90 => drop(run(source, &format!("DEL {key}"))),
             number => drop(run(source, &format!("RPUSH {key} {number}"))),
         }

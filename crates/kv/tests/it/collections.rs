@@ -290,7 +290,10 @@ fn a_large_collection_moves_in_pieces_and_only_changes_follow() {
     let mut delta = Delta::new(Some(delta.into_new()), source.freeze(&slots));
     let (changed, _) = send(&mut delta, &mut target);
     assert!(changed < 10_000, "{changed} of {all} bytes again");
-    assert_eq!(source.slots_hash(&slots), target.slots_hash(&slots));
+    assert_eq!(
+        source.table().slots_hash(&slots),
+        target.table().slots_hash(&slots)
+    );
 
     // What is cut off is not sent one by one, and what is gone not at all.
     run(&mut source, "LTRIM {tag}list 100 200");
@@ -302,7 +305,10 @@ fn a_large_collection_moves_in_pieces_and_only_changes_follow() {
         changed < 20_000 && changes < 400,
         "{changed} bytes in {changes} changes"
     );
-    assert_eq!(source.slots_hash(&slots), target.slots_hash(&slots));
+    assert_eq!(
+        source.table().slots_hash(&slots),
+        target.table().slots_hash(&slots)
+    );
     target.check();
 }
 
@@ -319,8 +325,8 @@ fn a_large_collection_is_freed_in_steps() {
     }
     assert_eq!(keyspace.len(), 0);
     let mut steps = 0;
-    while keyspace.has_garbage() {
-        keyspace.free_garbage();
+    while keyspace.table().has_garbage() {
+        keyspace.table_mut().free_garbage();
         steps += 1;
     }
     assert!(steps > 3, "{steps} steps");
@@ -477,8 +483,8 @@ fn a_set_that_is_stored_again_and_again_leaves_one_old_copy() {
         run(&mut keyspace, "SUNIONSTORE {tag}copy {tag}set");
     }
     let mut steps = 0;
-    while keyspace.has_garbage() {
-        keyspace.free_garbage();
+    while keyspace.table().has_garbage() {
+        keyspace.table_mut().free_garbage();
         steps += 1;
     }
     assert!(steps <= 2, "{steps} steps");

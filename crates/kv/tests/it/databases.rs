@@ -153,9 +153,9 @@ fn each_database_is_counted_drawn_from_and_removed_alone() {
                 }
                 90..93 => {
                     // Gone with all that is in it, and served again.
-                    keyspace.set_served(slot, false);
-                    keyspace.drop_slot(slot);
-                    keyspace.set_served(slot, true);
+                    keyspace.table_mut().set_served(slot, false);
+                    keyspace.table_mut().drop_slot(slot);
+                    keyspace.table_mut().set_served(slot, true);
                     for keys in twin.values_mut() {
                         keys.retain(|key| slot_of_key(key.as_bytes()) != slot);
                     }
@@ -174,7 +174,7 @@ fn each_database_is_counted_drawn_from_and_removed_alone() {
                 }
                 _ => {
                     let is_served = keyspace.served().contains(slot);
-                    keyspace.set_served(slot, !is_served);
+                    keyspace.table_mut().set_served(slot, !is_served);
                 }
             }
             let shown = |key: &&String| keyspace.served().contains(slot_of_key(key.as_bytes()));

@@ -55,7 +55,7 @@ impl Replica {
             2 if !self.views.is_empty() => {
                 self.views.swap_remove(prng.index(self.views.len()));
             }
-            3 => self.keyspace.free_garbage(),
+            3 => self.keyspace.table_mut().free_garbage(),
             4 => self.keyspace.set_since_clock(prng.below(1000)),
             _ => {
                 let read: ArgsBuf = ["GET".to_owned(), requests.key(prng)].iter().collect();
@@ -126,7 +126,10 @@ fn replicas_agree_whatever_they_do_besides() {
             replica.keyspace.check();
         }
         assert!(keys_max > 10, "there was something to differ in");
-        assert!(quiet.keyspace.session_rows() > 0, "sessions were used");
+        assert!(
+            quiet.keyspace.table().session_rows() > 0,
+            "sessions were used"
+        );
     }
 }
 
@@ -226,7 +229,7 @@ fn a_view_is_of_one_moment() {
         loader.load(item).expect("an item of a view");
         run(&mut keyspace, 1);
     }
-    let loaded = loader.finish().expect("a whole view");
+    let loaded: Keyspace = loader.finish().expect("a whole view");
     loaded.check();
     assert_eq!(loaded.state_hash(), hash);
     assert_ne!(keyspace.state_hash(), hash);
@@ -241,9 +244,9 @@ fn a_view_can_go_to_another_thread_and_keeps_what_was_dropped() {
     let mut view = keyspace.view();
     can_be_sent(&view);
     request(&mut keyspace, &["FLUSHALL"].iter().collect());
-    assert!(keyspace.has_garbage());
-    keyspace.free_garbage();
-    assert!(!keyspace.has_garbage());
+    assert!(keyspace.table().has_garbage());
+    keyspace.table_mut().free_garbage();
+    assert!(!keyspace.table().has_garbage());
     let items = std::iter::from_fn(|| view.next_item().map(|_| ())).count();
     assert_eq!(items, 3, "what a view holds is no garbage to it");
 }
@@ -257,8 +260,8 @@ fn many_flushes_leave_little_garbage() {
         request(&mut keyspace, &["FLUSHALL"].iter().collect());
         request(&mut keyspace, &["FLUSHALL"].iter().collect());
     }
-    keyspace.free_garbage();
-    assert!(!keyspace.has_garbage());
+    keyspace.table_mut().free_garbage();
+    assert!(!keyspace.table().has_garbage());
 }
 
 #[test]
@@ -270,9 +273,9 @@ fn garbage_goes_without_writes_too() {
     }
     request(&mut keyspace, &["FLUSHALL"].iter().collect());
     for _ in 0..20 {
-        keyspace.free_garbage();
+        keyspace.table_mut().free_garbage();
     }
-    assert!(!keyspace.has_garbage());
+    assert!(!keyspace.table().has_garbage());
 }
 
 #[test]
@@ -282,27 +285,39 @@ fn a_write_under_a_view_copies_one_bucket() {
         let key = format!("key:{number}");
         request(&mut keyspace, &["SET", &key, "value"].iter().collect());
     }
-    assert_eq!(keyspace.bucket_copies(), 0, "nobody looked");
+    assert_eq!(keyspace.table().bucket_copies(), 0, "nobody looked");
     let view = keyspace.view();
     for (number, command) in ["SET", "APPEND", "GETSET"].into_iter().enumerate() {
-        let before = keyspace.bucket_copies();
+        let before = keyspace.table().bucket_copies();
         let key = format!("key:{}", number * 1000);
         request(&mut keyspace, &[command, &key, "other"].iter().collect());
-        assert_eq!(keyspace.bucket_copies(), before + 1, "{command}");
+        assert_eq!(keyspace.table().bucket_copies(), before + 1, "{command}");
         request(&mut keyspace, &[command, &key, "again"].iter().collect());
-        assert_eq!(keyspace.bucket_copies(), before + 1, "{command}, again");
+        assert_eq!(
+            keyspace.table().bucket_copies(),
+            before + 1,
+            "{command}, again"
+        );
     }
-    let before = keyspace.bucket_copies();
+    let before = keyspace.table().bucket_copies();
     request(&mut keyspace, &["GET", "key:7"].iter().collect());
     request(&mut keyspace, &["DEL", "absent"].iter().collect());
     request(&mut keyspace, &["SET", "key:7", "v", "NX"].iter().collect());
-    assert_eq!(keyspace.bucket_copies(), before, "nothing was written");
+    assert_eq!(
+        keyspace.table().bucket_copies(),
+        before,
+        "nothing was written"
+    );
     drop(view);
     let view = keyspace.view();
     request(&mut keyspace, &["DEL", "key:7"].iter().collect());
-    assert_eq!(keyspace.bucket_copies(), before + 1);
+    assert_eq!(keyspace.table().bucket_copies(), before + 1);
     drop(view);
-    let before = keyspace.bucket_copies();
+    let before = keyspace.table().bucket_copies();
     request(&mut keyspace, &["SET", "key:9", "v"].iter().collect());
-    assert_eq!(keyspace.bucket_copies(), before, "nobody looks any more");
+    assert_eq!(
+        keyspace.table().bucket_copies(),
+        before,
+        "nobody looks any more"
+    );
 }

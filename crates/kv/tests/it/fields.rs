@@ -137,7 +137,7 @@ fn removal_is_bounded_and_leaves_a_plain_hash() {
     run(&mut keyspace, "HSET h stays v");
     run(&mut plain, "HSET h stays v");
     assert_eq!(
-        (keyspace.next_deadline(), keyspace.expiring_len()),
+        (keyspace.next_deadline(), keyspace.table().expiring_len()),
         (Some(UnixMillis(5)), 0)
     );
     keyspace.advance_clock(UnixMillis(6));
@@ -199,12 +199,13 @@ fn listeners_hear_of_fields_that_end_and_views_keep_their_moment() {
     run(&mut keyspace, "HSETEX h PXAT 2 FIELDS 1 last v");
     keyspace.advance_clock(UnixMillis(2));
     run(&mut keyspace, "KVORUM.VIEW PIN view 9 0 16383");
-    keyspace.note_events(true);
+    keyspace.effects_mut().note_events(true);
     for (clock, events) in [(2, &["hexpired"][..]), (3, &["hexpired", "del"])] {
         keyspace.advance_clock(UnixMillis(clock));
         keyspace.remove_expired(9);
         assert!(
             keyspace
+                .effects_mut()
                 .take_events()
                 .iter()
                 .map(|one| &one.event)

@@ -7,7 +7,13 @@ use crate::support::{keyspace_at, run};
 
 /// The number of steps that free all garbage.
 fn steps_left(keyspace: &mut Keyspace) -> usize {
-    std::iter::from_fn(|| keyspace.has_garbage().then(|| keyspace.free_garbage())).count()
+    std::iter::from_fn(|| {
+        keyspace
+            .table()
+            .has_garbage()
+            .then(|| keyspace.table_mut().free_garbage())
+    })
+    .count()
 }
 
 #[test]
@@ -38,8 +44,8 @@ fn the_writes_under_views_pay_for_freeing_them() {
             run(&mut keyspace, &format!("INCR k{}", 50 * round + key));
         }
         run(&mut keyspace, "KVORUM.VIEW DROP v");
-        assert!(keyspace.has_garbage());
-        keyspace.free_for_work();
+        assert!(keyspace.table().has_garbage());
+        keyspace.table_mut().free_for_work();
     }
     assert!(steps_left(&mut keyspace) <= 4);
 }

@@ -165,7 +165,7 @@ fn elements_are_not_believed() {
                 loader.load(item)?;
             }
         }
-        loader.finish().map(|loaded| (loaded, number))
+        loader.finish().map(|loaded: Keyspace| (loaded, number))
     };
     let (loaded, count) = load(&|_, elements| vec![elements.to_vec()]).expect("as they are");
     assert_eq!(loaded.state_hash(), keyspace.state_hash());
@@ -212,7 +212,7 @@ fn large_and_strange_keys_come_back() {
     assert_eq!(loaded.state_hash(), keyspace.state_hash());
     assert_eq!(loaded.logical_bytes(), keyspace.logical_bytes());
     assert_eq!(loaded.level(), LEVEL_MAX);
-    assert_eq!(loaded.slot_len(slot_of(b"short")), 1);
+    assert_eq!(loaded.table().slot_len(slot_of(b"short")), 1);
     assert_eq!(
         loaded.get(long_key.as_bytes()).expect("it is there").value,
         ValueRef::String(Text::Inline(b"short"))

@@ -102,14 +102,14 @@ fn run(home: &mut Keyspace, id: LoanId, request: &Request) -> bool {
                 script("redis.call('INCR','c') redis.call('SET','b',redis.call('INCRBY','b',5)-4)");
             let apply =
                 |home: &mut Keyspace| kvorum_kv::apply(home, &script, &mut Replies::nobody());
-            home.has_remote_results(&[id])
+            home.loans().has_remote_results(&[id])
                 && (home.step_with_remote(Reach::Cluster, (Fixed::default(), &[id]), apply)).is_ok()
         }
     }
 }
 
 fn run_burst(home: &mut Keyspace, id: LoanId, plan: &Plan) -> bool {
-    let Some(tried) = home.trial_replies(id).map(<[u8]>::to_vec) else {
+    let Some(tried) = home.loans().trial_replies(id).map(<[u8]>::to_vec) else {
         return false;
     };
     let step = home.step(Reach::Cluster, None, |home| {
@@ -252,7 +252,7 @@ fn walk(without: Without, second: &Request, planted: Planted) -> Option<usize> {
             };
             next.shards
                 .iter_mut()
-                .for_each(|shard| shard.set_planted(planted));
+                .for_each(|shard| shard.table_mut().set_planted(planted));
             next.act(home, action, without, [&Request::Transaction, second][home]);
             if seen.insert((
                 next.shards.each_ref().map(Keyspace::state_hash),

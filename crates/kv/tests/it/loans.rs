@@ -335,13 +335,13 @@ fn a_borrowed_key_leaves_alone_what_a_move_has_staged() {
         &mut Delta::new(None, cluster.shards[2].freeze(&slots)),
         &mut cluster.shards[0],
     );
-    let staged = cluster.shards[0].slots_hash(&slots);
+    let staged = cluster.shards[0].table().slots_hash(&slots);
     run(&mut cluster.shards[2], "SET a 5");
     assert_eq!(
         cluster.run(0, &script("return redis.call('INCR', 'a')")),
         ":6\r\n"
     );
-    assert_eq!(cluster.shards[0].slots_hash(&slots), staged);
+    assert_eq!(cluster.shards[0].table().slots_hash(&slots), staged);
 }
 
 #[test]
@@ -404,7 +404,7 @@ fn a_trial_has_the_same_result_later_and_counts_only_if_the_transaction_does() {
             home.borrow(id, (GroupId(2), SINCE), piece);
         });
         let home = &mut cluster.shards[0];
-        let replies = kvorum_base::Reader::new(home.trial_replies(id).expect("replies"));
+        let replies = kvorum_base::Reader::new(home.loans().trial_replies(id).expect("replies"));
         let answered = command
             .with_replies(vec![(b"a", replies)])
             .expect("enough replies");

@@ -72,8 +72,8 @@ fn a_move_sends_the_chunks_that_have_changed() {
         // The slot and the key come first.
         assert_eq!(send(&mut delta, &mut target).1, 2 + chunks, "{requests:?}");
         assert_eq!(
-            view_and_load(&target).slots_hash(&slots),
-            source.slots_hash(&slots)
+            view_and_load(&target).table().slots_hash(&slots),
+            source.table().slots_hash(&slots)
         );
         sent = Some(delta.into_new());
     }

@@ -348,7 +348,7 @@ fn the_keyspace_is_its_model() {
 
 fn compare(keyspace: &kvorum_kv::Keyspace, model: &mut Model, requests: &Requests) {
     assert_eq!(keyspace.len(), model.keys.len() as u64);
-    assert_eq!(keyspace.session_rows(), model.rows.len() as u64);
+    assert_eq!(keyspace.table().session_rows(), model.rows.len() as u64);
     let mut prng = Prng::new(5);
     for _ in 0..300 {
         let key = requests.key(&mut prng);

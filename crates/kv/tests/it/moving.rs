@@ -37,8 +37,13 @@ fn disturbed_round(
 }
 
 fn same(source: &Keyspace, target: &Keyspace, slots: &SlotSet) -> bool {
-    (source.slots_hash(slots), source.slots_bytes(slots))
-        == (target.slots_hash(slots), target.slots_bytes(slots))
+    (
+        source.table().slots_hash(slots),
+        source.table().slots_bytes(slots),
+    ) == (
+        target.table().slots_hash(slots),
+        target.table().slots_bytes(slots),
+    )
 }
 
 /// All items of these slots, as text.
@@ -118,10 +123,13 @@ fn rounds_of_differences_end_in_the_same_slots() {
             if prng.chance(1, 12) {
                 // Another attempt: what was staged goes, and all comes again.
                 for slot in slots.iter() {
-                    target.drop_slot(slot);
+                    target.table_mut().drop_slot(slot);
                 }
                 assert_eq!(
-                    (target.slots_hash(&slots), target.slots_bytes(&slots)),
+                    (
+                        target.table().slots_hash(&slots),
+                        target.table().slots_bytes(&slots)
+                    ),
                     (0, 0)
                 );
                 old = None;
@@ -151,12 +159,12 @@ fn rounds_of_differences_end_in_the_same_slots() {
         // Sealed: commands and time pass by these slots, and the last difference follows.
         run(&mut source, &mut requests, &mut prng, &mut clock);
         for slot in slots.iter() {
-            source.set_served(slot, false);
+            source.table_mut().set_served(slot, false);
         }
-        let hash = source.slots_hash(&slots);
+        let hash = source.table().slots_hash(&slots);
         source.advance_clock(UnixMillis(clock + 100));
         source.remove_expired(1000);
-        assert_eq!(source.slots_hash(&slots), hash);
+        assert_eq!(source.table().slots_hash(&slots), hash);
         let (_, last) = round(&source, &slots, old, &mut target);
         assert!(
             same(&source, &target, &slots),
@@ -174,7 +182,7 @@ fn rounds_of_differences_end_in_the_same_slots() {
         for keyspace in [&mut source, &mut target] {
             keyspace.advance_clock(clock);
             for slot in slots.iter() {
-                keyspace.set_served(slot, true);
+                keyspace.table_mut().set_served(slot, true);
             }
             keyspace.check();
         }
@@ -249,18 +257,18 @@ fn what_a_round_looks_at_is_what_was_written() {
         assert!(target.stage(&SlotSet::all(), change));
         changes += 1;
     }
-    let held: u64 = slots.iter().map(|slot| source.slot_len(slot)).sum();
+    let held: u64 = slots.iter().map(|slot| source.table().slot_len(slot)).sum();
     assert_eq!(changes, held + u64::from(slots.len()));
     assert_eq!(first.looked_at(), held, "of 200,000");
     let mut old = Some(first.into_new());
 
     // Writes to other slots cost it nothing, and are not copied for it but where it borders on them.
-    let before = source.bucket_copies();
+    let before = source.table().bucket_copies();
     let mut prng = Prng::new(1);
     for _ in 0..5000 {
         set(&mut source, prng.below(200_000), "other");
     }
-    let copied = source.bucket_copies() - before;
+    let copied = source.table().bucket_copies() - before;
     assert!(copied * 10 < 5000, "{copied} buckets were copied");
     let mut delta = Delta::new(old.take(), source.freeze(&slots));
     let mut changes = 0;
@@ -331,7 +339,10 @@ fn one_change_that_is_lost_shows_in_the_hash() {
             }] += 1;
         }
         target.check();
-        let (there, here) = (source.slots_hash(&slots), target.slots_hash(&slots));
+        let (there, here) = (
+            source.table().slots_hash(&slots),
+            target.table().slots_hash(&slots),
+        );
         assert_ne!(there, here, "change {left_out} of {changes}, seed {seed}");
     }
     assert!(lost.iter().all(|times| *times > 0), "{lost:?}");
@@ -371,7 +382,7 @@ fn a_flush_is_a_tombstone_for_every_key() {
     request(&mut source, &["SET", "{tag}7", "value"].iter().collect());
     let (changes, _) = round(&source, &slots, Some(old), &mut target);
     assert_eq!(changes, 5001, "the slot, one key again, 4999 gone");
-    assert_eq!(target.slot_len(slot_of(b"tag")), 1);
+    assert_eq!(target.table().slot_len(slot_of(b"tag")), 1);
     assert!(same(&source, &target, &slots));
     target.check();
 }
@@ -392,7 +403,7 @@ fn what_has_expired_at_the_source_stays_expired() {
     source.advance_clock(UnixMillis(1020));
     assert!(source.get(b"lock").is_none());
     for slot in slots.iter() {
-        source.set_served(slot, false);
+        source.table_mut().set_served(slot, false);
     }
     let mut target = target(&slots);
     target.advance_clock(UnixMillis(990));
@@ -404,7 +415,7 @@ fn what_has_expired_at_the_source_stays_expired() {
 
     target.advance_clock(source.clock());
     for slot in slots.iter() {
-        target.set_served(slot, true);
+        target.table_mut().set_served(slot, true);
     }
     assert!(target.get(b"lock").is_none());
     assert_eq!(target.len(), 1);
@@ -523,8 +534,15 @@ fn what_is_not_for_a_hidden_slot_changes_nothing() {
         assert!(target.stage(&SlotSet::all(), row_gone(slot)));
         target.check();
     }
-    assert_eq!((target.slot_len(slot), target.session_rows()), (0, 0));
-    assert_ne!(target.slots_hash(&slots), 0, "the counters are left");
+    assert_eq!(
+        (target.table().slot_len(slot), target.table().session_rows()),
+        (0, 0)
+    );
+    assert_ne!(
+        target.table().slots_hash(&slots),
+        0,
+        "the counters are left"
+    );
 }
 
 /// A writer that was kept out where a slot was is kept out where it is.
@@ -583,18 +601,22 @@ fn every_part_is_in_the_hash_of_slots() {
         for command in commands {
             request(&mut keyspace, &command.iter().collect());
         }
-        assert!(hashes.insert(keyspace.slots_hash(&slots)), "{commands:?}");
+        assert!(
+            hashes.insert(keyspace.table().slots_hash(&slots)),
+            "{commands:?}"
+        );
         // Additive, and of nothing but the slots.
         let (left, right) = (
             SlotSet::of_runs([(0, 9999)]),
             SlotSet::of_runs([(10_000, 16_383)]),
         );
         let sum = keyspace
+            .table()
             .slots_hash(&left)
-            .wrapping_add(keyspace.slots_hash(&right));
-        assert_eq!(sum, keyspace.slots_hash(&slots));
+            .wrapping_add(keyspace.table().slots_hash(&right));
+        assert_eq!(sum, keyspace.table().slots_hash(&slots));
         keyspace.advance_clock(UnixMillis(1));
-        assert!(hashes.contains(&keyspace.slots_hash(&slots)));
+        assert!(hashes.contains(&keyspace.table().slots_hash(&slots)));
     }
 }
 
@@ -608,15 +630,15 @@ fn a_view_that_is_let_go_of_is_freed_in_steps() {
     }
     let slot = slot_of(b"a");
     let view = source.freeze(&SlotSet::of_runs([(slot.get(), slot.get())]));
-    source.set_served(slot, false);
-    source.drop_slot(slot);
-    while source.has_garbage() {
-        source.free_garbage();
+    source.table_mut().set_served(slot, false);
+    source.table_mut().drop_slot(slot);
+    while source.table().has_garbage() {
+        source.table_mut().free_garbage();
     }
     source.let_go(view);
     let mut steps = 0;
-    while source.has_garbage() {
-        source.free_garbage();
+    while source.table().has_garbage() {
+        source.table_mut().free_garbage();
         steps += 1;
     }
     assert!(steps > 4, "{steps} steps for 20,000 keys");

@@ -11,7 +11,7 @@ const SCRIPT: &str = "redis.call('sEt', 'a', 1.5) redis.pcall('incr', 'a')
 
 fn noting() -> Keyspace {
     let mut keyspace = keyspace_at(1000);
-    keyspace.note_calls(true);
+    keyspace.effects_mut().note_calls(true);
     keyspace
 }
 
@@ -20,7 +20,7 @@ fn eval(keyspace: &mut Keyspace, command: &str, script: &str) -> Vec<u8> {
 }
 
 fn taken(keyspace: &Keyspace) -> Vec<String> {
-    let calls = keyspace.take_calls().into_iter();
+    let calls = keyspace.effects().take_calls().into_iter();
     calls
         .map(|(database, args)| format!("{database} {}", args.join(&b' ').escape_ascii()))
         .collect()
@@ -31,7 +31,7 @@ fn calls_are_noted_as_redis_shows_them() {
     let mut keyspace = noting();
     run(&mut keyspace, "SET outside 1");
     eval(&mut keyspace, "EVAL", SCRIPT);
-    keyspace.note_calls(true);
+    keyspace.effects_mut().note_calls(true);
     assert_eq!(
         taken(&keyspace),
         ["0 sEt a 1.5", "0 incr a", "2 select 2", "2 get a"]
@@ -41,7 +41,7 @@ fn calls_are_noted_as_redis_shows_them() {
     eval(&mut keyspace, "EVAL_RO", script);
     assert_eq!(taken(&keyspace), ["0 get a"]);
 
-    keyspace.note_calls(false);
+    keyspace.effects_mut().note_calls(false);
     eval(&mut keyspace, "EVAL", SCRIPT);
     assert!(taken(&keyspace).is_empty());
 }
@@ -68,6 +68,9 @@ fn calls_beyond_the_limit_are_run_and_not_noted() {
     // The second round shows that taking makes room.
     for _ in 0..2 {
         eval(&mut keyspace, "EVAL", &script);
-        assert_eq!((keyspace.take_calls().len(), keyspace.len()), (3, 5));
+        assert_eq!(
+            (keyspace.effects().take_calls().len(), keyspace.len()),
+            (3, 5)
+        );
     }
 }

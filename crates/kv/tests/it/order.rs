@@ -106,7 +106,10 @@ fn moves_and_snapshots_keep_the_order_through_changes_of_form() {
         }
         receiver = view_and_load(&receiver);
         send(&mut delta, &mut receiver);
-        assert_eq!(receiver.slots_hash(&slots), source.slots_hash(&slots));
+        assert_eq!(
+            receiver.table().slots_hash(&slots),
+            source.table().slots_hash(&slots)
+        );
         old = Some(delta.into_new());
     }
     assert!(changes_of_form > 10, "{changes_of_form}");
@@ -125,5 +128,8 @@ fn a_member_is_not_staged_twice() {
             !matches!(change, Change::Splice { .. })
         );
     }
-    assert_eq!(receiver.slots_hash(&slots), source.slots_hash(&slots));
+    assert_eq!(
+        receiver.table().slots_hash(&slots),
+        source.table().slots_hash(&slots)
+    );
 }

@@ -9,7 +9,7 @@ use crate::support::{SECRET, keyspace_at, request, view_and_load};
 
 fn with(bug: Bug) -> Keyspace {
     let mut keyspace = keyspace_at(0);
-    keyspace.set_planted(Planted::with(bug));
+    keyspace.table_mut().set_planted(Planted::with(bug));
     keyspace
 }
 
@@ -50,7 +50,7 @@ fn a_snapshot_forgets_sessions() {
     while let Some(item) = view.next_item() {
         loader.load(item).expect("the loader is fooled");
     }
-    let mut loaded = loader.finish().expect("the loader is fooled");
+    let mut loaded: Keyspace = loader.finish().expect("the loader is fooled");
     assert_eq!(run(&mut loaded, "KVORUM.ONCE 1-5000 1 INCR n"), ":2\r\n");
 }
 
@@ -71,7 +71,9 @@ fn a_replica_without_a_view_shows_its_state_of_now() {
     run(&mut loaded, "SET k 2");
     let read = "KVORUM.VIEW READ v 0 16383 0";
     assert!(run(&mut loaded, read).starts_with("-NOVIEW "));
-    loaded.set_planted(Planted::with(bugs::VIEW_TAKEN_ANEW));
+    loaded
+        .table_mut()
+        .set_planted(Planted::with(bugs::VIEW_TAKEN_ANEW));
     assert!(run(&mut loaded, read).ends_with("$1\r\n2\r\n"));
 }
 

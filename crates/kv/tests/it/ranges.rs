@@ -100,9 +100,14 @@ fn moved(mut source: Keyspace, removed: &str) -> Keyspace {
         &mut Delta::new(Some(first.into_new()), source.freeze(&slots)),
         &mut there,
     );
-    assert_eq!(there.slots_hash(&slots), source.slots_hash(&slots));
+    assert_eq!(
+        there.table().slots_hash(&slots),
+        source.table().slots_hash(&slots)
+    );
     there.advance_clock(source.clock());
-    slots.iter().for_each(|slot| there.set_served(slot, true));
+    slots
+        .iter()
+        .for_each(|slot| there.table_mut().set_served(slot, true));
     there
 }
 
@@ -184,10 +189,10 @@ fn it_answers_as_a_sorted_map() {
             }
         }
         assert!(
-            keyspace.ranges().count() > 5,
+            keyspace.ranges().in_order().count() > 5,
             "boundaries have hardly walked"
         );
-        assert_eq!(keyspace.seam(None, &SlotSet::all()), Some(0));
+        assert_eq!(keyspace.table().seam(None, &SlotSet::all()), Some(0));
     }
 }
 
@@ -212,13 +217,14 @@ fn seams_show_a_walk_between_two_parts_of_a_sweep() {
     let lower = keyspace.slot_of(b"a").get();
     let (first, mut rest) = (SlotSet::of_runs([(lower, lower)]), SlotSet::all());
     rest.remove(Slot(lower));
-    let before = keyspace.seam(Some(0), &first).expect("ordered");
-    let sum =
-        |keyspace: &Keyspace| before.wrapping_add(keyspace.seam(Some(0), &rest).expect("ordered"));
+    let before = keyspace.table().seam(Some(0), &first).expect("ordered");
+    let sum = |keyspace: &Keyspace| {
+        before.wrapping_add(keyspace.table().seam(Some(0), &rest).expect("ordered"))
+    };
     assert_eq!(sum(&keyspace), 0);
     split(&mut keyspace, "f");
     assert_ne!(sum(&keyspace), 0);
-    assert_eq!(keyspace.seam(Some(1), &first), None);
+    assert_eq!(keyspace.table().seam(Some(1), &first), None);
 }
 
 #[test]
@@ -258,9 +264,11 @@ fn a_removal_breaks_the_watch_of_few_absent_keys() {
 fn a_range_that_leaves_keeps_its_bounds() {
     let mut keyspace = ordered();
     let slot = keyspace.slot_of(b"a").get();
-    keyspace.set_leaving(SlotSet::of_runs([(slot, slot)]));
+    keyspace
+        .table_mut()
+        .set_leaving(SlotSet::of_runs([(slot, slot)]));
     assert!(run(&mut keyspace, "KVORUM.RANGES SPLIT 0 m").starts_with("-TRYAGAIN "));
-    assert_eq!(keyspace.ranges().count(), 1);
+    assert_eq!(keyspace.ranges().in_order().count(), 1);
 }
 
 #[test]
@@ -268,7 +276,8 @@ fn a_step_that_is_taken_back_leaves_the_ranges_as_they_were() {
     let mut keyspace = ordered();
     run(&mut keyspace, "MSET a 1 b 2 x 3");
     split(&mut keyspace, "m");
-    keyspace.set_served(keyspace.slot_of(b"x"), false);
+    let slot = keyspace.slot_of(b"x");
+    keyspace.table_mut().set_served(slot, false);
     let before = keyspace.state_hash();
     let ran = keyspace.step(Reach::Cluster, None, |keyspace| {
         for words in ["DEL a", "SET c 4", "SET x 5", "FLUSHALL", "SET d 6"] {

@@ -223,7 +223,7 @@ fn first_difference(count: u64, restarts: u64, planted: Planted) -> Option<Strin
                 )),
             };
             for keyspace in cluster.shards.iter_mut().chain([&mut one]) {
-                keyspace.set_planted(planted);
+                keyspace.table_mut().set_planted(planted);
                 keyspace.advance_clock(clock);
                 keyspace.remove_expired(prng.index(2));
             }
@@ -332,7 +332,7 @@ fn sees_expired(planted: Planted) -> bool {
         cluster
             .shards
             .iter_mut()
-            .for_each(|shard| shard.set_planted(planted));
+            .for_each(|shard| shard.table_mut().set_planted(planted));
         say(cluster, &format!("SET {key} v PX 5"));
         let mut request = Request::new(script("return redis.call('EXISTS','a','b')"));
         assert_eq!(

@@ -80,7 +80,7 @@ impl Script {
         while let Some(item) = view.next_item() {
             loader.load(item).map_err(|error| error.to_string())?;
         }
-        let loaded = loader.finish().map_err(|error| error.to_string())?;
+        let loaded: Keyspace = loader.finish().map_err(|error| error.to_string())?;
         loaded.check();
         if loaded.state_hash() != self.keyspace.state_hash() {
             return Err("another hash".to_owned());

@@ -51,11 +51,14 @@ fn a_hidden_slot_is_out_of_sight_and_stays_as_it_is() {
         hidden.dedup();
         let before: Vec<u64> = hidden
             .iter()
-            .map(|slot| keyspace.slot_hash(*slot))
+            .map(|slot| keyspace.table().slot_hash(*slot))
             .collect();
-        let keys: u64 = hidden.iter().map(|slot| keyspace.slot_len(*slot)).sum();
+        let keys: u64 = hidden
+            .iter()
+            .map(|slot| keyspace.table().slot_len(*slot))
+            .sum();
         for slot in &hidden {
-            keyspace.set_served(*slot, false);
+            keyspace.table_mut().set_served(*slot, false);
         }
         keyspace.check();
         assert_eq!(keyspace.len(), all - keys);
@@ -70,18 +73,21 @@ fn a_hidden_slot_is_out_of_sight_and_stays_as_it_is() {
         keyspace.check();
         let after: Vec<u64> = hidden
             .iter()
-            .map(|slot| keyspace.slot_hash(*slot))
+            .map(|slot| keyspace.table().slot_hash(*slot))
             .collect();
         assert_eq!(after, before);
 
         // What is shown again has lost nothing but what time took.
         for slot in &hidden {
             if prng.below(2) == 0 {
-                keyspace.set_served(*slot, true);
+                keyspace.table_mut().set_served(*slot, true);
             } else {
-                keyspace.drop_slot(*slot);
+                keyspace.table_mut().drop_slot(*slot);
                 assert_eq!(
-                    (keyspace.slot_len(*slot), keyspace.slot_hash(*slot)),
+                    (
+                        keyspace.table().slot_len(*slot),
+                        keyspace.table().slot_hash(*slot)
+                    ),
                     (0, 0)
                 );
             }
@@ -106,8 +112,14 @@ fn what_is_frozen_of_slots_is_them_and_nothing_else() {
             }
         }
         let expected: Vec<(Slot, u64, u64)> = (slots.iter())
-            .filter(|slot| keyspace.slot_len(*slot) > 0)
-            .map(|slot| (slot, keyspace.slot_len(slot), keyspace.slot_hash(slot)))
+            .filter(|slot| keyspace.table().slot_len(*slot) > 0)
+            .map(|slot| {
+                (
+                    slot,
+                    keyspace.table().slot_len(slot),
+                    keyspace.table().slot_hash(slot),
+                )
+            })
             .collect();
         let mut frozen = Delta::new(None, keyspace.freeze(&slots));
         run(&mut keyspace, &["FLUSHALL"]);

@@ -56,7 +56,10 @@ fn a_large_stream_moves_in_pieces_and_only_changes_follow() {
     let mut delta = Delta::new(Some(delta.into_new()), source.freeze(&slots));
     let (changed, _) = send(&mut delta, &mut target);
     assert!(changed < 20_000, "{changed} of {all} bytes again");
-    assert_eq!(source.slots_hash(&slots), target.slots_hash(&slots));
+    assert_eq!(
+        source.table().slots_hash(&slots),
+        target.table().slots_hash(&slots)
+    );
 
     // Neither is what goes sent, nor are its neighbours.
     run(&mut source, &format!("XTRIM {KEY} MAXLEN 100"));
@@ -64,8 +67,11 @@ fn a_large_stream_moves_in_pieces_and_only_changes_follow() {
     let mut delta = Delta::new(Some(delta.into_new()), source.freeze(&slots));
     let (changed, changes) = send(&mut delta, &mut target);
     assert!(changed < 20_000, "{changed} bytes in {changes} changes");
-    assert_eq!(source.slots_hash(&slots), target.slots_hash(&slots));
-    target.set_served(slot, true);
+    assert_eq!(
+        source.table().slots_hash(&slots),
+        target.table().slots_hash(&slots)
+    );
+    target.table_mut().set_served(slot, true);
     target.check();
 }
 
@@ -76,8 +82,8 @@ fn what_is_trimmed_is_freed_in_steps() {
     assert_eq!(trimmed, "$8\r\n100000-1\r\n");
     assert_eq!(run(&mut keyspace, &format!("XLEN {KEY}")), ":10\r\n");
     let mut steps = 0;
-    while keyspace.has_garbage() {
-        keyspace.free_garbage();
+    while keyspace.table().has_garbage() {
+        keyspace.table_mut().free_garbage();
         steps += 1;
     }
     assert!(steps > 0, "freed at once");

@@ -60,7 +60,7 @@ pub(crate) fn view_and_load(keyspace: &Keyspace) -> Keyspace {
     while let Some(item) = view.next_item() {
         loader.load(item).expect("an item of a view");
     }
-    let loaded = loader.finish().expect("a whole view");
+    let loaded: Keyspace = loader.finish().expect("a whole view");
     loaded.check();
     loaded
 }

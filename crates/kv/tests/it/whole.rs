@@ -74,8 +74,8 @@ fn eval(script: &str) -> ArgsBuf {
 fn traces(keyspace: &mut Keyspace) -> (u64, Vec<KeyEvent>, String) {
     (
         keyspace.state_hash(),
-        keyspace.take_events(),
-        format!("{:?}", keyspace.take_side_effects()),
+        keyspace.effects_mut().take_events(),
+        format!("{:?}", keyspace.effects_mut().take_side_effects()),
     )
 }
 
@@ -133,7 +133,7 @@ fn random_steps_at_random_limits_leave_all_or_nothing() {
                 .chance(1, 2)
                 .then(|| all[0].logical_bytes() + prng.below(3) * 50);
             for keyspace in &mut all {
-                keyspace.note_events(true);
+                keyspace.effects_mut().note_events(true);
                 keyspace.advance_clock(clock);
                 keyspace.remove_expired(1);
                 keyspace.set_ceiling(ceiling);

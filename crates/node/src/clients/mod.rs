@@ -45,7 +45,7 @@ impl Clients {
     #[inline]
     pub(crate) fn show_calls(&mut self, to: Option<ReplyTo>, keyspace: &Keyspace) {
         if self.front.wants_calls()
-            && let (Some(to), calls) = (to, keyspace.take_calls())
+            && let (Some(to), calls) = (to, keyspace.effects().take_calls())
         {
             self.front.show_calls(to, calls);
         }

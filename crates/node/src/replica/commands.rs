@@ -64,14 +64,14 @@ impl Host for Applying<'_> {
     ) {
         let (counters, count) = (&self.out.counters, self.count);
         let (evicted, applied) = (counters.evicted_keys, counters.commands_applied);
-        let (lookups, spent) = (keyspace.lookups(), self.clients.spent(keyspace));
+        let (lookups, spent) = (keyspace.effects().lookups(), self.clients.spent(keyspace));
         self.run_commands((keyspace, moves), commands, *budget);
         *budget = budget.saturating_sub(self.clients.spent(keyspace) - spent);
         self.tell_clients(keyspace);
         let counters = &mut self.out.counters;
         match self.is_primary {
             true => counters.evicted_as_primary += counters.evicted_keys - evicted,
-            false => keyspace.reset_lookups(lookups),
+            false => keyspace.effects().reset_lookups(lookups),
         }
         if self.is_replicated {
             counters.replicated +=
@@ -81,7 +81,7 @@ impl Host for Applying<'_> {
 
     fn expired(&mut self, keyspace: &mut Keyspace, keys: u64) {
         self.tell_clients(keyspace);
-        if let Some(changes) = keyspace.take_changes() {
+        if let Some(changes) = keyspace.effects_mut().take_changes() {
             (self.clients.front).feed(self.group, &changes, ChangedBy::default());
         }
         self.out.counters.expired_keys += keys;
@@ -115,9 +115,10 @@ impl Applying<'_> {
     pub(super) fn choose_traces(&self, keyspace: &mut Keyspace) {
         let front = &self.clients.front;
         // Every replica applies the same commands, so only the primary emits keyspace events.
-        keyspace.note_events(self.is_primary && front.wants_key_events());
-        keyspace.list_changes(front.has_feed(self.group));
-        keyspace.note_calls(front.wants_calls());
+        let effects = keyspace.effects_mut();
+        effects.note_events(self.is_primary && front.wants_key_events());
+        effects.list_changes(front.has_feed(self.group));
+        effects.note_calls(front.wants_calls());
     }
 
     /// Runs commands until the budget is spent or the next command must run on another thread.
@@ -130,7 +131,7 @@ impl Applying<'_> {
         let (place, applied) = (commands.place(), self.out.counters.commands_applied);
         let mut units = self.take_results(keyspace, commands);
         if !commands.rest().is_empty() && !self.queue.holds_up_apply() {
-            let shows_keys = needs_keys(keyspace.ordered(), self.env, self.eviction);
+            let shows_keys = needs_keys(keyspace.ranges().ordered(), self.env, self.eviction);
             match (self.queue.costs).are_high(commands.rest().len(), shows_keys, &self.env.config) {
                 true => self.queue.apply(Extent::Parallel),
                 false => units += self.run_here((keyspace, moves), commands, budget),
@@ -142,8 +143,9 @@ impl Applying<'_> {
 
     /// Passes events and messages on to the clients that listen or wait.
     fn tell_clients(&mut self, keyspace: &mut Keyspace) {
-        self.clients.front.tell_of_keys(keyspace.take_events());
-        if let Some(left) = keyspace.take_side_effects() {
+        let effects = keyspace.effects_mut();
+        self.clients.front.tell_of_keys(effects.take_events());
+        if let Some(left) = effects.take_side_effects() {
             self.clients
                 .front
                 .apply_side_effects(&left, self.is_primary);
@@ -203,7 +205,7 @@ impl Applying<'_> {
             }
             self.pass_on(keyspace, logged, executed, to);
             self.clients.show_calls(to, keyspace);
-            self.feed(keyspace.take_changes(), logged, to);
+            self.feed(keyspace.effects_mut().take_changes(), logged, to);
             commands.next();
             self.clients.spent(keyspace) < spent_max
         });

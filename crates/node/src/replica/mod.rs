@@ -143,9 +143,8 @@ impl Replica {
 
     /// Whether this replica should not lead yet, since its searches would have to scan.
     pub(crate) fn awaits_indexes(&self, env: &Env) -> bool {
-        env.now_tick * env.config.tick_ms < INDEX_WAIT_MS_MAX
-            && self.lacks_indexes()
-            && !env.config.planted.has(bugs::LEADS_WITHOUT_INDEXES)
+        let awaits = env.now_tick * env.config.tick_ms < INDEX_WAIT_MS_MAX && self.lacks_indexes();
+        awaits && !env.config.planted.has(bugs::LEADS_WITHOUT_INDEXES)
     }
 
     pub(crate) fn lacks_indexes(&self) -> bool {

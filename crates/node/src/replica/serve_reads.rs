@@ -47,8 +47,8 @@ impl Replica {
             return false;
         }
         let is_locked = |name| {
-            keyspace.loans().lock_on(name).is_some()
-                && !keyspace.has_planted(bugs::LOCAL_READ_PASSES_LOCK)
+            let is_lent = keyspace.loans().lock_on(name).is_some();
+            is_lent && !keyspace.has_planted(bugs::LOCAL_READ_PASSES_LOCK)
         };
         let now = self.raft.entry_clock(env);
         let total = keyspace.spent() + read.told_bytes / TOLD_BYTES_PER_UNIT;
@@ -65,9 +65,9 @@ impl Replica {
         if !is_current && reads.recent.need_renewal(read, env) {
             reads.renew(env.now_tick);
         }
-        if keyspace.ordered() != 0
+        if keyspace.ranges().ordered() != 0
             && let Some(name) = keys_of(spec, args).next()
-            && keyspace.is_ordered(database_of(name))
+            && keyspace.ranges().is_ordered(database_of(name))
             && self.raft.is_leader()
         {
             (self.ranges).count_request(name, &self.raft, &self.executor, env, peers);
@@ -91,12 +91,15 @@ impl Replica {
         // A remaining time to live also accounts for the time since the clock was logged.
         let since_clock_ms = now.get().saturating_sub(keyspace.clock().get());
         keyspace.set_since_clock(since_clock_ms);
-        keyspace.note_calls(clients.front.wants_calls());
+        keyspace
+            .effects_mut()
+            .note_calls(clients.front.wants_calls());
         let is_clock_late = is_clock_late(keyspace, now);
         self.run_ready_reads((now, is_clock_late), clients, env, shared);
         if let Some((shard, _)) = self.executor.here() {
             // A feed may have begun, and a long step may be next.
-            (shard.keyspace_mut()).list_changes(clients.front.has_feed(self.id));
+            let effects = shard.keyspace_mut().effects_mut();
+            effects.list_changes(clients.front.has_feed(self.id));
         }
     }
 
@@ -221,7 +224,7 @@ fn shows_ended(
         })
 }
 
-/// Decodes the rejection that `Store::refuse_for_level` has stored in a read's arguments.
+/// Decodes the rejection that `refuse_for_level` has stored in a read's arguments.
 fn rejection_for_level(words: Args<'_>) -> Rejection {
     match words.get(0) {
         [] => Rejection::CROSS_SLOT,

@@ -44,7 +44,9 @@ impl Indexes {
         for at in (0..count).map(|at| (at + first) % count) {
             let (group, here) = (groups[at].id, groups[at].executor.here());
             let has_graphs = !self.graphs.is_empty();
-            if !here.is_some_and(|(shard, _)| shard.keyspace().has_indexes() || has_graphs) {
+            if !here.is_some_and(|(shard, _)| {
+                kvorum_kv::search::has_indexes(shard.keyspace()) || has_graphs
+            }) {
                 continue;
             }
             let upkeep =

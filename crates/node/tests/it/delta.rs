@@ -218,8 +218,8 @@ fn slots_arrive_whole_by_way_of_bytes() {
         for _ in 0..3 {
             old = Some(pass(&source, &slots, old.take(), &mut target));
             assert_eq!(
-                target.slots_hash(&slots),
-                source.slots_hash(&slots),
+                target.table().slots_hash(&slots),
+                source.table().slots_hash(&slots),
                 "seed {seed}"
             );
             target.check();

@@ -159,7 +159,7 @@ pub(crate) fn config(node: NodeId, nodes: u64, snapshot_after: u64, cache: u64) 
         deadline_ticks: 500,
         checkpoint_ticks: 100,
         patience_units: kvorum_node::limits::PATIENCE_UNITS,
-        round_bytes: kvorum_node::limits::ROUND_BYTES,
+        round_trip_bytes: kvorum_node::limits::ROUND_TRIP_BYTES,
         parallel_units_min: None,
         parallel_command_units_min: 0,
         retirement_delay_ticks: 0,

@@ -300,7 +300,8 @@ fn a_patch_and_its_base_are_the_state() {
         let old = random_keyspace(&mut Prng::new(seed), prng.below(200));
         let new = random_keyspace(&mut Prng::new(seed + seed % 2), prng.below(300));
         let base = pieces(&old, 3000).concat();
-        let patch = patch_of(&new, &base, old.versions(), &mut prng).expect("an intact base");
+        let patch =
+            patch_of(&new, &base, old.table().versions(), &mut prng).expect("an intact base");
         let loaded = read_patch(&patch, &base, &mut prng).expect("nothing is wrong");
         loaded.keyspace.check();
         assert_eq!(
@@ -319,13 +320,16 @@ fn a_patch_holds_what_changed_and_needs_its_base() {
         write(&mut keyspace, &[b"SET", &key(number), &[b'a'; 100]]);
         write(&mut keyspace, &[b"RPUSH", b"list", &key(number)]);
     }
-    let (base, versions) = (pieces(&keyspace, 4000).concat(), keyspace.versions());
-    assert_eq!(keyspace.percent_older_than(&versions), 100);
+    let (base, versions) = (
+        pieces(&keyspace, 4000).concat(),
+        keyspace.table().versions(),
+    );
+    assert_eq!(keyspace.table().percent_older_than(&versions), 100);
     for number in 0..500 {
         write(&mut keyspace, &[b"SET", &key(number), &[b'b'; 100]]);
         write(&mut keyspace, &[b"DEL", &key(500 + number)]);
     }
-    assert!((84..=95).contains(&keyspace.percent_older_than(&versions)));
+    assert!((84..=95).contains(&keyspace.table().percent_older_than(&versions)));
     let patch = patch_of(&keyspace, &base, versions.clone(), prng).expect("an intact base");
     assert!(
         patch.len() < 500 * 135,
@@ -368,8 +372,8 @@ fn a_snapshot_is_golden() {
     assert_eq!(sent.len(), 1);
     // The hashes are the keyspace's affair, and the checksum follows from them.
     let (one, other) = (
-        keyspace.slot_hash(Slot(7629)),
-        keyspace.slot_hash(Slot(15891)),
+        keyspace.table().slot_hash(Slot(7629)),
+        keyspace.table().slot_hash(Slot(15891)),
     );
     let [one, other, sum] =
         [one, other, one.wrapping_add(other)].map(|hash| hex(&hash.to_le_bytes()));

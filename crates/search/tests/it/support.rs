@@ -57,7 +57,8 @@ impl Store {
 
     pub(crate) fn remove(&mut self, key: &[u8]) {
         if self.deadlines.remove(key).is_some() {
-            self.keyspace.remove(self.keyspace.locate(key));
+            let at = self.keyspace.locate(key);
+            self.keyspace.remove(at);
         }
     }
 

@@ -333,7 +333,7 @@ fn node_config(
         deadline_ticks: u64::from(ticks(DEADLINE_MS)),
         checkpoint_ticks: u64::from(ticks(CHECKPOINT_MS)),
         patience_units: kvorum_node::limits::PATIENCE_UNITS,
-        round_bytes: kvorum_node::limits::ROUND_BYTES,
+        round_trip_bytes: kvorum_node::limits::ROUND_TRIP_BYTES,
         parallel_units_min: (settings.threads > 1)
             .then_some(kvorum_node::limits::PARALLEL_UNITS_MIN),
         parallel_command_units_min: u64::from(settings.threads_on_demand)

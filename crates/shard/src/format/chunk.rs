@@ -35,6 +35,7 @@
 //! keyspace computes anew while it loads.
 //!
 //! Assumed of the disk: nothing. A file is read back whole before the log refers to it.
+#![allow(missing_docs, reason = "some names say it all")]
 
 use std::sync::Arc;
 
@@ -314,12 +315,10 @@ fn put_session(out: &mut Vec<u8>, row: &SessionRow) {
     }
 }
 
-/// A decoded snapshot.
 #[derive(Debug)]
 pub struct Loaded {
     /// The state other than the keyspace.
     pub header: SnapshotHeader,
-    /// The keyspace.
     pub keyspace: Keyspace,
     /// The total size of the pieces read.
     pub bytes: u64,
@@ -333,7 +332,6 @@ pub struct ChunkReader {
     items: ItemReader,
     patching: Patching,
     state: Building,
-    /// Bytes fed so far.
     bytes: u64,
 }
 

@@ -145,7 +145,6 @@ fn read_age(reader: &mut Reader<'_>) -> Result<Age, Malformed> {
     Ok((read_count(reader, "age")?, GroupId(reader.varint("group")?)))
 }
 
-/// Appends a step.
 pub fn put_step(out: &mut Vec<u8>, step: &LoanStep<'_>) {
     out.extend_from_slice(&MARK);
     match step {
@@ -255,7 +254,6 @@ pub fn message_bytes(message: &LoanMessage) -> usize {
         }
 }
 
-/// Appends a message between primaries.
 pub fn put_message(out: &mut Vec<u8>, message: &LoanMessage) {
     put_numbers(out, &[message.from.0, message.to.0, message.stamp]);
     put_id(out, message.id);
@@ -287,7 +285,6 @@ pub fn put_message(out: &mut Vec<u8>, message: &LoanMessage) {
     }
 }
 
-/// Reads a message between primaries.
 pub fn read_message(reader: &mut Reader<'_>) -> Result<LoanMessage, Malformed> {
     let (from, to) = (
         GroupId(reader.varint("group")?),

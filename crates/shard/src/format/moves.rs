@@ -60,7 +60,6 @@ pub struct Piece<'a> {
     /// The level of the source when it made the piece: a target of a lower one does not understand it.
     pub level: u32,
     pub id: MoveId,
-    /// The attempt number of the stream.
     pub attempt: u32,
     /// The number of the piece in the stream, from 0.
     pub number: u64,
@@ -75,7 +74,6 @@ pub struct Piece<'a> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StreamSummary {
     pub id: MoveId,
-    /// The attempt number of the stream.
     pub attempt: u32,
     /// The number of pieces in the stream.
     pub pieces: u64,
@@ -116,7 +114,6 @@ pub enum MoveEntry<'a> {
     },
 }
 
-/// Appends an entry's payload.
 pub fn put_entry(out: &mut Vec<u8>, entry: &MoveEntry<'_>) {
     match entry {
         MoveEntry::Sending {
@@ -350,7 +347,6 @@ pub fn message_bytes(message: &MoveMessage) -> usize {
     }
 }
 
-/// Appends a message.
 pub fn put_message(out: &mut Vec<u8>, message: &MoveMessage) {
     put_numbers(out, &[message.from.0, message.to.0]);
     match &message.note {
@@ -386,7 +382,6 @@ pub fn put_message(out: &mut Vec<u8>, message: &MoveMessage) {
     }
 }
 
-/// Reads a message.
 pub fn read_message(reader: &mut Reader<'_>) -> Result<MoveMessage, Malformed> {
     let from = GroupId(reader.varint("source of the message")?);
     let to = GroupId(reader.varint("target of the message")?);

@@ -234,10 +234,10 @@ impl Shard {
     fn apply_request(&mut self, request: &Request) -> Option<Reply> {
         let header = &mut self.state.header;
         let manager = Arc::make_mut(header.manager.as_mut()?);
-        Some(match self.planted.has(bugs::ORDER_REPEATED) {
-            true => manager.apply(header.index, &request.command.clone().into()),
-            false => manager.apply(header.index, request),
-        })
+        if !self.planted.has(bugs::ORDER_REPEATED) {
+            return Some(manager.apply(header.index, request));
+        }
+        Some(manager.apply(header.index, &request.command.clone().into()))
     }
 }
 
@@ -253,17 +253,17 @@ impl Host for Unobserved {
             moves,
             patience_units: u64::MAX,
         };
-        let lookups = keyspace.lookups();
+        let lookups = keyspace.effects().lookups();
         each_logged(commands.clone(), keyspace, |keyspace, logged| {
             let executed = runner.execute_to_draft(keyspace, logged, false);
             !matches!(executed, Executed::Long) && commands.next().is_some()
         });
-        keyspace.take_side_effects();
-        keyspace.reset_lookups(lookups);
+        keyspace.effects_mut().take_side_effects();
+        keyspace.effects().reset_lookups(lookups);
     }
 
     fn expired(&mut self, keyspace: &mut Keyspace, _: u64) {
-        keyspace.take_side_effects();
+        keyspace.effects_mut().take_side_effects();
     }
 
     fn moved(&mut self, _: &mut Summary, _: &MoveEntry<'_>, _: bool) {}

@@ -37,7 +37,7 @@ pub struct Whole<'a>(&'a Shard);
 impl Shard {
     /// Builds a shard from the contents of a snapshot.
     pub fn new(header: SnapshotHeader, mut keyspace: Keyspace, planted: Planted) -> Box<Self> {
-        keyspace.set_planted(planted);
+        keyspace.table_mut().set_planted(planted);
         Box::new(Self {
             state: Summary {
                 header,
@@ -74,7 +74,7 @@ impl Shard {
     /// The slot of a request's keys, if it is not served here (any more): then the request must not be run.
     #[inline]
     pub fn slot_not_served(&self, spec: &Spec, args: Args<'_>) -> Option<Slot> {
-        if !self.moves().has_sealed && self.keyspace.ordered() == 0 {
+        if !self.moves().has_sealed && self.keyspace.ranges().ordered() == 0 {
             return None;
         }
         let is_elsewhere = |slot: &Slot| !self.keyspace.served().contains(*slot);

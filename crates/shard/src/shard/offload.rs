@@ -24,7 +24,7 @@ pub struct ApplyJob {
     pub awaited: Vec<bool>,
     /// The work units after which no further command begins, and the most units for one command.
     pub bounds: (u64, u64),
-    /// Those with which the entry was begun.
+    /// The precautions with which the entry was begun.
     pub precautions: Arc<Precautions>,
 }
 
@@ -87,8 +87,8 @@ impl ApplyJob {
             }
             applied.results.push(CommandResult {
                 executed,
-                changes: keyspace.take_changes(),
-                calls: keyspace.take_calls(),
+                changes: keyspace.effects_mut().take_changes(),
+                calls: keyspace.effects().take_calls(),
             });
             keyspace.spent() - spent + reply_bytes / TOLD_BYTES_PER_UNIT < units_max
         });

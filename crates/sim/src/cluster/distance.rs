@@ -50,7 +50,7 @@ pub fn round_trips(seed: u64, round_trip: Duration, pipelines: &[&'static str]) 
     cluster.configure(Rc::new(|config| Config {
         turn_units: TURN_UNITS,
         patience_units: PATIENCE_UNITS,
-        round_bytes: kvorum_node::limits::ROUND_BYTES,
+        round_trip_bytes: kvorum_node::limits::ROUND_TRIP_BYTES,
         parallel_units_min: Some(PARALLEL_UNITS_MIN),
         ..config
     }));

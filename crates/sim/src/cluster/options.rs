@@ -10,7 +10,7 @@ use std::time::Duration;
 use kvorum_base::{GroupId, NodeId, Planted, Prng};
 use kvorum_cluster::{Address, Addresses};
 use kvorum_front::{LinkKeys, PortMode};
-use kvorum_node::limits::{LARGE_STATE_BYTES, MEETING_TICKS, MEETINGS_MIN, ROUND_BYTES};
+use kvorum_node::limits::{LARGE_STATE_BYTES, MEETING_TICKS, MEETINGS_MIN, ROUND_TRIP_BYTES};
 use kvorum_node::log::LogOptions;
 use kvorum_node::{Config, RangeLimits};
 
@@ -577,7 +577,11 @@ impl Options {
             deadline_ticks: self.deadline_ms / self.tick_ms,
             checkpoint_ticks: 1000 / self.tick_ms,
             patience_units: self.patience_units(node),
-            round_bytes: if self.has_remote_keys { 4 } else { ROUND_BYTES },
+            round_trip_bytes: if self.has_remote_keys {
+                4
+            } else {
+                ROUND_TRIP_BYTES
+            },
             parallel_units_min: self.parallel_units_min(node),
             parallel_command_units_min: 0,
             retirement_delay_ticks: 0,

@@ -23,7 +23,7 @@ const OWN_NAMES: u8 = 1;
 /// The most bytes that an element, and the beginning of its leaf, take beyond its name and its value.
 pub(crate) const AROUND_BYTES_MAX: usize = 5 + 1 + 3 * 9 + 1;
 
-/// What the entries of a leaf share.
+/// The data that the entries of a leaf share.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Shared<'a> {
     ms: u64,

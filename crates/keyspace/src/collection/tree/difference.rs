@@ -44,7 +44,7 @@ pub(crate) fn splices(old: Row<'_>, new: Row<'_>) -> VecDeque<Splice> {
     splices_within(old, new, usize::MAX)
 }
 
-/// As [`splices`], but compares at most so many elements from the front of each unshared stretch.
+/// As [`splices`], but compares a limited number of elements from the front of each unshared stretch.
 pub fn splices_within(old: Row<'_>, new: Row<'_>, compared_max: usize) -> VecDeque<Splice> {
     let (old_len, new_len) = (old.len(), new.len());
     if old_len == 0 && new_len > 0 {

@@ -29,7 +29,7 @@ pub(super) const LEAF_BYTES_MAX: usize = ALLOCATION_BYTES_MAX - REFERENCE_COUNT_
 #[derive(Clone, Debug)]
 pub(crate) struct Leaf(Arc<[u8]>);
 
-/// The size of the allocation for so many packed bytes.
+/// The size of the allocation for `len` packed bytes.
 fn allocation_for(len: usize) -> usize {
     let bytes = REFERENCE_COUNT_BYTES + LEN_BYTES + len;
     match bytes {
@@ -132,7 +132,7 @@ impl<'a> Elements<'a> {
         }
     }
 
-    /// Skips so many elements, or all if there are fewer.
+    /// Skips `count` elements, or all if there are fewer.
     pub(super) fn pass(mut self, count: u64) -> Self {
         by_form!(self.form, form => {
             for _ in 0..count {

@@ -218,7 +218,6 @@ impl PartialEq for Row<'_> {
 
 impl Eq for Row<'_> {}
 
-/// An iterator over neighbouring elements.
 #[derive(Clone, Debug)]
 pub struct Range<'a> {
     row: Row<'a>,

@@ -23,7 +23,7 @@ use crate::position::Locator;
 /// Enough for most elements, so that a buffer is allocated once.
 const BUFFER_BYTES: usize = 256;
 
-/// What splices need besides their tree.
+/// The context that splices need besides their tree.
 #[derive(Debug)]
 pub(crate) struct Tools<'a> {
     pub(crate) locator: &'a Locator,

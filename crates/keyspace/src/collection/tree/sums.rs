@@ -26,7 +26,7 @@ static INVERSE_POWERS: Powers = powers_of(inverse_of(BASE));
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Sums {
     pub(crate) count: u64,
-    /// The size of their [encoding](crate::collection::encoding).
+    /// The size of the elements' [encoding](crate::collection::encoding).
     pub(crate) bytes: u64,
     /// Below [`MODULUS`].
     pub(crate) hash: u64,

@@ -112,8 +112,10 @@ mod tests {
     }
 
     fn check_scan(keyspace: &Keyspace, prefix: &str) {
-        let found = keyspace.keys_with(prefix.as_bytes(), (Position(0), Position(u64::MAX)));
-        let all = keyspace.keys.range(Position(0));
+        let found = keyspace
+            .table()
+            .keys_with(prefix.as_bytes(), (Position(0), Position(u64::MAX)));
+        let all = keyspace.table().keys().range(Position(0));
         let wanted = all.filter(|item| item.value.key().starts_with(prefix.as_bytes()));
         let wanted = wanted.map(|item| item.position);
         assert!(found.map(StoredKey::position).eq(wanted), "{prefix}");
@@ -121,7 +123,7 @@ mod tests {
 
     #[test]
     fn scans_find_all_keys_through_writes_splits_joins_and_views() {
-        let (mut keyspace, mut prng) = (Keyspace::new([1; 16]), Prng::new(1));
+        let (mut keyspace, mut prng) = (<Keyspace>::new([1; 16]), Prng::new(1));
         let mut views = Vec::new();
         for step in 0..12_000 {
             let name = prng.below(700).to_string();
@@ -129,7 +131,8 @@ mod tests {
             if prng.below(20) < [17, 1][step / 3000 % 2] {
                 put(&mut keyspace, &name);
             } else {
-                keyspace.remove(keyspace.locate(name.as_bytes()));
+                let at = keyspace.locate(name.as_bytes());
+                keyspace.remove(at);
             }
             match prng.below(100) {
                 0 => views.push(keyspace.view()),
@@ -143,10 +146,15 @@ mod tests {
 
     #[test]
     fn many_new_keys_end_the_index_and_a_scan_brings_it_back() {
-        let mut keyspace = Keyspace::new([1; 16]);
+        let mut keyspace = <Keyspace>::new([1; 16]);
         let has_index = |keyspace: &mut Keyspace| {
             while keyspace.do_upkeep() > 0 {}
-            !keyspace.keys.bucket_at(Position(0)).0.lacks_index()
+            !keyspace
+                .table()
+                .keys()
+                .bucket_at(Position(0))
+                .0
+                .lacks_index()
         };
         for round in 0..2 {
             assert!(!has_index(&mut keyspace));

@@ -15,8 +15,8 @@
 //! (compare-and-swap). An empty value stands for no row. INSTALL follows if apply depends on one of the rows.
 
 use bytes::Bytes;
+use kvorum_keyspace::Rule;
 use kvorum_keyspace::catalog::{BACKUP_ROW, Catalog, INDEX_ROW, is_of_front_ends};
-use kvorum_keyspace::{Keyspace, Rule};
 use kvorum_resp::{Args, ArgsBuf, Replies};
 
 use crate::command::admin::sweep::{self, Sweeping};
@@ -26,6 +26,7 @@ use crate::encode::{Encoder, as_it_is};
 use crate::limits::CATALOG_AHEAD_MS_MAX;
 use crate::refusal::{Refusal, SYNTAX, fixed};
 use crate::spec::{Flags, Group, NodeCommand, Run, Spec, Traits};
+use crate::state::Keyspace;
 
 const CHANGE: u16 = 325;
 const INSTALL: u16 = 326;
@@ -45,7 +46,7 @@ pub(crate) const SPECS: &[Spec] = &[Spec::container("kvorum.catalog", CATALOG)
     .summary("Commands on what belongs to the whole cluster.")];
 
 const CATALOG: &[Spec] = &[
-    Spec::write(
+    Spec::shard_write(
         CHANGE,
         "kvorum.catalog|change",
         -5,
@@ -57,7 +58,7 @@ const CATALOG: &[Spec] = &[
     .traits(Traits::GRANTS_RIGHTS)
     .docs(Group::Kvorum, "kvorum")
     .summary("For front ends: changes the shard manager's libraries of functions."),
-    Spec::write(
+    Spec::shard_write(
         INSTALL,
         "kvorum.catalog|install",
         -5,
@@ -69,7 +70,7 @@ const CATALOG: &[Spec] = &[
     .traits(Traits::GRANTS_RIGHTS)
     .docs(Group::Kvorum, "kvorum")
     .summary("For front ends: gives the shards of some slots a copy of them."),
-    Spec::write(PUT, "kvorum.catalog|put", -2, resolve_put, apply_put)
+    Spec::shard_write(PUT, "kvorum.catalog|put", -2, resolve_put, apply_put)
         .flags(Flags::ADMIN)
         .needs(Rule::Users)
         .options_known(|spec, level, args| {

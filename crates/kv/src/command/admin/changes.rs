@@ -24,13 +24,14 @@ use kvorum_base::cursor::put_block;
 use kvorum_base::name::database_of;
 use kvorum_base::{Malformed, Reader, Slot};
 use kvorum_keyspace::collection::Pair;
-use kvorum_keyspace::{Keyspace, PinnedKeys, Position, StoredKey};
+use kvorum_keyspace::{PinnedKeys, Position, StoredKey};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
 use super::cursor::{Cursor, pair, put_numbers};
 use super::view::{SYNTAX, shown, shown_with};
 use crate::limits::{PAGE_BYTES, PAGE_KEYS};
+use crate::state::Keyspace;
 use crate::types::changes::{Before, Changes};
 
 type Answered = Result<(), &'static str>;

@@ -10,9 +10,10 @@
 //! repeated for the remaining slots until all are covered; only then may the first write be sent. A refusal
 //! begins with `FENCED` and the fence's current number.
 
-use kvorum_base::UnixMillis;
+use kvorum_base::{SlotSet, UnixMillis};
+use kvorum_keyspace::bugs::FENCE_ON_ONE_SHARD;
 use kvorum_keyspace::fences::{Fenced, is_name};
-use kvorum_keyspace::{Fresh, Keyspace, Lifetime};
+use kvorum_keyspace::{Fresh, Lifetime};
 use kvorum_resp::{Args, Replies};
 
 use crate::command::admin::sweep::{self, Sweeping};
@@ -20,6 +21,7 @@ use crate::encode::{Encoder, number};
 use crate::limits::{FENCE_LIFE_MS_MAX, FENCE_NAME_BYTES_MAX, FENCES_MAX, VALUE_BYTES_MAX};
 use crate::refusal::{NOT_AN_INTEGER, Refusal, STRING_TOO_LONG};
 use crate::spec::{Categories, Flags, Group, ONE_KEY, Spec};
+use crate::state::Keyspace;
 use crate::types::collections::at_least;
 
 const RAISE: u16 = 483;
@@ -32,7 +34,7 @@ pub(crate) const SPECS: &[Spec] = &[
     Spec::container("kvorum.fence", FENCE)
         .docs(Group::Kvorum, "kvorum")
         .summary("Commands on fences, which keep out writers that were replaced."),
-    Spec::write(SET, "kvorum.fencedset", 6, resolve_set, apply_set)
+    Spec::shard_write(SET, "kvorum.fencedset", 6, resolve_set, apply_set)
         .flags(Flags::DENYOOM)
         .categories(Categories::STRING)
         .keys(ONE_KEY, &["OW", "update"])
@@ -40,13 +42,14 @@ pub(crate) const SPECS: &[Spec] = &[
         .summary("Sets a string, if the fence stands at the writer's number."),
 ];
 
-const FENCE: &[Spec] = &[
-    Spec::write(RAISE, "kvorum.fence|raise", -7, resolve_raise, apply_raise)
-        .flags(Flags::ADMIN)
-        .categories(Categories::KEYSPACE)
-        .docs(Group::Kvorum, "kvorum")
-        .summary("Keeps out the writers of lower numbers."),
-];
+const FENCE: &[Spec] =
+    &[
+        Spec::shard_write(RAISE, "kvorum.fence|raise", -7, resolve_raise, apply_raise)
+            .flags(Flags::ADMIN)
+            .categories(Categories::KEYSPACE)
+            .docs(Group::Kvorum, "kvorum")
+            .summary("Keeps out the writers of lower numbers."),
+    ];
 
 /// A fence, and the number at which a writer expects it.
 #[derive(Clone, Copy, Debug)]
@@ -119,10 +122,11 @@ fn apply_raise(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_
     let (end, number) = logged_numbers(args.get(2));
     match keyspace.raise_fence(end, args.get(1), number) {
         Ok(()) => {
-            sweep::covers(
-                &keyspace.covered_by_raise(sweep::logged_slots(args)),
-                replies,
-            );
+            let mut covered = sweep::logged_slots(args);
+            if keyspace.has_planted(FENCE_ON_ONE_SHARD) {
+                covered = SlotSet::all();
+            }
+            sweep::covers(&covered, replies);
             replies.ok();
         }
         Err(fenced) => refuse(fenced, replies),

@@ -27,7 +27,7 @@
 //! them, and names their slots: 3 holds for all other slots.
 
 use kvorum_base::SlotSet;
-use kvorum_keyspace::{Keyspace, Rule};
+use kvorum_keyspace::Rule;
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
@@ -37,6 +37,7 @@ use crate::encode::Encoder;
 use crate::limits::{MARK_LIFE_MS, MARK_MS_MAX};
 use crate::refusal::Refusal;
 use crate::spec::{Categories, Flags, Group, Spec};
+use crate::state::Keyspace;
 
 const CALM: u16 = 489;
 const BEGIN: u16 = 490;
@@ -55,15 +56,15 @@ pub(crate) const SPECS: &[Spec] = &[Spec::container("kvorum.mark", MARKS)
     .summary("Commands that take views of all shards at one moment.")];
 
 const MARKS: &[Spec] = &[
-    mark(Spec::read(CALM, "kvorum.mark|calm", -5, calm))
+    mark(Spec::shard_read(CALM, "kvorum.mark|calm", -5, calm))
         .summary("For backups: holds requests over shards back for a moment."),
     beginning::<BEGIN>("kvorum.mark|begin")
         .summary("For backups: takes a view, and holds writes back for a moment."),
     beginning::<FORCE>("kvorum.mark|force")
         .summary("For backups: begins although keys are lent, and names their slots."),
-    mark(Spec::read(CHECK, "kvorum.mark|check", -5, check))
+    mark(Spec::shard_read(CHECK, "kvorum.mark|check", -5, check))
         .summary("For backups: tells whether nothing was written since the view."),
-    mark(Spec::read(END, "kvorum.mark|end", -4, end))
+    mark(Spec::shard_read(END, "kvorum.mark|end", -4, end))
         .summary("For backups: lets all requests go on."),
 ];
 
@@ -76,7 +77,7 @@ const fn mark(spec: Spec) -> Spec {
 
 const fn beginning<const OPERATION: u16>(name: &'static str) -> Spec {
     let (resolve, apply) = (resolve::<OPERATION>, apply::<OPERATION>);
-    mark(Spec::write(OPERATION, name, -6, resolve, apply))
+    mark(Spec::shard_write(OPERATION, name, -6, resolve, apply))
 }
 
 /// The primary's action on a request about a mark.
@@ -160,7 +161,7 @@ fn apply<const OPERATION: u16>(keyspace: &mut Keyspace, args: Args<'_>, replies:
     if let Err(why) = keyspace.pin(name, slots.clone(), MARK_LIFE_MS) {
         return view::tell_not_pinned(why, replies);
     }
-    keyspace.mark(name);
+    keyspace.views_mut().mark(name);
     sweep::covers(&slots, replies);
     if OPERATION == FORCE {
         sweep::covers(&lent(keyspace).common(&slots), replies);
@@ -183,7 +184,7 @@ fn lent(keyspace: &Keyspace) -> SlotSet {
 }
 
 fn check(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    let stands = keyspace.stands_at(args.get(2));
+    let stands = keyspace.views().stands_at(args.get(2));
     cover((&CHECKING, args), replies, |replies| {
         replies.integer(stands.into());
     });

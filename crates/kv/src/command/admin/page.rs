@@ -15,7 +15,7 @@ use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::name::key_of;
 use kvorum_base::{Malformed, Reader, Slot, UnixMillis};
 use kvorum_keyspace::collection::Pair;
-use kvorum_keyspace::{Keyspace, Position, StoredKey, Text, ValueRef};
+use kvorum_keyspace::{Position, StoredKey, Text, ValueRef};
 use kvorum_rdb::{Counters, Id, Kind, Part};
 use kvorum_resp::{Args, Replies};
 
@@ -23,6 +23,7 @@ use crate::command::admin::cursor::{Cursor, pair, put_numbers};
 use crate::command::admin::view::{SYNTAX, shown_with};
 use crate::glob;
 use crate::limits::{PAGE_BYTES, PAGE_KEYS};
+use crate::state::Keyspace;
 use crate::types::ValueType;
 use crate::types::rdb::{self, Place};
 
@@ -49,7 +50,7 @@ pub struct Head {
     pub name: Vec<u8>,
     /// `None` if the key was deleted since the earlier view.
     pub kind: Option<Kind>,
-    /// Whether fields of it have deadlines.
+    /// Whether any field of the key has a deadline.
     pub is_timed: bool,
     /// Its deadline.
     pub end: Option<i64>,

@@ -22,12 +22,12 @@
 //! covered slots are done.
 //!
 //! The keys of an ordered database walk from slot to slot. So a reply about one has a *seam* between the runs
-//! and the result, and a sweep counts only if its seams add up to zero ([`Keyspace::seam`]).
+//! and the result, and a sweep counts only if its seams add up to zero ([`crate::Table::seam`]).
 
 use kvorum_base::name::by_sign;
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{Slot, SlotSet};
-use kvorum_keyspace::{Keyspace, Position};
+use kvorum_keyspace::Position;
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, ArgsBuf, Replies};
 
@@ -37,6 +37,7 @@ use crate::command::keys::scan;
 use crate::encode::Encoder;
 use crate::refusal::Refusal;
 use crate::spec::{Categories, Flags, Group, Spec};
+use crate::state::Keyspace;
 use crate::work::Work;
 
 const COUNT: u16 = 168;
@@ -98,10 +99,10 @@ pub(crate) const SPECS: &[Spec] = &[Spec::container("kvorum.slots", SWEEPS)
     .summary("Commands on all keys of some slots.")];
 
 const SWEEPS: &[Spec] = &[
-    sweep(Spec::read(COUNT, "kvorum.slots|count", -4, count))
+    sweep(Spec::shard_read(COUNT, "kvorum.slots|count", -4, count))
         .summary("Counts the keys of slots.")
         .complexity("O(N) in the number of slots"),
-    sweep(Spec::read(
+    sweep(Spec::shard_read(
         DATABASES,
         "kvorum.slots|databases",
         -4,
@@ -109,7 +110,7 @@ const SWEEPS: &[Spec] = &[
     ))
     .summary("Counts the keys of slots by database.")
     .complexity("O(N) in the number of slots"),
-    sweep(Spec::write(
+    sweep(Spec::shard_write(
         FLUSH,
         "kvorum.slots|flush",
         -4,
@@ -122,10 +123,10 @@ const SWEEPS: &[Spec] = &[
     sweep(Spec::long(KEYS, "kvorum.slots|keys", -5, keys))
         .summary("Lists the keys of slots that match a pattern.")
         .complexity("O(N) in the number of all keys"),
-    sweep(Spec::read(RANDOM, "kvorum.slots|random", -5, random))
+    sweep(Spec::shard_read(RANDOM, "kvorum.slots|random", -5, random))
         .summary("Counts the keys of slots and tells some one of them.")
         .complexity("O(N) in the number of slots"),
-    sweep(Spec::read(SCAN, "kvorum.slots|scan", -5, scan_slots))
+    sweep(Spec::shard_read(SCAN, "kvorum.slots|scan", -5, scan_slots))
         .summary("Walks over the keys of slots, some at a time.")
         .complexity("O(COUNT) for a call"),
 ];
@@ -238,9 +239,9 @@ fn count(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     };
     let keys = match database {
         Some(database) => keyspace.len_of(database, &slots),
-        None => keyspace.len_in(&slots),
+        None => keyspace.table().len_in(&slots, keyspace.expiry_clock()),
     };
-    covers_ranges(&slots, keyspace.seam(database, &slots), replies);
+    covers_ranges(&slots, keyspace.table().seam(database, &slots), replies);
     replies.integer(i64::try_from(keys).unwrap_or(i64::MAX));
 }
 
@@ -248,8 +249,9 @@ fn count_databases(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_
     let Some(slots) = parse_runs(args.skip(RUNS_AT), usize::MAX) else {
         return replies.error(WRONG_RUNS);
     };
-    let counted = keyspace.len_by_database(&slots);
-    covers_ranges(&slots, keyspace.seam(None, &slots), replies);
+    let table = keyspace.table();
+    let counted = table.len_by_database(&slots, keyspace.expiry_clock());
+    covers_ranges(&slots, table.seam(None, &slots), replies);
     replies.array(2 * counted.len());
     for (database, keys) in counted {
         replies.integer(i64::from(database));
@@ -266,8 +268,11 @@ pub fn flushed_at_once(
     slots: &SlotSet,
 ) -> Option<SlotSet> {
     let (database, _) = database_and_runs(args, RUNS_AT);
-    (spec.operation == FLUSH)
-        .then(|| keyspace.removed_within(database, slots, crate::limits::FLUSH_STEP_KEYS))
+    (spec.operation == FLUSH).then(|| {
+        keyspace
+            .table()
+            .removed_within(database, slots, crate::limits::FLUSH_STEP_KEYS)
+    })
 }
 
 fn resolve_flush(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
@@ -294,7 +299,6 @@ pub(super) fn encoded_slots(sweeping: &Sweeping, args: Args<'_>) -> Result<Vec<u
     Ok(bytes)
 }
 
-/// Whether a command names slots.
 pub(crate) fn is_sweep(spec: &Spec) -> bool {
     sweeping(spec).is_some()
 }
@@ -308,7 +312,6 @@ pub(super) fn is_flush(spec: &Spec) -> bool {
     spec.operation == FLUSH
 }
 
-/// The slots of a logged sweep.
 pub(crate) fn logged_slots(args: Args<'_>) -> SlotSet {
     let number = |bytes: &[u8]| u16::from_le_bytes([bytes[0], bytes[1]]);
     let runs = args.get(0).chunks_exact(4);
@@ -318,12 +321,14 @@ pub(crate) fn logged_slots(args: Args<'_>) -> SlotSet {
 fn apply_flush(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let database = args.iter().nth(1).map(|database| database[0]);
     // Other databases, and keys in other slots, may have appeared since admission.
-    let slots = keyspace.removed_at_once(database, &logged_slots(args));
+    let slots = keyspace
+        .table()
+        .removed_at_once(database, &logged_slots(args));
     match database {
         Some(database) => keyspace.clear_database(database, &slots),
         None => keyspace.clear_in(&slots),
     }
-    covers_ranges(&slots, keyspace.seam(database, &slots), replies);
+    covers_ranges(&slots, keyspace.table().seam(database, &slots), replies);
     replies.ok();
 }
 
@@ -337,7 +342,7 @@ fn scan_slots(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     };
     match scan::Request::parse(args.skip(SCAN_AT)) {
         Err(refusal) => refusal.reply(replies),
-        Ok(request) if keyspace.is_ordered(request.database) => replies.error(&format!(
+        Ok(request) if keyspace.ranges().is_ordered(request.database) => replies.error(&format!(
             "{} the keys of database {} walk from slot to slot: send SCAN to a one-Redis port",
             ranges::ORDERED,
             request.database
@@ -367,9 +372,10 @@ fn random(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
         Ok(chance) => chance,
         Err(refusal) => return refusal.reply(replies),
     };
-    let key = keyspace.some_key(database, &slots, chance);
+    let table = keyspace.table();
+    let key = table.some_key(database, &slots, chance, keyspace.expiry_clock());
     let keys = keyspace.len_of(database, &slots);
-    covers_ranges(&slots, keyspace.seam(Some(database), &slots), replies);
+    covers_ranges(&slots, table.seam(Some(database), &slots), replies);
     replies.array(2);
     replies.integer(i64::try_from(keys).unwrap_or(i64::MAX));
     replies.bulk_or_null(key);

@@ -27,7 +27,7 @@
 
 use kvorum_base::{Slot, UnixMillis};
 use kvorum_keyspace::collection::CollectionRef;
-use kvorum_keyspace::{Keyspace, NotPinned, PinnedItem, PinnedKeys, Position, Text, ValueRef};
+use kvorum_keyspace::{NotPinned, PinnedItem, PinnedKeys, Position, Text, ValueRef};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
@@ -42,6 +42,7 @@ use crate::limits::{
 };
 use crate::refusal::Refusal;
 use crate::spec::{Categories, Flags, Group, NodeCommand, Spec, Traits};
+use crate::state::Keyspace;
 use crate::types::CollectionType;
 
 const PIN: u16 = 480;
@@ -60,7 +61,7 @@ pub(crate) const SPECS: &[Spec] = &[Spec::container("kvorum.view", VIEWS)
     .summary("Commands on the keys of slots as they were at one moment.")];
 
 const VIEWS: &[Spec] = &[
-    view(Spec::write(
+    view(Spec::shard_write(
         PIN,
         "kvorum.view|pin",
         -6,
@@ -86,7 +87,7 @@ const VIEWS: &[Spec] = &[
         .flags(Flags::READONLY)
         .traits(Traits::GRANTS_RIGHTS)
         .summary("For journals: returns the catalog that was pinned with a view."),
-    view(Spec::write(
+    view(Spec::shard_write(
         KEEP,
         "kvorum.view|keep",
         4,
@@ -94,7 +95,7 @@ const VIEWS: &[Spec] = &[
         apply_keep,
     ))
     .summary("Has a view end later."),
-    view(Spec::write(
+    view(Spec::shard_write(
         DROP,
         "kvorum.view|drop",
         3,
@@ -150,7 +151,7 @@ fn apply_pin(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>)
     let slots = sweep::logged_slots(args);
     match keyspace.pin(args.get(1), slots.clone(), number(args.get(2))) {
         Ok(()) => {
-            sweep::covers_ranges(&slots, keyspace.seam(None, &slots), replies);
+            sweep::covers_ranges(&slots, keyspace.table().seam(None, &slots), replies);
             replies.ok();
         }
         Err(why) => tell_not_pinned(why, replies),

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_keyspace::Keyspace;
 use kvorum_keyspace::loans::Name;
 use kvorum_resp::answer::Elements;
 use kvorum_resp::{Args, ArgsBuf, Replies, replay};
@@ -18,6 +17,7 @@ use crate::encode::Encoder;
 use crate::limits::{COMMAND_UNITS, VALUE_BYTES_MAX};
 use crate::refusal::OUT_OF_MEMORY;
 use crate::spec::{Group, Keys, Merge, Spec, Split};
+use crate::state::Keyspace;
 use crate::types::streams;
 
 /// The stored reply of a pop or a read of streams that finds nothing.
@@ -104,7 +104,9 @@ pub(crate) fn maybe_run(
     let Some(plan) = plan_of(spec, args) else {
         return false;
     };
-    let Some(name) = keys_of_applied(spec, args).find(|name| keyspace.is_remote(name)) else {
+    let Some(name) =
+        keys_of_applied(spec, args).find(|name| keyspace.current_step().is_remote(name))
+    else {
         return false;
     };
     keyspace.meter().add(COMMAND_UNITS);
@@ -133,9 +135,9 @@ fn run_plan(
             let command = encoded(spec, args);
             let tried = (access.keyspace()).remote_reply(name, command, spec.is_write());
             tried.unwrap_or_else(|| {
-                access.keyspace().set_guessing(true);
+                access.keyspace().current_step().set_guessing(true);
                 let guess = stored_reply(access, spec, args);
-                access.keyspace().set_guessing(false);
+                access.keyspace().current_step().set_guessing(false);
                 guess
             })
         }
@@ -165,9 +167,9 @@ fn stored_reply(access: &mut Access<'_>, spec: &Spec, args: Args<'_>) -> Vec<u8>
         Access::Reads(keyspace) => read(spec, args, keyspace, &mut replies),
     }
     if replies.is_cut() {
-        access.keyspace().lacks_reply_room();
+        access.keyspace().guard().lacks_reply_room();
     }
-    if access.keyspace().is_stopped() {
+    if access.keyspace().guard().is_stopped() {
         reply.clear();
         cost::void(&mut Replies::stored(&mut reply));
     }

@@ -13,7 +13,7 @@
 use bytes::Bytes;
 use kvorum_base::cursor::Reader;
 use kvorum_base::{Malformed, SessionId, UnixMillis};
-use kvorum_keyspace::{Keyspace, NotRun, Once, Rule, Token, hash};
+use kvorum_keyspace::{NotRun, Once, Rule, Token, hash};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies, replay};
 
@@ -28,6 +28,7 @@ use crate::limits::{
 };
 use crate::refusal::{NOT_AN_INTEGER, OUT_OF_MEMORY, Refusal};
 use crate::spec::{ALL_KEYS, Categories, Flags, Group, Keys, Merge, Spec, Split, Traits};
+use crate::state::Keyspace;
 
 const SESSION: u16 = 160;
 const ONCE: u16 = 161;
@@ -37,7 +38,7 @@ const VERSIONS: u16 = 162;
 const WRAPPED_AT: usize = 3;
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::write(
+    Spec::shard_write(
         SESSION,
         "kvorum.session",
         -1,
@@ -48,7 +49,7 @@ pub(crate) const SPECS: &[Spec] = &[
     .traits(Traits::UNPRIVILEGED)
     .docs(Group::Kvorum, "kvorum")
     .summary("Opens a session for KVORUM.ONCE and replies its token."),
-    Spec::write(ONCE, "kvorum.once", -4, resolve_once, apply_once)
+    Spec::shard_write(ONCE, "kvorum.once", -4, resolve_once, apply_once)
         .flags(Flags::DENYOOM.with(Flags::MOVABLEKEYS))
         .keys(
             Keys::Wrapped { at: WRAPPED_AT },
@@ -57,7 +58,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .docs(Group::Kvorum, "kvorum")
         .summary("Runs a command at most once in a session, and repeats its reply.")
         .complexity("That of the command"),
-    Spec::read(VERSIONS, "kvorum.versions", -2, versions)
+    Spec::shard_read(VERSIONS, "kvorum.versions", -2, versions)
         .flags(Flags::FAST)
         .categories(Categories::KEYSPACE)
         .keys(ALL_KEYS, &["RO"])

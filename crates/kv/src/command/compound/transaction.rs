@@ -30,7 +30,7 @@
 //! ```
 
 use kvorum_base::name::{by_sign, is_its_own_name};
-use kvorum_keyspace::{Keyspace, Rule};
+use kvorum_keyspace::Rule;
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, ArgsBuf, Replies, is_one_reply, replay};
 
@@ -43,6 +43,7 @@ use crate::encode::{Decoded, Encoder, number};
 use crate::limits::{KEPT_REPLY_BYTES_MAX, TRANSACTION_COMMANDS_MAX, TRANSACTION_UNITS_MAX};
 use crate::refusal::{NOT_AN_INTEGER, Refusal};
 use crate::spec::{ALL_KEYS, Categories, Flags, Group, Keys, NodeCommand, Spec};
+use crate::state::Keyspace;
 use crate::types::streams::makes_consumer;
 
 const EXEC: u16 = 163;
@@ -83,7 +84,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .flags(Flags::FAST.with(Flags::ALLOW_BUSY))
         .docs(Group::Transactions, "2.2.0")
         .summary("Forgets the watched keys."),
-    Spec::write(EXEC, "kvorum.exec", -3, resolve_exec, apply_exec)
+    Spec::shard_write(EXEC, "kvorum.exec", -3, resolve_exec, apply_exec)
         .flags(Flags::DENYOOM.with(Flags::MOVABLEKEYS))
         .categories(Categories::TRANSACTION)
         .keys(Keys::Transaction, &["RW", "access", "update"])
@@ -433,16 +434,17 @@ fn apply_exec(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
     let watched = number(args.get(0)) as usize;
     let is_untouched = |pair: usize| {
         let (key, version) = (args.get(1 + 2 * pair), args.get(2 + 2 * pair));
-        if keyspace.has_planted(bugs::WATCHED_KEY_NOT_LENT) && !keyspace.serves(key) {
-            return true;
-        }
-        keyspace.need(key, false);
-        keyspace.version_of(key) == number(version)
+        let holds = || {
+            keyspace.need(key, false);
+            keyspace.version_of(key) == number(version)
+        };
+        let is_skipped = keyspace.has_planted(bugs::WATCHED_KEY_NOT_LENT) && !keyspace.serves(key);
+        is_skipped || holds()
     };
     if !(0..watched).all(is_untouched) {
         return replies.null_array();
     }
-    keyspace.note_carried_out();
+    keyspace.current_step().note_carried_out();
     let commands = commands_of(args);
     replies.array(commands.len());
     let mut kept_bytes = 0;

@@ -5,7 +5,6 @@
 
 use kvorum_base::Reader;
 use kvorum_base::cursor::put_block;
-use kvorum_keyspace::Keyspace;
 use kvorum_keyspace::loans::trial_of_burst;
 use kvorum_resp::{Args, Replies};
 
@@ -15,6 +14,7 @@ use crate::command::{Command, keys_of_applied, run};
 use crate::encode::Encoder;
 use crate::limits::{KEPT_REPLY_BYTES_MAX, TRANSACTION_UNITS_MAX};
 use crate::spec::{Group, Keys};
+use crate::state::Keyspace;
 
 /// Runs the commands of a trial and gives their replies; nothing if they take too long or reply too much.
 pub fn run_trial(keyspace: &mut Keyspace, trial: &[u8]) -> Vec<u8> {

@@ -15,7 +15,7 @@ use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::name::{database_of, key_of, parts_of};
 use kvorum_base::{Malformed, Reader, Slot};
 use kvorum_keyspace::loans::Wants;
-use kvorum_keyspace::{Keyspace, Position, Rule, StoredKey};
+use kvorum_keyspace::{Position, Rule, StoredKey};
 use kvorum_resp::Replies;
 
 use crate::command::keys::scan::Request;
@@ -24,6 +24,7 @@ use crate::limits::{
     ELEMENT_UNITS, KEYS_REPLY_BYTES_MAX, LISTED_BYTES_MAX, LISTED_KEYS_MAX, LISTED_PAGE_KEYS,
     LISTING_UNITS_MAX, PLACE_UNITS, UNITS_PER_MS,
 };
+use crate::state::Keyspace;
 
 const COUNT: u8 = 1;
 const FLUSH: u8 = 2;
@@ -87,13 +88,13 @@ impl Listing<'_> {
         keyspace: &'k Keyspace,
     ) -> Box<dyn Iterator<Item = (u64, StoredKey<'k>)> + 'k> {
         let Self { database, from, .. } = self;
-        if !keyspace.is_ordered(database) {
-            let stored = keyspace.keys_from(Position::of_cursor(from));
+        if !keyspace.ranges().is_ordered(database) {
+            let stored = keyspace.table().keys_from(Position::of_cursor(from));
             return Box::new(stored.map(|stored| (stored.position().cursor(), stored)));
         }
-        let ranges =
-            (keyspace.ranges()).filter(move |(_, range)| range.bounds.database == database);
-        Box::new(keyspace.keys_by_cursor(database, ranges.map(|(slot, _)| slot), from))
+        let (table, ranges) = (keyspace.table(), keyspace.ranges().in_order());
+        let ranges = ranges.filter(move |(_, range)| range.bounds.database == database);
+        Box::new(table.keys_by_cursor(database, ranges.map(|(slot, _)| slot), from))
     }
 
     /// The keys of this shard, except keys lent by name.
@@ -163,16 +164,16 @@ impl Listing<'_> {
         page.next = page.next.min(own.next);
         let (units_max, _) = self.bounds(keyspace);
         let mut units = units_max;
-        let cursors = if keyspace.is_guarded() {
+        let cursors = if keyspace.guard().is_on() {
             self.from..=page.next
         } else {
             0..=END
         };
         for (at, kind) in keyspace.borrowed_keys(self.database, |at| {
-            cursors.contains(&keyspace.cursor_at(self.database, at.position()))
+            cursors.contains(&keyspace.table().cursor_at(self.database, at.position()))
         }) {
             let (cursor, key) = (
-                keyspace.cursor_at(self.database, at.position()),
+                keyspace.table().cursor_at(self.database, at.position()),
                 key_of(at.key()),
             );
             match glob::matches_within(self.pattern, key, &mut units) {
@@ -214,11 +215,14 @@ fn answer(
             let lent = lent.keys.keys().filter(|name| is_counted(name)).count();
             put_varint(&mut out, keyspace.len_of(database, served) - lent as u64);
         }
-        (ORDER, database) => return Ok(keyspace.answer_for_order(database)),
+        (ORDER, database) => {
+            let clock = keyspace.expiry_clock();
+            return Ok(keyspace.table().answer_for_order(database, clock));
+        }
         (FLUSH, u8::MAX) => out.push(1),
         (FLUSH, _) if keyspace.follows(Rule::WholeSteps) => out.push(1),
         (FLUSH, database) => {
-            out.push((keyspace.removed_at_once(Some(database), served) == **served).into());
+            out.push((keyspace.table().removed_at_once(Some(database), served) == **served).into());
         }
         (_, database) => {
             let (from, most) = (question.varint("cursor")?, question.varint("most keys")?);
@@ -274,7 +278,7 @@ pub(crate) fn keys(keyspace: &Keyspace, pattern: &[u8], replies: &mut Replies<'_
     let listing = Listing {
         database,
         from: 0,
-        most: if keyspace.is_guarded() {
+        most: if keyspace.guard().is_on() {
             ALL
         } else {
             LISTED_KEYS_MAX
@@ -297,7 +301,7 @@ pub(crate) fn keys(keyspace: &Keyspace, pattern: &[u8], replies: &mut Replies<'_
 /// of KEYS, and gets large pages out of it.
 pub(crate) fn scan(keyspace: &Keyspace, request: &Request<'_>, replies: &mut Replies<'_>) {
     let (from, pattern) = (request.from.cursor(), request.pattern.unwrap_or(b"*"));
-    let least = if keyspace.is_in_script() {
+    let least = if keyspace.derived().is_in_script() {
         LISTED_PAGE_KEYS
     } else {
         1
@@ -313,7 +317,10 @@ pub(crate) fn scan(keyspace: &Keyspace, request: &Request<'_>, replies: &mut Rep
         most: LISTED_KEYS_MAX,
         ..listing
     };
-    let known = keyspace.is_in_script().then(|| long.elsewhere(keyspace));
+    let known = keyspace
+        .derived()
+        .is_in_script()
+        .then(|| long.elsewhere(keyspace));
     let others = known
         .filter(|page| from < page.next)
         .unwrap_or_else(|| listing.elsewhere(keyspace));

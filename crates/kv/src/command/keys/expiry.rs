@@ -2,7 +2,7 @@
 
 use kvorum_base::UnixMillis;
 use kvorum_base::cursor::Reader;
-use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::KeyAccess;
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
@@ -131,7 +131,7 @@ fn parse_conditions(args: Args<'_>) -> Result<u8, Refusal> {
     Ok(conditions)
 }
 
-fn apply_expire(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_expire(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let at = keyspace.locate(args.get(0));
     let mut change = Reader::new(args.get(1));
     let conditions = change.u8("conditions").unwrap_or(0);
@@ -151,7 +151,7 @@ fn apply_expire(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'
     replies.integer(i64::from(is_met));
 }
 
-fn apply_persist(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_persist(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let at = keyspace.locate(args.get(0));
     let ends = keyspace
         .settled(at)
@@ -164,7 +164,7 @@ fn apply_persist(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<
 
 /// Replies a value derived from a key's deadline, or the code for a missing key or deadline.
 fn tell(
-    keyspace: &Keyspace,
+    keyspace: &KeyAccess,
     args: Args<'_>,
     replies: &mut Replies<'_>,
     what: impl FnOnce(UnixMillis) -> u64,
@@ -177,24 +177,24 @@ fn tell(
     });
 }
 
-fn ttl(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn ttl(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let clock = keyspace.reading_clock();
     tell(keyspace, args, replies, |deadline| {
         ((deadline - clock) + 500) / 1000
     });
 }
 
-fn pttl(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn pttl(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let clock = keyspace.reading_clock();
     tell(keyspace, args, replies, |deadline| deadline - clock);
 }
 
-fn expiretime(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn expiretime(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     tell(keyspace, args, replies, |deadline| {
         (deadline.get() + 500) / 1000
     });
 }
 
-fn pexpiretime(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn pexpiretime(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     tell(keyspace, args, replies, UnixMillis::get);
 }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use kvorum_base::name::{by_sign, name_of, parts_of};
 use kvorum_base::{Slot, SlotSet, UnixMillis};
-use kvorum_keyspace::{KeyBucket, KeyWalk, Keyspace, Position, StoredKey};
+use kvorum_keyspace::{KeyBucket, KeyWalk, Position, StoredKey};
 use kvorum_resp::{Args, Replies};
 
 use crate::command::keys::everywhere;
@@ -21,6 +21,7 @@ use crate::glob::{Trial, prefix_of};
 use crate::limits::{KEY_BYTES_MAX, KEYS_REPLY_BYTES_MAX, SCRIPT_UNITS_MAX, TOO_MANY_KEYS};
 use crate::refusal::Refusal;
 use crate::spec::{AllKeys, Categories, Clock, Group, Spec};
+use crate::state::Keyspace;
 use crate::work::Work;
 
 const KEYS: u16 = 252;
@@ -35,7 +36,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .docs(Group::Generic, "1.0.0")
         .summary("Lists the keys that match a pattern.")
         .complexity("O(N) in the number of all keys"),
-    Spec::read(RANDOMKEY, "randomkey", 1, randomkey)
+    Spec::shard_read(RANDOMKEY, "randomkey", 1, randomkey)
         .categories(Categories::KEYSPACE)
         .tips(&[
             "request_policy:all_shards",
@@ -105,20 +106,20 @@ impl Matching {
         let (database, pattern) = parts_of(pattern);
         let prefix = name_of(database, &prefix_of(pattern)).into_owned();
         if !prefix.is_empty() {
-            keyspace.want_index();
+            keyspace.table().want_index();
         }
         let is_long = pattern.len() > PATTERN_BYTES_MAX;
         let pattern = (pattern != b"*" && !is_long).then(|| pattern.to_vec());
         // Each byte of a key may meet each of the pattern.
         let steps = pattern.as_ref().map_or(0, |pattern| pattern.len() as u64);
-        let units = (keyspace.stored_len() + 1).saturating_mul(UNITS_PER_KEY);
+        let units = (keyspace.table().stored_len() + 1).saturating_mul(UNITS_PER_KEY);
         Self {
-            walk: keyspace.walk(),
+            walk: keyspace.table().walk(),
             bucket: None,
             trial: Trial::default(),
             slots,
             named: named.map(|named| {
-                let seam = keyspace.seam(Some(database), &named);
+                let seam = keyspace.table().seam(Some(database), &named);
                 (named, seam)
             }),
             clock: keyspace.expiry_clock(),
@@ -128,8 +129,11 @@ impl Matching {
             found: Vec::new(),
             count: 0,
             refusal: is_long.then_some(LONG_PATTERN),
-            units: units.saturating_add(steps.saturating_mul(keyspace.stored_bytes())),
-            bytes: keyspace.stored_bytes().min(KEYS_REPLY_BYTES_MAX as u64),
+            units: units.saturating_add(steps.saturating_mul(keyspace.table().stored_bytes())),
+            bytes: keyspace
+                .table()
+                .stored_bytes()
+                .min(KEYS_REPLY_BYTES_MAX as u64),
         }
     }
 
@@ -180,7 +184,7 @@ impl Matching {
 /// whatever its bucket boundaries.
 pub(crate) fn keys_at_once(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     keyspace.need_all_here();
-    if !keyspace.affords(keyspace.stored_len() * UNITS_PER_KEY) {
+    if !keyspace.affords(keyspace.table().stored_len() * UNITS_PER_KEY) {
         return crate::command::cost::void(replies);
     }
     if keyspace.reaches_others() {
@@ -192,7 +196,7 @@ pub(crate) fn keys_at_once(keyspace: &Keyspace, args: Args<'_>, replies: &mut Re
         .units_left()
         .map_or(SCRIPT_UNITS_MAX, |left| left + 1);
     let mut left = units;
-    for stored in keyspace.keys_from(Position::first_of(Slot(0))) {
+    for stored in keyspace.table().keys_from(Position::first_of(Slot(0))) {
         if left == 0 || matching.refusal.is_some() {
             break;
         }
@@ -265,7 +269,10 @@ fn randomkey(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
         Ok(_) if keyspace.reaches_others() => {
             replies.bulk_or_null(everywhere::some_key(keyspace, database));
         }
-        Ok(chance) => replies.bulk_or_null(keyspace.some_key(database, keyspace.served(), chance)),
+        Ok(chance) => {
+            let (served, clock) = (keyspace.served(), keyspace.expiry_clock());
+            replies.bulk_or_null(keyspace.table().some_key(database, served, chance, clock));
+        }
     }
 }
 

@@ -10,7 +10,6 @@ pub(crate) mod scan;
 pub(super) mod sort;
 
 use kvorum_base::name::by_sign;
-use kvorum_keyspace::Keyspace;
 use kvorum_resp::{Args, Replies};
 
 use crate::encode::{Encoder, as_it_is};
@@ -19,6 +18,7 @@ use crate::refusal::{Refusal, SYNTAX};
 use crate::spec::{
     ALL_KEYS, AllKeys, Categories, Clock, Cost, Flags, Group, Merge, ONE_KEY, Spec, Split, Traits,
 };
+use crate::state::Keyspace;
 
 const DEL: u16 = 96;
 const EXISTS: u16 = 97;
@@ -31,7 +31,7 @@ const SUM: &[&str] = &["request_policy:multi_shard", "response_policy:agg_sum"];
 const EVERYWHERE: &[&str] = &["request_policy:all_shards", "response_policy:all_succeeded"];
 
 pub(super) const SPECS: &[Spec] = &[
-    Spec::verbatim::<DEL>("del", -2, apply_del)
+    Spec::shard_verbatim::<DEL>("del", -2, apply_del)
         .categories(Categories::KEYSPACE)
         .keys(ALL_KEYS, &["RM", "delete"])
         .tips(SUM)
@@ -44,7 +44,7 @@ pub(super) const SPECS: &[Spec] = &[
         .docs(Group::Generic, "1.0.0")
         .summary("Removes keys.")
         .complexity("O(N) in the number of keys"),
-    Spec::write(0, "unlink", -2, as_it_is::<DEL>, apply_del)
+    Spec::shard_write(0, "unlink", -2, as_it_is::<DEL>, apply_del)
         .categories(Categories::KEYSPACE)
         .flags(Flags::FAST)
         .keys(ALL_KEYS, &["RM", "delete"])
@@ -54,7 +54,7 @@ pub(super) const SPECS: &[Spec] = &[
         .docs(Group::Generic, "4.0.0")
         .summary("Removes keys, as DEL does.")
         .complexity("O(N) in the number of keys"),
-    Spec::read(EXISTS, "exists", -2, exists)
+    Spec::shard_read(EXISTS, "exists", -2, exists)
         .categories(Categories::KEYSPACE)
         .flags(Flags::FAST)
         .keys(ALL_KEYS, &["RO"])
@@ -67,7 +67,7 @@ pub(super) const SPECS: &[Spec] = &[
         .docs(Group::Generic, "1.0.0")
         .summary("Counts how many of the keys are there.")
         .complexity("O(N) in the number of keys"),
-    Spec::read(TOUCH, "touch", -2, exists)
+    Spec::shard_read(TOUCH, "touch", -2, exists)
         .categories(Categories::KEYSPACE)
         .flags(Flags::FAST)
         .keys(ALL_KEYS, &["RO"])
@@ -78,7 +78,7 @@ pub(super) const SPECS: &[Spec] = &[
         .docs(Group::Generic, "3.2.1")
         .summary("Counts how many of the keys are there.")
         .complexity("O(N) in the number of keys"),
-    Spec::read(TYPE, "type", 2, type_of)
+    Spec::shard_read(TYPE, "type", 2, type_of)
         .categories(Categories::KEYSPACE)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
@@ -86,7 +86,7 @@ pub(super) const SPECS: &[Spec] = &[
         .traits(Traits::NO_TOUCH)
         .docs(Group::Generic, "1.0.0")
         .summary("Tells the type of what a key holds."),
-    Spec::read(DBSIZE, "dbsize", 1, dbsize)
+    Spec::shard_read(DBSIZE, "dbsize", 1, dbsize)
         .categories(Categories::KEYSPACE)
         .flags(Flags::FAST)
         .tips(&["request_policy:all_shards", "response_policy:agg_sum"])
@@ -94,7 +94,7 @@ pub(super) const SPECS: &[Spec] = &[
         .all_keys(AllKeys::Count)
         .docs(Group::Server, "1.0.0")
         .summary("Counts the keys of the database."),
-    flush(Spec::write(
+    flush(Spec::shard_write(
         FLUSHALL,
         "flushall",
         -1,
@@ -105,7 +105,7 @@ pub(super) const SPECS: &[Spec] = &[
     .all_keys(AllKeys::FlushAll)
     .docs(Group::Server, "1.0.0")
     .summary("Removes all keys of all databases."),
-    flush(Spec::write(
+    flush(Spec::shard_write(
         0,
         "flushdb",
         -1,
@@ -163,7 +163,9 @@ fn dbsize(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
         len += everywhere::count(keyspace, database(args));
     }
     // Expired keys that are not removed yet are counted one by one.
-    keyspace.meter().on_elements(keyspace.expired_len());
+    keyspace
+        .meter()
+        .on_elements(keyspace.table().expired_len(keyspace.expiry_clock()));
     replies.integer(len as i64);
 }
 
@@ -195,8 +197,8 @@ fn apply_flushall(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies
         return replies.ok();
     };
     let served = std::sync::Arc::clone(keyspace.served());
-    let is_quick = keyspace.removed_at_once(Some(database), &served) == *served;
-    if !is_quick && !keyspace.permits(false, keyspace.stored_len() * PLACE_UNITS)
+    let is_quick = keyspace.table().removed_at_once(Some(database), &served) == *served;
+    if !is_quick && !keyspace.permits(false, keyspace.table().stored_len() * PLACE_UNITS)
         || keyspace.reaches_others() && !everywhere::flush(keyspace, Some(database))
     {
         return replies.error(&format!(

@@ -3,7 +3,7 @@
 //! OBJECT ENCODING names a value's internal form. kvorum has forms of its own, but tools expect Redis's
 //! names, so they get the encoding that Redis would choose for a value that was set as a whole.
 
-use kvorum_keyspace::{Keyspace, Rule, ValueRef};
+use kvorum_keyspace::{KeyAccess, Rule, ValueRef};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
@@ -97,7 +97,7 @@ const MEMORY: &[Spec] = &[
         .summary("Tells the bytes that a key and its value count for."),
 ];
 
-fn encoding(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn encoding(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let Some(found) = keyspace.get(args.get(2)) else {
         return replies.null();
     };
@@ -117,7 +117,7 @@ fn encoding(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     });
 }
 
-fn refcount(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn refcount(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     match keyspace.get(args.get(2)) {
         Some(_) => replies.integer(1),
         None => replies.null(),
@@ -138,14 +138,14 @@ pub fn asks_for_usage(spec: &Spec) -> bool {
     matches!(spec.operation, FREQ | IDLETIME)
 }
 
-fn freq(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn freq(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     match keyspace.get(args.get(2)) {
         None => replies.null(),
         Some(_) => replies.error(NO_LFU),
     }
 }
 
-fn idletime(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn idletime(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let before_eviction =
         "ERR idle times are not tracked: kvorum evicts no keys, and a read changes nothing";
     match keyspace.get(args.get(2)) {
@@ -155,7 +155,7 @@ fn idletime(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     }
 }
 
-fn usage(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn usage(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     match args.len() {
         3 => {}
         5 if args.get(3).eq_ignore_ascii_case(b"samples") => match parse_integer(args.get(4)) {

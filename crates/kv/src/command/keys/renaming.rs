@@ -5,18 +5,19 @@
 use std::borrow::Cow;
 
 use kvorum_base::name::{DATABASES, key_of, name_of};
-use kvorum_keyspace::{Keyspace, ValueRef};
+use kvorum_keyspace::ValueRef;
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
 use crate::encode::Encoder;
 use crate::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX};
 use crate::spec::{Categories, Clock, Event, Flags, Group, ONE_KEY, Spec, TWO_KEYS, Traits};
+use crate::state::Keyspace;
 
 const RENAME: u16 = 72;
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::write(RENAME, "rename", 3, resolve_rename, apply_rename)
+    Spec::shard_write(RENAME, "rename", 3, resolve_rename, apply_rename)
         .categories(Categories::KEYSPACE)
         .keys(TWO_KEYS, &["OW", "update"])
         .first_key(&["RW", "access", "delete"])
@@ -25,14 +26,14 @@ pub(crate) const SPECS: &[Spec] = &[
         .traits(Traits::NO_DEL_EVENT)
         .docs(Group::Generic, "1.0.0")
         .summary("Gives a key another name."),
-    Spec::write(0, "renamenx", 3, resolve_renamenx, apply_rename)
+    Spec::shard_write(0, "renamenx", 3, resolve_renamenx, apply_rename)
         .categories(Categories::KEYSPACE)
         .flags(Flags::FAST)
         .keys(TWO_KEYS, &["OW", "insert"])
         .first_key(&["RW", "access", "delete"])
         .docs(Group::Generic, "1.0.0")
         .summary("Gives a key another name if no key has it."),
-    Spec::write(0, "copy", -3, resolve_copy, apply_rename)
+    Spec::shard_write(0, "copy", -3, resolve_copy, apply_rename)
         .categories(Categories::KEYSPACE)
         .flags(Flags::DENYOOM)
         .keys(TWO_KEYS, &["OW", "update"])
@@ -41,7 +42,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .docs(Group::Generic, "6.2.0")
         .summary("Makes another key hold the same.")
         .complexity("O(N) in the size of what it holds"),
-    Spec::write(0, "move", 3, resolve_move, apply_rename)
+    Spec::shard_write(0, "move", 3, resolve_move, apply_rename)
         .categories(Categories::KEYSPACE)
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "access", "update"])
@@ -137,7 +138,10 @@ pub(crate) fn is_copy(spec: &Spec, args: Args<'_>) -> bool {
 
 fn apply_rename(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let (from, to) = (keyspace.locate(args.get(0)), keyspace.locate(args.get(1)));
-    if keyspace.ordered() != 0 && keyspace.reach().is_none() && !keyspace.serves(to.key()) {
+    if keyspace.ranges().ordered() != 0
+        && keyspace.current_step().reach().is_none()
+        && !keyspace.serves(to.key())
+    {
         // Only a cluster client's script gets so far: its words do not show the key of another database.
         return replies
             .error("ERR the other key is in another shard: send this script to a one-Redis port");

@@ -10,7 +10,7 @@
 use kvorum_base::Slot;
 use kvorum_base::name::{name_of, parts_of};
 use kvorum_base::slot::SLOT_COUNT;
-use kvorum_keyspace::{Keyspace, Position, Rule, StoredKey, ValueRef};
+use kvorum_keyspace::{Position, Rule, StoredKey, ValueRef};
 use kvorum_resp::{Args, ArgsBuf, Replies};
 
 use crate::command::admin::{ranges, sweep};
@@ -19,6 +19,7 @@ use crate::glob;
 use crate::limits::{SCAN_COUNT_MAX, SCAN_SKIPPED_MAX, SKIPPED_KEY_UNITS};
 use crate::refusal::{INVALID_CURSOR, Refusal, SLOW_PATTERN, SYNTAX};
 use crate::spec::{AllKeys, Categories, Clock, Group, Spec};
+use crate::state::Keyspace;
 
 const SCAN: u16 = 128;
 
@@ -31,7 +32,7 @@ const SKIPPED_FIRST: u64 = 256;
 /// trips would take longer than the search.
 const SKIPPED_PER_EXTRA_KEY: u64 = 512;
 
-pub(crate) const SPECS: &[Spec] = &[Spec::read(SCAN, "scan", -2, scan)
+pub(crate) const SPECS: &[Spec] = &[Spec::shard_read(SCAN, "scan", -2, scan)
     .categories(Categories::KEYSPACE)
     .tips(&[
         "nondeterministic_output",
@@ -161,7 +162,7 @@ impl<'a> Request<'a> {
 fn scan(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     match Request::parse(args.skip(1)) {
         Ok(request) if keyspace.reaches_others() => everywhere::scan(keyspace, &request, replies),
-        Ok(request) if keyspace.is_ordered(request.database) => {
+        Ok(request) if keyspace.ranges().is_ordered(request.database) => {
             ranges::scan_here(keyspace, &request, replies);
         }
         Ok(request) => walk(keyspace, &request, replies),
@@ -206,6 +207,7 @@ impl<'a> Page<'a> {
         let (keyspace, request) = (self.keyspace, self.request);
         let is_within = |at: &Position| at.slot() <= request.last_slot;
         let all = keyspace
+            .table()
             .keys_from(request.from)
             .take_while(|stored| is_within(&stored.position()));
         let mut next = self.look_at(all, request.count)?;
@@ -222,9 +224,14 @@ impl<'a> Page<'a> {
             && let Some(from) = next
         {
             let (to, keys) =
-                keyspace.stretch_of(skipped.max(SKIPPED_FIRST), from, request.last_slot);
+                keyspace
+                    .table()
+                    .stretch_of(skipped.max(SKIPPED_FIRST), from, request.last_slot);
             skipped += keys;
-            let left = self.look_at(keyspace.keys_with(&prefix, (from, to)), most(skipped))?;
+            let left = self.look_at(
+                keyspace.table().keys_with(&prefix, (from, to)),
+                most(skipped),
+            )?;
             next = left.or(to.next().filter(is_within));
         }
         keyspace.meter().add(skipped * SKIPPED_KEY_UNITS);

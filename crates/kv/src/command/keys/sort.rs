@@ -14,7 +14,7 @@ use kvorum_base::Slot;
 use kvorum_base::name::{database_of, name_of};
 use kvorum_base::slot::{slot_of, slot_of_key};
 use kvorum_keyspace::collection::{CollectionRef, Finder, Kind, WordBytes, put, score};
-use kvorum_keyspace::{Keyspace, Reach, Rule, Text, ValueRef};
+use kvorum_keyspace::{Reach, Rule, Text, ValueRef};
 use kvorum_resp::{Args, Replies};
 
 use crate::encode::{Encoder, as_it_is};
@@ -22,6 +22,7 @@ use crate::limits::{COMBINED_ELEMENTS_MAX, KEY_BYTES_MAX, PLACE_UNITS, SORTED_BY
 use crate::refusal::{Refusal, SYNTAX, WRONG_TYPE, fixed, printed};
 use crate::spec::keys::stored_key;
 use crate::spec::{Categories, Event, Flags, Group, KeyHint, Keys, ONE_KEY, Spec, Traits};
+use crate::state::Keyspace;
 use crate::types::collections::{element_of, find_member};
 use crate::types::strings::reply_text;
 
@@ -57,24 +58,30 @@ const PATTERNS: KeyHint = KeyHint {
 const COST: &str = "O(N log N) in the number of elements, and a look at a key for each pattern";
 
 pub(crate) const SPECS: &[Spec] = &[
-    sorting(Spec::write(SORT, "sort", -2, resolve_sort, apply_sort))
-        .flags(Flags::DENYOOM)
-        .keys(TARGET, &["OW", "update"])
-        .first_key(TELLS)
-        .hints(&[
-            PATTERNS,
-            KeyHint {
-                access: &["OW", "update"],
-                notes: "For the optional STORE keyword. It is marked 'unknown' because the keyword can \
+    sorting(Spec::shard_write(
+        SORT,
+        "sort",
+        -2,
+        resolve_sort,
+        apply_sort,
+    ))
+    .flags(Flags::DENYOOM)
+    .keys(TARGET, &["OW", "update"])
+    .first_key(TELLS)
+    .hints(&[
+        PATTERNS,
+        KeyHint {
+            access: &["OW", "update"],
+            notes: "For the optional STORE keyword. It is marked 'unknown' because the keyword can \
                         appear anywhere in the argument array",
-                behind: None,
-            },
-        ])
-        .event(Event::Named("sortstore"))
-        .traits(Traits::ONLY_DEL_EVENT)
-        .docs(Group::Generic, "1.0.0")
-        .summary("Tells or keeps the elements of a key in another order."),
-    sorting(Spec::read(SORT_RO, "sort_ro", -2, sort_ro))
+            behind: None,
+        },
+    ])
+    .event(Event::Named("sortstore"))
+    .traits(Traits::ONLY_DEL_EVENT)
+    .docs(Group::Generic, "1.0.0")
+    .summary("Tells or keeps the elements of a key in another order."),
+    sorting(Spec::shard_read(SORT_RO, "sort_ro", -2, sort_ro))
         .keys(ONE_KEY, TELLS)
         .hints(&[PATTERNS])
         .docs(Group::Generic, "7.0.0")
@@ -170,7 +177,7 @@ impl<'a> Request<'a> {
                 b"desc" => request.is_falling = true,
                 b"alpha" => request.is_text = true,
                 b"limit" if words.has(2) => {
-                    (request.offset, request.limit) = (words.integer()?, words.integer()?)
+                    (request.offset, request.limit) = (words.integer()?, words.integer()?);
                 }
                 b"store" if may_store => _ = words.value()?,
                 b"by" => request.sort_by(words.value()?, slot)?,
@@ -426,7 +433,7 @@ fn results<'k>(
         }
         Some(_) => return Err(WRONG_TYPE),
     };
-    let is_scripted = keyspace.is_in_script() && keyspace.follows(Rule::ScriptsOf72);
+    let is_scripted = keyspace.derived().is_in_script() && keyspace.follows(Rule::ScriptsOf72);
     if request.is_unsorted && (stores || is_scripted) && source.kind() == Kind::Set {
         // A set has no order that could be kept, so Redis gives it one.
         (request.is_unsorted, request.is_text, request.by) = (false, true, None);
@@ -468,7 +475,7 @@ fn sort_ro(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let request = Request::parse(
         args.skip(1),
         false,
-        keyspace.reach() == Some(Reach::Cluster),
+        keyspace.current_step().reach() == Some(Reach::Cluster),
     );
     match request.and_then(|request| results(keyspace, args.get(1), request, false)) {
         Ok(results) => tell(&results, replies),
@@ -484,7 +491,8 @@ fn resolve_sort(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
 
 fn apply_sort(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let (key, target) = (args.get(0), stored_key(TARGET, args));
-    let request = Request::parse(args, true, keyspace.reach() == Some(Reach::Cluster));
+    let reach = keyspace.current_step().reach();
+    let request = Request::parse(args, true, reach == Some(Reach::Cluster));
     let results = request.and_then(|request| results(keyspace, key, request, target.is_some()));
     let results = match results {
         Ok(results) => results,

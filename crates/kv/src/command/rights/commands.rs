@@ -40,7 +40,7 @@ const UNLOGGED: &[&str] = &[
 ];
 
 const FIRST_UNLOGGED: usize = table::OPERATIONS;
-/// The numbers below this one are those that entries carry.
+/// Entries carry only the command numbers below this one.
 const LASTING: usize = FIRST_UNLOGGED + 128;
 const _: () = assert!(FIRST_UNLOGGED + UNLOGGED.len() <= LASTING);
 

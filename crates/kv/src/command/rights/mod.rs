@@ -91,7 +91,7 @@ impl Denial<'static> {
 impl Rights {
     /// Whether the user may do everything.
     #[must_use]
-    pub fn are_all(&self) -> bool {
+    pub fn allows_all(&self) -> bool {
         self.selectors.iter().any(Selector::allows_all)
     }
 

@@ -8,7 +8,7 @@
 //! ```
 
 use kvorum_base::name::{DATABASES, database_of};
-use kvorum_keyspace::{Keyspace, Rule};
+use kvorum_keyspace::Rule;
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
@@ -21,6 +21,7 @@ use crate::refusal::{NOT_AN_INTEGER, Refusal, fixed};
 use crate::spec::{
     Categories, Flags, Group, Keys, NodeCommand, ON_ALL_NODES, Script, ScriptCommand, Spec,
 };
+use crate::state::Keyspace;
 
 const EVAL: u16 = 485;
 const EVALSHA: u16 = 486;
@@ -54,16 +55,22 @@ pub(super) const READING_USE: &str =
 pub(super) const PERHAPS: &str = "Depends on the script that is executed.";
 
 pub(crate) const SPECS: &[Spec] = &[
-    scripting(Spec::write(EVAL, "eval", -3, resolve_eval, apply_eval))
-        .perhaps_writes()
-        .flags(RUNS_A_SCRIPT)
-        .keys(KEYS, &["RW", "access", "update"])
-        .access_notes(UNKNOWN_USE)
-        .script(Script::Text)
-        .docs(Group::Scripting, "2.6.0")
-        .summary("Runs a script in Lua, in one step.")
-        .complexity(PERHAPS),
-    scripting(Spec::write(
+    scripting(Spec::shard_write(
+        EVAL,
+        "eval",
+        -3,
+        resolve_eval,
+        apply_eval,
+    ))
+    .perhaps_writes()
+    .flags(RUNS_A_SCRIPT)
+    .keys(KEYS, &["RW", "access", "update"])
+    .access_notes(UNKNOWN_USE)
+    .script(Script::Text)
+    .docs(Group::Scripting, "2.6.0")
+    .summary("Runs a script in Lua, in one step.")
+    .complexity(PERHAPS),
+    scripting(Spec::shard_write(
         EVALSHA,
         "evalsha",
         -3,
@@ -77,7 +84,7 @@ pub(crate) const SPECS: &[Spec] = &[
     .docs(Group::Scripting, "2.6.0")
     .summary("Runs a script that is known by the SHA1 of its text.")
     .complexity(PERHAPS),
-    scripting(Spec::read(EVAL_RO, "eval_ro", -3, eval_to_read))
+    scripting(Spec::shard_read(EVAL_RO, "eval_ro", -3, eval_to_read))
         .flags(RUNS_A_SCRIPT)
         .keys(KEYS, &["RO", "access"])
         .access_notes(READING_USE)
@@ -85,9 +92,14 @@ pub(crate) const SPECS: &[Spec] = &[
         .docs(Group::Scripting, "7.0.0")
         .summary("Runs a script that changes nothing.")
         .complexity(PERHAPS),
-    scripting(Spec::read(EVALSHA_RO, "evalsha_ro", -3, |_, _, replies| {
-        NO_SCRIPT.reply(replies);
-    }))
+    scripting(Spec::shard_read(
+        EVALSHA_RO,
+        "evalsha_ro",
+        -3,
+        |_, _, replies| {
+            NO_SCRIPT.reply(replies);
+        },
+    ))
     .flags(RUNS_A_SCRIPT)
     .keys(KEYS, &["RO", "access"])
     .script(Script::Digest)

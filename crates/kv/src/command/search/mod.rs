@@ -1,32 +1,24 @@
 //! Search in a cluster. [`kvorum_search`] knows what queries mean; this module ties it to shards.
 //!
-//! - [`rows`]: definitions and aliases in the catalog;
-//! - `indexes`: the indexes of one replica, which follow its catalog and its writes;
-//! - `graphs`: when their graphs of vectors are saved and loaded;
-//! - `reading`: one round of a search at one shard, and [`message`] its request and its result.
+//! `reading` is one phase of a search at one shard, and [`message`] has its request and its result.
 //!
 //! The front end runs all FT.* commands, and sends KVORUM.SEARCH to the shards. That is a
 //! [sweep](crate::command::admin::sweep), so it covers a moving slot once, and waits for the keys that are
 //! lent.
 
-mod graphs;
-mod indexes;
 pub mod message;
 mod reading;
-pub mod rows;
 
 use kvorum_keyspace::Rule;
 
 use crate::command::admin::sweep::{Sweeping, of_slots};
 use crate::spec::{Categories, Flags, Group, NodeCommand, SearchCommand as Is, Spec};
 
-pub use graphs::{GraphJob, GraphTask};
-pub use indexes::{Upkeep, do_upkeep, restore_graphs};
+pub use crate::state::graphs::{GraphJob, GraphTask};
+pub use crate::state::indexes::{DATABASE, Upkeep, do_upkeep, has_indexes, restore_graphs};
+pub use crate::state::rows;
 pub use kvorum_search::limits::KEYS_MAX;
 pub use kvorum_search::{Answer, Command, Coordinator, Cursor, Definition, Error, Next};
-
-/// The only database that has indexes, as in Redis.
-pub const DATABASE: u8 = 0;
 
 const SEARCH: u16 = 380;
 

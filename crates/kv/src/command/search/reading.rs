@@ -1,4 +1,4 @@
-//! One round of a search at one shard, as a [long read](crate::work).
+//! One phase of a search at one shard, as a [long read](crate::work).
 //!
 //! It takes the keys, the index and the list of dirty keys at one moment. The index answers for what it is
 //! right about, and the other keys are evaluated one by one.
@@ -9,17 +9,18 @@ use kvorum_base::containment::{FAILED, contained};
 use kvorum_base::name::{key_of, name_of};
 use kvorum_base::{SlotSet, UnixMillis};
 use kvorum_keyspace::loans::Name;
-use kvorum_keyspace::{KeysAt, Keyspace, Position};
+use kvorum_keyspace::{KeysAt, Position};
 use kvorum_resp::{Args, Replies};
 use kvorum_search::ShardSearch;
 
-use super::indexes::{Maintained, document_of, visit_slot, with_indexes};
 use super::message::{Question, Verdict};
 use super::{DATABASE, SEARCHING, rows};
 use crate::bugs;
 use crate::command::admin::sweep::{covers_ranges, parse_runs};
 use crate::limits::{BEGIN_UNITS, DIRTY_UNITS_PER_SEARCH, PLACE_UNITS, SCAN_UNITS_AT_ONCE};
 use crate::refusal::{Refusal, SYNTAX, fixed};
+use crate::state::Keyspace;
+use crate::state::indexes::{Maintained, document_of, visit_slot, with_indexes};
 use crate::work::Work;
 
 const UNKNOWN_OPTIONS: Refusal =
@@ -62,9 +63,9 @@ pub(super) fn begin(keyspace: &Keyspace, args: Args<'_>) -> Box<dyn Work> {
         return Box::new(Panics);
     }
     let mut reading = Reading {
-        seam: keyspace.seam(Some(DATABASE), &slots),
+        seam: keyspace.table().seam(Some(DATABASE), &slots),
         slots,
-        keys: keyspace.keys_at(DATABASE),
+        keys: keyspace.table().keys_at(DATABASE),
         passes: Vec::new(),
         verdict: Ok(Vec::new()),
         begin_units: 0,
@@ -83,10 +84,8 @@ impl Reading {
         let (name, row) = rows::resolve(keyspace.catalog(), question.name);
         with_indexes(keyspace, |indexes| {
             let own = indexes.get(name).ok_or(UNKNOWN_OPTIONS)?;
-            let (clock, units) = (
-                keyspace.expiry_clock(),
-                own.change(keyspace, |own| own.clean(keyspace, DIRTY_UNITS_PER_SEARCH)),
-            );
+            let mut clock = keyspace.expiry_clock();
+            let units = own.change(keyspace, |own| own.clean(keyspace, DIRTY_UNITS_PER_SEARCH));
             if question.verifies {
                 let empty = Maintained::new(row, Arc::clone(own.index.definition()), keyspace);
                 self.passes.push(Pass::new(
@@ -96,11 +95,9 @@ impl Reading {
                     keyspace,
                 )?);
             }
-            let clock = if keyspace.has_planted(bugs::EXPIRED_FIELD_SEARCHED) {
-                UnixMillis::ZERO
-            } else {
-                clock
-            };
+            if keyspace.has_planted(bugs::EXPIRED_FIELD_SEARCHED) {
+                clock = UnixMillis::ZERO;
+            }
             let pass = Pass::new(own, question.request, (clock, &self.slots), keyspace)?;
             self.begin_units = units + pass.search.spent_units();
             self.passes.push(pass);
@@ -120,11 +117,10 @@ impl Pass {
             Some(keys) => (keys, slots.common(&of.stale)),
             None => (Vec::new(), slots.clone()),
         };
-        let mut indexed = if keyspace.has_planted(bugs::HIDDEN_SLOT_SEARCHED) {
-            SlotSet::all()
-        } else {
-            slots.clone()
-        };
+        let mut indexed = slots.clone();
+        if keyspace.has_planted(bugs::HIDDEN_SLOT_SEARCHED) {
+            indexed = SlotSet::all();
+        }
         indexed.remove_all(&unindexed);
         let dirty_keys = dirty.iter().map(|name| key_of(name));
         let search =

@@ -2,7 +2,7 @@
 
 use kvorum_base::UnixMillis;
 use kvorum_keyspace::collection::{CollectionRef, Kind, Pair, put};
-use kvorum_keyspace::{Keyspace, Rule};
+use kvorum_keyspace::{KeyAccess, Rule};
 use kvorum_rdb::Part;
 use kvorum_rdb::bloom::HEADER_CURSOR;
 use kvorum_resp::answer::Elements;
@@ -51,7 +51,7 @@ fn save(stored: CollectionRef<'_>, _: UnixMillis, place: &mut Place, sink: Sink<
     Some(())
 }
 
-fn load(_: &Keyspace, source: Source<'_>) -> Option<Vec<u8>> {
+fn load(_: &KeyAccess, source: Source<'_>) -> Option<Vec<u8>> {
     let (mut elements, mut bits) = (Vec::new(), Vec::new());
     source(&mut |part| {
         match part {

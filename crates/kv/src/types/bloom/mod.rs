@@ -5,7 +5,7 @@ mod filter;
 mod options;
 
 use kvorum_keyspace::collection::{CollectionRef, Kind};
-use kvorum_keyspace::{Keyspace, Located, Rule};
+use kvorum_keyspace::{KeyAccess, Located, Rule};
 use kvorum_rdb::bloom::{HEADER_CURSOR, Header, NO_SCALING, offset_of};
 use kvorum_resp::{Args, Replies, Version};
 
@@ -76,18 +76,18 @@ const fn read(operation: u16, name: &'static str, arity: i32, read: Read) -> Spe
 }
 
 /// Looks up a filter for a write.
-fn settle<'a>(keyspace: &mut Keyspace, key: &'a [u8]) -> Done<(Located<'a>, Option<Header>)> {
+fn settle<'a>(keyspace: &mut KeyAccess, key: &'a [u8]) -> Done<(Located<'a>, Option<Header>)> {
     let at = keyspace.locate(key);
     Ok((at, header_of(typed(keyspace.settled(at), Kind::Bloom)?)))
 }
 
 /// Looks up a filter that must exist.
-fn look<'a>(keyspace: &'a Keyspace, key: &[u8]) -> Done<(CollectionRef<'a>, Header)> {
+fn look<'a>(keyspace: &'a KeyAccess, key: &[u8]) -> Done<(CollectionRef<'a>, Header)> {
     let stored = typed(keyspace.get(key), Kind::Bloom)?;
     Ok((stored, header_of(stored).ok_or(NOT_FOUND)?))
 }
 
-fn reserve(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+fn reserve(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let header = Options::of_reserve(args.skip(1))?.header()?;
     let (at, None) = settle(keyspace, args.get(0))? else {
         return Err(EXISTS);
@@ -97,17 +97,17 @@ fn reserve(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -
     Ok(())
 }
 
-fn add(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+fn add(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let mut added = add_items(keyspace, args.get(0), (Options::default(), args.skip(1)))?;
     added.remove(0).map(|is_new| replies.boolean(is_new))
 }
 
-fn madd(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+fn madd(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     add_items(keyspace, args.get(0), (Options::default(), args.skip(1)))
         .map(|added| reply_each(&added, replies))
 }
 
-fn insert(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+fn insert(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     add_items(keyspace, args.get(0), Options::of_insert(args.skip(1))?)
         .map(|added| reply_each(&added, replies))
 }
@@ -124,7 +124,7 @@ fn reply_each(results: &[Done<bool>], replies: &mut Replies<'_>) {
 
 /// As in Redis, the results end with the first item that finds the filter full.
 fn add_items(
-    keyspace: &mut Keyspace,
+    keyspace: &mut KeyAccess,
     key: &[u8],
     (options, items): (Options, Args<'_>),
 ) -> Done<Vec<Done<bool>>> {
@@ -154,7 +154,7 @@ fn add_items(
 }
 
 /// Beyond Redis, a header of the same shape sets the counts of an existing filter. The journal needs that.
-fn loadchunk(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+fn loadchunk(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let (cursor, chunk) = (at_least(args.get(1), 0, BAD_CURSOR)?, args.get(2));
     let (at, old) = settle(keyspace, args.get(0))?;
     if cursor == HEADER_CURSOR {
@@ -176,19 +176,19 @@ fn loadchunk(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>)
     Ok(())
 }
 
-fn exists(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+fn exists(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     check_items(keyspace, args)
         .remove(0)
         .map(|is_in| replies.boolean(is_in))
 }
 
-fn mexists(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+fn mexists(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     reply_each(&check_items(keyspace, args), replies);
     Ok(())
 }
 
 /// As in Redis, a key of another type has no items.
-fn check_items(keyspace: &Keyspace, args: Args<'_>) -> Vec<Done<bool>> {
+fn check_items(keyspace: &KeyAccess, args: Args<'_>) -> Vec<Done<bool>> {
     let filter = look(keyspace, args.get(1));
     let check = |item| match &filter {
         Ok(_) if !keyspace.affords(0) => Err(STOPPED),
@@ -202,13 +202,13 @@ fn check_items(keyspace: &Keyspace, args: Args<'_>) -> Vec<Done<bool>> {
     args.iter().skip(2).map(check).collect()
 }
 
-fn card(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+fn card(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let header = header_of(typed(keyspace.get(args.get(1)), Kind::Bloom)?);
     replies.integer(header.map_or(0, |header| header.items as i64));
     Ok(())
 }
 
-fn info(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+fn info(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     if args.len() > 3 {
         return Err(wrong_arity("bf.info"));
     }
@@ -255,7 +255,7 @@ fn info(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -> Done 
     Ok(())
 }
 
-fn debug(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+fn debug(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let (_, header) = look(keyspace, args.get(1))?;
     replies.array(1 + header.layers.len());
     replies.texts(&[&format!("size:{}", header.items)]);
@@ -268,7 +268,7 @@ fn debug(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -> Done
     Ok(())
 }
 
-fn scandump(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+fn scandump(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let (stored, header) = look(keyspace, args.get(1))?;
     let (cursor, chunk) =
         chunk_behind(stored, &header, at_least(args.get(2), 0, BAD_CURSOR)?).unwrap_or_default();

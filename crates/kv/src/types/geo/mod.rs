@@ -3,7 +3,7 @@
 //! So all commands on sorted sets work on them. Locations are accurate to less than a meter, and distances
 //! assume a sphere.
 
-use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::KeyAccess;
 use kvorum_keyspace::collection::{CollectionRef, Kind};
 use kvorum_resp::{Args, Keyword, Replies};
 
@@ -109,7 +109,7 @@ fn resolve_geoadd(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> 
 }
 
 /// The coordinates of a member; `None` if the member is absent.
-fn find_place(keyspace: &Keyspace, set: CollectionRef<'_>, member: &[u8]) -> Option<Coordinates> {
+fn find_place(keyspace: &KeyAccess, set: CollectionRef<'_>, member: &[u8]) -> Option<Coordinates> {
     set.score_of(keyspace.locator(), member).map(place_of)
 }
 
@@ -130,7 +130,7 @@ fn tell_place(place: Coordinates, replies: &mut Replies<'_>) {
     }
 }
 
-fn geodist(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn geodist(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let unit = match args.len() {
         4 => Ok(1.0),
         5 => parse_unit(args.get(4)),
@@ -150,7 +150,7 @@ fn geodist(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     }
 }
 
-fn geohash(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn geohash(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     const LETTERS: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
     /// Each letter stands for five bits; those that are missing at the end are zeros.
     const LETTERS_TOLD: u32 = 11;
@@ -174,7 +174,7 @@ fn geohash(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     }
 }
 
-fn geopos(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn geopos(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) else {
         return;
     };

@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::KeyAccess;
 use kvorum_keyspace::collection::{CollectionRef, Kind, Rank, WordBytes, put, score};
 use kvorum_resp::{Args, Replies, Words};
 
@@ -186,7 +186,7 @@ struct Way<'a> {
 /// The searched set, and the arguments behind its key.
 #[derive(Clone, Copy)]
 struct Asked<'a, 'k> {
-    keyspace: &'k Keyspace,
+    keyspace: &'k KeyAccess,
     set: CollectionRef<'k>,
     args: Args<'a>,
     way: Way<'a>,
@@ -301,7 +301,7 @@ impl Request {
             }
             b"byradius" if !is_box => self.parse_circle(words.value()?, words.value()?)?,
             b"bybox" if !is_circle => {
-                self.parse_box(words.value()?, words.value()?, words.value()?)?
+                self.parse_box(words.value()?, words.value()?, words.value()?)?;
             }
             _ => return Err(SYNTAX),
         }
@@ -342,7 +342,7 @@ impl Request {
     /// The members in the area, in the requested order and up to COUNT.
     fn find<'a>(
         &self,
-        keyspace: &Keyspace,
+        keyspace: &KeyAccess,
         set: CollectionRef<'a>,
     ) -> Result<Vec<Found<'a>>, Refusal> {
         let (Some(middle), Some(shape)) = (self.middle, self.shape) else {
@@ -430,7 +430,7 @@ impl Request {
 
 /// Parses and runs a search. An error is answered here.
 fn search<'k>(
-    keyspace: &'k Keyspace,
+    keyspace: &'k KeyAccess,
     key: &[u8],
     way: Way<'_>,
     args: Args<'_>,
@@ -451,7 +451,7 @@ fn search<'k>(
 }
 
 /// Runs a search and replies its results.
-fn read(keyspace: &Keyspace, args: Args<'_>, form: Form, name: &[u8], replies: &mut Replies<'_>) {
+fn read(keyspace: &KeyAccess, args: Args<'_>, form: Form, name: &[u8], replies: &mut Replies<'_>) {
     let way = Way {
         form,
         may_store: false,
@@ -462,15 +462,15 @@ fn read(keyspace: &Keyspace, args: Args<'_>, form: Form, name: &[u8], replies: &
     }
 }
 
-fn georadius_ro(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn georadius_ro(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     read(keyspace, args, Form::Radius, b"", replies);
 }
 
-fn georadiusbymember_ro(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn georadiusbymember_ro(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     read(keyspace, args, Form::RadiusByMember, b"", replies);
 }
 
-fn geosearch(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn geosearch(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let name: &[u8] = match args.get(0) {
         // A logged command has no name.
         b"" => b"geosearch",
@@ -481,7 +481,7 @@ fn geosearch(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
 
 /// Runs a search that may store its result under another key.
 fn apply(
-    keyspace: &mut Keyspace,
+    keyspace: &mut KeyAccess,
     key: &[u8],
     target: Option<&[u8]>,
     (form, name): (Form, &[u8]),
@@ -506,16 +506,16 @@ fn apply(
 }
 
 /// GEORADIUS and GEORADIUSBYMEMBER, which name the other key by an option.
-fn apply_old(keyspace: &mut Keyspace, form: Form, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_old(keyspace: &mut KeyAccess, form: Form, args: Args<'_>, replies: &mut Replies<'_>) {
     let (key, target) = (args.get(0), stored_key(OLD_TARGET, args));
     apply(keyspace, key, target, (form, b""), args.skip(1), replies);
 }
 
-fn apply_georadius(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_georadius(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     apply_old(keyspace, Form::Radius, args, replies);
 }
 
-fn apply_georadiusbymember(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_georadiusbymember(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     apply_old(keyspace, Form::RadiusByMember, args, replies);
 }
 
@@ -526,7 +526,7 @@ fn resolve_geosearchstore(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), R
     Ok(())
 }
 
-fn apply_geosearchstore(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_geosearchstore(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let (target, key, name) = (args.get(0), args.get(1), args.len() - 1);
     let Some(options) = args.part(2, name - 2) else {
         panic!("a logged GEOSEARCHSTORE of {} arguments", args.len());

@@ -5,7 +5,7 @@
 
 use kvorum_base::UnixMillis;
 use kvorum_keyspace::collection::{Edit, Finder, Kind};
-use kvorum_keyspace::{Keyspace, Located};
+use kvorum_keyspace::{KeyAccess, Located};
 use kvorum_resp::{Args, Replies};
 
 use super::request::{Change, Expire, only_fields};
@@ -118,7 +118,7 @@ const fn named(operation: u16) -> (&'static str, Unit) {
 /// Looks up the hash of a logged command for writing, and parses the arguments after its key. Writes the
 /// error reply on failure.
 fn begin<'a, R>(
-    keyspace: &mut Keyspace,
+    keyspace: &mut KeyAccess,
     args: Args<'a>,
     replies: &mut Replies<'_>,
     parse: impl FnOnce(Args<'a>) -> Result<R, Refusal>,
@@ -130,7 +130,7 @@ fn begin<'a, R>(
 
 /// Changes each field in turn. `change` replies for it, and gives its event if it has changed it.
 fn change_each(
-    keyspace: &mut Keyspace,
+    keyspace: &mut KeyAccess,
     (at, fields): (Located<'_>, Args<'_>),
     replies: &mut Replies<'_>,
     mut change: impl FnMut(&mut Edit<'_>, &[u8], &mut Replies<'_>) -> Option<&'static str>,
@@ -146,9 +146,9 @@ fn change_each(
 }
 
 /// Notes the last event of a command.
-fn note(keyspace: &mut Keyspace, at: Located<'_>, event: &str) {
+fn note(keyspace: &mut KeyAccess, at: Located<'_>, event: &str) {
     keyspace.note_besides(event, at.key());
-    if keyspace.notes_events() && keyspace.found(at).is_none() {
+    if keyspace.effects().notes_events() && keyspace.found(at).is_none() {
         keyspace.note_besides("del", at.key());
     }
 }
@@ -169,7 +169,7 @@ fn end_at(
 }
 
 fn apply_hexpire<const OPERATION: u16>(
-    keyspace: &mut Keyspace,
+    keyspace: &mut KeyAccess,
     args: Args<'_>,
     replies: &mut Replies<'_>,
 ) {
@@ -199,7 +199,7 @@ fn apply_hexpire<const OPERATION: u16>(
     );
 }
 
-fn apply_hpersist(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_hpersist(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let Some(request) = begin(keyspace, args, replies, only_fields) else {
         return;
     };
@@ -212,7 +212,7 @@ fn apply_hpersist(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies
     });
 }
 
-fn apply_hgetdel(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_hgetdel(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let Some(request) = begin(keyspace, args, replies, only_fields) else {
         return;
     };
@@ -223,7 +223,7 @@ fn apply_hgetdel(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<
     });
 }
 
-fn apply_hgetex(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_hgetex(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let parse = |args| Change::parse(args, false);
     let Some((at, request)) = begin(keyspace, args, replies, parse) else {
         return;
@@ -252,7 +252,7 @@ fn resolve_hsetex(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> 
     as_it_is::<HSETEX>(args, out)
 }
 
-fn apply_hsetex(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_hsetex(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let parse = |args| Change::parse(args, true);
     let Some((at, request)) = begin(keyspace, args, replies, parse) else {
         return;
@@ -286,7 +286,7 @@ fn apply_hsetex(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'
 
 /// Replies a value derived from each field's deadline, or the code for a missing field or deadline.
 fn tell_each(
-    keyspace: &Keyspace,
+    keyspace: &KeyAccess,
     args: Args<'_>,
     replies: &mut Replies<'_>,
     what: impl Fn(UnixMillis) -> u64,
@@ -307,24 +307,24 @@ fn tell_each(
     }
 }
 
-fn httl(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn httl(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let clock = keyspace.reading_clock();
     tell_each(keyspace, args, replies, |deadline| {
         (deadline - clock).div_ceil(1000)
     });
 }
 
-fn hpttl(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn hpttl(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let clock = keyspace.reading_clock();
     tell_each(keyspace, args, replies, |deadline| deadline - clock);
 }
 
-fn hexpiretime(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn hexpiretime(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     tell_each(keyspace, args, replies, |deadline| {
         deadline.get().div_ceil(1000)
     });
 }
 
-fn hpexpiretime(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn hpexpiretime(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     tell_each(keyspace, args, replies, UnixMillis::get);
 }

@@ -1,7 +1,7 @@
 //! The description of hashes.
 
 use kvorum_base::UnixMillis;
-use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::KeyAccess;
 use kvorum_keyspace::collection::{CollectionRef, Kind};
 use kvorum_rdb::Part;
 use kvorum_resp::Replies;
@@ -50,7 +50,7 @@ pub(crate) static TYPE: ValueType = ValueType {
     }),
 };
 
-fn reply(_: &Keyspace, hash: CollectionRef<'_>, clock: UnixMillis, replies: &mut Replies<'_>) {
+fn reply(_: &KeyAccess, hash: CollectionRef<'_>, clock: UnixMillis, replies: &mut Replies<'_>) {
     let fields = hash.fields(clock);
     replies.array(2 * fields.len() as usize);
     for field in fields.iter() {
@@ -74,7 +74,7 @@ fn save(
     })
 }
 
-fn load(keyspace: &Keyspace, source: Source<'_>) -> Option<Vec<u8>> {
+fn load(keyspace: &KeyAccess, source: Source<'_>) -> Option<Vec<u8>> {
     load_members(Kind::Hash, source, |part| {
         let Part::Field(field, value, deadline) = part else {
             return None;

@@ -6,7 +6,7 @@ mod description;
 mod request;
 
 use kvorum_keyspace::collection::{CollectionRef, Element, Finder, Kind, Word, WordBytes};
-use kvorum_keyspace::{Keyspace, Lifetime};
+use kvorum_keyspace::{KeyAccess, Lifetime};
 use kvorum_resp::number::{parse_integer, put_integer};
 use kvorum_resp::{Args, Replies};
 
@@ -174,7 +174,7 @@ fn resolve_hmset(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
 }
 
 /// Sets all pairs after the key. Returns the number of new fields.
-fn put_pairs(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -> Option<usize> {
+fn put_pairs(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Option<usize> {
     let (at, _) = settle(keyspace, args.get(0), Kind::Hash, replies)?;
     let new = keyspace.edit_collection(at, Kind::Hash, |hash| {
         let pairs = (1..args.len()).step_by(2);
@@ -185,19 +185,19 @@ fn put_pairs(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>)
     Some(new)
 }
 
-fn apply_hset(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_hset(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     if let Some(new) = put_pairs(keyspace, args, replies) {
         replies.integer(new as i64);
     }
 }
 
-fn apply_hmset(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_hmset(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     if put_pairs(keyspace, args, replies).is_some() {
         replies.ok();
     }
 }
 
-fn apply_hsetnx(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_hsetnx(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let Some(old) = look(keyspace, args.get(0), Kind::Hash, replies) else {
         return;
     };
@@ -208,7 +208,7 @@ fn apply_hsetnx(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'
     replies.integer(i64::from(is_new));
 }
 
-fn apply_hdel(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_hdel(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     take_out(keyspace, args, Kind::Hash, replies);
 }
 
@@ -223,7 +223,7 @@ fn resolve_hincrby(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal>
 
 /// Computes a field's new value from its old one, and replies the value or an error.
 fn change_field(
-    keyspace: &mut Keyspace,
+    keyspace: &mut KeyAccess,
     args: Args<'_>,
     replies: &mut Replies<'_>,
     change: impl FnOnce(Option<&[u8]>) -> Result<Vec<u8>, Refusal>,
@@ -245,7 +245,7 @@ fn change_field(
     }
 }
 
-fn apply_hincrby(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_hincrby(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let increment = number(args.get(2)) as i64;
     let mut sum = 0;
     let changed = change_field(keyspace, args, replies, |old| {
@@ -268,7 +268,7 @@ fn resolve_hincrbyfloat(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Ref
     as_it_is::<HINCRBYFLOAT>(args, out)
 }
 
-fn apply_hincrbyfloat(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_hincrbyfloat(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let changed = change_field(keyspace, args, replies, |old| {
         let old = old.map_or(Some(Decimal::ZERO), Decimal::parse);
         let old = old.ok_or(VALUE_NOT_A_FLOAT)?;
@@ -282,7 +282,7 @@ fn apply_hincrbyfloat(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Rep
 }
 
 fn value_of<'a>(
-    keyspace: &Keyspace,
+    keyspace: &KeyAccess,
     hash: CollectionRef<'a>,
     field: &[u8],
 ) -> Option<WordBytes<'a>> {
@@ -290,13 +290,13 @@ fn value_of<'a>(
     found.map(|element| element.value.bytes())
 }
 
-fn hget(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn hget(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     if let Some(hash) = look(keyspace, args.get(1), Kind::Hash, replies) {
         replies.bulk_or_null(value_of(keyspace, hash, args.get(2)).as_deref());
     }
 }
 
-fn hmget(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn hmget(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     if let Some(hash) = look(keyspace, args.get(1), Kind::Hash, replies) {
         replies.array(args.len() - 2);
         let finder = Finder::default();
@@ -307,27 +307,27 @@ fn hmget(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     }
 }
 
-fn hexists(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn hexists(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     if let Some(hash) = look(keyspace, args.get(1), Kind::Hash, replies) {
         let value = value_of(keyspace, hash, args.get(2));
         replies.integer(i64::from(value.is_some()));
     }
 }
 
-fn hstrlen(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn hstrlen(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     if let Some(hash) = look(keyspace, args.get(1), Kind::Hash, replies) {
         let value = value_of(keyspace, hash, args.get(2));
         replies.integer(value.map_or(0, |value| value.len() as i64));
     }
 }
 
-fn hlen(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn hlen(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     if let Some(hash) = look(keyspace, args.get(1), Kind::Hash, replies) {
         replies.integer(hash.fields(keyspace.expiry_clock()).len() as i64);
     }
 }
 
-fn hgetall(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn hgetall(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     if let Some(hash) = look(keyspace, args.get(1), Kind::Hash, replies) {
         keyspace.meter().on_elements(hash.len());
         let fields = hash.fields(keyspace.expiry_clock());
@@ -340,7 +340,7 @@ fn hgetall(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
 }
 
 fn tell_all(
-    keyspace: &Keyspace,
+    keyspace: &KeyAccess,
     args: Args<'_>,
     replies: &mut Replies<'_>,
     part: impl Fn(Element<'_>) -> Word<'_>,
@@ -355,18 +355,18 @@ fn tell_all(
     }
 }
 
-fn hkeys(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn hkeys(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     tell_all(keyspace, args, replies, |element| element.name);
 }
 
-fn hvals(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn hvals(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     tell_all(keyspace, args, replies, |element| element.value);
 }
 
-fn hrandfield(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn hrandfield(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     tell_random(keyspace, args, Kind::Hash, replies);
 }
 
-fn hscan(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn hscan(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     scan(keyspace, args, Kind::Hash, replies);
 }

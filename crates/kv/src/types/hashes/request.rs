@@ -101,7 +101,7 @@ impl<'a> Change<'a> {
                 b"fields" if !words.has(1) => return Err(wrong_arity(name)),
                 b"fields" => fields = Some(counted(&mut words, width, COUNT_OF_OTHERS)?),
                 b"fxx" | b"fnx" if is_set => {
-                    choose(&mut needs_fields, *word == *b"fxx", &TWO_OF_FIELDS)?
+                    choose(&mut needs_fields, *word == *b"fxx", &TWO_OF_FIELDS)?;
                 }
                 b"xx" | b"nx" if is_set => choose(&mut needs_key, *word == *b"xx", &TWO_OF_KEY)?,
                 option if option == timeless.0 => {

@@ -9,7 +9,7 @@
 //! in the log: key | for each element that can raise a register: register, 2 LE | count 1 |
 //! ```
 
-use kvorum_keyspace::{Fresh, Keyspace, Lifetime, Text};
+use kvorum_keyspace::{Fresh, KeyAccess, Lifetime, Text};
 use kvorum_resp::{Args, Replies};
 
 use crate::encode::Encoder;
@@ -93,7 +93,7 @@ fn resolve_pfadd(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn apply_pfadd(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_pfadd(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let at = keyspace.locate(args.get(0));
     let Some(old) = text_or_reply(keyspace.settled(at), replies) else {
         return;
@@ -144,7 +144,7 @@ fn raised(old: Option<Text<'_>>, raises: &[u8]) -> Result<(Option<Counter>, u64)
 
 /// The maximum of each register over several counters, and whether any counter is dense.
 fn merged<'a>(
-    keyspace: &Keyspace,
+    keyspace: &KeyAccess,
     keys: impl Iterator<Item = &'a [u8]>,
 ) -> Result<(Vec<u8>, bool), Refusal> {
     let (mut highest, mut is_dense, mut bytes) = (vec![0; REGISTERS], false, 0);
@@ -165,7 +165,7 @@ fn merged<'a>(
     Ok((highest, is_dense))
 }
 
-fn pfcount(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn pfcount(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let result = if args.len() == 2 {
         counted(keyspace, args.get(1))
     } else {
@@ -178,7 +178,7 @@ fn pfcount(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     }
 }
 
-fn counted(keyspace: &Keyspace, key: &[u8]) -> Result<i64, Refusal> {
+fn counted(keyspace: &KeyAccess, key: &[u8]) -> Result<i64, Refusal> {
     let Some(text) = text(keyspace.get(key))? else {
         return Ok(0);
     };
@@ -192,7 +192,7 @@ fn counted(keyspace: &Keyspace, key: &[u8]) -> Result<i64, Refusal> {
     Ok(estimate(&highest))
 }
 
-fn apply_pfmerge(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_pfmerge(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let at = keyspace.locate(args.get(0));
     let old = match text_or_reply(keyspace.settled(at), replies) {
         None => return,

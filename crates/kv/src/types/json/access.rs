@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use kvorum_json::{Document, Match, Path, Plan, Text, Type, Value};
 use kvorum_keyspace::collection::{CollectionRef, Kind};
-use kvorum_keyspace::{Keyspace, Limit, Located};
+use kvorum_keyspace::{KeyAccess, Limit, Located};
 use kvorum_resp::{Args, Replies};
 
 use crate::limits::JSON_BYTE_UNITS;
@@ -53,21 +53,21 @@ impl Results<u64> {
 }
 
 /// Counts work before it is done, and fails if the step is stopped for it.
-fn spend(keyspace: &Keyspace, units: u64) -> Done {
+fn spend(keyspace: &KeyAccess, units: u64) -> Done {
     keyspace
         .affords(units)
         .then(|| keyspace.meter().add(units))
         .ok_or(STOPPED)
 }
 
-pub(super) fn parse_text<'a>(keyspace: &Keyspace, text: &'a [u8]) -> Done<Text<'a>> {
+pub(super) fn parse_text<'a>(keyspace: &KeyAccess, text: &'a [u8]) -> Done<Text<'a>> {
     spend(keyspace, text.len() as u64 * JSON_BYTE_UNITS)?;
     Ok(kvorum_json::parse(text)?)
 }
 
 /// Reads a document, and counts the work. Fails for an absent key.
 pub(super) fn inspect<T>(
-    keyspace: &Keyspace,
+    keyspace: &KeyAccess,
     stored: CollectionRef<'_>,
     look: impl FnOnce(&Document<'_>) -> Done<T>,
 ) -> Done<T> {
@@ -76,7 +76,7 @@ pub(super) fn inspect<T>(
 
 /// As [`inspect`], for a command on several documents. `held_bytes` sums their memory.
 pub(super) fn inspect_beside<T>(
-    keyspace: &Keyspace,
+    keyspace: &KeyAccess,
     stored: CollectionRef<'_>,
     held_bytes: &mut u64,
     look: impl FnOnce(&Document<'_>) -> Done<T>,
@@ -89,13 +89,13 @@ pub(super) fn inspect_beside<T>(
     let result = look(&document);
     *held_bytes += document.held_bytes();
     if document.held_bytes() > room {
-        keyspace.exceeds(Limit::Scratch);
+        keyspace.guard().exceeds(Limit::Scratch);
     }
     spend(keyspace, document.spent()).and(result)
 }
 
 /// Makes the changes of a plan.
-pub(super) fn apply(keyspace: &mut Keyspace, at: Located<'_>, plan: Plan<'_>) -> Done {
+pub(super) fn apply(keyspace: &mut KeyAccess, at: Located<'_>, plan: Plan<'_>) -> Done {
     if !keyspace.affords(plan.units()) {
         return Err(STOPPED);
     }
@@ -106,7 +106,7 @@ pub(super) fn apply(keyspace: &mut Keyspace, at: Located<'_>, plan: Plan<'_>) ->
 }
 
 impl<'a> Target<'a> {
-    pub(super) fn new(keyspace: &Keyspace, key: &'a [u8], spelled: &'a [u8]) -> Done<Self> {
+    pub(super) fn new(keyspace: &KeyAccess, key: &'a [u8], spelled: &'a [u8]) -> Done<Self> {
         let path = Path::parse(spelled);
         // An invalid path may have had valid regular expressions before its error.
         spend(
@@ -122,7 +122,7 @@ impl<'a> Target<'a> {
     }
 
     /// Reads a key and a path, by default the root. At most `more` arguments may follow.
-    pub(super) fn of(keyspace: &Keyspace, args: Args<'a>, more: usize) -> Done<Self> {
+    pub(super) fn of(keyspace: &KeyAccess, args: Args<'a>, more: usize) -> Done<Self> {
         if args.len().saturating_sub(2) > more {
             return Err(SYNTAX);
         }
@@ -149,8 +149,8 @@ impl<'a> Target<'a> {
     /// Removes the key if it has expired. Returns its location, and its collection, which may be empty.
     pub(super) fn settle<'k>(
         &self,
-        keyspace: &'k mut Keyspace,
-    ) -> Done<(&'k Keyspace, Located<'a>, CollectionRef<'k>)> {
+        keyspace: &'k mut KeyAccess,
+    ) -> Done<(&'k KeyAccess, Located<'a>, CollectionRef<'k>)> {
         let at = keyspace.locate(self.key);
         keyspace.settled(at);
         Ok((keyspace, at, typed(keyspace.found(at), Kind::Json)?))
@@ -159,7 +159,7 @@ impl<'a> Target<'a> {
     /// Changes an existing document.
     pub(super) fn change<'t, T>(
         &self,
-        keyspace: &mut Keyspace,
+        keyspace: &mut KeyAccess,
         decide: impl FnOnce(&Document<'_>, &mut Plan<'t>) -> Done<T>,
     ) -> Done<T> {
         let ((settled, at, stored), mut plan) = (self.settle(keyspace)?, Plan::default());
@@ -174,7 +174,7 @@ impl<'a> Target<'a> {
     /// Changes each selected value of a type. `Type::Double` stands for any number.
     pub(super) fn change_each<'t, T>(
         &self,
-        keyspace: &mut Keyspace,
+        keyspace: &mut KeyAccess,
         wanted: Type,
         mut decide: impl FnMut(&Match<'_>, &mut Plan<'t>) -> Done<T>,
     ) -> Done<Results<T>> {
@@ -211,7 +211,7 @@ impl<'a> Target<'a> {
     /// that selects nothing has the result `None`.
     pub(super) fn read_each<T>(
         &self,
-        keyspace: &Keyspace,
+        keyspace: &KeyAccess,
         wanted: Option<Type>,
         look: impl Fn(Value<'_>) -> T,
     ) -> Done<Option<Results<T>>> {

@@ -2,7 +2,7 @@
 
 use kvorum_json::limits::OUTPUT_BYTES_MAX;
 use kvorum_json::{Step, Text, Type};
-use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::KeyAccess;
 use kvorum_resp::{Args, Replies};
 
 use super::access::{Done, NO_KEY, Target, parse_text};
@@ -27,16 +27,16 @@ fn integer_or(args: Args<'_>, at: usize, default: i64) -> Done<i64> {
     args.iter().nth(at).map_or(Ok(default), integer)
 }
 
-pub(super) fn append(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+pub(super) fn append(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     add(keyspace, args, None, replies)
 }
 
-pub(super) fn insert(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+pub(super) fn insert(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     add(keyspace, args, Some(integer(args.get(2))?), replies)
 }
 
 fn add(
-    keyspace: &mut Keyspace,
+    keyspace: &mut KeyAccess,
     args: Args<'_>,
     index: Option<i64>,
     replies: &mut Replies<'_>,
@@ -66,7 +66,7 @@ fn add(
     Ok(())
 }
 
-pub(super) fn pop(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+pub(super) fn pop(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let (index, mut room) = (integer_or(args, 2, -1)?, OUTPUT_BYTES_MAX);
     let popped =
         Target::of(keyspace, args, 1)?.change_each(keyspace, Type::Array, |array, plan| {
@@ -86,7 +86,7 @@ pub(super) fn pop(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies
     Ok(())
 }
 
-pub(super) fn trim(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+pub(super) fn trim(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let (first, last) = (integer(args.get(2))?, integer(args.get(3))?);
     let lengths =
         Target::of(keyspace, args, 2)?.change_each(keyspace, Type::Array, |array, plan| {
@@ -102,7 +102,7 @@ pub(super) fn trim(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replie
 }
 
 /// The end of the range is exclusive, and 0 is the end of the array.
-pub(super) fn index(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+pub(super) fn index(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let (target, wanted) = (
         Target::of(keyspace, args.skip(1), 3)?,
         parse_text(keyspace, args.get(3))?,

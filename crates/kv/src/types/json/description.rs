@@ -2,7 +2,7 @@
 
 use kvorum_json::{Document, Patch, difference, elements_of, parse};
 use kvorum_keyspace::collection::Kind;
-use kvorum_keyspace::{Keyspace, Rule};
+use kvorum_keyspace::{KeyAccess, Rule};
 use kvorum_rdb::Part;
 use kvorum_resp::answer::Elements;
 
@@ -49,7 +49,7 @@ pub(crate) static TYPE: ValueType = ValueType {
     }),
 };
 
-fn load(keyspace: &Keyspace, source: Source<'_>) -> Option<Vec<u8>> {
+fn load(keyspace: &KeyAccess, source: Source<'_>) -> Option<Vec<u8>> {
     let mut elements = None;
     source(&mut |part| {
         let Part::Text(text) = part else { return None };

@@ -6,7 +6,7 @@ use std::cell::Cell;
 
 use kvorum_json::limits::OUTPUT_BYTES_MAX;
 use kvorum_json::{Document, Indentation, Step, Type, Value, put_string, unescape};
-use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::KeyAccess;
 use kvorum_keyspace::collection::Kind;
 use kvorum_resp::{Args, Keyword, Replies, Version, Words};
 
@@ -20,7 +20,7 @@ const ONLY_STRINGS: Refusal = fixed("ERR kvorum has no FORMAT but STRING");
 /// The work of turning a byte of JSON into elements of a reply.
 const EXPANDED_BYTE_UNITS: u64 = 16;
 
-pub(super) fn get(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+pub(super) fn get(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let (indentation, paths) = options_of_get(args.skip(2))?;
     let stored = typed(keyspace.get(args.get(1)), Kind::Json)?;
     let targets = paths
@@ -93,7 +93,7 @@ fn print(target: &Target<'_>, document: &Document<'_>, is_legacy: bool, out: &mu
     Ok(())
 }
 
-pub(super) fn mget(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+pub(super) fn mget(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let target = Target::new(keyspace, b"", args.get(args.len() - 1))?;
     let (mut out, mut texts, missing) = (Vec::new(), Vec::new(), target.missing());
     for key in args.iter().take(args.len() - 1).skip(1) {
@@ -126,7 +126,7 @@ fn null<T>() -> Results<T> {
     }
 }
 
-pub(super) fn kind(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+pub(super) fn kind(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let kinds =
         Target::of(keyspace, args.skip(1), 0)?.read_each(keyspace, None, |value| value.kind())?;
     let kinds = kinds.unwrap_or_else(null);
@@ -142,7 +142,7 @@ pub(super) fn kind(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_
 /// Looks at the values of one type. As in Redis, an absent key is an error only for a `$` path, and an absent
 /// legacy path is none for objects.
 fn describe<T>(
-    keyspace: &Keyspace,
+    keyspace: &KeyAccess,
     args: Args<'_>,
     wanted: Type,
     look: impl Fn(Value<'_>) -> T,
@@ -155,24 +155,24 @@ fn describe<T>(
     }
 }
 
-pub(super) fn strlen(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+pub(super) fn strlen(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     describe(keyspace, args, Type::String, |string| {
         string.as_string().unwrap_or_default().len() as u64
     })
     .map(|lengths| lengths.reply_counts(replies))
 }
 
-pub(super) fn arrlen(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+pub(super) fn arrlen(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     describe(keyspace, args, Type::Array, |array| array.child_count())
         .map(|lengths| lengths.reply_counts(replies))
 }
 
-pub(super) fn objlen(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+pub(super) fn objlen(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     describe(keyspace, args, Type::Object, |object| object.child_count())
         .map(|lengths| lengths.reply_counts(replies))
 }
 
-pub(super) fn objkeys(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+pub(super) fn objkeys(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let bytes = Cell::new(0);
     let lists = describe(keyspace, args, Type::Object, |object| {
         let mut stored = Vec::new();
@@ -206,7 +206,7 @@ pub(super) fn debug_help(_: Args<'_>, replies: &mut Replies<'_>) {
     super::DEBUG.help(replies);
 }
 
-pub(super) fn memory(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+pub(super) fn memory(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let target = Target::of(keyspace, args.skip(2), 0)?;
     match target.read_each(keyspace, None, |value| value.text_len())? {
         Some(sizes) => target.found(sizes)?.reply_counts(replies),
@@ -216,7 +216,7 @@ pub(super) fn memory(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<
     Ok(())
 }
 
-pub(super) fn resp(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+pub(super) fn resp(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let target = Target::of(keyspace, args.skip(1), 0)?;
     let (stored, mut reply) = (typed(keyspace.get(target.key), Kind::Json)?, Vec::new());
     let draft = &mut Replies::stored(&mut reply);

@@ -1,7 +1,7 @@
 //! The commands that change numbers, booleans and strings.
 
 use kvorum_json::{Number, Text, Type};
-use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::KeyAccess;
 use kvorum_resp::{Args, Replies, Version};
 
 use super::access::{Done, Target, parse_text, wrong_type};
@@ -15,7 +15,7 @@ const NOT_FINITE: Refusal = fixed("ERR result is not a number");
 type Arithmetic = (fn(i128, i128) -> Option<i128>, fn(f64, f64) -> f64);
 
 pub(super) fn numincrby(
-    keyspace: &mut Keyspace,
+    keyspace: &mut KeyAccess,
     args: Args<'_>,
     replies: &mut Replies<'_>,
 ) -> Done {
@@ -28,7 +28,7 @@ pub(super) fn numincrby(
 }
 
 pub(super) fn nummultby(
-    keyspace: &mut Keyspace,
+    keyspace: &mut KeyAccess,
     args: Args<'_>,
     replies: &mut Replies<'_>,
 ) -> Done {
@@ -40,7 +40,11 @@ pub(super) fn nummultby(
     )
 }
 
-pub(super) fn numpowby(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+pub(super) fn numpowby(
+    keyspace: &mut KeyAccess,
+    args: Args<'_>,
+    replies: &mut Replies<'_>,
+) -> Done {
     calculate(
         keyspace,
         args,
@@ -53,7 +57,7 @@ pub(super) fn numpowby(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Re
 }
 
 fn calculate(
-    keyspace: &mut Keyspace,
+    keyspace: &mut KeyAccess,
     args: Args<'_>,
     (exact, rounded): Arithmetic,
     replies: &mut Replies<'_>,
@@ -106,7 +110,7 @@ pub(super) fn put_number(replies: &mut Replies<'_>, number: Number) {
     }
 }
 
-pub(super) fn toggle(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+pub(super) fn toggle(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let word = |truth: bool| if truth { &b"true"[..] } else { b"false" };
     let results =
         Target::of(keyspace, args, 0)?.change_each(keyspace, Type::Boolean, |found, plan| {
@@ -122,7 +126,7 @@ pub(super) fn toggle(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Repl
 }
 
 pub(super) fn strappend(
-    keyspace: &mut Keyspace,
+    keyspace: &mut KeyAccess,
     args: Args<'_>,
     replies: &mut Replies<'_>,
 ) -> Done {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use kvorum_json::limits::DOCUMENT_BYTES_MAX;
 use kvorum_json::{Document, Error, Match, Plan, Precision, Text, Type};
-use kvorum_keyspace::{Keyspace, Located};
+use kvorum_keyspace::{KeyAccess, Located};
 use kvorum_resp::{Args, Replies};
 
 use super::access::{Done, NO_KEY, Target, apply, inspect_beside, parse_text};
@@ -24,7 +24,7 @@ enum Mode {
     Merge,
 }
 
-pub(super) fn set(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+pub(super) fn set(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let (mut mode, mut precision) = (Mode::Always, None);
     let mut words = args.words_from(3);
     while let Some(option) = words.keyword() {
@@ -51,13 +51,13 @@ pub(super) fn set(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies
     write(keyspace, args, (&text, mode), replies)
 }
 
-pub(super) fn merge(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+pub(super) fn merge(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let patch = parse_text(keyspace, args.get(2))?;
     write(keyspace, args, (&patch, Mode::Merge), replies)
 }
 
 fn write(
-    keyspace: &mut Keyspace,
+    keyspace: &mut KeyAccess,
     args: Args<'_>,
     what: (&Text<'_>, Mode),
     replies: &mut Replies<'_>,
@@ -70,7 +70,7 @@ fn write(
 }
 
 /// All paths are followed in the old documents, and nothing changes unless all are valid.
-pub(super) fn mset(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+pub(super) fn mset(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     if !args.len().is_multiple_of(3) {
         return Err(wrong_arity("json.mset"));
     }
@@ -112,7 +112,7 @@ struct Planned<'a> {
 
 /// Plans a write to the key and the path at the beginning of `args`; `None` if nothing is written.
 fn plan<'a>(
-    keyspace: &mut Keyspace,
+    keyspace: &mut KeyAccess,
     args: Args<'a>,
     (text, mode): (&'a Text<'_>, Mode),
     held_bytes: &mut u64,
@@ -173,7 +173,7 @@ fn new_member<'d>(
     ))
 }
 
-pub(super) fn delete(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+pub(super) fn delete(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let target = Target::of(keyspace, args, 0)?;
     let removed = target.change(keyspace, |document, plan| {
         let matches = target.path.outermost(document)?;
@@ -188,7 +188,7 @@ pub(super) fn delete(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Repl
     Ok(())
 }
 
-pub(super) fn clear(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+pub(super) fn clear(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let target = Target::of(keyspace, args, 0)?;
     let cleared = target.change(keyspace, |document, plan| {
         let mut cleared = 0;

@@ -3,7 +3,7 @@
 //! Blocking is not logged: a command that moves or counts is logged as its non-blocking variant.
 
 use kvorum_base::name::key_of;
-use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::KeyAccess;
 use kvorum_keyspace::collection::Kind;
 use kvorum_resp::{Args, Replies};
 
@@ -71,7 +71,7 @@ const fn popping<const OPERATION: u16>(name: &'static str, apply: Apply) -> Spec
 }
 
 fn apply_pop<const IS_TAIL: bool>(
-    keyspace: &mut Keyspace,
+    keyspace: &mut KeyAccess,
     args: Args<'_>,
     replies: &mut Replies<'_>,
 ) {

@@ -1,7 +1,7 @@
 //! The description of lists.
 
 use kvorum_base::UnixMillis;
-use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::KeyAccess;
 use kvorum_keyspace::collection::{CollectionRef, Kind, put};
 use kvorum_rdb::Part;
 use kvorum_resp::Replies;
@@ -52,7 +52,7 @@ pub(crate) static TYPE: ValueType = ValueType {
     }),
 };
 
-fn reply(_: &Keyspace, list: CollectionRef<'_>, _: UnixMillis, replies: &mut Replies<'_>) {
+fn reply(_: &KeyAccess, list: CollectionRef<'_>, _: UnixMillis, replies: &mut Replies<'_>) {
     replies.array(list.len() as usize);
     (list.row().iter()).for_each(|one| replies.bulk(&one.value.bytes()));
 }
@@ -61,7 +61,7 @@ fn save(list: CollectionRef<'_>, _: UnixMillis, place: &mut Place, sink: Sink<'_
     save_each(list, place, |one| sink(Part::Text(&one.value.bytes())))
 }
 
-fn load(_: &Keyspace, source: Source<'_>) -> Option<Vec<u8>> {
+fn load(_: &KeyAccess, source: Source<'_>) -> Option<Vec<u8>> {
     let mut encoded = Vec::new();
     source(&mut |part| {
         let Part::Text(text) = part else { return None };

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::KeyAccess;
 use kvorum_keyspace::collection::{CollectionRef, Kind, PIECE_ELEMENTS_MAX, Word};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
@@ -185,7 +185,7 @@ pub(super) fn places_of(start: i64, end: i64, len: u64) -> Range<u64> {
 }
 
 fn apply_push<const IS_TAIL: bool, const IF_THERE: bool>(
-    keyspace: &mut Keyspace,
+    keyspace: &mut KeyAccess,
     args: Args<'_>,
     replies: &mut Replies<'_>,
 ) {
@@ -226,7 +226,7 @@ fn check_pop(args: Args<'_>, name: &str) -> Result<(), Refusal> {
 }
 
 fn apply_pop<const IS_TAIL: bool>(
-    keyspace: &mut Keyspace,
+    keyspace: &mut KeyAccess,
     args: Args<'_>,
     replies: &mut Replies<'_>,
 ) {
@@ -243,7 +243,7 @@ fn apply_pop<const IS_TAIL: bool>(
 
 /// Pops from one end of an existing list, and replies one element or, with a count, an array.
 pub(crate) fn pop<const IS_TAIL: bool>(
-    keyspace: &mut Keyspace,
+    keyspace: &mut KeyAccess,
     key: &[u8],
     count: Option<u64>,
     replies: &mut Replies<'_>,
@@ -269,7 +269,7 @@ pub(crate) fn pop<const IS_TAIL: bool>(
 }
 
 /// Charges for comparing `elements` list elements with a value. Only elements of the same length are read.
-fn count_search(keyspace: &Keyspace, list: CollectionRef<'_>, elements: u64, value: &[u8]) {
+fn count_search(keyspace: &KeyAccess, list: CollectionRef<'_>, elements: u64, value: &[u8]) {
     let bytes = elements.saturating_mul(value.len() as u64);
     keyspace.meter().on_elements(elements);
     keyspace
@@ -306,7 +306,7 @@ fn places_with<'a>(
     }))
 }
 
-fn apply_lset(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_lset(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let Some((at, len)) = settle(keyspace, args.get(0), Kind::List, replies) else {
         return;
     };
@@ -332,7 +332,7 @@ fn resolve_ltrim(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     as_it_is::<LTRIM>(args, out)
 }
 
-fn apply_ltrim(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_ltrim(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let Some((at, len)) = settle(keyspace, args.get(0), Kind::List, replies) else {
         return;
     };
@@ -357,7 +357,7 @@ fn resolve_lrem(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
 }
 
 /// A positive count removes from the head, a negative one from the tail, and zero removes all matches.
-fn apply_lrem(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_lrem(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let Some((at, len)) = settle(keyspace, args.get(0), Kind::List, replies) else {
         return;
     };
@@ -388,7 +388,7 @@ fn resolve_linsert(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal>
     as_it_is::<LINSERT>(args, out)
 }
 
-fn apply_linsert(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_linsert(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let Some((at, len)) = settle(keyspace, args.get(0), Kind::List, replies) else {
         return;
     };
@@ -408,13 +408,13 @@ fn apply_linsert(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<
     replies.integer(len as i64 + 1);
 }
 
-fn llen(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn llen(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     if let Some(list) = look(keyspace, args.get(1), Kind::List, replies) {
         replies.integer(list.len() as i64);
     }
 }
 
-fn lindex(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn lindex(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let Some(list) = look(keyspace, args.get(1), Kind::List, replies) else {
         return;
     };
@@ -430,7 +430,7 @@ fn lindex(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     }
 }
 
-fn lrange(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn lrange(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let (start, end) = match (integer(args.get(2)), integer(args.get(3))) {
         (Ok(start), Ok(end)) => (start, end),
         (Err(refusal), _) | (_, Err(refusal)) => return refusal.reply(replies),
@@ -476,7 +476,7 @@ impl Wanted {
     }
 }
 
-fn lpos(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn lpos(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let wanted = match Wanted::parse(args) {
         Ok(wanted) => wanted,
         Err(refusal) => return refusal.reply(replies),

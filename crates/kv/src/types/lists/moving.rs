@@ -1,7 +1,7 @@
 //! LMOVE, RPOPLPUSH and LMPOP: the list commands with several keys.
 
 use kvorum_base::name::key_of;
-use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::KeyAccess;
 use kvorum_keyspace::collection::Kind;
 use kvorum_resp::{Args, Keyword, Replies};
 
@@ -77,7 +77,7 @@ pub(super) fn encode_move(
     Ok(())
 }
 
-pub(super) fn apply_lmove(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+pub(super) fn apply_lmove(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let (source, target) = (args.get(0), args.get(1));
     let [from_tail, to_tail] = [args.get(2)[0] == 1, args.get(2)[1] == 1];
     let Some((from, len)) = settle(keyspace, source, Kind::List, replies) else {
@@ -134,7 +134,7 @@ pub(super) fn resolve_lmpop(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(),
     as_it_is::<LMPOP>(args, out)
 }
 
-pub(super) fn apply_lmpop(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+pub(super) fn apply_lmpop(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let (keys, word, count) = taken_of(args, is_tail).expect("checked before it was logged");
     for key in keys.iter() {
         let Some((_, len)) = settle(keyspace, key, Kind::List, replies) else {

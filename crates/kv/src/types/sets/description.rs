@@ -1,7 +1,7 @@
 //! The description of sets.
 
 use kvorum_base::UnixMillis;
-use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::KeyAccess;
 use kvorum_keyspace::collection::{CollectionRef, Kind};
 use kvorum_rdb::Part;
 use kvorum_resp::Replies;
@@ -59,7 +59,7 @@ fn encoding(set: CollectionRef<'_>) -> &'static str {
     }
 }
 
-fn reply(_: &Keyspace, set: CollectionRef<'_>, _: UnixMillis, replies: &mut Replies<'_>) {
+fn reply(_: &KeyAccess, set: CollectionRef<'_>, _: UnixMillis, replies: &mut Replies<'_>) {
     replies.array(set.len() as usize);
     for one in set.row().iter() {
         replies.bulk(&one.member());
@@ -70,7 +70,7 @@ fn save(set: CollectionRef<'_>, _: UnixMillis, place: &mut Place, sink: Sink<'_>
     save_each(set, place, |one| sink(Part::Text(&one.member())))
 }
 
-fn load(keyspace: &Keyspace, source: Source<'_>) -> Option<Vec<u8>> {
+fn load(keyspace: &KeyAccess, source: Source<'_>) -> Option<Vec<u8>> {
     load_members(Kind::Set, source, |part| match part {
         Part::Text(member) => Some((keyspace.locator().member(member), Vec::new(), None)),
         _ => None,

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use kvorum_keyspace::collection::encoding::Records;
 use kvorum_keyspace::collection::order::arranged;
 use kvorum_keyspace::collection::{CollectionRef, Finder, Kind, WordBytes, put};
-use kvorum_keyspace::{Keyspace, Rule};
+use kvorum_keyspace::{KeyAccess, Rule};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
@@ -175,7 +175,7 @@ const fn store<const OPERATION: u16>(name: &'static str, apply: Apply) -> Spec {
         .complexity(ALL_MEMBERS)
 }
 
-fn apply_sadd(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_sadd(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     if let Some((at, _)) = settle(keyspace, args.get(0), Kind::Set, replies) {
         let added = keyspace.edit_collection(at, Kind::Set, |set| {
             let members = args.iter().skip(1);
@@ -185,11 +185,11 @@ fn apply_sadd(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
     }
 }
 
-fn apply_srem(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_srem(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     take_out(keyspace, args, Kind::Set, replies);
 }
 
-fn apply_spop(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_spop(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let count = args.iter().nth(1).and_then(|count| amount(count).ok());
     let Some((at, len)) = settle(keyspace, args.get(0), Kind::Set, replies) else {
         return;
@@ -223,7 +223,7 @@ fn apply_spop(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
     });
 }
 
-fn apply_smove(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_smove(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let (source, target, member) = (args.get(0), args.get(1), args.get(2));
     let Some((from, len)) = settle(keyspace, source, Kind::Set, replies) else {
         return;
@@ -245,17 +245,17 @@ fn apply_smove(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_
     replies.integer(i64::from(is_there));
 }
 
-fn has(keyspace: &Keyspace, set: CollectionRef<'_>, member: &[u8]) -> bool {
+fn has(keyspace: &KeyAccess, set: CollectionRef<'_>, member: &[u8]) -> bool {
     find_member(keyspace, &Finder::default(), set, member).is_some()
 }
 
-fn sismember(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn sismember(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     if let Some(set) = look(keyspace, args.get(1), Kind::Set, replies) {
         replies.integer(i64::from(has(keyspace, set, args.get(2))));
     }
 }
 
-fn smismember(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn smismember(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     if let Some(set) = look(keyspace, args.get(1), Kind::Set, replies) {
         replies.array(args.len() - 2);
         let finder = Finder::default();
@@ -266,7 +266,7 @@ fn smismember(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     }
 }
 
-fn scard(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn scard(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     if let Some(set) = look(keyspace, args.get(1), Kind::Set, replies) {
         replies.integer(set.len() as i64);
     }
@@ -276,7 +276,7 @@ fn scard(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
 /// set minus itself is empty. Writes an error and returns `None` for a wrong type or too much work. A single
 /// set that is only replied is never too much.
 fn sets<'a>(
-    keyspace: &'a Keyspace,
+    keyspace: &'a KeyAccess,
     keys: Args<'_>,
     (operation, is_told): (u8, bool),
     replies: &mut Replies<'_>,
@@ -310,7 +310,7 @@ type Key<'a> = (u32, WordBytes<'a>);
 
 /// The members of a union, intersection or difference. Only an intersection stops at the limit.
 fn combined<'a>(
-    keyspace: &Keyspace,
+    keyspace: &KeyAccess,
     sets: &[CollectionRef<'a>],
     operation: u8,
     most: usize,
@@ -363,7 +363,7 @@ fn combined<'a>(
     found
 }
 
-fn tell<const OPERATION: u8>(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn tell<const OPERATION: u8>(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let Some(sets) = sets(keyspace, args.skip(1), (OPERATION, true), replies) else {
         return;
     };
@@ -377,7 +377,7 @@ fn tell<const OPERATION: u8>(keyspace: &Keyspace, args: Args<'_>, replies: &mut 
 }
 
 fn apply_store<const OPERATION: u8>(
-    keyspace: &mut Keyspace,
+    keyspace: &mut KeyAccess,
     args: Args<'_>,
     replies: &mut Replies<'_>,
 ) {
@@ -396,7 +396,7 @@ fn apply_store<const OPERATION: u8>(
     replies.integer(count as i64);
 }
 
-fn sintercard(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn sintercard(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     match keys_and_limit(args) {
         Err(refusal) => refusal.reply(replies),
         Ok((keys, limit)) => {
@@ -423,10 +423,10 @@ fn keys_and_limit(args: Args<'_>) -> Result<(Args<'_>, usize), Refusal> {
     Ok((keys, as_most(limit)))
 }
 
-fn srandmember(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn srandmember(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     tell_random(keyspace, args, Kind::Set, replies);
 }
 
-fn sscan(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn sscan(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     scan(keyspace, args, Kind::Set, replies);
 }

@@ -1,7 +1,7 @@
 //! BZPOPMIN and the other blocking commands on sorted sets.
 
 use kvorum_base::name::key_of;
-use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::KeyAccess;
 use kvorum_keyspace::collection::Kind;
 use kvorum_resp::{Args, Replies};
 
@@ -53,7 +53,7 @@ const fn popping<const OPERATION: u16>(name: &'static str, apply: Apply) -> Spec
 }
 
 fn apply_pop<const IS_MAX: bool>(
-    keyspace: &mut Keyspace,
+    keyspace: &mut KeyAccess,
     args: Args<'_>,
     replies: &mut Replies<'_>,
 ) {

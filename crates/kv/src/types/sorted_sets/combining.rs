@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use kvorum_keyspace::collection::{CollectionRef, Finder, Kind, WordBytes, put, score};
-use kvorum_keyspace::{Keyspace, Locator, ValueRef};
+use kvorum_keyspace::{KeyAccess, Locator, ValueRef};
 use kvorum_resp::{Args, Replies, Words};
 
 use super::{TELLS, parse_score, tell_pairs};
@@ -169,7 +169,7 @@ fn keys_of<'a>(args: Args<'a>, operation: u16) -> Result<Args<'a>, Refusal> {
 
 impl<'a> Request<'a> {
     /// Reads the keys, looks them up, then reads the options: errors come in this order.
-    fn parse(keyspace: &'a Keyspace, args: Args<'_>, operation: u16) -> Result<Self, Refusal> {
+    fn parse(keyspace: &'a KeyAccess, args: Args<'_>, operation: u16) -> Result<Self, Refusal> {
         let keys = keys_of(args, operation)?;
         let mut request = Self {
             sources: Vec::new(),
@@ -278,7 +278,7 @@ impl<'a> Request<'a> {
     }
 }
 
-fn tell<const OPERATION: u16>(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn tell<const OPERATION: u16>(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let request = match Request::parse(keyspace, args.skip(1), OPERATION) {
         Ok(request) => request,
         Err(refusal) => return refusal.reply(replies),
@@ -292,7 +292,7 @@ fn tell<const OPERATION: u16>(keyspace: &Keyspace, args: Args<'_>, replies: &mut
     found.iter().for_each(|(member, _)| replies.bulk(member));
 }
 
-fn zintercard(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn zintercard(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     match Request::parse(keyspace, args.skip(1), ZINTERCARD) {
         Ok(request) => {
             let found = request.combined(keyspace.locator(), ZINTERCARD);
@@ -308,7 +308,7 @@ fn resolve<const OPERATION: u16>(args: Args<'_>, out: &mut Encoder<'_>) -> Resul
 }
 
 fn apply_store<const OPERATION: u16>(
-    keyspace: &mut Keyspace,
+    keyspace: &mut KeyAccess,
     args: Args<'_>,
     replies: &mut Replies<'_>,
 ) {

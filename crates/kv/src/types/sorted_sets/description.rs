@@ -1,7 +1,7 @@
 //! The description of sorted sets.
 
 use kvorum_base::UnixMillis;
-use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::KeyAccess;
 use kvorum_keyspace::collection::{CollectionRef, Kind, score};
 use kvorum_rdb::Part;
 use kvorum_resp::Replies;
@@ -54,7 +54,7 @@ pub(crate) static TYPE: ValueType = ValueType {
     }),
 };
 
-fn reply(_: &Keyspace, set: CollectionRef<'_>, _: UnixMillis, replies: &mut Replies<'_>) {
+fn reply(_: &KeyAccess, set: CollectionRef<'_>, _: UnixMillis, replies: &mut Replies<'_>) {
     replies.array(2 * set.len() as usize);
     for one in set.row().iter() {
         replies.bulk(&one.member());
@@ -68,7 +68,7 @@ fn save(set: CollectionRef<'_>, _: UnixMillis, place: &mut Place, sink: Sink<'_>
     })
 }
 
-fn load(_: &Keyspace, source: Source<'_>) -> Option<Vec<u8>> {
+fn load(_: &KeyAccess, source: Source<'_>) -> Option<Vec<u8>> {
     load_members(Kind::SortedSet, source, |part| match part {
         Part::Scored(member, score) => Some((score::key(score, member), Vec::new(), None)),
         _ => None,

@@ -1,7 +1,7 @@
 //! Sorted sets: members in the order of their scores, and of their bytes where scores are equal.
 
 use kvorum_base::name::key_of;
-use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::KeyAccess;
 use kvorum_keyspace::collection::{CollectionRef, Element, Kind, Rank, score};
 use kvorum_resp::{Args, Keyword, Replies};
 
@@ -238,7 +238,7 @@ struct Done {
 }
 
 /// The logged arguments are the key, the flags, then scores and members in turn.
-pub(super) fn apply_zadd(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+pub(super) fn apply_zadd(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let flags = args.get(1)[0];
     let has = |flag: u8| flags & flag != 0;
     let Some((at, _)) = settle(keyspace, args.get(0), Kind::SortedSet, replies) else {
@@ -289,12 +289,12 @@ fn tell_score(score: Option<f64>, replies: &mut Replies<'_>) {
     }
 }
 
-fn apply_zrem(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_zrem(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     take_out(keyspace, args, Kind::SortedSet, replies);
 }
 
 fn apply_pop<const IS_MAX: bool>(
-    keyspace: &mut Keyspace,
+    keyspace: &mut KeyAccess,
     args: Args<'_>,
     replies: &mut Replies<'_>,
 ) {
@@ -329,7 +329,7 @@ fn tell_pairs<M: AsRef<[u8]>>(pairs: &[(M, f64)], replies: &mut Replies<'_>) {
 
 /// Pops members from one end.
 fn pop(
-    keyspace: &mut Keyspace,
+    keyspace: &mut KeyAccess,
     key: &[u8],
     is_max: bool,
     count: u64,
@@ -370,7 +370,7 @@ fn resolve_zmpop(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     as_it_is::<ZMPOP>(args, out)
 }
 
-fn apply_zmpop(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_zmpop(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let (keys, word, count) = taken_of(args, is_max).expect("checked before it was logged");
     for key in keys.iter() {
         let Some((_, len)) = settle(keyspace, key, Kind::SortedSet, replies) else {
@@ -396,19 +396,19 @@ fn apply_zmpop(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_
     replies.null_array();
 }
 
-fn zcard(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn zcard(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     if let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) {
         replies.integer(set.len() as i64);
     }
 }
 
-fn zscore(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn zscore(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     if let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) {
         tell_score(set.score_of(keyspace.locator(), args.get(2)), replies);
     }
 }
 
-fn zmscore(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn zmscore(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     if let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) {
         replies.array(args.len() - 2);
         for member in args.iter().skip(2) {
@@ -418,14 +418,14 @@ fn zmscore(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
 }
 
 /// The place of a member by rising scores, and its score.
-fn place_of(keyspace: &Keyspace, set: CollectionRef<'_>, member: &[u8]) -> Option<(u64, f64)> {
+fn place_of(keyspace: &KeyAccess, set: CollectionRef<'_>, member: &[u8]) -> Option<(u64, f64)> {
     let score = set.score_of(keyspace.locator(), member)?;
     let rank = Rank::Score(score::rank(score));
     let place = set.row().search(rank, member).ok()?;
     Some((place, score))
 }
 
-fn rank<const IS_MAX: bool>(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn rank<const IS_MAX: bool>(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let with_score = match args.len() {
         3 => false,
         4 if args.get(3).eq_ignore_ascii_case(b"withscore") => true,
@@ -469,11 +469,11 @@ fn tell_elements(elements: &[Element<'_>], with_scores: bool, replies: &mut Repl
     }
 }
 
-fn zrandmember(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn zrandmember(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     tell_random(keyspace, args, Kind::SortedSet, replies);
 }
 
-fn zscan(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn zscan(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     scan(keyspace, args, Kind::SortedSet, replies);
 }
 

@@ -5,7 +5,7 @@
 use std::ops::Range;
 
 use kvorum_keyspace::collection::{Element, Kind, Rank, Row, SMALL_ELEMENTS_MAX, score};
-use kvorum_keyspace::{Keyspace, Rule};
+use kvorum_keyspace::{KeyAccess, Rule};
 use kvorum_resp::{Args, Replies};
 
 use super::lex::{self, Bytes};
@@ -191,7 +191,7 @@ impl<'a> Ends<'a> {
     /// The places between the ends, by rising scores. The caller passes over the first `offset` of them.
     fn places(
         self,
-        keyspace: &Keyspace,
+        keyspace: &KeyAccess,
         row: Row<'_>,
         is_falling: bool,
         offset: u64,
@@ -270,7 +270,7 @@ impl<'a> Request<'a> {
     }
 
     /// The ranks of the requested members, by rising scores.
-    fn places(&self, keyspace: &Keyspace, row: Row<'_>) -> Range<u64> {
+    fn places(&self, keyspace: &KeyAccess, row: Row<'_>) -> Range<u64> {
         let Range { start, end } =
             self.ends
                 .places(keyspace, row, self.is_falling, self.offset.max(0) as u64);
@@ -295,7 +295,7 @@ impl<'a> Request<'a> {
 }
 
 fn tell<const BY: u8, const IS_FALLING: bool>(
-    keyspace: &Keyspace,
+    keyspace: &KeyAccess,
     args: Args<'_>,
     replies: &mut Replies<'_>,
 ) {
@@ -319,7 +319,7 @@ fn resolve_zrangestore(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refu
     as_it_is::<ZRANGESTORE>(args, out)
 }
 
-fn apply_zrangestore(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_zrangestore(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let request =
         Request::parse(args.skip(2), ANY, false, true).expect("checked before it was logged");
     let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) else {
@@ -340,7 +340,7 @@ fn apply_zrangestore(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Repl
     replies.integer((end - start) as i64);
 }
 
-fn count<const BY: u8>(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn count<const BY: u8>(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let ends = match Ends::parse(BY, args.get(2), args.get(3)) {
         Ok(ends) => ends,
         Err(refusal) => return refusal.reply(replies),
@@ -359,7 +359,11 @@ fn resolve<const OPERATION: u16, const BY: u8>(
     as_it_is::<OPERATION>(args, out)
 }
 
-fn apply_removal<const BY: u8>(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_removal<const BY: u8>(
+    keyspace: &mut KeyAccess,
+    args: Args<'_>,
+    replies: &mut Replies<'_>,
+) {
     let ends = Ends::parse(BY, args.get(1), args.get(2)).expect("checked before it was logged");
     let Some((at, _)) = settle(keyspace, args.get(0), Kind::SortedSet, replies) else {
         return;

@@ -118,7 +118,7 @@ impl Options {
                     has_limit = true;
                 }
                 _ if references.is_some() && options.references.is_none() => {
-                    options.references = references
+                    options.references = references;
                 }
                 b"nomkstream" if is_adding => options.needs_stream = true,
                 _ if is_adding => options.id = Some(Wanted::parse(word.text)?),

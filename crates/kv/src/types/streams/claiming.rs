@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::KeyAccess;
 use kvorum_keyspace::collection::Kind;
 use kvorum_keyspace::collection::stream::{Entry, Group, Id, Pending, StreamEdit, StreamRef};
 use kvorum_resp::{Args, Replies};
@@ -79,7 +79,7 @@ pub(super) const SPECS: &[Spec] = &[
 
 /// Looks up the group named after the key. Writes the error reply on failure.
 fn settled_group(
-    keyspace: &mut Keyspace,
+    keyspace: &mut KeyAccess,
     args: Args<'_>,
     replies: &mut Replies<'_>,
 ) -> Option<Group> {
@@ -91,7 +91,7 @@ fn settled_group(
     group
 }
 
-fn apply_xack(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_xack(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let Some((at, _)) = settle(keyspace, args.get(0), Kind::Stream, replies) else {
         return;
     };
@@ -157,7 +157,7 @@ fn not_below_zero(text: &[u8], refusal: Refusal) -> Result<u64, Refusal> {
     Ok(number.max(0).unsigned_abs())
 }
 
-fn xpending(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn xpending(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let range = match args.len() {
         3 => None,
         _ => match Range::parse(args.skip(3)) {
@@ -177,7 +177,12 @@ fn xpending(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     }
 }
 
-fn tell_summary(keyspace: &Keyspace, stream: StreamRef<'_>, group: u64, replies: &mut Replies<'_>) {
+fn tell_summary(
+    keyspace: &KeyAccess,
+    stream: StreamRef<'_>,
+    group: u64,
+    replies: &mut Replies<'_>,
+) {
     keyspace.meter().on_places(2 * stream.consumers_len(group));
     let first = stream.pending(group, Id::MIN, Id::MAX).next();
     replies.array(4);
@@ -203,7 +208,7 @@ fn tell_summary(keyspace: &Keyspace, stream: StreamRef<'_>, group: u64, replies:
 }
 
 fn tell_range(
-    keyspace: &Keyspace,
+    keyspace: &KeyAccess,
     stream: StreamRef<'_>,
     group: u64,
     range: &Range<'_>,
@@ -235,7 +240,7 @@ fn tell_range(
 
 /// Finds the pending entries in a range, of a group or of one consumer, in order.
 fn find_in_group(
-    keyspace: &Keyspace,
+    keyspace: &KeyAccess,
     stream: StreamRef<'_>,
     group: u64,
     range: &Range<'_>,
@@ -256,7 +261,7 @@ fn find_in_group(
 
 /// A consumer's pending entries in a range. Each is looked up, unless scanning the whole group is cheaper.
 fn find_of_consumer(
-    keyspace: &Keyspace,
+    keyspace: &KeyAccess,
     stream: StreamRef<'_>,
     group: u64,
     range: &Range<'_>,
@@ -284,7 +289,7 @@ fn find_of_consumer(
 /// Pending entries are in id order, so only the first ones are examined: as many as by one XAUTOCLAIM, shared
 /// among the `streams` of the request. The lowest ids were usually delivered first.
 pub(super) fn longest_idle<'a>(
-    keyspace: &'a Keyspace,
+    keyspace: &'a KeyAccess,
     stream: StreamRef<'a>,
     group_name: &[u8],
     idle_ms: u64,
@@ -352,10 +357,10 @@ impl Claim {
                     claim.delivered_ms = possible(now.saturating_sub(idle_ms));
                 }
                 b"time" if words.has(1) => {
-                    claim.delivered_ms = possible(words.integer().map_err(|_| NO_TIME)?)
+                    claim.delivered_ms = possible(words.integer().map_err(|_| NO_TIME)?);
                 }
                 b"retrycount" if words.has(1) => {
-                    claim.times = u64::try_from(words.integer().map_err(|_| NO_TIMES)?).ok()
+                    claim.times = u64::try_from(words.integer().map_err(|_| NO_TIMES)?).ok();
                 }
                 b"lastid" if words.has(1) => claim.last = parse_id(words.value()?)?,
                 _ => return Err(unknown_option(option.text)),
@@ -385,7 +390,7 @@ fn unknown_option(word: &[u8]) -> Refusal {
     Refusal::new([b"ERR Unrecognized XCLAIM option '", shown(word), b"'"].concat())
 }
 
-fn apply_xclaim(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_xclaim(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let Some(mut group) = settled_group(keyspace, args, replies) else {
         return;
     };
@@ -441,7 +446,7 @@ fn claim_all(
 }
 
 fn tell_claimed(
-    keyspace: &Keyspace,
+    keyspace: &KeyAccess,
     key: &[u8],
     claimed: &[Id],
     is_only_ids: bool,
@@ -484,7 +489,7 @@ impl AutoClaim {
                 b"justid" => request.claim.is_only_ids = true,
                 b"count" => match integer(words.value()?) {
                     Ok(count @ 1..=COUNT_MAX) => {
-                        request.count = count.unsigned_abs().min(STREAM_ENTRIES_AT_ONCE)
+                        request.count = count.unsigned_abs().min(STREAM_ENTRIES_AT_ONCE);
                     }
                     _ => return Err(NO_COUNT),
                 },
@@ -507,7 +512,7 @@ struct Claimed {
     gone: Vec<Id>,
 }
 
-fn apply_xautoclaim(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_xautoclaim(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let now_ms = keyspace.clock().get();
     let request = AutoClaim::parse(args.skip(3), now_ms).expect("checked before it was logged");
     let Some(group) = settled_group(keyspace, args, replies) else {

@@ -2,7 +2,7 @@
 //!
 //! A group *refers* to an entry that is pending in it, or that it has not read yet.
 
-use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::KeyAccess;
 use kvorum_keyspace::collection::Kind;
 use kvorum_keyspace::collection::stream::{Group, Id, StreamEdit, StreamRef};
 use kvorum_resp::{Args, Keyword, Replies, Words};
@@ -149,7 +149,7 @@ fn parse(args: Args<'_>) -> Result<(References, Args<'_>), Refusal> {
 }
 
 fn apply<const ACKNOWLEDGES: bool>(
-    keyspace: &mut Keyspace,
+    keyspace: &mut KeyAccess,
     args: Args<'_>,
     replies: &mut Replies<'_>,
 ) {
@@ -171,7 +171,7 @@ fn apply<const ACKNOWLEDGES: bool>(
 
 /// Deletes entries; with a group, only entries that it can acknowledge. Reports each id's outcome.
 fn delete(
-    keyspace: &mut Keyspace,
+    keyspace: &mut KeyAccess,
     key: &[u8],
     group: Option<&[u8]>,
     (references, ids): (References, Args<'_>),

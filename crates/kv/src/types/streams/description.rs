@@ -1,7 +1,7 @@
 //! The description of streams.
 
 use kvorum_base::UnixMillis;
-use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::KeyAccess;
 use kvorum_keyspace::collection::stream::{Assembly, Id};
 use kvorum_keyspace::collection::{CollectionRef, Kind};
 use kvorum_rdb::{Counters, Part};
@@ -48,7 +48,7 @@ pub(crate) static TYPE: ValueType = ValueType {
     copying: None,
 };
 
-fn reply(keyspace: &Keyspace, all: CollectionRef<'_>, _: UnixMillis, replies: &mut Replies<'_>) {
+fn reply(keyspace: &KeyAccess, all: CollectionRef<'_>, _: UnixMillis, replies: &mut Replies<'_>) {
     let stream = all.as_stream();
     tell_entries(keyspace, stream, 0..stream.len(), replies);
 }
@@ -113,7 +113,7 @@ fn save(
     Some(())
 }
 
-fn load(_: &Keyspace, source: Source<'_>) -> Option<Vec<u8>> {
+fn load(_: &KeyAccess, source: Source<'_>) -> Option<Vec<u8>> {
     let own = |kvorum_rdb::Id(ms, sequence)| Id { ms, sequence };
     let time = |ms: i64| ms.max(0) as u64;
     let mut stream = Assembly::default();

@@ -3,7 +3,7 @@
 use kvorum_base::name::key_of;
 use kvorum_keyspace::collection::Kind;
 use kvorum_keyspace::collection::stream::{Group, Id};
-use kvorum_keyspace::{Keyspace, Rule};
+use kvorum_keyspace::{KeyAccess, Rule};
 use kvorum_resp::{Args, Replies, Words};
 
 use super::claiming::{XAUTOCLAIM, XCLAIM};
@@ -105,7 +105,7 @@ impl Options {
     }
 
     /// The counter for a group of this stream: it has read no more entries than there ever were.
-    fn read_of(self, keyspace: &Keyspace, key: &[u8]) -> Option<u64> {
+    fn read_of(self, keyspace: &KeyAccess, key: &[u8]) -> Option<u64> {
         self.read
             .map(|read| match keyspace.follows(Rule::NewerCommands) {
                 true => read.min(stream_of(keyspace, key).head().added),
@@ -141,7 +141,7 @@ pub(super) fn no_such_group(key: &[u8], group: &[u8]) -> Refusal {
     Refusal::new(text.concat())
 }
 
-fn apply_create(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_create(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let options = options_of(args, true);
     let (key, name) = (args.get(1), args.get(2));
     let Some((at, len)) = settle(keyspace, key, Kind::Stream, replies) else {
@@ -166,7 +166,7 @@ fn apply_create(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'
     }
 }
 
-fn apply_setid(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_setid(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let options = options_of(args, false);
     let Some(mut group) = settled_group(keyspace, args, replies) else {
         return;
@@ -189,7 +189,7 @@ fn apply_setid(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_
 
 /// Looks up a subcommand's group. Writes the error reply on failure.
 fn settled_group(
-    keyspace: &mut Keyspace,
+    keyspace: &mut KeyAccess,
     args: Args<'_>,
     replies: &mut Replies<'_>,
 ) -> Option<Group> {
@@ -206,7 +206,7 @@ fn settled_group(
     group
 }
 
-fn apply_destroy(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_destroy(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let (key, name) = (args.get(1), args.get(2));
     let Some((at, len)) = settle(keyspace, key, Kind::Stream, replies) else {
         return;
@@ -223,7 +223,7 @@ fn apply_destroy(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<
 
 /// Whether a logged command creates a consumer implicitly, which needs memory as XGROUP CREATECONSUMER does.
 /// Existing consumers may read when memory is full, or no client could drain a stream.
-pub(crate) fn makes_consumer(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> bool {
+pub(crate) fn makes_consumer(keyspace: &KeyAccess, spec: &Spec, args: Args<'_>) -> bool {
     let is_new = |key: &[u8], group: &[u8], name: &[u8]| {
         let stream = stream_at(keyspace, key);
         let group = stream.and_then(|stream| Some((stream, stream.group(group)?)));
@@ -240,7 +240,7 @@ pub(crate) fn makes_consumer(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -
     }
 }
 
-fn apply_createconsumer(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_createconsumer(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let Some(group) = settled_group(keyspace, args, replies) else {
         return;
     };
@@ -257,7 +257,7 @@ fn apply_createconsumer(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut R
     replies.integer(i64::from(is_new));
 }
 
-fn apply_delconsumer(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_delconsumer(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let Some(group) = settled_group(keyspace, args, replies) else {
         return;
     };

@@ -1,6 +1,6 @@
 //! XINFO: describes a stream, its groups and their consumers.
 
-use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::KeyAccess;
 use kvorum_keyspace::collection::stream::{Consumer, Group, Id, StreamRef};
 use kvorum_resp::{Args, Replies};
 
@@ -58,7 +58,7 @@ const fn info(operation: u16, name: &'static str, arity: i32, run: Read) -> Spec
 
 /// Looks up a subcommand's stream. Writes the error reply on failure.
 fn look_up<'a>(
-    keyspace: &'a Keyspace,
+    keyspace: &'a KeyAccess,
     key: &[u8],
     replies: &mut Replies<'_>,
 ) -> Option<StreamRef<'a>> {
@@ -103,7 +103,7 @@ fn parse_stream(args: Args<'_>) -> Result<Option<u64>, Refusal> {
     }
 }
 
-fn stream(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn stream(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let Some(stream) = look_up(keyspace, args.get(2), replies) else {
         return;
     };
@@ -152,7 +152,7 @@ fn stream(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
 }
 
 fn tell_group(
-    keyspace: &Keyspace,
+    keyspace: &KeyAccess,
     (key, stream): (&[u8], StreamRef<'_>),
     (name, group): (&[u8], Group),
     count: u64,
@@ -197,7 +197,7 @@ fn tell_group(
 }
 
 fn tell_consumer(
-    keyspace: &Keyspace,
+    keyspace: &KeyAccess,
     stream: StreamRef<'_>,
     group: u64,
     (name, consumer): (&[u8], Consumer),
@@ -228,7 +228,7 @@ fn tell_consumer(
     }
 }
 
-fn groups_of(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn groups_of(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let Some(stream) = look_up(keyspace, args.get(2), replies) else {
         return;
     };
@@ -247,7 +247,7 @@ fn groups_of(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     }
 }
 
-fn consumers(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn consumers(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let Some(stream) = look_up(keyspace, args.get(2), replies) else {
         return;
     };

@@ -9,7 +9,7 @@
 use kvorum_base::name::key_of;
 use kvorum_keyspace::collection::Kind;
 use kvorum_keyspace::collection::stream::{Id, StreamEdit, StreamRef};
-use kvorum_keyspace::{Keyspace, Located, Rule};
+use kvorum_keyspace::{KeyAccess, Located, Rule};
 use kvorum_resp::{Args, Replies};
 
 use crate::encode::{Encoder, as_it_is};
@@ -151,7 +151,7 @@ impl Room {
 }
 
 /// The stream of a key whose type was checked; empty if the key is absent.
-fn stream_of<'a>(keyspace: &'a Keyspace, key: &[u8]) -> StreamRef<'a> {
+fn stream_of<'a>(keyspace: &'a KeyAccess, key: &[u8]) -> StreamRef<'a> {
     waiting::stream_at(keyspace, key).unwrap_or(StreamRef::EMPTY)
 }
 
@@ -171,7 +171,7 @@ fn no_group(key: &[u8], group: &[u8], more: &[u8]) -> Refusal {
 
 /// Changes the stream of a key that was settled, and makes one if there is none.
 fn edit<R>(
-    keyspace: &mut Keyspace,
+    keyspace: &mut KeyAccess,
     at: Located<'_>,
     change: impl FnOnce(&mut StreamEdit<'_, '_>) -> R,
 ) -> R {
@@ -197,7 +197,7 @@ fn resolve_xadd(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     as_it_is::<XADD>(args, out)
 }
 
-fn apply_xadd(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_xadd(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let options = Options::parse(args.skip(1), true, true).expect("checked before it was logged");
     let wanted = options.id.expect("checked before it was logged");
     let Some((at, len)) = settle(keyspace, args.get(0), Kind::Stream, replies) else {
@@ -229,7 +229,7 @@ fn apply_xadd(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
     }
 }
 
-fn apply_xdel(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_xdel(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let Some((at, len)) = settle(keyspace, args.get(0), Kind::Stream, replies) else {
         return;
     };
@@ -262,7 +262,7 @@ fn resolve_xtrim(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     as_it_is::<XTRIM>(args, out)
 }
 
-fn apply_xtrim(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_xtrim(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let options = Options::parse(args.skip(1), false, true).expect("checked before it was logged");
     let Some((at, len)) = settle(keyspace, args.get(0), Kind::Stream, replies) else {
         return;
@@ -294,7 +294,8 @@ impl Marks {
         while let Some(option) = words.keyword() {
             match &*option {
                 b"entriesadded" => {
-                    marks.added = Some(u64::try_from(words.integer()?).map_err(|_| ADDED_NEGATIVE)?)
+                    marks.added =
+                        Some(u64::try_from(words.integer()?).map_err(|_| ADDED_NEGATIVE)?);
                 }
                 b"maxdeletedid" => match parse_id(words.value()?)? {
                     deleted if marks.last < deleted => return Err(BELOW_GIVEN),
@@ -325,7 +326,7 @@ fn resolve_xsetid(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> 
     as_it_is::<XSETID>(args, out)
 }
 
-fn apply_xsetid(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_xsetid(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let marks = Marks::parse(args.skip(1)).expect("checked before it was logged");
     let Some((at, len)) = settle(keyspace, args.get(0), Kind::Stream, replies) else {
         return;
@@ -349,7 +350,7 @@ fn apply_xsetid(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'
     replies.ok();
 }
 
-fn xlen(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn xlen(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     if let Some(stream) = ranges::look(keyspace, args.get(1), replies) {
         replies.integer(stream.len() as i64);
     }

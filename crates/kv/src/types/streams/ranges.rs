@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::KeyAccess;
 use kvorum_keyspace::collection::Kind;
 use kvorum_keyspace::collection::stream::{Entry, Id, StreamRef};
 use kvorum_resp::number::put_unsigned;
@@ -14,7 +14,7 @@ use crate::types::collections::{self};
 
 /// The stream of a key; empty if the key is absent. Writes the error reply for another type.
 pub(super) fn look<'a>(
-    keyspace: &'a Keyspace,
+    keyspace: &'a KeyAccess,
     key: &[u8],
     replies: &mut Replies<'_>,
 ) -> Option<StreamRef<'a>> {
@@ -32,7 +32,7 @@ pub(super) fn tell_id(id: Id, replies: &mut Replies<'_>) {
 
 /// Replies an entry, or its id without fields if it was deleted.
 pub(super) fn tell_entry(
-    keyspace: &Keyspace,
+    keyspace: &KeyAccess,
     id: Id,
     entry: Option<Entry<'_>>,
     replies: &mut Replies<'_>,
@@ -43,7 +43,7 @@ pub(super) fn tell_entry(
 
 /// Writes the id and the fields of an entry as two elements of an open array.
 pub(super) fn tell_id_and_fields(
-    keyspace: &Keyspace,
+    keyspace: &KeyAccess,
     id: Id,
     entry: Option<Entry<'_>>,
     replies: &mut Replies<'_>,
@@ -64,7 +64,7 @@ pub(super) fn tell_id_and_fields(
 
 /// The entries at these places.
 pub(crate) fn tell_entries(
-    keyspace: &Keyspace,
+    keyspace: &KeyAccess,
     stream: StreamRef<'_>,
     places: Range<u64>,
     replies: &mut Replies<'_>,
@@ -108,7 +108,7 @@ impl Request {
 }
 
 pub(super) fn tell<const IS_REVERSE: bool>(
-    keyspace: &Keyspace,
+    keyspace: &KeyAccess,
     args: Args<'_>,
     replies: &mut Replies<'_>,
 ) {

@@ -9,7 +9,7 @@ use std::ops::Range;
 use kvorum_base::name::key_of;
 use kvorum_keyspace::collection::Kind;
 use kvorum_keyspace::collection::stream::{Consumer, Group, Id, Pending, StreamEdit, StreamRef};
-use kvorum_keyspace::{Keyspace, Rule};
+use kvorum_keyspace::{KeyAccess, Rule};
 use kvorum_resp::{Args, Replies, Words};
 
 use super::claiming::longest_idle;
@@ -190,7 +190,7 @@ fn fitting(stream: StreamRef<'_>, places: Range<u64>, count: u64, room: &mut Roo
     places.start..places.start + told as u64
 }
 
-fn xread(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn xread(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let is_newer = keyspace.follows(Rule::NewerCommands);
     let request = match Request::parse_with(args.skip(1), false, is_newer) {
         Ok(request) => request,
@@ -286,7 +286,7 @@ struct Share<'a> {
     told: Told,
 }
 
-fn apply_xreadgroup(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_xreadgroup(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let request = Request::parse(args, true).expect("checked before it was logged");
     let reader = request.reader.expect("checked before it was logged");
     let mut wanted = Vec::new();
@@ -344,7 +344,7 @@ fn apply_xreadgroup(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Repli
 }
 
 /// With CLAIM each entry also says for how long it was idle, and how often it was delivered before.
-fn tell_share(keyspace: &Keyspace, share: &Share<'_>, replies: &mut Replies<'_>) {
+fn tell_share(keyspace: &KeyAccess, share: &Share<'_>, replies: &mut Replies<'_>) {
     let (stream, now_ms) = (stream_of(keyspace, share.key), keyspace.clock().get());
     replies.row();
     replies.bulk(key_of(share.key));

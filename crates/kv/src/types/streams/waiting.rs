@@ -5,7 +5,7 @@
 //! nothing, it replies the resolved ids in one simple string, and they replace the ids in the request
 //! ([`go_on_waiting`]). On an empty stream, `+` acts like `$`.
 
-use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::KeyAccess;
 use kvorum_keyspace::collection::Kind;
 use kvorum_keyspace::collection::stream::{Consumer, Id, StreamRef};
 use kvorum_resp::{Args, ArgsBuf};
@@ -37,7 +37,7 @@ fn for_ms(args: Args<'_>, is_group: bool) -> Result<Option<u64>, Refusal> {
 }
 
 /// The stream of a key; an empty one if the key is absent, none if it holds something else.
-pub(super) fn stream_at<'a>(keyspace: &'a Keyspace, key: &[u8]) -> Option<StreamRef<'a>> {
+pub(super) fn stream_at<'a>(keyspace: &'a KeyAccess, key: &[u8]) -> Option<StreamRef<'a>> {
     Some(peek(keyspace, key, Kind::Stream)?.as_stream())
 }
 
@@ -61,14 +61,14 @@ pub(crate) fn count(blocked: Blocked<'_>) -> u64 {
 }
 
 /// The supply for [`Demand::After`]. All readers get the same entries.
-pub(crate) fn supply_after(keyspace: &Keyspace, key: &[u8], id: Option<Id>) -> Option<u64> {
+pub(crate) fn supply_after(keyspace: &KeyAccess, key: &[u8], id: Option<Id>) -> Option<u64> {
     let stream = stream_at(keyspace, key)?;
     let has_more = id.is_some_and(|id| !stream.places_behind(id).is_empty());
     Some(if has_more { u64::MAX } else { 0 })
 }
 
 /// The supply for [`Demand::UnreadBy`]. If the group or its stream is gone, all consumers get an error.
-pub(crate) fn unread(keyspace: &Keyspace, key: &[u8], group: &[u8]) -> u64 {
+pub(crate) fn unread(keyspace: &KeyAccess, key: &[u8], group: &[u8]) -> u64 {
     let places = stream_at(keyspace, key)
         .and_then(|stream| Some(stream.places_behind(stream.group(group)?.last)));
     places.map_or(u64::MAX, |places| places.end - places.start)
@@ -76,7 +76,7 @@ pub(crate) fn unread(keyspace: &Keyspace, key: &[u8], group: &[u8]) -> u64 {
 
 /// The number of a group, and its consumer of this name.
 fn consumer_at(
-    keyspace: &Keyspace,
+    keyspace: &KeyAccess,
     key: &[u8],
     (group, name): (&[u8], &[u8]),
 ) -> Option<(u64, Consumer)> {
@@ -86,7 +86,7 @@ fn consumer_at(
 }
 
 /// See [`Blocked::preview`].
-pub(crate) fn preview(blocked: Blocked<'_>, keyspace: &Keyspace) -> Preview {
+pub(crate) fn preview(blocked: Blocked<'_>, keyspace: &KeyAccess) -> Preview {
     let (request, mut preview) = (request_of(blocked), Preview::default());
     let recent_ms = keyspace
         .reading_clock()
@@ -118,7 +118,7 @@ pub(crate) fn preview(blocked: Blocked<'_>, keyspace: &Keyspace) -> Preview {
 }
 
 /// See [`Blocked::note_poll`].
-pub(crate) fn note_poll(blocked: Blocked<'_>, keyspace: &Keyspace) {
+pub(crate) fn note_poll(blocked: Blocked<'_>, keyspace: &KeyAccess) {
     let request = request_of(blocked);
     for key in request.keys.iter() {
         if let Some((group, consumer)) = request

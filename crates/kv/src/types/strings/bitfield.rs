@@ -9,7 +9,7 @@
 
 use std::ops::Range;
 
-use kvorum_keyspace::{Keyspace, Located, Rule, Text};
+use kvorum_keyspace::{KeyAccess, Located, Rule, Text};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Keyword, Replies};
 
@@ -252,7 +252,7 @@ fn resolve_bitfield(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal
     Ok(())
 }
 
-fn apply_bitfield(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_bitfield(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let steps: Vec<Step> = (args.get(1).chunks_exact(STEP_BYTES))
         .map(Step::take)
         .collect();
@@ -273,7 +273,7 @@ fn apply_bitfield(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies
 }
 
 /// Runs steps as one change of a string.
-fn run_together(keyspace: &mut Keyspace, at: Located<'_>, steps: &[Step]) -> Vec<Option<i64>> {
+fn run_together(keyspace: &mut KeyAccess, at: Located<'_>, steps: &[Step]) -> Vec<Option<i64>> {
     let (reach, old) = (
         reach(steps),
         text(keyspace.found(at)).ok().flatten().unwrap_or_default(),
@@ -319,7 +319,7 @@ fn tell(results: &[Option<i64>], replies: &mut Replies<'_>) {
     }
 }
 
-fn bitfield_ro(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn bitfield_ro(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let steps = match parse(args, keyspace.follows(Rule::LongStrings)) {
         Ok(steps) => steps,
         Err(refusal) => return refusal.reply(replies),

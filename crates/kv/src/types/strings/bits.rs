@@ -3,7 +3,7 @@
 //! Missing bits count as zeros: past the end, in the shorter of several strings, and in an absent key. Only
 //! BITPOS distinguishes an absent key from an empty string, as in Redis.
 
-use kvorum_keyspace::{Keyspace, Rule, Text, Value};
+use kvorum_keyspace::{KeyAccess, Rule, Text, Value};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
@@ -35,14 +35,14 @@ pub(super) const SPECS: &[Spec] = &[
         .clock(Clock::Unused)
         .docs(Group::Bitmap, "2.2.0")
         .summary("Tells a bit of a string."),
-    Spec::long(BITCOUNT, "bitcount", -2, bitcount)
+    Spec::long(BITCOUNT, "bitcount", -2, |keys, args| bitcount(keys, args))
         .keys(ONE_KEY, &["RO", "access"])
         .clock(Clock::Unused)
         .cost(|_| Cost::Reply)
         .docs(Group::Bitmap, "2.6.0")
         .summary("Counts the bits that are set in a string.")
         .complexity("O(N) in the length of the string"),
-    Spec::long(BITPOS, "bitpos", -3, bitpos)
+    Spec::long(BITPOS, "bitpos", -3, |keys, args| bitpos(keys, args))
         .keys(ONE_KEY, &["RO", "access"])
         .clock(Clock::Unused)
         .cost(|_| Cost::Reply)
@@ -98,7 +98,7 @@ fn resolve_setbit(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> 
     Ok(())
 }
 
-fn apply_setbit(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_setbit(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let at = keyspace.locate(args.get(0));
     let (offset, is_set) = (number(args.get(1)), args.get(2) == [1]);
     let (place, mask) = ((offset / 8) as usize, 0x80 >> (offset % 8));
@@ -113,7 +113,7 @@ fn apply_setbit(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'
     replies.integer(i64::from(byte.unwrap_or(0) & mask != 0));
 }
 
-fn getbit(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn getbit(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let offset = match parse_offset(args.get(2), None, keyspace.follows(Rule::LongStrings)) {
         Ok(offset) => offset,
         Err(refusal) => return refusal.reply(replies),
@@ -343,7 +343,7 @@ impl Work for Known {
     }
 }
 
-fn bitcount(keyspace: &Keyspace, args: Args<'_>) -> Box<dyn Work> {
+fn bitcount(keyspace: &KeyAccess, args: Args<'_>) -> Box<dyn Work> {
     let part = match args.len() {
         2 => Ok(WHOLE),
         4 | 5 => Part::parse(args, 2, false),
@@ -364,7 +364,7 @@ fn bitcount(keyspace: &Keyspace, args: Args<'_>) -> Box<dyn Work> {
     }
 }
 
-fn bitpos(keyspace: &Keyspace, args: Args<'_>) -> Box<dyn Work> {
+fn bitpos(keyspace: &KeyAccess, args: Args<'_>) -> Box<dyn Work> {
     let wanted = match parse_integer(args.get(2)) {
         Some(bit @ 0..=1) => Ok(bit == 1),
         Some(_) => Err(Refusal::new("ERR The bit argument must be 1 or 0.")),
@@ -443,7 +443,7 @@ fn resolve_bitop(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn apply_bitop(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_bitop(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let result = match combined(keyspace, args.get(0)[0], args.skip(2)) {
         Ok(result) => result,
         Err(refusal) => return refusal.reply(replies),
@@ -477,7 +477,7 @@ fn against_others(operation: u8, mut first: Vec<u8>, others: &[&[u8]]) -> Vec<u8
     first
 }
 
-fn combined(keyspace: &Keyspace, operation: u8, keys: Args<'_>) -> Result<Vec<u8>, Refusal> {
+fn combined(keyspace: &KeyAccess, operation: u8, keys: Args<'_>) -> Result<Vec<u8>, Refusal> {
     let texts = keys.iter().map(|key| {
         let text = text(keyspace.get(key))?;
         Ok(text.unwrap_or_default())

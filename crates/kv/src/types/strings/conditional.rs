@@ -1,6 +1,6 @@
 //! Conditional writes of strings: comparisons, DELEX, DELIFEQ, DIGEST and MSETEX.
 
-use kvorum_keyspace::{Fresh, Keyspace, Text};
+use kvorum_keyspace::{Fresh, KeyAccess, Text};
 use kvorum_resp::{Args, Replies};
 use xxhash_rust::xxh3::Xxh3Default;
 
@@ -107,7 +107,7 @@ impl Comparison {
     /// Whether the comparison holds for a key's value. An absent key equals no operand.
     pub(crate) fn holds(
         self,
-        keyspace: &Keyspace,
+        keyspace: &KeyAccess,
         old: Option<Text<'_>>,
         operand: &[u8],
     ) -> Result<bool, Refusal> {
@@ -124,7 +124,7 @@ impl Comparison {
     }
 }
 
-fn digest_of(keyspace: &Keyspace, text: Text<'_>) -> String {
+fn digest_of(keyspace: &KeyAccess, text: Text<'_>) -> String {
     keyspace.meter().on_bytes(text.len());
     let mut hasher = Xxh3Default::new();
     text.pieces(0..text.len())
@@ -132,7 +132,7 @@ fn digest_of(keyspace: &Keyspace, text: Text<'_>) -> String {
     format!("{:0DIGEST_DIGITS$x}", hasher.digest())
 }
 
-fn digest(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn digest(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     match text_or_reply(keyspace.get(args.get(1)), replies) {
         Some(Some(text)) => replies.bulk(digest_of(keyspace, text).as_bytes()),
         Some(None) => replies.null(),
@@ -149,10 +149,10 @@ fn resolve_delex(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
 
 /// Removes an existing key if `is_meant` agrees. The predicate gets the key's string, if it holds one.
 fn remove_if(
-    keyspace: &mut Keyspace,
+    keyspace: &mut KeyAccess,
     key: &[u8],
     replies: &mut Replies<'_>,
-    is_meant: impl FnOnce(&Keyspace, Option<Text<'_>>) -> Result<bool, Refusal>,
+    is_meant: impl FnOnce(&KeyAccess, Option<Text<'_>>) -> Result<bool, Refusal>,
 ) {
     let at = keyspace.locate(key);
     if keyspace.settled(at).is_none() {
@@ -164,7 +164,7 @@ fn remove_if(
     }
 }
 
-fn apply_delex(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_delex(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     remove_if(keyspace, args.get(0), replies, |keyspace, old| {
         if args.len() == 1 {
             return Ok(true);
@@ -175,7 +175,7 @@ fn apply_delex(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_
     });
 }
 
-fn apply_delifeq(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_delifeq(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     remove_if(keyspace, args.get(0), replies, |keyspace, old| {
         old.ok_or(WRONG_TYPE)?;
         Comparison::Equal.holds(keyspace, old, args.get(1))
@@ -196,7 +196,7 @@ fn resolve_msetex(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> 
     as_it_is::<MSETEX>(args, out)
 }
 
-fn apply_msetex(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_msetex(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let (pairs, needs_keys, ends) = parse_msetex(args).expect("checked before it was logged");
     let is_met = pairs.iter().step_by(2).all(|key| {
         let is_there = keyspace.settled(keyspace.locate(key)).is_some();

@@ -3,7 +3,7 @@
 //! A counter's increment is in the log, not its result: the proposer of pipelined entries does not
 //! know the value. So errors that depend on the value are replies of apply.
 
-use kvorum_keyspace::{Fresh, Keyspace, Lifetime};
+use kvorum_keyspace::{Fresh, KeyAccess, Lifetime};
 use kvorum_resp::number::{parse_integer, put_integer};
 use kvorum_resp::{Args, Replies};
 
@@ -86,7 +86,7 @@ fn encode_incrby(key: &[u8], increment: i64, out: &mut Encoder<'_>) -> Result<()
     Ok(())
 }
 
-fn apply_incrby(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_incrby(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let at = keyspace.locate(args.get(0));
     let increment = number(args.get(1)) as i64;
     let Some(old) = text_or_reply(keyspace.settled(at), replies) else {
@@ -110,7 +110,7 @@ fn resolve_incrbyfloat(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refu
     as_it_is::<INCRBYFLOAT>(args, out)
 }
 
-fn apply_incrbyfloat(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_incrbyfloat(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let at = keyspace.locate(args.get(0));
     let Some(old) = text_or_reply(keyspace.settled(at), replies) else {
         return;

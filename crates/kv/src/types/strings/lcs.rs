@@ -6,7 +6,7 @@
 //! finds.
 
 use bytes::Bytes;
-use kvorum_keyspace::Keyspace;
+use kvorum_keyspace::KeyAccess;
 use kvorum_resp::{Args, Replies};
 
 use crate::limits::LCS_TABLE_BYTES_MAX;
@@ -17,7 +17,7 @@ use crate::work::Work;
 
 const LCS: u16 = 27;
 
-pub(super) const SPECS: &[Spec] = &[Spec::long(LCS, "lcs", -3, lcs)
+pub(super) const SPECS: &[Spec] = &[Spec::long(LCS, "lcs", -3, |keys, args| lcs(keys, args))
     .keys(TWO_KEYS, &["RO", "access"])
     .clock(Clock::Unused)
     .cost(|_| Cost::Reply)
@@ -58,7 +58,7 @@ impl Options {
     }
 }
 
-fn lcs(keyspace: &Keyspace, args: Args<'_>) -> Box<dyn Work> {
+fn lcs(keyspace: &KeyAccess, args: Args<'_>) -> Box<dyn Work> {
     match Table::new(keyspace, args) {
         Ok(table) => Box::new(table),
         Err(refusal) => Box::new(refusal),
@@ -99,7 +99,7 @@ const LEVEL_LCS_ERROR: u32 = 4;
 const UNITS_PER_PAIR: u64 = 2;
 
 impl Table {
-    fn new(keyspace: &Keyspace, args: Args<'_>) -> Result<Self, Refusal> {
+    fn new(keyspace: &KeyAccess, args: Args<'_>) -> Result<Self, Refusal> {
         let string = |at: usize| match text(keyspace.get(args.get(at))) {
             Ok(text) => Ok(text.unwrap_or_default()),
             Err(_) => Err(Refusal::new(

@@ -9,7 +9,7 @@ mod description;
 mod lcs;
 
 use kvorum_base::cursor::Reader;
-use kvorum_keyspace::{Found, Fresh, Keyspace, Lifetime, Located, Rule, Text, Value, ValueRef};
+use kvorum_keyspace::{Found, Fresh, KeyAccess, Lifetime, Located, Rule, Text, Value, ValueRef};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
@@ -210,7 +210,7 @@ pub(crate) fn reply_text(text: Option<Text<'_>>, replies: &mut Replies<'_>) {
 }
 
 /// Stores an owned string, without a copy if it is long.
-pub(super) fn put_made(keyspace: &mut Keyspace, at: Located<'_>, text: Vec<u8>) {
+pub(super) fn put_made(keyspace: &mut KeyAccess, at: Located<'_>, text: Vec<u8>) {
     let value = Value::String(text.into());
     keyspace.put(at, Fresh::Value(&value), Lifetime::Endless);
 }
@@ -232,26 +232,26 @@ pub(super) fn check_len(len: usize) -> Result<(), Refusal> {
     }
 }
 
-fn get(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn get(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     if let Some(text) = text_or_reply(keyspace.get(args.get(1)), replies) {
         reply_text(text, replies);
     }
 }
 
-fn mget(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn mget(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     replies.array(args.len() - 1);
     for key in args.iter().skip(1) {
         reply_text(text(keyspace.get(key)).unwrap_or(None), replies);
     }
 }
 
-fn strlen(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn strlen(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     if let Some(text) = text_or_reply(keyspace.get(args.get(1)), replies) {
         replies.integer(text.map_or(0, |text| text.len() as i64));
     }
 }
 
-fn getrange(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn getrange(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let (Some(start), Some(end)) = (parse_integer(args.get(2)), parse_integer(args.get(3))) else {
         return NOT_AN_INTEGER.reply(replies);
     };
@@ -438,7 +438,7 @@ fn has_word(request: Args<'_>, from: usize, word: &[u8]) -> bool {
     options.any(|option| option.eq_ignore_ascii_case(word))
 }
 
-fn apply_set(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_set(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let at = keyspace.locate(args.get(0));
     let (value, mut options) = (Fresh::Text(args.get(1)), Reader::new(args.get(2)));
     if options.is_empty() && args.len() == 3 {
@@ -482,7 +482,7 @@ fn apply_set(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>)
     }
 }
 
-pub(super) fn put_until(keyspace: &mut Keyspace, at: Located<'_>, value: Fresh<'_>, ends: Ends) {
+pub(super) fn put_until(keyspace: &mut KeyAccess, at: Located<'_>, value: Fresh<'_>, ends: Ends) {
     let lifetime = lifetime(keyspace, ends);
     keyspace.put(at, value, lifetime);
     if let Lifetime::Until(_) = lifetime {
@@ -490,7 +490,7 @@ pub(super) fn put_until(keyspace: &mut Keyspace, at: Located<'_>, value: Fresh<'
     }
 }
 
-pub(crate) fn lifetime(keyspace: &Keyspace, ends: Ends) -> Lifetime {
+pub(crate) fn lifetime(keyspace: &KeyAccess, ends: Ends) -> Lifetime {
     match ends.deadline(keyspace.clock()) {
         Some(deadline) => Lifetime::Until(deadline),
         None if ends == Ends::AsBefore => Lifetime::AsBefore,
@@ -530,7 +530,7 @@ fn resolve_getex(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn apply_getex(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_getex(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let at = keyspace.locate(args.get(0));
     let found = keyspace.settled(at);
     let old_deadline = found.and_then(|found| found.deadline);
@@ -560,7 +560,7 @@ fn apply_getex(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_
     }
 }
 
-fn apply_getdel(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_getdel(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let at = keyspace.locate(args.get(0));
     let Some(text) = text_or_reply(keyspace.settled(at), replies) else {
         return;
@@ -589,12 +589,12 @@ fn check_pairs(args: Args<'_>, name: &str) -> Result<(), Refusal> {
     values.try_for_each(|value| check_len(value.len()))
 }
 
-fn apply_mset(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_mset(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     put_pairs(keyspace, args);
     replies.ok();
 }
 
-fn apply_msetnx(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_msetnx(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let any_there = args.iter().step_by(2).any(|key| {
         let at = keyspace.locate(key);
         keyspace.settled(at).is_some()
@@ -605,7 +605,7 @@ fn apply_msetnx(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'
     replies.integer(i64::from(!any_there));
 }
 
-fn put_pairs(keyspace: &mut Keyspace, args: Args<'_>) {
+fn put_pairs(keyspace: &mut KeyAccess, args: Args<'_>) {
     let mut rest = args.iter();
     while let (Some(key), Some(value)) = (rest.next(), rest.next()) {
         keyspace.put(keyspace.locate(key), Fresh::Text(value), Lifetime::Endless);
@@ -617,7 +617,7 @@ fn resolve_append(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> 
     as_it_is::<APPEND>(args, out)
 }
 
-fn apply_append(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_append(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let (at, more) = (keyspace.locate(args.get(0)), args.get(1));
     let Some(old) = text_or_reply(keyspace.settled(at), replies) else {
         return;
@@ -644,7 +644,7 @@ fn resolve_setrange(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal
     Ok(())
 }
 
-fn apply_setrange(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_setrange(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let (at, piece) = (keyspace.locate(args.get(0)), args.get(2));
     let offset = usize::try_from(number(args.get(1))).unwrap_or(usize::MAX);
     let Some(old) = text_or_reply(keyspace.settled(at), replies) else {

@@ -330,7 +330,8 @@ impl Executor {
             unreachable!("the step is awaited");
         };
         if step.results.apply.is_some() && !is_primary {
-            step.shard.keyspace().reset_lookups(summary.lookups());
+            let effects = step.shard.keyspace().effects();
+            effects.reset_lookups(summary.lookups());
         }
         // Memory may have run out meanwhile, and only the summary has dropped its views.
         let views = is_memory_exhausted.then(|| step.shard.take_view_contents());

@@ -204,10 +204,9 @@ impl MemberDriver {
         executor: &Executor,
         env: &Env,
     ) {
-        if let Task::Promote { replica, .. } = task
-            && !self.has_shown_state(number, *replica, raft, executor, env)
-            && !env.config.planted.has(bugs::PROMOTED_TOO_EARLY)
-        {
+        let is_early = matches!(task, Task::Promote { replica, .. }
+            if !self.has_shown_state(number, *replica, raft, executor, env));
+        if is_early && !env.config.planted.has(bugs::PROMOTED_TOO_EARLY) {
             return;
         }
         let target = target_of(task, raft.membership());

@@ -101,7 +101,7 @@ impl RangeDriver {
 
     fn end_second(&mut self, keyspace: &Keyspace, limits: &RangeLimits) {
         let mut loads = std::mem::take(&mut self.loads);
-        for (slot, _) in keyspace.ranges() {
+        for (slot, _) in keyspace.ranges().in_order() {
             let mut load = loads.remove(&slot).unwrap_or_default();
             load.end_second(limits);
             self.loads.insert(slot, load);
@@ -111,7 +111,7 @@ impl RangeDriver {
     fn may_join(&self, keyspace: &Keyspace, slot: Slot, limits: &RangeLimits) -> bool {
         let quiet_seconds = self.loads.get(&slot).map_or(0, |load| load.quiet_seconds);
         quiet_seconds >= limits.quiet_seconds
-            && keyspace.size_of_range(slot).1 <= limits.bytes_max / RANGE_SMALL_DIVISOR
+            && keyspace.ranges().size(slot).1 <= limits.bytes_max / RANGE_SMALL_DIVISOR
     }
 
     /// The key at which to split a range, if a split is due.
@@ -122,8 +122,8 @@ impl RangeDriver {
         limits: &RangeLimits,
     ) -> Option<&'a [u8]> {
         let key = match self.loads.get(&slot) {
-            _ if keyspace.size_of_range(slot).1 > limits.bytes_max => {
-                keyspace.middle_of_range(slot)
+            _ if keyspace.ranges().size(slot).1 > limits.bytes_max => {
+                keyspace.ranges().middle(slot)
             }
             Some(load) if load.busy_seconds >= RANGE_BUSY_SECONDS => load.middle(),
             _ => None,
@@ -147,15 +147,17 @@ impl RangeDriver {
         let staying = || {
             keyspace
                 .ranges()
+                .in_order()
                 .filter(|(slot, _)| !leaving.contains(*slot))
         };
         let walks = |(_, range): &(Slot, &Range)| {
-            let above = || keyspace.range_at(Place::at(range.bounds.database, &range.bounds.to));
+            let above =
+                || (keyspace.ranges()).at(Place::at(range.bounds.database, &range.bounds.to));
             range.goal.is_some() && above().is_none_or(|(_, slot)| !leaving.contains(slot))
         };
         if let Some((slot, range)) = staying().find(walks) {
-            let gained =
-                (self.keys_at_step).map_or(0, |keys| keyspace.stored_len().saturating_sub(keys));
+            let gained = (self.keys_at_step)
+                .map_or(0, |keys| keyspace.table().stored_len().saturating_sub(keys));
             return Some(command(
                 slot,
                 Step::Walk(
@@ -251,7 +253,7 @@ impl RangeDriver {
         if self.proposed <= batches.resolved() && log.writable() && !raft.transferring() {
             let is_due = std::mem::take(&mut self.is_due) || is_second;
             step = self.next_step(keyspace, (&state.moves().leaving(), is_due), limits);
-            self.keys_at_step = step.is_some().then(|| keyspace.stored_len());
+            self.keys_at_step = step.is_some().then(|| keyspace.table().stored_len());
         }
         if let Some((slot, command)) = step {
             let write = |bytes: &mut Vec<u8>| bytes.extend(command);
@@ -262,7 +264,8 @@ impl RangeDriver {
                 .and_modify(|load| (load.busy_seconds, load.samples) = (0, Vec::new()));
         }
         // A walk changes the bounds at each step but stays within the shard, so reporting its end is enough.
-        let sum = keyspace.ranges().fold(0u64, |sum, (slot, range)| {
+        let ranges = keyspace.ranges().in_order();
+        let sum = ranges.fold(0u64, |sum, (slot, range)| {
             sum.wrapping_mul(65_599)
                 .wrapping_add(u64::from(slot.get()) << 1 | u64::from(range.goal.is_some()))
         });
@@ -270,8 +273,8 @@ impl RangeDriver {
         if self.told.replace(sum) == Some(sum) && !is_second {
             return;
         }
-        for (slot, range) in keyspace.ranges() {
-            let (keys, bytes) = keyspace.size_of_range(slot);
+        for (slot, range) in keyspace.ranges().in_order() {
+            let (keys, bytes) = keyspace.ranges().size(slot);
             let note = RangeNote {
                 bounds: range.bounds.clone(),
                 slot,

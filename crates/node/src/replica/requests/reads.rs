@@ -44,9 +44,9 @@ pub(crate) struct Read {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Size {
     Unknown,
-    /// Its reply needs the memory for large reads.
+    /// The read's reply needs the memory for large reads.
     Large,
-    /// It also needs a long step.
+    /// The read also needs a long step.
     Long,
 }
 
@@ -136,7 +136,9 @@ impl Round {
     ) -> bool {
         let (mut left, mut done, mut has_time) = (Vec::new(), 0, true);
         'reads: for group in self.reads.chunks(WARM_KEYS_MAX) {
-            keyspace.warm(group, |read| keys_of(read.spec, self.args(read)));
+            keyspace
+                .table()
+                .warm(group, |read| keys_of(read.spec, self.args(read)));
             for read in group {
                 if !has_time {
                     break 'reads;
@@ -422,7 +424,6 @@ impl Reads {
         !self.confirmed.is_empty()
     }
 
-    /// The number of unanswered reads.
     pub(crate) fn len(&self) -> usize {
         self.rounds().map(|round| round.reads.len()).sum()
     }

@@ -31,7 +31,6 @@ pub(crate) const TOO_LATE: Rejection =
 /// A place in the log. Terms are compared first, since an operator's recovery may use an index again.
 type Position = (Term, Index);
 
-/// The receipts of one front end.
 #[derive(Default, Debug)]
 struct Sender {
     /// By rising number. A reply that was too long is `None`.
@@ -44,7 +43,6 @@ struct Sender {
     last_tick: u64,
 }
 
-/// The receipts of one replica.
 #[derive(Default, Debug)]
 pub(crate) struct Receipts {
     senders: BTreeMap<u64, Sender>,

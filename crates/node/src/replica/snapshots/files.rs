@@ -11,7 +11,6 @@ use crate::format::chunk::{ChunkWriter, SnapshotHeader};
 use crate::format::patch::{PatchWriter, SnapshotWriter};
 use crate::limits::{PATCH_OLD_PERCENT_MIN, SNAPSHOT_PIECE_BYTES};
 
-/// The kind of a snapshot file.
 #[derive(Debug)]
 pub(super) enum Form {
     /// A full snapshot, with a summary of its content if it may become a base.
@@ -38,7 +37,7 @@ pub(super) struct Content {
 impl Content {
     fn of(keyspace: &Keyspace) -> Self {
         Self {
-            versions: keyspace.versions(),
+            versions: keyspace.table().versions(),
             logical_bytes: keyspace.logical_bytes(),
         }
     }
@@ -47,7 +46,7 @@ impl Content {
     /// wastes the disk.
     fn is_most_of(&self, keyspace: &Keyspace) -> bool {
         let bytes = keyspace.logical_bytes();
-        keyspace.percent_older_than(&self.versions) * bytes
+        keyspace.table().percent_older_than(&self.versions) * bytes
             >= PATCH_OLD_PERCENT_MIN * bytes.max(self.logical_bytes)
     }
 }
@@ -162,11 +161,8 @@ mod tests {
 
     fn put(keyspace: &mut Keyspace, keys: std::ops::Range<u32>) {
         for key in keys.map(u32::to_be_bytes) {
-            keyspace.put(
-                keyspace.locate(&key),
-                Fresh::Text(&[0; 100]),
-                Lifetime::Endless,
-            );
+            let at = keyspace.locate(&key);
+            keyspace.put(at, Fresh::Text(&[0; 100]), Lifetime::Endless);
         }
     }
 
@@ -181,7 +177,8 @@ mod tests {
         assert!(!base.is_most_of(keyspace));
         let base = Content::of(keyspace);
         for key in (0..1200).map(u32::to_be_bytes) {
-            keyspace.remove(keyspace.locate(&key));
+            let at = keyspace.locate(&key);
+            keyspace.remove(at);
         }
         assert!(!base.is_most_of(keyspace));
     }

@@ -42,7 +42,6 @@ use receiving::Install;
 use sending::Sending;
 use timing::Timing;
 
-/// A file being written.
 #[derive(Debug)]
 struct Storing {
     file: SnapshotRef,

@@ -83,9 +83,9 @@ impl Snapshots {
     ) {
         let asked = self.state_wanted_tick;
         let pause = u64::from(env.config.election_ticks_max);
-        let has_one = executor.has_state()
-            || executor.is_loading() && executor.paused_at().is_none()
-            || self.is_receiving() && env.config.planted.has(bugs::STATE_ASKED_ONCE);
+        let mut has_one =
+            executor.has_state() || executor.is_loading() && executor.paused_at().is_none();
+        has_one |= self.is_receiving() && env.config.planted.has(bugs::STATE_ASKED_ONCE);
         if has_one || asked.is_some_and(|tick| env.now_tick < tick + pause) {
             return;
         }

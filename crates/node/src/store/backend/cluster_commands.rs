@@ -159,8 +159,10 @@ fn in_slot(groups: &Replicas, args: Args<'_>, replies: &mut Replies<'_>) {
         }
         Some(&[slot @ 0..SLOTS, limit @ (0..)]) => {
             let limit = limit.min(KEYS_MAX) as usize;
-            let found =
-                state(slot).and_then(|(state, slot)| Some(state.keys()?.keys_in_slot(slot, limit)));
+            let found = state(slot).and_then(|(state, slot)| {
+                let keys = state.keys()?;
+                Some(keys.table().keys_in_slot(slot, limit, keys.expiry_clock()))
+            });
             replies.array(found.as_ref().map_or(0, Vec::len));
             found.iter().flatten().for_each(|key| replies.bulk(key));
         }

@@ -74,7 +74,9 @@ impl Groups for Store {
         self.shared.out.counters.count_request(false);
         let keyspace = group.keys()?;
         if read.args.len() > 2 && keys_of(read.spec, read.args).nth(1).is_some() {
-            keyspace.warm([read.args], |args| keys_of(read.spec, args));
+            keyspace
+                .table()
+                .warm([read.args], |args| keys_of(read.spec, args));
         }
         Some(keyspace)
     }
@@ -90,7 +92,7 @@ impl Groups for Store {
                     .iter()
                     .zip(places)
                     .filter(|(_, place)| *place == Some(at));
-                keyspace.warm(own, |(name, _)| Some(*name));
+                keyspace.table().warm(own, |(name, _)| Some(*name));
             }
         }
     }

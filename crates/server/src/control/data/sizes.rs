@@ -109,11 +109,11 @@ pub(super) async fn measure(
 
 /// Takes the views, and returns a closure that scans them on another thread.
 fn walk(keyspaces: &[&Keyspace], filter: Filter) -> impl FnOnce() -> Top + use<> {
-    let keys: u64 = keyspaces.iter().map(|one| one.stored_len()).sum();
-    let bytes: u64 = keyspaces.iter().map(|one| one.stored_bytes()).sum();
+    let keys: u64 = keyspaces.iter().map(|one| one.table().stored_len()).sum();
+    let bytes: u64 = keyspaces.iter().map(|one| one.table().stored_bytes()).sum();
     let views: Vec<_> = keyspaces
         .iter()
-        .map(|one| (one.walk(), one.served().clone(), one.expiry_clock()))
+        .map(|one| (one.table().walk(), one.served().clone(), one.expiry_clock()))
         .collect();
     move || {
         let mut tally = Tally::new(keys, bytes, filter, random_id());

@@ -289,9 +289,9 @@ impl Replay {
         self.keyspace
             .step(Reach::Cluster, None, run)
             .expect("a step with all slots and no guard is not taken back");
-        self.keyspace.take_side_effects();
-        while self.keyspace.has_garbage() {
-            self.keyspace.free_garbage();
+        self.keyspace.effects_mut().take_side_effects();
+        while self.keyspace.table().has_garbage() {
+            self.keyspace.table_mut().free_garbage();
         }
         Ok(())
     }

@@ -16,7 +16,7 @@ mod reading;
 use kvorum_base::SlotSet;
 use kvorum_base::name::DATABASES;
 use kvorum_keyspace::ranges::{NotOrdered, Unchanged};
-use kvorum_keyspace::{Keyspace, Reach, Rule};
+use kvorum_keyspace::{Reach, Rule};
 use kvorum_resp::{Args, Replies};
 
 use crate::command::keys::everywhere;
@@ -25,6 +25,7 @@ use crate::encode::{Encoder, number};
 use crate::limits::KEY_BYTES_MAX;
 use crate::refusal::{Refusal, key_too_long};
 use crate::spec::{Categories, Flags, Group, NodeCommand, Spec, Traits};
+use crate::state::Keyspace;
 
 pub use kvorum_keyspace::ranges::{Bounds, Place, Range, is_among};
 pub(crate) use reading::{PAGING, scan_here};
@@ -66,7 +67,7 @@ pub(crate) const SPECS: &[Spec] = &[
 ];
 
 const RANGES: &[Spec] = &[
-    admin(Spec::write(
+    admin(Spec::shard_write(
         ORDER,
         "kvorum.ranges|order",
         3,
@@ -78,10 +79,20 @@ const RANGES: &[Spec] = &[
     of_boundary::<JOIN>("kvorum.ranges|join").summary("Joins the two ranges that meet at a key."),
     of_boundary::<WALK>("kvorum.ranges|walk")
         .summary("For primaries: takes one step of a split or a join."),
-    admin(Spec::read(PART, "kvorum.ranges|part", -5, reading::part))
-        .summary("For front ends: answers one shard's part of KVORUM.RANGE."),
-    admin(Spec::read(PAGE, "kvorum.ranges|page", -8, reading::page))
-        .summary("For front ends: answers one shard's part of a page of SCAN."),
+    admin(Spec::shard_read(
+        PART,
+        "kvorum.ranges|part",
+        -5,
+        reading::part,
+    ))
+    .summary("For front ends: answers one shard's part of KVORUM.RANGE."),
+    admin(Spec::shard_read(
+        PAGE,
+        "kvorum.ranges|page",
+        -8,
+        reading::page,
+    ))
+    .summary("For front ends: answers one shard's part of a page of SCAN."),
 ];
 
 const fn admin(spec: Spec) -> Spec {
@@ -92,7 +103,7 @@ const fn admin(spec: Spec) -> Spec {
 
 const fn of_boundary<const OPERATION: u16>(name: &'static str) -> Spec {
     let (resolve, apply) = (resolve::<OPERATION>, apply::<OPERATION>);
-    admin(Spec::write(OPERATION, name, 4, resolve, apply))
+    admin(Spec::shard_write(OPERATION, name, 4, resolve, apply))
 }
 
 /// A move of a boundary that a primary proposes by itself.
@@ -130,7 +141,7 @@ pub(crate) fn is_part(spec: &Spec) -> bool {
     spec.operation == PART
 }
 
-/// Whether a command moves a boundary. [`Keyspace::set_leaving`] comes before it.
+/// Whether a command moves a boundary. [`crate::Table::set_leaving`] comes before it.
 #[inline]
 #[must_use]
 pub fn moves_boundary(spec: &Spec) -> bool {
@@ -174,7 +185,9 @@ fn resolve_order(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
 
 fn apply_order(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let database = args.get(0)[0] % DATABASES;
-    if keyspace.reach() != Some(Reach::Cluster) && **keyspace.served() != SlotSet::all() {
+    if keyspace.current_step().reach() != Some(Reach::Cluster)
+        && **keyspace.served() != SlotSet::all()
+    {
         return replies.error("TRYAGAIN this shard cannot ask the others yet; nothing was done");
     }
     match keyspace.order_database(database, &everywhere::asking_for_order(database)) {
@@ -209,15 +222,15 @@ fn apply<const OPERATION: u16>(keyspace: &mut Keyspace, args: Args<'_>, replies:
         Place::at(database, args.get(1)),
         number(args.get(2)) as usize,
     );
-    if !keyspace.is_ordered(database) {
+    if !keyspace.ranges().is_ordered(database) {
         return replies.error(&not_ordered(database));
     }
-    let changed = match (OPERATION, keyspace.range_at(place)) {
+    let changed = match (OPERATION, keyspace.ranges().at(place)) {
         (_, None) => Err(Unchanged::NotHere),
-        (SPLIT, _) => keyspace.split_range(place, is_fixed, keys),
-        (JOIN, _) => keyspace.join_ranges(place, keys),
+        (SPLIT, _) => keyspace.table_mut().split_range(place, is_fixed, keys),
+        (JOIN, _) => keyspace.table_mut().join_ranges(place, keys),
         (_, Some((_, slot))) => {
-            keyspace.walk_range(slot, keys);
+            keyspace.table_mut().walk_range(slot, keys);
             Ok(())
         }
     };

@@ -17,7 +17,7 @@
 use kvorum_base::name::{name_of, parts_of};
 use kvorum_base::{Slot, SlotSet};
 use kvorum_keyspace::ranges::{Bounds, Place};
-use kvorum_keyspace::{Keyspace, Position, StoredKey, ValueRef};
+use kvorum_keyspace::{Position, StoredKey, ValueRef};
 use kvorum_resp::{Args, ArgsBuf, Replies};
 
 use super::{NOT_IN_RANGES, PAGE, not_ordered};
@@ -33,6 +33,7 @@ use crate::limits::{
 use crate::refusal::{
     INVALID_CURSOR, MUST_BE_POSITIVE, NOT_AN_INTEGER, Refusal, SLOW_PATTERN, SYNTAX, key_too_long,
 };
+use crate::state::Keyspace;
 use crate::types::collections::at_least;
 
 /// PAGE, as a command on all keys of some slots.
@@ -73,7 +74,7 @@ impl<'a> Query<'a> {
                 b"rev" => query.is_reversed = true,
                 b"withvalues" => query.has_values = true,
                 b"limit" => {
-                    query.limit = u64::try_from(words.integer()?).map_err(|_| MUST_BE_POSITIVE)?
+                    query.limit = u64::try_from(words.integer()?).map_err(|_| MUST_BE_POSITIVE)?;
                 }
                 _ => return Err(SYNTAX),
             }
@@ -141,7 +142,7 @@ impl<'a> Part<'a> {
     ) -> Option<&'a [u8]> {
         let mut keys = keys.peekable();
         while let Some(key) = keys.next() {
-            let stored = keyspace.stored_in(slot, key);
+            let stored = keyspace.table().stored_in(slot, key);
             self.looked_at += 1;
             if !stored.is_expired_at(keyspace.expiry_clock()) {
                 let is_told = query.has_values && matches!(stored.value(), ValueRef::String(_));
@@ -173,7 +174,7 @@ impl<'a> Part<'a> {
         (mut bounds, mut slot): (&'a Bounds, Slot),
     ) -> Option<&'a [u8]> {
         loop {
-            let keys = keyspace.keys_of_range(slot, wanted);
+            let keys = keyspace.ranges().keys(slot, wanted);
             let (stopped, edge, is_last) = match query.is_reversed {
                 true => (
                     self.take((keyspace, slot), query, keys.rev()),
@@ -189,7 +190,7 @@ impl<'a> Part<'a> {
             if stopped.is_some() || is_last {
                 return stopped;
             }
-            let Some(next) = keyspace.range_at(edge).filter(|_| !self.is_full(query)) else {
+            let Some(next) = keyspace.ranges().at(edge).filter(|_| !self.is_full(query)) else {
                 let next_part = Some(edge.key);
                 return next_part.filter(|_| !keyspace.has_planted(bugs::PART_CLAIMS_THE_REST));
             };
@@ -203,12 +204,12 @@ pub(super) fn part(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_
         (Ok(database), Ok(query)) => (database, query),
         (Err(refusal), _) | (_, Err(refusal)) => return refusal.reply(replies),
     };
-    if !keyspace.is_ordered(database) {
+    if !keyspace.ranges().is_ordered(database) {
         return replies.error(&not_ordered(database));
     }
     let (mut part, mut reached) = (Part::default(), None);
     if let Some(wanted) = Bounds::new(database, query.from, query.to).filter(|_| query.limit > 0) {
-        let Some(first) = keyspace.range_at(query.beginning(database)) else {
+        let Some(first) = keyspace.ranges().at(query.beginning(database)) else {
             return replies.error(NOT_IN_RANGES);
         };
         reached = part.fill(keyspace, (&query, &wanted), first);
@@ -262,10 +263,11 @@ fn page_of<'a>(
     );
     let ranges = keyspace
         .ranges()
+        .in_order()
         .filter(|(slot, range)| slots.contains(*slot) && range.bounds.meets(&fixed));
     let slots: Vec<Slot> = ranges.map(|(slot, _)| slot).collect();
     let in_order =
-        |slot: &Slot| std::iter::repeat(*slot).zip(keyspace.keys_of_range(*slot, &fixed));
+        |slot: &Slot| std::iter::repeat(*slot).zip(keyspace.ranges().keys(*slot, &fixed));
     let first = || slots.iter().flat_map(in_order);
     if fixed.from.is_empty() || first().nth(PREFIX_KEYS_FEW).is_some() {
         let least = if fixed.from.is_empty() {
@@ -273,11 +275,14 @@ fn page_of<'a>(
         } else {
             PREFIX_PAGE_KEYS
         };
-        let keys = keyspace.keys_by_cursor(database, slots.iter().copied(), from);
+        let keys = keyspace
+            .table()
+            .keys_by_cursor(database, slots.iter().copied(), from);
         return look_at(keyspace, request, keys, request.count.max(least));
     }
-    let stored = first().map(|(slot, key)| keyspace.stored_in(slot, key));
-    let keys = stored.map(|stored| (keyspace.cursor_at(database, stored.position()), stored));
+    let table = keyspace.table();
+    let stored = first().map(|(slot, key)| table.stored_in(slot, key));
+    let keys = stored.map(|stored| (table.cursor_at(database, stored.position()), stored));
     look_at(
         keyspace,
         request,
@@ -332,7 +337,7 @@ pub(super) fn page(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_
     let page = request_of(args)
         .and_then(|request| Ok((page_of(keyspace, &request, &slots)?, request.database)));
     let ((keys, next), seam) = match page {
-        Ok((page, database)) => (page, keyspace.seam(Some(database), &slots)),
+        Ok((page, database)) => (page, keyspace.table().seam(Some(database), &slots)),
         Err(refusal) => return refusal.reply(replies),
     };
     if seam.is_none() {

@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 
 use kvorum_base::Reader;
 use kvorum_base::cursor::put_block;
-use kvorum_keyspace::{Keyspace, WARM_KEYS_MAX};
+use kvorum_keyspace::WARM_KEYS_MAX;
 use kvorum_resp::answer::Elements;
 use kvorum_resp::{Args, Replies, replay};
 
@@ -22,6 +22,7 @@ use crate::encode::Encoder;
 use crate::limits::{BURST_REPLY_BYTES, KEY_OVERHEAD_BYTES};
 use crate::refusal::Refusal;
 use crate::spec::{Keys, Spec};
+use crate::state::Keyspace;
 
 /// Stands where a known reply would: a byte with which no reply begins, and a number (4 bytes).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -88,7 +89,6 @@ pub(crate) fn each_logged(args: Args<'_>, mut each: impl FnMut(&Spec, Args<'_>))
     }
 }
 
-/// The keys of a logged burst.
 pub(crate) fn keys_of_logged(args: Args<'_>) -> Vec<&[u8]> {
     let mut keys = Vec::with_capacity(args.len());
     for member in logged_members(args) {
@@ -121,8 +121,8 @@ impl<'a, Rest: Iterator<Item = Logged<'a>>> Ahead<'a, Rest> {
     fn next(&mut self, keyspace: &Keyspace) -> Option<Logged<'a>> {
         if self.group.is_empty() {
             self.group.extend(self.rest.by_ref().take(WARM_KEYS_MAX));
-            keyspace.warm(&self.group, keys_of_member);
-            keyspace.warm_slots();
+            keyspace.table().warm(&self.group, keys_of_member);
+            keyspace.table().warm_slots();
         }
         self.group.pop_front()
     }
@@ -183,7 +183,7 @@ fn foresee(keyspace: &Keyspace, trial: &[u8]) -> Option<Vec<u8>> {
         overwrites(&command).then(|| put_block(&mut all, b"+OK\r\n"))?;
         bytes += KEY_OVERHEAD_BYTES;
     }
-    (bytes < keyspace.room_for_trial()).then_some(all)
+    (bytes < keyspace.guard().room_for_trial()).then_some(all)
 }
 
 fn try_out(keyspace: &mut Keyspace, trial: &[u8]) -> Option<Vec<u8>> {
@@ -323,8 +323,8 @@ impl Command<'_> {
         let holds = |trial: &mut Reader<'_>| trial.u64("end").is_ok_and(|until| now <= until);
         match at_home.trials.iter_mut().all(holds) && at_home.run_next(keyspace, replies).is_some()
         {
-            true => keyspace.note_carried_out(),
-            false if keyspace.is_stopped() => {}
+            true => keyspace.current_step().note_carried_out(),
+            false if keyspace.guard().is_stopped() => {}
             false => keyspace.abandon_step(),
         }
     }

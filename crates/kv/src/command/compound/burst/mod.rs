@@ -24,7 +24,7 @@ use std::ops::Range;
 
 use kvorum_base::Reader;
 use kvorum_base::cursor::put_block;
-use kvorum_keyspace::{Keyspace, Rule, WARM_KEYS_MAX};
+use kvorum_keyspace::{Rule, WARM_KEYS_MAX};
 use kvorum_resp::answer::Elements;
 use kvorum_resp::{Args, ArgsBuf, Replies};
 
@@ -37,6 +37,7 @@ use crate::command::{find, keys_of, table};
 use crate::encode::{Decoded, Encoder};
 use crate::limits::{BURST_REPLY_BYTES, BURST_UNITS, SCRIPT_TEXT_BYTES_MAX};
 use crate::spec::{Clock, Cost, Group, Keys, Run, Script, Spec, Traits};
+use crate::state::Keyspace;
 
 pub(crate) use apply::{each_logged, keys_of_logged, run_trial};
 pub use plan::Plan;
@@ -56,13 +57,14 @@ const HAS_LONG_READS: u8 = 4;
 const COMMANDS_FEW: usize = 4;
 
 /// A burst that goes through the log. No client can name it.
-pub static LOGGED: Spec = Spec::write(OPERATION, "kvorum.burst", -5, apply::resolve, apply::apply)
-    .keys(Keys::Burst, &[])
-    .clock(Clock::Unused)
-    .needs(Rule::Bursts);
+pub static LOGGED: Spec =
+    Spec::shard_write(OPERATION, "kvorum.burst", -5, apply::resolve, apply::apply)
+        .keys(Keys::Burst, &[])
+        .clock(Clock::Unused)
+        .needs(Rule::Bursts);
 
 /// A burst of reads, all of one shard.
-pub static READS: Spec = Spec::read(0, "kvorum.reads", -5, read)
+pub static READS: Spec = Spec::shard_read(0, "kvorum.reads", -5, read)
     .keys(Keys::Burst, &[])
     .cost(|_| Cost::Reply);
 
@@ -124,7 +126,7 @@ pub enum Wish {
     Replies = 1,
     /// The versions of their keys. No member runs.
     Versions = 2,
-    /// Both, of one moment.
+    /// Replies and versions, of one moment.
     Both = 3,
 }
 
@@ -344,7 +346,6 @@ pub(crate) fn keys_of_request(args: Args<'_>) -> Vec<&[u8]> {
     keys
 }
 
-/// See `names_all_keys`.
 pub(crate) fn names_all_keys(args: Args<'_>) -> bool {
     let mut scripts = Reader::new(args.get(args.len() - 1));
     let mut texts = std::iter::from_fn(|| scripts.block("script").ok());
@@ -368,7 +369,7 @@ impl Budget {
     fn is_spent(&self, keyspace: &Keyspace, reply_bytes: usize) -> bool {
         keyspace.meter().certain() > self.units_max
             || reply_bytes > BURST_REPLY_BYTES
-            || keyspace.is_stopped()
+            || keyspace.guard().is_stopped()
     }
 }
 
@@ -377,7 +378,7 @@ impl Budget {
 pub fn versions(keyspace: &Keyspace, names: &[&[u8]]) -> Option<Vec<u8>> {
     let mut versions = Vec::with_capacity(names.len() * size_of::<u64>());
     for group in names.chunks(WARM_KEYS_MAX) {
-        keyspace.warm(group, |name| [*name]);
+        keyspace.table().warm(group, |name| [*name]);
         for name in group {
             versions.extend(
                 keyspace
@@ -398,7 +399,9 @@ fn read(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     replies.array(places + 2);
     for (at, member) in members.iter().enumerate() {
         if at % WARM_KEYS_MAX == 0 {
-            keyspace.warm(&members[at..], |member| keys_of(member.spec, member.args()));
+            keyspace
+                .table()
+                .warm(&members[at..], |member| keys_of(member.spec, member.args()));
         }
         for key in keys_of(member.spec, member.args()).take_while(|_| tells_versions) {
             versions.extend_from_slice(&keyspace.version_of(key).to_le_bytes());

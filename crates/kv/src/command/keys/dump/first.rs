@@ -18,7 +18,7 @@ use kvorum_base::crc::crc32c;
 use kvorum_base::cursor::{Reader, put_block};
 use kvorum_keyspace::collection::encoding::{Record, Records};
 use kvorum_keyspace::collection::{self, CollectionRef, HASH_BYTES, Kind, order, put, score};
-use kvorum_keyspace::{Keyspace, Locator, Rule, ValueRef};
+use kvorum_keyspace::{KeyAccess, Locator, Rule, ValueRef};
 
 use super::{BAD_DATA, NO_PAYLOAD, Restored};
 use crate::encode::number;
@@ -41,7 +41,7 @@ const OF_REDIS: Refusal = fixed(
 );
 
 /// The payload of a value; `None` if it is more than RESTORE takes.
-pub(super) fn dumped(keyspace: &Keyspace, value: ValueRef<'_>) -> Option<Vec<u8>> {
+pub(super) fn dumped(keyspace: &KeyAccess, value: ValueRef<'_>) -> Option<Vec<u8>> {
     let sealed = |bytes: &[u8]| {
         keyspace.meter().on_bytes(2 * bytes.len());
         payload_of(value.type_number() as u8, bytes)
@@ -132,7 +132,7 @@ fn looks_like_redis(payload: &[u8]) -> bool {
 }
 
 /// The value of a type and bytes that were [`checked`].
-pub(super) fn restored<'a>(keyspace: &Keyspace, kind: u8, value: &'a [u8]) -> Restored<'a> {
+pub(super) fn restored<'a>(keyspace: &KeyAccess, kind: u8, value: &'a [u8]) -> Restored<'a> {
     let keeps_order = keyspace.follows(Rule::MembersInOrder);
     collection_of(kind).map_or(Restored::String(value.into()), |kind| {
         Restored::Collection(kind, elements(kind, value, keyspace.locator(), keeps_order))

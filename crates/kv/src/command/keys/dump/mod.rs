@@ -12,7 +12,7 @@ use std::borrow::Cow;
 use kvorum_base::UnixMillis;
 use kvorum_base::cursor::Reader;
 use kvorum_keyspace::collection::Kind;
-use kvorum_keyspace::{Fresh, Keyspace, LEVEL_MAX, Lifetime, Located, Rule, ValueRef};
+use kvorum_keyspace::{Fresh, KeyAccess, LEVEL_MAX, Lifetime, Located, Rule, ValueRef};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
@@ -20,6 +20,7 @@ use crate::encode::{Encoder, Ends, RELATIVE_MS_MAX};
 use crate::limits::{COMBINED_ELEMENTS_MAX, VALUE_BYTES_MAX};
 use crate::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX, fixed};
 use crate::spec::{Categories, Clock, Cost, Flags, Group, ONE_KEY, Spec, Traits};
+use crate::state::Keyspace;
 use crate::types::strings::lifetime;
 
 const DUMP: u16 = 74;
@@ -66,7 +67,7 @@ enum Restored<'a> {
     Collection(Kind, Vec<u8>),
 }
 
-fn dump(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn dump(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let Some(found) = keyspace.get(args.get(1)) else {
         return replies.null();
     };
@@ -168,7 +169,7 @@ fn ends_of(text: &[u8], is_absolute: bool) -> Result<Ends, Refusal> {
     }
 }
 
-fn apply_restore(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_restore(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let at = keyspace.locate(args.get(0));
     let (flags, kind) = (args.get(1)[0], args.get(1)[1]);
     let is_there = keyspace.settled(at).is_some();
@@ -201,7 +202,7 @@ fn apply_restore(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<
     replies.ok();
 }
 
-fn put(keyspace: &mut Keyspace, at: Located<'_>, value: Restored<'_>, lifetime: Lifetime) {
+fn put(keyspace: &mut KeyAccess, at: Located<'_>, value: Restored<'_>, lifetime: Lifetime) {
     match value {
         Restored::String(text) => {
             keyspace.put(at, Fresh::Text(&text), lifetime);

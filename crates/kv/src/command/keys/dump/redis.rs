@@ -7,7 +7,7 @@
 use std::io;
 
 use kvorum_keyspace::collection::Kind;
-use kvorum_keyspace::{Keyspace, ValueRef};
+use kvorum_keyspace::{KeyAccess, ValueRef};
 use kvorum_rdb::{self as rdb, Part, Version};
 
 use super::Restored;
@@ -50,7 +50,7 @@ impl Size {
 }
 
 /// The payload of a value; `None` if it is more than RESTORE takes.
-pub(super) fn dumped(keyspace: &Keyspace, value: ValueRef<'_>) -> Option<Vec<u8>> {
+pub(super) fn dumped(keyspace: &KeyAccess, value: ValueRef<'_>) -> Option<Vec<u8>> {
     let clock = keyspace.expiry_clock();
     if let ValueRef::Collection(collection) = value {
         if collection.len() > COMBINED_ELEMENTS_MAX {
@@ -88,7 +88,7 @@ impl From<rdb::Error> for Unsound {
 }
 
 /// Decodes a payload; `None` if it is invalid or beyond the limits.
-pub(super) fn restored(keyspace: &Keyspace, payload: &[u8]) -> Option<Restored<'static>> {
+pub(super) fn restored(keyspace: &KeyAccess, payload: &[u8]) -> Option<Restored<'static>> {
     let meter = keyspace.meter();
     meter.on_bytes(4 * payload.len());
     let (encoding, value) = rdb::open_payload(payload).ok()?;
@@ -115,7 +115,7 @@ pub(super) fn restored(keyspace: &Keyspace, payload: &[u8]) -> Option<Restored<'
     restored
 }
 
-fn load(keyspace: &Keyspace, of: &ValueType, source: Source<'_>) -> Option<Restored<'static>> {
+fn load(keyspace: &KeyAccess, of: &ValueType, source: Source<'_>) -> Option<Restored<'static>> {
     if let Some(collection) = &of.collection {
         let leaf = (collection.load)(keyspace, source)?;
         return (!leaf.is_empty()).then_some(Restored::Collection(collection.kind, leaf));

@@ -7,10 +7,10 @@
 
 use bytes::Bytes;
 use kvorum_base::cursor::{Reader, put_block};
-use kvorum_keyspace::Keyspace;
 use kvorum_keyspace::catalog::{FUNCTION_ROW, LIBRARY_ROW, Rows, rows_of};
 
 use crate::command::scripting::script::library::{self, Function};
+use crate::state::Keyspace;
 
 fn row_name(kind: u8, name: &[u8]) -> Bytes {
     [&[kind], name].concat().into()

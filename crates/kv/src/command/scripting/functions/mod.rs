@@ -9,9 +9,9 @@ mod libraries;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use kvorum_keyspace::Rule;
 use kvorum_keyspace::catalog::Rows;
 use kvorum_keyspace::limits::CATALOG_BYTES_MAX;
-use kvorum_keyspace::{Keyspace, Rule};
 use kvorum_rdb::Error;
 use kvorum_resp::{Args, Replies};
 
@@ -27,6 +27,7 @@ use crate::glob;
 use crate::limits::{KEPT_SCRIPTS_BYTES_MAX, TRANSACTION_UNITS_MAX};
 use crate::refusal::{Refusal, SLOW_PATTERN, shown, wrong_subcommand};
 use crate::spec::{Flags, Group, NodeCommand, PER_SHARD, Script, Spec};
+use crate::state::Keyspace;
 
 const FCALL: u16 = 320;
 const FCALL_RO: u16 = 321;
@@ -45,15 +46,21 @@ const NO_POLICY: &str =
     "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.";
 
 pub(crate) const SPECS: &[Spec] = &[
-    of_functions(Spec::write(FCALL, "fcall", -3, resolve_fcall, apply_fcall))
-        .summary("Runs a function, in one step.")
-        .perhaps_writes()
-        .flags(RUNS_A_SCRIPT)
-        .keys(KEYS, &["RW", "access", "update"])
-        .access_notes(UNKNOWN_USE)
-        .complexity(PERHAPS)
-        .script(Script::Function),
-    of_functions(Spec::read(FCALL_RO, "fcall_ro", -3, fcall_ro))
+    of_functions(Spec::shard_write(
+        FCALL,
+        "fcall",
+        -3,
+        resolve_fcall,
+        apply_fcall,
+    ))
+    .summary("Runs a function, in one step.")
+    .perhaps_writes()
+    .flags(RUNS_A_SCRIPT)
+    .keys(KEYS, &["RW", "access", "update"])
+    .access_notes(UNKNOWN_USE)
+    .complexity(PERHAPS)
+    .script(Script::Function),
+    of_functions(Spec::shard_read(FCALL_RO, "fcall_ro", -3, fcall_ro))
         .summary("Runs a function that changes nothing.")
         .flags(RUNS_A_SCRIPT)
         .keys(KEYS, &["RO", "access"])
@@ -67,7 +74,7 @@ pub(crate) const SPECS: &[Spec] = &[
 
 const FUNCTION: &[Spec] = &[
     changing("function|delete", 3).summary("Removes a library."),
-    of_functions(Spec::read(DUMP, "function|dump", 2, dump))
+    of_functions(Spec::shard_read(DUMP, "function|dump", 2, dump))
         .summary("Tells all libraries as bytes for FUNCTION RESTORE.")
         .without(Flags::READONLY),
     changing("function|flush", -2).summary("Removes all libraries."),
@@ -79,7 +86,7 @@ const FUNCTION: &[Spec] = &[
         .summary("Ends a function that runs. None runs long enough for that.")
         .flags(Flags::ALLOW_BUSY)
         .tips(&["request_policy:all_shards", "response_policy:one_succeeded"]),
-    of_functions(Spec::read(LIST, "function|list", -2, list))
+    of_functions(Spec::shard_read(LIST, "function|list", -2, list))
         .summary("Lists the libraries with their functions.")
         .without(Flags::READONLY)
         .tips(&["nondeterministic_output_order"]),
@@ -89,7 +96,7 @@ const FUNCTION: &[Spec] = &[
     changing("function|restore", -3)
         .summary("Gives the cluster what FUNCTION DUMP told.")
         .flags(Flags::DENYOOM),
-    of_functions(Spec::read(STATS, "function|stats", 2, stats))
+    of_functions(Spec::shard_read(STATS, "function|stats", 2, stats))
         .summary("Counts libraries and functions.")
         .without(Flags::READONLY)
         .flags(Flags::ALLOW_BUSY)

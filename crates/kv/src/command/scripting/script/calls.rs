@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use kvorum_base::name::key_of;
 use kvorum_base::{Slot, SlotSet};
-use kvorum_keyspace::{Keyspace, Reach, Rule};
+use kvorum_keyspace::{Reach, Rule};
 use kvorum_lua::{Heap, HostCall, Native, Value, number};
 use kvorum_resp::number::{parse_integer, put_double};
 use kvorum_resp::{Args, ArgsBuf, Replies, Version};
@@ -24,6 +24,7 @@ use crate::limits::{
 };
 use crate::refusal::Refusal;
 use crate::spec::{AllKeys, Flags, Group, Keys, NodeCommand, Run, Spec, Traits};
+use crate::state::Keyspace;
 use crate::types::timeouts::wait_numbers;
 
 /// The functions, by their numbers.
@@ -127,11 +128,12 @@ impl<'a> Calls<'a> {
         });
         let us = access
             .keyspace()
+            .current_step()
             .next_script_us()
             .or(fixed.map(|fixed| fixed.seed));
         Self {
             rights,
-            us: us.unwrap_or(access.keyspace().slot_version(slot)) % 1000,
+            us: us.unwrap_or(access.keyspace().table().slot_version(slot)) % 1000,
             only_reads: only_reads || matches!(access, Access::Reads(_)),
             access,
             database: asked.database,
@@ -224,13 +226,13 @@ impl<'a> Calls<'a> {
         let before = self.keyspace().meter().certain();
         let reply = self.run(arguments, heap);
         let mut by_command = self.keyspace().meter().certain() - before;
-        if self.keyspace().is_stopped() {
+        if self.keyspace().guard().is_stopped() {
             by_command = BEYOND_ANY_LIMIT;
         }
         self.spent += by_command;
         *spent += by_command;
         match &reply {
-            _ if self.keyspace().is_stopped() => Err(Value::Nil),
+            _ if self.keyspace().guard().is_stopped() => Err(Value::Nil),
             Ok(reply) if reply.starts_with(b"-") => Err(values::value(reply, self.version, heap)),
             Ok(reply) => Ok(values::value(reply, self.version, heap)),
             Err(text) => Err(heap.new_record("err", Value::text(text))),
@@ -254,7 +256,9 @@ impl<'a> Calls<'a> {
         }
         let reply = self.run_admitted(spec, &words, heap);
         // Afterwards, since Redis shows SELECT with the database that it chose.
-        self.keyspace().note_call(self.database, words.as_args());
+        self.keyspace()
+            .effects()
+            .note_call(self.database, words.as_args());
         reply
     }
 
@@ -305,7 +309,7 @@ impl<'a> Calls<'a> {
             let text = b" command is not allowed with BLOCK option from scripts";
             return Err([b"ERR ", name, text].concat());
         }
-        let (mut reply, lacks) = (Vec::new(), self.keyspace().lacks());
+        let (mut reply, lacks) = (Vec::new(), self.keyspace().current_step().lacks());
         let mut replies = Replies::stored_within(
             &mut reply,
             self.keyspace()
@@ -317,12 +321,12 @@ impl<'a> Calls<'a> {
             _ => self.run_command(spec, words, &mut replies)?,
         }
         if replies.is_cut() {
-            self.keyspace().lacks_reply_room();
+            self.keyspace().guard().lacks_reply_room();
             let text =
                 b"ERR it was done, and its reply is longer than the 32 MiB that a script is told";
             return Err(text.to_vec());
         }
-        let lacks = self.keyspace().lacks() > lacks;
+        let lacks = self.keyspace().current_step().lacks() > lacks;
         if let Some(guesses) = &mut self.guesses
             && let Some(guess) = guesses.instead_of(spec.name, &reply, lacks)
         {
@@ -354,7 +358,7 @@ impl<'a> Calls<'a> {
                 let encoded = command::resolve_at(keyspace.level(), spec, words)?;
                 let unnamed = keys_of(spec, words).filter(|key| !self.named.contains(key));
                 let unnamed: Vec<Vec<u8>> = unnamed.map(<[u8]>::to_vec).collect();
-                keyspace.side_effects_mut().touched.extend(unnamed);
+                keyspace.effects_mut().side_effects.touched.extend(unnamed);
                 // Events follow the logged command, not the requested one.
                 let was_full = keyspace.is_full();
                 command::apply(keyspace, &encoded, replies);
@@ -370,7 +374,7 @@ impl<'a> Calls<'a> {
 
     /// Whether the keys of a command are here.
     fn check_keys(&self, spec: &Spec, words: Args<'_>) -> Result<(), Vec<u8>> {
-        if self.keyspace().reach() == Some(Reach::Cluster) {
+        if self.keyspace().current_step().reach() == Some(Reach::Cluster) {
             return Ok(());
         }
         let served = self.keyspace().served();
@@ -423,7 +427,8 @@ impl<'a> Calls<'a> {
             }
             _ => {
                 if let Access::Everything(keyspace) = &mut self.access {
-                    keyspace.side_effects_mut().messages.push(words.clone());
+                    let messages = &mut keyspace.effects_mut().side_effects.messages;
+                    messages.push(words.clone());
                 }
                 // The subscribers are known only after the script has ended.
                 replies.integer(0);
@@ -443,7 +448,7 @@ fn words_of(keyspace: &Keyspace, arguments: &[Value], is_of_72: bool) -> Result<
         _ => 0,
     };
     if arguments.iter().map(len).sum::<usize>() > VALUE_BYTES_MAX + KEY_BYTES_MAX
-        || keyspace.is_guarded()
+        || keyspace.guard().is_on()
             && arguments
                 .iter()
                 .any(|argument| len(argument) > VALUE_BYTES_MAX)

@@ -4,13 +4,13 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_keyspace::Keyspace;
 use kvorum_lua::{Heap, HostCall, Native, Script, TableId, Value};
 
 use super::calls::{FUNCTIONS, error};
-use super::{Form, Interpreter, limits, thrown};
+use super::{Form, limits, thrown};
 use crate::command::scripting::scripts::TOO_LONG;
 use crate::limits::SCRIPT_TEXT_BYTES_MAX;
+use crate::state::Keyspace;
 
 /// The entry of the table `redis` that only libraries have.
 pub(super) const REGISTER: (&str, &str, Value) = (
@@ -215,7 +215,7 @@ pub(super) fn parse(text: &[u8]) -> Result<Script, String> {
 
 /// Runs a library, and gives its functions.
 pub(crate) fn functions_of(keyspace: &Keyspace, text: &[u8]) -> Result<Vec<Function>, Vec<u8>> {
-    let mut interpreter: Box<Interpreter> = keyspace.begin_script();
+    let mut interpreter = keyspace.derived().begin_script();
     let mut registry = Registry::default();
     let kept = interpreter.script_of(keyspace, Form::Library, text);
     let done = kept.map_err(String::into_bytes).and_then(|kept| {
@@ -235,7 +235,7 @@ pub(crate) fn functions_of(keyspace: &Keyspace, text: &[u8]) -> Result<Vec<Funct
             ended.result.map(drop).map_err(told)
         })
     });
-    keyspace.end_script(interpreter);
+    keyspace.derived().end_script(interpreter);
     done?;
     match registry.0.is_empty() {
         true => Err("ERR No functions registered".into()),

@@ -30,7 +30,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 use kvorum_base::Slot;
-use kvorum_keyspace::{Keyspace, Limit, Rule};
+use kvorum_keyspace::{Limit, Rule};
 use kvorum_lua::{Dialect, Ended, Failure, Heap, HostCall, Limits, Machine, Script, Value};
 use kvorum_resp::{Replies, replay_stored};
 use sha1::{Digest, Sha1};
@@ -43,6 +43,7 @@ use crate::limits::{
     KEPT_SCRIPTS_BYTES_MAX, SCRIPT_BYTES_MAX, SCRIPT_CALL_VALUES_MAX, SCRIPT_LEVELS_MAX,
     SCRIPT_REPLY_BYTES_MAX, SCRIPT_REPLY_ELEMENTS_MAX, SCRIPT_TEXT_BYTES_MAX, SCRIPT_UNITS_MAX,
 };
+use crate::state::{Interpreter, Kept, Keyspace};
 
 #[cfg(test)]
 pub(crate) use crate::command::scripting::script::calls::may_call;
@@ -68,21 +69,6 @@ impl Form {
             Self::Library => "user_function",
         }
     }
-}
-
-#[derive(Default, Debug)]
-struct Interpreter {
-    /// One machine for each form, with its level: the table `redis` depends on both.
-    machines: [Option<(u32, Machine)>; 2],
-    /// The parsed scripts of each form, by text. Comparing a long text is far cheaper than hashing it.
-    read: [BTreeMap<Box<[u8]>, Kept>; 2],
-}
-
-#[derive(Clone, Debug)]
-struct Kept {
-    script: Script,
-    /// Whether the script declares `no-writes`.
-    only_reads: bool,
 }
 
 /// A client's request to run a script.
@@ -215,7 +201,7 @@ fn says_it_only_reads(text: &[u8]) -> Result<bool, String> {
 fn limits(keyspace: &Keyspace, seed: u64) -> Limits {
     Limits {
         units: keyspace.units_left().unwrap_or(SCRIPT_UNITS_MAX),
-        bytes: match keyspace.is_guarded() {
+        bytes: match keyspace.guard().is_on() {
             true => keyspace
                 .catalog()
                 .limits()
@@ -223,7 +209,7 @@ fn limits(keyspace: &Keyspace, seed: u64) -> Limits {
                 .min(keyspace.scratch_room()) as usize,
             false => SCRIPT_BYTES_MAX,
         },
-        collects: keyspace.is_guarded(),
+        collects: keyspace.guard().is_on(),
         levels: SCRIPT_LEVELS_MAX,
         call_values: (keyspace.follows(Rule::ScriptsOf72)).then_some(SCRIPT_CALL_VALUES_MAX),
         seed,
@@ -232,12 +218,12 @@ fn limits(keyspace: &Keyspace, seed: u64) -> Limits {
 
 /// Runs a script or a function, and replies its return value.
 pub(crate) fn run(mut access: Access<'_>, asked: &Asked<'_>, replies: &mut Replies<'_>) {
-    let mut interpreter: Box<Interpreter> = access.keyspace().begin_script();
+    let mut interpreter = access.keyspace().derived().begin_script();
     let form = asked.function.map_or(Form::Script, |_| Form::Library);
     let kept = match interpreter.script_of(access.keyspace(), form, asked.text) {
         Ok(kept) => kept,
         Err(text) => {
-            access.keyspace().end_script(interpreter);
+            access.keyspace().derived().end_script(interpreter);
             return replies.error(&text);
         }
     };
@@ -260,17 +246,17 @@ pub(crate) fn run(mut access: Access<'_>, asked: &Asked<'_>, replies: &mut Repli
     keyspace
         .meter()
         .add(spent.saturating_sub(by_commands).min(limits.units + 1));
-    keyspace.end_script(interpreter);
+    keyspace.derived().end_script(interpreter);
     // Work first: whatever else stopped the script, a longer run may end otherwise.
     if keyspace.affords(0) {
         match reply {
             Err(Failed::Limit(_))
                 if (limits.bytes as u64) < keyspace.catalog().limits().script_bytes =>
             {
-                keyspace.exceeds(Limit::Scratch);
+                keyspace.guard().exceeds(Limit::Scratch);
             }
-            Err(Failed::Limit(_)) => keyspace.exceeds(Limit::ScriptMemory),
-            Err(Failed::LongReply) => keyspace.lacks_reply_room(),
+            Err(Failed::Limit(_)) => keyspace.guard().exceeds(Limit::ScriptMemory),
+            Err(Failed::LongReply) => keyspace.guard().lacks_reply_room(),
             _ => {}
         }
     }

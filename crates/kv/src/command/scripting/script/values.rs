@@ -157,7 +157,7 @@ impl<'a> Reader<'a> {
 /// Why a script has no reply.
 pub(super) enum Failed {
     Error(Vec<u8>),
-    /// The interpreter has stopped it.
+    /// The interpreter has stopped the script.
     Limit(Vec<u8>),
     LongReply,
     ManyElements,
@@ -204,7 +204,7 @@ pub(super) fn reply(
 struct Writer<'a> {
     heap: &'a Heap,
     version: Version,
-    /// Written so far.
+    /// The number of elements written so far.
     elements: usize,
     elements_max: usize,
 }

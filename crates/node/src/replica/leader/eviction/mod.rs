@@ -40,7 +40,6 @@ const LFU_SELECTED: &str = "ERR An LFU maxmemory policy is selected, idle time n
 /// Redis gives a new key a frequency of 5.
 const FREQUENCY_OFFSET: u8 = 4;
 
-/// A replica's eviction state.
 #[derive(Default, Debug)]
 pub(crate) struct Evictor {
     untold_reads: Vec<KeyHash>,
@@ -146,8 +145,8 @@ impl Evictor {
         eviction: &mut Eviction,
     ) {
         let [reads, writes] = executor.here().map_or_else(Default::default, |(shard, _)| {
-            shard.keyspace_mut().list_uses();
-            shard.keyspace_mut().take_uses()
+            shard.keyspace_mut().effects_mut().list_uses();
+            shard.keyspace_mut().effects_mut().take_uses()
         });
         let Some(state) = executor.summary() else {
             return;

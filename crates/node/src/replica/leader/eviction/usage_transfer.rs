@@ -39,7 +39,10 @@ impl UsageTransfer {
         let (mut cells, mut looks) = (Vec::new(), 0..BRIEFED_KEYS_PER_TICK);
         while let Some(slot) = self.slots.next_from(0) {
             let from = self.next.max(Position::first_of(slot));
-            let keys = keyspace.residents_from(from).map(|key| key.position);
+            let keys = keyspace
+                .table()
+                .residents_from(from)
+                .map(|key| key.position);
             for position in keys.take_while(|position| position.slot() == slot && *position >= from)
             {
                 self.next = position;

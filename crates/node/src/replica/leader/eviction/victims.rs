@@ -1,7 +1,7 @@
 //! Which keys a primary evicts.
 //!
 //! A random sample over all shards that share the full node says how cold its coldest keys are, and how many
-//! of them this shard has. A *hand* then goes round the shard's keys, as in the CLOCK algorithm, and takes
+//! of them this shard has. A *hand* then circles the shard's keys, as in the CLOCK algorithm, and takes
 //! those that are at least as cold. So a shard with only hot keys loses none, whichever shard is written.
 //!
 //! Keys are compared only with others of the same [`Ranking`]. Each ranking loses the same share of its keys.
@@ -132,7 +132,7 @@ impl Evictor {
         };
         let (mut bytes, mut names_bytes) = (0, 0);
         let (mut around, mut some) = (
-            keyspace.residents_from(self.hand),
+            keyspace.table().residents_from(self.hand),
             Vec::with_capacity(WARM_KEYS_MAX),
         );
         for _ in 0..EVICTION_LOOKS_PER_TURN / WARM_KEYS_MAX {

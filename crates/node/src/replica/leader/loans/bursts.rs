@@ -67,7 +67,7 @@ impl Primary<'_> {
     /// Whether a burst costs more than its members would alone: they find their keys one after the other, or
     /// could each go to a large value.
     pub(super) fn is_wasteful(&self, burst: &Request) -> bool {
-        burst.findings.max(burst.rounds.runs() as u32) > BURST_FINDINGS_MAX
+        burst.findings.max(burst.trips.runs() as u32) > BURST_FINDINGS_MAX
             || burst.travelling_bytes >= self.scaled(TRIAL_BYTES)
     }
 }

@@ -131,8 +131,8 @@ impl Home {
             .is_some_and(|loan| loan.knows_sizes || loan.stage == Stage::Held)
     }
 
-    /// Whether a loan is one round of a request with remote keys.
-    pub(super) fn is_round(&self, id: LoanId) -> bool {
+    /// Whether a loan is one round trip of a request with remote keys.
+    pub(super) fn is_trip(&self, id: LoanId) -> bool {
         self.loan(id)
             .is_some_and(|loan| loan.wants.has_remote_trial())
     }

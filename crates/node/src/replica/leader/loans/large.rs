@@ -17,7 +17,7 @@ use kvorum_kv::{Command, Keys, Rule};
 use super::primary::Primary;
 use super::requests::Request;
 use crate::format::loans::Age;
-use crate::limits::{HOME_AT_BYTES, ROUND_VALUES_MAX, TRIAL_BYTES};
+use crate::limits::{HOME_AT_BYTES, ROUND_TRIP_VALUES_MAX, TRIAL_BYTES};
 
 /// The large values of a request that are not remote, each with its trial if it has one.
 pub(super) type LargeKeys = BTreeMap<Name, Option<Vec<u8>>>;
@@ -26,18 +26,18 @@ impl Primary<'_> {
     /// At a lender: the bytes of the wanted values, and the large ones among them. A collection is large
     /// sooner than a string, since each replica of the home builds it element by element.
     pub(super) fn sizes_of(&self, wants: &Wants) -> (u64, Vec<(Name, u64)>) {
-        let (keyspace, round_bytes) = (self.keyspace, self.scaled(self.env.config.round_bytes));
+        let (keyspace, trip_bytes) = (self.keyspace, self.scaled(self.env.config.round_trip_bytes));
         let (mut bytes, mut large) = (0, Vec::new());
         for (name, size) in keyspace.values_wanted(wants) {
             bytes += size;
             let is_large = size >= self.scaled(HOME_AT_BYTES)
-                || size >= round_bytes / ROUND_VALUES_MAX
+                || size >= trip_bytes / ROUND_TRIP_VALUES_MAX
                     && keyspace.follows(Rule::RemoteKeys)
-                    && (size >= round_bytes * ROUND_VALUES_MAX
+                    && (size >= trip_bytes * ROUND_TRIP_VALUES_MAX
                         || keyspace.collection_len(keyspace.locate(name)) > 0);
             large.extend(is_large.then(|| (name.clone(), size)));
         }
-        if large.iter().map(|(_, size)| size).sum::<u64>() < round_bytes {
+        if large.iter().map(|(_, size)| size).sum::<u64>() < trip_bytes {
             large.clear();
         }
         (bytes, large)
@@ -59,7 +59,7 @@ impl Primary<'_> {
         if may_move && *bytes > 2 * self.bytes_at_home(request) {
             return Some(Rejection::run_at(self.env.ranges.slot_of(largest)));
         }
-        if request.large.is_empty() && request.rounds.is_empty() {
+        if request.large.is_empty() && request.trips.is_empty() {
             // Allow time for the transfer, even within a blocked client's short attempt.
             request.deadline_tick = request
                 .deadline_tick
@@ -90,9 +90,11 @@ impl Primary<'_> {
             request.to.slot.get(),
             self.keyspace.values_wanted(&request.wants),
         );
-        let drawing = request
-            .has_moved
-            .then(|| self.keyspace.slots_bytes(&SlotSet::of_runs([(slot, slot)])));
+        let drawing = request.has_moved.then(|| {
+            self.keyspace
+                .table()
+                .slots_bytes(&SlotSet::of_runs([(slot, slot)]))
+        });
         values
             .map(|(_, bytes)| bytes)
             .sum::<u64>()
@@ -121,7 +123,7 @@ impl Primary<'_> {
         Some(self.new_loan(self.owner_of(name)?, wants, (age, true)))
     }
 
-    /// The loans of a request that have a trial, other than its rounds.
+    /// The loans of a request that have a trial, other than its round trips.
     pub(super) fn trials_of<'a>(
         &'a self,
         request: &'a Request,
@@ -149,7 +151,7 @@ impl Primary<'_> {
         let replies = self.trials_of(request).map(|(id, wants)| {
             Some((
                 &wants.keys.keys().next()?[..],
-                Reader::new(self.keyspace.trial_replies(id)?),
+                Reader::new(self.keyspace.loans().trial_replies(id)?),
             ))
         });
         let command =

@@ -1,8 +1,8 @@
 //! The lender's end of a loan. It never unlocks by itself: only the home knows whether a command used the
 //! keys.
 //!
-//! The first round on remote keys lets the lender's waiting commands go first. Otherwise they would wait for
-//! all rounds of all older scripts.
+//! The first round trip on remote keys lets the lender's waiting commands go first. Otherwise they would wait
+//! for all round trips of all older scripts.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -100,7 +100,7 @@ impl Primary<'_> {
                 return self.keep_waiting((id, ask), met, reserved);
             }
         }
-        if ask.wants.keys.len() <= MANY_KEYS && !self.keyspace.can_lend(&ask.wants)
+        if ask.wants.keys.len() <= MANY_KEYS && !self.keyspace.table().can_lend(&ask.wants)
             || !self.may_try(&ask.wants)
         {
             return self.tell(id.home, id, LoanNote::NotHere);
@@ -114,7 +114,7 @@ impl Primary<'_> {
             .work
             .sealing
             .iter()
-            .any(|(slots, _)| self.keyspace.wants_any_of(&ask.wants, slots));
+            .any(|(slots, _)| self.keyspace.table().wants_any_of(&ask.wants, slots));
         if is_sealing {
             self.work.lender.asks.insert(id, ask);
         } else if !locks.is_empty()
@@ -138,8 +138,8 @@ impl Primary<'_> {
         }
     }
 
-    /// Whether an ask whose keys are free lets this shard's younger requests go first. The first round on
-    /// remote keys does, or a plain command would wait for all rounds of all older scripts.
+    /// Whether an ask whose keys are free lets this shard's younger requests go first. The first round trip
+    /// on remote keys does, or a plain command would wait for all round trips of all older scripts.
     ///
     /// Writes need one more pass over the queue, and reads need the proposed return to be applied. Neither
     /// depends on another request, so yielding cannot deadlock.

@@ -7,7 +7,7 @@
 //! - [`queue`]: which request gets which keys next;
 //! - [`requests`]: requests that wait at their home; [`reads`]: reads that wait for a lock;
 //! - [`home`] and [`lender`]: the two ends of a loan; [`large`]: values that should not travel;
-//! - [`remote`]: the rounds in which commands go to such values;
+//! - [`remote`]: the round trips in which commands go to such values;
 //! - [`bursts`]: the commands of pipelines, which go to their keys;
 //! - [`primary`]: proposes steps and sends messages to the other end, with retries.
 //!
@@ -223,12 +223,10 @@ impl LoanDriver {
         executor: &Executor,
         batches: &Batches,
     ) -> bool {
-        executor
-            .summary()
-            .is_some_and(|state| state.is_locked(name))
-            || self.lender.lending(name).is_some()
-                && !executor.has_planted(bugs::PROPOSED_LOCK_UNKNOWN)
-            || self.has_unseen_steps(raft, batches)
+        let is_applied = (executor.summary()).is_some_and(|state| state.is_locked(name));
+        let mut is_proposed = self.lender.lending(name).is_some();
+        is_proposed &= !executor.has_planted(bugs::PROPOSED_LOCK_UNKNOWN);
+        is_applied || is_proposed || self.has_unseen_steps(raft, batches)
     }
 
     #[inline]

@@ -68,7 +68,7 @@ impl Primary<'_> {
         for (slots, _) in self.work.sealing.clone() {
             let sealed = locks
                 .iter()
-                .filter(|(_, lock)| self.keyspace.wants_any_of(&lock.wants, &slots));
+                .filter(|(_, lock)| self.keyspace.table().wants_any_of(&lock.wants, &slots));
             self.recall(sealed.map(|(id, _)| *id), Age::default());
         }
         let (reads, mut requests) = (

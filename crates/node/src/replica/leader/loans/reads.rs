@@ -40,7 +40,7 @@ pub(crate) struct LockedRead {
     wants: Arc<Wants>,
     /// For a read of all keys: the last entry whose locks it waits for.
     upto: Option<Index>,
-    /// It waits for the memory for large reads, and reserves no keys meanwhile.
+    /// The read waits for the memory for large reads, and reserves no keys meanwhile.
     lacks_room: bool,
 }
 
@@ -61,7 +61,6 @@ pub(crate) enum Checked {
     Gone,
 }
 
-/// Where a read runs.
 #[derive(Clone, Copy)]
 pub(crate) struct Reading<'a> {
     pub(crate) group: GroupId,
@@ -118,7 +117,7 @@ impl LockedRead {
             self.wants
                 .keys
                 .keys()
-                .filter_map(|name| loans.lock_on(name)),
+                .filter_map(move |name| loans.lock_on(name)),
         )
     }
 }
@@ -151,12 +150,11 @@ impl LoanDriver {
         (env, peers, clients, queue): (&Env, &Peers, &mut Clients, &mut Queue),
     ) -> Checked {
         let (keyspace, loans) = (at.state.keyspace(), at.state.keyspace().loans());
-        let is_locked = || {
-            meets_all_locks(spec) || keys_of(spec, args).any(|name| loans.lock_on(name).is_some())
-        };
-        match is_step(keyspace, (spec, args), clients)
-            || !loans.locks().is_empty() && is_locked() && !keyspace.has_planted(bug_of(spec, at))
-        {
+        let mut is_locked = !loans.locks().is_empty()
+            && (meets_all_locks(spec)
+                || keys_of(spec, args).any(|name| loans.lock_on(name).is_some()));
+        is_locked = is_locked && !keyspace.has_planted(bug_of(spec, at));
+        match is_step(keyspace, (spec, args), clients) || is_locked {
             true => self.try_read(at, asked, (spec, args), (env, peers, clients, queue)),
             false => Checked::Free,
         }

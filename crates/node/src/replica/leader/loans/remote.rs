@@ -1,15 +1,16 @@
-//! The rounds of a request with [remote keys](RemoteTrial), and when its values travel instead.
+//! The round trips of a request with [remote keys](RemoteTrial), and when its values travel instead.
 //!
-//! The number of rounds that a script needs is unknown in advance. So each round counts for some bytes, and
-//! the values travel once the rounds have cost as much as they would. That costs at most about twice the
-//! better choice.
+//! The number of round trips that a script needs is unknown in advance. So each round trip counts for some
+//! bytes, and the values travel once the round trips have cost as much as they would. That costs at most
+//! about twice the better choice.
 //!
-//! A trial serves one request, but a value that has travelled serves all requests of its home. So the rounds
-//! of other requests that wait for the same key count too. Only the first of them ask the lender: an ask
-//! cannot be withdrawn, and each would recall a value that has travelled.
+//! A trial serves one request, but a value that has travelled serves all requests of its home. So the
+//! round trips of other requests that wait for the same key count too. Only the first of them ask the lender:
+//! an ask cannot be withdrawn, and each would recall a value that has travelled.
 //!
-//! The next round's ask leaves with the last round's return, and has the request's age. So the lender locks
-//! the keys again in the entry that unlocks them, and no younger write changes the replies in between.
+//! The next round trip's ask leaves with the last round trip's return, and has the request's age. So the
+//! lender locks the keys again in the entry that unlocks them, and no younger write changes the replies in
+//! between.
 
 use std::collections::BTreeMap;
 
@@ -20,12 +21,12 @@ use kvorum_kv::{Command, Fixed};
 use super::primary::Primary;
 use super::requests::{Obstacle, Request};
 use crate::format::loans::Age;
-use crate::limits::{ASKING_RIVALS_MAX, LOAN_BYTES_MAX, ROUNDS_MAX, TRIAL_BYTES};
+use crate::limits::{ASKING_RIVALS_MAX, LOAN_BYTES_MAX, ROUND_TRIPS_MAX, TRIAL_BYTES};
 
 /// The remote keys of one request.
 #[derive(Debug, Default)]
-pub(super) struct Rounds {
-    /// The next round's trial, for all lenders together.
+pub(super) struct RoundTrips {
+    /// The next round trip's trial, for all lenders together.
     trial: RemoteTrial,
     /// The bytes that `trial` takes in a log. Each pass over the queue needs this size.
     trial_bytes: usize,
@@ -39,7 +40,7 @@ pub(super) struct Rounds {
     parcel_bytes: u64,
 }
 
-impl Rounds {
+impl RoundTrips {
     pub(super) fn is_empty(&self) -> bool {
         self.sizes.is_empty()
     }
@@ -80,9 +81,9 @@ impl Rounds {
 impl Primary<'_> {
     /// Makes large values remote, unless the request's arguments show that they must travel.
     pub(super) fn add_remote(&mut self, request: &mut Request, mut large: BTreeMap<Name, u64>) {
-        large.retain(|name, _| !request.rounds.has(name) && !request.large.contains_key(name));
-        let (command, rounds) = (Command::decode(&request.command), &mut request.rounds);
-        if rounds.is_empty() {
+        large.retain(|name, _| !request.trips.has(name) && !request.large.contains_key(name));
+        let (command, trips) = (Command::decode(&request.command), &mut request.trips);
+        if trips.is_empty() {
             // The last three digits are the microseconds of `TIME`, and each script of a burst takes the
             // next.
             let numbers = [
@@ -93,52 +94,52 @@ impl Primary<'_> {
             let mixed = numbers
                 .iter()
                 .fold(0, |sum, number| Prng::new(sum ^ number).next_u64());
-            rounds.trial.fixed.seed = (mixed >> 10) * 1000 + self.work.stamp % 1000;
+            trips.trial.fixed.seed = (mixed >> 10) * 1000 + self.work.stamp % 1000;
             self.work.stamp += command.count();
         }
-        (rounds.trial.commands).append(&mut command.first_trial(large.keys().cloned()));
-        rounds.sizes.extend(large.clone());
-        large.retain(|name, _| !rounds.trial.commands.contains_key(name));
+        (trips.trial.commands).append(&mut command.first_trial(large.keys().cloned()));
+        trips.sizes.extend(large.clone());
+        large.retain(|name, _| !trips.trial.commands.contains_key(name));
         self.let_travel(request, |name| large.contains_key(name));
     }
 
-    /// Prepares the next round from the `wants` of a run that was taken back.
-    pub(super) fn end_round(&self, request: &mut Request, wants: &Wants) {
+    /// Prepares the next round trip from the `wants` of a run that was taken back.
+    pub(super) fn end_trip(&self, request: &mut Request, wants: &Wants) {
         if let Some(mut next) = RemoteTrial::of(wants) {
-            request.rounds.trial.fixed = next.fixed;
-            request.rounds.trial.commands.append(&mut next.commands);
+            request.trips.trial.fixed = next.fixed;
+            request.trips.trial.commands.append(&mut next.commands);
             self.let_travel(request, |name| wants.keys.get(name) == Some(&true));
         }
     }
 
-    /// Lets all remote values of a request travel if that is cheaper than another round. A request about all
-    /// keys has no rounds, since its loan is each lender's only one.
-    pub(super) fn maybe_end_rounds(&self, request: &mut Request) {
-        let rounds = &request.rounds;
-        if rounds.is_empty() {
+    /// Lets all remote values of a request travel if that is cheaper than another round trip. A request about
+    /// all keys has no round trips, since its loan is each lender's only one.
+    pub(super) fn maybe_end_trips(&self, request: &mut Request) {
+        let trips = &request.trips;
+        if trips.is_empty() {
             return;
         }
         let cost =
-            (rounds.runs + rounds.rivals) * self.env.config.round_bytes + rounds.parcel_bytes / 4;
-        let bytes: u64 = rounds.sizes.values().sum();
-        let is_cheaper = bytes <= LOAN_BYTES_MAX && (bytes < cost || rounds.runs >= ROUNDS_MAX);
-        if is_cheaper || request.wants.is_all() || rounds.trial_bytes > self.step_bytes_max() {
+            (trips.runs + trips.rivals) * self.env.config.round_trip_bytes + trips.parcel_bytes / 4;
+        let bytes: u64 = trips.sizes.values().sum();
+        let is_cheaper = bytes <= LOAN_BYTES_MAX && (bytes < cost || trips.runs >= ROUND_TRIPS_MAX);
+        if is_cheaper || request.wants.is_all() || trips.trial_bytes > self.step_bytes_max() {
             self.let_travel(request, |_| true);
         }
     }
 
-    /// Whether a request must delay its asks, since older requests run rounds on its key.
-    pub(super) fn waits_for_rivals(&self, rounds: &Rounds) -> bool {
+    /// Whether a request must delay its asks, since older requests run round trips on its key.
+    pub(super) fn waits_for_rivals(&self, trips: &RoundTrips) -> bool {
         let home = &self.work.home;
         let comes = |name: &Name| {
             home.loan_with(name, true)
                 .is_some_and(|id| home.brings_large(id))
         };
-        rounds.rivals >= ASKING_RIVALS_MAX && rounds.largest().is_some_and(|name| !comes(name))
+        trips.rivals >= ASKING_RIVALS_MAX && trips.largest().is_some_and(|name| !comes(name))
     }
 
     fn let_travel(&self, request: &mut Request, travels: impl Fn(&Name) -> bool) {
-        let Rounds { trial, sizes, .. } = &mut request.rounds;
+        let RoundTrips { trial, sizes, .. } = &mut request.trips;
         for (name, bytes) in sizes.extract_if(.., |name, _| travels(name)) {
             if bytes >= self.scaled(TRIAL_BYTES) {
                 request.hauled = Some(self.env.ranges.slot_of(&name));
@@ -147,18 +148,18 @@ impl Primary<'_> {
             request.travelling_bytes += bytes;
             request.large.insert(name, None);
         }
-        request.rounds.trial_bytes = trial.wants().bytes();
+        request.trips.trial_bytes = trial.wants().bytes();
     }
 
-    /// The loans for the next round on these remote keys, one at each lender.
-    pub(super) fn loans_for_round(
+    /// The loans for the next round trip on these remote keys, one at each lender.
+    pub(super) fn loans_for_trip(
         &mut self,
         request: &Request,
         age: Age,
         names: &[&Name],
     ) -> Result<Vec<LoanId>, Obstacle> {
         let (all, mut trials) = (
-            &request.rounds.trial,
+            &request.trips.trial,
             BTreeMap::<GroupId, RemoteTrial>::new(),
         );
         for &name in names {

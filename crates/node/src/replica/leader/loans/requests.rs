@@ -24,7 +24,7 @@ use super::bursts::{Planned, patience_ticks};
 use super::home::Stage;
 use super::large::LargeKeys;
 use super::primary::Primary;
-use super::remote::Rounds;
+use super::remote::RoundTrips;
 use crate::clients::{DISSOLVED, redirect};
 use crate::env::Env;
 use crate::format::loans::{Age, LoanStep, put_step};
@@ -38,9 +38,9 @@ use crate::turn::Outbox;
 const FINDINGS_TO_GUARD: u32 = 2;
 const FINDINGS_TO_FIX: u32 = 3;
 const FINDINGS_TO_EXCLUDE: u32 = 4;
-/// Number of rounds on remote keys after which a request also blocks all younger scripts: scripts may write
-/// keys that they do not name.
-const ROUNDS_TO_EXCLUDE: u64 = 16;
+/// Number of round trips on remote keys after which a request also blocks all younger scripts: scripts may
+/// write keys that they do not name.
+const ROUND_TRIPS_TO_EXCLUDE: u64 = 16;
 
 /// The reason why a request waits.
 #[derive(Clone, Copy, Debug)]
@@ -89,7 +89,7 @@ pub(super) struct Request {
     pub(super) large: LargeKeys,
     /// The logical bytes of the values in `large`.
     pub(super) travelling_bytes: u64,
-    pub(super) rounds: Rounds,
+    pub(super) trips: RoundTrips,
     /// The slot of a value that travels although it is large enough for a trial.
     pub(super) hauled: Option<Slot>,
     /// The request moved its home here because of a large value.
@@ -191,7 +191,7 @@ impl WaitingRequests {
             finds_keys,
             large: LargeKeys::new(),
             travelling_bytes: 0,
-            rounds: Rounds::default(),
+            trips: RoundTrips::default(),
             hauled: None,
             has_moved,
             findings: 0,
@@ -241,7 +241,7 @@ impl WaitingRequests {
         self.guarded = Guarded::default();
         self.rivals.clear();
         let open = self.all.iter().filter(|(_, request)| {
-            request.batch.is_none() || request.finds_keys || request.rounds.runs() > 0
+            request.batch.is_none() || request.finds_keys || request.trips.runs() > 0
         });
         open.map(|(age, _)| *age)
     }
@@ -314,7 +314,7 @@ impl Primary<'_> {
             };
             let request = requests.all.get_mut(&age).expect("found or added");
             let misses_slots = !wants.questions.is_empty();
-            self.end_round(request, &wants);
+            self.end_trip(request, &wants);
             let has_found = Arc::make_mut(&mut request.wants).merge(wants);
             request.findings += u32::from(has_found);
             if misses_slots && !has_found {
@@ -340,7 +340,7 @@ impl Primary<'_> {
             ..
         } = &mut *requests;
         let request = all.get_mut(&age)?;
-        request.rounds.see_rivals(rivals);
+        request.trips.see_rivals(rivals);
         if request.batch.is_none() {
             let gathered = self.gather(request, age);
             if let Some(rejection) = self
@@ -376,17 +376,18 @@ impl Primary<'_> {
             }
         }
         for id in &request.loans {
-            if request.batch.is_none() || request.finds_keys && !self.work.home.is_round(*id) {
+            if request.batch.is_none() || request.finds_keys && !self.work.home.is_trip(*id) {
                 self.work.home.need(*id, age);
             }
         }
-        request.rounds.count_as_rival(rivals);
-        let runs = request.rounds.runs();
+        request.trips.count_as_rival(rivals);
+        let runs = request.trips.runs();
         if runs > 0 || request.findings + u32::from(request.is_burst) >= FINDINGS_TO_GUARD {
             guarded
                 .keys
                 .extend(request.wants.keys.keys().take(MANY_KEYS).cloned());
-            guarded.is_all |= request.findings >= FINDINGS_TO_EXCLUDE || runs >= ROUNDS_TO_EXCLUDE;
+            guarded.is_all |=
+                request.findings >= FINDINGS_TO_EXCLUDE || runs >= ROUND_TRIPS_TO_EXCLUDE;
         }
         let request = &requests.all[&age];
         (request.batch.is_none() || request.findings > 0 || runs > 0).then_some(&request.wants)
@@ -446,13 +447,13 @@ impl Primary<'_> {
                     .is_some_and(|loan| !loan.holds_up(&request.wants))
             });
         if request.reach == Reach::Cluster && !has_loans {
-            self.maybe_end_rounds(request);
-            if self.waits_for_rivals(&request.rounds) {
+            self.maybe_end_trips(request);
+            if self.waits_for_rivals(&request.trips) {
                 request.loans.clear();
                 return Ok(Some(Obstacle::Others));
             }
             request.planned = None;
-            if request.is_burst && !request.finds_keys && request.rounds.is_empty() {
+            if request.is_burst && !request.finds_keys && request.trips.is_empty() {
                 request.planned = self.plan_burst(request, age)?;
             }
             request.loans = self.loans_for(request, age)?;
@@ -496,10 +497,10 @@ impl Primary<'_> {
                         .loan(*id)
                         .is_some_and(|loan| !loan.holds_up(&request.wants))
             }) {
-                Some(id) if !request.rounds.has(name) || self.work.home.brings_large(id) => {
+                Some(id) if !request.trips.has(name) || self.work.home.brings_large(id) => {
                     loans.push(id);
                 }
-                _ if request.rounds.has(name) => remote.push(name),
+                _ if request.trips.has(name) => remote.push(name),
                 _ if let Some(Some(trial)) = request.large.get(name) => {
                     loans.push(
                         self.loan_for_trial(request, age, name, trial)
@@ -532,7 +533,7 @@ impl Primary<'_> {
         {
             return Err(Obstacle::Lender(*lender));
         }
-        loans.extend(self.loans_for_round(request, age, &remote)?);
+        loans.extend(self.loans_for_trip(request, age, &remote)?);
         for ((lender, _), keys) in missing {
             let wants = Wants {
                 keys: keys.into_iter().collect(),
@@ -588,12 +589,12 @@ impl Primary<'_> {
             });
         }
         let (home, mut fixed) = (&self.work.home, request.fixed);
-        if request.loans.iter().any(|id| home.is_round(*id)) {
-            trials.extend(request.loans.iter().filter(|id| home.is_round(**id)));
+        if request.loans.iter().any(|id| home.is_trip(*id)) {
+            trials.extend(request.loans.iter().filter(|id| home.is_trip(**id)));
             let loans = trials.iter().filter_map(|id| home.loan(*id));
             fixed = Some(
                 request
-                    .rounds
+                    .trips
                     .begin_run(loans.map(|loan| loan.parcel_bytes).sum()),
             );
         }

@@ -1,10 +1,10 @@
 //! The source of a move: the primary of the group that owns the slots streams them.
 //!
-//! The first round sends all data, and each later round the changes since the previous one. Once a round is
-//! so small that the rest needs only a short pause, the slots are sealed and a last round sends the remaining
+//! The first pass sends all data, and each later pass the changes since the previous one. Once a pass is
+//! so small that the rest needs only a short pause, the slots are sealed and a last pass sends the remaining
 //! changes. Changes are the difference between two views, so apply records nothing.
 //!
-//! A writer can be faster than the stream. After a few rounds that do not get smaller, writes to these slots
+//! A writer can be faster than the stream. After a few passes that do not get smaller, writes to these slots
 //! wait at admission until they are sealed; nothing else waits.
 
 use std::collections::VecDeque;
@@ -23,7 +23,7 @@ use crate::env::Env;
 use crate::format::delta::put_change;
 use crate::format::moves::{MoveEntry, MoveNote, Piece, Progress, StreamSummary, put_piece};
 use crate::limits::{
-    MOVE_ASK_TICKS, MOVE_HEARD_TICKS, MOVE_PIECE_BYTES, MOVE_RETRY_TICKS, MOVE_ROUNDS_FREE,
+    MOVE_ASK_TICKS, MOVE_HEARD_TICKS, MOVE_PASSES_FREE, MOVE_PIECE_BYTES, MOVE_RETRY_TICKS,
     MOVE_SEAL_BYTES, MOVE_SEAL_TICKS, MOVE_SHRINKING, MOVE_WINDOW,
 };
 use crate::moves::Moving;
@@ -34,26 +34,26 @@ use crate::status::MoveStatus;
 pub(crate) struct OutgoingStream {
     attempt: u32,
     slots: SlotSet,
-    /// The changes that the current round streams.
-    round: Option<Delta>,
-    /// Whether the slots were sealed when the current round began.
-    round_is_last: bool,
-    round_bytes: usize,
-    /// The tick at which the current round began.
-    round_tick: u64,
+    /// The changes that the current pass streams.
+    pass: Option<Delta>,
+    /// Whether the slots were sealed when the current pass began.
+    pass_is_last: bool,
+    pass_bytes: usize,
+    /// The tick at which the current pass began.
+    pass_tick: u64,
     /// Bytes of all pieces sent since `since_tick`, without retransmissions.
     sent_bytes: u64,
     since_tick: u64,
     /// Encoded changes that are not in a piece yet.
     stream: Vec<u8>,
     scratch: Vec<u8>,
-    /// The view of the last completed round. It is held while the next round compares against it: the last
+    /// The view of the last completed pass. It is held while the next pass compares against it: the last
     /// reference frees all data removed since, and that must happen incrementally.
     streamed: Option<Frozen>,
     /// The view before `streamed`, waiting to be released.
     outdated: Option<Frozen>,
-    rounds: u32,
-    /// The last round is completely cut into pieces.
+    passes: u32,
+    /// The last pass is completely cut into pieces.
     is_made: bool,
     /// The level of the source, and the number of the first piece that was made at it.
     level: u32,
@@ -74,17 +74,17 @@ impl OutgoingStream {
         Self {
             attempt,
             slots,
-            round: None,
-            round_is_last: false,
-            round_bytes: 0,
-            round_tick: now_tick,
+            pass: None,
+            pass_is_last: false,
+            pass_bytes: 0,
+            pass_tick: now_tick,
             sent_bytes: 0,
             since_tick: now_tick,
             stream: Vec::new(),
             scratch: Vec::new(),
             streamed: None,
             outdated: None,
-            rounds: 0,
+            passes: 0,
             is_made: false,
             level: LEVEL_FIRST,
             level_from: 0,
@@ -99,18 +99,18 @@ impl OutgoingStream {
 
     /// Whether writes to a slot wait until it is sealed. They never wait for a silent target.
     pub(super) fn holds_back(&self, slot: Slot, now_tick: u64) -> bool {
-        let is_late = self.rounds >= MOVE_ROUNDS_FREE && !self.is_made;
+        let is_late = self.passes >= MOVE_PASSES_FREE && !self.is_made;
         is_late && self.is_heard(now_tick) && self.slots.contains(slot)
     }
 
-    /// Whether the background budget allows another piece. The first round waits for the budget. So does the
-    /// second while it is far smaller, or it would be a load spike after a long first round. Other rounds
+    /// Whether the background budget allows another piece. The first pass waits for the budget. So does the
+    /// second while it is far smaller, or it would be a load spike after a long first pass. Other passes
     /// ignore the budget, or they would not shrink.
     fn fits(&self, background: &Background) -> bool {
-        let before = self.sent_bytes.saturating_sub(self.round_bytes as u64);
+        let before = self.sent_bytes.saturating_sub(self.pass_bytes as u64);
         let has_time = MOVE_SEAL_BYTES as u64..before / MOVE_SHRINKING;
-        let is_second = self.rounds == 1 && self.round.is_some();
-        let yields = self.rounds == 0 || is_second && has_time.contains(&(self.round_bytes as u64));
+        let is_second = self.passes == 1 && self.pass.is_some();
+        let yields = self.passes == 0 || is_second && has_time.contains(&(self.pass_bytes as u64));
         !yields || background.has_room(Chore::Move)
     }
 
@@ -118,8 +118,8 @@ impl OutgoingStream {
         now_tick.saturating_sub(self.heard_tick) <= MOVE_HEARD_TICKS
     }
 
-    fn is_round_over(&self) -> bool {
-        self.round.is_none() && self.stream.is_empty()
+    fn is_pass_over(&self) -> bool {
+        self.pass.is_none() && self.stream.is_empty()
     }
 
     fn is_confirmed(&self) -> bool {
@@ -128,14 +128,14 @@ impl OutgoingStream {
 
     /// Whether the remaining changes need only a short pause, and the target is ready for them.
     fn may_seal(&self, now_tick: u64) -> bool {
-        let is_small = self.round_bytes <= MOVE_SEAL_BYTES
+        let is_small = self.pass_bytes <= MOVE_SEAL_BYTES
             && self.unconfirmed.len() * MOVE_PIECE_BYTES <= MOVE_SEAL_BYTES;
-        // The older the last round, the more changes have accumulated.
-        let is_fresh = now_tick - self.round_tick <= MOVE_HEARD_TICKS;
+        // The older the last pass, the more changes have accumulated.
+        let is_fresh = now_tick - self.pass_tick <= MOVE_HEARD_TICKS;
         // A target of a lower level answers and stages nothing: the slots would be sealed in vain.
         let is_staging = self.next - self.unconfirmed.len() as u64 > self.level_from;
         let is_there = is_staging && self.is_heard(now_tick);
-        self.rounds > 0 && self.is_round_over() && is_small && is_fresh && is_there
+        self.passes > 0 && self.is_pass_over() && is_small && is_fresh && is_there
     }
 
     /// The next piece of the stream, if there is anything to send.
@@ -148,25 +148,25 @@ impl OutgoingStream {
     ) -> Option<Bytes> {
         let before = self.stream.len();
         while self.stream.len() < bytes_max
-            && let Some(round) = &mut self.round
+            && let Some(pass) = &mut self.pass
         {
-            match round.next_change() {
+            match pass.next_change() {
                 Some(change) => {
                     self.scratch.clear();
                     put_change(&mut self.scratch, &change);
                     put_block(&mut self.stream, &self.scratch);
                 }
                 None => {
-                    self.rounds += 1;
+                    self.passes += 1;
                     self.outdated = self.streamed.take();
-                    self.streamed = self.round.take().map(Delta::into_new);
+                    self.streamed = self.pass.take().map(Delta::into_new);
                 }
             }
         }
-        self.round_bytes += self.stream.len() - before;
+        self.pass_bytes += self.stream.len() - before;
         let taken = self.stream.len().min(bytes_max);
         let bytes: Vec<u8> = self.stream.drain(..taken).collect();
-        self.is_made = self.round_is_last && self.is_round_over();
+        self.is_made = self.pass_is_last && self.is_pass_over();
         // A new level is worth an empty piece: the target must have that level before it gets the slots.
         if bytes.is_empty() && self.next > self.level_from {
             return None;
@@ -208,7 +208,7 @@ impl OutgoingStream {
     }
 
     fn into_views(self) -> impl Iterator<Item = Frozen> {
-        let unfinished = self.round.map(Delta::into_new);
+        let unfinished = self.pass.map(Delta::into_new);
         [self.outdated, self.streamed, unfinished]
             .into_iter()
             .flatten()
@@ -341,8 +341,8 @@ impl Mover<'_> {
             return;
         }
         let is_last = out.sealed.is_some();
-        // Never throttle a round that writers wait for.
-        let somebody_waits = is_last || source.rounds >= MOVE_ROUNDS_FREE;
+        // Never throttle a pass that writers wait for.
+        let somebody_waits = is_last || source.passes >= MOVE_PASSES_FREE;
         let bytes_max = match somebody_waits {
             true => MOVE_PIECE_BYTES,
             false => self.moving.bandwidth.piece_bytes_max(),
@@ -354,18 +354,18 @@ impl Mover<'_> {
             && !source.is_made
             && (somebody_waits || self.moving.bandwidth.has_room() && source.fits(self.background))
         {
-            if source.is_round_over() {
-                // Another round is worth it once the one before has arrived, and if it was not small.
+            if source.is_pass_over() {
+                // Another pass is worth it once the one before has arrived, and if it was not small.
                 let has_arrived =
                     source.unconfirmed.is_empty() && source.is_heard(self.env.now_tick);
                 let is_worth_it = has_arrived && !source.may_seal(self.env.now_tick);
-                if !is_last && source.rounds > 0 && !is_worth_it {
+                if !is_last && source.passes > 0 && !is_worth_it {
                     break;
                 }
                 let frozen = keyspace.freeze(&out.slots);
-                source.round = Some(Delta::new(source.streamed.clone(), frozen));
-                (source.round_is_last, source.round_bytes) = (is_last, 0);
-                source.round_tick = self.env.now_tick;
+                source.pass = Some(Delta::new(source.streamed.clone(), frozen));
+                (source.pass_is_last, source.pass_bytes) = (is_last, 0);
+                source.pass_tick = self.env.now_tick;
             }
             let piece = source.next_piece(id, out, self.raft.group(), bytes_max);
             if let Some(outdated) = source.outdated.take() {
@@ -480,7 +480,7 @@ mod tests {
     use crate::background::Foreground;
 
     #[test]
-    fn a_later_round_yields_only_while_rounds_shrink() {
+    fn a_later_pass_yields_only_while_passes_shrink() {
         let mut spent = Background::new(1 << 20);
         spent.follow(Foreground {
             requests: 100,
@@ -488,14 +488,14 @@ mod tests {
             applied: 0,
         });
         spent.spend(Chore::Move, 1);
-        let hurries = |rounds, round_bytes: usize| {
+        let hurries = |passes, pass_bytes: usize| {
             let mut source = OutgoingStream::new(1, SlotSet::all(), 0);
-            source.round = Some(Delta::new(
+            source.pass = Some(Delta::new(
                 None,
                 Keyspace::new([0; 16]).freeze(&SlotSet::all()),
             ));
-            (source.rounds, source.round_bytes) = (rounds, round_bytes);
-            source.sent_bytes = (80 << 20) + round_bytes as u64;
+            (source.passes, source.pass_bytes) = (passes, pass_bytes);
+            source.sent_bytes = (80 << 20) + pass_bytes as u64;
             source.fits(&spent)
         };
         assert!(!hurries(0, 0));

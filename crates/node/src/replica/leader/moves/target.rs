@@ -110,8 +110,8 @@ impl Mover<'_> {
             attempt: stream.attempt,
             next: stream.pieces,
         };
-        let checks = !self.env.config.planted.has(bugs::RECEIVED_UNCHECKED);
-        if checks && self.progress_of(stream.id) != whole {
+        let lacks_pieces = self.progress_of(stream.id) != whole;
+        if lacks_pieces && !self.env.config.planted.has(bugs::RECEIVED_UNCHECKED) {
             return self.tell_progress(node, source, stream.id);
         }
         let received = MoveEntry::Received(stream);

@@ -1,0 +1,277 @@
+//! The interface of commands to keys: reads, writes, clocks, random numbers and limits.
+//!
+//! A command need not know where a key lies, or whether its step may be taken back. A read finds a borrowed
+//! key in its loan. A [write](mod@write) first fills the [undo log](undo), and lists the key for the node.
+#![allow(missing_docs, reason = "some names say it all")]
+
+mod expiry;
+mod undo;
+mod write;
+
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use kvorum_base::{Bug, Prng, Slot, UnixMillis};
+
+use crate::budget::Meter;
+use crate::bugs;
+use crate::catalog::Catalog;
+use crate::collection::CollectionRef;
+use crate::collection::stream::Consumer;
+use crate::effects::Effects;
+use crate::expiry::Clock;
+use crate::hash;
+use crate::level::{LEVEL_FIRST, Rule};
+use crate::loans::Borrows;
+use crate::polls::Polls;
+use crate::position::{Located, Locator};
+use crate::rng::Rng;
+use crate::step::{Guard, Step};
+use crate::storage::Entry;
+use crate::table::Table;
+use crate::undo::UndoLog;
+use crate::value::ValueRef;
+
+/// Set in the version of a key that is expired and not removed yet: neither its own version, which
+/// it had while it was there, nor that of the last removal, which it had before it was set.
+const EXPIRED_VERSION: u64 = 1 << 62;
+
+/// Set in the version of a hash with fields that have ended and are not removed yet. More may end with any
+/// entry, so the rest of that version depends on the clock.
+const FIELDS_ENDED_VERSION: u64 = 1 << 61;
+
+/// The keys of a shard as a command sees them. It offers no step of a loan, a move or a snapshot.
+#[derive(Debug)]
+pub struct KeyAccess {
+    pub(crate) table: Table,
+    pub(crate) borrows: Borrows,
+    pub(crate) clock: Clock,
+    pub(crate) level: u32,
+    pub(crate) catalog: Arc<Catalog>,
+    // The remaining fields are not replicated.
+    pub(crate) step: Step,
+    pub(crate) guard: Guard,
+    pub(crate) undo: UndoLog,
+    pub(crate) effects: Effects,
+    pub(crate) rng: Rng,
+    pub(crate) polls: RefCell<Polls>,
+}
+
+/// A key as a read finds it.
+#[derive(Clone, Copy, Debug)]
+pub struct Found<'a> {
+    pub value: ValueRef<'a>,
+    pub deadline: Option<UnixMillis>,
+    pub version: u64,
+}
+
+impl KeyAccess {
+    pub(crate) fn new(table: Table) -> Self {
+        Self {
+            table,
+            borrows: Borrows::default(),
+            clock: Clock::default(),
+            level: LEVEL_FIRST,
+            catalog: Arc::default(),
+            step: Step::default(),
+            guard: Guard::default(),
+            undo: UndoLog::default(),
+            effects: Effects::default(),
+            rng: Rng::default(),
+            polls: RefCell::default(),
+        }
+    }
+
+    /// Whether this replica has a planted bug.
+    #[must_use]
+    #[inline]
+    pub fn has_planted(&self, bug: Bug) -> bool {
+        self.table.has_planted(bug)
+    }
+
+    #[inline]
+    pub fn follows(&self, rule: Rule) -> bool {
+        rule.holds_at(self.level)
+    }
+
+    /// The level by which commands are applied.
+    #[must_use]
+    pub fn level(&self) -> u32 {
+        self.level
+    }
+
+    /// Whether the shard copies another cluster, which alone decides what expires or is evicted.
+    #[inline]
+    pub fn is_standby(&self) -> bool {
+        self.catalog.is_standby() && self.follows(Rule::Standby)
+    }
+
+    /// The keyed hash that places keys and members.
+    #[inline]
+    pub fn locator(&self) -> &Locator {
+        self.table.locator()
+    }
+
+    /// The position of a key, whether it exists or not.
+    #[inline]
+    pub fn locate<'a>(&self, key: &'a [u8]) -> Located<'a> {
+        self.table.locate(key)
+    }
+
+    /// A key, unless it is absent or expired.
+    #[must_use]
+    pub fn get(&self, key: &[u8]) -> Option<Found<'_>> {
+        let at = self.locate(key);
+        let found = self.found(at);
+        if found.is_some() {
+            self.effects.trace_read(at, self.table.served());
+        }
+        self.effects.count_lookup(found.is_some());
+        found
+    }
+
+    /// As [`Self::get`], without counting a hit or a miss.
+    pub fn found(&self, at: Located<'_>) -> Option<Found<'_>> {
+        let entry = self.entry(at)?;
+        (!self.is_expired(entry)).then(|| Found {
+            value: entry.value(),
+            deadline: entry.deadline(),
+            version: entry.version(),
+        })
+    }
+
+    pub(crate) fn entry(&self, at: Located<'_>) -> Option<&Entry> {
+        if self.step.is_away(at, self.table.served()) {
+            return self.step.lent_entry(at.key, &self.borrows);
+        }
+        self.table.find(at)
+    }
+
+    fn is_expired(&self, entry: &Entry) -> bool {
+        entry.is_expired_at(self.expiry_clock())
+    }
+
+    /// The logical bytes of a key and its value, unless the key is absent or expired.
+    #[must_use]
+    pub fn bytes_of(&self, key: &[u8]) -> Option<u64> {
+        let entry = self.entry(self.locate(key))?;
+        (!self.is_expired(entry)).then(|| entry.weight().bytes)
+    }
+
+    /// Whether a key is here, expired or not.
+    #[must_use]
+    pub fn is_stored(&self, key: &[u8]) -> bool {
+        self.entry(self.locate(key)).is_some()
+    }
+
+    /// How many elements the collection of a key has, expired or not; none if there is no such key.
+    pub fn collection_len(&self, at: Located<'_>) -> u64 {
+        let held = self.entry(at).and_then(Entry::collection);
+        held.map_or(0, CollectionRef::len)
+    }
+
+    /// The version of a key: that of its last change; of an absent key, that of the last removal
+    /// from its slot, or from its part of a range.
+    #[must_use]
+    pub fn version_of(&self, key: &[u8]) -> u64 {
+        let (at, clock) = (self.locate(key), self.expiry_clock());
+        match self.entry(at) {
+            Some(entry) if self.is_expired(entry) => EXPIRED_VERSION | entry.version(),
+            Some(entry) if entry.due().first_field.is_some_and(|first| first < clock) => {
+                FIELDS_ENDED_VERSION | hash::numbers([entry.version(), clock.get()]) >> 3
+            }
+            Some(entry) => entry.version(),
+            None => self.version_of_absent(at),
+        }
+    }
+
+    fn version_of_absent(&self, at: Located<'_>) -> u64 {
+        let removal = self.step.removal_of_visitor(at, &self.table);
+        let version = (removal.filter(|_| self.follows(Rule::Bursts)))
+            .or_else(|| Some(self.borrows.key(at.key)?.version))
+            .unwrap_or_else(|| self.table.last_removal(at));
+        if self.has_planted(bugs::ABSENT_VERSION_ZERO) {
+            return 0;
+        }
+        version
+    }
+
+    #[inline]
+    pub fn meter(&self) -> &Meter {
+        self.table.meter()
+    }
+
+    #[inline]
+    pub fn guard(&self) -> &Guard {
+        &self.guard
+    }
+
+    /// Whether the step may do `units` more work. Without a guard it always may.
+    #[must_use]
+    pub fn affords(&self, units: u64) -> bool {
+        self.guard.affords(units, &self.table)
+    }
+
+    /// As [`Self::affords`], for an upper estimate. It counts against patience, not against the limit.
+    #[must_use]
+    pub fn has_time_for(&self, units: u64) -> bool {
+        self.guard.has_time_for(units, self.meter())
+    }
+
+    /// Whether a command may do `units` of work at once. Without a guard it may only if that `is_small`. The
+    /// same holds in bursts and trials, since the second run of a trial has no guard.
+    #[must_use]
+    pub fn permits(&self, is_small: bool, units: u64) -> bool {
+        self.guard.permits(is_small, units, &self.table)
+    }
+
+    /// How much work the step still [affords](Self::affords), if it is guarded.
+    pub fn units_left(&self) -> Option<u64> {
+        self.guard.units_left(self.meter())
+    }
+
+    /// The memory that one command may take for its own work. It follows from the entry's ceiling, so all
+    /// replicas have it. An unguarded command has no limit: it is small, or repeats a trial that has passed.
+    pub fn scratch_room(&self) -> u64 {
+        match self.follows(Rule::ScratchMemory) {
+            true => self.guard.scratch_room(&self.table),
+            false => u64::MAX,
+        }
+    }
+
+    /// A generator for a read of a key in this slot.
+    pub fn chance(&self, slot: Slot) -> Prng {
+        self.rng.for_read(slot, &self.table, self.clock())
+    }
+
+    /// A generator for a write to a key in this slot.
+    pub fn chance_of_write(&self, slot: Slot) -> Prng {
+        let is_borrowed = self.step.reach().is_some() && !self.table.served().contains(slot);
+        (self.rng).for_write(slot, is_borrowed, &self.table, self.clock())
+    }
+
+    #[inline]
+    pub fn effects(&self) -> &Effects {
+        &self.effects
+    }
+
+    /// Notes a secondary event of the running command.
+    pub fn note_besides(&mut self, event: &str, name: &[u8]) {
+        self.effects.note_besides(event, name);
+    }
+
+    /// Notes that a consumer has polled a stream just now.
+    pub fn note_poll(&self, stream: &[u8], group: u64, consumer: &Consumer) {
+        let poller = (self.locate(stream).position, group, consumer.number);
+        (self.polls.borrow_mut()).note(poller, self.reading_clock().get());
+    }
+
+    /// When a consumer last asked for entries, in Unix milliseconds. A read in the log gets the logged time.
+    pub fn last_poll_ms(&self, stream: &[u8], group: u64, consumer: &Consumer) -> u64 {
+        if self.rng.is_logged() {
+            return consumer.seen_ms;
+        }
+        let poller = (self.locate(stream).position, group, consumer.number);
+        consumer.seen_ms.max(self.polls.borrow().last_ms(poller))
+    }
+}

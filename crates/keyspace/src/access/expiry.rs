@@ -1,0 +1,114 @@
+//! The clocks that commands see, and the removal of expired keys and fields.
+//!
+//! Removal is a change like any other, and happens only in apply. It goes in the order of the deadlines and
+//! in bounded steps, since a million keys may be due at one moment.
+
+use kvorum_base::UnixMillis;
+
+use super::KeyAccess;
+use crate::bugs;
+use crate::collection::Kind;
+use crate::position::Located;
+use crate::storage::Entry;
+
+impl KeyAccess {
+    /// The largest clock of any applied entry.
+    #[must_use]
+    #[inline]
+    pub fn clock(&self) -> UnixMillis {
+        self.clock.logged()
+    }
+
+    /// The clock for TTL. A read in the log uses the logged clock, since a session may keep its reply.
+    pub fn reading_clock(&self) -> UnixMillis {
+        match self.rng.is_logged() {
+            true => self.clock(),
+            false => self.clock.estimated(),
+        }
+    }
+
+    /// The clock that decides what is expired.
+    #[inline]
+    pub fn expiry_clock(&self) -> UnixMillis {
+        let clock = self.deadline_clock();
+        #[cfg(any(debug_assertions, feature = "planted"))]
+        if self.has_planted(bugs::EXPIRY_BY_LOCAL_CLOCK) {
+            return self.clock.wall;
+        }
+        clock
+    }
+
+    /// The clock with which a command compares a new deadline. In a standby no deadline has passed.
+    #[inline]
+    pub fn deadline_clock(&self) -> UnixMillis {
+        match self.is_standby() {
+            true => UnixMillis::ZERO,
+            false => self.clock(),
+        }
+    }
+
+    /// Removes up to `limit` each of expired keys and fields. Returns the number of keys.
+    pub(crate) fn remove_expired_keys(&mut self, limit: usize) -> usize {
+        let (mut removed, clock) = (0, self.expiry_clock());
+        while removed < limit
+            && let Some(stored) = self.table.deadlines().expired_key(self.table.keys(), clock)
+        {
+            let (key, position) = (&stored.name().to_vec()[..], stored.position());
+            self.wake_readers_of_stream(Located { key, position });
+            self.expire(Located { key, position });
+            removed += 1;
+        }
+        self.remove_ended_fields(limit);
+        if self.has_planted(bugs::LOCKED_KEY_EXPIRES) {
+            for name in self.table.locks().names().clone().keys() {
+                if self.found(self.locate(name)).is_none() {
+                    self.remove(self.locate(name));
+                }
+            }
+        }
+        removed
+    }
+
+    /// Wakes the blocked consumers of a stream that is about to expire or be evicted.
+    pub(crate) fn wake_readers_of_stream(&mut self, at: Located<'_>) {
+        let held = self.entry(at).and_then(Entry::collection);
+        if held.is_some_and(|held| held.kind() == Kind::Stream) {
+            self.effects.side_effects.touched.push(at.key.to_vec());
+        }
+    }
+
+    fn remove_ended_fields(&mut self, mut limit: usize) {
+        let clock = self.expiry_clock();
+        while limit > 0
+            && let Some(stored) = self
+                .table
+                .deadlines()
+                .expired_field(self.table.keys(), clock)
+        {
+            let (key, position) = (&stored.name().to_vec()[..], stored.position());
+            let at = Located { key, position };
+            if stored.is_expired_at(clock) {
+                self.expire(at);
+                limit -= 1;
+            } else {
+                limit -= self.edit_collection(at, Kind::Hash, |hash| hash.take_ended(limit));
+                self.effects.note_event("hexpired".to_owned(), key);
+            }
+        }
+    }
+
+    /// Removes an expired key, and notes its events.
+    pub(super) fn expire(&mut self, at: Located<'_>) {
+        if self.effects.notes_events() {
+            let due = self.entry(at).map(Entry::due).unwrap_or_default();
+            let events: &[&str] = match due.end() == due.key {
+                true => &["expired"],
+                false => &["hexpired", "del"],
+            };
+            for event in events {
+                self.effects.note_event((*event).to_owned(), at.key);
+            }
+        }
+        self.remove(at);
+    }
+}

@@ -1,0 +1,128 @@
+//! Fills the [undo log](crate::undo) before writes, and takes a step back with it.
+
+use std::ops::Range;
+
+use kvorum_base::{SessionId, Slot};
+
+use super::KeyAccess;
+use crate::position::{Located, Name};
+use crate::undo::{Before, Record};
+
+impl KeyAccess {
+    pub(crate) fn begin_undo(&mut self) {
+        self.effects.set_savepoint();
+        self.undo.begin();
+    }
+
+    /// Saves a key that is about to be written.
+    #[inline]
+    pub(super) fn save(&mut self, at: Located<'_>) {
+        if self.undo.is_on() {
+            self.save_entry(at);
+        }
+    }
+
+    fn save_entry(&mut self, at: Located<'_>) {
+        if self.undo.lacks(at.key) {
+            let name = self.note_before(at, Before::Entry(self.table.keys().get(at).cloned()));
+            if !self.table.served().contains(at.slot()) {
+                let (table, guard) = (&mut self.table, &mut self.guard);
+                self.step.visit(at, name, table, &self.borrows, guard);
+            }
+        }
+    }
+
+    /// Saves the part of a string that is about to be written.
+    pub(super) fn save_bytes(&mut self, at: Located<'_>, changed: Range<usize>) {
+        if self.undo.lacks(at.key) {
+            let entry = self
+                .entry(at)
+                .filter(|_| self.table.served().contains(at.slot()));
+            match entry.and_then(|entry| Before::part_of(entry, changed)) {
+                Some(part) => drop(self.note_before(at, part)),
+                None => self.save_entry(at),
+            }
+        }
+    }
+
+    fn note_before(&mut self, at: Located<'_>, before: Before) -> Name {
+        let (name, versions) = (Name::from(at.key), self.table.save_versions(at));
+        let record = Record::Key(name.clone(), at.position, versions, before);
+        self.undo.push(record);
+        name
+    }
+
+    /// Saves a session row that is about to be written.
+    pub(crate) fn save_row(&mut self, slot: Slot, session: SessionId) {
+        if self.undo.is_on() {
+            let row = self.table.sessions().row(slot, session).cloned();
+            self.undo.push(Record::Row(slot, session, row));
+        }
+    }
+
+    pub(crate) fn save_all(&mut self) {
+        if self.undo.is_on()
+            && let Some(saved) = self.table.save_all()
+        {
+            self.undo.push(Record::All(Box::new(saved)));
+        }
+    }
+
+    /// Ends the step. Visitors leave the directory in any case.
+    pub(crate) fn end_undo(&mut self, takes_back: bool) {
+        self.undo.end();
+        let mut garbage = Vec::new();
+        while let Some(record) = self.undo.pop() {
+            match record {
+                _ if takes_back => self.restore(record),
+                Record::Key(_, position, ..) if !self.table.served().contains(position.slot()) => {
+                    self.restore(record);
+                }
+                Record::Key(.., Before::Entry(Some(entry))) => entry.into_garbage(&mut garbage),
+                Record::All(saved) => self.table.discard_all(*saved),
+                Record::Key(..) | Record::Row(..) => {}
+            }
+        }
+        self.table.garbage_mut().add_nodes(garbage);
+        if takes_back {
+            self.effects.roll_back();
+        }
+    }
+
+    fn restore(&mut self, record: Record) {
+        match record {
+            Record::Key(ref key, position, versions, before) => {
+                let at = Located { key, position };
+                self.restore_key(at, before);
+                self.table.restore_versions(at, versions);
+            }
+            Record::Row(slot, session, row) => self.table.restore_row(slot, session, row),
+            Record::All(saved) => self.table.restore_all(*saved),
+        }
+    }
+
+    fn restore_key(&mut self, at: Located<'_>, before: Before) {
+        match before {
+            Before::Entry(entry) => {
+                self.table.take_out(at);
+                if let Some(entry) = entry {
+                    self.table.put_new(at, entry);
+                }
+            }
+            Before::Bytes {
+                changed,
+                bytes,
+                len,
+                version,
+            } => {
+                // The write gives the key the slot's next version.
+                self.table.set_slot_version(at.slot(), version - 1);
+                let start = changed.start.min(len);
+                self.edit(at, changed, |text| {
+                    text.truncate(len);
+                    text[start..start + bytes.len()].copy_from_slice(&bytes);
+                });
+            }
+        }
+    }
+}

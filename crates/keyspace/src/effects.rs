@@ -1,0 +1,311 @@
+//! The side effects that commands leave for the node: keyspace events, changed keys for client tracking, used
+//! keys for eviction, the calls of scripts for MONITOR, and messages. Not replicated.
+//!
+//! Events, changes, uses and calls are listed only while the node asks for them. Only some replicas list
+//! them, so that never counts as work: a script must be stopped at the same step everywhere.
+//!
+//! A borrowed key is listed as changed at its home, where the change commits, and as used at its lender,
+//! which may evict it.
+#![allow(missing_docs, reason = "some names say it all")]
+
+use std::cell::{Cell, RefCell};
+
+use kvorum_base::SlotSet;
+use kvorum_resp::{Args, ArgsBuf};
+
+use crate::limits::{CHANGES_BYTES_MAX, KEY_OVERHEAD_BYTES, NOTED_CALLS_BYTES_MAX, USES_MAX};
+use crate::position::{KeyHash, Located, Name};
+
+/// The side effects that the node cannot derive from a request's keys.
+#[derive(Default, Debug)]
+pub struct SideEffects {
+    /// Messages of scripts, as requests of PUBLISH and SPUBLISH.
+    pub messages: Vec<ArgsBuf>,
+    /// The names of changed keys that no request named: those of scripts, and streams that have expired.
+    pub touched: Vec<Vec<u8>>,
+    /// Whether any key may be gone, as after FLUSHALL.
+    pub removed_unnamed: bool,
+}
+
+/// A keyspace notification. The keyspace notes expiry and eviction; commands note all other events.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct KeyEvent {
+    /// The name of the event in Redis.
+    pub event: String,
+    pub name: Vec<u8>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Changed {
+    Key(Name),
+    /// More keys than the list has room for.
+    Unlisted,
+    Flushed,
+}
+
+/// The keys that have changed. No key is listed behind an item that stands for many.
+pub type Changes = Vec<Changed>;
+
+/// A command that a script called: the database, and the arguments as the script gave them, the name first.
+pub type ScriptCall = (u8, Vec<Vec<u8>>);
+
+/// The lists that commands fill for the node.
+#[derive(Default, Debug)]
+pub struct Effects {
+    pub side_effects: SideEffects,
+    events: Option<Events>,
+    changes: Option<Changes>,
+    uses: Option<Uses>,
+    /// In a cell, since read-only scripts have only a shared reference.
+    calls: Option<RefCell<NotedCalls>>,
+    /// The hits and misses of reads.
+    lookups: Cell<(u64, u64)>,
+    savepoint: Savepoint,
+}
+
+/// The lengths of the lists, and the other values, when the undo log began.
+#[derive(Default, Debug)]
+struct Savepoint {
+    events: usize,
+    calls: usize,
+    changes: usize,
+    messages: usize,
+    touched: usize,
+    removed_unnamed: bool,
+    lookups: (u64, u64),
+}
+
+#[derive(Default, Debug)]
+pub(crate) struct Uses {
+    reads: RefCell<Vec<KeyHash>>,
+    writes: Vec<KeyHash>,
+    is_peeking: Cell<bool>,
+}
+
+#[derive(Default, Debug)]
+struct Events {
+    noted: Vec<KeyEvent>,
+    /// Secondary events, which follow the main events of the running command.
+    besides: Vec<KeyEvent>,
+}
+
+#[derive(Default, Debug)]
+struct NotedCalls {
+    calls: Vec<ScriptCall>,
+    /// The memory of `calls`: at most [`NOTED_CALLS_BYTES_MAX`].
+    bytes: usize,
+}
+
+impl Effects {
+    #[inline]
+    pub(crate) fn count_lookup(&self, is_hit: bool) {
+        let (hits, misses) = self.lookups.get();
+        self.lookups
+            .set((hits + u64::from(is_hit), misses + u64::from(!is_hit)));
+    }
+
+    pub(crate) fn replace_uses(&mut self, uses: Option<Uses>) -> Option<Uses> {
+        std::mem::replace(&mut self.uses, uses)
+    }
+
+    pub(crate) fn set_savepoint(&mut self) {
+        self.savepoint = Savepoint {
+            events: self.events.as_ref().map_or(0, |events| events.noted.len()),
+            calls: self.calls_len(),
+            changes: self.changes.as_ref().map_or(0, Vec::len),
+            messages: self.side_effects.messages.len(),
+            touched: self.side_effects.touched.len(),
+            removed_unnamed: self.side_effects.removed_unnamed,
+            lookups: self.lookups.get(),
+        };
+    }
+
+    pub(crate) fn roll_back(&mut self) {
+        if let Some(events) = &mut self.events {
+            events.noted.truncate(self.savepoint.events);
+        }
+        if let Some(changes) = &mut self.changes {
+            changes.truncate(self.savepoint.changes);
+        }
+        self.truncate_calls(self.savepoint.calls);
+        self.side_effects.messages.truncate(self.savepoint.messages);
+        self.side_effects.touched.truncate(self.savepoint.touched);
+        self.side_effects.removed_unnamed = self.savepoint.removed_unnamed;
+        self.lookups.set(self.savepoint.lookups);
+    }
+
+    /// The side effects since the last call, if there are any.
+    pub fn take_side_effects(&mut self) -> Option<SideEffects> {
+        let left = &mut self.side_effects;
+        let is_any = !left.messages.is_empty() || !left.touched.is_empty() || left.removed_unnamed;
+        is_any.then(|| std::mem::take(left))
+    }
+
+    /// How often reads of this replica found a key, and how often they did not.
+    #[must_use]
+    pub fn lookups(&self) -> (u64, u64) {
+        self.lookups.get()
+    }
+
+    /// Goes back to earlier counts: the reads since then answer no client.
+    pub fn reset_lookups(&self, lookups: (u64, u64)) {
+        self.lookups.set(lookups);
+    }
+
+    pub fn note_events(&mut self, is_wanted: bool) {
+        if self.events.is_some() != is_wanted {
+            self.events = is_wanted.then(Events::default);
+        }
+    }
+
+    pub fn take_events(&mut self) -> Vec<KeyEvent> {
+        let events = self.events.as_mut();
+        events.map_or_else(Vec::new, |events| std::mem::take(&mut events.noted))
+    }
+
+    pub(crate) fn note_besides(&mut self, event: &str, name: &[u8]) {
+        if let Some(events) = &mut self.events {
+            let (event, name) = (event.to_owned(), name.to_vec());
+            events.besides.push(KeyEvent { event, name });
+        }
+    }
+
+    /// Notes the main change of the running command.
+    pub fn note_event(&mut self, event: String, name: &[u8]) {
+        if let Some(events) = &mut self.events {
+            let name = name.to_vec();
+            events.noted.push(KeyEvent { event, name });
+        }
+    }
+
+    #[inline]
+    pub fn notes_events(&self) -> bool {
+        self.events.is_some()
+    }
+
+    /// Appends the secondary events of the running command to its main events.
+    pub fn end_command_events(&mut self) {
+        if let Some(Events { noted, besides }) = &mut self.events {
+            noted.append(besides);
+        }
+    }
+
+    #[inline]
+    pub fn list_changes(&mut self, is_wanted: bool) {
+        if self.changes.is_some() != is_wanted {
+            self.changes = is_wanted.then(Vec::new);
+        }
+    }
+
+    /// The changes since the last call, if there are any.
+    #[inline]
+    pub fn take_changes(&mut self) -> Option<Changes> {
+        let changes = self.changes.as_mut();
+        changes.filter(|all| !all.is_empty()).map(std::mem::take)
+    }
+
+    #[inline]
+    pub fn list_uses(&mut self) {
+        self.uses.get_or_insert_default();
+    }
+
+    /// The keys that were read, and those that were written, since the last call.
+    pub fn take_uses(&mut self) -> [Vec<KeyHash>; 2] {
+        let take = |uses: &mut Uses| [uses.reads.take(), std::mem::take(&mut uses.writes)];
+        let uses = self.uses.as_mut();
+        uses.map(take).unwrap_or_default()
+    }
+
+    /// Says whether the next command only asks about keys, which does not count as using them.
+    #[inline]
+    pub fn set_peeking(&self, is_peeking: impl FnOnce() -> bool) {
+        if let Some(uses) = &self.uses {
+            uses.is_peeking.set(is_peeking());
+        }
+    }
+
+    /// Starts noting the calls of scripts, or stops and drops them.
+    pub fn note_calls(&mut self, is_wanted: bool) {
+        if self.calls.is_some() != is_wanted {
+            self.calls = is_wanted.then(RefCell::default);
+        }
+    }
+
+    /// Notes a call of the running script, if calls are noted and there is room.
+    pub fn note_call(&self, database: u8, args: Args<'_>) {
+        let Some(noted) = &self.calls else {
+            return;
+        };
+        let mut noted = noted.borrow_mut();
+        let bytes =
+            size_of::<ScriptCall>() + args.len() * size_of::<Vec<u8>>() + args.payload_bytes();
+        if noted.bytes + bytes <= NOTED_CALLS_BYTES_MAX {
+            noted.bytes += bytes;
+            let args = args.iter().map(<[u8]>::to_vec).collect();
+            noted.calls.push((database, args));
+        }
+    }
+
+    /// The calls that were noted since the last time, in order.
+    pub fn take_calls(&self) -> Vec<ScriptCall> {
+        let noted = self.calls.as_ref();
+        noted.map_or_else(Vec::new, |noted| noted.take().calls)
+    }
+
+    pub(crate) fn calls_len(&self) -> usize {
+        (self.calls.as_ref()).map_or(0, |noted| noted.borrow().calls.len())
+    }
+
+    /// Forgets the calls of a step that was taken back.
+    pub(crate) fn truncate_calls(&self, len: usize) {
+        if let Some(noted) = &self.calls {
+            noted.borrow_mut().calls.truncate(len);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn trace_read(&self, at: Located<'_>, served: &SlotSet) {
+        if let Some(uses) = &self.uses
+            && !uses.is_peeking.get()
+            && uses.reads.borrow().len() < USES_MAX
+            && served.contains(at.slot())
+        {
+            uses.reads.borrow_mut().push(at.position.key_hash());
+        }
+    }
+
+    /// A use that every replica sees.
+    #[inline]
+    pub(crate) fn trace_use(&mut self, at: Located<'_>, served: &SlotSet) {
+        if let Some(uses) = &mut self.uses
+            && uses.writes.len() < USES_MAX
+            && served.contains(at.slot())
+        {
+            uses.writes.push(at.position.key_hash());
+        }
+    }
+
+    #[inline]
+    pub(crate) fn trace_change(&mut self, at: Located<'_>) {
+        if let Some(all) = &mut self.changes
+            && all
+                .last()
+                .is_none_or(|last| matches!(last, Changed::Key(last) if **last != *at.key))
+        {
+            let fits = all.len() * (at.key.len() + KEY_OVERHEAD_BYTES as usize) < CHANGES_BYTES_MAX;
+            all.push(if fits {
+                Changed::Key(at.key.into())
+            } else {
+                Changed::Unlisted
+            });
+        }
+    }
+
+    pub(crate) fn trace_flush(&mut self) {
+        if let Some(all) = &mut self.changes
+            && all.last() != Some(&Changed::Flushed)
+        {
+            all.push(Changed::Flushed);
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! Runs commands as one [step](crate::step), and lets them reach the keys of other shards.
+
+use kvorum_base::name::database_of;
+use kvorum_base::slot::SLOT_COUNT;
+
+use super::Keyspace;
+use crate::bugs;
+use crate::level::Rule;
+use crate::loans::{Fixed, LoanId};
+use crate::position::{Located, Name};
+use crate::step::{Pace, Reach, TakenBack, Terms};
+use crate::storage::Entry;
+
+impl<D> Keyspace<D> {
+    /// Runs commands as one step. An error means that it was taken back, and its reply is void. Only in
+    /// apply.
+    pub fn step(
+        &mut self,
+        terms: impl Into<Terms>,
+        fixed: Option<Fixed>,
+        run: impl FnOnce(&mut Self),
+    ) -> Result<(), TakenBack> {
+        let terms @ Terms { pace, .. } = terms.into();
+        self.access.step.begin(terms);
+        self.access.rng.fix(fixed);
+        if pace.is_some() || !self.loans().is_empty() || !self.served().covers(0, SLOT_COUNT - 1) {
+            self.access.begin_undo();
+        }
+        let (memory, draws) = (self.guard().memory, self.access.rng.position());
+        self.access.rng.next_step();
+        self.begin_guard(pace);
+        run(self);
+        let (stop, may_overdraw) = (self.end_guard(), self.follows(Rule::WholeSteps));
+        let access = &mut self.access;
+        access.guard.memory = memory;
+        access.rng.fix(None);
+        let result = (access.step).end(stop, may_overdraw, &mut access.table, &mut access.borrows);
+        access.end_undo(result.is_err());
+        // Replicas stop at different points, and one where nobody waits leaves a read out.
+        let forgets_draws = result.is_err() && pace.is_some();
+        if forgets_draws && !access.has_planted(bugs::HAND_OVER_LEAVES_TRACE) {
+            access.rng.rewind(draws);
+            if !matches!(result, Err(TakenBack::Long)) {
+                access.rng.next_step();
+            }
+        }
+        result
+    }
+
+    /// As [`Keyspace::step`], with the remote keys of these loans. Then it closes the loans, unless the step
+    /// is handed to another thread. Only in apply.
+    ///
+    /// # Errors
+    /// If the step was taken back. Its wants have the next round trip's trial, and ask for the values that
+    /// must travel.
+    pub fn step_with_remote(
+        &mut self,
+        terms: impl Into<Terms>,
+        (mut fixed, loans): (Fixed, &[LoanId]),
+        run: impl FnOnce(&mut Self),
+    ) -> Result<(), TakenBack> {
+        let (logged_clock, access) = (self.clock(), &mut self.access);
+        let (step, table, borrows) = (&mut access.step, &access.table, &access.borrows);
+        let has_expired = step.begin_remote(loans, fixed.seed, logged_clock, table, borrows);
+        if has_expired || !access.clock.is_recent(fixed.clock) {
+            fixed.clock = logged_clock;
+        }
+        let borrowed = (borrows.names().keys()).filter_map(|name| step.lent_entry(name, borrows));
+        let own = table.deadlines().next_from(fixed.clock);
+        let deadlines = borrowed.map(Entry::due).chain([own]);
+        let clock =
+            (access.clock).for_request(fixed.clock.min(logged_clock), deadlines, table.planted());
+        access.clock.replace(clock);
+        let mut result = self.step(terms, Some(fixed), run);
+        let access = &mut self.access;
+        access.clock.replace(logged_clock);
+        let remote = access.step.end_remote();
+        match &mut result {
+            Ok(()) => (loans.iter())
+                .for_each(|id| remote.confirm(*id, &access.table, &mut access.borrows)),
+            Err(TakenBack::Long) => return result,
+            Err(TakenBack::Wants(wants)) => wants.trial = remote.into_trial(fixed).encode(),
+            Err(_) => {}
+        }
+        loans.iter().for_each(|id| self.close_loan(*id));
+        result
+    }
+
+    /// Runs a read as one step. After an error its reply is void.
+    pub fn look(&self, terms: Terms, read: impl FnOnce()) -> Result<(), TakenBack> {
+        let (step, effects) = (self.current_step(), self.effects());
+        let (calls, lookups) = (effects.calls_len(), effects.lookups());
+        step.begin_read(terms);
+        self.begin_guard(terms.pace);
+        read();
+        step.end_read(self.end_guard()).inspect_err(|_| {
+            effects.truncate_calls(calls);
+            effects.reset_lookups(lookups);
+        })
+    }
+
+    pub(super) fn begin_guard(&self, pace: Option<Pace>) {
+        self.guard().begin(pace, self.catalog(), self.table());
+    }
+
+    pub(super) fn end_guard(&self) -> Option<TakenBack> {
+        self.guard().end(self.table())
+    }
+
+    /// How many bytes a reply may have, if the step is guarded.
+    pub fn reply_room(&self) -> Option<usize> {
+        self.guard().reply_room(self.catalog())
+    }
+
+    /// Whether the running step can be taken back.
+    pub fn is_undoable(&self) -> bool {
+        self.access.undo.is_on()
+    }
+
+    /// Marks the running step to be taken back.
+    ///
+    /// # Panics
+    /// If it cannot be: only a shard with loans, or without all slots, prepares for that.
+    pub fn abandon_step(&mut self) {
+        assert!(self.is_undoable(), "an abandoned step without undo");
+        self.access.step.abandon();
+    }
+
+    /// The running step is about to use a key.
+    pub fn need(&self, name: &[u8], needs_value: bool) {
+        let (step, borrows) = (self.current_step(), &self.access.borrows);
+        step.need(name, needs_value, self.table(), borrows, self.guard());
+    }
+
+    /// The running step is about to use all keys of this shard.
+    pub fn need_all_here(&self) {
+        self.current_step().need_all_here(self.table());
+    }
+
+    /// The stored reply to a logged command on a remote key. After a miss it is a guess, or `None`.
+    pub fn remote_reply(&self, name: &[u8], command: Vec<u8>, is_write: bool) -> Option<Vec<u8>> {
+        (self.current_step()).remote_reply(name, command, is_write, self.table(), self.guard())
+    }
+
+    /// Whether "all keys" are more than this shard has, for the running command.
+    pub fn reaches_others(&self) -> bool {
+        self.access.step.reach() == Some(Reach::Cluster) && !self.served().covers(0, SLOT_COUNT - 1)
+    }
+
+    /// The other shards' answers about the keys of a database that they have not lent by name.
+    pub fn ask_others(&self, database: u8, question: &[u8]) -> Vec<&[u8]> {
+        (self.current_step()).ask_others(database, question, self.served(), &self.access.borrows)
+    }
+
+    /// The wanted borrowed keys of a database that exist for the running step, sorted, with their types.
+    pub fn borrowed_keys(
+        &self,
+        database: u8,
+        is_wanted: impl Fn(Located<'_>) -> bool,
+    ) -> Vec<(Located<'_>, &'static str)> {
+        let names = self.access.borrows.names().keys();
+        self.meter().on_places(names.len() as u64);
+        let mut found: Vec<_> = names
+            .filter(|name| database_of(name) == database)
+            .map(|name| self.locate(name))
+            .filter(|at| is_wanted(*at))
+            .filter_map(|at| Some((at, self.found(at)?.value.type_name())))
+            .collect();
+        found.sort_by_key(|(at, _)| at.key);
+        found
+    }
+
+    /// Empties a database in all other shards, or every database. [`Keyspace::ask_others`] comes first.
+    pub fn flush_others(&mut self, database: Option<u8>) {
+        self.access.step.note_flush(database);
+        let is_meant = |name: &&Name| database.is_none_or(|database| database_of(name) == database);
+        let names = self.access.borrows.names().keys();
+        let mut names: Vec<Name> = names.filter(is_meant).cloned().collect();
+        // Replicas have them in different orders, and each removal gets a version.
+        names.sort();
+        for name in names {
+            self.access.remove(self.access.locate(&name));
+        }
+    }
+}

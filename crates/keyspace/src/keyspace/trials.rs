@@ -1,0 +1,162 @@
+//! Commands that go to their keys, so that no value need travel: those of a burst, or those of a transaction
+//! on a large value.
+//!
+//! 1. The lender runs them as it locks the key, keeps their replies, and takes the step back.
+//! 2. The home runs the rest of the transaction with those replies in their places. If the transaction is
+//!    carried out, the same step *confirms* the trial and closes the loan.
+//! 3. The lender runs the commands of a confirmed trial for good as it unlocks the key. The key stood still,
+//!    and clock and seed are those of the trial, so the result is the same.
+
+use kvorum_base::cursor::{put_block, put_varint};
+use kvorum_base::{Reader, UnixMillis};
+
+use super::Keyspace;
+use crate::bugs;
+use crate::hash;
+use crate::level::Rule;
+use crate::limits::{LOAN_BYTES_MAX, TRIAL_STOPS_MAX};
+use crate::loans::{Fixed, LoanId, RemoteTrial, trial_of_burst};
+use crate::position::Name;
+use crate::step::Pace;
+use crate::storage::Entry;
+
+/// Runs the commands of a trial and returns their replies; nothing if they are too much for a trial.
+pub(super) type RunTrial<D> = fn(&mut Keyspace<D>, &[u8]) -> Vec<u8>;
+
+impl<D> Keyspace<D> {
+    /// Runs a trial as of a clock, with the seed of its loan.
+    pub(super) fn run_trial(
+        &mut self,
+        (id, clock): (LoanId, UnixMillis),
+        trial: &[u8],
+        run: RunTrial<D>,
+    ) -> Vec<u8> {
+        let seed = hash::numbers([id.home.get(), id.term.get(), id.number]);
+        self.run_as_of((clock, Fixed { clock, seed }), trial, run)
+    }
+
+    /// Runs commands of a trial. They must end alike both times, so no limit on memory stops them.
+    fn run_as_of(
+        &mut self,
+        (clock, fixed): (UnixMillis, Fixed),
+        trial: &[u8],
+        run: RunTrial<D>,
+    ) -> Vec<u8> {
+        let logged_clock = self.access.clock.replace(clock);
+        let memory = std::mem::take(&mut self.access.guard.memory);
+        self.access.rng.fix(Some(fixed));
+        // Its lock has counted one use of each key.
+        let uses = self.effects_mut().replace_uses(None);
+        let replies = run(self, trial);
+        self.effects_mut().replace_uses(uses);
+        self.access.rng.fix(None);
+        self.access.clock.replace(logged_clock);
+        self.access.guard.memory = memory;
+        replies
+    }
+
+    /// The replies of a trial that is taken back; nothing if it is stopped, or if the result has no room.
+    pub(super) fn try_out(&mut self, id: LoanId, trial: &[u8], run: RunTrial<D>) -> Vec<u8> {
+        if trial.is_empty() {
+            return Vec::new();
+        }
+        let bytes_max = self.access.guard.allow_trial(&self.access.table);
+        let pace = trial_of_burst(trial).map_or(Pace::Trial, |_| Pace::Brief);
+        self.begin_undo();
+        self.begin_guard(self.follows(Rule::WholeSteps).then_some(pace));
+        let replies = self.run_trial((id, self.clock()), trial, run);
+        let counts = self.end_guard().is_none() && self.logical_bytes() <= bytes_max;
+        self.end_undo(true);
+        if counts { replies } else { Vec::new() }
+    }
+
+    /// Closes a loan whose trial the last step has rested on. Only in apply.
+    pub fn end_trial(&mut self, id: LoanId) {
+        let confirmation = self.access.step.is_carried_out().then(Vec::new);
+        self.access.borrows.confirm(id, confirmation);
+        self.close_loan(id);
+    }
+
+    /// Tries the commands and takes them back. Returns their clock and the encoded
+    /// [results](crate::loans::Results).
+    pub(super) fn try_remote(
+        &mut self,
+        trial: &RemoteTrial,
+        run: RunTrial<D>,
+    ) -> (UnixMillis, Vec<u8>) {
+        self.advance_clock(trial.fixed.clock);
+        let entries = (trial.commands.keys()).filter_map(|name| self.entry(self.locate(name)));
+        let (deadlines, planted) = (entries.map(Entry::due), self.table().planted());
+        let clock = (self.access.clock).for_request(trial.fixed.clock, deadlines, planted);
+        let mut out = Vec::new();
+        put_varint(&mut out, clock.get());
+        self.begin_undo();
+        self.begin_guard(Some(Pace::Trial));
+        let mut stops = 0;
+        for (name, commands) in &trial.commands {
+            if self.guard().is_stopped() && stops < TRIAL_STOPS_MAX {
+                stops += 1;
+                self.end_guard();
+                self.begin_guard(Some(Pace::Trial));
+            }
+            put_block(&mut out, name);
+            put_varint(&mut out, commands.len() as u64);
+            let mut goes_on = true;
+            for (number, command) in commands.iter().enumerate() {
+                let (before, mut reply) = (self.logical_bytes(), Vec::new());
+                if goes_on && (out.len() as u64) < LOAN_BYTES_MAX / 2 {
+                    reply = self.run_remote(trial, (name, number), clock, run);
+                }
+                goes_on = !reply.is_empty() && !self.guard().is_stopped();
+                put_block(&mut out, command);
+                match goes_on {
+                    true => out.extend(reply),
+                    false => put_block(&mut out, b""),
+                }
+                put_varint(&mut out, self.logical_bytes().wrapping_sub(before));
+            }
+        }
+        self.end_guard();
+        self.end_undo(true);
+        (clock, out)
+    }
+
+    /// Runs the commands for good that the home has confirmed.
+    pub(super) fn run_confirmed(
+        &mut self,
+        trial: &RemoteTrial,
+        (clock, confirmation): (UnixMillis, &[u8]),
+        run: RunTrial<D>,
+    ) {
+        let mut counts = Reader::new(confirmation);
+        for (name, commands) in &trial.commands {
+            let confirmed = counts.varint("confirmed commands");
+            let mut count = confirmed.map_or(commands.len(), |count| count as usize);
+            if self.has_planted(bugs::UNUSED_COMMANDS_RUN) {
+                count = commands.len();
+            }
+            for number in 0..count.min(commands.len()) {
+                self.run_remote(trial, (name, number), clock, run);
+            }
+        }
+    }
+
+    /// Runs one command, and returns its reply as a block. Each command has a seed of its own, since the
+    /// commands of other keys may be left out at the return.
+    fn run_remote(
+        &mut self,
+        trial: &RemoteTrial,
+        (name, number): (&Name, usize),
+        clock: UnixMillis,
+        run: RunTrial<D>,
+    ) -> Vec<u8> {
+        let seed = hash::numbers([trial.fixed.seed, hash::bytes(name), number as u64]);
+        let mut block = Vec::new();
+        put_block(&mut block, &trial.commands[name][number]);
+        let fixed = Fixed {
+            seed,
+            ..trial.fixed
+        };
+        self.run_as_of((clock, fixed), &block, run)
+    }
+}

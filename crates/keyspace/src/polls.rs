@@ -1,0 +1,33 @@
+//! When the consumers of streams last polled and found nothing. No part of the state.
+//!
+//! XINFO tells for how long a consumer has not asked. To log each empty poll would keep idle shards writing,
+//! so the primary notes the time here, and only reads outside the log see it.
+
+use std::collections::BTreeMap;
+
+use crate::limits::POLLS_MAX;
+use crate::position::Position;
+
+/// The position of a stream, and the numbers of a group and of its consumer.
+type Poller = (Position, u64, u64);
+
+/// The times of recent polls in two generations. The older one is dropped when the newer one is full.
+#[derive(Default, Debug)]
+pub(crate) struct Polls {
+    newer: BTreeMap<Poller, u64>,
+    older: BTreeMap<Poller, u64>,
+}
+
+impl Polls {
+    pub(crate) fn note(&mut self, poller: Poller, now_ms: u64) {
+        if self.newer.len() >= POLLS_MAX {
+            self.older = std::mem::take(&mut self.newer);
+        }
+        self.newer.insert(poller, now_ms);
+    }
+
+    pub(crate) fn last_ms(&self, poller: Poller) -> u64 {
+        let noted = self.newer.get(&poller).or(self.older.get(&poller));
+        noted.copied().unwrap_or(0)
+    }
+}

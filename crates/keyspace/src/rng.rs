@@ -1,0 +1,104 @@
+//! Random numbers for commands: SPOP, SRANDMEMBER, HRANDFIELD and the like.
+//!
+//! Every replica applies SPOP and must take out the same member, so draws must be deterministic. Nothing
+//! needs to be logged for it: the slot's version says how many changes there were, and no two commands that
+//! change anything meet the same. Hashed with the cluster's secret, it is a draw that no client can foresee.
+//!
+//! Reads change no version. They count how often they asked: those in the log since their entry began, which
+//! is the same on every replica; other reads in a local counter.
+
+use std::cell::Cell;
+
+use kvorum_base::{Prng, Slot, UnixMillis};
+
+use crate::loans::Fixed;
+use crate::table::Table;
+
+/// The counters that make successive draws differ.
+#[derive(Default, Debug)]
+pub(crate) struct Rng {
+    /// Draws by reads in the log since the entry began.
+    logged: u64,
+    /// Draws by reads outside the log.
+    asked: Cell<u64>,
+    /// Whether a read in the log is running.
+    is_logged: bool,
+    fixed: Cell<Option<Fixed>>,
+}
+
+impl Rng {
+    /// Draws from a request's fixed seed from now on, or with `None` from the state again.
+    pub(crate) fn fix(&self, fixed: Option<Fixed>) {
+        self.fixed.set(fixed);
+    }
+
+    /// A step begins that may use borrowed keys.
+    pub(crate) fn next_step(&mut self) {
+        self.logged += 1;
+    }
+
+    /// The number of logged draws in this entry.
+    pub(crate) fn position(&self) -> u64 {
+        self.logged
+    }
+
+    pub(crate) fn rewind(&mut self, position: u64) {
+        self.logged = position;
+    }
+
+    /// Whether a read in the log is running.
+    pub(crate) fn is_logged(&self) -> bool {
+        self.is_logged
+    }
+
+    pub(crate) fn set_logged(&mut self, is_logged: bool) {
+        self.logged += u64::from(is_logged);
+        self.is_logged = is_logged;
+    }
+
+    pub(crate) fn fixed(&self) -> Option<Fixed> {
+        self.fixed.get()
+    }
+
+    pub(crate) fn for_read(&self, slot: Slot, table: &Table, clock: UnixMillis) -> Prng {
+        let count = if self.is_logged {
+            self.logged
+        } else {
+            self.asked.set(self.asked.get() + 1);
+            self.asked.get() | 1 << 63
+        };
+        self.draw(slot, count, table, clock)
+    }
+
+    pub(crate) fn for_script(&mut self, slot: Slot, table: &Table, clock: UnixMillis) -> Prng {
+        self.logged += 1;
+        self.draw(slot, self.logged | 1 << 61, table, clock)
+    }
+
+    pub(crate) fn for_write(
+        &self,
+        slot: Slot,
+        is_borrowed: bool,
+        table: &Table,
+        clock: UnixMillis,
+    ) -> Prng {
+        // The slot of a borrowed key has the same version here in every step.
+        let count = u64::from(is_borrowed) * self.logged;
+        self.draw(slot, 1 << 62 | count, table, clock)
+    }
+
+    fn draw(&self, slot: Slot, count: u64, table: &Table, clock: UnixMillis) -> Prng {
+        let locator = table.locator();
+        if let Some(mut fixed) = self.fixed() {
+            fixed.seed = locator.draw(&(fixed.seed ^ fixed.clock.get()).to_le_bytes());
+            self.fix(Some(fixed));
+            return Prng::new(fixed.seed);
+        }
+        let mut seed = Vec::with_capacity(32);
+        let version = table.slot_version(slot);
+        for number in [version, clock.get(), count, u64::from(slot.get())] {
+            seed.extend_from_slice(&number.to_le_bytes());
+        }
+        Prng::new(locator.draw(&seed))
+    }
+}

@@ -1,0 +1,286 @@
+//! A step that may need keys which this shard cannot use: locked ones, or those of other shards.
+//!
+//! A script finds that out only while it runs. Such a key is noted, and the step goes on as if a key of
+//! another shard were absent, so one run finds many. In the end it is [taken back](crate::undo) and says what
+//! it wants.
+//!
+//! A step that may be large has a [`guard`], which stops it at a limit. Its commands on large values of
+//! other shards run there ([`remote`]).
+//!
+//! A step reads a borrowed key in its loan. Before the first write the key *visits* the directory, so that
+//! commands need no second way to write. At the end of the step it goes back into its loan, and its slot is
+//! again what it was: a move may be filling that slot.
+
+mod guard;
+mod remote;
+
+use std::cell::{Cell, RefCell};
+
+use kvorum_base::SlotSet;
+use kvorum_base::slot::SLOT_COUNT;
+
+use crate::bugs;
+use crate::loans::{Borrows, ByName, LentKey, Overgrown, Wants};
+use crate::position::{Located, Name};
+use crate::ranges::is_among;
+use crate::storage::Entry;
+use crate::table::Table;
+
+pub use guard::{Guard, Limit, Pace};
+pub(crate) use remote::Remote;
+
+/// How a step runs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Terms {
+    /// `None` if it can meet no lock and borrows nothing.
+    pub reach: Option<Reach>,
+    /// `None` if it needs no [guard](Guard).
+    pub pace: Option<Pace>,
+    /// Whether a client waits for the step here. If not, a guarded step ends at the first key that it lacks.
+    pub is_awaited: bool,
+}
+
+impl From<Reach> for Terms {
+    fn from(reach: Reach) -> Self {
+        Self {
+            reach: Some(reach),
+            pace: None,
+            is_awaited: true,
+        }
+    }
+}
+
+/// Which keys a request may use.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Reach {
+    /// The keys of the shard that runs the request, as for a cluster client.
+    Shard,
+    /// The keys of all shards.
+    Cluster,
+}
+
+/// Why a step has changed nothing.
+#[derive(Debug)]
+pub enum TakenBack {
+    /// The step needs keys or answers that it lacks.
+    Wants(Wants),
+    /// A lender has no memory for the result.
+    NoRoom,
+    /// The result is more than may travel.
+    TooLarge,
+    /// The step could not run to its end, and must not stay half done.
+    Abandoned,
+    /// The step has passed a limit.
+    Limit(Limit),
+    /// The step is too long for the event loop, and has left no trace. It must run again at [`Pace::Long`].
+    Long,
+}
+
+/// The running step: no part of the state. In cells, since reads have only a shared reference.
+#[derive(Default, Debug)]
+pub struct Step {
+    reach: Cell<Option<Reach>>,
+    wants: RefCell<Wants>,
+    finds_all: Cell<bool>,
+    lacks: Cell<u64>,
+    is_carried_out: Cell<bool>,
+    is_abandoned: bool,
+    remote: Option<Box<Remote>>,
+    /// Keys of other shards in the directory, and the version of the slot when each came.
+    visitors: ByName<u64>,
+    /// The databases that the step has emptied in all shards, as bits.
+    flushed: u16,
+}
+
+impl Step {
+    pub(crate) fn begin_read(&self, terms: Terms) {
+        self.reach.set(terms.reach);
+        self.finds_all.set(terms.is_awaited);
+    }
+
+    pub(crate) fn begin(&mut self, terms: Terms) {
+        self.begin_read(terms);
+        self.is_carried_out.set(false);
+    }
+
+    /// Decides whether the step counts, given its guard's `stop`. A step that lacks keys may have passed a
+    /// limit only for that reason. A long one runs again all the same, to find the rest of its keys.
+    pub(crate) fn end_read(&self, stop: Option<TakenBack>) -> Result<(), TakenBack> {
+        self.reach.set(None);
+        let wants = self.wants.take();
+        match stop {
+            Some(TakenBack::Long) => Err(TakenBack::Long),
+            _ if !wants.is_empty() => Err(TakenBack::Wants(wants)),
+            stop => stop.map_or(Ok(()), Err),
+        }
+    }
+
+    /// As [`Self::end_read`]. Then it stores the changed visitors in their loans, if the lenders have room.
+    pub(crate) fn end(
+        &mut self,
+        stop: Option<TakenBack>,
+        may_overdraw: bool,
+        table: &mut Table,
+        borrows: &mut Borrows,
+    ) -> Result<(), TakenBack> {
+        let verdict = self.end_read(stop);
+        let visitors = std::mem::take(&mut self.visitors);
+        let flushed = std::mem::take(&mut self.flushed);
+        if std::mem::take(&mut self.is_abandoned) {
+            return Err(TakenBack::Abandoned);
+        }
+        verdict?;
+        let growths = (self.remote.as_deref())
+            .map(Remote::growths)
+            .unwrap_or_default();
+        let mut changes = Vec::new();
+        for (name, came_at) in visitors {
+            let (at, index) = (table.locate(&name), borrows.names()[&name]);
+            let entry = table.find(at);
+            let version = entry.map_or(table.slots().get(at.slot()).last_removal, Entry::version);
+            if version > came_at {
+                changes.push((index, entry.cloned(), version));
+            }
+        }
+        match borrows.commit(changes, growths, may_overdraw, table.garbage_mut()) {
+            Err(Overgrown::NoRoom) => return Err(TakenBack::NoRoom),
+            Err(Overgrown::TooLarge) => return Err(TakenBack::TooLarge),
+            Ok(()) if flushed != 0 => borrows.flush(flushed),
+            Ok(()) => {}
+        }
+        Ok(())
+    }
+
+    pub(crate) fn abandon(&mut self) {
+        self.is_abandoned = true;
+    }
+
+    /// Which keys the running command may use; `None` outside of a step.
+    #[inline]
+    pub fn reach(&self) -> Option<Reach> {
+        self.reach.get()
+    }
+
+    /// Rises whenever a step needs a key that it cannot use.
+    pub fn lacks(&self) -> u64 {
+        self.lacks.get()
+    }
+
+    /// Whether the running step will be taken back.
+    pub(crate) fn has_wants(&self) -> bool {
+        !self.wants.borrow().is_empty()
+    }
+
+    /// Notes that the step carries out a transaction: its watches hold, and no session has run it before.
+    pub fn note_carried_out(&self) {
+        self.is_carried_out.set(true);
+    }
+
+    pub(crate) fn is_carried_out(&self) -> bool {
+        self.is_carried_out.get()
+    }
+
+    /// Notes a key that the step is about to use, unless it can use the key.
+    pub(crate) fn need(
+        &self,
+        name: &[u8],
+        needs_value: bool,
+        table: &Table,
+        borrows: &Borrows,
+        guard: &Guard,
+    ) {
+        if self.reach().is_none() {
+            return;
+        }
+        let has_enough = |key: &LentKey| !(key.is_hollow && needs_value);
+        let mut is_usable = match table.serves(name) {
+            true => table.locks().holder(name).is_none(),
+            false => borrows.key(name).is_some_and(has_enough),
+        };
+        is_usable |= table.has_planted(bugs::LOCK_IGNORED) && table.serves(name);
+        if !self.need_remote(name, is_usable, table, guard) && !is_usable {
+            self.lacks.update(|lacks| lacks + 1);
+            self.want(name, needs_value, table, guard);
+        }
+    }
+
+    /// Notes a missing key, so the step will be taken back.
+    fn want(&self, name: &[u8], needs_value: bool, table: &Table, guard: &Guard) {
+        if guard.is_on() && self.wants.borrow().keys.is_empty() {
+            match self.finds_all.get() {
+                true => guard.shorten(table.meter()),
+                false => guard.stop(TakenBack::Abandoned),
+            }
+        }
+        self.wants.borrow_mut().add(name, needs_value);
+    }
+
+    pub(crate) fn need_all_here(&self, table: &Table) {
+        if self.reach().is_some() && !table.locks().all().is_empty() {
+            self.wants.borrow_mut().all_here = true;
+        }
+    }
+
+    /// Returns the lenders' answers. It counts slots, not shards, or it would miss a slot that moves.
+    pub(crate) fn ask_others<'a>(
+        &self,
+        database: u8,
+        question: &[u8],
+        served: &SlotSet,
+        borrows: &'a Borrows,
+    ) -> Vec<&'a [u8]> {
+        let (mut slots, mut answers) = (served.len(), Vec::new());
+        for (_, loan, answer) in borrows.answers(question) {
+            slots += loan.parcel.slots.as_ref().map_or(0, |slots| slots.len());
+            if !is_among(loan.parcel.flushed | self.flushed, database) {
+                answers.push(answer);
+            }
+        }
+        if slots != u32::from(SLOT_COUNT) {
+            self.wants.borrow_mut().questions.insert(question.to_vec());
+        }
+        answers
+    }
+
+    /// Notes that the step empties a database in all other shards, or every database.
+    pub(crate) fn note_flush(&mut self, database: Option<u8>) {
+        self.flushed |= database.map_or(u16::MAX, |database| 1 << database);
+    }
+
+    /// Whether the step finds a key in a loan, or nowhere.
+    #[inline]
+    pub(crate) fn is_away(&self, at: Located<'_>, served: &SlotSet) -> bool {
+        self.reach().is_some() && !served.contains(at.slot()) && !self.visitors.contains_key(at.key)
+    }
+
+    /// The version of a borrowed key that this step has removed, which a later burst member may watch.
+    pub(crate) fn removal_of_visitor(&self, at: Located<'_>, table: &Table) -> Option<u64> {
+        let came_at = self.visitors.get(at.key)?;
+        let removal = table.slots().get(at.slot()).last_removal;
+        (removal > *came_at).then_some(removal)
+    }
+
+    /// Puts a key of another shard into the table, in place of a key that a move may have staged there.
+    pub(crate) fn visit(
+        &mut self,
+        at: Located<'_>,
+        name: Name,
+        table: &mut Table,
+        borrows: &Borrows,
+        guard: &mut Guard,
+    ) {
+        table.take_out(at);
+        let lent = borrows.key(at.key);
+        if lent.is_none() {
+            self.need(at.key, false, table, borrows, guard);
+        }
+        let version = (table.slot_version(at.slot())).max(lent.map_or(0, |key| key.version));
+        table.set_slot_version(at.slot(), version);
+        self.visitors.insert(name, version);
+        if let Some(entry) = self.lent_entry(at.key, borrows).cloned() {
+            // It is no growth of this shard.
+            guard.memory.raise_ceiling(entry.weight().bytes);
+            table.put_new(at, entry);
+        }
+    }
+}

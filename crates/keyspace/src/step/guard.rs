@@ -1,0 +1,258 @@
+//! Limits on a step. A *guarded* step that passes one is taken back whole.
+//!
+//! Commands ask [`crate::KeyAccess::affords`] before costly work, and transactions and scripts between two
+//! commands. The first "no" stops the step: every later answer is "no" too, and its reply is void.
+//!
+//! A step on the event loop also stops when it turns out long, and runs again on another thread. Each replica
+//! may do that at another point, so its *patience* must decide nothing else.
+//!
+//! That hand-over leaves no trace in the state, so it can change without a level. The limits are rows of the
+//! shard's catalog: they reach all replicas at one place in the log, and entries need no field for them.
+
+use std::cell::{Cell, RefCell};
+
+use super::TakenBack;
+use crate::budget::Meter;
+use crate::catalog::{Catalog, RequestLimits};
+use crate::limits::{
+    BRIEF_UNITS_MAX, FINDING_UNITS_MIN, INLINE_REPLY_BYTES_MAX, TRIAL_UNITS_MAX, UNITS_PER_MS,
+    overdraft_of, scratch_min_of,
+};
+use crate::table::Table;
+
+/// How long a guarded step may take.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Pace {
+    /// A moment, the same on every replica: a burst, whose commands can run one by one.
+    Brief,
+    /// Somewhat more: the trial of a transaction on a large value, which must travel otherwise.
+    Trial,
+    /// On the event loop, for at most this many units of work.
+    Inline(u64),
+    /// Up to the limits.
+    Long,
+}
+
+/// The limit that a step has exceeded.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Limit {
+    /// [`RequestLimits::work_ms`].
+    Work,
+    /// [`RequestLimits::reply_bytes`].
+    Reply,
+    /// [`RequestLimits::script_bytes`].
+    ScriptMemory,
+    /// The ceiling of memory, by more than an admitted step may.
+    Memory,
+    /// [`crate::KeyAccess::scratch_room`].
+    Scratch,
+    /// A limit that Redis does not have and no setting changes; with the text of its error.
+    Fixed(String),
+}
+
+impl Limit {
+    /// The error for the client.
+    #[must_use]
+    pub fn text(&self, limits: &RequestLimits) -> String {
+        let (excess, setting) = match self {
+            Self::Work => (
+                format!("the request takes more than {} ms of work", limits.work_ms),
+                RequestLimits::WORK,
+            ),
+            Self::Reply => (
+                format!("a reply has more than {} bytes", limits.reply_bytes),
+                RequestLimits::REPLY,
+            ),
+            Self::ScriptMemory => (
+                format!("the script needs more than {} bytes", limits.script_bytes),
+                RequestLimits::SCRIPT_MEMORY,
+            ),
+            Self::Memory => {
+                return "OOM the request would go far beyond 'maxmemory'; nothing was written"
+                    .to_owned();
+            }
+            Self::Scratch => {
+                return "OOM the request needs more working memory than 'maxmemory' leaves; nothing was \
+                        written. Work on fewer values at a time"
+                    .to_owned();
+            }
+            Self::Fixed(text) => return format!("{text}; nothing was written"),
+        };
+        format!("ERR {excess}; nothing was written. Split it, or raise '{setting}'")
+    }
+}
+
+/// How much memory the running command may take.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct Memory {
+    /// The logical bytes from which on commands are refused that need memory.
+    pub(crate) ceiling: Option<u64>,
+    /// A transaction or script has passed that check as a whole.
+    pub(crate) is_admitted: bool,
+}
+
+impl Memory {
+    #[inline]
+    pub(crate) fn ceiling(self) -> u64 {
+        self.ceiling.unwrap_or(u64::MAX)
+    }
+
+    pub(crate) fn raise_ceiling(&mut self, bytes: u64) {
+        self.ceiling = self.ceiling.map(|ceiling| ceiling.saturating_add(bytes));
+    }
+}
+
+/// The limits of the running command: the memory of its entry, and the guard of its step if it has one.
+#[derive(Default, Debug)]
+pub struct Guard {
+    pub(crate) memory: Memory,
+    room_for_trial: u64,
+    pace: Cell<Option<Pace>>,
+    /// Readings of the meter: at the beginning, at the limit, and at the end of patience.
+    begun: Cell<u64>,
+    limit: Cell<u64>,
+    patience: Cell<u64>,
+    bytes_before: Cell<u64>,
+    stop: RefCell<Option<TakenBack>>,
+}
+
+impl Guard {
+    pub(crate) fn begin(&self, pace: Option<Pace>, catalog: &Catalog, table: &Table) {
+        let Some(pace) = pace else { return };
+        let now = table.meter().certain();
+        let units = catalog.limits().work_ms.saturating_mul(UNITS_PER_MS);
+        let (units, patience) = match pace {
+            Pace::Brief => (units.min(BRIEF_UNITS_MAX), u64::MAX),
+            Pace::Trial => (units.min(TRIAL_UNITS_MAX), u64::MAX),
+            Pace::Inline(patience) => (units, patience),
+            Pace::Long => (units, u64::MAX),
+        };
+        self.pace.set(Some(pace));
+        self.begun.set(now);
+        self.limit.set(now.saturating_add(units));
+        self.patience.set(now.saturating_add(patience));
+        self.bytes_before.set(table.logical_bytes());
+    }
+
+    /// Says why the step was stopped, if it was.
+    pub(crate) fn end(&self, table: &Table) -> Option<TakenBack> {
+        self.pace.get()?;
+        self.check_memory(table);
+        self.pace.set(None);
+        self.stop.take()
+    }
+
+    /// The step lacks a key, and goes on only to find more. Without the key it may never end.
+    pub(super) fn shorten(&self, meter: &Meter) {
+        let now = meter.certain();
+        let units = FINDING_UNITS_MIN.max((now - self.begun.get()).saturating_mul(8));
+        self.limit.update(|old| old.min(now.saturating_add(units)));
+    }
+
+    /// Whether the running step has a guard.
+    #[inline]
+    #[must_use]
+    pub fn is_on(&self) -> bool {
+        self.pace.get().is_some()
+    }
+
+    /// Whether the guard has stopped the running step.
+    #[must_use]
+    pub fn is_stopped(&self) -> bool {
+        self.stop.borrow().is_some()
+    }
+
+    pub(super) fn stop(&self, why: TakenBack) {
+        if self.is_on() {
+            self.stop.borrow_mut().get_or_insert(why);
+        }
+    }
+
+    /// Stops the running step, if it is guarded.
+    pub fn exceeds(&self, limit: Limit) {
+        self.stop(TakenBack::Limit(limit));
+    }
+
+    fn check_memory(&self, table: &Table) {
+        let (ceiling, bytes) = (self.memory.ceiling(), table.logical_bytes());
+        if bytes > ceiling.saturating_add(overdraft_of(ceiling)) && bytes > self.bytes_before.get()
+        {
+            self.exceeds(Limit::Memory);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn affords(&self, units: u64, table: &Table) -> bool {
+        if !self.is_on() {
+            return true;
+        }
+        self.check_memory(table);
+        if table.meter().certain().saturating_add(units) > self.limit.get() {
+            self.exceeds(Limit::Work);
+        }
+        self.has_time_for(units, table.meter())
+    }
+
+    pub(crate) fn has_time_for(&self, units: u64, meter: &Meter) -> bool {
+        let then = meter.certain().saturating_add(units);
+        match self.pace.get() {
+            Some(Pace::Brief) if then > self.limit.get() => self.exceeds(Limit::Work),
+            Some(Pace::Inline(_)) if then > self.patience.get() => self.stop(TakenBack::Long),
+            _ => {}
+        }
+        !self.is_stopped()
+    }
+
+    pub(crate) fn permits(&self, is_small: bool, units: u64, table: &Table) -> bool {
+        match self.pace.get() {
+            None => is_small,
+            Some(Pace::Brief | Pace::Trial) if !is_small => self.affords(u64::MAX, table),
+            Some(_) => self.affords(units, table),
+        }
+    }
+
+    pub(crate) fn units_left(&self, meter: &Meter) -> Option<u64> {
+        let end = self.limit.get().min(self.patience.get());
+        self.is_on().then(|| end.saturating_sub(meter.certain()))
+    }
+
+    pub(crate) fn scratch_room(&self, table: &Table) -> u64 {
+        let ceiling = self.memory.ceiling();
+        match self.pace.get() {
+            None => u64::MAX,
+            // A trial knows no ceiling. A command that it refuses is run again in another way.
+            Some(Pace::Trial | Pace::Brief) => scratch_min_of(0),
+            Some(Pace::Inline(_) | Pace::Long) => ceiling
+                .saturating_sub(table.logical_bytes())
+                .max(scratch_min_of(ceiling)),
+        }
+    }
+
+    pub(crate) fn reply_room(&self, catalog: &Catalog) -> Option<usize> {
+        let most = catalog.limits().reply_bytes;
+        self.pace.get().map(|pace| match pace {
+            Pace::Brief | Pace::Inline(_) => most.min(INLINE_REPLY_BYTES_MAX) as usize,
+            Pace::Trial | Pace::Long => most as usize,
+        })
+    }
+
+    /// Stops the step, since a reply has more than [`crate::Keyspace::reply_room`].
+    pub fn lacks_reply_room(&self) {
+        match self.pace.get() {
+            Some(Pace::Inline(_)) => self.stop(TakenBack::Long),
+            _ => self.exceeds(Limit::Reply),
+        }
+    }
+
+    /// Notes the room for a trial. Returns the most logical bytes that the table may have after it.
+    pub(crate) fn allow_trial(&mut self, table: &Table) -> u64 {
+        let bytes_max = self.memory.ceiling().max(table.logical_bytes());
+        self.room_for_trial = bytes_max - table.logical_bytes();
+        bytes_max
+    }
+
+    /// By how many logical bytes the first run of a trial may let the keys grow.
+    pub fn room_for_trial(&self) -> u64 {
+        self.room_for_trial
+    }
+}

@@ -1,0 +1,203 @@
+//! Counts and flushes keys, by database and by slot.
+//!
+//! A database is a part of the names of its keys ([`kvorum_base::name`]), so the keys of all databases are
+//! mixed. Flushing one among others takes work for each key, and [`Table::removed_at_once`] bounds that.
+
+use kvorum_base::name::{DATABASES, database_of};
+use kvorum_base::{Slot, SlotSet, UnixMillis};
+
+use super::Table;
+use crate::expiry::Deadlines;
+use crate::limits::REMOVED_AT_ONCE;
+use crate::position::Position;
+use crate::ranges::Ranges;
+use crate::storage::{Directory, Entry, KeyCounts, Slots, Walk};
+
+/// All keys before a flush, with the data that is derived from them.
+#[derive(Debug)]
+pub(crate) struct SavedKeys {
+    keys: Directory<Entry>,
+    slots: Slots,
+    counts: KeyCounts,
+    ranges: Ranges,
+    deadlines: Deadlines,
+}
+
+impl Table {
+    /// The number of keys in served slots that have not expired by this clock.
+    pub(crate) fn live_len(&self, clock: UnixMillis) -> u64 {
+        self.keys.len() - self.counts.hidden() - self.expired_len(clock)
+    }
+
+    /// How many keys of served slots are expired and not removed yet.
+    pub fn expired_len(&self, clock: UnixMillis) -> u64 {
+        self.deadlines.passed_where(clock, |_| true)
+    }
+
+    /// How many keys have a deadline, those included that are expired and not removed yet.
+    #[must_use]
+    pub fn expiring_len(&self) -> u64 {
+        self.deadlines.by_database().iter().sum()
+    }
+
+    /// How many keys of a slot are held, those included that are expired and not removed yet.
+    #[must_use]
+    pub fn slot_len(&self, slot: Slot) -> u64 {
+        self.slots.get(slot).keys
+    }
+
+    /// The number of live keys in these slots. O(slots + expired keys).
+    #[must_use]
+    pub fn len_in(&self, slots: &SlotSet, clock: UnixMillis) -> u64 {
+        if self.holds_only(slots) {
+            return self.live_len(clock);
+        }
+        let held = self.slots.with_keys(slots);
+        let keys: u64 = held.map(|(_, state)| state.keys).sum();
+        let is_in = |at: Position| slots.contains(at.slot());
+        keys - self.deadlines.passed_where(clock, is_in)
+    }
+
+    pub(crate) fn len_of(&self, database: u8, slots: &SlotSet, clock: UnixMillis) -> u64 {
+        if self.counts.has_only_database_0() {
+            return if database == 0 {
+                self.len_in(slots, clock)
+            } else {
+                0
+            };
+        }
+        let keys = if *slots == *self.served {
+            self.counts.served(self.keys.len())[usize::from(database)]
+        } else {
+            let held = self.held_of(database, slots);
+            held.iter().map(|(_, keys)| keys).sum()
+        };
+        let is_in = |at: Position| {
+            let there = self.keys.between(at, at).next();
+            slots.contains(at.slot())
+                && there.is_some_and(|item| database_of(item.value.key()) == database)
+        };
+        keys - self.deadlines.passed_where(clock, is_in)
+    }
+
+    /// The non-empty databases other than 0, with their numbers of served keys, expired or not.
+    #[must_use]
+    pub fn other_databases(&self) -> Vec<(u8, u64)> {
+        let numbered = (0..DATABASES).zip(self.counts.served(self.keys.len()));
+        numbered.skip(1).filter(|(_, keys)| *keys > 0).collect()
+    }
+
+    /// [`Self::len_of`] for database 0, and for each other database that has keys.
+    #[must_use]
+    pub fn len_by_database(&self, slots: &SlotSet, clock: UnixMillis) -> Vec<(u8, u64)> {
+        (0..DATABASES)
+            .filter(|database| *database == 0 || self.counts.has_keys(*database))
+            .map(|database| (database, self.len_of(database, slots, clock)))
+            .collect()
+    }
+
+    /// The number of a database's keys, expired or not, in each of these slots that has any.
+    pub(crate) fn held_of(&self, database: u8, slots: &SlotSet) -> Vec<(Slot, u64)> {
+        let count = |(slot, state)| (slot, self.counts.in_slot(database, slot, state));
+        let counted = self.slots.with_keys(slots).map(count);
+        counted.filter(|(_, keys)| *keys > 0).collect()
+    }
+
+    /// The first of these slots that one step can flush, including at least one with keys.
+    #[must_use]
+    pub fn removed_at_once(&self, database: Option<u8>, slots: &SlotSet) -> SlotSet {
+        self.removed_within(database, slots, REMOVED_AT_ONCE)
+    }
+
+    /// As [`Table::removed_at_once`], for a step that looks at no more than `keys_max` keys.
+    #[must_use]
+    pub fn removed_within(&self, database: Option<u8>, slots: &SlotSet, keys_max: u64) -> SlotSet {
+        let is_all = database.is_none_or(|database| self.is_only(database));
+        if is_all && self.holds_only(slots) {
+            return slots.clone();
+        }
+        let (mut fitting, mut keys) = (slots.clone(), 0);
+        for (slot, state) in self.slots.with_keys(slots) {
+            if database.is_some_and(|database| self.counts.in_slot(database, slot, state) == 0) {
+                continue;
+            }
+            // A flush looks at all keys of a slot.
+            if keys > 0 && keys + state.keys > keys_max {
+                for behind in slots.iter().filter(|other| *other >= slot) {
+                    fitting.remove(behind);
+                }
+                break;
+            }
+            keys += state.keys;
+        }
+        fitting
+    }
+
+    /// Whether no other database has any key.
+    pub(crate) fn is_only(&self, database: u8) -> bool {
+        database == 0 && self.counts.has_only_database_0()
+    }
+
+    /// Whether no other served slot than these holds a key.
+    pub(crate) fn holds_only(&self, slots: &SlotSet) -> bool {
+        (self.slots.with_keys(&self.served)).all(|(slot, _)| slots.contains(slot))
+    }
+
+    /// The names of a slot's keys in one database, or in all.
+    pub(crate) fn names_in(&self, slot: Slot, database: Option<u8>) -> Vec<Vec<u8>> {
+        self.meter.on_places(self.slots.get(slot).keys);
+        (self.keys.in_slot(slot))
+            .map(|item| item.value.key())
+            .filter(|name| database.is_none_or(|database| database_of(name) == database))
+            .map(<[u8]>::to_vec)
+            .collect()
+    }
+
+    /// Removes all keys of served slots in O(slots). Their memory is freed later.
+    pub(crate) fn clear(&mut self) {
+        self.indexing.note_all();
+        let held = self.slots.with_keys(&self.served);
+        let held: Vec<Slot> = held.map(|(slot, _)| slot).collect();
+        let keys: Vec<Walk<Entry>> = match self.counts.hidden() {
+            0 if held.is_empty() => Vec::new(),
+            0 => vec![self.keys.take()],
+            _ => held.iter().map(|slot| self.keys.take_slot(*slot)).collect(),
+        };
+        let deadlines = std::mem::take(&mut self.deadlines);
+        self.garbage.add_keys(keys, deadlines);
+        for slot in held {
+            let state = self.slots.get_mut(slot);
+            self.counts.forget(slot, state, true);
+            state.version += 1;
+            state.last_removal = state.version;
+            (state.keys, state.keys_hash) = (0, 0);
+            (state.bytes, state.saved_bytes) = (0, 0);
+            self.ranges
+                .clear_slot(slot, state.version, &mut self.garbage);
+        }
+    }
+
+    /// Saves the served keys, if there are any, before [`Self::clear`]. Takes their deadlines out of the
+    /// index.
+    pub(crate) fn save_all(&mut self) -> Option<SavedKeys> {
+        (self.keys.len() > self.counts.hidden()).then(|| SavedKeys {
+            keys: self.keys.share(),
+            slots: self.slots.clone(),
+            counts: self.counts.clone(),
+            ranges: self.ranges.clone(),
+            deadlines: std::mem::take(&mut self.deadlines),
+        })
+    }
+
+    pub(crate) fn restore_all(&mut self, saved: SavedKeys) {
+        self.keys.go_back_to(saved.keys);
+        self.ranges.go_back_to(saved.ranges);
+        (self.slots, self.counts, self.deadlines) = (saved.slots, saved.counts, saved.deadlines);
+    }
+
+    /// Frees the keys of a final flush in bounded steps.
+    pub(crate) fn discard_all(&mut self, saved: SavedKeys) {
+        saved.ranges.into_garbage(&mut self.garbage);
+        (self.garbage).add_keys(vec![saved.keys.into_walk()], saved.deadlines);
+    }
+}

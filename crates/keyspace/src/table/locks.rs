@@ -1,0 +1,112 @@
+//! Locks the keys that a shard lends, and stores them when they return.
+//!
+//! A locked key must not expire, so its deadline leaves the index until the key is unlocked.
+
+use kvorum_base::{SlotSet, UnixMillis};
+
+use super::Table;
+use crate::bugs;
+use crate::effects::Effects;
+use crate::loans::{LentKey, LoanId, Lock, LockedAt, Parcel, ParcelPiece, Wants};
+use crate::position::{Located, Name};
+use crate::storage::directory::WARM_KEYS_MAX;
+use crate::storage::{Due, Entry};
+
+impl Table {
+    /// Whether a request needs a key of these served slots.
+    pub fn wants_any_of(&self, wants: &Wants, slots: &SlotSet) -> bool {
+        let slot_of = |name: &Name| {
+            let slot = self.ranges.slot_of(name);
+            if self.planted.has(bugs::LOCK_STAYS_BEHIND) {
+                return kvorum_base::slot::slot_of(name);
+            }
+            slot
+        };
+        wants.is_all() || wants.keys.keys().any(|name| slots.contains(slot_of(name)))
+    }
+
+    /// Whether a key of these slots is locked.
+    pub fn locks_any_of(&self, slots: &SlotSet) -> bool {
+        let mut locks = self.locks.all().values();
+        locks.any(|lock| self.wants_any_of(&lock.wants, slots))
+    }
+
+    /// Whether this shard serves all of these keys.
+    pub fn can_lend(&self, wants: &Wants) -> bool {
+        let is_served = |name: &Name| self.serves(name);
+        wants.keys.keys().all(is_served) && !(wants.is_all() && self.served.is_empty())
+    }
+
+    /// Locks keys that are served and free. That counts as one use of each.
+    pub(crate) fn lock(&mut self, id: LoanId, lock: Lock, effects: &mut Effects) {
+        self.each_due(&lock.wants, |table, at, due| {
+            table.index_deadline(at, due, Due::default());
+            effects.trace_use(at, &table.served);
+        });
+        self.meter.on_places(lock.wants.keys.len() as u64);
+        self.locks.insert(id, lock);
+    }
+
+    pub(crate) fn restore_lock(&mut self, id: LoanId, stored: Lock) -> bool {
+        self.locks.restore(id, stored)
+    }
+
+    /// Receives a piece of a home's parcel. The last piece unlocks the keys, and returns them with the clock
+    /// of their trial and the parcel.
+    pub(crate) fn unlock(
+        &mut self,
+        id: LoanId,
+        since: LockedAt,
+        piece: &ParcelPiece,
+    ) -> Option<(Wants, UnixMillis, Parcel)> {
+        let as_lent = |name: &[u8]| {
+            let at = self.locator.locate(self.ranges.slot_of(name), name);
+            self.keys.get(at).cloned()
+        };
+        let (wants, tried_at, parcel) = self.locks.take_back(id, since, |parcel| {
+            let is_complete = parcel.receive(piece, (&self.locator, &self.meter), as_lent);
+            is_complete || self.planted.has(bugs::RETURN_SHOWN_EARLY)
+        })?;
+        self.each_due(&wants, |table, at, due| {
+            table.index_deadline(at, Due::default(), due);
+        });
+        Some((wants, tried_at, parcel))
+    }
+
+    /// Stores a returned key with a version above all that it had, so that no watcher sees an old one.
+    pub(crate) fn put_returned(&mut self, name: &[u8], key: LentKey) {
+        let at = self.locate(name);
+        let lent = self.take_entry(at);
+        let lent_version = lent.as_ref().map(Entry::version);
+        self.garbage.add_entries(lent);
+        let state = self.slots.get_mut(at.slot());
+        state.version = key.version.max(state.version + 1);
+        match key.entry {
+            None => self.note_removal(at),
+            Some(mut entry) => {
+                let mut version = state.version;
+                if self.planted.has(bugs::RETURN_KEEPS_VERSION) {
+                    version = lent_version.unwrap_or(version);
+                }
+                entry.set_version(version);
+                self.put_new(at, entry);
+            }
+        }
+        if self.planted.has(bugs::RETURN_UNMARKED) {
+            self.indexing.forget_key(name);
+        }
+    }
+
+    /// Calls `each` for the keys of a lock, with their deadlines.
+    fn each_due(&mut self, wants: &Wants, mut each: impl FnMut(&mut Self, Located<'_>, Due)) {
+        let mut ahead = wants.keys.keys();
+        for (number, name) in wants.keys.keys().enumerate() {
+            if number % WARM_KEYS_MAX == 0 {
+                self.warm(ahead.by_ref().take(WARM_KEYS_MAX), |name| [&name[..]]);
+            }
+            let at = self.locate(name);
+            let due = self.find(at).map(Entry::due).unwrap_or_default();
+            each(self, at, due);
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! Reads [ordered databases](crate::ranges), and moves keys between their ranges.
+
+use kvorum_base::cursor::put_varint;
+use kvorum_base::name::name_of;
+use kvorum_base::slot::SLOT_COUNT;
+use kvorum_base::{Slot, SlotSet, UnixMillis};
+
+use super::Table;
+use crate::bugs;
+use crate::ranges::{Founding, Place, RANGES_EACH, Ranges, Unchanged};
+use crate::storage::StoredKey;
+
+impl Table {
+    /// The checksum of these slots in a sweep over one database or all; `None` if none of those is ordered.
+    /// The checksums add up to zero if the sweep has covered every key once.
+    pub fn seam(&self, database: Option<u8>, slots: &SlotSet) -> Option<u64> {
+        self.ranges.seam(database, slots, &self.locator)
+    }
+
+    /// A key of a slot's range, with its value.
+    ///
+    /// # Panics
+    /// If [`Ranges::keys`] does not show it.
+    pub fn stored_in(&self, slot: Slot, key: &[u8]) -> StoredKey<'_> {
+        let name = name_of(self.ranges.database_in(slot), key);
+        let position = self.locator.within(slot, &name);
+        let mut there = self.keys.between(position, position).map(StoredKey);
+        let found = there.find(|stored| *stored.name() == *name);
+        found.unwrap_or_else(|| panic!("slot {slot} lacks a key of its range"))
+    }
+
+    /// Sets the served slots that are moving to another shard. Call it before each change of a boundary.
+    pub fn set_leaving(&mut self, slots: SlotSet) {
+        self.ranges.set_leaving(slots);
+    }
+
+    /// Begins a split at a key, with a step of up to `most` keys. Only in apply.
+    pub fn split_range(
+        &mut self,
+        at: Place<'_>,
+        is_fixed: bool,
+        most: usize,
+    ) -> Result<(), Unchanged> {
+        let all_locked = self.locks.covers_all_keys();
+        let choose = |ranges: &Ranges, stray| {
+            let mut free = ranges.free_slots(self.locator.draw(at.key), &self.served);
+            let slot = free.find(|slot| ranges.is_still(*slot, all_locked));
+            let planted = self
+                .planted
+                .has(bugs::RANGE_IN_FOREIGN_SLOT)
+                .then_some(stray);
+            planted.or(slot)
+        };
+        if let Some(slots) = (self.ranges).split(at, is_fixed, all_locked, &self.keys, choose)? {
+            self.step_down(slots, most);
+        }
+        Ok(())
+    }
+
+    /// Begins to join the ranges that meet at a key, with a step of up to `most` keys. Only in apply.
+    pub fn join_ranges(&mut self, at: Place<'_>, most: usize) -> Result<(), Unchanged> {
+        let slots = self.ranges.join(at, self.locks.covers_all_keys())?;
+        self.step_down(slots, most);
+        Ok(())
+    }
+
+    /// Continues the split or join of a slot's range with up to `most` keys. Only in apply.
+    pub fn walk_range(&mut self, lower: Slot, most: usize) {
+        let all_locked = self.locks.covers_all_keys();
+        if lower.get() < SLOT_COUNT
+            && self.served.contains(lower)
+            && let Some(slots) = self.ranges.resume(lower, all_locked)
+        {
+            self.step_down(slots, most);
+        }
+    }
+
+    fn step_down(&mut self, (lower, upper): (Slot, Slot), most: usize) {
+        let (taken, boundary) = self.ranges.plan_step(lower, most);
+        let version = self.slot_version(lower).max(self.slot_version(upper));
+        self.slots.get_mut(upper).version = version + 1;
+        self.ranges.carry_removals((lower, upper), self.planted);
+        if !self.planted.has(bugs::WALK_LEAVES_REPLIES) {
+            self.meter.on_places(self.slots.get(lower).rows);
+            self.sessions
+                .copy_replies(lower, upper, &mut self.slots, &self.served);
+        }
+        let database = self.ranges.database_in(lower);
+        self.meter.on_places(4 * taken.len() as u64);
+        for key in taken {
+            let name = name_of(database, &key);
+            let entry = self.take_entry(self.locator.locate(lower, &name));
+            let entry = entry.expect("a key of its range");
+            self.put_new(self.locator.locate(upper, &name), entry);
+        }
+        self.ranges
+            .finish_step((lower, upper), boundary, &self.served, &mut self.garbage);
+    }
+
+    /// This shard's answer to a step that wants to order a database.
+    #[must_use]
+    pub fn answer_for_order(&self, database: u8, clock: UnixMillis) -> Vec<u8> {
+        let free = self.ranges.free_slots(self.locator.draw(&[]), &self.served);
+        let free = free.take(RANGES_EACH as usize).count();
+        let versions = self.slots.touched_from(0).map(|(_, state)| state.version);
+        let (keys, version) = (self.len_of(database, &self.served, clock), versions.max());
+        let mut out = Vec::new();
+        for number in [keys, free as u64, version.unwrap_or(0)] {
+            put_varint(&mut out, number);
+        }
+        out
+    }
+
+    /// Creates this shard's ranges of a database that has no keys here.
+    pub(crate) fn found_ranges(&mut self, founding: Founding) {
+        let (keys, slots) = (&self.keys, &mut self.slots);
+        (self.ranges).found(founding, &self.locator, keys, slots, &self.served);
+    }
+}

@@ -1,0 +1,75 @@
+//! The keyspace with the data that this crate derives from it. No log, hash or snapshot has that data.
+//!
+//! - `indexes`: the search indexes of one replica, which follow its catalog and its writes;
+//! - `graphs`: when their graphs of vectors are saved and loaded;
+//! - [`rows`]: their definitions and aliases in the catalog.
+
+pub(crate) mod graphs;
+pub(crate) mod indexes;
+pub mod rows;
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::fmt;
+
+use kvorum_lua::{Machine, Script};
+
+use indexes::Indexes;
+
+/// The state of one shard, with its search indexes and its script interpreter.
+pub type Keyspace = kvorum_keyspace::Keyspace<Derived>;
+
+/// Owns a keyspace's indexes and interpreter. In cells, since reads have only a shared reference. Each is
+/// taken out while it is in use, so a panic drops it.
+#[derive(Default)]
+pub struct Derived {
+    indexes: RefCell<Option<Box<Indexes>>>,
+    /// Costly to make, and it depends on the keyspace's secret.
+    interpreter: Cell<Option<Box<Interpreter>>>,
+    is_in_script: Cell<bool>,
+}
+
+#[derive(Default, Debug)]
+pub(crate) struct Interpreter {
+    /// One machine for each form, with its level: the table `redis` depends on both.
+    pub(crate) machines: [Option<(u32, Machine)>; 2],
+    /// The parsed scripts of each form, by text. Comparing a long text is far cheaper than hashing it.
+    pub(crate) read: [BTreeMap<Box<[u8]>, Kept>; 2],
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Kept {
+    pub(crate) script: Script,
+    /// Whether the script declares `no-writes`.
+    pub(crate) only_reads: bool,
+}
+
+impl Derived {
+    /// Begins a script. Returns the interpreter of the last script, or a new one.
+    pub(crate) fn begin_script(&self) -> Box<Interpreter> {
+        self.is_in_script.set(true);
+        self.interpreter.take().unwrap_or_default()
+    }
+
+    /// Whether a script has called the running command.
+    pub(crate) fn is_in_script(&self) -> bool {
+        self.is_in_script.get()
+    }
+
+    /// Ends a script, and keeps its interpreter for the next one.
+    pub(crate) fn end_script(&self, interpreter: Box<Interpreter>) {
+        self.is_in_script.set(false);
+        self.interpreter.set(Some(interpreter));
+    }
+
+    /// Ends a read-only script that has panicked, if there is one. Its interpreter is gone.
+    pub(crate) fn abandon_script(&self) {
+        self.is_in_script.set(false);
+    }
+}
+
+impl fmt::Debug for Derived {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Derived").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,74 @@
+//! Indexes and aliases as rows of the catalog. Backups and the journal store these bytes.
+//!
+//! ```text
+//! name of the row   'i' | the name of the index or the alias
+//! an index          'D' | the words behind FT.CREATE, as blocks
+//! an alias          'A' | the name of its index
+//! ```
+
+use kvorum_base::Reader;
+use kvorum_base::cursor::put_block;
+use kvorum_keyspace::catalog::{Catalog, INDEX_ROW, rows_of};
+use kvorum_search::Definition;
+
+const DEFINITION: u8 = b'D';
+const ALIAS: u8 = b'A';
+
+/// The row of an index.
+#[must_use]
+pub fn of_definition(definition: &Definition) -> Vec<u8> {
+    let mut row = vec![DEFINITION];
+    definition
+        .words()
+        .iter()
+        .for_each(|word| put_block(&mut row, word));
+    row
+}
+
+/// The row of an alias.
+#[must_use]
+pub fn of_alias(index: &[u8]) -> Vec<u8> {
+    [&[ALIAS], index].concat()
+}
+
+/// The definition in a row; `None` for an alias, or options that this program does not know.
+#[must_use]
+pub fn definition_in(row: &[u8]) -> Option<Definition> {
+    let mut reader = Reader::new(row.strip_prefix(&[DEFINITION])?);
+    Definition::parse(&Vec::from_iter(std::iter::from_fn(|| {
+        reader.block("word").ok()
+    })))
+    .ok()
+}
+
+/// The index that the row of an alias names.
+#[must_use]
+pub fn alias_in(row: &[u8]) -> Option<&[u8]> {
+    row.strip_prefix(&[ALIAS])
+}
+
+/// The row of a name; empty if there is none.
+#[must_use]
+pub fn row_of<'a>(catalog: &'a Catalog, name: &[u8]) -> &'a [u8] {
+    catalog
+        .rows()
+        .get(&[&[INDEX_ROW], name].concat()[..])
+        .map_or(&[], |row| row)
+}
+
+/// The name and the row of the index that a name or an alias stands for.
+#[must_use]
+pub fn resolve<'a>(catalog: &'a Catalog, name: &'a [u8]) -> (&'a [u8], &'a [u8]) {
+    let row = row_of(catalog, name);
+    alias_in(row).map_or((name, row), |index| (index, row_of(catalog, index)))
+}
+
+/// The names and the rows of all indexes and aliases.
+pub fn all(catalog: &Catalog) -> impl Iterator<Item = (&[u8], &[u8])> {
+    rows_of(catalog.rows(), INDEX_ROW)
+}
+
+/// Stands for a row in messages and in the names of files.
+pub(crate) fn hash_of(row: &[u8]) -> u64 {
+    xxhash_rust::xxh3::xxh3_64(row)
+}
