@@ -14,7 +14,7 @@ use crate::limits::{ELEMENT_UNITS, PLACE_UNITS, STRING_BYTES_PER_UNIT};
 /// The work so far, in units of about a nanosecond.
 #[derive(Default, Debug)]
 pub struct Meter {
-    /// The same on every replica for the same commands.
+    /// The work that is the same on every replica.
     certain: Cell<u64>,
     /// The work that only this replica had to do.
     own: Cell<u64>,

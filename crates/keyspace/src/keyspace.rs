@@ -3,7 +3,7 @@
 //!
 //! | part | owns |
 //! |---|---|
-//! | [`KeyAccess`] | the interface of commands: clock, level, catalog, borrowed keys, and the next four |
+//! | [`KeyAccess`] | the interface for keys: clock, level, catalog, borrowed keys, the next four parts |
 //! | [`Table`] | keys, session rows, ranges and locks by slot, with their sums and indexes |
 //! | [`Step`] | the running step's missing, visiting and remote keys |
 //! | [`Guard`](crate::Guard) | the running step's limits on work and memory |

@@ -103,7 +103,7 @@ pub(crate) const KEYS_PER_FREED_BUCKET: u64 = 32;
 /// Garbage that is freed in one step, in buckets: a fraction of a millisecond.
 pub(crate) const GARBAGE_BUCKETS_AT_ONCE: usize = 16;
 
-/// The same in inner nodes of large collections, each with up to 64 leaves.
+/// The inner nodes of large collections that one step frees, each with up to 64 leaves.
 pub(crate) const GARBAGE_NODES_AT_ONCE: usize = 32;
 
 /// The work that pays for one step of freeing garbage. In that time writes copy half as many buckets.
@@ -119,7 +119,8 @@ pub(crate) const PATH_NODES: usize = 4;
 /// How many elements one change of a delta takes out: each may cost a sorted set a step down its other tree.
 pub(crate) const SPLICE_REMOVED_MAX: u64 = 1024;
 
-/// A reply that a session keeps also where memory is full, in bytes: whoever frees some has to be told.
+/// The bytes of a reply that a session keeps also when memory is full: a client that frees memory needs its
+/// reply.
 pub(crate) const SHORT_REPLY_BYTES: u64 = 1024;
 
 /// The work of a command without keys: it looks at the counters of up to 16384 slots.
@@ -155,7 +156,7 @@ pub const NOTED_CALLS_BYTES_MAX: usize = 16 << 20;
 /// tell the last logged poll.
 pub(crate) const POLLS_MAX: usize = 1 << 15;
 
-/// A key of up to so many logical bytes is lent with its value even if the request does not read it: the next
+/// A key of up to this logical size is lent with its value even if the request does not read it: the next
 /// request may.
 pub(crate) const LENT_UNASKED_BYTES_MAX: u64 = 512;
 
@@ -166,7 +167,8 @@ pub(crate) const PARCEL_UNASKED_BYTES_MAX: usize = 16 << 10;
 /// request's deadline. More is refused with a text that says what to do; nothing was done.
 pub const LOAN_BYTES_MAX: u64 = 128 << 20;
 
-/// The same for all loans of a home: they are one item of its snapshots. Large loans wait, growth is refused.
+/// The most bytes of all loans of a home, which are one item of its snapshots. Large loans wait, growth is
+/// refused.
 pub const BORROWED_BYTES_MAX: u64 = 384 << 20;
 
 /// How many loans of a home are taken to grow at once. A step that takes less than its part of what is left
@@ -191,15 +193,15 @@ pub const UNITS_PER_MS: u64 = 1_000_000;
 /// The work of a transaction's trial. Beyond it the value travels.
 pub(crate) const TRIAL_UNITS_MAX: u64 = 200 * UNITS_PER_MS;
 
-/// For so many milliseconds the commands of a request with remote keys run at its fixed time. Then it
-/// takes a new one, or a short time to live would be over when it is set.
+/// How long the commands of a request with remote keys run at its fixed time. Then it takes a new one, or a
+/// short time to live would be over when it is set.
 pub(crate) const FIXED_CLOCK_MS_MAX: u64 = 1000;
 
 /// The untried commands on remote keys after which a run is stopped: guessed replies can make a loop endless.
 pub(crate) const MISSES_MIN: u64 = 1024;
 
-/// So many keys of a trial may each use up [`TRIAL_UNITS_MAX`], and only their own values travel. After that
-/// the other keys are not tried either: the lender's event loop waits for all of it.
+/// The number of a trial's keys that may each use up [`TRIAL_UNITS_MAX`]; only their own values travel. After
+/// that the other keys are not tried either: the lender's event loop waits for the whole trial.
 pub(crate) const TRIAL_STOPS_MAX: u32 = 2;
 
 /// The misses that each tried command allows beyond [`MISSES_MIN`], so a long loop needs few round trips.
@@ -217,7 +219,7 @@ pub(crate) const FINDING_UNITS_MIN: u64 = 1000 * UNITS_PER_MS;
 /// The work of a loan's step for each of its keys, in units.
 pub(crate) const LENT_KEY_UNITS: u64 = 2000;
 
-/// The same for each byte of the commands on remote keys.
+/// The work of a loan's step for each byte of the commands on remote keys, in units.
 pub(crate) const REMOTE_UNITS_PER_BYTE: u64 = 40;
 
 /// By how many bytes a step that was admitted may pass a bound on memory: the largest request fits. Beyond

@@ -17,7 +17,7 @@ pub fn matches(pattern: &[u8], name: &[u8]) -> bool {
     pattern.len() <= NAME_PATTERN_BYTES_MAX && found() == Some(true)
 }
 
-/// The same without regard to the case of ASCII letters.
+/// Matches a name against a pattern, ignoring the case of ASCII letters.
 #[must_use]
 pub fn matches_ignoring_case(pattern: &[u8], name: &[u8]) -> bool {
     pattern.len() <= NAME_PATTERN_BYTES_MAX
@@ -39,8 +39,8 @@ pub(crate) struct Trial {
 }
 
 impl Trial {
-    /// Goes on for about so many bytes of the pattern, one at least, and takes them from `steps`. Whether the
-    /// whole text matches; `None` if they were not enough: then it goes on with the same pattern and text.
+    /// Matches about `steps` bytes of the pattern, one at least, and subtracts them. Returns whether the
+    /// whole text matches; after `None`, call it again with the same pattern and text.
     pub(crate) fn go_on(&mut self, pattern: &[u8], text: &[u8], steps: &mut u64) -> Option<bool> {
         loop {
             let (is_match, len) = match (&pattern[self.at..], text.get(self.read)) {

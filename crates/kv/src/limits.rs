@@ -21,7 +21,7 @@ pub(crate) const FLUSH_STEP_KEYS: u64 = 2_000;
 /// How many commands one transaction has at most. Refused with an error reply before anything is proposed.
 pub const TRANSACTION_COMMANDS_MAX: usize = 1 << 20;
 
-/// The same at levels 1 and 2, where a longer one would be cut.
+/// The most commands of a transaction at levels 1 and 2, where a longer one would be cut.
 pub(crate) const CUT_COMMANDS_MAX: usize = 64 * 1024;
 
 /// How much a transaction may do at those levels, in units of about a nanosecond. The commands behind that
@@ -31,14 +31,14 @@ pub const TRANSACTION_UNITS_MAX: u64 = 200_000_000;
 /// A request that goes through more bytes of values gets a guard. Less take some milliseconds at most.
 pub(crate) const UNGUARDED_BYTES_MAX: u64 = 1 << 20;
 
-/// The same for its words, or its commands.
+/// A request with more words, or more commands, gets a guard.
 pub(crate) const UNGUARDED_WORDS_MAX: usize = 8192;
 
-/// After so many units a burst runs no further member: the time of one turn. The front end sends the rest
+/// The work after which a burst runs no further member: the time of one turn. The front end sends the rest
 /// again. Replicas must agree on it, so another number needs a level.
 pub(crate) const BURST_UNITS: u64 = 20_000_000;
 
-/// The same for the bytes of its replies.
+/// The bytes of replies after which a burst runs no further member.
 pub(crate) const BURST_REPLY_BYTES: usize = 4 << 20;
 
 /// The most work of a script, including its commands, in units of about a nanosecond.
@@ -56,18 +56,18 @@ pub(crate) const SCRIPT_LEVELS_MAX: u32 = 1500;
 /// try it out and go by what they find. Beyond it the call fails in Lua's words.
 pub(crate) const SCRIPT_CALL_VALUES_MAX: usize = 8000;
 
-/// How long the reply of a script may be: as long as the longest value. Told by an error in its place.
+/// The longest reply of a script: as long as the longest value. An error replaces a longer one.
 pub(crate) const SCRIPT_REPLY_BYTES_MAX: usize = VALUE_BYTES_MAX + 1024;
 
-/// How many elements the reply of a script may have, those of lists in it included: a fifth of a second's
-/// worth. Told by an error in its place.
+/// The most elements in the reply of a script, with those of nested lists: a fifth of a second's work. An
+/// error replaces a larger reply.
 pub(crate) const SCRIPT_REPLY_ELEMENTS_MAX: usize = 1_000_000;
 
-/// How long a status or an error in the reply of a script may be, in bytes: routers look for the end of a
-/// line in so many. A longer error is cut, a longer status refused.
+/// The most bytes of a status or an error in the reply of a script: routers look no further for the end of a
+/// line. A longer error is cut, a longer status refused.
 pub(crate) const SCRIPT_LINE_BYTES_MAX: usize = 32 * 1024;
 
-/// How deep lists in the reply of a script may lie in each other. Told in Redis' words.
+/// How deep lists may nest in the reply of a script. Refused with the error text of Redis.
 pub(crate) const SCRIPT_REPLY_DEPTH_MAX: usize = 100;
 
 /// How long a script is, in bytes: those of programs have up to some ten thousand, and each replica reads it
@@ -130,7 +130,7 @@ pub(crate) const VIEW_REPLY_BYTES: u64 = 1 << 20;
 /// reader asks for the next page.
 pub(crate) const PAGE_BYTES: usize = 256 << 10;
 
-/// The same for the keys that a page looks at, of which a pattern may take none.
+/// The most keys that a page looks at. A pattern may match none of them.
 pub(crate) const PAGE_KEYS: u64 = 8192;
 
 /// For how many milliseconds a shard holds writes or loans back for a mark. A client that dies costs the
@@ -155,19 +155,18 @@ pub const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'max
 /// The work to read any command, find its key and answer it, in units of about a nanosecond.
 pub(crate) const COMMAND_UNITS: u64 = 300;
 
-/// What a read that goes on in steps counts for when it is begun, in units: as much as its host does of it at
-/// once.
+/// The units that a long read counts for when it begins: as much as its host runs of it at once.
 pub const BEGIN_UNITS: u64 = 50_000;
 
 /// A blocking XREADGROUP that finds nothing is logged if its consumer's last logged poll is older than this.
 /// Transactions, scripts and new primaries know only that poll, and must not take the consumer for dead.
 pub(crate) const POLL_UNLOGGED_MS_MAX: u64 = 60_000;
 
-/// How many entries of streams one request is told, or claims: tens of milliseconds of work, and nobody else
-/// is served meanwhile. There is nothing to refuse, since whoever reads on asks again.
+/// The most entries of streams that one request reads or claims: tens of milliseconds of work, and nobody
+/// else is served meanwhile. Nothing is refused, since a client asks again for the rest.
 pub(crate) const STREAM_ENTRIES_AT_ONCE: u64 = 10_000;
 
-/// How many bytes of entries that are, the last one in full: a session keeps no more of a reply either.
+/// The most bytes of stream entries for one request, the last entry in full: a session keeps no longer reply.
 pub(crate) const STREAM_BYTES_AT_ONCE: u64 = VALUE_BYTES_MAX as u64;
 
 /// How many pending entries a consumer of a stream may have when it is taken away. Each may cost a step down
@@ -186,10 +185,10 @@ pub(crate) const EXPANDED_BYTES_MAX: u64 = VALUE_BYTES_MAX as u64;
 /// still meanwhile. Beyond it KEYS is refused with a text that names SCAN, and SCAN asks again.
 pub(crate) const LISTED_KEYS_MAX: u64 = 100_000;
 
-/// The same in bytes of keys.
+/// As [`LISTED_KEYS_MAX`], in bytes of keys.
 pub(crate) const LISTED_BYTES_MAX: usize = 16 << 20;
 
-/// The same in units of work: about two million keys that do not match.
+/// As [`LISTED_KEYS_MAX`], in units of work: about two million keys that do not match.
 pub(crate) const LISTING_UNITS_MAX: u64 = 150_000_000;
 
 /// How many keys a SCAN over shards gives a script at least, if there are as many: `unpack` takes them.

@@ -126,8 +126,8 @@ impl Ranges {
     }
 }
 
-/// The first ranges of a database, each with the place of its shard among so many. Every shard gets a part of
-/// the alphabet, in both cases; three get `a-h`, `i-p` and `q-z`.
+/// The first ranges of a database, each with the index of its shard among `shards`. Every shard gets a part
+/// of the alphabet, in both cases; three get `a-h`, `i-p` and `q-z`.
 fn first_ranges(database: u8, shards: usize) -> impl Iterator<Item = (usize, Bounds)> {
     let shards = shards.min(26);
     let cases: &[u8] = if shards == 1 { b"A" } else { b"Aa" };

@@ -55,7 +55,7 @@ pub struct SessionRow {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Token {
     pub session: SessionId,
-    /// When it ends, by the logged clock of whoever is asked.
+    /// When the session ends, by the logged clock of the shard that is asked.
     pub end: UnixMillis,
 }
 

@@ -84,7 +84,7 @@ bits! {
         FAST = "fast",
         /// Allowed before authentication.
         NO_AUTH = "no_auth",
-        /// It may come without any key.
+        /// The command may come without any key.
         NO_MANDATORY_KEYS = "no_mandatory_keys",
         /// Allowed while a script runs.
         ALLOW_BUSY = "allow_busy",

@@ -35,7 +35,7 @@ pub struct Spec {
     pub name: &'static str,
     /// The number it has in encoded commands. On disks, so never changed or reused. 0: never encoded.
     pub operation: u16,
-    /// How many arguments, the name included; negative: at least so many.
+    /// The number of arguments, the name included; a negative one is a minimum.
     pub arity: i32,
     /// The flags that COMMAND reports.
     pub flags: Flags,
@@ -442,7 +442,7 @@ impl Spec {
         self
     }
 
-    /// It goes through the log, and that is all that is known of what it changes.
+    /// Marks a command that goes through the log, but whose changes are unknown in advance.
     pub(crate) const fn perhaps_writes(self) -> Self {
         self.without(Flags::WRITE)
     }
@@ -463,7 +463,7 @@ impl Spec {
         self
     }
 
-    /// It waits if there is nothing for it.
+    /// Marks a command that blocks if it finds no data.
     pub(crate) const fn waits(mut self, waits: Waits) -> Self {
         self.waits = Some(waits);
         self.flags(Flags::BLOCKING)
@@ -489,7 +489,7 @@ impl Spec {
         self
     }
 
-    /// It came after Redis 7.2.
+    /// Marks a command that came after Redis 7.2.
     pub(crate) const fn newer(self) -> Self {
         self.needs(Rule::NewerCommands)
     }
@@ -581,7 +581,7 @@ impl Spec {
         }
     }
 
-    /// Whether so many arguments, the name included, are right.
+    /// Whether the command takes `len` arguments, the name included.
     #[must_use]
     pub const fn takes(&self, len: usize) -> bool {
         if self.arity >= 0 {

@@ -17,7 +17,7 @@ use kvorum_keyspace::catalog::Catalog;
 
 use super::rows;
 
-/// What a front end asks of a shard.
+/// A front end's request to a shard.
 #[derive(Clone, Copy, Debug)]
 pub struct Question<'a> {
     version: u64,
@@ -27,7 +27,7 @@ pub struct Question<'a> {
     pub(super) request: &'a [u8],
 }
 
-/// What a shard answers.
+/// A shard's answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict<'a> {
     /// The result for its slots.
