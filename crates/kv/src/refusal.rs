@@ -34,6 +34,9 @@ pub(crate) fn is_of_nodes(text: &[u8]) -> bool {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Refusal(Cow<'static, [u8]>);
 
+/// The result of a command, or of a part of one, that may be refused.
+pub(crate) type Done<T = ()> = Result<T, Refusal>;
+
 pub(crate) const SYNTAX: Refusal = fixed(BadOption::Syntax.text());
 pub(crate) const NOT_AN_INTEGER: Refusal = fixed(BadOption::NotAnInteger.text());
 pub(crate) const NOT_A_FLOAT: Refusal = fixed("ERR value is not a valid float");

@@ -10,15 +10,13 @@ use kvorum_rdb::bloom::{HEADER_CURSOR, Header, NO_SCALING, offset_of};
 use kvorum_resp::{Args, Replies, Version};
 
 use crate::limits::{FILTER_ITEMS_AT_ONCE, UNGUARDED_BYTES_MAX};
-use crate::refusal::{Refusal, STOPPED, fixed, refusing, wrong_arity};
+use crate::refusal::{Done, Refusal, STOPPED, fixed, refusing, wrong_arity};
 use crate::spec::{Apply, Clock, Cost, Flags, Group, ONE_KEY, Read, Spec};
 use crate::types::collections::{at_least, typed};
 use filter::{Item, has_same_shape, header_of, put_header, read_bytes, write_bytes};
 use options::Options;
 
 pub(super) use description::TYPE;
-
-type Done<T = ()> = Result<T, Refusal>;
 
 const NOT_FOUND: Refusal = fixed("ERR not found");
 const EXISTS: Refusal = fixed("ERR item exists");

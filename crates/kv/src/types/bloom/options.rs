@@ -4,10 +4,10 @@ use kvorum_rdb::bloom::Header;
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Words};
 
+use super::NOT_FOUND;
 use super::filter::new_header;
-use super::{Done, NOT_FOUND};
 use crate::limits::{FILTER_CAPACITY_MAX, FILTER_GROWTH_MAX};
-use crate::refusal::{Refusal, SYNTAX, fixed, wrong_arity};
+use crate::refusal::{Done, Refusal, SYNTAX, fixed, wrong_arity};
 
 /// Redis lowers a higher rate to this one.
 const ERROR_RATE_MAX: f64 = 0.25;

@@ -8,9 +8,9 @@ use kvorum_keyspace::collection::{CollectionRef, Kind};
 use kvorum_resp::{Args, Keyword, Replies};
 
 use crate::encode::Encoder;
-use crate::refusal::{NOT_A_FLOAT, Refusal, SYNTAX, fixed};
+use crate::refusal::{Done, NOT_A_FLOAT, Refusal, SYNTAX, fixed, refusing};
 use crate::spec::{Clock, Cost, Flags, Group, ONE_KEY, Spec};
-use crate::types::collections::look;
+use crate::types::collections::typed;
 use crate::types::sorted_sets::{ZADD, apply_zadd, how, parse_score};
 use cells::{CUTS_MAX, Cell, Coordinates, SQUARE, WHOLE, meters, place_of, score_of};
 
@@ -35,21 +35,21 @@ pub(crate) const SPECS: &[Spec] = &[
         .docs(Group::Geo, "3.2.0")
         .summary("Puts places into a sorted set, or moves them.")
         .complexity(PER_MEMBER),
-    Spec::read(GEODIST, "geodist", -4, geodist)
+    Spec::read(GEODIST, "geodist", -4, refusing!(geodist))
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Unused)
         .cost(|_| Cost::Reply)
         .docs(Group::Geo, "3.2.0")
         .summary("Tells how far two places are apart.")
         .complexity("O(log N) in the number of members"),
-    Spec::read(GEOHASH, "geohash", -2, geohash)
+    Spec::read(GEOHASH, "geohash", -2, refusing!(geohash))
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Unused)
         .cost(|_| Cost::Reply)
         .docs(Group::Geo, "3.2.0")
         .summary("Tells places as geohashes.")
         .complexity(PER_MEMBER),
-    Spec::read(GEOPOS, "geopos", -2, geopos)
+    Spec::read(GEOPOS, "geopos", -2, refusing!(geopos))
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Unused)
         .cost(|_| Cost::Reply)
@@ -130,33 +130,26 @@ fn tell_place(place: Coordinates, replies: &mut Replies<'_>) {
     }
 }
 
-fn geodist(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
+fn geodist(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let unit = match args.len() {
-        4 => Ok(1.0),
-        5 => parse_unit(args.get(4)),
-        _ => Err(SYNTAX),
+        4 => 1.0,
+        5 => parse_unit(args.get(4))?,
+        _ => return Err(SYNTAX),
     };
-    let unit = match unit {
-        Ok(unit) => unit,
-        Err(refusal) => return refusal.reply(replies),
-    };
-    let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) else {
-        return;
-    };
+    let set = typed(keyspace.get(args.get(1)), Kind::SortedSet)?;
     let [one, other] = [2, 3].map(|at| find_place(keyspace, set, args.get(at)));
     match (one, other) {
         (Some(one), Some(other)) => tell_distance(meters(one, other) / unit, replies),
         _ => replies.null(),
     }
+    Ok(())
 }
 
-fn geohash(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
+fn geohash(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     const LETTERS: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
     /// Each letter stands for five bits; those that are missing at the end are zeros.
     const LETTERS_TOLD: u32 = 11;
-    let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) else {
-        return;
-    };
+    let set = typed(keyspace.get(args.get(1)), Kind::SortedSet)?;
     keyspace.meter().on_places(args.len() as u64 - 2);
     replies.array(args.len() - 2);
     for member in args.iter().skip(2) {
@@ -172,12 +165,11 @@ fn geohash(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
         let text: Vec<u8> = (0..LETTERS_TOLD).map(letter).collect();
         replies.bulk(&text);
     }
+    Ok(())
 }
 
-fn geopos(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    let Some(set) = look(keyspace, args.get(1), Kind::SortedSet, replies) else {
-        return;
-    };
+fn geopos(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+    let set = typed(keyspace.get(args.get(1)), Kind::SortedSet)?;
     keyspace.meter().on_places(args.len() as u64 - 2);
     replies.array(args.len() - 2);
     for member in args.iter().skip(2) {
@@ -186,4 +178,5 @@ fn geopos(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
             None => replies.null_array(),
         }
     }
+    Ok(())
 }

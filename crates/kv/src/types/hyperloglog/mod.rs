@@ -14,9 +14,9 @@ use kvorum_resp::{Args, Replies};
 
 use crate::encode::Encoder;
 use crate::limits::BITOP_BYTES_MAX;
-use crate::refusal::{Refusal, fixed};
+use crate::refusal::{Done, Refusal, fixed, refusing};
 use crate::spec::{ALL_KEYS, Clock, Event, Flags, Group, ONE_KEY, Spec};
-use crate::types::strings::{text, text_or_reply};
+use crate::types::strings::text;
 use registers::{Corrupt, Counter, REGISTERS, Registers, estimate};
 
 mod registers;
@@ -32,14 +32,14 @@ const TOO_MUCH_AT_ONCE: Refusal =
 const _: () = assert!(BITOP_BYTES_MAX == 32 << 20, "the text says so");
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::write(PFADD, "pfadd", -2, resolve_pfadd, apply_pfadd)
+    Spec::write(PFADD, "pfadd", -2, resolve_pfadd, refusing!(apply_pfadd))
         .flags(Flags::DENYOOM.with(Flags::FAST))
         .keys(ONE_KEY, &["RW", "insert"])
         .clock(Clock::Unused)
         .docs(Group::Hyperloglog, "2.8.9")
         .summary("Lets a counter of different elements see some.")
         .complexity("O(N) in the number of elements"),
-    Spec::read(PFCOUNT, "pfcount", -2, pfcount)
+    Spec::read(PFCOUNT, "pfcount", -2, refusing!(pfcount))
         .keys(ALL_KEYS, &["RW", "access"])
         .access_notes(
             "RW because it may change the internal representation of the key, and propagate to replicas",
@@ -48,7 +48,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .docs(Group::Hyperloglog, "2.8.9")
         .summary("Tells about how many different elements some counters have seen together.")
         .complexity("O(N) in the number of counters"),
-    Spec::verbatim::<PFMERGE>("pfmerge", -2, apply_pfmerge)
+    Spec::verbatim::<PFMERGE>("pfmerge", -2, refusing!(apply_pfmerge))
         .flags(Flags::DENYOOM)
         .keys(ALL_KEYS, &["RO", "access"])
         .first_key(&["RW", "access", "insert"])
@@ -93,19 +93,15 @@ fn resolve_pfadd(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn apply_pfadd(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_pfadd(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let at = keyspace.locate(args.get(0));
-    let Some(old) = text_or_reply(keyspace.settled(at), replies) else {
-        return;
-    };
+    let old = text(keyspace.settled(at))?;
     let is_new = old.is_none();
-    let (counter, units) = match raised(old, args.get(1)) {
-        Ok(raised) => raised,
-        Err(refusal) => return refusal.reply(replies),
-    };
+    let (counter, units) = raised(old, args.get(1))?;
     keyspace.meter().add(units);
     let Some(counter) = counter else {
-        return replies.integer(0);
+        replies.integer(0);
+        return Ok(());
     };
     let lifetime = if is_new {
         Lifetime::Endless
@@ -114,6 +110,7 @@ fn apply_pfadd(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'
     };
     keyspace.put(at, Fresh::Text(&counter.into_text()), lifetime);
     replies.integer(1);
+    Ok(())
 }
 
 /// The counter with some registers raised, or `None` if it exists and is unchanged; and the work, in units of
@@ -165,17 +162,12 @@ fn merged<'a>(
     Ok((highest, is_dense))
 }
 
-fn pfcount(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    let result = if args.len() == 2 {
-        counted(keyspace, args.get(1))
-    } else {
-        let merged = merged(keyspace, args.iter().skip(1));
-        merged.map(|(registers, _)| estimate(&registers))
-    };
-    match result {
-        Ok(count) => replies.integer(count),
-        Err(refusal) => refusal.reply(replies),
-    }
+fn pfcount(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+    replies.integer(match args.len() {
+        2 => counted(keyspace, args.get(1))?,
+        _ => estimate(&merged(keyspace, args.iter().skip(1))?.0),
+    });
+    Ok(())
 }
 
 fn counted(keyspace: &KeyAccess, key: &[u8]) -> Result<i64, Refusal> {
@@ -192,40 +184,31 @@ fn counted(keyspace: &KeyAccess, key: &[u8]) -> Result<i64, Refusal> {
     Ok(estimate(&highest))
 }
 
-fn apply_pfmerge(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_pfmerge(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let at = keyspace.locate(args.get(0));
-    let old = match text_or_reply(keyspace.settled(at), replies) {
-        None => return,
-        Some(old) => old.map(|text| text.piece_at(0).to_vec()),
+    let old = text(keyspace.settled(at))?.map(|text| text.piece_at(0).to_vec());
+    let (highest, is_dense) = merged(keyspace, args.iter())?;
+    let raises = highest.iter().filter(|count| **count > 0).count();
+    let mut counter = match old.as_deref().and_then(Registers::of) {
+        Some(registers) => Counter::of(registers, raises)?,
+        None => Counter::new(raises),
     };
-    let counter = merged(keyspace, args.iter()).and_then(|(highest, is_dense)| {
-        let raises = highest.iter().filter(|count| **count > 0).count();
-        let mut counter = match old.as_deref().and_then(Registers::of) {
-            Some(registers) => Counter::of(registers, raises)?,
-            None => Counter::new(raises),
-        };
-        if is_dense {
-            counter.lengthen()?;
-        }
-        for (register, count) in highest.into_iter().enumerate() {
-            if count > 0 {
-                counter.raise(register, count)?;
-            }
-        }
-        Ok(counter)
-    });
-    match counter {
-        Err(refusal) => refusal.reply(replies),
-        Ok(counter) => {
-            keyspace.meter().add(counter.units());
-            let lifetime = match old {
-                Some(_) => Lifetime::AsBefore,
-                None => Lifetime::Endless,
-            };
-            keyspace.put(at, Fresh::Text(&counter.into_text()), lifetime);
-            replies.ok();
+    if is_dense {
+        counter.lengthen()?;
+    }
+    for (register, count) in highest.into_iter().enumerate() {
+        if count > 0 {
+            counter.raise(register, count)?;
         }
     }
+    keyspace.meter().add(counter.units());
+    let lifetime = match old {
+        Some(_) => Lifetime::AsBefore,
+        None => Lifetime::Endless,
+    };
+    keyspace.put(at, Fresh::Text(&counter.into_text()), lifetime);
+    replies.ok();
+    Ok(())
 }
 
 #[cfg(test)]

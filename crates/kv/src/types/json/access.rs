@@ -11,10 +11,8 @@ use kvorum_keyspace::{KeyAccess, Limit, Located};
 use kvorum_resp::{Args, Replies};
 
 use crate::limits::JSON_BYTE_UNITS;
-use crate::refusal::{Refusal, STOPPED, SYNTAX, fixed, shown};
+use crate::refusal::{Done, Refusal, STOPPED, SYNTAX, fixed, shown};
 use crate::types::collections::typed;
-
-pub(super) type Done<T = ()> = Result<T, Refusal>;
 
 pub(super) const NO_KEY: Refusal =
     fixed("ERR could not perform this operation on a key that doesn't exist");

@@ -5,8 +5,8 @@ use kvorum_json::{Step, Text, Type};
 use kvorum_keyspace::KeyAccess;
 use kvorum_resp::{Args, Replies};
 
-use super::access::{Done, NO_KEY, Target, parse_text};
-use crate::refusal::{Refusal, fixed};
+use super::access::{NO_KEY, Target, parse_text};
+use crate::refusal::{Done, Refusal, fixed};
 use crate::types::collections::integer;
 
 const OUT_OF_BOUNDS: Refusal = fixed("ERR index out of bounds");

@@ -46,9 +46,11 @@ const SPECS: &[Spec] = &[
     write::<335>("json.clear", -2, refusing!(setting::clear))
         .without(Flags::DENYOOM)
         .summary("Empties arrays and objects, and sets numbers to 0."),
-    write::<336>("json.numincrby", 4, refusing!(scalars::numincrby)).summary("Adds to numbers."),
-    write::<337>("json.nummultby", 4, refusing!(scalars::nummultby)).summary("Multiplies numbers."),
-    write::<338>("json.numpowby", 4, refusing!(scalars::numpowby))
+    write::<336>("json.numincrby", 4, refusing!(scalars::calculate::<'+'>))
+        .summary("Adds to numbers."),
+    write::<337>("json.nummultby", 4, refusing!(scalars::calculate::<'*'>))
+        .summary("Multiplies numbers."),
+    write::<338>("json.numpowby", 4, refusing!(scalars::calculate::<'^'>))
         .summary("Raises numbers to a power."),
     write::<339>("json.toggle", 3, refusing!(scalars::toggle)).summary("Negates booleans."),
     write::<340>("json.strappend", -3, refusing!(scalars::strappend))

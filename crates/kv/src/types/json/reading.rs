@@ -10,10 +10,10 @@ use kvorum_keyspace::KeyAccess;
 use kvorum_keyspace::collection::Kind;
 use kvorum_resp::{Args, Keyword, Replies, Version, Words};
 
-use super::access::{Done, NO_KEY, Results, Target, inspect};
+use super::access::{NO_KEY, Results, Target, inspect};
 use super::scalars::put_number;
 use crate::limits::JSON_BYTE_UNITS;
-use crate::refusal::{Refusal, fixed};
+use crate::refusal::{Done, Refusal, fixed};
 use crate::types::collections::typed;
 
 const ONLY_STRINGS: Refusal = fixed("ERR kvorum has no FORMAT but STRING");

@@ -4,8 +4,8 @@ use kvorum_json::{Number, Text, Type};
 use kvorum_keyspace::KeyAccess;
 use kvorum_resp::{Args, Replies, Version};
 
-use super::access::{Done, Target, parse_text, wrong_type};
-use crate::refusal::{Refusal, fixed};
+use super::access::{Target, parse_text, wrong_type};
+use crate::refusal::{Done, Refusal, fixed};
 
 const NOT_A_NUMBER: Refusal = fixed("ERR bad input number");
 const OVERFLOW: Refusal = fixed("ERR numeric overflow");
@@ -14,54 +14,20 @@ const NOT_FINITE: Refusal = fixed("ERR result is not a number");
 /// An operation on integers and on doubles.
 type Arithmetic = (fn(i128, i128) -> Option<i128>, fn(f64, f64) -> f64);
 
-pub(super) fn numincrby(
+/// JSON.NUMINCRBY, JSON.NUMMULTBY and JSON.NUMPOWBY, with the operators `+`, `*` and `^`.
+pub(super) fn calculate<const OPERATOR: char>(
     keyspace: &mut KeyAccess,
     args: Args<'_>,
     replies: &mut Replies<'_>,
 ) -> Done {
-    calculate(
-        keyspace,
-        args,
-        (i128::checked_add, |one, other| one + other),
-        replies,
-    )
-}
-
-pub(super) fn nummultby(
-    keyspace: &mut KeyAccess,
-    args: Args<'_>,
-    replies: &mut Replies<'_>,
-) -> Done {
-    calculate(
-        keyspace,
-        args,
-        (i128::checked_mul, |one, other| one * other),
-        replies,
-    )
-}
-
-pub(super) fn numpowby(
-    keyspace: &mut KeyAccess,
-    args: Args<'_>,
-    replies: &mut Replies<'_>,
-) -> Done {
-    calculate(
-        keyspace,
-        args,
-        (
+    let (exact, rounded): Arithmetic = match OPERATOR {
+        '+' => (i128::checked_add, |one, other| one + other),
+        '*' => (i128::checked_mul, |one, other| one * other),
+        _ => (
             |base, power| base.checked_pow(power.try_into().ok()?),
             libm::pow,
         ),
-        replies,
-    )
-}
-
-fn calculate(
-    keyspace: &mut KeyAccess,
-    args: Args<'_>,
-    (exact, rounded): Arithmetic,
-    replies: &mut Replies<'_>,
-) -> Done {
+    };
     let operand = parse_text(keyspace, args.get(2))?
         .value()
         .as_number()

@@ -7,8 +7,8 @@ use kvorum_json::{Document, Error, Match, Plan, Precision, Text, Type};
 use kvorum_keyspace::{KeyAccess, Located};
 use kvorum_resp::{Args, Replies};
 
-use super::access::{Done, NO_KEY, Target, apply, inspect_beside, parse_text};
-use crate::refusal::{Refusal, SYNTAX, fixed, wrong_arity};
+use super::access::{NO_KEY, Target, apply, inspect_beside, parse_text};
+use crate::refusal::{Done, Refusal, SYNTAX, fixed, wrong_arity};
 
 const NOT_AT_ROOT: Refusal = fixed("ERR new objects must be created at the root");
 const NOT_DEFINITE: Refusal =

@@ -11,8 +11,10 @@ use kvorum_resp::{Args, Replies, Words};
 
 use super::{TELLS, parse_score, tell_pairs};
 use crate::encode::{Encoder, as_it_is};
-use crate::refusal::{Refusal, SYNTAX, WRONG_TYPE, fixed};
-use crate::spec::{COUNTED_KEYS, Clock, Flags, Group, Read, Spec, TARGET_AND_COUNTED_KEYS, Traits};
+use crate::refusal::{Done, Refusal, SYNTAX, WRONG_TYPE, fixed, refusing};
+use crate::spec::{
+    Apply, COUNTED_KEYS, Clock, Flags, Group, Read, Spec, TARGET_AND_COUNTED_KEYS, Traits,
+};
 use crate::types::collections::{as_most, at_least, check_work, integer, is_looked_for};
 use crate::types::sets::LIMIT_NEGATIVE;
 
@@ -38,22 +40,22 @@ pub(super) const SPECS: &[Spec] = &[
     store::<ZDIFFSTORE>("zdiffstore")
         .docs(Group::SortedSet, "6.2.0")
         .summary("Keeps the members that only the first of several sorted sets has."),
-    combine(ZUNION, "zunion", tell::<ZUNION>)
+    combine(ZUNION, "zunion", refusing!(tell::<ZUNION>))
         .docs(Group::SortedSet, "6.2.0")
         .summary("Tells the members of several sorted sets, each once."),
-    combine(ZINTER, "zinter", tell::<ZINTER>)
+    combine(ZINTER, "zinter", refusing!(tell::<ZINTER>))
         .docs(Group::SortedSet, "6.2.0")
         .summary("Tells the members that several sorted sets have in common."),
-    combine(ZDIFF, "zdiff", tell::<ZDIFF>)
+    combine(ZDIFF, "zdiff", refusing!(tell::<ZDIFF>))
         .docs(Group::SortedSet, "6.2.0")
         .summary("Tells the members that only the first of several sorted sets has."),
-    combine(ZINTERCARD, "zintercard", zintercard)
+    combine(ZINTERCARD, "zintercard", refusing!(zintercard))
         .docs(Group::SortedSet, "7.0.0")
         .summary("Counts the members that several sorted sets have in common."),
 ];
 
 const fn store<const OPERATION: u16>(name: &'static str) -> Spec {
-    let apply = apply_store::<OPERATION>;
+    let apply: Apply = refusing!(apply_store::<OPERATION>);
     Spec::write(OPERATION, name, -4, resolve::<OPERATION>, apply)
         .flags(Flags::DENYOOM.with(Flags::MOVABLEKEYS))
         .keys(TARGET_AND_COUNTED_KEYS, TELLS)
@@ -278,28 +280,27 @@ impl<'a> Request<'a> {
     }
 }
 
-fn tell<const OPERATION: u16>(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    let request = match Request::parse(keyspace, args.skip(1), OPERATION) {
-        Ok(request) => request,
-        Err(refusal) => return refusal.reply(replies),
-    };
+fn tell<const OPERATION: u16>(
+    keyspace: &KeyAccess,
+    args: Args<'_>,
+    replies: &mut Replies<'_>,
+) -> Done {
+    let request = Request::parse(keyspace, args.skip(1), OPERATION)?;
     let with_scores = request.with_scores;
     let found = request.combined(keyspace.locator(), OPERATION);
     if with_scores {
-        return tell_pairs(&found, replies);
+        tell_pairs(&found, replies);
+        return Ok(());
     }
     replies.array(found.len());
     found.iter().for_each(|(member, _)| replies.bulk(member));
+    Ok(())
 }
 
-fn zintercard(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    match Request::parse(keyspace, args.skip(1), ZINTERCARD) {
-        Ok(request) => {
-            let found = request.combined(keyspace.locator(), ZINTERCARD);
-            replies.integer(found.len() as i64);
-        }
-        Err(refusal) => refusal.reply(replies),
-    }
+fn zintercard(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+    let request = Request::parse(keyspace, args.skip(1), ZINTERCARD)?;
+    replies.integer(request.combined(keyspace.locator(), ZINTERCARD).len() as i64);
+    Ok(())
 }
 
 fn resolve<const OPERATION: u16>(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
@@ -311,11 +312,8 @@ fn apply_store<const OPERATION: u16>(
     keyspace: &mut KeyAccess,
     args: Args<'_>,
     replies: &mut Replies<'_>,
-) {
-    let request = match Request::parse(keyspace, args.skip(1), OPERATION) {
-        Ok(request) => request,
-        Err(refusal) => return refusal.reply(replies),
-    };
+) -> Done {
+    let request = Request::parse(keyspace, args.skip(1), OPERATION)?;
     let found = request.combined(keyspace.locator(), OPERATION);
     let (mut elements, count) = (Vec::new(), found.len());
     for (member, score) in found {
@@ -324,4 +322,5 @@ fn apply_store<const OPERATION: u16>(
     let at = keyspace.locate(args.get(0));
     keyspace.put_elements(at, Kind::SortedSet, &elements);
     replies.integer(count as i64);
+    Ok(())
 }

@@ -4,18 +4,17 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use kvorum_keyspace::KeyAccess;
-use kvorum_keyspace::collection::Kind;
 use kvorum_keyspace::collection::stream::{Entry, Group, Id, Pending, StreamEdit, StreamRef};
 use kvorum_resp::{Args, Replies};
 
-use super::ids::{parse_end, parse_id, parse_start};
-use super::ranges::{look, tell_entry, tell_id};
-use super::{ANY_OUTPUT, PER_ID, Room, TELLS, edit, no_group, stream_of};
+use super::ids::{parse_end, parse_id, parse_ids, parse_start};
+use super::ranges::{tell_entry, tell_id};
+use super::{ANY_OUTPUT, PER_ID, Room, TELLS, edit, look, no_group, settle, stream_of};
 use crate::encode::{Encoder, as_it_is};
 use crate::limits::{ELEMENT_UNITS, PLACE_UNITS, STREAM_ENTRIES_AT_ONCE};
-use crate::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX, fixed, shown};
+use crate::refusal::{Done, NOT_AN_INTEGER, Refusal, SYNTAX, fixed, refusing, shown};
 use crate::spec::{Clock, Cost, Event, Flags, Group as Page, ONE_KEY, Spec};
-use crate::types::collections::{integer, settle};
+use crate::types::collections::integer;
 
 const XACK: u16 = 265;
 pub(super) const XCLAIM: u16 = 266;
@@ -35,7 +34,7 @@ const LOOKS_EACH: u64 = 10;
 const COUNT_MAX: i64 = i64::MAX / 16;
 
 pub(super) const SPECS: &[Spec] = &[
-    Spec::verbatim::<XACK>("xack", -4, apply_xack)
+    Spec::verbatim::<XACK>("xack", -4, refusing!(apply_xack))
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "update"])
         .clock(Clock::Used)
@@ -43,7 +42,7 @@ pub(super) const SPECS: &[Spec] = &[
         .docs(Page::Stream, "5.0.0")
         .summary("Acknowledges entries: they are pending no more.")
         .complexity(PER_ID),
-    Spec::read(XPENDING, "xpending", -3, xpending)
+    Spec::read(XPENDING, "xpending", -3, refusing!(xpending))
         .keys(ONE_KEY, TELLS)
         .tips(ANY_OUTPUT)
         .clock(Clock::Told)
@@ -51,7 +50,7 @@ pub(super) const SPECS: &[Spec] = &[
         .docs(Page::Stream, "5.0.0")
         .summary("Tells what is pending in a group.")
         .complexity("O(N) in the number of entries told, or looked at with IDLE"),
-    Spec::verbatim::<XCLAIM>("xclaim", -6, apply_xclaim)
+    Spec::verbatim::<XCLAIM>("xclaim", -6, refusing!(apply_xclaim))
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "update"])
         .tips(ANY_OUTPUT)
@@ -65,7 +64,7 @@ pub(super) const SPECS: &[Spec] = &[
         "xautoclaim",
         -6,
         resolve_xautoclaim,
-        apply_xautoclaim,
+        refusing!(apply_xautoclaim),
     )
     .flags(Flags::FAST)
     .keys(ONE_KEY, &["RW", "delete"])
@@ -77,39 +76,27 @@ pub(super) const SPECS: &[Spec] = &[
     .complexity("O(COUNT) for a call"),
 ];
 
-/// Looks up the group named after the key. Writes the error reply on failure.
-fn settled_group(
-    keyspace: &mut KeyAccess,
-    args: Args<'_>,
-    replies: &mut Replies<'_>,
-) -> Option<Group> {
-    settle(keyspace, args.get(0), Kind::Stream, replies)?;
+/// Looks up the group named after the key.
+fn settled_group(keyspace: &mut KeyAccess, args: Args<'_>) -> Done<Group> {
+    settle(keyspace, args.get(0))?;
     let group = stream_of(keyspace, args.get(0)).group(args.get(1));
-    if group.is_none() {
-        no_group(args.get(0), args.get(1), b"").reply(replies);
-    }
-    group
+    group.ok_or_else(|| no_group(args.get(0), args.get(1), b""))
 }
 
-fn apply_xack(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    let Some((at, _)) = settle(keyspace, args.get(0), Kind::Stream, replies) else {
-        return;
-    };
+fn apply_xack(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+    let (at, _) = settle(keyspace, args.get(0))?;
     let Some(group) = stream_of(keyspace, args.get(0)).group(args.get(1)) else {
-        return replies.integer(0);
+        replies.integer(0);
+        return Ok(());
     };
-    let ids: Result<Vec<Id>, Refusal> = args.iter().skip(2).map(parse_id).collect();
-    match ids {
-        Err(refusal) => refusal.reply(replies),
-        Ok(ids) => {
-            let acknowledged = edit(keyspace, at, |stream| {
-                let ids = ids.into_iter();
-                ids.filter(|id| stream.take_pending(group.number, *id))
-                    .count()
-            });
-            replies.integer(acknowledged as i64);
-        }
-    }
+    let ids = parse_ids(args.skip(2))?;
+    let acknowledged = edit(keyspace, at, |stream| {
+        let ids = ids.into_iter();
+        ids.filter(|id| stream.take_pending(group.number, *id))
+            .count()
+    });
+    replies.integer(acknowledged as i64);
+    Ok(())
 }
 
 /// The filter of the extended form of XPENDING.
@@ -157,24 +144,20 @@ fn not_below_zero(text: &[u8], refusal: Refusal) -> Result<u64, Refusal> {
     Ok(number.max(0).unsigned_abs())
 }
 
-fn xpending(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
+fn xpending(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let range = match args.len() {
         3 => None,
-        _ => match Range::parse(args.skip(3)) {
-            Ok(range) => Some(range),
-            Err(refusal) => return refusal.reply(replies),
-        },
+        _ => Some(Range::parse(args.skip(3))?),
     };
-    let Some(stream) = look(keyspace, args.get(1), replies) else {
-        return;
-    };
+    let stream = look(keyspace, args.get(1))?;
     let Some(group) = stream.group(args.get(2)) else {
-        return no_group(args.get(1), args.get(2), b"").reply(replies);
+        return Err(no_group(args.get(1), args.get(2), b""));
     };
     match range {
         None => tell_summary(keyspace, stream, group.number, replies),
         Some(range) => tell_range(keyspace, stream, group.number, &range, replies),
     }
+    Ok(())
 }
 
 fn tell_summary(
@@ -390,15 +373,10 @@ fn unknown_option(word: &[u8]) -> Refusal {
     Refusal::new([b"ERR Unrecognized XCLAIM option '", shown(word), b"'"].concat())
 }
 
-fn apply_xclaim(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    let Some(mut group) = settled_group(keyspace, args, replies) else {
-        return;
-    };
+fn apply_xclaim(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+    let mut group = settled_group(keyspace, args)?;
     let now_ms = keyspace.clock().get();
-    let claim = match Claim::parse(args.skip(3), now_ms) {
-        Ok(claim) => claim,
-        Err(refusal) => return refusal.reply(replies),
-    };
+    let claim = Claim::parse(args.skip(3), now_ms)?;
     let (key, name) = (args.get(0), args.get(2));
     let at = keyspace.locate(key);
     let claimed = edit(keyspace, at, |stream| {
@@ -409,6 +387,7 @@ fn apply_xclaim(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<
         claim_all(stream, group.number, name, &claim, now_ms)
     });
     tell_claimed(keyspace, key, &claimed, claim.is_only_ids, replies);
+    Ok(())
 }
 
 /// Claims the eligible entries while the reply has room.
@@ -512,12 +491,10 @@ struct Claimed {
     gone: Vec<Id>,
 }
 
-fn apply_xautoclaim(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_xautoclaim(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let now_ms = keyspace.clock().get();
     let request = AutoClaim::parse(args.skip(3), now_ms).expect("checked before it was logged");
-    let Some(group) = settled_group(keyspace, args, replies) else {
-        return;
-    };
+    let group = settled_group(keyspace, args)?;
     let key = args.get(0);
     let at = keyspace.locate(key);
     let claimed = edit(keyspace, at, |stream| {
@@ -528,6 +505,7 @@ fn apply_xautoclaim(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Repl
     tell_id(claimed.next, replies);
     tell_claimed(keyspace, key, &claimed.ids, is_only_ids, replies);
     tell_claimed(keyspace, key, &claimed.gone, true, replies);
+    Ok(())
 }
 
 fn claim_in_order(

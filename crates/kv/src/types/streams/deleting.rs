@@ -3,16 +3,15 @@
 //! A group *refers* to an entry that is pending in it, or that it has not read yet.
 
 use kvorum_keyspace::KeyAccess;
-use kvorum_keyspace::collection::Kind;
 use kvorum_keyspace::collection::stream::{Group, Id, StreamEdit, StreamRef};
 use kvorum_resp::{Args, Keyword, Replies, Words};
 
-use super::ids::parse_id;
-use super::{edit, stream_of};
+use super::ids::parse_ids;
+use super::{edit, settle, stream_of};
 use crate::limits::{PLACE_UNITS, REFERENCES_AT_ONCE};
-use crate::refusal::{Refusal, SYNTAX, fixed};
+use crate::refusal::{Done, Refusal, SYNTAX, fixed, refusing};
 use crate::spec::{Clock, Cost, Event, Flags, Group as Page, ONE_KEY, Spec};
-use crate::types::collections::{at_least, settle};
+use crate::types::collections::at_least;
 
 const XDELEX: u16 = 316;
 const XACKDEL: u16 = 317;
@@ -33,7 +32,7 @@ const STILL_REFERRED_TO: i64 = 2;
 const PER_ID: &str = "O(G log N) for each id, of N entries and G groups";
 
 pub(super) const SPECS: &[Spec] = &[
-    Spec::verbatim::<XDELEX>("xdelex", -5, apply::<false>)
+    Spec::verbatim::<XDELEX>("xdelex", -5, refusing!(apply::<false>))
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "delete"])
         .clock(Clock::Used)
@@ -43,7 +42,7 @@ pub(super) const SPECS: &[Spec] = &[
         .summary("Takes entries out of a stream, minding its groups.")
         .complexity(PER_ID)
         .newer(),
-    Spec::verbatim::<XACKDEL>("xackdel", -6, apply::<true>)
+    Spec::verbatim::<XACKDEL>("xackdel", -6, refusing!(apply::<true>))
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "update", "delete"])
         .clock(Clock::Used)
@@ -152,21 +151,16 @@ fn apply<const ACKNOWLEDGES: bool>(
     keyspace: &mut KeyAccess,
     args: Args<'_>,
     replies: &mut Replies<'_>,
-) {
-    if settle(keyspace, args.get(0), Kind::Stream, replies).is_none() {
-        return;
-    }
+) -> Done {
+    settle(keyspace, args.get(0))?;
     let group = ACKNOWLEDGES.then(|| args.get(1));
-    let request = parse(args.skip(1 + usize::from(ACKNOWLEDGES)));
-    match request.and_then(|request| delete(keyspace, args.get(0), group, request)) {
-        Ok(told) => {
-            replies.array(told.len());
-            for number in told {
-                replies.integer(number);
-            }
-        }
-        Err(refusal) => refusal.reply(replies),
+    let request = parse(args.skip(1 + usize::from(ACKNOWLEDGES)))?;
+    let told = delete(keyspace, args.get(0), group, request)?;
+    replies.array(told.len());
+    for number in told {
+        replies.integer(number);
     }
+    Ok(())
 }
 
 /// Deletes entries; with a group, only entries that it can acknowledge. Reports each id's outcome.
@@ -181,7 +175,7 @@ fn delete(
     if !stream.has_head() || group == Some(None) {
         return Ok(vec![NOT_FOUND; ids.len()]);
     }
-    let ids = ids.iter().map(parse_id).collect::<Result<Vec<Id>, _>>()?;
+    let ids = parse_ids(ids)?;
     let (groups, len) = (references.groups(stream), stream.len());
     keyspace.meter().on_elements(groups.len() as u64);
     let looks = (ids.len() * groups.len()) as u64;

@@ -1,8 +1,7 @@
 //! XGROUP: creates, updates and destroys consumer groups.
 
 use kvorum_base::name::key_of;
-use kvorum_keyspace::collection::Kind;
-use kvorum_keyspace::collection::stream::{Group, Id};
+use kvorum_keyspace::collection::stream::Group;
 use kvorum_keyspace::{KeyAccess, Rule};
 use kvorum_resp::{Args, Replies, Words};
 
@@ -10,12 +9,11 @@ use super::claiming::{XAUTOCLAIM, XCLAIM};
 use super::ids::{parse_any, parse_id};
 use super::reading::{Request, XREADGROUP};
 use super::waiting::stream_at;
-use super::{edit, stream_of};
+use super::{edit, settle, stream_of};
 use crate::encode::{Encoder, as_it_is};
 use crate::limits::{PENDING_LET_GO_MAX, PLACE_UNITS};
-use crate::refusal::{Refusal, fixed, shown, wrong_subcommand};
+use crate::refusal::{Done, Refusal, fixed, refusing, shown, wrong_subcommand};
 use crate::spec::{Apply, Clock, Event, Flags, Group as Page, SECOND_KEY, Spec};
-use crate::types::collections::settle;
 
 const CREATE: u16 = 268;
 const SETID: u16 = 269;
@@ -39,23 +37,23 @@ pub(super) const SPECS: &[Spec] = &[Spec::container("xgroup", XGROUP)
     .summary("Commands about groups of consumers.")];
 
 const XGROUP: &[Spec] = &[
-    group::<CREATE>("xgroup|create", -5, apply_create)
+    group::<CREATE>("xgroup|create", -5, refusing!(apply_create))
         .keys(SECOND_KEY, &["RW", "insert"])
         .flags(Flags::DENYOOM)
         .docs(Page::Stream, "5.0.0")
         .summary("Makes a group."),
-    group::<CREATECONSUMER>("xgroup|createconsumer", 5, apply_createconsumer)
+    group::<CREATECONSUMER>("xgroup|createconsumer", 5, refusing!(apply_createconsumer))
         .keys(SECOND_KEY, &["RW", "insert"])
         .flags(Flags::DENYOOM)
         .event(Event::Own)
         .docs(Page::Stream, "6.2.0")
         .summary("Makes a consumer."),
-    group::<DELCONSUMER>("xgroup|delconsumer", 5, apply_delconsumer)
+    group::<DELCONSUMER>("xgroup|delconsumer", 5, refusing!(apply_delconsumer))
         .keys(SECOND_KEY, &["RW", "delete"])
         .docs(Page::Stream, "5.0.0")
         .summary("Takes away a consumer with what is pending.")
         .complexity("O(M log N) for M pending entries"),
-    group::<DESTROY>("xgroup|destroy", 4, apply_destroy)
+    group::<DESTROY>("xgroup|destroy", 4, refusing!(apply_destroy))
         .keys(SECOND_KEY, &["RW", "delete"])
         .docs(Page::Stream, "5.0.0")
         .summary("Takes away a group with what is pending.")
@@ -64,7 +62,7 @@ const XGROUP: &[Spec] = &[
         .flags(Flags::LOADING.with(Flags::STALE))
         .docs(Page::Stream, "5.0.0")
         .summary("Lists the subcommands."),
-    group::<SETID>("xgroup|setid", -5, apply_setid)
+    group::<SETID>("xgroup|setid", -5, refusing!(apply_setid))
         .keys(SECOND_KEY, &["RW", "update"])
         .docs(Page::Stream, "5.0.0")
         .summary("Sets what a group counts as delivered."),
@@ -141,84 +139,65 @@ pub(super) fn no_such_group(key: &[u8], group: &[u8]) -> Refusal {
     Refusal::new(text.concat())
 }
 
-fn apply_create(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_create(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let options = options_of(args, true);
     let (key, name) = (args.get(1), args.get(2));
-    let Some((at, len)) = settle(keyspace, key, Kind::Stream, replies) else {
-        return;
-    };
+    let (at, len) = settle(keyspace, key)?;
     if len == 0 && !options.makes_stream {
-        return NO_STREAM.reply(replies);
+        return Err(NO_STREAM);
     }
     let stream = stream_of(keyspace, key);
     let id = match args.get(3) {
-        b"$" => Ok(stream.head().last),
-        id => parse_id(id),
+        b"$" => stream.head().last,
+        id => parse_id(id)?,
     };
-    match id {
-        Err(refusal) => refusal.reply(replies),
-        Ok(_) if stream.group(name).is_some() => NAME_IS_TAKEN.reply(replies),
-        Ok(id) => {
-            let read = options.read_of(keyspace, key);
-            edit(keyspace, at, |stream| stream.make_group(name, id, read));
-            replies.ok();
-        }
+    if stream.group(name).is_some() {
+        return Err(NAME_IS_TAKEN);
     }
+    let read = options.read_of(keyspace, key);
+    edit(keyspace, at, |stream| stream.make_group(name, id, read));
+    replies.ok();
+    Ok(())
 }
 
-fn apply_setid(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_setid(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let options = options_of(args, false);
-    let Some(mut group) = settled_group(keyspace, args, replies) else {
-        return;
-    };
+    let mut group = settled_group(keyspace, args)?;
     let key = args.get(1);
-    let id: Result<Id, Refusal> = match args.get(3) {
-        b"$" => Ok(stream_of(keyspace, key).head().last),
-        id => parse_any(id, 0),
+    group.last = match args.get(3) {
+        b"$" => stream_of(keyspace, key).head().last,
+        id => parse_any(id, 0)?,
     };
-    match id {
-        Err(refusal) => refusal.reply(replies),
-        Ok(id) => {
-            (group.last, group.read) = (id, options.read_of(keyspace, key));
-            let at = keyspace.locate(key);
-            edit(keyspace, at, |stream| stream.put_group(args.get(2), group));
-            replies.ok();
-        }
-    }
+    group.read = options.read_of(keyspace, key);
+    let at = keyspace.locate(key);
+    edit(keyspace, at, |stream| stream.put_group(args.get(2), group));
+    replies.ok();
+    Ok(())
 }
 
-/// Looks up a subcommand's group. Writes the error reply on failure.
-fn settled_group(
-    keyspace: &mut KeyAccess,
-    args: Args<'_>,
-    replies: &mut Replies<'_>,
-) -> Option<Group> {
+/// Looks up a subcommand's group.
+fn settled_group(keyspace: &mut KeyAccess, args: Args<'_>) -> Done<Group> {
     let (key, name) = (args.get(1), args.get(2));
-    let (_, len) = settle(keyspace, key, Kind::Stream, replies)?;
+    let (_, len) = settle(keyspace, key)?;
     if len == 0 {
-        NO_STREAM.reply(replies);
-        return None;
+        return Err(NO_STREAM);
     }
     let group = stream_of(keyspace, key).group(name);
-    if group.is_none() {
-        no_such_group(key, name).reply(replies);
-    }
-    group
+    group.ok_or_else(|| no_such_group(key, name))
 }
 
-fn apply_destroy(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_destroy(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let (key, name) = (args.get(1), args.get(2));
-    let Some((at, len)) = settle(keyspace, key, Kind::Stream, replies) else {
-        return;
-    };
+    let (at, len) = settle(keyspace, key)?;
     if len == 0 {
-        return NO_STREAM.reply(replies);
+        return Err(NO_STREAM);
     }
     let group = stream_of(keyspace, key).group(name);
     if let Some(group) = group {
         edit(keyspace, at, |stream| stream.drop_group(name, group.number));
     }
     replies.integer(i64::from(group.is_some()));
+    Ok(())
 }
 
 /// Whether a logged command creates a consumer implicitly, which needs memory as XGROUP CREATECONSUMER does.
@@ -240,10 +219,12 @@ pub(crate) fn makes_consumer(keyspace: &KeyAccess, spec: &Spec, args: Args<'_>) 
     }
 }
 
-fn apply_createconsumer(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    let Some(group) = settled_group(keyspace, args, replies) else {
-        return;
-    };
+fn apply_createconsumer(
+    keyspace: &mut KeyAccess,
+    args: Args<'_>,
+    replies: &mut Replies<'_>,
+) -> Done {
+    let group = settled_group(keyspace, args)?;
     let (key, name, now) = (args.get(1), args.get(3), keyspace.clock().get());
     let is_new = stream_of(keyspace, key)
         .consumer(group.number, name)
@@ -255,24 +236,25 @@ fn apply_createconsumer(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut 
         });
     }
     replies.integer(i64::from(is_new));
+    Ok(())
 }
 
-fn apply_delconsumer(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    let Some(group) = settled_group(keyspace, args, replies) else {
-        return;
-    };
+fn apply_delconsumer(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+    let group = settled_group(keyspace, args)?;
     let (key, name) = (args.get(1), args.get(3));
     let stream = stream_of(keyspace, key);
     let Some(consumer) = stream.consumer(group.number, name) else {
-        return replies.integer(0);
+        replies.integer(0);
+        return Ok(());
     };
     let pending = stream.held_len(group.number, consumer.number);
     if !keyspace.permits(pending <= PENDING_LET_GO_MAX, pending * PLACE_UNITS) {
-        return TOO_MUCH_PENDING.reply(replies);
+        return Err(TOO_MUCH_PENDING);
     }
     let at = keyspace.locate(key);
     edit(keyspace, at, |stream| {
         stream.drop_consumer(group.number, name, consumer.number);
     });
     replies.integer(pending as i64);
+    Ok(())
 }

@@ -1,6 +1,7 @@
 //! Ids as clients write them.
 
 use kvorum_keyspace::collection::stream::Id;
+use kvorum_resp::Args;
 
 use crate::refusal::{Refusal, fixed};
 
@@ -20,6 +21,10 @@ pub(super) fn number(text: &[u8]) -> Result<u64, Refusal> {
 /// Parses `ms` or `ms-sequence`; the sequence defaults to zero.
 pub(super) fn parse_id(text: &[u8]) -> Result<Id, Refusal> {
     with_default(text, 0)
+}
+
+pub(super) fn parse_ids(texts: Args<'_>) -> Result<Vec<Id>, Refusal> {
+    texts.iter().map(parse_id).collect()
 }
 
 fn with_default(text: &[u8], sequence: u64) -> Result<Id, Refusal> {

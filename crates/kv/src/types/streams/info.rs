@@ -5,10 +5,10 @@ use kvorum_keyspace::collection::stream::{Consumer, Group, Id, StreamRef};
 use kvorum_resp::{Args, Replies};
 
 use super::progress::Progress;
-use super::ranges::{look, tell_entries, tell_entry, tell_id};
-use super::{ANY_OUTPUT, TELLS, groups};
+use super::ranges::{tell_entries, tell_entry, tell_id};
+use super::{ANY_OUTPUT, TELLS, groups, look};
 use crate::limits::STREAM_ENTRIES_AT_ONCE;
-use crate::refusal::{Refusal, wrong_subcommand_of};
+use crate::refusal::{Done, Refusal, refusing, wrong_subcommand_of};
 use crate::spec::{Clock, Cost, Flags, Group as Page, Read, SECOND_KEY, Spec};
 use crate::types::collections::integer;
 use crate::types::lists::NO_SUCH_KEY;
@@ -28,14 +28,14 @@ pub(super) const SPECS: &[Spec] = &[Spec::container("xinfo", XINFO)
     .summary("Commands that tell about streams.")];
 
 const XINFO: &[Spec] = &[
-    info(CONSUMERS, "xinfo|consumers", 4, consumers)
+    info(CONSUMERS, "xinfo|consumers", 4, refusing!(consumers))
         .tips(ANY_OUTPUT)
         .clock(Clock::Told)
         .cost(|_| Cost::Reply)
         .docs(Page::Stream, "5.0.0")
         .summary("Tells the consumers of a group.")
         .complexity("O(N) in the number of consumers"),
-    info(GROUPS, "xinfo|groups", 3, groups_of)
+    info(GROUPS, "xinfo|groups", 3, refusing!(groups_of))
         .clock(Clock::Used)
         .cost(|_| Cost::Reply)
         .docs(Page::Stream, "5.0.0")
@@ -45,7 +45,7 @@ const XINFO: &[Spec] = &[
         .flags(Flags::LOADING.with(Flags::STALE))
         .docs(Page::Stream, "5.0.0")
         .summary("Lists the subcommands."),
-    info(STREAM, "xinfo|stream", -3, stream)
+    info(STREAM, "xinfo|stream", -3, refusing!(stream))
         .clock(Clock::Used)
         .cost(|_| Cost::Reply)
         .docs(Page::Stream, "5.0.0")
@@ -56,18 +56,10 @@ const fn info(operation: u16, name: &'static str, arity: i32, run: Read) -> Spec
     Spec::read(operation, name, arity, run).keys(SECOND_KEY, TELLS)
 }
 
-/// Looks up a subcommand's stream. Writes the error reply on failure.
-fn look_up<'a>(
-    keyspace: &'a KeyAccess,
-    key: &[u8],
-    replies: &mut Replies<'_>,
-) -> Option<StreamRef<'a>> {
-    let stream = look(keyspace, key, replies)?;
-    if !stream.has_head() {
-        NO_SUCH_KEY.reply(replies);
-        return None;
-    }
-    Some(stream)
+/// Looks up a subcommand's stream, which must exist.
+fn look_up<'a>(keyspace: &'a KeyAccess, key: &[u8]) -> Done<StreamRef<'a>> {
+    let stream = look(keyspace, key)?;
+    stream.has_head().then_some(stream).ok_or(NO_SUCH_KEY)
 }
 
 fn number(title: &str, value: u64, replies: &mut Replies<'_>) {
@@ -103,14 +95,9 @@ fn parse_stream(args: Args<'_>) -> Result<Option<u64>, Refusal> {
     }
 }
 
-fn stream(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    let Some(stream) = look_up(keyspace, args.get(2), replies) else {
-        return;
-    };
-    let count = match parse_stream(args) {
-        Ok(count) => count,
-        Err(refusal) => return refusal.reply(replies),
-    };
+fn stream(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+    let stream = look_up(keyspace, args.get(2))?;
+    let count = parse_stream(args)?;
     let (len, head) = (stream.len(), stream.head());
     let nodes = len.div_ceil(NODE_ENTRIES);
     replies.map(if count.is_some() { 9 } else { 10 });
@@ -130,7 +117,7 @@ fn stream(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
                 None => replies.null(),
             }
         }
-        return;
+        return Ok(());
     };
     let count = match count {
         0 => STREAM_ENTRIES_AT_ONCE,
@@ -149,6 +136,7 @@ fn stream(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
             replies,
         );
     }
+    Ok(())
 }
 
 fn tell_group(
@@ -228,10 +216,8 @@ fn tell_consumer(
     }
 }
 
-fn groups_of(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    let Some(stream) = look_up(keyspace, args.get(2), replies) else {
-        return;
-    };
+fn groups_of(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+    let stream = look_up(keyspace, args.get(2))?;
     let progress = Progress::of(stream, keyspace.level());
     keyspace.meter().on_places(4 * stream.groups_len());
     replies.array(stream.groups_len() as usize);
@@ -245,14 +231,13 @@ fn groups_of(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
         known("entries-read", group.read.map(|read| read as i64), replies);
         known("lag", progress.lag(&group), replies);
     }
+    Ok(())
 }
 
-fn consumers(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    let Some(stream) = look_up(keyspace, args.get(2), replies) else {
-        return;
-    };
+fn consumers(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+    let stream = look_up(keyspace, args.get(2))?;
     let Some(group) = stream.group(args.get(3)) else {
-        return groups::no_such_group(args.get(2), args.get(3)).reply(replies);
+        return Err(groups::no_such_group(args.get(2), args.get(3)));
     };
     let now_ms = keyspace.reading_clock().get();
     let consumers = stream.consumers_len(group.number);
@@ -270,4 +255,5 @@ fn consumers(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
         let inactive = consumer.active_ms.map_or(-1, |ms| since(ms) as i64);
         known("inactive", Some(inactive), replies);
     }
+    Ok(())
 }

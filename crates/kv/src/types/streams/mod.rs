@@ -14,12 +14,12 @@ use kvorum_resp::{Args, Replies};
 
 use crate::encode::{Encoder, as_it_is};
 use crate::limits::{STREAM_BYTES_AT_ONCE, STREAM_ENTRIES_AT_ONCE};
-use crate::refusal::{Refusal, SYNTAX, fixed, shown, wrong_arity};
+use crate::refusal::{Done, Refusal, SYNTAX, fixed, refusing, shown, wrong_arity};
 use crate::spec::{Clock, Cost, Event, Flags, Group, ONE_KEY, Spec};
-use crate::types::collections::settle;
+use crate::types::collections::typed;
 use crate::types::lists::NO_SUCH_KEY;
 use adding::{Options, Wanted};
-use ids::parse_id;
+use ids::{parse_id, parse_ids};
 use ranges::tell_id;
 
 pub(super) use description::TYPE;
@@ -70,7 +70,7 @@ const PER_ID: &str = "O(log N) for each id, of N entries";
 const OF_PART: &str = "O(log N + M) for M of N entries";
 
 const SPECS: &[Spec] = &[
-    Spec::write(XADD, "xadd", -5, resolve_xadd, apply_xadd)
+    Spec::write(XADD, "xadd", -5, resolve_xadd, refusing!(apply_xadd))
         .flags(Flags::DENYOOM.with(Flags::FAST))
         .keys(ONE_KEY, &["RW", "update"])
         .access_notes("UPDATE instead of INSERT because of the optional trimming feature")
@@ -80,14 +80,14 @@ const SPECS: &[Spec] = &[
         .docs(Group::Stream, "5.0.0")
         .summary("Puts an entry behind the last one.")
         .complexity("O(log N) in the number of entries; memory is freed later"),
-    Spec::verbatim::<XDEL>("xdel", -3, apply_xdel)
+    Spec::verbatim::<XDEL>("xdel", -3, refusing!(apply_xdel))
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RW", "delete"])
         .clock(Clock::Used)
         .docs(Group::Stream, "5.0.0")
         .summary("Takes entries out of a stream.")
         .complexity(PER_ID),
-    Spec::write(XTRIM, "xtrim", -4, resolve_xtrim, apply_xtrim)
+    Spec::write(XTRIM, "xtrim", -4, resolve_xtrim, refusing!(apply_xtrim))
         .keys(ONE_KEY, &["RW", "delete"])
         .tips(ANY_OUTPUT)
         .clock(Clock::Used)
@@ -95,27 +95,33 @@ const SPECS: &[Spec] = &[
         .docs(Group::Stream, "5.0.0")
         .summary("Takes out the first entries of a stream.")
         .complexity("O(log N) in the number of entries; memory is freed later"),
-    Spec::write(XSETID, "xsetid", -3, resolve_xsetid, apply_xsetid)
-        .flags(Flags::DENYOOM.with(Flags::FAST))
-        .keys(ONE_KEY, &["RW", "update"])
-        .clock(Clock::Used)
-        .event(Event::Own)
-        .docs(Group::Stream, "5.0.0")
-        .summary("Sets the id that the next entry's must be above."),
-    Spec::read(XLEN, "xlen", 2, xlen)
+    Spec::write(
+        XSETID,
+        "xsetid",
+        -3,
+        resolve_xsetid,
+        refusing!(apply_xsetid),
+    )
+    .flags(Flags::DENYOOM.with(Flags::FAST))
+    .keys(ONE_KEY, &["RW", "update"])
+    .clock(Clock::Used)
+    .event(Event::Own)
+    .docs(Group::Stream, "5.0.0")
+    .summary("Sets the id that the next entry's must be above."),
+    Spec::read(XLEN, "xlen", 2, refusing!(xlen))
         .flags(Flags::FAST)
         .keys(ONE_KEY, &["RO"])
         .clock(Clock::Used)
         .docs(Group::Stream, "5.0.0")
         .summary("Counts the entries of a stream."),
-    Spec::read(XRANGE, "xrange", -4, ranges::tell::<false>)
+    Spec::read(XRANGE, "xrange", -4, refusing!(ranges::tell::<false>))
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Used)
         .cost(|_| Cost::Reply)
         .docs(Group::Stream, "5.0.0")
         .summary("Tells the entries between two ids.")
         .complexity(OF_PART),
-    Spec::read(XREVRANGE, "xrevrange", -4, ranges::tell::<true>)
+    Spec::read(XREVRANGE, "xrevrange", -4, refusing!(ranges::tell::<true>))
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Used)
         .cost(|_| Cost::Reply)
@@ -148,6 +154,17 @@ impl Room {
         self.bytes = self.bytes.saturating_sub(bytes);
         !is_full
     }
+}
+
+/// Looks up a stream for a read; empty if the key is absent.
+fn look<'a>(keyspace: &'a KeyAccess, key: &[u8]) -> Done<StreamRef<'a>> {
+    Ok(typed(keyspace.get(key), Kind::Stream)?.as_stream())
+}
+
+/// Looks up a stream for a write. Returns its location, and its length as a collection: 0 if it is absent.
+fn settle<'a>(keyspace: &mut KeyAccess, key: &'a [u8]) -> Done<(Located<'a>, u64)> {
+    let at = keyspace.locate(key);
+    Ok((at, typed(keyspace.settled(at), Kind::Stream)?.len()))
 }
 
 /// The stream of a key whose type was checked; empty if the key is absent.
@@ -197,19 +214,18 @@ fn resolve_xadd(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     as_it_is::<XADD>(args, out)
 }
 
-fn apply_xadd(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_xadd(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let options = Options::parse(args.skip(1), true, true).expect("checked before it was logged");
     let wanted = options.id.expect("checked before it was logged");
-    let Some((at, len)) = settle(keyspace, args.get(0), Kind::Stream, replies) else {
-        return;
-    };
+    let (at, len) = settle(keyspace, args.get(0))?;
     if len == 0 && options.needs_stream {
-        return replies.null();
+        replies.null();
+        return Ok(());
     }
     let (now, fields) = (keyspace.clock().get(), args.skip(1 + options.len));
     let pairs = (0..fields.len()).step_by(2);
     let pairs = pairs.map(|at| (fields.get(at), fields.get(at + 1)));
-    let added = edit(keyspace, at, |stream| {
+    let (id, trimmed) = edit(keyspace, at, |stream| {
         let last = stream.view().head().last;
         if last == Id::MAX {
             return Err(NO_MORE_IDS);
@@ -217,31 +233,22 @@ fn apply_xadd(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_
         let id = wanted.behind(last, now).ok_or(ID_TOO_SMALL)?;
         stream.add(id, pairs);
         Ok((id, options.trim(stream)))
-    });
-    match added {
-        Ok((id, trimmed)) => {
-            if trimmed > 0 {
-                keyspace.note_besides("xtrim", at.key());
-            }
-            tell_id(id, replies);
-        }
-        Err(refusal) => refusal.reply(replies),
+    })?;
+    if trimmed > 0 {
+        keyspace.note_besides("xtrim", at.key());
     }
+    tell_id(id, replies);
+    Ok(())
 }
 
-fn apply_xdel(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    let Some((at, len)) = settle(keyspace, args.get(0), Kind::Stream, replies) else {
-        return;
-    };
+fn apply_xdel(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+    let (at, len) = settle(keyspace, args.get(0))?;
     if len == 0 {
-        return replies.integer(0);
+        replies.integer(0);
+        return Ok(());
     }
     // Parse all ids before deleting any, but only now: Redis checks them only if the stream exists.
-    let ids: Result<Vec<Id>, Refusal> = args.iter().skip(1).map(parse_id).collect();
-    let ids = match ids {
-        Ok(ids) => ids,
-        Err(refusal) => return refusal.reply(replies),
-    };
+    let ids = parse_ids(args.skip(1))?;
     let deleted = edit(keyspace, at, |stream| {
         let mut head = stream.view().head();
         let mut deleted = 0;
@@ -255,6 +262,7 @@ fn apply_xdel(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_
         deleted
     });
     replies.integer(deleted);
+    Ok(())
 }
 
 fn resolve_xtrim(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
@@ -262,17 +270,16 @@ fn resolve_xtrim(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     as_it_is::<XTRIM>(args, out)
 }
 
-fn apply_xtrim(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_xtrim(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let options = Options::parse(args.skip(1), false, true).expect("checked before it was logged");
-    let Some((at, len)) = settle(keyspace, args.get(0), Kind::Stream, replies) else {
-        return;
-    };
+    let (at, len) = settle(keyspace, args.get(0))?;
     let surplus = options.surplus(stream_of(keyspace, args.get(0)));
     let trimmed = match len > 0 && surplus > 0 {
         true => edit(keyspace, at, |stream| options.trim(stream)),
         false => 0,
     };
     replies.integer(trimmed as i64);
+    Ok(())
 }
 
 /// The arguments of XSETID.
@@ -326,17 +333,13 @@ fn resolve_xsetid(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> 
     as_it_is::<XSETID>(args, out)
 }
 
-fn apply_xsetid(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_xsetid(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let marks = Marks::parse(args.skip(1)).expect("checked before it was logged");
-    let Some((at, len)) = settle(keyspace, args.get(0), Kind::Stream, replies) else {
-        return;
-    };
+    let (at, len) = settle(keyspace, args.get(0))?;
     if len == 0 {
-        return NO_SUCH_KEY.reply(replies);
+        return Err(NO_SUCH_KEY);
     }
-    if let Err(refusal) = marks.check(stream_of(keyspace, args.get(0))) {
-        return refusal.reply(replies);
-    }
+    marks.check(stream_of(keyspace, args.get(0)))?;
     edit(keyspace, at, |stream| {
         let mut head = stream.view().head();
         head.last = marks.last;
@@ -348,10 +351,10 @@ fn apply_xsetid(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<
     });
     keyspace.note_besides("xsetid", at.key());
     replies.ok();
+    Ok(())
 }
 
-fn xlen(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
-    if let Some(stream) = ranges::look(keyspace, args.get(1), replies) {
-        replies.integer(stream.len() as i64);
-    }
+fn xlen(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
+    replies.integer(look(keyspace, args.get(1))?.len() as i64);
+    Ok(())
 }

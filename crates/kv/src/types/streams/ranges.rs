@@ -3,24 +3,13 @@
 use std::ops::Range;
 
 use kvorum_keyspace::KeyAccess;
-use kvorum_keyspace::collection::Kind;
 use kvorum_keyspace::collection::stream::{Entry, Id, StreamRef};
 use kvorum_resp::number::put_unsigned;
 use kvorum_resp::{Args, Replies};
 
 use super::ids::{parse_end, parse_start};
-use crate::refusal::{Refusal, SYNTAX};
-use crate::types::collections::{self};
-
-/// The stream of a key; empty if the key is absent. Writes the error reply for another type.
-pub(super) fn look<'a>(
-    keyspace: &'a KeyAccess,
-    key: &[u8],
-    replies: &mut Replies<'_>,
-) -> Option<StreamRef<'a>> {
-    let stream = collections::look(keyspace, key, Kind::Stream, replies)?;
-    Some(stream.as_stream())
-}
+use super::look;
+use crate::refusal::{Done, Refusal, SYNTAX};
 
 pub(super) fn tell_id(id: Id, replies: &mut Replies<'_>) {
     let mut text = Vec::with_capacity(41);
@@ -111,28 +100,27 @@ pub(super) fn tell<const IS_REVERSE: bool>(
     keyspace: &KeyAccess,
     args: Args<'_>,
     replies: &mut Replies<'_>,
-) {
-    let request = match Request::parse(args.skip(2), IS_REVERSE) {
-        Ok(request) => request,
-        Err(refusal) => return refusal.reply(replies),
-    };
-    let Some(stream) = look(keyspace, args.get(1), replies) else {
-        return;
-    };
+) -> Done {
+    let request = Request::parse(args.skip(2), IS_REVERSE)?;
+    let stream = look(keyspace, args.get(1))?;
     if !stream.has_head() {
-        return replies.array(0);
+        replies.array(0);
+        return Ok(());
     }
     if request.count == Some(0) {
-        return replies.null_array();
+        replies.null_array();
+        return Ok(());
     }
     let Range { start, end } = stream.places(request.from, request.to);
     let count = request.count.unwrap_or(u64::MAX).min(end - start);
     if !IS_REVERSE {
-        return tell_entries(keyspace, stream, start..start + count, replies);
+        tell_entries(keyspace, stream, start..start + count, replies);
+        return Ok(());
     }
     let entries: Vec<Entry<'_>> = stream.entries(end - count..end).collect();
     replies.array(entries.len());
     for entry in entries.iter().rev() {
         tell_entry(keyspace, entry.id, Some(*entry), replies);
     }
+    Ok(())
 }

@@ -7,7 +7,6 @@
 use std::ops::Range;
 
 use kvorum_base::name::key_of;
-use kvorum_keyspace::collection::Kind;
 use kvorum_keyspace::collection::stream::{Consumer, Group, Id, Pending, StreamEdit, StreamRef};
 use kvorum_keyspace::{KeyAccess, Rule};
 use kvorum_resp::{Args, Replies, Words};
@@ -15,14 +14,13 @@ use kvorum_resp::{Args, Replies, Words};
 use super::claiming::longest_idle;
 use super::ids::parse_id;
 use super::progress::Progress;
-use super::ranges::{look, tell_entries, tell_entry, tell_id_and_fields};
+use super::ranges::{tell_entries, tell_entry, tell_id_and_fields};
 use super::waiting::{FOR_ENTRIES, FOR_NEW_ENTRIES};
-use super::{Room, TELLS, edit, no_group, stream_of};
+use super::{Room, TELLS, edit, look, no_group, settle, stream_of};
 use crate::encode::{Encoder, as_it_is};
-use crate::refusal::{Refusal, SYNTAX, fixed};
+use crate::refusal::{Done, Refusal, SYNTAX, fixed, refusing};
 use crate::spec::keys::{keys_at, words_of};
 use crate::spec::{Clock, Cost, Event, Flags, Group as Page, Keys, Spec, Split};
-use crate::types::collections::settle;
 use crate::types::timeouts::whole_milliseconds;
 
 pub(super) const XREADGROUP: u16 = 264;
@@ -58,7 +56,7 @@ pub(super) const PINNING: &[u8] = b"KVORUM.BLOCK";
 const PER_ENTRY: &str = "O(log N + M) for each stream, of whose N entries M are told";
 
 pub(super) const SPECS: &[Spec] = &[
-    Spec::read(XREAD, "xread", -4, xread)
+    Spec::read(XREAD, "xread", -4, refusing!(xread))
         .flags(Flags::MOVABLEKEYS)
         .waits(FOR_ENTRIES)
         .keys(Keys::Streams { from: 1 }, TELLS)
@@ -73,7 +71,7 @@ pub(super) const SPECS: &[Spec] = &[
         "xreadgroup",
         -7,
         resolve_xreadgroup,
-        apply_xreadgroup,
+        refusing!(apply_xreadgroup),
     )
     .flags(Flags::MOVABLEKEYS)
     .waits(FOR_NEW_ENTRIES)
@@ -190,27 +188,19 @@ fn fitting(stream: StreamRef<'_>, places: Range<u64>, count: u64, room: &mut Roo
     places.start..places.start + told as u64
 }
 
-fn xread(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
+fn xread(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let is_newer = keyspace.follows(Rule::NewerCommands);
-    let request = match Request::parse_with(args.skip(1), false, is_newer) {
-        Ok(request) => request,
-        Err(refusal) => return refusal.reply(replies),
-    };
+    let request = Request::parse_with(args.skip(1), false, is_newer)?;
     let mut streams = Vec::new();
     for (key, id) in request.streams() {
-        let Some(stream) = look(keyspace, key, replies) else {
-            return;
-        };
+        let stream = look(keyspace, key)?;
         let known = match id {
-            b"$" => Ok(stream.head().last),
-            b"+" if is_newer => Ok(stream.last_id().previous().unwrap_or(stream.head().last)),
-            b">" => Err(NEW_OF_NONE),
-            _ => parse_id(id),
+            b"$" => stream.head().last,
+            b"+" if is_newer => stream.last_id().previous().unwrap_or(stream.head().last),
+            b">" => return Err(NEW_OF_NONE),
+            _ => parse_id(id)?,
         };
-        match known {
-            Ok(known) => streams.push((key, stream, known)),
-            Err(refusal) => return refusal.reply(replies),
-        }
+        streams.push((key, stream, known));
     }
     let pins: Vec<String> = (streams.iter().filter(|_| request.is_pinning))
         .map(|(_, _, known)| format!("{}-{}", known.ms, known.sequence))
@@ -222,18 +212,17 @@ fn xread(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
         (key, stream, places)
     });
     let told: Vec<_> = told.filter(|(_, _, places)| !places.is_empty()).collect();
-    if told.is_empty() {
-        return match request.is_pinning {
-            true => replies.simple(&pins.join(" ")),
-            false => replies.null_array(),
-        };
+    match told.len() {
+        0 if request.is_pinning => replies.simple(&pins.join(" ")),
+        0 => replies.null_array(),
+        len => replies.table(len),
     }
-    replies.table(told.len());
     for (key, stream, places) in told {
         replies.row();
         replies.bulk(key_of(key));
         tell_entries(keyspace, stream, places, replies);
     }
+    Ok(())
 }
 
 fn resolve_xreadgroup(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
@@ -286,22 +275,17 @@ struct Share<'a> {
     told: Told,
 }
 
-fn apply_xreadgroup(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
+fn apply_xreadgroup(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let request = Request::parse(args, true).expect("checked before it was logged");
     let reader = request.reader.expect("checked before it was logged");
     let mut wanted = Vec::new();
     for (key, id) in request.streams() {
-        if settle(keyspace, key, Kind::Stream, replies).is_none() {
-            return;
-        }
+        settle(keyspace, key)?;
         if stream_of(keyspace, key).group(reader.0).is_none() {
             let text = b" in XREADGROUP with GROUP option";
-            return no_group(key, reader.0, text).reply(replies);
+            return Err(no_group(key, reader.0, text));
         }
-        match Wanted::parse(id) {
-            Ok(id) => wanted.push((key, id)),
-            Err(refusal) => return refusal.reply(replies),
-        }
+        wanted.push((key, Wanted::parse(id)?));
     }
     let mut room = Room::ALL;
     let mut shares = Vec::new();
@@ -334,13 +318,14 @@ fn apply_xreadgroup(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Repl
             shares.push(Share { key, claimed, told });
         }
     }
-    if shares.is_empty() {
-        return replies.null_array();
+    match shares.len() {
+        0 => replies.null_array(),
+        len => replies.table(len),
     }
-    replies.table(shares.len());
     for share in shares {
         tell_share(keyspace, &share, replies);
     }
+    Ok(())
 }
 
 /// With CLAIM each entry also says for how long it was idle, and how often it was delivered before.
