@@ -39,6 +39,13 @@ pub struct Config {
     pub planted: Planted,
 }
 
+impl Config {
+    /// The limit of one buffer: `bytes_max`, or [`Self::buffer_bytes`] if that is less.
+    pub(crate) fn buffer_limit(&self, bytes_max: usize) -> usize {
+        self.buffer_bytes.unwrap_or(usize::MAX).min(bytes_max)
+    }
+}
+
 /// What a front end needs to prove the cluster's secret, and to check the proofs of others.
 #[derive(Clone, Copy, Default)]
 pub struct LinkKeys {

@@ -114,14 +114,10 @@ impl RangeTable {
     #[inline]
     #[must_use]
     pub fn slot_at(&self, place: Place<'_>) -> Option<Slot> {
-        let last = match place {
-            Place {
-                is_below: false,
-                key,
-                ..
-            } => Bound::Included(key),
-            Place { key: [], .. } => Bound::Unbounded,
-            Place { key, .. } => Bound::Excluded(key),
+        let last = match place.key {
+            key if !place.is_below => Bound::Included(key),
+            [] => Bound::Unbounded,
+            key => Bound::Excluded(key),
         };
         let notes = &self.notes[usize::from(place.database)];
         let (_, note) = notes
@@ -172,10 +168,8 @@ impl RangeTable {
     }
 
     fn take(&mut self, note: RangeNote) {
-        let (bounds, notes) = (
-            &note.bounds,
-            &mut self.notes[usize::from(note.bounds.database)],
-        );
+        let bounds = &note.bounds;
+        let notes = &mut self.notes[usize::from(bounds.database)];
         let end = match bounds.to.is_empty() {
             true => Bound::Unbounded,
             false => Bound::Excluded(&bounds.to[..]),
@@ -198,13 +192,9 @@ impl RangeTable {
                 Bounds::new(database, from, &bounds.from).filter(|_| !bounds.from.is_empty());
             let above = Bounds::new(database, &bounds.to, to).filter(|_| !bounds.to.is_empty());
             for bounds in below.into_iter().chain(above) {
-                notes.insert(
-                    bounds.from.clone(),
-                    RangeNote {
-                        bounds,
-                        ..known.clone()
-                    },
-                );
+                let mut rest = known.clone();
+                rest.bounds = bounds;
+                notes.insert(rest.bounds.from.clone(), rest);
             }
         }
         self.ordered |= 1 << bounds.database;

@@ -1,5 +1,7 @@
 //! A request inside the front end: its name, its words, and who gets its reply.
 
+use std::collections::BTreeSet;
+
 use kvorum_base::{ConnId, Slot};
 use kvorum_kv::Spec;
 use kvorum_resp::{Args, ArgsBuf};
@@ -13,6 +15,15 @@ pub(crate) const NO_CLIENT: ConnId = ConnId {
     index: 0,
     generation: u32::MAX,
 };
+
+/// Takes the first item of a schedule, if its tick has come.
+pub(crate) fn pop_due<T: Ord>(
+    schedule: &mut BTreeSet<(u64, T)>,
+    now_tick: u64,
+) -> Option<(u64, T)> {
+    schedule.first().filter(|(tick, _)| *tick <= now_tick)?;
+    schedule.pop_first()
+}
 
 /// Names a request: its connection, its number there, and what it is counted as.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]

@@ -133,13 +133,7 @@ impl Scripts {
                 Err(text) => replies.error(&text),
             },
             ScriptCommand::Kill => replies.error("NOTBUSY No scripts in execution right now."),
-            ScriptCommand::Flush => match check_flush(args) {
-                Ok(()) => {
-                    self.forget();
-                    replies.ok();
-                }
-                Err(text) => replies.error_bytes(&text),
-            },
+            ScriptCommand::Flush => replies.ok_or_error(check_flush(args).map(|()| self.forget())),
         }
     }
 }

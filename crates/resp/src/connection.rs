@@ -296,6 +296,7 @@ impl Connection {
         if self.is_finished() {
             return;
         }
+        let is_parked = !self.parked.is_empty();
         let last = self.next_reply.wrapping_add(self.parked.len() as u32);
         let last = last.wrapping_sub(1);
         let (out, mode) = match self.parked.back_mut() {
@@ -307,8 +308,8 @@ impl Connection {
         // CLIENT REPLY is about replies only.
         let version = version.unwrap_or(mode.version);
         write_reply(&mut Replies::client(out, version), last, write);
-        if !self.parked.is_empty() {
-            self.parked_bytes += self.parked_back_len() - before;
+        if is_parked {
+            self.parked_bytes += out.len() - before;
         }
     }
 
@@ -502,10 +503,7 @@ impl Connection {
     /// Moves the next reply into the output, if it is parked. Says whether it was.
     pub fn release_next(&mut self) -> bool {
         let is_ready = matches!(self.parked.front(), Some(Slot::Parked(_)));
-        if is_ready {
-            let Some(Slot::Parked(out)) = self.parked.pop_front() else {
-                unreachable!("the front slot is parked");
-            };
+        if is_ready && let Some(Slot::Parked(out)) = self.parked.pop_front() {
             self.parked_bytes -= out.len();
             self.out.append(out);
             self.next_reply = self.next_reply.wrapping_add(1);
@@ -515,13 +513,6 @@ impl Connection {
             self.parked = VecDeque::new();
         }
         is_ready
-    }
-
-    fn parked_back_len(&self) -> usize {
-        match self.parked.back() {
-            Some(Slot::Parked(out) | Slot::Withheld(out)) => out.len(),
-            _ => 0,
-        }
     }
 }
 

@@ -229,13 +229,9 @@ impl Input {
         while step == Step::Incomplete && !data.is_empty() {
             let count = partial.progress.wants(&partial.bytes, data);
             partial.take(data, count);
-            let Partial {
-                bytes,
-                ranges,
-                progress,
-                oversize: _,
-            } = &mut **partial;
-            step = progress.advance(bytes, rules, ranges)?;
+            step = partial
+                .progress
+                .advance(&partial.bytes, rules, &mut partial.ranges)?;
         }
         if step == Step::Incomplete {
             return Ok(None);

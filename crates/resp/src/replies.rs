@@ -359,6 +359,20 @@ impl<'a> Replies<'a> {
         texts.iter().for_each(|text| self.bulk(text.as_bytes()));
     }
 
+    /// An array of bulk strings.
+    pub fn bulk_array(&mut self, all: impl ExactSizeIterator<Item = impl AsRef<[u8]>>) {
+        self.array(all.len());
+        all.for_each(|bytes| self.bulk(bytes.as_ref()));
+    }
+
+    /// OK, or the error with this text.
+    pub fn ok_or_error(&mut self, result: Result<(), impl AsRef<[u8]>>) {
+        match result {
+            Ok(()) => self.ok(),
+            Err(text) => self.error_bytes(text.as_ref()),
+        }
+    }
+
     /// A bulk string that is shared with whoever holds it, if it is large.
     pub fn bulk_shared(&mut self, bytes: &Bytes) {
         if !matches!(self.sink, Sink::Client(..)) {
@@ -541,11 +555,8 @@ impl<'a> Replies<'a> {
 
     /// One element whose shapes in the two versions have nothing in common. `write` is called for both.
     pub fn by_version(&mut self, write: impl Fn(Version, &mut Replies<'_>)) {
-        let [old, new] = [Version::Resp2, Version::Resp3].map(|version| {
-            let mut stored = Vec::new();
-            write(version, &mut Replies::stored(&mut stored));
-            stored
-        });
+        let [old, new] = [Version::Resp2, Version::Resp3]
+            .map(|version| crate::store(|replies| write(version, replies)));
         self.either(&old, &new);
     }
 
@@ -648,7 +659,7 @@ fn put_line_end(out: &mut Vec<u8>, text: &[u8]) {
     out.extend_from_slice(b"\r\n");
 }
 
-fn put_header(out: &mut Vec<u8>, kind: u8, len: usize) {
+pub(crate) fn put_header(out: &mut Vec<u8>, kind: u8, len: usize) {
     out.push(kind);
     put_unsigned(out, len as u64);
     out.extend_from_slice(b"\r\n");

@@ -1,7 +1,7 @@
 //! Requests as a client sends them.
 
-use crate::number::put_unsigned;
 use crate::outbuf::OutBuf;
+use crate::replies::put_header;
 
 /// A header: its type, a number, the line's end.
 const HEADER_BYTES: usize = 16;
@@ -17,17 +17,11 @@ pub fn put_request<'a>(out: &mut OutBuf, words: impl ExactSizeIterator<Item = &'
 }
 
 fn put_list<'a>(out: &mut Vec<u8>, len: usize, words: impl Iterator<Item = &'a [u8]>) {
-    header(out, b'*', len);
+    put_header(out, b'*', len);
     for word in words {
         out.reserve(word.len() + HEADER_BYTES);
-        header(out, b'$', word.len());
+        put_header(out, b'$', word.len());
         out.extend_from_slice(word);
         out.extend_from_slice(b"\r\n");
     }
-}
-
-fn header(out: &mut Vec<u8>, kind: u8, len: usize) {
-    out.push(kind);
-    put_unsigned(out, len as u64);
-    out.extend_from_slice(b"\r\n");
 }

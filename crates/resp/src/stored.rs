@@ -13,6 +13,13 @@ use crate::number::parse_integer;
 use crate::replies::{EITHER, PAIR, PAIRS, ROW, Replies, TABLE};
 use crate::{OutBuf, Version};
 
+/// The stored form of the reply that `write` makes.
+pub fn store(write: impl FnOnce(&mut Replies<'_>)) -> Vec<u8> {
+    let mut stored = Vec::new();
+    write(&mut Replies::stored(&mut stored));
+    stored
+}
+
 /// Writes a stored reply. Nothing is written if it is malformed.
 ///
 /// # Errors

@@ -35,16 +35,8 @@ impl Acl {
                 Some(user) => user.describe(replies),
                 None => replies.null(),
             },
-            AclCommand::Users | AclCommand::List => {
-                let all = self.users.all();
-                replies.array(all.len());
-                for user in all {
-                    match command {
-                        AclCommand::Users => replies.bulk(user.name()),
-                        _ => replies.bulk(&user.line()),
-                    }
-                }
-            }
+            AclCommand::Users => replies.bulk_array(self.users.all().into_iter().map(User::name)),
+            AclCommand::List => replies.bulk_array(self.users.all().into_iter().map(User::line)),
             AclCommand::Dryrun => match self.dry_run(args) {
                 Ok(None) => replies.ok(),
                 Ok(Some(denial)) => replies.bulk(&denial),

@@ -6,7 +6,7 @@
 use kvorum_base::ConnId;
 use kvorum_base::name::key_of;
 use kvorum_kv::{NodeCommand as Is, Run, Spec};
-use kvorum_resp::{Args, Replies};
+use kvorum_resp::{Args, Replies, store};
 
 use crate::backend::remote::link::Awaited;
 use crate::blocking::{Blocking, unblock};
@@ -82,9 +82,7 @@ impl ClientCommands<'_> {
     /// A node has pushed a number and a command to this router.
     pub(crate) fn answer_node(&mut self, link: LinkId, words: Args<'_>) {
         if words.len() > 1 {
-            let mut rows = Vec::new();
-            self.run_for_other(words.skip(1))
-                .tell(&mut Replies::stored(&mut rows));
+            let rows = store(|replies| self.run_for_other(words.skip(1)).tell(replies));
             let answer: [&[u8]; 4] = [b"KVORUM.LINK", b"ROWS", words.get(0), &rows];
             let link = self.cx.router.remote.touch(link.index);
             link.put(answer.into_iter(), Awaited::Nobody, self.cx.env.now_tick);

@@ -24,7 +24,7 @@ use crate::settings::notifications::Notifications;
 use crate::settings::output_limits::OutputLimits;
 use crate::settings::{
     DATABASE_POLICIES, LOCAL_READS, NOTIFICATIONS, OF_NODES, OUTPUT_LIMITS, PIPELINE_ORDERS,
-    POLICY, SETTINGS, Setting, Tuning, UNSET, row_in, row_of, row_of_staleness,
+    POLICY, SETTINGS, Setting, Tuning, UNSET, row_in, row_of_staleness,
 };
 use crate::statistics::slow;
 use crate::users::DEFAULT;
@@ -111,7 +111,7 @@ fn settings(cx: &Context, nodes: &Nodes<'_>, call: &Call<'_>) -> Settings {
             settings.extend(value.map(|value| (name, value.to_owned())));
         }
     }
-    for (setting, name, ..) in &SETTINGS {
+    for (setting, name) in &SETTINGS {
         let value = cx.env.tuning.0.get(setting);
         settings.extend(value.map(|value| (*name, setting.text(*value))));
     }
@@ -150,10 +150,8 @@ fn set_all(cx: &Context, acl: &Acl, args: Args<'_>, change: &mut Change) -> Resu
             // Programs set it when they start, and an old shard manager may have no catalog.
             continue;
         }
-        if let Some((setting, _, is_size, range)) =
-            SETTINGS.iter().find(|(_, known, ..)| *known == name)
-        {
-            put(row_of(*setting, value, *is_size, range).map_err(|why| failed(&why))?);
+        if let Some(setting) = Setting::named(name.as_bytes()) {
+            put(setting.row_of(value).map_err(|why| failed(&why))?);
         } else if name == OUTPUT_LIMITS && value.eq_ignore_ascii_case(UNSET.as_bytes()) {
             put(Vec::new());
         } else if name == OUTPUT_LIMITS {
@@ -184,7 +182,7 @@ fn set_all(cx: &Context, acl: &Acl, args: Args<'_>, change: &mut Change) -> Resu
 /// Puts the settings of a new catalog in force, and notes each change in the log.
 pub(crate) fn follow_settings(cx: &mut Context, pubsub: &mut PubSub) {
     let tuning = Tuning::of(&cx.env.catalog);
-    for (setting, name, ..) in &SETTINGS {
+    for (setting, name) in &SETTINGS {
         let text = match tuning.0.get(setting) {
             value if value == cx.env.tuning.0.get(setting) => continue,
             Some(value) => {

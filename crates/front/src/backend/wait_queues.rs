@@ -31,7 +31,7 @@ use crate::env::Env;
 use crate::event::PortMode;
 use crate::limits::{COMES_AGAIN_TICKS, OFFER_TICKS, SPARE_WAKES_PER_LAPSE};
 use crate::outcome::{Outcome, Rejection};
-use crate::request::{Call, Origin, ReplyTo};
+use crate::request::{Call, Origin, ReplyTo, pop_due};
 
 /// A connection, and the number that the waiting client has at its front end.
 pub(crate) type Waiter = (ConnId, u64);
@@ -437,10 +437,8 @@ impl WaitQueues {
                 .spare
                 .saturating_mul(self.entries[waiter].claim_size())
         });
-        let (mut left, mut chosen) = (
-            supply.saturating_add(spare).saturating_sub(queue.claimed),
-            Vec::new(),
-        );
+        let mut left = supply.saturating_add(spare).saturating_sub(queue.claimed);
+        let mut chosen = Vec::new();
         let mut waiters = queue.waiters.values();
         while left > 0
             && let Some((waiter, place)) =
@@ -472,10 +470,7 @@ impl WaitQueues {
 
     /// Takes out the waiters that were woken and did not come.
     pub(crate) fn drop_absent(&mut self, now_tick: u64) {
-        while let Some((tick, waiter)) = self.woken.first().copied()
-            && tick <= now_tick
-        {
-            self.woken.pop_first();
+        while let Some((tick, waiter)) = pop_due(&mut self.woken, now_tick) {
             if self.is(waiter, State::Woken(tick)) {
                 let entry = &self.entries[&waiter];
                 if let Some((key, demand)) =

@@ -77,23 +77,14 @@ impl Wait {
 
     fn send_looks(&mut self, cx: &mut Context) {
         let keys: Vec<&[u8]> = self.blocked().keys().collect();
-        for (number, part) in self
-            .parts
-            .iter()
-            .filter(|(_, part)| part.stage == Stage::Due)
-        {
-            let (words, slot) = (
-                self.blocked().narrowed(&part.places),
-                slot_of(keys[part.places[0]]),
-            );
+        let due = self.parts.iter().filter(|(_, part)| part.is_due());
+        for (number, part) in due {
+            let words = self.blocked().narrowed(&part.places);
+            let slot = slot_of(keys[part.places[0]]);
             let call = self.call(cx.env.deadline_tick());
             cx.send_words(&call, words, slot, Owner::Look(*number));
         }
-        for part in self
-            .parts
-            .values_mut()
-            .filter(|part| part.stage == Stage::Due)
-        {
+        for part in self.parts.values_mut().filter(|part| part.is_due()) {
             part.stage = Stage::Looking;
         }
     }
@@ -139,7 +130,7 @@ impl Blocking {
     /// Takes the next step of a client that is not being tried: a look, a try, or the end of its wait.
     pub(super) fn look_or_try(&mut self, cx: &mut Context, conn: ConnId) {
         let wait = self.clients.get_mut(&conn).expect("a client that waits");
-        if wait.parts.values().any(|part| part.stage == Stage::Due) {
+        if wait.parts.values().any(Part::is_due) {
             wait.send_looks(cx);
         }
         let end = wait.end_at(cx.env.now_tick);
@@ -245,6 +236,10 @@ impl Blocking {
 }
 
 impl Part {
+    fn is_due(&self) -> bool {
+        self.stage == Stage::Due
+    }
+
     /// A back end offers an element of the key at this place of the part. Without one it wants a new look.
     pub(super) fn wake(&mut self, via: Via, offer: Option<usize>) {
         if self.stage == Stage::Queued && self.at == Some(via) {

@@ -46,7 +46,7 @@ use crate::context::Context;
 use crate::event::PortMode;
 use crate::limits::{STILL_TICKS, WAITING_BYTES_MAX, WAITS_MAP_TICKS};
 use crate::outcome::{Outcome, Reason};
-use crate::request::{Asked, Call, Ran};
+use crate::request::{Asked, Call, Ran, pop_due};
 use crate::router::table::{Owner, SubRequest};
 use looks::{Part, Parts};
 use registrations::Registrations;
@@ -197,10 +197,8 @@ impl Blocking {
         outcome: &Outcome<'_>,
     ) {
         // A try at another home enters no queue, and registrations stand at all of its keys.
-        let (conn, at) = (
-            sub_request.asked.conn,
-            sub_request.via().filter(|_| sub_request.home.is_none()),
-        );
+        let conn = sub_request.asked.conn;
+        let at = sub_request.via().filter(|_| sub_request.home.is_none());
         let Some(wait) = self.clients.get_mut(&conn) else {
             return cx.router.leave_queue(&cx.env, at, conn, number);
         };
@@ -326,10 +324,7 @@ impl Blocking {
     /// Answers the clients that have waited enough, and asks about those of which nothing was heard for long.
     pub(crate) fn tick_waits(&mut self, cx: &mut Context) {
         let now_tick = cx.env.now_tick;
-        while let Some((tick, conn)) = self.due.first().copied()
-            && tick <= now_tick
-        {
-            self.due.pop_first();
+        while let Some((_, conn)) = pop_due(&mut self.due, now_tick) {
             // A client that got an offer in time is still tried.
             let wait = &self.clients[&conn];
             if !(wait.looks() && wait.is_tried) {
@@ -337,10 +332,7 @@ impl Blocking {
             }
         }
         self.shared.tick();
-        while let Some((tick, number)) = self.again.first().copied()
-            && tick <= now_tick
-        {
-            self.again.pop_first();
+        while let Some((_, number)) = pop_due(&mut self.again, now_tick) {
             if let Some(conn) = self.numbers.get(&number).copied()
                 && let Some(wait) = self.clients.get_mut(&conn)
             {
@@ -369,13 +361,9 @@ impl Blocking {
             for (number, at) in wait.registrations() {
                 let Some(Via::Link(link)) = at else { continue };
                 cx.router.remote.want_map();
-                if is_due && cx.router.remote.link(link).is_some_and(|link| link.is_up()) {
+                if is_due && let Some(link) = cx.router.remote.touch_if_up(link) {
                     let words = ["KVORUM.AWAIT", &number.to_string(), "STILL"];
-                    cx.router.remote.touch(link.index).put_text(
-                        &words,
-                        Awaited::Still(number),
-                        now_tick,
-                    );
+                    link.put_text(&words, Awaited::Still(number), now_tick);
                 }
             }
         }
@@ -417,10 +405,7 @@ impl Blocking {
 
     /// For how many different keys clients wait.
     pub(crate) fn keys(&self) -> usize {
-        let keys = self
-            .clients
-            .values()
-            .flat_map(|wait| kvorum_kv::keys_of(wait.spec, wait.args.as_args()));
+        let keys = self.clients.values().flat_map(Wait::keys);
         keys.collect::<BTreeSet<_>>().len()
     }
 

@@ -55,7 +55,7 @@ impl Blocking {
         let are_with_first = || wait.registrations.values().map(|one| one.is_with_first);
         let has_others = are_with_first().any(|is| !is);
         let has_first = wait.at.is_some() || are_with_first().any(|is| is);
-        if !(has_others && has_first) && keys_of(wait.spec, wait.args.as_args()).nth(1).is_some() {
+        if !(has_others && has_first) && wait.keys().nth(1).is_some() {
             for args in waits_by_key(wait.blocked()) {
                 let spec = table::of_request(args.as_args()).expect("a command of the table");
                 let key = keys_of(spec, args.as_args()).next().unwrap_or_default();
@@ -93,10 +93,8 @@ impl Blocking {
         number: u64,
         outcome: &Outcome<'_>,
     ) {
-        let (conn, at) = (
-            sub_request.asked.conn,
-            sub_request.via().filter(|_| outcome.value().is_ok()),
-        );
+        let conn = sub_request.asked.conn;
+        let at = sub_request.via().filter(|_| outcome.value().is_ok());
         let Some(registration) = self.registration(conn, number) else {
             return cx.router.leave_queue(&cx.env, at, conn, number);
         };

@@ -105,10 +105,8 @@ impl SharedTries {
         // Younger tries with few slots must not keep one with many waiting for ever.
         let mut reserved = SlotSet::none();
         let first = self.waiting.iter().position(|one| {
-            let is_free = !one
-                .slots
-                .iter()
-                .any(|slot| reserved.contains(*slot) || is_locked(*slot));
+            let is_taken = |slot: &Slot| reserved.contains(*slot) || is_locked(*slot);
+            let is_free = !one.slots.iter().any(is_taken);
             for slot in &one.slots {
                 reserved.insert(*slot);
             }

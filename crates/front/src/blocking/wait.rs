@@ -46,10 +46,12 @@ pub(super) struct Wait {
 }
 
 impl Wait {
-    pub(super) fn first_key(&self) -> &[u8] {
+    pub(super) fn keys(&self) -> impl Iterator<Item = &[u8]> {
         keys_of(self.spec, self.args.as_args())
-            .next()
-            .unwrap_or_default()
+    }
+
+    pub(super) fn first_key(&self) -> &[u8] {
+        self.keys().next().unwrap_or_default()
     }
 
     pub(super) fn blocked(&self) -> Blocked<'_> {
@@ -72,7 +74,8 @@ impl Wait {
 
     pub(super) fn may_span_shards(&self, cx: &Context) -> bool {
         let first = self.first_key();
-        !keys_of(self.spec, self.args.as_args()).all(|key| cx.env.ranges.stay_together(first, key))
+        let stays_with_first = |key| cx.env.ranges.stay_together(first, key);
+        !self.keys().all(stays_with_first)
     }
 
     /// Whether it cannot be told now that there is nothing: a try or its first looks are under way.
@@ -118,10 +121,8 @@ impl Wait {
             Some(_) => self.until_tick,
         };
         self.is_tried = true;
-        let (call, words) = (
-            self.call(until_tick.min(cx.env.deadline_tick())),
-            self.tried_words(),
-        );
+        let call = self.call(until_tick.min(cx.env.deadline_tick()));
+        let words = self.tried_words();
         let slot = keys_of(self.spec, words.as_args()).first_slot();
         cx.send_words(&call, words, slot, Owner::Wait(self.number));
     }
@@ -149,11 +150,8 @@ impl Wait {
     /// The keys for which it is queued under this number.
     pub(super) fn keys_under(&self, number: u64) -> Vec<&[u8]> {
         let Some(part) = self.parts.get(&number) else {
-            return vec![
-                self.registrations
-                    .get(&number)
-                    .map_or(self.first_key(), |registration| registration.key()),
-            ];
+            let registration = self.registrations.get(&number);
+            return vec![registration.map_or(self.first_key(), |one| one.key())];
         };
         let keys: Vec<&[u8]> = self.blocked().keys().collect();
         part.places.iter().map(|place| keys[*place]).collect()

@@ -56,32 +56,25 @@ pub(crate) fn check_name(name: &[u8]) -> Result<(), &'static str> {
     }
 }
 
-pub(crate) fn setname(profile: &mut Profile, args: Args<'_>, replies: &mut Replies<'_>) {
-    match check_name(args.get(2)) {
-        Ok(()) => {
-            profile.name = args.get(2).to_vec();
-            replies.ok();
-        }
-        Err(text) => replies.error(text),
-    }
+pub(crate) fn setname(profile: &mut Profile, args: Args<'_>) -> Result<(), &'static str> {
+    check_name(args.get(2))?;
+    profile.name = args.get(2).to_vec();
+    Ok(())
 }
 
-pub(crate) fn setinfo(profile: &mut Profile, args: Args<'_>, replies: &mut Replies<'_>) {
+pub(crate) fn setinfo(profile: &mut Profile, args: Args<'_>) -> Result<(), Vec<u8>> {
     let (option, value) = (Keyword::of(args.get(2)), args.get(3));
     let field = match &*option {
         b"lib-name" => &mut profile.lib_name,
         b"lib-ver" => &mut profile.lib_ver,
-        _ => {
-            let text = [b"ERR Unrecognized option '", printed(option.text), b"'"].concat();
-            return replies.error_bytes(&text);
-        }
+        _ => return Err([b"ERR Unrecognized option '", printed(option.text), b"'"].concat()),
     };
     if !is_printable(value) {
         const TEXT: &[u8] = b" cannot contain spaces, newlines or special characters.";
-        return replies.error_bytes(&[b"ERR ", printed(args.get(2)), TEXT].concat());
+        return Err([b"ERR ", printed(option.text), TEXT].concat());
     }
     *field = value.to_vec();
-    replies.ok();
+    Ok(())
 }
 
 /// Which clients a command means.

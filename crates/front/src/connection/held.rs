@@ -169,16 +169,12 @@ impl Clients {
         }
     }
 
-    /// CLIENT PAUSE.
-    pub(crate) fn begin_pause(&mut self, env: &Env, args: Args<'_>, replies: &mut Replies<'_>) {
-        match command::pause(args) {
-            Ok((ms, holds_reads)) => {
-                let ticks = ms.div_ceil(env.config.tick_ms);
-                self.pause.extend(env.now_tick, ticks, holds_reads);
-                replies.ok();
-            }
-            Err(text) => replies.error(text),
-        }
+    /// CLIENT PAUSE. `Err` is the reply.
+    pub(crate) fn begin_pause(&mut self, env: &Env, args: Args<'_>) -> Result<(), &'static str> {
+        let (ms, holds_reads) = command::pause(args)?;
+        let ticks = ms.div_ceil(env.config.tick_ms);
+        self.pause.extend(env.now_tick, ticks, holds_reads);
+        Ok(())
     }
 
     /// CLIENT UNPAUSE.

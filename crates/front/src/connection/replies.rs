@@ -135,10 +135,7 @@ impl Clients {
 
     /// Answers with OK, or with this error.
     pub(crate) fn reply_ok(&mut self, asked: Asked, result: Result<(), &str>) {
-        match result {
-            Ok(()) => self.reply(asked, |replies| replies.ok()),
-            Err(text) => self.reply_error(asked, text),
-        }
+        self.reply(asked, |replies| replies.ok_or_error(result));
     }
 
     /// Refuses a request before it is run. A transaction that is being queued does not survive that.

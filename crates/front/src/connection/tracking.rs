@@ -239,10 +239,7 @@ impl Clients {
             // Faster than clients add keys, so that repeated breaks do not starve the oldest ones.
             self.invalidate_suspects(2 * keys().count());
         }
-        let bytes_max = config
-            .buffer_bytes
-            .unwrap_or(usize::MAX)
-            .min(TRACKED_BYTES_MAX);
+        let bytes_max = config.buffer_limit(TRACKED_BYTES_MAX);
         while let Some(key) = self.tracked.table.next_victim(bytes_max) {
             self.invalidate_for_readers(&key, Writer::Other);
         }
@@ -480,14 +477,10 @@ impl Clients {
 
     /// `None` stands for all keys. It also replaces a tracked name that a redirect's target may not read.
     fn send_invalidation(&mut self, conn: ConnId, mut keys: Option<Vec<&[u8]>>) {
-        let Some(&mut TrackingOptions {
-            redirect,
-            is_broadcast,
-            ..
-        }) = self.tracker(conn).map(|tracker| &mut tracker.options)
-        else {
+        let Some(Tracker { options, .. }) = self.tracker(conn) else {
             return;
         };
+        let (redirect, is_broadcast) = (options.redirect, options.is_broadcast);
         let (to, id) = redirect.unwrap_or((conn, 0));
         let count = keys.as_ref().map_or(0, Vec::len);
         for user in [conn, to]
@@ -524,11 +517,10 @@ impl Clients {
         let write = |replies: &mut Replies<'_>| {
             replies.push(head.len() + 1);
             replies.texts(head);
-            let Some(keys) = keys else {
-                return replies.null();
-            };
-            replies.array(keys.len());
-            keys.iter().for_each(|key| replies.bulk(key));
+            match keys {
+                Some(keys) => replies.bulk_array(keys.iter()),
+                None => replies.null(),
+            }
         };
         self.stamps.stamp_message();
         let limits = self.output_limits;

@@ -37,17 +37,13 @@ impl Clients {
         replies: &mut Replies<'_>,
     ) {
         let client = &mut self[call.asked.conn];
-        let result = match command {
-            Is::ClientGetredir => return replies.integer(client.profile.redirect_id()),
-            Is::ClientTrackinginfo => return self.tell_tracking(call.asked.conn, replies),
+        match command {
+            Is::ClientGetredir => replies.integer(client.profile.redirect_id()),
+            Is::ClientTrackinginfo => self.tell_tracking(call.asked.conn, replies),
             Is::ClientCaching => {
-                make_exception(client.tracker.as_deref_mut(), call.args).map_err(str::to_owned)
+                replies.ok_or_error(make_exception(client.tracker.as_deref_mut(), call.args));
             }
-            _ => self.set_tracking(env, call.asked.conn, call.args),
-        };
-        match result {
-            Ok(()) => replies.ok(),
-            Err(text) => replies.error(&text),
+            _ => replies.ok_or_error(self.set_tracking(env, call.asked.conn, call.args)),
         }
     }
 
@@ -67,26 +63,19 @@ impl Clients {
 
     fn tell_tracking(&self, conn: ConnId, replies: &mut Replies<'_>) {
         let (client, off) = (&self[conn], Tracker::default());
-        let Tracker {
-            options,
-            has_exception,
-            ..
-        } = client.tracker.as_deref().unwrap_or(&off);
+        let tracker = client.tracker.as_deref().unwrap_or(&off);
+        let (options, has_exception) = (&tracker.options, tracker.has_exception);
+        let is_broken = (options.redirect).is_some_and(|(to, _)| self.get(to).is_none());
         let flags = [
             (client.tracker.is_none(), "off"),
             (client.tracker.is_some(), "on"),
             (options.is_broadcast, "bcast"),
             (options.opts_in, "optin"),
-            (options.opts_in && *has_exception, "caching-yes"),
+            (options.opts_in && has_exception, "caching-yes"),
             (options.opts_out, "optout"),
-            (options.opts_out && *has_exception, "caching-no"),
+            (options.opts_out && has_exception, "caching-no"),
             (options.has_no_loop, "noloop"),
-            (
-                options
-                    .redirect
-                    .is_some_and(|(to, _)| self.get(to).is_none()),
-                "broken_redirect",
-            ),
+            (is_broken, "broken_redirect"),
         ];
         let flags: Vec<_> = flags
             .into_iter()
@@ -99,11 +88,7 @@ impl Clients {
         replies.bulk(b"redirect");
         replies.integer(client.profile.redirect_id());
         replies.bulk(b"prefixes");
-        replies.array(options.prefixes.len());
-        options
-            .prefixes
-            .iter()
-            .for_each(|prefix| replies.bulk(prefix));
+        replies.bulk_array(options.prefixes.iter());
     }
 }
 

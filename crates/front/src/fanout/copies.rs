@@ -70,15 +70,10 @@ impl Copies {
 fn parse(reply: &[u8]) -> Option<(SlotSet, [i64; 2], u64)> {
     let mut elements = Elements::new(reply);
     elements.array()?;
-    let (slots, place) = (
-        read_slots(&mut elements)?,
-        [elements.integer()?, elements.integer()?],
-    );
-    Some((
-        slots,
-        place,
-        u64::try_from(elements.integer()?).ok()?.saturating_sub(1),
-    ))
+    let slots = read_slots(&mut elements)?;
+    let place = [elements.integer()?, elements.integer()?];
+    let disks = u64::try_from(elements.integer()?).ok()?;
+    Some((slots, place, disks.saturating_sub(1)))
 }
 
 /// Asks the owner of a slot, after a pause if it has been asked before.
@@ -87,11 +82,7 @@ fn ask(cx: &mut Context, call: &Call<'_>, (slot, [group, index]): (Slot, [i64; 2
         .split(' ')
         .collect();
     let spec = kvorum_kv::find(words.as_args()).expect("a command of the table");
-    let call = Call {
-        spec,
-        deadline_tick: cx.env.now_tick + BROADCAST_TICKS_MAX,
-        ..*call
-    };
+    let call = Call { spec, ..*call }.until(cx.env.now_tick + BROADCAST_TICKS_MAX);
     let mut request = SubRequest::new(&call, words, slot, Owner::Copies);
     request.waits = waits;
     cx.send_request(request);

@@ -219,13 +219,10 @@ impl Fanout {
                 }
             }
             (Goal::Watch, ..) => {
-                let mut reply = Vec::new();
-                gather.reply(&mut Replies::stored(&mut reply));
-                cx.clients.watch_answered(
-                    call.asked,
-                    gather.request.as_args(),
-                    &Outcome::Done(&reply),
-                );
+                let reply = kvorum_resp::store(|replies| gather.reply(replies));
+                let request = gather.request.as_args();
+                cx.clients
+                    .watch_answered(call.asked, request, &Outcome::Done(&reply));
             }
             _ => cx
                 .clients

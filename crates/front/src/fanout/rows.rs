@@ -143,20 +143,12 @@ impl Fanout {
         let is_over = |_: &i64, relay: &mut Relay| {
             relay.awaited.is_empty() || relay.until_tick <= cx.env.now_tick
         };
-        for (
-            _,
-            Relay {
-                asked,
-                command,
-                rows,
-                ..
-            },
-        ) in self.relays.all.extract_if(.., is_over).collect::<Vec<_>>()
-        {
+        for (_, relay) in Vec::from_iter(self.relays.all.extract_if(.., is_over)) {
+            let Relay { asked, rows, .. } = relay;
             match cx.clients.is_link(asked.conn) {
                 true => cx.clients.reply(asked, |replies| rows.tell(replies)),
                 false => self.found(cx, asked, |findings| {
-                    findings.add_rows(command.as_args(), rows);
+                    findings.add_rows(relay.command.as_args(), rows);
                 }),
             }
         }

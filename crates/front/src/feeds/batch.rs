@@ -96,14 +96,11 @@ impl<'a> Batch<'a> {
             let mut next = || reader.varint("record");
             match next()? {
                 0 => {
-                    return Ok(Self {
-                        position,
-                        content: if reader.is_empty() {
-                            Content::Flushed
-                        } else {
-                            Content::Unlisted
-                        },
-                    });
+                    let content = match reader.is_empty() {
+                        true => Content::Flushed,
+                        false => Content::Unlisted,
+                    };
+                    return Ok(Self { position, content });
                 }
                 1 => keys.push((reader.block("key")?, byline)),
                 2 => byline = Byline::default(),

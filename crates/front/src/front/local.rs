@@ -2,7 +2,7 @@
 
 use kvorum_base::ConnId;
 use kvorum_kv::NodeCommand as Is;
-use kvorum_resp::Replies;
+use kvorum_resp::{Replies, store};
 
 use super::Front;
 use crate::admin::changes::config_set_queued;
@@ -64,8 +64,7 @@ impl Front {
                     .reply(asked, |replies| groups.answer(mode, command, args, replies));
             }
             _ => {
-                let mut stored = Vec::new();
-                self.answer_local(call, command, groups, &mut Replies::stored(&mut stored));
+                let stored = store(|replies| self.answer_local(call, command, groups, replies));
                 let cx = &mut self.cx;
                 if !self.pubsub.spread_scripts(cx, call, &stored, Owner::Client) {
                     cx.clients.reply_stored(asked, &stored);
@@ -106,8 +105,8 @@ impl Front {
             Is::ClientId => replies.integer(profile.serial as i64),
             Is::ClientGetname if profile.name.is_empty() => replies.null(),
             Is::ClientGetname => replies.bulk(&profile.name),
-            Is::ClientSetname => command::setname(profile, args, replies),
-            Is::ClientSetinfo => command::setinfo(profile, args, replies),
+            Is::ClientSetname => replies.ok_or_error(command::setname(profile, args)),
+            Is::ClientSetinfo => replies.ok_or_error(command::setinfo(profile, args)),
             Is::ClientInfo => replies.verbatim("txt", &(client.line(env.now_tick) + "\n")),
             Is::ClientNoEvict | Is::ClientNoTouch => command::on_or_off(args, replies),
             Is::ClientList
@@ -120,7 +119,7 @@ impl Front {
             | Is::ClientGetredir
             | Is::ClientTracking
             | Is::ClientTrackinginfo => clients.answer_about_tracking(env, call, command, replies),
-            Is::ClientPause => clients.begin_pause(env, args, replies),
+            Is::ClientPause => replies.ok_or_error(clients.begin_pause(env, args)),
             Is::ClientUnpause => clients.end_pause(replies),
             Is::Latency(command) => clients.statistics.answer(command, args, replies),
             Is::Script(command) => {

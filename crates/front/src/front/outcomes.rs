@@ -3,7 +3,7 @@
 use kvorum_kv::{Keys, Keyspace, Spec};
 use kvorum_resp::answer::Elements;
 use kvorum_resp::limits::REPLY_TOO_LONG;
-use kvorum_resp::{Args, OutBuf, Outcome as ReplyKind, Replies, replay};
+use kvorum_resp::{Args, OutBuf, Outcome as ReplyKind, Replies, replay, store};
 
 use super::Front;
 use crate::admin::changes::read_answer;
@@ -30,8 +30,7 @@ impl Front {
         let Some(waiter) = self.cx.router.wait_queues.trying(to) else {
             return self.pass_on(to, write);
         };
-        let mut stored = Vec::new();
-        write(&mut Replies::stored(&mut stored));
+        let stored = store(write);
         self.cx.router.wait_queues.tried(waiter, &stored);
         self.pass_on(to, |replies| replay(&stored, replies));
     }

@@ -151,10 +151,7 @@ fn push_members(cx: &mut Context, conn: ConnId) {
     let members = &cx.env.config.seeds;
     if cx.clients[conn].incarnation.is_some() {
         cx.clients.push_on_link(conn, wire::MEMBERS, |replies| {
-            replies.array(members.len());
-            for address in members {
-                replies.bulk(address.as_bytes());
-            }
+            replies.bulk_array(members.iter());
         });
     }
 }

@@ -182,10 +182,8 @@ impl Pipelines {
         if let Some((route, cost)) = self.bursts.shared.remove(&number)
             && let Some(window) = self.bursts.windows.get_mut(&route)
         {
-            window.ended(
-                cost,
-                matches!(outcome, Outcome::Done(_)).then(|| cx.env.deadline_tick()),
-            );
+            let is_done = matches!(outcome, Outcome::Done(_));
+            window.ended(cost, is_done.then(|| cx.env.deadline_tick()));
         }
         match outcome {
             Outcome::Done(_) => self.bursts.pacer.answered(number..=number, cx.env.now_us),
@@ -200,12 +198,8 @@ impl Pipelines {
             Outcome::Done(_) => (None, Some(REPLIES_LOST)),
         };
         let doubt = doubt.filter(|_| !cx.env.config.planted.has(bugs::UNKNOWN_BURST_REPEATED));
-        for id in self
-            .bursts
-            .sent
-            .remove(&number)
-            .expect("a burst that was sent")
-        {
+        let ids = self.bursts.sent.remove(&number);
+        for id in ids.expect("a burst that was sent") {
             match &mut replies {
                 Some(replies) => {
                     let cut = self.answer_burst(cx, id, |_| replies.next().map(Outcome::Done));

@@ -287,18 +287,6 @@ impl Pipelines {
         self.queues.get((conn, Scope::Main)).is_some()
     }
 
-    /// How many commands are in queues. A burst counts as a sub-request, in place of its first one.
-    pub(crate) fn waiting(&self) -> usize {
-        let queues = self.queues.ids().map(|id| &self.queues[id]);
-        queues
-            .map(|queue| queue.members.len() - queue.in_flight().min(1))
-            .sum()
-    }
-
-    pub(crate) fn bytes(&self) -> usize {
-        self.queues.bytes()
-    }
-
     pub(crate) fn is_empty(&self) -> bool {
         self.queues.ids().next().is_none()
     }
@@ -309,13 +297,16 @@ impl Pipelines {
 
     /// The number of requests that are queued here or on their way in the router.
     pub(crate) fn all_requests(&self, cx: &Context) -> usize {
-        cx.router.len() + self.waiting()
+        let queues = self.queues.ids().map(|id| &self.queues[id]);
+        // A burst counts as a sub-request, in place of its first command.
+        let queued = queues.map(|queue| queue.members.len() - queue.in_flight().min(1));
+        cx.router.len() + queued.sum::<usize>()
     }
 
     /// The bytes of the requests that are queued here or on their way in the router.
     #[inline]
     pub(crate) fn all_bytes(&self, cx: &Context) -> usize {
-        cx.router.bytes() + self.bytes()
+        cx.router.bytes() + self.queues.bytes()
     }
 }
 

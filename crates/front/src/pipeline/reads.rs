@@ -19,8 +19,8 @@ use std::collections::BTreeMap;
 use kvorum_base::Slot;
 use kvorum_base::slot::slot_of;
 use kvorum_kv::burst::{Answers, Builder, READS, Wish};
-use kvorum_resp::ArgsBuf;
 use kvorum_resp::answer::Elements;
+use kvorum_resp::{Args, ArgsBuf};
 
 use super::queue::{Flight, Member, Shard};
 use super::queues::QueueId;
@@ -32,7 +32,7 @@ use crate::limits::GATHERED_BYTES_MAX;
 use crate::merge::{merge, merge_of};
 use crate::outcome::Outcome;
 use crate::request::Call;
-use crate::router::table::{Owner, SubRequest};
+use crate::router::table::Owner;
 
 /// The reads for one shard.
 #[derive(Debug)]
@@ -68,6 +68,14 @@ fn is_whole(parts: &[u32]) -> bool {
     parts.iter().all(|part| *part == parts[0])
 }
 
+impl Part {
+    fn push(&mut self, member: &Member, words: Args<'_>) {
+        if let Some(request) = &mut self.request {
+            request.push(member.spec, words);
+        }
+    }
+}
+
 impl Reading {
     fn add(&mut self, member: &Member, shard_of: impl Fn(&[u8]) -> Shard) {
         let (start, args) = (self.part_of_key.len(), member.args.as_args());
@@ -82,10 +90,8 @@ impl Reading {
         }
         let own = &self.part_of_key[start..];
         if is_whole(own) {
-            let request = &mut self.parts[own.first().map_or(0, |part| *part as usize)].request;
-            return request
-                .iter_mut()
-                .for_each(|request| request.push(member.spec, args));
+            let part = own.first().map_or(0, |part| *part as usize);
+            return self.parts[part].push(member, args);
         }
         let mut split = BTreeMap::<u32, ArgsBuf>::new();
         for (name, part) in member.keys().zip(own) {
@@ -95,10 +101,7 @@ impl Reading {
                 .push(name);
         }
         for (part, words) in split {
-            let request = &mut self.parts[part as usize].request;
-            request
-                .iter_mut()
-                .for_each(|request| request.push(member.spec, words.as_args()));
+            self.parts[part as usize].push(member, words.as_args());
         }
     }
 
@@ -207,13 +210,8 @@ impl Pipelines {
                     deadline_tick,
                     ..self.queues[id].members[0].call()
                 };
-                let sub_request = SubRequest::new(
-                    &call,
-                    request.into_reads(wish),
-                    part.slot,
-                    Owner::Reads(number, place as u32),
-                );
-                cx.send_request(sub_request);
+                let owner = Owner::Reads(number, place as u32);
+                cx.send_words(&call, request.into_reads(wish), part.slot, owner);
                 reading.awaited += 1;
             }
         }
@@ -246,11 +244,9 @@ impl Pipelines {
         if reading.parts.iter().any(|part| part.request.is_some()) {
             return self.ask_shards(cx, id, reading, Wish::Both);
         }
-        *bytes -= reading
-            .parts
-            .iter()
-            .map(|part| part.reply.len())
-            .sum::<usize>();
+        for part in &reading.parts {
+            *bytes -= part.reply.len();
+        }
         let halt = self.answer_reads(cx, id, &reading).err();
         let queue = &mut self.queues[id];
         queue.conflicts = if halt == Some(Halt::Conflict) {

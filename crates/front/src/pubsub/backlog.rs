@@ -38,13 +38,7 @@ impl Backlog {
     }
 
     pub(super) fn push_from_peer(&mut self, env: &mut Env, message: &Message) {
-        if self.bytes
-            < env
-                .config
-                .buffer_bytes
-                .unwrap_or(usize::MAX)
-                .min(MESSAGE_BACKLOG_BYTES_MAX)
-        {
+        if self.bytes < env.config.buffer_limit(MESSAGE_BACKLOG_BYTES_MAX) {
             self.bytes += memory_of(message);
             self.from_peers.push_back(message.clone());
         } else if !std::mem::replace(&mut self.has_dropped, true) {

@@ -95,13 +95,8 @@ impl EarlyMessages {
 
     /// Forgets the clients whose requests no longer wait: they were refused, or are gone.
     pub(super) fn retain(&mut self, waits: impl Fn(ConnId) -> bool) {
-        let ended: Vec<_> = self
-            .pending
-            .keys()
-            .copied()
-            .filter(|conn| !waits(*conn))
-            .collect();
-        for conn in ended {
+        let ended = self.pending.keys().copied().filter(|conn| !waits(*conn));
+        for conn in Vec::from_iter(ended) {
             self.end(conn);
         }
     }

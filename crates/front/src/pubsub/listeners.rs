@@ -293,10 +293,7 @@ impl Listeners {
 
     /// How many clients a PUBLISH or SPUBLISH with these words would reach from here.
     pub(crate) fn reached(&self, args: Args<'_>) -> u64 {
-        self.names
-            .reached_by_request(args)
-            .flat_map(BTreeMap::values)
-            .sum()
+        self.names.receivers(args)
     }
 
     /// How many names of each kind are listened to.
@@ -347,10 +344,7 @@ pub(crate) fn tell_counts(
             }
         }
         _ if args.len() > 3 => wrong_subcommand(args).reply(replies),
-        _ => {
-            replies.array(counts.len());
-            counts.keys().for_each(|name| replies.bulk(name));
-        }
+        _ => replies.bulk_array(counts.keys()),
     }
 }
 

@@ -108,6 +108,14 @@ impl<T: Default> Names<T> {
     }
 }
 
+impl<K> Names<BTreeMap<K, u64>> {
+    /// The number of subscribers that a PUBLISH or SPUBLISH reaches.
+    pub(super) fn receivers(&self, args: Args<'_>) -> u64 {
+        let counts = self.reached_by_request(args).flat_map(BTreeMap::values);
+        counts.sum()
+    }
+}
+
 impl<T> Index<Kind> for Names<T> {
     type Output = BTreeMap<Vec<u8>, T>;
 

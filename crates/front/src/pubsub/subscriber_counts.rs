@@ -162,10 +162,7 @@ impl SubscriberCounts {
 
     /// How many clients of other nodes a PUBLISH or SPUBLISH with these words would reach.
     pub(super) fn reached(&self, args: Args<'_>) -> u64 {
-        self.names
-            .reached_by_request(args)
-            .flat_map(BTreeMap::values)
-            .sum()
+        self.names.receivers(args)
     }
 
     /// Whether another node has a subscriber for keyspace events.

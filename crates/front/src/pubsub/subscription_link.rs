@@ -14,7 +14,6 @@ use super::PubSub;
 use super::early::EarlyMessages;
 use super::listeners::{Kind, Message, Name};
 use crate::backend::remote::SUBSCRIPTION_LINK;
-use crate::backend::remote::link::Awaited;
 use crate::context::Context;
 use crate::limits::{SUBSCRIPTION_PING_TICKS, SUBSCRIPTION_SILENCE_TICKS};
 
@@ -125,31 +124,27 @@ impl PubSub {
 
     /// A client no longer listens to these names.
     pub(crate) fn stop_hearing(&mut self, cx: &mut Context, conn: ConnId, names: Vec<Name>) {
-        let Some(mut places) = self.subscription_link.places.remove(&conn) else {
+        let SubscriptionLink {
+            places: by_client,
+            counts,
+            ..
+        } = &mut self.subscription_link;
+        let Some(mut places) = by_client.remove(&conn) else {
             return;
         };
         for name in names
             .into_iter()
             .filter(|name| places.remove(name).is_some())
         {
-            let (link, left) = (
-                cx.router.remote.touch(SUBSCRIPTION_LINK),
-                self.subscription_link
-                    .counts
-                    .remove(&name)
-                    .map_or(0, |count| count - 1),
-            );
+            let link = cx.router.remote.touch(SUBSCRIPTION_LINK);
+            let left = counts.remove(&name).map_or(0, |count| count - 1);
             // A node before 0.3.0 does not count subscriptions: it would stop for all clients.
             if link.is_up() && (left == 0 || link.led.is_some()) {
                 link.say([name.0.word(false).as_bytes(), &name.1].into_iter());
             }
-            self.subscription_link
-                .counts
-                .extend((left > 0).then_some((name, left)));
+            counts.extend((left > 0).then_some((name, left)));
         }
-        self.subscription_link
-            .places
-            .extend((!places.is_empty()).then_some((conn, places)));
+        by_client.extend((!places.is_empty()).then_some((conn, places)));
     }
 
     /// The node pushes a message or a confirmation.
@@ -182,17 +177,13 @@ impl PubSub {
     }
 
     fn maybe_dial_subscription_link(&mut self, cx: &mut Context) {
-        if cx.router.remote[SUBSCRIPTION_LINK].may_dial(cx.env.now_tick)
-            && let Some(node) = cx
-                .router
-                .remote
-                .usable_node(self.subscription_link.turn, cx.env.now_tick)
+        let (remote, now_tick) = (&mut cx.router.remote, cx.env.now_tick);
+        if remote[SUBSCRIPTION_LINK].may_dial(now_tick)
+            && let Some(node) = remote.usable_node(self.subscription_link.turn, now_tick)
         {
             self.subscription_link.turn += 1;
-            cx.router.remote[SUBSCRIPTION_LINK].node = node;
-            cx.router
-                .remote
-                .maybe_dial(SUBSCRIPTION_LINK, cx.env.now_tick);
+            remote[SUBSCRIPTION_LINK].node = node;
+            remote.maybe_dial(SUBSCRIPTION_LINK, now_tick);
         }
     }
 
@@ -220,11 +211,7 @@ impl PubSub {
         if !cx.router.remote[SUBSCRIPTION_LINK].is_up() {
             self.maybe_dial_subscription_link(cx);
         } else if now_tick.is_multiple_of(SUBSCRIPTION_PING_TICKS) {
-            cx.router.remote.touch(SUBSCRIPTION_LINK).put_text(
-                &["PING"],
-                Awaited::Nobody,
-                now_tick,
-            );
+            cx.router.remote.ping(SUBSCRIPTION_LINK, now_tick);
         }
     }
 }

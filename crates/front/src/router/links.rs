@@ -2,7 +2,6 @@
 
 use super::Router;
 use super::table::Owner;
-use crate::backend::remote::link::Awaited;
 use crate::backend::remote::wire::is_other_lead;
 use crate::env::Env;
 use crate::event::{Effect, LinkId};
@@ -103,9 +102,7 @@ impl Router {
                 self.remote.want_map();
             } else if link.is_silent(now_tick + 1, LINK_DOUBT_TICKS) && link.has_search() {
                 // A search may take minutes. The answer to this overtakes it, and shows that the node lives.
-                self.remote
-                    .touch(index)
-                    .put_text(&["PING"], Awaited::Nobody, now_tick);
+                self.remote.ping(index, now_tick);
             }
         }
         self.remote.keep_in_touch(now_tick);

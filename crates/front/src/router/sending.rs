@@ -123,13 +123,8 @@ impl Router {
         let ticket = self.table.attempt(id, Via::Groups);
         let receipt = self.address(env, id, Via::Groups);
         let request = &self.table[id];
-        let (mut call, conn) = (
-            Call {
-                receipt,
-                ..request.call(&request.args)
-            },
-            request.asked.conn,
-        );
+        let (mut call, conn) = (request.call(&request.args), request.asked.conn);
+        call.receipt = receipt;
         let question = request.open_question().map(words_of);
         if let Some(words) = &question {
             call = call.with(
@@ -215,10 +210,8 @@ impl Router {
 
     /// Puts on a link what waits for it, as far as it has room.
     pub(crate) fn pump_link(&mut self, env: &mut Env, index: u32) {
-        let (wants_calls, via) = (
-            self.remote.wants_calls,
-            Via::Link(self.remote.touch(index).id),
-        );
+        let wants_calls = self.remote.wants_calls;
+        let via = Via::Link(self.remote.touch(index).id);
         while self.remote[index].has_room()
             && let Some(ticket) = self.remote[index].backlog.pop_front()
         {
@@ -259,8 +252,8 @@ impl Router {
     /// Takes a waiter out of the wait queues of a back end.
     pub(crate) fn leave_queue(&mut self, env: &Env, at: Option<Via>, conn: ConnId, number: u64) {
         match at {
-            Some(Via::Link(link)) if self.remote.link(link).is_some_and(|link| link.is_up()) => {
-                let (link, number) = (self.remote.touch(link.index), number.to_string());
+            Some(Via::Link(link)) if let Some(link) = self.remote.touch_if_up(link) => {
+                let number = number.to_string();
                 link.put_text(&["KVORUM.AWAIT", &number], Awaited::Nobody, env.now_tick);
             }
             Some(Via::Groups) => self.wait_queues.leave((conn, number)),

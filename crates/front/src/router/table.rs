@@ -13,7 +13,7 @@ use crate::event::PortMode;
 use crate::limits::BACK_OFF_TICKS_MAX;
 use crate::outcome::Rejection;
 use crate::receipt::{Leadership, Question, ReceiptId};
-use crate::request::{Asked, Call};
+use crate::request::{Asked, Call, pop_due};
 
 /// A sub-request's place in the table; used again after its end.
 pub(super) type Id = u32;
@@ -223,13 +223,7 @@ impl SubRequest {
     }
 
     pub(super) fn is_handed(&self) -> bool {
-        matches!(
-            self.stage,
-            Stage::Sent {
-                is_handed: true,
-                ..
-            }
-        )
+        matches!(self.stage, Stage::Sent { is_handed, .. } if is_handed)
     }
 
     pub(crate) fn via(&self) -> Option<Via> {
@@ -292,11 +286,7 @@ impl Table {
 
     /// Gives the next attempt of a write a new id.
     pub(super) fn open_receipt(&mut self, id: Id, sender: u64, to: Leadership) -> ReceiptId {
-        let Leadership {
-            group,
-            term,
-            index: behind,
-        } = to;
+        let (group, term, behind) = (to.group, to.term, to.index);
         let OpenNumbers { oldest, are_open } = self.receipts.entry(group).or_default();
         let receipt = ReceiptId {
             sender,
@@ -348,10 +338,7 @@ impl Table {
 
     /// Has the sub-requests sent again that were parked until this tick at most.
     pub(super) fn wake(&mut self, tick: u64) {
-        while let Some((until_tick, id)) = self.parked.first().copied()
-            && until_tick <= tick
-        {
-            self.parked.pop_first();
+        while let Some((_, id)) = pop_due(&mut self.parked, tick) {
             self[id].stage = Stage::Due;
             self.due.push_back(id);
         }

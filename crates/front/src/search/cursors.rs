@@ -131,20 +131,13 @@ impl Cursors {
         cx: &mut Context,
         call: &Call<'_>,
     ) -> Done<Option<(ArgsBuf, Refill)>> {
-        let (args, number) = (call.args, |at| {
-            u64::try_from(parse_integer(call.args.get(at))?).ok()
-        });
-        let (reads, count) = match (
-            args.keyword(1).as_deref(),
-            args.keyword(4).as_deref(),
-            args.len(),
-        ) {
-            (Some(verb), _, 4) if verb.eq_ignore_ascii_case(b"DEL") => (false, 0),
-            (Some(verb), ..) if !verb.eq_ignore_ascii_case(b"READ") => return Err(SYNTAX.into()),
-            (.., 4) => (true, 0),
-            (_, Some(option), 6) if option.eq_ignore_ascii_case(b"COUNT") => {
-                (true, number(5).ok_or(SYNTAX)? as usize)
-            }
+        let args = call.args;
+        let number = |at| u64::try_from(parse_integer(args.get(at))?).ok();
+        let (verb, option) = (args.keyword(1), args.keyword(4));
+        let (reads, count) = match (verb.as_deref(), option.as_deref(), args.len()) {
+            (Some(b"del"), _, 4) => (false, 0),
+            (Some(b"read"), _, 4) => (true, 0),
+            (Some(b"read"), Some(b"count"), 6) => (true, number(5).ok_or(SYNTAX)? as usize),
             _ => return Err(SYNTAX.into()),
         };
         let has_room = self.sizes().sum::<usize>() < CURSORS_BYTES_MAX / 2;
@@ -169,13 +162,8 @@ impl Cursors {
         };
         let mut request = open.request.clone();
         words.iter().for_each(|word| request.push(word));
-        Ok(Some((
-            request,
-            Refill {
-                id,
-                read: open.reads,
-            },
-        )))
+        let read = open.reads;
+        Ok(Some((request, Refill { id, read })))
     }
 
     fn read(&mut self, cx: &mut Context, asked: Asked, id: u64) {

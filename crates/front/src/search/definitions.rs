@@ -87,12 +87,8 @@ impl<'a> Draft<'a> {
             Is::Create => (name, self.create(&words)?),
             Is::Alter => {
                 let (name, old) = self.index(name)?;
-                (
-                    name,
-                    rows::of_definition(
-                        &old.altered(&words[1..]).map_err(|error| text_of(&error))?,
-                    ),
-                )
+                let new = old.altered(&words[1..]).map_err(|error| text_of(&error))?;
+                (name, rows::of_definition(&new))
             }
             Is::DropIndex => (self.drop_aliases(name, &words[1..])?, Vec::new()),
             _ => (name, self.alias(command, &words)?),

@@ -181,14 +181,8 @@ impl Searches {
             .clients
             .get(order.asked.conn)
             .ok_or("ERR the client is gone")?;
-        let permit = |index: &Definition| {
-            check_rights(
-                client,
-                (order.spec, args),
-                index,
-                matches!(order.command, Is::DropIndex | Is::Del),
-            )
-        };
+        let writes = matches!(order.command, Is::DropIndex | Is::Del);
+        let permit = |index: &Definition| check_rights(client, (order.spec, args), index, writes);
         let (command, skipped) = match order.command {
             Is::List => {
                 let all = rows::all(catalog).filter_map(|(_, row)| self.definition(row));
@@ -241,11 +235,8 @@ impl Searches {
         let taken = search.take(cx, request, outcome);
         if taken == Ok(None) && !self.memory.admits(cx, number, search.memory_bytes()) {
             let search = self.end_attempt(number)?;
-            let (answered, all) = (
-                search.covered.len().max(1),
-                search.covered.len() + search.open,
-            );
-            let bytes = search.memory_bytes() / answered * all;
+            let answered = search.covered.len();
+            let bytes = search.memory_bytes() / answered.max(1) * (answered + search.open);
             self.memory.put_aside(search.order, bytes);
             return None;
         }
@@ -341,10 +332,8 @@ impl Searches {
             self.attempt(cx, order);
             self.memory.resume(self.attempts, bytes);
         }
-        let (running, now_tick) = (
-            self.running.values().map(|search| &search.order),
-            cx.env.now_tick,
-        );
+        let now_tick = cx.env.now_tick;
+        let running = self.running.values().map(|search| &search.order);
         let refills = running
             .chain(self.memory.waiting())
             .filter_map(|order| order.refill);
@@ -364,9 +353,7 @@ fn coordinate<T>(step: impl FnOnce() -> Result<T, kvorum_kv::search::Error>) -> 
 }
 
 fn confirming(write: impl FnOnce(&mut Replies<'_>)) -> Stage {
-    let mut stored = Vec::new();
-    write(&mut Replies::stored(&mut stored));
-    Stage::Confirming(stored)
+    Stage::Confirming(kvorum_resp::store(write))
 }
 
 impl Order {

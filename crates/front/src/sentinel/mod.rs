@@ -121,21 +121,15 @@ const FRESH_DIVISOR: u64 = 4;
 
 impl Sentinel {
     pub(crate) fn new(config: SentinelConfig) -> Self {
-        let SentinelConfig {
-            name,
-            node,
-            redis,
-            sentinel,
-        } = config;
         let own = Hello {
-            node,
+            node: config.node,
             healthy_since_ms: None,
             vote: None,
-            redis,
-            sentinel,
+            redis: config.redis,
+            sentinel: config.sentinel,
         };
         Self {
-            name,
+            name: config.name,
             master: own.clone(),
             own,
             others: BTreeMap::new(),
@@ -153,21 +147,13 @@ impl Sentinel {
     }
 
     pub(crate) fn hello(&self) -> String {
-        let Hello {
-            node,
-            healthy_since_ms,
-            vote,
-            redis,
-            sentinel,
-        } = &self.own;
-        let since = healthy_since_ms.map_or("-".to_owned(), |ms| ms.to_string());
-        let vote = vote.map_or("-".to_owned(), |node| node.0.to_string());
-        format!(
-            "{} {since} {} {} {vote}",
-            node.0,
-            words_of(redis),
-            words_of(sentinel)
-        )
+        let own = &self.own;
+        let since = own
+            .healthy_since_ms
+            .map_or("-".to_owned(), |ms| ms.to_string());
+        let vote = own.vote.map_or("-".to_owned(), |node| node.0.to_string());
+        let (redis, sentinel) = (words_of(&own.redis), words_of(&own.sentinel));
+        format!("{} {since} {redis} {sentinel} {vote}", own.node.0)
     }
 
     pub(crate) fn hear(&mut self, text: &[u8], now_ms: u64) {

@@ -80,6 +80,71 @@ pub enum Setting {
 pub(crate) const PIPELINE_ORDERS: [&str; 2] = ["connection", "key"];
 
 impl Setting {
+    pub(crate) fn named(name: &[u8]) -> Option<Self> {
+        let found = SETTINGS.iter().find(|(_, known)| known.as_bytes() == name);
+        found.map(|(setting, _)| *setting)
+    }
+
+    /// The allowed values.
+    fn range(self) -> RangeInclusive<i64> {
+        match self {
+            Self::AclLogMaxLen => 0..=100_000,
+            Self::BackgroundBandwidthMin | Self::SnapshotBandwidth => 1 << 20..=i64::MAX,
+            Self::BusyReplyThreshold | Self::LuaTimeLimit => 0..=i64::MAX,
+            Self::MultiCommandsLimit => 1..=TRANSACTION_COMMANDS_MAX as i64,
+            Self::RequestReplyLimit => 1 << 20..=512 << 20,
+            Self::RequestWorkLimit => 1..=3_600_000,
+            Self::ScriptMemoryLimit => 1 << 20..=64 << 30,
+            Self::MaxClients => 64..=i32::MAX as i64,
+            Self::MaxMemory | Self::DatabasePolicies => 0..=i64::MAX,
+            Self::Policy => 0..=Policy::NUMBER_MAX,
+            Self::MoveBandwidth => 64 << 10..=i64::MAX,
+            Self::Notifications => 0..=u16::MAX as i64,
+            Self::PipelineOrder => 0..=1,
+            Self::SlowlogLogSlowerThan => -1..=i64::MAX,
+            Self::SlowlogMaxLen => 0..=1_000_000,
+            Self::Timeout => 0..=i32::MAX as i64,
+        }
+    }
+
+    /// Reads a value as clients write it. `Err` says what is wrong with it.
+    fn parse(self, value: &[u8]) -> Result<i64, String> {
+        let text = String::from_utf8_lossy(value);
+        Ok(match self {
+            Self::PipelineOrder => {
+                let is_given = |word: &&str| text.eq_ignore_ascii_case(word);
+                let known = PIPELINE_ORDERS.iter().position(is_given);
+                known.ok_or("argument must be 'connection' or 'key'")? as i64
+            }
+            Self::Notifications => Notifications::parse(value).0.into(),
+            Self::Policy => text.parse::<Policy>()?.0.into(),
+            Self::DatabasePolicies => text.parse::<DatabasePolicies>()?.0 as i64,
+            Self::BackgroundBandwidthMin
+            | Self::RequestReplyLimit
+            | Self::ScriptMemoryLimit
+            | Self::MaxMemory
+            | Self::MoveBandwidth
+            | Self::SnapshotBandwidth => {
+                parse_size(value).ok_or("argument must be a memory value")?
+            }
+            _ => parse_integer(value).ok_or("argument couldn't be parsed into an integer")?,
+        })
+    }
+
+    /// The row that stores a client's value; empty for none. `Err` says what is wrong with the value.
+    pub(crate) fn row_of(self, value: &[u8]) -> Result<Vec<u8>, String> {
+        if value.eq_ignore_ascii_case(UNSET.as_bytes()) {
+            return Ok(Vec::new());
+        }
+        let (number, (least, most)) = (self.parse(value)?, self.range().into_inner());
+        match (least..=most).contains(&number) {
+            true => Ok(number.to_string().into()),
+            false => Err(format!(
+                "argument must be between {least} and {most} inclusive"
+            )),
+        }
+    }
+
     /// A value as clients write it.
     pub(crate) fn text(self, value: i64) -> String {
         match self {
@@ -92,92 +157,27 @@ impl Setting {
     }
 }
 
-/// Each setting with its name, whether it is a size, and its values.
-pub(crate) const SETTINGS: [(Setting, &str, bool, RangeInclusive<i64>); 19] = [
-    (
-        Setting::BackgroundBandwidthMin,
-        "background-bandwidth-min",
-        true,
-        1 << 20..=i64::MAX,
-    ),
-    (
-        Setting::BusyReplyThreshold,
-        "busy-reply-threshold",
-        false,
-        0..=i64::MAX,
-    ),
-    (Setting::LuaTimeLimit, "lua-time-limit", false, 0..=i64::MAX),
-    (
-        Setting::MultiCommandsLimit,
-        "multi-commands-limit",
-        false,
-        1..=TRANSACTION_COMMANDS_MAX as i64,
-    ),
-    (
-        Setting::RequestReplyLimit,
-        RequestLimits::REPLY,
-        true,
-        1 << 20..=512 << 20,
-    ),
-    (
-        Setting::RequestWorkLimit,
-        RequestLimits::WORK,
-        false,
-        1..=3_600_000,
-    ),
-    (
-        Setting::ScriptMemoryLimit,
-        RequestLimits::SCRIPT_MEMORY,
-        true,
-        1 << 20..=64 << 30,
-    ),
-    (Setting::AclLogMaxLen, "acllog-max-len", false, 0..=100_000),
-    (
-        Setting::MaxClients,
-        "maxclients",
-        false,
-        64..=i32::MAX as i64,
-    ),
-    (Setting::MaxMemory, "maxmemory", true, 0..=i64::MAX),
-    (Setting::Policy, POLICY, false, 0..=Policy::NUMBER_MAX),
-    (
-        Setting::DatabasePolicies,
-        DATABASE_POLICIES,
-        false,
-        0..=i64::MAX,
-    ),
-    (
-        Setting::MoveBandwidth,
-        "move-bandwidth",
-        true,
-        64 << 10..=i64::MAX,
-    ),
-    (
-        Setting::Notifications,
-        NOTIFICATIONS,
-        false,
-        0..=u16::MAX as i64,
-    ),
-    (Setting::PipelineOrder, "pipeline-order", false, 0..=1),
-    (
-        Setting::SlowlogLogSlowerThan,
-        "slowlog-log-slower-than",
-        false,
-        -1..=i64::MAX,
-    ),
-    (
-        Setting::SlowlogMaxLen,
-        "slowlog-max-len",
-        false,
-        0..=1_000_000,
-    ),
-    (
-        Setting::SnapshotBandwidth,
-        "snapshot-bandwidth",
-        true,
-        1 << 20..=i64::MAX,
-    ),
-    (Setting::Timeout, "timeout", false, 0..=i32::MAX as i64),
+/// Each setting with its name.
+pub(crate) const SETTINGS: [(Setting, &str); 19] = [
+    (Setting::BackgroundBandwidthMin, "background-bandwidth-min"),
+    (Setting::BusyReplyThreshold, "busy-reply-threshold"),
+    (Setting::LuaTimeLimit, "lua-time-limit"),
+    (Setting::MultiCommandsLimit, "multi-commands-limit"),
+    (Setting::RequestReplyLimit, RequestLimits::REPLY),
+    (Setting::RequestWorkLimit, RequestLimits::WORK),
+    (Setting::ScriptMemoryLimit, RequestLimits::SCRIPT_MEMORY),
+    (Setting::AclLogMaxLen, "acllog-max-len"),
+    (Setting::MaxClients, "maxclients"),
+    (Setting::MaxMemory, "maxmemory"),
+    (Setting::Policy, POLICY),
+    (Setting::DatabasePolicies, DATABASE_POLICIES),
+    (Setting::MoveBandwidth, "move-bandwidth"),
+    (Setting::Notifications, NOTIFICATIONS),
+    (Setting::PipelineOrder, "pipeline-order"),
+    (Setting::SlowlogLogSlowerThan, "slowlog-log-slower-than"),
+    (Setting::SlowlogMaxLen, "slowlog-max-len"),
+    (Setting::SnapshotBandwidth, "snapshot-bandwidth"),
+    (Setting::Timeout, "timeout"),
 ];
 
 /// The values that CONFIG SET has given.
@@ -187,13 +187,8 @@ pub struct Tuning(pub(crate) BTreeMap<Setting, i64>);
 impl Tuning {
     pub(crate) fn of(catalog: &Catalog) -> Self {
         let values = rows_of(catalog.rows(), SETTING_ROW).filter_map(|(name, value)| {
-            let (setting, _, _, range) = SETTINGS
-                .iter()
-                .find(|(_, known, ..)| known.as_bytes() == name)?;
-            Some((
-                *setting,
-                parse_integer(value).filter(|value| range.contains(value))?,
-            ))
+            let (setting, value) = (Setting::named(name)?, parse_integer(value)?);
+            setting.range().contains(&value).then_some((setting, value))
         });
         let mut values: BTreeMap<_, _> = values.collect();
         if catalog.is_standby() {
@@ -272,43 +267,6 @@ fn parse_size(text: &[u8]) -> Option<i64> {
         .parse::<i64>()
         .ok()?
         .checked_mul(factor)
-}
-
-/// The row of a value; empty for none. `Err` says what is wrong with it.
-pub(crate) fn row_of(
-    setting: Setting,
-    value: &[u8],
-    is_size: bool,
-    range: &RangeInclusive<i64>,
-) -> Result<Vec<u8>, String> {
-    let number = match is_size {
-        _ if value.eq_ignore_ascii_case(UNSET.as_bytes()) => return Ok(Vec::new()),
-        _ if setting == Setting::PipelineOrder => {
-            let known = PIPELINE_ORDERS
-                .iter()
-                .position(|word| value.eq_ignore_ascii_case(word.as_bytes()));
-            known.ok_or("argument must be 'connection' or 'key'")? as i64
-        }
-        _ if setting == Setting::Notifications => Notifications::parse(value).0.into(),
-        _ if setting == Setting::Policy => {
-            String::from_utf8_lossy(value).parse::<Policy>()?.0.into()
-        }
-        _ if setting == Setting::DatabasePolicies => {
-            String::from_utf8_lossy(value)
-                .parse::<DatabasePolicies>()?
-                .0 as i64
-        }
-        true => parse_size(value).ok_or("argument must be a memory value")?,
-        false => parse_integer(value).ok_or("argument couldn't be parsed into an integer")?,
-    };
-    match range.contains(&number) {
-        true => Ok(number.to_string().into()),
-        false => Err(format!(
-            "argument must be between {} and {} inclusive",
-            range.start(),
-            range.end()
-        )),
-    }
 }
 
 /// Whether the client's next write counts on all nodes having this row, so that the reply waits for them.

@@ -80,15 +80,11 @@ impl HotKeys {
             }
         }
         counts.retain(|_, (samples, requests)| *samples >= SAMPLES_MIN || samples == requests);
-        let counts = hottest(
-            counts
-                .into_iter()
-                .map(|(name, (_, requests))| (name, requests)),
-        );
-        counts
-            .into_iter()
-            .map(|(name, requests)| (name.to_vec(), requests))
-            .collect()
+        let counts = counts
+            .iter()
+            .map(|(name, (_, requests))| (*name, *requests));
+        let rows = hottest(counts).into_iter();
+        rows.map(|(name, count)| (name.to_vec(), count)).collect()
     }
 }
 

@@ -96,18 +96,16 @@ impl SlowLog {
             (EVER_ROW.to_vec(), self.ever),
             (LEN_ROW.to_vec(), self.entries.len() as u64),
         ];
-        let count = if command == SlowCommand::Get {
-            wanted(args)?.min(limit)
-        } else {
-            0
+        let count = match command {
+            SlowCommand::Get => wanted(args)?.min(limit),
+            _ => 0,
         };
-        Ok(self
+        let entries = self
             .entries
             .iter()
             .take(count)
-            .map(|entry| (entry.clone(), 1))
-            .chain(counts)
-            .collect())
+            .map(|entry| (entry.clone(), 1));
+        Ok(entries.chain(counts).collect())
     }
 
     /// Answers a subcommand from the rows of all processes.
@@ -158,15 +156,9 @@ impl<'a> Entry<'a> {
         for number in [id, self.when_ms / 1000, self.took_us] {
             replies.integer(number as i64);
         }
-        let arguments = spelled_out(self.arguments);
-        replies.array(arguments.len());
-        for text in arguments
-            .iter()
-            .map(Vec::as_slice)
-            .chain([self.address, self.name])
-        {
-            replies.bulk(text);
-        }
+        replies.bulk_array(spelled_out(self.arguments).iter());
+        replies.bulk(self.address);
+        replies.bulk(self.name);
     }
 }
 

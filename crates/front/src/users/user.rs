@@ -281,10 +281,7 @@ impl User {
         replies.set(self.flags().len());
         replies.texts(&self.flags());
         replies.bulk(b"passwords");
-        replies.array(self.hashes.len());
-        for hash in &self.hashes {
-            replies.bulk(hash);
-        }
+        replies.bulk_array(self.hashes.iter());
         describe(&self.rights.selectors[0], replies);
         replies.bulk(b"selectors");
         replies.array(self.rights.selectors.len() - 1);

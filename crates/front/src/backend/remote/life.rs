@@ -47,16 +47,9 @@ impl Remote {
         self.introduce(env, id.index, !is_outdated);
         let link = self.touch(id.index);
         link.state = State::Greeting;
-        link.put_text(
-            &[
-                "KVORUM.LINK",
-                "CHALLENGE",
-                "TAGGED",
-                &env.config.incarnation.to_string(),
-            ],
-            Awaited::Challenge,
-            env.now_tick,
-        );
+        let incarnation = env.config.incarnation.to_string();
+        let words = ["KVORUM.LINK", "CHALLENGE", "TAGGED", &incarnation];
+        link.put_text(&words, Awaited::Challenge, env.now_tick);
     }
 
     /// Chooses the protocol and names the link. A node of the first release wants the password for that.

@@ -96,18 +96,17 @@ pub(crate) struct Range {
 #[must_use]
 pub(crate) fn parse_slots(reply: &[u8]) -> Option<Vec<Range>> {
     let mut elements = Elements::new(reply);
-    let count = elements.array()?;
     let mut ranges = Vec::new();
-    for _ in 0..count {
+    for _ in 0..elements.array()? {
         let mut range = Elements::new(elements.raw()?);
         let len = range.array().filter(|len| *len >= 3)?;
-        let (first, last) = read_run(&mut range)?;
+        let run = read_run(&mut range)?;
         let primary = endpoint(range.raw()?)?;
         let replicas = (3..len).map(|_| endpoint(range.raw()?));
         let replicas = replicas.collect::<Option<Vec<String>>>()?;
 
         ranges.push(Range {
-            run: (first, last),
+            run,
             primary,
             replicas,
         });

@@ -179,6 +179,17 @@ impl Remote {
         &mut self[index]
     }
 
+    /// Like [`Self::touch`], if this link is still up.
+    pub(crate) fn touch_if_up(&mut self, id: LinkId) -> Option<&mut Link> {
+        self.link(id)?.is_up().then(|| self.touch(id.index))
+    }
+
+    /// Sends PING, so that a node which has failed is noticed by its silence.
+    pub(crate) fn ping(&mut self, index: u32, now_tick: u64) {
+        let link = self.touch(index);
+        link.put_text(&["PING"], Awaited::Nobody, now_tick);
+    }
+
     pub(crate) fn maybe_dial(&mut self, index: u32, now_tick: u64) {
         if self[index].may_dial(now_tick) {
             self[index].id.generation += 1;
