@@ -194,10 +194,7 @@ impl State {
                 return Err(format!("order {number} is for node {node}, which is gone"));
             }
             self.check_task(*number, order, shard)?;
-            let step = matches!(
-                order.task,
-                Task::AddLearner { .. } | Task::Promote { .. } | Task::Remove { .. }
-            );
+            let step = order.task.expected().is_some();
             if step && shard.change.map(|change| change.order) != Some(*number) {
                 return Err(format!("order {number} is no step of a change"));
             }

@@ -101,12 +101,7 @@ impl Config {
         for group in &change.left {
             self.shards.remove(group);
         }
-        self.shards.extend(
-            change
-                .joined
-                .iter()
-                .map(|(group, how)| (*group, how.clone())),
-        );
+        self.shards.extend(change.joined.clone());
         for (first, last, shard) in &change.slots {
             self.slots.cells_mut(*first, *last).fill(*shard);
         }

@@ -82,13 +82,8 @@ fn more_shards(state: &State, reported: &ReportedState) -> Option<Command> {
 }
 
 fn heavy_slot_move(state: &State, reported: &ReportedState, room: &Room<'_>) -> Option<Command> {
-    let is_bundled = |slot| {
-        state
-            .together()
-            .bundles
-            .iter()
-            .any(|bundle| bundle.slots.contains(slot))
-    };
+    let bundles = &state.together().bundles;
+    let is_bundled = |slot| bundles.iter().any(|bundle| bundle.slots.contains(slot));
     room.nearly_full().into_iter().find_map(|(percent, node)| {
         let steps = reported.slot_bytes.iter().filter_map(|(slot, bytes)| {
             let from = state.owner(*slot).filter(|from| {

@@ -4,7 +4,7 @@
 //! the plan, so there are no orders yet, and their slots are theirs from the beginning, in even and
 //! contiguous runs. Config 0 has no shards, config 1 has those of the plan.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{ClusterId, Epoch, GroupId, Index, NodeId, ReplicaId};
@@ -21,7 +21,7 @@ use crate::registry::addresses_are_sound;
 use crate::reply::Refusal;
 use crate::runs::SlotTable;
 use crate::sharding::name_is_sound;
-use crate::shards::{MANAGER, Replica, Role, Shard, Stage};
+use crate::shards::{MANAGER, Shard, Stage};
 use crate::state::{Counters, State};
 use crate::together::Together;
 
@@ -153,9 +153,7 @@ fn planned_nodes(plan: &Plan) -> Result<BTreeMap<NodeId, Node>, Refusal> {
 fn planned_group(plan: &Plan, planned: &PlannedGroup) -> Result<Shard, Refusal> {
     let count = planned.replicas.len();
     let wanted = usize::from(planned.wanted);
-    let mut nodes: Vec<NodeId> = planned.replicas.values().copied().collect();
-    nodes.sort_unstable();
-    nodes.dedup();
+    let nodes: BTreeSet<NodeId> = planned.replicas.values().copied().collect();
     let known = nodes.iter().all(|node| plan.nodes.contains_key(node));
     let led = planned
         .preferred
@@ -164,26 +162,14 @@ fn planned_group(plan: &Plan, planned: &PlannedGroup) -> Result<Shard, Refusal> 
     if count == 0 || nodes.len() != count || !known || !led || !in_range {
         return Err(Refusal::BadReplicas);
     }
-    let voter = |node: &NodeId| Replica {
-        node: *node,
-        role: Role::Voter,
+    let founding = Founding {
+        name: planned.name.clone(),
+        nodes: planned.replicas.values().copied().collect(),
     };
     Ok(Shard {
-        founding: Founding {
-            name: planned.name.clone(),
-            nodes: planned.replicas.values().copied().collect(),
-        },
-        replicas: planned
-            .replicas
-            .iter()
-            .map(|(id, node)| (*id, voter(node)))
-            .collect(),
-        wanted: planned.wanted,
-        membership: Index::ZERO,
         stage: Stage::Serving,
         preferred: planned.preferred,
-        change: None,
-        floor: ReplicaId::default(),
+        ..Shard::founded(founding, &planned.replicas, planned.wanted)
     })
 }
 

@@ -4,8 +4,6 @@
 //! without a rest, so a field that is added to a type and not to its line does not compile. Each choice has
 //! its number; numbers are never given to something else.
 
-use std::collections::VecDeque;
-
 use kvorum_base::{ClusterId, Epoch, GroupId, Index, Malformed, NodeId, Reader, ReplicaId, Term};
 
 use crate::codec::Wire;
@@ -318,7 +316,7 @@ impl Wire for Configs {
     fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
         let mut configs = Self::starting_with(Config::read(reader)?);
         let slot_count = configs.oldest.slots.slot_count();
-        let changes = VecDeque::from(Vec::<ConfigChange>::read(reader)?);
+        let changes = Vec::<ConfigChange>::read(reader)?;
         let count = changes.len();
         for change in changes {
             let last = change.slots.last().map(|(_, last, _)| *last);

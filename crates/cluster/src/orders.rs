@@ -13,7 +13,7 @@
 //! to refuse it, also if it has taken it and waits for something, such as a learner that never catches up
 //! because its node died. Done or refused is for the group's log to decide, once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use kvorum_base::{GroupId, Index, NodeId, ReplicaId, Term};
@@ -126,6 +126,33 @@ pub enum Outcome {
     /// The order was not and will not be carried out: the group's log has refused it or taken a higher
     /// one before it, or the node has the replica deleted.
     Refused,
+}
+
+impl Task {
+    /// For a change of a group's members: the id of the members that it starts from.
+    #[must_use]
+    pub fn expected(&self) -> Option<Index> {
+        match self {
+            Self::AddLearner { expected, .. }
+            | Self::Promote { expected, .. }
+            | Self::Remove { expected, .. } => Some(*expected),
+            _ => None,
+        }
+    }
+
+    /// Whether these members, which must not be a joint configuration, fulfil the task.
+    #[must_use]
+    pub fn is_done(&self, voters: &BTreeSet<ReplicaId>, learners: &BTreeSet<ReplicaId>) -> bool {
+        let is_gone = |replica| !voters.contains(replica) && !learners.contains(replica);
+        match self {
+            Self::AddLearner { replica, .. } => learners.contains(replica),
+            Self::Promote {
+                replica, removing, ..
+            } => voters.contains(replica) && removing.as_ref().is_none_or(is_gone),
+            Self::Remove { replica, .. } => is_gone(replica),
+            _ => false,
+        }
+    }
 }
 
 impl fmt::Display for Task {

@@ -183,13 +183,8 @@ impl<'a> Board<'a> {
     /// full as a present node of the group, or a nearly full node could never be replaced.
     fn has_memory_for(&self, node: NodeId, group: GroupId) -> bool {
         let percent = self.percent_with(node, group);
-        let replicas = self
-            .state
-            .shards()
-            .get(&group)
-            .into_iter()
-            .flat_map(|shard| shard.replicas.values());
-        let mut present = replicas.map(|replica| self.memory.percent_with(replica.node, 0));
+        let nodes = self.memory.nodes_of(group);
+        let mut present = nodes.map(|node| self.memory.percent_with(node, 0));
         percent <= NEW_REPLICA_PERCENT_MAX
             || percent <= 100 && present.any(|other| percent <= other)
     }
@@ -453,7 +448,7 @@ impl<'a> Board<'a> {
                     break;
                 }
                 let movable = idle.iter().filter(|(group, _)| *group != MANAGER);
-                let mut movable = movable.filter_map(|(group, shard)| {
+                let movable = movable.filter_map(|(group, shard)| {
                     let replica = shard.replica_on(*full)?;
                     let may = self.may_move((*group, replica), *full, *empty)
                         && self.percent_with(*empty, *group) + RELIEF_PERCENT_MIN
@@ -461,7 +456,7 @@ impl<'a> Board<'a> {
                     may.then_some((*group, *shard, replica, *empty))
                 });
                 // Rather one that is not the preferred primary, or that role has to move, too.
-                let all: Vec<_> = movable.by_ref().collect();
+                let all: Vec<_> = movable.collect();
                 let calm = all
                     .iter()
                     .find(|(_, shard, id, _)| shard.preferred != Some(*id));

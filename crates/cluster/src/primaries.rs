@@ -19,7 +19,6 @@ use kvorum_base::{GroupId, NodeId, ReplicaId};
 
 use crate::command::Command;
 use crate::nodes::{Node, NodeState};
-use crate::orders::Task;
 use crate::reported::ReportedState;
 use crate::shards::{MANAGER, Shard, Stage};
 use crate::state::State;
@@ -46,9 +45,7 @@ pub(crate) fn transfers(state: &State, reported: &ReportedState) -> Vec<Command>
 }
 
 fn may_hand_over(state: &State, group: GroupId, shard: &Shard, leads: NodeId) -> bool {
-    let ordered = state
-        .orders_for(group)
-        .any(|(_, order)| matches!(order.task, Task::TransferPrimary { .. }));
+    let ordered = state.transfer_ordered(group).is_some();
     let leads = state.nodes().get(&leads).map(|node| node.state());
     let must = leads == Some(NodeState::Draining);
     let calm = shard.change.is_none() && state.moves_of(group).next().is_none();

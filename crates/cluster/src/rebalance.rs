@@ -70,10 +70,7 @@ pub(crate) fn rebalance_around(
 /// than one, and as much as possible stays.
 #[must_use]
 pub fn shares(counts: &[u32], slot_count: u32) -> Vec<u32> {
-    let Some(shards) = u32::try_from(counts.len())
-        .ok()
-        .filter(|shards| *shards > 0)
-    else {
+    let Ok(shards @ 1..) = u32::try_from(counts.len()) else {
         return Vec::new();
     };
     let mut order: Vec<usize> = (0..counts.len()).collect();
@@ -274,15 +271,12 @@ impl Balance {
 
 fn runs_of(owners: &[usize]) -> impl Iterator<Item = (usize, usize, usize)> {
     let mut first = 0;
-    std::iter::from_fn(move || {
-        let owner = *owners.get(first)?;
-        let len = owners[first..]
-            .iter()
-            .take_while(|next| **next == owner)
-            .count();
-        first += len;
-        Some((first - len, first - 1, owner))
-    })
+    owners
+        .chunk_by(|left, right| left == right)
+        .map(move |run| {
+            first += run.len();
+            (first - run.len(), first - 1, run[0])
+        })
 }
 
 #[cfg(test)]

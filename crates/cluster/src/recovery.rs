@@ -117,11 +117,8 @@ impl State {
             term,
             floor: self.next.replica,
         };
-        Ok(Reply::Ordered(self.order(
-            Addressee::Node(node),
-            group,
-            task,
-        )))
+        let order = self.order(Addressee::Node(node), group, task);
+        Ok(Reply::Ordered(order))
     }
 
     /// A group's log says that it went on alone. Said twice it is refused: its floor is known then.

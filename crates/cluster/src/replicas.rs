@@ -58,7 +58,8 @@ impl State {
                     founders: std::collections::BTreeMap::new(),
                 };
                 let order = self.order(Addressee::Node(node), group, task);
-                self.set_change(group, Some(replica), remove, order);
+                let add = Some(replica);
+                self.shard_mut(group).change = Some(Change { add, remove, order });
                 order
             }
             (None, Some(replica)) => self.begin_removal(group, replica),
@@ -151,8 +152,8 @@ impl State {
         if wanted == 0 || usize::from(wanted) > REPLICAS_MAX {
             return Err(Refusal::BadReplicas);
         }
-        self.shards.get(&group).ok_or(Refusal::NoSuchShard)?;
-        self.shard_mut(group).wanted = wanted;
+        let shard = self.shards.get_mut(&group).ok_or(Refusal::NoSuchShard)?;
+        shard.wanted = wanted;
         Ok(Reply::Done)
     }
 
@@ -165,19 +166,19 @@ impl State {
         if !self.nodes[&node].is_in() {
             return Err(Refusal::NodeNotIn(node));
         }
-        let outstanding = self
-            .orders_for(group)
-            .find(|(_, order)| matches!(order.task, Task::TransferPrimary { .. }));
-        if let Some((number, _)) = outstanding {
+        if let Some(number) = self.transfer_ordered(group) {
             return Err(Refusal::OrderOutstanding(number));
         }
         self.shard_mut(group).preferred = Some(to);
-        let task = Task::TransferPrimary { to };
-        Ok(Reply::Ordered(self.order(
-            Addressee::Group(group),
-            group,
-            task,
-        )))
+        let order = self.order(Addressee::Group(group), group, Task::TransferPrimary { to });
+        Ok(Reply::Ordered(order))
+    }
+
+    /// The outstanding order to a group to hand over its leadership.
+    pub(crate) fn transfer_ordered(&self, group: GroupId) -> Option<OrderNumber> {
+        let mut orders = self.orders_for(group);
+        let found = orders.find(|(_, order)| matches!(order.task, Task::TransferPrimary { .. }));
+        found.map(|(number, _)| number)
     }
 
     pub(crate) fn close_order(
@@ -185,90 +186,94 @@ impl State {
         number: OrderNumber,
         outcome: &Outcome,
     ) -> Result<Reply, Refusal> {
-        let order = self
-            .orders
-            .get(&number)
-            .ok_or(Refusal::NoSuchOrder(number))?
-            .clone();
-        match &order.task {
-            Task::CreateReplica { replica, .. } => {
-                self.close_create(number, &order, *replica, outcome)
+        let order = self.orders.get(&number);
+        if !self.is_outcome_of(order.ok_or(Refusal::NoSuchOrder(number))?, outcome) {
+            return Err(Refusal::WrongEvidence);
+        }
+        let order = self.orders.remove(&number).expect("it is outstanding");
+        // The change of replicas of which the order is a step.
+        let change = self.shards[&order.group].change;
+        let change = change.filter(|change| change.order == number);
+        match outcome {
+            Outcome::Created => self.replica_created(&order, change),
+            Outcome::Members(members) => self.members_changed(&order, change, members),
+            Outcome::Refused => self.order_refused(&order, change),
+            Outcome::Deleted => self.bury(order.group),
+            Outcome::Transferred => {}
+        }
+        Ok(Reply::Done)
+    }
+
+    /// Whether an order can end with this outcome. Other commands report a move, and a successful recovery.
+    fn is_outcome_of(&self, order: &Order, outcome: &Outcome) -> bool {
+        match (&order.task, outcome) {
+            (Task::CreateReplica { .. }, Outcome::Created)
+            | (Task::TransferPrimary { .. }, Outcome::Transferred)
+            | (Task::DeleteReplica { .. }, Outcome::Deleted) => true,
+            (Task::StartMove { .. } | Task::DeleteReplica { .. }, _) => false,
+            (_, Outcome::Refused) => true,
+            (task, Outcome::Members(members)) => {
+                task.expected()
+                    .is_some_and(|expected| self.is_credible(order.group, members, expected))
+                    && task.is_done(&members.voters, &members.learners)
             }
-            Task::AddLearner {
-                replica, expected, ..
-            } => self.close_add(number, &order, *replica, *expected, outcome),
-            Task::Promote {
-                replica,
-                removing,
-                expected,
-            } => self.close_promote(
-                number,
-                order.group,
-                (*replica, *removing),
-                *expected,
-                outcome,
-            ),
-            Task::Remove { replica, expected } => {
-                self.close_remove(number, order.group, *replica, *expected, outcome)
-            }
-            Task::TransferPrimary { .. } => match outcome {
-                Outcome::Transferred | Outcome::Refused => {
-                    self.orders.remove(&number);
-                    Ok(Reply::Done)
-                }
-                _ => Err(Refusal::WrongEvidence),
-            },
-            Task::Recover { .. } if *outcome == Outcome::Refused => {
-                self.orders.remove(&number);
-                Ok(Reply::Done)
-            }
-            // What became of these is said otherwise.
-            Task::StartMove { .. } | Task::Recover { .. } => Err(Refusal::WrongEvidence),
-            Task::DeleteReplica { .. } => {
-                if *outcome != Outcome::Deleted {
-                    return Err(Refusal::WrongEvidence);
-                }
-                self.orders.remove(&number);
-                self.bury(order.group);
-                Ok(Reply::Done)
-            }
+            _ => false,
         }
     }
 
-    fn close_create(
-        &mut self,
-        number: OrderNumber,
-        order: &Order,
-        replica: ReplicaId,
-        outcome: &Outcome,
-    ) -> Result<Reply, Refusal> {
+    fn replica_created(&mut self, order: &Order, change: Option<Change>) {
+        let (Task::CreateReplica { replica, .. }, Some(change)) = (&order.task, change) else {
+            return self.maybe_founded(order.group);
+        };
+        let shard = &self.shards[&order.group];
+        let task = Task::AddLearner {
+            replica: *replica,
+            node: shard.replicas[replica].node,
+            expected: shard.membership,
+        };
+        self.next_step(order.group, change, task);
+    }
+
+    fn members_changed(&mut self, order: &Order, change: Option<Change>, members: &Members) {
         let group = order.group;
-        let shard = &self.shards[&group];
-        let joining = shard.change.filter(|change| change.order == number);
-        match (outcome, joining) {
-            (Outcome::Created, Some(change)) => {
-                self.orders.remove(&number);
-                let task = Task::AddLearner {
+        self.absorb(group, members);
+        match order.task {
+            Task::AddLearner { replica, .. } if order.withdrawn => {
+                self.begin_removal(group, replica);
+            }
+            Task::AddLearner { replica, .. } => {
+                let change = change.expect("the order is a step of one");
+                let task = Task::Promote {
                     replica,
-                    node: self.shards[&group].replicas[&replica].node,
-                    expected: self.shards[&group].membership,
+                    removing: change.remove,
+                    expected: members.id,
                 };
                 self.next_step(group, change, task);
             }
-            (Outcome::Created, None) => {
-                self.orders.remove(&number);
-                self.maybe_founded(group);
-            }
-            (Outcome::Refused, Some(_)) => {
-                self.orders.remove(&number);
+            Task::Remove { replica, .. } => {
+                self.shard_mut(group).change = None;
                 self.drop_replica(group, replica);
             }
-            (Outcome::Refused, None) => {
-                self.orders.remove(&number);
-            }
-            _ => return Err(Refusal::WrongEvidence),
+            _ => self.shard_mut(group).change = None,
         }
-        Ok(Reply::Done)
+    }
+
+    fn order_refused(&mut self, order: &Order, change: Option<Change>) {
+        let group = order.group;
+        match order.task {
+            Task::CreateReplica { replica, .. } if change.is_some() => {
+                self.drop_replica(group, replica)
+            }
+            Task::AddLearner { replica, .. } => self.drop_replica(group, replica),
+            Task::Remove { replica, .. } if self.shards[&group].is_voter(replica) => {
+                self.shard_mut(group).change = None;
+            }
+            // A learner that nobody wants is no use to anyone: it has to go.
+            Task::Promote { replica, .. } | Task::Remove { replica, .. } => {
+                self.begin_removal(group, replica);
+            }
+            _ => {}
+        }
     }
 
     /// A new group serves as soon as a majority of its founders is there.
@@ -284,107 +289,6 @@ impl State {
         }
     }
 
-    fn close_add(
-        &mut self,
-        number: OrderNumber,
-        order: &Order,
-        replica: ReplicaId,
-        expected: Index,
-        outcome: &Outcome,
-    ) -> Result<Reply, Refusal> {
-        let group = order.group;
-        let change = self.shards[&group]
-            .change
-            .expect("the order is a step of one");
-        match outcome {
-            Outcome::Members(members) => {
-                self.believe(group, members, expected)?;
-                if !members.learners.contains(&replica) {
-                    return Err(Refusal::WrongEvidence);
-                }
-                self.orders.remove(&number);
-                self.absorb(group, members);
-                if order.withdrawn {
-                    self.begin_removal(group, replica);
-                } else {
-                    let task = Task::Promote {
-                        replica,
-                        removing: change.remove,
-                        expected: members.id,
-                    };
-                    self.next_step(group, change, task);
-                }
-            }
-            Outcome::Refused => {
-                self.orders.remove(&number);
-                self.drop_replica(group, replica);
-            }
-            _ => return Err(Refusal::WrongEvidence),
-        }
-        Ok(Reply::Done)
-    }
-
-    fn close_promote(
-        &mut self,
-        number: OrderNumber,
-        group: GroupId,
-        (replica, removing): (ReplicaId, Option<ReplicaId>),
-        expected: Index,
-        outcome: &Outcome,
-    ) -> Result<Reply, Refusal> {
-        match outcome {
-            Outcome::Members(members) => {
-                self.believe(group, members, expected)?;
-                let gone = removing.is_none_or(|removed| !members.has(removed));
-                if !members.voters.contains(&replica) || !gone {
-                    return Err(Refusal::WrongEvidence);
-                }
-                self.orders.remove(&number);
-                self.shard_mut(group).change = None;
-                self.absorb(group, members);
-            }
-            Outcome::Refused => {
-                self.orders.remove(&number);
-                self.begin_removal(group, replica);
-            }
-            _ => return Err(Refusal::WrongEvidence),
-        }
-        Ok(Reply::Done)
-    }
-
-    fn close_remove(
-        &mut self,
-        number: OrderNumber,
-        group: GroupId,
-        replica: ReplicaId,
-        expected: Index,
-        outcome: &Outcome,
-    ) -> Result<Reply, Refusal> {
-        match outcome {
-            Outcome::Members(members) => {
-                self.believe(group, members, expected)?;
-                if members.has(replica) {
-                    return Err(Refusal::WrongEvidence);
-                }
-                self.orders.remove(&number);
-                self.shard_mut(group).change = None;
-                self.absorb(group, members);
-                self.drop_replica(group, replica);
-            }
-            Outcome::Refused => {
-                self.orders.remove(&number);
-                // A learner that nobody wants is no use to anyone: it has to go.
-                if self.shards[&group].is_voter(replica) {
-                    self.shard_mut(group).change = None;
-                } else {
-                    self.begin_removal(group, replica);
-                }
-            }
-            _ => return Err(Refusal::WrongEvidence),
-        }
-        Ok(Reply::Done)
-    }
-
     /// What a group says of its members beside any order.
     pub(crate) fn report_members(
         &mut self,
@@ -395,22 +299,21 @@ impl State {
         if shard.change.is_some() {
             return Err(Refusal::Changing(group));
         }
-        self.believe(group, members, shard.membership)?;
+        if !self.is_credible(group, members, shard.membership) {
+            return Err(Refusal::WrongEvidence);
+        }
         self.absorb(group, members);
         Ok(Reply::Done)
     }
 
     /// Whether members can be those of a group: newer than expected, with voters, all of them known.
-    fn believe(&self, group: GroupId, members: &Members, expected: Index) -> Result<(), Refusal> {
+    fn is_credible(&self, group: GroupId, members: &Members, expected: Index) -> bool {
         let shard = &self.shards[&group];
         let known = |replica: &ReplicaId| shard.replicas.contains_key(replica);
         let all_known = members.voters.iter().all(known) && members.learners.iter().all(known);
         let apart = members.voters.is_disjoint(&members.learners);
         let newer = members.id > expected && members.id >= shard.membership;
-        if members.voters.is_empty() || !all_known || !apart || !newer {
-            return Err(Refusal::WrongEvidence);
-        }
-        Ok(())
+        !members.voters.is_empty() && all_known && apart && newer
     }
 
     /// Takes over what a group says of its members. Voters that it has no more are to be deleted.
@@ -466,23 +369,14 @@ impl State {
         let expected = self.shards[&group].membership;
         let task = Task::Remove { replica, expected };
         let order = self.order(Addressee::Group(group), group, task);
-        self.set_change(group, None, Some(replica), order);
+        let (add, remove) = (None, Some(replica));
+        self.shard_mut(group).change = Some(Change { add, remove, order });
         order
     }
 
     fn next_step(&mut self, group: GroupId, change: Change, task: Task) {
         let order = self.order(Addressee::Group(group), group, task);
-        self.set_change(group, change.add, change.remove, order);
-    }
-
-    fn set_change(
-        &mut self,
-        group: GroupId,
-        add: Option<ReplicaId>,
-        remove: Option<ReplicaId>,
-        order: OrderNumber,
-    ) {
-        self.shard_mut(group).change = Some(Change { add, remove, order });
+        self.shard_mut(group).change = Some(Change { order, ..change });
     }
 
     pub(crate) fn serving(&self, group: GroupId) -> Result<&Shard, Refusal> {

@@ -131,11 +131,8 @@ impl ReportedState {
         for (id, progress) in &other.moves {
             self.hear_progress(*id, *progress);
         }
-        for (group, bytes) in &other.group_bytes {
-            self.group_bytes.insert(*group, *bytes);
-        }
-        self.slot_bytes
-            .extend(other.slot_bytes.iter().map(|(slot, bytes)| (*slot, *bytes)));
+        self.group_bytes.extend(&other.group_bytes);
+        self.slot_bytes.extend(&other.slot_bytes);
         self.full.extend(&other.full);
         self.silent.extend(&other.silent);
         self.memory_limits.extend(&other.memory_limits);

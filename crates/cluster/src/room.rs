@@ -49,7 +49,7 @@ impl<'a> Room<'a> {
         self.reported.group_bytes.get(&group).copied().unwrap_or(0)
     }
 
-    fn nodes_of(&self, group: GroupId) -> impl Iterator<Item = NodeId> + use<'a> {
+    pub(crate) fn nodes_of(&self, group: GroupId) -> impl Iterator<Item = NodeId> + use<'a> {
         let shard = self.state.shards().get(&group);
         shard
             .into_iter()

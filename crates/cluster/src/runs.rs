@@ -60,17 +60,14 @@ impl SlotRuns {
     /// If it does not.
     pub(crate) fn push(&mut self, first: u16, last: u16) {
         assert!(first <= last, "a run from {first} to {last}");
-        match self.0.last_mut() {
-            Some(open) => {
-                assert!(open.1 < first, "{first} is not behind {}", open.1);
-                if open.1 + 1 == first {
-                    open.1 = last;
-                } else {
-                    self.0.push((first, last));
-                }
+        if let Some(open) = self.0.last_mut() {
+            assert!(open.1 < first, "{first} is not behind {}", open.1);
+            if open.1 + 1 == first {
+                open.1 = last;
+                return;
             }
-            None => self.0.push((first, last)),
         }
+        self.0.push((first, last));
     }
 
     /// The runs in order.
@@ -184,7 +181,7 @@ impl<T: Clone + PartialEq> SlotTable<T> {
     /// If there is no such slot.
     pub(crate) fn set(&mut self, slots: &SlotRuns, value: &T) {
         for (first, last) in slots.runs() {
-            self.cells[usize::from(*first)..=usize::from(*last)].fill(value.clone());
+            self.cells_mut(*first, *last).fill(value.clone());
         }
     }
 
@@ -204,14 +201,9 @@ impl<T: Clone + PartialEq> SlotTable<T> {
         alike: impl Fn(&T, &T) -> bool + 'a,
     ) -> impl Iterator<Item = (u16, u16, &'a T)> {
         let mut first = 0;
-        std::iter::from_fn(move || {
-            let value = self.cells.get(first)?;
-            let same = self.cells[first..]
-                .iter()
-                .take_while(|cell| alike(cell, value));
-            let run = (first as u16, (first + same.count() - 1) as u16, value);
-            first = usize::from(run.1) + 1;
-            Some(run)
+        self.cells.chunk_by(alike).map(move |run| {
+            first += run.len();
+            ((first - run.len()) as u16, (first - 1) as u16, &run[0])
         })
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kvorum_base::{GroupId, Index, NodeId, ReplicaId};
+use kvorum_base::{GroupId, NodeId, ReplicaId};
 
 use crate::command::{NewShard, ShardRef};
 use crate::config::Founding;
@@ -10,7 +10,7 @@ use crate::limits::{NAME_BYTES_MAX, REPLICAS_MAX, SHARDS_AT_ONCE_MAX, SHARDS_MAX
 use crate::orders::{Addressee, Task};
 use crate::reply::{Refusal, Reply};
 use crate::runs::SlotRuns;
-use crate::shards::{MANAGER, Replica, Role, Shard, Stage};
+use crate::shards::{MANAGER, Replica, Shard, Stage};
 use crate::state::State;
 
 /// Whether a shard may be called this.
@@ -83,26 +83,11 @@ impl State {
             };
             self.order(Addressee::Node(*node), group, task);
         }
-        let voter = |node: &NodeId| Replica {
-            node: *node,
-            role: Role::Voter,
+        let founding = Founding {
+            name: shard.name.clone(),
+            nodes: shard.nodes.clone(),
         };
-        let record = Shard {
-            founding: Founding {
-                name: shard.name.clone(),
-                nodes: shard.nodes.clone(),
-            },
-            replicas: founders
-                .iter()
-                .map(|(replica, node)| (*replica, voter(node)))
-                .collect(),
-            wanted: shard.wanted,
-            membership: Index::ZERO,
-            stage: Stage::Founding,
-            preferred: founders.keys().next().copied(),
-            change: None,
-            floor: ReplicaId::default(),
-        };
+        let record = Shard::founded(founding, &founders, shard.wanted);
         self.shards.insert(group, record);
         group
     }

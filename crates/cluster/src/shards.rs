@@ -74,14 +74,6 @@ pub struct Members {
     pub learners: BTreeSet<ReplicaId>,
 }
 
-impl Members {
-    /// Whether a replica takes part.
-    #[must_use]
-    pub fn has(&self, replica: ReplicaId) -> bool {
-        self.voters.contains(&replica) || self.learners.contains(&replica)
-    }
-}
-
 /// A shard: one group.
 ///
 /// Invariants: replicas live on different nodes; those in `change` are among the replicas; there is a
@@ -108,6 +100,26 @@ pub struct Shard {
 }
 
 impl Shard {
+    /// A group whose founders are its voters.
+    pub(crate) fn founded(
+        founding: Founding,
+        founders: &BTreeMap<ReplicaId, NodeId>,
+        wanted: u8,
+    ) -> Self {
+        let role = Role::Voter;
+        let voter = |(id, &node): (&ReplicaId, &NodeId)| (*id, Replica { node, role });
+        Self {
+            founding,
+            replicas: founders.iter().map(voter).collect(),
+            wanted,
+            membership: Index::ZERO,
+            stage: Stage::Founding,
+            preferred: founders.keys().next().copied(),
+            change: None,
+            floor: ReplicaId::default(),
+        }
+    }
+
     /// The node of the replica that should lead.
     #[must_use]
     pub fn preferred_node(&self) -> Option<NodeId> {

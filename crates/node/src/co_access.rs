@@ -169,7 +169,7 @@ impl CoAccess {
     /// At the end of a window: tells the shard manager's primary which slots belong together.
     pub(crate) fn tick(&mut self, env: &Env, peers: &mut Peers) {
         let config = &env.config;
-        let Some(cluster) = &env.topology.cluster else {
+        let Some(cluster) = env.cluster() else {
             return;
         };
         // The mode is on only where no program is left that could not read the message.

@@ -92,7 +92,7 @@ impl Shared {
     /// Takes the shard manager's state, unless a newer one is known. Every replica of the manager and every
     /// node that watches has the same at the same entry.
     pub(crate) fn learn(&mut self, cluster: &Arc<kvorum_cluster::State>, env: &mut Env) {
-        let known = env.topology.cluster.as_ref();
+        let known = env.cluster();
         if known.is_none_or(|known| known.newness() < cluster.newness()) {
             self.moving.orders = MoveOrders::of(cluster);
             if env.topology.learn(cluster, env.config.planted) {

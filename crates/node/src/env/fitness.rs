@@ -99,9 +99,9 @@ impl Env {
     ) {
         let (config, now) = (&self.config, (self.now_tick, self.now_us));
         // At the first level followers do not hear each other, and would be in doubt for ever.
-        if u32::from(config.level_max) > crate::config::LEVEL_FIRST
-            && !config.planted.has(bugs::LOWER_CLOCK_TRUSTED)
-        {
+        let mut compares_clocks = u32::from(config.level_max) > crate::config::LEVEL_FIRST;
+        compares_clocks &= !config.planted.has(bugs::LOWER_CLOCK_TRUSTED);
+        if compares_clocks {
             let nodes = config.members.keys().copied();
             let doubt_ms = (self.clocks).tick(nodes, now, logged, config.clock_skew_ms_max);
             self.fitness.doubt_ms = doubt_ms.or_else(|| self.lag_behind_fit_node(peers));

@@ -149,33 +149,21 @@ pub fn put_message(out: &mut Vec<u8>, message: &ManagerMessage) {
             out.push(2);
             put_varint(out, *number);
             match answer {
-                Answer::Replied(reply) => {
-                    out.push(1);
-                    put_block(out, &reply.encode());
-                }
+                Answer::Replied(reply) => put_bytes(out, 1, &reply.encode()),
                 Answer::NotDone => out.push(2),
                 Answer::Unknown => out.push(3),
             }
         }
         ManagerMessage::Report(report) => put_report(out, report),
-        ManagerMessage::State(bytes) => {
-            out.push(4);
-            put_block(out, bytes);
-        }
+        ManagerMessage::State(bytes) => put_bytes(out, 4, bytes),
         ManagerMessage::Meetings(meetings) => put_meetings(out, meetings),
         ManagerMessage::HasCatalog(version) => {
             out.push(6);
             put_varint(out, *version);
         }
         ManagerMessage::WantsCatalog => out.push(7),
-        ManagerMessage::Catalog(bytes) => {
-            out.push(8);
-            put_block(out, bytes);
-        }
-        ManagerMessage::Ranges(bytes) => {
-            out.push(9);
-            put_block(out, bytes);
-        }
+        ManagerMessage::Catalog(bytes) => put_bytes(out, 8, bytes),
+        ManagerMessage::Ranges(bytes) => put_bytes(out, 9, bytes),
         ManagerMessage::StateChanges { old, new, changes } => {
             out.push(10);
             put_numbers(out, &[old.get(), new.get()]);
@@ -183,6 +171,11 @@ pub fn put_message(out: &mut Vec<u8>, message: &ManagerMessage) {
         }
         ManagerMessage::WantsState => out.push(11),
     }
+}
+
+fn put_bytes(out: &mut Vec<u8>, kind: u8, bytes: &[u8]) {
+    out.push(kind);
+    put_block(out, bytes);
 }
 
 fn put_report(out: &mut Vec<u8>, report: &Report) {
@@ -290,9 +283,8 @@ fn read_meetings(reader: &mut Reader<'_>) -> Result<Vec<Meeting>, Malformed> {
 }
 
 fn read_report(reader: &mut Reader<'_>) -> Result<Report, Malformed> {
-    let held = super::read_count(reader, "held entry").map(Index)?;
     let mut report = Report {
-        held,
+        held: super::read_count(reader, "held entry").map(Index)?,
         ..Report::default()
     };
     for _ in 0..reader.varint("groups led")? {

@@ -71,14 +71,14 @@ impl Log {
                 index,
                 term,
                 membership,
-            } => self.reset_record(
-                SnapshotRef {
+            } => {
+                let snapshot = SnapshotRef {
                     number: covering,
                     index,
                     term,
-                },
-                membership,
-            ),
+                };
+                self.reset_record(snapshot, membership)
+            }
         };
         self.push(group, record, Some(seq));
     }

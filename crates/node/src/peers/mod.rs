@@ -83,11 +83,9 @@ impl Peers {
             peers: others.map(|node| (*node, Peer::default())).collect(),
             header: PeerHeader {
                 level: config.level_max,
-                hold: Hold::Off,
-                wall: UnixMillis::ZERO,
                 memory_limit: config.memory_bytes_max.unwrap_or(0),
-                memory_used: 0,
                 incarnation,
+                ..PeerHeader::default()
             },
             level_in_use: LEVEL_FIRST,
             ..Self::default()
@@ -105,16 +103,13 @@ impl Peers {
     ) {
         let link = link_of(&message.body);
         self.heartbeats_sent += u64::from(is_heartbeat(&message));
-        self.push(
-            node,
-            link,
-            PeerMessage::Raft {
-                group,
-                from,
-                to,
-                message,
-            },
-        );
+        let message = PeerMessage::Raft {
+            group,
+            from,
+            to,
+            message,
+        };
+        self.push(node, link, message);
     }
 
     /// Tells a replica that its state differs from the majority's.
@@ -135,18 +130,10 @@ impl Peers {
         self.push(node, Link::Bulk, message);
     }
 
-    /// Tells another node of a group that this one writes a snapshot of it.
-    pub(crate) fn tell_storing(&mut self, node: NodeId, group: GroupId) {
-        let message = PeerMessage::Storing(group);
+    /// Sends something that may be lost, unless the node is known to be too old to read it.
+    pub(crate) fn send_unless_older(&mut self, node: NodeId, message: PeerMessage) {
         if self.can_apply(node, level_of(&message)) {
             self.push(node, Link::Bulk, message);
-        }
-    }
-
-    /// Tells another node of a group up to which index no entries are kept for any member.
-    pub(crate) fn tell_log_floor(&mut self, node: NodeId, group: GroupId, floor: Index) {
-        if self.can_apply(node, LEVEL_SCALED) {
-            self.push(node, Link::Bulk, PeerMessage::LogFloor(group, floor));
         }
     }
 
@@ -410,10 +397,6 @@ impl Peers {
 
     pub(crate) fn holds_upgrade(&self) -> bool {
         matches!(self.header.hold, Hold::At(_))
-    }
-
-    pub(crate) fn shares_level_4(&self, node: NodeId) -> bool {
-        self.shares_level(node, LEVEL_SCALED)
     }
 
     /// Sends something that may be lost, if this node and the other both know it.

@@ -359,9 +359,6 @@ fn rejection_of(refusal: &NotServed, to: ReplyTo, config: &Config, peers: &Peers
     };
     match primary {
         None if to.origin != Origin::Client => Rejection::unavailable(MOVING),
-        primary => {
-            let node = primary.unwrap_or(config.node);
-            redirect(config, refusal.slot, Some(node))
-        }
+        primary => redirect(config, refusal.slot, primary.or(Some(config.node))),
     }
 }

@@ -92,11 +92,8 @@ impl Replica {
         loading.phase = LoadPhase::Reloading;
         self.executor.set_loading(loading);
         let Some((found, terms)) = shared.log.recovered_upto(self.id, self.raft.applied()) else {
-            return self.state_loaded(
-                Err("the log lacks the entries after it".to_owned()),
-                env,
-                shared,
-            );
+            let reason = "the log lacks the entries after it".to_owned();
+            return self.state_loaded(Err(reason), env, shared);
         };
         loading.file = Some(found.snapshot).filter(|file| file.number > 0);
         self.executor.set_loading(loading);

@@ -55,11 +55,9 @@ impl UpgradeHold {
             _ => config.holds_upgrade,
         };
         let manager = groups.by_id(MANAGER);
-        let (applied, last) = manager.map_or((Index::ZERO, Index::ZERO), |manager| {
-            let state = manager.summary();
-            let applied = state.map_or(Index::ZERO, |state| state.applied());
-            (applied, manager.raft.last_index())
-        });
+        let state = manager.and_then(|manager| manager.summary());
+        let applied = state.map_or(Index::ZERO, |state| state.applied());
+        let last = manager.map_or(Index::ZERO, |manager| manager.raft.last_index());
         self.inherited_index = match applied < self.inherited_index {
             true => self.inherited_index.min(last),
             false => Index::ZERO,

@@ -14,7 +14,7 @@ use crate::peers::Peers;
 use crate::replica::executor::Executor;
 use crate::turn::Outbox;
 
-#[derive(Debug)]
+#[derive(Default, Debug)]
 pub(crate) struct Candidacy {
     /// The node that should host the primary when all nodes are healthy.
     preferred: Option<NodeId>,
@@ -41,12 +41,7 @@ impl Candidacy {
             preferred,
             is_wanted: true,
             disk_fit: true,
-            leaderless_since_tick: None,
-            next_hand_over_tick: 0,
-            failed_hand_overs: 0,
-            unfit_voters: 0,
-            is_ending: false,
-            owes_successor: false,
+            ..Self::default()
         }
     }
 

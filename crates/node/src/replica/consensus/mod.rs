@@ -23,6 +23,7 @@ use crate::clients::redirect;
 use crate::effect::Level;
 use crate::env::Env;
 use crate::format::entry::{self, encode_request};
+use crate::format::peer::PeerMessage;
 use crate::log::Log;
 use crate::peers::{LEVEL_SCALED, Peers};
 use crate::topology::voter_nodes;
@@ -318,7 +319,7 @@ impl Consensus {
         self.retention.set_floor(floor);
         if self.level >= LEVEL_SCALED {
             for node in self.raft.membership().nodes.values() {
-                peers.tell_log_floor(*node, self.group, floor);
+                peers.send_unless_older(*node, PeerMessage::LogFloor(self.group, floor));
             }
         }
     }

@@ -207,11 +207,8 @@ impl CatchUps {
             lag.is_behind = lag.is_in_transfer || follower.matched < commit_before;
             // A follower that is less than a second behind counts too, or it would never close the gap.
             if lag.is_receiving() && needs_disk && !lag.is_in_transfer && received > 0 {
-                rates.slowest_bytes = Some(
-                    rates
-                        .slowest_bytes
-                        .map_or(received, |least| least.min(received)),
-                );
+                let slowest = rates.slowest_bytes.get_or_insert(received);
+                *slowest = received.min(*slowest);
             }
             if lag.is_behind || needs_disk && lag.is_receiving() {
                 self.lags.insert(follower.id, lag);

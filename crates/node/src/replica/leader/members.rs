@@ -49,36 +49,6 @@ struct Handover {
     has_failed: bool,
 }
 
-/// The membership id that a task expects, if it is a membership change.
-fn expected_of(task: &Task) -> Option<Index> {
-    match task {
-        Task::AddLearner { expected, .. }
-        | Task::Promote { expected, .. }
-        | Task::Remove { expected, .. } => Some(*expected),
-        Task::CreateReplica { .. }
-        | Task::TransferPrimary { .. }
-        | Task::StartMove { .. }
-        | Task::DeleteReplica { .. }
-        | Task::Recover { .. } => None,
-    }
-}
-
-/// Whether `members`, which must not be a joint configuration, fulfil the task.
-fn is_done(task: &Task, members: &Membership) -> bool {
-    let has = |replica| members.voters.contains(replica) || members.learners.contains(replica);
-    match task {
-        Task::AddLearner { replica, .. } => members.learners.contains(replica),
-        Task::Promote {
-            replica, removing, ..
-        } => {
-            let is_gone = removing.as_ref().is_none_or(|removed| !has(removed));
-            members.voters.contains(replica) && is_gone
-        }
-        Task::Remove { replica, .. } => !has(replica),
-        _ => false,
-    }
-}
-
 /// The members that an order leads to.
 fn target_of(task: &Task, members: &Membership) -> Target {
     let mut target = Target::of(members);
@@ -115,16 +85,16 @@ impl MemberDriver {
         env: &Env,
         log: &Log,
     ) {
-        let Some(cluster) = env.topology.cluster.clone() else {
+        let Some(cluster) = env.cluster() else {
             return;
         };
-        if !raft.may_drive(executor) || !log.writable() || !self.is_recorded(&cluster, raft) {
+        if !raft.may_drive(executor) || !log.writable() || !self.is_recorded(cluster, raft) {
             return;
         }
         for (number, order) in cluster.orders_for(raft.group()) {
             if let Task::TransferPrimary { to } = order.task {
                 self.try_transfer(number, to, raft, env);
-            } else if expected_of(&order.task).is_some() && self.is_settled(raft) {
+            } else if self.is_settled(raft) {
                 self.drive_order(number, order, raft, executor, env);
             }
         }
@@ -152,7 +122,7 @@ impl MemberDriver {
         executor: &Executor,
         env: &Env,
     ) {
-        let Some(expected) = expected_of(&order.task) else {
+        let Some(expected) = order.task.expected() else {
             return;
         };
         let state = executor.summary().expect("a primary has a state");
@@ -165,7 +135,7 @@ impl MemberDriver {
         if number > taken.order {
             return self.say(number, !can_be, raft, executor, env);
         }
-        if is_done(&order.task, members) && members.id > expected {
+        if order.task.is_done(&members.voters, &members.learners) && members.id > expected {
             return;
         }
         if !can_be {
@@ -244,11 +214,7 @@ impl MemberDriver {
     ) -> bool {
         let asked = self.asked.filter(|(order, ..)| *order == number);
         let first = asked.map(|(_, index, _)| index);
-        let shown = self.shown.get(&replica);
-        if shown
-            .zip(first)
-            .is_some_and(|(shown, first)| *shown >= first)
-        {
+        if first.is_some_and(|first| self.shown.get(&replica) >= Some(&first)) {
             return true;
         }
         let pause = env.config.checkpoint_ticks;
@@ -341,9 +307,13 @@ impl MemberDriver {
             return None;
         }
         if let Task::TransferPrimary { to } = order.task {
-            return self.outcome_of_transfer(number, to, raft);
+            if to == raft.id() {
+                return Some(Outcome::Transferred);
+            }
+            let transfer = self.transfer.filter(|transfer| transfer.order == number)?;
+            return transfer.has_failed.then_some(Outcome::Refused);
         }
-        let expected = expected_of(&order.task)?;
+        let expected = order.task.expected()?;
         let state = executor.summary()?.header();
         if state.taken.order != number {
             // The order is not accepted yet, or it is finished and its sender is out of date.
@@ -354,21 +324,7 @@ impl MemberDriver {
         }
         let members = &state.membership;
         let is_settled = !members.is_joint() && members.id > expected;
-        (is_settled && is_done(&order.task, members)).then(|| Outcome::Members(members_of(members)))
-    }
-
-    fn outcome_of_transfer(
-        &self,
-        number: OrderNumber,
-        to: ReplicaId,
-        raft: &Consensus,
-    ) -> Option<Outcome> {
-        if to == raft.id() {
-            return Some(Outcome::Transferred);
-        }
-        let transfer = self.transfer.filter(|transfer| transfer.order == number);
-        transfer
-            .is_some_and(|transfer| transfer.has_failed)
-            .then_some(Outcome::Refused)
+        (is_settled && order.task.is_done(&members.voters, &members.learners))
+            .then(|| Outcome::Members(members_of(members)))
     }
 }

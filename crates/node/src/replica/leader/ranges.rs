@@ -158,14 +158,8 @@ impl RangeDriver {
         if let Some((slot, range)) = staying().find(walks) {
             let gained = (self.keys_at_step)
                 .map_or(0, |keys| keyspace.table().stored_len().saturating_sub(keys));
-            return Some(command(
-                slot,
-                Step::Walk(
-                    (2 * gained).clamp(limits.walk_keys, WALK_FACTOR_MAX * limits.walk_keys),
-                ),
-                range,
-                &range.bounds.from,
-            ));
+            let keys = (2 * gained).clamp(limits.walk_keys, WALK_FACTOR_MAX * limits.walk_keys);
+            return Some(command(slot, Step::Walk(keys), range, &range.bounds.from));
         }
         let still = || staying().filter(|(_, range)| is_due && range.goal.is_none());
         let split = still().find_map(|(slot, range)| {
@@ -243,9 +237,7 @@ impl RangeDriver {
         };
         let keyspace = state.keys().expect("a summary shows ordered keys");
         let limits = &env.range_limits();
-        let is_second = env
-            .now_tick
-            .is_multiple_of((1000 / env.config.tick_ms).max(1));
+        let is_second = env.is_at_full_second();
         if is_second {
             self.end_second(keyspace, limits);
         }

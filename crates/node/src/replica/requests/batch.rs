@@ -277,12 +277,7 @@ impl Batches {
 
     /// The batch whose entry was applied at this index in this term, if it is one of ours.
     pub(crate) fn take_applied(&mut self, index: Index, term: Term) -> Option<PendingBatch> {
-        let is_this = |batch: &PendingBatch| batch.index == index && batch.term == term;
-        if self.pending.front().is_some_and(is_this) {
-            return self.pending.pop_front();
-        }
-        let at = self.orphans.iter().position(is_this)?;
-        Some(self.orphans.swap_remove(at))
+        self.take_where(|batch| batch.index == index && batch.term == term)
     }
 
     /// A batch that can no longer be committed: the applied entry has its index, or a later term.

@@ -93,12 +93,10 @@ impl Checkpoints {
         self.judged = index;
         match right {
             None => Verdict::Undecided,
-            Some(right) => Verdict::Wrong(
-                of_voters()
-                    .filter(|(_, hash)| **hash != right)
-                    .map(|(id, _)| *id)
-                    .collect(),
-            ),
+            Some(right) => {
+                let wrong = of_voters().filter(|(_, hash)| **hash != right);
+                Verdict::Wrong(wrong.map(|(id, _)| *id).collect())
+            }
         }
     }
 

@@ -78,19 +78,14 @@ impl Files {
             Some(base) => {
                 let over = (base.number, base.content.versions.clone());
                 let writer = PatchWriter::new(header, keyspace.view(), SNAPSHOT_PIECE_BYTES, over);
-                (
-                    Form::Patch(base.number, base.bytes),
-                    SnapshotWriter::Patch(writer),
-                )
+                let form = Form::Patch(base.number, base.bytes);
+                (form, SnapshotWriter::Patch(writer))
             }
-            None => (
-                Form::Whole(Some(Content::of(keyspace))),
-                SnapshotWriter::Whole(ChunkWriter::new(
-                    header,
-                    keyspace.view(),
-                    SNAPSHOT_PIECE_BYTES,
-                )),
-            ),
+            None => {
+                let form = Form::Whole(Some(Content::of(keyspace)));
+                let writer = ChunkWriter::new(header, keyspace.view(), SNAPSHOT_PIECE_BYTES);
+                (form, SnapshotWriter::Whole(writer))
+            }
         }
     }
 

@@ -19,6 +19,7 @@ use kvorum_kv::LEVEL_FIRST;
 use super::Snapshots;
 use crate::background::{Background, Chore};
 use crate::env::Env;
+use crate::format::peer::PeerMessage;
 use crate::limits::{SNAPSHOT_AFTER_UNITS, SNAPSHOT_AFTER_UNITS_PER_BYTE};
 use crate::log::Log;
 use crate::peers::Peers;
@@ -186,7 +187,7 @@ impl Snapshots {
         if env.now_tick >= self.timing.next_word_tick && raft.level() > LEVEL_FIRST {
             self.timing.next_word_tick = env.now_tick + WORD_TICKS;
             for node in raft.membership().nodes.values() {
-                peers.tell_storing(*node, self.group);
+                peers.send_unless_older(*node, PeerMessage::Storing(self.group));
             }
         }
     }

@@ -118,13 +118,8 @@ impl Store {
         let is_write = request.operation.is_write();
         let is_behind_write = !request.is_alone
             && last_write(order.as_deref(), group.id) > group.requests.batches.resolved();
-        let way = way_of(
-            group,
-            request,
-            has_many_slots,
-            &self.env,
-            &self.shared.peers,
-        );
+        let (env, peers) = (&self.env, &self.shared.peers);
+        let way = way_of(group, request, has_many_slots, env, peers);
         let is_logged = is_write || matches!(way, Ok(Way::Gathering));
         let is_wrong_port = is_logged && request.mode == PortMode::Replica;
         // A follower does not know the outcome of a pending write, and only the primary has wait queues.

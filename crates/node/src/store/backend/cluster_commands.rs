@@ -142,27 +142,22 @@ fn in_slot(groups: &Replicas, args: Args<'_>, replies: &mut Replies<'_>) {
     const KEYS_MAX: i64 = 10_000;
     const SLOTS: i64 = SLOT_COUNT as i64;
     let numbers: Option<Vec<i64>> = args.iter().skip(2).map(parse_integer).collect();
-    let state = |slot| {
-        Some((
-            groups.by_slot(Slot(slot as u16))?.summary()?,
-            Slot(slot as u16),
-        ))
-    };
+    let state = |slot| groups.by_slot(slot)?.summary();
     match numbers.as_deref() {
         None => replies.error("ERR value is not an integer or out of range"),
         Some(&[slot @ 0..SLOTS]) => {
-            replies.integer(state(slot).map_or(0, |(keys, slot)| keys.slot_len(slot)) as i64);
+            let slot = Slot(slot as u16);
+            replies.integer(state(slot).map_or(0, |state| state.slot_len(slot)) as i64);
         }
         // The front end waits for the keys, but a transaction may then take long to commit.
         Some([0..SLOTS, (0..)]) if groups.iter().any(Replica::hides_keys) => {
             replies.error("TRYAGAIN a shard is busy: send this command outside MULTI");
         }
         Some(&[slot @ 0..SLOTS, limit @ (0..)]) => {
-            let limit = limit.min(KEYS_MAX) as usize;
-            let found = state(slot).and_then(|(state, slot)| {
-                let keys = state.keys()?;
-                Some(keys.table().keys_in_slot(slot, limit, keys.expiry_clock()))
-            });
+            let (slot, limit) = (Slot(slot as u16), limit.min(KEYS_MAX) as usize);
+            let keys = state(slot).and_then(|state| state.keys());
+            let found =
+                keys.map(|keys| keys.table().keys_in_slot(slot, limit, keys.expiry_clock()));
             replies.array(found.as_ref().map_or(0, Vec::len));
             found.iter().flatten().for_each(|key| replies.bulk(key));
         }

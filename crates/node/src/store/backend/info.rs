@@ -24,10 +24,7 @@ impl Store {
         let snapshot = &self.last_snapshot;
         let groups = || self.groups.shards().map(Replica::status);
         let lookups = || self.groups.summaries().map(|state| state.lookups());
-        let (dataset, resident) = (
-            self.groups.memory_bytes(&self.env.config),
-            process.memory_bytes,
-        );
+        let (dataset, resident) = (self.groups.memory_bytes(config), process.memory_bytes);
         match section {
             "Memory" => info_lines!(text,
                 "used_memory": dataset,

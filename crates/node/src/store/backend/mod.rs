@@ -169,18 +169,13 @@ impl Groups for Store {
     fn settings(&self) -> Vec<(&'static str, String)> {
         let config = &self.env.config;
         let timeout_ms = u64::from(config.election_ticks_max) * config.tick_ms;
+        let (policies, bytes_max) = (&config.policies, config.memory_bytes_max.unwrap_or(0));
         vec![
             ("cluster-enabled", "yes".to_owned()),
-            ("maxmemory-policy", config.policies.default.to_string()),
-            (
-                "maxmemory-db-policies",
-                config.policies.databases.to_string(),
-            ),
+            ("maxmemory-policy", policies.default.to_string()),
+            ("maxmemory-db-policies", policies.databases.to_string()),
             ("cluster-node-timeout", timeout_ms.to_string()),
-            (
-                "maxmemory",
-                config.memory_bytes_max.unwrap_or(0).to_string(),
-            ),
+            ("maxmemory", bytes_max.to_string()),
         ]
     }
 }

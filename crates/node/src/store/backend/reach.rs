@@ -160,15 +160,15 @@ pub(super) fn refuse_for_level(
     rejection: &Rejection,
     env: &Env,
 ) -> Admission {
-    if env.config.planted.has(bugs::LEVEL_REFUSAL_UNCONFIRMED) {
-        return Admission::Refused(rejection.clone());
-    }
     // An empty text stands for the one rejection after which a front end splits the request.
     let text = (*rejection.reason() != Reason::CrossSlot).then(|| rejection.text());
     let level = group.summary().map_or(0, Summary::level).to_le_bytes();
     let words: ArgsBuf = [text.unwrap_or_default(), &level].iter().collect();
-    (group.requests.reads).push(to, &REFUSAL, words.as_args(), (env.now_tick, env.now_tick));
-    Admission::Taken
+    if !env.config.planted.has(bugs::LEVEL_REFUSAL_UNCONFIRMED) {
+        (group.requests.reads).push(to, &REFUSAL, words.as_args(), (env.now_tick, env.now_tick));
+        return Admission::Taken;
+    }
+    Admission::Refused(rejection.clone())
 }
 
 /// A cluster client cannot use the keys of an ordered database, not even as the target of `COPY` or
@@ -254,6 +254,6 @@ pub(super) fn must_go_alone(group: &Replica, request: &Request<'_>, has_reads: b
             may_meet_lock(&Operation::plain(spec, args))
         })
     };
-    let must_go_alone = || may_meet_lock(request.operation) || has_reads && may_read_meet_lock();
-    !executor.has_planted(bugs::PIPELINE_PASSES_LOCK) && must_go_alone()
+    let meets_lock = may_meet_lock(request.operation) || has_reads && may_read_meet_lock();
+    meets_lock && !executor.has_planted(bugs::PIPELINE_PASSES_LOCK)
 }

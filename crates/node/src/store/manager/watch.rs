@@ -21,7 +21,7 @@ use crate::env::Env;
 use crate::format::changes;
 use crate::format::manager::ManagerMessage;
 use crate::limits::STATE_RETRY_TICKS;
-use crate::peers::Peers;
+use crate::peers::{LEVEL_SCALED, Peers};
 use crate::replica::Replica;
 use crate::shared::Shared;
 
@@ -66,7 +66,7 @@ impl Watchers {
             let (whole, changes) = encoded.get_or_insert_with(|| self.encode(manager));
             let message = match (changes, sent) {
                 (Some((old, changes)), Some((sent, _)))
-                    if *old == sent && peers.shares_level_4(*node) =>
+                    if *old == sent && peers.shares_level(*node, LEVEL_SCALED) =>
                 {
                     ManagerMessage::StateChanges {
                         old: *old,

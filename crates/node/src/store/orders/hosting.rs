@@ -123,8 +123,7 @@ impl Hosting {
         env: &Env,
         shared: &mut Shared,
     ) {
-        let own = env.config.node;
-        let is_misplaced = !founders.is_empty() && founders.get(&replica) != Some(&own);
+        let is_misplaced = !founders.is_empty() && founders.get(&replica) != Some(&env.config.node);
         if groups.by_id(group).is_some() || is_misplaced {
             return;
         }

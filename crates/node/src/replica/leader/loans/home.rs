@@ -26,8 +26,9 @@ use crate::limits::{
 pub(super) const ASKED_KEYS_PER_TICK: u64 = 1000;
 
 /// The progress of a loan, including proposed steps.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(super) enum Stage {
+    #[default]
     Asked,
     /// Refused. The loan is kept briefly, so that the same lender is not asked again at once.
     NotHere,
@@ -43,7 +44,7 @@ pub(super) enum Stage {
 }
 
 /// A loan of this term that is not closed.
-#[derive(Debug)]
+#[derive(Default, Debug)]
 pub(super) struct Loan {
     pub(super) lender: GroupId,
     pub(super) stage: Stage,
@@ -87,7 +88,7 @@ fn can_be_shared(wants: &Wants) -> bool {
 
 impl Loan {
     /// Whether this loan may be waiting for a key outside `wants`.
-    pub(super) fn holds_up(&self, wants: &Wants) -> bool {
+    fn holds_up(&self, wants: &Wants) -> bool {
         self.is_slow
             && self.stage == Stage::Asked
             && self.wants.trial.is_empty()
@@ -158,21 +159,13 @@ impl Home {
     }
 
     pub(super) fn refused(&mut self, id: LoanId, stage: Stage) {
-        if let Some(loan) = self
-            .loans
-            .get_mut(&id)
-            .filter(|loan| loan.stage == Stage::Asked)
-        {
+        if let Some(loan) = self.unanswered(id) {
             loan.stage = stage;
         }
     }
 
     pub(super) fn found_large(&mut self, id: LoanId, keys: Vec<(Name, u64)>) {
-        if let Some(loan) = self
-            .loans
-            .get_mut(&id)
-            .filter(|loan| loan.stage == Stage::Asked)
-        {
+        if let Some(loan) = self.unanswered(id) {
             (loan.stage, loan.large) = (Stage::Large, keys);
         }
     }
@@ -184,17 +177,23 @@ impl Home {
     }
 
     fn remove(&mut self, id: LoanId) {
-        for name in self
-            .loans
-            .remove(&id)
-            .iter()
-            .flat_map(|loan| loan.wants.keys.keys())
-        {
+        let loan = self.loans.remove(&id);
+        for name in loan.iter().flat_map(|loan| loan.wants.keys.keys()) {
             if self.by_key.get(name) == Some(&id) {
                 self.by_key.swap_remove(name);
             }
         }
         shrink(&mut self.by_key);
+    }
+
+    fn unanswered(&mut self, id: LoanId) -> Option<&mut Loan> {
+        let loan = self.loans.get_mut(&id);
+        loan.filter(|loan| loan.stage == Stage::Asked)
+    }
+
+    /// Whether a loan goes on, and does not hold up a request that wants these keys.
+    pub(super) fn is_of_use(&self, id: LoanId, wants: &Wants) -> bool {
+        self.loan(id).is_some_and(|loan| !loan.holds_up(wants))
     }
 }
 
@@ -219,19 +218,10 @@ impl Primary<'_> {
         }
         let loan = Loan {
             lender,
-            stage: Stage::Asked,
             wants: Arc::new(wants),
             knows_sizes,
-            large: Vec::new(),
-            asked: None,
-            recalled: None,
-            needed_by: None,
             made_for: age,
-            is_shared: false,
-            parcel_bytes: 0,
-            is_slow: false,
-            held_tick: 0,
-            used_tick: 0,
+            ..Loan::default()
         };
         home.loans.insert(id, loan);
         id
@@ -261,19 +251,13 @@ impl Primary<'_> {
             let needed_by = loan.needed_by.take();
             let goes_on = match (loan.stage, needed_by) {
                 (Stage::Asked, Some(age)) => {
-                    if loan.asked.is_none_or(|(told, tick)| {
-                        age < told
-                            || self.is_overdue(
-                                tick + loan.wants.keys.len() as u64 / ASKED_KEYS_PER_TICK,
-                            )
-                    }) {
+                    let work_ticks = loan.wants.keys.len() as u64 / ASKED_KEYS_PER_TICK;
+                    let is_due = |(told, tick)| age < told || self.is_overdue(tick + work_ticks);
+                    if loan.asked.is_none_or(is_due) {
                         loan.is_slow |= loan.asked.is_some();
                         loan.asked = Some((age, now_tick));
-                        self.tell(
-                            loan.lender,
-                            *id,
-                            LoanNote::Ask(age, loan.knows_sizes, Arc::clone(&loan.wants)),
-                        );
+                        let ask = LoanNote::Ask(age, loan.knows_sizes, Arc::clone(&loan.wants));
+                        self.tell(loan.lender, *id, ask);
                     }
                     !self.is_retired(loan.lender)
                 }
@@ -309,12 +293,7 @@ impl Primary<'_> {
         if id.term > self.work.term || self.work.home.closing.contains(&id) {
             return;
         }
-        let applied = self
-            .keyspace
-            .loans()
-            .borrowed()
-            .get(&id)
-            .filter(|loan| loan.since == since);
+        let applied = self.borrowed(id).filter(|loan| loan.since == since);
         let received = applied.map(|loan| loan.received()).unwrap_or_default();
         match self.work.home.loans.get_mut(&id) {
             None if applied.is_none() => self.tell(
@@ -341,11 +320,8 @@ impl Primary<'_> {
                 };
                 loan.parcel_bytes = piece.offset + piece.bytes.len() as u64;
                 loan.held_tick = self.env.now_tick;
-                self.propose(
-                    Proposed::Borrow,
-                    id,
-                    &LoanStep::Borrow(id, (lender, since), piece),
-                );
+                let step = LoanStep::Borrow(id, (lender, since), piece);
+                self.propose(Proposed::Borrow, id, &step);
             }
         }
     }
@@ -377,25 +353,13 @@ impl Primary<'_> {
     }
 
     fn maybe_return(&mut self, id: LoanId) {
-        let keyspace = self.keyspace;
-        if let Some(loan) = keyspace
-            .loans()
-            .borrowed()
-            .get(&id)
-            .filter(|loan| loan.phase == Phase::Closed)
-        {
+        if let Some(loan) = self.borrowed(id).filter(|loan| loan.phase == Phase::Closed) {
             self.send_parcel(id, (loan.lender, loan.since));
         }
     }
 
     pub(super) fn returned(&mut self, id: LoanId, since: LockedAt) {
-        if self
-            .keyspace
-            .loans()
-            .borrowed()
-            .get(&id)
-            .is_some_and(|loan| loan.since == since)
-        {
+        if self.borrowed(id).is_some_and(|loan| loan.since == since) {
             self.work.outgoing.remove(&id);
             self.work.home.returned.entry(id).or_default();
         }

@@ -138,12 +138,8 @@ impl Primary<'_> {
 
     /// Whether the replies of all the request's trials, if any, are applied.
     pub(super) fn has_trials_applied(&self, request: &Request) -> bool {
-        let borrowed = self.keyspace.loans().borrowed();
-        self.trials_of(request).all(|(id, _)| {
-            borrowed
-                .get(&id)
-                .is_some_and(|loan| loan.phase != Phase::Arriving)
-        })
+        let mut loans = self.trials_of(request).map(|(id, _)| self.borrowed(id));
+        loans.all(|loan| loan.is_some_and(|loan| loan.phase != Phase::Arriving))
     }
 
     /// A request's command with the replies of its trials; `None` if a trial has failed.

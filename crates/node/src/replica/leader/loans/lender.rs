@@ -125,11 +125,8 @@ impl Primary<'_> {
         } else if bytes > LOAN_BYTES_MAX || ask.wants.bytes() > self.step_bytes_max() {
             self.tell(id.home, id, LoanNote::TooLarge);
         } else {
-            self.propose(
-                Proposed::Lend,
-                id,
-                &LoanStep::Lend(id, Cow::Borrowed(&ask.wants)),
-            );
+            let step = LoanStep::Lend(id, Cow::Borrowed(&ask.wants));
+            self.propose(Proposed::Lend, id, &step);
             let lender = &mut self.work.lender;
             lender
                 .lending_keys
@@ -246,12 +243,8 @@ impl Primary<'_> {
 
     pub(super) fn lend_ended(&mut self, id: LoanId) {
         let lender = &mut self.work.lender;
-        for name in lender
-            .lending
-            .remove(&id)
-            .iter()
-            .flat_map(|wants| wants.keys.keys())
-        {
+        let wants = lender.lending.remove(&id);
+        for name in wants.iter().flat_map(|wants| wants.keys.keys()) {
             lender.lending_keys.swap_remove(name);
         }
         shrink(&mut lender.lending_keys);
@@ -273,14 +266,11 @@ impl Primary<'_> {
         if self.work.lender.returning.contains_key(&id) {
             return;
         }
-        match self.keyspace.loans().locks().get(&id) {
+        match self.lock(id) {
             Some(lock) if lock.since == since && piece.follows(lock.received()) => {
                 self.work.lender.returning.insert(id, piece.is_last);
-                self.propose(
-                    Proposed::Return(since),
-                    id,
-                    &LoanStep::Return(id, since, piece),
-                );
+                let step = LoanStep::Return(id, since, piece);
+                self.propose(Proposed::Return(since), id, &step);
             }
             _ => self.answer_return(id, since),
         }
@@ -296,13 +286,7 @@ impl Primary<'_> {
     }
 
     fn answer_return(&mut self, id: LoanId, since: LockedAt) {
-        let note = match self
-            .keyspace
-            .loans()
-            .locks()
-            .get(&id)
-            .filter(|lock| lock.since == since)
-        {
+        let note = match self.lock(id).filter(|lock| lock.since == since) {
             Some(lock) => LoanNote::More(lock.received().0, lock.received().1),
             // A deposed primary may never have seen the lock.
             None if (self.work.term, self.applied) < since => return,

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use kvorum_base::{GroupId, Index, NodeId, Term};
 use kvorum_front::ReplyTo;
 use kvorum_kv::Keyspace;
-use kvorum_kv::loans::{LoanId, LockedAt, ParcelPiece};
+use kvorum_kv::loans::{Borrowed, LoanId, Lock, LockedAt, ParcelPiece};
 use kvorum_shard::moves::{Moves, Whereabouts};
 use kvorum_shard::pack;
 
@@ -68,7 +68,17 @@ pub(crate) struct Primary<'a> {
     pub(crate) out: &'a mut Outbox,
 }
 
-impl Primary<'_> {
+impl<'a> Primary<'a> {
+    /// The applied lock of a loan from this shard.
+    pub(super) fn lock(&self, id: LoanId) -> Option<&'a Lock> {
+        self.keyspace.loans().locks().get(&id)
+    }
+
+    /// The applied state of a loan to this shard.
+    pub(super) fn borrowed(&self, id: LoanId) -> Option<&'a Borrowed> {
+        self.keyspace.loans().borrowed().get(&id)
+    }
+
     /// Handles resolved steps, received messages and timeouts, then serves the queue.
     pub(crate) fn drive(&mut self) {
         let resolved = self.batches.resolved();
@@ -114,18 +124,9 @@ impl Primary<'_> {
         }
     }
 
-    fn hear(
-        &mut self,
-        node: NodeId,
-        LoanMessage {
-            from,
-            stamp,
-            id,
-            note,
-            ..
-        }: LoanMessage,
-    ) {
-        self.work.stamp = self.work.stamp.max(stamp);
+    fn hear(&mut self, node: NodeId, message: LoanMessage) {
+        let (from, id, note) = (message.from, message.id, message.note);
+        self.work.stamp = self.work.stamp.max(message.stamp);
         self.work.needs_pass |= !matches!(note, LoanNote::Returned(_));
         if from == id.home && node != self.env.config.node && matches!(note, LoanNote::Ask(..)) {
             self.peers.heard_of_primary(from, (id.term, node));
@@ -159,16 +160,14 @@ impl Primary<'_> {
         {
             let (from, stamp) = (self.group, self.work.stamp);
             self.out.more_to_do |= node == self.env.config.node;
-            self.peers.send_loan(
-                node,
-                LoanMessage {
-                    from,
-                    to,
-                    stamp,
-                    id,
-                    note,
-                },
-            );
+            let message = LoanMessage {
+                from,
+                to,
+                stamp,
+                id,
+                note,
+            };
+            self.peers.send_loan(node, message);
         }
     }
 
@@ -184,10 +183,7 @@ impl Primary<'_> {
             Some(_) => {}
             None => {
                 let values = self
-                    .keyspace
-                    .loans()
-                    .locks()
-                    .get(&id)
+                    .lock(id)
                     .filter(|lock| lock.wants.trial.is_empty())
                     .into_iter()
                     .flat_map(|lock| self.keyspace.values_wanted(&lock.wants));
@@ -200,16 +196,14 @@ impl Primary<'_> {
                 };
                 let Some(bytes) = packed else { return };
                 self.out.counters.loan_bytes += bytes.len() as u64;
-                self.work.outgoing.insert(
-                    id,
-                    Parcel {
-                        to,
-                        since,
-                        bytes,
-                        offset: 0,
-                        sent_tick: 0,
-                    },
-                );
+                let parcel = Parcel {
+                    to,
+                    since,
+                    bytes,
+                    offset: 0,
+                    sent_tick: 0,
+                };
+                self.work.outgoing.insert(id, parcel);
             }
         }
         self.send_piece(id);
@@ -284,23 +278,15 @@ impl Primary<'_> {
     }
 
     pub(super) fn is_retired(&self, group: GroupId) -> bool {
-        self.env
-            .topology
-            .cluster
-            .as_ref()
-            .is_some_and(|cluster| cluster.is_retired(group))
+        let cluster = self.env.cluster();
+        cluster.is_some_and(|cluster| cluster.is_retired(group))
     }
 
     /// The other shard that has a key, as far as known here. Local replicas of other shards know of their
     /// moves even if the shard manager is unreachable.
     pub(super) fn owner_of(&self, name: &[u8]) -> Option<GroupId> {
-        let (topology, slot) = (&self.env.topology, self.env.ranges.slot_of(name));
-        let is_news = |id| {
-            topology
-                .cluster
-                .as_ref()
-                .is_none_or(|cluster| id >= cluster.brought_by(slot))
-        };
+        let (cluster, slot) = (self.env.cluster(), self.env.ranges.slot_of(name));
+        let is_news = |id| cluster.is_none_or(|cluster| id >= cluster.brought_by(slot));
         let others = self
             .moving
             .decided
@@ -314,11 +300,8 @@ impl Primary<'_> {
             Some((_, Whereabouts::Moving)) => return None,
             Some((_, Whereabouts::At(group))) => group,
             None => {
-                *topology
-                    .shards
-                    .iter()
-                    .find(|(_, shard)| shard.slots.contains(slot))?
-                    .0
+                let mut shards = self.env.topology.shards.iter();
+                *shards.find(|(_, shard)| shard.slots.contains(slot))?.0
             }
         };
         (owner != self.group).then_some(owner)

@@ -169,11 +169,8 @@ impl LoanDriver {
         env: &Env,
     ) -> Result<(), Rejection> {
         let mut command = Vec::new();
-        encode(
-            &kvorum_kv::Operation::plain(spec, args),
-            &mut command,
-            command_bytes_max(&env.config),
-        )?;
+        let operation = kvorum_kv::Operation::plain(spec, args);
+        encode(&operation, &mut command, command_bytes_max(&env.config))?;
         self.requests.unfinished.push(Unfinished {
             to,
             id: None,

@@ -172,23 +172,18 @@ impl WaitingRequests {
         (deadline_tick, has_moved): (u64, bool),
     ) {
         let decoded = Command::decode(&command);
-        let (wants, finds_keys, is_read) = (
-            decoded.wants(),
-            decoded.finds_keys(),
-            decoded.spec().is_read(),
-        );
-        let is_burst = decoded.is_burst();
+        let is_read = decoded.spec().is_read();
         self.bytes += command.len();
         let request = Request {
-            is_burst,
+            wants: Arc::new(decoded.wants()),
+            finds_keys: decoded.finds_keys(),
+            is_burst: decoded.is_burst(),
             planned: None,
             id,
             to: ReplyTo { is_read, ..to },
             command,
             reach,
             deadline_tick,
-            wants: Arc::new(wants),
-            finds_keys,
             large: LargeKeys::new(),
             travelling_bytes: 0,
             trips: RoundTrips::default(),
@@ -205,10 +200,8 @@ impl WaitingRequests {
     }
 
     fn remove(&mut self, age: Age) {
-        self.bytes -= self
-            .all
-            .remove(&age)
-            .map_or(0, |request| request.command.len());
+        let request = self.all.remove(&age);
+        self.bytes -= request.map_or(0, |request| request.command.len());
     }
 
     /// Drops all requests. Returns the clients that no batch will answer.
@@ -365,11 +358,7 @@ impl Primary<'_> {
                 .ok()?;
             let is_behind = guarded.is_all && request.finds_keys
                 || !guarded.keys.is_empty()
-                    && request
-                        .wants
-                        .keys
-                        .keys()
-                        .any(|name| guarded.keys.contains(name));
+                    && request.names().any(|name| guarded.keys.contains(name));
             match waits.or(is_behind.then_some(Obstacle::Others)) {
                 Some(obstacle) => request.obstacle = obstacle,
                 None => proposed.extend(self.run(request, age).map(|batch| (batch, age))),
@@ -440,12 +429,7 @@ impl Primary<'_> {
             return Err(Obstacle::Home(lock.home));
         }
         let has_loans = !request.loans.is_empty()
-            && request.loans.iter().all(|id| {
-                self.work
-                    .home
-                    .loan(*id)
-                    .is_some_and(|loan| !loan.holds_up(&request.wants))
-            });
+            && (request.loans.iter()).all(|id| self.work.home.is_of_use(*id, &request.wants));
         if request.reach == Reach::Cluster && !has_loans {
             self.maybe_end_trips(request);
             if self.waits_for_rivals(&request.trips) {
@@ -489,23 +473,14 @@ impl Primary<'_> {
             if self.keyspace.serves(name) {
                 continue;
             }
-            match self.work.home.loan_with(name, *needs_value).filter(|id| {
-                questions.is_empty()
-                    && self
-                        .work
-                        .home
-                        .loan(*id)
-                        .is_some_and(|loan| !loan.holds_up(&request.wants))
-            }) {
-                Some(id) if !request.trips.has(name) || self.work.home.brings_large(id) => {
-                    loans.push(id);
-                }
+            let home = &self.work.home;
+            let shared = home.loan_with(name, *needs_value);
+            match shared.filter(|id| questions.is_empty() && home.is_of_use(*id, &request.wants)) {
+                Some(id) if !request.trips.has(name) || home.brings_large(id) => loans.push(id),
                 _ if request.trips.has(name) => remote.push(name),
                 _ if let Some(Some(trial)) = request.large.get(name) => {
-                    loans.push(
-                        self.loan_for_trial(request, age, name, trial)
-                            .ok_or(Obstacle::Move)?,
-                    );
+                    let loan = self.loan_for_trial(request, age, name, trial);
+                    loans.push(loan.ok_or(Obstacle::Move)?);
                 }
                 _ => {
                     let is_apart = questions.is_empty() && request.large.contains_key(name);
@@ -516,15 +491,11 @@ impl Primary<'_> {
                 }
             }
         }
-        for (group, shard) in self
-            .env
-            .topology
-            .shards
-            .iter()
-            .filter(|_| !questions.is_empty())
-        {
-            if *group != self.group && !shard.slots.is_empty() {
-                missing.entry((*group, false)).or_default();
+        if !questions.is_empty() {
+            for (group, shard) in &self.env.topology.shards {
+                if *group != self.group && !shard.slots.is_empty() {
+                    missing.entry((*group, false)).or_default();
+                }
             }
         }
         if let Some((lender, _)) = missing
@@ -592,11 +563,8 @@ impl Primary<'_> {
         if request.loans.iter().any(|id| home.is_trip(*id)) {
             trials.extend(request.loans.iter().filter(|id| home.is_trip(**id)));
             let loans = trials.iter().filter_map(|id| home.loan(*id));
-            fixed = Some(
-                request
-                    .trips
-                    .begin_run(loans.map(|loan| loan.parcel_bytes).sum()),
-            );
+            let parcel_bytes = loans.map(|loan| loan.parcel_bytes).sum();
+            fixed = Some(request.trips.begin_run(parcel_bytes));
         }
         request
             .loans

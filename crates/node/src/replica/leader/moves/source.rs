@@ -30,7 +30,7 @@ use crate::moves::Moving;
 use crate::replica::executor::Executor;
 use crate::status::MoveStatus;
 
-#[derive(Debug)]
+#[derive(Default, Debug)]
 pub(crate) struct OutgoingStream {
     attempt: u32,
     slots: SlotSet,
@@ -74,26 +74,12 @@ impl OutgoingStream {
         Self {
             attempt,
             slots,
-            pass: None,
-            pass_is_last: false,
-            pass_bytes: 0,
             pass_tick: now_tick,
-            sent_bytes: 0,
             since_tick: now_tick,
-            stream: Vec::new(),
-            scratch: Vec::new(),
-            streamed: None,
-            outdated: None,
-            passes: 0,
-            is_made: false,
             level: LEVEL_FIRST,
-            level_from: 0,
-            next: 0,
-            unconfirmed: VecDeque::new(),
-            heard_tick: 0,
             progress_tick: now_tick,
             asked_tick: now_tick,
-            sealed_tick: None,
+            ..Self::default()
         }
     }
 
@@ -418,7 +404,7 @@ impl Mover<'_> {
     /// B, to a group that B gave them to, or still to A. They cannot have returned to A meanwhile, since A's
     /// log accepts no slots that it has not released.
     fn end_without_target(&mut self, id: MoveId, out: &Outgoing) {
-        let Some(cluster) = &self.env.topology.cluster else {
+        let Some(cluster) = self.env.cluster() else {
             return;
         };
         if !self.moving.orders.is_over(id) || !cluster.is_retired(out.to) {

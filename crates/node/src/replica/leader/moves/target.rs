@@ -93,11 +93,8 @@ impl Mover<'_> {
     /// exceed its limit a little, since it frees the source's copy afterwards.
     fn has_room_for(&self, bytes: u64, source: GroupId) -> bool {
         self.raft.membership().nodes.values().all(|node| {
-            let has_both = self
-                .env
-                .topology
-                .nodes_of(source)
-                .any(|other| other == *node);
+            let mut sources = self.env.topology.nodes_of(source);
+            let has_both = sources.any(|other| other == *node);
             let (used, limit) = self.peers.memory_at(*node).unwrap_or_default();
             limit == 0
                 || used.saturating_add(bytes)
