@@ -241,13 +241,17 @@ impl KeyAccess {
 
     /// A generator for a read of a key in this slot.
     pub fn chance(&self, slot: Slot) -> Prng {
-        self.rng.for_read(slot, &self.table, self.clock())
+        self.draw(slot, self.rng.next_of_read())
     }
 
     /// A generator for a write to a key in this slot.
     pub fn chance_of_write(&self, slot: Slot) -> Prng {
         let is_borrowed = self.step.reach().is_some() && !self.table.served().contains(slot);
-        (self.rng).for_write(slot, is_borrowed, &self.table, self.clock())
+        self.draw(slot, self.rng.of_write(is_borrowed))
+    }
+
+    pub(crate) fn draw(&self, slot: Slot, count: u64) -> Prng {
+        self.rng.draw(slot, count, &self.table, self.clock())
     }
 
     #[inline]

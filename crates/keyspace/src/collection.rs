@@ -275,12 +275,9 @@ impl<'a> CollectionRef<'a> {
         let bytes = sums.bytes * if has_members { 2 } else { 1 } + self.deadlines().bytes();
         let memory_bytes = match self.stored {
             Stored::Inline(inline) => inline.len() as u64,
-            Stored::Trees(Collection {
-                elements, index, ..
-            }) => {
-                HOLDER_BYTES
-                    + elements.memory_bytes()
-                    + index.as_ref().map_or(0, Tree::memory_bytes)
+            Stored::Trees(trees) => {
+                let index_bytes = trees.index.as_ref().map_or(0, Tree::memory_bytes);
+                HOLDER_BYTES + trees.elements.memory_bytes() + index_bytes
             }
         };
         Weight {

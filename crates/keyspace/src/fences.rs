@@ -95,17 +95,11 @@ impl FenceTable {
         number: u64,
         logged_clock: UnixMillis,
     ) -> bool {
-        if !is_name(name) {
-            return false;
+        let is_higher = self.number(end, name).is_none_or(|stands| stands < number);
+        if is_name(name) && end >= logged_clock && is_higher {
+            Arc::make_mut(&mut self.0).insert((end, Bytes::copy_from_slice(name)), number);
         }
-        if end < logged_clock {
-            return true;
-        }
-        let key = (end, Bytes::copy_from_slice(name));
-        if self.0.get(&key).is_none_or(|stands| *stands < number) {
-            Arc::make_mut(&mut self.0).insert(key, number);
-        }
-        true
+        is_name(name)
     }
 
     pub(crate) fn next_end(&self) -> Option<UnixMillis> {

@@ -146,10 +146,6 @@ pub(crate) fn find_stored<'a>(
     keys: &'a Directory<Entry>,
     at: Located<'_>,
 ) -> Option<StoredKey<'a>> {
-    let mut same_hash = keys
-        .range(at.position)
-        .take_while(|item| item.position == at.position);
-    same_hash
-        .find(|item| item.value.key() == at.key)
-        .map(StoredKey)
+    let mut same_hash = keys.between(at.position, at.position).map(StoredKey);
+    same_hash.find(|stored| stored.name() == at.key)
 }

@@ -141,8 +141,8 @@ impl<D> Keyspace<D> {
 
     /// A fresh generator for a script in the log that names a key of this slot.
     pub fn chance_of_script(&mut self, slot: Slot) -> Prng {
-        let (clock, access) = (self.clock(), &mut self.access);
-        access.rng.for_script(slot, &access.table, clock)
+        let count = self.access.rng.next_of_script();
+        self.draw(slot, count)
     }
 
     /// A read in the log begins, or has ended.

@@ -138,6 +138,15 @@ impl Locator {
     }
 }
 
+/// The first key behind all keys with this prefix; empty if there is none.
+pub(crate) fn end_of_prefix(mut prefix: Vec<u8>) -> Vec<u8> {
+    while prefix.pop_if(|byte| *byte == u8::MAX).is_some() {}
+    if let Some(last) = prefix.last_mut() {
+        *last += 1;
+    }
+    prefix
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

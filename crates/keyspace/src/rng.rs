@@ -60,34 +60,26 @@ impl Rng {
         self.fixed.get()
     }
 
-    pub(crate) fn for_read(&self, slot: Slot, table: &Table, clock: UnixMillis) -> Prng {
-        let count = if self.is_logged {
-            self.logged
-        } else {
-            self.asked.set(self.asked.get() + 1);
-            self.asked.get() | 1 << 63
-        };
-        self.draw(slot, count, table, clock)
+    /// The number that sets a read's draw apart from others at the same version and clock.
+    pub(crate) fn next_of_read(&self) -> u64 {
+        if self.is_logged {
+            return self.logged;
+        }
+        self.asked.set(self.asked.get() + 1);
+        self.asked.get() | 1 << 63
     }
 
-    pub(crate) fn for_script(&mut self, slot: Slot, table: &Table, clock: UnixMillis) -> Prng {
+    pub(crate) fn next_of_script(&mut self) -> u64 {
         self.logged += 1;
-        self.draw(slot, self.logged | 1 << 61, table, clock)
+        self.logged | 1 << 61
     }
 
-    pub(crate) fn for_write(
-        &self,
-        slot: Slot,
-        is_borrowed: bool,
-        table: &Table,
-        clock: UnixMillis,
-    ) -> Prng {
-        // The slot of a borrowed key has the same version here in every step.
-        let count = u64::from(is_borrowed) * self.logged;
-        self.draw(slot, 1 << 62 | count, table, clock)
+    /// The slot of a borrowed key has the same version here in every step, so the steps are counted.
+    pub(crate) fn of_write(&self, is_borrowed: bool) -> u64 {
+        1 << 62 | if is_borrowed { self.logged } else { 0 }
     }
 
-    fn draw(&self, slot: Slot, count: u64, table: &Table, clock: UnixMillis) -> Prng {
+    pub(crate) fn draw(&self, slot: Slot, count: u64, table: &Table, clock: UnixMillis) -> Prng {
         let locator = table.locator();
         if let Some(mut fixed) = self.fixed() {
             fixed.seed = locator.draw(&(fixed.seed ^ fixed.clock.get()).to_le_bytes());

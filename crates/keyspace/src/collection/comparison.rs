@@ -110,18 +110,12 @@ impl<'a> Comparison<'a> {
                 },
             };
             each(pair)?;
-            done.0 += u64::from(
-                heads
-                    .0
-                    .take_if(|_| !matches!(pair, Pair::Added(_)))
-                    .is_some(),
-            );
-            done.1 += u64::from(
-                heads
-                    .1
-                    .take_if(|_| !matches!(pair, Pair::Removed(_)))
-                    .is_some(),
-            );
+            if !matches!(pair, Pair::Added(_)) {
+                (heads.0, done.0) = (None, done.0 + 1);
+            }
+            if !matches!(pair, Pair::Removed(_)) {
+                (heads.1, done.1) = (None, done.1 + 1);
+            }
         }
     }
 }

@@ -135,12 +135,8 @@ impl<'a> Edit<'a> {
     /// Replaces `removed` blocks of a document or a Bloom filter by one.
     pub fn put_block(&mut self, place: u64, removed: u64, name: &[u8], bytes: &[u8]) {
         let block = Element::new(Rank::None, Word::Text(name), Word::Text(bytes));
-        self.splice_elements(
-            place,
-            removed,
-            &[block],
-            encoded_len(name.len(), bytes.len()),
-        );
+        let encoded_bytes = encoded_len(name.len(), bytes.len());
+        self.splice_elements(place, removed, &[block], encoded_bytes);
     }
 
     /// As [`Self::splice`], with elements whose encoded size is known.

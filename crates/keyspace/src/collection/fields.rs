@@ -58,12 +58,8 @@ impl<'a> CollectionRef<'a> {
         let mut wanted: Vec<Vec<u8>> = keys.collect();
         wanted.sort_unstable();
         assert_eq!(self.has_deadlines(), !wanted.is_empty());
-        assert!(
-            self.deadlines()
-                .iter()
-                .map(|one| one.name.text())
-                .eq(&wanted)
-        );
+        let held = self.deadlines().iter().map(|one| one.name.text());
+        assert!(held.eq(&wanted));
     }
 }
 
@@ -140,14 +136,8 @@ impl<'a> Fields<'a> {
 #[inline]
 fn indexed(field: &Element<'_>, locator: &Locator) -> Option<Vec<u8>> {
     let deadline = field.deadline?.get().to_be_bytes();
-    Some(
-        [
-            &deadline[..],
-            &field.hash(locator).to_be_bytes(),
-            &field.member(),
-        ]
-        .concat(),
-    )
+    let hash = field.hash(locator).to_be_bytes();
+    Some([&deadline[..], &hash, &field.member()].concat())
 }
 
 fn deadline_of(indexed: Element<'_>) -> UnixMillis {

@@ -32,6 +32,7 @@ use std::ops::Range;
 
 use super::encoding::{Record, are_plain, encoded_len};
 use super::{CollectionRef, Element, Kind, Rank, Row, Word};
+use crate::position::end_of_prefix;
 
 pub use assembly::Assembly;
 pub use edit::StreamEdit;
@@ -287,17 +288,6 @@ fn with_id(key: Vec<u8>, id: Id) -> Vec<u8> {
     joined(key, [id.ms, id.sequence])
 }
 
-/// The first key after all keys with `prefix`, which is never all 0xff.
-fn behind(mut prefix: Vec<u8>) -> Vec<u8> {
-    while prefix.last() == Some(&u8::MAX) {
-        prefix.pop();
-    }
-    if let Some(last) = prefix.last_mut() {
-        *last += 1;
-    }
-    prefix
-}
-
 /// The key and the value of an element that is no entry.
 fn record_of(element: Element<'_>) -> Record<'_> {
     Record {
@@ -314,7 +304,7 @@ fn place_of(row: Row<'_>, key: &[u8]) -> u64 {
 
 /// The indexes of all elements whose keys have `prefix`.
 fn places_of(row: Row<'_>, prefix: Vec<u8>) -> Range<u64> {
-    place_of(row, &prefix)..place_of(row, &behind(prefix))
+    place_of(row, &prefix)..place_of(row, &end_of_prefix(prefix))
 }
 
 /// The indexes of the keys made of `prefix` and an id in `from..=to`.
@@ -623,7 +613,7 @@ mod tests {
 
     #[test]
     fn what_begins_alike_is_found_by_two_keys() {
-        assert_eq!(behind(vec![1, 7]), [1, 8]);
-        assert_eq!(behind(vec![1, 255, 255]), [2]);
+        assert_eq!(end_of_prefix(vec![1, 7]), [1, 8]);
+        assert_eq!(end_of_prefix(vec![1, 255, 255]), [2]);
     }
 }

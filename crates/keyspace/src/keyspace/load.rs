@@ -83,10 +83,9 @@ impl Loader {
 
     /// Loads the next item. Fails if no view has such an item here; the loader is then unusable.
     pub fn load(&mut self, item: Item<'_>) -> Result<(), LoadError> {
-        if let Item::Elements(elements) = item {
-            return self.load_elements(elements);
+        if !matches!(item, Item::Elements(_)) {
+            self.close_collection()?;
         }
-        self.close_collection()?;
         match item {
             Item::Meta(meta) => self.load_meta(meta),
             Item::Catalog(bytes) if self.keyspace.take_catalog(bytes) => Ok(()),
@@ -96,7 +95,7 @@ impl Loader {
             Item::Session(session) => self.load_session(session),
             Item::Key(key) => self.load_key(key),
             Item::Chunk(offset, bytes) => self.load_chunk(offset, bytes),
-            Item::Elements(_) => unreachable!("seen above"),
+            Item::Elements(elements) => self.load_elements(elements),
         }
     }
 

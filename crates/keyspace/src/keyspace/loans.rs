@@ -43,17 +43,12 @@ impl<D> Keyspace<D> {
 
     /// The parcel that brings the keys of a lock to their home, with the answers to its questions.
     pub fn pack_lent(&self, lock: &Lock, answer: impl Fn(&[u8]) -> Vec<u8>) -> Bytes {
-        lock.pack(
-            self.clock(),
-            self.served(),
-            self.locator(),
-            answer,
-            |name| {
-                let entry = self.entry(self.locate(name));
-                let version = entry.map_or_else(|| self.version_of(name), Entry::version);
-                (entry, version)
-            },
-        )
+        let find = |name: &[u8]| {
+            let entry = self.entry(self.locate(name));
+            let version = entry.map_or_else(|| self.version_of(name), Entry::version);
+            (entry, version)
+        };
+        lock.pack(self.clock(), self.served(), self.locator(), answer, find)
     }
 
     /// Takes in a piece of a lender's parcel; the last one opens the loan. Only in apply, in the loan's term.

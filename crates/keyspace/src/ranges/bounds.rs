@@ -8,6 +8,8 @@ use kvorum_base::cursor::put_block;
 use kvorum_base::name::{DATABASES, parts_of};
 use kvorum_base::{Malformed, Reader};
 
+use crate::position::end_of_prefix;
+
 /// Invariant: `from` is below `to`, so there is such a key.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Bounds {
@@ -66,13 +68,10 @@ impl Bounds {
 
     #[must_use]
     pub fn of_prefix(database: u8, prefix: &[u8]) -> Self {
-        let mut to = prefix.to_vec();
-        while to.pop_if(|byte| *byte == u8::MAX).is_some() {}
-        to.last_mut().into_iter().for_each(|byte| *byte += 1);
         Self {
             database,
             from: Bytes::copy_from_slice(prefix),
-            to: to.into(),
+            to: end_of_prefix(prefix.to_vec()).into(),
         }
     }
 

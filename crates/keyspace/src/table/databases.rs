@@ -59,12 +59,11 @@ impl Table {
     }
 
     pub(crate) fn len_of(&self, database: u8, slots: &SlotSet, clock: UnixMillis) -> u64 {
+        if self.is_only(database) {
+            return self.len_in(slots, clock);
+        }
         if self.counts.has_only_database_0() {
-            return if database == 0 {
-                self.len_in(slots, clock)
-            } else {
-                0
-            };
+            return 0;
         }
         let keys = if *slots == *self.served {
             self.counts.served(self.keys.len())[usize::from(database)]

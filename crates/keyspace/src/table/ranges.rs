@@ -7,6 +7,7 @@ use kvorum_base::{Slot, SlotSet, UnixMillis};
 
 use super::Table;
 use crate::bugs;
+use crate::indexing::find_stored;
 use crate::ranges::{Founding, Place, RANGES_EACH, Ranges, Unchanged};
 use crate::storage::StoredKey;
 
@@ -23,9 +24,7 @@ impl Table {
     /// If [`Ranges::keys`] does not show it.
     pub fn stored_in(&self, slot: Slot, key: &[u8]) -> StoredKey<'_> {
         let name = name_of(self.ranges.database_in(slot), key);
-        let position = self.locator.within(slot, &name);
-        let mut there = self.keys.between(position, position).map(StoredKey);
-        let found = there.find(|stored| *stored.name() == *name);
+        let found = find_stored(&self.keys, self.locator.locate(slot, &name));
         found.unwrap_or_else(|| panic!("slot {slot} lacks a key of its range"))
     }
 
@@ -45,11 +44,10 @@ impl Table {
         let choose = |ranges: &Ranges, stray| {
             let mut free = ranges.free_slots(self.locator.draw(at.key), &self.served);
             let slot = free.find(|slot| ranges.is_still(*slot, all_locked));
-            let planted = self
-                .planted
-                .has(bugs::RANGE_IN_FOREIGN_SLOT)
-                .then_some(stray);
-            planted.or(slot)
+            if self.planted.has(bugs::RANGE_IN_FOREIGN_SLOT) {
+                return Some(stray);
+            }
+            slot
         };
         if let Some(slots) = (self.ranges).split(at, is_fixed, all_locked, &self.keys, choose)? {
             self.step_down(slots, most);

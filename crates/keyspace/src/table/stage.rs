@@ -91,7 +91,7 @@ impl Table {
         deadline: Option<UnixMillis>,
         version: u64,
     ) -> bool {
-        let fits = version <= self.slots.get(at.slot()).version;
+        let fits = version <= self.slot_version(at.slot());
         let found = self.change_as_is(at, |entry, _| {
             if fits {
                 entry.set_deadline(deadline);
