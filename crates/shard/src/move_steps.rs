@@ -15,9 +15,7 @@ impl Moves {
     }
 
     fn is_in_a_move(&self, slots: &SlotSet) -> bool {
-        let outgoing = self.outgoing.values().map(|out| &out.slots);
-        let incoming = self.incoming.values().map(|into| &into.slots);
-        outgoing.chain(incoming).any(|others| others.meets(slots))
+        self.moving_slots().any(|others| others.meets(slots))
     }
 
     /// Applies an entry. Returns whether it matched the move's phase.
@@ -91,25 +89,13 @@ impl Moves {
     }
 
     fn stage(&mut self, keyspace: &mut Keyspace, piece: Piece<'_>) -> bool {
-        let Piece {
-            level,
-            id,
-            attempt,
-            number,
-            from,
-            slots,
-            bytes,
-        } = piece;
-        if self.is_over(id) || level > keyspace.level() {
+        let (id, attempt) = (piece.id, piece.attempt);
+        if self.is_over(id) || piece.level > keyspace.level() {
             return false;
         }
-        if number == 0
-            && self
-                .incoming
-                .get(&id)
-                .is_none_or(|into| into.attempt < attempt)
-        {
-            let slots = slots.unwrap_or_default();
+        let is_newer = (self.incoming.get(&id)).is_none_or(|into| into.attempt < attempt);
+        if piece.number == 0 && is_newer {
+            let slots = piece.slots.unwrap_or_default();
             match self.incoming.remove(&id) {
                 Some(old) => drop_all(keyspace, &old.slots),
                 None if self.is_in_a_move(&slots) => return false,
@@ -119,7 +105,7 @@ impl Moves {
             }
             let into = Incoming {
                 slots,
-                from,
+                from: piece.from,
                 attempt,
                 next: 0,
                 partial: Vec::new(),
@@ -130,12 +116,12 @@ impl Moves {
         let Some(into) = self.incoming.get_mut(&id) else {
             return false;
         };
-        if into.attempt != attempt || into.next != number || into.broken {
+        if into.attempt != attempt || into.next != piece.number || into.broken {
             return false;
         }
         into.next += 1;
         let mut joined = std::mem::take(&mut into.partial);
-        joined.extend_from_slice(bytes);
+        joined.extend_from_slice(piece.bytes);
         let mut reader = Reader::new(&joined);
         while let Some(change) = whole_block(&mut reader) {
             let mut change = Reader::new(change);

@@ -124,6 +124,12 @@ impl Moves {
         SlotSet::of_runs(self.outgoing.values().flat_map(|out| out.slots.runs()))
     }
 
+    /// The slots of each open move.
+    pub(crate) fn moving_slots(&self) -> impl Iterator<Item = &SlotSet> {
+        let outgoing = self.outgoing.values().map(|out| &out.slots);
+        outgoing.chain(self.incoming.values().map(|into| &into.slots))
+    }
+
     /// Where to look for a slot that is not served here, and the move that says so.
     #[must_use]
     pub fn whereabouts(&self, slot: Slot) -> Option<(MoveId, Whereabouts)> {
@@ -151,11 +157,8 @@ impl Moves {
     /// If one does not hold.
     pub fn check(&self, keyspace: &Keyspace) {
         let mut taken = SlotSet::none();
-        let sets = self.outgoing.values().map(|out| &out.slots);
-        for slots in sets.chain(self.incoming.values().map(|into| &into.slots)) {
-            for slot in slots.iter() {
-                assert!(taken.insert(slot), "slot {slot} is in two moves");
-            }
+        for slot in self.moving_slots().flat_map(SlotSet::iter) {
+            assert!(taken.insert(slot), "slot {slot} is in two moves");
         }
         let served = |slot| keyspace.served().contains(slot);
         for out in self.outgoing.values() {

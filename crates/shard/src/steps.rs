@@ -1,5 +1,7 @@
 //! Applies the steps of loans, and runs commands that may meet a lock or need a loan, on every replica.
 
+use std::slice::from_ref;
+
 use bytes::Bytes;
 use kvorum_base::SlotSet;
 use kvorum_kv::loans::{LoanId, LockedAt, Wants};
@@ -31,18 +33,12 @@ pub(crate) fn apply_step(
         return false;
     }
     let step = step_of(logged);
-    let units = match &step {
-        LoanStep::Borrow(id, ..) | LoanStep::Close(id) | LoanStep::Return(id, ..) => {
-            keyspace.loan_units(*id)
-        }
-        LoanStep::Forget(ids) => ids
-            .iter()
-            .map(|id| keyspace.loan_units(*id))
-            .max()
-            .unwrap_or(0),
-        LoanStep::Lend(..) | LoanStep::Run(..) => 0,
+    let loans = match &step {
+        LoanStep::Borrow(id, ..) | LoanStep::Close(id) | LoanStep::Return(id, ..) => from_ref(id),
+        LoanStep::Forget(ids) => ids,
+        LoanStep::Lend(..) | LoanStep::Run(..) => &[],
     };
-    if units > patience {
+    if loans.iter().any(|id| keyspace.loan_units(*id) > patience) {
         return false;
     }
     match step {
@@ -200,20 +196,11 @@ impl Ran {
 
 /// The parcel that this end of a loan sends; `None` if the loan is gone.
 pub fn pack(keyspace: &Keyspace, (id, since): (LoanId, LockedAt)) -> Option<Bytes> {
-    if let Some(lock) = keyspace
-        .loans()
-        .locks()
-        .get(&id)
-        .filter(|lock| lock.since == since)
-    {
-        return Some(keyspace.pack_lent(lock, |question| {
-            answer_question(keyspace, &lock.wants, question)
-        }));
+    let (locks, borrowed) = (keyspace.loans().locks(), keyspace.loans().borrowed());
+    if let Some(lock) = locks.get(&id).filter(|lock| lock.since == since) {
+        let answer = |question: &[u8]| answer_question(keyspace, &lock.wants, question);
+        return Some(keyspace.pack_lent(lock, answer));
     }
-    let loan = keyspace
-        .loans()
-        .borrowed()
-        .get(&id)
-        .filter(|loan| loan.since == since)?;
+    let loan = borrowed.get(&id).filter(|loan| loan.since == since)?;
     Some(keyspace.pack_returned(Some(loan)))
 }

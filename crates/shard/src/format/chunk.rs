@@ -457,7 +457,11 @@ impl Building {
                 self.header = Some(header);
             }
             2 => self.read_meta(&mut reader)?,
-            3 => self.read_slot(&mut reader)?,
+            3 => {
+                let slot = read_slot(&mut reader)?;
+                self.hash = self.hash.wrapping_add(slot.hash);
+                self.take(Item::Slot(slot))?;
+            }
             4 => self.take(Item::Session(&read_session(&mut reader)?))?,
             5 | 6 => self.take(Item::Key(read_string(&mut reader, kind == 6)?))?,
             10 | 11 => self.take(Item::Key(read_collection(&mut reader, kind == 11)?))?,
@@ -506,12 +510,6 @@ impl Building {
             loans: reader.take(reader.remaining(), "loans")?.to_vec(),
         };
         self.take(Item::Meta(&meta))
-    }
-
-    fn read_slot(&mut self, reader: &mut Reader<'_>) -> Result<(), ChunkError> {
-        let slot = read_slot(reader)?;
-        self.hash = self.hash.wrapping_add(slot.hash);
-        self.take(Item::Slot(slot))
     }
 }
 

@@ -31,7 +31,7 @@ use std::borrow::Cow;
 use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{Malformed, Reader, SessionId, Slot, UnixMillis};
-use kvorum_kv::{Change, Item, SlotItem};
+use kvorum_kv::{Change, Item};
 
 use super::chunk::{put_item, read_collection, read_session, read_slot, read_string};
 use super::{put_version, read_version};
@@ -95,8 +95,7 @@ pub fn read_change<'a>(reader: &mut Reader<'a>) -> Result<Change<'a>, Malformed>
     match reader.u8("kind of change")? {
         3 => {
             let item = read_slot(reader)?;
-            let slot = checked(item.slot, reader)?;
-            Ok(Change::Slot(SlotItem { slot, ..item }))
+            checked(item.slot, reader).map(|_| Change::Slot(item))
         }
         4 => {
             let row = read_session(reader)?;

@@ -159,12 +159,8 @@ impl EntryBuilder {
         clock: UnixMillis,
         ceiling: Option<u64>,
     ) -> Bytes {
-        let pages = ceiling.map(|bytes| bytes / CEILING_PAGE_BYTES);
-        let pages = pages.map_or(NO_CEILING, |pages| {
-            u32::try_from(pages)
-                .unwrap_or(NO_CEILING - 1)
-                .min(NO_CEILING - 1)
-        });
+        let pages_of = |bytes: u64| (bytes / CEILING_PAGE_BYTES).min(u64::from(NO_CEILING) - 1);
+        let pages = ceiling.map_or(NO_CEILING, |bytes| pages_of(bytes) as u32);
         self.bytes[HEADER_BYTES..HEADER_BYTES + CEILING_BYTES]
             .copy_from_slice(&pages.to_le_bytes());
         seal(self.bytes, term, index, clock, COMMANDS)
@@ -520,6 +516,7 @@ pub fn fuzz(bytes: &[u8]) {
     let Ok(entry) = decode(Bytes::copy_from_slice(bytes)) else {
         return;
     };
+    let (term, index, clock) = (entry.term, entry.index, clock(&entry));
     let again = match content(&entry) {
         Content::Commands(commands) => {
             let ceiling = commands.ceiling();
@@ -531,18 +528,14 @@ pub fn fuzz(bytes: &[u8]) {
                 });
                 assert_eq!(pushed, Ok(()));
             }
-            builder.seal(entry.term, entry.index, clock(&entry), ceiling)
+            builder.seal(term, index, clock, ceiling)
         }
-        Content::Checkpoint => encode_checkpoint(entry.term, entry.index, clock(&entry)),
-        Content::Level(level) => encode_level(entry.term, entry.index, clock(&entry), level),
-        Content::Move(step) => encode_move(entry.term, entry.index, clock(&entry), &step),
-        Content::Order(taken) => encode_order(entry.term, entry.index, clock(&entry), taken),
-        Content::Request(request) => {
-            encode_request(entry.term, entry.index, clock(&entry), &request)
-        }
-        Content::Empty | Content::Membership => {
-            encode_raft(entry.term, entry.index, &entry.payload)
-        }
+        Content::Checkpoint => encode_checkpoint(term, index, clock),
+        Content::Level(level) => encode_level(term, index, clock, level),
+        Content::Move(step) => encode_move(term, index, clock, &step),
+        Content::Order(taken) => encode_order(term, index, clock, taken),
+        Content::Request(request) => encode_request(term, index, clock, &request),
+        Content::Empty | Content::Membership => encode_raft(term, index, &entry.payload),
     };
     assert_eq!(again, entry.data);
 }

@@ -100,28 +100,16 @@ fn put_id(out: &mut Vec<u8>, id: LoanId) {
 }
 
 fn read_id(reader: &mut Reader<'_>) -> Result<LoanId, Malformed> {
-    let (home, term) = (
-        GroupId(reader.varint("home")?),
-        Term(read_count(reader, "term")?),
-    );
     Ok(LoanId {
-        home,
-        term,
+        home: GroupId(reader.varint("home")?),
+        term: Term(read_count(reader, "term")?),
         number: reader.varint("loan")?,
     })
 }
 
 fn put_piece(out: &mut Vec<u8>, (term, index): LockedAt, piece: &ParcelPiece) {
-    put_numbers(
-        out,
-        &[
-            term.0,
-            index.0,
-            piece.stream.0,
-            piece.offset,
-            piece.is_last.into(),
-        ],
-    );
+    put_numbers(out, &[term.0, index.0, piece.stream.0, piece.offset]);
+    out.push(piece.is_last.into());
     put_block(out, &piece.bytes);
 }
 
@@ -286,10 +274,8 @@ pub fn put_message(out: &mut Vec<u8>, message: &LoanMessage) {
 }
 
 pub fn read_message(reader: &mut Reader<'_>) -> Result<LoanMessage, Malformed> {
-    let (from, to) = (
-        GroupId(reader.varint("group")?),
-        GroupId(reader.varint("group")?),
-    );
+    let from = GroupId(reader.varint("group")?);
+    let to = GroupId(reader.varint("group")?);
     let (stamp, id) = (read_count(reader, "stamp")?, read_id(reader)?);
     let note = match reader.u8("kind of note")? {
         1 => LoanNote::Ask(

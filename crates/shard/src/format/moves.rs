@@ -122,33 +122,24 @@ pub fn put_entry(out: &mut Vec<u8>, entry: &MoveEntry<'_>) {
             to,
             slots,
         } => {
-            out.push(1);
-            put_numbers(out, &[id.0, u64::from(*attempt), to.0]);
+            put_numbers(out, &[1, id.0, u64::from(*attempt), to.0]);
             put_slots(out, slots);
         }
         MoveEntry::Stage(piece) => {
             put_kind_and_level(out, (2, 10), piece.level);
             put_piece(out, piece);
         }
-        MoveEntry::Sealed { id, attempt } => {
-            out.push(3);
-            put_numbers(out, &[id.0, u64::from(*attempt)]);
-        }
+        MoveEntry::Sealed { id, attempt } => put_numbers(out, &[3, id.0, u64::from(*attempt)]),
         MoveEntry::Received(whole) => {
             out.push(4);
             put_whole(out, whole);
         }
-        MoveEntry::Refused { id } => put_lone(out, 5, *id),
-        MoveEntry::Returned { id } => put_lone(out, 6, *id),
-        MoveEntry::Cancelled { id } => put_lone(out, 7, *id),
-        MoveEntry::Dropped { id } => put_lone(out, 8, *id),
-        MoveEntry::Forget { below } => put_lone(out, 9, *below),
+        MoveEntry::Refused { id } => put_numbers(out, &[5, id.0]),
+        MoveEntry::Returned { id } => put_numbers(out, &[6, id.0]),
+        MoveEntry::Cancelled { id } => put_numbers(out, &[7, id.0]),
+        MoveEntry::Dropped { id } => put_numbers(out, &[8, id.0]),
+        MoveEntry::Forget { below } => put_numbers(out, &[9, below.0]),
     }
-}
-
-fn put_lone(out: &mut Vec<u8>, kind: u8, id: MoveId) {
-    out.push(kind);
-    put_varint(out, id.0);
 }
 
 /// A piece of the first level has a kind of its own, and no level.
@@ -258,21 +249,11 @@ pub fn read_entry<'a>(reader: &mut Reader<'a>) -> Result<MoveEntry<'a>, Malforme
             attempt: read_attempt(reader)?,
         },
         4 => MoveEntry::Received(read_whole(reader)?),
-        5 => MoveEntry::Refused {
-            id: read_move(reader)?,
-        },
-        6 => MoveEntry::Returned {
-            id: read_move(reader)?,
-        },
-        7 => MoveEntry::Cancelled {
-            id: read_move(reader)?,
-        },
-        8 => MoveEntry::Dropped {
-            id: read_move(reader)?,
-        },
-        9 => MoveEntry::Forget {
-            below: read_move(reader)?,
-        },
+        5 => read_move(reader).map(|id| MoveEntry::Refused { id })?,
+        6 => read_move(reader).map(|id| MoveEntry::Returned { id })?,
+        7 => read_move(reader).map(|id| MoveEntry::Cancelled { id })?,
+        8 => read_move(reader).map(|id| MoveEntry::Dropped { id })?,
+        9 => read_move(reader).map(|below| MoveEntry::Forget { below })?,
         _ => return Err(reader.malformed("kind of a move's entry")),
     })
 }
@@ -359,22 +340,15 @@ pub fn put_message(out: &mut Vec<u8>, message: &MoveMessage) {
             out.push(2);
             put_whole(out, whole);
         }
-        MoveNote::Ask { id, refuse } => {
-            put_lone(out, 3, *id);
-            out.push(u8::from(*refuse));
-        }
+        MoveNote::Ask { id, refuse } => put_numbers(out, &[3, id.0, u64::from(*refuse)]),
         MoveNote::State { id, progress } => {
-            put_lone(out, 4, *id);
+            put_numbers(out, &[4, id.0]);
             match progress {
                 Progress::Unknown => out.push(0),
                 Progress::Staging { attempt, next } => {
-                    out.push(1);
-                    put_numbers(out, &[u64::from(*attempt), *next]);
+                    put_numbers(out, &[1, u64::from(*attempt), *next]);
                 }
-                Progress::Broken { attempt } => {
-                    out.push(2);
-                    put_varint(out, u64::from(*attempt));
-                }
+                Progress::Broken { attempt } => put_numbers(out, &[2, u64::from(*attempt)]),
                 Progress::Received => out.push(3),
                 Progress::Refused => out.push(4),
             }
@@ -572,22 +546,19 @@ pub fn read_moves(reader: &mut Reader<'_>) -> Result<Moves, Malformed> {
 /// Fuzz target: any bytes decode as an entry, a message or a group's moves, or are refused. A decoded value
 /// encodes to the same bytes.
 pub fn fuzz(bytes: &[u8]) {
-    let mut reader = Reader::new(bytes);
-    if let Ok(entry) = read_entry(&mut reader) {
-        let mut out = Vec::new();
-        put_entry(&mut out, &entry);
-        assert_eq!(out, bytes[..bytes.len() - reader.remaining()]);
-    }
-    let mut reader = Reader::new(bytes);
-    if let Ok(message) = read_message(&mut reader) {
-        let mut out = Vec::new();
-        put_message(&mut out, &message);
-        assert_eq!(out, bytes[..bytes.len() - reader.remaining()]);
-    }
-    let mut reader = Reader::new(bytes);
-    if let Ok(moves) = read_moves(&mut reader) {
-        let mut out = Vec::new();
-        put_moves(&mut out, &moves);
+    check_round_trip(bytes, read_entry, put_entry);
+    check_round_trip(bytes, read_message, put_message);
+    check_round_trip(bytes, read_moves, put_moves);
+}
+
+fn check_round_trip<'a, T>(
+    bytes: &'a [u8],
+    read: fn(&mut Reader<'a>) -> Result<T, Malformed>,
+    put: fn(&mut Vec<u8>, &T),
+) {
+    let (mut reader, mut out) = (Reader::new(bytes), Vec::new());
+    if let Ok(value) = read(&mut reader) {
+        put(&mut out, &value);
         assert_eq!(out, bytes[..bytes.len() - reader.remaining()]);
     }
 }
