@@ -298,7 +298,8 @@ impl Cluster {
         Ok(())
     }
 
-    async fn link(&mut self, address: &str) -> Result<&mut Link> {
+    /// The connection to this server, opened if there is none.
+    pub(crate) async fn link(&mut self, address: &str) -> Result<&mut Link> {
         if !self.links.contains_key(address) {
             let link = self.connect(address).await?;
             self.links.insert(address.to_owned(), (link, 0));

@@ -19,6 +19,7 @@
 //!
 //! `kvorum-sim --marks` takes marks among transfers, moves and failovers.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use kvorum_base::SlotSet;
@@ -102,15 +103,21 @@ pub async fn try_once(
     hold_ms: u64,
     is_forced: bool,
 ) -> Result<Mark, Failure> {
-    let marked = pin_and_check(cluster, shards, hold_ms, is_forced).await;
-    // A shard that does not hear this goes on by itself.
-    drop(ask_all(cluster, shards, |_| "END".to_owned()).await);
+    let mut shards = Vec::from_iter(shards);
+    let marked = pin_and_check(cluster, &shards, hold_ms, is_forced).await;
+    // One dead primary must not keep END from the others. A shard that misses END resumes at its timeout.
+    for primary in BTreeSet::from_iter(shards.iter().map(|&shard| &shard.primary)) {
+        if cluster.link(primary).await.is_err() {
+            shards.retain(|shard| shard.primary != *primary);
+        }
+    }
+    drop(ask_all(cluster, &shards, |_| "END".to_owned()).await);
     marked
 }
 
 async fn pin_and_check(
     cluster: &mut Cluster,
-    shards: &[Shard],
+    shards: &[&Shard],
     hold_ms: u64,
     is_forced: bool,
 ) -> Result<Mark, Failure> {
@@ -141,7 +148,7 @@ async fn pin_and_check(
 /// of a view.
 async fn ask_all(
     cluster: &mut Cluster,
-    shards: &[Shard],
+    shards: &[&Shard],
     step: impl Fn(&str) -> String,
 ) -> Result<Vec<Vec<u8>>, Failure> {
     let requests = Vec::from_iter(shards.iter().map(|shard| {
@@ -156,7 +163,7 @@ async fn ask_all(
     }));
     let replies = cluster.ask_together(&requests).await;
     let replies = replies.map_err(|error| Failure::Spoiled(error.to_string()))?;
-    let result = |(shard, reply): (&Shard, &Vec<u8>)| match Covered::read(reply) {
+    let result = |(shard, reply): (&&Shard, &Vec<u8>)| match Covered::read(reply) {
         Some(covered) if covered.slots == shard.slots => Ok(covered.result.rest().to_vec()),
         Some(_) => Err(Failure::Spoiled("slots have moved".into())),
         None => Err(failure_of(reply_text(reply), cluster.purpose)),
