@@ -195,9 +195,7 @@ fn show_apps(apps: &[App], json: bool) -> Result<ExitCode> {
                 })
             })
             .collect();
-        text =
-            serde_json::to_string_pretty(&list).map_err(|error| Error::new(error.to_string()))?;
-        text.push('\n');
+        text = jobs::json(&list)?;
     } else {
         use std::fmt::Write as _;
         for app in apps {

@@ -135,11 +135,7 @@ impl Coordinator {
         for record in records {
             this.replay(record);
         }
-        this.maps_done = this
-            .maps
-            .iter()
-            .filter(|map| map.winner().is_some())
-            .count();
+        this.maps_done = this.map_winners().count();
         this.epoch += 1;
         if planted.has(bugs::ATTEMPT_NUMBERS_REUSED) && this.epoch > 1 {
             this.epoch -= 1;
@@ -235,7 +231,6 @@ impl Coordinator {
     /// How far the job is.
     #[must_use]
     pub fn status(&self) -> Status {
-        let done = |tasks: &[Task]| tasks.iter().filter(|task| task.winner().is_some()).count();
         let running = |tasks: &[Task]| tasks.iter().map(|task| task.running.len()).sum::<usize>();
         let published = self
             .reduces
@@ -248,7 +243,7 @@ impl Coordinator {
         }
         Status {
             maps: self.maps.len() as u32,
-            maps_done: done(&self.maps) as u32,
+            maps_done: self.map_winners().count() as u32,
             reduces: self.reduces.len() as u32,
             reduces_done: published as u32,
             running: (running(&self.maps) + running(&self.reduces)) as u32,
@@ -314,11 +309,7 @@ impl Coordinator {
     /// If one does not hold.
     pub fn check(&self) {
         assert!(self.recorded <= self.issued);
-        let done = self
-            .maps
-            .iter()
-            .filter(|map| map.winner().is_some())
-            .count();
+        let done = self.map_winners().count();
         assert_eq!(self.maps_done, done, "maps with a durable winner");
         for (tasks, first) in [
             (&self.maps, self.first_open[0]),
@@ -416,9 +407,7 @@ impl Coordinator {
         task.place.clone_from(&place);
         let others = std::mem::take(&mut task.running);
         self.maps_done -= usize::from(was_done && id.task.phase == Phase::Map);
-        if let Some(took) = took {
-            self.durations.push(took);
-        }
+        self.durations.extend(took);
         for other in others {
             self.workers.insert(other.worker, Doing::Unknown);
             effects.push(Effect::Abandon {

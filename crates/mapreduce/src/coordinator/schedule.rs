@@ -23,19 +23,14 @@ impl Coordinator {
         let mut lost: Vec<(AttemptId, WorkerId, &str)> = Vec::new();
         for task in self.maps.iter().chain(&self.reduces) {
             for attempt in &task.running {
-                if now - attempt.heard >= rules.lease_ticks {
-                    lost.push((
-                        attempt.id,
-                        attempt.worker,
-                        "its worker was silent for too long",
-                    ));
+                let why = if now - attempt.heard >= rules.lease_ticks {
+                    "its worker was silent for too long"
                 } else if now - attempt.advanced >= rules.stall_ticks {
-                    lost.push((
-                        attempt.id,
-                        attempt.worker,
-                        "the attempt made no progress for too long",
-                    ));
-                }
+                    "the attempt made no progress for too long"
+                } else {
+                    continue;
+                };
+                lost.push((attempt.id, attempt.worker, why));
             }
         }
         for (id, worker, why) in lost {

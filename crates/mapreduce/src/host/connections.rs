@@ -147,24 +147,22 @@ fn serve(
         return;
     };
     let mut reader = BufReader::new(reading);
-    let (pid, place) = match wire::receive(&mut reader) {
-        Ok(Some(ToCoordinator::Hello {
-            version,
-            table_rules,
-            pid,
-            place,
-        })) => {
-            if version != wire::VERSION || table_rules < table_rules_min {
-                let reason = "the worker is of another version than the coordinator".to_owned();
-                static TOLD: std::sync::Once = std::sync::Once::new();
-                TOLD.call_once(|| warn("a worker of another version gets no task: upgrade it"));
-                let _ = wire::send(&mut stream, &ToWorker::Refused(reason));
-                return;
-            }
-            (pid, place)
-        }
-        _ => return,
+    let Ok(Some(ToCoordinator::Hello {
+        version,
+        table_rules,
+        pid,
+        place,
+    })) = wire::receive(&mut reader)
+    else {
+        return;
     };
+    if version != wire::VERSION || table_rules < table_rules_min {
+        let reason = "the worker is of another version than the coordinator".to_owned();
+        static TOLD: std::sync::Once = std::sync::Once::new();
+        TOLD.call_once(|| warn("a worker of another version gets no task: upgrade it"));
+        let _ = wire::send(&mut stream, &ToWorker::Refused(reason));
+        return;
+    }
     if stream.socket().set_read_timeout(None).is_err() {
         return;
     }

@@ -34,6 +34,12 @@ struct Connection {
     pid: u32,
 }
 
+impl Connection {
+    fn close(&self) {
+        let _ = self.stream.socket().shutdown(std::net::Shutdown::Both);
+    }
+}
+
 /// Everything that a running job needs.
 struct Driver {
     results: Results,
@@ -472,10 +478,7 @@ impl Driver {
 
     fn hang_up(&mut self, worker: WorkerId, why: &str) {
         if let Some(connection) = self.connections.remove(&worker) {
-            let _ = connection
-                .stream
-                .socket()
-                .shutdown(std::net::Shutdown::Both);
+            connection.close();
             self.events.push(Event::Gone {
                 worker,
                 why: why.to_owned(),
@@ -539,12 +542,7 @@ impl Driver {
         let durable = self.ledger.sync()?;
         if !durable || self.outcome == Some(Outcome::Deposed) {
             // Workers that lose this connection look for the other coordinator.
-            for connection in self.connections.values() {
-                let _ = connection
-                    .stream
-                    .socket()
-                    .shutdown(std::net::Shutdown::Both);
-            }
+            self.connections.values().for_each(Connection::close);
             return Ok(None);
         }
         let report = self.report();

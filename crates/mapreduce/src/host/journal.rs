@@ -38,11 +38,7 @@ impl Journal {
             .create_new(true)
             .open(path)
             .map_err(what())?;
-        let mut this = Self {
-            file,
-            pending: Vec::new(),
-        };
-        this.lock(path)?;
+        let mut this = Self::locked(file, path)?;
         this.put(&Line::Job(Box::new(job.clone())))?;
         this.sync()?;
         Ok(this)
@@ -56,12 +52,8 @@ impl Journal {
             .append(true)
             .open(path)
             .map_err(what())?;
-        let mut this = Self {
-            file,
-            pending: Vec::new(),
-        };
-        // Before it is read: what somebody else still writes would be cut off.
-        this.lock(path)?;
+        // Locked before it is read: what somebody else still writes would be cut off.
+        let mut this = Self::locked(file, path)?;
         let mut bytes = Vec::new();
         this.file.read_to_end(&mut bytes).map_err(what())?;
         let damaged = |why: String| Error::new(format!("{} is damaged: {why}", path.display()));
@@ -108,12 +100,15 @@ impl Journal {
         Ok(())
     }
 
-    fn lock(&self, path: &Path) -> Result<()> {
-        match self.file.try_lock() {
-            Ok(()) => Ok(()),
-            Err(TryLockError::WouldBlock) => Err(Error::new(
-                "another coordinator works for this job".to_owned(),
-            )),
+    fn locked(file: File, path: &Path) -> Result<Self> {
+        match file.try_lock() {
+            Ok(()) => Ok(Self {
+                file,
+                pending: Vec::new(),
+            }),
+            Err(TryLockError::WouldBlock) => {
+                Err(Error::new("another coordinator works for this job"))
+            }
             Err(TryLockError::Error(error)) => {
                 Err(Error::io(format!("lock {}", path.display()))(error))
             }

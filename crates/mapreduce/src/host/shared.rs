@@ -12,7 +12,7 @@ use crate::host::ledger::Ledger;
 use crate::host::progress::Progress;
 use crate::host::workers::Recipe;
 use crate::host::{Begun, Report, Request, driver, make_output, objects_of, plan, refuse_existing};
-use crate::job::{Layout, Program};
+use crate::job::Layout;
 use crate::store::jobs::{Finish, look};
 use crate::store::tenure::Tenure;
 use crate::store::{BRIEFLY, INDEX, JobId, PATIENCE, StoreOptions};
@@ -62,10 +62,7 @@ pub(crate) fn begin(mut request: Request, apps: &[App], site: &Site) -> Result<(
     }
     let mut job = plan::job(&request, apps)?;
     job.output.clone_from(&request.output);
-    let id = JobId::draw(match &request.program {
-        Program::App(name) => name,
-        Program::Streaming { map, .. } => map,
-    });
+    let id = JobId::draw(job.program_name());
     job.objects = objects_of(&request.output, &id);
     match &job.objects {
         Some(objects) => objects.claim()?,

@@ -29,8 +29,8 @@ use kvorum_base::SlotSet;
 use kvorum_resp::covered::{Covered, slot_words};
 
 use crate::error::{Error, Result};
-use crate::store::PATIENCE;
-use crate::store::client::{Address, Reply, Store, Try};
+use crate::store::client::{Reply, Store, Try};
+use crate::store::{PATIENCE, StoreOptions};
 
 /// Between two tries.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -38,13 +38,12 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// Connections to these nodes. User and password are those of the environment: a job's record must not have
 /// them.
 fn open(seeds: &[String]) -> Store {
-    let password = std::env::var("KVORUM_PASSWORD").ok();
-    let address = Address {
-        seeds: seeds.to_vec(),
+    let options = StoreOptions {
+        cluster: seeds.to_vec(),
         user: std::env::var("KVORUM_USER").ok(),
-        password: password.filter(|password| !password.is_empty()),
+        password: std::env::var("KVORUM_PASSWORD").ok(),
     };
-    Store::new(address, PATIENCE)
+    options.open(PATIENCE)
 }
 
 /// One node's reply to CLUSTER SLOTS.
@@ -104,13 +103,8 @@ fn nodes_behind(store: &mut Store, address: &str) -> Vec<String> {
         return Vec::new();
     };
     let address_in = |line: &str| {
-        Some(
-            line.split_once(":address=")?
-                .1
-                .split(',')
-                .next()?
-                .to_owned(),
-        )
+        let (_, fields) = line.split_once(":address=")?;
+        fields.split(',').next().map(str::to_owned)
     };
     String::from_utf8_lossy(&info)
         .lines()

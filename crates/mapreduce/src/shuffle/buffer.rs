@@ -74,7 +74,7 @@ impl<'a> MapBuffer<'a> {
             arena: Vec::new(),
             entries: Vec::new(),
             bytes_max: (memory_bytes / 2).min(ARENA_BYTES_MAX),
-            sums: Sums::new(),
+            sums: Sums::default(),
             sums_bytes_max: (memory_bytes / 8).min(SUMS_BYTES_MAX),
             spill: None,
             spills: 0,
@@ -116,7 +116,7 @@ impl<'a> MapBuffer<'a> {
 
     fn flush_sums(&mut self) -> Result<()> {
         self.sums.settle();
-        let sums = std::mem::replace(&mut self.sums, Sums::new());
+        let sums = std::mem::take(&mut self.sums);
         for (key, sum) in sums.iter() {
             self.push(key, decimal(sum, &mut [0; 20]))?;
         }
@@ -220,14 +220,7 @@ impl<'a> MapBuffer<'a> {
         let partitions = self.partitioner.count();
         let mut writer = RunWriter::create(&path, partitions)?;
         for partition in 0..partitions {
-            let sources = run
-                .segments(partition)
-                .map(|reader| Source {
-                    reader,
-                    owner: None,
-                })
-                .collect();
-            let mut merge = Merge::new(sources)?;
+            let mut merge = Merge::new(Source::of_partition(run, partition))?;
             let mut sink = Combined::new(&mut writer, self.partitioner, partition);
             let mut out = Emit {
                 sink: &mut sink,

@@ -32,7 +32,12 @@ pub(crate) struct Source {
 impl Source {
     /// The segments of a task's own file with one partition.
     pub(crate) fn of_scratch(run: &RunFile) -> Vec<Self> {
-        run.segments(0)
+        Self::of_partition(run, 0)
+    }
+
+    /// The segments of one partition in a file of this attempt.
+    pub(crate) fn of_partition(run: &RunFile, partition: u32) -> Vec<Self> {
+        run.segments(partition)
             .map(|reader| Self {
                 reader,
                 owner: None,

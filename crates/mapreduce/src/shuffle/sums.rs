@@ -37,6 +37,7 @@ struct Pending {
 }
 
 /// Sums by key.
+#[derive(Default)]
 pub(crate) struct Sums {
     slots: Vec<Slot>,
     used: usize,
@@ -45,15 +46,6 @@ pub(crate) struct Sums {
 }
 
 impl Sums {
-    pub(crate) fn new() -> Self {
-        Self {
-            slots: Vec::new(),
-            used: 0,
-            arena: Vec::new(),
-            pending: Vec::new(),
-        }
-    }
-
     /// Bytes that the table holds.
     pub(crate) fn bytes(&self) -> usize {
         self.slots.len() * SLOT_BYTES + self.arena.len()
@@ -62,26 +54,17 @@ impl Sums {
     /// Adds to a key's sum; saturates. Returns whether the table may have grown.
     pub(crate) fn add(&mut self, key: &[u8], amount: u64) -> bool {
         let word = word_of(key);
-        let len = key.len() as u32;
-        let hash = hash(key, word);
+        let one = Pending {
+            word,
+            len: key.len() as u32,
+            hash: hash(key, word),
+            amount,
+        };
         if key.len() > 8 {
-            self.look_up(
-                Pending {
-                    word,
-                    len,
-                    hash,
-                    amount,
-                },
-                key,
-            );
+            self.look_up(one, key);
             return true;
         }
-        self.pending.push(Pending {
-            word,
-            len,
-            hash,
-            amount,
-        });
+        self.pending.push(one);
         if self.pending.len() < BATCH {
             return false;
         }
@@ -238,7 +221,7 @@ mod tests {
     #[test]
     fn sums_are_those_of_a_map() {
         let mut prng = Prng::new(5);
-        let (mut sums, mut twin) = (Sums::new(), BTreeMap::<Vec<u8>, u64>::new());
+        let (mut sums, mut twin) = (Sums::default(), BTreeMap::<Vec<u8>, u64>::new());
         for _ in 0..50_000 {
             let len = prng.below(20) as usize;
             let key: Vec<u8> = (0..len).map(|_| b'a' + prng.below(3) as u8).collect();

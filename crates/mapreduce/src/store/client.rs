@@ -31,15 +31,6 @@ pub(crate) enum Reply {
     Array(Vec<Reply>),
 }
 
-/// Where the store is, and how one gets in.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Address {
-    /// Nodes or routers, HOST:PORT; any of them will do.
-    pub(crate) seeds: Vec<String>,
-    pub(crate) user: Option<String>,
-    pub(crate) password: Option<String>,
-}
-
 /// Connections to a store.
 pub(crate) struct Store {
     cluster: Cluster,
@@ -70,9 +61,8 @@ impl Try {
 }
 
 impl Store {
-    pub(crate) fn new(address: Address, patience: Duration) -> Self {
-        let login = Login::new(address.user, address.password);
-        let mut cluster = Cluster::new(&address.seeds, login, Purpose::Keys);
+    pub(crate) fn new(seeds: &[String], login: Login, patience: Duration) -> Self {
+        let mut cluster = Cluster::new(seeds, login, Purpose::Keys);
         cluster.reply_patience = REPLY_PATIENCE;
         Self {
             cluster,

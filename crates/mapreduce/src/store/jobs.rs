@@ -14,7 +14,7 @@ use crate::store::tenure::{Tenure, epoch_of, lease_key, read};
 use crate::store::{INDEX, JobId};
 
 /// How far a job is, by the last word of a coordinator.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) struct Standing {
     /// The coordinator's number, from 1.
     pub(crate) epoch: u32,
@@ -53,22 +53,17 @@ impl Standing {
     /// The coordinator's numbers, under a name that is to be completed.
     pub(crate) fn of(status: Status) -> Self {
         Self {
-            epoch: 0,
-            address: String::new(),
             pid: std::process::id(),
-            program: String::new(),
-            output: String::new(),
             maps: status.maps,
             maps_done: status.maps_done,
             reduces: status.reduces,
             reduces_done: status.reduces_done,
             running: status.running,
-            workers: 0,
             attempts: status.attempts,
             failures: status.failures,
             backups: status.backups,
-            seconds: 0.0,
             counters: status.counters,
+            ..Self::default()
         }
     }
 }
@@ -171,14 +166,9 @@ pub(crate) fn names(store: &mut Store) -> Result<Vec<JobId>> {
     let text = store.get(INDEX)?.unwrap_or_default();
     let text = String::from_utf8_lossy(&text);
     let mut seen = BTreeSet::new();
-    let mut names = Vec::new();
-    for id in text.lines().filter_map(|line| JobId::parse(line).ok()) {
-        // A name whose outcome was unknown is written twice.
-        if seen.insert(id.clone()) {
-            names.push(id);
-        }
-    }
-    Ok(names)
+    let ids = text.lines().filter_map(|line| JobId::parse(line).ok());
+    // A name whose outcome was unknown is written twice.
+    Ok(ids.filter(|id| seen.insert(id.clone())).collect())
 }
 
 /// What is known about this job.
@@ -198,14 +188,10 @@ pub(crate) fn look_for(store: &mut Store, id: &JobId) -> Result<Option<Seen>> {
     let keys = [id.key("end"), id.key("standing")];
     let found = store.get_all(&keys)?;
     let damaged = |error: serde_json::Error| Error::new(format!("the record of {id}: {error}"));
-    let end: Option<Finish> = match &found[0] {
-        Some(text) => Some(serde_json::from_slice(text).map_err(damaged)?),
-        None => None,
-    };
-    let standing: Option<Standing> = match &found[1] {
-        Some(text) => Some(serde_json::from_slice(text).map_err(damaged)?),
-        None => None,
-    };
+    let end = found[0].as_deref().map(serde_json::from_slice::<Finish>);
+    let standing = found[1].as_deref().map(serde_json::from_slice::<Standing>);
+    let end = end.transpose().map_err(damaged)?;
+    let standing = standing.transpose().map_err(damaged)?;
     let state = match &end {
         Some(Finish::Succeeded { .. }) => "succeeded",
         Some(Finish::Failed { .. }) => "failed",

@@ -30,9 +30,10 @@ pub(crate) mod tenure;
 use std::time::Duration;
 
 use clap::Args;
+use kvorum_client::Login;
 
 use crate::error::{Error, Result};
-use crate::store::client::{Address, Store};
+use crate::store::client::Store;
 use kvorum_secret::{random, to_hex};
 
 /// How long the store may be away before whoever asks it gives up: longer than its shards take to find
@@ -70,15 +71,9 @@ pub(crate) struct StoreOptions {
 impl StoreOptions {
     /// Connections to it, none of which is made yet. A request is repeated for so long.
     pub(crate) fn open(&self, patience: Duration) -> Store {
-        let address = Address {
-            seeds: self.cluster.clone(),
-            user: self.user.clone(),
-            password: self
-                .password
-                .clone()
-                .filter(|password| !password.is_empty()),
-        };
-        Store::new(address, patience)
+        let password = self.password.clone().filter(|text| !text.is_empty());
+        let login = Login::new(self.user.clone(), password);
+        Store::new(&self.cluster, login, patience)
     }
 
     /// The words that say the same to a process that is started, but for user and password.

@@ -8,10 +8,11 @@ use std::fmt;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use kvorum_client::Login;
 use serde::Serialize;
 
 use crate::store::JobId;
-use crate::store::client::{Address, Store};
+use crate::store::client::Store;
 use crate::store::jobs::{Seen, inspect, look_for, names};
 
 /// How many jobs the list has: the last ones.
@@ -45,13 +46,8 @@ impl Jobs {
     /// For a store that is reached at this address, HOST:PORT. Nothing is connected yet.
     #[must_use]
     pub fn new(address: String, password: Option<String>) -> Self {
-        let address = Address {
-            seeds: vec![address],
-            user: None,
-            password,
-        };
         Self(Mutex::new(Reader {
-            store: Store::new(address, PATIENCE),
+            store: Store::new(&[address], Login::new(None, password), PATIENCE),
             over: BTreeMap::new(),
             answers: BTreeMap::new(),
         }))

@@ -75,7 +75,7 @@ pub(crate) struct Tenure {
 impl Tenure {
     /// A new job of this name. Whoever looks for work finds it when this returns.
     pub(crate) fn create(store: Store, id: JobId, job: &Job, secret: &Secret) -> Result<Self> {
-        let mut this = Self::new(store, id, job.lease_ms)?;
+        let mut this = Self::new(store, id, job.lease_ms);
         // Before there is anything that could be taken over.
         this.claim(1)?;
         let place = StoredBatch {
@@ -99,7 +99,7 @@ impl Tenure {
             next,
             seal,
         } = read(&mut store, &id)?;
-        let mut this = Self::new(store, id, job.lease_ms)?;
+        let mut this = Self::new(store, id, job.lease_ms);
         (this.next, this.seal) = (next, seal);
         Ok((this, job, records))
     }
@@ -111,18 +111,17 @@ impl Tenure {
         Ok(from_hex::<MAC_LEN>(&self.seal).is_some_and(|seal| secret.verify(SEAL, &parts, &seal)))
     }
 
-    fn new(store: Store, id: JobId, lease_ms: u64) -> Result<Self> {
-        let by: [u8; 8] = random();
-        Ok(Self {
+    fn new(store: Store, id: JobId, lease_ms: u64) -> Self {
+        Self {
             store,
             id,
-            by: to_hex(&by),
+            by: to_hex(&random::<8>()),
             next: 0,
             seal: String::new(),
             pending: Vec::new(),
             lease: Duration::from_millis(lease_ms),
             renewed: Instant::now(),
-        })
+        }
     }
 
     /// The store and the name of the job, for keys that decide nothing.

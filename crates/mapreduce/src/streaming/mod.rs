@@ -53,11 +53,8 @@ type Environment = Vec<(String, OsString)>;
 
 /// What a command may know about its task, under the names that Hadoop gives it.
 fn environment(job: &Job, attempt: AttemptId, split: Option<&Split>) -> Environment {
-    let letter = if attempt.task.phase == Phase::Map {
-        'm'
-    } else {
-        'r'
-    };
+    let is_map = attempt.task.phase == Phase::Map;
+    let letter = if is_map { 'm' } else { 'r' };
     let task = format!("task_{letter}_{:06}", attempt.task.index);
     let reduces = if job.partitioner.is_per_map() {
         0
@@ -65,23 +62,16 @@ fn environment(job: &Job, attempt: AttemptId, split: Option<&Split>) -> Environm
         job.partitioner.count()
     };
     let of_task = [
-        (
-            "mapreduce_task_attempt_id".to_owned(),
-            format!("attempt_{attempt}"),
-        ),
-        ("mapreduce_task_id".to_owned(), task),
-        (
-            "mapreduce_task_partition".to_owned(),
-            attempt.task.index.to_string(),
-        ),
-        (
-            "mapreduce_task_ismap".to_owned(),
-            (attempt.task.phase == Phase::Map).to_string(),
-        ),
-        ("mapreduce_job_maps".to_owned(), job.maps.to_string()),
-        ("mapreduce_job_reduces".to_owned(), reduces.to_string()),
+        ("mapreduce_task_attempt_id", format!("attempt_{attempt}")),
+        ("mapreduce_task_id", task),
+        ("mapreduce_task_partition", attempt.task.index.to_string()),
+        ("mapreduce_task_ismap", is_map.to_string()),
+        ("mapreduce_job_maps", job.maps.to_string()),
+        ("mapreduce_job_reduces", reduces.to_string()),
     ];
-    let mut environment = Vec::from(of_task.map(|(name, value)| (name, OsString::from(value))));
+    let mut environment: Environment = of_task
+        .map(|(name, value)| (name.into(), value.into()))
+        .into();
     // Any one name would be wrong for most records of a split of several files.
     if let Some([piece]) = split.map(|split| &split.0[..]) {
         let file = piece.full_path().into_os_string();
@@ -276,8 +266,11 @@ impl Child {
         }
         while let Some(input) = &self.input {
             match input.try_send(block) {
-                Ok(()) => return Ok(()),
-                Err(TrySendError::Disconnected(_)) => self.input = None,
+                Ok(()) => break,
+                Err(TrySendError::Disconnected(_)) => {
+                    self.input = None;
+                    break;
+                }
                 Err(TrySendError::Full(back)) => {
                     block = back;
                     self.launch.beat()?;
@@ -289,10 +282,8 @@ impl Child {
                             std::thread::sleep(Duration::from_millis(1));
                         }
                     }
-                    continue;
                 }
             }
-            break;
         }
         Ok(())
     }
