@@ -67,6 +67,13 @@ enum Command {
     Manual { folder: PathBuf },
 }
 
+/// An event loop on the calling thread.
+fn runtime() -> Result<tokio::runtime::Runtime, String> {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    let runtime = builder.enable_all().build();
+    runtime.map_err(|error| format!("cannot start: {error}"))
+}
+
 fn main() -> ExitCode {
     let command = Arguments::parse().command;
     let warnings = environment::warnings(&Arguments::command());

@@ -215,11 +215,7 @@ struct Node {
 
 pub(crate) fn run(options: Options) -> Result<(), String> {
     check(&options)?;
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| format!("cannot start: {error}"))?;
-    runtime.block_on(async {
+    crate::runtime()?.block_on(async {
         let mut cluster = Cluster::new(options)?;
         let result = tokio::select! {
             result = cluster.live() => result,
@@ -276,7 +272,7 @@ pub(crate) fn check(options: &Options) -> Result<(), String> {
         if !dir.exists() {
             continue;
         }
-        let manifest = Manifest::load(&dir).map_err(|refusal| refusal.to_string())?;
+        let manifest = Manifest::load(&dir)?;
         let Some(manifest) = manifest else { continue };
         is_made = true;
         let made_with = manifest.plan.members.len();
@@ -547,7 +543,8 @@ impl Cluster {
                 if self.options.supervise {
                     node.restart_at = Some(Instant::now() + RESTART_PAUSE);
                 } else {
-                    println!("start it again with: {}", node.command_line(&self.program));
+                    let line = command_line(&self.program, node.arguments());
+                    println!("start it again with: {line}");
                 }
             }
             if self.nodes[place]
@@ -635,20 +632,12 @@ impl Node {
     /// The arguments with which anybody can start this node.
     fn arguments(&self) -> Vec<String> {
         let dir = std::path::absolute(&self.dir).unwrap_or_else(|_| self.dir.clone());
-        [
-            "node".to_owned(),
-            "--dir".to_owned(),
+        let (dir, listen) = (
             dir.display().to_string(),
-            "--listen".to_owned(),
-        ]
-        .into_iter()
-        .chain([format!("127.0.0.1:{}", self.port)])
-        .chain(self.more_arguments.clone())
-        .collect()
-    }
-
-    fn command_line(&self, program: &Path) -> String {
-        command_line(program, self.arguments())
+            format!("127.0.0.1:{}", self.port),
+        );
+        let own = ["node", "--dir", &dir, "--listen", &listen].map(str::to_owned);
+        [&own[..], &self.more_arguments].concat()
     }
 
     /// How it ended, once.

@@ -14,13 +14,14 @@
 
 use std::ffi::c_long;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use kvorum_node::Status;
 use kvorum_node::limits::LOG_CACHE_BYTES;
 use libmimalloc_sys::{mi_collect, mi_option_set_default, mi_option_t};
 
+use crate::control::lock;
 use crate::mail::{Mail, Mailbox};
 use crate::{memory, usage};
 
@@ -83,14 +84,12 @@ impl Allocator {
         thread.spawn(move || {
             let (available, mut is_exhausted) = (memory::of_process(nodes_here), false);
             while let Some(told) = told.upgrade() {
-                let demand = *told.lock().unwrap_or_else(PoisonError::into_inner);
+                let demand = *lock(&told);
                 // Asking for the usage allocates. mimalloc ignores a thread that never has.
                 if policy.gives_back(demand, usage::now().memory_bytes) {
                     collect(true);
                 }
-                told.lock()
-                    .unwrap_or_else(PoisonError::into_inner)
-                    .is_release_due |= policy.begins_pause();
+                lock(&told).is_release_due |= policy.begins_pause();
                 let second = Instant::now();
                 while second.elapsed() < Duration::from_secs(1) {
                     let (percent, pause) = look(available);
@@ -114,13 +113,7 @@ impl Allocator {
             state_bytes_max: status.memory_bytes_max,
             is_release_due: false,
         };
-        let told = &self.0;
-        if std::mem::replace(
-            &mut *told.lock().unwrap_or_else(PoisonError::into_inner),
-            demand,
-        )
-        .is_release_due
-        {
+        if std::mem::replace(&mut *lock(&self.0), demand).is_release_due {
             collect(false);
         }
     }

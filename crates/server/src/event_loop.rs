@@ -313,6 +313,7 @@ impl Core {
                 .tuning()
                 .get(front::Setting::SnapshotBandwidth);
             self.disk
+                .bulk
                 .grant(self.sockets.host.snapshot_rate(), bandwidth);
             self.follow_secrets();
             if self.published.elapsed() >= PUBLISH_INTERVAL {
@@ -405,7 +406,7 @@ impl Core {
     fn maybe_drop_stale_snapshots(&mut self) {
         if !self.stale_snapshots.is_empty() && self.sockets.host.wal().is_started() {
             for (group, number) in std::mem::take(&mut self.stale_snapshots) {
-                self.disk.drop_snapshot(group, number);
+                self.disk.bulk.remove(group, number);
             }
         }
     }
@@ -484,17 +485,17 @@ impl Core {
                 group,
                 number,
                 writer,
-            } => self.disk.store_snapshot(group, number, writer),
+            } => self.disk.bulk.store(group, number, writer),
             Effect::StorePiece {
                 group,
                 number,
                 piece,
                 is_last,
             } => {
-                let started = self.disk.store_piece((group, number), piece, is_last);
+                let started = self.disk.bulk.store_piece((group, number), piece, is_last);
                 self.need_thread("a snapshot", started);
             }
-            Effect::AbandonSnapshot { group, number } => self.disk.abandon_snapshot(group, number),
+            Effect::AbandonSnapshot { group, number } => self.disk.bulk.abandon(group, number),
             Effect::LoadState(reload) => self.need_thread("a state", self.disk.load_state(*reload)),
             Effect::ReadLog(read) => self.disk.read_log(read),
             Effect::GraphFiles(job) => self.disk.work_on_graphs(*job),
@@ -503,7 +504,7 @@ impl Core {
                 self.need_thread("a request", started);
             }
             Effect::Discard(discarded) => self.disk.discard(discarded),
-            Effect::DropSnapshot { group, number } => self.disk.drop_snapshot(group, number),
+            Effect::DropSnapshot { group, number } => self.disk.bulk.remove(group, number),
             Effect::Peers(peers) => self.follow_peers(event_loop, addresses(&peers)),
             Effect::Again => self.ends_again = true,
             Effect::Continue => self.goes_on = true,

@@ -438,16 +438,6 @@ impl KeptManifest {
     }
 }
 
-/// Why a directory cannot be used. The text says what to do.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Refusal(pub String);
-
-impl std::fmt::Display for Refusal {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
 impl Manifest {
     /// A node that has agreed to be `node` of this plan.
     #[must_use]
@@ -467,20 +457,18 @@ impl Manifest {
     ///
     /// # Errors
     /// If there is one that cannot be used, or data without one.
-    pub fn load(dir: &Path) -> Result<Option<Self>, Refusal> {
+    pub fn load(dir: &Path) -> Result<Option<Self>, String> {
         let path = dir.join(MANIFEST_FILE);
         let text = match std::fs::read(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 return no_data(dir).map(|()| None);
             }
-            Err(error) => {
-                return Err(Refusal(format!("cannot read {}: {error}", path.display())));
-            }
+            Err(error) => return Err(format!("cannot read {}: {error}", path.display())),
         };
         Self::parse(&text)
             .map(Some)
-            .map_err(|reason| Refusal(format!("{}: {reason}", path.display())))
+            .map_err(|reason| format!("{}: {reason}", path.display()))
     }
 
     /// Makes it durable.
@@ -579,21 +567,21 @@ fn split_line(text: &[u8]) -> Option<(&str, &[u8])> {
 }
 
 /// Insists that a directory without a manifest holds nothing of a node.
-fn no_data(dir: &Path) -> Result<(), Refusal> {
+fn no_data(dir: &Path) -> Result<(), String> {
     let entries = std::fs::read_dir(dir)
-        .map_err(|error| Refusal(format!("cannot read {}: {error}", dir.display())))?;
+        .map_err(|error| format!("cannot read {}: {error}", dir.display()))?;
     for entry in entries.flatten() {
         let name = entry.file_name();
         if name
             .to_str()
             .is_some_and(|name| name.starts_with("lane-") || name == "snapshots")
         {
-            return Err(Refusal(format!(
+            return Err(format!(
                 "{} holds a node's data but no {MANIFEST_FILE}, so the node has lost its identity. \
                  Move the directory aside and replace the node. If the node was the whole cluster, \
                  restore the directory from a backup",
                 dir.display()
-            )));
+            ));
         }
     }
     Ok(())
@@ -640,7 +628,7 @@ mod tests {
         let dir = TempDir::new("identity");
         std::fs::create_dir(dir.path().join("lane-0")).expect("made");
         let refused = Manifest::load(dir.path()).expect_err("refused");
-        assert!(refused.0.contains("has lost its identity"), "{refused}");
+        assert!(refused.contains("has lost its identity"), "{refused}");
     }
 
     #[test]

@@ -146,7 +146,7 @@ fn start(settings: Settings, logs: &Logs, jobs: Arc<ReadJobs>) -> Result<End, St
     let _lock = DirectoryLock::take(&settings.dir)?;
     let ports = Ports::bind(&settings)?;
     let http_port = bind(settings.http, "http")?;
-    let manifest = Manifest::load(&settings.dir).map_err(|refusal| refusal.0)?;
+    let manifest = Manifest::load(&settings.dir)?;
     check_secret(&settings, manifest.as_ref())?;
     if let Some(password) = &settings.password {
         // A new node asks others about their cluster before it has the secret.

@@ -341,9 +341,7 @@ enum Settled {
 /// Counts a reply, or says that the request has to be sent again.
 fn settle(shared: &Shared, job: Job, reply: &[u8]) -> Settled {
     let mut tally = shared.tally.borrow_mut();
-    if let Some(text) = reply.strip_prefix(b"-") {
-        let text = String::from_utf8_lossy(text);
-        let text = text.trim_end();
+    if let Some(text) = &kvorum_client::error_text(reply) {
         match Retry::of(text).filter(|_| shared.options.cluster) {
             Some(Retry::Moved(slot, to)) => {
                 shared.places.borrow_mut().moved(slot, to);

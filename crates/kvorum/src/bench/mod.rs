@@ -19,7 +19,7 @@ mod scale;
 mod tally;
 
 use std::ops::RangeInclusive;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand, value_parser};
@@ -148,4 +148,8 @@ pub(crate) fn run(options: Options) -> Result<(), String> {
 /// A number of bytes within these bounds.
 fn size<const LEAST: u32, const MOST: u32>(text: &str) -> Result<u32, String> {
     kvorum_base::size::parse_size(text, LEAST.into()..=MOST.into()).map(|bytes| bytes as u32)
+}
+
+fn write(path: &Path, text: &str) -> Result<(), String> {
+    std::fs::write(path, text).map_err(|error| format!("cannot write {}: {error}", path.display()))
 }

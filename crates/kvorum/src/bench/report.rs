@@ -87,8 +87,7 @@ pub(crate) fn print(options: &RunOptions, totals: &Totals) -> Result<(), String>
     };
     let json = serde_json::to_string_pretty(&result).map_err(|error| error.to_string())?;
     if let Some(path) = &options.out {
-        std::fs::write(path, format!("{json}\n"))
-            .map_err(|error| format!("cannot write {}: {error}", path.display()))?;
+        super::write(path, &format!("{json}\n"))?;
     }
     if options.json {
         println!("{json}");

@@ -58,10 +58,7 @@ pub(crate) fn run(options: &RunOptions) -> Result<(), String> {
 
 /// Fills if that is wanted, and measures.
 pub(super) fn measure(options: &RunOptions) -> Result<Totals, String> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| format!("cannot start: {error}"))?;
+    let runtime = crate::runtime()?;
     let keys = Keys::new(options)?;
     let room = raise_descriptors(options.clients);
     if room < options.clients {

@@ -142,8 +142,7 @@ impl Looking {
 
 fn base(cluster: &[String], login: &LoginFlags, as_json: bool) -> Result<(), String> {
     let connector = connector_of(cluster, login);
-    let survey = Survey::take(cluster);
-    survey.entrances()?;
+    let survey = Survey::take_answered(cluster)?;
     if facts(&survey, &[]).journal().is_none() {
         return Err(
             "this cluster writes no journal: name the source with --cluster. Its nodes need \
@@ -155,8 +154,8 @@ fn base(cluster: &[String], login: &LoginFlags, as_json: bool) -> Result<(), Str
     let record = loop {
         sleep(POLL);
         let survey = Survey::take(cluster);
-        let nodes = survey.running().flat_map(|process| &process.status);
-        let records = nodes
+        let records = survey
+            .statuses()
             .filter(|node| node.journal.is_some())
             .filter(|node| {
                 node.manager

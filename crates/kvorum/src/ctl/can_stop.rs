@@ -55,9 +55,8 @@ pub(super) fn run(named: &[String], options: &Options, json: bool) -> Result<(),
 }
 
 fn obstacles(named: &[String], node: &str) -> Result<Vec<String>, String> {
-    let first = Survey::take(named);
+    let first = Survey::take_answered(named)?;
     let began = Instant::now();
-    first.entrances()?;
     let node = member_of(&first, node)
         .ok_or_else(|| format!("The cluster has no node {node}: see `kvorum ctl nodes list`."))?;
     loop {

@@ -27,23 +27,14 @@ pub(super) struct Options {
 }
 
 pub(super) fn run(options: Options) -> Result<(), String> {
-    let Options {
-        from,
-        of_cluster: cluster,
-        pattern,
-        since,
-        follow: follows,
-    } = options;
-    match feed::print(
-        &feed::Options {
-            from,
-            cluster,
-            pattern,
-            since,
-            follows,
-        },
-        &mut BufWriter::new(stdout().lock()),
-    ) {
+    let options = feed::Options {
+        from: options.from,
+        cluster: options.of_cluster,
+        pattern: options.pattern,
+        since: options.since,
+        follows: options.follow,
+    };
+    match feed::print(&options, &mut BufWriter::new(stdout().lock())) {
         Err(Error::Write(_, error)) if error.kind() == ErrorKind::BrokenPipe => {
             std::process::exit(crate::BROKEN_PIPE)
         }

@@ -7,6 +7,7 @@ use clap::{Args, Subcommand};
 use kvorum_secret::Secret;
 use kvorum_server::control::client;
 use kvorum_server::control::cluster::{Carried, ClusterLayout, ConfigInfo, Given, Issuer, Order};
+use kvorum_server::control::health::group_name;
 use kvorum_server::control::status::{MoveStatus, ProcessStatus};
 
 use super::survey::entrances;
@@ -304,10 +305,7 @@ pub(super) fn print_shards(layout: &ClusterLayout) {
         );
     }
     for recovery in &layout.recoveries {
-        let what = match recovery.shard {
-            0 => "the shard manager".to_owned(),
-            shard => format!("shard {shard}"),
-        };
+        let what = group_name(recovery.shard);
         println!(
             "  {what} lost its majority and was recovered from node {} at entry {}: writes that \
              only the other replicas had are lost",

@@ -13,20 +13,12 @@ const LOST_S: u64 = 10;
 /// What decides the cluster's health.
 pub(super) fn facts<'a>(survey: &'a Survey, routers: &'a [RouterView]) -> Facts<'a> {
     let members = survey.members.iter().map(|(node, member)| {
-        (
-            *node,
-            member
-                .status
-                .as_ref()
-                .ok_or(member.error.as_deref().unwrap_or_default()),
-        )
+        let error = member.error.as_deref().unwrap_or_default();
+        (*node, member.status.as_ref().ok_or(error))
     });
     let copies = survey.outsiders.iter().filter(|other| survey.is_own(other));
     Facts {
-        now_ms: std::time::UNIX_EPOCH
-            .elapsed()
-            .unwrap_or_default()
-            .as_millis() as u64,
+        now_ms: kvorum_transfer::units::now_ms() as u64,
         layout: survey.layout.as_ref(),
         members: members.collect(),
         running_twice: copies.filter_map(|other| other.node).collect(),

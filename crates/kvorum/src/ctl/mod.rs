@@ -223,6 +223,12 @@ struct InitOptions {
     json: bool,
 }
 
+impl InitOptions {
+    fn secret(&self) -> Result<Option<Secret>, String> {
+        self.secret_file.as_deref().map(Secret::read).transpose()
+    }
+}
+
 #[derive(Args)]
 struct StatusOptions {
     /// Print only the health, and exit as a monitoring plug-in: 0 OK, 1 warning, 2 critical, 3 unknown
@@ -294,11 +300,7 @@ pub(crate) fn run(options: Options) -> Result<(), String> {
 }
 
 fn init(options: &InitOptions) -> Result<(), String> {
-    let secret = options
-        .secret_file
-        .as_deref()
-        .map(Secret::read)
-        .transpose()?;
+    let secret = options.secret()?;
     let nodes = u16::try_from(options.nodes.len()).unwrap_or(u16::MAX);
     let shape = shape(options.shards, options.replicas, nodes);
     let http: Vec<String> = options
@@ -350,11 +352,7 @@ fn take_credentials(command: &Command) -> Result<(), String> {
             }
             options.access.secret()?
         }
-        Command::Init(options) => options
-            .secret_file
-            .as_deref()
-            .map(Secret::read)
-            .transpose()?,
+        Command::Init(options) => options.secret()?,
         _ => {
             std::env::var_os("KVORUM_SECRET_FILE").and_then(|file| Secret::read(file.as_ref()).ok())
         }

@@ -96,8 +96,7 @@ pub(super) fn run(named: &[String], command: &Command, access: &Access) -> Resul
 
 impl<'a> Nodes<'a> {
     fn ask(named: &'a [String], secret: Option<Secret>) -> Result<Self, String> {
-        let survey = Survey::take(named);
-        survey.entrances()?;
+        let survey = Survey::take_answered(named)?;
         let (mut answering, mut unable) = (BTreeMap::new(), BTreeSet::new());
         for (node, answer) in survey.members {
             let is_running = answer.status.as_ref().is_some_and(|process| {
@@ -263,10 +262,7 @@ impl<'a> Nodes<'a> {
         while progress.1.elapsed() < PATIENCE {
             std::thread::sleep(LOOK);
             let survey = Survey::take(self.named);
-            let statuses = survey
-                .running()
-                .filter_map(|process| process.status.as_ref());
-            let replicas = statuses.flat_map(|status| status.replicas());
+            let replicas = survey.statuses().flat_map(|status| status.replicas());
             let awake = Vec::from_iter(
                 replicas.filter(|one| one.group == shard && one.paused_at.is_none()),
             );

@@ -191,8 +191,7 @@ fn wait(named: &[String], what: &str, is_so: impl Fn(&Survey) -> bool) -> Result
 }
 
 fn list(named: &[String], database: Option<u8>, access: &Access) -> Result<(), String> {
-    let survey = Survey::take(named);
-    survey.entrances()?;
+    let survey = Survey::take_answered(named)?;
     let is_meant = |range: &&RangeInfo| database.is_none_or(|database| range.database == database);
     let ranges: Vec<_> = survey.ranges().iter().filter(is_meant).collect();
     if let Err(advice) = require_bounds(&survey) {

@@ -74,8 +74,7 @@ pub(super) fn run(options: &Options) -> Result<(), String> {
 }
 
 fn started_manifest(dir: &Path) -> Result<Manifest, String> {
-    let manifest = Manifest::load(dir).map_err(|refusal| refusal.to_string())?;
-    manifest
+    Manifest::load(dir)?
         .filter(|manifest| manifest.state == State::Started)
         .ok_or_else(|| {
             format!(

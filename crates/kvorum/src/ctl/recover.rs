@@ -257,18 +257,15 @@ fn look_until_sure(nodes: &[String], only: Option<&str>) -> Result<Vec<Group>, S
 /// The groups that are meant, with the replicas that are left.
 fn look(nodes: &[String], only: Option<&str>) -> Result<Vec<Group>, String> {
     let layout = layout(nodes)?;
-    let mut groups: Vec<Group> = vec![Group {
-        number: MANAGER,
-        name: "manager".to_owned(),
+    let group = |number, name: &str| Group {
+        number,
+        name: name.to_owned(),
         left: Vec::new(),
-    }];
+    };
+    let mut groups = vec![group(MANAGER, "manager")];
     let serving = layout.shards.iter();
     let serving = serving.filter(|shard| matches!(shard.state.as_str(), "serving" | "leaving"));
-    groups.extend(serving.map(|shard| Group {
-        number: shard.shard,
-        name: shard.name.clone(),
-        left: Vec::new(),
-    }));
+    groups.extend(serving.map(|shard| group(shard.shard, &shard.name)));
     if let Some(only) = only {
         groups.retain(|group| group.argument() == only || group.name == only);
         if groups.is_empty() {

@@ -146,8 +146,7 @@ fn look<T>(cluster: &[String], read: impl Fn(&Facts<'_>) -> T) -> T {
 
 /// The nodes whose memory is too small for a promotion. Warns of those that do not tell their limit.
 fn find_shortage(cluster: &[String]) -> Result<Option<String>, String> {
-    let survey = Survey::take(cluster);
-    survey.entrances()?;
+    let survey = Survey::take_answered(cluster)?;
     let facts = facts(&survey, &[]);
     let limit = |node| facts.status(node)?.standby.as_ref()?.memory_max_bytes;
     if let Some(unknown) = facts.nodes_are("down or not upgraded", |node| limit(node).is_none()) {
@@ -227,8 +226,7 @@ fn await_last_mark(cluster: &[String], row: &str) -> Result<(), String> {
 }
 
 fn status(cluster: &[String], as_json: bool) -> Result<(), String> {
-    let survey = Survey::take(cluster);
-    survey.entrances()?;
+    let survey = Survey::take_answered(cluster)?;
     let facts = facts(&survey, &[]);
     let (standby, journal, closed) = (facts.standby(), facts.journal(), facts.is_closed());
     let faults = facts.unfit_standby().into_iter().flatten();

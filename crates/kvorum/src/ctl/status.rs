@@ -99,8 +99,7 @@ fn facts_with_lag<'a>(survey: &'a Survey, routers: &'a [RouterView]) -> Facts<'a
 
 /// The routers as a node sees them, if any has a link. This machine may not reach them.
 fn routers(survey: &Survey) -> Vec<RouterView> {
-    let mut nodes = survey.running().flat_map(|process| &process.status);
-    if nodes.all(|node| node.routers.is_empty()) {
+    if survey.statuses().all(|node| node.routers.is_empty()) {
         return Vec::new();
     }
     let overview = |http: &String| get_soon::<Overview>(http, "/api/v1/overview").ok();
@@ -130,10 +129,7 @@ fn print_fault(fault: &Fault) {
 
 /// A healthy shard refuses the keys that it has lent to one without a primary.
 fn print_stuck_loans(survey: &Survey) {
-    let groups = survey
-        .running()
-        .flat_map(|process| &process.status)
-        .flat_map(|status| &status.groups);
+    let groups = survey.statuses().flat_map(|status| &status.groups);
     for group in groups.filter(|group| group.role == "leader") {
         for (home, loans) in group
             .lent

@@ -28,8 +28,7 @@ pub(super) fn print(survey: &Survey) {
     for (node, member) in &survey.members {
         println!("  {}", member_line(survey, *node, member));
     }
-    let members = survey.members.iter();
-    if let Some(line) = one_redis_line(members.filter_map(|(_, member)| member.status.as_ref())) {
+    if let Some(line) = one_redis_line(survey.running()) {
         println!("  {line}");
     }
     if let Some(line) = survey.layout.as_ref().and_then(survival_note) {
@@ -49,8 +48,8 @@ fn transfers(survey: &Survey, primary: &GroupStatus) -> impl Iterator<Item = Str
             follower.node, follower.catch_up?
         ))
     });
-    let statuses = survey.running().flat_map(|process| &process.status);
-    let moves = statuses
+    let moves = survey
+        .statuses()
         .filter(|status| Some(status.node) == primary.primary)
         .flat_map(|status| &status.moves)
         .filter(|moving| moving.from == primary.group);

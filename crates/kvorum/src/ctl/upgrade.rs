@@ -54,8 +54,7 @@ struct NodeReport {
 }
 
 pub(super) fn run(named: &[String], command: &Command, access: &Access) -> Result<(), String> {
-    let survey = Survey::take(named);
-    survey.entrances()?;
+    let survey = Survey::take_answered(named)?;
     let mut report = Report::of(&survey);
     if report.level == 0 {
         return Err(
@@ -193,8 +192,7 @@ impl Report {
             }
         });
         let nodes: Vec<_> = nodes.collect();
-        let statuses = survey.running().flat_map(|process| &process.status);
-        let replicas = statuses.flat_map(|status| status.replicas());
+        let replicas = survey.statuses().flat_map(|status| status.replicas());
         let loaded = replicas.filter(|replica| !replica.loading && replica.role != "waiting");
         let level = loaded.map(|replica| replica.level).max().unwrap_or(0);
         let groups = survey.needed_groups();

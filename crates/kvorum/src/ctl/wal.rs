@@ -11,9 +11,8 @@ use kvorum_server::identity::Manifest;
 
 /// Prints every record of this directory's log.
 pub(crate) fn dump(dir: &Path) -> Result<(), String> {
-    let manifest = Manifest::load(dir).map_err(|refusal| refusal.to_string())?;
-    let manifest =
-        manifest.ok_or_else(|| format!("{} is not a node's directory", dir.display()))?;
+    let manifest = Manifest::load(dir)?
+        .ok_or_else(|| format!("{} is not a node's directory", dir.display()))?;
     let segments =
         list(dir, 0).map_err(|error| format!("cannot read {}: {error}", dir.display()))?;
     let out = std::io::stdout().lock();

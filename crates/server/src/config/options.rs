@@ -413,23 +413,20 @@ impl NodeOptions {
         &self,
         [listen, replica_listen, peer_listen, http]: [&Listen; 4],
     ) -> Result<Advertised, String> {
+        let host = host_of(&self.advertise);
         Ok(Advertised {
             client: advertise(&[&self.advertise], listen, "advertise")?,
             replica: advertise(
-                &[&self.advertise_replica, &host_of(&self.advertise)],
+                &[&self.advertise_replica, &host],
                 replica_listen,
                 "advertise-replica",
             )?,
             peer: advertise(
-                &[&self.advertise_peer, &host_of(&self.advertise)],
+                &[&self.advertise_peer, &host],
                 peer_listen,
                 "advertise-peer",
             )?,
-            http: advertise(
-                &[&self.advertise_http, &host_of(&self.advertise)],
-                http,
-                "advertise-http",
-            )?,
+            http: advertise(&[&self.advertise_http, &host], http, "advertise-http")?,
             zone: self.zone.clone().filter(|zone| !zone.is_empty()),
         })
     }

@@ -143,12 +143,8 @@ impl Records {
     }
 
     pub(crate) fn stage_of(&self, place: Place) -> Option<Stage> {
-        Some(
-            self.all
-                .iter()
-                .find(|record| record.crash.place() == place)?
-                .stage,
-        )
+        let record = self.all.iter().find(|record| record.crash.place() == place);
+        record.map(|record| record.stage)
     }
 
     pub(crate) fn set(&mut self, crash: Crash, replica: u64, stage: Stage) {

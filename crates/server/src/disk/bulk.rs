@@ -121,11 +121,14 @@ impl Bulk {
         self.worker.writing.load(Ordering::Relaxed) > 0
     }
 
-    pub(super) fn grant(&self, rate: Option<u64>, bandwidth: Option<u64>) {
+    /// Limits snapshot files to `rate` bytes a second; `None` for no limit. `bandwidth` replaces the
+    /// bandwidth of the settings.
+    pub(crate) fn grant(&self, rate: Option<u64>, bandwidth: Option<u64>) {
         self.worker.limits.grant(rate, bandwidth);
     }
 
-    pub(super) fn store(&mut self, group: GroupId, number: u64, writer: Box<SnapshotWriter>) {
+    /// Writes a snapshot file; a report follows.
+    pub(crate) fn store(&mut self, group: GroupId, number: u64, writer: Box<SnapshotWriter>) {
         let token = Arc::new(());
         let wanted = Arc::downgrade(&token);
         self.wanted.insert(group, (number, token));
@@ -137,7 +140,8 @@ impl Bulk {
         });
     }
 
-    pub(super) fn store_piece(
+    /// Adds a piece to a snapshot file that arrives; a report follows.
+    pub(crate) fn store_piece(
         &mut self,
         file: (GroupId, u64),
         piece: Bytes,
@@ -160,13 +164,15 @@ impl Bulk {
         Ok(())
     }
 
-    pub(super) fn abandon(&mut self, group: GroupId, number: u64) {
+    /// Stops writing a snapshot file, and removes it.
+    pub(crate) fn abandon(&mut self, group: GroupId, number: u64) {
         self.arriving.remove(&(group, number));
         self.wanted
             .retain(|of, (own, _)| (*of, *own) != (group, number));
     }
 
-    pub(super) fn remove(&self, group: GroupId, number: u64) {
+    /// Removes a snapshot file.
+    pub(crate) fn remove(&self, group: GroupId, number: u64) {
         let _ = self.removals.send((group, number));
     }
 }

@@ -64,13 +64,7 @@ impl Faults {
     /// # Errors
     /// If the write is to fail.
     pub fn before_write(&self) -> io::Result<()> {
-        if self.says("write-fail") {
-            Err(io::Error::from_raw_os_error(EIO))
-        } else if self.says("write-full") {
-            Err(io::ErrorKind::StorageFull.into())
-        } else {
-            Ok(())
-        }
+        self.error_if_told("write-fail", "write-full")
     }
 
     /// To be called before each sync of the log. May take long.
@@ -87,9 +81,14 @@ impl Faults {
         if let Some(millis) = number_in(&text, "sync-delay-ms ") {
             std::thread::sleep(Duration::from_millis(millis));
         }
-        if self.says("sync-fail") {
+        self.error_if_told("sync-fail", "sync-full")
+    }
+
+    /// An I/O error if the file has the word `fail`, or a full disk if it has the word `full`.
+    fn error_if_told(&self, fail: &str, full: &str) -> io::Result<()> {
+        if self.says(fail) {
             Err(io::Error::from_raw_os_error(EIO))
-        } else if self.says("sync-full") {
+        } else if self.says(full) {
             Err(io::ErrorKind::StorageFull.into())
         } else {
             Ok(())

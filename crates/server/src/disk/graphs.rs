@@ -77,11 +77,7 @@ fn store(
 ) -> io::Result<()> {
     make_dir(dir)?;
     let (unfinished, mut piece) = (dir.join("unfinished"), Vec::new());
-    let mut file = private_file()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .open(&unfinished)?;
+    let mut file = private_file().truncate(true).open(&unfinished)?;
     loop {
         let is_last = encode(&mut piece);
         file.write_all(&std::mem::take(&mut piece))?;

@@ -39,9 +39,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kvorum_base::GroupId;
 use kvorum_node::Discarded;
-use kvorum_node::format::patch::SnapshotWriter;
 use kvorum_node::graph_files::GraphFiles;
 use kvorum_node::log::LogRead;
 use kvorum_node::replay::Reload;
@@ -87,7 +85,8 @@ pub struct Disk {
     policy: SyncPolicy,
     appends: Sender<Append>,
     segments: Sender<SegmentJob>,
-    bulk: bulk::Bulk,
+    /// Stores and removes snapshot files.
+    pub(crate) bulk: bulk::Bulk,
     reads: Sender<Box<LogRead>>,
     graphs: Sender<GraphFiles>,
     discards: Sender<Discarded>,
@@ -246,26 +245,6 @@ impl Disk {
         let _ = self.segments.send(SegmentJob::Free(segment));
     }
 
-    /// Writes a snapshot file; a report follows.
-    pub fn store_snapshot(&mut self, group: GroupId, number: u64, writer: Box<SnapshotWriter>) {
-        self.bulk.store(group, number, writer);
-    }
-
-    /// Adds a piece to a snapshot file that arrives; a report follows.
-    pub fn store_piece(
-        &mut self,
-        file: (GroupId, u64),
-        piece: Bytes,
-        is_last: bool,
-    ) -> io::Result<()> {
-        self.bulk.store_piece(file, piece, is_last)
-    }
-
-    /// Stops writing a snapshot file, and removes it.
-    pub fn abandon_snapshot(&mut self, group: GroupId, number: u64) {
-        self.bulk.abandon(group, number);
-    }
-
     /// Reads old entries; a report follows.
     pub fn read_log(&self, read: Box<LogRead>) {
         let _ = self.reads.send(read);
@@ -281,20 +260,9 @@ impl Disk {
         })
     }
 
-    /// So many bytes a second are left for snapshot files; `None` for any number. `bandwidth` replaces
-    /// that of the settings.
-    pub fn grant(&self, rate: Option<u64>, bandwidth: Option<u64>) {
-        self.bulk.grant(rate, bandwidth);
-    }
-
     /// Drops something large.
     pub fn discard(&self, discarded: Discarded) {
         let _ = self.discards.send(discarded);
-    }
-
-    /// Removes a snapshot file.
-    pub fn drop_snapshot(&self, group: GroupId, number: u64) {
-        self.bulk.remove(group, number);
     }
 }
 

@@ -100,11 +100,11 @@ impl Watch {
                 .path()
                 .extension()
                 .is_some_and(|extension| extension == "tmp");
-            *if is_unfinished {
-                &mut unfinished
-            } else {
-                &mut stored
-            } += entry.metadata().map_or(0, |file| file.len());
+            let bytes = entry.metadata().map_or(0, |file| file.len());
+            match is_unfinished {
+                true => unfinished += bytes,
+                false => stored += bytes,
+            }
         }
         // Read after the files, so that one which is removed meanwhile is not missed.
         let free = self.files.remover().unfreed_bytes() + free_bytes(&self.snapshots)?;

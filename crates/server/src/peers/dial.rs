@@ -156,11 +156,8 @@ pub(crate) async fn accept_peers(event_loop: Rc<EventLoop>, listener: TcpListene
             continue;
         }
         handshakes.set(handshakes.get() + 1);
-        let (event_loop, identity) = (
-            event_loop.clone(),
-            Rc::clone(&event_loop.core().mesh.identity),
-        );
-        let handshakes = handshakes.clone();
+        let identity = Rc::clone(&event_loop.core().mesh.identity);
+        let (event_loop, handshakes) = (event_loop.clone(), handshakes.clone());
         tokio::task::spawn_local(async move {
             answer(&event_loop, &identity, stream).await;
             handshakes.set(handshakes.get() - 1);

@@ -136,23 +136,13 @@ pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         return Err(refused(&reason));
     }
     let nonce: [u8; NONCE_LEN] = random();
-    let mut answer = vec![OK];
-    answer.extend_from_slice(&nonce);
-    answer.extend_from_slice(
-        &identity
-            .secrets
-            .current
-            .mac("kvorum acceptor", &[&hello, &nonce]),
-    );
-    say(stream, &answer).await?;
+    let secret = &identity.secrets.current;
+    let mac = secret.mac("kvorum acceptor", &[&hello, &nonce]);
+    say(stream, &[&[OK][..], &nonce, &mac].concat()).await?;
 
     let mut proof = [0; MAC_LEN];
     stream.read_exact(&mut proof).await?;
-    if !identity
-        .secrets
-        .current
-        .verify("kvorum dialer", &[&hello, &nonce], &proof)
-    {
+    if !secret.verify("kvorum dialer", &[&hello, &nonce], &proof) {
         say(stream, &[REFUSED_PROOF]).await?;
         return Err(refused(&format!(
             "Refused node {}: it does not know the cluster's secret.",

@@ -46,7 +46,7 @@ pub(crate) struct LinkOut {
     secret: Secret,
     /// A link by a new secret takes its place, so its end is no sign that the other node has ended.
     is_renewed: bool,
-    reader: Option<AbortHandle>,
+    reader: AbortHandle,
     /// Dropped with the link: whoever dialled it waits for that.
     _ended: oneshot::Sender<()>,
     queue: VecDeque<Bytes>,
@@ -133,23 +133,19 @@ impl Core {
         }
         let (read, socket) = (stream.reader, stream.writer);
         let serial = self.peers.next_serial();
+        let reading = read_link(event_loop.clone(), node, link, serial, read);
         let out = LinkOut {
             socket,
             serial,
             secret: secret.clone(),
             is_renewed: false,
-            reader: None,
+            reader: tokio::task::spawn_local(reading).abort_handle(),
             _ended: end,
             queue: VecDeque::new(),
             queue_bytes: 0,
             blocked: false,
         };
         self.peers.links.insert(key, out);
-        let task =
-            tokio::task::spawn_local(read_link(event_loop.clone(), node, link, serial, read));
-        if let Some(out) = self.peers.links.get_mut(&key) {
-            out.reader = Some(task.abort_handle());
-        }
         if self.peers.journal.link_up(node, Instant::now()) {
             tracing::info!(peer = %node, ?link, "link up");
         }
@@ -168,7 +164,7 @@ impl Core {
             return;
         }
         let out = self.peers.links.remove(&key).expect("it was just there");
-        out.reader.iter().for_each(AbortHandle::abort);
+        out.reader.abort();
         if out.is_renewed {
             return;
         }

@@ -77,14 +77,8 @@ impl Mesh {
     }
 
     fn stop_dialling(&mut self, node: NodeId) {
-        for task in self
-            .dialled
-            .remove(&node)
-            .map(|dialled| dialled.tasks)
-            .iter()
-            .flatten()
-        {
-            task.abort();
+        if let Some(dialled) = self.dialled.remove(&node) {
+            dialled.tasks.iter().for_each(AbortHandle::abort);
         }
     }
 }

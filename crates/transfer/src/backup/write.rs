@@ -315,16 +315,10 @@ fn list_of(moment: Moment, topology: &Topology, last: Option<&Backup>, order: &O
         every_ms: order.every_ms,
         missing: missing.runs().collect(),
         uncertain: moment.uncertain.runs().collect(),
-        ordered: Vec::new(),
-        parent: None,
-        peaks: None,
-        journal: None,
         keys: moment.keys,
         memory_bytes: topology.memory_bytes,
         views: moment.views,
-        functions: Piece::default(),
-        files: Vec::new(),
-        rows: Vec::new(),
+        ..Backup::default()
     }
 }
 

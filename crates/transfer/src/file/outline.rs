@@ -15,6 +15,7 @@ use crate::source::{NO_END, PART_BYTES, WORDS_MAX};
 use crate::streams::Words;
 use crate::target::is_too_long;
 
+#[derive(Default)]
 pub(crate) struct Outline {
     kind: Option<Kind>,
     is_single: bool,
@@ -44,17 +45,9 @@ impl Outline {
         Self {
             kind,
             now_ms,
-            loss: None,
             is_single: plain.is_some_and(PlainType::is_single),
             words: plain.map(|_| Vec::new()),
-            parts: 0,
-            bytes: 0,
-            digest: 0,
-            group: 0,
-            pending: BTreeSet::new(),
-            field_ends: Vec::new(),
-            first_end: None,
-            has_producers: false,
+            ..Self::default()
         }
     }
 

@@ -13,7 +13,7 @@ pub(super) mod chart;
 pub(super) mod result;
 mod slices;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::{Args, value_parser};
@@ -22,10 +22,10 @@ use kvorum_server::control::status::{NodeStatus, ProcessStatus};
 
 use self::result::{Point, ScaleResult, Settings};
 use self::slices::{Slice, Slices};
-use super::RunOptions;
 use super::keys::Distribution;
 use super::run::measure;
 use super::tally::Totals;
+use super::{RunOptions, write};
 use crate::shards::REPLICAS_DEFAULT;
 use crate::up::{self, Cluster};
 
@@ -173,10 +173,7 @@ fn election_ms(slice: Option<Slice>) -> u64 {
 /// One size: a new cluster, which is gone afterwards.
 fn measure_size(options: &ScaleOptions, settings: &Settings, nodes: u16) -> Result<Point, String> {
     eprintln!("nodes: {nodes}");
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| format!("cannot start: {error}"))?;
+    let runtime = crate::runtime()?;
     let dir = options
         .out
         .join(format!("data-{}-{nodes}", std::process::id()));
@@ -334,10 +331,6 @@ fn copies(before: Counted, after: Counted) -> Result<f64, String> {
         (Some(replicated), Some(writes)) => Ok(replicated as f64 / writes.max(1) as f64),
         _ => Err("a node restarted during the measurement".to_owned()),
     }
-}
-
-fn write(path: &Path, text: &str) -> Result<(), String> {
-    std::fs::write(path, text).map_err(|error| format!("cannot write {}: {error}", path.display()))
 }
 
 fn table(result: &ScaleResult) {

@@ -6,10 +6,12 @@
 //! kernel takes no quota under a millisecond, so the smallest slices have longer periods.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+
+use crate::bench::write;
 
 /// The period, where the quota allows it.
 const PERIOD_US: u32 = 5000;
@@ -123,10 +125,6 @@ impl Drop for Slices {
             }
         }
     }
-}
-
-fn write(path: &Path, text: &str) -> Result<(), String> {
-    fs::write(path, text).map_err(|error| format!("cannot write {}: {error}", path.display()))
 }
 
 /// Where the groups for processor time are, by the list of what is mounted.

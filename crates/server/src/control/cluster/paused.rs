@@ -166,7 +166,7 @@ impl Shared {
     }
 
     /// Looks at the node after all earlier mail.
-    async fn inspect<T: Send + 'static>(
+    pub(crate) async fn inspect<T: Send + 'static>(
         &self,
         look: impl FnOnce(&Node) -> T + Send + 'static,
     ) -> Result<T, Failure> {

@@ -17,7 +17,6 @@ use kvorum_base::{GroupId, Prng};
 use kvorum_kv::Keyspace;
 use kvorum_secret::{random_id, to_hex};
 use serde::Deserialize;
-use tokio::sync::oneshot;
 
 use super::keys::bytes_of;
 use super::top::{COUNT_MAX, LargeKey, Prefix, Top};
@@ -26,7 +25,6 @@ use super::{Refusal, shown, unavailable};
 use crate::control::Shared;
 use crate::control::http::blocking::BUSY;
 use crate::credentials::{self, CHALLENGE};
-use crate::mail::{Inspection, Mail};
 
 pub(super) const PATH: &str = "/api/v1/top/sizes";
 
@@ -91,12 +89,11 @@ pub(super) async fn measure(
     shards: Vec<u64>,
     filter: Filter,
 ) -> Result<Top, Refusal> {
-    let (reply_to, replied) = oneshot::channel();
-    shared.mail(Mail::Inspect(Inspection(Box::new(move |node| {
+    let replied = shared.inspect(move |node| {
         let keyspace = |shard: &u64| Some(node.inspect(GroupId(*shard))?.state?.1);
         let keyspaces: Option<Vec<_>> = shards.iter().map(keyspace).collect();
-        let _ = reply_to.send(keyspaces.map(|all| walk(&all, filter)));
-    }))));
+        keyspaces.map(|all| walk(&all, filter))
+    });
     let walk = replied.await.map_err(|_| unavailable(NOT_RUNNING))?;
     let walk =
         walk.ok_or_else(|| unavailable("a shard is loading or runs a large request: try again\n"))?;

@@ -18,7 +18,7 @@ use crate::control::client::{Error, get_soon};
 use crate::control::cluster::{ClusterLayout, NodeInfo};
 use crate::control::overview::address_taken;
 use crate::control::status::ranges::RangeInfo;
-use crate::control::status::{GroupStatus, ProcessStatus, last_heard};
+use crate::control::status::{GroupStatus, NodeStatus, ProcessStatus, last_heard};
 
 /// The group of the shard manager.
 pub const MANAGER: u64 = 0;
@@ -128,6 +128,13 @@ impl Survey {
     /// Asks the named nodes, or the default ones, and all nodes that they know of.
     pub fn take(named: &[String]) -> Self {
         Self::from_named(ask_named(named))
+    }
+
+    /// As [`Self::take`], but fails if no member answers.
+    pub fn take_answered(named: &[String]) -> Result<Self, String> {
+        let survey = Self::take(named);
+        survey.entrances()?;
+        Ok(survey)
     }
 
     /// Takes surveys, `interval` apart, until `check` accepts one. `None` after `timeout`.
@@ -244,15 +251,13 @@ impl Survey {
                 Some(silent) => silent.error.clone(),
                 None => Some("the node has just joined and was not asked yet".to_owned()),
             };
-            (
-                node,
-                Answer {
-                    http: http.clone(),
-                    node: Some(node),
-                    status: None,
-                    error,
-                },
-            )
+            let answer = Answer {
+                http: http.clone(),
+                node: Some(node),
+                status: None,
+                error,
+            };
+            (node, answer)
         });
         members.collect()
     }
@@ -286,6 +291,11 @@ impl Survey {
     /// The statuses of the members that answer.
     pub fn running(&self) -> impl Iterator<Item = &ProcessStatus> {
         self.members.values().flat_map(|member| &member.status)
+    }
+
+    /// The status of each member that has started.
+    pub fn statuses(&self) -> impl Iterator<Item = &NodeStatus> {
+        self.running().flat_map(|process| &process.status)
     }
 
     /// The answer of the member with this id.
@@ -336,14 +346,9 @@ impl Survey {
     /// The shard manager and the shards by number, also those of which no replica answers.
     pub fn groups(&self) -> BTreeMap<u64, Group<'_>> {
         let mut groups: BTreeMap<u64, Group<'_>> = BTreeMap::new();
-        for node in self.running().flat_map(|process| &process.status) {
-            for replica in node.manager.iter().chain(&node.groups) {
-                groups
-                    .entry(replica.group)
-                    .or_default()
-                    .replicas
-                    .push(replica);
-            }
+        for replica in self.statuses().flat_map(NodeStatus::replicas) {
+            let group = groups.entry(replica.group).or_default();
+            group.replicas.push(replica);
         }
         let Some(layout) = &self.layout else {
             return groups;
@@ -404,6 +409,8 @@ impl Survey {
             })
         };
         let groups = self.groups();
+        let newest = || groups.values().filter_map(Group::newest);
+        let serving = newest().filter(|replica| !replica.slots.is_empty());
         let ordered = BTreeSet::from_iter(self.ranges().iter().map(|range| range.database));
         Topology {
             cluster: self.cluster.clone(),
@@ -413,26 +420,10 @@ impl Survey {
                 .needed_groups()
                 .values()
                 .any(|group| group.primary().is_none()),
-            memory_bytes: groups
-                .values()
-                .filter_map(|group| Some(group.newest()?.counted_bytes()))
-                .sum(),
-            logical_bytes: groups
-                .values()
-                .filter_map(|group| Some(group.newest()?.logical_bytes))
-                .sum(),
+            memory_bytes: newest().map(GroupStatus::counted_bytes).sum(),
+            logical_bytes: newest().map(|replica| replica.logical_bytes).sum(),
             ordered: ordered.into_iter().collect(),
-            level: (groups.values())
-                .filter_map(|group| {
-                    Some(
-                        group
-                            .newest()
-                            .filter(|newest| !newest.slots.is_empty())?
-                            .level,
-                    )
-                })
-                .min()
-                .unwrap_or(0),
+            level: serving.map(|replica| replica.level).min().unwrap_or(0),
         }
     }
 }
@@ -440,11 +431,7 @@ impl Survey {
 /// Connects a backup, a restore or an export to the cluster that has these nodes or routers.
 pub fn connector(named: &[String], login: Login) -> Connector {
     let named = named.to_vec();
-    Connector::new(login, move || {
-        let survey = Survey::take(&named);
-        survey.entrances()?;
-        Ok(survey.topology())
-    })
+    Connector::new(login, move || Ok(Survey::take_answered(&named)?.topology()))
 }
 
 fn ask_named(named: &[String]) -> Vec<Answer> {

@@ -176,7 +176,8 @@ pub(crate) fn write_metrics(faults: &[Fault], page: &mut Page) {
 }
 
 /// "shard 1", or "the shard manager".
-fn group_name(id: u64) -> String {
+#[must_use]
+pub fn group_name(id: u64) -> String {
     match id {
         crate::control::discovery::survey::MANAGER => "the shard manager".to_owned(),
         shard => named("shard", &[shard]),

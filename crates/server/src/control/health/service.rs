@@ -138,14 +138,8 @@ impl Facts<'_> {
     pub fn without_majority(&self, is_away: impl Fn(u64) -> bool) -> Option<String> {
         self.groups_where(|id, replicas| {
             let placed = || {
-                Some(
-                    &self
-                        .layout?
-                        .shards
-                        .iter()
-                        .find(|shard| shard.shard == id)?
-                        .nodes,
-                )
+                let mut shards = self.layout?.shards.iter();
+                Some(&shards.find(|shard| shard.shard == id)?.nodes)
             };
             let newest =
                 leader(replicas).or(replicas.iter().copied().max_by_key(|one| one.applied));
@@ -175,10 +169,7 @@ impl Facts<'_> {
     /// The replicas of each group that has to work: a shard without slots is being founded or deleted.
     pub(super) fn needed_groups(&self) -> BTreeMap<u64, Vec<&GroupStatus>> {
         let mut groups = BTreeMap::<u64, Vec<_>>::new();
-        for replica in self
-            .statuses()
-            .flat_map(|node| node.manager.iter().chain(&node.groups))
-        {
+        for replica in self.statuses().flat_map(|node| node.replicas()) {
             groups.entry(replica.group).or_default().push(replica);
         }
         let Some(layout) = self.layout else {

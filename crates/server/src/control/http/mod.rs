@@ -377,10 +377,8 @@ impl FromRequestParts<Arc<Shared>> for ThisMachine {
             .await
             .map_err(IntoResponse::into_response)?;
         if !from.ip().to_canonical().is_loopback() {
-            return Err(text(
-                StatusCode::FORBIDDEN,
-                "the secret never leaves this machine\n".to_owned(),
-            ));
+            let reason = "the secret never leaves this machine\n";
+            return Err((StatusCode::FORBIDDEN, reason).into_response());
         }
         Ok(Self)
     }

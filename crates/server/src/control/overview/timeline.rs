@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::control::backups::Record;
 use crate::control::cluster::{ClusterLayout, ShardInfo};
 use crate::control::discovery::ask::{Question, ask_all};
-use crate::control::health::named;
+use crate::control::health::{group_name, named};
 use crate::control::status::NodeStatus;
 use crate::control::{Shared, http, lock};
 
@@ -111,10 +111,7 @@ impl Notes {
             let is_new =
                 |primary: &u64| known.map_or(*primary == status.node, |known| known < term);
             if let Some(primary) = group.primary.filter(is_new) {
-                let name = match group.group {
-                    0 => "the shard manager".to_owned(),
-                    shard => format!("shard {shard}"),
-                };
+                let name = group_name(group.group);
                 self.note(
                     now_ms,
                     Kind::Election,
