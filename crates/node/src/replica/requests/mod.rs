@@ -7,7 +7,8 @@ pub(crate) mod reads;
 pub(crate) mod receipts;
 mod recent;
 
-use kvorum_front::limits::UNREAD_REPLIES;
+use std::collections::BTreeSet;
+
 use kvorum_front::{Outcome, Rejection, ReplyTo};
 use kvorum_raft::Entry;
 
@@ -23,6 +24,12 @@ use receipts::{Receipts, Refusals};
 
 const UNREAD: Rejection =
     Rejection::unavailable("CLUSTERDOWN no majority of this shard answers; nothing was read");
+
+/// For a large read, and for the reads behind it in its pipeline.
+const HELD_UP: Rejection = Rejection::unavailable(
+    "TRYAGAIN large reads wait here for each other, or for replies that clients have not read; nothing was \
+     read",
+);
 
 const UNKNOWN: &str = "UNKNOWN the write was sent to the replicas and not confirmed in time; it may or may \
     not have happened, now or later";
@@ -120,12 +127,14 @@ impl Requests {
         };
         let unknown = self.batches.take_overdue(tick);
         self.answer_unknown(&unknown, out);
+        let mut held_up = BTreeSet::new();
         for read in self.reads.take_overdue(tick) {
-            let rejection = match read.size {
-                Size::Unknown => UNREAD,
-                Size::Large | Size::Long => Rejection::unavailable(UNREAD_REPLIES),
-            };
-            out.refuse(read.reply_to, rejection);
+            let pipeline = read.reply_to.pipeline();
+            if read.size != Size::Unknown {
+                held_up.insert(pipeline);
+            }
+            let is_held_up = held_up.contains(&pipeline);
+            out.refuse(read.reply_to, if is_held_up { HELD_UP } else { UNREAD });
         }
         let is_stuck = !raft.leading(executor) || executor.applied_tick() <= tick;
         if is_stuck && self.batches.open_since().is_some_and(|since| since <= tick) {

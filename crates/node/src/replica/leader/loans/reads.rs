@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kvorum_base::{Bug, GroupId, Index};
-use kvorum_front::limits::SMALL_READ_BYTES;
+use kvorum_front::limits::{SMALL_READ_BYTES, UNREAD_REPLIES};
 use kvorum_front::{Origin, Rejection, ReplyTo, RequestKey};
 use kvorum_kv::loans::{LoanId, Wants};
 use kvorum_kv::spec::Flags;
@@ -204,6 +204,12 @@ impl LoanDriver {
             let ran = run_as_step(keyspace, asked, (spec, args), (env, queue));
             read.lacks_room = lacks_room && ran.is_none();
             let Some(ran) = ran else {
+                // It ends a tick early, so that the reads behind it in its pipeline still run.
+                if read.lacks_room && env.now_tick + 1 >= since_tick + env.deadline_ticks() {
+                    let rejection = Rejection::unavailable(UNREAD_REPLIES);
+                    clients.front.refuse(to, rejection);
+                    return Checked::Gone;
+                }
                 self.needs_pass = needed_pass || is_news || !read.lacks_room;
                 self.reads.now.insert(to.key(), read);
                 return Checked::Waits;
