@@ -300,17 +300,19 @@ impl Cluster {
 
     /// The connection to this server, opened if there is none.
     pub(crate) async fn link(&mut self, address: &str) -> Result<&mut Link> {
-        if !self.links.contains_key(address) {
-            let link = self.connect(address).await?;
-            self.links.insert(address.to_owned(), (link, 0));
+        if self.links.get(address).map(|(_, selected)| *selected) != Some(self.database) {
+            // The link is out of the map meanwhile, so a cancelled call leaves no unread reply there.
+            let (mut link, selected) = match self.links.remove(address) {
+                Some(known) => known,
+                None => (self.connect(address).await?, 0),
+            };
+            if selected != self.database {
+                link.set_up(&[b"SELECT", self.database.to_string().as_bytes()])
+                    .await?;
+            }
+            self.links.insert(address.to_owned(), (link, self.database));
         }
-        let (link, selected) = self.links.get_mut(address).expect("it was inserted");
-        if *selected != self.database {
-            link.set_up(&[b"SELECT", self.database.to_string().as_bytes()])
-                .await?;
-            *selected = self.database;
-        }
-        Ok(link)
+        Ok(&mut self.links.get_mut(address).expect("it was inserted").0)
     }
 
     async fn connect(&self, address: &str) -> Result<Link> {

@@ -107,7 +107,8 @@ pub async fn try_once(
     let marked = pin_and_check(cluster, &shards, hold_ms, is_forced).await;
     // One dead primary must not keep END from the others. A shard that misses END resumes at its timeout.
     for primary in BTreeSet::from_iter(shards.iter().map(|&shard| &shard.primary)) {
-        if cluster.link(primary).await.is_err() {
+        let link = tokio::time::timeout(Duration::from_millis(hold_ms), cluster.link(primary));
+        if !matches!(link.await, Ok(Ok(_))) {
             shards.retain(|shard| shard.primary != *primary);
         }
     }
