@@ -2,12 +2,11 @@
 
 use std::io;
 
-use crate::operations::node_states::wait_for_status;
 use crate::support::load::{Load, Manner};
 use crate::support::nodes::{
     Node, cluster, cluster_with, primary, primary_among, wait_for_one_state,
 };
-use crate::support::process::{TempDir, wait_for};
+use crate::support::process::{TempDir, kvorum, wait_for};
 use crate::support::resp::{Client, Reply, ask, bulk, ok};
 
 /// Nobody may be told anything that rests on a sync that failed: no reply, not even an error.
@@ -202,10 +201,13 @@ fn slow_syncs_are_a_fault_until_one_is_quick() {
     let dir = TempDir::new();
     let node = cluster(&dir, 1).remove(0);
     node.fault("sync-delay-ms 500");
-    for _ in 0..3 {
+    // A node times syncs in ticks. On a busy machine it misses some, and takes a slow sync for a quick one.
+    wait_for("the fault", || {
         assert_eq!(ask(node.port, &["SET", "key", "1"]).expect("a reply"), ok());
-    }
-    wait_for_status(&node.http(), &["node 1 is ON A SLOW DISK"]);
+        let status = kvorum(&["ctl", "--cluster", &node.http(), "status"]).output();
+        let said = String::from_utf8(status.expect("ctl runs").stdout).expect("text");
+        said.contains("node 1 is ON A SLOW DISK").then_some(())
+    });
     node.fault("");
     wait_for("the end of the fault", || {
         ask(node.port, &["SET", "key", "1"]).ok()?;

@@ -50,7 +50,7 @@ fn after_a_panic_in_indexing_searches_scan() {
     }
     wait_for_status(
         &node.http(),
-        &["node 1 is HIT BY A BUG", "search/indexes.rs"],
+        &["node 1 is HIT BY A BUG", "state/indexes.rs"],
     );
     assert_eq!(say(client, "HSET b3poison t x"), Integer(1));
     assert_eq!(say(client, "DEL b1"), Integer(1));
