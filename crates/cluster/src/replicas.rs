@@ -262,7 +262,7 @@ impl State {
         let group = order.group;
         match order.task {
             Task::CreateReplica { replica, .. } if change.is_some() => {
-                self.drop_replica(group, replica)
+                self.drop_replica(group, replica);
             }
             Task::AddLearner { replica, .. } => self.drop_replica(group, replica),
             Task::Remove { replica, .. } if self.shards[&group].is_voter(replica) => {
