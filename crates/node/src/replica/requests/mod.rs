@@ -26,10 +26,8 @@ const UNREAD: Rejection =
     Rejection::unavailable("CLUSTERDOWN no majority of this shard answers; nothing was read");
 
 /// For a large read, and for the reads behind it in its pipeline.
-const HELD_UP: Rejection = Rejection::unavailable(
-    "TRYAGAIN large reads wait here for each other, or for replies that clients have not read; nothing was \
-     read",
-);
+const HELD_UP: &str = "TRYAGAIN large reads wait here for each other, or for replies that clients have not \
+    read; nothing was read";
 
 const UNKNOWN: &str = "UNKNOWN the write was sent to the replicas and not confirmed in time; it may or may \
     not have happened, now or later";
@@ -133,8 +131,11 @@ impl Requests {
             if read.size != Size::Unknown {
                 held_up.insert(pipeline);
             }
-            let is_held_up = held_up.contains(&pipeline);
-            out.refuse(read.reply_to, if is_held_up { HELD_UP } else { UNREAD });
+            let rejection = match held_up.contains(&pipeline) {
+                true => Rejection::error(HELD_UP),
+                false => UNREAD,
+            };
+            out.refuse(read.reply_to, rejection);
         }
         let is_stuck = !raft.leading(executor) || executor.applied_tick() <= tick;
         if is_stuck && self.batches.open_since().is_some_and(|since| since <= tick) {

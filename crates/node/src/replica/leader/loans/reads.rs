@@ -204,10 +204,10 @@ impl LoanDriver {
             let ran = run_as_step(keyspace, asked, (spec, args), (env, queue));
             read.lacks_room = lacks_room && ran.is_none();
             let Some(ran) = ran else {
-                // It ends a tick early, so that the reads behind it in its pipeline still run.
+                // It ends a tick early, so that the reads behind it in its pipeline still run. The refusal is
+                // final: a retry would have no time left, and end with the error that no majority answers.
                 if read.lacks_room && env.now_tick + 1 >= since_tick + env.deadline_ticks() {
-                    let rejection = Rejection::unavailable(UNREAD_REPLIES);
-                    clients.front.refuse(to, rejection);
+                    clients.front.refuse(to, Rejection::error(UNREAD_REPLIES));
                     return Checked::Gone;
                 }
                 self.needs_pass = needed_pass || is_news || !read.lacks_room;
