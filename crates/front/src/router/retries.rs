@@ -11,7 +11,7 @@ use super::table::{Class, Id, Owner, Replica, SubRequest};
 use crate::backend::Ticket;
 use crate::env::Env;
 use crate::event::PortMode;
-use crate::limits::{ANSWER_GRACE_TICKS, REDIRECTS_AT_ONCE, SEARCH_GRACE_TICKS};
+use crate::limits::{ANSWER_GRACE_TICKS, REDIRECTS_AT_ONCE, SEARCH_GRACE_TICKS, UNREAD_REPLIES};
 use crate::outcome::{Outcome, Reason, Rejection};
 
 const REDIRECTED: Rejection = Rejection::unavailable(
@@ -56,6 +56,10 @@ impl Router {
                 if request.question.is_some() && !env.has_passed(request.last_tick()) =>
             {
                 self.doubt(env, id);
+            }
+            // A replica here lacks this front end's memory, which the primary's reply would need too.
+            (Outcome::Rejected(rejection), _) if rejection.text() == UNREAD_REPLIES.as_bytes() => {
+                return Some(self.table.remove(id));
             }
             (Outcome::Rejected(_), _) if request.replica == Replica::Local => self.table.recall(id),
             (_, Some(Reason::Misaddressed(right))) => {
