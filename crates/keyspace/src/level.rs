@@ -74,6 +74,14 @@ pub enum Rule {
     /// A script or a command on documents is refused if it needs more memory than its entry leaves. Commands
     /// that copy a value of a large document have a guard.
     ScratchMemory,
+    /// INCREX, XNACK, idempotent XADD, and AGGREGATE COUNT.
+    CommandsOf88,
+    /// A script's KEYS may hold any data. A name is checked when a command uses it as a key.
+    DataInKeys,
+    /// A write may carry a value of up to `proto-max-bulk-len`.
+    LargeValues,
+    /// The definition of a search index may have a FILTER.
+    IndexFilters,
 }
 
 impl Rule {
@@ -106,7 +114,11 @@ impl Rule {
             | Self::PackedSizes
             | Self::Standby
             | Self::Documents => 4,
-            Self::ScratchMemory => 5,
+            Self::ScratchMemory
+            | Self::CommandsOf88
+            | Self::DataInKeys
+            | Self::LargeValues
+            | Self::IndexFilters => 5,
         };
         level >= since
     }
