@@ -14,12 +14,15 @@ pub(super) fn key_parts(key: &[u8]) -> impl Iterator<Item = &[u8]> {
 #[inline(always)]
 fn words(text: &[u8]) -> Option<[u64; 2]> {
     let last = text.len().checked_sub(4).filter(|last| *last <= 12)?;
-    let mut words = [0; 2];
-    for quarter in 0..4 {
-        let four = u32::from_le_bytes(*text[last.min(4 * quarter)..].first_chunk()?);
-        words[quarter / 2] |= u64::from(four) << (32 * (quarter % 2));
-    }
-    Some(words)
+    // With windows the compiler drops all checks of bounds; with slices it keeps them.
+    let four = |at: usize| {
+        let bytes = text.array_windows().nth(at)?;
+        Some(u64::from(u32::from_le_bytes(*bytes)))
+    };
+    Some([
+        four(0)? | four(last.min(4))? << 32,
+        four(last.min(8))? | four(last)? << 32,
+    ])
 }
 
 #[inline(always)]

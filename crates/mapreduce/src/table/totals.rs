@@ -119,6 +119,10 @@ pub(super) fn may_be_label(text: &[u8]) -> bool {
     let (Some(first), Some(last)) = (text.first_chunk(), text.last_chunk()) else {
         return false;
     };
+    // The first columns mostly hold numbers or dates, and one in a hundred would pass by its hash.
+    if first[0].is_ascii_digit() && last[2].is_ascii_digit() {
+        return false;
+    }
     ENDS[hash(first)][0] || ENDS[hash(last)][1] || matches!(last[2], b':' | b'*' | b' ')
 }
 
