@@ -342,7 +342,6 @@ impl Statistics {
     ) -> Vec<CommandStatus> {
         let mut commands = Vec::new();
         for (number, counted) in self.commands.iter().enumerate() {
-            let spec = table::numbered(number as u16);
             let before = self
                 .baseline
                 .commands
@@ -352,6 +351,7 @@ impl Statistics {
             let Some(counted) = counted.as_ref().filter(|counted| Some(*counted) != before) else {
                 continue;
             };
+            let spec = table::numbered(number as u16);
             let mut command = CommandStatus {
                 name: spec.map_or("other", name),
                 class: spec.map_or(Class::Other, Class::of),
