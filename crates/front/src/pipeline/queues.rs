@@ -39,11 +39,17 @@ struct ByKey {
 /// Invariant: a queue without a flight has members, and is due.
 #[derive(Default, Debug)]
 pub(super) struct Queues {
-    all: BTreeMap<QueueId, Box<Queue>>,
+    /// By the place of their connection, since each command looks its queue up several times. A place may
+    /// still have the queues of its earlier connections.
+    places: Vec<BTreeMap<QueueId, Box<Queue>>>,
     by_key: BTreeMap<ConnId, ByKey>,
     due: VecDeque<QueueId>,
     /// Of the members.
     bytes: usize,
+}
+
+fn place_of(conn: ConnId) -> usize {
+    conn.index as usize
 }
 
 impl Queues {
@@ -65,7 +71,10 @@ impl Queues {
     pub(super) fn push(&mut self, scope: Scope, member: Member, version: Version) {
         let id = (member.asked.conn, scope);
         self.bytes += member.args.memory_bytes();
-        let queue = self.all.entry(id).or_insert_with(|| {
+        if self.places.len() <= place_of(id.0) {
+            self.places.resize_with(place_of(id.0) + 1, BTreeMap::new);
+        }
+        let queue = self.places[place_of(id.0)].entry(id).or_insert_with(|| {
             self.due.push_back(id);
             Box::new(Queue::new(version))
         });
@@ -77,16 +86,22 @@ impl Queues {
     }
 
     pub(super) fn get(&self, id: QueueId) -> Option<&Queue> {
-        self.all.get(&id).map(Box::as_ref)
+        self.places.get(place_of(id.0))?.get(&id).map(Box::as_ref)
+    }
+
+    fn get_mut(&mut self, id: QueueId) -> Option<&mut Queue> {
+        let place = self.places.get_mut(place_of(id.0))?;
+        place.get_mut(&id).map(Box::as_mut)
     }
 
     pub(super) fn ids(&self) -> impl Iterator<Item = QueueId> {
-        self.all.keys().copied()
+        self.places.iter().flat_map(BTreeMap::keys).copied()
     }
 
     pub(super) fn ids_of(&self, conn: ConnId) -> impl Iterator<Item = QueueId> {
-        let from_first = self.all.range((conn, Scope::Main)..).map(|(id, _)| *id);
-        from_first.take_while(move |id| id.0 == conn)
+        let place = self.places.get(place_of(conn)).into_iter();
+        let from_first = place.flat_map(move |place| place.range((conn, Scope::Main)..));
+        (from_first.map(|(id, _)| *id)).take_while(move |id| id.0 == conn)
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -98,12 +113,15 @@ impl Queues {
     }
 
     pub(super) fn next_due(&mut self) -> Option<QueueId> {
-        let is_due = |id: &QueueId| {
-            self.all
+        loop {
+            let id = self.due.pop_front()?;
+            if self
                 .get(id)
                 .is_some_and(|queue| queue.flight == Flight::None)
-        };
-        std::iter::from_fn(|| self.due.pop_front()).find(is_due)
+            {
+                return Some(id);
+            }
+        }
     }
 
     /// Takes the first member of a queue out, as its flight.
@@ -135,7 +153,7 @@ impl Queues {
             Some(by_key) => (conn, by_key.of_request.remove(&seq)?),
             None => (conn, Scope::Main),
         };
-        Some((id, self.all.get_mut(&id)?))
+        Some((id, self.get_mut(id)?))
     }
 
     pub(super) fn end_flight(&mut self, id: QueueId) {
@@ -154,14 +172,14 @@ impl Queues {
     }
 
     fn remove(&mut self, id @ (conn, scope): QueueId) {
-        self.all.remove(&id);
+        self.places[place_of(conn)].remove(&id);
         if scope != Scope::Main && self.ids_of(conn).next().is_none() {
             self.by_key.remove(&conn);
         }
     }
 
     pub(super) fn check(&self) {
-        for (id, queue) in &self.all {
+        for (id, queue) in self.places.iter().flatten() {
             assert_eq!(
                 id.1 != Scope::Main,
                 self.has_by_key(id.0),
@@ -172,7 +190,7 @@ impl Queues {
                 assert!(self.due.contains(id), "{id:?} is forgotten");
             }
         }
-        if self.all.is_empty() {
+        if self.ids().next().is_none() {
             assert_eq!(
                 (self.bytes, self.by_key.len()),
                 (0, 0),
@@ -192,6 +210,6 @@ impl Index<QueueId> for Queues {
 
 impl IndexMut<QueueId> for Queues {
     fn index_mut(&mut self, id: QueueId) -> &mut Queue {
-        self.all.get_mut(&id).expect("a queue")
+        self.get_mut(id).expect("a queue")
     }
 }

@@ -176,6 +176,8 @@ impl Pipelines {
     ) {
         self.queues[id].flight = Flight::Burst(count);
         let (members, mut reading) = (self.queues[id].burst(), Reading::default());
+        reading.part_of_key.reserve(count);
+        reading.ends.reserve(count);
         members
             .clone()
             .for_each(|member| reading.add(member, |name| shard_of(cx, name, groups)));

@@ -48,6 +48,12 @@ impl Store {
         if !self.serving() {
             return NO_PRIMARY_YET;
         }
+        // Its home decides, so its members need not be decoded here.
+        if request.operation.is_burst() {
+            let of_home = || self.slot_of_key(burst::home_of(request.operation.args));
+            let slot = request.home.unwrap_or_else(of_home);
+            return self.admit_to_slot(request, order, (slot, true));
+        }
         let mut slots = request.operation.names().map(|name| self.slot_of_key(name));
         let first = slots.next();
         let has_many_slots = slots.any(|slot| Some(slot) != first);

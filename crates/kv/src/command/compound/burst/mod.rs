@@ -11,8 +11,8 @@
 //! ```
 //!
 //! `home` is a key of the shard that runs the burst. A member has the words of its request, encoded like a
-//! logged command of operation 0. `scripts` has each script's text once, as a block, and a member has the
-//! offset of its block (8 bytes) in place of the text.
+//! logged command. Its operation number saves looking the name up, and may be 0. `scripts` has each script's
+//! text once, as a block, and a member has the offset of its block (8 bytes) in place of the text.
 //!
 //! - [`apply`]: the burst in the log;
 //! - [`plan`]: which members of a burst over several shards go to their keys.
@@ -170,7 +170,7 @@ impl Builder {
         let offset = has_text(spec).then(|| self.offset_of(args.get(1)));
         self.member.clear();
         let mut encoder = Encoder::new(&mut self.member);
-        encoder.begin(0, args.len()).argument(args.get(0));
+        (encoder.begin(spec.operation, args.len())).argument(args.get(0));
         match offset {
             Some(offset) => encoder.argument(&offset.to_le_bytes()).arguments(args, 2),
             None => encoder.arguments(args, 1),
@@ -222,8 +222,9 @@ impl<'a> Answers<'a> {
     #[must_use]
     pub fn parse(reply: &'a [u8]) -> Option<Self> {
         let mut elements = Elements::new(reply);
-        let mut replies = Vec::new();
-        for _ in 2..elements.array()? {
+        let places = elements.array()?;
+        let mut replies = Vec::with_capacity(places.min(reply.len()));
+        for _ in 2..places {
             replies.push(elements.raw()?);
         }
         replies.truncate(usize::try_from(elements.integer()?).ok()?);
@@ -276,6 +277,7 @@ pub fn checked(args: Args<'_>) -> Option<&'static Spec> {
         if has_text(spec) {
             text_at(args, words.get(1)).filter(|text| text.len() <= SCRIPT_TEXT_BYTES_MAX)?;
         }
+        (decoded.operation == 0 || decoded.operation == spec.operation).then_some(())?;
     }
     Some(burst)
 }
@@ -325,9 +327,17 @@ fn with_text(burst: Args<'_>, member: Args<'_>, position: usize) -> ArgsBuf {
 pub fn members(args: Args<'_>) -> impl ExactSizeIterator<Item = Member<'_>> {
     encoded_members(args).map(|bytes| {
         let decoded = Decoded::new(bytes).expect("a checked member");
-        let spec = table::of_request(decoded.args()).expect("a checked command");
+        let named = || table::of_request(decoded.args()).expect("a checked command");
+        let spec = table::by_operation(decoded.operation).unwrap_or_else(named);
+        debug_assert_eq!(spec.name, named().name);
         Member { spec, decoded }
     })
+}
+
+/// The key of the shard that runs a burst.
+#[must_use]
+pub fn home_of(args: Args<'_>) -> &[u8] {
+    args.get(HOME)
 }
 
 /// Whether its members run, and so count as requests.
@@ -339,7 +349,7 @@ pub fn runs_members(spec: &Spec, args: Args<'_>) -> bool {
 /// The home, then the keys of all members.
 pub(crate) fn keys_of_request(args: Args<'_>) -> Vec<&[u8]> {
     let mut keys = Vec::with_capacity(args.len());
-    keys.push(args.get(HOME));
+    keys.push(home_of(args));
     for Member { spec, decoded } in members(args) {
         keys.extend(keys_of(spec, decoded.args()).map(|key| decoded.lasting(key)));
     }
