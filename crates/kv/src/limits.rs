@@ -181,6 +181,9 @@ pub(crate) const COMBINED_ELEMENTS_MAX: u64 = 2_000_000;
 /// replica expands them in one step. RESTORE refuses more in Redis's words for bad data.
 pub(crate) const EXPANDED_BYTES_MAX: u64 = VALUE_BYTES_MAX as u64;
 
+/// A longer word in a script's KEYS is probably data. It is borrowed only once the script uses it as a key.
+pub(crate) const LIKELY_KEY_BYTES_MAX: usize = 1024;
+
 /// How many matching keys one shard lists for a transaction or script that runs in another. All shards stand
 /// still meanwhile. Beyond it KEYS is refused with a text that names SCAN, and SCAN asks again.
 pub(crate) const LISTED_KEYS_MAX: u64 = 100_000;

@@ -23,12 +23,12 @@ pub mod search;
 pub mod server;
 pub mod table;
 
-use kvorum_base::name::key_of;
 use kvorum_base::slot::slot_of;
 use kvorum_base::{Slot, SlotSet};
 use kvorum_resp::{Args, Replies};
 
-use crate::command::compound::transaction::takes_memory;
+use crate::command::compound::transaction::{Transaction, takes_memory};
+use crate::command::scripting::data::is_overlong;
 use crate::command::scripting::script::Access;
 use crate::encode::Decoded;
 use crate::limits::{BEGIN_UNITS, COMMAND_UNITS, KEY_BYTES_MAX, KEYLESS_UNITS};
@@ -63,22 +63,44 @@ pub fn find(args: Args<'_>) -> Result<&'static Spec, Refusal> {
     if !spec.takes(args.len()) || matches!(spec.run, Run::Container) {
         return Err(refusal::wrong_arity(spec.name));
     }
-    let is_too_long = |name| key_of(name).len() > KEY_BYTES_MAX;
-    if args.payload_bytes() > KEY_BYTES_MAX && keys_of(spec, args).any(is_too_long) {
+    if args.payload_bytes() > KEY_BYTES_MAX && has_overlong_key(spec, args) {
         return Err(refusal::key_too_long());
     }
     Ok(spec)
 }
 
-/// The keys of a request, in order.
+/// Inner commands are checked when their wrapper is taken apart, and a script's keys when it uses them.
+#[cold]
+fn has_overlong_key(spec: &Spec, args: Args<'_>) -> bool {
+    match spec.keys {
+        Keys::Wrapped { .. } => false,
+        Keys::Transaction => Transaction::parse(args)
+            .is_ok_and(|parsed| parsed.versions.iter().any(|(name, _)| is_overlong(name))),
+        _ => spec.script.is_none() && declared_keys_of(spec, args).any(is_overlong),
+    }
+}
+
+/// The keys of a request, in order. Words of a script's KEYS that are too long for a key are left out.
 #[must_use]
 #[inline(always)]
 pub fn keys_of<'a>(spec: &Spec, args: Args<'a>) -> KeysOf<'a> {
-    let (keys, args) = match spec.keys {
+    let (keys, args) = unwrapped(spec, args);
+    KeysOf::new(keys, args, 0)
+}
+
+/// All words that a request declares as keys, whatever their length.
+#[inline(always)]
+pub(crate) fn declared_keys_of<'a>(spec: &Spec, args: Args<'a>) -> KeysOf<'a> {
+    let (keys, args) = unwrapped(spec, args);
+    KeysOf::with(keys, args, 0, true)
+}
+
+#[inline(always)]
+fn unwrapped<'s, 'a>(spec: &'s Spec, args: Args<'a>) -> (&'s Keys, Args<'a>) {
+    match spec.keys {
         Keys::Wrapped { at } if args.len() > at => (keys_inside(args.skip(at)), args.skip(at)),
         _ => (&spec.keys, args),
-    };
-    KeysOf::new(keys, args, 0)
+    }
 }
 
 /// Where the command in a session's request has its keys.
@@ -464,10 +486,15 @@ impl<'a> KeysOf<'a> {
 
     #[inline(always)]
     fn new(keys: &Keys, args: Args<'a>, name: i32) -> Self {
+        Self::with(keys, args, name, false)
+    }
+
+    #[inline(always)]
+    fn with(keys: &Keys, args: Args<'a>, name: i32, keeps_data: bool) -> Self {
         let (next, end, step) = range_of(*keys, args.len(), name);
         let listed = match keys {
             Keys::Range { .. } => Vec::new(),
-            _ => Self::listed(*keys, args, name),
+            _ => Self::listed(*keys, args, name, keeps_data),
         };
         Self {
             args,
@@ -479,7 +506,7 @@ impl<'a> KeysOf<'a> {
     }
 
     #[inline(never)]
-    fn listed(keys: Keys, args: Args<'a>, name: i32) -> Vec<&'a [u8]> {
+    fn listed(keys: Keys, args: Args<'a>, name: i32, keeps_data: bool) -> Vec<&'a [u8]> {
         let mut listed = match keys {
             Keys::Transaction if name == 0 => transaction::keys_of_request(args),
             Keys::Transaction => transaction::keys_of_logged(args),
@@ -491,6 +518,7 @@ impl<'a> KeysOf<'a> {
             }
             _ => Vec::new(),
         };
+        listed.retain(|word| keeps_data || !is_overlong(word));
         listed.reverse();
         listed
     }

@@ -13,7 +13,7 @@ use kvorum_resp::{Args, ArgsBuf};
 use crate::command::compound::transaction;
 use crate::command::keys::scan;
 use crate::command::scripting::scripts;
-use crate::command::{keys_of, table};
+use crate::command::{declared_keys_of, table};
 use crate::limits::KEY_BYTES_MAX;
 use crate::refusal::{Refusal, key_too_long};
 use crate::spec::{AllKeys, Keys, NodeCommand, Run, Spec};
@@ -51,12 +51,16 @@ pub(crate) fn named_at(
     }
     let is_of_keys = spec.is_of_shards() || matches!(spec.run, Run::Node(NodeCommand::Watch));
     let is_own = |key| is_its_own_name(database, key);
-    if !is_of_keys || keys_of(spec, args).all(is_own) {
+    if !is_of_keys || declared_keys_of(spec, args).all(is_own) {
         return Ok(None);
     }
     let mut words: Vec<Vec<u8>> = args.iter().map(<[u8]>::to_vec).collect();
     for at in spec.keys.positions(args) {
-        words[at] = checked_name(database, args.get(at))?;
+        words[at] = match spec.script {
+            // Data in KEYS gets a name too: the first one tells the script its database.
+            Some(_) => name_of(database, args.get(at)).into_owned(),
+            None => checked_name(database, args.get(at))?,
+        };
     }
     Ok(Some(words.iter().collect()))
 }

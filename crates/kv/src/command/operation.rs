@@ -10,6 +10,7 @@ use crate::command::admin::fence::Fence;
 use crate::command::compound::burst;
 use crate::command::compound::session::Session;
 use crate::command::compound::transaction::Transaction;
+use crate::command::scripting::data::has_overlong_data;
 use crate::command::{KeysOf, resolve_into, table};
 use crate::encode::Encoder;
 use crate::limits::CUT_COMMANDS_MAX;
@@ -149,6 +150,9 @@ impl<'a> Operation<'a> {
 
 /// The options of reads are not looked at: a read asks for the level when it runs.
 fn is_known_at(level: u32, spec: &Spec, args: Args<'_>) -> bool {
+    if !Rule::DataInKeys.holds_at(level) && has_overlong_data(spec, args) {
+        return false;
+    }
     match spec.options_known {
         Some(are_known) => are_known(spec, level, args),
         None => spec.is_known_at(level),

@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use kvorum_base::Prng;
 use kvorum_base::name::{DATABASES, by_sign, sign_of};
 use kvorum_base::slot::slot_of_key;
+use kvorum_kv::burst::Role;
 use kvorum_kv::limits::KEY_BYTES_MAX;
-use kvorum_kv::{Keyspace, LEVEL_MAX, Refusal, apply, find, named, read, resolve};
+use kvorum_kv::{Keyspace, LEVEL_MAX, Operation, Refusal, apply, find, named, read, resolve};
 use kvorum_resp::{ArgsBuf, Replies};
 
 use crate::support::{keyspace_at, view_and_load};
@@ -58,6 +59,49 @@ fn the_longest_key_is_as_long_under_any_name() {
         let loaded = view_and_load(&keyspace);
         assert_eq!(loaded.state_hash(), keyspace.state_hash());
         assert_eq!(loaded.len(), u64::from(DATABASES));
+    }
+}
+
+#[test]
+fn data_in_keys_reaches_a_script_unchanged_and_is_refused_only_as_a_key() {
+    for (first, database) in [(b'a', 0), (0xff, 0), (b'a', 1), (0xff, 15)] {
+        let mut keyspace = keyspace_at(0);
+        let mut data = vec![1; KEY_BYTES_MAX + 1];
+        data[0] = first;
+        let mut eval = |script: &str| {
+            let words = [b"EVAL", script.as_bytes(), b"1", &data, &data];
+            ask(&mut keyspace, database, &words)
+        };
+        assert_eq!(eval("return KEYS[1] == ARGV[1]"), ":1\r\n");
+        assert_eq!(eval("return redis.call('INCR', 'n')"), ":1\r\n");
+        let refusal = eval("return redis.call('SET', KEYS[1], 1)");
+        assert!(refusal.contains("a key is longer"), "{refusal}");
+        assert_eq!(ask(&mut keyspace, database, &[b"INCR", b"n"]), ":2\r\n");
+        assert_eq!(keyspace.len(), 1);
+        let watch: [&[u8]; 8] = [b"KVORUM.EXEC", b"1", &data, b"0", b"1", b"2", b"DEL", b"n"];
+        for words in [&watch[..], &[b"SINTERCARD", b"1", &data]] {
+            let reply = ask(&mut keyspace, database, words);
+            assert!(reply.starts_with("-ERR a key is longer"), "{reply}");
+        }
+    }
+}
+
+#[test]
+fn data_in_keys_stays_out_of_the_logs_that_older_programs_apply() {
+    let data = "d".repeat(KEY_BYTES_MAX + 1);
+    for line in [
+        "EVAL return 2 k DATA",
+        "FCALL_RO f 1 DATA",
+        "KVORUM.EXEC 0 1 4 EVAL return 1 DATA",
+    ] {
+        for (word, is_old) in [(&data[..], false), (&data[1..], true)] {
+            let words: ArgsBuf = line.replace("DATA", word).split(' ').collect();
+            let (spec, args) = (find(words.as_args()).unwrap(), words.as_args());
+            let operation = Operation::parse(spec, args).unwrap();
+            assert!(operation.is_known_at(5), "{line}");
+            assert_eq!(operation.is_known_at(4), is_old, "{line}");
+            assert_eq!(Role::of(spec, args).is_some(), is_old, "{line}");
+        }
     }
 }
 

@@ -38,7 +38,7 @@ use crate::bugs;
 use crate::command::keys::renaming::{is_copy, parse_database};
 use crate::command::naming::{self, checked_name};
 use crate::command::reach::is_about_all;
-use crate::command::{KeysOf, find, name_of, resolve, run, table};
+use crate::command::{KeysOf, declared_keys_of, find, name_of, resolve, run, table};
 use crate::encode::{Decoded, Encoder, number};
 use crate::limits::{KEPT_REPLY_BYTES_MAX, TRANSACTION_COMMANDS_MAX, TRANSACTION_UNITS_MAX};
 use crate::refusal::{NOT_AN_INTEGER, Refusal};
@@ -262,7 +262,7 @@ pub(crate) fn keys_of_request(args: Args<'_>) -> Vec<&[u8]> {
     let mut keys: Vec<&[u8]> = parts.versions.iter().map(|(key, _)| *key).collect();
     for words in parts.commands() {
         if let Some(spec) = table::of_request(words).filter(|spec| is_keyed(spec)) {
-            keys.extend(KeysOf::new(&spec.keys, words, 0));
+            keys.extend(declared_keys_of(spec, words));
         }
     }
     keys

@@ -15,7 +15,7 @@ use kvorum_base::name::key_of;
 use kvorum_resp::{Args, ArgsBuf};
 
 use crate::command::compound::transaction::Transaction;
-use crate::command::{access_of, keys_of, table};
+use crate::command::{access_of, declared_keys_of, table};
 use crate::glob;
 use crate::refusal::printed;
 use crate::spec::{Flags, Group, Keys, ListenCommand, NodeCommand, Run, Spec, Traits};
@@ -300,7 +300,7 @@ impl Selector {
             return Err(Denial::Command(spec.name));
         }
         if self.keys.is_some() && spec.group != Group::PubSub {
-            for (at, key) in keys_of(spec, args).map(key_of).enumerate() {
+            for (at, key) in declared_keys_of(spec, args).map(key_of).enumerate() {
                 if !self.allows_key(key, needed_for(access_of(spec, at, args)), steps) {
                     return Err(Denial::Key(at, key));
                 }

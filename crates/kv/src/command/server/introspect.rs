@@ -2,7 +2,7 @@
 
 use kvorum_resp::{Args, Keyword, Replies};
 
-use crate::command::{keys_of, table};
+use crate::command::{declared_keys_of, table};
 use crate::glob;
 use crate::refusal::{Refusal, SYNTAX};
 use crate::spec::{Categories, Flags, Group, Keys, Spec};
@@ -343,7 +343,7 @@ fn keys_in(args: Args<'_>) -> Result<(&'static Spec, Vec<&[u8]>), Refusal> {
             "ERR Invalid number of arguments specified for command",
         ));
     }
-    let keys: Vec<&[u8]> = keys_of(spec, request).collect();
+    let keys: Vec<&[u8]> = declared_keys_of(spec, request).collect();
     if keys.is_empty() && !spec.flags.has(Flags::NO_MANDATORY_KEYS) {
         return Err(Refusal::new("ERR Invalid arguments specified for command"));
     }

@@ -1,6 +1,7 @@
 //! Kinds of request at nodes and routers.
 
 mod blocking;
+mod data_in_keys;
 mod large;
 mod one_redis;
 pub(crate) mod one_view;

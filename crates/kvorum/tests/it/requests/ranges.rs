@@ -68,6 +68,15 @@ impl Cluster {
     }
 }
 
+#[test]
+fn data_in_keys_belongs_to_no_range() {
+    let dir = TempDir::new();
+    let cluster = Cluster::ordered(&dir);
+    for node in [0, 1] {
+        super::data_in_keys::takes_long_data(&mut cluster.client(node));
+    }
+}
+
 /// Asks until the request is not refused. It must bear being done twice.
 fn insist(client: &mut Client, words: &[&str]) -> Reply {
     wait_for("a reply", || match client.ask(words).expect("a reply") {

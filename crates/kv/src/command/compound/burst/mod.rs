@@ -33,6 +33,7 @@ use crate::command::compound::transaction::Transaction;
 use crate::command::keys::object::asks_for_usage;
 use crate::command::reach::{self, calls_only_named_keys, finds_keys};
 use crate::command::rights::carried::without_rights;
+use crate::command::scripting::data::has_overlong_data;
 use crate::command::{find, keys_of, table};
 use crate::encode::{Decoded, Encoder};
 use crate::limits::{BURST_REPLY_BYTES, BURST_UNITS, SCRIPT_TEXT_BYTES_MAX};
@@ -94,6 +95,8 @@ impl Role {
             (Keys::None | Keys::Wrapped { .. } | Keys::Burst, _) => None,
             (Keys::Transaction, _) => Self::of_transaction(&Transaction::parse(args).ok()?),
             _ if Fence::guards(spec) || asks_for_usage(spec) => None,
+            // Admission checks the level that such data needs only for a request of its own.
+            _ if has_overlong_data(spec, args) => None,
             _ if finds_keys(spec) => {
                 (args.get(1).len() <= SCRIPT_TEXT_BYTES_MAX).then_some(Self::Finding)
             }

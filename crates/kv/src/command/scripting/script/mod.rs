@@ -35,6 +35,7 @@ use kvorum_lua::{Dialect, Ended, Failure, Heap, HostCall, Limits, Machine, Scrip
 use kvorum_resp::{Replies, replay_stored};
 use sha1::{Digest, Sha1};
 
+use crate::command::scripting::data::is_overlong;
 use crate::command::scripting::script::calls::Calls;
 use crate::command::scripting::script::library::{Function, Registry};
 use crate::command::scripting::script::values::Failed;
@@ -230,7 +231,8 @@ pub(crate) fn run(mut access: Access<'_>, asked: &Asked<'_>, replies: &mut Repli
     let machine = interpreter.machine(access.keyspace(), form);
     let slot = asked
         .names
-        .first()
+        .iter()
+        .find(|name| !is_overlong(name))
         .map_or(Slot::default(), |name| access.keyspace().slot_of(name));
     let mut seed = match &mut access {
         Access::Everything(keyspace) => keyspace.chance_of_script(slot),

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use kvorum_base::{GroupId, Slot};
 use kvorum_front::{Origin, Reason, ReceiptId, Rejection, ReplyTo};
 use kvorum_kv::loans::{LoanId, Name, Wants};
-use kvorum_kv::{Command, Fixed, Operation, Reach};
+use kvorum_kv::{Command, Fixed, Operation, Reach, with_declared_keys};
 
 use super::bursts::{Planned, patience_ticks};
 use super::home::Stage;
@@ -175,7 +175,7 @@ impl WaitingRequests {
         let is_read = decoded.spec().is_read();
         self.bytes += command.len();
         let request = Request {
-            wants: Arc::new(decoded.wants()),
+            wants: Arc::new(decoded.likely_wants()),
             finds_keys: decoded.finds_keys(),
             is_burst: decoded.is_burst(),
             planned: None,
@@ -308,6 +308,7 @@ impl Primary<'_> {
             let request = requests.all.get_mut(&age).expect("found or added");
             let misses_slots = !wants.questions.is_empty();
             self.end_trip(request, &wants);
+            let wants = with_declared_keys(wants, &request.command);
             let has_found = Arc::make_mut(&mut request.wants).merge(wants);
             request.findings += u32::from(has_found);
             if misses_slots && !has_found {
