@@ -25,8 +25,8 @@ def address(port: int) -> str:
     return f"127.0.0.1:{port}"
 
 
-def http(port: int, path: str, body: bytes | None = None) -> str:
-    with _without_proxy.open(f"http://{address(port)}{path}", body, timeout=10) as reply:
+def http(port: int, path: str, body: bytes | None = None, timeout: float = 10) -> str:
+    with _without_proxy.open(f"http://{address(port)}{path}", body, timeout=timeout) as reply:
         return str(reply.read(), "utf-8")
 
 
