@@ -3,8 +3,8 @@
 //! - A word that is *overlong* can be no key. It does not count among the keys of its request, so it is
 //!   neither routed, borrowed nor tracked. A command that uses it as a key stops the script.
 //! - A number or a long word *looks like data*, and may still be a key. It is not borrowed in advance, which
-//!   would cost a commit and make all scripts that pass the same number wait for each other. If the script uses
-//!   one as a key, it is taken back as for an undeclared key, and then all its keys are borrowed at once.
+//!   would cost a commit and make all scripts that pass the same number wait for each other. If the script
+//!   uses one as a key, it is taken back as for an undeclared key. Then all its keys are borrowed at once.
 
 use kvorum_base::name::key_of;
 use kvorum_keyspace::loans::Wants;
@@ -61,8 +61,8 @@ impl Command<'_> {
     }
 }
 
-/// Completes what a run of an encoded command lacked. A script that has used one number as a key probably uses
-/// the others too, and would need a run for each.
+/// Completes what a run of an encoded command lacked. A script that has used one number as a key probably
+/// uses the others too, and would need a run for each.
 #[must_use]
 pub fn with_declared_keys(mut lacked: Wants, command: &[u8]) -> Wants {
     if lacked.keys.keys().any(|name| looks_like_data(name)) {
