@@ -135,8 +135,14 @@ impl Extractor<'_> {
         let (mut fields, mut data) = (Vec::new(), Vec::new());
         for field in self.definition.fields() {
             let mut items = content.select(field.identifier())?;
-            items.retain(|item| !item.is_null());
             data.clear();
+            if !items.is_empty() && items.iter().all(Item::is_null) {
+                // A null has no value, but it is not missing.
+                let mut sort_value = Vec::new();
+                Value::Null.encode(&mut sort_value);
+                put_block(&mut data, &sort_value);
+            }
+            items.retain(|item| !item.is_null());
             let vectors = self.field(field, items, &mut data)?;
             self.vectors.push(vectors);
             put_block(&mut fields, &data);

@@ -11,6 +11,7 @@ use kvorum_resp::Replies;
 use crate::coordinator::{Coordinator, Next};
 use crate::definition::Definition;
 use crate::error::Result;
+use crate::explain::explain;
 use crate::index::Index;
 use crate::plan::Command;
 use crate::shard::ShardSearch;
@@ -36,6 +37,7 @@ pub fn fuzz(data: &[u8]) {
     let _ = (
         Definition::parse(&words),
         definition.altered(&words),
+        explain(&words, &definition),
         Definition::words_of_info(data),
     );
 

@@ -3,6 +3,7 @@
 //! Cells are numbered row by row from the south-west, so a circle is covered by one range of cells in each
 //! row. The cover is generous: the exact distance decides afterwards.
 
+use std::fmt;
 use std::ops::RangeInclusive;
 
 use libm::{asin, cos, sin};
@@ -101,6 +102,13 @@ impl Circle {
         (south..=north)
             .map(|row| cell(row, west)..=cell(row, east))
             .collect()
+    }
+}
+
+impl fmt::Display for Circle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ([longitude, latitude], radius) = (self.center.coordinates(), self.radius_meters);
+        write!(f, "{longitude:.6},{latitude:.6} --> {radius:.6} m")
     }
 }
 

@@ -21,7 +21,7 @@
 //! |---|---|
 //! | `fuzzing` | the fuzz target |
 //! | `coordinator`, `shard` | a search at the front end, and at a shard |
-//! | `answer`, `request`, `counts` | replies; messages; the sums of a counting phase |
+//! | `answer`, `explain`, `request`, `counts` | replies; FT.EXPLAIN; messages; the sums of a counting phase |
 //! | `plan` | the arguments of commands |
 //! | `pipeline`, `index` | sorting, grouping and expressions; the inverted index |
 //! | `query` | the query language, and its meaning for one document |
@@ -40,6 +40,7 @@ mod counts;
 mod definition;
 mod document;
 mod error;
+mod explain;
 mod fuzzing;
 mod geo;
 mod index;
@@ -59,6 +60,7 @@ pub use answer::{Answer, Cursor};
 pub use coordinator::{Coordinator, Next};
 pub use definition::Definition;
 pub use error::Error;
+pub use explain::explain;
 pub use fuzzing::fuzz;
 pub use index::{Garbage, Index};
 pub use plan::Command;

@@ -16,8 +16,8 @@ use std::num::NonZeroUsize;
 use crate::definition::{Definition, FieldType};
 use crate::error::{Error, Result, check_limit};
 use crate::limits::{CURSOR_IDLE_MS_MAX, KEYS_MAX, REQUEST_BYTES_MAX};
-use crate::pipeline::{Builder, GroupClause, Pipeline, SortKey, Source, Stage};
-use crate::query::{Query, Scorer, Statistics};
+use crate::pipeline::{Builder, Clause, GroupClause, Pipeline, SortKey, Source, Stage};
+use crate::query::{Parameters, Query, Scorer, Statistics};
 use crate::syntax::{Grammar, Words};
 pub(crate) use hybrid::Fusion;
 use options::Options;
@@ -239,5 +239,7 @@ fn group_by_tag(name: &[u8], definition: &Definition, builder: &mut Builder<'_>)
         return Err(Error::about("Not a tag field:", name));
     }
     builder.columns().add_hidden(b"tag", Source::Tags(field))?;
+    // Documents without tags would form the group of null.
+    builder.add(&Clause::Filter(b"@tag"), &Parameters::default())?;
     builder.group(&GroupClause::parse(&mut Words::new(&[b"1", b"tag"]))?)
 }

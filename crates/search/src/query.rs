@@ -8,6 +8,7 @@ mod matcher;
 mod parser;
 mod probe;
 mod score;
+mod token;
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -132,7 +133,7 @@ impl Node {
 }
 
 impl Proximity {
-    const PHRASE: Self = Self {
+    pub(crate) const PHRASE: Self = Self {
         slop: Some(0),
         is_in_order: true,
     };

@@ -116,6 +116,13 @@ impl ShardSearch {
         self.is_building = is_building;
     }
 
+    /// Makes steps read JSON paths as text, as shards of 0.4.0 do. Otherwise their groups and ours would not merge.
+    pub fn keep_json_as_text(&mut self) {
+        if let Task::Select(loader, _) = &mut self.task {
+            loader.keeps_json_as_text = true;
+        }
+    }
+
     /// Whether further keys need a [`Self::scan`]: not after an error, or once a batch of keys is full.
     pub fn wants_keys(&self) -> bool {
         let is_full = match &self.task {

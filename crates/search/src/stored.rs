@@ -1,7 +1,7 @@
 //! Reading a key's value. This is the only module that knows how hashes and JSON differ.
 //!
 //! A hash field holds one value, as bytes. A JSON path may select several, and an array stands for its items.
-//! Null counts as absent. Any other value of the wrong type fails the whole document, as in Redis.
+//! Null is present, but has no value to index. Any other value of the wrong type fails the whole document, as in Redis.
 
 use std::borrow::Cow;
 
@@ -11,7 +11,7 @@ use kvorum_keyspace::Locator;
 use kvorum_keyspace::collection::{CollectionRef, Finder, Kind, WordBytes};
 use kvorum_vectors::{Space, Vector};
 
-use crate::definition::{Definition, Identifier};
+use crate::definition::{Definition, Field, Flag, Identifier};
 use crate::error::{Error, Result, check_limit};
 use crate::limits::{RESULT_BYTES_MAX, UNSLICED_UNITS_MAX};
 use crate::syntax::number;
@@ -19,6 +19,9 @@ use crate::value::Value;
 
 /// The work of finding a key, and a few of its fields.
 const OPEN_UNITS: u64 = 600;
+
+/// A double holds every integer up to this one.
+const EXACT_INTEGER_MAX: u128 = 1 << f64::MANTISSA_DIGITS;
 
 /// A key of the keyspace that holds a collection.
 #[derive(Clone, Copy, Debug)]
@@ -111,19 +114,47 @@ impl<'a> Content<'a> {
     /// The first selected value. With `as_array`, JSON gives the text of an array of all.
     pub(crate) fn load(&self, identifier: &Identifier, as_array: bool) -> Result<Value> {
         let items = self.select(identifier)?;
-        if !as_array || !matches!(items.first(), Some(Item::Json(_))) {
-            return Ok(items.first().map(Item::to_value).into());
+        match items.first() {
+            Some(Item::Json(_)) if as_array => array_text(&items).map(Value::text),
+            first => Ok(first.map(Item::to_value).into()),
         }
-        let mut text = Vec::new();
-        for item in items {
-            text.push(if text.is_empty() { b'[' } else { b',' });
-            if let Item::Json(value) = item {
-                text.extend_from_slice(&value.text());
+    }
+
+    /// Like [`Self::load`], for a step: a JSON number is a number, and an array stands for its first item.
+    pub(crate) fn operand(&self, identifier: &Identifier, as_array: bool) -> Result<Value> {
+        let items = self.select(identifier)?;
+        Ok(match items.first() {
+            Some(Item::Json(first)) if as_array => {
+                let first = match first.kind() {
+                    Type::Array => first.children().next().map(|(_, item)| item),
+                    _ => Some(*first),
+                };
+                let first = Value::from(first.map(|first| Item::Json(first).to_operand()));
+                Value::json(first.into_operand(), &array_text(&items)?)
             }
-            check_limit(text.len(), RESULT_BYTES_MAX, "bytes in a value")?;
-        }
-        text.push(b']');
-        Ok(Value::text(text))
+            first => first.map(Item::to_operand).into(),
+        })
+    }
+
+    /// Like [`Self::load_everything`], but with the field that FT.SEARCH sorts by in front, as in Redis.
+    pub(crate) fn load_sorted_by(&self, field: &Field, as_array: bool) -> Result<Value> {
+        let (everything, name) = (self.load_everything(as_array)?, Value::text(field.name()));
+        let pairs = everything.elements().chunks(2);
+        let (own, others): (Vec<_>, Vec<_>) = pairs.partition(|pair| pair[0] == name);
+        let value = match (own.first(), &self.select(field.identifier())?[..]) {
+            (Some(pair), _) => pair[1].clone(),
+            (None, [Item::Json(only)])
+                if field.has(Flag::Sortable) && only.kind() != Type::Array =>
+            {
+                Item::Json(*only).to_value()
+            }
+            (None, _) => self.load(field.identifier(), as_array)?,
+        };
+        let first = (!value.is_null()).then_some([name, value]);
+        let others = others.into_iter().flatten().cloned();
+        Ok(Value::List(
+            first.into_iter().flatten().chain(others).collect(),
+        ))
     }
 
     /// All names and values in turn. JSON has the one name `$`.
@@ -205,8 +236,39 @@ impl Item<'_> {
             Self::Json(value) => match value.kind() {
                 Type::Null => Value::Null,
                 Type::Boolean => value.as_bool().into(),
+                Type::Double => {
+                    let text = value.text();
+                    Value::text(text.strip_suffix(b".0").unwrap_or(&text))
+                }
                 _ => Value::text(value.as_string().unwrap_or_else(|| value.text())),
             },
         }
     }
+
+    fn to_operand(&self) -> Value {
+        let Self::Json(value) = self else {
+            return self.to_value();
+        };
+        match value.as_number() {
+            // Such integers are mostly ids, which must neither change nor fall into one group.
+            Some(number @ json::Number::Integer(id)) if id.unsigned_abs() > EXACT_INTEGER_MAX => {
+                Value::json(number.to_f64().into(), &value.text())
+            }
+            Some(number) => number.to_f64().into(),
+            None => self.to_value(),
+        }
+    }
+}
+
+fn array_text(items: &[Item<'_>]) -> Result<Vec<u8>> {
+    let mut text = Vec::new();
+    for item in items {
+        text.push(if text.is_empty() { b'[' } else { b',' });
+        if let Item::Json(value) = item {
+            text.extend_from_slice(&value.text());
+        }
+        check_limit(text.len(), RESULT_BYTES_MAX, "bytes in a value")?;
+    }
+    text.push(b']');
+    Ok(text)
 }

@@ -241,6 +241,19 @@ pub(crate) fn unescape(text: &[u8]) -> Vec<u8> {
     plain
 }
 
+/// Like [`unescape`], but keeps a backslash before a letter or a digit, as in `C:\dir`.
+pub(crate) fn unescape_punctuation(text: &[u8]) -> Vec<u8> {
+    let (mut bytes, mut plain) = (text.iter(), Vec::with_capacity(text.len()));
+    while let Some(byte) = bytes.next() {
+        let is_escape = matches!(
+            (byte, bytes.as_slice()),
+            (b'\\', [next, ..]) if next.is_ascii_punctuation() || next.is_ascii_whitespace()
+        );
+        plain.extend(if is_escape { bytes.next() } else { Some(byte) });
+    }
+    plain
+}
+
 pub(crate) fn slices(words: &[Vec<u8>]) -> Vec<&[u8]> {
     words.iter().map(Vec::as_slice).collect()
 }

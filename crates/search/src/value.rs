@@ -6,6 +6,7 @@
 //! | 1, number | the bits of a double, 8 |
 //! | 2, text | a block |
 //! | 3, list | a varint count, and that many values |
+//! | 4, JSON | a block with its text, and a null, a number or a text |
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -29,7 +30,16 @@ pub(crate) enum Value {
     Text(Arc<[u8]>),
     /// No element is a list.
     List(Arc<[Value]>),
+    Json(Arc<Json>),
     Null,
+}
+
+/// Loaded JSON whose text says more than the value that steps compute with: an array, or a long integer.
+#[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct Json {
+    /// A null, a number or a text.
+    operand: Value,
+    text: Box<[u8]>,
 }
 
 /// A double with one zero and one NaN, as an integer of the same order.
@@ -81,6 +91,26 @@ impl Value {
         Self::Text(bytes.as_ref().into())
     }
 
+    pub(crate) fn json(operand: Self, text: &[u8]) -> Self {
+        let text = text.into();
+        Self::Json(Json { operand, text }.into())
+    }
+
+    /// The value that sorts and expressions see.
+    pub(crate) fn operand(&self) -> &Self {
+        match self {
+            Self::Json(json) => &json.operand,
+            plain => plain,
+        }
+    }
+
+    pub(crate) fn into_operand(self) -> Self {
+        match self {
+            Self::Json(json) => json.operand.clone(),
+            plain => plain,
+        }
+    }
+
     pub(crate) fn is_null(&self) -> bool {
         matches!(self, Self::Null)
     }
@@ -90,12 +120,13 @@ impl Value {
             Self::Number(number) => number.get() != 0.0,
             Self::Text(text) => !text.is_empty(),
             Self::List(list) => !list.is_empty(),
+            Self::Json(json) => json.operand.is_true(),
             Self::Null => false,
         }
     }
 
     pub(crate) fn to_number(&self) -> Option<f64> {
-        match self {
+        match self.operand() {
             Self::Number(number) => Some(number.get()),
             Self::Text(text) => syntax::number(text),
             _ => None,
@@ -106,6 +137,7 @@ impl Value {
         match self {
             Self::Number(number) => Some(format_number(number.get()).into_bytes().into()),
             Self::Text(text) => Some(Cow::Borrowed(text)),
+            Self::Json(json) => Some(Cow::Borrowed(&json.text)),
             _ => None,
         }
     }
@@ -123,6 +155,9 @@ impl Value {
             + match self {
                 Self::Text(text) => ALLOCATION_BYTES + text.len(),
                 Self::List(list) => memory_bytes(list),
+                Self::Json(json) => {
+                    2 * ALLOCATION_BYTES + json.text.len() + json.operand.memory_bytes()
+                }
                 _ => 0,
             }
     }
@@ -152,6 +187,11 @@ impl Value {
                 put_varint(out, list.len() as u64);
                 list.iter().for_each(|element| element.encode(out));
             }
+            Self::Json(json) => {
+                out.push(4);
+                put_block(out, &json.text);
+                json.operand.encode(out);
+            }
         }
     }
 
@@ -165,6 +205,15 @@ impl Value {
     }
 
     fn decode_element(reader: &mut Reader<'_>) -> Result<Self> {
+        if reader.rest().first() != Some(&4) {
+            return Self::decode_plain(reader);
+        }
+        reader.u8("JSON")?;
+        let text = reader.block("JSON")?;
+        Ok(Self::json(Self::decode_plain(reader)?, text))
+    }
+
+    fn decode_plain(reader: &mut Reader<'_>) -> Result<Self> {
         match reader.u8("value")? {
             0 => Ok(Self::Null),
             1 => Ok(f64::from_bits(reader.u64("number")?).into()),

@@ -22,7 +22,8 @@ use kvorum_base::slot::slot_of;
 use kvorum_base::{Slot, SlotSet};
 use kvorum_kv::search::message::{Question, Verdict};
 use kvorum_kv::search::{
-    Answer, Command, Coordinator, DATABASE, Definition, KEYS_MAX, Next, is_shard_search, rows,
+    Answer, Command, Coordinator, DATABASE, Definition, KEYS_MAX, Next, explain, is_shard_search,
+    rows,
 };
 use kvorum_kv::{Catalog, SearchCommand as Is, Spec, installing, swept_slots};
 use kvorum_resp::covered::{Covered, slot_words};
@@ -210,6 +211,16 @@ impl Searches {
             });
         }
         let words = Vec::from_iter(args.iter().skip(skipped));
+        if matches!(order.command, Is::Explain | Is::ExplainLines) {
+            let text = coordinate(|| explain(&words, &index))?;
+            return Ok(confirming(|replies| match order.command {
+                Is::Explain => replies.bulk(text.as_bytes()),
+                _ => {
+                    replies.array(text.split('\n').count());
+                    text.split('\n').for_each(|line| replies.simple(line));
+                }
+            }));
+        }
         let coordinator = coordinate(|| Coordinator::new(command, &words, Arc::clone(&index)))?;
         Ok(Stage::Searching(coordinator.into(), index))
     }

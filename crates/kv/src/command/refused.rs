@@ -224,8 +224,8 @@ pub const REFUSED: &[Refused] = &[
     ),
     refused(
         Group::Search.name(),
-        &["ft.explain", "ft.explaincli", "ft.profile"],
-        "kvorum shows no query plans; SLOWLOG lists slow searches",
+        &["ft.profile"],
+        "kvorum does not time the parts of a search; SLOWLOG lists slow searches",
     ),
     refused(
         Group::Search.name(),

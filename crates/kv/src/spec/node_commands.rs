@@ -134,6 +134,9 @@ pub enum SearchCommand {
     Verify,
     Aggregate,
     Hybrid,
+    Explain,
+    /// FT.EXPLAINCLI.
+    ExplainLines,
     Cursor,
 }
 

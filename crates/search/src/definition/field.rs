@@ -143,7 +143,8 @@ impl Field {
     }
 
     pub(crate) fn sorts_in_lower_case(&self) -> bool {
-        self.has(Flag::Sortable) && !self.has(Flag::Unnormalized) && !self.has(Flag::CaseSensitive)
+        let keeps_case = self.has(Flag::Unnormalized) || self.has(Flag::CaseSensitive);
+        self.has(Flag::Sortable) && !keeps_case && self.identifier.path.is_none()
     }
 
     /// The tags in a value, as they are indexed.

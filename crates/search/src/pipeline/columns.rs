@@ -44,6 +44,14 @@ impl Column {
                 Source::Field(_) | Source::Stored(_) | Source::Everything
             )
     }
+
+    /// The field, if this is the nameless column that FT.SEARCH sorts by.
+    pub(crate) fn search_order(&self) -> Option<FieldId> {
+        match self.source {
+            Source::SortKey(field) if self.name.is_empty() => Some(field),
+            _ => None,
+        }
+    }
 }
 
 /// The columns of documents' rows, or of the groups of one GROUPBY.
@@ -109,7 +117,20 @@ impl<'a> Columns<'a> {
 
     pub(crate) fn load_all(&mut self) -> Result<()> {
         self.schema()?;
+        self.keep_case(|_| true);
         self.add(b"*", Source::Everything).map(drop)
+    }
+
+    /// Gives the fields that LOAD names their own case, also if an earlier step has read them.
+    pub(super) fn keep_case(&mut self, is_named: impl Fn(&[u8]) -> bool) {
+        for column in self.list.iter_mut().filter(|column| column.is_shown) {
+            match column.source {
+                Source::SortKey(field) if is_named(&column.name) => {
+                    column.source = Source::Field(field)
+                }
+                _ => {}
+            }
+        }
     }
 
     /// The position of a column that a step reads.
@@ -122,7 +143,7 @@ impl<'a> Columns<'a> {
         };
         let at = match self.position(name) {
             Some(at) => at,
-            None if self.definition.is_some_and(can_load) => self.load(name, name)?,
+            None if self.definition.is_some_and(can_load) => self.load_implicitly(name)?,
             None => return Err(unknown_property(name)),
         };
         self.list[at].is_read = true;
@@ -131,6 +152,18 @@ impl<'a> Columns<'a> {
 
     pub(super) fn into_list(self) -> Vec<Column> {
         self.list
+    }
+
+    /// Without LOAD, a step sees a field as it sorts, as in Redis.
+    fn load_implicitly(&mut self, name: &[u8]) -> Result<usize> {
+        let (at, fields) = (self.load(name, name)?, self.schema()?.fields());
+        if let Source::Field(field) = self.list[at].source
+            && fields[field].sorts_in_lower_case()
+            && self.position(b"*").is_none()
+        {
+            self.list[at].source = Source::SortKey(field);
+        }
+        Ok(at)
     }
 
     fn schema(&self) -> Result<&'a Definition> {

@@ -10,12 +10,14 @@ use super::functions::Function;
 use crate::error::{Result, check_limit};
 use crate::limits::{OPERANDS_MAX, UNSLICED_UNITS_MAX};
 use crate::query::Parameters;
-use crate::syntax::{Scanner, number, unescape};
+use crate::syntax::{Scanner, number, unescape, unescape_punctuation};
 use crate::text::is_word_byte;
 use crate::value::Value;
 
 type Operator = fn(&Value, &Value) -> Value;
 
+/// `!` binds more loosely than a comparison, as in Redis.
+const NOT_PRECEDENCE: u8 = 3;
 const POWER_PRECEDENCE: u8 = 6;
 /// Token, precedence and meaning. A token stands before any that is its prefix.
 const OPERATORS: &[(&str, u8, Operator)] = &[
@@ -71,7 +73,7 @@ impl Expression {
 
     /// Adds its work to `units`, and fails if they pass the limit.
     pub(super) fn evaluate(&self, row: &[Value], units: &mut u64) -> Result<Value> {
-        let mut evaluate = |operand: &Self| operand.evaluate(row, units);
+        let mut evaluate = |operand: &Self| operand.evaluate(row, units).map(Value::into_operand);
         let value = match self {
             Self::Constant(value) => value.clone(),
             Self::Column(column) => row[*column].clone(),
@@ -115,9 +117,13 @@ impl Parser<'_, '_> {
             self.scanner.expect(")")?;
             inner
         } else if self.scanner.accept("!") {
-            Expression::Not(self.expression(POWER_PRECEDENCE)?.into())
+            Expression::Not(self.expression(NOT_PRECEDENCE)?.into())
         } else if self.scanner.accept("-") {
-            Expression::Negative(self.expression(POWER_PRECEDENCE)?.into())
+            // The sign of a literal binds before a power.
+            Expression::Negative(Box::new(match self.scanner.rest() {
+                [b'0'..=b'9', ..] => self.literal_or_call()?,
+                _ => self.expression(POWER_PRECEDENCE)?,
+            }))
         } else if self.scanner.accept("+") {
             self.expression(POWER_PRECEDENCE)?
         } else if self.scanner.accept("@") {
@@ -127,7 +133,7 @@ impl Parser<'_, '_> {
             let name = self.scanner.take_while(is_word_byte);
             Expression::Constant(Value::text(self.parameters.get(name)?))
         } else if let Some(text) = self.scanner.quoted()? {
-            Expression::Constant(Value::text(unescape(text)))
+            Expression::Constant(Value::text(unescape_punctuation(text)))
         } else {
             self.literal_or_call()?
         })

@@ -1,10 +1,11 @@
 //! The functions of expressions: numbers, strings, times in UTC, and distances.
 //!
-//! A function gives null for an argument of the wrong type. `libm` makes every node compute the same digits.
+//! A function gives null for an argument of the wrong type, but a mathematical one gives NaN unless the argument
+//! is null. `libm` makes every node compute the same digits.
 
 use std::collections::BTreeSet;
 
-use chrono::format::{Parsed, StrftimeItems};
+use chrono::format::{Parsed, StrftimeItems, parse_and_remainder};
 use chrono::{DateTime, Datelike, NaiveTime, Utc};
 
 use crate::error::{Error, Result, check_limit};
@@ -56,7 +57,10 @@ const FUNCTIONS: &[(&str, Function)] = &[
         General(1, 1, |values| Some((!values[0].is_null()).into())),
     ),
     ("case", General(3, 3, case)),
-    ("to_number", Numeric(|number| number)),
+    (
+        "to_number",
+        General(1, 1, |values| values[0].to_number().map(Value::from)),
+    ),
     (
         "to_str",
         General(1, 1, |values| values[0].to_bytes().map(Value::text)),
@@ -85,7 +89,8 @@ impl Function {
 
     pub(super) fn call(self, values: &[Value]) -> Result<Value> {
         let value: Value = match self {
-            Numeric(body) => values[0].to_number().map(body).into(),
+            Numeric(_) if values[0].is_null() => Value::Null,
+            Numeric(body) => values[0].to_number().map_or(f64::NAN, body).into(),
             Calendar(part) => time(&values[0]).map(|time| part(&time) as f64).into(),
             RoundTime(seconds) => time(&values[0])
                 .map(|time| round_down(&time, seconds) as f64)
@@ -134,7 +139,8 @@ fn format_time(values: &[Value]) -> Option<Value> {
 fn parse_time(values: &[Value]) -> Option<Value> {
     let format = values.get(1).map_or(Some(TIME_FORMAT), string)?;
     let mut parsed = Parsed::new();
-    chrono::format::parse(&mut parsed, string(&values[0])?, StrftimeItems::new(format)).ok()?;
+    // Like C's `strptime`, this ignores any text behind the format.
+    parse_and_remainder(&mut parsed, string(&values[0])?, StrftimeItems::new(format)).ok()?;
     if let Some(seconds) = parsed.timestamp() {
         return Some((seconds as f64).into());
     }
@@ -170,26 +176,49 @@ fn starts_with(values: &[Value]) -> Option<Value> {
     )
 }
 
+/// Counts overlapping occurrences too, in linear time (Knuth, Morris and Pratt).
 fn occurrences(values: &[Value]) -> Option<Value> {
-    Some((string(&values[0])?.matches(string(&values[1])?).count() as f64).into())
+    let text = values[0].to_bytes()?;
+    let part = (values[1].to_bytes()).filter(|part| part.len() <= COMPUTED_BYTES_MAX)?;
+    if part.is_empty() {
+        return Some(((text.len() + 1) as f64).into());
+    }
+    // For each length of a match, that of the longest shorter match that ends at the same byte.
+    let mut borders = vec![0, 0];
+    let advance = |borders: &[u32], mut len: u32, byte: &u8| {
+        while len > 0 && part.get(len as usize) != Some(byte) {
+            len = borders[len as usize];
+        }
+        len + u32::from(part[len as usize] == *byte)
+    };
+    for byte in &part[1..] {
+        borders.push(advance(&borders, borders[borders.len() - 1], byte));
+    }
+    let mut len = 0;
+    let ends = text.iter().filter(|byte| {
+        len = advance(&borders, len, byte);
+        len as usize == part.len()
+    });
+    Some((ends.count() as f64).into())
 }
 
-/// A negative offset counts from the end. A length of -1 reaches the end, -2 one byte less.
+/// A negative offset counts from the end. A negative length leaves that many bytes out at the end.
 fn substring(values: &[Value]) -> Option<Value> {
     let text = values[0].to_bytes()?;
-    let (offset, len) = (values[1].to_number()?, values[2].to_number()?);
-    let start = if offset < 0.0 {
-        text.len() as f64 + offset
-    } else {
-        offset
+    let position = |argument: &Value, len: usize| {
+        let count = argument.to_number()? as isize;
+        Some(
+            usize::try_from(count)
+                .ok()
+                .or_else(|| len.checked_add_signed(count)),
+        )
     };
-    let rest = text.get(start as usize..).unwrap_or_default();
-    let len = if len < 0.0 {
-        rest.len() as f64 + len + 1.0
-    } else {
-        len
-    };
-    Some(Value::text(rest.get(..len as usize).unwrap_or(rest)))
+    let start = position(&values[1], text.len())?;
+    let rest = start
+        .and_then(|start| text.get(start..))
+        .unwrap_or_default();
+    let len = position(&values[2], rest.len())?.unwrap_or(0);
+    Some(Value::text(rest.get(..len).unwrap_or(rest)))
 }
 
 fn format(values: &[Value]) -> Option<Value> {
@@ -233,6 +262,9 @@ fn split(values: &[Value]) -> Option<Value> {
 
 /// Each of the two points is one text or two numbers. The metres are rounded to centimetres.
 fn geo_distance(values: &[Value]) -> Option<Value> {
+    if values.iter().any(Value::is_null) {
+        return None;
+    }
     let mut values = values.iter();
     let mut point = || {
         let first = values.next()?;
@@ -241,5 +273,8 @@ fn geo_distance(values: &[Value]) -> Option<Value> {
             None => Point::parse(&first.to_bytes()?),
         }
     };
-    Some(((point()?.meters_to(point()?) * 100.0).round() / 100.0).into())
+    let meters = point()
+        .zip(point())
+        .map_or(f64::NAN, |(one, other)| one.meters_to(other));
+    Some(((meters * 100.0).round() / 100.0).into())
 }

@@ -1,5 +1,5 @@
 //! GROUPBY: one set of reducers for each combination of values. A row with a list joins a group for each
-//! element. Groups come out in the order of their values.
+//! element, or that of null if it has none. Groups come out in the order of their values.
 
 use std::collections::BTreeMap;
 
@@ -99,7 +99,7 @@ impl Groups {
         let lens = self
             .columns
             .iter()
-            .map(|column| row.values[*column].elements().len());
+            .map(|column| row.values[*column].elements().len().max(1));
         let combinations = lens.fold(1, usize::saturating_mul);
         check_limit(combinations, GROUPS_PER_ROW_MAX, "groups for one row")?;
         let updates = (combinations * (1 + self.initial.len())) as u64;
@@ -108,9 +108,9 @@ impl Groups {
         for mut combination in 0..combinations {
             let values = self.columns.iter().map(|column| {
                 let elements = row.values[*column].elements();
-                let element = &elements[combination % elements.len()];
-                combination /= elements.len();
-                element.clone()
+                let element = elements.get(combination % elements.len().max(1));
+                combination /= elements.len().max(1);
+                element.cloned().into()
             });
             self.update(values.collect(), |reducer, memory| {
                 reducer.add(row, memory);

@@ -33,6 +33,7 @@ pub(super) enum Reducer {
     /// MIN and MAX.
     Extreme {
         by: SortKey,
+        /// Null before the first number.
         best: Value,
     },
     Histogram {
@@ -104,7 +105,13 @@ impl Reducer {
             }
             "TOLIST" => histogram(column(&mut words)?, Summary::List),
             "QUANTILE" => match (column(&mut words)?, words.magnitude_of(&name)?) {
-                (column, share @ ..=1.0) => histogram(column, Summary::Quantile(share)),
+                (column, share @ ..=1.0) => {
+                    // The resolution only tunes Redis's estimate.
+                    if words.has_count() {
+                        words.next();
+                    }
+                    histogram(column, Summary::Quantile(share))
+                }
                 _ => return Err(bad_arguments(&name)),
             },
             "FIRST_VALUE" => Self::First {
@@ -155,7 +162,7 @@ impl Reducer {
                 }
             }
             Self::Extreme { by, best } => {
-                values(by.column).for_each(|value| keep_extreme(best, value, *by, memory));
+                values(by.column).for_each(|value| keep_extreme(best, value, *by));
             }
             Self::Histogram {
                 column,
@@ -225,7 +232,7 @@ impl Reducer {
                 sum.merge(reader)?;
                 squares.merge(reader)?;
             }
-            Self::Extreme { by, best } => keep_extreme(best, &Value::decode(reader)?, *by, memory),
+            Self::Extreme { by, best } => keep_extreme(best, &Value::decode(reader)?, *by),
             Self::Histogram { counts, .. } => {
                 for _ in 0..reader.varint("histogram")? {
                     add_count(count_of(counts, Value::decode(reader)?, memory), reader)?;
@@ -254,11 +261,16 @@ impl Reducer {
                 squares,
                 ..
             } => Value::from(match moment {
+                Moment::Sum if count == 0 => f64::NAN,
                 Moment::Sum => sum.rounded(),
                 Moment::Average => sum.rounded() / count as f64,
                 Moment::Deviation => sum.deviation(&squares, count as f64),
             }),
-            Self::Extreme { best, .. } => best,
+            Self::Extreme { by, best } => Value::from(match best.to_number() {
+                Some(number) => number,
+                None if by.is_descending => f64::NEG_INFINITY,
+                None => f64::INFINITY,
+            }),
             Self::Histogram {
                 summary, counts, ..
             } => match summary {
@@ -280,11 +292,10 @@ impl Reducer {
     }
 }
 
-fn keep_extreme(best: &mut Value, value: &Value, by: SortKey, memory: &mut usize) {
-    let value = value.to_number().map_or_else(|| value.clone(), Value::from);
-    if by.compare_values(&value, best).is_lt() {
-        *memory = *memory + value.memory_bytes() - best.memory_bytes();
-        *best = value;
+fn keep_extreme(best: &mut Value, value: &Value, by: SortKey) {
+    let number = Value::from(value.to_number().filter(|number| !number.is_nan()));
+    if by.compare_values(&number, best).is_lt() {
+        *best = number;
     }
 }
 
@@ -338,7 +349,7 @@ fn quantile(counts: BTreeMap<Value, u64>, share: f64) -> Value {
         rank -= count as f64;
         (rank <= 0.0).then_some(value)
     });
-    found.into()
+    found.unwrap_or_else(|| f64::NAN.into())
 }
 
 fn encode_entries<'a>(

@@ -58,6 +58,7 @@ impl SortKey {
 
     /// Null comes last in both directions.
     pub(super) fn compare_values(self, one: &Value, other: &Value) -> Ordering {
+        let (one, other) = (one.operand(), other.operand());
         match self.is_descending && !one.is_null() && !other.is_null() {
             true => other.cmp(one),
             false => one.cmp(other),

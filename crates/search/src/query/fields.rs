@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
+use super::token::wildcard;
 use super::{Node, Parameters};
 use crate::definition::{Field, FieldId, FieldType, Flag};
 use crate::error::{Error, Result, check_limit};
 use crate::geo::Circle;
 use crate::limits::{CLAUSES_MAX, PATTERN_BYTES_MAX};
-use crate::syntax::{Scanner, number, unescape};
+use crate::syntax::{Scanner, number, unescape, unescape_punctuation};
 use crate::text::{Pattern, is_word_byte};
 
 type KnownField<'a> = (FieldId, &'a Field);
@@ -64,18 +65,17 @@ pub(super) fn pattern(
     is_part: fn(u8) -> bool,
     fold_case: &dyn Fn(&[u8]) -> Vec<u8>,
 ) -> Result<Pattern> {
-    let pattern = if scanner.accept("w'") {
-        let text = parameters.substitute(scanner.take_while(|byte| byte != b'\''))?;
-        scanner.expect("'")?;
-        Pattern::Wildcard(fold_case(text))
+    scanner.peek();
+    let pattern = if let Some(text) = wildcard(scanner) {
+        Pattern::Wildcard(fold_case(parameters.substitute(text)?))
     } else {
         let has_star_before = scanner.accept_adjacent("*");
         let text = if scanner.accept_adjacent("$") {
-            parameters.get(scanner.take_while(is_word_byte))?.to_vec()
+            unescape_punctuation(parameters.get(scanner.take_while(is_word_byte))?)
         } else if let [b'"' | b'\'', ..] = scanner.rest()
             && let Some(text) = scanner.quoted()?
         {
-            unescape(text)
+            unescape_punctuation(text)
         } else {
             match scanner.take_while(is_part) {
                 [] if !has_star_before => return Err(scanner.syntax_error()),

@@ -9,12 +9,13 @@
 //! attributes   = "=>" "{" { "$" name ":" value ";" } "}"
 //! ```
 //!
-//! Dialect 1 binds differently: a run of terms is one primary, and `|` binds tighter than an intersection.
-//! A stop word yields `None` and drops out of its clause. Punctuation without a meaning separates words.
+//! Dialect 1 binds differently: a [run of words](Parser::run) is one primary, `|` binds tighter than an
+//! intersection, and `-` and `~` take a whole intersection. A stop word yields `None` and drops out of its clause.
 
 use std::mem;
 
 use super::fields::{self, check_empty, pattern};
+use super::token::Token;
 use super::{Form, Node, Probe, Proximity, Query, Syntax, TextTerm};
 use crate::definition::{Definition, FieldId, FieldType, Flag};
 use crate::error::{Error, Result, check_limit};
@@ -62,7 +63,7 @@ impl<'a> Parser<'a> {
             probes: Vec::new(),
             clauses: 0,
         };
-        let root = if text.trim_ascii().is_empty() {
+        let root = if parser.peek() == Token::End && parser.scanner.rest().is_empty() {
             None
         } else {
             parser.expression()?
@@ -80,9 +81,14 @@ impl<'a> Parser<'a> {
 
     fn expression(&mut self) -> Parsed {
         match self.syntax.dialect {
-            1 => self.intersection(|parser| parser.union(Self::unary), Self::has_operand),
-            _ => self.union(|parser| parser.intersection(Self::unary, Self::has_operand)),
+            1 => self.unions(Token::begins_operand),
+            _ => self.union(|parser| parser.intersection(Self::operand, Token::begins_operand)),
         }
+    }
+
+    /// An intersection of unions, as dialect 1 has them.
+    fn unions(&mut self, goes_on: fn(Token<'a>) -> bool) -> Parsed {
+        self.intersection(|parser| parser.union(Self::operand), goes_on)
     }
 
     fn union(&mut self, operand: fn(&mut Self) -> Parsed) -> Parsed {
@@ -96,53 +102,90 @@ impl<'a> Parser<'a> {
     fn intersection(
         &mut self,
         operand: fn(&mut Self) -> Parsed,
-        goes_on: fn(&mut Self) -> bool,
+        goes_on: fn(Token<'a>) -> bool,
     ) -> Parsed {
-        let mut children = Vec::from_iter(operand(self)?);
-        while goes_on(self) {
-            children.extend(operand(self)?);
+        let (mut children, proximity) = (Vec::new(), self.syntax.proximity);
+        loop {
+            let is_run = self.begins_run();
+            match operand(self)? {
+                // A slop counts over all words, also if a stop word has ended their run.
+                Some(Node::And(words, own)) if is_run && own == proximity => children.extend(words),
+                node => children.extend(node),
+            }
+            if !goes_on(self.peek()) {
+                return Ok(combine(children, |children| Node::And(children, proximity)));
+            }
         }
-        Ok(combine(children, |children| {
-            Node::And(children, self.syntax.proximity)
-        }))
     }
 
-    fn unary(&mut self) -> Parsed {
+    fn operand(&mut self) -> Parsed {
+        self.unary(false)
+    }
+
+    fn unary(&mut self, follows_sign: bool) -> Parsed {
         self.scanner.enter()?;
-        self.skip_separators();
-        let node = if self.scanner.accept("-") {
-            self.unary()?.map(|node| Node::Not(node.into()))
-        } else if self.scanner.accept("~") {
-            self.unary()?.map(|node| Node::Optional(node.into()))
-        } else {
-            let (node, attributes) = (self.primary()?, self.attributes()?);
-            node.map(|node| self.with_attributes(node, &attributes))
-                .transpose()?
+        let node = match self.peek() {
+            Token::Not => self.signed(Node::Not, |next| {
+                next.begins_operand()
+                    && !matches!(next, Token::Not | Token::Optional | Token::Phrase)
+            })?,
+            Token::Optional => self.signed(Node::Optional, |next| {
+                next.begins_operand() && next != Token::Optional
+            })?,
+            _ => {
+                let (node, attributes) = (self.primary(follows_sign)?, self.attributes()?);
+                node.map(|node| self.with_attributes(node, &attributes))
+                    .transpose()?
+            }
         };
         self.count(1)?;
         self.scanner.leave();
         Ok(node)
     }
 
-    fn primary(&mut self) -> Parsed {
+    /// Parses `-` or `~` with its operand. In dialect 1 that goes on over the tokens that the sign `reaches`.
+    fn signed(&mut self, sign: fn(Box<Node>) -> Node, reaches: fn(Token<'a>) -> bool) -> Parsed {
+        self.scanner.skip_byte();
+        let operand = match self.syntax.dialect {
+            1 => self.unions(reaches)?,
+            _ => self.unary(true)?,
+        };
+        Ok(operand.map(|operand| sign(operand.into())))
+    }
+
+    fn primary(&mut self, follows_sign: bool) -> Parsed {
         if self.scanner.accept("(") {
             let inner = self.expression()?;
             self.scanner.expect(")")?;
             Ok(inner)
         } else if self.scanner.accept("@") {
-            self.field_clause()
+            self.field_clause(follows_sign)
         } else if self.scanner.accept_all(&["ismissing", "(", "@"]) {
             self.missing().map(Some)
-        } else if let Some(text) = self.scanner.quoted()? {
+        } else if self.peek() == Token::Phrase
+            && let Some(text) = self.scanner.quoted()?
+        {
             self.phrase(text)
-        } else if self.syntax.dialect == 1 {
-            self.intersection(Self::term, Self::has_word)
+        } else if self.begins_run() {
+            self.run()
         } else {
             self.term()
         }
     }
 
-    fn field_clause(&mut self) -> Parsed {
+    /// Adjacent words and parameters in dialect 1. As in Redis, a stop word or a pattern ends them, and so does a number behind
+    /// the second word.
+    fn run(&mut self) -> Parsed {
+        let mut words = Vec::new();
+        while self.begins_run() && (words.len() < 2 || !matches!(self.peek(), Token::Number(_))) {
+            words.extend(self.term()?);
+        }
+        Ok(combine(words, |words| {
+            Node::And(words, self.syntax.proximity)
+        }))
+    }
+
+    fn field_clause(&mut self, follows_sign: bool) -> Parsed {
         let field = self.field()?;
         let parameters = &self.syntax.parameters;
         let schema = field.map(|id| (id, &self.definition.fields()[id]));
@@ -162,7 +205,7 @@ impl<'a> Parser<'a> {
         } else if let Some(node) = fields::comparison(&mut self.scanner, schema, parameters)? {
             node
         } else {
-            return self.text_clause(field);
+            return self.text_clause(field, follows_sign);
         };
         if let Node::Geo(_, circle) = node {
             self.count(circle.cover().len())?;
@@ -171,7 +214,7 @@ impl<'a> Parser<'a> {
         Ok(Some(if is_indexed { node } else { Node::Nothing }))
     }
 
-    fn text_clause(&mut self, first: Option<FieldId>) -> Parsed {
+    fn text_clause(&mut self, first: Option<FieldId>, follows_sign: bool) -> Parsed {
         let mut listed = Vec::from_iter(first);
         while self.scanner.accept("|") {
             self.scanner.accept("@");
@@ -187,12 +230,18 @@ impl<'a> Parser<'a> {
             .collect();
         let outer = mem::replace(&mut self.scope, scope);
         let node = if self.syntax.dialect == 1 {
-            self.union(Self::unary)?
+            self.union(Self::operand)?
         } else {
             for field in listed {
                 fields::expect_type(&self.definition.fields()[field], FieldType::Text)?;
             }
-            self.unary()?
+            // In Redis the field also covers the patterns and numbers that follow. A sign must not.
+            match follows_sign {
+                true => self.unary(true)?,
+                false => self.intersection(Self::operand, |next| {
+                    matches!(next, Token::Pattern | Token::Number(_))
+                })?,
+            }
         };
         self.scope = outer;
         Ok(node)
@@ -233,6 +282,9 @@ impl<'a> Parser<'a> {
     }
 
     fn term(&mut self) -> Parsed {
+        if let Token::Number(text) = self.peek() {
+            return self.number(text);
+        }
         let edits = (0..EDITS_MAX)
             .take_while(|_| self.scanner.accept_adjacent("%"))
             .count();
@@ -254,6 +306,19 @@ impl<'a> Parser<'a> {
             _ => return Err(self.scanner.syntax_error()),
         };
         self.text(self.scope.clone(), Form::Word, pattern).map(Some)
+    }
+
+    /// A minus sign is a part of the word, as in Redis. The point splits a number, as it does in documents.
+    fn number(&mut self, text: &[u8]) -> Parsed {
+        text.iter().for_each(|_| self.scanner.skip_byte());
+        if text.starts_with(b"-") {
+            return self.word(text.to_vec());
+        }
+        let mut parts = Vec::new();
+        for part in tokenize(text) {
+            parts.extend(self.word(part)?);
+        }
+        Ok(combine(parts, |parts| Node::And(parts, Proximity::PHRASE)))
     }
 
     /// A word matches itself, the other words of its stem, and the stem.
@@ -337,7 +402,7 @@ impl<'a> Parser<'a> {
 
     fn attributes(&mut self) -> Result<Vec<(String, &'a [u8])>> {
         let mut attributes = Vec::new();
-        while self.scanner.accept_all(&["=>", "{"]) {
+        while self.peek() == Token::End && self.scanner.accept_all(&["=>", "{"]) {
             while self.scanner.accept("$") {
                 let name = keyword(self.scanner.take_while(is_word_byte));
                 self.scanner.expect(":")?;
@@ -382,26 +447,17 @@ impl<'a> Parser<'a> {
         })
     }
 
-    /// Returns the next byte that has a meaning.
-    fn skip_separators(&mut self) -> Option<u8> {
-        loop {
-            let byte = self.scanner.peek()?;
-            let is_apostrophe = byte == b'\'' && self.scanner.previous().is_some_and(is_word_byte);
-            if !is_apostrophe && !b"!#&+,./?^`".contains(&byte) {
-                return Some(byte);
+    fn peek(&mut self) -> Token<'a> {
+        Token::peek(&mut self.scanner, self.syntax.dialect)
+    }
+
+    fn begins_run(&mut self) -> bool {
+        self.syntax.dialect == 1
+            && match self.peek() {
+                Token::Word(word) => !self.is_stopword(&lowercase(&unescape(word))),
+                Token::Pattern => self.scanner.rest().starts_with(b"$"),
+                token => matches!(token, Token::Number(_)),
             }
-            self.scanner.skip_byte();
-        }
-    }
-
-    fn has_operand(&mut self) -> bool {
-        self.skip_separators()
-            .is_some_and(|byte| !b"|)=".contains(&byte))
-    }
-
-    fn has_word(&mut self) -> bool {
-        self.skip_separators().is_some_and(is_word_byte)
-            && !self.scanner.rest().starts_with(b"ismissing(")
     }
 
     fn is_stopword(&self, word: &[u8]) -> bool {

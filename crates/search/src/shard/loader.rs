@@ -20,6 +20,7 @@ pub(super) struct Loader {
     columns: Vec<Column>,
     statistics: Statistics,
     loads_arrays: bool,
+    pub(super) keeps_json_as_text: bool,
 }
 
 impl Loader {
@@ -34,6 +35,7 @@ impl Loader {
             columns,
             statistics,
             loads_arrays,
+            keeps_json_as_text: false,
         }
     }
 
@@ -77,6 +79,12 @@ impl Loader {
                     }
                     value => value,
                 },
+                Source::Stored(identifier)
+                    if !self.keeps_json_as_text
+                        && let Some(content) = content.as_ref() =>
+                {
+                    content.operand(identifier, self.loads_arrays)?
+                }
                 source => self.read(source, content.as_ref())?,
             };
             bytes += value.memory_bytes();
@@ -121,6 +129,9 @@ impl Loader {
             }
             Source::Field(field) => self.first_value(*field, content),
             Source::Stored(identifier) => content.load(identifier, self.loads_arrays),
+            _ if let Some(field) = self.columns.iter().find_map(Column::search_order) => {
+                content.load_sorted_by(&self.definition.fields()[field], self.loads_arrays)
+            }
             _ => content.load_everything(self.loads_arrays),
         }
     }

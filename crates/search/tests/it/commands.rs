@@ -20,7 +20,7 @@ fn shop() -> Indexed {
     )
 }
 
-fn check(table: &str, run: impl Fn(&str) -> String) {
+pub(crate) fn check(table: &str, run: impl Fn(&str) -> String) {
     let cases = table
         .trim()
         .lines()

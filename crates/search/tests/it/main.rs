@@ -1,5 +1,6 @@
 //! Tests of search through its public interface.
 
+mod answers;
 mod commands;
 mod equivalence;
 mod hostile;

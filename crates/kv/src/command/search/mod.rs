@@ -18,7 +18,7 @@ pub use crate::state::graphs::{GraphJob, GraphTask};
 pub use crate::state::indexes::{DATABASE, Upkeep, do_upkeep, has_indexes, restore_graphs};
 pub use crate::state::rows;
 pub use kvorum_search::limits::KEYS_MAX;
-pub use kvorum_search::{Answer, Command, Coordinator, Cursor, Definition, Error, Next};
+pub use kvorum_search::{Answer, Command, Coordinator, Cursor, Definition, Error, Next, explain};
 
 const SEARCH: u16 = 380;
 
@@ -45,6 +45,12 @@ pub(crate) const SPECS: &[Spec] = &[
     read("ft.aggregate", -3, Is::Aggregate)
         .summary("Groups and transforms the documents that match a query."),
     read("ft.hybrid", -3, Is::Hybrid).summary("Combines a search by text with one by vector."),
+    read("ft.explain", -3, Is::Explain)
+        .complexity("O(N) in the length of the query")
+        .summary("Shows how a query is parsed."),
+    read("ft.explaincli", -3, Is::ExplainLines)
+        .complexity("O(N) in the length of the query")
+        .summary("Shows how a query is parsed, as a list of lines."),
     read("ft.cursor", -4, Is::Cursor).summary("Reads or ends a cursor of FT.AGGREGATE."),
     read("kvorum.verify", -3, Is::Verify)
         .flags(Flags::ADMIN)

@@ -9,7 +9,7 @@ use kvorum_base::containment::{FAILED, contained};
 use kvorum_base::name::{key_of, name_of};
 use kvorum_base::{SlotSet, UnixMillis};
 use kvorum_keyspace::loans::Name;
-use kvorum_keyspace::{KeysAt, Position};
+use kvorum_keyspace::{KeysAt, Position, Rule};
 use kvorum_resp::{Args, Replies};
 use kvorum_search::ShardSearch;
 
@@ -127,6 +127,10 @@ impl Pass {
             contained(|| ShardSearch::begin(request, &of.index, clock, &indexed, dirty_keys));
         let mut search = search.ok_or_else(|| Refusal::new(FAILED))??;
         search.set_building(!unindexed.is_empty());
+        // The rule came with the release that reads JSON numbers as numbers.
+        if !keyspace.follows(Rule::IndexFilters) {
+            search.keep_json_as_text();
+        }
         dirty.retain(|name| indexed.contains(keyspace.slot_of(name)));
         Ok(Self {
             search,

@@ -119,6 +119,9 @@ fn a_search_needs_all_keys_of_its_index_and_no_transaction() {
          FT._LIST -> [shop]
          FT.SEARCH shop * -> [1 item:1 [n 1]]
          FT.SEARCH all * -> NOPERM
+         FT.EXPLAIN all * -> NOPERM
+         FT.EXPLAIN shop @n>1 DIALECT 2 -> NUMERIC {1.000000 < @n <= inf}
+         FT.EXPLAINCLI shop * -> [<WILDCARD> ]
          KVORUM.SEARCH x 0 1 -> NOPERM
          FT.CREATE wide PREFIX 1 item SCHEMA n NUMERIC -> NOPERM
          FT.DEL shop item:1 -> NOPERM
