@@ -45,7 +45,9 @@ impl std::error::Error for Error {}
 
 impl From<Malformed> for Error {
     fn from(malformed: Malformed) -> Self {
-        Self::new(format_args!("Invalid search message: {malformed}"))
+        Self::new(format_args!(
+            "Invalid search message: {malformed}; finish any upgrade of the nodes and routers"
+        ))
     }
 }
 

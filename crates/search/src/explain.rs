@@ -220,7 +220,7 @@ fn pattern(pattern: &Pattern) -> String {
     }
 }
 
-/// The parser has made each exclusive bound the inclusive one beside it. The shorter spelling is the client's.
+/// The parser makes an exclusive bound the inclusive one beside it. The client wrote the shorter one.
 fn numeric(name: &str, range: &RangeInclusive<f64>) -> String {
     let spell = |bound: f64, beside: f64| match beside.to_string().len() < bound.to_string().len() {
         true => (beside + 0.0, "<"),

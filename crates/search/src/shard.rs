@@ -116,7 +116,7 @@ impl ShardSearch {
         self.is_building = is_building;
     }
 
-    /// Makes steps read JSON paths as text, as shards of 0.4.0 do. Otherwise their groups and ours would not merge.
+    /// Makes steps read JSON paths as text, as shards of 0.4.0 do, so that their groups and ours merge.
     pub fn keep_json_as_text(&mut self) {
         if let Task::Select(loader, _) = &mut self.task {
             loader.keeps_json_as_text = true;

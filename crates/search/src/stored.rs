@@ -1,7 +1,8 @@
 //! Reading a key's value. This is the only module that knows how hashes and JSON differ.
 //!
 //! A hash field holds one value, as bytes. A JSON path may select several, and an array stands for its items.
-//! Null is present, but has no value to index. Any other value of the wrong type fails the whole document, as in Redis.
+//! Null is present, but has no value to index. Any other value of the wrong type fails the whole document,
+//! as in Redis.
 
 use std::borrow::Cow;
 

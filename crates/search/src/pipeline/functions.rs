@@ -1,7 +1,7 @@
 //! The functions of expressions: numbers, strings, times in UTC, and distances.
 //!
-//! A function gives null for an argument of the wrong type, but a mathematical one gives NaN unless the argument
-//! is null. `libm` makes every node compute the same digits.
+//! A function gives null for an argument of the wrong type, but a mathematical one gives NaN unless
+//! the argument is null. `libm` makes every node compute the same digits.
 
 use std::collections::BTreeSet;
 

@@ -10,7 +10,8 @@
 //! ```
 //!
 //! Dialect 1 binds differently: a [run of words](Parser::run) is one primary, `|` binds tighter than an
-//! intersection, and `-` and `~` take a whole intersection. A stop word yields `None` and drops out of its clause.
+//! intersection, and `-` and `~` take a whole intersection.
+//! A stop word yields `None` and drops out of its clause.
 
 use std::mem;
 
@@ -173,8 +174,8 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Adjacent words and parameters in dialect 1. As in Redis, a stop word or a pattern ends them, and so does a number behind
-    /// the second word.
+    /// Adjacent words and parameters in dialect 1. As in Redis, a stop word or a pattern ends them, and so
+    /// does a number behind the second word.
     fn run(&mut self) -> Parsed {
         let mut words = Vec::new();
         while self.begins_run() && (words.len() < 2 || !matches!(self.peek(), Token::Number(_))) {

@@ -253,7 +253,8 @@ fn explain_prints_the_tree() {
         the -> <empty>
         `@u:x y` -> @u:INTERSECT { @u:x @u:y }
         `"x y"|~ab*|%cd%` -> UNION { EXACT { x y } OPTIONAL{ UNION { PREFIX{ab*} FUZZY{cd} } } }
-        `(x y)=>{$slop:1;$weight:2}` VERBATIM -> INTERSECT { x y } => { $slop: 1; $inorder: false; } => { $weight: 2; }
+        `(x y)=>{$slop:1}` VERBATIM -> INTERSECT { x y } => { $slop: 1; $inorder: false; }
+        x=>{$weight:2} VERBATIM -> x => { $weight: 2; }
         `@n:[(0 1.5]` -> NUMERIC {0.000000 < @n <= 1.500000}
         `@n:[-inf (0]` -> NUMERIC {-inf <= @n < 0.000000}
         `@p:[1 2 3 km]` -> GEO p:{1.000000,2.000000 --> 3000.000000 m}
