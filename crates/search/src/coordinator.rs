@@ -62,14 +62,20 @@ impl Coordinator {
     }
 
     fn direct(command: Command, words: &[&[u8]], definition: Arc<Definition>) -> Result<Self> {
-        let plan = Plan::new(command, words, &definition)?;
+        let (mut plan, mut words) = (Plan::new(command, words, &definition)?, words.to_vec());
+        if command == Command::Search && plan.branches[0].query.is_ranked_by_tags() {
+            // A named scorer makes the shards of every release rank the matches, and so plan the same
+            // columns. The client's own SCORER comes later, and wins.
+            words.splice(1..1, ["SCORER", "BM25STD"].map(str::as_bytes));
+            plan = Plan::new(command, &words, &definition)?;
+        }
         let counts = plan
             .needs_counts()
             .then(|| Counts::new(plan.empty_statistics()));
         Ok(Self {
             definition,
             plan,
-            request: request::encode(command, words),
+            request: request::encode(command, &words),
             counts,
             deep_page: None,
         })

@@ -8,13 +8,15 @@
 //!
 //! | type | items |
 //! |---|---|
-//! | TEXT | a varint position, a block with the word, a block with its stem if that differs |
+//! | TEXT | a varint with a length and a [kind](PLAIN), the word, and what the kind says of its stem |
 //! | TAG | a block |
 //! | NUMERIC | a double |
 //! | GEO | two doubles |
 //! | VECTOR | none: vectors have their own store |
 
 use std::iter;
+use std::num::NonZeroU64;
+use std::sync::Arc;
 
 use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::{Reader, Slot, UnixMillis};
@@ -35,18 +37,31 @@ const BYTE_UNITS: u64 = 40;
 /// The work of reading and storing one element of a vector.
 const ELEMENT_UNITS: u64 = 20;
 
-#[derive(Debug)]
+/// The kinds of items of a text, in the low two bits of their varint. This word is its own stem.
+const PLAIN: u64 = 0;
+/// The stem is the word without its last bytes, whose number follows in a byte.
+const CUT: u64 = 1;
+/// A block with the stem follows.
+const STEMMED: u64 = 2;
+/// No word: the length is the position of the next one. Further words follow without gaps.
+const POSITION: u64 = 3;
+
+#[derive(Clone, Debug)]
 pub(crate) struct Document {
-    buffer: Box<[u8]>,
+    buffer: Arc<[u8]>,
     slot: Slot,
-    deadline: Option<UnixMillis>,
+    deadline: Deadline,
     /// After this time, the record is out of date although nobody wrote the key.
-    field_deadline: Option<UnixMillis>,
+    field_deadline: Deadline,
     /// The number of words, each times the weight of its field.
     length: u32,
     /// Whether the buffer has an error text in place of the fields. Such a document matches no query.
     has_failed: bool,
 }
+
+/// An optional time in 8 bytes: its complement. The end of time is the same as no deadline.
+#[derive(Clone, Copy, Debug)]
+struct Deadline(Option<NonZeroU64>);
 
 /// A fresh record, with the vectors of each field.
 pub(crate) struct Extracted {
@@ -110,11 +125,10 @@ impl Extracted {
             }
         }
         let document = Document {
-            // A copy, since an allocator may keep the spare room of a buffer that shrinks.
-            buffer: buffer[..].into(),
+            buffer: buffer.into(),
             slot: stored.slot,
-            deadline: stored.deadline,
-            field_deadline: content.field_deadline(),
+            deadline: Deadline::new(stored.deadline),
+            field_deadline: Deadline::new(content.field_deadline()),
             length: extractor.length.ceil() as u32,
             has_failed: fields.is_err(),
         };
@@ -243,17 +257,17 @@ impl Extractor<'_> {
     fn text(&mut self, field: &Field, text: &[u8], data: &mut Vec<u8>) {
         let language = (!field.has(Flag::NoStem)).then(|| self.definition.language());
         let empty_word = (text.is_empty() && field.has(Flag::IndexEmpty)).then(Vec::new);
+        put_varint(data, self.position << 2 | POSITION);
         for word in tokenize(text)
             .filter(|word| !self.definition.is_stopword(word))
             .chain(empty_word)
         {
-            put_varint(data, self.position);
-            put_block(data, &word);
-            put_block(
+            put_token(
                 data,
-                &language
+                &word,
+                language
                     .and_then(|language| language.stem(&word))
-                    .unwrap_or_default(),
+                    .as_deref(),
             );
             self.position += 1;
             self.length += field.weight();
@@ -271,11 +285,11 @@ impl Document {
     }
 
     pub(crate) fn deadline(&self) -> Option<UnixMillis> {
-        self.deadline
+        self.deadline.get()
     }
 
     pub(crate) fn field_deadline(&self) -> Option<UnixMillis> {
-        self.field_deadline
+        self.field_deadline.get()
     }
 
     pub(crate) fn length(&self) -> u64 {
@@ -297,9 +311,19 @@ impl Document {
         self.fields().nth(field).unwrap_or_default()
     }
 
-    pub(crate) fn memory_bytes(&self) -> usize {
+    pub(crate) fn heap_bytes(&self) -> usize {
         // The allocator's size classes are up to an eighth apart.
-        size_of::<Self>() + ALLOCATION_BYTES + self.buffer.len() * 9 / 8
+        ALLOCATION_BYTES + self.buffer.len() * 9 / 8
+    }
+}
+
+impl Deadline {
+    fn new(time: Option<UnixMillis>) -> Self {
+        Self(time.and_then(|time| NonZeroU64::new(!time.get())))
+    }
+
+    fn get(self) -> Option<UnixMillis> {
+        self.0.map(|complement| UnixMillis(!complement.get()))
     }
 }
 
@@ -323,12 +347,23 @@ impl<'a> FieldData<'a> {
     }
 
     pub(crate) fn tokens(self) -> impl Iterator<Item = Token<'a>> {
-        let mut reader = Reader::new(self.items());
+        let (mut reader, mut position) = (Reader::new(self.items()), 0);
         iter::from_fn(move || {
+            let mut head = reader.varint("item").ok()?;
+            while head & 3 == POSITION {
+                (position, head) = (head >> 2, reader.varint("item").ok()?);
+            }
+            let word = reader.take(head as usize >> 2, "word").ok()?;
+            let stem = match head & 3 {
+                PLAIN => &[],
+                CUT => &word[..word.len() - usize::from(reader.u8("cut").ok()?)],
+                _ => reader.block("stem").ok()?,
+            };
+            position += 1;
             Some(Token {
-                position: reader.varint("position").ok()?,
-                word: reader.block("word").ok()?,
-                stem: reader.block("stem").ok()?,
+                position: position - 1,
+                word,
+                stem,
             })
         })
     }
@@ -354,6 +389,18 @@ impl<'a> FieldData<'a> {
     fn items(self) -> &'a [u8] {
         let mut reader = Reader::new(self.0);
         reader.block("sort value").map_or(&[], |_| reader.rest())
+    }
+}
+
+fn put_token(data: &mut Vec<u8>, word: &[u8], stem: Option<&[u8]>) {
+    let cut = stem.and_then(|stem| u8::try_from(word.strip_prefix(stem)?.len()).ok());
+    let kind = cut.map_or(stem.map_or(PLAIN, |_| STEMMED), |_| CUT);
+    put_varint(data, (word.len() as u64) << 2 | kind);
+    data.extend_from_slice(word);
+    match (cut, stem) {
+        (Some(cut), _) => data.push(cut),
+        (None, Some(stem)) => put_block(data, stem),
+        (None, None) => {}
     }
 }
 

@@ -1,14 +1,24 @@
 //! The index of one definition at one shard.
 //!
-//! Each document has a dense id and a record. A dictionary maps terms to the ids that have them, and each
-//! vector field has a store. A write changes only the terms by which the old and the new record differ. It
-//! leaves no tombstone, and a freed id is used again, so rewriting keys never grows the index.
+//! Each document has a dense id and a record. A dictionary maps terms to the ids that have them, and words
+//! to their positions too. Each SORTABLE field has a column, and each vector field a store. A write changes
+//! only the terms by which the old and the new record differ. It leaves no tombstone, and a freed id is used
+//! again, so rewriting keys never grows the index.
 
+mod block;
+mod chunks;
+mod columns;
+mod compact;
 mod dictionary;
+mod filter;
+mod fuzzy;
 mod lookup;
+mod occurrences;
 mod postings;
 mod records;
 mod term;
+mod union;
+mod walk;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,12 +31,18 @@ use roaring::RoaringBitmap;
 use crate::definition::{Definition, FieldId};
 use crate::document::{Document, Extracted};
 use crate::stored::{Content, Stored};
+pub(crate) use columns::Column;
+use columns::{Codes, Columns};
 use dictionary::{Dictionary, Sizes};
-pub(crate) use lookup::{CANDIDATE_UNITS, Ids, Lookup, Planner};
+pub(crate) use lookup::{CANDIDATE_UNITS, Lookup, Planner};
+pub(crate) use occurrences::{Cursor, Impact};
+use occurrences::{Edit, Occurrences};
 use postings::Postings;
-use records::Records;
+pub(crate) use records::Records;
 pub(crate) use term::Class;
-use term::{Term, terms_of};
+use term::{Term, terms_of, words_of};
+pub(crate) use union::Ids;
+pub(crate) use walk::Expansion;
 
 /// The work of finding or changing a term.
 pub(crate) const TERM_UNITS: u64 = 1000;
@@ -39,6 +55,7 @@ const FREE_UNITS: u64 = 10_000;
 pub struct Index {
     current: Snapshot,
     vectors: BTreeMap<FieldId, VectorIndex>,
+    codes: Codes,
     /// Exactly the slots that have a record.
     slots: SlotSet,
     /// Exactly the ids below `ids_end` that have no record.
@@ -52,6 +69,7 @@ pub(crate) struct Snapshot {
     definition: Arc<Definition>,
     dictionary: Dictionary,
     records: Records,
+    columns: Columns,
     /// Counts the snapshots of the index.
     readers: Arc<()>,
 }
@@ -76,7 +94,9 @@ impl Index {
             });
         Self {
             vectors: vectors.collect(),
+            codes: Codes::default(),
             current: Snapshot {
+                columns: Columns::new(&definition),
                 definition,
                 dictionary: Dictionary::default(),
                 records: Records::default(),
@@ -177,11 +197,15 @@ impl Index {
         let Snapshot {
             dictionary,
             records,
+            columns,
             readers,
             ..
         } = self.current;
+        let pieces = (dictionary.into_garbage().chain(records.into_garbage()))
+            .chain(columns.into_garbage())
+            .chain(self.codes.into_garbage());
         Garbage {
-            pieces: Box::new(dictionary.into_garbage().chain(records.into_garbage())),
+            pieces: Box::new(pieces),
             vectors: self
                 .vectors
                 .into_values()
@@ -211,7 +235,23 @@ impl Index {
                 );
                 postings += 1;
             }
+            assert_eq!(
+                u64::from(self.current.records.length_of(id)),
+                document.length()
+            );
+            for run in runs(&words_of(document, self.definition())) {
+                let listed = self.current.dictionary.get(&run[0].0);
+                let mut cursor = listed.and_then(Postings::as_word).expect("a word").cursor();
+                assert_eq!(cursor.seek(id), Some(id), "{:?}", run[0].0);
+                let mut positions = Vec::new();
+                cursor.add_positions(&mut positions);
+                assert!(positions.iter().eq(run.iter().map(|(_, at)| at)), "{run:?}");
+                postings += 1;
+            }
         }
+        let terms = self.current.dictionary.terms_from(&[]);
+        (terms.filter_map(|(_, postings)| postings.as_word()))
+            .for_each(|list| list.check(&self.current.records));
         assert_eq!(slots, self.slots);
         assert_eq!(postings, self.sizes().postings);
         assert_eq!(length, self.current.length());
@@ -231,6 +271,8 @@ impl Index {
 
     pub(crate) fn record_bytes(&self) -> usize {
         self.current.records.memory_bytes()
+            + self.current.columns.memory_bytes()
+            + self.codes.memory_bytes()
     }
 
     pub(crate) fn vector_bytes(&self) -> usize {
@@ -255,9 +297,12 @@ impl Index {
             definition,
             dictionary,
             records,
+            columns,
             ..
         } = &mut self.current;
-        let versions = [records.get(id), new.as_ref()];
+        let old = records.set(id, new, definition);
+        let versions = [old.as_ref(), records.get(id)];
+        columns.set(id, versions, definition, &mut self.codes);
         let [old_terms, new_terms] = versions.map(|version| {
             version
                 .map(|document| terms_of(document, definition))
@@ -265,7 +310,7 @@ impl Index {
         });
         let mut units = TERM_UNITS + (old_terms.len() + new_terms.len()) as u64 * COMPARE_UNITS;
         for term in old_terms.symmetric_difference(&new_terms) {
-            dictionary.toggle(term, id);
+            dictionary.update(term, |postings| Postings::toggle(postings, id));
             units += TERM_UNITS;
         }
         for slot in versions.into_iter().flatten().map(Document::slot) {
@@ -274,12 +319,52 @@ impl Index {
                 None => self.slots.remove(slot),
             };
         }
-        records.set(id, new);
-        units
+        units + self.current.update_words(id, old.as_ref())
     }
 }
 
 impl Snapshot {
+    /// Brings the lists of words from a document's old record to its present one. Returns the work.
+    fn update_words(&mut self, id: u32, old: Option<&Document>) -> u64 {
+        let [old_words, new_words] = [old, self.records.get(id)].map(|version| {
+            version.map_or_else(Vec::new, |document| words_of(document, &self.definition))
+        });
+        let old_length = old.map_or(0, Document::length) as u32;
+        // The bounds of a block depend on the lengths of its documents.
+        let has_same_length = old_length == self.records.length_of(id);
+        let mut units = (old_words.len() + new_words.len()) as u64 * COMPARE_UNITS;
+        let (mut old_runs, mut positions) = (runs(&old_words).peekable(), Vec::new());
+        let mut set = |term: &Term, run: &[(Term, u32)]| {
+            positions.clear();
+            positions.extend(run.iter().map(|(_, position)| position));
+            let edit = Edit {
+                id,
+                positions: &positions,
+                old_length,
+                records: &self.records,
+            };
+            self.dictionary.update(term, |postings| {
+                Occurrences::edit(postings.and_then(Postings::into_word), &edit).map(Postings::Word)
+            });
+            units += TERM_UNITS;
+        };
+        for run in runs(&new_words) {
+            let term = &run[0].0;
+            while let Some(gone) = old_runs.next_if(|old| old[0].0 < *term) {
+                set(&gone[0].0, &[]);
+            }
+            if old_runs.next_if(|old| old[0].0 == *term) != Some(run) || !has_same_length {
+                set(term, run);
+            }
+        }
+        old_runs.for_each(|gone| set(&gone[0].0, &[]));
+        units
+    }
+
+    pub(crate) fn records(&self) -> &Records {
+        &self.records
+    }
+
     pub(crate) fn definition(&self) -> &Definition {
         &self.definition
     }
@@ -322,6 +407,11 @@ impl Garbage {
         self.vectors.pop_if(|garbage| garbage.free(units));
         false
     }
+}
+
+/// The positions of each word.
+fn runs(words: &[(Term, u32)]) -> impl Iterator<Item = &[(Term, u32)]> {
+    words.chunk_by(|one, next| one.0 == next.0)
 }
 
 impl fmt::Debug for Index {

@@ -84,6 +84,16 @@ pub(crate) const GRAPH_FILTER_UNITS_MAX: u64 = 300_000;
 /// Keys that a search passes in order, without a pause, in the hope of meeting its first matches early.
 pub(crate) const KEY_WALK_MAX: usize = 2 * KEYS_MAX;
 
+/// Lists of words that a search holds for its patterns. With more, it scores each match by its record.
+pub(crate) const WORD_LISTS_MAX: usize = 64 * 1024;
+
+/// Terms of a phrase or a SLOP that is checked by the index's positions, all of which are read for one
+/// document in one step. A longer one is checked by the records.
+pub(crate) const NEAR_TERMS_MAX: usize = 48;
+
+/// Lists of words in which each candidate is sought. With more, reading its record is faster.
+pub(crate) const NEAR_LISTS_MAX: usize = 256;
+
 /// Keys of one SORTBY. Sorting is not done in slices.
 pub const SORT_KEYS_MAX: usize = 16;
 

@@ -9,6 +9,7 @@ mod expression;
 mod functions;
 mod group;
 mod reducer;
+mod shortcuts;
 mod sort;
 mod sum;
 

@@ -3,6 +3,7 @@
 //! The parser resolves names, parameters, stop words and stems, so the tree needs no further context. Words
 //! and vectors stand in lists beside the tree, because statistics and columns refer to them by position.
 
+mod ceiling;
 mod fields;
 mod matcher;
 mod parser;
@@ -21,11 +22,12 @@ use crate::geo::Circle;
 use crate::limits::REQUEST_BYTES_MAX;
 use crate::syntax::{Grammar, Words};
 use crate::text::{Language, Pattern};
+pub(crate) use ceiling::Ceiling;
 pub(crate) use fields::range;
-pub(crate) use matcher::{Matcher, Vectors};
+pub(crate) use matcher::{Frequencies, Matcher, Vectors};
 pub(crate) use parser::Parser;
 pub(crate) use probe::Probe;
-pub(crate) use score::{Scorer, Statistics};
+pub(crate) use score::{Scorer, Statistics, highest_frequency};
 
 #[derive(Debug)]
 pub(crate) struct Query {

@@ -6,8 +6,12 @@
 
 mod counting;
 mod exclusions;
+mod grouping;
 mod loader;
+mod ranking;
 mod selection;
+mod sieve;
+mod windows;
 
 use std::fmt;
 

@@ -142,7 +142,7 @@ pub(crate) fn tokenize(text: &[u8]) -> impl Iterator<Item = Vec<u8>> {
 }
 
 /// Splits before each byte that does not continue a UTF-8 character.
-fn characters(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub(crate) fn characters(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     text.chunk_by(|_, next| next & 0xc0 == 0x80)
 }
 

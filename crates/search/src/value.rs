@@ -81,6 +81,11 @@ impl Number {
         })
     }
 
+    /// The inverse of [`Self::ordered_bytes`], read as a big-endian integer.
+    pub(crate) fn from_ordered(integer: u64) -> Self {
+        Self(integer)
+    }
+
     pub(crate) fn ordered_bytes(self) -> [u8; 8] {
         self.0.to_be_bytes()
     }

@@ -4,9 +4,9 @@
 //! constant time, and no write ever rebuilds more than a few nodes. Each inner entry counts the postings
 //! below it, so the planner learns the size of any range of terms in logarithmic time.
 
-use std::iter;
 use std::ops::Range;
 use std::sync::Arc;
+use std::{iter, mem};
 
 use super::postings::Postings;
 use super::term::Term;
@@ -31,6 +31,8 @@ pub(crate) struct Sizes {
     pub(crate) memory_bytes: usize,
 }
 
+const _: () = assert!(size_of::<Entry>() == 48);
+
 /// Sorted entries, all of one variant. Only the root may have fewer than [`NODE_ENTRIES_MIN`].
 #[derive(Clone, Default, Debug)]
 struct Node(Vec<Entry>);
@@ -48,11 +50,18 @@ enum Content {
     Child { postings: u64, node: Arc<Node> },
 }
 
+/// Passes over the terms in order. It holds the unvisited entries of each node from the root down.
+pub(super) struct Terms<'a>(Vec<&'a [Entry]>);
+
 impl Dictionary {
-    /// Adds a document to a term that lacks it, or removes it from one that has it.
-    pub(super) fn toggle(&mut self, term: &Term, id: u32) {
+    /// Replaces the postings of a term. `None` stands for a term without documents.
+    pub(super) fn update(
+        &mut self,
+        term: &Term,
+        change: impl FnOnce(Option<Postings>) -> Option<Postings>,
+    ) {
         let root = Arc::make_mut(&mut self.root);
-        root.toggle(term, id, &mut self.sizes);
+        root.update(term, change, &mut self.sizes);
         if root.0.len() > NODE_ENTRIES_MAX {
             root.0 = to_children(&root.0);
         } else if let [only] = &root.0[..]
@@ -71,26 +80,14 @@ impl Dictionary {
     }
 
     pub(super) fn range(&self, terms: Range<Term>) -> impl Iterator<Item = (&Term, &Postings)> {
-        let unvisited = self.path_to(&terms.start).map(|(entries, at)| {
-            let is_entered = entries.get(at).and_then(Entry::child).is_some();
-            entries[at + usize::from(is_entered)..].iter()
-        });
-        let mut stack: Vec<_> = unvisited.collect();
-        iter::from_fn(move || {
-            loop {
-                match stack
-                    .last_mut()?
-                    .next()
-                    .map(|entry| (&entry.term, &entry.content))
-                {
-                    None => _ = stack.pop(),
-                    Some((_, Content::Child { node, .. })) => stack.push(node.0.iter()),
-                    Some((term, Content::Postings(postings))) => {
-                        return (*term < terms.end).then_some((term, postings));
-                    }
-                }
-            }
-        })
+        self.terms_from(&terms.start)
+            .take_while(move |(term, _)| **term < terms.end)
+    }
+
+    pub(super) fn terms_from(&self, first: &[u8]) -> Terms<'_> {
+        let mut terms = Terms(vec![&self.root.0]);
+        terms.skip_to(first);
+        terms
     }
 
     /// The number of postings in a range of terms.
@@ -132,6 +129,41 @@ impl Dictionary {
     }
 }
 
+impl Terms<'_> {
+    /// Passes over the terms before `target`.
+    pub(super) fn skip_to(&mut self, target: &[u8]) {
+        let is_reached = |entry: &Entry| entry.term[..] <= *target;
+        let has_skipped = |entries: &&[Entry]| entries.first().is_some_and(is_reached);
+        let Some(level) = self.0.iter().position(has_skipped) else {
+            return;
+        };
+        let mut entries = self.0[level];
+        self.0.truncate(level);
+        while entries[0].child().is_some() {
+            let behind = entries.partition_point(is_reached);
+            self.0.push(&entries[behind..]);
+            entries = &entries[behind - 1].child().expect("an inner node").0;
+        }
+        let at = entries.partition_point(|entry| entry.term[..] < *target);
+        self.0.push(&entries[at..]);
+    }
+}
+
+impl<'a> Iterator for Terms<'a> {
+    type Item = (&'a Term, &'a Postings);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        loop {
+            let entry = self.0.last_mut()?.split_off_first();
+            match entry.map(|entry| (&entry.term, &entry.content)) {
+                None => _ = self.0.pop(),
+                Some((_, Content::Child { node, .. })) => self.0.push(&node.0),
+                Some((term, Content::Postings(postings))) => return Some((term, postings)),
+            }
+        }
+    }
+}
+
 impl Node {
     /// The child that covers a term, or the place of the term in a leaf.
     fn position(&self, term: &Term) -> usize {
@@ -141,7 +173,12 @@ impl Node {
         }
     }
 
-    fn toggle(&mut self, term: &Term, id: u32, sizes: &mut Sizes) {
+    fn update(
+        &mut self,
+        term: &Term,
+        change: impl FnOnce(Option<Postings>) -> Option<Postings>,
+        sizes: &mut Sizes,
+    ) {
         let at = self.position(term);
         match self
             .0
@@ -150,7 +187,7 @@ impl Node {
         {
             Some((first, Content::Child { postings, node })) => {
                 let (child, before) = (Arc::make_mut(node), sizes.postings);
-                child.toggle(term, id, sizes);
+                child.update(term, change, sizes);
                 *postings = *postings + sizes.postings - before;
                 if *term <= *first {
                     *first = child.0[0].term.clone();
@@ -163,8 +200,8 @@ impl Node {
             }
             Some((found, Content::Postings(postings))) if found == term => {
                 sizes.subtract(term, postings);
-                postings.toggle(id);
-                if postings.len() > 0 {
+                if let Some(changed) = change(Some(mem::replace(postings, Postings::One(0)))) {
+                    *postings = changed;
                     sizes.add(term, postings);
                 } else {
                     self.0.remove(at);
@@ -172,7 +209,7 @@ impl Node {
                 }
             }
             _ => {
-                let postings = Postings::One(id);
+                let Some(postings) = change(None) else { return };
                 sizes.add(term, &postings);
                 self.fit_capacity();
                 self.0.insert(

@@ -6,30 +6,29 @@
 //! follows its most selective condition, not the size of the index.
 
 use std::collections::VecDeque;
-use std::mem;
 use std::ops::Range;
 use std::sync::Arc;
-
-use roaring::RoaringBitmap;
+use std::{iter, mem};
 
 use super::Snapshot;
+use super::filter::{Filter, SEEK_UNITS};
+use super::occurrences::{DECODE_UNITS, Occurrences};
 use super::postings::Postings;
 use super::term::{Class, Term};
+use super::union::{Ids, LIST_UNITS, Union};
+use super::walk::{Expansion, Walk, class_of};
 use crate::budget::Budget;
-use crate::query::{Form, Node, Query};
+use crate::limits::{NEAR_LISTS_MAX, NEAR_TERMS_MAX};
+use crate::query::{Node, Proximity, Query};
 use crate::text::Pattern;
 use crate::value::Number;
 
 /// The work of checking a candidate, whose record is rarely in the processor's cache.
 pub(crate) const CANDIDATE_UNITS: u64 = 200;
-/// The work of adding an id to a bitmap, out of order.
+/// The work of a walk for each posting, if no two have the same term.
 const POSTING_UNITS: u64 = 60;
 /// The least work of an operation.
 const OPERATION_UNITS: u64 = 200;
-/// Beyond this many postings, a union works on whole words of bits and gets no slower.
-const DENSE_POSTINGS: u64 = 4096;
-
-pub(crate) type Ids = Arc<RoaringBitmap>;
 
 #[derive(Debug)]
 pub(crate) struct Lookup {
@@ -38,16 +37,16 @@ pub(crate) struct Lookup {
     stack: Vec<Ids>,
     /// About how many candidates there are.
     estimate: u64,
-    /// About how much work the walks take.
+    /// About how much work the operations take.
     cost: u64,
     is_exact: bool,
 }
 
 #[derive(Debug)]
 enum Operation {
-    Push(Option<Postings>),
-    /// Adds to the top of the stack the postings of the terms that match.
-    Walk(Range<Term>, Option<Pattern>),
+    Push(Union),
+    /// Narrows the top of the stack.
+    Filter(Filter),
     Intersect,
     Unite,
     Subtract,
@@ -58,34 +57,35 @@ enum Operation {
 pub(crate) struct Planner<'a>(pub(crate) &'a Snapshot);
 
 impl Planner<'_> {
-    pub(crate) fn node(self, node: &Node, query: &Query) -> Lookup {
-        let plan = |node| self.node(node, query);
+    pub(crate) fn node(self, node: &Node, query: &Query, expansion: &Expansion) -> Lookup {
+        let plan = |node| self.node(node, query, expansion);
         match node {
             Node::Everything | Node::Optional(_) => self.class(Class::Valid),
             Node::Nothing => Lookup::of(None),
             Node::And(children, proximity) => {
-                Lookup::intersection(children.iter().map(plan).collect())
-                    .exact_if(proximity.is_free())
+                let all = Lookup::intersection(children.iter().map(plan).collect());
+                if proximity.is_free() {
+                    return all;
+                }
+                match placed_words(children, query, expansion) {
+                    Some(groups) if groups.len() < 2 => all,
+                    Some(groups) => all.filter(&groups, *proximity),
+                    None => all.exact_if(false),
+                }
             }
             Node::Or(children) => Lookup::union(children.iter().map(plan)),
             Node::Not(child) => self.class(Class::Valid).without(plan(child)),
             Node::Weighted(_, child) => plan(child),
-            Node::Text(term) => {
-                let term = &query.terms[*term];
-                let class = match term.form {
-                    Form::Word => Class::Value,
-                    Form::Stem => Class::Stem,
-                };
-                Lookup::union(
-                    term.fields
-                        .iter()
-                        .map(|field| self.pattern(class(*field), &term.pattern)),
-                )
+            Node::Text(at) => match (expansion.of(*at, query), &query.terms[*at]) {
+                (Some(lists), _) => Lookup::of(lists.cloned().map(Postings::Word)),
+                (None, term) => Lookup::union(
+                    (term.fields.iter())
+                        .map(|field| self.pattern(class_of(term, *field), &term.pattern)),
+                ),
+            },
+            Node::Tags(field, tags) => {
+                self.terms(tags.iter().map(|tag| Class::Value(*field).term(tag)))
             }
-            Node::Tags(field, tags) => Lookup::union(
-                tags.iter()
-                    .map(|tag| self.term(&Class::Value(*field).term(tag))),
-            ),
             Node::TagPattern(field, pattern) => self.pattern(Class::Value(*field), pattern),
             Node::Numeric(_, range) if range.is_empty() => Lookup::of(None),
             Node::Numeric(field, range) => {
@@ -106,69 +106,88 @@ impl Planner<'_> {
             Node::VectorRange(_) => self.class(Class::Valid).exact_if(false),
             // A document that has failed has a key too.
             Node::Keys(keys) => {
-                Lookup::union(keys.iter().map(|key| self.term(&Term::of_key(key)))).exact_if(false)
+                (self.terms(keys.iter().map(|key| Term::of_key(key)))).exact_if(false)
             }
         }
     }
 
     /// The documents of a class without values.
     pub(crate) fn class(self, class: Class) -> Lookup {
-        self.term(&class.term(&[]))
+        self.terms(iter::once(class.term(&[])))
     }
 
     pub(crate) fn range(self, terms: Range<Term>) -> Lookup {
-        self.walk(terms, None)
+        self.walk(Walk {
+            terms,
+            pattern: None,
+        })
     }
 
-    fn term(self, term: &Term) -> Lookup {
-        Lookup::of(self.0.dictionary.get(term).cloned())
+    fn terms(self, terms: impl Iterator<Item = Term>) -> Lookup {
+        Lookup::of(terms.filter_map(|term| self.0.dictionary.get(&term).cloned()))
     }
 
     fn pattern(self, class: Class, pattern: &Pattern) -> Lookup {
-        match pattern {
-            Pattern::Exact(value) => self.term(&class.term(value)),
-            _ => self.walk(
-                class.span(pattern.prefix(), pattern.prefix()),
-                Some(pattern.clone()),
-            ),
-        }
+        self.walk(Walk::of_pattern(class, pattern))
     }
 
-    fn walk(self, terms: Range<Term>, pattern: Option<Pattern>) -> Lookup {
-        let (estimate, mut lookup) = (self.0.dictionary.count(&terms), Lookup::of(None));
-        if estimate > 0 {
-            lookup.operations.push_back(Operation::Walk(terms, pattern));
-        }
-        Lookup {
-            estimate,
-            cost: estimate * POSTING_UNITS,
-            ..lookup
-        }
+    fn walk(self, walk: Walk) -> Lookup {
+        let estimate = self.0.dictionary.count(&walk.terms);
+        let union = Union::of(None, (estimate > 0).then_some(walk));
+        Lookup::push(union, estimate, estimate * POSTING_UNITS)
     }
 }
 
 impl Lookup {
-    fn of(postings: Option<Postings>) -> Self {
+    fn push(union: Union, estimate: u64, cost: u64) -> Self {
         Self {
-            estimate: postings.as_ref().map_or(0, Postings::len),
-            operations: [Operation::Push(postings)].into(),
+            operations: [Operation::Push(union)].into(),
             stack: Vec::new(),
-            cost: 0,
+            estimate,
+            cost,
             is_exact: true,
         }
     }
 
+    fn of(postings: impl IntoIterator<Item = Postings>) -> Self {
+        let (mut estimate, mut cost) = (0, 0);
+        let postings = postings.into_iter().inspect(|postings| {
+            estimate += postings.len();
+            cost += (postings.as_word()).map_or(0, |list| LIST_UNITS + list.len() * DECODE_UNITS);
+        });
+        Self::push(Union::of(postings, None), estimate, cost)
+    }
+
+    /// Plain operands become one operation, which passes over each once.
     pub(crate) fn union(operands: impl IntoIterator<Item = Self>) -> Self {
-        let union = operands.into_iter().reduce(|one, other| Self {
+        let (mut plain, mut union, mut others) = (Union::default(), Self::of(None), Vec::new());
+        for mut operand in operands {
+            let [Operation::Push(postings)] = operand.operations.make_contiguous() else {
+                others.push(operand);
+                continue;
+            };
+            plain.append(postings);
+            union.estimate += operand.estimate;
+            union.cost += operand.cost;
+            union.is_exact &= operand.is_exact;
+        }
+        union.operations[0] = Operation::Push(plain);
+        others.into_iter().fold(union, |one, other| Self {
             estimate: one.estimate + other.estimate,
             ..one.combine(other, Operation::Unite)
-        });
-        union.unwrap_or_else(|| Self::of(None))
+        })
     }
 
     fn intersection(mut operands: Vec<Self>) -> Self {
         operands.sort_by_key(|operand| operand.cost + operand.estimate * CANDIDATE_UNITS);
         let intersection = operands.into_iter().reduce(|one, other| {
+            if let Some(lists) = other.as_union().and_then(Union::words)
+                && lists.len() <= NEAR_LISTS_MAX
+                && one.estimate * lists.len() as u64 * SEEK_UNITS < other.cost
+            {
+                let filtered = one.filter(&[lists], Proximity::default());
+                return filtered.exact_if(other.is_exact);
+            }
             if other.cost > one.estimate * CANDIDATE_UNITS {
                 return one.exact_if(false);
             }
@@ -178,6 +197,13 @@ impl Lookup {
             }
         });
         intersection.expect("an intersection has operands")
+    }
+
+    fn filter(mut self, groups: &[Vec<&Occurrences>], proximity: Proximity) -> Self {
+        self.cost += self.estimate * groups.iter().flatten().count() as u64 * SEEK_UNITS;
+        self.operations
+            .push_back(Operation::Filter(Filter::new(groups, proximity)));
+        self
     }
 
     fn without(mut self, other: Self) -> Self {
@@ -203,6 +229,13 @@ impl Lookup {
         }
     }
 
+    fn as_union(&self) -> Option<&Union> {
+        match self.operations.front() {
+            Some(Operation::Push(union)) if self.operations.len() == 1 => Some(union),
+            _ => None,
+        }
+    }
+
     pub(crate) fn is_exact(&self) -> bool {
         self.is_exact
     }
@@ -215,20 +248,32 @@ impl Lookup {
         self.cost
     }
 
+    /// The number of candidates, if it takes no work to know.
+    pub(crate) fn known_len(&self) -> Option<u64> {
+        self.as_union()?.known_len()
+    }
+
+    /// The memory of the operation that is running.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        match self.operations.front() {
+            Some(Operation::Push(union)) => union.memory_bytes(),
+            Some(Operation::Filter(filter)) => filter.memory_bytes(),
+            _ => 0,
+        }
+    }
+
     /// Runs while the budget lasts. Returns the candidates once they are complete.
     pub(crate) fn run(&mut self, snapshot: &Snapshot, budget: &mut Budget) -> Option<Ids> {
         while !budget.is_spent()
-            && let Some(operation) = self.operations.pop_front()
+            && let Some(operation) = self.operations.front_mut()
         {
             budget.spend(OPERATION_UNITS);
             match operation {
-                Operation::Push(postings) => self.stack.push(
-                    postings
-                        .as_ref()
-                        .map(Postings::to_bitmap)
-                        .unwrap_or_default(),
-                ),
-                Operation::Walk(terms, pattern) => self.walk(terms, pattern, snapshot, budget),
+                Operation::Push(union) => self.stack.push(union.run(snapshot, budget)?),
+                Operation::Filter(filter) => {
+                    let candidates = self.stack.last_mut().expect("an operand");
+                    *candidates = filter.run(candidates, snapshot, budget)?;
+                }
                 Operation::Intersect => {
                     self.apply(budget, |left, right| *left = Arc::new(&**left & &*right));
                 }
@@ -244,6 +289,7 @@ impl Lookup {
                     }
                 }),
             }
+            self.operations.pop_front();
         }
         self.stack
             .last()
@@ -257,30 +303,50 @@ impl Lookup {
         budget.spend((left.serialized_size() + right.serialized_size()) as u64 / 4);
         operation(left, right);
     }
+}
 
-    fn walk(
-        &mut self,
-        terms: Range<Term>,
-        pattern: Option<Pattern>,
-        snapshot: &Snapshot,
-        budget: &mut Budget,
-    ) {
-        let union = Arc::make_mut(self.stack.last_mut().expect("an operand"));
-        let passes = pattern.as_ref().map_or(0, Pattern::passes);
-        for (at, (term, postings)) in snapshot.dictionary.range(terms.clone()).enumerate() {
-            if at > 0 && budget.is_spent() {
-                return self
-                    .operations
-                    .push_front(Operation::Walk(term.clone()..terms.end, pattern));
-            }
-            budget.spend((term.len() * (1 + passes)) as u64);
-            if pattern
-                .as_ref()
-                .is_none_or(|pattern| pattern.matches(term.value()))
-            {
-                postings.add_to(union);
-                budget.spend(postings.len().min(DENSE_POSTINGS) * POSTING_UNITS);
-            }
+/// For each child of an intersection that matches by words, the lists that have their positions.
+/// `None` if only the record can tell which words count, or if they are too many.
+fn placed_words<'a>(
+    children: &[Node],
+    query: &Query,
+    expansion: &'a Expansion,
+) -> Option<Vec<Vec<&'a Occurrences>>> {
+    let (mut groups, mut term_count) = (Vec::new(), 0);
+    for child in children {
+        let (mut terms, mut lists) = (Vec::new(), Vec::new());
+        add_placed_terms(child, &mut terms)?;
+        term_count += terms.len();
+        for term in &terms {
+            lists.extend(expansion.of(*term, query)?);
         }
+        groups.extend((!terms.is_empty()).then_some(lists));
+    }
+    let list_count = groups.iter().flatten().count();
+    (term_count <= NEAR_TERMS_MAX && list_count <= NEAR_LISTS_MAX).then_some(groups)
+}
+
+/// Adds the terms whose positions are those of a matching node. Returns whether the node matches exactly
+/// if one of them occurs, or `None` if the positions depend on more than the terms.
+fn add_placed_terms(node: &Node, terms: &mut Vec<usize>) -> Option<bool> {
+    let before = terms.len();
+    match node {
+        Node::Text(term) => {
+            terms.push(*term);
+            Some(true)
+        }
+        Node::Weighted(_, child) => add_placed_terms(child, terms),
+        Node::And(children, _) => {
+            let mut parts = children.iter().map(|child| add_placed_terms(child, terms));
+            parts.all(|part| part.is_some()).then_some(false)
+        }
+        Node::Or(children) => {
+            let mut are_words = true;
+            for child in children {
+                are_words &= add_placed_terms(child, terms)?;
+            }
+            (are_words || terms.len() == before).then_some(are_words)
+        }
+        _ => Some(false),
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use roaring::RoaringBitmap;
 
+use super::occurrences::Occurrences;
 use crate::value::ALLOCATION_BYTES;
 
 /// The longest plain list. Each change copies it. A bitmap becomes a list again at half of this.
@@ -18,40 +19,56 @@ pub(super) enum Postings {
     /// Sorted.
     List(Arc<[u32]>),
     Bitmap(Arc<RoaringBitmap>),
+    /// Of a word or a stem, which also has positions.
+    Word(Occurrences),
 }
 
 impl Postings {
-    fn of_sorted(ids: &[u32]) -> Self {
-        match ids {
-            [id] => Self::One(*id),
-            _ if ids.len() <= LIST_IDS => Self::List(ids.into()),
-            _ => Self::Bitmap(Arc::new(ids.iter().collect())),
+    /// Adds an id that is absent, or removes one that is present. `None` stands for no ids.
+    pub(super) fn toggle(postings: Option<Self>, id: u32) -> Option<Self> {
+        if let Some(Self::Bitmap(mut shared)) = postings {
+            let bitmap = Arc::make_mut(&mut shared);
+            if !bitmap.insert(id) && bitmap.remove(id) && bitmap.len() <= LIST_IDS as u64 / 2 {
+                return Some(Self::List(bitmap.iter().collect()));
+            }
+            return Some(Self::Bitmap(shared));
+        }
+        let ids = postings.as_ref().map_or(&[][..], Self::list);
+        let ids = match ids.binary_search(&id) {
+            Ok(at) => [&ids[..at], &ids[at + 1..]].concat(),
+            Err(at) => [&ids[..at], &[id], &ids[at..]].concat(),
+        };
+        match ids[..] {
+            [] => None,
+            [id] => Some(Self::One(id)),
+            _ if ids.len() <= LIST_IDS => Some(Self::List(ids.into())),
+            _ => Some(Self::Bitmap(Arc::new(ids.iter().collect()))),
         }
     }
 
-    /// Adds an id that is absent, or removes one that is present.
-    pub(super) fn toggle(&mut self, id: u32) {
-        if let Self::Bitmap(bitmap) = self {
-            let bitmap = Arc::make_mut(bitmap);
-            if !bitmap.insert(id) && bitmap.remove(id) && bitmap.len() <= LIST_IDS as u64 / 2 {
-                *self = Self::List(bitmap.iter().collect());
-            }
-            return;
+    pub(super) fn as_word(&self) -> Option<&Occurrences> {
+        match self {
+            Self::Word(list) => Some(list),
+            _ => None,
         }
-        let ids = self.list();
-        *self = Self::of_sorted(&match ids.binary_search(&id) {
-            Ok(at) => [&ids[..at], &ids[at + 1..]].concat(),
-            Err(at) => [&ids[..at], &[id], &ids[at..]].concat(),
-        });
+    }
+
+    pub(super) fn into_word(self) -> Option<Occurrences> {
+        match self {
+            Self::Word(list) => Some(list),
+            _ => None,
+        }
     }
 
     pub(super) fn len(&self) -> u64 {
         match self {
             Self::Bitmap(bitmap) => bitmap.len(),
+            Self::Word(list) => list.len(),
             _ => self.list().len() as u64,
         }
     }
 
+    /// Not for a word, whose list is read with a cursor.
     pub(super) fn contains(&self, id: u32) -> bool {
         match self {
             Self::Bitmap(bitmap) => bitmap.contains(id),
@@ -59,6 +76,7 @@ impl Postings {
         }
     }
 
+    /// Not for a word, whose list is read with a cursor.
     pub(super) fn iter(&self) -> impl Iterator<Item = u32> {
         let bitmap = match self {
             Self::Bitmap(bitmap) => Some(bitmap.iter()),
@@ -70,23 +88,10 @@ impl Postings {
             .chain(bitmap.into_iter().flatten())
     }
 
-    pub(super) fn to_bitmap(&self) -> Arc<RoaringBitmap> {
-        match self {
-            Self::Bitmap(bitmap) => bitmap.clone(),
-            _ => Arc::new(self.iter().collect()),
-        }
-    }
-
-    pub(super) fn add_to(&self, union: &mut RoaringBitmap) {
-        match self {
-            Self::Bitmap(bitmap) => *union |= &**bitmap,
-            _ => union.extend(self.list()),
-        }
-    }
-
     pub(super) fn heap_bytes(&self) -> usize {
         match self {
             Self::One(_) => 0,
+            Self::Word(list) => list.heap_bytes(),
             Self::List(ids) => ALLOCATION_BYTES + size_of_val(&**ids),
             Self::Bitmap(bitmap) => {
                 let containers = bitmap.statistics().n_containers as usize;
@@ -101,6 +106,7 @@ impl Postings {
             Self::One(id) => slice::from_ref(id),
             Self::List(ids) => ids,
             Self::Bitmap(_) => &[],
+            Self::Word(_) => unreachable!("a word has no plain list"),
         }
     }
 }

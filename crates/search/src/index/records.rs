@@ -1,55 +1,81 @@
-//! The records of documents by id, in copy-on-write chunks.
+//! The records of documents by id. The two figures by which scorers divide are also kept in arrays of their
+//! own, so that ranking reads no record.
 
-use std::mem;
-use std::sync::Arc;
+use std::num::{NonZeroU32, NonZeroU64};
 
+use super::chunks::Chunks;
+use crate::definition::Definition;
 use crate::document::Document;
-
-/// The first write after a snapshot copies one chunk, and the list of chunks.
-const CHUNK_RECORDS: usize = 256;
-
-type Chunk = [Option<Arc<Document>>; CHUNK_RECORDS];
+use crate::query::highest_frequency;
 
 #[derive(Clone, Default, Debug)]
-pub(super) struct Records {
-    chunks: Arc<Vec<Arc<Chunk>>>,
+pub(crate) struct Records {
+    documents: Chunks<Document>,
+    lengths: Chunks<NonZeroU32>,
+    /// The bits of each highest frequency above 1.
+    highest_frequencies: Chunks<NonZeroU64>,
     /// The sum of the documents' lengths.
     length: u64,
-    document_bytes: usize,
+    buffer_bytes: usize,
 }
 
 impl Records {
     pub(super) fn get(&self, id: u32) -> Option<&Document> {
-        self.chunks.get(id as usize / CHUNK_RECORDS)?[id as usize % CHUNK_RECORDS].as_deref()
+        self.documents.get(id)
     }
 
-    /// Ids must be dense, so that at most one chunk is added.
-    pub(super) fn set(&mut self, id: u32, document: Option<Document>) {
-        let (chunks, id) = (Arc::make_mut(&mut self.chunks), id as usize);
-        if id / CHUNK_RECORDS == chunks.len() {
-            chunks.push(Arc::new([const { None }; CHUNK_RECORDS]));
-        }
-        if let Some(new) = &document {
-            self.length += new.length();
-            self.document_bytes += new.memory_bytes();
-        }
-        let chunk = Arc::make_mut(&mut chunks[id / CHUNK_RECORDS]);
-        if let Some(old) = mem::replace(&mut chunk[id % CHUNK_RECORDS], document.map(Arc::new)) {
+    #[inline]
+    pub(crate) fn length_of(&self, id: u32) -> u32 {
+        self.lengths.get(id).map_or(0, |length| length.get())
+    }
+
+    #[inline]
+    pub(crate) fn highest_frequency_of(&self, id: u32) -> f64 {
+        let bits = self.highest_frequencies.get(id);
+        bits.map_or(1.0, |bits| f64::from_bits(bits.get()))
+    }
+
+    /// Returns the old record.
+    pub(super) fn set(
+        &mut self,
+        id: u32,
+        new: Option<Document>,
+        definition: &Definition,
+    ) -> Option<Document> {
+        let length = new.as_ref().map_or(0, Document::length);
+        self.lengths.set(id, NonZeroU32::new(length as u32));
+        let highest = (new.as_ref().map(|new| highest_frequency(new, definition)))
+            .filter(|highest| *highest > 1.0)
+            .and_then(|highest| NonZeroU64::new(highest.to_bits()));
+        self.highest_frequencies.set(id, highest);
+        self.length += length;
+        self.buffer_bytes += new.as_ref().map_or(0, Document::heap_bytes);
+        self.documents.set(id, new).inspect(|old| {
             self.length -= old.length();
-            self.document_bytes -= old.memory_bytes();
-        }
+            self.buffer_bytes -= old.heap_bytes();
+        })
     }
 
     pub(super) fn length(&self) -> u64 {
         self.length
     }
 
+    /// All documents have lower ids.
+    pub(crate) fn ids_end(&self) -> usize {
+        self.documents.ids_end()
+    }
+
     pub(super) fn memory_bytes(&self) -> usize {
-        self.document_bytes + self.chunks.len() * size_of::<Chunk>()
+        self.buffer_bytes
+            + self.documents.memory_bytes()
+            + self.lengths.memory_bytes()
+            + self.highest_frequencies.memory_bytes()
     }
 
     /// Frees one chunk for each item.
     pub(super) fn into_garbage(self) -> impl Iterator<Item = ()> + Send {
-        Arc::unwrap_or_clone(self.chunks).into_iter().map(drop)
+        (self.documents.into_garbage())
+            .chain(self.lengths.into_garbage())
+            .chain(self.highest_frequencies.into_garbage())
     }
 }

@@ -6,17 +6,15 @@
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::ops::{Deref, Range};
-use std::sync::Arc;
 
 use kvorum_base::Slot;
 
+use super::compact::Compact;
 use crate::definition::{Definition, FieldId, FieldType, Flag};
 use crate::document::Document;
-use crate::value::{ALLOCATION_BYTES, Number};
+use crate::value::Number;
 
 const HEADER_BYTES: usize = 3;
-/// As much as fits beside the tag and the length in the room of the other variant.
-const INLINE_BYTES: usize = 22;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Class {
@@ -35,10 +33,7 @@ pub(crate) enum Class {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) enum Term {
-    Inline(u8, [u8; INLINE_BYTES]),
-    Shared(Arc<[u8]>),
-}
+pub(crate) struct Term(Compact);
 
 impl Class {
     pub(crate) fn term(self, value: &[u8]) -> Term {
@@ -69,14 +64,7 @@ impl Class {
 
 impl Term {
     fn concat(head: &[u8], tail: &[u8]) -> Self {
-        let len = head.len() + tail.len();
-        if len > INLINE_BYTES {
-            return Self::Shared(head.iter().chain(tail).copied().collect());
-        }
-        let mut bytes = [0; INLINE_BYTES];
-        bytes[..head.len()].copy_from_slice(head);
-        bytes[head.len()..len].copy_from_slice(tail);
-        Self::Inline(len as u8, bytes)
+        Self(Compact::concat(head, tail))
     }
 
     pub(super) fn of_key(key: &[u8]) -> Self {
@@ -92,21 +80,16 @@ impl Term {
     }
 
     pub(super) fn heap_bytes(&self) -> usize {
-        match self {
-            Self::Inline(..) => 0,
-            Self::Shared(bytes) => ALLOCATION_BYTES + bytes.len(),
-        }
+        self.0.heap_bytes()
     }
 }
 
 impl Deref for Term {
     type Target = [u8];
 
+    #[inline]
     fn deref(&self) -> &[u8] {
-        match self {
-            Self::Inline(len, bytes) => &bytes[..usize::from(*len)],
-            Self::Shared(bytes) => bytes,
-        }
+        &self.0
     }
 }
 
@@ -130,7 +113,29 @@ impl PartialEq for Term {
 
 impl Eq for Term {}
 
-/// The terms under which a document is listed.
+/// The words and stems of a document with their positions, in order.
+pub(super) fn words_of(document: &Document, definition: &Definition) -> Vec<(Term, u32)> {
+    let (fields, mut words) = (
+        definition.fields().iter().zip(document.fields()),
+        Vec::new(),
+    );
+    for (id, (field, data)) in fields.enumerate() {
+        if field.kind() != FieldType::Text {
+            continue;
+        }
+        for token in data.tokens() {
+            let position = token.position as u32;
+            words.push((Class::Value(id).term(token.word), position));
+            if !token.stem.is_empty() {
+                words.push((Class::Stem(id).term(token.stem), position));
+            }
+        }
+    }
+    words.sort_unstable();
+    words
+}
+
+/// The other terms under which a document is listed.
 pub(super) fn terms_of(document: &Document, definition: &Definition) -> BTreeSet<Term> {
     let state = document.failure().map_or(Class::Valid, |_| Class::Failed);
     let mut terms = vec![
@@ -156,13 +161,6 @@ pub(super) fn terms_of(document: &Document, definition: &Definition) -> BTreeSet
                 terms.push(Class::Missing(id).term(&[]));
             }
             _ if field.has(Flag::NoIndex) => {}
-            FieldType::Text => {
-                for token in data.tokens() {
-                    terms.push(term(token.word));
-                    terms
-                        .extend((!token.stem.is_empty()).then(|| Class::Stem(id).term(token.stem)));
-                }
-            }
             FieldType::Tag => terms.extend(data.tags().map(term)),
             FieldType::Numeric => terms.extend(
                 data.numbers()
@@ -171,7 +169,7 @@ pub(super) fn terms_of(document: &Document, definition: &Definition) -> BTreeSet
             FieldType::Geo => {
                 terms.extend(data.points().map(|point| term(&point.cell().to_be_bytes())));
             }
-            FieldType::Vector => {}
+            FieldType::Text | FieldType::Vector => {}
         }
     }
     BTreeSet::from_iter(terms)

@@ -161,6 +161,41 @@ impl Groups {
         rows.collect()
     }
 
+    /// The columns that tell the groups apart, unless a reducer reads the keys of documents.
+    pub(super) fn columns_if_keyless(&self) -> Option<&[usize]> {
+        let reads_keys =
+            |reducer| matches!(reducer, &Reducer::First { .. } | &Reducer::Sample { .. });
+        (!self.initial.iter().any(reads_keys)).then_some(&self.columns)
+    }
+
+    /// See [`Stage::add_to_one_group`](super::Stage::add_to_one_group).
+    pub(super) fn add_to_one(
+        &mut self,
+        row: &mut Row,
+        rows: usize,
+        vary: impl Fn(usize, &mut Row),
+    ) -> Result<u64> {
+        let mut units = UPDATE_UNITS + row.memory_bytes() as u64;
+        let row_units = units / 4;
+        let values = self
+            .columns
+            .iter()
+            .map(|column| row.values[*column].clone());
+        self.update(values.collect(), |reducer, memory| {
+            if let Reducer::Count(count) = reducer {
+                *count += rows as u64;
+                return Ok(());
+            }
+            for at in 0..rows {
+                vary(at, row);
+                reducer.add(row, memory);
+            }
+            units += rows as u64 * row_units;
+            Ok(())
+        })?;
+        Ok(units)
+    }
+
     fn update(
         &mut self,
         values: Vec<Value>,

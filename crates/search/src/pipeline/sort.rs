@@ -178,6 +178,16 @@ impl TopRows {
             .collect()
     }
 
+    /// The first key of the order, and the number of wanted rows.
+    pub(super) fn leading_key(&self) -> Option<(SortKey, usize)> {
+        Some((*self.sort.keys.first()?, self.sort.end))
+    }
+
+    /// A row that enough others precede, so that no row behind it is wanted.
+    pub(super) fn cutoff(&self) -> Option<&Row> {
+        self.is_pruned.then(|| &self.rows[self.sort.end - 1])
+    }
+
     fn prune(&mut self) {
         let wanted = self.sort.end;
         if self.rows.len() > wanted {

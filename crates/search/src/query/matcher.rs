@@ -12,7 +12,7 @@ use crate::error::{Result, check_limit};
 use crate::limits::UNSLICED_UNITS_MAX;
 
 /// The work of one node of the query, beyond the bytes that it reads.
-const NODE_UNITS: usize = 20;
+pub(super) const NODE_UNITS: usize = 20;
 /// The work of keeping and sorting a word's position. It also bounds the memory of the lists.
 const POSITION_UNITS: usize = 40;
 
@@ -24,11 +24,21 @@ pub(crate) enum Vectors<'a> {
     Indexed(&'a [Snapshot], u32),
 }
 
+/// What the index has counted for a document, which saves reading its words.
+#[derive(Clone, Copy)]
+pub(crate) struct Frequencies<'a> {
+    /// For each term of the query, the sum of the fields' weights over its occurrences; `None` without one.
+    pub(crate) terms: &'a [Option<f64>],
+    /// See [`highest_frequency`](super::highest_frequency).
+    pub(crate) highest: f64,
+}
+
 /// One query on one document. Every method fails once the work has passed its limit.
 pub(crate) struct Matcher<'a> {
     query: &'a Query,
     document: &'a Document,
     vectors: Vectors<'a>,
+    pub(super) frequencies: Option<Frequencies<'a>>,
     units: Cell<u64>,
     /// A probe with its distance, which is wanted first for the match and then for the row.
     latest_distance: Cell<Option<(usize, f64)>>,
@@ -43,9 +53,17 @@ impl<'a> Matcher<'a> {
             query,
             document,
             vectors,
+            frequencies: None,
             units: Cell::new(0),
             latest_distance: Cell::new(None),
             nearness: RefCell::default(),
+        }
+    }
+
+    pub(crate) fn with_frequencies(self, frequencies: Option<Frequencies<'a>>) -> Self {
+        Self {
+            frequencies,
+            ..self
         }
     }
 
@@ -92,6 +110,9 @@ impl<'a> Matcher<'a> {
     }
 
     pub(crate) fn has_term(&self, term: usize) -> Result<bool> {
+        if let Some(frequencies) = self.frequencies {
+            return Ok(frequencies.terms[term].is_some());
+        }
         let term = &self.query.terms[term];
         any(&term.fields, |field| {
             Ok(self.occurrences(term, *field)?.next().is_some())
@@ -227,7 +248,7 @@ impl<'a> Matcher<'a> {
         Ok(())
     }
 
-    fn spend(&self, units: usize) -> Result<()> {
+    pub(super) fn spend(&self, units: usize) -> Result<()> {
         self.units.update(|spent| spent + units as u64);
         check_limit(
             self.units.get(),

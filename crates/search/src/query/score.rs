@@ -3,22 +3,26 @@
 //! BM25STD is Okapi BM25 (Robertson and Zaragoza, 2009) with k1 = 1.2 and b = 0.75. The older scorers give
 //! the numbers that the tests of Redis's clients expect. All take their [`Statistics`] from the whole index.
 //! Those are integers, so their sum over shards, and with it each score, is the same for any placement.
+//!
+//! Tags only filter, unless the query asks for their score with `~` or a weight. Then a clause scores 1.
 
 use std::collections::BTreeMap;
 
 use kvorum_base::Reader;
 use kvorum_base::cursor::put_varint;
 
-use super::{Matcher, Node};
+use super::matcher::NODE_UNITS;
+use super::{Matcher, Node, Query};
 use crate::definition::{Definition, FieldType};
+use crate::document::Document;
 use crate::error::Result;
 use crate::syntax::named;
 use crate::value::add_count;
 
 /// Clients' tests expect the digits that single precision gives.
-const K1: f64 = 1.2_f32 as f64;
-const B: f64 = 0.75;
-const TANH_FACTOR: f64 = 4.0;
+pub(super) const K1: f64 = 1.2_f32 as f64;
+pub(super) const B: f64 = 0.75;
+pub(super) const TANH_FACTOR: f64 = 4.0;
 /// The work of counting a field's words, in passes over its bytes.
 const COUNTING_PASSES: usize = 10;
 
@@ -63,11 +67,30 @@ struct Scoring<'a> {
     statistics: &'a Statistics,
 }
 
+/// What the nodes above a node say about it.
+#[derive(Clone, Copy)]
+struct Context {
+    is_match: bool,
+    scores_tags: bool,
+}
+
+impl Query {
+    /// Whether scores differ although the query has no words.
+    pub(crate) fn is_ranked_by_tags(&self) -> bool {
+        self.terms.is_empty() && has_scored_tag(&self.root, false)
+    }
+}
+
 impl Scorer {
     pub(crate) fn parse(name: &[u8]) -> Result<Self> {
         named(SCORERS, "SCORER", name)
     }
 
+    pub(crate) fn reads_words(self) -> bool {
+        !matches!(self, Self::DocumentScore | Self::Hamming)
+    }
+
+    /// The document must match.
     pub(crate) fn score(
         self,
         matcher: &Matcher<'_>,
@@ -80,16 +103,13 @@ impl Scorer {
             definition,
             statistics,
         };
-        let sum = match &matcher.query().root {
-            Node::Everything => 1.0,
-            // Conditions before a `*`, such as those of INKEYS and FILTER, do not change its score.
-            Node::And(children, _)
-                if matcher.query().terms.is_empty()
-                    && matches!(children.last(), Some(Node::Everything)) =>
-            {
-                1.0
-            }
-            root => scoring.node(root)?.unwrap_or(0.0),
+        let context = Context {
+            is_match: true,
+            scores_tags: false,
+        };
+        let sum = match self.reads_words() {
+            true => scoring.node(&matcher.query().root, context)?.unwrap_or(0.0),
+            false => 0.0,
         };
         let weighted = sum * definition.score();
         Ok(match self {
@@ -106,19 +126,24 @@ impl Scorer {
 
 impl Scoring<'_> {
     /// `None` if the node does not match.
-    fn node(&self, node: &Node) -> Result<Option<f64>> {
+    fn node(&self, node: &Node, mut context: Context) -> Result<Option<f64>> {
+        self.matcher.spend(NODE_UNITS)?;
+        context.scores_tags |= matches!(node, Node::Optional(_) | Node::Weighted(..));
         Ok(match node {
             Node::And(children, proximity) => {
-                let scores = children.iter().map(|child| self.node(child));
+                let scores = children.iter().map(|child| self.node(child, context));
                 match scores.sum::<Result<Option<f64>>>()? {
-                    Some(sum) => self.matcher.are_near(children, *proximity)?.then_some(sum),
-                    None => None,
+                    Some(sum) if !context.is_match => {
+                        self.matcher.are_near(children, *proximity)?.then_some(sum)
+                    }
+                    sum => sum,
                 }
             }
             Node::Or(children) => {
+                context.is_match &= children.len() == 1;
                 let mut total = None;
                 for child in children {
-                    total = match (total, self.node(child)?) {
+                    total = match (total, self.node(child, context)?) {
                         (Some(one), Some(other)) if self.scorer == Scorer::DisMax => {
                             Some(f64::max(one, other))
                         }
@@ -128,17 +153,24 @@ impl Scoring<'_> {
                 }
                 total
             }
-            Node::Optional(child) => self.node(child)?.or(Some(0.0)),
-            Node::Weighted(weight, child) => self.node(child)?.map(|score| weight * score),
+            Node::Optional(child) => {
+                context.is_match = false;
+                self.node(child, context)?.or(Some(0.0))
+            }
+            Node::Weighted(weight, child) => self.node(child, context)?.map(|score| weight * score),
             Node::Text(term) => self
                 .frequency(*term)?
                 .map(|frequency| self.term(*term, frequency)),
-            other => self.matcher.matches(other)?.then_some(0.0),
+            other => (context.is_match || self.matcher.matches(other)?)
+                .then(|| fixed_score(other, context.scores_tags, self.matcher.query())),
         })
     }
 
     /// The sum of the fields' weights over the occurrences of a term; `None` without one.
     fn frequency(&self, term: usize) -> Result<Option<f64>> {
+        if let Some(frequencies) = self.matcher.frequencies {
+            return Ok(frequencies.terms[term]);
+        }
         let (term, mut sum) = (&self.matcher.query().terms[term], None);
         for field in &term.fields {
             let weight = self.definition.fields()[*field].weight();
@@ -150,34 +182,27 @@ impl Scoring<'_> {
     }
 
     fn term(&self, term: usize, frequency: f64) -> f64 {
-        // The statistics are one phase older than the document, and may not count it.
-        let matching = self.statistics.frequencies[term].max(1) as f64;
-        let documents = matching.max(self.statistics.documents as f64);
-        let average_length = self.statistics.length.max(1) as f64 / documents;
-        let coarse_idf = || libm::log2(1.0 + documents / matching).floor();
+        let idf = self.statistics.idf(term, self.scorer);
+        let average_length = self.statistics.average_length(term);
         match self.scorer {
             Scorer::Bm25 | Scorer::Bm25Tanh => {
-                let idf = libm::log(1.0 + (documents - matching + 0.5) / (matching + 0.5));
                 let relative_length = self.matcher.document().length() as f64 / average_length;
                 idf * frequency * (K1 + 1.0) / (frequency + K1 * (1.0 - B + B * relative_length))
             }
-            Scorer::LegacyBm25 => {
-                coarse_idf() * frequency / (frequency + K1 * (0.5 + 0.5 * average_length))
-            }
-            Scorer::TfIdf | Scorer::TfIdfByLength => coarse_idf() * frequency,
-            Scorer::DisMax | Scorer::DocumentScore | Scorer::Hamming => frequency,
+            Scorer::LegacyBm25 => idf * frequency / (frequency + K1 * (0.5 + 0.5 * average_length)),
+            _ => idf * frequency,
         }
     }
 
     fn highest_frequency(&self) -> Result<f64> {
-        let mut frequencies = BTreeMap::new();
-        let fields = self.definition.fields().iter().enumerate();
-        for (id, field) in fields.filter(|(_, field)| field.kind() == FieldType::Text) {
-            for token in self.matcher.read(id, COUNTING_PASSES)?.tokens() {
-                *frequencies.entry(token.word).or_insert(0.0) += field.weight();
-            }
+        if let Some(frequencies) = self.matcher.frequencies {
+            return Ok(frequencies.highest);
         }
-        Ok(frequencies.into_values().fold(1.0, f64::max))
+        let fields = self.definition.fields().iter().enumerate();
+        for (id, _) in fields.filter(|(_, field)| field.kind() == FieldType::Text) {
+            self.matcher.read(id, COUNTING_PASSES)?;
+        }
+        Ok(highest_frequency(self.matcher.document(), self.definition))
     }
 }
 
@@ -187,6 +212,31 @@ impl Statistics {
             frequencies: vec![0; terms],
             ..Self::default()
         }
+    }
+
+    /// The weight of a term by its rarity.
+    pub(super) fn idf(&self, term: usize, scorer: Scorer) -> f64 {
+        let (matching, documents) = self.counts(term);
+        match scorer {
+            Scorer::Bm25 | Scorer::Bm25Tanh => {
+                libm::log(1.0 + (documents - matching + 0.5) / (matching + 0.5))
+            }
+            Scorer::LegacyBm25 | Scorer::TfIdf | Scorer::TfIdfByLength => {
+                libm::log2(1.0 + documents / matching).floor()
+            }
+            Scorer::DisMax | Scorer::DocumentScore | Scorer::Hamming => 1.0,
+        }
+    }
+
+    pub(super) fn average_length(&self, term: usize) -> f64 {
+        self.length.max(1) as f64 / self.counts(term).1
+    }
+
+    /// The documents with a term, and all. The statistics are one phase older than a document, and may not
+    /// count it.
+    fn counts(&self, term: usize) -> (f64, f64) {
+        let matching = self.frequencies[term].max(1) as f64;
+        (matching, matching.max(self.documents as f64))
     }
 
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
@@ -201,5 +251,37 @@ impl Statistics {
             .into_iter()
             .chain(&mut self.frequencies);
         counts.try_for_each(|count| add_count(count, reader))
+    }
+}
+
+/// The greatest sum of the fields' weights over the occurrences of one word, and at least 1.
+pub(crate) fn highest_frequency(document: &Document, definition: &Definition) -> f64 {
+    let mut frequencies = BTreeMap::new();
+    let fields = definition.fields().iter().zip(document.fields());
+    for (field, data) in fields.filter(|(field, _)| field.kind() == FieldType::Text) {
+        for token in data.tokens() {
+            *frequencies.entry(token.word).or_insert(0.0) += field.weight();
+        }
+    }
+    frequencies.into_values().fold(1.0, f64::max)
+}
+
+/// The score of a matching condition that is not on words.
+pub(super) fn fixed_score(node: &Node, scores_tags: bool, query: &Query) -> f64 {
+    f64::from(match node {
+        Node::Everything => query.terms.is_empty(),
+        Node::Tags(..) | Node::TagPattern(..) => scores_tags,
+        _ => false,
+    })
+}
+
+fn has_scored_tag(node: &Node, scores_tags: bool) -> bool {
+    match node {
+        Node::And(children, _) | Node::Or(children) => {
+            (children.iter()).any(|child| has_scored_tag(child, scores_tags))
+        }
+        Node::Optional(child) | Node::Weighted(_, child) => has_scored_tag(child, true),
+        Node::Tags(..) | Node::TagPattern(..) => scores_tags,
+        _ => false,
     }
 }

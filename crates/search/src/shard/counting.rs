@@ -7,7 +7,7 @@ use crate::budget::Budget;
 use crate::counts::Counts;
 use crate::document::Extracted;
 use crate::error::Result;
-use crate::index::{CANDIDATE_UNITS, Class, Index, Lookup, Planner, Snapshot};
+use crate::index::{CANDIDATE_UNITS, Class, Expansion, Index, Lookup, Planner, Snapshot};
 use crate::plan::{Format, Plan};
 use crate::query::{Matcher, Node, Query, Vectors};
 
@@ -38,11 +38,14 @@ impl Counting {
             plan.branches.swap_remove(0).query,
             Planner(index.snapshot()),
         );
+        let expansion = Expansion::new(&query, index.snapshot());
         let nodes = [Node::Everything]
             .into_iter()
             .chain((0..query.terms.len()).map(Node::Text));
         Self {
-            lookups: nodes.map(|node| planner.node(&node, &query)).collect(),
+            lookups: nodes
+                .map(|node| planner.node(&node, &query, &expansion))
+                .collect(),
             failed: Lookup::union(is_info.then(|| planner.class(Class::Failed))),
             query,
             counts,
@@ -81,7 +84,10 @@ impl Counting {
         budget: &mut Budget,
     ) -> Option<()> {
         while let Some(lookup) = self.lookups.last_mut() {
-            let count = lookup.run(snapshot, budget)?.difference_len(excluded);
+            let count = match lookup.known_len().filter(|_| excluded.is_empty()) {
+                Some(count) => count,
+                None => lookup.run(snapshot, budget)?.difference_len(excluded),
+            };
             self.lookups.pop();
             match self.lookups.len().checked_sub(1) {
                 Some(term) => self.counts.statistics.frequencies[term] += count,

@@ -39,6 +39,14 @@ impl Loader {
         }
     }
 
+    pub(super) fn columns(&self) -> &[Column] {
+        &self.columns
+    }
+
+    pub(super) fn statistics(&self) -> &Statistics {
+        &self.statistics
+    }
+
     /// Overwrites a row with the key and the columns that are not deferred.
     pub(super) fn fill(
         &self,

@@ -1,27 +1,34 @@
 //! One branch of a plan at one shard: from candidates to the encoded rows or groups.
 //!
 //! Scanned keys and the index's candidates meet in [`Collector::offer`], and are treated alike from there on.
-//! Excluded documents and filters apply before anything is counted or the best are chosen.
+//! Excluded documents and filters apply before anything is counted or the best are chosen. The index may
+//! prove that a match is not among the best. Such a match is only counted.
 
 use std::cell::Cell;
 use std::sync::Arc;
+use std::task::Poll;
 
 use kvorum_base::cursor::put_varint;
 use roaring::RoaringBitmap;
 
+use super::grouping::Grouping;
 use super::loader::{Loader, Open};
+use super::ranking::Ranking;
+use super::sieve::Sieve;
 use crate::budget::Budget;
 use crate::document::Extracted;
 use crate::error::Result;
-use crate::index::{CANDIDATE_UNITS, Ids, Index, Lookup, Planner, Snapshot};
+use crate::index::{CANDIDATE_UNITS, Expansion, Ids, Index, Lookup, Planner, Snapshot};
 use crate::limits::{GRAPH_FILTER_UNITS_MAX, GRAPH_UNITS_MAX, KEY_WALK_MAX};
-use crate::pipeline::{Output, Stage, check_memory};
+use crate::pipeline::{Output, Source, Stage, check_memory};
 use crate::plan::Branch;
-use crate::query::{Matcher, Query, Scorer, Vectors};
+use crate::query::{Ceiling, Matcher, Query, Scorer, Vectors};
 use crate::value::Row;
 
 /// The work of passing a key in the dictionary.
 const KEY_UNITS: u64 = 40;
+/// Checking the records of this many candidates is about as fast as finding the words of a pattern.
+const FEW_CANDIDATES: u64 = 100;
 
 /// What all branches of a search read.
 pub(super) struct Sources<'a, 'v> {
@@ -34,19 +41,30 @@ pub(super) struct Selection {
     query: Query,
     /// The vectors for each probe of the query.
     stores: Vec<kvorum_vectors::Snapshot>,
+    expansion: Expansion,
     collector: Collector,
     state: State,
+    /// The number of all matches, once it is known that not all will be offered.
+    total: Option<u64>,
     encoded: Vec<u8>,
     /// The memory that the stage had when its output was taken.
     output_bytes: usize,
 }
 
 enum State {
+    /// Finding the words of patterns, for a better look-up and for ranking.
+    Expanding,
     LookingUp(Lookup),
     Visiting {
         ids: Box<dyn Iterator<Item = u32> + Send>,
         are_exact: bool,
     },
+    Ranking {
+        ranking: Box<Ranking>,
+        are_exact: bool,
+    },
+    Sieving(Sieve),
+    Grouping(Grouping),
     Encoding(Output),
 }
 
@@ -67,13 +85,26 @@ impl Selection {
         width: usize,
         index: &Index,
     ) -> Self {
+        let expansion = Expansion::new(&query, index.snapshot());
+        let lookup = Planner(index.snapshot()).node(&query.root, &query, &expansion);
+        let needs_words =
+            scorer.is_some() || !lookup.is_exact() && lookup.estimate() > FEW_CANDIDATES;
+        // The search of a graph cannot wait for the words.
+        let uses_graph = query
+            .leading_probe()
+            .is_some_and(|probe| probe.uses_graph());
         Self {
             stores: query
                 .probes
                 .iter()
                 .map(|probe| index.vectors(probe.field).snapshot())
                 .collect(),
-            state: State::LookingUp(Planner(index.snapshot()).node(&query.root, &query)),
+            state: match needs_words && expansion.all().is_none() && !uses_graph {
+                true => State::Expanding,
+                false => State::LookingUp(lookup),
+            },
+            expansion,
+            total: None,
             collector: Collector {
                 scorer,
                 stage,
@@ -177,35 +208,44 @@ impl Selection {
         while !budget.is_spent() {
             let len_before = self.encoded.len();
             match &mut self.state {
+                State::Expanding => {
+                    if self.expansion.run(sources.snapshot, budget) {
+                        let (planner, query) = (Planner(sources.snapshot), &self.query);
+                        self.state =
+                            State::LookingUp(planner.node(&query.root, query, &self.expansion));
+                    }
+                }
                 State::LookingUp(lookup) => {
                     let are_exact = lookup.is_exact();
                     if let Some(ids) = lookup.run(sources.snapshot, budget) {
-                        let first = are_exact
-                            .then(|| self.first_by_key(&ids, excluded, sources.snapshot, budget));
-                        let ids = first.flatten().unwrap_or_else(|| Arc::unwrap_or_clone(ids));
-                        self.state = State::Visiting {
-                            ids: Box::new(ids.into_iter()),
-                            are_exact,
-                        };
+                        self.state = self.begin_visit(ids, are_exact, excluded, sources, budget);
                     }
                 }
                 State::Visiting { ids, are_exact } => {
-                    let Some(id) = ids.next() else {
-                        self.output_bytes = self.collector.stage.memory_bytes();
-                        let (count, output) = self.collector.stage.take_output();
-                        put_varint(&mut self.encoded, count);
-                        self.state = State::Encoding(output);
-                        continue;
-                    };
-                    if !excluded.contains(id)
-                        && let Some(document) = sources.snapshot.document(id)
-                    {
+                    let (next, are_exact) = (Poll::Ready(ids.next()), *are_exact);
+                    self.visit(next, are_exact, excluded, sources, budget)?;
+                }
+                State::Ranking { ranking, are_exact } => {
+                    let cutoff = self.collector.stage.cutoff_number();
+                    let next = ranking.next(cutoff, sources.snapshot.records(), budget);
+                    let are_exact = *are_exact;
+                    self.visit(next, are_exact, excluded, sources, budget)?;
+                }
+                State::Sieving(sieve) => {
+                    let next = sieve.next(sources.snapshot, budget);
+                    self.visit(next, true, excluded, sources, budget)?;
+                }
+                State::Grouping(grouping) => match grouping.next(sources.snapshot, budget) {
+                    Some(id) => {
+                        let document = sources.snapshot.document(id).expect("a match's record");
                         let matcher =
                             Matcher::new(&self.query, document, Vectors::Indexed(&self.stores, id));
-                        self.collector
-                            .offer(&matcher, *are_exact, sources, budget)?;
+                        let Collector { stage, row, .. } = &mut self.collector;
+                        (sources.loader).fill(row, &matcher, None, sources.open, budget)?;
+                        grouping.add_rows(row, stage, sources.snapshot, budget)?;
                     }
-                }
+                    None => self.begin_encoding(),
+                },
                 State::Encoding(Output::Rows(rows)) => {
                     let Some(mut row) = rows.pop() else {
                         return Ok(true);
@@ -232,11 +272,107 @@ impl Selection {
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
-        self.collector.stage.memory_bytes() + self.output_bytes + self.encoded.len()
+        let working_bytes = match &self.state {
+            State::LookingUp(lookup) => lookup.memory_bytes(),
+            State::Ranking { ranking, .. } => ranking.memory_bytes(),
+            State::Sieving(sieve) => sieve.memory_bytes(),
+            State::Grouping(grouping) => grouping.memory_bytes(),
+            _ => 0,
+        };
+        let result_bytes =
+            self.collector.stage.memory_bytes() + self.output_bytes + self.encoded.len();
+        result_bytes + working_bytes + self.expansion.memory_bytes()
     }
 
     pub(super) fn encoded(&self) -> &[u8] {
         &self.encoded
+    }
+
+    /// Chooses the way through the candidates that reads the fewest records.
+    fn begin_visit(
+        &mut self,
+        mut ids: Ids,
+        are_exact: bool,
+        excluded: &RoaringBitmap,
+        sources: &Sources<'_, '_>,
+        budget: &mut Budget,
+    ) -> State {
+        let (snapshot, columns) = (sources.snapshot, sources.loader.columns());
+        let first = are_exact.then(|| self.first_by_key(&ids, excluded, snapshot, budget));
+        if let Some(first) = first.flatten() {
+            let ids = Box::new(first.into_iter());
+            return State::Visiting { ids, are_exact };
+        }
+        if !excluded.is_empty() {
+            budget.spend((ids.serialized_size() + excluded.serialized_size()) as u64 / 4);
+            *Arc::make_mut(&mut ids) -= excluded;
+        }
+        let Collector { scorer, stage, .. } = &self.collector;
+        // A match that is not offered is still counted, so only exact candidates may be passed over.
+        let order = (stage.leading_key())
+            .filter(|(_, wanted)| are_exact && (1..ids.len()).contains(&(*wanted as u64)));
+        let total = Some(stage.count() + ids.len());
+        if let Some((key, wanted)) = order
+            && let Some(sieve) =
+                Sieve::new(&ids, &columns[key.column].source, key, wanted, snapshot)
+        {
+            self.total = total;
+            return State::Sieving(sieve);
+        }
+        if are_exact && let Some(grouping) = Grouping::new(&ids, stage, columns, snapshot) {
+            return State::Grouping(grouping);
+        }
+        if let Some(scorer) = scorer.filter(|scorer| scorer.reads_words()) {
+            let is_by_score = order.is_some_and(|(key, _)| {
+                key.is_descending && matches!(columns[key.column].source, Source::Score)
+            });
+            let statistics = sources.loader.statistics();
+            let ceiling = is_by_score
+                .then(|| Ceiling::new(scorer, &self.query, snapshot.definition(), statistics));
+            let ranking = Ranking::new(&ids, &self.expansion, ceiling.flatten(), snapshot);
+            if let Some(ranking) = ranking.map(Box::new) {
+                budget.spend(ranking.memory_bytes() as u64 / 4);
+                self.total = total.filter(|_| is_by_score);
+                return State::Ranking { ranking, are_exact };
+            }
+        }
+        let ids = Box::new(Arc::unwrap_or_clone(ids).into_iter());
+        State::Visiting { ids, are_exact }
+    }
+
+    /// Offers the next candidate, or ends the visit after the last.
+    fn visit(
+        &mut self,
+        next: Poll<Option<u32>>,
+        is_known_match: bool,
+        excluded: &RoaringBitmap,
+        sources: &Sources<'_, '_>,
+        budget: &mut Budget,
+    ) -> Result<()> {
+        if next == Poll::Ready(None) {
+            self.begin_encoding();
+        } else if let Poll::Ready(Some(id)) = next
+            && !excluded.contains(id)
+            && let Some(document) = sources.snapshot.document(id)
+        {
+            let frequencies = match &self.state {
+                State::Ranking { ranking, .. } => Some(ranking.frequencies()),
+                _ => None,
+            };
+            let matcher = Matcher::new(&self.query, document, Vectors::Indexed(&self.stores, id))
+                .with_frequencies(frequencies);
+            self.collector
+                .offer(&matcher, is_known_match, sources, budget)?;
+        }
+        Ok(())
+    }
+
+    fn begin_encoding(&mut self) {
+        let stage = &mut self.collector.stage;
+        self.output_bytes = stage.memory_bytes();
+        let (offered, output) = stage.take_output();
+        put_varint(&mut self.encoded, self.total.unwrap_or(offered));
+        self.state = State::Encoding(output);
     }
 
     /// If only the first keys of many matches are wanted, a walk over all keys in order meets them soon.

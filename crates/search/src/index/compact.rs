@@ -1,0 +1,51 @@
+//! Immutable bytes that need no allocation while they are few. Most terms and most lists of a word are.
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use crate::value::ALLOCATION_BYTES;
+
+/// As much as fits beside the tag and the length in the room of the other variant.
+const INLINE_BYTES: usize = 22;
+
+#[derive(Clone, Debug)]
+pub(super) enum Compact {
+    Inline(u8, [u8; INLINE_BYTES]),
+    Shared(Arc<[u8]>),
+}
+
+impl Compact {
+    pub(super) fn concat(head: &[u8], tail: &[u8]) -> Self {
+        let len = head.len() + tail.len();
+        if len > INLINE_BYTES {
+            return Self::Shared(match tail {
+                [] => head.into(),
+                _ => [head, tail].concat().into(),
+            });
+        }
+        let mut bytes = [0; INLINE_BYTES];
+        bytes[..head.len()].copy_from_slice(head);
+        bytes[head.len()..len].copy_from_slice(tail);
+        Self::Inline(len as u8, bytes)
+    }
+
+    pub(super) fn heap_bytes(&self) -> usize {
+        match self {
+            Self::Inline(..) => 0,
+            // The allocator's size classes are up to an eighth apart.
+            Self::Shared(bytes) => ALLOCATION_BYTES + bytes.len() * 9 / 8,
+        }
+    }
+}
+
+impl Deref for Compact {
+    type Target = [u8];
+
+    #[inline]
+    fn deref(&self) -> &[u8] {
+        match self {
+            Self::Inline(len, bytes) => &bytes[..usize::from(*len)],
+            Self::Shared(bytes) => bytes,
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Keeps the candidates that have a word of each of several groups, near enough to each other. It decodes
+//! only the blocks in which candidates lie, and reads no record.
+
+use roaring::RoaringBitmap;
+
+use super::Snapshot;
+use super::occurrences::{Cursor, Occurrences};
+use super::union::{IdSet, Ids};
+use crate::budget::Budget;
+use crate::query::Proximity;
+
+/// The work of seeking a candidate in one list.
+pub(super) const SEEK_UNITS: u64 = 30;
+/// The work of reading and passing a position, for each group.
+const POSITION_UNITS: u64 = 3;
+
+#[derive(Debug)]
+pub(super) struct Filter {
+    groups: Vec<Group>,
+    proximity: Proximity,
+    /// The candidates below this id are decided.
+    next_id: u32,
+    kept: IdSet,
+}
+
+#[derive(Debug)]
+struct Group {
+    cursors: Vec<Cursor>,
+    /// The sorted positions of the group's words in the current candidate.
+    positions: Vec<u32>,
+    /// The number of `positions` that lie before any window that could still fit.
+    passed: usize,
+}
+
+impl Filter {
+    pub(super) fn new(groups: &[Vec<&Occurrences>], proximity: Proximity) -> Self {
+        let groups = groups.iter().map(|lists| Group {
+            cursors: lists.iter().map(|list| list.cursor()).collect(),
+            positions: Vec::new(),
+            passed: 0,
+        });
+        Self {
+            groups: groups.collect(),
+            proximity,
+            next_id: 0,
+            kept: IdSet::default(),
+        }
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        let groups = self.groups.iter().map(|group| {
+            let cursors = group.cursors.iter().map(Cursor::memory_bytes);
+            cursors.sum::<usize>() + group.positions.capacity() * size_of::<u32>()
+        });
+        groups.sum::<usize>() + self.kept.memory_bytes()
+    }
+
+    /// Works while the budget lasts, and returns the kept candidates once all are decided.
+    pub(super) fn run(
+        &mut self,
+        candidates: &RoaringBitmap,
+        snapshot: &Snapshot,
+        budget: &mut Budget,
+    ) -> Option<Ids> {
+        let lists: usize = self.groups.iter().map(|group| group.cursors.len()).sum();
+        for id in candidates.range(self.next_id..) {
+            budget.spend((lists as u64).max(1) * SEEK_UNITS);
+            let is_kept = match self.proximity.is_free() {
+                true => self.groups.iter_mut().all(|group| group.has(id)),
+                false => self.groups.iter_mut().all(|group| group.read(id)) && self.fit(budget),
+            };
+            if is_kept {
+                self.kept.add(id, snapshot.records.ids_end());
+            }
+            if budget.is_spent() {
+                self.next_id = id + 1;
+                return None;
+            }
+        }
+        Some(self.kept.take(budget))
+    }
+
+    /// Whether one position of each group lies in a short enough window. Each round takes the earliest
+    /// choice from some position on. If that ends too late, no window begins before its end less the width.
+    fn fit(&mut self, budget: &mut Budget) -> bool {
+        let groups = self.groups.len() as u64;
+        let positions: usize = self.groups.iter().map(|group| group.positions.len()).sum();
+        budget.spend(positions as u64 * groups * POSITION_UNITS);
+        let width = self
+            .proximity
+            .slop
+            .unwrap_or(u64::MAX)
+            .saturating_add(groups);
+        let mut start = 0;
+        loop {
+            let (mut from, mut first, mut last) = (start, u32::MAX, 0);
+            for group in &mut self.groups {
+                let Some(position) = group.first_from(from) else {
+                    return false;
+                };
+                (first, last) = (first.min(position), last.max(position));
+                if self.proximity.is_in_order {
+                    from = position + 1;
+                }
+            }
+            if u64::from(last - first) < width {
+                return true;
+            }
+            start = last + 1 - width as u32;
+        }
+    }
+}
+
+impl Group {
+    fn has(&mut self, id: u32) -> bool {
+        (self.cursors.iter_mut()).any(|cursor| cursor.seek(id) == Some(id))
+    }
+
+    /// As [`Self::has`], and reads the positions.
+    fn read(&mut self, id: u32) -> bool {
+        self.positions.clear();
+        self.passed = 0;
+        for cursor in &mut self.cursors {
+            if cursor.seek(id) == Some(id) {
+                cursor.add_positions(&mut self.positions);
+            }
+        }
+        if self.cursors.len() > 1 {
+            self.positions.sort_unstable();
+        }
+        !self.positions.is_empty()
+    }
+
+    fn first_from(&mut self, position: u32) -> Option<u32> {
+        while *self.positions.get(self.passed)? < position {
+            self.passed += 1;
+        }
+        Some(self.positions[self.passed])
+    }
+}

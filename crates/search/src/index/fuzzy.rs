@@ -1,0 +1,142 @@
+//! An automaton for the words within a few edits of one word. When it rejects the beginning of a word, it
+//! names the next beginning that could match, so a walk skips most of the dictionary.
+//!
+//! It is the bit-parallel simulation of Wu and Manber, "Fast Text Searching Allowing Errors".
+
+use std::collections::BTreeMap;
+
+use crate::limits::EDITS_MAX;
+use crate::text::characters;
+
+pub(super) struct Automaton<'a> {
+    /// The characters of the word in their order as bytes. Bit `i + 1` is set if one is at place `i`.
+    places: Vec<(&'a [u8], u64)>,
+    /// The same for ASCII, by value.
+    ascii_places: [u64; 128],
+    edits: usize,
+    /// The bit that stands for the whole word.
+    end: u64,
+}
+
+/// Bit `i` of entry `e` is set if the input so far is within `e` edits of the word's first `i` characters.
+type State = [u64; EDITS_MAX + 1];
+
+pub(super) enum Verdict<'a> {
+    Match,
+    Miss,
+    /// No word matches from this one up to its first so many bytes followed by these.
+    SkipTo(usize, &'a [u8]),
+}
+
+impl<'a> Automaton<'a> {
+    /// `None` if the word has more characters than a state has bits.
+    pub(super) fn new(word: &'a [u8], edits: usize) -> Option<Self> {
+        // Text need not be UTF-8, so any character may go on with the bytes from 0x80 to 0xbf, and become
+        // another. These two entries keep a skip from passing over such words.
+        let mut places = BTreeMap::from([(&[0x80][..], 0), (&[0xff][..], 0)]);
+        let (mut ascii_places, mut end) = ([0; 128], 1_u64);
+        for character in characters(word) {
+            end = end.checked_mul(2)?;
+            *places.entry(character).or_default() |= end;
+            if let [byte @ ..128] = character {
+                ascii_places[usize::from(*byte)] |= end;
+            }
+        }
+        Some(Self {
+            places: places.into_iter().collect(),
+            ascii_places,
+            edits,
+            end,
+        })
+    }
+
+    pub(super) fn read(&self, word: &[u8]) -> Verdict<'a> {
+        let all = self.end | (self.end - 1);
+        let mut state: State = std::array::from_fn(|edits| ((2 << edits) - 1) & all);
+        let mut len = 0;
+        for character in characters(word) {
+            let (places, mut next) = (self.places_of(character), state);
+            next[0] = state[0] << 1 & places;
+            for edits in 1..=EDITS_MAX {
+                let edited = state[edits - 1] | (state[edits - 1] | next[edits - 1]) << 1;
+                next[edits] = (state[edits] << 1 & places | edited) & all;
+            }
+            if next[self.edits] == 0 {
+                return self.skip(state[self.edits], len, &word[len..]);
+            }
+            (state, len) = (next, len + character.len());
+        }
+        match state[self.edits] & self.end {
+            0 => Verdict::Miss,
+            _ => Verdict::Match,
+        }
+    }
+
+    fn places_of(&self, character: &[u8]) -> u64 {
+        if let [byte @ ..128] = character {
+            return self.ascii_places[usize::from(*byte)];
+        }
+        let found = self.places.iter().find(|(other, _)| *other == character);
+        found.map_or(0, |(_, places)| *places)
+    }
+
+    /// All edits are used up after `len` bytes, so only a character that follows a `reached` place fits.
+    fn skip(&self, reached: u64, len: usize, rest: &[u8]) -> Verdict<'a> {
+        for &(character, places) in &self.places {
+            let fits = reached << 1 & places != 0 || matches!(character, [0x80 | 0xff]);
+            if !fits || character[0] < rest[0] {
+                continue;
+            }
+            if character[0] > rest[0] || character > rest {
+                return Verdict::SkipTo(len, character);
+            }
+            if rest.starts_with(character) {
+                break;
+            }
+        }
+        Verdict::Miss
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::text::Pattern;
+
+    #[test]
+    fn a_walk_with_skips_finds_every_near_word_also_in_broken_utf8() {
+        let mut words = vec![Vec::new()];
+        for at in 0..1 + 6 + 36 + 216 {
+            let longer = b"ab\x80\xa9\xc3\xff".map(|byte| [&words[at][..], &[byte]].concat());
+            words.extend(longer);
+        }
+        words.sort();
+        for (word, edits) in words
+            .iter()
+            .step_by(13)
+            .zip([1, 1, 2, 3].into_iter().cycle())
+        {
+            let automaton = Automaton::new(word, edits).unwrap();
+            let (mut found, mut target) = (Vec::new(), Vec::new());
+            for other in &words {
+                match automaton.read(other) {
+                    _ if *other < target => {}
+                    Verdict::Match => found.push(other),
+                    Verdict::Miss => {}
+                    Verdict::SkipTo(len, next) => target = [&other[..len], next].concat(),
+                }
+            }
+            let pattern = Pattern::Fuzzy(word.clone(), edits);
+            let expected = Vec::from_iter(words.iter().filter(|other| pattern.matches(other)));
+            assert_eq!(found, expected, "{word:x?} with {edits} edits");
+        }
+    }
+
+    #[test]
+    fn a_word_has_at_most_63_characters() {
+        let automaton = Automaton::new(&[b'a'; 63], 1).unwrap();
+        assert!(matches!(automaton.read(&[b'a'; 64]), Verdict::Match));
+        assert!(!matches!(automaton.read(&[b'a'; 65]), Verdict::Match));
+        assert!(Automaton::new(&[b'a'; 64], 1).is_none());
+    }
+}

@@ -1,0 +1,47 @@
+//! What a shard must know of a stage to spare it rows: by what it sorts or groups. A stage with steps needs
+//! every row, since a step may drop it or fail on it.
+
+use super::{Sink, SortKey, Stage};
+use crate::error::Result;
+use crate::value::Row;
+
+impl Stage {
+    /// The first key by which the stage sorts, and the number of rows that it keeps.
+    pub(crate) fn leading_key(&self) -> Option<(SortKey, usize)> {
+        match &self.sink {
+            Sink::Top(top) if self.steps.is_empty() => top.leading_key(),
+            _ => None,
+        }
+    }
+
+    /// A value of the leading key behind which no row is wanted any more.
+    pub(crate) fn cutoff_number(&self) -> Option<f64> {
+        match &self.sink {
+            Sink::Top(top) => top.cutoff()?.values[top.leading_key()?.0.column].to_number(),
+            Sink::Groups(_) => None,
+        }
+    }
+
+    /// The columns by which the stage groups, if it can take [whole groups](Self::add_to_one_group).
+    pub(crate) fn grouped_columns(&self) -> Option<&[usize]> {
+        match &self.sink {
+            Sink::Groups(groups) if self.steps.is_empty() => groups.columns_if_keyless(),
+            _ => None,
+        }
+    }
+
+    /// Takes in so many rows of the group of `row`, which has no lists. `vary` turns it into each of them.
+    /// Returns the work.
+    pub(crate) fn add_to_one_group(
+        &mut self,
+        row: &mut Row,
+        rows: usize,
+        vary: impl Fn(usize, &mut Row),
+    ) -> Result<u64> {
+        let Sink::Groups(groups) = &mut self.sink else {
+            unreachable!("the stage has grouped columns");
+        };
+        self.count += rows as u64;
+        groups.add_to_one(row, rows, vary)
+    }
+}

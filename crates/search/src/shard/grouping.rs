@@ -1,0 +1,173 @@
+//! GROUPBY on columns: sorts the matches of a window into *buckets* of equal cells, and hands each bucket to
+//! the stage at once. Only the first document of a bucket has its record read.
+//!
+//! One group may get several buckets. That costs time, and changes no result.
+
+use std::ops::Range;
+
+use super::windows::Windows;
+use crate::budget::Budget;
+use crate::definition::FieldId;
+use crate::error::Result;
+use crate::index::{self, Ids, Snapshot};
+use crate::pipeline::{Column, Source, Stage};
+use crate::value::Row;
+
+/// The work of sorting one window into buckets, if all its ids are matches.
+const WINDOW_UNITS: u64 = 500_000;
+/// The work of finding a match's bucket, beyond reading its cell.
+const BUCKET_UNITS: u64 = 6;
+/// Rows that go to the reducers in one step.
+const STEP_ROWS_MAX: usize = 1024;
+/// Places of the table of buckets, and how many of them a look-up tries before it makes a new bucket.
+const PLACES_MAX: usize = 8192;
+const TRIES: usize = 4;
+
+pub(super) struct Grouping {
+    windows: Windows,
+    /// The fields in which the documents of a bucket are equal.
+    shared: Vec<FieldId>,
+    /// The other columns of a row, with their numeric fields.
+    varying: Vec<(usize, FieldId)>,
+    /// The matches of the window by bucket.
+    ids: Vec<u32>,
+    /// The ranges of `ids` that the stage has yet to get. None is empty.
+    buckets: Vec<Range<usize>>,
+}
+
+/// An entry of the table: the documents of bucket `parent` that have `identity` go to bucket `child`.
+#[derive(Clone, Copy, Default)]
+struct Split {
+    identity: u64,
+    parent: u32,
+    /// 0 if the place is free.
+    child: u32,
+}
+
+impl Grouping {
+    /// `None` unless the stage groups, and the index has a column for all that it reads.
+    pub(super) fn new(
+        matches: &Ids,
+        stage: &Stage,
+        columns: &[Column],
+        snapshot: &Snapshot,
+    ) -> Option<Self> {
+        let grouped = stage.grouped_columns()?;
+        let (mut shared, mut varying, mut id_units) = (Vec::new(), Vec::new(), BUCKET_UNITS);
+        for (at, column) in columns.iter().enumerate() {
+            let field = match column.source {
+                _ if column.is_deferred() => continue,
+                Source::Field(field) | Source::SortKey(field) => field,
+                _ => return None,
+            };
+            let cells = index::Column::of(snapshot, field)?;
+            if cells.is_numeric() && !grouped.contains(&at) {
+                varying.push((at, field));
+            } else {
+                shared.push(field);
+                id_units += BUCKET_UNITS + cells.cell_units();
+            }
+        }
+        Some(Self {
+            windows: Windows::new(matches, WINDOW_UNITS.div_ceil(id_units) as usize),
+            shared,
+            varying,
+            ids: Vec::new(),
+            buckets: Vec::new(),
+        })
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        size_of_val(&self.ids[..]) + size_of_val(&self.buckets[..])
+    }
+
+    /// A document whose row [`Self::add_rows`] needs, or `None` at the end.
+    pub(super) fn next(&mut self, snapshot: &Snapshot, budget: &mut Budget) -> Option<u32> {
+        if self.buckets.is_empty() && self.windows.advance() {
+            self.fill_buckets(snapshot, budget);
+        }
+        Some(self.ids[self.buckets.last()?.start])
+    }
+
+    /// Gives the stage the rows that are like the one of [`Self::next`].
+    pub(super) fn add_rows(
+        &mut self,
+        row: &mut Row,
+        stage: &mut Stage,
+        snapshot: &Snapshot,
+        budget: &mut Budget,
+    ) -> Result<()> {
+        let mut bucket = self.buckets.pop().expect("a bucket");
+        // Many reducers, or long values, make each row costly.
+        let rows_max = (STEP_ROWS_MAX * 256 / row.memory_bytes()).clamp(1, STEP_ROWS_MAX);
+        let ids = &self.ids[bucket.start..][..bucket.len().min(rows_max)];
+        bucket.start += ids.len();
+        self.buckets.extend((!bucket.is_empty()).then_some(bucket));
+        let numbers = self.varying.iter().map(|(at, field)| {
+            let cells = index::Column::of(snapshot, *field).expect("a column");
+            (*at, cells)
+        });
+        let numbers = Vec::from_iter(numbers);
+        budget.spend(stage.add_to_one_group(row, ids.len(), |number, row| {
+            for (at, cells) in &numbers {
+                row.values[*at] = cells.number(ids[number]);
+            }
+        })?);
+        Ok(())
+    }
+
+    fn fill_buckets(&mut self, snapshot: &Snapshot, budget: &mut Budget) {
+        let mut ids = Vec::new();
+        self.windows.ids().for_each(|id| ids.push(id));
+        let (mut buckets, mut last) = (vec![0; ids.len()], 0);
+        for field in &self.shared {
+            let cells = index::Column::of(snapshot, *field).expect("a column");
+            last = split(&ids, &mut buckets, cells);
+            budget.spend(ids.len() as u64 * (BUCKET_UNITS + cells.cell_units()));
+        }
+        // A counting sort. Each range grows to its bucket's size.
+        let mut sizes = vec![0; last as usize + 1];
+        buckets
+            .iter()
+            .for_each(|bucket| sizes[*bucket as usize] += 1);
+        let mut start = 0;
+        for size in sizes {
+            self.buckets.push(start..start);
+            start += size;
+        }
+        self.ids.resize(ids.len(), 0);
+        for (id, bucket) in ids.iter().zip(buckets) {
+            let range = &mut self.buckets[bucket as usize];
+            self.ids[range.end] = *id;
+            range.end += 1;
+        }
+        self.buckets.retain(|range| !range.is_empty());
+        budget.spend(ids.len() as u64 * BUCKET_UNITS);
+    }
+}
+
+/// Splits the buckets of `ids` by one more field, and returns the number of the last new bucket.
+fn split(ids: &[u32], buckets: &mut [u32], cells: index::Column<'_>) -> u32 {
+    let places = (2 * ids.len()).next_power_of_two().min(PLACES_MAX);
+    let (mut table, mut last) = (vec![Split::default(); places + TRIES], 0);
+    for (id, bucket) in ids.iter().zip(buckets) {
+        let parent = *bucket;
+        let known = cells.identity(*id).and_then(|identity| {
+            let mixed = (identity ^ identity >> 32).wrapping_add(u64::from(parent) << 20);
+            let home = mixed.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (64 - places.ilog2());
+            let entry = table[home as usize..][..TRIES].iter_mut().find(|entry| {
+                entry.identity == identity && entry.parent == parent || entry.child == 0
+            })?;
+            if entry.child == 0 {
+                last += 1;
+                (entry.identity, entry.parent, entry.child) = (identity, parent, last);
+            }
+            Some(entry.child)
+        });
+        *bucket = known.unwrap_or_else(|| {
+            last += 1;
+            last
+        });
+    }
+    last
+}

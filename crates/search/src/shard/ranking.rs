@@ -1,0 +1,382 @@
+//! Counts the terms of a query in its matches from the postings, and passes over the matches whose score
+//! cannot reach the best so far.
+//!
+//! It works on one window of ids at a time, and there on one term at a time, in the order of what they can
+//! add at most. A match *drops out* once its shares so far and the bounds of the other terms are too low. A
+//! block is not decoded if its bound is too low, or if no match in it is left. So the common words of a
+//! query are read only where the rare ones occur. This is MaxScore (Turtle and Flood, 1995) with bounds by
+//! block, as in Lucene. The matches are known beforehand, so their count stays exact.
+
+use std::ops::Range;
+use std::task::Poll;
+
+use super::windows::Windows;
+use crate::budget::Budget;
+use crate::index::{Cursor, Expansion, Ids, Impact, Records, Snapshot};
+use crate::query::{Ceiling, Frequencies};
+
+const WINDOW_IDS_MAX: usize = 4096;
+/// The hits that a window may hold. A query with many terms gets narrower windows.
+const HITS_MAX: usize = 1 << 18;
+/// The work of finding the place of a window in a list.
+const LIST_UNITS: u64 = 20;
+/// The work of marking or testing a match, and that of adding a share to it.
+const MATCH_UNITS: u64 = 2;
+const HIT_UNITS: u64 = 4;
+/// The work of comparing a word of a record with a term.
+const TOKEN_UNITS: u64 = 8;
+
+pub(super) struct Ranking {
+    windows: Windows,
+    /// `None` if every candidate is wanted.
+    ceiling: Option<Ceiling>,
+    terms: Vec<Term>,
+    /// The terms that the window has yet to read, each with the sum of the bounds of those before it. The
+    /// last comes first.
+    unread: Vec<(usize, f64)>,
+    /// The number of lists of the last unread term that have been read.
+    read_lists: usize,
+    /// The candidates of the window that have neither dropped out nor been offered.
+    alive: Mask,
+    /// The sum of the shares so far for each of `alive`, and the greatest of them.
+    sums: Vec<f64>,
+    sum_max: f64,
+    /// The frequencies of a term with several lists while they are read; 0 outside `touched`.
+    partial: Vec<f64>,
+    touched: Mask,
+    /// The counts for the latest document of [`Self::next`].
+    frequencies: Vec<Option<f64>>,
+    highest_frequency: f64,
+    cursor_bytes: usize,
+}
+
+struct Term {
+    lists: Vec<List>,
+    /// Whether all weights are small integers. Only then is a product exactly the sum that a scan makes.
+    has_whole_weights: bool,
+    /// The sum of the lists' bounds in the window.
+    bound: Bound,
+    /// The term's frequency in the candidates that have it, by falling offset in the window.
+    hits: Vec<(u32, f64)>,
+}
+
+struct List {
+    cursor: Cursor,
+    weight: f64,
+    /// `None` if the list has no document in the window.
+    bound: Option<Bound>,
+}
+
+/// An [`Impact`] times the weight of its field.
+#[derive(Clone, Copy, Default)]
+struct Bound {
+    frequency: f64,
+    density: f64,
+}
+
+/// A set of offsets in a window.
+struct Mask([u64; WINDOW_IDS_MAX / 64]);
+
+impl Ranking {
+    /// `None` if the words are unknown, or if reading the records of the candidates is less work.
+    pub(super) fn new(
+        candidates: &Ids,
+        expansion: &Expansion,
+        ceiling: Option<Ceiling>,
+        snapshot: &Snapshot,
+    ) -> Option<Self> {
+        let (words, fields) = (expansion.all()?, snapshot.definition().fields());
+        let ids_end = snapshot.records().ids_end().max(1);
+        let width = (HITS_MAX.checked_div(words.len())?).clamp(1, WINDOW_IDS_MAX.min(ids_end));
+        let windows = candidates.len().min(ids_end.div_ceil(width) as u64);
+        let lists = words.iter().map(Vec::len).sum::<usize>() as u64;
+        let tokens = candidates
+            .len()
+            .saturating_mul(1 + snapshot.length() / ids_end as u64);
+        if lists * windows * LIST_UNITS > tokens.saturating_mul(words.len() as u64 * TOKEN_UNITS) {
+            return None;
+        }
+        let terms = Vec::from_iter(words.iter().map(|lists| {
+            let lists = Vec::from_iter(lists.iter().map(|(field, list)| List {
+                cursor: list.cursor(),
+                weight: fields[*field].weight(),
+                bound: None,
+            }));
+            Term {
+                has_whole_weights: (lists.iter())
+                    .all(|list| f64::from(list.weight as u16) == list.weight),
+                lists,
+                bound: Bound::default(),
+                hits: Vec::new(),
+            }
+        }));
+        let lists = terms.iter().flat_map(|term| &term.lists);
+        let has_several_lists = terms.iter().any(|term| term.lists.len() > 1);
+        Some(Self {
+            windows: Windows::new(candidates, width),
+            ceiling,
+            unread: Vec::new(),
+            read_lists: 0,
+            alive: Mask::EMPTY,
+            sums: vec![0.0; width],
+            sum_max: 0.0,
+            partial: vec![0.0; if has_several_lists { width } else { 0 }],
+            touched: Mask::EMPTY,
+            frequencies: vec![None; terms.len()],
+            highest_frequency: 1.0,
+            cursor_bytes: lists
+                .map(|list| list.cursor.memory_bytes() + size_of::<Bound>())
+                .sum(),
+            terms,
+        })
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        let hits: usize = self.terms.iter().map(|term| term.hits.capacity()).sum();
+        let numbers = 2 * hits + self.sums.len() + self.partial.len();
+        self.cursor_bytes + size_of_val(&self.terms[..]) + numbers * size_of::<f64>()
+    }
+
+    /// The next candidate whose score may reach `cutoff`. It is pending if the budget ends first.
+    pub(super) fn next(
+        &mut self,
+        cutoff: Option<f64>,
+        records: &Records,
+        budget: &mut Budget,
+    ) -> Poll<Option<u32>> {
+        let least = match (&self.ceiling, cutoff) {
+            (Some(ceiling), Some(cutoff)) => ceiling.least_sum(cutoff),
+            _ => f64::NEG_INFINITY,
+        };
+        while !budget.is_spent() {
+            if let Some(&(term, rest)) = self.unread.last() {
+                if self.read_lists(term, least - rest, budget) {
+                    self.unread.pop();
+                    self.add_shares(term, records, budget);
+                    self.drop_below(least - rest, budget);
+                }
+            } else if let Some(offset) = self.next_alive(least, budget) {
+                let id = self.windows.current().start + offset;
+                for (term, frequency) in self.terms.iter_mut().zip(&mut self.frequencies) {
+                    while term.hits.pop_if(|hit| hit.0 < offset).is_some() {}
+                    *frequency =
+                        (term.hits.last()).and_then(|hit| (hit.0 == offset).then_some(hit.1));
+                }
+                self.highest_frequency = records.highest_frequency_of(id);
+                budget.spend(self.terms.len() as u64 * HIT_UNITS);
+                return Poll::Ready(Some(id));
+            } else if self.windows.advance() {
+                self.open_window(least, budget);
+            } else {
+                return Poll::Ready(None);
+            }
+        }
+        Poll::Pending
+    }
+
+    pub(super) fn frequencies(&self) -> Frequencies<'_> {
+        Frequencies {
+            terms: &self.frequencies,
+            highest: self.highest_frequency,
+        }
+    }
+
+    /// Orders the terms by their bounds, and marks the candidates unless none can reach the `least` sum.
+    fn open_window(&mut self, least: f64, budget: &mut Budget) {
+        let window = self.windows.current();
+        for (at, term) in self.terms.iter_mut().enumerate() {
+            budget.spend((1 + term.lists.len() as u64) * LIST_UNITS);
+            term.hits.clear();
+            for list in &mut term.lists {
+                list.bound =
+                    (list.cursor.impact(window)).map(|impact| Bound::of(impact, list.weight));
+            }
+            let bounds = term.lists.iter().filter_map(|list| list.bound);
+            if let Some(bound) = bounds.reduce(Bound::plus) {
+                term.bound = bound;
+                let share = self
+                    .ceiling
+                    .as_ref()
+                    .map(|ceiling| bound.share(at, ceiling));
+                self.unread.push((at, share.unwrap_or(0.0)));
+            }
+        }
+        self.unread.sort_by(|one, other| one.1.total_cmp(&other.1));
+        let mut total = 0.0;
+        for (_, bound) in &mut self.unread {
+            (*bound, total) = (total, total + *bound);
+        }
+        if total < least {
+            return self.unread.clear();
+        }
+        let (start, mut candidates) = (window.start, 0);
+        self.windows.ids().for_each(|id| {
+            self.alive.insert(id - start);
+            self.sums[(id - start) as usize] = 0.0;
+            candidates += 1;
+        });
+        self.sum_max = 0.0;
+        budget.spend(candidates * MATCH_UNITS);
+    }
+
+    /// Collects the hits of a term, after which a candidate needs the `least` sum. Returns whether all lists
+    /// are read.
+    ///
+    /// The candidates in a skipped block get too low a frequency. But even the right one is too low.
+    fn read_lists(&mut self, at: usize, least: f64, budget: &mut Budget) -> bool {
+        let (window, term) = (self.windows.current(), &mut self.terms[at]);
+        let (start, alive, is_alone) = (window.start, &self.alive, term.lists.len() == 1);
+        let (has_whole_weights, least) = (term.has_whole_weights, least - self.sum_max);
+        while let Some(list) = term.lists.get_mut(self.read_lists) {
+            self.read_lists += 1;
+            let Some(own) = list.bound else { continue };
+            let (weight, others, mut additions) = (list.weight, term.bound.minus(own), 0);
+            let is_wanted = |ids: Range<u32>, impact| {
+                let bound = others.plus(Bound::of(impact, weight));
+                let is_too_low = |ceiling| bound.share(at, ceiling) < least;
+                alive.has_any(ids.start - start..ids.end - start)
+                    && !self.ceiling.as_ref().is_some_and(is_too_low)
+            };
+            let mut add = |sum: f64, count: u32| {
+                if has_whole_weights {
+                    return sum + weight * f64::from(count);
+                }
+                additions += u64::from(count);
+                (0..count).fold(sum, |sum, _| sum + weight)
+            };
+            let units = list.cursor.read(window, is_wanted, |id, count| {
+                let offset = id - start;
+                if !alive.contains(offset) {
+                } else if is_alone {
+                    term.hits.push((offset, add(0.0, count)));
+                } else {
+                    self.partial[offset as usize] = add(self.partial[offset as usize], count);
+                    self.touched.insert(offset);
+                }
+            });
+            budget.spend(LIST_UNITS + units + additions);
+            if budget.is_spent() && self.read_lists < term.lists.len() {
+                return false;
+            }
+        }
+        if !is_alone {
+            self.touched.retain(|offset| {
+                let frequency = std::mem::take(&mut self.partial[offset as usize]);
+                term.hits.push((offset, frequency));
+                false
+            });
+        }
+        term.hits.reverse();
+        self.read_lists = 0;
+        true
+    }
+
+    fn add_shares(&mut self, term: usize, records: &Records, budget: &mut Budget) {
+        let (hits, start) = (&self.terms[term].hits, self.windows.current().start);
+        budget.spend(hits.len() as u64 * HIT_UNITS);
+        let Some(ceiling) = &self.ceiling else { return };
+        let (share, is_by_frequency) = (ceiling.share(term), ceiling.divides_by_frequency());
+        let mut sum_max = self.sum_max;
+        for &(offset, frequency) in hits {
+            let norm = match is_by_frequency {
+                true => records.highest_frequency_of(start + offset),
+                false => records.length_of(start + offset).into(),
+            };
+            let sum = &mut self.sums[offset as usize];
+            *sum += share.of(frequency, norm);
+            sum_max = if *sum > sum_max { *sum } else { sum_max };
+        }
+        self.sum_max = sum_max;
+    }
+
+    fn drop_below(&mut self, least: f64, budget: &mut Budget) {
+        if self.sum_max < least {
+            self.alive = Mask::EMPTY;
+            self.unread.clear();
+        } else if least > 0.0 {
+            let mut tested = 0;
+            self.alive.retain(|offset| {
+                tested += 1;
+                self.sums[offset as usize] >= least
+            });
+            budget.spend(LIST_UNITS + tested * MATCH_UNITS);
+        }
+    }
+
+    /// The cutoff rises with the offered matches, so more of the window drop out.
+    fn next_alive(&mut self, least: f64, budget: &mut Budget) -> Option<u32> {
+        for (word, first) in self.alive.0.iter_mut().zip((0..).step_by(64)) {
+            while *word != 0 {
+                let offset = first + word.trailing_zeros();
+                *word &= *word - 1;
+                budget.spend(MATCH_UNITS);
+                if self.sums[offset as usize] >= least {
+                    return Some(offset);
+                }
+            }
+        }
+        None
+    }
+}
+
+impl Bound {
+    fn of(impact: Impact, weight: f64) -> Self {
+        Self {
+            frequency: f64::from(impact.count) * weight,
+            density: f64::from(impact.density) * weight,
+        }
+    }
+
+    fn plus(self, other: Self) -> Self {
+        Self {
+            frequency: self.frequency + other.frequency,
+            density: self.density + other.density,
+        }
+    }
+
+    /// Rounds up by more than a sum may have lost of its small parts.
+    fn minus(self, part: Self) -> Self {
+        Self {
+            frequency: self.frequency * (1.0 + 1e-10) - part.frequency,
+            density: self.density * (1.0 + 1e-10) - part.density,
+        }
+    }
+
+    fn share(self, term: usize, ceiling: &Ceiling) -> f64 {
+        ceiling.share_max(term, self.frequency, self.density)
+    }
+}
+
+impl Mask {
+    const EMPTY: Self = Self([0; _]);
+
+    #[inline]
+    fn insert(&mut self, offset: u32) {
+        self.0[offset as usize / 64] |= 1 << (offset % 64);
+    }
+
+    #[inline]
+    fn contains(&self, offset: u32) -> bool {
+        self.0[offset as usize / 64] >> (offset % 64) & 1 != 0
+    }
+
+    /// May be wrongly true for an offset near the range.
+    fn has_any(&self, offsets: Range<u32>) -> bool {
+        let words = offsets.start as usize / 64..(offsets.end as usize).div_ceil(64);
+        self.0[words].iter().any(|word| *word != 0)
+    }
+
+    /// Visits the offsets in rising order.
+    #[inline]
+    fn retain(&mut self, mut keeps: impl FnMut(u32) -> bool) {
+        for (word, first) in self.0.iter_mut().zip((0..).step_by(64)) {
+            let (mut rest, mut kept) = (*word, 0);
+            while rest != 0 {
+                let bit = rest.trailing_zeros();
+                kept |= u64::from(keeps(first + bit)) << bit;
+                rest &= rest - 1;
+            }
+            *word = kept;
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! SORTBY with a LIMIT: finds in a column the few matches that may be among the first.
+
+use std::task::Poll;
+
+use super::windows::Windows;
+use crate::budget::Budget;
+use crate::definition::FieldId;
+use crate::index::{CANDIDATE_UNITS, Column, Ids, Snapshot};
+use crate::pipeline::{SortKey, Source};
+
+const WINDOW_IDS: usize = 8192;
+
+pub(super) struct Sieve {
+    windows: Windows,
+    field: FieldId,
+    is_descending: bool,
+    wanted: usize,
+    /// The ranks up to `cutoff` so far, less some that tie with it.
+    best: Vec<u64>,
+    /// The wanted rows have no higher rank.
+    cutoff: u64,
+    /// The matches of the window that have yet to be offered, with their ranks.
+    passed: Vec<(u64, u32)>,
+}
+
+impl Sieve {
+    /// `None` unless a column has the order of the key, whose values come from `source`.
+    pub(super) fn new(
+        matches: &Ids,
+        source: &Source,
+        key: SortKey,
+        wanted: usize,
+        snapshot: &Snapshot,
+    ) -> Option<Self> {
+        let field = match *source {
+            Source::SortKey(field) => field,
+            Source::Field(field)
+                if !snapshot.definition().fields()[field].sorts_in_lower_case() =>
+            {
+                field
+            }
+            Source::Field(field) if Column::of(snapshot, field)?.is_numeric() => field,
+            _ => return None,
+        };
+        Column::of(snapshot, field).map(|_| Self {
+            windows: Windows::new(matches, WINDOW_IDS),
+            field,
+            is_descending: key.is_descending,
+            wanted,
+            best: Vec::new(),
+            cutoff: u64::MAX,
+            passed: Vec::new(),
+        })
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        size_of_val(&self.best[..]) + size_of_val(&self.passed[..])
+    }
+
+    /// The next match to offer. It is pending if the budget ends first.
+    pub(super) fn next(&mut self, snapshot: &Snapshot, budget: &mut Budget) -> Poll<Option<u32>> {
+        loop {
+            if let Some((_, id)) = self.passed.pop() {
+                return Poll::Ready(Some(id));
+            }
+            if budget.is_spent() {
+                return Poll::Pending;
+            }
+            if !self.windows.advance() {
+                return Poll::Ready(None);
+            }
+            self.sift(Column::of(snapshot, self.field).expect("a column"), budget);
+        }
+    }
+
+    /// The cutoff falls before any match of the window is offered. So it costs no more if each match is
+    /// better than those before, as with the newest first.
+    fn sift(&mut self, column: Column<'_>, budget: &mut Budget) {
+        let (is_descending, cutoff, mut matches) = (self.is_descending, self.cutoff, 0);
+        self.windows.ids().for_each(|id| {
+            matches += 1;
+            match column.rank(id, is_descending) {
+                Some(rank) if rank > cutoff => {}
+                Some(rank) => {
+                    self.best.push(rank);
+                    self.passed.push((rank, id));
+                }
+                None => self.passed.push((0, id)),
+            }
+        });
+        budget.spend(CANDIDATE_UNITS + (matches + self.passed.len() as u64) * column.cell_units());
+        if self.best.len() / 2 >= self.wanted {
+            self.cutoff = *self.best.select_nth_unstable(self.wanted - 1).1;
+            self.best.truncate(self.wanted);
+            self.passed.retain(|(rank, _)| *rank <= self.cutoff);
+        }
+    }
+}
