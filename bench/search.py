@@ -1,6 +1,8 @@
 """Measures search on one node with one shard. The parts, which --only chooses from, and their goals:
 
   selective  a query by tag and range takes under 1 ms, and at most twice its time among a tenth of the documents
+  text       ranking, sorting and grouping take at most twice Tantivy's time in the geometric mean, none longer than
+             SQLite's FTS5, and the index takes no more memory than that of --baseline
   vectors    HNSW has a recall of 0.95 for the best ten, at 0.7 of hnswlib's rate; also filtered, and after replacements
   build      building an index at most doubles the p99 of other clients: build-selective and build-hnsw
 
@@ -25,6 +27,7 @@ from launcher import add_only, add_seconds, count, duration, new_parser, progres
 from processes import BenchError, require
 from search_client import INDEX, SearchClient, command, one_node, write_document
 from search_embeddings import embed_books
+from search_text import measure_text
 from search_vectors import GROUPS, VECTOR_SCHEMA, K, measure_vectors, write_vectors
 from summary import number, print_header, print_row, ratios, with_quartiles, with_range
 
@@ -40,6 +43,7 @@ def main() -> None:
     embeddings = cache(partial(embed_books, options.books, options.vectors * 3 // 2, options.queries, options.threads))
     parts: dict[str, Callable[[], None]] = {
         "selective": lambda: measure_selective(options),
+        "text": lambda: measure_text(options),
         "vectors": lambda: measure_vectors(options, *embeddings()),
         "build-selective": lambda: measure_build(
             options, "tags and numbers", SELECTIVE_SCHEMA, partial(write_products, documents=options.documents)
@@ -62,6 +66,8 @@ def parse_options() -> Namespace:
     parser.add_argument("binary")
     parser.add_argument("books", type=Path, help="a folder of .txt files; the shortest gives the queries")
     parser.add_argument("--documents", type=count, default=1_000_000, help="documents with a tag and a number")
+    parser.add_argument("--texts", type=count, default=200_000, help="short texts; a tenth as many are long")
+    parser.add_argument("--baseline", metavar="BINARY", help="another kvorum, for the size of its index of the texts")
     parser.add_argument("--vectors", type=count, default=100_000, help="indexed vectors; half as many replace them")
     parser.add_argument("--queries", type=count, default=300, help="distinct queries for neighbours")
     parser.add_argument("--threads", type=count, default=0, help="threads that embed (default: one for each core)")

@@ -64,14 +64,17 @@ class SearchClient(Client):
         """Until the index is complete, searches are partly exact: too slow, and with too good a recall."""
         wait_until(self._is_complete, "the index is not complete", INDEXING_SECONDS_MAX, pause=0.5)
         if (indexed := self._info(b"num_docs")) != documents:
-            raise BenchError(f"the index has {indexed} of {documents} documents")
+            raise BenchError(f"the index has {indexed:.0f} of {documents} documents")
+
+    def index_bytes(self) -> float:
+        return self._info(b"total_index_memory_sz_mb") * 2**20
 
     def _is_complete(self) -> bool:
         return not (self._info(b"indexing") or self._info(b"unlinked_vectors"))
 
-    def _info(self, name: bytes) -> int:
+    def _info(self, name: bytes) -> float:
         reply = self.ask(command("FT.INFO", INDEX))
-        return int(dict(zip(reply[::2], reply[1::2], strict=True))[name])
+        return float(dict(zip(reply[::2], reply[1::2], strict=True))[name])
 
 
 @contextmanager

@@ -22,18 +22,18 @@ Matrix = Any
 
 
 @cache
-def install_packages() -> None:
+def install_packages(requirements: tuple[str, ...]) -> None:
     venv = FOLDER / "venv"
-    progress(f"installing {', '.join(PACKAGES)} in {venv}")
+    progress(f"installing {', '.join(requirements)} in {venv}")
     packages = sysconfig.get_path("platlib", "venv", {"platbase": str(venv)})
     if not Path(packages, "pip").exists():
         run(sys.executable, "-m", "venv", "--clear", venv)
-    run(venv / "bin" / "pip", "install", "--quiet", *PACKAGES)
+    run(venv / "bin" / "pip", "install", "--quiet", *requirements)
     sys.path.insert(0, packages)
 
 
-def package(name: str) -> Any:
-    install_packages()
+def package(name: str, requirements: tuple[str, ...] = PACKAGES) -> Any:
+    install_packages(requirements)
     return importlib.import_module(name)
 
 
