@@ -95,14 +95,18 @@ const GRAMMAR: &[(&str, &str)] = &[
 ];
 
 pub(crate) fn generate(name: &str, prng: &mut Prng) -> String {
-    let (_, alternatives) = GRAMMAR.iter().find(|(other, _)| *other == name).unwrap();
+    expand(GRAMMAR, name, prng)
+}
+
+pub(crate) fn expand(grammar: &[(&str, &str)], name: &str, prng: &mut Prng) -> String {
+    let (_, alternatives) = grammar.iter().find(|(other, _)| *other == name).unwrap();
     let mut parts = prng
         .pick(&Vec::from_iter(alternatives.split(";;")))
         .unwrap()
         .split('<');
     let mut text = parts.next().unwrap().to_owned();
     for (name, rest) in parts.map(|part| part.split_once('>').unwrap()) {
-        text = text + &generate(name, prng) + rest;
+        text = text + &expand(grammar, name, prng) + rest;
     }
     text
 }
@@ -137,20 +141,20 @@ fn document(is_json: bool, clock: UnixMillis, prng: &mut Prng) -> String {
     }
 }
 
-fn key(number: u64) -> Vec<u8> {
+pub(crate) fn key(number: u64) -> Vec<u8> {
     format!("{}{number}", if number < 4 { "other" } else { "k" }).into()
 }
 
 /// Its index also has the keys of slots that it does not serve, as during a move.
-struct Shard {
-    index: Index,
-    dirty: BTreeSet<Vec<u8>>,
-    served: SlotSet,
-    indexed: SlotSet,
+pub(crate) struct Shard {
+    pub(crate) index: Index,
+    pub(crate) dirty: BTreeSet<Vec<u8>>,
+    pub(crate) served: SlotSet,
+    pub(crate) indexed: SlotSet,
 }
 
 impl Shard {
-    fn search(
+    pub(crate) fn search(
         &mut self,
         request: &[u8],
         store: &Store,
@@ -181,11 +185,11 @@ impl Shard {
     }
 }
 
-fn place_slots(shards: &mut [Shard], prng: &mut Prng) {
+pub(crate) fn place_slots(shards: &mut [Shard], keys: u64, prng: &mut Prng) {
     for shard in shards.iter_mut() {
         (shard.served, shard.indexed) = (SlotSet::none(), SlotSet::none());
     }
-    for slot in BTreeSet::from_iter((0..KEYS).map(|number| slot_of_key(&key(number)))) {
+    for slot in BTreeSet::from_iter((0..keys).map(|number| slot_of_key(&key(number)))) {
         let shard = &mut shards[prng.index(shards.len())];
         shard.served.insert(slot);
         if prng.chance(9, 10) {
@@ -232,7 +236,7 @@ fn run(seed: u64, is_json: bool) {
         }
         let line = generate("command", prng);
         let answer = coordinate(&definition, &line, |request| {
-            place_slots(&mut shards, prng);
+            place_slots(&mut shards, KEYS, prng);
             shards
                 .iter_mut()
                 .map(|shard| shard.search(request, &store, clock, prng))

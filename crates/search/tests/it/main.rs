@@ -5,4 +5,5 @@ mod commands;
 mod equivalence;
 mod hostile;
 mod index;
+mod ranking;
 mod support;
