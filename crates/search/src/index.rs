@@ -243,13 +243,12 @@ impl Index {
                 let listed = self.current.dictionary.get(&run[0].0);
                 let mut cursor = listed.and_then(Postings::as_word).expect("a word").cursor();
                 assert_eq!(cursor.seek(id), Some(id), "{:?}", run[0].0);
-                let mut positions = Vec::new();
-                cursor.add_positions(&mut positions);
+                let positions = cursor.positions();
                 assert!(positions.iter().eq(run.iter().map(|(_, at)| at)), "{run:?}");
                 postings += 1;
             }
         }
-        let terms = self.current.dictionary.terms_from(&[]);
+        let terms = self.current.dictionary.terms_from(&Class::Valid.term(&[]));
         (terms.filter_map(|(_, postings)| postings.as_word()))
             .for_each(|list| list.check(&self.current.records));
         assert_eq!(slots, self.slots);

@@ -179,9 +179,7 @@ impl Run<'_> {
 
     /// Replaces the content of `ids`.
     pub(super) fn decode_ids(&self, ids: &mut Vec<u32>) {
-        ids.resize(self.len(), 0);
-        let mut places = ids.iter_mut();
-        self.for_each_id(|id| *places.next().expect("a place for each id") = id);
+        self.gaps.decode_sums(self.first, ids);
     }
 
     fn slice(&self, range: Range<usize>) -> Self {
@@ -210,7 +208,7 @@ impl<'a> Array<'a> {
     }
 
     #[inline]
-    pub(super) fn slice(self, range: Range<usize>) -> Self {
+    fn slice(self, range: Range<usize>) -> Self {
         Self::split_off(
             &self.bytes[range.start * self.width..],
             self.width,
@@ -232,8 +230,35 @@ impl<'a> Array<'a> {
     }
 
     #[inline]
-    pub(super) fn sum(self) -> u32 {
+    fn sum(self) -> u32 {
         self.fold(0, u32::wrapping_add)
+    }
+
+    /// Replaces the content of `sums` by `first`, and then the running sums of each number plus one.
+    pub(super) fn decode_sums(self, first: u32, sums: &mut Vec<u32>) {
+        sums.clear();
+        sums.reserve(1 + self.len);
+        sums.push(first);
+        self.append_to(sums);
+        let mut sum = first;
+        for place in &mut sums[1..] {
+            sum += *place + 1;
+            *place = sum;
+        }
+    }
+
+    pub(super) fn append_to(self, numbers: &mut Vec<u32>) {
+        let (pairs, words) = (self.bytes.as_chunks().0, self.bytes.as_chunks().0);
+        match self.width {
+            0 => numbers.resize(numbers.len() + self.len, 0),
+            1 => numbers.extend(self.bytes.iter().map(|byte| u32::from(*byte))),
+            2 => numbers.extend(
+                pairs
+                    .iter()
+                    .map(|pair| u32::from(u16::from_le_bytes(*pair))),
+            ),
+            _ => numbers.extend(words.iter().map(|word| u32::from_le_bytes(*word))),
+        }
     }
 
     fn write(self, width: usize, out: &mut Vec<u8>) {

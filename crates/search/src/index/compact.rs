@@ -29,6 +29,16 @@ impl Compact {
         Self::Inline(len as u8, bytes)
     }
 
+    /// The first 8 bytes, filled up with zeros. Where these differ, they have the order of the whole.
+    #[inline]
+    pub(super) fn prefix(&self) -> u64 {
+        let first = match self {
+            Self::Inline(_, bytes) => bytes.first_chunk(),
+            Self::Shared(bytes) => bytes.first_chunk(),
+        };
+        u64::from_be_bytes(*first.expect("shared bytes are long"))
+    }
+
     pub(super) fn heap_bytes(&self) -> usize {
         match self {
             Self::Inline(..) => 0,

@@ -84,7 +84,7 @@ impl Dictionary {
             .take_while(move |(term, _)| **term < terms.end)
     }
 
-    pub(super) fn terms_from(&self, first: &[u8]) -> Terms<'_> {
+    pub(super) fn terms_from(&self, first: &Term) -> Terms<'_> {
         let mut terms = Terms(vec![&self.root.0]);
         terms.skip_to(first);
         terms
@@ -131,8 +131,8 @@ impl Dictionary {
 
 impl Terms<'_> {
     /// Passes over the terms before `target`.
-    pub(super) fn skip_to(&mut self, target: &[u8]) {
-        let is_reached = |entry: &Entry| entry.term[..] <= *target;
+    pub(super) fn skip_to(&mut self, target: &Term) {
+        let is_reached = |entry: &Entry| entry.term <= *target;
         let has_skipped = |entries: &&[Entry]| entries.first().is_some_and(is_reached);
         let Some(level) = self.0.iter().position(has_skipped) else {
             return;
@@ -144,7 +144,7 @@ impl Terms<'_> {
             self.0.push(&entries[behind..]);
             entries = &entries[behind - 1].child().expect("an inner node").0;
         }
-        let at = entries.partition_point(|entry| entry.term[..] < *target);
+        let at = entries.partition_point(|entry| entry.term < *target);
         self.0.push(&entries[at..]);
     }
 }

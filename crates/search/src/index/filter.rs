@@ -26,9 +26,9 @@ pub(super) struct Filter {
 #[derive(Debug)]
 struct Group {
     cursors: Vec<Cursor>,
-    /// The sorted positions of the group's words in the current candidate.
-    positions: Vec<u32>,
-    /// The number of `positions` that lie before any window that could still fit.
+    /// The sorted positions in the current candidate, if there are several cursors.
+    merged: Vec<u32>,
+    /// The number of positions that lie before any window that could still fit.
     passed: usize,
 }
 
@@ -36,7 +36,7 @@ impl Filter {
     pub(super) fn new(groups: &[Vec<&Occurrences>], proximity: Proximity) -> Self {
         let groups = groups.iter().map(|lists| Group {
             cursors: lists.iter().map(|list| list.cursor()).collect(),
-            positions: Vec::new(),
+            merged: Vec::new(),
             passed: 0,
         });
         Self {
@@ -50,7 +50,7 @@ impl Filter {
     pub(super) fn memory_bytes(&self) -> usize {
         let groups = self.groups.iter().map(|group| {
             let cursors = group.cursors.iter().map(Cursor::memory_bytes);
-            cursors.sum::<usize>() + group.positions.capacity() * size_of::<u32>()
+            cursors.sum::<usize>() + group.merged.capacity() * size_of::<u32>()
         });
         groups.sum::<usize>() + self.kept.memory_bytes()
     }
@@ -84,13 +84,20 @@ impl Filter {
     /// choice from some position on. If that ends too late, no window begins before its end less the width.
     fn fit(&mut self, budget: &mut Budget) -> bool {
         let groups = self.groups.len() as u64;
-        let positions: usize = self.groups.iter().map(|group| group.positions.len()).sum();
-        budget.spend(positions as u64 * groups * POSITION_UNITS);
-        let width = self
-            .proximity
-            .slop
-            .unwrap_or(u64::MAX)
-            .saturating_add(groups);
+        let (Proximity { slop, is_in_order }, [first, second, ..]) =
+            (self.proximity, &mut self.groups[..])
+        else {
+            unreachable!("one word is always near");
+        };
+        let width = u64::from(u32::MAX).min(slop.unwrap_or(u64::MAX).saturating_add(groups));
+        let (first, second) = (first.positions(), second.positions());
+        budget.spend((first.len() + second.len()) as u64 * POSITION_UNITS);
+        let is_near = has_near_pair(first, second, width as i64, is_in_order);
+        if !is_near || groups == 2 {
+            return is_near;
+        }
+        let lens = self.groups.iter_mut().map(|group| group.positions().len());
+        budget.spend(lens.sum::<usize>() as u64 * groups * POSITION_UNITS);
         let mut start = 0;
         loop {
             let (mut from, mut first, mut last) = (start, u32::MAX, 0);
@@ -99,7 +106,7 @@ impl Filter {
                     return false;
                 };
                 (first, last) = (first.min(position), last.max(position));
-                if self.proximity.is_in_order {
+                if is_in_order {
                     from = position + 1;
                 }
             }
@@ -116,25 +123,52 @@ impl Group {
         (self.cursors.iter_mut()).any(|cursor| cursor.seek(id) == Some(id))
     }
 
-    /// As [`Self::has`], and reads the positions.
+    /// As [`Self::has`], and prepares [`Self::positions`].
+    #[inline]
     fn read(&mut self, id: u32) -> bool {
-        self.positions.clear();
         self.passed = 0;
+        if let [only] = &mut self.cursors[..] {
+            return only.seek(id) == Some(id);
+        }
+        self.merged.clear();
         for cursor in &mut self.cursors {
             if cursor.seek(id) == Some(id) {
-                cursor.add_positions(&mut self.positions);
+                self.merged.extend_from_slice(cursor.positions());
             }
         }
-        if self.cursors.len() > 1 {
-            self.positions.sort_unstable();
+        self.merged.sort_unstable();
+        !self.merged.is_empty()
+    }
+
+    #[inline]
+    fn positions(&mut self) -> &[u32] {
+        match &mut self.cursors[..] {
+            [only] => only.positions(),
+            _ => &self.merged,
         }
-        !self.positions.is_empty()
     }
 
     fn first_from(&mut self, position: u32) -> Option<u32> {
-        while *self.positions.get(self.passed)? < position {
-            self.passed += 1;
-        }
-        Some(self.positions[self.passed])
+        let passed = self.passed;
+        let mut rest = self.positions()[passed..].iter().copied().enumerate();
+        let (skipped, found) = rest.find(|(_, other)| *other >= position)?;
+        self.passed += skipped;
+        Some(found)
     }
+}
+
+/// Whether a position of each list lies in one window. This merge has no branch that is hard to predict, and
+/// decides most phrases alone.
+fn has_near_pair(first: &[u32], second: &[u32], width: i64, is_in_order: bool) -> bool {
+    let least = if is_in_order { 1 } else { 1 - width };
+    let (mut left, mut right) = (0, 0);
+    while let (Some(one), Some(other)) = (first.get(left), second.get(right)) {
+        let distance = i64::from(*other) - i64::from(*one);
+        if (distance - least).cast_unsigned() < (width - least).cast_unsigned() {
+            return true;
+        }
+        left += usize::from(distance >= width);
+        right += usize::from(distance < width);
+    }
+    false
 }

@@ -66,8 +66,10 @@ pub(crate) struct Cursor {
     ids: Vec<u32>,
     /// The number of `ids` that the cursor has passed.
     passed: usize,
-    /// A number of `ids` up to `passed`, and the number of their positions.
-    counted: (usize, usize),
+    /// A zero, and for each of `ids` the number of positions up to its last; empty until it is needed.
+    ends: Vec<u32>,
+    /// All positions of the block, likewise.
+    positions: Vec<u32>,
 }
 
 impl Impact {
@@ -139,7 +141,8 @@ impl Occurrences {
             block: 0,
             ids: Vec::new(),
             passed: 0,
-            counted: (0, 0),
+            ends: Vec::new(),
+            positions: Vec::new(),
         }
     }
 
@@ -267,36 +270,33 @@ impl Entry {
 }
 
 impl Cursor {
-    /// The most memory that a cursor takes.
+    /// The memory with a decoded block.
     pub(crate) fn memory_bytes(&self) -> usize {
-        size_of::<Self>() + self.list.len().min(256) as usize * size_of::<u32>()
+        let numbers = 2 * self.list.len().min(256) as usize + self.positions.capacity();
+        size_of::<Self>() + numbers * size_of::<u32>()
     }
 
     /// Moves to the first document from `id` on.
     #[inline]
     pub(super) fn seek(&mut self, id: u32) -> Option<u32> {
         if self.ids.last().is_none_or(|last| *last < id) {
-            self.skip_blocks(id);
-            if self.ids.is_empty() {
-                self.list.block(self.block)?.run().decode_ids(&mut self.ids);
-                (self.passed, self.counted) = (0, (0, 0));
-            }
+            self.enter_block(id)?;
         }
-        while *self.ids.get(self.passed)? < id {
-            self.passed += 1;
-        }
-        Some(self.ids[self.passed])
+        let rest = &self.ids[self.passed..];
+        let skipped = rest.iter().position(|other| *other >= id)?;
+        self.passed += skipped;
+        Some(rest[skipped])
     }
 
-    /// Appends the positions in the document that [`Self::seek`] has found.
+    /// The positions in the document that [`Self::seek`] has found.
     #[inline]
-    pub(super) fn add_positions(&mut self, positions: &mut Vec<u32>) {
-        let run = self.list.block(self.block).expect("a document").run();
-        let (at, (counted, mut offset)) = (self.passed, self.counted);
-        offset += at - counted + run.repeats.slice(counted..at).sum() as usize;
-        self.counted = (at, offset);
-        let end = offset + 1 + run.repeats.slice(at..at + 1).sum() as usize;
-        (run.positions.slice(offset..end)).fold((), |(), position| positions.push(position));
+    pub(super) fn positions(&mut self) -> &[u32] {
+        if self.positions.is_empty() {
+            self.decode_ends();
+            let run = self.list.block(self.block).expect("a document").run();
+            run.positions.append_to(&mut self.positions);
+        }
+        &self.positions[self.ends[self.passed] as usize..self.ends[self.passed + 1] as usize]
     }
 
     /// The bounds for the documents in a range of ids; `None` if there is no such document.
@@ -315,13 +315,14 @@ impl Cursor {
         Some(impact)
     }
 
-    /// Visits the documents in a range of ids, each with its number of occurrences. It decodes only the
-    /// blocks that `is_wanted` accepts by their share of the range and their bounds. Returns the work.
+    /// Visits the selected documents in a range of ids, each with its number of occurrences. It decodes only
+    /// the blocks that `is_wanted` accepts by their share of the range and their bounds. Returns the work.
     #[inline]
     pub(crate) fn read(
         &mut self,
         ids: &Range<u32>,
         is_wanted: impl Fn(Range<u32>, Impact) -> bool,
+        is_selected: impl Fn(u32) -> bool,
         mut visit: impl FnMut(u32, u32),
     ) -> u64 {
         let (mut start, mut units) = (ids.start, 0);
@@ -332,20 +333,39 @@ impl Cursor {
                 None => (ids.end, Impact::UNKNOWN),
             };
             if is_wanted(start..end, impact) && self.seek(start).is_some() {
-                let (run, first) = (self.list.block(self.block), self.passed);
+                self.decode_ends();
+                let first = self.passed;
                 self.passed += self.ids[first..].partition_point(|id| *id < end);
-                let repeats = run.expect("a document").run().repeats;
-                repeats
-                    .slice(first..self.passed)
-                    .fold(first, |at, repeats| {
-                        visit(self.ids[at], repeats + 1);
-                        at + 1
-                    });
+                let ends = self.ends[first..].windows(2);
+                for (&id, ends) in self.ids[first..self.passed].iter().zip(ends) {
+                    if is_selected(id) {
+                        visit(id, ends[1] - ends[0]);
+                    }
+                }
                 units += (self.passed - first) as u64 * DECODE_UNITS;
             }
             start = end;
         }
         units
+    }
+
+    /// Decodes the first block that has `id` or a higher one, if there is one.
+    fn enter_block(&mut self, id: u32) -> Option<()> {
+        self.skip_blocks(id);
+        if self.ids.is_empty() {
+            self.list.block(self.block)?.run().decode_ids(&mut self.ids);
+            self.passed = 0;
+            self.ends.clear();
+            self.positions.clear();
+        }
+        self.ids.last().filter(|last| **last >= id).map(drop)
+    }
+
+    fn decode_ends(&mut self) {
+        if self.ends.is_empty() {
+            let run = self.list.block(self.block).expect("a document").run();
+            run.repeats.decode_sums(0, &mut self.ends);
+        }
     }
 
     /// Moves to the first block that has `id` or a higher one.
@@ -411,9 +431,7 @@ mod tests {
                 let mut cursor = list.cursor();
                 for (id, expected) in model.iter().filter(|_| prng.chance(1, 2)) {
                     assert_eq!(cursor.seek(*id), Some(*id));
-                    let mut positions = Vec::new();
-                    cursor.add_positions(&mut positions);
-                    assert_eq!(positions, *expected);
+                    assert_eq!(cursor.positions(), expected);
                 }
             }
         }

@@ -75,6 +75,11 @@ impl Term {
         Class::Slot.term(&slot.get().to_be_bytes())
     }
 
+    /// The term with `tail` in place of all but the first `len` bytes of the value.
+    pub(super) fn with_tail(&self, len: usize, tail: &[u8]) -> Self {
+        Self::concat(&self[..HEADER_BYTES + len], tail)
+    }
+
     pub(super) fn value(&self) -> &[u8] {
         &self[HEADER_BYTES..]
     }
@@ -94,8 +99,9 @@ impl Deref for Term {
 }
 
 impl Ord for Term {
+    #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
-        self[..].cmp(other)
+        (self.0.prefix().cmp(&other.0.prefix())).then_with(|| self[..].cmp(other))
     }
 }
 
@@ -107,7 +113,7 @@ impl PartialOrd for Term {
 
 impl PartialEq for Term {
     fn eq(&self, other: &Self) -> bool {
-        self[..] == other[..]
+        self.cmp(other).is_eq()
     }
 }
 

@@ -54,7 +54,7 @@ impl Walk {
             _ => None,
         };
         let mut terms = snapshot.dictionary.terms_from(&self.terms.start);
-        let (mut has_worked, mut target) = (false, Vec::new());
+        let mut has_worked = false;
         budget.spend(SKIP_UNITS);
         while let Some((term, postings)) = terms.next().filter(|(term, _)| **term < self.terms.end)
         {
@@ -76,9 +76,7 @@ impl Walk {
                 Verdict::Match => visit(postings, budget),
                 Verdict::Miss => {}
                 Verdict::SkipTo(len, next) => {
-                    term[..term.len() - term.value().len() + len].clone_into(&mut target);
-                    target.extend_from_slice(next);
-                    terms.skip_to(&target);
+                    terms.skip_to(&term.with_tail(len, next));
                     budget.spend(SKIP_UNITS);
                 }
             }

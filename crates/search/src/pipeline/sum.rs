@@ -16,6 +16,14 @@ pub(super) struct Sum {
 
 impl Sum {
     pub(super) fn add(&mut self, mut carry: f64) {
+        // The usual case with integers: nothing is lost.
+        if let [only] = &mut self.parts[..]
+            && let (sum, 0.0) = two_sum(carry, *only)
+            && sum != 0.0
+        {
+            *only = sum;
+            return;
+        }
         self.parts.retain_mut(|part| {
             (carry, *part) = two_sum(carry, *part);
             *part != 0.0

@@ -118,7 +118,7 @@ impl Grouping {
 
     fn fill_buckets(&mut self, snapshot: &Snapshot, budget: &mut Budget) {
         let mut ids = Vec::new();
-        self.windows.ids().for_each(|id| ids.push(id));
+        self.windows.for_each(|id| ids.push(id));
         let (mut buckets, mut last) = (vec![0; ids.len()], 0);
         for field in &self.shared {
             let cells = index::Column::of(snapshot, *field).expect("a column");

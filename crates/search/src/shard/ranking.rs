@@ -18,6 +18,8 @@ use crate::query::{Ceiling, Frequencies};
 const WINDOW_IDS_MAX: usize = 4096;
 /// The hits that a window may hold. A query with many terms gets narrower windows.
 const HITS_MAX: usize = 1 << 18;
+/// The candidates of a window that are offered first, since they may raise the cutoff above all others.
+const FAVOURITES: usize = 32;
 /// The work of finding the place of a window in a list.
 const LIST_UNITS: u64 = 20;
 /// The work of marking or testing a match, and that of adding a share to it.
@@ -36,8 +38,15 @@ pub(super) struct Ranking {
     unread: Vec<(usize, f64)>,
     /// The number of lists of the last unread term that have been read.
     read_lists: usize,
-    /// The candidates of the window that have neither dropped out nor been offered.
+    /// Whether most documents with a term are candidates. Then a window need not mark the candidates: the
+    /// few documents that reach the cutoff are looked up among them.
+    is_dense: bool,
+    /// The documents of the window that have not dropped out, until all terms are read.
     alive: Mask,
+    /// The documents of the window that have a share.
+    reached: Mask,
+    /// The offsets that were alive at the end, and have yet to be offered. The last comes first.
+    survivors: Vec<u32>,
     /// The sum of the shares so far for each of `alive`, and the greatest of them.
     sums: Vec<f64>,
     sum_max: f64,
@@ -56,7 +65,7 @@ struct Term {
     has_whole_weights: bool,
     /// The sum of the lists' bounds in the window.
     bound: Bound,
-    /// The term's frequency in the candidates that have it, by falling offset in the window.
+    /// The term's frequency in the candidates that have it, by rising offset in the window.
     hits: Vec<(u32, f64)>,
 }
 
@@ -111,13 +120,17 @@ impl Ranking {
             }
         }));
         let lists = terms.iter().flat_map(|term| &term.lists);
+        let longest = words.iter().flatten().map(|(_, list)| list.len()).max();
         let has_several_lists = terms.iter().any(|term| term.lists.len() > 1);
         Some(Self {
             windows: Windows::new(candidates, width),
             ceiling,
             unread: Vec::new(),
             read_lists: 0,
+            is_dense: longest.is_some_and(|longest| longest < 2 * candidates.len()),
             alive: Mask::EMPTY,
+            reached: Mask::EMPTY,
+            survivors: Vec::new(),
             sums: vec![0.0; width],
             sum_max: 0.0,
             partial: vec![0.0; if has_several_lists { width } else { 0 }],
@@ -154,19 +167,25 @@ impl Ranking {
                     self.unread.pop();
                     self.add_shares(term, records, budget);
                     self.drop_below(least - rest, budget);
+                    self.maybe_list_survivors(budget);
                 }
-            } else if let Some(offset) = self.next_alive(least, budget) {
+            } else if let Some(offset) = self.survivors.pop() {
+                // The cutoff rises with the offered matches, so more of the window drop out.
                 let id = self.windows.current().start + offset;
-                for (term, frequency) in self.terms.iter_mut().zip(&mut self.frequencies) {
-                    while term.hits.pop_if(|hit| hit.0 < offset).is_some() {}
-                    *frequency =
-                        (term.hits.last()).and_then(|hit| (hit.0 == offset).then_some(hit.1));
+                budget.spend(MATCH_UNITS);
+                if self.sums[offset as usize] < least || !self.windows.contains(id) {
+                    continue;
+                }
+                for (term, frequency) in self.terms.iter().zip(&mut self.frequencies) {
+                    let found = term.hits.binary_search_by_key(&offset, |hit| hit.0);
+                    *frequency = found.ok().map(|at| term.hits[at].1);
                 }
                 self.highest_frequency = records.highest_frequency_of(id);
-                budget.spend(self.terms.len() as u64 * HIT_UNITS);
+                budget.spend(self.terms.len() as u64 * LIST_UNITS);
                 return Poll::Ready(Some(id));
             } else if self.windows.advance() {
                 self.open_window(least, budget);
+                self.maybe_list_survivors(budget);
             } else {
                 return Poll::Ready(None);
             }
@@ -209,13 +228,18 @@ impl Ranking {
         if total < least {
             return self.unread.clear();
         }
-        let (start, mut candidates) = (window.start, 0);
-        self.windows.ids().for_each(|id| {
+        (self.sum_max, self.reached) = (0.0, Mask::EMPTY);
+        // With a least sum above 0, the documents without a share will drop out.
+        if self.is_dense && least > 0.0 {
+            self.alive = Mask::FULL;
+            self.sums.fill(0.0);
+            return budget.spend(self.sums.len() as u64 / 4);
+        }
+        let start = window.start;
+        let candidates = self.windows.for_each(|id| {
             self.alive.insert(id - start);
             self.sums[(id - start) as usize] = 0.0;
-            candidates += 1;
         });
-        self.sum_max = 0.0;
         budget.spend(candidates * MATCH_UNITS);
     }
 
@@ -244,16 +268,17 @@ impl Ranking {
                 additions += u64::from(count);
                 (0..count).fold(sum, |sum, _| sum + weight)
             };
-            let units = list.cursor.read(window, is_wanted, |id, count| {
-                let offset = id - start;
-                if !alive.contains(offset) {
-                } else if is_alone {
-                    term.hits.push((offset, add(0.0, count)));
-                } else {
-                    self.partial[offset as usize] = add(self.partial[offset as usize], count);
-                    self.touched.insert(offset);
-                }
-            });
+            let (cursor, is_alive) = (&mut list.cursor, move |id| alive.contains(id - start));
+            let units = match is_alone {
+                true => cursor.read(window, is_wanted, is_alive, |id, count| {
+                    term.hits.push((id - start, add(0.0, count)));
+                }),
+                false => cursor.read(window, is_wanted, is_alive, |id, count| {
+                    let partial = &mut self.partial[(id - start) as usize];
+                    *partial = add(*partial, count);
+                    self.touched.insert(id - start);
+                }),
+            };
             budget.spend(LIST_UNITS + units + additions);
             if budget.is_spent() && self.read_lists < term.lists.len() {
                 return false;
@@ -266,7 +291,6 @@ impl Ranking {
                 false
             });
         }
-        term.hits.reverse();
         self.read_lists = 0;
         true
     }
@@ -284,6 +308,7 @@ impl Ranking {
             };
             let sum = &mut self.sums[offset as usize];
             *sum += share.of(frequency, norm);
+            self.reached.insert(offset);
             sum_max = if *sum > sum_max { *sum } else { sum_max };
         }
         self.sum_max = sum_max;
@@ -295,6 +320,8 @@ impl Ranking {
             self.unread.clear();
         } else if least > 0.0 {
             let mut tested = 0;
+            (self.alive.0.iter_mut().zip(self.reached.0))
+                .for_each(|(word, reached)| *word &= reached);
             self.alive.retain(|offset| {
                 tested += 1;
                 self.sums[offset as usize] >= least
@@ -303,19 +330,22 @@ impl Ranking {
         }
     }
 
-    /// The cutoff rises with the offered matches, so more of the window drop out.
-    fn next_alive(&mut self, least: f64, budget: &mut Budget) -> Option<u32> {
-        for (word, first) in self.alive.0.iter_mut().zip((0..).step_by(64)) {
-            while *word != 0 {
-                let offset = first + word.trailing_zeros();
-                *word &= *word - 1;
-                budget.spend(MATCH_UNITS);
-                if self.sums[offset as usize] >= least {
-                    return Some(offset);
-                }
-            }
+    fn maybe_list_survivors(&mut self, budget: &mut Budget) {
+        if !self.unread.is_empty() {
+            return;
         }
-        None
+        self.alive.retain(|offset| {
+            self.survivors.push(offset);
+            false
+        });
+        budget.spend(LIST_UNITS + self.survivors.len() as u64 * HIT_UNITS);
+        // No sum is negative, so their bits have their order.
+        let sum = |offset: &u32| self.sums[*offset as usize].to_bits();
+        if self.ceiling.is_some() && !self.survivors.is_empty() {
+            let others = self.survivors.len().saturating_sub(FAVOURITES);
+            self.survivors.select_nth_unstable_by_key(others, sum);
+            self.survivors[others..].sort_unstable_by_key(sum);
+        }
     }
 }
 
@@ -349,15 +379,16 @@ impl Bound {
 
 impl Mask {
     const EMPTY: Self = Self([0; _]);
+    const FULL: Self = Self([u64::MAX; _]);
 
     #[inline]
     fn insert(&mut self, offset: u32) {
-        self.0[offset as usize / 64] |= 1 << (offset % 64);
+        self.0[offset as usize % WINDOW_IDS_MAX / 64] |= 1 << (offset % 64);
     }
 
     #[inline]
     fn contains(&self, offset: u32) -> bool {
-        self.0[offset as usize / 64] >> (offset % 64) & 1 != 0
+        self.0[offset as usize % WINDOW_IDS_MAX / 64] >> (offset % 64) & 1 != 0
     }
 
     /// May be wrongly true for an offset near the range.

@@ -135,7 +135,12 @@ impl Selection {
             return;
         };
         let snapshot = index.snapshot();
-        let filter = (lookup.cost() <= GRAPH_FILTER_UNITS_MAX)
+        // Checking words at each node would read long records, so their look-up may take more.
+        let filter_units_max = match self.query.terms.is_empty() {
+            true => GRAPH_FILTER_UNITS_MAX,
+            false => GRAPH_UNITS_MAX / 2,
+        };
+        let filter = (lookup.cost() <= filter_units_max)
             .then(|| lookup.run(snapshot, budget))
             .flatten();
         // A range has no k to fill, so its candidates can be checked later.

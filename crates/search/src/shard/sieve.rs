@@ -76,18 +76,17 @@ impl Sieve {
     /// The cutoff falls before any match of the window is offered. So it costs no more if each match is
     /// better than those before, as with the newest first.
     fn sift(&mut self, column: Column<'_>, budget: &mut Budget) {
-        let (is_descending, cutoff, mut matches) = (self.is_descending, self.cutoff, 0);
-        self.windows.ids().for_each(|id| {
-            matches += 1;
-            match column.rank(id, is_descending) {
+        let (is_descending, cutoff) = (self.is_descending, self.cutoff);
+        let matches = self
+            .windows
+            .for_each(|id| match column.rank(id, is_descending) {
                 Some(rank) if rank > cutoff => {}
                 Some(rank) => {
                     self.best.push(rank);
                     self.passed.push((rank, id));
                 }
                 None => self.passed.push((0, id)),
-            }
-        });
+            });
         budget.spend(CANDIDATE_UNITS + (matches + self.passed.len() as u64) * column.cell_units());
         if self.best.len() / 2 >= self.wanted {
             self.cutoff = *self.best.select_nth_unstable(self.wanted - 1).1;

@@ -31,8 +31,25 @@ impl Windows {
         &self.current
     }
 
-    /// The candidates in the current window.
-    pub(super) fn ids(&self) -> impl Iterator<Item = u32> {
-        self.ids.range(self.current.clone())
+    pub(super) fn contains(&self, id: u32) -> bool {
+        self.ids.contains(id)
+    }
+
+    /// Visits the candidates in the current window, and returns their number.
+    #[inline]
+    pub(super) fn for_each(&self, mut visit: impl FnMut(u32)) -> u64 {
+        let (mut ids, count) = (
+            self.ids.range(self.current.clone()),
+            self.ids.range_cardinality(self.current.clone()),
+        );
+        if count * 8 < u64::from(self.width) * 7 {
+            ids.for_each(visit);
+        } else {
+            // Nearly all ids are candidates, as for `*`, so the runs are long.
+            while let Some(run) = ids.next_range() {
+                (*run.start()..*run.end() + 1).for_each(&mut visit);
+            }
+        }
+        count
     }
 }
