@@ -405,3 +405,9 @@ pub(crate) const UNREAD_SEARCH_TICKS_MAX: u64 = 3_000;
 /// The refusal of a large read that has waited in vain.
 pub const UNREAD_REPLIES: &str = "TRYAGAIN replies that clients have not read fill the memory for large \
     reads; nothing was read. See 'omem' in CLIENT LIST";
+
+/// The keys in one DEL of FT.DROPINDEX with DD. If a slot moves meanwhile, one loan must hold them all.
+pub(crate) const DELETE_KEYS_MAX: usize = 256;
+
+/// The bytes of those keys, unless one is longer.
+pub(crate) const DELETE_BYTES_MAX: usize = 64 << 10;

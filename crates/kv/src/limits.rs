@@ -238,7 +238,7 @@ pub(crate) const FILTER_GROWTH_MAX: u64 = 1 << 15;
 /// The items that a command on a Bloom filter takes without a guard, and between two looks at one.
 pub(crate) const FILTER_ITEMS_AT_ONCE: usize = 256;
 
-/// The search indexes and aliases of a cluster. A written key is compared with the prefixes of each index.
+/// The search indexes and aliases of a cluster. Each change of the catalog looks at all of them.
 pub const INDEXES_MAX: usize = 1024;
 
 /// With more dirty keys, indexing comes before the next writes. Every search evaluates these keys one by one.
@@ -246,6 +246,9 @@ pub(crate) const DIRTY_KEYS_FEW: usize = 128;
 
 /// The most work of that kind at once: several times what apply gets in a turn, so writers cannot outrun it.
 pub(crate) const DIRTY_UNITS_AT_ONCE: u64 = 5 * WORK_UNITS_PER_TURN;
+
+/// The turns after a mass deletion until its tombstones are purged. It may go on, and end with the index's drop.
+pub(crate) const PURGE_DELAY_TURNS: u32 = 200;
 
 /// With more dirty keys, writes wait. A search then scans the shard, instead of listing them in one step.
 pub const DIRTY_KEYS_MAX: usize = 16 * 1024;

@@ -505,6 +505,9 @@ pub(crate) const INDEX_UNITS_PER_IDLE_TURN: u64 = 500_000;
 /// evicts only when they have grown.
 pub(crate) const INDEX_OVERDRAFT_DIVISOR: u64 = 32;
 
+/// Within this part of the memory limit, indexes leave no tombstones and purge those that they have.
+pub(crate) const INDEX_RESERVE_DIVISOR: u64 = 8;
+
 /// How long after its start a node delays hand-overs to it for its indexes. A build may never catch up.
 pub(crate) const INDEX_WAIT_MS_MAX: u64 = 3_600_000;
 

@@ -13,7 +13,7 @@ use crate::counts::Counts;
 use crate::definition::Definition;
 use crate::error::Result;
 use crate::limits::PAGE_TRIES_MAX;
-use crate::pipeline::Table;
+use crate::pipeline::{Output, Table};
 use crate::plan::{Command, Format, Plan};
 use crate::request;
 
@@ -99,6 +99,14 @@ impl Coordinator {
             }
         }
         Ok(reader.end("partial result")?)
+    }
+
+    /// Takes the keys out that [`Command::Keys`] has found since the last call.
+    pub fn take_keys(&mut self) -> Vec<Vec<u8>> {
+        match self.plan.branches[0].stage.take_output() {
+            (_, Output::Rows(rows)) => rows.into_iter().map(|row| row.key).collect(),
+            (_, Output::Groups(_)) => Vec::new(),
+        }
     }
 
     /// The memory of the rows or groups that this phase has merged so far.

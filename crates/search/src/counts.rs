@@ -8,7 +8,7 @@ use kvorum_base::cursor::{put_block, put_varint};
 
 use crate::definition::Definition;
 use crate::document::Document;
-use crate::error::Result;
+use crate::error::{LEFT_OUT, Result};
 use crate::index::Index;
 use crate::query::Statistics;
 use crate::report::Report::{self, Count, Double};
@@ -53,7 +53,9 @@ impl Counts {
 
     /// Counts a document if it has failed.
     pub(crate) fn maybe_add_failure(&mut self, document: &Document) {
-        if let Some(reason) = document.failure() {
+        if let Some(reason) = document.failure()
+            && reason != LEFT_OUT.as_bytes()
+        {
             self.failures += 1;
             self.offer_example(document.key(), reason);
         }

@@ -13,6 +13,7 @@ use kvorum_keyspace::collection::Kind;
 
 use crate::error::{Error, Result, check_limit};
 use crate::limits::{DEFINITION_BYTES_MAX, FIELDS_MAX, PATH_UNITS_MAX};
+use crate::pipeline::Filter;
 use crate::report::Report;
 use crate::syntax::{Grammar, Words, bad_arguments, name_of, named, slices};
 use crate::text::{Language, STOPWORDS, lowercase};
@@ -37,6 +38,9 @@ pub struct Definition {
     words: Vec<Vec<u8>>,
     kind: Kind,
     prefixes: Vec<Vec<u8>>,
+    /// The text of FILTER, and its meaning, which depends on the fields.
+    filter_text: Option<Vec<u8>>,
+    filter: Option<Filter>,
     score: f64,
     language: Language,
     /// `None` for the default list.
@@ -55,6 +59,8 @@ impl Definition {
             words: words.iter().map(|word| word.to_vec()).collect(),
             kind: Kind::Hash,
             prefixes: Vec::new(),
+            filter_text: None,
+            filter: None,
             score: 1.0,
             language: Language::ENGLISH,
             stopwords: None,
@@ -70,6 +76,9 @@ impl Definition {
             definition.prefixes.push(Vec::new());
         }
         definition.parse_fields(words)?;
+        if let Some(text) = &definition.filter_text {
+            definition.filter = Some(Filter::parse(text, &definition)?);
+        }
         Ok(definition)
     }
 
@@ -112,6 +121,15 @@ impl Definition {
     /// Whether a key has one of the prefixes.
     pub fn covers(&self, key: &[u8]) -> bool {
         self.prefixes.iter().any(|prefix| key.starts_with(prefix))
+    }
+
+    /// Whether a key must also pass a FILTER to be a document.
+    pub fn has_filter(&self) -> bool {
+        self.filter.is_some()
+    }
+
+    pub(crate) fn filter(&self) -> Option<&Filter> {
+        self.filter.as_ref()
     }
 
     pub(crate) fn kind(&self) -> Kind {
@@ -158,6 +176,9 @@ impl Definition {
             ("key_type", Report::text(name_of(KINDS, &self.kind))),
             ("prefixes", Report::texts(&self.prefixes)),
         ];
+        if let Some(text) = &self.filter_text {
+            options.push(("filter", Report::text(text)));
+        }
         if self.language != Language::ENGLISH {
             options.push(("default_language", Report::text(self.language.name())));
         }
@@ -192,6 +213,7 @@ impl Definition {
                     .iter()
                     .map(|word| word.to_vec()),
             ),
+            "FILTER" => self.filter_text = Some(words.value_of(&option)?.to_vec()),
             "SCORE" => self.score = words.magnitude_of(&option)?,
             "LANGUAGE" => self.language = Language::parse(words.value_of(&option)?)?,
             "STOPWORDS" => {

@@ -8,6 +8,9 @@ use kvorum_base::Malformed;
 /// How much of a client's argument an error repeats.
 const EXCERPT_BYTES: usize = 64;
 
+/// Stands in the place of a failure in the record of a key that FILTER leaves out. No client sees it.
+pub(crate) const LEFT_OUT: &str = "left out by FILTER";
+
 /// An error reply.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Error(String);
@@ -17,6 +20,10 @@ pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 impl Error {
     pub(crate) fn new(message: impl fmt::Display) -> Self {
         Self(format!("ERR {message}").replace(['\r', '\n'], " "))
+    }
+
+    pub(crate) fn left_out() -> Self {
+        Self(LEFT_OUT.into())
     }
 
     /// An error about one argument, such as ``Unknown argument `X` ``.

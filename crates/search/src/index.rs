@@ -2,8 +2,8 @@
 //!
 //! Each document has a dense id and a record. A dictionary maps terms to the ids that have them, and words
 //! to their positions too. Each SORTABLE field has a column, and each vector field a store. A write changes
-//! only the terms by which the old and the new record differ. It leaves no tombstone, and a freed id is used
-//! again, so rewriting keys never grows the index.
+//! only the terms by which the old and the new record differ. A freed id is used again, so rewriting keys
+//! never grows the index.
 
 mod block;
 mod chunks;
@@ -17,6 +17,7 @@ mod occurrences;
 mod postings;
 mod records;
 mod term;
+mod tombstones;
 mod union;
 mod walk;
 
@@ -58,6 +59,8 @@ pub struct Index {
     codes: Codes,
     /// Exactly the slots that have a record.
     slots: SlotSet,
+    /// The ids that were [buried](Self::bury). Each has a record.
+    tombstones: RoaringBitmap,
     /// Exactly the ids below `ids_end` that have no record.
     free_ids: RoaringBitmap,
     ids_end: u32,
@@ -103,6 +106,7 @@ impl Index {
                 readers: Arc::default(),
             },
             slots: SlotSet::none(),
+            tombstones: RoaringBitmap::new(),
             free_ids: RoaringBitmap::new(),
             ids_end: 0,
         }
@@ -117,9 +121,13 @@ impl Index {
     ///
     /// No later search may have an earlier clock, since what has expired by `clock` is left out.
     pub fn put(&mut self, stored: Stored<'_>, clock: UnixMillis) -> u64 {
+        self.forget_tombstone(stored.key);
         let Some(content) = Content::open(stored, self.definition(), clock) else {
             return self.remove(stored.key);
         };
+        if content.stays_left_out() {
+            return content.spent_units() + self.remove(stored.key);
+        }
         let extracted = Extracted::new(&content, self.definition());
         let id = self
             .current
@@ -133,6 +141,7 @@ impl Index {
 
     /// Removes a key's document, if there is one. Returns the work.
     pub fn remove(&mut self, key: &[u8]) -> u64 {
+        self.forget_tombstone(key);
         let Some(id) = self.current.id_of(key) else {
             return TERM_UNITS;
         };

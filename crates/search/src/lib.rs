@@ -15,7 +15,7 @@
 //!
 //! Work is counted in *units* of about a nanosecond. They are estimates, so a run is deterministic.
 //!
-//! A module imports only from the rows below it.
+//! A module imports only from the rows below it, except that a definition holds the expression of its FILTER.
 //!
 //! | modules | job |
 //! |---|---|
@@ -23,6 +23,7 @@
 //! | `coordinator`, `shard` | a search at the front end, and at a shard |
 //! | `answer`, `explain`, `request`, `counts` | replies; FT.EXPLAIN; messages; the sums of a counting phase |
 //! | `plan` | the arguments of commands |
+//! | `markup` | HIGHLIGHT and SUMMARIZE |
 //! | `pipeline`, `index` | sorting, grouping and expressions; the inverted index |
 //! | `query` | the query language, and its meaning for one document |
 //! | `document` | the record of a key's searchable fields |
@@ -45,6 +46,7 @@ mod fuzzing;
 mod geo;
 mod index;
 pub mod limits;
+mod markup;
 mod pipeline;
 mod plan;
 mod query;

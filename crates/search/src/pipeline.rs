@@ -6,6 +6,7 @@
 
 mod columns;
 mod expression;
+mod filter;
 mod functions;
 mod group;
 mod reducer;
@@ -27,6 +28,7 @@ use crate::syntax::{Grammar, Words};
 use crate::value::{Row, Value, add_count};
 pub(crate) use columns::{Column, Columns, Source, property_name, unknown_property};
 use expression::Expression;
+pub(crate) use filter::Filter;
 pub(crate) use group::GroupClause;
 use group::Groups;
 use sort::TopRows;
@@ -302,6 +304,14 @@ impl Stage {
     pub(crate) fn last_key(&self) -> Option<&[u8]> {
         match &self.sink {
             Sink::Top(top) => top.last_key(),
+            Sink::Groups(_) => None,
+        }
+    }
+
+    /// The key behind which a later batch begins, and the number of its rows.
+    pub(crate) fn later_batch(&self) -> Option<(&[u8], usize)> {
+        match &self.sink {
+            Sink::Top(top) => top.last_key().zip(top.wanted_by_key()),
             Sink::Groups(_) => None,
         }
     }

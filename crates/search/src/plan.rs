@@ -16,6 +16,7 @@ use std::num::NonZeroUsize;
 use crate::definition::{Definition, FieldType};
 use crate::error::{Error, Result, check_limit};
 use crate::limits::{CURSOR_IDLE_MS_MAX, KEYS_MAX, REQUEST_BYTES_MAX};
+use crate::markup::Markup;
 use crate::pipeline::{Builder, Clause, GroupClause, Pipeline, SortKey, Source, Stage};
 use crate::query::{Parameters, Query, Scorer, Statistics};
 use crate::syntax::{Grammar, Words};
@@ -50,6 +51,7 @@ pub(crate) struct Plan {
     /// Its stages are those that the front end runs.
     pub(crate) pipeline: Pipeline,
     pub(crate) format: Format,
+    pub(crate) markup: Option<Markup>,
     pub(crate) timeout_ms: Option<u64>,
     /// From dialect 3 on, a JSON path yields an array of all its values.
     pub(crate) loads_arrays: bool,
@@ -163,6 +165,7 @@ impl Plan {
     pub(crate) fn needs_counts(&self) -> bool {
         let first = &self.branches[0];
         matches!(self.format, Format::Info)
+            || self.markup.as_ref().is_some_and(Markup::needs_counts)
             || first.scorer.is_some() && !first.query.terms.is_empty()
     }
 
@@ -212,6 +215,7 @@ impl Plan {
             fusion: None,
             pipeline,
             format,
+            markup: None,
             timeout_ms: options.timeout_ms,
             loads_arrays: options.syntax.dialect >= 3,
             is_deep: false,

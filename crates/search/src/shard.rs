@@ -4,6 +4,7 @@
 //! wrong, the search excludes it, and evaluates the key itself. So an index that lags costs time, never
 //! correctness. A search owns a snapshot, and stays right while the index changes.
 
+mod batch_walk;
 mod counting;
 mod exclusions;
 mod grouping;
@@ -44,7 +45,7 @@ pub struct ShardSearch {
     task: Task,
     is_building: bool,
     needs_words: bool,
-    /// Whether the scan may stop after [`KEYS_MAX`] matches, as for FT.DROPINDEX with DD.
+    /// Whether the search may stop after [`KEYS_MAX`] matches, as for FT.DROPINDEX with DD.
     takes_any_keys: bool,
     spent_units: u64,
     /// The work that TIMEOUT allows.
@@ -80,6 +81,9 @@ impl ShardSearch {
             let (columns, mut budget) = (plan.pipeline.input, Budget::new(GRAPH_UNITS_MAX));
             let selections = plan.branches.into_iter().map(|branch| {
                 let mut selection = Selection::new(branch, columns.len(), index);
+                if takes_any_keys {
+                    selection.stop_at(KEYS_MAX as u64);
+                }
                 if selection.uses_graph()
                     && let Some(excluded) = exclusions.resolve(index.snapshot(), &mut budget)
                 {
@@ -95,6 +99,7 @@ impl ShardSearch {
                     columns,
                     statistics,
                     plan.loads_arrays,
+                    plan.markup,
                 ),
                 selections,
             )
@@ -207,6 +212,7 @@ impl ShardSearch {
         };
         if self.is_building
             && self.spent_units > INFO_CHECK_UNITS_MAX
+            && !content.stays_left_out()
             && let Task::Count(counting) = &mut self.task
             && counting.maybe_count_unchecked()
         {

@@ -44,6 +44,9 @@ pub(crate) struct Content<'a> {
     stored: Stored<'a>,
     clock: UnixMillis,
     json: Option<json::Document<'a>>,
+    /// Whether the key fails the index's FILTER. It then yields no value, and so matches no query.
+    is_left_out: bool,
+    filter_units: u64,
 }
 
 /// A value that an identifier selects.
@@ -71,11 +74,24 @@ impl<'a> Content<'a> {
             _ if stored.value.fields(clock).is_empty() => return None,
             _ => None,
         };
-        Some(Self {
+        let mut content = Self {
             stored,
             clock,
             json,
-        })
+            is_left_out: false,
+            filter_units: 0,
+        };
+        if let Some(filter) = definition.filter() {
+            let mut units = 0;
+            content.is_left_out = !filter.admits(&content, &mut units);
+            content.filter_units = units;
+        }
+        Some(content)
+    }
+
+    /// Whether FILTER leaves the key out until it is written. If a field expires first, the key needs a record.
+    pub(crate) fn stays_left_out(&self) -> bool {
+        self.is_left_out && self.field_deadline().is_none()
     }
 
     pub(crate) fn stored(&self) -> Stored<'a> {
@@ -83,7 +99,7 @@ impl<'a> Content<'a> {
     }
 
     pub(crate) fn spent_units(&self) -> u64 {
-        OPEN_UNITS + self.json.as_ref().map_or(0, json::Document::spent)
+        OPEN_UNITS + self.filter_units + self.json.as_ref().map_or(0, json::Document::spent)
     }
 
     /// The deadline of the hash field that expires next.
@@ -94,6 +110,7 @@ impl<'a> Content<'a> {
 
     pub(crate) fn select<'s>(&'s self, identifier: &'s Identifier) -> Result<Vec<Item<'s>>> {
         match (&self.json, &identifier.path) {
+            _ if self.is_left_out => Err(Error::left_out()),
             (Some(document), Some(path)) => {
                 let values = path
                     .values(document)

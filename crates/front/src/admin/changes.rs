@@ -29,6 +29,9 @@ use crate::users::{DEFAULT, file};
 
 const CONTENDED: &str = "TRYAGAIN other clients change the same users, settings or indexes";
 
+const OLD_MANAGER: &str =
+    "ERR this command or option works once all nodes run this version; nothing was done";
+
 /// The number of a change that no client waits for. The requests for the first users have lower ones.
 const UNAWAITED_SEQ: u32 = u32::MAX;
 
@@ -135,6 +138,10 @@ impl Changes {
             return acl.first_users_answered(cx, sub_request, outcome, was_put);
         }
         let change = self.sent.remove(&asked.conn);
+        // A PUT that a front end has made is wrong only for a node that does not know one of its rows.
+        if change.is_some() && outcome.value() == Err(b"ERR syntax error") {
+            return cx.clients.reply_error(asked, OLD_MANAGER);
+        }
         let Some((result, catalog)) = answer else {
             return cx.clients.reply(asked, |replies| outcome.tell(replies));
         };

@@ -39,6 +39,9 @@ use crate::settings::Setting;
 pub(crate) const ABORTED: &str = "EXECABORT Transaction discarded because of previous errors.";
 const NOT_ALLOWED: &str = "ERR Command not allowed inside a transaction";
 
+const NO_SEARCH: &str = "ERR Command not allowed inside a transaction: a search is not one moment in all \
+    shards. Send FT.* commands without MULTI; in redis-py, use pipeline(transaction=False)";
+
 /// The state of a connection's transaction, which EXEC takes.
 pub(crate) struct Queued {
     pub(crate) commands: kvorum_resp::Transaction,
@@ -146,6 +149,9 @@ impl Clients {
         let (asked, spec, args) = (call.asked, call.spec, call.args);
         let is_select = matches!(spec.run, Run::Node(NodeCommand::Select));
         let refusal = match slot_of_keys(keys_of(spec, args)) {
+            _ if matches!(spec.run, Run::Node(NodeCommand::Search(_))) => {
+                Some(Rejection::error(NO_SEARCH))
+            }
             _ if !spec.may_be_queued() && !is_select => Some(Rejection::error(NOT_ALLOWED)),
             _ if call.mode == PortMode::Redis => None,
             _ if is_about_all(spec) => Some(Rejection::error(NOT_ALLOWED)),

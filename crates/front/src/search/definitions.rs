@@ -24,8 +24,11 @@ pub(super) fn text_of(error: &Error) -> Vec<u8> {
     error.text().into()
 }
 
-/// Libraries look for either of the two texts that Redis has had.
-pub(super) fn unknown(name: &[u8]) -> Vec<u8> {
+/// Libraries look for either of the two texts that Redis has had. That of FT.DROPINDEX they compare whole.
+pub(super) fn unknown(spec: &Spec, name: &[u8]) -> Vec<u8> {
+    if matches!(spec.run, Run::Node(NodeCommand::Search(Is::DropIndex))) {
+        return "Unknown Index name".into();
+    }
     [
         b"Unknown index name ",
         &name[..name.len().min(128)],
@@ -111,7 +114,8 @@ impl<'a> Draft<'a> {
     /// The name and the definition of the index that a name or an alias stands for.
     fn index(&mut self, given: &'a [u8]) -> Done<(&'a [u8], Definition)> {
         let name = rows::alias_in(self.read(given)).unwrap_or(given);
-        let definition = rows::definition_in(self.read(name)).ok_or_else(|| unknown(given))?;
+        let definition =
+            rows::definition_in(self.read(name)).ok_or_else(|| unknown(self.request.0, given))?;
         check_rights(self.client, self.request, &definition, false).map(|()| (name, definition))
     }
 

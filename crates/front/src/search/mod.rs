@@ -32,7 +32,7 @@ use kvorum_resp::{ArgsBuf, Replies};
 use crate::config::Config;
 use crate::context::{Context, spec_of};
 use crate::event::PortMode;
-use crate::limits::{SEARCH_DIVISION_TICKS, SWEEP_TRIES_MAX};
+use crate::limits::{DELETE_BYTES_MAX, DELETE_KEYS_MAX, SEARCH_DIVISION_TICKS, SWEEP_TRIES_MAX};
 use crate::outcome::Outcome;
 use crate::request::{Asked, Call};
 use crate::router::table::{Owner, SubRequest};
@@ -83,6 +83,8 @@ struct Search {
     /// The slots that the replies of this phase have covered, and the sum of their seams.
     covered: Vec<SlotSet>,
     seam: i64,
+    /// The keys that FT.DROPINDEX has found at each shard.
+    found: Vec<Vec<Vec<u8>>>,
 }
 
 #[derive(Debug)]
@@ -92,7 +94,8 @@ enum Stage {
     Searching(Box<Coordinator>, Arc<Definition>),
     /// FT.DEL deletes the key of this name, unless a shard has a newer catalog.
     Removing(Vec<u8>),
-    /// FT.DROPINDEX with DD deletes a page of documents.
+    /// FT.DROPINDEX with DD deletes a page of documents at each shard. It replies only when all are gone,
+    /// and begins no page once its client has left, since it would delete what that client writes next.
     Deleting {
         is_last: bool,
     },
@@ -166,6 +169,7 @@ impl Searches {
             open: 0,
             covered: Vec::new(),
             seam: 0,
+            found: Vec::new(),
         };
         match search.stage {
             Stage::Confirming(_) | Stage::Removing(_) => {
@@ -202,7 +206,7 @@ impl Searches {
         };
         let index = self
             .definition(rows::resolve(catalog, args.get(1)).1)
-            .ok_or_else(|| unknown(args.get(1)))?;
+            .ok_or_else(|| unknown(order.spec, args.get(1)))?;
         permit(&index)?;
         if order.command == Is::Del {
             return Ok(match index.covers(args.get(2)) {
@@ -278,7 +282,7 @@ impl Searches {
             Stage::Removing(name) => {
                 let name = std::mem::take(name);
                 search.stage = Stage::Confirming(Vec::new());
-                search.delete_key(cx, &name);
+                search.send(cx, &[b"DEL", &name[..]].iter().collect(), slot_of(&name));
                 self.running.insert(search.number, search);
             }
             Stage::Deleting { is_last: false } => {
@@ -297,9 +301,7 @@ impl Searches {
                 }
                 match coordinate(|| coordinator.end_phase())? {
                     Next::Again => self.division.iter().for_each(|slots| search.ask(cx, slots)),
-                    Next::Done(answer) if search.order.command == Is::DropIndex => {
-                        search.delete(cx, &answer);
-                    }
+                    Next::Done(_) if search.order.command == Is::DropIndex => search.delete(cx),
                     Next::Done(answer)
                         if !self.memory.admits(cx, search.number, answer.reply_bytes()) =>
                     {
@@ -424,16 +426,20 @@ impl Search {
         self.send_for(cx, question.words().iter().collect(), slots);
     }
 
-    fn delete_key(&mut self, cx: &mut Context, name: &[u8]) {
-        self.send(cx, &[b"DEL", name].iter().collect(), slot_of(name));
-    }
-
-    fn delete(&mut self, cx: &mut Context, answer: &Answer) {
-        for name in answer.keys().map(|key| name_of(DATABASE, key)) {
-            self.delete_key(cx, &name);
+    /// The keys of one DEL come from one shard, so it needs no loan unless a slot has moved since.
+    fn delete(&mut self, cx: &mut Context) {
+        let found = std::mem::take(&mut self.found);
+        for keys in &found {
+            let longest = keys.iter().map(Vec::len).max().unwrap_or(0);
+            let count = (DELETE_BYTES_MAX / longest.max(1)).clamp(1, DELETE_KEYS_MAX);
+            for keys in keys.chunks(count) {
+                let mut words: ArgsBuf = [b"DEL"].iter().collect();
+                (keys.iter()).for_each(|key| words.push(&name_of(DATABASE, key)));
+                self.send(cx, &words, slot_of(words.as_args().get(1)));
+            }
         }
         self.stage = Stage::Deleting {
-            is_last: self.open < KEYS_MAX,
+            is_last: found.iter().all(|keys| keys.len() < KEYS_MAX),
         };
     }
 
@@ -467,6 +473,9 @@ impl Search {
                 }
                 (Verdict::Partial(partial), Stage::Searching(coordinator, _)) => {
                     coordinate(|| coordinator.add(partial))?;
+                    if self.order.command == Is::DropIndex {
+                        self.found.push(coordinator.take_keys());
+                    }
                     self.seam = self.seam.wrapping_add(covered.seam);
                     self.covered.push(covered.slots);
                 }

@@ -4,6 +4,9 @@
 //! *stale* slot has arrived, has left, or was there before the index. A search evaluates those itself, and
 //! upkeep removes them in slices. Followers keep their indexes too, so a failover builds nothing.
 //!
+//! An index without work is *idle*. No turn looks at it until a key with one of its prefixes is written, so
+//! a request costs the same beside any number of unrelated indexes.
+//!
 //! An index may take a hundred times the memory of the writes that it has yet to follow. So while memory is
 //! full, a written key is only taken out of the index, and *postponed*: searches treat it as dirty.
 
@@ -18,10 +21,12 @@ use kvorum_keyspace::{Dirty, IndexLoad, Locator, Position, StoredKey, ValueRef};
 use kvorum_search::{Definition, Garbage, Index, Stored};
 
 use super::graphs::{GraphJob, GraphTask, Graphs};
+use super::prefixes::Prefixes;
 use super::{Keyspace, rows};
 use crate::bugs;
 use crate::limits::{
-    DIRTY_KEYS_FEW, DIRTY_KEYS_MAX, DIRTY_UNITS_AT_ONCE, PLACE_UNITS, UNLINKED_VECTORS_FEW,
+    DIRTY_KEYS_FEW, DIRTY_KEYS_MAX, DIRTY_UNITS_AT_ONCE, PLACE_UNITS, PURGE_DELAY_TURNS,
+    UNLINKED_VECTORS_FEW,
 };
 
 /// The only database that has indexes, as in Redis.
@@ -32,9 +37,16 @@ const DIRTY_KEY_BYTES: usize = 96;
 
 #[derive(Default)]
 pub(crate) struct Indexes {
-    /// The version of the catalog that `all` follows.
+    /// The version of the catalog that the indexes follow.
     version: u64,
-    all: BTreeMap<Vec<u8>, Maintained>,
+    /// Each index is in one of these two, by its name.
+    busy: BTreeMap<Vec<u8>, Box<Maintained>>,
+    idle: BTreeMap<Vec<u8>, Box<Maintained>>,
+    /// The sum of [`Maintained::memory_bytes`] over `idle`.
+    idle_bytes: usize,
+    prefixes: Prefixes,
+    /// As of the last upkeep, which idle indexes have missed.
+    memory: Memory,
     garbage: Vec<Garbage>,
     /// Until the next upkeep hands them out.
     jobs: Vec<GraphJob>,
@@ -48,7 +60,9 @@ pub(crate) struct Maintained {
     /// Documents that are not in the index for lack of memory. None is also dirty.
     postponed: BTreeSet<Name>,
     /// As of the last upkeep.
-    may_grow: bool,
+    memory: Memory,
+    /// The turns until tombstones are purged.
+    purge_delay: u32,
     pub(crate) stale: SlotSet,
     /// The stale slot that is being worked on; `None` exactly if there is no stale one.
     refresh: Option<Refresh>,
@@ -74,10 +88,28 @@ enum Refresh {
 pub struct Upkeep {
     /// The work, in units of about a nanosecond. Keeping pace with writers comes on top.
     pub units: u64,
-    /// Whether there is memory to index further keys.
-    pub may_grow: bool,
+    /// The state of the node's memory.
+    pub memory: Memory,
     /// Whether the indexes stay empty.
     pub is_off: bool,
+}
+
+/// How much memory a node has left for its indexes.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub enum Memory {
+    /// Deleted documents may keep theirs for a while.
+    #[default]
+    Ample,
+    /// Deleted documents must give theirs back at once, or eviction would take too many keys.
+    Scarce,
+    /// No further key is indexed.
+    Full,
+}
+
+impl Memory {
+    fn may_grow(self) -> bool {
+        self != Self::Full
+    }
 }
 
 /// Whether the catalog defines an index, or one is still in memory.
@@ -90,8 +122,9 @@ pub fn has_indexes(keyspace: &Keyspace) -> bool {
 pub fn do_upkeep(keyspace: &Keyspace, upkeep: Upkeep, jobs: &mut Vec<GraphJob>) -> u64 {
     with_indexes(keyspace, |indexes| {
         jobs.append(&mut indexes.jobs);
-        for one in indexes.all.values_mut() {
-            one.may_grow = upkeep.may_grow;
+        indexes.memory = upkeep.memory;
+        for one in indexes.busy.values_mut() {
+            one.memory = upkeep.memory;
             if upkeep.is_off && !one.is_off {
                 one.turn_off(keyspace);
             }
@@ -99,7 +132,7 @@ pub fn do_upkeep(keyspace: &Keyspace, upkeep: Upkeep, jobs: &mut Vec<GraphJob>) 
         }
         let mut spent = 0;
         for one in indexes
-            .all
+            .busy
             .values_mut()
             .filter(|one| one.dirty.len() > DIRTY_KEYS_FEW)
         {
@@ -117,16 +150,17 @@ pub fn do_upkeep(keyspace: &Keyspace, upkeep: Upkeep, jobs: &mut Vec<GraphJob>) 
             indexes.garbage.pop_if(|garbage| garbage.free(upkeep.units));
             spent += upkeep.units / 2;
         }
-        for one in indexes.all.values_mut() {
+        for one in indexes.busy.values_mut() {
             let units = left(spent);
             spent += one.change(keyspace, |one| {
                 one.keep_up(keyspace, Upkeep { units, ..upkeep }, jobs)
             });
         }
+        indexes.set_idle_aside();
         // Graphs come last, and the smallest first: a search compares unlinked vectors much faster than it
         // scans.
         let unlinked = indexes
-            .all
+            .busy
             .values_mut()
             .filter(|one| left(spent) > 0 && one.graphs.may_link() && one.index.has_upkeep());
         let smallest = unlinked.min_by_key(|one| one.index.key_count());
@@ -140,8 +174,9 @@ pub fn do_upkeep(keyspace: &Keyspace, upkeep: Upkeep, jobs: &mut Vec<GraphJob>) 
 /// Takes the files of a [`GraphTask::Load`]; a missing one is empty.
 pub fn restore_graphs(keyspace: &Keyspace, index: u64, files: Vec<Vec<u8>>) {
     with_indexes(keyspace, |indexes| {
+        indexes.wake_all();
         if let Some(one) = indexes
-            .all
+            .busy
             .values_mut()
             .find(|one| rows::hash_of(&one.row) == index)
         {
@@ -157,7 +192,7 @@ pub(crate) fn with_indexes<T>(keyspace: &Keyspace, work: impl FnOnce(&mut Indexe
     if dirty.is_all || indexes.version != keyspace.catalog().version() {
         indexes.follow_catalog(keyspace, dirty.is_all);
     }
-    indexes.all.values_mut().for_each(|one| one.note(&dirty));
+    indexes.note(&dirty);
     let result = work(&mut indexes);
     indexing.set_load(indexes.load());
     let is_needed = keyspace.catalog().has_indexes() || !indexes.garbage.is_empty();
@@ -167,12 +202,54 @@ pub(crate) fn with_indexes<T>(keyspace: &Keyspace, work: impl FnOnce(&mut Indexe
 
 impl Indexes {
     pub(crate) fn get(&mut self, name: &[u8]) -> Option<&mut Maintained> {
-        self.all.get_mut(name)
+        if let Some((name, mut one)) = self.idle.remove_entry(name) {
+            one.memory = self.memory;
+            self.idle_bytes -= one.memory_bytes();
+            self.busy.insert(name, one);
+        }
+        self.busy.get_mut(name).map(Box::as_mut)
+    }
+
+    fn wake_all(&mut self) {
+        (self.idle.values_mut()).for_each(|one| one.memory = self.memory);
+        self.busy.append(&mut self.idle);
+        self.idle_bytes = 0;
+    }
+
+    /// Only right after [`Maintained::keep_up`], which may have a last job for the graphs.
+    fn set_idle_aside(&mut self) {
+        for (name, one) in self.busy.extract_if(.., |_, one| one.is_idle()) {
+            self.idle_bytes += one.memory_bytes();
+            self.idle.insert(name, one);
+        }
+    }
+
+    fn note(&mut self, dirty: &Dirty) {
+        let prefixes = std::mem::take(&mut self.prefixes);
+        for name in &dirty.keys {
+            for index in key_in(name)
+                .into_iter()
+                .flat_map(|key| prefixes.covering(key))
+            {
+                if let Some(one) = self.get(index).filter(|one| !one.is_off) {
+                    one.postponed.remove(name);
+                    one.dirty.insert(name.clone());
+                }
+            }
+        }
+        self.prefixes = prefixes;
+        if !dirty.slots.is_empty() {
+            self.wake_all();
+            for one in self.busy.values_mut().filter(|one| !one.is_off) {
+                one.note_slots(&dirty.slots);
+            }
+        }
     }
 
     fn follow_catalog(&mut self, keyspace: &Keyspace, drops_all: bool) {
         let catalog = keyspace.catalog();
-        let outdated = self.all.extract_if(.., |name, one| {
+        self.wake_all();
+        let outdated = self.busy.extract_if(.., |name, one| {
             drops_all || one.row != rows::row_of(catalog, name)
         });
         for (_, mut one) in outdated {
@@ -182,19 +259,17 @@ impl Indexes {
             self.garbage.push(one.index.into_garbage());
         }
         for (name, row) in rows::all(catalog) {
-            if !self.all.contains_key(name)
+            if !self.busy.contains_key(name)
                 && let Some(definition) = rows::definition_in(row)
             {
-                self.all.insert(
+                self.busy.insert(
                     name.to_vec(),
-                    Maintained::new(row, definition.into(), keyspace),
+                    Maintained::new(row, definition.into(), keyspace).into(),
                 );
             }
         }
-        let prefixes = self
-            .all
-            .values()
-            .flat_map(|one| one.index.definition().prefixes());
+        self.prefixes = Prefixes::of(self.busy.values().map(|one| &**one.index.definition()));
+        let prefixes = self.prefixes.all();
         keyspace.table().indexing().watch_prefixes(
             prefixes
                 .map(|prefix| name_of(DATABASE, prefix).into_owned())
@@ -203,25 +278,17 @@ impl Indexes {
         self.version = catalog.version();
     }
 
-    /// Room that removed vectors have left does not count, or eviction would never reach its goal.
     fn load(&self) -> IndexLoad {
-        let listed = self
-            .all
-            .values()
-            .map(|one| one.dirty.len() + one.postponed.len());
-        let used = self
-            .all
-            .values()
-            .map(|one| one.index.memory_bytes() - one.index.reusable_bytes());
+        let busy_bytes = self.busy.values().map(|one| one.memory_bytes());
         IndexLoad {
-            memory_bytes: (used.sum::<usize>() + listed.sum::<usize>() * DIRTY_KEY_BYTES) as u64,
+            memory_bytes: (self.idle_bytes + busy_bytes.sum::<usize>()) as u64,
             dirty_keys: self
-                .all
+                .busy
                 .values()
                 .map(|one| one.dirty.len())
                 .max()
                 .unwrap_or(0),
-            is_built: self.all.values().all(|one| one.is_built),
+            is_built: self.busy.values().all(|one| one.is_built),
         }
     }
 }
@@ -238,7 +305,8 @@ impl Maintained {
             index: Index::new(definition, keyspace.locator().member_hash(row).into()),
             dirty: BTreeSet::new(),
             postponed: BTreeSet::new(),
-            may_grow: true,
+            memory: Memory::Ample,
+            purge_delay: 0,
             refresh: stale.next_from(0).map(Refresh::Purging),
             stale,
             graphs: Graphs::Unasked,
@@ -275,12 +343,18 @@ impl Maintained {
 
     fn keep_up(&mut self, keyspace: &Keyspace, upkeep: Upkeep, jobs: &mut Vec<GraphJob>) -> u64 {
         let mut spent = self.clean(keyspace, upkeep.units);
+        self.purge_delay = self.purge_delay.saturating_sub(1);
+        if self.purge_delay == 0 || self.memory != Memory::Ample {
+            spent += self.index.purge(upkeep.units.saturating_sub(spent));
+        }
         let units = upkeep.units.saturating_sub(spent);
         spent += self.refresh(keyspace, Upkeep { units, ..upkeep });
-        let task =
-            (self.graphs).next_task(&mut self.index, self.refresh.is_none() || !upkeep.may_grow);
+        let task = (self.graphs).next_task(
+            &mut self.index,
+            self.refresh.is_none() || !upkeep.memory.may_grow(),
+        );
         jobs.extend(task.map(|task| self.job(task)));
-        self.is_built |= !upkeep.may_grow
+        self.is_built |= !upkeep.memory.may_grow()
             || self.refresh.is_none() && self.index.vector_backlog() <= UNLINKED_VECTORS_FEW;
         spent
     }
@@ -292,17 +366,24 @@ impl Maintained {
         }
     }
 
-    fn note(&mut self, dirty: &Dirty) {
-        if self.is_off {
-            return;
-        }
-        let is_covered =
-            |name: &&Name| key_in(name).is_some_and(|key| self.index.definition().covers(key));
-        for name in dirty.keys.iter().filter(is_covered) {
-            self.postponed.remove(name);
-            self.dirty.insert(name.clone());
-        }
-        for slot in &dirty.slots {
+    /// Room that removed vectors have left does not count, or eviction would never reach its goal.
+    fn memory_bytes(&self) -> usize {
+        self.index.memory_bytes() - self.index.reusable_bytes()
+            + (self.dirty.len() + self.postponed.len()) * DIRTY_KEY_BYTES
+    }
+
+    fn is_idle(&self) -> bool {
+        let is_complete = self.is_built
+            && self.refresh.is_none()
+            && self.dirty.is_empty()
+            && self.postponed.is_empty()
+            && !self.index.has_tombstones()
+            && !self.index.has_upkeep();
+        self.garbage.is_none() && (self.is_off || is_complete)
+    }
+
+    fn note_slots(&mut self, slots: &BTreeSet<Slot>) {
+        for slot in slots {
             self.stale.insert(*slot);
             // The slot in work may have left and come back with other keys.
             if !matches!(self.refresh, Some(Refresh::Filling(at)) if at.slot() != *slot) {
@@ -320,10 +401,11 @@ impl Maintained {
 
     /// Indexes dirty keys, and then postponed ones, for about `units` of work. Returns the work.
     pub(crate) fn clean(&mut self, keyspace: &Keyspace, units: u64) -> u64 {
-        let mut spent = 0;
+        let (mut spent, may_grow) = (0, self.memory.may_grow());
+        let buries = self.dirty.len() > DIRTY_KEYS_FEW && self.memory == Memory::Ample;
         while spent < units
-            && let Some(name) = (self.dirty.pop_first())
-                .or_else(|| self.may_grow.then(|| self.postponed.pop_first())?)
+            && let Some(name) =
+                (self.dirty.pop_first()).or_else(|| may_grow.then(|| self.postponed.pop_first())?)
         {
             assert!(
                 !keyspace.has_planted(bugs::INDEX_PANICS) || !name.ends_with(b"poison"),
@@ -334,10 +416,17 @@ impl Maintained {
                 .served_key(&name)
                 .and_then(|key| document_of(key, keyspace.locator()));
             spent += match stored {
-                Some(stored) if self.may_grow => self.index.put(stored, keyspace.expiry_clock()),
+                // A document in place of a tombstone, so that these do not pile up while keys come and go.
+                Some(stored) if may_grow => {
+                    self.index.put(stored, keyspace.expiry_clock()) + self.index.purge(1)
+                }
+                None if buries => {
+                    self.purge_delay = PURGE_DELAY_TURNS;
+                    self.index.bury(parts_of(&name).1)
+                }
                 _ => self.index.remove(parts_of(&name).1),
             };
-            if stored.is_some() && !self.may_grow {
+            if stored.is_some() && !may_grow {
                 self.postponed.insert(name);
             }
         }
@@ -360,7 +449,7 @@ impl Maintained {
                         .then(|| Refresh::Filling(Position::first_of(slot)));
                     (slot, old.map(|_| refresh).or(filling))
                 }
-                Refresh::Filling(at) if !upkeep.may_grow => {
+                Refresh::Filling(at) if !upkeep.memory.may_grow() => {
                     // Slots that have left still give their memory back.
                     let mut gone = self.stale.clone();
                     gone.remove_all(keyspace.served());
@@ -438,4 +527,85 @@ pub(crate) fn document_of<'a>(key: StoredKey<'a>, locator: &'a Locator) -> Optio
         deadline: key.deadline(),
         locator,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_keyspace::catalog::{INDEX_ROW, Rows};
+    use kvorum_keyspace::collection::Kind;
+
+    use super::*;
+
+    fn settle(keyspace: &Keyspace, memory: Memory) {
+        let upkeep = Upkeep {
+            units: u64::MAX / 2,
+            memory,
+            is_off: false,
+        };
+        do_upkeep(keyspace, upkeep, &mut Vec::new());
+    }
+
+    /// The indexes that a turn looks at.
+    fn busy(keyspace: &Keyspace) -> String {
+        let names = with_indexes(keyspace, |all| Vec::from_iter(all.busy.keys().cloned()));
+        String::from_utf8(names.join(&b' ')).expect("text")
+    }
+
+    fn with_definitions(count: usize) -> Keyspace {
+        let mut keyspace = Keyspace::new([0; 16]);
+        let rows = Rows::from_iter((0..count).map(|number| {
+            let line = format!("i{number} PREFIX 1 k{number} SCHEMA t TAG");
+            let words = Vec::from_iter(line.split(' ').map(str::as_bytes));
+            let row = rows::of_definition(&Definition::parse(&words).expect("a definition"));
+            ([&[INDEX_ROW], words[0]].concat().into(), row.into())
+        }));
+        assert!(keyspace.revise_catalog(&rows));
+        settle(&keyspace, Memory::Ample);
+        keyspace
+    }
+
+    fn write(keyspace: &mut Keyspace, key: &str) {
+        let at = keyspace.locate(key.as_bytes());
+        keyspace.edit_collection(at, Kind::Hash, |hash| _ = hash.put(b"t", b"x"));
+    }
+
+    #[test]
+    fn tombstones_go_after_a_delay_or_when_memory_is_scarce() {
+        for (memory, turns) in [(Memory::Ample, PURGE_DELAY_TURNS), (Memory::Scarce, 1)] {
+            let mut keyspace = with_definitions(1);
+            let keys = Vec::from_iter((0..500).map(|number| format!("k0:{number}")));
+            keys.iter().for_each(|key| write(&mut keyspace, key));
+            settle(&keyspace, Memory::Ample);
+            for key in &keys {
+                let at = keyspace.locate(key.as_bytes());
+                keyspace.remove(at);
+            }
+            let records = || with_indexes(&keyspace, |all| Some(all.get(b"i0")?.index.key_count()));
+            settle(&keyspace, Memory::Ample);
+            assert_eq!(records(), Some(500));
+            (0..turns).for_each(|_| settle(&keyspace, memory));
+            assert_eq!((busy(&keyspace), records()), (String::new(), Some(0)));
+        }
+    }
+
+    #[test]
+    fn a_write_wakes_only_the_indexes_that_cover_its_key() {
+        let mut keyspace = with_definitions(1000);
+        assert_eq!(busy(&keyspace), "");
+
+        settle(&keyspace, Memory::Full);
+        write(&mut keyspace, "k12:a");
+        write(&mut keyspace, "other");
+        settle(&keyspace, Memory::Full);
+        assert_eq!(busy(&keyspace), "i1 i12", "the key waits for memory");
+        settle(&keyspace, Memory::Ample);
+        assert_eq!(busy(&keyspace), "");
+
+        let load = keyspace.table().indexing().load();
+        with_indexes(&keyspace, |all| {
+            assert_eq!(all.get(b"i12").expect("an index").index.key_count(), 1);
+            all.wake_all();
+            assert_eq!(all.load(), load);
+        });
+    }
 }

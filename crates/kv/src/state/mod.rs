@@ -1,11 +1,13 @@
 //! The keyspace with the data that this crate derives from it. No log, hash or snapshot has that data.
 //!
 //! - `indexes`: the search indexes of one replica, which follow its catalog and its writes;
+//! - `prefixes`: which of them cover a key;
 //! - `graphs`: when their graphs of vectors are saved and loaded;
 //! - [`rows`]: their definitions and aliases in the catalog.
 
 pub(crate) mod graphs;
 pub(crate) mod indexes;
+mod prefixes;
 pub mod rows;
 
 use std::cell::{Cell, RefCell};

@@ -5,7 +5,7 @@
 //!
 //! Each long read adds a slice outside the budget. Otherwise scans would crowd out the build that ends them.
 
-use kvorum_kv::search::{Upkeep, do_upkeep, restore_graphs};
+use kvorum_kv::search::{Memory, Upkeep, do_upkeep, restore_graphs};
 
 use super::replicas::Replicas;
 use crate::background::Chore;
@@ -13,7 +13,9 @@ use crate::config::Config;
 use crate::effect::Effect;
 use crate::env::Env;
 use crate::graph_files::{GraphFiles, LoadedGraphs};
-use crate::limits::{INDEX_OVERDRAFT_DIVISOR, INDEX_UNITS_PER_IDLE_TURN, INDEX_UNITS_PER_TURN};
+use crate::limits::{
+    INDEX_OVERDRAFT_DIVISOR, INDEX_RESERVE_DIVISOR, INDEX_UNITS_PER_IDLE_TURN, INDEX_UNITS_PER_TURN,
+};
 use crate::replica::Replica;
 use crate::shared::Shared;
 
@@ -94,12 +96,18 @@ fn budgeted_units(config: &Config, shared: &Shared) -> u64 {
 
 fn upkeep_of_turn(long_reads: usize, groups: &Replicas, env: &Env, shared: &Shared) -> Upkeep {
     let units = budgeted_units(&env.config, shared);
-    let is_within = |limit: u64| {
-        groups.memory_bytes(&env.config) < limit.saturating_add(limit / INDEX_OVERDRAFT_DIVISOR)
+    let used = groups.memory_bytes(&env.config);
+    let memory = match env.config.memory_bytes_max {
+        _ if env.is_memory_exhausted => Memory::Full,
+        Some(limit) if used >= limit.saturating_add(limit / INDEX_OVERDRAFT_DIVISOR) => {
+            Memory::Full
+        }
+        Some(limit) if used >= limit - limit / INDEX_RESERVE_DIVISOR => Memory::Scarce,
+        _ => Memory::Ample,
     };
     Upkeep {
         units: units.max(INDEX_UNITS_PER_IDLE_TURN.min(long_reads as u64 * INDEX_UNITS_PER_TURN)),
         is_off: !env.config.builds_indexes,
-        may_grow: !env.is_memory_exhausted && env.config.memory_bytes_max.is_none_or(is_within),
+        memory,
     }
 }

@@ -43,7 +43,8 @@ pub(crate) enum Expression {
     Column(usize),
     Not(Box<Self>),
     Negative(Box<Self>),
-    Binary(Operator, Box<[Self; 2]>),
+    /// The token, the meaning and the operands.
+    Binary(&'static str, Operator, Box<[Self; 2]>),
     Call(Function, Vec<Self>),
 }
 
@@ -79,7 +80,7 @@ impl Expression {
             Self::Column(column) => row[*column].clone(),
             Self::Not(operand) => (!evaluate(operand)?.is_true()).into(),
             Self::Negative(operand) => evaluate(operand)?.to_number().map(|number| -number).into(),
-            Self::Binary(operator, operands) => {
+            Self::Binary(_, operator, operands) => {
                 operator(&evaluate(&operands[0])?, &evaluate(&operands[1])?)
             }
             Self::Call(function, arguments) => {
@@ -96,14 +97,14 @@ impl Parser<'_, '_> {
     fn expression(&mut self, precedence_min: u8) -> Result<Expression> {
         self.scanner.enter()?;
         let mut left = self.operand()?;
-        while let Some(&(_, precedence, operator)) =
+        while let Some(&(token, precedence, operator)) =
             (OPERATORS.iter()).find(|(token, precedence, _)| {
                 *precedence >= precedence_min && self.scanner.accept(token)
             })
         {
             // Only the power associates to the right.
             let right = self.expression(POWER_PRECEDENCE.min(precedence + 1))?;
-            left = Expression::Binary(operator, Box::new([left, right]));
+            left = Expression::Binary(token, operator, Box::new([left, right]));
         }
         self.scanner.leave();
         Ok(left)

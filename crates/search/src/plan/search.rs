@@ -4,6 +4,7 @@ use super::{DEFAULT_LIMIT, Format, Options, Plan, SearchFormat, add_distances};
 use crate::definition::{Definition, Flag};
 use crate::error::{Error, Result, check_limit};
 use crate::limits::{CLAUSES_MAX, SKIPPED_ROWS_MAX, STEPS_MAX};
+use crate::markup::{Markup, Styles};
 use crate::pipeline::{
     Builder, Columns, Sort, SortKey, Source, parse_limit, property_name, unknown_property,
 };
@@ -17,6 +18,7 @@ struct Arguments<'a> {
     sort_by: Option<(&'a [u8], bool)>,
     returned: Option<Words<'a>>,
     filters: Vec<Node>,
+    styles: Styles,
     no_content: bool,
     with_scores: bool,
     with_payloads: bool,
@@ -75,7 +77,21 @@ pub(super) fn plan(mut words: Words<'_>, definition: &Definition) -> Result<Plan
         has_content,
     });
     let scorer = score.map(|_| options.scorer.unwrap_or_default());
+    let mut markup = None;
+    if !arguments.styles.is_empty() {
+        let (query, has_return) = (
+            options.query(text, definition)?,
+            arguments.returned.is_some(),
+        );
+        markup = Some(Markup::new(
+            query,
+            arguments.styles,
+            has_return,
+            definition,
+        )?);
+    }
     Ok(Plan {
+        markup: markup.filter(|_| has_content),
         is_deep: has_content && offset > SKIPPED_ROWS_MAX && query.nearest().is_none(),
         ..Plan::of_query(query, scorer, builder.build(), format, &options)
     })
@@ -94,6 +110,8 @@ impl<'a> Arguments<'a> {
                 self.sort_by = Some((property_name(words.value_of(option)?), words.descending()));
             }
             "RETURN" => self.returned = Some(words.counted(option)?),
+            "HIGHLIGHT" => self.styles.parse_highlight(words)?,
+            "SUMMARIZE" => self.styles.parse_summarize(words)?,
             "NOCONTENT" => self.no_content = true,
             "WITHSCORES" => self.with_scores = true,
             "WITHPAYLOADS" => self.with_payloads = true,

@@ -137,7 +137,7 @@ impl<'a> Matcher<'a> {
         self.units.get()
     }
 
-    pub(super) fn matches(&self, node: &Node) -> Result<bool> {
+    pub(crate) fn matches(&self, node: &Node) -> Result<bool> {
         self.spend(NODE_UNITS)?;
         Ok(match node {
             Node::Everything | Node::Optional(_) => true,

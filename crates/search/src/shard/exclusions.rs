@@ -4,7 +4,7 @@
 //! |---|---|
 //! | lies in a slot that is hidden or not fully indexed | skips it; the caller scans the slot if it counts |
 //! | was written since it was indexed | skips it; the caller scans the key |
-//! | has expired | skips it |
+//! | has expired, or has a tombstone | skips it |
 //! | has a hash field that expired since it was indexed | reads the key again |
 
 use std::iter;
@@ -45,7 +45,7 @@ impl Exclusions {
 
         Self {
             lookups: Some((Lookup::union(hidden.chain([expired])), with_expired_field)),
-            excluded: written.collect(),
+            excluded: written.collect::<RoaringBitmap>() | index.tombstones(),
             outdated: RoaringBitmap::new(),
         }
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::budget::Budget;
 use crate::definition::{Definition, FieldId, FieldType};
 use crate::error::Result;
+use crate::markup::Markup;
 use crate::pipeline::{Column, Source, check_memory};
 use crate::query::{Matcher, Scorer, Statistics};
 use crate::stored::Content;
@@ -21,6 +22,7 @@ pub(super) struct Loader {
     statistics: Statistics,
     loads_arrays: bool,
     pub(super) keeps_json_as_text: bool,
+    markup: Option<Box<Markup>>,
 }
 
 impl Loader {
@@ -29,6 +31,7 @@ impl Loader {
         columns: Vec<Column>,
         statistics: Statistics,
         loads_arrays: bool,
+        markup: Option<Markup>,
     ) -> Self {
         Self {
             definition,
@@ -36,6 +39,7 @@ impl Loader {
             statistics,
             loads_arrays,
             keeps_json_as_text: false,
+            markup: markup.map(Box::new),
         }
     }
 
@@ -122,6 +126,10 @@ impl Loader {
                 bytes += value.memory_bytes();
                 check_memory(bytes)?;
             }
+        }
+        if let (Some(markup), Some(content)) = (&self.markup, &content) {
+            let index = (&*self.definition, &self.statistics);
+            markup.apply((row, &self.columns), content, index, budget)?;
         }
         budget.spend(content.as_ref().map_or(0, Content::spent_units));
         Ok(())

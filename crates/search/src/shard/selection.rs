@@ -11,6 +11,7 @@ use std::task::Poll;
 use kvorum_base::cursor::put_varint;
 use roaring::RoaringBitmap;
 
+use super::batch_walk::BatchWalk;
 use super::grouping::Grouping;
 use super::loader::{Loader, Open};
 use super::ranking::Ranking;
@@ -49,6 +50,10 @@ pub(super) struct Selection {
     encoded: Vec<u8>,
     /// The memory that the stage had when its output was taken.
     output_bytes: usize,
+    /// The number of keys in the index.
+    key_count: u64,
+    /// The count at which no further candidate is visited.
+    count_max: u64,
 }
 
 enum State {
@@ -113,7 +118,13 @@ impl Selection {
             query,
             encoded: Vec::new(),
             output_bytes: 0,
+            key_count: index.key_count(),
+            count_max: u64::MAX,
         }
+    }
+
+    pub(super) fn stop_at(&mut self, count: u64) {
+        self.count_max = count;
     }
 
     pub(super) fn uses_graph(&self) -> bool {
@@ -210,6 +221,7 @@ impl Selection {
         sources: &Sources<'_, '_>,
         budget: &mut Budget,
     ) -> Result<bool> {
+        self.maybe_walk_to_batch(sources.snapshot);
         while !budget.is_spent() {
             let len_before = self.encoded.len();
             match &mut self.state {
@@ -218,6 +230,7 @@ impl Selection {
                         let (planner, query) = (Planner(sources.snapshot), &self.query);
                         self.state =
                             State::LookingUp(planner.node(&query.root, query, &self.expansion));
+                        self.maybe_walk_to_batch(sources.snapshot);
                     }
                 }
                 State::LookingUp(lookup) => {
@@ -227,7 +240,9 @@ impl Selection {
                     }
                 }
                 State::Visiting { ids, are_exact } => {
-                    let (next, are_exact) = (Poll::Ready(ids.next()), *are_exact);
+                    let has_room = self.collector.stage.count() < self.count_max;
+                    let next = Poll::Ready(ids.next().filter(|_| has_room));
+                    let are_exact = *are_exact;
                     self.visit(next, are_exact, excluded, sources, budget)?;
                 }
                 State::Ranking { ranking, are_exact } => {
@@ -293,6 +308,20 @@ impl Selection {
         &self.encoded
     }
 
+    fn maybe_walk_to_batch(&mut self, snapshot: &Snapshot) {
+        if let State::LookingUp(lookup) = &self.state
+            && let Some(BatchWalk { ids, count_max }) = BatchWalk::new(
+                &self.collector.stage,
+                snapshot,
+                lookup.estimate(),
+                self.key_count,
+            )
+        {
+            let are_exact = false;
+            (self.state, self.count_max) = (State::Visiting { ids, are_exact }, count_max);
+        }
+    }
+
     /// Chooses the way through the candidates that reads the fewest records.
     fn begin_visit(
         &mut self,
@@ -303,6 +332,11 @@ impl Selection {
         budget: &mut Budget,
     ) -> State {
         let (snapshot, columns) = (sources.snapshot, sources.loader.columns());
+        // All other ways count every match, which would pass `count_max`.
+        if self.count_max < u64::MAX {
+            let ids = Box::new((&*ids - excluded).into_iter());
+            return State::Visiting { ids, are_exact };
+        }
         let first = are_exact.then(|| self.first_by_key(&ids, excluded, snapshot, budget));
         if let Some(first) = first.flatten() {
             let ids = Box::new(first.into_iter());

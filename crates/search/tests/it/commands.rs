@@ -99,7 +99,7 @@ fn replies_and_refusals() {
         AGGREGATE blue LOAD 1 * -> 1 []
         TAGVALS g -> new-in sport
         KEYS -> 1 2 3
-        SEARCH * HIGHLIGHT -> ERR Unknown or unsupported argument `HIGHLIGHT`
+        SEARCH * EXPANDER x -> ERR Unknown or unsupported argument `EXPANDER`
         SEARCH @other:x DIALECT 2 -> ERR Unknown field at offset 1 near other
         SEARCH red) -> ERR Syntax error at offset 3 near )
         SEARCH $x -> ERR No such parameter `x`

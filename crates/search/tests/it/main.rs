@@ -2,8 +2,12 @@
 
 mod answers;
 mod commands;
+mod cursors;
 mod equivalence;
+mod filters;
 mod hostile;
 mod index;
+mod markup;
 mod ranking;
 mod support;
+mod tombstones;

@@ -49,7 +49,8 @@ impl<'a> Committer<'a> {
             patiently(|| self.ledger.check(cluster))?;
             cluster.target.select(0);
             match patiently(|| cluster.ask(request.clone())) {
-                Err(error) if error.is_reply("Unknown index") => {}
+                Err(error)
+                    if error.is_reply("Unknown index") || error.is_reply("Unknown Index") => {}
                 Err(Error::Reply(why)) => {
                     notice(&format!(
                         "warning: the cluster refuses a {} command: {why}",

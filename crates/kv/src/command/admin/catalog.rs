@@ -13,6 +13,7 @@
 //!
 //! PUT changes the rows of users, settings, indexes and backups if each has its expected value
 //! (compare-and-swap). An empty value stands for no row. INSTALL follows if apply depends on one of the rows.
+//! A PUT of an index with FILTER ends with the empty row [`NEEDS_FILTERS`].
 
 use bytes::Bytes;
 use kvorum_keyspace::Rule;
@@ -26,7 +27,7 @@ use crate::encode::{Encoder, as_it_is};
 use crate::limits::CATALOG_AHEAD_MS_MAX;
 use crate::refusal::{Refusal, SYNTAX, fixed};
 use crate::spec::{Flags, Group, NodeCommand, Run, Spec, Traits};
-use crate::state::Keyspace;
+use crate::state::{Keyspace, rows};
 
 const CHANGE: u16 = 325;
 const INSTALL: u16 = 326;
@@ -35,6 +36,8 @@ const PUT: u16 = 327;
 const AGAIN: &[u8] = b"AGAIN";
 const TOO_LARGE: &str =
     "ERR users, settings and libraries together have at most 2 MiB; nothing was changed";
+/// No catalog has a row of this name. Release 0.4.0 would store a FILTER that it cannot read, but refuses this.
+const NEEDS_FILTERS: &[u8] = b"?filters";
 const NO_CATALOG: Refusal = fixed("ERR this is no catalog, or one of a time that is far ahead");
 
 /// INSTALL, as a command on some slots.
@@ -74,9 +77,12 @@ const CATALOG: &[Spec] = &[
         .flags(Flags::ADMIN)
         .needs(Rule::Users)
         .options_known(|spec, level, args| {
-            let mut names = args.iter().skip(2).step_by(3);
-            Rule::Documents.holds_at(level)
-                || spec.is_known_at(level) && !names.any(|name| name.starts_with(&[INDEX_ROW]))
+            let is_known = |name: &[u8]| match name {
+                [INDEX_ROW, ..] => Rule::Documents.holds_at(level),
+                NEEDS_FILTERS => Rule::IndexFilters.holds_at(level),
+                _ => true,
+            };
+            spec.is_known_at(level) && args.iter().skip(2).step_by(3).all(is_known)
         })
         .traits(Traits::GRANTS_RIGHTS)
         .docs(Group::Kvorum, "kvorum")
@@ -117,7 +123,14 @@ pub fn change_of_catalog(args: Args<'_>, may_come_again: bool) -> ArgsBuf {
 #[must_use]
 pub fn putting(rows: &[[Vec<u8>; 3]]) -> ArgsBuf {
     let head = [&b"KVORUM.CATALOG"[..], b"PUT"].into_iter();
+    let adds_filter = rows.iter().any(|[name, before, after]| {
+        name.starts_with(&[INDEX_ROW])
+            && before != after
+            && rows::definition_in(after).is_some_and(|index| index.has_filter())
+    });
+    let last = adds_filter.then_some([NEEDS_FILTERS, b"", b""]);
     head.chain(rows.iter().flatten().map(Vec::as_slice))
+        .chain(last.into_iter().flatten())
         .collect()
 }
 
@@ -142,9 +155,11 @@ fn apply_change(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'
 
 fn resolve_put(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     let rows = args.skip(2);
-    let mut names = rows.iter().step_by(3);
-    let may_be_put = |name: &[u8]| is_of_front_ends(name) || name.starts_with(&[BACKUP_ROW]);
-    if !rows.len().is_multiple_of(3) || !names.all(may_be_put) {
+    let may_be_put = |at| match rows.get(at) {
+        NEEDS_FILTERS => rows.get(at + 2).is_empty(),
+        name => is_of_front_ends(name) || name.starts_with(&[BACKUP_ROW]),
+    };
+    if !rows.len().is_multiple_of(3) || !(0..rows.len()).step_by(3).all(may_be_put) {
         return Err(SYNTAX);
     }
     as_it_is::<PUT>(args.skip(1), out)
@@ -184,4 +199,24 @@ fn apply_install(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<
     keyspace.take_catalog(args.get(1));
     sweep::covers(&sweep::logged_slots(args), replies);
     replies.ok();
+}
+
+#[cfg(test)]
+mod tests {
+    use kvorum_search::Definition;
+
+    use super::*;
+
+    #[test]
+    fn a_filter_waits_for_its_level() {
+        for (line, level_min) in [("i SCHEMA n TAG", 4), ("i FILTER @n SCHEMA n TAG", 5)] {
+            let words = Vec::from_iter(line.split(' ').map(str::as_bytes));
+            let row = rows::of_definition(&Definition::parse(&words).expect("a definition"));
+            let request = putting(&[[b"ii".to_vec(), Vec::new(), row]]);
+            let (args, spec) = (request.as_args(), &CATALOG[2]);
+            let is_known =
+                |level: &u32| spec.options_known.is_some_and(|it| it(spec, *level, args));
+            assert_eq!((1..=5).find(is_known), Some(level_min), "{line}");
+        }
+    }
 }

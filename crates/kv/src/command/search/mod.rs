@@ -15,7 +15,7 @@ use crate::command::admin::sweep::{Sweeping, of_slots};
 use crate::spec::{Categories, Flags, Group, NodeCommand, SearchCommand as Is, Spec};
 
 pub use crate::state::graphs::{GraphJob, GraphTask};
-pub use crate::state::indexes::{DATABASE, Upkeep, do_upkeep, has_indexes, restore_graphs};
+pub use crate::state::indexes::{DATABASE, Memory, Upkeep, do_upkeep, has_indexes, restore_graphs};
 pub use crate::state::rows;
 pub use kvorum_search::limits::KEYS_MAX;
 pub use kvorum_search::{Answer, Command, Coordinator, Cursor, Definition, Error, Next, explain};

@@ -152,7 +152,8 @@ fn indexes_come_back_after_a_restart_a_promotion_a_restore_and_an_import() {
         &nodes,
         &[
             "JSON.MSET a:1 $ {\"n\":1} a:2 $ {\"n\":2} a:3 $ {\"n\":3} b:2 $ {\"n\":2}",
-            "FT.CREATE numbers ON JSON PREFIX 1 a: SCHEMA $.n AS n NUMERIC",
+            "JSON.SET a:4 $ {\"n\":4}",
+            "FT.CREATE numbers ON JSON PREFIX 1 a: FILTER @n<4 SCHEMA $.n AS n NUMERIC",
         ],
     );
     let moment_ms = next_mark(&nodes);

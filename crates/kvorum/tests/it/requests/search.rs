@@ -81,7 +81,7 @@ fn every_port_answers_for_all_shards_and_knows_each_change_at_once() {
              FT.DEL shop item:5 -> 1
              FT.SEARCH shop w5x1 -> [0]
              FT._LIST -> [shop]
-             FT.SEARCH shop * HIGHLIGHT -> HIGHLIGHT
+             FT.SEARCH shop w7x0 HIGHLIGHT SUMMARIZE LEN 4 -> words <b>w7x0</b> w7x1 w7x2... 
              FT.DROPINDEX shop DD -> OK
              FT.ALIASDEL store -> Alias does not exist
              FT._LIST -> []",
@@ -105,7 +105,7 @@ fn a_search_needs_all_keys_of_its_index_and_no_transaction() {
          FT.CREATE shop PREFIX 1 item: SCHEMA n NUMERIC -> OK
          FT.CREATE all SCHEMA n NUMERIC -> OK
          MULTI -> OK
-         FT.SEARCH shop * -> ERR
+         FT.SEARCH shop * -> pipeline(transaction=False)
          EXEC -> EXECABORT
          EVAL return(redis.call('FT.SEARCH','shop','*')) 0 -> not allowed
          SELECT 1 -> OK
@@ -129,6 +129,69 @@ fn a_search_needs_all_keys_of_its_index_and_no_transaction() {
          FT.DROPINDEX shop -> OK
          EXISTS item:1 -> 1",
     );
+}
+
+#[test]
+fn the_documented_rule_lets_a_user_search_and_change_nothing() {
+    let page = include_str!("../../../../../docs/operate/access.md");
+    let rule = page
+        .lines()
+        .find(|line| line.starts_with("ACL SETUSER searcher"));
+    let dir = TempDir::new();
+    let nodes = cluster_of(&dir, 1, 1, |_| Vec::new(), &[]);
+    wait_for_newest_level(&nodes);
+    let client = Client::connect(nodes[0].redis_port()).unwrap();
+    let script = "-> OK
+         ACL SETUSER loose on >word %R~* +@all -@dangerous -> OK
+         HSET item:1 n 1 g red -> 2
+         FT.CREATE shop PREFIX 1 item: SCHEMA n NUMERIC g TAG -> OK
+         FT.CREATE none PREFIX 1 item:none SCHEMA n NUMERIC -> OK
+         FT.ALIASADD store shop -> OK
+         AUTH searcher a-long-password -> OK
+         CLIENT SETINFO LIB-NAME any -> OK
+         FT.SEARCH store * NOCONTENT -> [1 item:1]
+         FT.AGGREGATE store * LOAD 1 n WITHCURSOR -> [n 1]
+         FT.CURSOR READ store 1 -> Cursor not found
+         FT.TAGVALS store g -> [red]
+         FT.INFO store -> num_docs 1
+         FT.ALTER shop SCHEMA ADD g AS number NUMERIC -> NOPERM
+         FT.ALIASUPDATE store none -> NOPERM
+         FT.ALIASADD other shop -> NOPERM
+         FT.ALIASDEL store -> NOPERM
+         FT.CREATE more PREFIX 1 item: SCHEMA n NUMERIC -> NOPERM
+         FT.DROPINDEX shop -> NOPERM
+         FT.DEL shop item:1 -> NOPERM
+         AUTH loose word -> OK
+         FT.ALIASUPDATE store none -> OK
+         FT.SEARCH store * -> [0]
+         FT.ALTER shop SCHEMA ADD g AS number NUMERIC -> OK
+         FT.SEARCH shop * -> [0]";
+    converse(&mut [client], &format!("{} {script}", rule.unwrap()));
+}
+
+#[test]
+fn dropping_deletes_every_page_of_documents_and_no_other_key() {
+    let dir = TempDir::new();
+    let nodes = cluster_of(&dir, 1, 2, |_| Vec::new(), &[]);
+    wait_for_newest_level(&nodes);
+    let (port, mut pipe) = (nodes[0].redis_port(), redis::pipe());
+    (0..21_000).for_each(|n| _ = pipe.hset(n, "n", n));
+    pipe.exec(&mut connect(port)).unwrap();
+    let clients = &mut [Client::connect(port).unwrap()];
+    converse(
+        clients,
+        "FT.CREATE most FILTER @n>=10 SCHEMA n NUMERIC -> OK
+         HSET 5 n 50 -> 0
+         HSET 50 n 5 -> 0
+         FT.SEARCH most * LIMIT 0 2 NOCONTENT -> [20990 5 10]
+         FT.DROPINDEX most DD -> OK
+         KEYS 5* -> [50]
+         FT.INFO most -> Unknown index name most: no such index",
+    );
+    assert_eq!(say(&mut clients[0], "DBSIZE"), "10");
+    for line in ["FT.DROPINDEX most", "FT.DROPINDEX most DD"] {
+        assert_eq!(say(&mut clients[0], line), "Unknown Index name");
+    }
 }
 
 #[test]
