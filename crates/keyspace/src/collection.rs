@@ -330,14 +330,16 @@ impl<'a> CollectionRef<'a> {
     }
 }
 
-/// Whether untrusted elements are a whole stream: ordered, and consistent with each other.
+/// Whether untrusted elements are a whole stream: ordered, and consistent with each other. They come from the
+/// first release, whose streams have no extension.
 pub fn is_stream(locator: &Locator, encoded: &[u8]) -> bool {
     if !CollectionRef::empty(Kind::Stream).fits(locator, 0, 0, encoded) {
         return false;
     }
     let mut edit = Edit::new(Collection::new(Kind::Stream), locator);
     edit.splice(0, 0, encoded);
-    edit.view().as_stream().is_sound()
+    let stream = edit.view().as_stream();
+    stream.extension().is_none() && stream.is_sound()
 }
 
 impl PartialEq for CollectionRef<'_> {

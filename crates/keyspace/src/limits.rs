@@ -245,3 +245,16 @@ pub(crate) const USES_MAX: usize = 1 << 20;
 pub(crate) fn allocation_size(bytes: usize) -> usize {
     bytes.next_multiple_of((bytes.next_power_of_two() / 8).max(16))
 }
+
+/// The longest time for which a stream remembers a request of idempotent XADD, as in Redis. XCFGSET refuses
+/// more.
+pub const RETAINED_SECONDS_MAX: u64 = 86_400;
+
+/// The most requests that a stream remembers of one producer, as in Redis. XCFGSET refuses more.
+pub const RETAINED_REQUESTS_MAX: u64 = 10_000;
+
+/// The idle producers that one XADD removes. It adds at most one, so they cannot pile up.
+pub(crate) const PRODUCERS_FORGOTTEN_AT_ONCE: usize = 16;
+
+/// The producers of a stream whose expired requests XINFO leaves out of its count: two searches each.
+pub(crate) const PRODUCERS_INSPECTED_MAX: usize = 1000;

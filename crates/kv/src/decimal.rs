@@ -1,4 +1,4 @@
-//! Decimal numbers for INCRBYFLOAT, the same on every machine.
+//! Decimal numbers for INCRBYFLOAT and INCREX, the same on every machine.
 //!
 //! Redis computes with the 80-bit floating point of one processor family. Replicas must agree to the
 //! last digit, whatever they run on, so here numbers are decimal digits, and a sum is exact.
@@ -91,6 +91,20 @@ impl Decimal {
         let in_range =
             number.digits.is_empty() || (POWER_MIN..=POWER_MAX).contains(&number.leading_power());
         in_range.then_some(number)
+    }
+
+    /// The largest number of as many digits as Redis's format holds.
+    pub(crate) fn largest() -> Self {
+        Self {
+            digits: vec![9; 18],
+            exponent: POWER_MAX - 17,
+            ..Self::ZERO
+        }
+    }
+
+    pub(crate) fn negated(mut self) -> Self {
+        self.negative = !self.negative && self != Self::ZERO;
+        self
     }
 
     pub(crate) fn is_infinite(&self) -> bool {
@@ -199,6 +213,24 @@ impl Decimal {
     }
 }
 
+impl Ord for Decimal {
+    fn cmp(&self, other: &Self) -> Ordering {
+        let size = |one: &Self| (one.infinite, !one.digits.is_empty(), one.leading_power());
+        let by_size = (size(self), &self.digits).cmp(&(size(other), &other.digits));
+        match (self.negative, other.negative) {
+            (false, false) => by_size,
+            (true, true) => by_size.reverse(),
+            (is_negative, is_other_negative) => is_other_negative.cmp(&is_negative),
+        }
+    }
+}
+
+impl PartialOrd for Decimal {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
 /// The digits of an exponent, limited where it is out of range anyway.
 fn parse_power(text: &[u8]) -> Option<i32> {
     let (negative, digits) = match text {
@@ -254,6 +286,22 @@ mod tests {
         let right = Decimal::parse(right.as_bytes()).expect("a number");
         let text = left.plus(&right)?.to_text();
         Some(String::from_utf8(text).expect("digits"))
+    }
+
+    #[test]
+    fn numbers_are_in_their_order() {
+        let texts = "-inf -1e4931 -10 -9.5 -1 -0.001 -0 1e-4951 0.1 0.11 0.2 1 1.5 10 11 1e20 inf";
+        let parse = |text: &str| Decimal::parse(text.as_bytes()).expect("a number");
+        let numbers = Vec::from_iter(texts.split(' ').map(parse));
+        for (at, one) in numbers.iter().enumerate() {
+            for (other_at, other) in numbers.iter().enumerate() {
+                assert_eq!(one.cmp(other), at.cmp(&other_at), "{one:?} {other:?}");
+                let [one, other] = [one, other].map(|number| number.clone().negated());
+                assert_eq!(one.cmp(&other), other_at.cmp(&at), "{one:?} {other:?}");
+            }
+        }
+        let largest = Decimal::largest();
+        assert_eq!(Decimal::parse(&largest.to_text()), Some(largest));
     }
 
     #[test]

@@ -61,3 +61,6 @@ pub(crate) const COMPRESSED: u8 = 0xc3;
 // Flags of an entry of a stream.
 pub(crate) const DELETED: i64 = 1;
 pub(crate) const SAME_FIELDS: i64 = 2;
+
+/// The default of [`Part::Retention`](crate::Part::Retention).
+pub const RETENTION: (u64, u64) = (100, 100);

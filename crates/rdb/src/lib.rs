@@ -32,6 +32,7 @@ mod value;
 mod value_writer;
 mod writer;
 
+pub use code::RETENTION;
 pub use error::Error;
 pub use packed::Dialect;
 pub use part::{Counters, Id, Kind, Part};

@@ -15,7 +15,8 @@ pub enum Kind {
     Hash,
     /// [`Part::Scored`] members.
     SortedSet,
-    /// Its entries, its counters, and then each group with its consumers and pending entries.
+    /// Its entries, its counters, each group with its consumers and pending entries, and then what it has for
+    /// XADD IDMP: its retention, its requests and their counters.
     Stream,
     /// One [`Part::Text`] of JSON.
     Json,
@@ -83,8 +84,8 @@ pub enum Part<'a> {
     Pending {
         /// The entry.
         id: Id,
-        /// An entry that XNACK has released belongs to the consumer with the empty name.
-        consumer: &'a [u8],
+        /// `None` if XNACK has released the entry. Such entries come in the order of their release.
+        consumer: Option<&'a [u8]>,
         /// When it was delivered last.
         delivered_ms: i64,
         /// How often it was delivered.
@@ -92,8 +93,14 @@ pub enum Part<'a> {
     },
     /// The arguments of BF.LOADCHUNK: see [`bloom`](crate::bloom).
     Chunk(u64, &'a [u8]),
-    /// The stream remembers requests of producers (XADD IDMP), which were passed over.
-    Producers,
+    /// For how many seconds a stream remembers a request, and how many of one producer. It is absent if both
+    /// have the default of Redis.
+    Retention(u64, u64),
+    /// A producer, the idempotent id of its XADD, and the entry, which the stream may have lost. The requests
+    /// of one producer are neighbours, the oldest first.
+    Request(&'a [u8], &'a [u8], Id),
+    /// How many requests a stream has ever remembered, and how many were repeated. Absent if both are zero.
+    RequestCounters(u64, u64),
     /// The value has the type of this name, which is no [`Kind`], and was passed over.
     Foreign(&'a str),
     /// Something beyond the [limits](crate::limits) was passed over: the value is not complete.

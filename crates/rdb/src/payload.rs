@@ -34,6 +34,7 @@ pub fn seal_payload(mut content: Vec<u8>, version: Version) -> Vec<u8> {
     let number = match version {
         Version::Common => 10,
         Version::Redis74 => 12,
+        Version::Redis88 => 14,
         Version::Valkey9 => code::VERSION_VALKEY,
     };
     content.extend_from_slice(&number.to_le_bytes());
@@ -79,7 +80,7 @@ pub fn read_value_within<E: From<Error>>(
     read
 }
 
-/// The payload of the value whose parts `fill` puts. Only a hash needs another version than the common one.
+/// The payload of the value whose parts `fill` puts. Only hashes and streams depend on the version.
 ///
 /// # Errors
 /// If `fill` fails.
@@ -88,7 +89,11 @@ pub fn payload_of_value(
     version: Version,
     fill: impl FnOnce(&mut ValueWriter<'_, Cursor<Vec<u8>>>) -> io::Result<()>,
 ) -> io::Result<Vec<u8>> {
-    let mut out = Output::new(Cursor::new(Vec::new()), Dialect::default());
+    let dialect = match version {
+        Version::Redis88 => Dialect::Tight,
+        _ => Dialect::default(),
+    };
+    let mut out = Output::new(Cursor::new(Vec::new()), dialect);
     let mut value = ValueWriter::new(&mut out, (kind, version), None);
     fill(&mut value)?;
     value.finish()?;

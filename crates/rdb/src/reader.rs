@@ -150,7 +150,12 @@ impl<R: BufRead> Reader<R> {
                 }
                 code => {
                     let unknown = Error::UnknownType(input.offset, code);
-                    let encoding = Encoding::of(code, self.version).ok_or(unknown)?;
+                    // The temporary files of imports have Valkey's hashes beside the streams of Redis 8.8.
+                    let version = match code {
+                        code::STREAM_RELEASED => code::VERSION_REDIS_MAX,
+                        _ => self.version,
+                    };
+                    let encoding = Encoding::of(code, version).ok_or(unknown)?;
                     let name = input.string()?;
                     return Ok(Some(Item::Key(Key {
                         encoding: *self.unread.insert(encoding.completed(input)?),

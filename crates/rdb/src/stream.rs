@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! stream  count, (base id, node)..., length, last id, [first id, deleted id, added], count, group...,
-//!         [producers]
+//!         [seconds, requests, count, (producer, count, (idempotent id, id)...)..., added, duplicates]
 //! node    a listpack: live, deleted, count, field..., 0, entry...
 //! entry   flags, id minus base id, (value... | count, (field, value)...), number of these elements
 //! group   name, last id, [read], count, (id, delivered, times)...,
@@ -50,8 +50,8 @@ pub(crate) fn read<E: From<Error>>(
     for _ in 0..input.number()? {
         group(input, code, visit)?;
     }
-    if code >= code::STREAM_PRODUCERS && skip_producers(input)? > 0 {
-        visit(Part::Producers)?;
+    if code >= code::STREAM_PRODUCERS {
+        producers(input, visit)?;
     }
     Ok(())
 }
@@ -138,7 +138,6 @@ fn group<E: From<Error>>(
     if !sorted.is_sorted_by(|one, next| one.0 < next.0) {
         return Err(input.damaged(MALFORMED).into());
     }
-    let mut has_nameless = false;
     for _ in 0..input.number()? {
         let (name, seen_ms) = (input.string()?, input.time()?);
         if code >= code::STREAM_ACTIVE {
@@ -149,23 +148,19 @@ fn group<E: From<Error>>(
                 .map_or(Part::TooLarge, |name| Part::Consumer(name, seen_ms)),
         )?;
         let (name, count) = (name.unwrap_or_default(), input.number()?);
-        has_nameless |= name.is_empty();
-        owned(input, (&name, count), pending.as_deref(), visit)?;
+        owned(input, (Some(&name), count), pending.as_deref(), visit)?;
     }
     if code >= code::STREAM_RELEASED {
         let count = input.number()?;
-        if count > 0 && !has_nameless {
-            visit(Part::Consumer(b"", 0))?;
-        }
-        owned(input, (b"", count), pending.as_deref(), visit)?;
+        owned(input, (None, count), pending.as_deref(), visit)?;
     }
     Ok(())
 }
 
-/// Reads which of the `pending` entries a consumer has.
+/// Reads which of the `pending` entries a consumer has, or which are released.
 fn owned<E: From<Error>>(
     input: &mut Input<impl BufRead>,
-    (consumer, count): (&[u8], u64),
+    (consumer, count): (Option<&[u8]>, u64),
     pending: Option<&[(Id, i64, u64)]>,
     visit: Visit<'_, E>,
 ) -> Result<(), E> {
@@ -184,18 +179,27 @@ fn owned<E: From<Error>>(
     Ok(())
 }
 
-/// Passes over two settings, the producers with their requests, and two counters. Counts the producers.
-fn skip_producers(input: &mut Input<impl BufRead>) -> Result<u64, Error> {
-    input.skip_numbers(2)?;
-    let producers = input.number()?;
-    for _ in 0..producers {
-        input.string()?;
+/// Reads what a stream has for XADD IDMP. A request whose names are too long for any command is passed over.
+fn producers<E: From<Error>>(
+    input: &mut Input<impl BufRead>,
+    visit: Visit<'_, E>,
+) -> Result<(), E> {
+    let (seconds, requests) = (input.number()?, input.number()?);
+    if (seconds, requests) != code::RETENTION {
+        visit(Part::Retention(seconds, requests))?;
+    }
+    for _ in 0..input.number()? {
+        let producer = input.string()?;
         for _ in 0..input.number()? {
-            input.string()?;
-            id(input)?;
+            if let (Some(producer), Some(name), id) = (&producer, input.string()?, id(input)?) {
+                visit(Part::Request(producer, &name, id))?;
+            }
         }
     }
-    input.skip_numbers(2).map(|()| producers)
+    match (input.number()?, input.number()?) {
+        (0, 0) => Ok(()),
+        (added, duplicates) => visit(Part::RequestCounters(added, duplicates)),
+    }
 }
 
 fn id(input: &mut Input<impl BufRead>) -> Result<Id, Error> {

@@ -1,4 +1,7 @@
 //! Writes one value as version 10 has it, in the plainest encoding: Redis packs what it loads by itself.
+//!
+//! A stream of an earlier version than Redis 8.8's loses its requests, and its released entries go to the
+//! consumer with the empty name. Their time of delivery is 0, so any consumer can still claim them.
 
 use std::collections::BTreeMap;
 use std::io::{self, Seek, Write};
@@ -21,6 +24,9 @@ pub struct ValueWriter<'a, W> {
     count: u64,
     /// How fields have their deadlines.
     version: Version,
+    /// Of a stream in the form of Redis 8.8: what follows its groups.
+    producers: Option<Producers>,
+    is_simplified: bool,
     /// Of a stream: its first id, its length, and what is not written yet.
     first: Option<Id>,
     entries: u64,
@@ -44,6 +50,16 @@ struct Group {
     pending: BTreeMap<Id, (i64, u64)>,
     /// When each consumer was seen, and its entries.
     consumers: BTreeMap<Vec<u8>, (i64, Vec<Id>)>,
+    released: Vec<Id>,
+}
+
+#[derive(Default)]
+struct Producers {
+    /// Whether the retention is written.
+    has_begun: bool,
+    /// The last producer, the place of the count of its requests, and that count.
+    last: Option<(Vec<u8>, u64, u64)>,
+    counters: (u64, u64),
 }
 
 impl<'a, W: Write + Seek> ValueWriter<'a, W> {
@@ -53,6 +69,12 @@ impl<'a, W: Write + Seek> ValueWriter<'a, W> {
         (kind, version): (Kind, Version),
         key: Option<&[u8]>,
     ) -> Self {
+        let is_extended = (kind, version) == (Kind::Stream, Version::Redis88);
+        let version = match version {
+            Version::Redis88 if is_extended => Version::Common,
+            Version::Redis88 => Version::Redis74,
+            version => version,
+        };
         out.bytes(&[match kind {
             Kind::String => code::STRING,
             Kind::List => code::LIST,
@@ -61,6 +83,7 @@ impl<'a, W: Write + Seek> ValueWriter<'a, W> {
             Kind::Hash if version == Version::Valkey9 => code::HASH_ENDS,
             Kind::Hash => code::HASH,
             Kind::SortedSet => code::SORTED,
+            Kind::Stream if is_extended => code::STREAM_RELEASED,
             Kind::Stream => code::STREAM_COUNTED,
             Kind::Json | Kind::Bloom => code::MODULE,
         }]);
@@ -80,6 +103,8 @@ impl<'a, W: Write + Seek> ValueWriter<'a, W> {
         module_head.iter().for_each(|number| out.number(*number));
         Self {
             version,
+            producers: is_extended.then(Producers::default),
+            is_simplified: false,
             is_of_module: !module_head.is_empty(),
             filter: bloom::Writer::default(),
             room: (kind != Kind::String && module_head.is_empty()).then(|| out.room()),
@@ -132,8 +157,23 @@ impl<'a, W: Write + Seek> ValueWriter<'a, W> {
                 Some(group),
             ) => {
                 group.pending.insert(id, (delivered_ms, times));
-                let consumer = group.consumers.entry(consumer.to_vec());
-                consumer.or_insert((delivered_ms, Vec::new())).1.push(id);
+                if consumer.is_none() && self.producers.is_some() {
+                    group.released.push(id);
+                } else {
+                    self.is_simplified |= consumer.is_none();
+                    let consumer = group.consumers.entry(consumer.unwrap_or_default().to_vec());
+                    consumer.or_insert((delivered_ms, Vec::new())).1.push(id);
+                }
+            }
+            (Part::Retention(..) | Part::Request(..), _) if self.producers.is_none() => {
+                self.is_simplified = true;
+            }
+            (Part::Retention(seconds, requests), _) => self.begin_producers((seconds, requests))?,
+            (Part::Request(producer, name, id), _) => self.request(producer, name, id)?,
+            (Part::RequestCounters(added, duplicates), _) => {
+                if let Some(producers) = &mut self.producers {
+                    producers.counters = (added, duplicates);
+                }
             }
             _ => return Err(io::Error::other("RDB version 10 cannot hold this value")),
         }
@@ -145,13 +185,57 @@ impl<'a, W: Write + Seek> ValueWriter<'a, W> {
         self.needs_dialect
     }
 
+    /// Whether a stream has lost something that only the form of Redis 8.8 holds.
+    pub fn is_simplified(&self) -> bool {
+        self.is_simplified
+    }
+
     /// Ends the value.
     pub fn finish(mut self) -> io::Result<()> {
         if self.is_of_module {
             self.out.number(module::END);
         }
+        self.begin_producers(code::RETENTION)?;
         self.close_group();
+        if let Some(Producers { last, counters, .. }) = self.producers.take() {
+            last.map_or(Ok(()), |(_, room, count)| self.out.fill(room, count))?;
+            self.out.number(counters.0);
+            self.out.number(counters.1);
+        }
         self.close_count()
+    }
+
+    /// Ends the groups of a stream of Redis 8.8, unless that is done.
+    fn begin_producers(&mut self, (seconds, requests): (u64, u64)) -> io::Result<()> {
+        let Some(producers) = self.producers.as_mut().filter(|all| !all.has_begun) else {
+            return Ok(());
+        };
+        producers.has_begun = true;
+        self.close_group();
+        self.close_count()?;
+        self.out.number(seconds);
+        self.out.number(requests);
+        self.room = Some(self.out.room());
+        Ok(())
+    }
+
+    fn request(&mut self, producer: &[u8], name: &[u8], id: Id) -> io::Result<()> {
+        self.begin_producers(code::RETENTION)?;
+        let Some(Producers { last, .. }) = &mut self.producers else {
+            return Ok(());
+        };
+        if let Some((_, room, count)) = last.take_if(|last| last.0 != producer) {
+            self.out.fill(room, count)?;
+        }
+        let (.., count) = last.get_or_insert_with(|| {
+            self.count += 1;
+            self.out.string(producer);
+            (producer.to_vec(), self.out.room(), 0)
+        });
+        *count += 1;
+        self.out.string(name);
+        self.id(id);
+        Ok(())
     }
 
     fn field(&mut self, field: &[u8], value: &[u8], end: Option<i64>) {
@@ -260,8 +344,19 @@ impl<'a, W: Write + Seek> ValueWriter<'a, W> {
         for (name, (seen_ms, ids)) in group.consumers {
             self.out.string(&name);
             self.out.bytes(&seen_ms.to_le_bytes());
-            self.out.number(ids.len() as u64);
-            ids.iter().for_each(|id| self.out.bytes(&id.to_bytes()));
+            if self.producers.is_some() {
+                // The time at which it was active.
+                self.out.bytes(&seen_ms.to_le_bytes());
+            }
+            self.ids(&ids);
         }
+        if self.producers.is_some() {
+            self.ids(&group.released);
+        }
+    }
+
+    fn ids(&mut self, ids: &[Id]) {
+        self.out.number(ids.len() as u64);
+        ids.iter().for_each(|id| self.out.bytes(&id.to_bytes()));
     }
 }

@@ -15,6 +15,8 @@ pub enum Version {
     Common,
     /// Version 12.
     Redis74,
+    /// Version 14, whose streams have released entries and requests of producers.
+    Redis88,
     /// Valkey's version 80.
     Valkey9,
 }
@@ -35,6 +37,7 @@ impl<W: Read + Write + Seek> Writer<W> {
         out.bytes(match version {
             Version::Common => b"REDIS0010",
             Version::Redis74 => b"REDIS0012",
+            Version::Redis88 => b"REDIS0014",
             Version::Valkey9 => b"VALKEY080",
         });
         Self {
@@ -76,6 +79,17 @@ impl<W: Read + Write + Seek> Writer<W> {
     ) -> ValueWriter<'_, W> {
         self.begin_key(database, end);
         ValueWriter::new(&mut self.out, (Kind::Hash, self.version), Some(name))
+    }
+
+    /// The same for a stream in the form of Redis 8.8. No earlier server loads the file then.
+    pub fn extended_stream(
+        &mut self,
+        database: u64,
+        name: &[u8],
+        end: Option<i64>,
+    ) -> ValueWriter<'_, W> {
+        self.begin_key(database, end);
+        ValueWriter::new(&mut self.out, (Kind::Stream, Version::Redis88), Some(name))
     }
 
     fn begin_key(&mut self, database: u64, end: Option<i64>) {

@@ -41,6 +41,8 @@ pub struct Server {
     pub dialect: Dialect,
     /// `None` if nobody has named the server: then fields must not have deadlines.
     pub(crate) version: Option<Version>,
+    /// Whether it has XNACK and XADD IDMP.
+    pub(crate) has_extended_streams: bool,
 }
 
 /// Makes a file that only this user can read, under a new name that begins with `path`.
@@ -75,6 +77,7 @@ pub(crate) struct Dump<'a> {
     path: &'a Path,
     writer: Writer<&'a File>,
     version: Option<Version>,
+    has_extended_streams: bool,
     database: u64,
     pub(crate) progress: &'a mut Progress,
     /// So many bytes of the file are in the progress.
@@ -85,6 +88,8 @@ pub(crate) struct Dump<'a> {
     pub(crate) unportable: Named,
     /// Hashes whose deadlines the version cannot hold.
     pub(crate) endless: Named,
+    /// Streams with state that only Redis 8.8 holds.
+    pub(crate) simplified: Named,
     /// The modules of the server that will load the file.
     pub(crate) modules: Modules,
     /// Keys that need another module.
@@ -105,7 +110,9 @@ impl<'a> Dump<'a> {
             path,
             writer: Writer::new(file, server.version.unwrap_or_default(), server.dialect),
             version: server.version,
+            has_extended_streams: server.has_extended_streams,
             endless: Named::default(),
+            simplified: Named::default(),
             database: 0,
             progress,
             counted: 0,
@@ -149,21 +156,33 @@ impl<'a> Dump<'a> {
             if is_unfinished(key) || head.kind.is_some_and(|kind| self.skips(kind, key)) {
                 continue;
             }
-            let is_timed = head.is_timed && self.holds_deadlines(key)?;
+            let is_extended = head.is_extended
+                && match head.kind {
+                    Some(kvorum_rdb::Kind::Stream) => self.has_extended_streams,
+                    _ => self.holds_deadlines(key)?,
+                };
             let (kind, end) = head
                 .kind
                 .map_or((kvorum_rdb::Kind::String, Some(GONE)), |kind| {
                     (kind, head.end)
                 });
-            let mut value = begin(&mut self.writer, (self.database, key, end), kind, is_timed);
+            let mut value = begin(
+                &mut self.writer,
+                (self.database, key, end),
+                kind,
+                is_extended,
+            );
             let mut take =
-                |part: Part<'_>| put(&mut value, part, is_timed).map_err(unwritten(self.path));
+                |part: Part<'_>| put(&mut value, part, is_extended).map_err(unwritten(self.path));
             match head.kind {
                 Some(_) => pages.value(take)?,
                 None => take(Part::Text(b""))?,
             }
             if value.needs_dialect() {
                 self.unportable.add(name_in(self.database, key));
+            }
+            if value.is_simplified() {
+                self.simplified.add(name_in(self.database, key));
             }
             value.finish().map_err(unwritten(self.path))?;
             self.count();
@@ -322,7 +341,7 @@ impl<'a> Dump<'a> {
             &mut self.writer,
             (self.database, key, end),
             kind,
-            is_timed == Some(true),
+            is_timed == Some(true) || kind == kvorum_rdb::Kind::Stream && self.has_extended_streams,
         );
         let mut has_parts = false;
         let has_changed = parts::read(store, (key, kind), bytes, &mut |part| {
@@ -342,6 +361,9 @@ impl<'a> Dump<'a> {
             Ok(has_changed) => {
                 if value.needs_dialect() {
                     self.unportable.add(name_in(self.database, key));
+                }
+                if value.is_simplified() {
+                    self.simplified.add(name_in(self.database, key));
                 }
                 value.finish().map_err(unwritten(self.path))?;
                 if has_changed {
@@ -382,9 +404,10 @@ fn begin<'w, 'f>(
     writer: &'w mut Writer<&'f File>,
     (database, key, end): (u64, &[u8], Option<i64>),
     kind: kvorum_rdb::Kind,
-    is_timed: bool,
+    is_extended: bool,
 ) -> ValueWriter<'w, &'f File> {
-    match is_timed {
+    match is_extended {
+        true if kind == kvorum_rdb::Kind::Stream => writer.extended_stream(database, key, end),
         true => writer.timed_hash(database, key, end),
         false => writer.key(database, key, end, kind),
     }

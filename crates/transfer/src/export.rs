@@ -61,6 +61,8 @@ pub struct Report {
     pub unportable: Named,
     /// Hashes that are written without the deadlines of their fields.
     pub endless: Named,
+    /// Streams that are written without the state of XNACK and XADD IDMP.
+    pub simplified: Named,
     /// Keys that need a module which the server is not known to have, whether written or skipped.
     pub module_keys: Named,
 }
@@ -99,6 +101,7 @@ pub fn server_of(server: &str) -> Result<Server, &'static str> {
     let number: Result<Vec<u32>, _> = number.split('.').map(str::parse).collect();
     let number = number.ok().filter(|number| number[0] >= 7).ok_or(FORM)?;
     Ok(Server {
+        has_extended_streams: timed == Version::Redis74 && number >= vec![8, 8],
         dialect: if number >= tight_since {
             Dialect::Tight
         } else {
@@ -199,6 +202,7 @@ fn write_from(
         changed: std::mem::take(&mut dump.changed),
         unportable: std::mem::take(&mut dump.unportable),
         endless: std::mem::take(&mut dump.endless),
+        simplified: std::mem::take(&mut dump.simplified),
         module_keys: std::mem::take(&mut dump.module_keys),
         bytes: dump.finish()?,
         seconds: began.elapsed().as_secs_f64(),

@@ -11,8 +11,15 @@ use crate::units::now_ms;
 
 const MALFORMED: &str = "its arguments are malformed";
 
-/// The command of kvorum, with every deadline put off by `delay_ms`. The name must be in upper case.
-pub(crate) fn translate(words: &[&[u8]], delay_ms: i64) -> Result<ArgsBuf> {
+/// The commands of kvorum, with every deadline put off by `delay_ms`. The name must be in upper case.
+pub(crate) fn translate(words: &[&[u8]], delay_ms: i64) -> Result<Vec<ArgsBuf>> {
+    match words {
+        [b"XADD" | b"XTRIM", _, ..] => add_or_trim(words),
+        _ => Ok(vec![with_absolute_deadlines(words, delay_ms)?]),
+    }
+}
+
+fn with_absolute_deadlines(words: &[&[u8]], delay_ms: i64) -> Result<ArgsBuf> {
     let join = |parts: &[&[&[u8]]]| parts.iter().copied().flatten().collect::<ArgsBuf>();
     // Zero is refused by some commands, and means no deadline to others.
     let text = |end: i64| {
@@ -40,7 +47,6 @@ pub(crate) fn translate(words: &[&[u8]], delay_ms: i64) -> Result<ArgsBuf> {
         [b"PEXPIRE", key, time, ..] => expire(key, b"PX", time),
         [b"EXPIREAT", key, time, ..] => expire(key, b"EXAT", time),
         [b"PEXPIREAT", key, time, ..] => expire(key, b"PXAT", time),
-        [b"XADD" | b"XTRIM", _, ..] => add_or_trim(words),
         [
             b"RESTORE" | b"RESTORE-ASKING",
             key,
@@ -110,9 +116,10 @@ pub(crate) fn deadline_of_restore(life: &[u8], options: &[&[u8]]) -> Result<Opti
         .transpose()
 }
 
-/// Leaves out the options of Redis 8 that change no entry.
-fn add_or_trim(words: &[&[u8]]) -> Result<ArgsBuf> {
-    let (mut plain, mut rest) = (words[..2].to_vec(), &words[2..]);
+/// Leaves out the options of Redis 8 that change no entry. IDMP cannot stand beside the logged id, so its request
+/// gets a command of its own.
+fn add_or_trim(words: &[&[u8]]) -> Result<Vec<ArgsBuf>> {
+    let (mut plain, mut rest, mut sender) = (words[..2].to_vec(), &words[2..], None);
     while let Some(option) = rest.first() {
         let (len, is_kept) = match &option.to_ascii_uppercase()[..] {
             b"KEEPREF" => (1, false),
@@ -126,8 +133,24 @@ fn add_or_trim(words: &[&[u8]]) -> Result<ArgsBuf> {
         };
         let option = rest.split_off(..len).ok_or(MALFORMED)?;
         plain.extend(option.iter().filter(|_| is_kept));
+        if is(option[0], &["IDMP", "IDMPAUTO"]) {
+            sender = Some((option[1], option.get(2).copied()));
+        }
     }
-    Ok(plain.iter().chain(rest).collect())
+    let add = plain.iter().chain(rest).collect();
+    match (sender, rest) {
+        (None, _) => Ok(vec![add]),
+        // The server logs a repeated request as it came, although it has added nothing.
+        (Some(_), [b"*", ..]) => Ok(Vec::new()),
+        (Some((producer, name)), [id, fields @ ..]) => {
+            let pairs = fields.chunks_exact(2).map(|pair| (pair[0], pair[1]));
+            let name =
+                name.map_or_else(|| kvorum_kv::idempotent_id(pairs).to_vec(), <[u8]>::to_vec);
+            let record = [&b"XIDMPRECORD"[..], words[1], producer, &name, id];
+            Ok(vec![add, record.iter().collect()])
+        }
+        (Some(_), []) => Err(MALFORMED.into()),
+    }
 }
 
 /// What the options of SET or HSETEX say about the deadline.

@@ -13,7 +13,7 @@ use crate::filters::{Chunks, SCANDUMP};
 use crate::plain::{PlainType, words_of};
 use crate::source::{NO_END, NO_KEY, PART_BYTES, PART_ELEMENTS_MAX, walked};
 use crate::store::{Store, number, parsed};
-use crate::streams::{lists, text_in, texts};
+use crate::streams::{Pending, lists, retention_in, text_in, texts};
 use crate::units::now_ms;
 
 const PENDING_AT_ONCE: &[u8] = b"1000";
@@ -160,6 +160,9 @@ impl<S: Store> Reading<'_, S> {
     }
 
     fn stream(&mut self, visit: Visit<'_>) -> Result<()> {
+        if let Some(read) = self.store.read_stream(self.key, visit) {
+            return read;
+        }
         let groups = lists(&self.ask(&[b"XINFO", b"GROUPS", self.key])?);
         let info = self.ask(&[b"XINFO", b"STREAM", self.key])?;
         let counters = Counters {
@@ -181,7 +184,8 @@ impl<S: Store> Reading<'_, S> {
         visit(Part::Counters(counters))?;
         groups
             .iter()
-            .try_for_each(|group| self.group(group, counters, visit))
+            .try_for_each(|group| self.group(group, counters, visit))?;
+        retention_in(&info).map_or(Ok(()), visit)
     }
 
     fn group(&mut self, group: &[u8], counters: Counters, visit: Visit<'_>) -> Result<()> {
@@ -202,19 +206,7 @@ impl<S: Store> Reading<'_, S> {
         self.range(
             (&[b"XPENDING", self.key, &name], &[PENDING_AT_ONCE]),
             counters.last,
-            |id, entry| {
-                let [_, consumer, idle, times] = &texts(entry)[..] else {
-                    return Err(Error::Protocol);
-                };
-                let (idle, times): (i64, u64) =
-                    parsed(idle).zip(parsed(times)).ok_or(Error::Protocol)?;
-                visit(Part::Pending {
-                    id,
-                    consumer,
-                    delivered_ms: (now_ms() - idle).max(0),
-                    times,
-                })
-            },
+            |_, entry| visit(Pending::of(entry)?.part()),
         )
     }
 

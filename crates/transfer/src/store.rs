@@ -9,6 +9,7 @@ use kvorum_resp::answer::Elements;
 
 use crate::error::{Error, Result};
 use crate::fields;
+use crate::parts::Visit;
 use crate::plain::words_of;
 use crate::source::walked;
 use crate::streams::{Words, lists};
@@ -24,6 +25,12 @@ pub(crate) trait Store {
     /// The deadline that PEXPIRETIME means by this number.
     fn end_of(&self, told: i64) -> i64 {
         told
+    }
+
+    /// Shows the parts of a stream, if the store can do that without commands. No command lists the requests
+    /// of producers, or the order of released entries.
+    fn read_stream(&mut self, _key: &[u8], _visit: Visit<'_>) -> Option<Result<()>> {
+        None
     }
 
     /// The ends of fields in a reply to [`fields::put_ask`].

@@ -5,14 +5,16 @@
 
 use std::cell::RefCell;
 
-use kvorum_rdb::{Counters, Id, Kind, Part};
+use kvorum_rdb::{Counters, Id, Kind, Part, open_payload, read_value};
 use kvorum_resp::answer::Elements;
 
 use crate::error::{Error, Result};
 use crate::file::builder::Builder;
 use crate::parts::{id_in, number_in};
+use crate::progress::notice;
+use crate::report::name_of;
 use crate::source::{Source, WORDS_MAX};
-use crate::store::parsed;
+use crate::store::{number, parsed};
 use crate::target::{Put, Target, is_too_long};
 use crate::units::now_ms;
 
@@ -20,6 +22,8 @@ use crate::units::now_ms;
 const ENTRIES_AT_ONCE: &[u8] = b"500";
 const STEP_BYTES: usize = 1 << 20;
 const STEPS_MAX: usize = 1000;
+/// The largest stream whose DUMP is asked for. The source serves no other client meanwhile.
+const DUMPED_BYTES_MAX: u64 = 64 << 20;
 
 pub(crate) type Words = Vec<Vec<u8>>;
 
@@ -160,9 +164,48 @@ pub(crate) async fn build(source: &mut Source, making: &mut Making<'_>, key: &[u
         builder.put(part)?;
         making.add_all(commands.take()).await?;
     }
+    retention_in(&info).map_or(Ok(()), |part| builder.put(part))?;
+    if number_in(&info, b"iids-tracked") > Some(0) {
+        put_requests(source, key, &mut builder).await?;
+    }
     builder.finish()?;
     making.add_all(commands.take()).await?;
     making.send().await
+}
+
+/// The retention in a reply to XINFO STREAM, unless it is the default or the server has none.
+pub(crate) fn retention_in(info: &[u8]) -> Option<Part<'static>> {
+    match (
+        number_in(info, b"idmp-duration")?,
+        number_in(info, b"idmp-maxsize")?,
+    ) {
+        kvorum_rdb::RETENTION => None,
+        (seconds, requests) => Some(Part::Retention(seconds, requests)),
+    }
+}
+
+/// Copies the requests that a stream remembers of its producers. Only its payload shows them.
+async fn put_requests(source: &mut Source, key: &[u8], builder: &mut Builder<'_>) -> Result<()> {
+    let bytes = number(&source.reply_to(&[b"MEMORY", b"USAGE", key]).await?);
+    let reply = match bytes {
+        Ok(..=DUMPED_BYTES_MAX) => source.reply_to(&[b"DUMP", key]).await?,
+        _ => Vec::new(),
+    };
+    let payload = reply
+        .starts_with(b"$")
+        .then(|| Elements::new(&reply).text());
+    let Some(Ok((encoding, value))) = payload.flatten().map(open_payload) else {
+        notice(&format!(
+            "warning: the stream {} is copied without the ids that XADD IDMP remembers, since it is too \
+             large for DUMP or that is refused: use --follow or an RDB file to keep them",
+            name_of(key)
+        ));
+        return Ok(());
+    };
+    read_value(value, encoding, |part| match part {
+        Part::Request(..) => builder.put(part),
+        _ => Ok(()),
+    })
 }
 
 /// A group of consumers.
@@ -174,25 +217,48 @@ struct Group {
     pending: Vec<Pending>,
 }
 
-struct Pending {
+pub(crate) struct Pending {
     id: Id,
-    consumer: Vec<u8>,
+    /// `None` if the entry is released.
+    consumer: Option<Vec<u8>>,
     delivered_ms: i64,
     times: u64,
+}
+
+impl Pending {
+    /// Reads an element of the reply to XPENDING. A released entry has the idle time -1.
+    pub(crate) fn of(entry: &[u8]) -> Result<Self> {
+        let [id, consumer, idle, times] = texts(entry).try_into().map_err(|_| Error::Protocol)?;
+        let idle: i64 = parsed(&idle).ok_or(Error::Protocol)?;
+        let is_released = idle == -1 && consumer.is_empty();
+        Ok(Self {
+            id: Id::parse(&id).ok_or(Error::Protocol)?,
+            consumer: (!is_released).then_some(consumer),
+            delivered_ms: if is_released {
+                0
+            } else {
+                (now_ms() - idle).max(0)
+            },
+            times: parsed(&times).ok_or(Error::Protocol)?,
+        })
+    }
+
+    pub(crate) fn part(&self) -> Part<'_> {
+        Part::Pending {
+            id: self.id,
+            consumer: self.consumer.as_deref(),
+            delivered_ms: self.delivered_ms,
+            times: self.times,
+        }
+    }
 }
 
 impl Group {
     fn parts(&self) -> impl Iterator<Item = Part<'_>> {
         let consumers = self.consumers.iter().map(|name| Part::Consumer(name, 0));
-        let pending = self.pending.iter().map(|entry| Part::Pending {
-            id: entry.id,
-            consumer: &entry.consumer,
-            delivered_ms: entry.delivered_ms,
-            times: entry.times,
-        });
         std::iter::once(Part::Group(&self.name, self.last, self.read))
             .chain(consumers)
-            .chain(pending)
+            .chain(self.pending.iter().map(Pending::part))
     }
 
     /// What two copies must agree on. Redis does not tell its own replicas of all repeated deliveries.
@@ -216,15 +282,9 @@ async fn groups(
             for entry in
                 lists(&ask(&[b"XPENDING", key, &name, &first, b"+", ENTRIES_AT_ONCE]).await?)
             {
-                let [id, consumer, idle, times] =
-                    texts(&entry).try_into().map_err(|_| Error::Protocol)?;
-                from = Some(behind(&id));
-                pending.push(Pending {
-                    id: Id::parse(&id).ok_or(Error::Protocol)?,
-                    consumer,
-                    delivered_ms: now_ms() - parsed::<i64>(&idle).unwrap_or(0),
-                    times: parsed(&times).ok_or(Error::Protocol)?,
-                });
+                let entry = Pending::of(&entry)?;
+                from = Some(behind(entry.id.to_string().as_bytes()));
+                pending.push(entry);
             }
         }
         groups.push(Group {

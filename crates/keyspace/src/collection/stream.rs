@@ -12,6 +12,10 @@
 //! | pending entry | 3, group, 1, id | consumer, when it was delivered, how often |
 //! | consumer's name | 3, group, 2, consumer | name |
 //! | pending entry of a consumer | 3, group, 2, consumer, id | - |
+//! | released entry | 3, group, 3, number of the release | id, how often it was delivered |
+//!
+//! A released entry (XNACK) is pending with a consumer that does not exist, and has the number of its release in place of a
+//! time. The kinds from 4 on are those of the stream's [`Extension`].
 //!
 //! So an entry's index in the tree is its index in the stream, and every count is the difference of two
 //! indexes. No count is kept twice, and two splices delete a group with a million pending entries. A stream
@@ -25,6 +29,7 @@
 
 mod assembly;
 mod edit;
+mod extension;
 pub(super) mod packing;
 
 use std::collections::BTreeSet;
@@ -36,6 +41,7 @@ use crate::position::end_of_prefix;
 
 pub use assembly::Assembly;
 pub use edit::StreamEdit;
+pub use extension::{Extension, Request, Retention};
 
 const ENTRY: u8 = 0;
 const HEAD: u8 = 1;
@@ -50,6 +56,10 @@ const COUNTED_MAX: u64 = 1 << 62;
 const CONSUMER: u8 = 0;
 const PENDING: u8 = 1;
 const HELD: u8 = 2;
+const RELEASED: u8 = 3;
+
+/// The consumer of a released entry. Real ones stay far below it.
+const NOBODY: u64 = u64::MAX;
 
 /// An entry's id: milliseconds, and a sequence number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
@@ -103,7 +113,7 @@ pub struct Consumer {
 pub struct Pending {
     /// The number of the consumer.
     pub consumer: u64,
-    /// When it was delivered last, in milliseconds of the logged clock.
+    /// When it was delivered last, in milliseconds of the logged clock; 0 if it is released.
     pub delivered_ms: u64,
     /// The number of deliveries.
     pub times: u64,
@@ -212,11 +222,33 @@ impl Pending {
         (id.zip(Self::read(value))).expect("the element of a pending entry")
     }
 
+    /// Decodes an element at the [`StreamRef::released_places`], with the entry's id.
+    pub fn of_released(element: Element<'_>) -> (Id, Self) {
+        let released = numbers(record_of(element).value);
+        let [ms, sequence, times] = released.expect("the element of a released entry");
+        let pending = Self {
+            consumer: NOBODY,
+            delivered_ms: 0,
+            times,
+        };
+        (Id { ms, sequence }, pending)
+    }
+
+    /// Whether XNACK has taken the entry from its consumer.
+    pub fn is_released(self) -> bool {
+        self.consumer == NOBODY
+    }
+
+    /// Whether the entry has waited this long for its consumer. A released one has, whatever the time is.
+    pub fn is_idle_for(self, idle_ms: u64, now_ms: u64) -> bool {
+        self.is_released() || now_ms.saturating_sub(self.delivered_ms) >= idle_ms
+    }
+
     fn read(value: &[u8]) -> Option<Self> {
         let [consumer, delivered_ms, times] = numbers(value)?;
         Some(Self {
             consumer,
-            delivered_ms,
+            delivered_ms: if consumer == NOBODY { 0 } else { delivered_ms },
             times,
         })
     }
@@ -284,6 +316,16 @@ fn of_consumer(group: u64, consumer: u64) -> Vec<u8> {
     joined(of_group(group, HELD), [consumer])
 }
 
+/// The keys and values of the two elements of a released entry.
+fn released_elements(group: u64, release: u64, id: Id, times: u64) -> [(Vec<u8>, Vec<u8>); 2] {
+    let pending = joined(Vec::new(), [NOBODY, release, times]);
+    let released = joined(Vec::new(), [id.ms, id.sequence, times]);
+    [
+        (with_id(of_group(group, PENDING), id), pending),
+        (joined(of_group(group, RELEASED), [release]), released),
+    ]
+}
+
 fn with_id(key: Vec<u8>, id: Id) -> Vec<u8> {
     joined(key, [id.ms, id.sequence])
 }
@@ -334,9 +376,12 @@ pub(super) fn is_element(record: Record<'_>) -> bool {
                 Some((_, id)) => ids(id) && value.is_empty(),
                 None => false,
             },
+            Some((_, [RELEASED, release @ ..])) => {
+                numbers::<1>(release).is_some() && numbers::<3>(value).is_some()
+            }
             _ => false,
         },
-        _ => false,
+        _ => extension::is_element(record),
     }
 }
 
@@ -515,6 +560,30 @@ impl<'a> StreamRef<'a> {
             .filter_map(move |element| Some(Id::of(numbers(&element.key[prefix.len()..])?)))
     }
 
+    pub fn released_places(self, group: u64) -> Range<u64> {
+        places_of(self.row, of_group(group, RELEASED))
+    }
+
+    pub fn released_len(self, group: u64) -> u64 {
+        len_of(&self.released_places(group))
+    }
+
+    /// The released entries of a group in the order of their release, without the first `skipped`.
+    pub fn released(self, group: u64, skipped: u64) -> impl Iterator<Item = (Id, Pending)> {
+        let Range { start, end } = self.released_places(group);
+        let start = start.saturating_add(skipped).min(end);
+        self.row.range(start, end).map(Pending::of_released)
+    }
+
+    /// The key of the element that lists a pending entry: under its consumer, or among the released ones.
+    fn listing_of(self, group: u64, id: Id) -> Option<Vec<u8>> {
+        let found = self.find(&with_id(of_group(group, PENDING), id))?;
+        Some(match numbers(found.value)? {
+            [NOBODY, release, _] => joined(of_group(group, RELEASED), [release]),
+            [consumer, ..] => with_id(of_consumer(group, consumer), id),
+        })
+    }
+
     fn find(self, key: &[u8]) -> Option<Record<'a>> {
         self.row.find(Rank::None, key).map(record_of)
     }
@@ -543,6 +612,7 @@ impl<'a> StreamRef<'a> {
         let of_groups: Option<u64> = numbers
             .into_iter()
             .map(|group| self.count_of_group(group))
+            .chain([self.count_of_extension()])
             .sum();
         let counted = of_groups.map(|counted| counted + self.len() + 1 + self.groups_len());
         self.last_id() <= head.last && counted == Some(self.row.len())
@@ -568,8 +638,29 @@ impl<'a> StreamRef<'a> {
         let pending = self.pending(group, Id::MIN, Id::MAX);
         let mut pending: Vec<(u64, Id)> = pending.map(|(id, one)| (one.consumer, id)).collect();
         pending.sort_unstable();
-        let do_agree = are_known && are_few && names.iter().copied().eq(consumers);
-        (do_agree && held == pending).then(|| 2 * (names.len() + held.len()) as u64)
+        let owned = pending.len().checked_sub(self.count_of_released(group)?)?;
+        let (owned, unowned) = pending.split_at(owned);
+        let do_agree = are_known
+            && are_few
+            && names.iter().copied().eq(consumers)
+            && unowned.iter().all(|(consumer, _)| *consumer == NOBODY);
+        (do_agree && held == owned).then(|| 2 * (names.len() + pending.len()) as u64)
+    }
+
+    /// The number of a group's released entries; `None` unless each is pending as such.
+    fn count_of_released(self, group: u64) -> Option<usize> {
+        let is_stored = |(key, value): &(Vec<u8>, Vec<u8>)| {
+            self.find(key).is_some_and(|found| found.value == value)
+        };
+        let mut count = 0;
+        for element in self.elements(self.released_places(group)) {
+            let [release] = numbers(within_group(element.key)?)?;
+            let [ms, sequence, times] = numbers(element.value)?;
+            let elements = released_elements(group, release, Id { ms, sequence }, times);
+            count += (release <= self.extension()?.releases && elements.iter().all(is_stored))
+                .then_some(1)?;
+        }
+        Some(count)
     }
 }
 

@@ -244,21 +244,6 @@ pub const REFUSED: &[Refused] = &[
         "kvorum has no dictionaries, suggestions or synonyms; use prefix and fuzzy queries",
     ),
     refused(
-        Group::String.name(),
-        &["increx"],
-        "INCRBY and EXPIRE in a transaction or a script do that in one step",
-    ),
-    refused(
-        Group::Stream.name(),
-        &["xcfgset", "xidmprecord"],
-        "a stream remembers no producers; KVORUM.ONCE adds an entry once",
-    ),
-    refused(
-        Group::Stream.name(),
-        &["xnack"],
-        "XCLAIM with IDLE hands a pending entry on",
-    ),
-    refused(
         Group::Cluster.name(),
         &[
             "cluster|cancelslotmigrations",
@@ -392,7 +377,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
          session.",
     ),
     (
-        &["incrbyfloat"],
+        &["incrbyfloat", "increx"],
         "Adds decimal digits exactly, where Redis shows the error of binary ones. No hexadecimal operands.",
     ),
     (
@@ -459,7 +444,15 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
         &["xadd", "xtrim"],
         "Trimming is one operation, however many entries it removes. `~` removes whole hundreds of \
          entries, or all. With `DELREF` or `ACKED`, trimming stops after 200000 pending entries, divided \
-         by the number of groups. `IDMP` is not supported.",
+         by the number of groups.",
+    ),
+    (
+        &["xcfgset"],
+        "The defaults, 100 seconds and 100 ids, are fixed. Later `XADD`s free the memory of expired ids.",
+    ),
+    (
+        &["xidmprecord"],
+        "Also takes an entry that was removed, and a later entry replaces an earlier one.",
     ),
     (
         &["xread", "xreadgroup"],
@@ -476,7 +469,8 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     (
         &["xinfo|stream"],
         "The tree's keys and nodes are those that Redis would have for small entries. `FULL` tells at most \
-         10000 of each kind.",
+         10000 of each kind. The fields of Redis 8.8 appear once `IDMP`, `XCFGSET` or `XNACK` was used on the \
+         stream. With over 1000 producers, `iids-tracked` may count expired ids.",
     ),
     (
         &["object|encoding"],

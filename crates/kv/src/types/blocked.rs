@@ -27,6 +27,8 @@ pub enum Demand {
     SortedSet,
     /// An entry of a stream that the consumer group of this name has not read.
     UnreadBy(Vec<u8>),
+    /// The same, or an entry that was released in that group.
+    ClaimableBy(Vec<u8>),
     /// An entry of a stream after this id; `None` while the id is `$` or `+`.
     After(Option<Id>),
 }
@@ -40,6 +42,7 @@ impl Demand {
             Self::List => Kind::List,
             Self::SortedSet => Kind::SortedSet,
             Self::UnreadBy(group) => return Some(streams::unread(keyspace, key, group)),
+            Self::ClaimableBy(group) => return Some(streams::claimable(keyspace, key, group)),
             Self::After(id) => return streams::supply_after(keyspace, key, *id),
         };
         peek(keyspace, key, kind).map(|found| found.len())

@@ -146,7 +146,7 @@ mod tests {
             let is_alike =
                 |other: &ValueType| other.page_code == one.page_code || other.rdb == one.rdb;
             assert_eq!(ValueType::find(is_alike).unwrap().name, one.name);
-            assert!(matches!(one.page_code, 1..=6 | 8..=15), "{}", one.name);
+            assert!(matches!(one.page_code, 1..=6 | 8..=14), "{}", one.name);
             for spec in one.commands.concat() {
                 let is_early = |level| {
                     spec.is_known_at(level) && one.rule.is_some_and(|rule| !rule.holds_at(level))

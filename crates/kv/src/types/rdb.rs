@@ -12,9 +12,10 @@ use super::CollectionType;
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(crate) struct Place {
     /// The number of an element. In a stream the entries are followed by one number for the counters, and by
-    /// three for each group: itself, its consumers, its pending entries.
+    /// three for each group: itself, its consumers, its pending entries. A stream with an extension has a fourth
+    /// for the released entries, and two behind the groups for its retention and its requests.
     pub(crate) step: u64,
-    /// The number of a consumer, or the id of a pending entry.
+    /// The number of a consumer, a released entry or a request, or the id of a pending entry.
     pub(crate) within: (u64, u64),
 }
 
@@ -29,6 +30,12 @@ pub(crate) fn is_timed(value: ValueRef<'_>, clock: UnixMillis) -> bool {
         fields.ended_len() == 0 || fields.iter().any(|field| field.deadline.is_some())
     };
     matches!(value, ValueRef::Collection(all) if all.has_deadlines() && has_one(all.fields(clock)))
+}
+
+/// Whether a value is a stream that only the form of Redis 8.8 holds.
+pub(crate) fn is_extended(value: ValueRef<'_>, clock: UnixMillis) -> bool {
+    matches!(value, ValueRef::Collection(all)
+        if all.kind() == Kind::Stream && all.as_stream().needs_extension(clock.get()))
 }
 
 /// Emits the parts of a value from `place` on. If the sink stops, `place` is that of the refused part.

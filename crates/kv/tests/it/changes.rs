@@ -41,7 +41,7 @@ fn pages(keyspace: &mut Keyspace, verb: &str, view: &str, more: &[&[u8]]) -> Vec
     all
 }
 
-/// All that a backup has, but for the order of sets and the times of consumers.
+/// All that a backup has, but for the order of sets the times of consumers and the counters of requests.
 fn content(keyspace: &mut Keyspace, view: &str) -> BTreeMap<Vec<u8>, Vec<String>> {
     let bytes = pages(keyspace, "DUMP", view, &[b"*"]).concat().concat();
     let (mut reader, mut all) = (Reader::new(&bytes), BTreeMap::new());
@@ -54,11 +54,13 @@ fn content(keyspace: &mut Keyspace, view: &str) -> BTreeMap<Vec<u8>, Vec<String>
                 Part::Field(name, value, end) => {
                     format!("{} {} {end:?}", hashed(name), hashed(value))
                 }
+                Part::RequestCounters(..) => String::new(),
                 part => format!("{part:?}"),
             };
             let piece = read_piece(&mut reader).map(hashed);
             parts.push(piece.unwrap_or_else(|| read_part(&mut reader, show).unwrap()));
         }
+        parts.retain(|part| !part.is_empty());
         // Expired fields decide when a larger hash is sorted.
         if head.kind == Some(Kind::Set) || head.kind == Some(Kind::Hash) && head.name != b"small" {
             parts.sort();
@@ -283,6 +285,72 @@ fn streams_with_pending_entries_that_are_deleted() {
         };
         run(source, &command);
     });
+}
+
+#[test]
+fn streams_with_released_entries_and_requests_of_producers() {
+    follow(8, 120, |source, prng| {
+        let (key, producer, name) = (format!("s{}", prng.below(2)), prng.below(3), prng.below(8));
+        let newest = run(
+            source,
+            &format!("XREVRANGE {key} + - COUNT {}", prng.range(1, 9)),
+        );
+        let id = newest
+            .split("\r\n")
+            .filter(|line| line.contains('-'))
+            .last()
+            .unwrap_or("1-1");
+        let command = match prng.below(200) {
+            0..60 => format!("XADD {key} IDMP p{producer} i{name} * f v"),
+            60..70 => format!("XADD {key} IDMPAUTO p{producer} MAXLEN {name} * f {name}"),
+            70..80 => format!("XGROUP CREATE {key} g 0 MKSTREAM"),
+            80..100 => format!("XREADGROUP GROUP g c{producer} COUNT 2 CLAIM 900 STREAMS {key} >"),
+            100..150 => format!(
+                "XNACK {key} g {} IDS 1 {id} FORCE",
+                ["SILENT", "FAIL", "FATAL"][prng.index(3)]
+            ),
+            150..160 => format!("XACK {key} g {id}"),
+            160..170 => format!("XCLAIM {key} g c{producer} 900 {id}"),
+            170..180 => format!("XDEL {key} {id}"),
+            180..186 => format!("XIDMPRECORD {key} p{producer} i{name} {id}"),
+            186..192 => format!(
+                "XCFGSET {key} IDMP-DURATION {} IDMP-MAXSIZE {}",
+                1 + name / 7,
+                2 + producer / 2
+            ),
+            192..196 => format!("XGROUP DELCONSUMER {key} g c{producer}"),
+            196..198 => format!("XGROUP DESTROY {key} g"),
+            198 => "COPY s0 s1 REPLACE".to_owned(),
+            _ => format!("DEL {key}"),
+        };
+        run(source, &command);
+    });
+}
+
+#[test]
+fn released_entries_and_requests_span_many_pages() {
+    let (mut journal, long) = (Journal::new(), "x".repeat(2000));
+    journal.run("XGROUP CREATE x g 0 MKSTREAM; XGROUP CREATE x h 0; XCFGSET x IDMP-MAXSIZE 1000");
+    for n in 0..2000 {
+        journal.run(&format!("XADD x IDMP p{} {n}{long} * f v", n % 3));
+    }
+    journal.run(&format!("XREADGROUP GROUP g {long} STREAMS x >"));
+    for n in (0..2000).rev().step_by(3) {
+        journal.run(&format!("XNACK x g FAIL IDS 1 1000-{n}"));
+    }
+    journal.ship_and_compare();
+    let parts = &content(&mut journal.source, "v1")[&b"x"[..]];
+    let count = |text: &str| parts.iter().filter(|part| part.contains(text)).count();
+    assert_eq!(
+        [
+            count("Request("),
+            count("consumer: None"),
+            count("consumer: Some")
+        ],
+        [2000, 667, 1333]
+    );
+    journal.run("XADD x IDMP p0 new * f v; XNACK x g FAIL IDS 1 1000-1");
+    assert!(journal.ship_and_compare().len() < 400);
 }
 
 #[test]

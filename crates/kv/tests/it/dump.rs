@@ -175,6 +175,34 @@ fn a_stream_of_the_first_level_is_restored_at_the_second() {
     assert_eq!(dump(&mut new, "stream"), values("kvorum")["stream"]);
 }
 
+#[test]
+fn a_stream_keeps_its_released_entries_and_requests_once_the_level_has_them() {
+    let mut source = keyspace_at(CLOCK);
+    for line in [
+        "XADD s IDMP p i * f v",
+        "XADD s IDMP q i * f v",
+        "XGROUP CREATE s g 0",
+        "XNACK s g FAIL IDS 2 1000-1 1000-0 FORCE",
+    ] {
+        run(&mut source, line);
+    }
+    let payload = dump(&mut source, "s");
+    fuzz_payload(&payload[..payload.len() - 10]);
+    let (mut old, mut new) = (keyspace_of_level(4, CLOCK), keyspace_at(CLOCK));
+    for keyspace in [&mut old, &mut new] {
+        assert_eq!(restore(keyspace, "s", &payload), OK);
+        keyspace.check();
+    }
+    assert_eq!(dump(&mut new, "s"), payload);
+    assert_eq!(run(&mut new, "XADD s IDMP q i * f v"), "$6\r\n1000-1\r\n");
+    assert!(!run(&mut old, "XINFO STREAM s").contains("idmp"));
+    assert_eq!(run(&mut old, "XGROUP DELCONSUMER s g "), ":2\r\n");
+    // Without such state the payload is again one that every server takes.
+    new.advance_clock(UnixMillis(CLOCK + 100_000));
+    run(&mut new, "XACK s g 1000-0 1000-1");
+    assert_eq!(dump(&mut new, "s")[0], dump(&mut old, "s")[0]);
+}
+
 fn payload_of(kind: Kind, parts: &[Part<'_>]) -> Vec<u8> {
     let payload = payload_of_value(kind, Version::Common, |value| {
         parts.iter().try_for_each(|part| value.put(*part))
@@ -194,7 +222,7 @@ fn a_right_checksum_does_not_make_a_value() {
     };
     let pending = |consumer| Part::Pending {
         id: Id(1, 0),
-        consumer,
+        consumer: Some(consumer),
         delivered_ms: 0,
         times: 1,
     };

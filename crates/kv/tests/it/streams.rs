@@ -347,3 +347,26 @@ fn a_stream_is_restored_as_it_was_dumped() {
         assert_eq!(run(&mut keyspace, words), run(&mut other, words), "{words}");
     }
 }
+
+#[test]
+fn the_memory_of_requests_is_counted_bounded_and_freed() {
+    let mut keyspace = keyspace_at(1000);
+    let mut add = |requests: &mut dyn Iterator<Item = String>, clock| {
+        keyspace.advance_clock(UnixMillis(clock));
+        for request in requests {
+            let reply = run(&mut keyspace, &format!("XADD s {request}MAXLEN 0 * f v"));
+            assert!(reply.starts_with('$'), "{reply}");
+        }
+        keyspace.check();
+        keyspace.logical_bytes()
+    };
+    let plain = add(&mut [String::new()].into_iter(), 1000);
+    let of_one = |range: std::ops::Range<u32>| range.map(|n| format!("IDMP p {n} "));
+    let full = add(&mut of_one(1000..1400), 1000);
+    assert!(full > plain + 2000, "{full}");
+    assert_eq!(add(&mut of_one(2000..3000), 1000), full);
+    let of_many = add(&mut (0..500).map(|n| format!("IDMP p{n} i ")), 1000);
+    assert!(of_many > full + 10_000, "{of_many}");
+    let rest = add(&mut std::iter::repeat_n(String::new(), 2100), 101_000);
+    assert!(rest < plain + 50, "{rest}");
+}

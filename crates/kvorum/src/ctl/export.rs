@@ -173,6 +173,8 @@ fn write(
     let changed = "keys were changed while they were read in parts";
     print!("{}", report.changed.listed(changed));
     print!("{}", report.endless.listed(endless));
+    let simplified = "streams lose the state of XADD IDMP and XNACK, which needs --for redis-8.8";
+    print!("{}", report.simplified.listed(simplified));
     print!("{}", report.unportable.listed(unportable));
     let module_keys = match options.skip_module_keys {
         true => "documents and Bloom filters are left out",

@@ -412,6 +412,7 @@ impl Files<'_> {
         let keys_before = self.progress.keys;
         let server = Server {
             version: Some(Version::Redis74),
+            has_extended_streams: true,
             ..Server::default()
         };
         let (bytes, checksum) =

@@ -109,7 +109,7 @@ impl<'a> Builder<'a> {
             }
             Part::Pending {
                 id,
-                consumer,
+                consumer: Some(consumer),
                 delivered_ms,
                 times,
             } => claim(
@@ -118,8 +118,37 @@ impl<'a> Builder<'a> {
                 delivered_ms,
                 &text(&times),
             ),
+            Part::Pending { id, times, .. } => {
+                let mut command = words(&[
+                    b"XNACK",
+                    name,
+                    &self.group,
+                    b"FAIL",
+                    b"IDS",
+                    b"1",
+                    &text(&id),
+                ]);
+                command.extend(words(&[b"RETRYCOUNT", &text(&times), b"FORCE"]));
+                command
+            }
+            Part::Retention(seconds, requests) => {
+                let (seconds, requests) = (text(&seconds), text(&requests));
+                words(&[
+                    b"XCFGSET",
+                    name,
+                    b"IDMP-DURATION",
+                    &seconds,
+                    b"IDMP-MAXSIZE",
+                    &requests,
+                ])
+            }
+            Part::Request(producer, request, id) if id <= self.counters.last => {
+                words(&[b"XIDMPRECORD", name, producer, request, &text(&id)])
+            }
+            // No command sets the counters of requests, or records one beyond the last id.
+            Part::Request(..) | Part::RequestCounters(..) => return Ok(()),
             // The outline has told of these.
-            Part::Producers | Part::Foreign(_) | Part::TooLarge => return Ok(()),
+            Part::Foreign(_) | Part::TooLarge => return Ok(()),
         };
         (self.run)(command)
     }

@@ -12,7 +12,7 @@ use kvorum_rdb::{Key, Part, read_value};
 use super::builder::Builder;
 use super::open::{Opened, Reader};
 use super::outline::{Outline, has_ended};
-use super::{Contents, Loss, NOTES, PRODUCERS, known_database};
+use super::{Contents, Loss, NOTES, known_database};
 use crate::error::Result;
 use crate::import::Import;
 use crate::parts;
@@ -202,10 +202,8 @@ impl<'a> Loader<'a> {
             return None;
         }
         report.hashes_with_ends += u64::from(outline.first_end.is_some());
-        for (has, what) in [(outline.has_producers, PRODUCERS), (key.has_notes, NOTES)] {
-            if has {
-                report.leave_out(what, name_in(key.database, name));
-            }
+        if key.has_notes {
+            report.leave_out(NOTES, name_in(key.database, name));
         }
         Some((database?, name))
     }

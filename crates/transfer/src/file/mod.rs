@@ -35,7 +35,6 @@ use crate::units::now_ms;
 // What is left out, as the report says it behind a count.
 const MODULE_DATA: &str = "modules have data outside of keys, which is not copied";
 const HIGH_DATABASES: &str = "keys are in databases above 15, which kvorum does not have";
-const PRODUCERS: &str = "streams are copied without the ids that XADD IDMP remembers";
 const NOTES: &str = "keys are copied without the metadata of modules";
 
 /// Types that a report tells apart: a file can name any number.

@@ -36,7 +36,6 @@ pub(crate) struct Outline {
     /// The ends of the fields among the words, and the earliest of all.
     pub(super) field_ends: Vec<i64>,
     pub(super) first_end: Option<i64>,
-    pub(super) has_producers: bool,
 }
 
 impl Outline {
@@ -93,12 +92,13 @@ impl Outline {
                 ..
             } if self.pending.len() as u64 <= PENDING_MAX => {
                 self.pending.insert(id);
-                self.count(&[consumer], (self.group, id, times));
+                self.count(consumer.as_slice(), (self.group, id, times));
             }
             Part::Pending { .. } | Part::TooLarge => {
                 self.loss = Some(Loss::Refused(TOO_LONG.into()));
             }
-            Part::Producers => self.has_producers = true,
+            // Requests expire, so they are not compared.
+            Part::Retention(..) | Part::Request(..) | Part::RequestCounters(..) => {}
             Part::Foreign(name) => self.loss = Some(Loss::Type(name.into())),
         }
     }

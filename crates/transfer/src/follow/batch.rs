@@ -168,7 +168,13 @@ impl Batch {
     }
 
     fn write(&mut self, database: u8, logged: &[&[u8]]) -> Result<()> {
-        let request: ArgsBuf = logged::translate(logged, 0)?;
+        for request in logged::translate(logged, 0)? {
+            self.queue(database, &request);
+        }
+        Ok(())
+    }
+
+    fn queue(&mut self, database: u8, request: &ArgsBuf) {
         let (args, name) = (request.as_args(), |key: &[u8]| {
             name_of(database, key).into_owned()
         });
@@ -178,7 +184,7 @@ impl Batch {
             .filter(|spec| spec.is_of_shards() && spec.may_be_queued())
         else {
             self.distrust(&Vec::from_iter(command.get(1).map(|key| name(key))));
-            return Ok(());
+            return;
         };
         let mut names = Vec::from_iter(kvorum_kv::keys_of(spec, args).map(name));
         names.extend(destination(&command));
@@ -189,7 +195,6 @@ impl Batch {
         }
         self.commands
             .push((self.transaction.add(database, &command), names, false));
-        Ok(())
     }
 
     fn track(&mut self, command: &[&[u8]], names: &[Vec<u8>]) {

@@ -269,6 +269,7 @@ fn replay_partition(spools: [Spool; 2], progress: &mut Progress) -> Result<Opene
     let (file, path) = scratch_file(&std::env::temp_dir())?;
     let server = Server {
         version: Some(Version::Valkey9),
+        has_extended_streams: true,
         ..Server::default()
     };
     let mut dump = Dump::new(&file, &path, server, progress);

@@ -30,6 +30,7 @@ use crate::moment::pages::Pages;
 use crate::progress::{Progress, notice};
 use crate::report::name_in;
 use crate::store::parsed;
+use crate::streams::claim;
 use crate::target::PATIENCE;
 use crate::topology::Connector;
 use crate::units::amount;
@@ -38,6 +39,7 @@ const MARK_EVERY: Duration = Duration::from_secs(1);
 /// Redis's `repl-timeout`. A replica sends something every second, also while it loads.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 const ENDLESS: &str = "the deadlines of hash fields, which this server does not support";
+const SIMPLIFIED: &str = "the state of XADD IDMP and XNACK, which needs --for redis-8.8";
 const MODULE_KEYS: &str = "the keys that --skip-module-keys leaves out";
 const UNMATCHED: &str = "the keys and functions that --match leaves out";
 const INCOMPLETE: &str = "Its data is wrong now: do not use it";
@@ -183,6 +185,9 @@ impl Replica<'_> {
                 --for redis-8.8".into());
         } else if !dump.endless.is_empty() {
             self.omit(ENDLESS);
+        }
+        if !dump.simplified.is_empty() {
+            self.omit(SIMPLIFIED);
         }
         match dump.module_keys.first() {
             Some(_) if self.modules.skips_others => self.omit(MODULE_KEYS),
@@ -380,6 +385,25 @@ impl Replica<'_> {
             }
             None if words[0] == b"HPEXPIREAT" && version()? == Version::Common => {
                 self.omit(ENDLESS);
+            }
+            None if is(words[0], &["XNACK", "XCFGSET", "XIDMPRECORD"])
+                && !self.server.has_extended_streams =>
+            {
+                self.omit(SIMPLIFIED);
+                // As in the snapshot, a released entry goes to the consumer with the empty name.
+                if let [b"XNACK", _, group, _, _, _, id, _, times, _] = *words {
+                    let command = claim([key, group, b""], id, 0, times);
+                    self.queue_in(database, &Vec::from_iter(command.iter().map(Vec::as_slice)))?;
+                }
+            }
+            // Redis refuses the request of a trimmed entry, and a replica may stop at an error of its primary.
+            None if words[0] == b"XIDMPRECORD" => {
+                let script: [&[u8]; 3] = [
+                    b"EVAL",
+                    b"redis.pcall('XIDMPRECORD', KEYS[1], unpack(ARGV))",
+                    b"1",
+                ];
+                self.queue_in(database, &[&script[..], &words[1..]].concat())?;
             }
             _ => self.queue_in(database, words)?,
         }

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use super::extension::{EXTENSION, Extension, Request, Retention, producer_key};
 use super::{
     CONSUMER, Consumer, ENTRY, GROUP, Group, HEAD, Head, Id, PENDING, Pending, of_consumer,
-    of_group, with_id,
+    of_group, released_elements, with_id,
 };
 use crate::collection::encoding::put;
 
@@ -20,6 +21,9 @@ pub struct Assembly {
     of_groups: Vec<(Vec<u8>, Vec<u8>)>,
     /// The numbers of the newest group's consumers.
     consumers: BTreeMap<Vec<u8>, u64>,
+    extension: Extension,
+    /// The newest request of each producer, and how many it has.
+    producers: BTreeMap<Vec<u8>, (Id, u64)>,
 }
 
 impl Assembly {
@@ -88,12 +92,45 @@ impl Assembly {
         Some(())
     }
 
+    /// Makes an entry pending without a consumer, behind the other released ones of its group.
+    pub fn released(&mut self, id: Id, times: u64) -> Option<()> {
+        self.extension.releases += 1;
+        let (group, release) = (self.head.groups, self.extension.releases);
+        (self.of_groups).extend(released_elements(group, release, id, times));
+        (group > 0).then_some(())
+    }
+
+    pub fn retention(&mut self, retention: Retention) -> Option<()> {
+        self.extension.retention = retention;
+        retention.is_valid().then_some(())
+    }
+
+    /// Adds a request of a producer.
+    pub fn request(&mut self, request: Request<'_>) -> Option<()> {
+        let (newest, count) = self.producers.entry(request.producer.to_vec()).or_default();
+        (*newest, *count) = (request.id.max(*newest), *count + 1);
+        self.of_groups.extend(request.elements());
+        let is_named = !request.producer.is_empty() && !request.name.is_empty();
+        (is_named && *count <= self.extension.retention.requests).then_some(())
+    }
+
+    /// Sets the counters of requests: see [`Extension`].
+    pub fn request_counters(&mut self, added: u64, duplicates: u64) {
+        (self.extension.added, self.extension.duplicates) = (added, duplicates);
+    }
+
     /// The encoded elements of the stream.
     #[must_use]
     pub fn finish(mut self) -> Option<Vec<u8>> {
         let head = self.head;
+        if self.extension != Extension::default() || !self.producers.is_empty() {
+            (self.of_groups).push((vec![EXTENSION], self.extension.value()));
+        }
+        for (producer, (newest, _)) in &self.producers {
+            (self.of_groups).push((producer_key(producer, *newest), Vec::new()));
+        }
         self.of_groups.sort_unstable();
-        // Two groups of one name have one key, and so have two deliveries of one entry.
+        // Two groups of one name have one key, and so have two deliveries of one entry, or two equal requests.
         let is_sound = self.of_groups.is_sorted_by(|one, next| one.0 < next.0)
             && self.last_entry <= Some(head.last)
             && head.deleted <= head.last

@@ -4,7 +4,8 @@
 use super::packing::PackedFields;
 use super::{
     CONSUMER, Consumer, GROUP, Group, HEAD, HELD, Head, Id, OF_GROUP, PENDING, Pending, StreamRef,
-    first_numbers, joined, of_consumer, of_group, place_of, places_between, places_of, with_id,
+    first_numbers, joined, of_consumer, of_group, place_of, places_between, places_of,
+    released_elements, with_id,
 };
 use crate::collection::encoding::{encoded_len, put};
 use crate::collection::{Edit, Element, Rank, Word};
@@ -37,7 +38,7 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
         self.edit.count_places(count);
     }
 
-    fn put(&mut self, key: &[u8], value: &[u8]) {
+    pub(super) fn put(&mut self, key: &[u8], value: &[u8]) {
         self.count_places(1);
         let (place, removed) = match self.view().row.seek(Rank::None, key) {
             Ok((_, old)) if old.value.text() == value => return,
@@ -49,7 +50,7 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
     }
 
     /// Removes a key. Returns whether it existed.
-    fn take(&mut self, key: &[u8]) -> bool {
+    pub(super) fn take(&mut self, key: &[u8]) -> bool {
         self.take_at(Rank::None, key)
     }
 
@@ -63,7 +64,7 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
     }
 
     /// Removes all keys with `prefix`.
-    fn take_all(&mut self, prefix: Vec<u8>) {
+    pub(super) fn take_all(&mut self, prefix: Vec<u8>) {
         let places = places_of(self.view().row, prefix);
         self.edit
             .splice(places.start, places.end - places.start, &[]);
@@ -192,8 +193,8 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
     /// Makes an entry pending, or updates its consumer and delivery time.
     pub fn put_pending(&mut self, group: u64, id: Id, pending: Pending) {
         let old = self.view().pending_at(group, id);
-        if let Some(old) = old.filter(|old| old.consumer != pending.consumer) {
-            self.take(&with_id(of_consumer(group, old.consumer), id));
+        if old.is_some_and(|old| old.consumer != pending.consumer) {
+            self.unlist(group, id);
         }
         self.put(&with_id(of_group(group, PENDING), id), &pending.value());
         self.put(&with_id(of_consumer(group, pending.consumer), id), b"");
@@ -202,11 +203,22 @@ impl<'e, 'l> StreamEdit<'e, 'l> {
     /// Removes an entry from the pending list. Returns whether it was pending.
     pub fn take_pending(&mut self, group: u64, id: Id) -> bool {
         self.count_places(1);
-        let Some(old) = self.view().pending_at(group, id) else {
-            return false;
-        };
-        self.take(&with_id(of_consumer(group, old.consumer), id));
-        self.take(&with_id(of_group(group, PENDING), id))
+        self.unlist(group, id) && self.take(&with_id(of_group(group, PENDING), id))
+    }
+
+    /// Makes an entry pending without a consumer, behind the other released ones.
+    pub fn release(&mut self, group: u64, id: Id, times: u64) {
+        self.unlist(group, id);
+        let release = self.change_extension(|all| all.releases += 1).releases;
+        for (key, value) in released_elements(group, release, id, times) {
+            self.put(&key, &value);
+        }
+    }
+
+    /// Takes an entry from its consumer, or from the released ones. Returns whether it is pending.
+    fn unlist(&mut self, group: u64, id: Id) -> bool {
+        let listing = self.view().listing_of(group, id);
+        listing.is_some_and(|key| self.take(&key))
     }
 }
 

@@ -5,7 +5,7 @@
 //!
 //! | record | its bytes: numbers are varints, texts are blocks, an optional number is 0 or one more |
 //! |---|---|
-//! | head | the type's code, 7 for a hash with deadlines, 0 for a key that is gone; name; deadline |
+//! | head | the type's code, 0 for a key that is gone, or one of the two below; name; deadline |
 //! | part | 16 and up; its numbers, then its texts |
 //! | piece | 24; bytes of a long string, whose part has only the last ones |
 //!
@@ -28,7 +28,10 @@ use crate::types::ValueType;
 use crate::types::rdb::{self, Place};
 
 const GONE: u8 = 0;
+/// A hash with deadlines.
 const TIMED_HASH: u8 = 7;
+/// A stream that needs the form of Redis 8.8.
+const EXTENDED_STREAM: u8 = 15;
 const TEXT: u8 = 16;
 const FIELD: u8 = 17;
 const SCORED: u8 = 18;
@@ -39,6 +42,10 @@ const CONSUMER: u8 = 22;
 const PENDING: u8 = 23;
 const PIECE: u8 = 24;
 const CHUNK: u8 = 25;
+const RELEASED: u8 = 26;
+const RETENTION: u8 = 27;
+const REQUEST: u8 = 28;
+const REQUEST_COUNTERS: u8 = 29;
 
 /// The fixed cost of a slot, in keys, however few it has.
 const SLOT_KEYS: u64 = 16;
@@ -50,8 +57,8 @@ pub struct Head {
     pub name: Vec<u8>,
     /// `None` if the key was deleted since the earlier view.
     pub kind: Option<Kind>,
-    /// Whether any field of the key has a deadline.
-    pub is_timed: bool,
+    /// Whether the value needs a later form of its type: a hash with deadlines, or a stream of Redis 8.8.
+    pub is_extended: bool,
     /// Its deadline.
     pub end: Option<i64>,
 }
@@ -93,6 +100,7 @@ impl Filling<'_> {
             self.bytes.push(match key.value() {
                 _ if is_gone => GONE,
                 value if rdb::is_timed(value, self.clock) => TIMED_HASH,
+                value if rdb::is_extended(value, self.clock) => EXTENDED_STREAM,
                 value => ValueType::of(value).page_code,
             });
             put_block(&mut self.bytes, key.name());
@@ -156,6 +164,17 @@ pub(super) fn dump(
     Ok(())
 }
 
+/// Shows all parts of a key's value, for a keyspace in the caller's own process. `None` if the key is absent or
+/// `each` stops.
+pub fn each_part(
+    keyspace: &Keyspace,
+    name: &[u8],
+    each: &mut dyn FnMut(Part<'_>) -> Option<()>,
+) -> Option<()> {
+    let value = keyspace.get(name)?.value;
+    rdb::save(value, keyspace.clock(), &mut Place::default(), each)
+}
+
 /// Writes a string in pieces; `place` counts bytes.
 fn put_pieces(out: &mut Vec<u8>, text: Text<'_>, mut place: Place) -> Result<(), Place> {
     for piece in text.pieces(place.step as usize..text.len()) {
@@ -212,7 +231,7 @@ fn put_part(out: &mut Vec<u8>, part: Part<'_>) {
         Part::Consumer(name, seen_ms) => put(CONSUMER, &[seen_ms as u64], &[name]),
         Part::Pending {
             id,
-            consumer,
+            consumer: Some(consumer),
             delivered_ms,
             times,
         } => {
@@ -222,7 +241,13 @@ fn put_part(out: &mut Vec<u8>, part: Part<'_>) {
                 &[consumer],
             );
         }
-        Part::Producers | Part::Foreign(_) | Part::TooLarge => {
+        Part::Pending { id, times, .. } => put(RELEASED, &[id.0, id.1, times], &[]),
+        Part::Retention(seconds, requests) => put(RETENTION, &[seconds, requests], &[]),
+        Part::Request(producer, name, id) => put(REQUEST, &[id.0, id.1], &[producer, name]),
+        Part::RequestCounters(added, duplicates) => {
+            put(REQUEST_COUNTERS, &[added, duplicates], &[])
+        }
+        Part::Foreign(_) | Part::TooLarge => {
             unreachable!("no value has {part:?}")
         }
     }
@@ -252,9 +277,10 @@ pub fn read_piece<'a>(reader: &mut Reader<'a>) -> Option<&'a [u8]> {
 
 /// Reads a head.
 pub fn read_head(reader: &mut Reader<'_>) -> Result<Head, Malformed> {
-    let (kind, is_timed) = match reader.u8("head")? {
+    let (kind, is_extended) = match reader.u8("head")? {
         GONE => (None, false),
         TIMED_HASH => (Some(Kind::Hash), true),
+        EXTENDED_STREAM => (Some(Kind::Stream), true),
         code => match ValueType::find(|one| one.page_code == code) {
             Some(found) => (Some(found.rdb), false),
             None => return Err(reader.malformed("head")),
@@ -263,7 +289,7 @@ pub fn read_head(reader: &mut Reader<'_>) -> Result<Head, Malformed> {
     Ok(Head {
         name: reader.block("name")?.to_vec(),
         kind,
-        is_timed,
+        is_extended,
         end: optional(reader)?.map(|end| end as i64),
     })
 }
@@ -309,8 +335,22 @@ pub fn read_part<T>(
             id: id(reader)?,
             delivered_ms: reader.varint("delivered")? as i64,
             times: reader.varint("times")?,
-            consumer: reader.block("consumer")?,
+            consumer: Some(reader.block("consumer")?),
         },
+        RELEASED => Part::Pending {
+            id: id(reader)?,
+            delivered_ms: 0,
+            times: reader.varint("times")?,
+            consumer: None,
+        },
+        RETENTION => Part::Retention(reader.varint("seconds")?, reader.varint("requests")?),
+        REQUEST => {
+            let id = id(reader)?;
+            Part::Request(reader.block("producer")?, reader.block("request")?, id)
+        }
+        REQUEST_COUNTERS => {
+            Part::RequestCounters(reader.varint("added")?, reader.varint("duplicates")?)
+        }
         _ => return Err(reader.malformed("part")),
     }))
 }

@@ -2,6 +2,7 @@
 
 use kvorum_resp::{Args, Keyword, Replies};
 
+use super::syntax::{Syntax, reply_arguments};
 use crate::command::{declared_keys_of, table};
 use crate::glob;
 use crate::refusal::{Refusal, SYNTAX};
@@ -24,7 +25,7 @@ const COMMAND: &[Spec] = &[
     command("command|docs", -2, docs)
         .tips(ANY_ORDER)
         .docs(Group::Server, "7.0.0")
-        .summary("Tells what commands are for."),
+        .summary("Tells what commands are for, and their arguments."),
     command("command|getkeys", -3, getkeys)
         .docs(Group::Server, "2.8.13")
         .summary("Finds the keys in a request."),
@@ -232,16 +233,18 @@ fn docs(args: Args<'_>, replies: &mut Replies<'_>) {
         _ => names.filter_map(table::by_full_name).collect(),
     };
     replies.map(known.len());
+    let syntax = Syntax::new();
     for spec in known {
-        document(spec, replies);
+        document(spec, &syntax, replies);
     }
 }
 
-fn document(spec: &Spec, replies: &mut Replies<'_>) {
+fn document(spec: &Spec, syntax: &Syntax, replies: &mut Replies<'_>) {
     replies.bulk(spec.name.as_bytes());
     let subcommands = usize::from(!spec.subcommands.is_empty());
     let deprecated = if spec.deprecated.is_some() { 3 } else { 0 };
-    replies.map(4 + deprecated + subcommands);
+    let arguments = syntax.arguments_of(spec.name);
+    replies.map(4 + deprecated + usize::from(!arguments.is_empty()) + subcommands);
     replies.texts(&["summary", spec.summary, "since", spec.since]);
     replies.texts(&["group", spec.group.name(), "complexity", spec.complexity]);
     if let Some((since, replaced_by)) = spec.deprecated {
@@ -249,11 +252,12 @@ fn document(spec: &Spec, replies: &mut Replies<'_>) {
         names(std::iter::once("deprecated"), replies);
         replies.texts(&["deprecated_since", since, "replaced_by", replaced_by]);
     }
+    reply_arguments(&arguments, replies);
     if !spec.subcommands.is_empty() {
         replies.bulk(b"subcommands");
         replies.map(spec.subcommands.len());
         for subcommand in spec.subcommands {
-            document(subcommand, replies);
+            document(subcommand, syntax, replies);
         }
     }
 }

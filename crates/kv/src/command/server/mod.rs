@@ -3,6 +3,7 @@
 pub(super) mod connection;
 pub(super) mod introspect;
 pub(super) mod pubsub;
+mod syntax;
 
 use kvorum_resp::{Args, Replies};
 

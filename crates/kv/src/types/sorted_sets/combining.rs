@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use kvorum_keyspace::collection::{CollectionRef, Finder, Kind, WordBytes, put, score};
-use kvorum_keyspace::{KeyAccess, Locator, ValueRef};
+use kvorum_keyspace::{KeyAccess, Locator, Rule, ValueRef};
 use kvorum_resp::{Args, Replies, Words};
 
 use super::{TELLS, parse_score, tell_pairs};
@@ -112,6 +112,8 @@ struct Source<'a> {
     set: CollectionRef<'a>,
     finder: Finder,
     weight: f64,
+    /// AGGREGATE COUNT: the sum of the weights, as if every score were one.
+    ignores_scores: bool,
 }
 
 impl<'a> Source<'a> {
@@ -132,6 +134,7 @@ impl<'a> Source<'a> {
 
     /// NaN for an infinity with weight zero, which the aggregation handles.
     fn weighed(&self, score: f64) -> f64 {
+        let score = if self.ignores_scores { 1.0 } else { score };
         // Adding zero normalises negative zero.
         self.weight * score + 0.0
     }
@@ -193,15 +196,17 @@ impl<'a> Request<'a> {
                 set,
                 finder: Finder::default(),
                 weight: 1.0,
+                ignores_scores: false,
             });
         }
-        request.parse_options(args.skip(1 + keys.len()), operation)?;
+        let knows_count = keyspace.follows(Rule::CommandsOf88);
+        request.parse_options(args.skip(1 + keys.len()), operation, knows_count)?;
         let sets = request.sources.iter().map(|source| source.set);
         check_work(keyspace, sets)?;
         Ok(request)
     }
 
-    fn parse_options(&mut self, args: Args<'_>, operation: u16) -> Result<(), Refusal> {
+    fn parse_options(&mut self, args: Args<'_>, operation: u16, knows_count: bool) -> Done {
         let is_kept = matches!(operation, ZUNIONSTORE | ZINTERSTORE | ZDIFFSTORE);
         let is_counted = operation == ZINTERCARD;
         let is_weighed = !is_counted && !matches!(operation, ZDIFF | ZDIFFSTORE);
@@ -214,12 +219,17 @@ impl<'a> Request<'a> {
                     }
                 }
                 b"aggregate" if is_weighed => {
-                    self.aggregate = match words.keyword().as_deref() {
-                        Some(b"sum") => Aggregate::Sum,
-                        Some(b"min") => Aggregate::Least,
-                        Some(b"max") => Aggregate::Most,
+                    let (aggregate, ignores_scores) = match words.keyword().as_deref() {
+                        Some(b"sum") => (Aggregate::Sum, false),
+                        Some(b"min") => (Aggregate::Least, false),
+                        Some(b"max") => (Aggregate::Most, false),
+                        Some(b"count") if knows_count => (Aggregate::Sum, true),
                         _ => return Err(SYNTAX),
                     };
+                    self.aggregate = aggregate;
+                    for source in &mut self.sources {
+                        source.ignores_scores = ignores_scores;
+                    }
                 }
                 b"withscores" if !is_kept && !is_counted => self.with_scores = true,
                 b"limit" if is_counted => self.limit = at_least(words.value()?, 0, LIMIT_NEGATIVE)?,

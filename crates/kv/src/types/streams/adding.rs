@@ -1,10 +1,12 @@
-//! Parses the arguments of XADD and XTRIM: the new id, and the entries to trim.
+//! Parses the arguments of XADD and XTRIM: the new id, its producer, and the entries to trim.
 
+use kvorum_keyspace::Rule;
 use kvorum_keyspace::collection::stream::{Id, StreamEdit, StreamRef};
 use kvorum_resp::{Args, Words};
 
 use super::deleting::References;
 use super::ids::{number, parse_id};
+use super::producers::Sender;
 use crate::refusal::{Refusal, SYNTAX, fixed};
 use crate::types::collections::integer;
 
@@ -17,6 +19,9 @@ const LIMIT_OF_NOTHING: Refusal =
 const LIMIT_OF_EXACT: Refusal =
     fixed("ERR syntax error, LIMIT cannot be used without the special ~ option");
 const NO_WAY: Refusal = fixed("ERR syntax error, XTRIM must be called with a trimming strategy");
+const TWO_SENDERS: Refusal = fixed("ERR syntax error, IDMP/IDMPAUTO specified multiple times");
+const SENDER_WITH_ID: Refusal =
+    fixed("ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs");
 
 /// The granularity of approximate trimming: the entries in one node of Redis.
 const TOGETHER: u64 = 100;
@@ -45,8 +50,9 @@ enum Kept {
 
 /// The options of XADD and XTRIM.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Options {
+pub(super) struct Options<'a> {
     pub(super) id: Option<Wanted>,
+    pub(super) sender: Option<Sender<'a>>,
     /// NOMKSTREAM: the stream must exist.
     pub(super) needs_stream: bool,
     kept: Option<Kept>,
@@ -81,14 +87,15 @@ impl Wanted {
     }
 }
 
-impl Options {
+impl<'a> Options<'a> {
     pub(super) fn parse(
-        args: Args<'_>,
+        args: Args<'a>,
         is_adding: bool,
-        knows_references: bool,
+        follows: impl Fn(Rule) -> bool,
     ) -> Result<Self, Refusal> {
         let mut options = Self {
             id: None,
+            sender: None,
             needs_stream: false,
             kept: None,
             references: None,
@@ -100,7 +107,7 @@ impl Options {
         while options.id.is_none()
             && let Some(word) = words.keyword()
         {
-            let references = References::of(word.text).filter(|_| knows_references);
+            let references = References::of(word.text).filter(|_| follows(Rule::NewerCommands));
             match &*word {
                 b"maxlen" | b"minid" if words.has(1) => {
                     if options.kept.is_some() {
@@ -121,12 +128,24 @@ impl Options {
                     options.references = references;
                 }
                 b"nomkstream" if is_adding => options.needs_stream = true,
+                option @ (b"idmp" | b"idmpauto")
+                    if is_adding
+                        && follows(Rule::CommandsOf88)
+                        && words.has(1 + usize::from(option == b"idmp")) =>
+                {
+                    if options.sender.is_some() {
+                        return Err(TWO_SENDERS);
+                    }
+                    options.sender = Some(Sender::parse(&mut words, option == b"idmp")?);
+                }
                 _ if is_adding => options.id = Some(Wanted::parse(word.text)?),
                 _ => return Err(SYNTAX),
             }
         }
         options.len = args.len() - words.rest().len();
+        let has_own_id = options.id.is_some_and(|id| id != Wanted::Next);
         match options.kept {
+            _ if has_own_id && options.sender.is_some() => Err(SENDER_WITH_ID),
             None if has_limit && options.limit > 0 => Err(LIMIT_OF_NOTHING),
             None if !is_adding => Err(NO_WAY),
             _ if has_limit && !options.is_approximate => Err(LIMIT_OF_EXACT),

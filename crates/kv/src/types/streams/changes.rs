@@ -7,12 +7,15 @@
 //! 2. Groups get their consumers and pending entries.
 //! 3. Entries and placeholders are trimmed or deleted.
 //! 4. The counters of the stream are set, and then those of its groups, which Redis limits by them.
+//! 5. The requests of producers are recorded.
 //!
-//! No command sets the times at which a consumer was last seen and active.
+//! No command sets the times at which a consumer was last seen and active, or the counters of requests.
 
 use std::collections::BTreeMap;
 
-use kvorum_keyspace::collection::stream::{Consumer, Entry, Group, Head, Id, Pending, StreamRef};
+use kvorum_keyspace::collection::stream::{
+    Consumer, Entry, Group, Head, Id, Pending, Request, StreamRef,
+};
 use kvorum_keyspace::collection::{Comparison, Pair};
 
 use crate::types::changes::{Changes, Flow, Steps, Stop, Versions, digits};
@@ -58,7 +61,8 @@ pub(super) fn changes((old, new): Versions<'_>, steps: &mut Steps, out: &mut Cha
     new.groups()
         .try_for_each(|(name, group)| edit.change_group(name, group))?;
     edit.remove_entries()?;
-    edit.set_counters()
+    edit.set_counters()?;
+    edit.record_requests()
 }
 
 /// A group in the other version, unless it was destroyed and created again.
@@ -146,6 +150,7 @@ impl<'a> Edit<'a, '_> {
             }
         });
         self.change_pending((name, group.number), before, is_renumbered.is_err())?;
+        self.release_entries((name, group.number), before)?;
         self.steps.run(|done| {
             self.comparison.pairs(places, done, |pair| {
                 self.out.look()?;
@@ -187,9 +192,11 @@ impl<'a> Edit<'a, '_> {
                 match pair {
                     Pair::Removed(_) => self.out.command("XACK", &[name, &text(id)]),
                     Pair::Both((_, earlier), _) if is_same(earlier, pending) => {}
+                    Pair::Both(..) if pending.is_released() => {}
                     _ if old.has_head() && id <= self.old_head.last && old.place(id).is_none() => {
                         return Err(Stop::Rewrite);
                     }
+                    _ if pending.is_released() => {}
                     _ => {
                         let [time, count] = [pending.delivered_ms, pending.times].map(digits);
                         let claim = [name, owner(new, pending), b"0", &text(id)];
@@ -203,6 +210,84 @@ impl<'a> Edit<'a, '_> {
                         ];
                         self.out.command("XCLAIM", &[&claim[..], &options].concat());
                     }
+                }
+                Ok(())
+            })
+        })
+    }
+
+    /// Repeats the new releases of a group in their order.
+    fn release_entries(&mut self, (name, group): (&[u8], u64), before: StreamRef<'a>) -> Flow {
+        if self.new.extension().is_none() {
+            return Ok(());
+        }
+        let places = (
+            before.released_places(group),
+            self.new.released_places(group),
+        );
+        self.steps.run(|done| {
+            self.comparison.pairs(places, done, |pair| {
+                self.out.look()?;
+                match pair.map(Pending::of_released) {
+                    Pair::Removed(_) => {}
+                    Pair::Both(old, new) if old == new => {}
+                    Pair::Added((id, pending)) | Pair::Both(_, (id, pending)) => {
+                        let (id, count) = (text(id), digits(pending.times));
+                        let words = [
+                            name,
+                            b"FAIL",
+                            b"IDS",
+                            b"1",
+                            &id,
+                            b"RETRYCOUNT",
+                            &count,
+                            b"FORCE",
+                        ];
+                        self.out.command("XNACK", &words);
+                    }
+                }
+                Ok(())
+            })
+        })
+    }
+
+    /// No command forgets one request. The consumer drops those by itself that have expired or were pushed out.
+    fn record_requests(&mut self) -> Flow {
+        let (mut old, new, retention) = (self.old, self.new, self.new.retention());
+        if old.extension().or(new.extension()).is_none() {
+            return Ok(());
+        }
+        if old.retention() != retention {
+            let [seconds, requests] = [retention.seconds, retention.requests].map(digits);
+            self.command(
+                "XCFGSET",
+                &[b"IDMP-DURATION", &seconds, b"IDMP-MAXSIZE", &requests],
+            )?;
+            old = StreamRef::EMPTY;
+        }
+        let first_kept = retention.first_kept(self.out.view.taken.get());
+        let is_pushed_out = |request: Request<'_>| {
+            let places = new.places_of_producer(request.producer);
+            let is_later =
+                |oldest: Request<'_>| (oldest.id, oldest.name) > (request.id, request.name);
+            places.end - places.start == retention.requests
+                && new.requests(places).next().is_some_and(is_later)
+        };
+        let places = (old.request_places(), new.request_places());
+        self.steps.run(|done| {
+            self.comparison.pairs(places, done, |pair| {
+                self.out.look()?;
+                match pair.map(Request::of) {
+                    Pair::Removed(gone) if gone.id >= first_kept && !is_pushed_out(gone) => {
+                        return Err(Stop::Rewrite);
+                    }
+                    Pair::Added(Request { producer, name, id })
+                        if (first_kept..=self.head.last).contains(&id) =>
+                    {
+                        self.out
+                            .command("XIDMPRECORD", &[producer, name, &text(id)]);
+                    }
+                    _ => {}
                 }
                 Ok(())
             })

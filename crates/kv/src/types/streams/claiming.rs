@@ -3,15 +3,15 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use kvorum_keyspace::KeyAccess;
 use kvorum_keyspace::collection::stream::{Entry, Group, Id, Pending, StreamEdit, StreamRef};
+use kvorum_keyspace::{KeyAccess, LEVEL_MAX, Rule};
 use kvorum_resp::{Args, Replies};
 
 use super::ids::{parse_end, parse_id, parse_ids, parse_start};
 use super::ranges::{tell_entry, tell_id};
 use super::{ANY_OUTPUT, PER_ID, Room, TELLS, edit, look, no_group, settle, stream_of};
 use crate::encode::{Encoder, as_it_is};
-use crate::limits::{ELEMENT_UNITS, PLACE_UNITS, STREAM_ENTRIES_AT_ONCE};
+use crate::limits::{ELEMENT_UNITS, PLACE_UNITS, RELEASED_WAKES_MAX, STREAM_ENTRIES_AT_ONCE};
 use crate::refusal::{Done, NOT_AN_INTEGER, Refusal, SYNTAX, fixed, refusing, shown};
 use crate::spec::{Clock, Cost, Event, Flags, Group as Page, ONE_KEY, Spec};
 use crate::types::collections::integer;
@@ -32,6 +32,8 @@ const NO_COUNT: Refusal = fixed("ERR COUNT must be > 0");
 const LOOKS_EACH: u64 = 10;
 /// Redis refuses a COUNT whose ids' size in bytes would overflow.
 const COUNT_MAX: i64 = i64::MAX / 16;
+/// The number of deliveries that XNACK FATAL sets: the largest that a reply can hold.
+pub(super) const DELIVERIES_MAX: u64 = i64::MAX as u64;
 
 pub(super) const SPECS: &[Spec] = &[
     Spec::verbatim::<XACK>("xack", -4, refusing!(apply_xack))
@@ -76,8 +78,16 @@ pub(super) const SPECS: &[Spec] = &[
     .complexity("O(COUNT) for a call"),
 ];
 
+/// The number of deliveries after one more.
+pub(super) fn delivered_again(times: u64, level: u32) -> u64 {
+    match Rule::CommandsOf88.holds_at(level) {
+        true => times.saturating_add(1).min(DELIVERIES_MAX),
+        false => times.saturating_add(1),
+    }
+}
+
 /// Looks up the group named after the key.
-fn settled_group(keyspace: &mut KeyAccess, args: Args<'_>) -> Done<Group> {
+pub(super) fn settled_group(keyspace: &mut KeyAccess, args: Args<'_>) -> Done<Group> {
     settle(keyspace, args.get(0))?;
     let group = stream_of(keyspace, args.get(0)).group(args.get(1));
     group.ok_or_else(|| no_group(args.get(0), args.get(1), b""))
@@ -130,11 +140,6 @@ impl<'a> Range<'a> {
             count: usize::try_from(count).unwrap_or(0),
             consumer: args.iter().nth(3),
         })
-    }
-
-    /// Whether an entry has reached the minimum idle time.
-    fn has_idle(&self, pending: &Pending, now_ms: u64) -> bool {
-        now_ms.saturating_sub(pending.delivered_ms) >= self.idle_ms
     }
 }
 
@@ -216,7 +221,10 @@ fn tell_range(
         replies.array(4);
         tell_id(id, replies);
         replies.bulk(holder.1);
-        replies.integer(now_ms.saturating_sub(pending.delivered_ms) as i64);
+        replies.integer(match pending.is_released() {
+            true => -1,
+            false => now_ms.saturating_sub(pending.delivered_ms) as i64,
+        });
         replies.integer(pending.times as i64);
     }
 }
@@ -235,7 +243,7 @@ fn find_in_group(
     let found = pending
         .inspect(|_| looked_at += 1)
         .filter(|(_, pending)| consumer.is_none_or(|consumer| consumer == pending.consumer))
-        .filter(|(_, pending)| range.has_idle(pending, now_ms))
+        .filter(|(_, pending)| pending.is_idle_for(range.idle_ms, now_ms))
         .take(range.count)
         .collect();
     keyspace.meter().on_elements(looked_at);
@@ -261,13 +269,13 @@ fn find_of_consumer(
     keyspace.meter().on_places(looks);
     let held = stream.held(group, consumer, range.from, range.to);
     held.filter_map(|id| Some((id, stream.pending_at(group, id)?)))
-        .filter(|(_, pending)| range.has_idle(pending, now_ms))
+        .filter(|(_, pending)| pending.is_idle_for(range.idle_ms, now_ms))
         .take(range.count)
         .collect()
 }
 
-/// The entries that XREADGROUP claims: pending, idle for the minimum time, and still in the stream. The
-/// longest idle comes first.
+/// The entries that XREADGROUP claims: pending, idle for the minimum time, and still in the stream. Released
+/// ones come first, and then the longest idle.
 ///
 /// Pending entries are in id order, so only the first ones are examined: as many as by one XAUTOCLAIM, shared
 /// among the `streams` of the request. The lowest ids were usually delivered first.
@@ -290,14 +298,20 @@ pub(super) fn longest_idle<'a>(
     let now_ms = keyspace.clock().get();
     let mut idle: BinaryHeap<_> = (stream.pending(group, Id::MIN, Id::MAX))
         .take(looks as usize)
-        .filter(|(_, pending)| now_ms.saturating_sub(pending.delivered_ms) >= idle_ms)
+        .filter(|(_, pending)| !pending.is_released() && pending.is_idle_for(idle_ms, now_ms))
         .map(|(id, pending)| Reverse((pending.delivered_ms, id)))
         .collect();
-    std::iter::from_fn(move || idle.pop()).filter_map(move |Reverse((_, id))| {
-        keyspace.meter().on_places(3);
-        let entry = stream.entry(stream.place(id)?)?;
-        Some((entry, stream.pending_at(group, id)?))
-    })
+    // A client that was woken for a released entry must find it.
+    let released = (stream.released(group, 0)).take(RELEASED_WAKES_MAX.max(looks as usize));
+    let idle = std::iter::from_fn(move || idle.pop()).map(|Reverse((_, id))| id);
+    released
+        .map(|(id, _)| id)
+        .chain(idle)
+        .filter_map(move |id| {
+            keyspace.meter().on_places(3);
+            let entry = stream.entry(stream.place(id)?)?;
+            Some((entry, stream.pending_at(group, id)?))
+        })
 }
 
 /// The arguments of XCLAIM behind the consumer.
@@ -310,10 +324,11 @@ struct Claim {
     is_forced: bool,
     is_only_ids: bool,
     last: Id,
+    level: u32,
 }
 
 impl Claim {
-    fn parse(args: Args<'_>, now_ms: u64) -> Result<Self, Refusal> {
+    fn parse(args: Args<'_>, now_ms: u64, level: u32) -> Result<Self, Refusal> {
         let now = i64::try_from(now_ms).unwrap_or(i64::MAX);
         let idle_ms = not_below_zero(args.get(0), NO_IDLE)?;
         // The ids end at the first argument that is not an id.
@@ -327,6 +342,7 @@ impl Claim {
             idle_ms,
             ids,
             delivered_ms: now_ms,
+            level,
             ..Self::default()
         };
         // An impossible time becomes the current time: clients have clocks of their own.
@@ -355,16 +371,19 @@ impl Claim {
     /// The new state of a claimed entry; `None` if it is left alone.
     fn claimed(&self, old: Option<Pending>, consumer: u64, now_ms: u64) -> Option<Pending> {
         let times = match old {
-            Some(old) if now_ms.saturating_sub(old.delivered_ms) < self.idle_ms => return None,
+            Some(old) if !old.is_idle_for(self.idle_ms, now_ms) => return None,
             Some(old) => old.times,
             None if self.is_forced => 1,
             None => return None,
         };
-        let again = u64::from(!self.is_only_ids);
+        let times = match self.is_only_ids {
+            true => times,
+            false => delivered_again(times, self.level),
+        };
         Some(Pending {
             consumer,
             delivered_ms: self.delivered_ms,
-            times: self.times.unwrap_or(times.saturating_add(again)),
+            times: self.times.unwrap_or(times),
         })
     }
 }
@@ -376,7 +395,7 @@ fn unknown_option(word: &[u8]) -> Refusal {
 fn apply_xclaim(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let mut group = settled_group(keyspace, args)?;
     let now_ms = keyspace.clock().get();
-    let claim = Claim::parse(args.skip(3), now_ms)?;
+    let claim = Claim::parse(args.skip(3), now_ms, keyspace.level())?;
     let (key, name) = (args.get(0), args.get(2));
     let at = keyspace.locate(key);
     let claimed = edit(keyspace, at, |stream| {
@@ -452,11 +471,12 @@ struct AutoClaim {
 }
 
 impl AutoClaim {
-    fn parse(args: Args<'_>, now_ms: u64) -> Result<Self, Refusal> {
+    fn parse(args: Args<'_>, now_ms: u64, level: u32) -> Result<Self, Refusal> {
         let mut request = Self {
             claim: Claim {
                 idle_ms: not_below_zero(args.get(0), NO_IDLE_AUTO)?,
                 delivered_ms: now_ms,
+                level,
                 ..Claim::default()
             },
             from: parse_start(args.get(1))?,
@@ -480,7 +500,7 @@ impl AutoClaim {
 }
 
 fn resolve_xautoclaim(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    AutoClaim::parse(args.skip(4), 0)?;
+    AutoClaim::parse(args.skip(4), 0, LEVEL_MAX)?;
     as_it_is::<XAUTOCLAIM>(args, out)
 }
 
@@ -493,7 +513,8 @@ struct Claimed {
 
 fn apply_xautoclaim(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let now_ms = keyspace.clock().get();
-    let request = AutoClaim::parse(args.skip(3), now_ms).expect("checked before it was logged");
+    let request = AutoClaim::parse(args.skip(3), now_ms, keyspace.level())
+        .expect("checked before it was logged");
     let group = settled_group(keyspace, args)?;
     let key = args.get(0);
     let at = keyspace.locate(key);

@@ -2,14 +2,16 @@
 
 use kvorum_base::UnixMillis;
 use kvorum_keyspace::KeyAccess;
-use kvorum_keyspace::collection::stream::{Assembly, Id};
+use kvorum_keyspace::collection::stream::{
+    Assembly, Extension, Group, Id, Pending, Request, Retention, StreamRef,
+};
 use kvorum_keyspace::collection::{CollectionRef, Kind};
 use kvorum_rdb::{Counters, Part};
 use kvorum_resp::Replies;
 use kvorum_resp::answer::Elements;
 
 use super::ranges::tell_entries;
-use super::{claiming, deleting, groups, info, reading};
+use super::{claiming, deleting, groups, info, producers, reading, releasing};
 use crate::types::client::{Browsing, Page, Rows};
 use crate::types::rdb::{Place, Sink, Source};
 use crate::types::{CollectionType, ValueType};
@@ -22,7 +24,9 @@ pub(crate) static TYPE: ValueType = ValueType {
         reading::SPECS,
         groups::SPECS,
         claiming::SPECS,
+        releasing::SPECS,
         deleting::SPECS,
+        producers::SPECS,
         info::SPECS,
     ],
     collection: Some(CollectionType {
@@ -59,7 +63,7 @@ fn saved(id: Id) -> kvorum_rdb::Id {
 
 fn save(
     collection: CollectionRef<'_>,
-    _: UnixMillis,
+    clock: UnixMillis,
     place: &mut Place,
     each: Sink<'_>,
 ) -> Option<()> {
@@ -85,32 +89,87 @@ fn save(
         }))?;
         place.step += 1;
     }
-    let behind_counters = |place: &Place| place.step - len - 1;
-    for (name, group) in stream.groups().skip((behind_counters(place) / 3) as usize) {
-        if behind_counters(place) % 3 == 0 {
-            each(Part::Group(name, saved(group.last), group.read))?;
-            place.step += 1;
-        }
-        if behind_counters(place) % 3 == 1 {
-            for (name, consumer) in stream.consumers(group.number).skip(place.within.0 as usize) {
-                each(Part::Consumer(name, consumer.seen_ms as i64))?;
-                place.within.0 += 1;
-            }
-            (place.step, place.within) = (place.step + 1, (0, 0));
-        }
-        let (ms, sequence) = place.within;
-        for (id, pending) in stream.pending(group.number, Id { ms, sequence }, Id::MAX) {
-            place.within = (id.ms, id.sequence);
-            each(Part::Pending {
-                id: saved(id),
-                consumer: stream.consumer_name(group.number, pending.consumer),
-                delivered_ms: pending.delivered_ms as i64,
-                times: pending.times,
-            })?;
+    let extension = stream.extension();
+    let (mut first, steps) = (len + 1, 3 + u64::from(extension.is_some()));
+    let done = ((place.step - first) / steps).min(stream.groups_len());
+    first += done * steps;
+    for group in stream.groups().skip(done as usize) {
+        save_group(stream, group, first, place, each)?;
+        first += steps;
+        (place.step, place.within) = (first, (0, 0));
+    }
+    extension.map_or(Some(()), |all| {
+        save_requests((stream, all), clock, first, place, each)
+    })
+}
+
+/// Saves a group, whose steps begin at `first`.
+fn save_group(
+    stream: StreamRef<'_>,
+    (name, group): (&[u8], Group),
+    first: u64,
+    place: &mut Place,
+    each: Sink<'_>,
+) -> Option<()> {
+    if place.step == first {
+        each(Part::Group(name, saved(group.last), group.read))?;
+        place.step += 1;
+    }
+    if place.step == first + 1 {
+        for (name, consumer) in stream.consumers(group.number).skip(place.within.0 as usize) {
+            each(Part::Consumer(name, consumer.seen_ms as i64))?;
+            place.within.0 += 1;
         }
         (place.step, place.within) = (place.step + 1, (0, 0));
     }
+    let part = |id, pending: Pending| Part::Pending {
+        id: saved(id),
+        consumer: (!pending.is_released())
+            .then(|| stream.consumer_name(group.number, pending.consumer)),
+        delivered_ms: pending.delivered_ms as i64,
+        times: pending.times,
+    };
+    if place.step == first + 2 {
+        let (ms, sequence) = place.within;
+        let all = stream.pending(group.number, Id { ms, sequence }, Id::MAX);
+        for (id, pending) in all.filter(|(_, pending)| !pending.is_released()) {
+            place.within = (id.ms, id.sequence);
+            each(part(id, pending))?;
+        }
+        (place.step, place.within) = (place.step + 1, (0, 0));
+    }
+    for (id, pending) in stream.released(group.number, place.within.0) {
+        each(part(id, pending))?;
+        place.within.0 += 1;
+    }
     Some(())
+}
+
+/// Saves the retention in the step `first`, and then the requests that have not expired.
+fn save_requests(
+    (stream, extension): (StreamRef<'_>, Extension),
+    clock: UnixMillis,
+    first: u64,
+    place: &mut Place,
+    each: Sink<'_>,
+) -> Option<()> {
+    let retention = extension.retention;
+    if place.step == first && retention != Retention::default() {
+        each(Part::Retention(retention.seconds, retention.requests))?;
+    }
+    place.step = first + 1;
+    let all = stream.request_places();
+    let rest = all.start.saturating_add(place.within.0).min(all.end)..all.end;
+    for Request { producer, name, id } in stream.requests(rest) {
+        if id >= retention.first_kept(clock.get()) {
+            each(Part::Request(producer, name, saved(id)))?;
+        }
+        place.within.0 += 1;
+    }
+    match (extension.added, extension.duplicates) {
+        (0, 0) => Some(()),
+        (added, duplicates) => each(Part::RequestCounters(added, duplicates)),
+    }
 }
 
 fn load(_: &KeyAccess, source: Source<'_>) -> Option<Vec<u8>> {
@@ -128,9 +187,18 @@ fn load(_: &KeyAccess, source: Source<'_>) -> Option<Vec<u8>> {
                 consumer,
                 delivered_ms,
                 times,
-            } => stream.pending(own(id), consumer, time(delivered_ms), times)?,
-            // kvorum has no XADD IDMP, and the entries are whole without the producers' requests.
-            Part::Producers => {}
+            } => match consumer {
+                Some(consumer) => stream.pending(own(id), consumer, time(delivered_ms), times)?,
+                None => stream.released(own(id), times)?,
+            },
+            Part::Retention(seconds, requests) => {
+                stream.retention(Retention { seconds, requests })?
+            }
+            Part::Request(producer, name, id) => {
+                let id = own(id);
+                stream.request(Request { producer, name, id })?;
+            }
+            Part::RequestCounters(added, duplicates) => stream.request_counters(added, duplicates),
             _ => return None,
         }
         Some(())

@@ -1,7 +1,10 @@
 //! XINFO: describes a stream, its groups and their consumers.
+//!
+//! The fields of Redis 8.8 appear only for a stream on which XNACK or idempotent XADD was used. Some older
+//! clients fail at a field that they do not know.
 
 use kvorum_keyspace::KeyAccess;
-use kvorum_keyspace::collection::stream::{Consumer, Group, Id, StreamRef};
+use kvorum_keyspace::collection::stream::{Consumer, Extension, Group, Id, StreamRef};
 use kvorum_resp::{Args, Replies};
 
 use super::progress::Progress;
@@ -100,7 +103,8 @@ fn stream(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Do
     let count = parse_stream(args)?;
     let (len, head) = (stream.len(), stream.head());
     let nodes = len.div_ceil(NODE_ENTRIES);
-    replies.map(if count.is_some() { 9 } else { 10 });
+    let extension = stream.extension();
+    replies.map(9 + usize::from(count.is_none()) + extension.map_or(0, |_| 6));
     number("length", len, replies);
     number("radix-tree-keys", nodes, replies);
     number("radix-tree-nodes", nodes + 1, replies);
@@ -108,6 +112,9 @@ fn stream(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Do
     id("max-deleted-entry-id", head.deleted, replies);
     number("entries-added", head.added, replies);
     id("recorded-first-entry-id", stream.first_id(), replies);
+    if let Some(extension) = extension {
+        tell_producers(keyspace, stream, extension, replies);
+    }
     let Some(count) = count else {
         number("groups", stream.groups_len(), replies);
         for (title, place) in [("first-entry", Some(0)), ("last-entry", len.checked_sub(1))] {
@@ -139,6 +146,23 @@ fn stream(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Do
     Ok(())
 }
 
+fn tell_producers(
+    keyspace: &KeyAccess,
+    stream: StreamRef<'_>,
+    extension: Extension,
+    replies: &mut Replies<'_>,
+) {
+    let now_ms = keyspace.reading_clock().get();
+    let (requests, searches) = stream.requests_len(now_ms);
+    keyspace.meter().on_places(searches);
+    number("idmp-duration", extension.retention.seconds, replies);
+    number("idmp-maxsize", extension.retention.requests, replies);
+    number("pids-tracked", stream.producers_len(now_ms), replies);
+    number("iids-tracked", requests, replies);
+    number("iids-added", extension.added, replies);
+    number("iids-duplicates", extension.duplicates, replies);
+}
+
 fn tell_group(
     keyspace: &KeyAccess,
     (key, stream): (&[u8], StreamRef<'_>),
@@ -146,7 +170,8 @@ fn tell_group(
     count: u64,
     replies: &mut Replies<'_>,
 ) {
-    replies.map(7);
+    let is_extended = stream.extension().is_some();
+    replies.map(7 + usize::from(is_extended));
     replies.bulk(b"name");
     replies.bulk(name);
     id("last-delivered-id", group.last, replies);
@@ -158,6 +183,9 @@ fn tell_group(
     );
     let pending = stream.pending_len(group.number);
     number("pel-count", pending, replies);
+    if is_extended {
+        number("nacked-count", stream.released_len(group.number), replies);
+    }
     replies.bulk(b"pending");
     replies.array(pending.min(count) as usize);
     keyspace.meter().on_places(2 * pending.min(count));

@@ -8,8 +8,8 @@
 
 use kvorum_base::name::key_of;
 use kvorum_keyspace::collection::Kind;
-use kvorum_keyspace::collection::stream::{Id, StreamEdit, StreamRef};
-use kvorum_keyspace::{KeyAccess, Located, Rule};
+use kvorum_keyspace::collection::stream::{Id, Request, StreamEdit, StreamRef};
+use kvorum_keyspace::{KeyAccess, Located};
 use kvorum_resp::{Args, Replies};
 
 use crate::encode::{Encoder, as_it_is};
@@ -32,12 +32,15 @@ mod description;
 mod groups;
 mod ids;
 mod info;
+mod producers;
 mod progress;
 mod ranges;
 mod reading;
+mod releasing;
 pub(crate) mod waiting;
 
 pub(crate) use groups::makes_consumer;
+pub use producers::idempotent_id;
 pub(crate) use reading::{group_reading_apart, is_well_formed, reads_apart};
 pub use waiting::{begin_waiting, go_on_waiting};
 
@@ -64,6 +67,9 @@ const BELOW_LAST: Refusal =
 const ADDED_TOO_FEW: Refusal =
     fixed("ERR The entries_added specified in XSETID is smaller than the target stream length");
 
+/// Plain XADD also frees what idle producers have left, but seldom enough to cost other streams nothing.
+const ADDS_PER_SWEEP: u64 = 64;
+
 const TELLS: &[&str] = &["RO", "access"];
 const ANY_OUTPUT: &[&str] = &["nondeterministic_output"];
 const PER_ID: &str = "O(log N) for each id, of N entries";
@@ -77,6 +83,7 @@ const SPECS: &[Spec] = &[
         .tips(ANY_OUTPUT)
         .clock(Clock::Used)
         .options_known(Spec::resolves_at)
+        .event(Event::Own)
         .docs(Group::Stream, "5.0.0")
         .summary("Puts an entry behind the last one.")
         .complexity("O(log N) in the number of entries; memory is freed later"),
@@ -203,7 +210,7 @@ fn edit<R>(
 }
 
 fn resolve_xadd(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    let options = Options::parse(args.skip(2), true, out.follows(Rule::NewerCommands))?;
+    let options = Options::parse(args.skip(2), true, |rule| out.follows(rule))?;
     let fields = args.len().saturating_sub(2 + options.len);
     if fields == 0 || fields % 2 == 1 {
         return Err(wrong_arity("xadd"));
@@ -215,7 +222,8 @@ fn resolve_xadd(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
 }
 
 fn apply_xadd(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
-    let options = Options::parse(args.skip(1), true, true).expect("checked before it was logged");
+    let options =
+        Options::parse(args.skip(1), true, |_| true).expect("checked before it was logged");
     let wanted = options.id.expect("checked before it was logged");
     let (at, len) = settle(keyspace, args.get(0))?;
     if len == 0 && options.needs_stream {
@@ -225,15 +233,35 @@ fn apply_xadd(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_
     let (now, fields) = (keyspace.clock().get(), args.skip(1 + options.len));
     let pairs = (0..fields.len()).step_by(2);
     let pairs = pairs.map(|at| (fields.get(at), fields.get(at + 1)));
+    let automatic = options.sender.filter(|sender| sender.name.is_none());
+    let automatic = automatic.map(|_| idempotent_id(pairs.clone()));
+    let request = options.sender.and_then(|sender| {
+        let name = sender.name.or(automatic.as_ref().map(|name| &name[..]))?;
+        Some((sender.producer, name))
+    });
+    if let Some((producer, name)) = request
+        && let Some(id) = stream_of(keyspace, args.get(0)).added_by(producer, name, now)
+    {
+        edit(keyspace, at, |stream| stream.count_duplicate());
+        tell_id(id, replies);
+        return Ok(());
+    }
     let (id, trimmed) = edit(keyspace, at, |stream| {
-        let last = stream.view().head().last;
-        if last == Id::MAX {
+        let head = stream.view().head();
+        if head.last == Id::MAX {
             return Err(NO_MORE_IDS);
         }
-        let id = wanted.behind(last, now).ok_or(ID_TOO_SMALL)?;
+        let id = wanted.behind(head.last, now).ok_or(ID_TOO_SMALL)?;
         stream.add(id, pairs);
+        if let Some((producer, name)) = request {
+            stream.remember(Request { producer, name, id });
+        }
+        if request.is_some() || head.added.is_multiple_of(ADDS_PER_SWEEP) {
+            stream.forget_idle_producers(now);
+        }
         Ok((id, options.trim(stream)))
     })?;
+    keyspace.note_besides("xadd", at.key());
     if trimmed > 0 {
         keyspace.note_besides("xtrim", at.key());
     }
@@ -266,12 +294,13 @@ fn apply_xdel(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_
 }
 
 fn resolve_xtrim(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    Options::parse(args.skip(2), false, out.follows(Rule::NewerCommands))?;
+    Options::parse(args.skip(2), false, |rule| out.follows(rule))?;
     as_it_is::<XTRIM>(args, out)
 }
 
 fn apply_xtrim(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
-    let options = Options::parse(args.skip(1), false, true).expect("checked before it was logged");
+    let options =
+        Options::parse(args.skip(1), false, |_| true).expect("checked before it was logged");
     let (at, len) = settle(keyspace, args.get(0))?;
     let surplus = options.surplus(stream_of(keyspace, args.get(0)));
     let trimmed = match len > 0 && surplus > 0 {

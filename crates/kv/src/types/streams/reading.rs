@@ -11,7 +11,7 @@ use kvorum_keyspace::collection::stream::{Consumer, Group, Id, Pending, StreamEd
 use kvorum_keyspace::{KeyAccess, Rule};
 use kvorum_resp::{Args, Replies, Words};
 
-use super::claiming::longest_idle;
+use super::claiming::{delivered_again, longest_idle};
 use super::ids::parse_id;
 use super::progress::Progress;
 use super::ranges::{tell_entries, tell_entry, tell_id_and_fields};
@@ -310,7 +310,7 @@ fn apply_xreadgroup(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Repl
         };
         let at = keyspace.locate(key);
         let told = edit(keyspace, at, |stream| {
-            take_over(stream, reader, taken, now);
+            take_over(stream, reader, taken, now, level);
             deliver(stream, &rest, reader, wanted, &mut room, now, level)
         });
         if told.is_some() || !taken.is_empty() {
@@ -359,6 +359,7 @@ fn take_over(
     (group_name, name): (&[u8], &[u8]),
     claimed: &[(Id, Pending)],
     now_ms: u64,
+    level: u32,
 ) {
     if claimed.is_empty() {
         return;
@@ -374,7 +375,7 @@ fn take_over(
         let pending = Pending {
             consumer: consumer.number,
             delivered_ms: now_ms,
-            times: old.times.saturating_add(1),
+            times: delivered_again(old.times, level),
         };
         stream.put_pending(group.number, *id, pending);
     }
@@ -398,7 +399,7 @@ fn deliver(
         _ if room.is_full() => None,
         Wanted::Own(id) => {
             let ids = own(stream.view(), &group, &consumer, id, request.count, room);
-            Some(tell_again(stream, group.number, ids, now_ms))
+            Some(tell_again(stream, group.number, ids, now_ms, level))
         }
         Wanted::New => {
             let places = stream.view().places_behind(group.last);
@@ -458,13 +459,19 @@ fn own(
 }
 
 /// Records one more delivery of each entry that still exists.
-fn tell_again(stream: &mut StreamEdit<'_, '_>, group: u64, told: Told, now_ms: u64) -> Told {
+fn tell_again(
+    stream: &mut StreamEdit<'_, '_>,
+    group: u64,
+    told: Told,
+    now_ms: u64,
+    level: u32,
+) -> Told {
     for (id, place) in &told {
         let pending = stream.view().pending_at(group, *id);
         if let Some(pending) = pending.filter(|_| place.is_some()) {
             let again = Pending {
                 delivered_ms: now_ms,
-                times: pending.times.saturating_add(1),
+                times: delivered_again(pending.times, level),
                 ..pending
             };
             stream.put_pending(group, *id, again);

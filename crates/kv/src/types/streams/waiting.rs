@@ -12,7 +12,7 @@ use kvorum_resp::{Args, ArgsBuf};
 
 use super::ids::parse_id;
 use super::reading::{PINNING, Request};
-use crate::limits::{POLL_UNLOGGED_MS_MAX, STREAM_ENTRIES_AT_ONCE};
+use crate::limits::{POLL_UNLOGGED_MS_MAX, RELEASED_WAKES_MAX, STREAM_ENTRIES_AT_ONCE};
 use crate::refusal::Refusal;
 use crate::spec::Waits;
 use crate::spec::keys::keys_at;
@@ -49,6 +49,7 @@ fn request_of(blocked: Blocked<'_>) -> Request<'_> {
 pub(crate) fn demands(blocked: Blocked<'_>) -> Vec<Demand> {
     let request = request_of(blocked);
     let demand = |(_, id)| match request.reader {
+        Some((group, _)) if request.idle_ms.is_some() => Demand::ClaimableBy(group.to_vec()),
         Some((group, _)) => Demand::UnreadBy(group.to_vec()),
         None => Demand::After(parse_id(id).ok()),
     };
@@ -74,6 +75,15 @@ pub(crate) fn unread(keyspace: &KeyAccess, key: &[u8], group: &[u8]) -> u64 {
     places.map_or(u64::MAX, |places| places.end - places.start)
 }
 
+/// The supply for [`Demand::ClaimableBy`].
+pub(crate) fn claimable(keyspace: &KeyAccess, key: &[u8], group: &[u8]) -> u64 {
+    let released = stream_at(keyspace, key).and_then(|stream| {
+        let first = (stream.released(stream.group(group)?.number, 0)).take(RELEASED_WAKES_MAX);
+        Some(first.filter(|(id, _)| stream.place(*id).is_some()).count())
+    });
+    unread(keyspace, key, group).saturating_add(released.unwrap_or(0) as u64)
+}
+
 /// The number of a group, and its consumer of this name.
 fn consumer_at(
     keyspace: &KeyAccess,
@@ -94,13 +104,15 @@ pub(crate) fn preview(blocked: Blocked<'_>, keyspace: &KeyAccess) -> Preview {
         .saturating_sub(POLL_UNLOGGED_MS_MAX);
     for (place, (key, id)) in request.streams().enumerate() {
         let supply = stream_at(keyspace, key).and_then(|stream| match (request.reader, id) {
-            (Some((group, name)), b">") => {
-                let group = stream.group(group)?;
+            (Some((group_name, name)), b">") => {
+                let group = stream.group(group_name)?;
                 let consumer = stream.consumer(group.number, name);
                 preview.must_run |= consumer.is_none_or(|consumer| consumer.seen_ms < recent_ms)
                     || request.idle_ms.is_some() && stream.pending_len(group.number) > 0;
-                let places = stream.places_behind(group.last);
-                Some(places.end - places.start)
+                Some(match request.idle_ms {
+                    Some(_) => claimable(keyspace, key, group_name),
+                    None => unread(keyspace, key, group_name),
+                })
             }
             // A consumer that asks for its pending entries never waits.
             (Some((group, _)), _) => stream.group(group).and(parse_id(id).ok()).map(|_| u64::MAX),

@@ -3,7 +3,7 @@
 use kvorum_rdb::Part;
 use kvorum_resp::answer::Elements;
 
-use super::{bitfield, bits, conditional, counters, lcs};
+use super::{bitfield, bits, bounded, conditional, counters, lcs};
 use crate::types::ValueType;
 use crate::types::client::{Browsing, Copying, Page, Rows, is_last_word};
 
@@ -14,6 +14,7 @@ pub(crate) static TYPE: ValueType = ValueType {
         super::SPECS,
         conditional::SPECS,
         counters::SPECS,
+        bounded::SPECS,
         bits::SPECS,
         bitfield::SPECS,
         lcs::SPECS,

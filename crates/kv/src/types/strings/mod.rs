@@ -2,6 +2,7 @@
 
 mod bitfield;
 mod bits;
+mod bounded;
 mod changes;
 mod conditional;
 mod counters;

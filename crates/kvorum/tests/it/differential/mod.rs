@@ -105,6 +105,14 @@ fn newer_commands_are_answered_as_redis_8_answers_them() {
 
 #[test]
 #[ignore = "needs Redis and Valkey"]
+fn the_commands_of_redis_8_8_are_answered_as_it_answers_them() {
+    compare((REDIS_8, Entrance::Default), &SEEDS[..1], |run, count| {
+        run.commands_of_88(count / 5);
+    });
+}
+
+#[test]
+#[ignore = "needs Redis and Valkey"]
 fn newer_commands_are_answered_as_valkey_9_answers_them() {
     compare((VALKEY_9, Entrance::Default), &SEEDS[..1], |run, count| {
         run.newer(VALKEY_9, count / 15);
@@ -121,6 +129,7 @@ fn newer_commands_are_listed_described_and_told_as_by_their_servers() {
         report(&newer::slot_differences(&servers, program));
         if program == REDIS_8 {
             report(&table::newer_differences(&servers));
+            report(&table::argument_differences(&servers));
             report(&events::differences(&servers, newer::EVENTS));
         }
     }

@@ -94,6 +94,76 @@ const OF_VALKEY: &[&str] = &[
     "DELIFEQ @text x/y",
 ];
 
+/// The streams `far0` and `far1` are in the far future, so `*` gives the same ids at both servers. Floats are
+/// exact in binary.
+const OF_88: &[&str] = &[
+    "INCREX @text",
+    "INCREX @text BYINT ?/-?/9223372036854775807/-9223372036854775808 _/SATURATE",
+    "INCREX @text BYINT ?/-? LBOUND -?/?/1.5 UBOUND ?/9/x _/SATURATE _/SATURATE/PERSIST/ENX",
+    "INCREX @text _/SATURATE UBOUND/LBOUND ? EXAT $at _/ENX/PERSIST",
+    "INCREX @text _/ENX PXAT 1/900000000000?",
+    "INCREX @text EX/PX 0/-1/x/9223372036854775807 _/ENX",
+    "INCREX @text BYFLOAT ?.25/-?.5/?/-0/1e2/inf/x _/PERSIST",
+    "INCREX @text LBOUND -?.5/?/-inf/inf BYFLOAT ?.25/-?.5 UBOUND ?.75/9/inf/nan _/SATURATE",
+    "INCREX @text BYFLOAT/BYINT 1 BYFLOAT/BYINT/UBOUND 2",
+    "SET @text ?/?/-?/x/inf",
+    "GET/PEXPIRETIME/DEL @text",
+    "ZADD @sorted ?/inf/-inf m? ? m?",
+    "SADD @set m? m?",
+    "ZUNION/ZINTER 3 @sorted @sorted @set AGGREGATE COUNT WITHSCORES",
+    "ZUNION/ZINTER 2 @sorted @set AGGREGATE COUNT/MAX WEIGHTS ?/-?.5/inf 0.25/-inf AGGREGATE COUNT/MIN WITHSCORES",
+    "ZUNIONSTORE/ZINTERSTORE/ZDIFFSTORE @sorted 2 @sorted @sorted/@set AGGREGATE COUNT",
+    "ZRANGE @sorted 0 -1 WITHSCORES",
+    "XADD far0/far1 IDMP p/q i?/j? * f ?",
+    "XADD far0/far1 _/NOMKSTREAM IDMP p/q i? MAXLEN ? */*/*/5-5 f ?",
+    "XADD far0/far1 IDMPAUTO p/q * f/g 0/1 g/f 0/1",
+    "XADD far0/far1 IDMPAUTO p _/IDMPAUTO/IDMP q */5-* f ?",
+    "XCFGSET far0/far1/none IDMP-MAXSIZE ?/3/3/10001",
+    "XCFGSET far0/@text IDMP-DURATION 100/100/86400/86401 _/IDMP-MAXSIZE/IDMP-DURATION 3",
+    "XLEN far0/far1",
+    "XADD @stream 1-* f v",
+    "XADD @stream 1-* f v",
+    "XGROUP CREATE @stream g/h 0 MKSTREAM",
+    "XGROUP SETID @stream g/h 0/1-?",
+    "XGROUP DELCONSUMER @stream g/h c/d",
+    "XREADGROUP GROUP g/h c COUNT 1/3/9 STREAMS @stream >/>/0",
+    "XREADGROUP GROUP g/h c/d COUNT 1/2/9 CLAIM 900000 STREAMS @stream >",
+    "XNACK @stream g/h SILENT/FAIL/FATAL IDS _/FORCE",
+    "XNACK @stream g/h SILENT/FAIL/FATAL IDS _/FORCE",
+    "XNACK @stream g/h FAIL/FATAL _/FORCE RETRYCOUNT ?/-1 IDS",
+    "XPENDING @stream g/h",
+    "XPENDING @stream g/h IDLE 900000 - + 99",
+    "XCLAIM @stream g/h d 900000 1-? 1-? _/JUSTID",
+    "XAUTOCLAIM @stream g/h d 900000 0/1-? COUNT 1/2 _/JUSTID",
+    "XACK @stream g/h 1-?",
+    "XDELEX @stream KEEPREF/DELREF/ACKED IDS",
+    "XINFO GROUPS @stream",
+    "COPY @stream @stream REPLACE",
+    "DEL @stream/@text/@sorted/@set",
+];
+
+/// The requests before and behind each program of [`OF_88`].
+const BEFORE_88: &str = "
+XADD far0 99999999999999-* f v
+XADD far1 99999999999999-* f v";
+const BEHIND_88: &str = "
+XADD far0 IDMP p last * f v
+EVAL return{unpack(redis.call('XINFO','STREAM',KEYS[1]),15,26)} 1 far0
+DEL own
+XADD own 99999999999999-1 f v
+XADD own 99999999999999-2 f v
+XIDMPRECORD own p i 99999999999999-2
+XIDMPRECORD own p i 99999999999999-2
+XIDMPRECORD own p i 99999999999999-1
+XIDMPRECORD own p j 99999999999999-3
+XIDMPRECORD own p j x
+XIDMPRECORD none p j 1
+XADD own IDMP p i * f v
+XGROUP CREATE own g 0
+XNACK own g FATAL IDS 1 99999999999999-2 FORCE
+XINFO STREAM own
+XINFO STREAM own FULL";
+
 /// Requests that are sent as they are.
 const WRITTEN: &str = "
 HSET one f v
@@ -147,6 +217,22 @@ XACKDEL x g IDS 1 1
 XACKDEL x g IDS 1 2
 XTRIM x MAXLEN 0 ACKED
 XTRIM x MAXLEN 0 DELREF
+XADD x IDMP p i * f v
+XADD x IDMP p i * f v
+XADD x IDMPAUTO p MAXLEN 0 * f v
+XCFGSET x IDMP-MAXSIZE 5
+XADD x 99999999999999-1 f v
+XIDMPRECORD x p i 99999999999999-1
+XNACK x g FAIL IDS 1 99999999999999-1 FORCE
+INCREX n
+INCREX n BYINT 0
+INCREX n UBOUND 0
+INCREX n BYFLOAT 0.5 EX 100
+INCREX n BYFLOAT 0.5 EX 200 ENX
+INCREX n PERSIST
+INCREX n PERSIST
+INCREX n PXAT 1
+INCREX n PXAT 1
 ";
 
 pub(super) fn exact_lines(lines: &str) -> Vec<Request> {
@@ -184,6 +270,29 @@ pub(super) fn slot_differences(servers: &Servers, server: &str) -> Vec<String> {
 
 impl Maker {
     pub(super) fn newer(&mut self, server: &str) -> Vec<Request> {
+        let own = if server == REDIS_8 {
+            OF_REDIS
+        } else {
+            OF_VALKEY
+        };
+        self.program_of(&[OF_BOTH, own].concat(), server)
+    }
+
+    /// A program of the commands of Redis 8.8, in either version of the protocol.
+    pub(super) fn of_88(&mut self) -> Vec<Request> {
+        let mut program = vec![Request {
+            args: words(self.one(&["HELLO 2", "HELLO 3"])),
+            agree: Agree::Kind,
+        }];
+        program.extend(exact_lines(BEFORE_88));
+        program.extend(self.program_of(OF_88, REDIS_8));
+        if self.prng.chance(1, 5) {
+            program.extend(exact_lines(BEHIND_88));
+        }
+        program
+    }
+
+    fn program_of(&mut self, forms: &[&str], server: &str) -> Vec<Request> {
         let mut program = match self.prng.below(12) {
             0 => exact_lines(WRITTEN),
             1 => exact_lines("MULTI"),
@@ -191,13 +300,7 @@ impl Maker {
         };
         let is_transaction = program.len() == 1;
         for _ in 0..self.prng.range(1, 40) {
-            let own = if server == REDIS_8 {
-                OF_REDIS
-            } else {
-                OF_VALKEY
-            };
-            let at = self.prng.index(OF_BOTH.len() + own.len());
-            let form = OF_BOTH.get(at).unwrap_or_else(|| &own[at - OF_BOTH.len()]);
+            let form = forms[self.prng.index(forms.len())];
             let mut args: Args = form
                 .split(' ')
                 .flat_map(|word| self.newer_words(word))

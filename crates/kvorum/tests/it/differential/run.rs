@@ -86,6 +86,14 @@ impl<'a> Run<'a> {
         }
     }
 
+    /// INCREX, XNACK, idempotent XADD and AGGREGATE COUNT.
+    pub(super) fn commands_of_88(&mut self, count: u64) {
+        while self.sent < count && self.differences.len() < KINDS_MAX {
+            let program = self.maker.of_88();
+            self.pipeline(&program);
+        }
+    }
+
     /// Fields that end in a moment have ended in both servers a little later.
     fn fields_that_end(&mut self) {
         self.pipeline(&newer::exact_lines(newer::BEFORE_THE_END));

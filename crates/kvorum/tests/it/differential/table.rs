@@ -1,6 +1,6 @@
 //! The table of commands, as COMMAND tells it: what kvorum says of a command is what Redis says.
 //!
-//! Not compared: which commands there are, what they are for in words, arguments and history in COMMAND DOCS,
+//! Not compared: which commands there are, what they are for in words, the history in COMMAND DOCS,
 //! and kvorum's own commands.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -82,7 +82,7 @@ fn is_own(name: &str) -> bool {
 fn is_newer(name: &str) -> bool {
     let words: ArgsBuf = name.split('|').collect();
     let spec = kvorum_kv::command::table::of_request(words.as_args());
-    spec.is_some_and(|spec| spec.rule == Some(Rule::NewerCommands))
+    spec.is_some_and(|spec| matches!(spec.rule, Some(Rule::NewerCommands | Rule::CommandsOf88)))
 }
 
 /// The same beside Redis 8, of the commands that came after 7.2.
@@ -96,6 +96,57 @@ pub(super) fn newer_differences(servers: &Servers) -> Vec<String> {
     let mut found = Vec::new();
     compare(&redis, kvorum.iter(), &mut found);
     found
+}
+
+/// The arguments in COMMAND DOCS beside Redis 8, of all commands that both have.
+pub(super) fn argument_differences(servers: &Servers) -> Vec<String> {
+    let (mut links, mut found) = (servers.ports.map(Link::connect), Vec::new());
+    for version in ["3", "2"] {
+        let [redis, kvorum] = links.each_mut().map(|link| {
+            link.ask(&["HELLO", version]);
+            let mut all = BTreeMap::new();
+            add_arguments(&Value::of(&link.ask(&["COMMAND", "DOCS"])), &mut all);
+            all
+        });
+        assert!(redis["set"].contains("KEEPTTL"), "{}", redis["set"]);
+        for (name, ours) in kvorum {
+            if let Some(theirs) = redis.get(&name).filter(|theirs| **theirs != ours) {
+                found.push(format!("arguments of {name}: redis {theirs} kvorum {ours}"));
+            }
+        }
+    }
+    found
+}
+
+/// Adds the arguments of the commands and subcommands in a reply to COMMAND DOCS, by name.
+fn add_arguments(commands: &Value, all: &mut BTreeMap<String, String>) {
+    for command in commands.elements().chunks(2) {
+        all.insert(command[0].text(), String::new());
+        for field in command[1].elements().chunks(2) {
+            match &*field[0].text() {
+                "arguments" => drop(all.insert(command[0].text(), structure(&field[1]))),
+                "subcommands" => add_arguments(&field[1], all),
+                _ => {}
+            }
+        }
+    }
+}
+
+/// A list of arguments on one line, without their prose and their history.
+fn structure(arguments: &Value) -> String {
+    let fields = |argument: &Value| {
+        let fields = argument.elements().chunks(2);
+        let shown = fields.filter_map(|field| match &*field[0].text() {
+            "summary" | "since" | "deprecated_since" => None,
+            "arguments" => Some(structure(&field[1])),
+            name => Some(format!("{name}={}", told(&field[1]))),
+        });
+        Vec::from_iter(shown).join(" ")
+    };
+    format!(
+        "({})",
+        Vec::from_iter(arguments.elements().iter().map(fields)).join(", ")
+    )
 }
 
 /// The commands of the other server that docs/use/commands.md does not have, alone or with their container.

@@ -17,7 +17,7 @@ use crate::support::nodes::{Node, cluster_of, primary, signal};
 use crate::support::process::{Running, TempDir, free_port, kvorum, refused, succeeds, wait_for};
 use crate::transactions::{connect as plain, say};
 
-const SOURCE_FLAGS: [&str; 4] = [
+pub(super) const SOURCE_FLAGS: [&str; 4] = [
     "--repl-backlog-size",
     "64mb",
     "--repl-diskless-sync-delay",
@@ -25,14 +25,14 @@ const SOURCE_FLAGS: [&str; 4] = [
 ];
 
 /// A running importer, with all that it and its predecessors have printed.
-struct Importer {
+pub(super) struct Importer {
     running: Running,
     arguments: Vec<String>,
     log: PathBuf,
 }
 
 impl Importer {
-    fn start(dir: &TempDir, source_port: u16, nodes: &[Node]) -> Self {
+    pub(super) fn start(dir: &TempDir, source_port: u16, nodes: &[Node]) -> Self {
         let cluster = Vec::from_iter(nodes.iter().map(Node::http)).join(",");
         let line = format!(
             "ctl --cluster {cluster} import --follow --from redis://127.0.0.1:{source_port}"
@@ -92,7 +92,7 @@ impl Importer {
         });
     }
 
-    fn wait_for_lag_0(&mut self) {
+    pub(super) fn wait_for_lag_0(&mut self) {
         self.wait_for_lines("lag 0\n");
     }
 

@@ -14,6 +14,7 @@ mod odd;
 mod replicas;
 mod sources;
 mod standby;
+mod streams;
 mod survey;
 
 use std::collections::BTreeMap;

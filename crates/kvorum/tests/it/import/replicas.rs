@@ -18,7 +18,7 @@ use crate::support::process::{Running, TempDir, free_port, kvorum, wait_for};
 use crate::topology::moves::{ctl, orders, wait_until_settled};
 use crate::transactions::{connect as plain, say};
 
-fn serve(dir: &TempDir, nodes: &[Node], more: &[&str]) -> (Running, String) {
+pub(super) fn serve(dir: &TempDir, nodes: &[Node], more: &[&str]) -> (Running, String) {
     let port = free_port(1).to_string();
     let words = ctl(nodes, &[&["export", "--serve", &port], more].concat());
     let log = File::create(dir.path().join("serve.log")).unwrap();
@@ -33,7 +33,7 @@ fn said(dir: &TempDir) -> String {
     fs::read_to_string(dir.path().join("serve.log")).unwrap()
 }
 
-fn wait_until_said(dir: &TempDir, wanted: &str) {
+pub(super) fn wait_until_said(dir: &TempDir, wanted: &str) {
     wait_for(wanted, || said(dir).contains(wanted).then_some(()));
 }
 

@@ -166,7 +166,7 @@ impl Reading<'_> {
                 return Err(unusable());
             }
             [
-                b"PING" | b"PUBLISH" | b"SPUBLISH" | b"SCRIPT" | b"PFCOUNT" | b"XCFGSET",
+                b"PING" | b"PUBLISH" | b"SPUBLISH" | b"SCRIPT" | b"PFCOUNT",
                 ..,
             ] => {}
             [b"SELECT", database] => self.selected = number(database)?,

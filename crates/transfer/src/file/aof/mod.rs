@@ -178,6 +178,7 @@ impl<'a> Log<'a> {
             &path,
             Server {
                 version: Some(Version::Valkey9),
+                has_extended_streams: true,
                 ..Server::default()
             },
             &mut progress,

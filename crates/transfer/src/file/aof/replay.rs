@@ -19,9 +19,10 @@ use super::changes::{ADVICE, Swaps, Write};
 use crate::error::{Error, Result, failed};
 use crate::file::builder::{Builder, text};
 use crate::file::outline::{Outline, digest_of};
-use crate::file::{Loss, NOTES, PRODUCERS, known_database, matches};
+use crate::file::{Loss, NOTES, known_database, matches};
 use crate::import::TOO_LONG;
-use crate::logged::{self, is};
+use crate::logged;
+use crate::parts::Visit;
 use crate::report::{Report, name_in, name_of};
 use crate::store::{Store, each_page, number, parsed};
 use crate::streams::Words;
@@ -206,23 +207,9 @@ impl Replay {
 
     /// Runs a command by those that kvorum has.
     fn translate(&mut self, words: &[&[u8]]) -> Result<()> {
-        let command = logged::translate(words, DELAY_MS)?;
-        let command = Vec::from_iter(command.as_args().iter());
-        let producers = |words: &[&[u8]]| {
-            words
-                .iter()
-                .filter(|word| is(word, &["IDMP", "IDMPAUTO"]))
-                .count()
-        };
-        if words[0] == b"XIDMPRECORD"
-            || words[0] == b"XADD" && producers(words) > producers(&command)
-        {
-            self.lack(words[1], PRODUCERS);
-        }
-        match words[0] {
-            b"XIDMPRECORD" => Ok(()),
-            _ => self.run(&command),
-        }
+        let commands = logged::translate(words, DELAY_MS)?;
+        (commands.iter())
+            .try_for_each(|command| self.run(&Vec::from_iter(command.as_args().iter())))
     }
 
     fn restore<R: BufRead>(
@@ -237,9 +224,6 @@ impl Replay {
         let (None, Some(kind)) = (&outline.loss, encoding.kind()) else {
             return outline.loss.map_or(Ok(()), Err);
         };
-        if outline.has_producers {
-            self.lack(key, PRODUCERS);
-        }
         self.run(&[b"DEL", key])?;
         let mut run = |words: Words| self.run(&words.iter().map(Vec::as_slice).collect::<Vec<_>>());
         let mut builder = Builder::new(key, kind, outline.pending, &mut run)?;
@@ -305,6 +289,15 @@ impl Store for Replay {
             .iter()
             .map(|request| self.reply(&request.words()))
             .collect())
+    }
+
+    fn read_stream(&mut self, key: &[u8], visit: Visit<'_>) -> Option<Result<()>> {
+        let (name, mut visited) = (kvorum_base::name::name_of(self.database, key), Ok(()));
+        kvorum_kv::page::each_part(&self.keyspace, &name, &mut |part| {
+            visited = visit(part);
+            visited.is_ok().then_some(())
+        });
+        Some(visited)
     }
 
     fn end_of(&self, told: i64) -> i64 {

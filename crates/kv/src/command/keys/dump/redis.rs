@@ -7,13 +7,13 @@
 use std::io;
 
 use kvorum_keyspace::collection::Kind;
-use kvorum_keyspace::{KeyAccess, ValueRef};
+use kvorum_keyspace::{KeyAccess, Rule, ValueRef};
 use kvorum_rdb::{self as rdb, Part, Version};
 
 use super::Restored;
 use crate::limits::{COMBINED_ELEMENTS_MAX, EXPANDED_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::types::ValueType;
-use crate::types::rdb::{Place, Source, is_timed, save};
+use crate::types::rdb::{Place, Sink, Source, is_extended, is_timed, save};
 
 /// Bytes of a payload around a long string: code, length, version and checksum.
 pub(super) const AROUND_STRING_BYTES: usize = 16;
@@ -39,9 +39,13 @@ impl Size {
             Part::Field(field, value, _) => (1, field.len() + value.len()),
             Part::Entry(_, words) => (1, words.iter().map(|word| word.len() + 1).sum()),
             // A stream keeps each of these twice.
-            Part::Consumer(name, _) | Part::Pending { consumer: name, .. } => (2, name.len()),
+            Part::Consumer(name, _) => (2, name.len()),
+            Part::Pending { consumer, .. } => (2, consumer.map_or(0, <[u8]>::len)),
+            Part::Request(producer, name, _) => (2, producer.len() + name.len()),
             Part::Counters(_) => (1, 0),
-            Part::Producers | Part::Foreign(_) | Part::TooLarge => (0, 0),
+            Part::Retention(..) | Part::RequestCounters(..) | Part::Foreign(_) | Part::TooLarge => {
+                (0, 0)
+            }
         };
         self.elements += elements;
         self.bytes += bytes;
@@ -65,6 +69,7 @@ pub(super) fn dumped(keyspace: &KeyAccess, value: ValueRef<'_>) -> Option<Vec<u8
     // The oldest version that holds the value.
     let version = match is_timed(value, clock) {
         true => Version::Redis74,
+        false if is_extended(value, clock) => Version::Redis88,
         false => Version::Common,
     };
     let mut size = Size::default();
@@ -97,9 +102,16 @@ pub(super) fn restored(keyspace: &KeyAccess, payload: &[u8]) -> Option<Restored<
         .filter(|found| found.rule.is_none_or(|rule| keyspace.follows(rule)))?;
     let (mut size, mut allowance) = (Size::default(), EXPANDED_BYTES_MAX);
     let restored = load(keyspace, value_type, &mut |sink| {
+        let (mut take, mut has_nameless) = (
+            |part: Part<'_>| size.admits(part).then(|| sink(part))?,
+            false,
+        );
         let read = rdb::read_value_within(value, encoding, &mut allowance, |part| {
-            let is_taken = size.admits(part) && sink(part).is_some();
-            is_taken.then_some(()).ok_or(Unsound)
+            let taken = match keyspace.follows(Rule::CommandsOf88) {
+                true => take(part),
+                false => take_simplified(part, &mut has_nameless, &mut take),
+            };
+            taken.ok_or(Unsound)
         });
         read.ok()
     });
@@ -113,6 +125,27 @@ pub(super) fn restored(keyspace: &KeyAccess, payload: &[u8]) -> Option<Restored<
     meter.on_bytes(4 * size.bytes);
     meter.on_places(2 * size.elements);
     restored
+}
+
+/// Takes a part at a level whose streams have no extension. A released entry goes to the consumer with the empty
+/// name; `has_nameless` says whether the last group has that consumer.
+fn take_simplified(mut part: Part<'_>, has_nameless: &mut bool, take: Sink<'_>) -> Option<()> {
+    match &mut part {
+        Part::Retention(..) | Part::Request(..) | Part::RequestCounters(..) => return Some(()),
+        Part::Group(..) => *has_nameless = false,
+        Part::Consumer([], _) => *has_nameless = true,
+        Part::Pending {
+            consumer: consumer @ None,
+            ..
+        } => {
+            if !std::mem::replace(has_nameless, true) {
+                take(Part::Consumer(b"", 0))?;
+            }
+            *consumer = Some(b"");
+        }
+        _ => {}
+    }
+    take(part)
 }
 
 fn load(keyspace: &KeyAccess, of: &ValueType, source: Source<'_>) -> Option<Restored<'static>> {
