@@ -116,8 +116,8 @@ pub(crate) fn deadline_of_restore(life: &[u8], options: &[&[u8]]) -> Result<Opti
         .transpose()
 }
 
-/// Leaves out the options of Redis 8 that change no entry. IDMP cannot stand beside the logged id, so its request
-/// gets a command of its own.
+/// Leaves out the options of Redis 8 that change no entry. IDMP cannot stand beside the logged id, so its
+/// request gets a command of its own.
 fn add_or_trim(words: &[&[u8]]) -> Result<Vec<ArgsBuf>> {
     let (mut plain, mut rest, mut sender) = (words[..2].to_vec(), &words[2..], None);
     while let Some(option) = rest.first() {

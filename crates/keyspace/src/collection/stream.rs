@@ -14,8 +14,8 @@
 //! | pending entry of a consumer | 3, group, 2, consumer, id | - |
 //! | released entry | 3, group, 3, number of the release | id, how often it was delivered |
 //!
-//! A released entry (XNACK) is pending with a consumer that does not exist, and has the number of its release in place of a
-//! time. The kinds from 4 on are those of the stream's [`Extension`].
+//! A released entry (XNACK) is pending with a consumer that does not exist, and has the number of its release
+//! in place of a time. The kinds from 4 on are those of the stream's [`Extension`].
 //!
 //! So an entry's index in the tree is its index in the stream, and every count is the difference of two
 //! indexes. No count is kept twice, and two splices delete a group with a million pending entries. A stream

@@ -469,8 +469,8 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     (
         &["xinfo|stream"],
         "The tree's keys and nodes are those that Redis would have for small entries. `FULL` tells at most \
-         10000 of each kind. The fields of Redis 8.8 appear once `IDMP`, `XCFGSET` or `XNACK` was used on the \
-         stream. With over 1000 producers, `iids-tracked` may count expired ids.",
+         10000 of each kind. The fields of Redis 8.8 appear once `IDMP`, `XCFGSET` or `XNACK` was used \
+         on the stream. With over 1000 producers, `iids-tracked` may count expired ids.",
     ),
     (
         &["object|encoding"],

@@ -12,8 +12,8 @@ use super::CollectionType;
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(crate) struct Place {
     /// The number of an element. In a stream the entries are followed by one number for the counters, and by
-    /// three for each group: itself, its consumers, its pending entries. A stream with an extension has a fourth
-    /// for the released entries, and two behind the groups for its retention and its requests.
+    /// three for each group: itself, its consumers, its pending entries. A stream with an extension has a
+    /// fourth for the released entries, and two behind the groups for its retention and its requests.
     pub(crate) step: u64,
     /// The number of a consumer, a released entry or a request, or the id of a pending entry.
     pub(crate) within: (u64, u64),

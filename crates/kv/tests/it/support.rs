@@ -376,11 +376,13 @@ fn stream_words(prng: &mut Prng, key: &str, other: &str) -> String {
         0..3 => format!("XGROUP CREATE {key} {group} 0 MKSTREAM"),
         3..6 => format!("XREADGROUP GROUP {reader} COUNT {count} STREAMS {key} {other} > 0"),
         6 => format!("XREADGROUP GROUP {reader} STREAMS {key} >"),
-        7 if count % 2 == 0 => format!(
+        7 if count.is_multiple_of(2) => format!(
             "XNACK {key} {group} SILENT IDS {}{ids}",
             ids.matches(' ').count()
         ),
-        8 if count % 2 == 0 => format!("XIDMPRECORD {key} {group} i{} 5-{count}", count % 7),
+        8 if count.is_multiple_of(2) => {
+            format!("XIDMPRECORD {key} {group} i{} 5-{count}", count % 7)
+        }
         7 | 8 => format!("XACK {key} {group}{ids}"),
         9 => format!("XCLAIM {key} {reader} 0{ids} FORCE"),
         10 => format!("XAUTOCLAIM {key} {reader} 50 0 COUNT {count}"),

@@ -91,6 +91,17 @@ impl<'a> Builder<'a> {
                 self.add_placeholders(counters.last)?;
                 self.set_counters(counters.added.max(self.trimmed + self.len))
             }
+            // The outline has told of these.
+            Part::Foreign(_) | Part::TooLarge => return Ok(()),
+            _ => return self.put_behind_counters(part),
+        };
+        (self.run)(command)
+    }
+
+    /// Takes a part of a stream's groups or producers.
+    fn put_behind_counters(&mut self, part: Part<'_>) -> Result<()> {
+        let name = self.name;
+        let command = match part {
             Part::Group(group, last, read) => {
                 self.group = group.to_vec();
                 let read = read.map_or(text(&-1), |read| text(&read));
@@ -146,9 +157,7 @@ impl<'a> Builder<'a> {
                 words(&[b"XIDMPRECORD", name, producer, request, &text(&id)])
             }
             // No command sets the counters of requests, or records one beyond the last id.
-            Part::Request(..) | Part::RequestCounters(..) => return Ok(()),
-            // The outline has told of these.
-            Part::Foreign(_) | Part::TooLarge => return Ok(()),
+            _ => return Ok(()),
         };
         (self.run)(command)
     }

@@ -396,7 +396,8 @@ impl Replica<'_> {
                     self.queue_in(database, &Vec::from_iter(command.iter().map(Vec::as_slice)))?;
                 }
             }
-            // Redis refuses the request of a trimmed entry, and a replica may stop at an error of its primary.
+            // Redis refuses the request of a trimmed entry, and a replica may stop at an error of its
+            // primary.
             None if words[0] == b"XIDMPRECORD" => {
                 let script: [&[u8]; 3] = [
                     b"EVAL",

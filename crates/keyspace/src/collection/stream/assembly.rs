@@ -130,7 +130,8 @@ impl Assembly {
             (self.of_groups).push((producer_key(producer, *newest), Vec::new()));
         }
         self.of_groups.sort_unstable();
-        // Two groups of one name have one key, and so have two deliveries of one entry, or two equal requests.
+        // Two groups of one name have one key, and so have two deliveries of one entry, or two equal
+        // requests.
         let is_sound = self.of_groups.is_sorted_by(|one, next| one.0 < next.0)
             && self.last_entry <= Some(head.last)
             && head.deleted <= head.last

@@ -285,8 +285,8 @@ impl StreamEdit<'_, '_> {
         self.change_extension(|all| all.duplicates = all.duplicates.wrapping_add(1));
     }
 
-    /// Remembers a request in place of one with the same name. If its producer then has too many, the one with
-    /// the smallest id is forgotten.
+    /// Remembers a request in place of one with the same name. If its producer then has too many, the one
+    /// with the smallest id is forgotten.
     pub fn remember(&mut self, request: Request<'_>) {
         let producer = request.producer;
         let extension = self.change_extension(|all| all.added = all.added.wrapping_add(1));

@@ -164,8 +164,8 @@ pub(super) fn dump(
     Ok(())
 }
 
-/// Shows all parts of a key's value, for a keyspace in the caller's own process. `None` if the key is absent or
-/// `each` stops.
+/// Shows all parts of a key's value, for a keyspace in the caller's own process. `None` if the key is absent
+/// or `each` stops.
 pub fn each_part(
     keyspace: &Keyspace,
     name: &[u8],

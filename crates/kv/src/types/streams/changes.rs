@@ -251,7 +251,8 @@ impl<'a> Edit<'a, '_> {
         })
     }
 
-    /// No command forgets one request. The consumer drops those by itself that have expired or were pushed out.
+    /// No command forgets one request. The consumer drops those by itself that have expired or were pushed
+    /// out.
     fn record_requests(&mut self) -> Flow {
         let (mut old, new, retention) = (self.old, self.new, self.new.retention());
         if old.extension().or(new.extension()).is_none() {

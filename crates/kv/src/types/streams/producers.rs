@@ -119,8 +119,8 @@ fn apply_xcfgset(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies
     Ok(())
 }
 
-/// It takes more than Redis does, since a copy must follow its source without seeing every step: the entry may
-/// be trimmed by now, and a later entry replaces one whose request the source has forgotten meanwhile.
+/// It takes more than Redis does, since a copy must follow its source without seeing every step: the entry
+/// may be trimmed by now, and a later entry replaces one whose request the source has forgotten meanwhile.
 fn apply_xidmprecord(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) -> Done {
     let (producer, name, id) = (args.get(1), args.get(2), parse_id(args.get(3))?);
     if producer.is_empty() {

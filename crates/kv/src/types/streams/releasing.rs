@@ -1,7 +1,7 @@
 //! XNACK: a consumer gives pending entries back to its group.
 //!
-//! A *released* entry stays pending without a consumer, and counts as idle for any time. XREADGROUP with CLAIM
-//! takes such entries first, in the order of their release, so one that keeps failing starves no other.
+//! A *released* entry stays pending without a consumer, and counts as idle for any time. XREADGROUP with
+//! CLAIM takes such entries first, in the order of their release, so one that keeps failing starves no other.
 
 use kvorum_keyspace::collection::stream::Id;
 use kvorum_keyspace::{KeyAccess, Rule};

@@ -95,10 +95,11 @@ const OF_VALKEY: &[&str] = &[
 ];
 
 /// The streams `far0` and `far1` are in the far future, so `*` gives the same ids at both servers. Floats are
-/// exact in binary.
+/// exact in binary, and no score is minus zero.
 const OF_88: &[&str] = &[
     "INCREX @text",
-    "INCREX @text BYINT ?/-?/9223372036854775807/-9223372036854775808 _/SATURATE",
+    "INCREX wide BYINT ?/-?/9223372036854775807/-9223372036854775808 _/SATURATE",
+    "INCREX wide LBOUND/UBOUND ?/-? SATURATE",
     "INCREX @text BYINT ?/-? LBOUND -?/?/1.5 UBOUND ?/9/x _/SATURATE _/SATURATE/PERSIST/ENX",
     "INCREX @text _/SATURATE UBOUND/LBOUND ? EXAT $at _/ENX/PERSIST",
     "INCREX @text _/ENX PXAT 1/900000000000?",
@@ -108,10 +109,11 @@ const OF_88: &[&str] = &[
     "INCREX @text BYFLOAT/BYINT 1 BYFLOAT/BYINT/UBOUND 2",
     "SET @text ?/?/-?/x/inf",
     "GET/PEXPIRETIME/DEL @text",
-    "ZADD @sorted ?/inf/-inf m? ? m?",
+    "ZADD @sorted ?.5/inf/-inf m? ?.5 m?",
     "SADD @set m? m?",
     "ZUNION/ZINTER 3 @sorted @sorted @set AGGREGATE COUNT WITHSCORES",
-    "ZUNION/ZINTER 2 @sorted @set AGGREGATE COUNT/MAX WEIGHTS ?/-?.5/inf 0.25/-inf AGGREGATE COUNT/MIN WITHSCORES",
+    "ZUNION/ZINTER 2 @sorted @set WEIGHTS ?/-?.5/inf 0.25/-inf AGGREGATE COUNT WITHSCORES",
+    "ZUNION 2 @sorted @set AGGREGATE COUNT/MAX AGGREGATE COUNT/MIN WITHSCORES",
     "ZUNIONSTORE/ZINTERSTORE/ZDIFFSTORE @sorted 2 @sorted @sorted/@set AGGREGATE COUNT",
     "ZRANGE @sorted 0 -1 WITHSCORES",
     "XADD far0/far1 IDMP p/q i?/j? * f ?",

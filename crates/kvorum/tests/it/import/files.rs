@@ -199,6 +199,11 @@ fn the_files_of_every_server_come_over_and_go_back() {
             }
             if server == "redis-8.8" {
                 assert_eq!(report["unsupported"]["array"], json!(["newer:array"]));
+                // The export for Redis 7.2 gives the released entry to the consumer with the empty name.
+                assert!(ask::<bool>(
+                    router,
+                    "XGROUP CREATECONSUMER newer:stream readers "
+                ));
             }
             let mut found = everything(stage.router.port);
             assert_same(&found, &exported(address));

@@ -28,7 +28,8 @@ const PROBE: &str = "redis.call('COPY', KEYS[1], KEYS[2], 'REPLACE')
         {unpack(redis.call('XINFO', 'STREAM', KEYS[2]), 15, 22)},
         redis.call('XADD', KEYS[2], 'IDMP', 'p', 'kept', '*', 'f', 'v'),
         redis.call('XADD', KEYS[2], 'IDMPAUTO', 'p', '*', 'b', 2, 'a', 1),
-        redis.call('XREADGROUP', 'GROUP', 'g', 'd', 'COUNT', 1, 'CLAIM', 9e5, 'STREAMS', KEYS[2], '>')[1][2][1][1]}
+        redis.call('XREADGROUP', 'GROUP', 'g', 'd', 'COUNT', 1, 'CLAIM', 9e5,
+            'STREAMS', KEYS[2], '>')[1][2][1][1]}
     redis.call('DEL', KEYS[2])
     return seen";
 

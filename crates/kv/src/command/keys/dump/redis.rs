@@ -127,8 +127,8 @@ pub(super) fn restored(keyspace: &KeyAccess, payload: &[u8]) -> Option<Restored<
     restored
 }
 
-/// Takes a part at a level whose streams have no extension. A released entry goes to the consumer with the empty
-/// name; `has_nameless` says whether the last group has that consumer.
+/// Takes a part at a level whose streams have no extension. A released entry goes to the consumer with the
+/// empty name; `has_nameless` says whether the last group has that consumer.
 fn take_simplified(mut part: Part<'_>, has_nameless: &mut bool, take: Sink<'_>) -> Option<()> {
     match &mut part {
         Part::Retention(..) | Part::Request(..) | Part::RequestCounters(..) => return Some(()),
