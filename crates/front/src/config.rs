@@ -33,6 +33,8 @@ pub struct Config {
     pub client_ids_above: u64,
     /// While unanswered requests have more bytes, each client may have only a few; `None` for any number.
     pub buffer_bytes: Option<usize>,
+    /// The memory of the whole process, which bounds the size of a request; `None` if it is not known.
+    pub memory_bytes: Option<u64>,
     /// The flag `--local-reads`.
     pub staleness: Staleness,
     /// Its bug, in a build for tests.

@@ -33,6 +33,8 @@ pub(crate) struct Env {
     pub(crate) ranges: Arc<RangeTable>,
     /// The cluster is known to take no bursts yet.
     pub(crate) is_upgrading: bool,
+    /// The cluster is known not to follow [`kvorum_kv::Rule::LargeValues`] yet.
+    pub(crate) lacks_large_values: bool,
     pub(crate) counters: Counters,
     pub(crate) rates: Rates,
     pub(crate) effects: Vec<Effect>,

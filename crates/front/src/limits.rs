@@ -3,14 +3,20 @@
 //! Clients' connections are counted by the shell, which refuses those beyond its limit as Redis does.
 
 use kvorum_kv::limits::VALUE_BYTES_MAX;
-use kvorum_resp::InputLimits;
 
-/// What one request may be. A larger one is read, dropped and answered with an error.
-pub const INPUT_LIMITS: InputLimits = InputLimits {
-    args_max: 8 << 20,
-    bulk_bytes_max: VALUE_BYTES_MAX as u32,
-    request_bytes_max: 2 * VALUE_BYTES_MAX as u32,
-};
+/// The arguments of one request. A request with more is read, dropped and answered with an error.
+pub(crate) const ARGS_MAX: u32 = 8 << 20;
+
+/// A value has at most the memory of the process divided by this, whatever `proto-max-bulk-len` says: a node
+/// holds about five copies of it for a moment.
+pub(crate) const VALUE_MEMORY_DIVISOR: u64 = 8;
+
+/// The same for the default of that setting, and for all large requests of clients together.
+pub(crate) const LARGE_REQUESTS_MEMORY_DIVISOR: u64 = 16;
+
+/// The most bytes of those requests together, so that others find room in [`REQUEST_BYTES_MAX`]. One may always
+/// go on, and further ones wait.
+pub(crate) const LARGE_REQUESTS_BYTES_MAX: usize = REQUEST_BYTES_MAX / 2;
 
 /// Requests of a one-Redis client that are not answered. Beyond it the client's input is kept and
 /// its connection not read: TCP tells the client.

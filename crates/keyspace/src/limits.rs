@@ -6,8 +6,8 @@ use kvorum_base::slot::SLOT_COUNT;
 /// megabytes is a value in the wrong place. Refused with an error reply before anything is proposed.
 pub const KEY_BYTES_MAX: usize = 64 * 1024;
 
-/// The longest string in one piece, in bytes: what one entry of the log can carry without silencing a
-/// 100 Mbit/s link for seconds. Refused with Redis's own text for too long strings.
+/// The longest string in one piece, in bytes, and what one entry of the log can carry without silencing a
+/// 100 Mbit/s link for seconds. Before [`crate::Rule::LargeValues`] no argument is longer.
 pub const VALUE_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// How long a string may grow, as in Redis: 2^32 bits. Refused in its words.

@@ -7,12 +7,19 @@
 pub use kvorum_keyspace::limits::{
     BORROWED_BYTES_MAX, FENCE_LIFE_MS_MAX, FENCE_NAME_BYTES_MAX, FENCES_MAX, KEY_BYTES_MAX,
     KEY_OVERHEAD_BYTES, LOAN_BYTES_MAX, SESSION_COUNT_BITS, SESSION_LIFE_MS_DEFAULT,
-    SESSION_LIFE_MS_MAX, SESSION_ROWS_MAX, SESSION_WINDOW, SESSIONS_MAX, UNITS_PER_MS,
-    VALUE_BYTES_MAX, VIEW_LIFE_MS_MAX, VIEW_NAME_BYTES_MAX, VIEWS_MAX,
+    SESSION_LIFE_MS_MAX, SESSION_ROWS_MAX, SESSION_WINDOW, SESSIONS_MAX, STRING_BYTES_MAX,
+    UNITS_PER_MS, VALUE_BYTES_MAX, VIEW_LIFE_MS_MAX, VIEW_NAME_BYTES_MAX, VIEWS_MAX,
 };
 pub(crate) use kvorum_keyspace::limits::{
     ELEMENT_UNITS, KEYLESS_UNITS, LISTED_MEMBERS_MAX, PASSED_UNITS, PLACE_UNITS, REMOVED_AT_ONCE,
 };
+
+/// The most bytes of a client's request, of a script's command, and of a payload of DUMP, whatever
+/// `proto-max-bulk-len` says. Any element then fits a reply and a page of a backup, with what surrounds it.
+pub const WRITE_BYTES_MAX: usize = 500 << 20;
+
+/// The default of `proto-max-bulk-len`, where memory allows it.
+pub const BULK_BYTES_DEFAULT: usize = 128 << 20;
 
 /// The keys that one step of FLUSHDB looks at, beside other databases: about a millisecond, for which the
 /// other writers of each node wait. A slot is never divided.
@@ -181,9 +188,11 @@ pub(crate) const PENDING_LET_GO_MAX: u64 = 100_000;
 /// they would take longer than a primary may be silent.
 pub(crate) const COMBINED_ELEMENTS_MAX: u64 = 2_000_000;
 
-/// How many bytes the compressed strings of one payload expand to: a few bytes can stand for many, and every
-/// replica expands them in one step. RESTORE refuses more in Redis's words for bad data.
-pub(crate) const EXPANDED_BYTES_MAX: u64 = VALUE_BYTES_MAX as u64;
+/// A payload of at most so many bytes holds at most [`VALUE_BYTES_MAX`], since LZF expands less than 128-fold.
+pub(crate) const SMALL_PAYLOAD_BYTES_MAX: usize = VALUE_BYTES_MAX / 128;
+
+/// The copies of a large value that DUMP or RESTORE holds in its working memory.
+pub(crate) const PAYLOAD_COPIES: u64 = 3;
 
 /// A longer word in a script's KEYS is probably data. It is borrowed only once the script uses it as a key.
 pub(crate) const LIKELY_KEY_BYTES_MAX: usize = 1024;

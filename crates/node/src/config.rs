@@ -10,8 +10,8 @@ use kvorum_front::LinkKeys;
 use kvorum_shard::precautions::Precautions;
 
 use crate::limits::{
-    ENTRY_BYTES_MAX, ENTRY_BYTES_TARGET, ENTRY_OVERHEAD_BYTES, RANGE_BUSY_PER_SECOND,
-    RANGE_BYTES_MAX, RANGE_QUIET_SECONDS, RANGE_SAMPLES, WALK_KEYS,
+    BUFFER_DIVISOR, ENTRY_BYTES_MAX, ENTRY_BYTES_TARGET, ENTRY_OVERHEAD_BYTES,
+    RANGE_BUSY_PER_SECOND, RANGE_BYTES_MAX, RANGE_QUIET_SECONDS, RANGE_SAMPLES, WALK_KEYS,
 };
 
 /// The highest level that this program can apply.
@@ -141,6 +141,7 @@ impl Config {
             incarnation: u64::from_le_bytes(std::array::from_fn(|at| drawn[at])),
             client_ids_above: self.node.0 * CLIENT_IDS_PER_NODE,
             buffer_bytes: usize::try_from(self.buffer_bytes).ok(),
+            memory_bytes: self.buffer_bytes.checked_mul(BUFFER_DIVISOR),
             staleness: self.staleness,
             planted: self.planted,
         }

@@ -19,6 +19,7 @@
 use std::sync::Arc;
 
 use kvorum_front::{self as front, Front};
+use kvorum_kv::Rule;
 
 use crate::background::{Chore, Foreground, WINDOW_TICKS};
 use crate::clients::Clients;
@@ -31,7 +32,7 @@ use crate::status::Status;
 use crate::store::Store;
 use crate::store::backend::cluster_commands::EncodedMaps;
 use crate::store::backend::questions::leaderships;
-use crate::store::backend::reach::takes_bursts;
+use crate::store::backend::reach::is_followed;
 use crate::topology::voter_nodes;
 
 /// All groups and clients of one machine, as a state machine.
@@ -52,7 +53,7 @@ impl Node {
         let mut clients = Clients::new(&store.env.config);
         store.follow_policies(&clients.front);
         store.follow_hold(&clients.front);
-        (clients.front).set_bursts(takes_bursts(&store.groups, &store.env, &store.shared.peers));
+        tell_rules(&store, &mut clients.front);
         clients.front.set_led(Vec::new());
         Self {
             store,
@@ -109,7 +110,7 @@ impl Node {
                 store.follow_catalog(front);
                 store.follow_hold(front);
                 front.take_ranges(&store.env.ranges);
-                front.set_bursts(takes_bursts(&store.groups, &store.env, &store.shared.peers));
+                tell_rules(store, front);
                 front.set_led(leaderships(&store.groups, &store.shared.log));
                 store.tell_health(front);
                 store.watch_links(front);
@@ -370,4 +371,11 @@ fn pace_background(store: &mut Store, front: &mut front::Front) {
         took_us,
         applied,
     });
+}
+
+/// Tells the front end which of the rules that concern it the cluster follows.
+fn tell_rules(store: &Store, front: &mut Front) {
+    let follows = |rule| is_followed(rule, &store.groups, &store.env, &store.shared.peers);
+    front.set_bursts(follows(Rule::Bursts));
+    front.set_large_values(follows(Rule::LargeValues));
 }

@@ -4,7 +4,7 @@ use std::io::BufRead;
 
 use crate::Error;
 use crate::input::Input;
-use crate::limits::{PIECE_BYTES_MAX, WORDS_MAX};
+use crate::limits::{STRING_BYTES_MAX, WORDS_MAX};
 
 const MALFORMED: &str = "a command is malformed";
 
@@ -62,7 +62,7 @@ impl<R: BufRead> Commands<R> {
             self.expect(*b"$")?;
             let len = self.length()?;
             bytes = bytes.saturating_add(len);
-            match bytes <= PIECE_BYTES_MAX && at < WORDS_MAX {
+            match bytes <= STRING_BYTES_MAX && at < WORDS_MAX {
                 true => words.extend(self.input.bytes(len)?),
                 false => self.input.skip(len)?,
             }

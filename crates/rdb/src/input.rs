@@ -12,7 +12,7 @@ use crc::{Digest, Table};
 
 use crate::Error;
 use crate::code::{CHECKSUM, COMPRESSED, NUMBER_32, NUMBER_64};
-use crate::limits::PIECE_BYTES_MAX;
+use crate::limits::{PIECE_BYTES_MAX, STRING_BYTES_MAX};
 use crate::lzf::expand;
 
 pub(crate) struct Input<R> {
@@ -30,7 +30,7 @@ impl<R: BufRead> Input<R> {
             from,
             offset: 0,
             allowance: None,
-            bytes_max: PIECE_BYTES_MAX,
+            bytes_max: STRING_BYTES_MAX,
             digest: CHECKSUM.digest(),
         }
     }
@@ -134,7 +134,7 @@ impl<R: BufRead> Input<R> {
     pub(crate) fn string_within(&mut self, bytes_max: u64) -> Result<Option<Vec<u8>>, Error> {
         self.bytes_max = bytes_max;
         let string = self.string();
-        self.bytes_max = PIECE_BYTES_MAX;
+        self.bytes_max = STRING_BYTES_MAX;
         string
     }
 

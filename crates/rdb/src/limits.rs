@@ -1,10 +1,11 @@
 //! Every limit of the readers. A value beyond one is passed over, and the caller gets
 //! [`Part::TooLarge`](crate::Part::TooLarge).
 
-/// The longest string, packed collection or command that is held: as much as a request to kvorum may have.
+/// The most bytes that are reserved for a length which the input only claims, and the longest document that
+/// is made of CBOR.
 pub const PIECE_BYTES_MAX: u64 = 64 << 20;
 
-/// The longest string that is a whole value in a file: as long as in Redis.
+/// The longest string, element, packed collection or command that is held: as long as in Redis.
 pub const STRING_BYTES_MAX: u64 = 512 << 20;
 
 /// Words of one command or one entry of a stream: as many as a request to kvorum may have.
@@ -13,7 +14,7 @@ pub const WORDS_MAX: u64 = 1 << 20;
 /// Pending entries of one group. The file names their consumers only after all of them, so they are held.
 pub const PENDING_MAX: u64 = 1 << 22;
 
-/// The most memory that a reader takes, beside one such string. It follows from the limits above.
+/// The most memory that a reader takes, beside the strings of one element. It follows from the limits above.
 pub const MEMORY_BYTES_MAX: usize = 512 << 20;
 
 /// The bits of a Bloom filter, in bytes. Its header is spread among them, so they are held like a string.

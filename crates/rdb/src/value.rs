@@ -3,7 +3,6 @@
 use std::io::BufRead;
 
 use crate::input::Input;
-use crate::limits::STRING_BYTES_MAX;
 use crate::module::Module;
 use crate::packed::{Packed, Packing};
 use crate::part::Visit;
@@ -125,7 +124,7 @@ impl Encoding {
         match self.layout {
             Layout::String => visit(
                 input
-                    .string_within(STRING_BYTES_MAX)?
+                    .string()?
                     .as_deref()
                     .map_or(Part::TooLarge, Part::Text),
             ),

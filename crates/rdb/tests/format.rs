@@ -218,7 +218,7 @@ fn each_dialect_has_its_own_length_behind_a_text() {
 #[test]
 fn a_string_beyond_the_limit_is_passed_over() {
     let long = b"REDIS0009\0\x01k\x80\x20\0\0\x01".chain(io::repeat(0).take((512 << 20) + 1));
-    let member = b"\x02\x01m\x01\x80\x04\0\0\x01".chain(io::repeat(0).take((64 << 20) + 1));
+    let member = b"\x02\x01m\x01\x80\x20\0\0\x01".chain(io::repeat(0).take((512 << 20) + 1));
     // This one claims to unpack to 4 GiB.
     let compressed = &b"\0\x01l\xc3\x01\x80\xff\xff\xff\xff\0"[..];
     let all = long.chain(member).chain(compressed).chain(END);

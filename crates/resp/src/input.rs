@@ -293,6 +293,7 @@ pub fn fuzz(data: &[u8]) {
         args_max: 1000,
         bulk_bytes_max: 100_000,
         request_bytes_max: 200_000,
+        advice: "",
     };
     for authenticated in [false, true] {
         let whole = requests(&limits, authenticated, &mut std::iter::once(stream));

@@ -38,6 +38,8 @@ pub struct InputLimits {
     pub bulk_bytes_max: u32,
     /// All of it, headers included, in bytes.
     pub request_bytes_max: u32,
+    /// The end of the error: why the limits are lower than their setting, if they are.
+    pub advice: &'static str,
 }
 
 impl InputLimits {
@@ -49,10 +51,11 @@ impl InputLimits {
         };
         format!(
             "ERR the request is too large and was not run: a value has at most {} (proto-max-bulk-len), \
-             a request at most {} and {} arguments",
+             a request at most {} and {} arguments{}",
             size(self.bulk_bytes_max),
             size(self.request_bytes_max),
-            self.args_max
+            self.args_max,
+            self.advice
         )
     }
 }
@@ -64,6 +67,7 @@ impl Default for InputLimits {
             args_max: 1024 * 1024,
             bulk_bytes_max: 32 * 1024 * 1024,
             request_bytes_max: 64 * 1024 * 1024,
+            advice: "",
         }
     }
 }

@@ -10,6 +10,7 @@
 //! | `steps` | the steps of loans, and commands that can be taken back |
 //! | `format`, `draft` | entries, snapshots and replies as bytes |
 //! | `moves`, `orders`, `limits`, `bugs` | the state beside the keyspace; limits; planted bugs |
+//! | `rope` | bytes that arrive in many entries |
 
 pub mod bugs;
 mod draft;
@@ -20,6 +21,7 @@ mod move_steps;
 pub mod moves;
 mod orders;
 pub mod precautions;
+mod rope;
 mod shard;
 mod steps;
 mod summary;
@@ -27,6 +29,7 @@ mod summary;
 pub use draft::Draft;
 pub use execution::{Executed, Logged, NotServed, Runner, each_logged};
 pub use orders::{Taken, members_of};
+pub use rope::Rope;
 pub use shard::apply::{CommandState, Decision, Host};
 pub use shard::offload::{Applied, ApplyJob, CommandResult};
 pub use shard::{Shard, Whole};

@@ -1,12 +1,15 @@
 //! Applies the entries of [moves](crate::moves). An entry that does not fit its move's phase is a no-op.
 
+use bytes::Bytes;
 use kvorum_base::{GroupId, MoveId, Planted, Reader, SlotSet};
 use kvorum_kv::Keyspace;
 
 use crate::bugs;
 use crate::format::delta::read_change;
+use crate::format::entry::VARINT_BYTES_MAX;
 use crate::format::moves::{MoveEntry, Piece, StreamSummary};
 use crate::moves::{Ended, Incoming, Moves, Outgoing, Sealed};
+use crate::rope::Rope;
 use crate::steps::may_seal;
 
 impl Moves {
@@ -108,7 +111,7 @@ impl Moves {
                 from: piece.from,
                 attempt,
                 next: 0,
-                partial: Vec::new(),
+                partial: Rope::default(),
                 broken: false,
             };
             self.incoming.insert(id, into);
@@ -120,8 +123,12 @@ impl Moves {
             return false;
         }
         into.next += 1;
-        let mut joined = std::mem::take(&mut into.partial);
-        joined.extend_from_slice(piece.bytes);
+        into.partial.push(Bytes::copy_from_slice(piece.bytes));
+        if lacks_rest(&into.partial) {
+            return true;
+        }
+        let mut joined = Vec::new();
+        std::mem::take(&mut into.partial).put(&mut joined);
         let mut reader = Reader::new(&joined);
         while let Some(change) = whole_block(&mut reader) {
             let mut change = Reader::new(change);
@@ -131,7 +138,7 @@ impl Moves {
                 keyspace.stage(&into.slots, change);
             }
         }
-        into.partial = reader.rest().to_vec();
+        into.partial = Rope::of(reader.rest());
         true
     }
 
@@ -230,6 +237,14 @@ impl Moves {
         self.ended = self.ended.split_off(&below);
         true
     }
+}
+
+/// Whether the first block of a stream goes on in later pieces. A long element fills thousands of them.
+fn lacks_rest(stream: &Rope) -> bool {
+    let head = Vec::from_iter(stream.bytes().take(VARINT_BYTES_MAX));
+    let mut reader = Reader::new(&head);
+    (reader.varint("length of a change"))
+        .is_ok_and(|len| len > (stream.len() - reader.position()) as u64)
 }
 
 /// The next block of a stream, if all of it is there.

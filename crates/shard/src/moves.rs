@@ -33,6 +33,8 @@ use std::collections::BTreeMap;
 use kvorum_base::{GroupId, MoveId, Slot, SlotSet, UnixMillis};
 use kvorum_kv::Keyspace;
 
+use crate::rope::Rope;
+
 /// An open move of which this group is the source.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Outgoing {
@@ -63,7 +65,7 @@ pub struct Incoming {
     /// The number of the next expected piece.
     pub next: u64,
     /// The beginning of a change of which the rest is in the next piece.
-    pub partial: Vec<u8>,
+    pub partial: Rope,
     /// The staged stream is complete but does not match the sealed slots, so the source must restart it.
     pub broken: bool,
 }

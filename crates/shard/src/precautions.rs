@@ -191,6 +191,7 @@ impl Description {
 pub fn concerns_other_shards(entry: &Entry, from: Place) -> bool {
     match entry::content(entry) {
         Content::Move(step) => !matches!(step, MoveEntry::Stage(_)),
+        Content::Part(part) => part.has_steps,
         Content::Commands(mut commands) => {
             while entry.index == from.index
                 && commands.place() < from.offset as usize

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use kvorum_base::SlotSet;
 use kvorum_base::slot::slot_of_key;
 use kvorum_client::{Link, Places, reply_text};
+use kvorum_kv::limits::WRITE_BYTES_MAX;
 use kvorum_resp::answer::Elements;
 use kvorum_resp::request::put_words;
 use kvorum_tls::Tls;
@@ -16,7 +17,6 @@ use crate::libraries::{self, Libraries};
 use crate::plain::{PlainType, words_of};
 use crate::report::Report;
 use crate::store::number;
-use crate::target::longest_word;
 use crate::units::now_ms;
 
 /// Keys that are asked for at once.
@@ -596,7 +596,7 @@ impl<'a> Reader<'a> {
                     bytes,
                     is_large: match kind.is_string() {
                         // Room for more, which servers keep with strings, is no more than that.
-                        true => bytes > 2 * longest_word(),
+                        true => bytes > 2 * WRITE_BYTES_MAX as u64,
                         false => !kind.is_single() && bytes > PART_BYTES,
                     },
                 }),

@@ -7,7 +7,7 @@ use std::fmt;
 
 use kvorum_client::Runtime;
 use kvorum_kv::command::{refused, table};
-use kvorum_kv::limits::KEY_BYTES_MAX;
+use kvorum_kv::limits::{BULK_BYTES_DEFAULT, KEY_BYTES_MAX};
 use kvorum_kv::types::ValueType;
 use kvorum_tls::Tls;
 use serde::Serialize;
@@ -20,7 +20,6 @@ use crate::plain::words_of;
 use crate::progress::Progress;
 use crate::report::{Named, Report, name_of};
 use crate::source::{Head, Load, Reader, Source};
-use crate::target::is_too_long;
 use crate::units::amount;
 
 /// Commands that servers send to each other, so that no program misses them.
@@ -118,7 +117,9 @@ impl Survey {
                     "keys are in databases above 15"
                 }
                 None if key.len() > KEY_BYTES_MAX => "keys have a name of over 64 KiB",
-                None if is_too_long => "keys have a value or an element of over 32 MiB",
+                None if is_too_long => {
+                    "keys have a value or an element of over 128 MiB: raise proto-max-bulk-len"
+                }
                 None => return,
             };
             self.refused
@@ -164,6 +165,12 @@ fn why_refused(name: &str) -> Option<&'static str> {
     // Some commands read their subcommand as an argument.
     let is_known = table::lookup(container).is_some_and(|spec| spec.subcommands.is_empty());
     reason.or((!is_known).then_some("kvorum does not know it"))
+}
+
+/// Whether a word is longer than a cluster takes by default.
+fn is_too_long(words: &[&[u8]]) -> bool {
+    const _: () = assert!(BULK_BYTES_DEFAULT == 128 << 20, "the text says so");
+    words.iter().any(|word| word.len() > BULK_BYTES_DEFAULT)
 }
 
 async fn has_long_element(source: &mut Source, head: &Head) -> Result<bool> {

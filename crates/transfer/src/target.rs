@@ -13,9 +13,8 @@ use std::time::{Duration, Instant};
 
 use kvorum_base::slot::{SLOT_COUNT, slot_of_key};
 use kvorum_client::{Cluster, Login, Purpose, Request, reply_text};
-use kvorum_kv::limits::KEY_BYTES_MAX;
+use kvorum_kv::limits::{KEY_BYTES_MAX, WRITE_BYTES_MAX};
 use kvorum_kv::ranges::is_among;
-use kvorum_resp::InputLimits;
 use kvorum_resp::answer::{Element, Elements};
 
 use crate::error::{Error, Result, failed};
@@ -485,14 +484,10 @@ fn refusal(text: String) -> Result<Put> {
     }
 }
 
-/// Whether some of these words are longer than a request may have them.
+/// Whether some of these words are longer than any cluster takes. For shorter ones the cluster decides, and its
+/// refusal names `proto-max-bulk-len`.
 pub(crate) fn is_too_long(words: &[&[u8]]) -> bool {
-    words.iter().any(|word| word.len() as u64 > longest_word())
-}
-
-/// The longest string or element, in bytes.
-pub(crate) fn longest_word() -> u64 {
-    u64::from(InputLimits::default().bulk_bytes_max)
+    words.iter().any(|word| word.len() > WRITE_BYTES_MAX)
 }
 
 fn is_len(reply: &[u8], len: usize) -> bool {

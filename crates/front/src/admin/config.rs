@@ -12,10 +12,11 @@ use super::info::{Nodes, port_for};
 use crate::acl::Acl;
 use crate::bugs;
 use crate::catalog::Change;
+use crate::connection::large::bulk_setting;
 use crate::context::Context;
 use crate::event::{Effect, PortMode};
 use crate::info::field;
-use crate::limits::{DENIALS_MAX, INPUT_LIMITS};
+use crate::limits::DENIALS_MAX;
 use crate::outcome::SYNTAX;
 use crate::policy::Policy;
 use crate::pubsub::PubSub;
@@ -23,8 +24,8 @@ use crate::request::Call;
 use crate::settings::notifications::Notifications;
 use crate::settings::output_limits::OutputLimits;
 use crate::settings::{
-    DATABASE_POLICIES, LOCAL_READS, NOTIFICATIONS, OF_NODES, OUTPUT_LIMITS, PIPELINE_ORDERS,
-    POLICY, SETTINGS, Setting, Tuning, UNSET, row_in, row_of_staleness,
+    BULK_LEN, DATABASE_POLICIES, LOCAL_READS, NOTIFICATIONS, OF_NODES, OUTPUT_LIMITS,
+    PIPELINE_ORDERS, POLICY, SETTINGS, Setting, Tuning, UNSET, row_in, row_of_staleness,
 };
 use crate::statistics::slow;
 use crate::users::DEFAULT;
@@ -40,12 +41,11 @@ const FIXED: [(&str, &str); 4] = [
     ("save", ""),
 ];
 
-const IMMUTABLE: [&str; 5] = [
+const IMMUTABLE: [&str; 4] = [
     "cluster-enabled",
     "cluster-node-timeout",
     "databases",
     "port",
-    "proto-max-bulk-len",
 ];
 
 type Settings = BTreeMap<&'static str, String>;
@@ -93,10 +93,7 @@ fn settings(cx: &Context, nodes: &Nodes<'_>, call: &Call<'_>) -> Settings {
         (OUTPUT_LIMITS, cx.clients.output_limits.to_string()),
         ("pipeline-order", PIPELINE_ORDERS[0].to_owned()),
         ("port", port.to_string()),
-        (
-            "proto-max-bulk-len",
-            INPUT_LIMITS.bulk_bytes_max.to_string(),
-        ),
+        (BULK_LEN, bulk_setting(&cx.env).to_string()),
         ("slowlog-log-slower-than", slow::SLOW_US.to_string()),
         ("slowlog-max-len", slow::ENTRIES_MAX.to_string()),
         ("snapshot-bandwidth", UNSET.to_owned()),

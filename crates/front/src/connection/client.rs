@@ -92,6 +92,8 @@ pub(crate) struct Client {
     pub(crate) request_bytes: usize,
     /// The front end was over its [`crate::Config::buffer_bytes`] when it last read this client.
     pub(crate) is_rationed: bool,
+    /// Its unfinished request is large, and waits for a [permit](super::large).
+    pub(super) awaits_permit: bool,
     pub(crate) backlog: Backlog,
     pub(super) pending: Pending,
     /// It is closed once all that it has sent is answered.
@@ -129,6 +131,7 @@ impl Client {
     pub(crate) fn must_wait(&self) -> bool {
         !self.held.is_empty()
             || self.awaits.is_some()
+            || self.awaits_permit
             || self.backlog.is_choked
             || self.has_enough_requests()
     }

@@ -2,7 +2,7 @@
 //!
 //! - [`client`], [`profile`]: the state of one; [`handshake`], [`command`]: the commands that change it;
 //! - [`backlog`], [`held`]: input and requests that wait; [`replies`]: the way back;
-//! - [`allowance`]: the memory of large reads;
+//! - [`allowance`]: the memory of large reads; [`large`]: the size and number of large requests;
 //! - [`permission`]: which requests a client may send; [`transaction`]: its MULTI and WATCH;
 //! - [`tracking`], [`tracked`]: the keys that clients have cached; [`tracking_commands`],
 //!   [`tracking_options`]: CLIENT TRACKING.
@@ -13,6 +13,7 @@ pub(crate) mod client;
 pub(crate) mod command;
 pub(crate) mod handshake;
 pub(crate) mod held;
+pub(crate) mod large;
 pub(crate) mod permission;
 pub(crate) mod profile;
 pub(crate) mod replies;
@@ -66,6 +67,7 @@ pub(crate) struct Clients {
     /// The links of other front ends.
     pub(crate) links: BTreeSet<ConnId>,
     pub(crate) allowance: allowance::Allowance,
+    permits: large::Permits,
     pub(crate) pause: Pause,
     pub(crate) output_limits: OutputLimits,
     pub(crate) tracked: tracking::Tracked,

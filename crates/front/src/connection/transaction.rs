@@ -172,17 +172,20 @@ impl Clients {
                 .get_or_insert(client.profile.database);
             select(database, args, &mut Replies::nobody());
         }
+        let mut limits = TransactionLimits::default();
+        let request_bytes = client.input_limits(env).request_bytes_max as usize;
+        limits.bytes_max = limits.bytes_max.max(request_bytes);
         let connection = &mut client.connection;
         let queue = connection.transaction().expect("MULTI came before");
-        let mut limits = TransactionLimits::default();
         if let Some(most) = env.tuning.get(Setting::MultiCommandsLimit) {
             limits.commands_max = most as usize;
         }
         if queue.queue(args, &limits).is_err() {
             let text = format!(
                 "ERR the transaction has too many commands or bytes: at most {} commands \
-                 ('multi-commands-limit') and 32 MiB",
-                limits.commands_max
+                 ('multi-commands-limit') and {} MiB ('proto-max-bulk-len')",
+                limits.commands_max,
+                request_bytes >> 20
             );
             return self.reject(asked, args, text.as_bytes());
         }

@@ -2,6 +2,7 @@
 
 use kvorum_base::ConnId;
 use kvorum_kv::Run;
+use kvorum_kv::limits::VALUE_BYTES_MAX;
 use kvorum_kv::spec::{Flags, Group};
 use kvorum_resp::{ArgsBuf, Request, is_before};
 
@@ -10,7 +11,7 @@ use crate::backend::local::Groups;
 use crate::connection::held::Held;
 use crate::connection::permission::{is_http, proves_secret};
 use crate::event::PortMode;
-use crate::limits::{INPUT_LIMITS, LARGE_REQUEST_BYTES};
+use crate::limits::LARGE_REQUEST_BYTES;
 use crate::local_reads::prefetch_next;
 use crate::pubsub::listeners;
 use crate::receipt::ReceiptId;
@@ -55,6 +56,7 @@ impl Front {
         let bytes = self.pipelines.all_bytes(&self.cx);
         let bytes_max = self.cx.env.config.buffer_bytes;
         self.cx.clients[conn].is_rationed = bytes_max.is_some_and(|most| bytes > most);
+        let limits = self.cx.clients[conn].input_limits(&self.cx.env);
         let (mut scratch, mut prefetched) = (std::mem::take(&mut self.scratch), 0usize);
         while !data.is_empty() {
             let client = &mut self.cx.clients[conn];
@@ -62,7 +64,7 @@ impl Front {
                 break;
             }
             let request =
-                (client.connection).next_request_or_reply(&INPUT_LIMITS, &mut data, &mut scratch);
+                (client.connection).next_request_or_reply(&limits, &mut data, &mut scratch);
             let Some(request) = request.filter(|_| !client.is_overfull()) else {
                 data = &[];
                 break;
@@ -85,17 +87,26 @@ impl Front {
             }
         }
         self.scratch = scratch;
-        let (connection, env) = (&mut self.cx.clients[conn].connection, &mut self.cx.env);
-        let bytes =
-            connection.input_bytes() + connection.transaction().map_or(0, |queue| queue.bytes());
-        if bytes > LARGE_REQUEST_BYTES
-            && !env.is_router()
-            && !env.is_upgrading
-            && env.pause.expect_large()
-        {
-            self.pubsub.tell_of_pause(env.pause.own());
+        let bytes = self.cx.clients[conn].unfinished_bytes();
+        if bytes > LARGE_REQUEST_BYTES {
+            self.expect_large(conn, bytes);
         }
         data
+    }
+
+    /// Prepares for a request of which so many bytes have come.
+    #[cold]
+    fn expect_large(&mut self, conn: ConnId, bytes: usize) {
+        let (env, clients) = (&mut self.cx.env, &mut self.cx.clients);
+        if clients.is_link(conn) {
+            // Its deadline runs at the other end, however slow the link is.
+            env.pause.note_busy();
+        } else if bytes > VALUE_BYTES_MAX {
+            clients.ask_for_permit(env, conn);
+        }
+        if !env.is_router() && !env.is_upgrading && env.pause.expect_large() {
+            self.pubsub.tell_of_pause(env.pause.own());
+        }
     }
 
     /// Refuses a request that is wrong or not allowed, and passes any other on.

@@ -249,6 +249,11 @@ impl Front {
         links::set_bursts(&mut self.cx, has_bursts);
     }
 
+    /// Says whether the cluster follows [`kvorum_kv::Rule::LargeValues`].
+    pub fn set_large_values(&mut self, are_taken: bool) {
+        links::set_large_values(&mut self.cx, are_taken);
+    }
+
     /// This node is cut off from the others and misses their messages. Routers are to listen elsewhere.
     pub fn close_listening_links(&mut self) {
         for conn in self.cx.clients.routers() {

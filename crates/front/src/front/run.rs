@@ -7,6 +7,7 @@
 use kvorum_base::SlotSet;
 use kvorum_base::name::name_of;
 use kvorum_base::slot::slot_of;
+use kvorum_kv::limits::VALUE_BYTES_MAX;
 use kvorum_kv::{
     CrossSlot, Keys, ListenCommand, NodeCommand, Operation, Run, SearchCommand, Spec, keys_of,
     slot_of_keys,
@@ -25,7 +26,7 @@ use crate::outcome::Rejection;
 use crate::pipeline::queue::Member;
 use crate::pubsub::listeners::Kind;
 use crate::request::{Call, Cause, Origin, Ran, ReplyTo};
-use crate::router::table::Owner;
+use crate::router::table::{Owner, SubRequest};
 
 const OF_NODES: &str =
     "ERR slots and views are an affair of the nodes: ask at a node's --listen port";
@@ -193,8 +194,11 @@ impl Front {
             Owner::Whole
         };
         let slot = slot_of(member.first_key());
+        let home = key_of_large_value(spec, args).map(|name| self.cx.env.ranges.slot_of(name));
         let args = std::mem::take(&mut member.args);
-        self.cx.send_words(&member.call(), args, slot, owner);
+        let mut request = SubRequest::new(&member.call(), args, slot, owner);
+        request.home = home;
+        self.cx.send_request(request);
     }
 
     /// Gives the request of a cluster client or a link to the groups.
@@ -271,6 +275,18 @@ impl Front {
         self.searches.begin(&mut self.cx, call, command);
         Ok(())
     }
+}
+
+/// The key that stands before the largest value of a transaction or an MSET, unless that is small or follows the
+/// first key. The request runs at this key's shard, so the value need not travel to a lender afterwards.
+fn key_of_large_value<'a>(spec: &'static Spec, args: Args<'a>) -> Option<&'a [u8]> {
+    if spec.keys != Keys::Transaction && merge_of(spec).is_none() {
+        return None;
+    }
+    let large = args.iter().filter(|word| word.len() > VALUE_BYTES_MAX);
+    let value = large.max_by_key(|word| word.len())?;
+    let keys = keys_of(spec, args).skip(1);
+    keys.filter(|name| name.as_ptr() < value.as_ptr()).last()
 }
 
 /// Whether a command neither sees nor changes anything that the earlier ones of its connection touch. EXEC

@@ -12,7 +12,7 @@ use crate::connection::client::Client;
 use crate::connection::profile::Profile;
 use crate::context::Context;
 use crate::event::{Effect, Event, LinkId, PortMode};
-use crate::limits::STOP_GRACE_TICKS;
+use crate::limits::{LARGE_REQUEST_BYTES, STOP_GRACE_TICKS};
 use crate::links;
 use crate::outcome::Rejection;
 use crate::settings::Setting;
@@ -147,6 +147,10 @@ impl Front {
             Ok(())
         });
         let Context { env, router, .. } = &mut self.cx;
+        if reader.partial_bytes() > LARGE_REQUEST_BYTES {
+            // A large reply must not pass its deadline, nor those behind it, while it arrives.
+            env.pause.note_busy();
+        }
         router.remote[id.index].reader = reader;
         match read {
             Ok(()) => router.pump_link(env, id.index),
@@ -199,6 +203,7 @@ impl Front {
             self.pubsub.tell_of_pause(stall);
         }
         self.cx.clients.tick();
+        self.cx.clients.pass_permits_on(&self.cx.env);
         self.pipelines.tick(&self.cx.env);
         self.cx.router.tick(&mut self.cx.env);
         self.settle();

@@ -1,7 +1,7 @@
 //! The links of other front ends at this node: how they open, and the pushes that keep them informed.
 //!
 //! Every link hears which groups are led here. A router also hears the catalog, the ranges, the members,
-//! whether the cluster takes bursts, and pauses of deadlines.
+//! whether the cluster takes bursts and large values, and pauses of deadlines.
 
 pub(crate) mod handshake;
 
@@ -76,6 +76,14 @@ pub(crate) fn set_bursts(cx: &mut Context, has_bursts: bool) {
     }
 }
 
+/// Notes whether the cluster takes large values, and tells routers of a change.
+pub(crate) fn set_large_values(cx: &mut Context, are_taken: bool) {
+    if are_taken == cx.env.lacks_large_values {
+        cx.env.lacks_large_values = !are_taken;
+        tell_routers(cx, push_large_values);
+    }
+}
+
 /// Counts a tick of the [pause](crate::pause) of deadlines, and tells routers when that is due. Returns this
 /// node's own stall if the other nodes must hear of it too.
 pub(crate) fn tick_pause(cx: &mut Context) -> Option<Stall> {
@@ -113,6 +121,7 @@ fn brief(cx: &mut Context, conn: ConnId) {
     }
     push_ranges(cx, conn);
     push_bursts(cx, conn);
+    push_large_values(cx, conn);
     push_members(cx, conn);
 }
 
@@ -144,6 +153,14 @@ fn push_ranges(cx: &mut Context, conn: ConnId) {
 fn push_bursts(cx: &mut Context, conn: ConnId) {
     let has_bursts = i64::from(!cx.env.is_upgrading);
     (cx.clients).push_on_link(conn, wire::BURSTS, |replies| replies.integer(has_bursts));
+}
+
+/// A router of 0.4.0 ignores this push.
+fn push_large_values(cx: &mut Context, conn: ConnId) {
+    let are_taken = i64::from(!cx.env.lacks_large_values);
+    (cx.clients).push_on_link(conn, wire::LARGE_VALUES, |replies| {
+        replies.integer(are_taken)
+    });
 }
 
 /// A router keeps a link to every node, so that it hears of a new primary at once.

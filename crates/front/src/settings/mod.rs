@@ -11,7 +11,7 @@ use std::ops::RangeInclusive;
 
 use kvorum_kv::Catalog;
 use kvorum_kv::catalog::{RequestLimits, SETTING_ROW, rows_of};
-use kvorum_kv::limits::TRANSACTION_COMMANDS_MAX;
+use kvorum_kv::limits::{STRING_BYTES_MAX, TRANSACTION_COMMANDS_MAX};
 use kvorum_resp::number::parse_integer;
 
 use crate::limits::DENIALS_MAX;
@@ -25,6 +25,7 @@ pub(crate) const LOADING: &[u8] =
 pub(crate) const NOTIFICATIONS: &str = "notify-keyspace-events";
 pub(crate) const OUTPUT_LIMITS: &str = "client-output-buffer-limit";
 pub(crate) const LOCAL_READS: &str = "local-reads";
+pub(crate) const BULK_LEN: &str = "proto-max-bulk-len";
 pub(crate) const POLICY: &str = "maxmemory-policy";
 pub(crate) const DATABASE_POLICIES: &str = "maxmemory-db-policies";
 /// The settings whose flags only the nodes know.
@@ -66,6 +67,8 @@ pub enum Setting {
     Notifications,
     /// What keeps its order in a pipeline: 0 for the connection, 1 for each key.
     PipelineOrder,
+    /// Bytes of one argument of a request.
+    ProtoMaxBulkLen,
     /// Microseconds from which on a request is slow; below 0 for never.
     SlowlogLogSlowerThan,
     /// Entries of SLOWLOG.
@@ -101,6 +104,7 @@ impl Setting {
             Self::MoveBandwidth => 64 << 10..=i64::MAX,
             Self::Notifications => 0..=u16::MAX as i64,
             Self::PipelineOrder => 0..=1,
+            Self::ProtoMaxBulkLen => 1 << 20..=STRING_BYTES_MAX as i64,
             Self::SlowlogLogSlowerThan => -1..=i64::MAX,
             Self::SlowlogMaxLen => 0..=1_000_000,
             Self::Timeout => 0..=i32::MAX as i64,
@@ -124,6 +128,7 @@ impl Setting {
             | Self::ScriptMemoryLimit
             | Self::MaxMemory
             | Self::MoveBandwidth
+            | Self::ProtoMaxBulkLen
             | Self::SnapshotBandwidth => {
                 parse_size(value).ok_or("argument must be a memory value")?
             }
@@ -158,7 +163,7 @@ impl Setting {
 }
 
 /// Each setting with its name.
-pub(crate) const SETTINGS: [(Setting, &str); 19] = [
+pub(crate) const SETTINGS: [(Setting, &str); 20] = [
     (Setting::BackgroundBandwidthMin, "background-bandwidth-min"),
     (Setting::BusyReplyThreshold, "busy-reply-threshold"),
     (Setting::LuaTimeLimit, "lua-time-limit"),
@@ -174,6 +179,7 @@ pub(crate) const SETTINGS: [(Setting, &str); 19] = [
     (Setting::MoveBandwidth, "move-bandwidth"),
     (Setting::Notifications, NOTIFICATIONS),
     (Setting::PipelineOrder, "pipeline-order"),
+    (Setting::ProtoMaxBulkLen, BULK_LEN),
     (Setting::SlowlogLogSlowerThan, "slowlog-log-slower-than"),
     (Setting::SlowlogMaxLen, "slowlog-max-len"),
     (Setting::SnapshotBandwidth, "snapshot-bandwidth"),
@@ -272,7 +278,10 @@ fn parse_size(text: &[u8]) -> Option<i64> {
 /// Whether the client's next write counts on all nodes having this row, so that the reply waits for them.
 pub(crate) fn must_spread([row, before, after]: &[Vec<u8>; 3]) -> bool {
     let is_row_of = |name: &str| row.strip_prefix(&[SETTING_ROW]) == Some(name.as_bytes());
-    is_row_of("maxmemory") || is_row_of(LOCAL_READS) || is_row_of(NOTIFICATIONS) && before != after
+    ["maxmemory", BULK_LEN, LOCAL_READS]
+        .into_iter()
+        .any(is_row_of)
+        || is_row_of(NOTIFICATIONS) && before != after
 }
 
 /// Whether apply goes by the setting of this row, so that every shard needs a copy.

@@ -94,6 +94,7 @@ impl World {
             run_id: "0".repeat(40),
             incarnation: 1,
             buffer_bytes: None,
+            memory_bytes: None,
             staleness: kvorum_front::Staleness::default(),
             client_ids_above: 0,
             planted,

@@ -36,6 +36,7 @@ fn cost_of(spec: &Spec, args: Args<'_>) -> Cost {
 fn cost_at(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> Cost {
     match cost_of(spec, args) {
         Cost::Copy if !keyspace.follows(Rule::ScratchMemory) => Cost::Nothing,
+        Cost::Payload if !keyspace.follows(Rule::LargeValues) => Cost::Reply,
         cost => cost,
     }
 }
@@ -110,7 +111,7 @@ fn weight_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, is_queued: bool) 
             }
             Cost::Reply if !is_queued => bytes_of(keyspace, spec, args) / COPIED_BYTES_PER_BYTE,
             Cost::Reply if matches!(spec.run, Run::Long(_)) => u64::MAX,
-            Cost::Reply | Cost::Values | Cost::Search | Cost::Copy => {
+            Cost::Reply | Cost::Values | Cost::Search | Cost::Copy | Cost::Payload => {
                 bytes_of(keyspace, spec, args)
             }
             Cost::Anything => u64::MAX,

@@ -13,7 +13,7 @@ use crate::command::compound::transaction::Transaction;
 use crate::command::scripting::data::has_overlong_data;
 use crate::command::{KeysOf, resolve_into, table};
 use crate::encode::Encoder;
-use crate::limits::CUT_COMMANDS_MAX;
+use crate::limits::{CUT_COMMANDS_MAX, VALUE_BYTES_MAX};
 use crate::refusal::Refusal;
 use crate::spec::{Flags, Keys, Spec};
 
@@ -111,6 +111,11 @@ impl<'a> Operation<'a> {
     pub fn is_known_at(&self, level: u32) -> bool {
         level == LEVEL_MAX
             || match &self.transaction {
+                _ if !Rule::LargeValues.holds_at(level)
+                    && self.args.iter().any(|word| word.len() > VALUE_BYTES_MAX) =>
+                {
+                    false
+                }
                 Some(transaction)
                     if transaction.parts.len() > CUT_COMMANDS_MAX
                         && !Rule::WholeSteps.holds_at(level) =>

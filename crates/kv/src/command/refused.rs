@@ -293,7 +293,7 @@ pub const REFUSED: &[Refused] = &[
     ),
 ];
 
-const SPLIT: &str = "Atomic over any keys, up to 32 MiB of arguments and 16 MiB of keys. A larger \
+const SPLIT: &str = "Atomic over any keys, up to 32 MiB of short arguments and 16 MiB of keys. A larger \
      command is split by slot, and so is every command during an upgrade from 0.1.0. \
      If a part fails, the reply is `-UNKNOWN` and names the keys.";
 const IN_STEPS: &str = "On a long string the command runs in steps beside other commands, and answers \
@@ -322,7 +322,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["set", "append", "setrange"],
-        "One write has at most 32 MiB, and a string grows to 512 MiB.",
+        "A string grows to 512 MiB, whatever `proto-max-bulk-len` says.",
     ),
     (
         &["hgetall", "hkeys", "hvals", "hscan", "smembers", "sscan"],
@@ -408,7 +408,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     (
         &["dump", "restore"],
         "Payloads go to and from Redis and Valkey; see [Export](../operate/export.md#dump-and-restore). A value has at \
-         most 32 MiB and 2000000 elements.",
+         most 2000000 elements.",
     ),
     (
         &["sort", "sort_ro"],

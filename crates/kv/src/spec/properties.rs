@@ -34,6 +34,8 @@ pub(crate) enum Cost {
     Search,
     /// As `Values` from level 5 on, and nothing before.
     Copy,
+    /// As `Values` from level 5 on, and as `Reply` before.
+    Payload,
     Anything,
 }
 

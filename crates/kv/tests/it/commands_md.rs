@@ -25,7 +25,7 @@ commands with Redis 8 and Valkey 9.
 - **Errors** have Redis's texts. `TRYAGAIN`, `CLUSTERDOWN`, `MOVED`, `OOM` and `MISCONF` mean that the
   command did not happen. After [`-UNKNOWN`](retries.md) a write may have happened, and kvorum does not
   retry it.
-- **Limits.** A key has at most 64 KiB, and one write 32 MiB. [Limits](limits.md) has all others.
+- **Limits.** A key has at most 64 KiB, and a value 128 MiB by default. [Limits](limits.md) has all others.
 - **Overload.** A node that is behind with its writes holds further ones until it has room, so a pipeline
   keeps its order. If the shard makes no progress until the deadline, the reply is `CLUSTERDOWN`.
 - **Pipelines.** At ports 7151 and 7379, the commands of a connection [keep their order](pipelines.md) and

@@ -234,13 +234,19 @@ fn at_level_2_too_long_keys_and_values_are_refused() {
     let value = "v".repeat(32 * 1024 * 1024);
     let reply = request(&mut keyspace, &["SET", "k", &value].iter().collect());
     assert_eq!(reply, b"+OK\r\n");
-    for request_words in [["APPEND", "k", "v"], ["SET", "k", &(value + "v")]] {
-        let reply = request(&mut keyspace, &request_words.iter().collect());
-        assert_eq!(
-            String::from_utf8_lossy(&reply),
-            "-ERR string exceeds maximum allowed size (proto-max-bulk-len)\r\n"
-        );
-    }
+    let reply = request(&mut keyspace, &["APPEND", "k", "v"].iter().collect());
+    assert_eq!(
+        String::from_utf8_lossy(&reply),
+        "-ERR string exceeds maximum allowed size (proto-max-bulk-len)\r\n"
+    );
+    // Admission keeps a longer argument out of the log, whatever its command.
+    let words: kvorum_resp::ArgsBuf = ["LPUSH", "l", &(value + "v")].iter().collect();
+    let spec = kvorum_kv::find(words.as_args()).unwrap();
+    let operation = kvorum_kv::Operation::plain(spec, words.as_args());
+    assert_eq!(
+        [2, 4, 5].map(|level| operation.is_known_at(level)),
+        [false, false, true]
+    );
 }
 
 #[test]

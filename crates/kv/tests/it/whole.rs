@@ -380,3 +380,58 @@ fn reads_and_scripts_get_only_that_working_memory_too() {
         );
     }
 }
+
+#[test]
+fn scripts_and_payloads_take_large_values_within_the_working_memory_from_level_5_on() {
+    let script: ArgsBuf = [
+        "EVAL",
+        "return redis.call('SET', KEYS[1], string.rep(string.rep('x', 1e6), 34))",
+        "1",
+        "a",
+    ]
+    .iter()
+    .collect();
+    let old = &mut keyspace_of_level(4, 1000);
+    let too_long = Limit::Fixed("ERR the arguments are longer than 32 MiB".to_owned());
+    assert_eq!(guarded(old, &script, Pace::Long), Err(too_long));
+    run(old, "SETRANGE a 33999999 x");
+    assert!(matches!(
+        guarded(old, &words("DUMP a"), Pace::Long),
+        Err(Limit::Fixed(_))
+    ));
+
+    let keyspace = &mut keyspace_at(1000);
+    assert_eq!(
+        guarded(keyspace, &script, Pace::Inline(1_000_000)),
+        Ok("+OK\r\n".to_owned())
+    );
+    let (mut reply, terms) = (
+        Vec::new(),
+        Terms {
+            reach: None,
+            pace: Some(Pace::Long),
+            is_awaited: true,
+        },
+    );
+    let dumped = keyspace.step(terms, None, |keyspace| {
+        kvorum_kv::apply(
+            keyspace,
+            &logged(&words("DUMP a")),
+            &mut Replies::draft(&mut reply, usize::MAX),
+        );
+    });
+    assert!(dumped.is_ok());
+    let payload = kvorum_resp::answer::Elements::new(&reply)
+        .text()
+        .expect("a payload");
+    let restore: ArgsBuf = [b"RESTORE", &b"b"[..], b"0", payload].iter().collect();
+    keyspace.set_ceiling(Some(keyspace.logical_bytes() + 1));
+    assert_eq!(guarded(keyspace, &script, Pace::Long), Err(Limit::Scratch));
+    assert_eq!(guarded(keyspace, &restore, Pace::Long), Err(Limit::Scratch));
+    keyspace.set_ceiling(None);
+    assert_eq!(
+        guarded(keyspace, &restore, Pace::Inline(1_000_000)),
+        Ok("+OK\r\n".to_owned())
+    );
+    assert_eq!(run(keyspace, "STRLEN b"), ":34000000\r\n");
+}

@@ -61,7 +61,7 @@ pub(crate) fn records(
         let line;
         let cut = match cutter.format {
             _ if !is_shown => Err(Error::bad_record(format!(
-                "{source} has more elements than a view shows at once"
+                "{source} has more bytes or elements than a view shows at once"
             ))),
             _ if value.len() > bytes_max => Err(Error::bad_record(format!(
                 "the value of {source} does not fit into half of the memory limit, {bytes_max} bytes"

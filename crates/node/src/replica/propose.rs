@@ -1,16 +1,23 @@
 //! A primary's proposals: batches of writes, and advances of the clock.
+//!
+//! A batch with a large value goes into the log in parts ([`crate::format::entry`]), a few at a time. As one
+//! entry it would fit no segment of the log, and would keep the entries of all other shards off a slow link or
+//! disk for seconds. Until its last part is proposed, the batch has not happened, and later ones wait behind it.
 
 use kvorum_base::Index;
 use kvorum_front::Front;
+use kvorum_kv::Rule;
 use kvorum_raft::ProposeRefused;
 use kvorum_shard::Summary;
 
 use super::Replica;
 use super::leader::loans::primary::Primary;
 use super::leader::moves::Mover;
+use super::requests::batch::OpenBatch;
+use crate::config::{batch_bytes, command_bytes_max};
 use crate::env::Env;
 use crate::format::entry::EntryBuilder;
-use crate::limits::{LOAN_LOOK_TICKS, UNCOMMITTED_BYTES_MAX, WRITE_GROWTH_MAX};
+use crate::limits::{LOAN_LOOK_TICKS, PARTS_IN_FLIGHT, UNCOMMITTED_BYTES_MAX, WRITE_GROWTH_MAX};
 use crate::shared::Shared;
 
 impl Replica {
@@ -35,14 +42,26 @@ impl Replica {
             && self.raft.membership().is_voter(self.replica)
             && (self.raft.uncommitted_bytes() as u64) < UNCOMMITTED_BYTES_MAX
             && !self.is_throttled(env)
-            && let Some(batch) =
+            && let Some(mut batch) =
                 self.requests
                     .batches
                     .take_due(self.raft.commit(), (turn, env.now()), is_applying)
         {
             let number = batch.number;
             let (commands, bytes) = (batch.replies.len(), batch.builder.bytes());
-            match self.propose(batch.builder, env, shared) {
+            let is_long = bytes > batch_bytes(&env.config) + command_bytes_max(&env.config)
+                && self
+                    .summary()
+                    .is_some_and(|state| state.follows(Rule::LargeValues));
+            let proposed = if !is_long {
+                self.propose(batch.builder, env, shared)
+            } else if let Some(proposed) = self.propose_parts(&mut batch, env, shared).transpose() {
+                proposed
+            } else {
+                self.requests.batches.put_back(batch);
+                break;
+            };
+            match proposed {
                 Ok(index) => {
                     shared.out.batches.commands.note(commands as u64, 1);
                     shared.out.batches.bytes.note(bytes as u64, 1);
@@ -66,6 +85,34 @@ impl Replica {
         let ceiling = self.ceiling(builder.bytes() as u64, env, shared);
         let seal = |term, index, clock| builder.seal(term, index, clock, ceiling);
         self.raft.propose_entry(seal, &self.executor, env)
+    }
+
+    /// Proposes the next parts of a long batch. Returns the index of the last one, once that is proposed.
+    fn propose_parts(
+        &mut self,
+        batch: &mut OpenBatch,
+        env: &Env,
+        shared: &Shared,
+    ) -> Result<Option<Index>, ProposeRefused> {
+        let (part_bytes, all) = (batch_bytes(&env.config), batch.builder.commands_bytes());
+        if batch.parts.0 != self.raft.term() {
+            batch.parts = (self.raft.term(), 0);
+        }
+        while self.raft.uncommitted_bytes() < PARTS_IN_FLIGHT * part_bytes
+            && shared.log.takes(part_bytes)
+        {
+            let range = batch.parts.1..all.min(batch.parts.1 + part_bytes);
+            batch.parts.1 = range.end;
+            let part = batch
+                .builder
+                .part(range, self.ceiling(all as u64, env, shared));
+            let seal = |term, index, clock| part.seal(term, index, clock);
+            let index = self.raft.propose_entry(seal, &self.executor, env)?;
+            if part.is_last {
+                return Ok(Some(index));
+            }
+        }
+        Ok(None)
     }
 
     /// The limit on the keyspace's logical bytes for the next entry, chosen so that every node with a replica
@@ -101,7 +148,7 @@ impl Replica {
     }
 
     /// Proposes an empty entry when keys are due to expire. Only the logged clock expires keys, and on an
-    /// idle shard no other entry advances it.
+    /// idle shard no other entry advances it. Such an entry also frees the parts of a batch that was given up.
     pub(crate) fn propose_clock(&mut self, env: &Env, shared: &Shared) {
         let is_quiet =
             self.requests.batches.is_idle() && self.raft.commit() == self.raft.last_index();
@@ -109,7 +156,9 @@ impl Replica {
             return;
         }
         let due = self.summary().and_then(Summary::next_known_deadline);
-        if due.is_some_and(|deadline| deadline <= self.raft.entry_clock(env)) {
+        if due.is_some_and(|deadline| deadline <= self.raft.entry_clock(env))
+            || self.executor.has_parts() && self.raft.applied() == self.raft.commit()
+        {
             // A refusal means that other entries are being appended, which carry the time as well.
             let _ = self.propose(EntryBuilder::new(), env, shared);
         }

@@ -10,7 +10,7 @@ use kvorum_base::{GroupId, Index, NodeId, Prng, ReplicaId, SessionId, SlotSet, T
 use kvorum_cluster::MANAGER;
 use kvorum_kv::Keyspace;
 use kvorum_raft::{Membership, Payload, Raft, Restored};
-use kvorum_shard::{Shard, Taken};
+use kvorum_shard::{Rope, Shard, Taken};
 
 use super::Replica;
 use super::consensus::Consensus;
@@ -207,6 +207,7 @@ pub(crate) fn empty_state(
         taken: Taken::default(),
         moves: Arc::default(),
         manager,
+        parts: Rope::default(),
     };
     Shard::new(header, keyspace, config.planted)
 }

@@ -162,6 +162,27 @@ fn an_entry_is_read_as_it_was_built() {
 }
 
 #[test]
+fn a_part_of_a_long_entry_has_these_bytes() {
+    let mut builder = EntryBuilder::new();
+    let pushed = builder.push_command(|out| {
+        out.extend_from_slice(b"command");
+        Ok::<(), ()>(())
+    });
+    assert_eq!((pushed, builder.commands_bytes()), (Ok(()), 8));
+    for (range, payload) in [
+        (0..3, &b"\x0a\x02\0\0\0\0\0\0\0\0\x07co"[..]),
+        (3..8, b"\x0a\x02\0\0\0\x03\0\0\0\x01mmand"),
+    ] {
+        let bytes = builder
+            .part(range, Some(8192))
+            .seal(Term(1), Index(2), UnixMillis(3));
+        assert_eq!(&bytes[entry::HEADER_BYTES - 1..], payload);
+        assert!(matches!(entry::content(&decoded(&bytes)), Content::Part(_)));
+        entry::fuzz(&bytes);
+    }
+}
+
+#[test]
 fn a_refused_command_leaves_no_trace() {
     let mut builder = EntryBuilder::new();
     let before = builder.bytes();

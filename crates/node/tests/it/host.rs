@@ -5,6 +5,7 @@ mod catch_up;
 mod disk_space;
 mod expiry;
 mod followers;
+mod large_values;
 mod loading;
 mod local_reads;
 mod memory;

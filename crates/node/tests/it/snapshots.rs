@@ -30,6 +30,7 @@ fn header() -> SnapshotHeader {
         },
         moves: Arc::default(),
         manager: None,
+        parts: Default::default(),
     }
 }
 

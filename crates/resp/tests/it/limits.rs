@@ -10,6 +10,7 @@ fn the_largest_request_allowed_is_taken_and_no_larger_one() {
         args_max: 3,
         bulk_bytes_max: 5,
         request_bytes_max: 36,
+        advice: "",
     };
     let cases: [(&[u8], Result<usize, ProtocolError>); 8] = [
         (b"*3\r\n$1\r\na\r\n$1\r\nb\r\n$1\r\nc\r\n", Ok(3)),

@@ -114,6 +114,7 @@ impl Runner for Client {
                     bulk_bytes_max: command.number_or("bulk", old.bulk_bytes_max.into())? as u32,
                     request_bytes_max: command.number_or("request", old.request_bytes_max.into())?
                         as u32,
+                    ..old
                 };
             }
             other => return Err(format!("no such command: {other}")),

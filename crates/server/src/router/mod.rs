@@ -61,6 +61,7 @@ fn start(settings: &RouterSettings, logs: &Logs) -> Result<(), String> {
         incarnation: random_id(),
         // Above those of nodes, and exact as doubles. Two routers are almost certainly far apart.
         client_ids_above: (1 << 51) + (random_id() >> 12),
+        memory_bytes: Some(crate::memory::of_process(1)),
         ..Config::default()
     });
     let shared = Arc::new(http::Shared::new(settings.stop_with_stdin));

@@ -7,7 +7,8 @@
 //! | kind | item | fields |
 //! |---|---|---|
 //! | 1 | header | group 8, index 8, term 8, membership, order 8, refused 1, moves as in `moves`, block: the
-//! | | | shard manager as in the `cluster` crate, empty in all groups but its own |
+//! | | | shard manager as in the `cluster` crate, empty in all groups but its own; then, only if |
+//! | | | a long entry is unfinished, block: the bytes of its parts |
 //! | 2 | meta | clock 8, level 4, next session, count (varints), per end: end 8, count varint; count |
 //! | | | (varint) of runs of served slots, per run: first 2, last 2; pinned views and fences as in `jobs`; |
 //! | | | loans to the end, as in the `keyspace` crate |
@@ -58,6 +59,7 @@ use super::pieces::{ChunkError, ItemReader, PieceWriter};
 use super::{put_numbers, put_slots, put_version, read_slots, read_version};
 use crate::moves::Moves;
 use crate::orders::Taken;
+use crate::rope::Rope;
 
 /// The state in a snapshot other than the keyspace.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -76,6 +78,8 @@ pub struct SnapshotHeader {
     pub moves: Arc<Moves>,
     /// The shard manager's state, in its own group.
     pub manager: Option<Arc<kvorum_cluster::State>>,
+    /// The applied parts of a long entry whose last part is still to come.
+    pub parts: Rope,
 }
 
 /// Encodes the items of a snapshot, one at a time. The view is released as the writer advances.
@@ -194,6 +198,7 @@ fn put_header(out: &mut Vec<u8>, header: &SnapshotHeader) {
         taken,
         moves,
         manager,
+        parts,
     } = header;
     out.push(1);
     for number in [group.0, index.0, term.0] {
@@ -204,6 +209,9 @@ fn put_header(out: &mut Vec<u8>, header: &SnapshotHeader) {
     put_moves(out, moves);
     let manager = manager.as_ref().map(|manager| manager.encode());
     put_block(out, &manager.unwrap_or_default());
+    if !parts.is_empty() {
+        parts.put_block(out);
+    }
 }
 
 /// Appends an item. Every item and every field is destructured by name, so that a new one cannot be forgotten
@@ -524,6 +532,10 @@ fn read_header(reader: &mut Reader<'_>) -> Result<SnapshotHeader, Malformed> {
         manager: match reader.block("shard manager")? {
             [] => None,
             bytes => Some(Arc::new(kvorum_cluster::State::decode(bytes)?)),
+        },
+        parts: match reader.is_empty() {
+            true => Rope::default(),
+            false => Rope::of(reader.block("parts of an entry")?),
         },
     })
 }

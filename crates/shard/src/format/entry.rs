@@ -25,10 +25,15 @@
 //! | 7 | request to the shard manager, in its own group only | as in the `cluster` crate |
 //! | 8 | order: the group takes an order to change its members, or refuses it | number 8, refused 1 |
 //! | 9 | level: what later entries mean is decided by this level | 2 bytes, from 2 on |
+//! | 10 | part of a long entry, from level 5 on | ceiling 4, offset 4, flags 1 (last 1, has steps 2), bytes |
 //!
 //! The ceiling is how many logical bytes the keyspace may have for these commands, in pages of 4 KiB; all
 //! bits set for no limit. Every replica has the same ceiling at the same position in the log, so all of them
 //! refuse the same commands for lack of memory, however much their own machines have by then.
+//!
+//! Commands that are too long for one entry are cut into *parts*, wherever the cut falls. The offset says where
+//! a part's bytes stand among the commands. Apply collects the parts, and runs the commands at the last one,
+//! with its index, clock and ceiling ([`join`]).
 //!
 //! The format has no version of its own: its carriers (log, peer frame) have. A kind that older programs do
 //! not know is proposed only once every node of the cluster knows it; kind 9 is the first of them, and makes
@@ -37,18 +42,22 @@
 //! Commands are opaque bytes here. Some are steps of [`loans`](super::loans). From level 3 on, a command may
 //! begin with a `ReceiptId`, or be a `Question`.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_base::crc::{crc32c, crc32c_from};
+use kvorum_base::receipt::ReceiptId;
 use kvorum_base::{Index, Malformed, Reader, Term, UnixMillis};
 use kvorum_cluster::{OrderNumber, Request};
 use kvorum_kv::{LEVEL_FIRST, LEVEL_MAX};
 use kvorum_raft::{Entry, Payload};
 
+use super::loans::is_step;
 use super::membership::{put_membership, read_membership};
 use super::moves::{self, MoveEntry};
 use crate::orders::Taken;
+use crate::rope::Rope;
 
 /// The bytes before the payload.
 pub const HEADER_BYTES: usize = 33;
@@ -71,6 +80,14 @@ const MOVE: u8 = 6;
 const MANAGER: u8 = 7;
 const ORDER: u8 = 8;
 const LEVEL: u8 = 9;
+const PART: u8 = 10;
+
+/// The bytes of an entry of commands before the first one.
+const COMMANDS_AT: usize = HEADER_BYTES + CEILING_BYTES;
+
+/// The flags of a part.
+const IS_LAST: u8 = 1;
+const HAS_STEPS: u8 = 2;
 
 /// A batch of commands that becomes one entry. The header is left open until the place in the log is
 /// known.
@@ -94,7 +111,7 @@ impl EntryBuilder {
     #[must_use]
     pub fn new() -> Self {
         Self {
-            bytes: vec![0; HEADER_BYTES + CEILING_BYTES],
+            bytes: vec![0; COMMANDS_AT],
             count: 0,
             length_bytes: 1,
         }
@@ -159,15 +176,110 @@ impl EntryBuilder {
         clock: UnixMillis,
         ceiling: Option<u64>,
     ) -> Bytes {
-        let pages_of = |bytes: u64| (bytes / CEILING_PAGE_BYTES).min(u64::from(NO_CEILING) - 1);
-        let pages = ceiling.map_or(NO_CEILING, |bytes| pages_of(bytes) as u32);
-        self.bytes[HEADER_BYTES..HEADER_BYTES + CEILING_BYTES]
-            .copy_from_slice(&pages.to_le_bytes());
+        self.bytes[HEADER_BYTES..COMMANDS_AT].copy_from_slice(&pages_of(ceiling).to_le_bytes());
         seal(self.bytes, term, index, clock, COMMANDS)
+    }
+
+    /// The size of the commands, which [`Self::part`] cuts.
+    #[must_use]
+    pub fn commands_bytes(&self) -> usize {
+        self.bytes.len() - COMMANDS_AT
+    }
+
+    /// The part that has these bytes of the commands.
+    #[must_use]
+    pub fn part(&self, range: Range<usize>, ceiling: Option<u64>) -> Part<'_> {
+        let all = &self.bytes[COMMANDS_AT..];
+        let (is_last, reader) = (range.end == all.len(), Reader::new(all));
+        Part {
+            ceiling,
+            offset: range.start as u32,
+            is_last,
+            has_steps: is_last && Commands { ceiling, reader }.any(is_logged_step),
+            bytes: &all[range],
+        }
     }
 }
 
-const VARINT_BYTES_MAX: usize = 10;
+/// A part of a long entry.
+#[derive(Clone, Copy, Debug)]
+pub struct Part<'a> {
+    ceiling: Option<u64>,
+    /// The bytes of the earlier parts.
+    pub offset: u32,
+    /// Whether the commands run at this part.
+    pub is_last: bool,
+    /// Of the last part: whether any of the commands is a step of a loan.
+    pub has_steps: bool,
+    /// Its bytes of the commands. They end the entry.
+    pub bytes: &'a [u8],
+}
+
+impl<'a> Part<'a> {
+    /// Encodes it as an entry.
+    #[must_use]
+    pub fn seal(&self, term: Term, index: Index, clock: UnixMillis) -> Bytes {
+        let flags = u8::from(self.is_last) * IS_LAST + u8::from(self.has_steps) * HAS_STEPS;
+        let (pages, offset) = (
+            pages_of(self.ceiling).to_le_bytes(),
+            self.offset.to_le_bytes(),
+        );
+        let bytes = [
+            &[0; HEADER_BYTES][..],
+            &pages,
+            &offset,
+            &[flags],
+            self.bytes,
+        ]
+        .concat();
+        seal(bytes, term, index, clock, PART)
+    }
+
+    fn read(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
+        let (ceiling, offset) = (
+            ceiling_of(reader.u32("ceiling")?),
+            reader.u32("offset of a part")?,
+        );
+        let flags = reader.u8("flags of a part")?;
+        if flags > IS_LAST | HAS_STEPS {
+            return Err(reader.malformed("flags of a part"));
+        }
+        Ok(Self {
+            ceiling,
+            offset,
+            is_last: flags & IS_LAST != 0,
+            has_steps: flags & HAS_STEPS != 0,
+            bytes: reader.take(reader.remaining(), "part")?,
+        })
+    }
+}
+
+/// The entry of commands that all parts make, in the place of the last one. It is only for apply, and has
+/// neither its length nor its checksum.
+pub(crate) fn join(parts: &Rope, last: &Entry) -> Entry {
+    let mut bytes = last.data[..COMMANDS_AT].to_vec();
+    bytes[KIND_AT] = COMMANDS;
+    parts.put(&mut bytes);
+    Entry {
+        data: bytes.into(),
+        ..last.clone()
+    }
+}
+
+fn pages_of(ceiling: Option<u64>) -> u32 {
+    let pages = |bytes: u64| (bytes / CEILING_PAGE_BYTES).min(u64::from(NO_CEILING) - 1);
+    ceiling.map_or(NO_CEILING, |bytes| pages(bytes) as u32)
+}
+
+fn ceiling_of(pages: u32) -> Option<u64> {
+    (pages != NO_CEILING).then(|| u64::from(pages) * CEILING_PAGE_BYTES)
+}
+
+fn is_logged_step(logged: &[u8]) -> bool {
+    is_step(ReceiptId::split(logged).1)
+}
+
+pub(crate) const VARINT_BYTES_MAX: usize = 10;
 
 /// A varint on the stack: its bytes and how many of them count.
 #[inline]
@@ -325,6 +437,7 @@ pub fn decode(data: Bytes) -> Result<Entry, Malformed> {
         }
         MEMBERSHIP => Payload::Membership(Arc::new(read_membership(&mut reader)?)),
         CHECKPOINT => Payload::Command,
+        PART => Part::read(&mut reader).map(|_| Payload::Command)?,
         LEVEL => {
             let level = u32::from(reader.u16("level")?);
             if level <= LEVEL_FIRST || level > LEVEL_MAX {
@@ -362,6 +475,8 @@ pub enum Content<'a> {
     Empty,
     /// Commands, in order; maybe none.
     Commands(Commands<'a>),
+    /// A part of commands that are too long for one entry.
+    Part(Part<'a>),
     /// A membership, which consensus has already taken note of.
     Membership,
     /// A checkpoint, at which replicas record their state hash.
@@ -387,9 +502,12 @@ pub fn content(entry: &Entry) -> Content<'_> {
         EMPTY => Content::Empty,
         COMMANDS => {
             let mut reader = Reader::new(payload);
-            let pages = reader.u32("ceiling").expect("read when it was decoded");
-            let ceiling = (pages != NO_CEILING).then(|| u64::from(pages) * CEILING_PAGE_BYTES);
+            let ceiling = ceiling_of(reader.u32("ceiling").expect("read when it was decoded"));
             Content::Commands(Commands { ceiling, reader })
+        }
+        PART => {
+            let part = Part::read(&mut Reader::new(payload));
+            Content::Part(part.expect("a part was read when it was decoded"))
         }
         MEMBERSHIP => Content::Membership,
         CHECKPOINT => Content::Checkpoint,
@@ -443,6 +561,16 @@ pub fn commands(entry: &Entry) -> Commands<'_> {
             ceiling: None,
             reader: Reader::new(&[]),
         },
+    }
+}
+
+/// Whether applying this entry may run a step of a loan.
+#[must_use]
+pub fn has_steps(entry: &Entry) -> bool {
+    match content(entry) {
+        Content::Commands(mut commands) => commands.any(is_step),
+        Content::Part(part) => part.has_steps,
+        _ => false,
     }
 }
 
@@ -530,6 +658,7 @@ pub fn fuzz(bytes: &[u8]) {
             }
             builder.seal(term, index, clock, ceiling)
         }
+        Content::Part(part) => part.seal(term, index, clock),
         Content::Checkpoint => encode_checkpoint(term, index, clock),
         Content::Level(level) => encode_level(term, index, clock, level),
         Content::Move(step) => encode_move(term, index, clock, &step),

@@ -53,6 +53,7 @@ use kvorum_kv::LEVEL_FIRST;
 
 use super::{put_numbers, put_slots, read_flag, read_slots};
 use crate::moves::{Ended, Incoming, Moves, Outgoing, Sealed};
+use crate::rope::Rope;
 
 /// A piece of the stream from the source to the target.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -437,7 +438,7 @@ pub fn put_moves(out: &mut Vec<u8>, moves: &Moves) {
         put_numbers(out, &[id.0, from.0, u64::from(*attempt), *next]);
         out.push(u8::from(*broken));
         put_slots(out, slots);
-        put_block(out, partial);
+        partial.put_block(out);
     }
     put_varint(out, ended.len() as u64);
     for (id, how) in ended {
@@ -488,7 +489,7 @@ fn read_incoming(reader: &mut Reader<'_>) -> Result<(MoveId, Incoming), Malforme
         next: super::read_count(reader, "next piece")?,
         broken: read_flag(reader, "broken")?,
         slots: read_slots(reader)?,
-        partial: reader.block("beginning of a change")?.to_vec(),
+        partial: Rope::of(reader.block("beginning of a change")?),
     };
     Ok((id, into))
 }

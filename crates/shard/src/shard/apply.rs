@@ -26,7 +26,7 @@ use kvorum_raft::{Entry, Membership, Payload};
 use super::{Shard, Whole};
 use crate::bugs;
 use crate::execution::{Executed, Runner, each_logged};
-use crate::format::entry::{self, Commands, Content};
+use crate::format::entry::{self, Commands, Content, Part};
 use crate::format::moves::MoveEntry;
 use crate::limits::{
     ENTRY_BYTES_PER_EXPIRED, ENTRY_BYTES_TARGET, ENTRY_UNITS, ENTRY_UNITS_PER_BYTE, EXPIRED_FIRST,
@@ -35,6 +35,7 @@ use crate::limits::{
 use crate::moves::Moves;
 use crate::orders::{Taken, members_of};
 use crate::precautions::{CarefulEntry, Precautions};
+use crate::rope::Rope;
 use crate::summary::Summary;
 
 /// The part of a shard that commands run on.
@@ -102,6 +103,13 @@ impl Shard {
             self.bytes_before = self.logical_bytes();
         }
         let mut content = entry::content(entry);
+        if self.begun == 0 {
+            self.collect_part(entry, &content);
+        }
+        let joined = self.joined.clone();
+        if let Some(joined) = &joined {
+            content = entry::content(joined);
+        }
         if let Content::Commands(commands) = &mut content {
             let state = &mut self.state;
             state.keyspace.set_ceiling(commands.ceiling());
@@ -122,11 +130,41 @@ impl Shard {
             }
         }
         (self.header.index, self.header.term, self.begun) = (entry.index, entry.term, 0);
+        self.joined = None;
         let decision = self.decide(content, &entry.payload, host);
         self.remove_expired(EXPIRED_PER_ENTRY, budget, host);
         let units = ENTRY_UNITS + entry.data.len() as u64 * ENTRY_UNITS_PER_BYTE;
         *budget = budget.saturating_sub(units);
         Some(decision)
+    }
+
+    /// Keeps a part of a long entry, and joins all of them at the last one.
+    ///
+    /// A primary proposes the parts in order, within its term, and no commands between them. So another term,
+    /// other commands or another first part mean that it has given up, and the write has not happened.
+    #[inline]
+    fn collect_part(&mut self, entry: &Entry, content: &Content<'_>) {
+        let header = &mut self.state.header;
+        let is_given_up = entry.term != header.term
+            || matches!(
+                content,
+                Content::Commands(_) | Content::Part(Part { offset: 0, .. })
+            );
+        if is_given_up && !header.parts.is_empty() {
+            header.parts = Rope::default();
+        }
+        if let Content::Part(part) = content {
+            assert_eq!(
+                part.offset as usize,
+                header.parts.len(),
+                "the offset of the part {}",
+                entry.index
+            );
+            header.parts.push(entry.data.slice_ref(part.bytes));
+            if part.is_last {
+                self.joined = Some(entry::join(&std::mem::take(&mut header.parts), entry));
+            }
+        }
     }
 
     /// The host sees one command at a time, since it would decode the next ones ahead.
@@ -187,7 +225,7 @@ impl Shard {
         match (content, payload) {
             (Content::Membership, Payload::Membership(members)) => self.apply_members(members),
             (Content::Empty | Content::Membership, _) => Decision::Nothing,
-            (Content::Commands(_), _) => Decision::Changed,
+            (Content::Commands(_) | Content::Part(_), _) => Decision::Changed,
             (Content::Checkpoint, _) => Decision::Checkpoint(Whole(self).hash()),
             (Content::Level(level), _) => {
                 keyspace.raise_level(u32::from(level));

@@ -12,6 +12,7 @@ use std::ops::{Deref, DerefMut};
 use kvorum_base::crc::crc32c;
 use kvorum_base::{Planted, Slot};
 use kvorum_kv::{Keyspace, Spec};
+use kvorum_raft::Entry;
 use kvorum_resp::Args;
 
 use crate::format::chunk::SnapshotHeader;
@@ -27,6 +28,8 @@ pub struct Shard {
     begun: usize,
     /// The logical bytes before the commands of the entry that is being applied.
     bytes_before: u64,
+    /// If that entry is the last part of a long one: the whole of it.
+    joined: Option<Entry>,
     planted: Planted,
 }
 
@@ -46,6 +49,7 @@ impl Shard {
             },
             begun: 0,
             bytes_before: 0,
+            joined: None,
             planted,
         })
     }
@@ -125,6 +129,9 @@ impl<'a> Whole<'a> {
         let moves = u64::from(crc32c(&moves)) << 32;
         let manager = header.manager.as_ref().map_or(0, |manager| manager.hash());
         let keys = self.0.keyspace.state_hash();
-        keys.wrapping_add(moves).wrapping_add(manager)
+        let parts = header.parts.len() as u64;
+        keys.wrapping_add(moves)
+            .wrapping_add(manager)
+            .wrapping_add(parts)
     }
 }

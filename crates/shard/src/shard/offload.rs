@@ -54,7 +54,8 @@ impl ApplyJob {
     /// Runs the commands. The shard's next [`Host`](crate::Host) must pass the results on, and skip them.
     pub fn run(&self, shard: &mut Shard) -> Applied {
         let keyspace = &mut shard.state.keyspace;
-        let Content::Commands(mut commands) = entry::content(&self.entry) else {
+        let entry = shard.joined.as_ref().unwrap_or(&self.entry);
+        let Content::Commands(mut commands) = entry::content(entry) else {
             unreachable!("only commands leave the event loop");
         };
         commands.skip_to(shard.begun);

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use kvorum_kv::limits::VALUE_BYTES_MAX;
 use kvorum_rdb::limits::PENDING_MAX;
 use kvorum_rdb::{Id, Kind, Part};
 
@@ -111,7 +112,13 @@ impl Outline {
         self.parts += 1;
         self.bytes += words.iter().map(|word| word.len() as u64).sum::<u64>();
         self.digest = self.digest.wrapping_add(digest_of((words, more)));
-        let is_small = self.is_single && !is_too_long(words) || self.bytes <= PART_BYTES;
+        // A longer string is sent in pieces, which every cluster takes.
+        let is_small = self.bytes
+            <= if self.is_single {
+                VALUE_BYTES_MAX as u64
+            } else {
+                PART_BYTES
+            };
         match &mut self.words {
             Some(held) if is_small && held.len() < WORDS_MAX => {
                 held.extend(words.iter().map(|word| word.to_vec()));

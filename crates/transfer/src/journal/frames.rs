@@ -22,7 +22,7 @@ use crate::store::parsed;
 /// A frame takes no further command from this size on.
 const FRAME_BYTES: usize = 512 << 10;
 /// No frame is larger: its last command has one element of a request.
-const FRAME_BYTES_MAX: u32 = 256 << 20;
+const FRAME_BYTES_MAX: u32 = 640 << 20;
 /// A spool keeps so many packed bytes in memory before it opens a file.
 const SPOOL_MEMORY_BYTES: usize = 1 << 20;
 

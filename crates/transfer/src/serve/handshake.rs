@@ -21,6 +21,7 @@ const LIMITS: InputLimits = InputLimits {
     args_max: 32,
     bulk_bytes_max: 4096,
     request_bytes_max: 8192,
+    advice: "",
 };
 
 pub(super) struct Peer {

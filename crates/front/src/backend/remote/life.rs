@@ -211,7 +211,7 @@ impl Remote {
         }
         (self[index].state, self[index].failures) = (State::Up, 0);
         self.was_reached = true;
-        self.follow_bursts(env);
+        self.follow_rules(env);
         Ok(())
     }
 
@@ -262,17 +262,23 @@ impl Remote {
             }
             wire::BURSTS => {
                 self[index].takes_bursts = elements.integer()? == 1;
-                self.follow_bursts(env);
+                self.follow_rules(env);
+                Heard::Nothing
+            }
+            wire::LARGE_VALUES => {
+                self[index].takes_large_values = elements.integer()? == 1;
+                self.follow_rules(env);
                 Heard::Nothing
             }
             word => Heard::Published(word, elements),
         })
     }
 
-    /// A router believes any node that takes bursts: others may lag.
-    fn follow_bursts(&self, env: &mut Env) {
+    /// A router believes any node that takes bursts, or large values: others may lag.
+    fn follow_rules(&self, env: &mut Env) {
         if env.is_router() {
             env.is_upgrading = !self.links.iter().any(|link| link.takes_bursts);
+            env.lacks_large_values = !self.links.iter().any(|link| link.takes_large_values);
         }
     }
 }

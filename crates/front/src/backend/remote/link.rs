@@ -81,6 +81,7 @@ pub(crate) struct Link {
     pub(crate) backlog: VecDeque<Ticket>,
     pub(super) is_numbered: bool,
     pub(super) takes_bursts: bool,
+    pub(super) takes_large_values: bool,
     /// The groups that its node leads; `None` for a node before 0.3.0.
     pub(crate) led: Option<Vec<Led>>,
     /// Why the node did not take the password. The secret may open the link all the same.

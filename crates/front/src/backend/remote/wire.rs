@@ -50,13 +50,14 @@ pub(crate) const CHANGED: &[u8] = b"kvorum.changed";
 /// The groups that the node leads: see [`put_led`].
 pub(crate) const LEADS: &[u8] = b"kvorum.leads";
 /// Those to routers: the addresses of all nodes; a command about clients; the catalog; the table of ranges;
-/// the pause of deadlines; whether the cluster takes bursts.
+/// the pause of deadlines; whether the cluster takes bursts, and large values.
 pub(crate) const MEMBERS: &[u8] = b"kvorum.members";
 pub(crate) const CLIENTS: &[u8] = b"kvorum.clients";
 pub(crate) const CATALOG: &[u8] = b"kvorum.catalog";
 pub(crate) const RANGES: &[u8] = b"kvorum.ranges";
 pub(crate) const BUSY: &[u8] = b"kvorum.busy";
 pub(crate) const BURSTS: &[u8] = b"kvorum.bursts";
+pub(crate) const LARGE_VALUES: &[u8] = b"kvorum.large";
 
 /// An outcome without its text: a byte for the kind, then a slot (2 bytes) and a text if it has them.
 #[derive(Clone, Default, Debug)]
@@ -185,6 +186,10 @@ pub(crate) struct ReplyReader {
 }
 
 impl ReplyReader {
+    pub(crate) fn partial_bytes(&self) -> usize {
+        self.partial.len()
+    }
+
     /// Hands out each reply that these bytes complete. `Err`: why the link must end.
     pub(crate) fn read(
         &mut self,

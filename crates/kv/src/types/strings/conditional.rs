@@ -192,7 +192,9 @@ fn parse_msetex(args: Args<'_>) -> Result<(Args<'_>, Option<bool>, Ends), Refusa
 
 fn resolve_msetex(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
     let (pairs, ..) = parse_msetex(args.skip(1))?;
-    pairs.iter().try_for_each(|word| check_len(word.len()))?;
+    pairs
+        .iter()
+        .try_for_each(|word| check_len(word.len(), out))?;
     as_it_is::<MSETEX>(args, out)
 }
 

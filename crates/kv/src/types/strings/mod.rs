@@ -225,8 +225,8 @@ pub(crate) fn string_bytes_max(has_long_strings: bool) -> usize {
     }
 }
 
-pub(super) fn check_len(len: usize) -> Result<(), Refusal> {
-    if len > VALUE_BYTES_MAX {
+pub(super) fn check_len(len: usize, out: &Encoder<'_>) -> Result<(), Refusal> {
+    if len > VALUE_BYTES_MAX && len > string_bytes_max(out.follows(Rule::LargeValues)) {
         Err(STRING_TOO_LONG)
     } else {
         Ok(())
@@ -302,7 +302,7 @@ fn encode_set(
     (flags, ends): (u8, Ends),
     comparison: Option<(Comparison, &[u8])>,
 ) -> Result<(), Refusal> {
-    check_len(value.len())?;
+    check_len(value.len(), out)?;
     let mut options = Vec::new();
     if flags != 0 || ends != Ends::Never {
         options.push(flags);
@@ -573,21 +573,21 @@ fn apply_getdel(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<
 }
 
 fn resolve_mset(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    check_pairs(args, "mset")?;
+    check_pairs(args, "mset", out)?;
     as_it_is::<MSET>(args, out)
 }
 
 fn resolve_msetnx(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    check_pairs(args, "msetnx")?;
+    check_pairs(args, "msetnx", out)?;
     as_it_is::<MSETNX>(args, out)
 }
 
-fn check_pairs(args: Args<'_>, name: &str) -> Result<(), Refusal> {
+fn check_pairs(args: Args<'_>, name: &str, out: &Encoder<'_>) -> Result<(), Refusal> {
     if args.len().is_multiple_of(2) {
         return Err(wrong_arity(name));
     }
     let mut values = args.iter().skip(2).step_by(2);
-    values.try_for_each(|value| check_len(value.len()))
+    values.try_for_each(|value| check_len(value.len(), out))
 }
 
 fn apply_mset(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
@@ -614,7 +614,7 @@ fn put_pairs(keyspace: &mut KeyAccess, args: Args<'_>) {
 }
 
 fn resolve_append(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
-    check_len(args.get(2).len())?;
+    check_len(args.get(2).len(), out)?;
     as_it_is::<APPEND>(args, out)
 }
 
@@ -637,7 +637,7 @@ fn resolve_setrange(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal
     if offset < 0 {
         return Err(OFFSET_OUT_OF_RANGE);
     }
-    check_len(args.get(3).len())?;
+    check_len(args.get(3).len(), out)?;
     out.begin(SETRANGE, 3)
         .argument(args.get(1))
         .argument(&offset.to_le_bytes())

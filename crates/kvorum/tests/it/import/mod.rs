@@ -9,6 +9,7 @@ mod documents;
 mod files;
 mod follow;
 mod journal;
+mod large_values;
 mod modules;
 mod odd;
 mod replicas;

@@ -34,7 +34,7 @@ fn a_check_names_commands_sizes_and_databases() {
         .exec(redis)
         .unwrap();
     pipe()
-        .rpush("long", vec![b'x'; 33 << 20])
+        .rpush("long", vec![b'x'; 129 << 20])
         .set("k".repeat(70_000), 1)
         .exec(redis)
         .unwrap();
@@ -51,7 +51,7 @@ fn a_check_names_commands_sizes_and_databases() {
         "kvorum lacks 1",
         "REPLICAOF (1 calls)",
         "over 64 KiB",
-        "over 32 MiB",
+        "over 128 MiB",
         "(database 17)",
     ] {
         assert!(

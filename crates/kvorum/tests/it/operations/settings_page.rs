@@ -48,8 +48,8 @@ CONFIG SET maxmemory default
 The command needs the shard manager, and works once no node runs 0.1.0. It reads sizes as Redis does: `1kb`
 is 1,024 bytes and `1k` is 1,000. The cluster places new replicas by `--max-memory`, not by `maxmemory`.
 
-Other processes follow a change within a second. The reply to a change of `maxmemory`, `local-reads` or
-`notify-keyspace-events` waits 0.2 s for them.
+Other processes follow a change within a second. The reply to a change of `maxmemory`, `local-reads`,
+`notify-keyspace-events` or `proto-max-bulk-len` waits 0.2 s for them.
 
 | setting | values | without it | meaning |
 |---|---|---|---|
@@ -105,7 +105,7 @@ struct Changeable {
     meaning: &'static str,
 }
 
-const CHANGEABLE: [Changeable; 15] = [
+const CHANGEABLE: [Changeable; 16] = [
     Changeable {
         name: "acllog-max-len",
         least: 0,
@@ -161,6 +161,13 @@ const CHANGEABLE: [Changeable; 15] = [
         most: Some(1 << 20),
         otherwise: "1048576",
         meaning: "Commands in one `MULTI`",
+    },
+    Changeable {
+        name: "proto-max-bulk-len",
+        least: 1 << 20,
+        most: Some(512 << 20),
+        otherwise: "128 MiB, where memory allows",
+        meaning: "Bytes of one [value in a request](../use/limits.md#large-values)",
     },
     Changeable {
         name: "request-reply-limit",

@@ -2,23 +2,40 @@
 
 use crate::requests::routers::Router;
 use crate::support::nodes::cluster;
-use crate::support::process::{PATIENCE, TempDir};
-use crate::support::resp::{Client, Reply, ok};
+use crate::support::process::{PATIENCE, TempDir, wait_for};
+use crate::support::resp::{Client, Reply, bulk, ok};
+
+const SETTING: &str = "proto-max-bulk-len";
 
 #[test]
 fn a_value_over_the_limit_is_answered_and_the_connection_goes_on() {
     let dir = TempDir::new();
     let nodes = cluster(&dir, 1);
     let router = Router::start(&dir, &nodes, &[]);
-    let value = "v".repeat(100 << 20);
+    let mut operator = Client::connect_patient(router.port, PATIENCE).expect("connected");
+    let mut configure = |words: &[&str]| {
+        operator
+            .ask(&[&["CONFIG"], words].concat())
+            .expect("a reply")
+    };
+    assert_eq!(configure(&["SET", SETTING, "2mb"]), ok());
+    assert_eq!(
+        configure(&["GET", SETTING]),
+        Reply::List(vec![bulk(SETTING), bulk("2097152")])
+    );
+    let value = "v".repeat((2 << 20) + 1);
     for port in [nodes[0].port, nodes[0].redis_port(), router.port] {
         let mut client = Client::connect_patient(port, PATIENCE).expect("connected");
         let mut ask = |words: &[&str]| client.ask(words).expect("a reply");
+        wait_for("the setting", || {
+            (ask(&["CONFIG", "GET", SETTING]) == configure(&["GET", SETTING])).then_some(())
+        });
+        assert_eq!(ask(&["SET", "longest", &value[1..]]), ok());
         assert_eq!(ask(&["MULTI"]), ok());
         ask(&["SET", "k", "small"]);
         let refusal = ask(&["SET", "k", &value, "EX", "100"]);
         assert!(
-            matches!(&refusal, Reply::Error(text) if text.contains("32 MiB")),
+            matches!(&refusal, Reply::Error(text) if text.contains("at most 2 MiB (proto-max-bulk-len)")),
             "{refusal:?}"
         );
         assert!(matches!(ask(&["EXEC"]), Reply::Error(text) if text.starts_with("EXECABORT")));

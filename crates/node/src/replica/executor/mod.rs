@@ -31,7 +31,9 @@ use crate::effect::Discarded;
 use crate::env::Env;
 use crate::eviction::Eviction;
 use crate::format::wal::SnapshotRef;
-use crate::limits::{EXPIRY_STALL_TICKS, PARALLEL_STEP_TICKS, UPKEEP_STEPS_PER_TICK};
+use crate::limits::{
+    EXPIRY_STALL_TICKS, PARALLEL_STEP_TICKS, PART_PATIENCE_TICKS, UPKEEP_STEPS_PER_TICK,
+};
 use crate::long_step::LongStep;
 use crate::status::Counters;
 use queue::{Extent, Queue};
@@ -161,11 +163,17 @@ impl Executor {
         self.step().is_some_and(|step| !step.is_parallel)
     }
 
-    /// Whether the step that has the state pauses deadlines.
+    /// Whether the state has the first parts of a long entry.
+    pub(crate) fn has_parts(&self) -> bool {
+        self.summary()
+            .is_some_and(|state| !state.header().parts.is_empty())
+    }
+
+    /// Whether the step that has the state pauses deadlines, or a long entry that is on its way.
     pub(crate) fn pauses_deadlines(&self, now_tick: u64) -> bool {
         self.step().is_some_and(|step| {
             !step.is_parallel || now_tick >= step.began_tick + PARALLEL_STEP_TICKS
-        })
+        }) || self.has_parts() && now_tick < self.applied_tick + PART_PATIENCE_TICKS
     }
 
     /// Whether another thread runs this read, or is about to.

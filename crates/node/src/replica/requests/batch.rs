@@ -34,6 +34,8 @@ pub(crate) struct OpenBatch {
     pub(crate) number: BatchNumber,
     /// When the first command came.
     since_tick: u64,
+    /// Of a batch that is logged in parts: the term of those that are proposed, and their bytes.
+    pub(crate) parts: (Term, usize),
 }
 
 /// A proposed entry whose outcome is not known yet.
@@ -85,6 +87,7 @@ impl OpenBatch {
             replies,
             number,
             since_tick: 0,
+            parts: (Term::ZERO, 0),
         }
     }
 
@@ -228,6 +231,11 @@ impl Batches {
                 && last.is_none_or(|last| last.index <= commit)
                 && !self.gathering.waits(turn, open, unanswered);
         due.then(|| self.take_open())
+    }
+
+    /// Takes the batch from [`Self::take_due`] back, since its last part is not proposed yet.
+    pub(crate) fn put_back(&mut self, batch: OpenBatch) {
+        self.closed.push_front(batch);
     }
 
     /// Whether the open batch waits for the turn after this one, which must come without any event.

@@ -12,10 +12,11 @@ use kvorum_front::{
 use kvorum_kv::ranges::NOT_IN_RANGES;
 use kvorum_kv::{Blocked, Keys, Operation, asks_for_usage, burst, keys_of, standby};
 
+use super::large::CommandLimits;
 use super::questions::{log_question, refusal_of_id};
 use super::reach::{Way, must_go_alone, refusal_by_order, refuse_for_level, way_of};
 use crate::bugs;
-use crate::clients::{encode, number_at, redirect};
+use crate::clients::{number_at, redirect};
 use crate::format::loans::{LoanStep, put_step};
 use crate::limits::BLOCKED_TRY_TICKS;
 use crate::replica::Replica;
@@ -238,8 +239,14 @@ impl Store {
         let to = ReplyTo { slot, ..request.to };
         if way == Way::Gathering {
             let mut command = Vec::with_capacity(2 * args.len() + args.payload_bytes());
-            if let Err(rejection) = encode(request.operation, &mut command, self.command_bytes_max)
-            {
+            let limits = CommandLimits {
+                bytes_max: self.command_bytes_max,
+                raft: &group.raft,
+                executor: &group.executor,
+                env: &self.env,
+                peers: &self.shared.peers,
+            };
+            if let Err(rejection) = limits.encode(request.operation, &mut command) {
                 return Admission::Refused(rejection);
             }
             let patience = match request.operation.is_burst() {
@@ -284,20 +291,32 @@ impl Store {
         mut order: Option<&mut Order>,
         at: usize,
     ) -> Admission {
-        let Replica { requests, id, .. } = &mut self.groups[at];
+        let Replica {
+            requests,
+            id,
+            raft,
+            executor,
+            ..
+        } = &mut self.groups[at];
         let Requests { reads, batches, .. } = requests;
         let has_reads = order
             .as_mut()
             .is_some_and(|order| order.reads.extract_if(.., |group| group == id).count() > 0);
-        let (now_tick, bytes_max) = (self.env.now_tick, self.command_bytes_max);
+        let limits = CommandLimits {
+            bytes_max: self.command_bytes_max,
+            raft,
+            executor,
+            env: &self.env,
+            peers: &self.shared.peers,
+        };
         let mut add = |operation: &Operation<'_>, to: ReplyTo| {
-            let builder = batches.open(now_tick);
+            let builder = batches.open(limits.env.now_tick);
             builder.push_command(|out| {
                 request.receipt.iter().for_each(|id| id.put(out));
                 if way == Way::Finding {
                     put_step(out, &LoanStep::Run(None, Vec::new(), b""));
                 }
-                encode(operation, out, bytes_max)
+                limits.encode(operation, out)
             })?;
             let is_read = !operation.is_write();
             let batch = batches.added(ReplyTo { is_read, ..to });

@@ -1,7 +1,7 @@
 //! The groups of a node as the back end of its front end ([`kvorum_front`]).
 //!
 //! - [`admission`]: which group takes a request; [`keyless`]: if it names no key; [`room`]: if it has room;
-//! - [`reach`]: whether it needs other shards, or may meet a lock;
+//! - [`reach`]: whether it needs other shards, or may meet a lock; [`large`]: whether it is too long;
 //! - [`questions`]: queries of front ends about logs;
 //! - [`cluster_commands`], [`info`], [`wait_command`]: queries of cluster clients about node and cluster.
 
@@ -9,6 +9,7 @@ mod admission;
 pub(crate) mod cluster_commands;
 mod info;
 mod keyless;
+mod large;
 pub(crate) mod questions;
 pub(crate) mod reach;
 mod room;

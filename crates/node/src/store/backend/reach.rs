@@ -206,18 +206,18 @@ fn coming_level(group: &Replica, env: &Env, peers: &Peers) -> Option<u32> {
     level.map(u32::from).max(ahead)
 }
 
-/// Whether the cluster takes bursts, or is about to. In doubt it does: a refused burst costs only time,
-/// and a front end without bursts does not keep a connection's order.
-pub(crate) fn takes_bursts(groups: &[Replica], env: &Env, peers: &Peers) -> bool {
+/// Whether the cluster follows a rule, or is about to. In doubt it does: admission refuses what a shard does not
+/// know yet, while a front end without bursts, for example, would not keep a connection's order.
+pub(crate) fn is_followed(rule: Rule, groups: &[Replica], env: &Env, peers: &Peers) -> bool {
     let serving = groups.iter().filter(|group| !group.served().is_empty());
     let level = serving.map(|group| group.raft.level()).max();
-    if Rule::Bursts.holds_at(peers.level_in_use.max(level.unwrap_or(0))) {
+    if rule.holds_at(peers.level_in_use.max(level.unwrap_or(0))) {
         return true;
     }
     let is_in_doubt = level.is_none() || env.has_just_begun();
     let common = env.common_level(&Default::default(), peers);
     let coming = common.or(is_in_doubt.then_some(env.config.level_max));
-    coming.is_some_and(|level| Rule::Bursts.holds_at(level.into()))
+    coming.is_some_and(|level| rule.holds_at(level.into()))
 }
 
 /// Whether an operation includes `COPY` or `MOVE`. Their arguments lack the full name of a target key in

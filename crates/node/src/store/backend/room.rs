@@ -40,7 +40,7 @@ const ROOM_UNKNOWN: &str =
 const KEYS_AWAITED: &str = "TRYAGAIN too many requests wait here for the keys of other shards";
 const READS_BEHIND: &str = "TRYAGAIN too many bytes of reads wait here; nothing was read";
 
-fn may_add_data(operation: &Operation<'_>) -> bool {
+pub(super) fn may_add_data(operation: &Operation<'_>) -> bool {
     operation.needs_memory() || operation.finds_keys() || operation.session.is_some()
 }
 

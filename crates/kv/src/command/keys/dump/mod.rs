@@ -12,12 +12,16 @@ use std::borrow::Cow;
 use kvorum_base::UnixMillis;
 use kvorum_base::cursor::Reader;
 use kvorum_keyspace::collection::Kind;
-use kvorum_keyspace::{Fresh, KeyAccess, LEVEL_MAX, Lifetime, Located, Rule, ValueRef};
+use kvorum_keyspace::{Fresh, KeyAccess, LEVEL_MAX, Lifetime, Limit, Located, Rule, ValueRef};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
+use crate::command::cost::void;
 use crate::encode::{Encoder, Ends, RELATIVE_MS_MAX};
-use crate::limits::{COMBINED_ELEMENTS_MAX, VALUE_BYTES_MAX};
+use crate::limits::{
+    COMBINED_ELEMENTS_MAX, PAYLOAD_COPIES, SMALL_PAYLOAD_BYTES_MAX, VALUE_BYTES_MAX,
+    WRITE_BYTES_MAX,
+};
 use crate::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX, fixed};
 use crate::spec::{Categories, Clock, Cost, Flags, Group, ONE_KEY, Spec, Traits};
 use crate::state::Keyspace;
@@ -29,13 +33,6 @@ const RESTORE: u16 = 75;
 /// The error for an invalid payload.
 pub(crate) const NO_PAYLOAD: Refusal = fixed("ERR DUMP payload version or checksum are wrong");
 const BAD_DATA: Refusal = fixed("ERR Bad data format");
-const TOO_LARGE: Refusal = fixed(
-    "ERR more than 32 MiB or 2000000 elements cannot be restored: read it by its own commands, part by part",
-);
-const _: () = assert!(
-    VALUE_BYTES_MAX == 32 << 20 && COMBINED_ELEMENTS_MAX == 2_000_000,
-    "the text says so"
-);
 
 pub(crate) const SPECS: &[Spec] = &[
     Spec::read(DUMP, "dump", 2, dump)
@@ -43,7 +40,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .keys(ONE_KEY, &["RO", "access"])
         .tips(&["nondeterministic_output"])
         .clock(Clock::Unused)
-        .cost(|_| Cost::Reply)
+        .cost(|_| Cost::Payload)
         .docs(Group::Generic, "2.6.0")
         .summary("Tells what a key holds as bytes for RESTORE.")
         .complexity("O(N) in the size of what it holds"),
@@ -67,14 +64,30 @@ enum Restored<'a> {
     Collection(Kind, Vec<u8>),
 }
 
+/// The most bytes of a value that DUMP or RESTORE takes; `None` if its step was stopped. A value that may be
+/// large needs a guard, and working memory.
+fn bytes_max_of(keyspace: &KeyAccess, is_small: bool) -> Option<usize> {
+    if is_small || !keyspace.follows(Rule::LargeValues) || !keyspace.guard().is_on() {
+        return Some(VALUE_BYTES_MAX);
+    }
+    let room = (keyspace.scratch_room() / PAYLOAD_COPIES).min(WRITE_BYTES_MAX as u64);
+    (keyspace.permits(false, VALUE_BYTES_MAX as u64)).then(|| VALUE_BYTES_MAX.max(room as usize))
+}
+
 fn dump(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
     let Some(found) = keyspace.get(args.get(1)) else {
         return replies.null();
     };
     let is_of_redis = keyspace.follows(Rule::PayloadsOfRedis);
-    // The payload is an argument of RESTORE, which may be as long as the longest string.
+    let bytes = match found.value {
+        ValueRef::String(text) => text.len(),
+        ValueRef::Collection(collection) => collection.logical_bytes() as usize,
+    };
+    let Some(bytes_max) = bytes_max_of(keyspace, bytes < VALUE_BYTES_MAX / 2) else {
+        return void(replies);
+    };
     let string_bytes_max = match is_of_redis {
-        true => VALUE_BYTES_MAX - redis::AROUND_STRING_BYTES,
+        true => bytes_max - redis::AROUND_STRING_BYTES,
         false => VALUE_BYTES_MAX - first::AROUND_BYTES,
     };
     let payload = match found.value {
@@ -85,12 +98,19 @@ fn dump(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_>) {
             );
             return Refusal::new(text).stopping(keyspace).reply(replies);
         }
-        value if is_of_redis => redis::dumped(keyspace, value),
+        value if is_of_redis => redis::dumped(keyspace, value, bytes_max),
         value => first::dumped(keyspace, value),
     };
     match payload {
         Some(payload) => replies.bulk(&payload),
-        None => TOO_LARGE.stopping(keyspace).reply(replies),
+        None => {
+            let text = format!(
+                "ERR more than {} MiB or {COMBINED_ELEMENTS_MAX} elements cannot be restored: read it by \
+                 its own commands, part by part",
+                bytes_max >> 20
+            );
+            Refusal::new(text).stopping(keyspace).reply(replies);
+        }
     }
 }
 
@@ -179,8 +199,17 @@ fn apply_restore(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Replies
     if flags & restore::REFUSED != 0 {
         return replies.error_bytes(args.get(2));
     }
+    let Some(bytes_max) = bytes_max_of(keyspace, args.get(2).len() <= SMALL_PAYLOAD_BYTES_MAX)
+    else {
+        return void(replies);
+    };
+    if args.get(2).len() > bytes_max && keyspace.follows(Rule::LargeValues) {
+        keyspace.guard().exceeds(Limit::Scratch);
+        return BAD_DATA.reply(replies);
+    }
     // Bad data is refused even if the key would expire at once.
-    let of_redis = (flags & restore::OF_REDIS != 0).then(|| redis::restored(keyspace, args.get(2)));
+    let of_redis =
+        (flags & restore::OF_REDIS != 0).then(|| redis::restored(keyspace, args.get(2), bytes_max));
     if matches!(of_redis, Some(None)) {
         return BAD_DATA.reply(replies);
     }
@@ -237,9 +266,9 @@ fn restored_and_dumped(payload: &[u8]) -> Option<Vec<u8>> {
     keyspace.advance_clock(UnixMillis(1000));
     let (at, value) = (
         keyspace.locate(b"key"),
-        redis::restored(&keyspace, payload)?,
+        redis::restored(&keyspace, payload, VALUE_BYTES_MAX)?,
     );
     put(&mut keyspace, at, value, Lifetime::Endless);
     keyspace.check();
-    redis::dumped(&keyspace, keyspace.get(b"key")?.value)
+    redis::dumped(&keyspace, keyspace.get(b"key")?.value, VALUE_BYTES_MAX)
 }

@@ -11,7 +11,7 @@ use kvorum_keyspace::{KeyAccess, Rule, ValueRef};
 use kvorum_rdb::{self as rdb, Part, Version};
 
 use super::Restored;
-use crate::limits::{COMBINED_ELEMENTS_MAX, EXPANDED_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::limits::COMBINED_ELEMENTS_MAX;
 use crate::types::ValueType;
 use crate::types::rdb::{Place, Sink, Source, is_extended, is_timed, save};
 
@@ -30,7 +30,7 @@ struct Size {
 
 impl Size {
     /// Counts a part; false once the value is beyond the limits.
-    fn admits(&mut self, part: Part<'_>) -> bool {
+    fn admits(&mut self, part: Part<'_>, bytes_max: usize) -> bool {
         let (elements, bytes) = match part {
             Part::Text(text)
             | Part::Scored(text, _)
@@ -49,12 +49,16 @@ impl Size {
         };
         self.elements += elements;
         self.bytes += bytes;
-        self.elements <= COMBINED_ELEMENTS_MAX && self.bytes <= VALUE_BYTES_MAX
+        self.elements <= COMBINED_ELEMENTS_MAX && self.bytes <= bytes_max
     }
 }
 
 /// The payload of a value; `None` if it is more than RESTORE takes.
-pub(super) fn dumped(keyspace: &KeyAccess, value: ValueRef<'_>) -> Option<Vec<u8>> {
+pub(super) fn dumped(
+    keyspace: &KeyAccess,
+    value: ValueRef<'_>,
+    bytes_max: usize,
+) -> Option<Vec<u8>> {
     let clock = keyspace.expiry_clock();
     if let ValueRef::Collection(collection) = value {
         if collection.len() > COMBINED_ELEMENTS_MAX {
@@ -74,13 +78,11 @@ pub(super) fn dumped(keyspace: &KeyAccess, value: ValueRef<'_>) -> Option<Vec<u8
     };
     let mut size = Size::default();
     let payload = rdb::payload_of_value(ValueType::of(value).rdb, version, |writer| {
-        let mut put = |part: Part<'_>| size.admits(part).then(|| writer.put(part))?.ok();
+        let mut put = |part: Part<'_>| size.admits(part, bytes_max).then(|| writer.put(part))?.ok();
         save(value, clock, &mut Place::default(), &mut put).ok_or(io::ErrorKind::Other.into())
     });
     keyspace.meter().on_bytes(4 * size.bytes);
-    payload
-        .ok()
-        .filter(|payload| payload.len() <= VALUE_BYTES_MAX)
+    payload.ok().filter(|payload| payload.len() <= bytes_max)
 }
 
 /// A payload holds no value that kvorum takes. Redis has one text for all reasons.
@@ -92,18 +94,23 @@ impl From<rdb::Error> for Unsound {
     }
 }
 
-/// Decodes a payload; `None` if it is invalid or beyond the limits.
-pub(super) fn restored(keyspace: &KeyAccess, payload: &[u8]) -> Option<Restored<'static>> {
+/// Decodes a payload; `None` if it is invalid or beyond the limits. Its compressed strings expand to at most
+/// `bytes_max` too.
+pub(super) fn restored(
+    keyspace: &KeyAccess,
+    payload: &[u8],
+    bytes_max: usize,
+) -> Option<Restored<'static>> {
     let meter = keyspace.meter();
     meter.on_bytes(4 * payload.len());
     let (encoding, value) = rdb::open_payload(payload).ok()?;
     let kind = encoding.kind()?;
     let value_type = ValueType::of_rdb(kind)
         .filter(|found| found.rule.is_none_or(|rule| keyspace.follows(rule)))?;
-    let (mut size, mut allowance) = (Size::default(), EXPANDED_BYTES_MAX);
+    let (mut size, mut allowance) = (Size::default(), bytes_max as u64);
     let restored = load(keyspace, value_type, &mut |sink| {
         let (mut take, mut has_nameless) = (
-            |part: Part<'_>| size.admits(part).then(|| sink(part))?,
+            |part: Part<'_>| size.admits(part, bytes_max).then(|| sink(part))?,
             false,
         );
         let read = rdb::read_value_within(value, encoding, &mut allowance, |part| {
@@ -116,7 +123,7 @@ pub(super) fn restored(keyspace: &KeyAccess, payload: &[u8]) -> Option<Restored<
         read.ok()
     });
     // The reader passes over words that no part shows, such as those of a stream's deleted entries.
-    let bytes = value.len() as u64 + EXPANDED_BYTES_MAX - allowance;
+    let bytes = value.len() as u64 + bytes_max as u64 - allowance;
     match kind {
         rdb::Kind::String => meter.on_bytes(bytes as usize),
         rdb::Kind::Stream => meter.on_elements(bytes / 2),

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use kvorum_base::name::key_of;
 use kvorum_base::{Slot, SlotSet};
-use kvorum_keyspace::{Reach, Rule};
+use kvorum_keyspace::{Limit, Reach, Rule};
 use kvorum_lua::{Heap, HostCall, Native, Value, number};
 use kvorum_resp::number::{parse_integer, put_double};
 use kvorum_resp::{Args, ArgsBuf, Replies, Version};
@@ -21,6 +21,7 @@ use crate::command::scripting::script::{Access, Asked, REDIS_VERSION, digest, va
 use crate::command::{self, keys_of, naming, table};
 use crate::limits::{
     COMMAND_UNITS, KEY_BYTES_MAX, OUT_OF_MEMORY, SCRIPT_REPLY_BYTES_MAX, VALUE_BYTES_MAX,
+    WRITE_BYTES_MAX,
 };
 use crate::refusal::Refusal;
 use crate::spec::{AllKeys, Flags, Group, Keys, NodeCommand, Run, Spec, Traits};
@@ -447,15 +448,25 @@ fn words_of(keyspace: &Keyspace, arguments: &[Value], is_of_72: bool) -> Result<
         Value::Text(text) => text.len(),
         _ => 0,
     };
-    if arguments.iter().map(len).sum::<usize>() > VALUE_BYTES_MAX + KEY_BYTES_MAX
-        || keyspace.guard().is_on()
-            && arguments
-                .iter()
-                .any(|argument| len(argument) > VALUE_BYTES_MAX)
-    {
-        return Err(Refusal::new("ERR the arguments are longer than 32 MiB")
-            .stopping(keyspace)
-            .into());
+    let bytes = arguments.iter().map(len).sum::<usize>();
+    if bytes > VALUE_BYTES_MAX {
+        let is_guarded = keyspace.guard().is_on();
+        let is_large = keyspace.follows(Rule::LargeValues) && keyspace.permits(false, bytes as u64);
+        let most = match is_large {
+            true => WRITE_BYTES_MAX,
+            false => VALUE_BYTES_MAX,
+        };
+        if bytes > most + KEY_BYTES_MAX
+            || is_guarded && arguments.iter().any(|argument| len(argument) > most)
+        {
+            let text = format!("ERR the arguments are longer than {} MiB", most >> 20);
+            return Err(Refusal::new(text).stopping(keyspace).into());
+        }
+        // One string may be many of the arguments, and they are copied twice.
+        if is_large && 2 * (bytes - KEY_BYTES_MAX) as u64 > keyspace.scratch_room() {
+            keyspace.guard().exceeds(Limit::Scratch);
+            return Err(OUT_OF_MEMORY.into());
+        }
     }
     let mut words = ArgsBuf::new();
     for argument in arguments {

@@ -60,7 +60,7 @@ use kvorum_shard::may_seal;
 use crate::bugs;
 use crate::env::Env;
 use crate::format::entry;
-use crate::format::loans::{Age, LoanMessage, is_step};
+use crate::format::loans::{Age, LoanMessage};
 use crate::limits::{AWAY_MESSAGES_MAX, MOVE_PROPOSE_TICKS};
 use crate::replica::consensus::Consensus;
 use crate::replica::executor::Executor;
@@ -165,8 +165,7 @@ impl LoanDriver {
             .back()
             .map_or(old.inherited.1, |(batch, ..)| *batch);
         let mut unapplied = raft.entries(raft.applied().next()..=raft.last_index());
-        let has_steps =
-            raft.leading(executor) && unapplied.any(|entry| entry::commands(entry).any(is_step));
+        let has_steps = raft.leading(executor) && unapplied.any(entry::has_steps);
         let last_step = has_steps.then(|| raft.last_index());
         *self = Self {
             term: led_term.unwrap_or_default(),

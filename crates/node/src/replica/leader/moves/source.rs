@@ -44,8 +44,9 @@ pub(crate) struct OutgoingStream {
     /// Bytes of all pieces sent since `since_tick`, without retransmissions.
     sent_bytes: u64,
     since_tick: u64,
-    /// Encoded changes that are not in a piece yet.
+    /// Encoded changes. Those from `cut` on are not in a piece yet.
     stream: Vec<u8>,
+    cut: usize,
     scratch: Vec<u8>,
     /// The view of the last completed pass. It is held while the next pass compares against it: the last
     /// reference frees all data removed since, and that must happen incrementally.
@@ -105,7 +106,7 @@ impl OutgoingStream {
     }
 
     fn is_pass_over(&self) -> bool {
-        self.pass.is_none() && self.stream.is_empty()
+        self.pass.is_none() && self.cut == self.stream.len()
     }
 
     fn is_confirmed(&self) -> bool {
@@ -132,6 +133,10 @@ impl OutgoingStream {
         from: GroupId,
         bytes_max: usize,
     ) -> Option<Bytes> {
+        // A long element fills thousands of pieces, so its rest is not moved for each.
+        if self.stream.len() - self.cut < bytes_max {
+            self.stream.drain(..std::mem::take(&mut self.cut));
+        }
         let before = self.stream.len();
         while self.stream.len() < bytes_max
             && let Some(pass) = &mut self.pass
@@ -150,8 +155,8 @@ impl OutgoingStream {
             }
         }
         self.pass_bytes += self.stream.len() - before;
-        let taken = self.stream.len().min(bytes_max);
-        let bytes: Vec<u8> = self.stream.drain(..taken).collect();
+        let bytes = &self.stream[self.cut..self.stream.len().min(self.cut + bytes_max)];
+        self.cut += bytes.len();
         self.is_made = self.pass_is_last && self.is_pass_over();
         // A new level is worth an empty piece: the target must have that level before it gets the slots.
         if bytes.is_empty() && self.next > self.level_from {
@@ -164,7 +169,7 @@ impl OutgoingStream {
             number: self.next,
             from,
             slots: (self.next == 0).then(|| out.slots.clone()),
-            bytes: &bytes,
+            bytes,
         };
         let mut encoded = Vec::with_capacity(bytes.len() + 64);
         put_piece(&mut encoded, &piece);

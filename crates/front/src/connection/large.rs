@@ -1,0 +1,201 @@
+//! Large requests: how large they may be (`proto-max-bulk-len`), and how many are read at a time.
+//!
+//! The setting binds only what clients send. Links and the tools that copy stored data are exempt, so lowering it
+//! keeps no value from being restored. The memory of the process binds all.
+//!
+//! A client needs a *permit* to send more than [`VALUE_BYTES_MAX`] at once. Without one it is not read, and TCP
+//! tells it. A client that falls silent loses its permit, so it cannot keep the others waiting.
+
+use std::collections::VecDeque;
+
+use kvorum_base::ConnId;
+use kvorum_kv::catalog::{RESTORER, STANDBY_WRITER};
+use kvorum_kv::limits::{BULK_BYTES_DEFAULT, STRING_BYTES_MAX, VALUE_BYTES_MAX, WRITE_BYTES_MAX};
+use kvorum_resp::InputLimits;
+
+use super::Clients;
+use super::client::Client;
+use crate::env::Env;
+use crate::limits::{
+    ARGS_MAX, LARGE_REQUESTS_BYTES_MAX, LARGE_REQUESTS_MEMORY_DIVISOR, VALUE_MEMORY_DIVISOR,
+};
+use crate::settings::Setting;
+
+const BY_UPGRADE: &str = ". Larger values work once all nodes run this version and the upgrade is not held \
+    (see 'kvorum ctl status')";
+const BY_MEMORY: &str =
+    ". A node or router needs 8 times as much memory as a value has, whatever the setting";
+const _: () = assert!(VALUE_MEMORY_DIVISOR == 8, "the text says so");
+
+/// The clients that have a permit, and those that wait for one.
+#[derive(Default, Debug)]
+pub(super) struct Permits {
+    holders: Vec<ConnId>,
+    waiting: VecDeque<ConnId>,
+}
+
+/// A share of the process's memory in whole MiB, within the limits of a value.
+fn share_of_memory(env: &Env, divisor: u64) -> usize {
+    let bytes = env.config.memory_bytes.unwrap_or(u64::MAX) / divisor;
+    (bytes >> 20 << 20).clamp(VALUE_BYTES_MAX as u64, STRING_BYTES_MAX as u64) as usize
+}
+
+/// `proto-max-bulk-len`, as CONFIG SET has given it or else as the cluster and the memory allow.
+pub(crate) fn bulk_setting(env: &Env) -> usize {
+    match env.tuning.get(Setting::ProtoMaxBulkLen) {
+        Some(bytes) => bytes as usize,
+        None if env.lacks_large_values => VALUE_BYTES_MAX,
+        None => share_of_memory(env, LARGE_REQUESTS_MEMORY_DIVISOR).min(BULK_BYTES_DEFAULT),
+    }
+}
+
+impl Client {
+    /// What its next request may be. A larger one is read, dropped and answered with an error.
+    pub(crate) fn input_limits(&self, env: &Env) -> InputLimits {
+        let by_memory = share_of_memory(env, VALUE_MEMORY_DIVISOR);
+        let is_named = |name: &str| self.profile.name == name.as_bytes();
+        let is_exempt = self.is_link() || is_named(RESTORER) || is_named(STANDBY_WRITER);
+        let (bulk_bytes, advice) = match bulk_setting(env) {
+            _ if is_exempt => (by_memory, BY_MEMORY),
+            VALUE_BYTES_MAX.. if env.lacks_large_values => (VALUE_BYTES_MAX, BY_UPGRADE),
+            bytes if bytes > by_memory => (by_memory, BY_MEMORY),
+            bytes => (bytes, ""),
+        };
+        let request_bytes = bulk_bytes.max(VALUE_BYTES_MAX) + VALUE_BYTES_MAX;
+        InputLimits {
+            args_max: ARGS_MAX,
+            bulk_bytes_max: bulk_bytes as u32,
+            request_bytes_max: match is_exempt {
+                true => request_bytes + VALUE_BYTES_MAX,
+                false => request_bytes.min(WRITE_BYTES_MAX),
+            } as u32,
+            advice,
+        }
+    }
+
+    /// The memory of its unfinished request and of its open transaction.
+    pub(crate) fn unfinished_bytes(&mut self) -> usize {
+        let connection = &mut self.connection;
+        connection.input_bytes() + connection.transaction().map_or(0, |queue| queue.bytes())
+    }
+
+    fn needs_permit(&mut self, env: &Env) -> bool {
+        let is_sending = env.now_tick < self.profile.active_tick + env.config.deadline_ticks;
+        is_sending && self.unfinished_bytes() > VALUE_BYTES_MAX
+            || self.request_bytes > VALUE_BYTES_MAX
+            || !self.held.is_empty()
+    }
+}
+
+impl Clients {
+    /// Has a client with a large unfinished request wait, unless it has a permit or gets one now.
+    pub(crate) fn ask_for_permit(&mut self, env: &Env, conn: ConnId) {
+        if !self.permits.holders.contains(&conn)
+            && !std::mem::replace(&mut self[conn].awaits_permit, true)
+        {
+            self.permits.waiting.push_back(conn);
+            self.pass_permits_on(env);
+        }
+    }
+
+    /// Takes the permits back that are no longer needed, and gives them to the clients that wait.
+    pub(crate) fn pass_permits_on(&mut self, env: &Env) {
+        let mut holders = std::mem::take(&mut self.permits.holders);
+        holders.retain(|conn| {
+            self.get_mut(*conn)
+                .is_some_and(|client| client.needs_permit(env))
+        });
+        let room =
+            share_of_memory(env, LARGE_REQUESTS_MEMORY_DIVISOR).min(LARGE_REQUESTS_BYTES_MAX);
+        while holders.len() < (room / bulk_setting(env).max(VALUE_BYTES_MAX)).max(1)
+            && let Some(conn) = self.permits.waiting.pop_front()
+        {
+            if let Some(client) = self.touch(conn) {
+                (client.awaits_permit, client.profile.active_tick) = (false, env.now_tick);
+                self.resumed.insert(conn);
+                holders.push(conn);
+            }
+        }
+        self.permits.holders = holders;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Config;
+    use crate::connection::profile::Profile;
+    use crate::event::PortMode;
+
+    fn env_with(memory_mib: u64, setting_mib: Option<i64>) -> Env {
+        let mut env = Env {
+            config: Config {
+                memory_bytes: Some(memory_mib << 20),
+                deadline_ticks: 500,
+                ..Config::default()
+            },
+            ..Env::default()
+        };
+        env.tuning
+            .0
+            .extend(setting_mib.map(|mib| (Setting::ProtoMaxBulkLen, mib << 20)));
+        env
+    }
+
+    #[test]
+    fn the_limit_follows_the_setting_the_memory_and_the_level() {
+        let mut restorer = Client::default();
+        restorer.profile.name = RESTORER.into();
+        for (memory, setting, is_upgraded, expected, of_restorer) in [
+            (8192, None, true, (128, 160, ""), 512),
+            (1024, None, true, (64, 96, ""), 128),
+            (256, None, true, (32, 64, ""), 32),
+            (8192, Some(1), true, (1, 64, ""), 512),
+            (8192, Some(512), true, (512, 500, ""), 512),
+            (1024, Some(512), true, (128, 160, BY_MEMORY), 128),
+            (8192, None, false, (32, 64, BY_UPGRADE), 512),
+            (8192, Some(128), false, (32, 64, BY_UPGRADE), 512),
+        ] {
+            let mut env = env_with(memory, setting);
+            env.lacks_large_values = !is_upgraded;
+            let limits = Client::default().input_limits(&env);
+            let found = (
+                limits.bulk_bytes_max >> 20,
+                limits.request_bytes_max >> 20,
+                limits.advice,
+            );
+            assert_eq!(found, expected, "{memory} MiB, {setting:?}");
+            assert_eq!(
+                restorer.input_limits(&env).bulk_bytes_max >> 20,
+                of_restorer
+            );
+        }
+    }
+
+    #[test]
+    fn large_requests_take_turns_and_a_silent_one_loses_its_turn() {
+        let (mut env, mut clients) = (env_with(1024, None), Clients::default());
+        let begun = [&b"*1\r\n$60000000\r\n"[..], &vec![0; 9 << 20]].concat();
+        let conns = [0, 1, 2].map(|index| ConnId {
+            index,
+            generation: 0,
+        });
+        for conn in conns {
+            let client = clients.open(Profile::new(conn, PortMode::Redis, ("", ""), 0), 0);
+            client.trust(None);
+            let (limits, mut scratch) = (client.input_limits(&env), kvorum_resp::Scratch::new());
+            (client.connection).next_request_or_reply(&limits, &mut &begun[..], &mut scratch);
+            clients.ask_for_permit(&env, conn);
+        }
+        let waiting =
+            |clients: &Clients| conns.map(|conn| clients.get(conn).is_some_and(Client::must_wait));
+        assert_eq!(waiting(&clients), [false, true, true]);
+        clients.close(conns[0]);
+        clients.pass_permits_on(&env);
+        assert_eq!(waiting(&clients), [false, false, true]);
+        env.now_tick = 500;
+        clients.pass_permits_on(&env);
+        clients.ask_for_permit(&env, conns[1]);
+        assert_eq!(waiting(&clients), [false, true, false]);
+    }
+}
