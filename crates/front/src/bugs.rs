@@ -11,6 +11,16 @@ kvorum_base::bugs! {
     PIPELINE_UNORDERED = "pipeline-unordered",
     /// Reads over shards are answered whatever the versions of their keys say.
     READS_UNCHECKED = "reads-unchecked",
+    /// A speculation is answered whatever its round shows.
+    SPECULATION_UNCHECKED = "speculation-unchecked",
+    /// A speculation is answered whatever the versions at other nodes say.
+    FETCHES_UNCHECKED = "fetches-unchecked",
+    /// A speculation that has read one shard is answered without a round.
+    ONE_SHARD_UNCONFIRMED = "one-shard-unconfirmed",
+    /// A second run is answered without a round, although it has read several shards.
+    CURRENT_SHARDS_UNCONFIRMED = "current-shards-unconfirmed",
+    /// A long speculation does not compare the views from before its round.
+    VIEWS_UNCOMPARED = "views-uncompared",
     /// A pop over shards trusts its look, and does not prove the earlier queues empty.
     POP_SKIPS_QUEUES = "pop-skips-queues",
     /// A woken client that leaves its element does not pass the wake on.

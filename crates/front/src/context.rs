@@ -57,6 +57,9 @@ impl Context {
 
         if let Some(client) = self.clients.get_mut(asked.conn) {
             client.request_bytes += request.args.memory_bytes();
+            if matches!(owner, Owner::Speculation(..)) {
+                return self.router.push(request, self.env.now_tick);
+            }
             // The replies to these owners are parsed here, in version 2.
             if !matches!(
                 owner,
@@ -105,7 +108,7 @@ impl Context {
                 | Owner::Manager(_)
                 | Owner::Broadcast(_)
         );
-        if !shows_keys {
+        if !shows_keys || request.is_for_round() {
             return;
         }
         let mut names = keys_of(spec, args).peekable();

@@ -201,6 +201,22 @@ const _: () = assert!(LINK_DOUBT_TICKS < LINK_SILENCE_TICKS);
 /// them.
 pub const READ_TRIES_MAX: u8 = 3;
 
+/// The work of speculations in one turn, in units of about a nanosecond. The others wait for the next turn.
+pub(crate) const SPECULATION_UNITS_PER_TURN: u64 = 10_000_000;
+
+/// How often a speculation asks other nodes for further keys. Each time it runs again from its beginning, so a
+/// longer chain of keys goes through the log.
+pub(crate) const FETCH_ROUNDS_MAX: u8 = 64;
+
+/// The speculations that have a thread and views of all replicas. The others wait.
+pub(crate) const LONG_SPECULATIONS_MAX: usize = 2;
+
+/// The scripts that are remembered to write. A further one replaces any other.
+pub(crate) const WRITERS_MAX: usize = 4096;
+
+/// How many calls of such a script go straight to the log between two speculations.
+pub(crate) const WRITER_SKIPS_MAX: u8 = 100;
+
 /// Bytes of one user's rules. Each script of the user carries them. Beyond it ACL SETUSER is refused.
 pub const USER_BYTES_MAX: usize = 64 << 10;
 

@@ -17,6 +17,7 @@
 //! shows in a reply, a version or the hash.
 #![allow(missing_docs, reason = "some names say it all")]
 
+mod blank;
 mod databases;
 mod expiry;
 pub(crate) mod load;

@@ -97,6 +97,11 @@ impl<'a> Loans<'a> {
         self.locks.holder(name)
     }
 
+    /// The keys that are locked by name.
+    pub fn locked_names(self) -> impl Iterator<Item = &'a Name> {
+        self.locks.names().keys()
+    }
+
     /// About how many bytes the borrowed keys have.
     pub fn borrowed_bytes(self) -> u64 {
         self.borrows.bytes()

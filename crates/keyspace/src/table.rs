@@ -103,6 +103,15 @@ impl Table {
         summary
     }
 
+    /// An empty table with the same secret, which serves all slots.
+    pub(crate) fn blank(&self) -> Self {
+        Self {
+            locator: self.locator.clone(),
+            planted: self.planted,
+            ..Self::new([0; 16], SlotSet::all(), SessionId(1))
+        }
+    }
+
     /// Gives this replica a bug, for the simulator.
     pub fn set_planted(&mut self, planted: Planted) {
         self.planted = planted;

@@ -11,6 +11,18 @@ kvorum_base::bugs! {
     PART_CLAIMS_THE_REST = "part-claims-the-rest",
     /// A search believes the index about fields that have expired, and are not removed yet.
     EXPIRED_FIELD_SEARCHED = "expired-field-searched",
+    /// A speculation reads a key that is lent.
+    SPECULATION_PASSES_LOCK = "speculation-passes-lock",
+    /// A speculation is confirmed by a shard that has given its keys away.
+    SPECULATION_IGNORES_OWNER = "speculation-ignores-owner",
+    /// A speculation sees a key whose deadline has passed in another shard that it reads.
+    SPECULATION_IGNORES_DEADLINES = "speculation-ignores-deadlines",
+    /// A speculation does not confirm that a missing key is still missing.
+    MISSING_KEY_UNNOTED = "missing-key-unnoted",
+    /// A speculation does not confirm the versions of watched keys.
+    WATCH_UNCONFIRMED = "watch-unconfirmed",
+    /// A speculation does not confirm the slots whose keys it has listed or counted.
+    LISTED_SLOTS_UNCHECKED = "listed-slots-unchecked",
 }
 
 kvorum_base::bugs! {

@@ -58,6 +58,7 @@ pub use command::admin::view::{NO_VIEW, named_view, read_view};
 pub use command::admin::{mark, page, ranges, standby};
 pub use command::compound::burst;
 pub use command::compound::session::Session;
+pub use command::compound::speculation;
 pub use command::compound::transaction::{Part, Transaction};
 pub use command::compound::trial::run_trial;
 pub use command::cost::{may_be_long, pace_of};

@@ -48,6 +48,16 @@ pub(crate) const BURST_UNITS: u64 = 20_000_000;
 /// The bytes of replies after which a burst runs no further member.
 pub(crate) const BURST_REPLY_BYTES: usize = 4 << 20;
 
+/// The memory for the keys that a speculation has read: some millions. With more it goes through the log.
+pub(crate) const READ_SET_BYTES_MAX: usize = 128 << 20;
+
+/// The same for the commands that it sends to other nodes in one round: some ten thousand.
+pub(crate) const FETCHED_BYTES_MAX: usize = 2 << 20;
+
+/// The bytes of the keys that a speculation hands to the log, to be borrowed at once. The shard finds further
+/// keys by trying the script.
+pub(crate) const LEARNT_BYTES_MAX: usize = 256 << 10;
+
 /// The most work of a script, including its commands, in units of about a nanosecond.
 pub(crate) const SCRIPT_UNITS_MAX: u64 = TRANSACTION_UNITS_MAX;
 

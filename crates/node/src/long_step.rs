@@ -2,15 +2,24 @@
 
 use bytes::Bytes;
 use kvorum_base::GroupId;
-use kvorum_front::RequestKey;
+use kvorum_front::{LongSpeculation, RequestKey};
 use kvorum_kv::loans::{LoanId, LockedAt};
 use kvorum_kv::{Pace, Spec, Terms};
 use kvorum_resp::ArgsBuf;
 use kvorum_shard::{Applied, ApplyJob, Ran, Shard, look, pack};
 
-/// A shard with work to do outside the event loop.
+/// Work to do outside the event loop.
 #[derive(Debug)]
-pub struct LongStep {
+pub enum LongStep {
+    /// The jobs of a shard.
+    Shard(Box<ShardStep>),
+    /// A read over views of all shards, which stay on the event loop.
+    Speculation(Box<LongSpeculation>),
+}
+
+/// A shard with its jobs.
+#[derive(Debug)]
+pub struct ShardStep {
     pub(crate) group: GroupId,
     /// Tells this step from all others of the node.
     pub(crate) ticket: u64,
@@ -41,11 +50,20 @@ impl LongStep {
     /// Whether it only serves to use another core. Then it is short, and may wait for a thread.
     #[must_use]
     pub fn is_parallel(&self) -> bool {
-        self.is_parallel
+        matches!(self, Self::Shard(step) if step.is_parallel)
     }
 
     /// Does the work. It may take as long as the limits allow.
     pub fn run(&mut self) {
+        match self {
+            Self::Shard(step) => step.run(),
+            Self::Speculation(speculation) => speculation.run(),
+        }
+    }
+}
+
+impl ShardStep {
+    fn run(&mut self) {
         let (keyspace, results) = (self.shard.keyspace(), &mut self.results);
         if let Some(job) = self.read.take() {
             let terms = Terms {

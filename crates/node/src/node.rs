@@ -27,6 +27,7 @@ use crate::effect::{Discarded, Effect, StopReason};
 use crate::event::{Control, Event};
 use crate::limits::{FAREWELL_TICKS, PASSES_PER_TURN};
 use crate::log::Log;
+use crate::long_step::LongStep;
 use crate::replica::Replica;
 use crate::status::Status;
 use crate::store::Store;
@@ -93,12 +94,15 @@ impl Node {
             Event::LogRead(read) => store.log_read(*read),
             Event::GraphsLoaded(loaded) => store.indexes.graphs_loaded(*loaded),
             Event::StateLoaded { group, result } => store.state_loaded(group, *result, effects),
-            Event::LongStepEnded(step) => {
-                effects.extend(store.end_long_step(step).map(Effect::Discard));
-                front.keys_are_back();
-            }
+            Event::LongStepEnded(step) => match *step {
+                LongStep::Shard(step) => {
+                    effects.extend(store.end_long_step(step).map(Effect::Discard));
+                    front.keys_are_back();
+                }
+                LongStep::Speculation(run) => front.end_long_speculation(*run, store),
+            },
             Event::Tick => {
-                if store.is_busy() {
+                if store.is_busy() || front.has_long_speculations() {
                     front.note_busy();
                 }
                 front.step(front::Event::Tick, store);
@@ -216,6 +220,10 @@ impl Node {
         (store.memory).measure_room(&mut store.groups, &store.env, &mut store.shared);
         store.waits.answer(front, &store.groups, store.env.now_tick);
         long_reads.go_on(front);
+        for run in front.take_long_speculations() {
+            let step = LongStep::Speculation(Box::new(run));
+            effects.push(Effect::RunLongStep(Box::new(step)));
+        }
         store.forward_published(front);
         store.seal(effects);
         let more_to_do = std::mem::take(&mut store.shared.out.more_to_do);

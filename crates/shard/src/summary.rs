@@ -76,6 +76,12 @@ impl Summary {
         self.shows_keys.then_some(&self.keyspace)
     }
 
+    /// The keyspace, in which no key may be looked up: a parallel step may hide them.
+    #[inline]
+    pub fn outline(&self) -> &Keyspace {
+        &self.keyspace
+    }
+
     /// The state beside the keyspace, as of the last entry that is applied whole.
     #[inline]
     pub fn header(&self) -> &SnapshotHeader {

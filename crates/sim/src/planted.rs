@@ -16,6 +16,21 @@ use crate::world::ms;
 /// Within this many seeds a bug must be caught.
 pub const SEEDS_MAX: u64 = 400;
 
+/// One bug for each rule of reads without an entry.
+const OF_SPECULATIONS: &[Bug] = &[
+    bugs::SPECULATION_UNCHECKED,
+    bugs::FETCHES_UNCHECKED,
+    bugs::ONE_SHARD_UNCONFIRMED,
+    bugs::CURRENT_SHARDS_UNCONFIRMED,
+    bugs::VIEWS_UNCOMPARED,
+    bugs::SPECULATION_PASSES_LOCK,
+    bugs::SPECULATION_IGNORES_OWNER,
+    bugs::SPECULATION_IGNORES_DEADLINES,
+    bugs::MISSING_KEY_UNNOTED,
+    bugs::WATCH_UNCONFIRMED,
+    bugs::LISTED_SLOTS_UNCHECKED,
+];
+
 /// The bugs that a whole node can have.
 fn all() -> impl Iterator<Item = Bug> {
     let lists = [
@@ -117,6 +132,8 @@ fn meant_for_loans(bug: Bug) -> &'static [&'static str] {
         bugs::PIPELINE_UNORDERED | bugs::READS_UNCHECKED | bugs::UNCONFIRMED_TRIAL_RUN => {
             &["serializability"]
         }
+        bugs::SPECULATION_IGNORES_DEADLINES => &["expiry"],
+        _ if OF_SPECULATIONS.contains(&bug) => &["serializability", "pipeline-order"],
         bugs::RETURN_KEEPS_VERSION => &["transactions"],
         bugs::SCAN_PASSES_LOCKS => &["scan"],
         bugs::MARK_SURVIVES_WRITES | bugs::MARK_PASSES_LOCKS => &["marks"],
@@ -226,6 +243,7 @@ fn themes(bug: Bug) -> &'static [Theme] {
         | bugs::LOCKED_SLOT_SEALED
         | bugs::LOCK_STAYS_BEHIND
         | bugs::LENDS_AT_FIRST_LEVEL => &[Theme::Transfers],
+        _ if OF_SPECULATIONS.contains(&bug) => &[Theme::Readers],
         bugs::RETURN_SHOWN_EARLY => &[Theme::Chains],
         bugs::MESSAGE_OVERTAKES => &[Theme::Messages],
         bugs::HAND_OVER_LEAVES_TRACE => &[Theme::Limits],
@@ -245,8 +263,9 @@ fn themes(bug: Bug) -> &'static [Theme] {
 
 /// Whether whole nodes come to do harm by it often enough. One wants a snapshot to be sent in the very moment
 /// of a change of members: it is hunted by the walks over `kvorum-raft`, which have nothing else to do. Three
-/// need rare pairs of commands or deadlines on remote keys, and are hunted by the tests of `kvorum-kv`. The
-/// others need rare moments of an upgrade, a restart, a repair or a sick node, which tests stage.
+/// need rare pairs of commands or deadlines on remote keys, and are hunted by the tests of `kvorum-kv`, as is
+/// one that needs a whole move within a replica's lag. The others need rare moments of an upgrade, a
+/// restart, a repair or a sick node, which tests stage.
 #[cfg(any(debug_assertions, feature = "planted"))]
 fn can_do_harm(bug: &Bug) -> bool {
     !matches!(
@@ -255,6 +274,7 @@ fn can_do_harm(bug: &Bug) -> bool {
             | bugs::REMOTE_WRITE_UNSEEN
             | bugs::TRIAL_OUTLIVES_KEY
             | bugs::FIXED_CLOCK_REVIVES
+            | bugs::SPECULATION_IGNORES_OWNER
             | bugs::RETIRED_SHARD_KEPT
             | bugs::LEVEL_REFUSAL_UNCONFIRMED
             | bugs::LEVEL_IN_LOG_IGNORED
@@ -401,6 +421,13 @@ fn favouring(bug: Bug, mut options: Options) -> Options {
         // Subscriptions are judged after the storm.
         bugs::SUBSCRIBE_CONFIRMED_EARLY | bugs::CENSUS_GAP_IGNORED | bugs::STALE_CENSUS_TRUSTED => {
             (options.nodes, options.storm, options.operations_min) = (3, ms(1_000), 0);
+        }
+        _ if OF_SPECULATIONS.contains(&bug) => {
+            (
+                options.phase_activities,
+                options.storm,
+                options.operations_min,
+            ) = (100, ms(6_000), 0);
         }
         bugs::RETURN_SHOWN_EARLY => options.segment_bytes = 32 << 10,
         // A late lock stands for one way to its home and back, and the copy of the return must come then.

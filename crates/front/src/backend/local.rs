@@ -5,6 +5,7 @@
 //! `give_back` of [`crate::Front`].
 
 use kvorum_base::{GroupId, Slot, SlotSet, UnixMillis};
+use kvorum_kv::speculation::Replica;
 use kvorum_kv::{Demand, Keyspace, NodeCommand, Operation, Spec};
 use kvorum_resp::{Args, Replies};
 
@@ -117,6 +118,16 @@ pub trait Groups {
     /// Whether a replica here, which may lag, serves this key and does not have it.
     fn lacks(&self, _name: &[u8]) -> bool {
         false
+    }
+
+    /// Readies the replicas for speculations. Returns the work after which a run must leave the event loop.
+    fn prepare_speculations(&mut self) -> u64 {
+        0
+    }
+
+    /// The replica here that serves a slot, if it can have a round of reads.
+    fn readable_replica(&self, _slot: Slot) -> Option<Replica<'_>> {
+        None
     }
 
     /// Whether a replica here is the only voter of its group.

@@ -70,6 +70,7 @@ impl Front {
                 break;
             };
             self.cx.env.counters.commands += 1;
+            self.is_last_input = data.is_empty();
             let args = request.args;
             if client.profile.mode == PortMode::Sentinel
                 && !is_common(args)

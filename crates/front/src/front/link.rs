@@ -30,7 +30,7 @@ impl Front {
         let word = args.iter().nth(2).unwrap_or_default();
         let is_link = self.cx.clients[asked.conn].is_link();
         match (&*Keyword::of(args.get(1)), is_link) {
-            (b"burst" | b"reads", true) => self.serve_burst(call, (args, None), groups),
+            (b"burst" | b"reads" | b"try", true) => self.serve_burst(call, (args, None), groups),
             (b"scripts", true) => self.tell_scripts(call),
             (b"receipt" | b"copies" | b"feed", true) => return self.submit(call, groups),
             (b"clients", true) if args.len() > 3 => self.client_commands().answer_front_end(call),
@@ -140,6 +140,12 @@ impl Front {
             let rejection = Rejection::error("ERR this is no valid burst");
             return self.cx.clients.conclude(call.asked, &rejection.into());
         };
+        if std::ptr::eq(spec, &raw const burst::TRIED) {
+            let statistics = &mut self.cx.clients.statistics;
+            let stamps = burst::members(args).map(|member| statistics.stamp(member.spec));
+            let (call, stamps) = (call.with_args(spec, args), stamps.collect());
+            return self.pipelines.speculate_for_link(&self.cx, &call, stamps);
+        }
         let (conn, mut stamps) = (call.asked.conn, Vec::new());
         for member in burst::members(args).take_while(|_| burst::runs_members(spec, args)) {
             stamps.push(self.cx.clients.statistics.stamp(member.spec));

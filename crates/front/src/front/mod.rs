@@ -61,6 +61,7 @@ use crate::search::Searches;
 use crate::sentinel::Sentinel;
 use crate::settings::Tuning;
 use crate::statistics::Since;
+use crate::statistics::counters::Counters;
 use crate::status::Status;
 use crate::users::Users;
 
@@ -84,6 +85,8 @@ pub struct Front {
     sentinel: Option<Sentinel>,
     /// Reused between reads of sockets.
     scratch: Scratch,
+    /// No input of its client is known behind the request that is being handled.
+    is_last_input: bool,
     /// The tick at which the shutdown began.
     stopping: Option<u64>,
 }
@@ -212,6 +215,12 @@ impl Front {
             counters: self.cx.env.counters,
             process: self.cx.env.process,
         }
+    }
+
+    /// What has been counted since the start.
+    #[must_use]
+    pub fn counters(&self) -> &Counters {
+        &self.cx.env.counters
     }
 
     /// How many requests wait for a group or for the end of a pause.

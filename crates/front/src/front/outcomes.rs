@@ -1,5 +1,6 @@
 //! The way back: from a group or a link to the owner of the request.
 
+use kvorum_kv::speculation::Replica;
 use kvorum_kv::{Keys, Keyspace, Spec};
 use kvorum_resp::answer::Elements;
 use kvorum_resp::limits::REPLY_TOO_LONG;
@@ -7,12 +8,14 @@ use kvorum_resp::{Args, OutBuf, Outcome as ReplyKind, Replies, replay, store};
 
 use super::Front;
 use crate::admin::changes::read_answer;
+use crate::backend::local::Groups;
 use crate::backend::{Ticket, legacy};
 use crate::connection::held::Held;
 use crate::connection::replies::Answered;
 use crate::fanout::gather::Goal;
 use crate::limits::OUTPUT_BYTES_MAX;
 use crate::outcome::{Outcome, Reason, Rejection};
+use crate::pipeline::speculation::long::LongSpeculation;
 use crate::request::{Cause, Origin, ReplyTo};
 use crate::router::table::{Owner, SubRequest};
 
@@ -42,6 +45,35 @@ impl Front {
             Some(look) => self.pass_on(to, |replies| look.tell(replies)),
             None => self.refuse(to, UNREAD),
         }
+    }
+
+    /// A round has proved a replica current: it runs [`kvorum_kv::speculation::CONFIRM`].
+    pub fn confirm(&mut self, to: ReplyTo, replica: Replica<'_>) {
+        if let Some((ticket, _)) = self.cx.router.take_attempt(to.seq) {
+            let request = self.cx.router.finish(ticket);
+            self.cx.release(&request);
+            if let Owner::Speculation(number, place) = request.owner {
+                (self.pipelines).confirm_speculation(&mut self.cx, (number, place), replica);
+            }
+            self.settle();
+        }
+    }
+
+    /// The runs that the node must hand to other threads.
+    pub fn take_long_speculations(&mut self) -> Vec<LongSpeculation> {
+        self.pipelines.take_long_speculations()
+    }
+
+    /// Whether requests wait for such a run.
+    #[must_use]
+    pub fn has_long_speculations(&self) -> bool {
+        self.pipelines.has_long_speculations()
+    }
+
+    /// Takes a run back from its thread.
+    pub fn end_long_speculation(&mut self, run: LongSpeculation, groups: &dyn Groups) {
+        (self.pipelines).end_long_speculation(&mut self.cx, run, groups);
+        self.settle();
     }
 
     /// A reply that only its client needs goes straight into the connection.
@@ -173,6 +205,9 @@ impl Front {
             Owner::Burst(number) => self.pipelines.burst_answered(cx, number, outcome),
             Owner::Reads(number, part) => {
                 self.pipelines.reads_answered(cx, (number, part), outcome);
+            }
+            Owner::Speculation(number, place) => {
+                (self.pipelines).speculation_answered(cx, (number, place), (request.spec, outcome));
             }
             Owner::Watch => cx
                 .clients

@@ -144,9 +144,21 @@ impl Front {
         }
         match call.mode {
             PortMode::Redis => self.route(call, groups),
+            PortMode::Primary if self.speculates_for_cluster_client(call, groups) => Ok(()),
             PortMode::Primary | PortMode::Replica => self.submit(call, groups),
             PortMode::Sentinel => unreachable!("a Sentinel port has let {} in", call.spec.name),
         }
+    }
+
+    /// The scripts of a cluster client's pipeline share an entry, which is faster than a round for each.
+    #[inline]
+    fn speculates_for_cluster_client(&mut self, call: &Call<'_>, groups: &dyn Groups) -> bool {
+        (call.spec.script.is_some() || call.spec.keys == Keys::Transaction)
+            && call.spec.is_write()
+            && self.is_last_input
+            && !call.was_held
+            && !self.cx.clients.is_link(call.asked.conn)
+            && (self.pipelines).maybe_speculate_for_cluster_client(&mut self.cx, call, groups)
     }
 
     fn route(&mut self, call: &Call<'_>, groups: &dyn Groups) -> Ran {

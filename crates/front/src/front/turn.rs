@@ -95,10 +95,12 @@ impl Front {
             || self.cx.router.has_work()
     }
 
-    /// Whether [`Self::flush`] has left messages or invalidations for the next turn.
+    /// Whether [`Self::flush`] has left messages, invalidations or speculations for the next turn.
     #[must_use]
     pub fn has_backlog(&self) -> bool {
-        self.pubsub.has_backlog() || self.cx.clients.tracked.has_suspects()
+        self.pubsub.has_backlog()
+            || self.pipelines.has_backlog()
+            || self.cx.clients.tracked.has_suspects()
     }
 
     /// Whether primaries should apply nothing in this turn, since earlier events and messages still wait.
@@ -131,6 +133,8 @@ impl Front {
                 self.resume(conn, false, groups);
             }
             self.send_pipelines(groups);
+            (self.pipelines).speculate(&mut self.cx, groups, self.monitors.wants_calls());
+            self.settle();
         }
     }
 
@@ -192,6 +196,7 @@ impl Front {
             self.feeds.hear(&mut self.cx, &batch);
         }
         self.cx.clients.end_tracking_turn();
+        self.pipelines.end_turn();
         self.pubsub.end_turn(&mut self.cx);
         self.cx.clients.flush(&mut self.cx.env.effects);
         self.cx.router.remote.flush(&mut self.cx.env.effects);
@@ -284,6 +289,7 @@ impl Front {
     pub fn give_up_all(&mut self) {
         self.changes.answer_spread(&mut self.cx.clients, u64::MAX);
         self.pubsub.confirm_all(&mut self.cx);
+        self.pipelines.give_up_speculations(&mut self.cx);
         self.cx.clients.give_up_held();
         // The end of one sub-request may begin the next phase of a read.
         for _ in 0..2 {

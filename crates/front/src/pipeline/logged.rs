@@ -153,7 +153,12 @@ impl Pipelines {
         let members = ids.iter().flat_map(|id| self.queues[*id].burst());
         let home = home_of(&cx.env.ranges, members.clone(), groups);
         let mut builder = Builder::new(&LOGGED, home);
-        members.for_each(|member| builder.push(member.spec, member.args.as_args()));
+        for member in members {
+            if let Some((spec, words)) = member.borrowing() {
+                builder.push(spec, words.as_args());
+            }
+            builder.push(member.spec, member.args.as_args());
+        }
         let deadline_tick = ids
             .iter()
             .map(|id| self.flight_deadline(cx, *id))
@@ -202,7 +207,10 @@ impl Pipelines {
         for id in ids.expect("a burst that was sent") {
             match &mut replies {
                 Some(replies) => {
-                    let cut = self.answer_burst(cx, id, |_| replies.next().map(Outcome::Done));
+                    let cut = self.answer_burst(cx, id, |member| {
+                        let borrowing = usize::from(member.learnt.is_some());
+                        replies.nth(borrowing).map(Outcome::Done)
+                    });
                     self.queues[id].conflicts = 0;
                     match cut {
                         // Other clients have used the burst up, and could do so every time.

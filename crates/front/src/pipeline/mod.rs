@@ -10,7 +10,8 @@
 //! its error like any request. Then the bursts grow again. So no limit or error of a burst reaches a client.
 //!
 //! - [`queue`], [`queues`]: the state; [`plan`]: what a queue sends next;
-//! - [`logged`]: bursts that go through a log; [`window`]: how many at a time; [`reads`]: bursts of reads.
+//! - [`logged`]: bursts that go through a log; [`window`]: how many at a time; [`reads`]: bursts of reads;
+//! - [`speculation`]: scripts and transactions that may only read.
 //!
 //! A cluster client's commands form no bursts. They share commits in the batch anyway, each needs its own
 //! redirect, and a burst would cost them about a tenth of their rate.
@@ -20,6 +21,7 @@ mod plan;
 pub(crate) mod queue;
 mod queues;
 mod reads;
+pub(crate) mod speculation;
 mod window;
 
 use kvorum_base::slot::SLOT_COUNT;
@@ -43,6 +45,8 @@ use plan::Plan;
 use queue::{Flight, Member, Shard, cost_of};
 use queues::{QueueId, Queues, Scope};
 use reads::Readings;
+use speculation::long::LongSpeculation;
+use speculation::{Prospect, Speculations};
 
 const LATE: Rejection = Rejection::unavailable(
     "TRYAGAIN an earlier command of this connection was not answered in time; nothing was done",
@@ -53,6 +57,7 @@ pub(crate) struct Pipelines {
     queues: Queues,
     bursts: Bursts,
     readings: Readings,
+    speculations: Speculations,
 }
 
 /// Whether a client's commands keep their order over all keys.
@@ -95,6 +100,8 @@ impl Pipelines {
             spec,
             args: args.into(),
             role,
+            prospect: Prospect::of(spec, args, role),
+            learnt: None,
             has_messages,
             deadline_tick,
         };
@@ -137,10 +144,13 @@ impl Pipelines {
     pub(crate) fn send_bursts(&mut self, cx: &mut Context, groups: &dyn Groups) -> Option<Member> {
         while let Some(id) = self.queues.next_due() {
             self.refuse_stalled(cx, id, groups);
-            let Some(queue) = self.queues.get(id) else {
+            if self.queues.get(id).is_none() || self.maybe_speculate(cx, id) {
                 continue;
-            };
+            }
+            let queue = &mut self.queues[id];
+            let must_borrow = queue.members[0].must_borrow(cx, groups) && queue.window > 0;
             match plan::next(queue, &|name| shard_of(cx, name, groups), groups) {
+                Plan::Alone(_) if must_borrow => self.log_burst(cx, id, 1, None, groups),
                 Plan::Reads(count) => self.send_reads(cx, id, count, groups),
                 Plan::Logged(count, shards) => self.log_burst(cx, id, count, shards, groups),
                 Plan::Alone(shard) => {
@@ -277,10 +287,30 @@ impl Pipelines {
 
     pub(crate) fn tick(&mut self, env: &Env) {
         self.bursts.tick(env);
+        self.speculations.retry_long_runs();
+    }
+
+    pub(crate) fn end_turn(&mut self) {
+        self.speculations.end_turn();
+    }
+
+    /// Whether speculations wait for the next turn.
+    pub(crate) fn has_backlog(&self) -> bool {
+        self.speculations.has_backlog()
+    }
+
+    pub(crate) fn take_long_speculations(&mut self) -> Vec<LongSpeculation> {
+        self.speculations.take_long_runs()
+    }
+
+    pub(crate) fn has_long_speculations(&self) -> bool {
+        self.speculations.has_long_runs()
     }
 
     pub(crate) fn has_work(&self, now_us: u64) -> bool {
-        self.queues.has_due() || self.bursts.due_route(now_us).is_some()
+        self.queues.has_due()
+            || self.speculations.has_work()
+            || self.bursts.due_route(now_us).is_some()
     }
 
     pub(crate) fn has_main_queue(&self, conn: ConnId) -> bool {
@@ -288,7 +318,7 @@ impl Pipelines {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.queues.ids().next().is_none()
+        self.queues.ids().next().is_none() && self.speculations.is_empty()
     }
 
     pub(crate) fn check(&self) {

@@ -6,6 +6,7 @@ use kvorum_kv::burst::{Role, has_text};
 use kvorum_kv::{Spec, keys_of};
 use kvorum_resp::{Args, ArgsBuf, Reason, Version};
 
+use super::speculation::Prospect;
 use crate::event::PortMode;
 use crate::limits::{BURST_GROWTH, BURST_MEMBERS_MAX, MAIN_QUEUE_GUESTS_MAX, WORD_COST};
 use crate::request::{Asked, Call};
@@ -27,6 +28,9 @@ pub(crate) struct Member {
     pub(crate) args: ArgsBuf,
     /// `None` if no burst can hold it: it goes alone when it is the first. Bursts pass messages.
     pub(super) role: Option<Role>,
+    pub(super) prospect: Prospect,
+    /// The keys that its speculation has used, and that it does not name.
+    pub(super) learnt: Option<Box<ArgsBuf>>,
     /// It is a transaction whose messages leave with its reply.
     pub(super) has_messages: bool,
     pub(super) deadline_tick: u64,
@@ -85,6 +89,8 @@ pub(super) struct Queue {
     pub(super) window: usize,
     /// How many reads over shards in a row have met a write.
     pub(super) conflicts: u8,
+    /// Whether any member so far was a candidate for a speculation.
+    pub(super) has_candidates: bool,
     /// How many commands in a row have joined that could have gone by key.
     guests: usize,
     /// Waiting behind commands that are being answered does not count towards a deadline.
@@ -102,6 +108,7 @@ impl Queue {
             flight: Flight::None,
             window: BURST_MEMBERS_MAX,
             conflicts: 0,
+            has_candidates: false,
             guests: 0,
             until_tick: 0,
             stalls: 0,

@@ -15,6 +15,7 @@ use kvorum_base::{ConnId, Slot};
 use kvorum_resp::Version;
 
 use super::queue::{Flight, Member, Queue, Shard};
+use super::speculation::Prospect;
 use crate::request::Asked;
 
 /// Which commands of its connection a queue has.
@@ -78,6 +79,7 @@ impl Queues {
             self.due.push_back(id);
             Box::new(Queue::new(version))
         });
+        queue.has_candidates |= matches!(member.prospect, Prospect::Candidate(_));
         queue.members.push_back(member);
     }
 

@@ -115,7 +115,7 @@ impl Router {
         self.table.recall(id);
         self.remote.want_map();
         let request = &mut self.table[id];
-        if request.spec.keys == Keys::Burst && !request.is_in_doubt {
+        if request.spec.keys == Keys::Burst && !request.is_in_doubt || request.is_for_round() {
             // Only the members that need this shard are to wait.
             return self.end(id, rejection);
         }

@@ -83,7 +83,7 @@ impl Router {
         {
             return self.way_to(node, kind, now_tick);
         }
-        if request.mode != PortMode::Redis {
+        if request.mode != PortMode::Redis || request.is_for_round() {
             return Ok(Via::Groups);
         }
         if request.replica == Replica::Follower

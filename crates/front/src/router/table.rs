@@ -79,6 +79,8 @@ pub(crate) enum Owner {
     Burst(u64),
     /// The burst of reads of this number, as one of its parts.
     Reads(u64, u32),
+    /// The speculation of this number, as one of the sub-requests of its round.
+    Speculation(u64, u32),
     Nobody,
 }
 
@@ -198,6 +200,11 @@ impl SubRequest {
     /// The slot whose owner gets it.
     pub(crate) fn target(&self) -> Slot {
         self.home.or(self.range).unwrap_or(self.slot)
+    }
+
+    /// Whether it only asks a replica in this process for a round of reads.
+    pub(crate) fn is_for_round(&self) -> bool {
+        std::ptr::eq(self.spec, &raw const kvorum_kv::speculation::CONFIRM)
     }
 
     /// The question that is sent in its place: it is a write that may have happened.

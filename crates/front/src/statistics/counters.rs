@@ -15,6 +15,17 @@ pub struct Counters {
     pub at_replicas: u64,
     /// Reads that were answered under `local-reads`, without a round of their own.
     pub local_reads: u64,
+    /// Requests that a speculation has answered: scripts and transactions without an entry, and reads between
+    /// them.
+    pub speculations_confirmed: u64,
+    /// Speculations that have left their request to the log.
+    pub speculations_given_up: u64,
+    /// Runs of speculations here whose reads had changed.
+    pub speculation_conflicts: u64,
+    /// Runs that needed replies from other nodes.
+    pub speculation_fetches: u64,
+    /// Runs on other threads.
+    pub long_speculations: u64,
     /// Redirects followed.
     pub redirects: u64,
     /// Times that a request had to wait after a refusal, or for a node that cannot be reached.

@@ -133,14 +133,14 @@ impl<D: Default> Keyspace<D> {
     }
 
     /// The data of a `Summary` of the crate `shard`, which a node keeps while another thread has the
-    /// keyspace. No command may run on it.
+    /// keyspace. Only a speculation runs commands on it, and only reads.
     ///
     /// It has the same counts, slots, ranges and pinned views, an outline of the loans, and no index of
     /// deadlines. Unless it `shows_keys`, it finds no key. Otherwise it is a view: each write to the true
     /// keyspace then copies what it changes.
     #[must_use]
     pub fn for_summary(&self, shows_keys: bool) -> Self {
-        let access = KeyAccess {
+        let mut access = KeyAccess {
             borrows: self.access.borrows.outline(),
             clock: self.access.clock.for_summary(),
             level: self.level(),
@@ -148,6 +148,7 @@ impl<D: Default> Keyspace<D> {
             ..KeyAccess::new(self.table().for_summary(shows_keys))
         };
         access.effects.reset_lookups(self.effects().lookups());
+        access.guard.memory = self.guard().memory;
         Self::of(access, self.views.share(), FenceTable::default())
     }
 

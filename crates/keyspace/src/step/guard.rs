@@ -228,6 +228,13 @@ impl Guard {
         }
     }
 
+    /// The ceiling under which an empty table has the same [`Self::scratch_room`] as this one.
+    pub(crate) fn blank_ceiling(&self, table: &Table) -> Option<u64> {
+        let ceiling = self.memory.ceiling?;
+        let room = ceiling.saturating_sub(table.logical_bytes());
+        Some(room.max(scratch_min_of(ceiling)))
+    }
+
     pub(crate) fn reply_room(&self, catalog: &Catalog) -> Option<usize> {
         let most = catalog.limits().reply_bytes;
         self.pace.get().map(|pace| match pace {

@@ -167,7 +167,7 @@ pub(super) fn may_begin(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> boo
 
 /// Stops a guarded step whose reply has grown too long.
 #[inline]
-pub(super) fn check_reply(keyspace: &Keyspace, replies: &Replies<'_>) {
+pub(crate) fn check_reply(keyspace: &Keyspace, replies: &Replies<'_>) {
     if keyspace.guard().is_on() && keyspace.reply_room() < Some(replies.size()) {
         keyspace.guard().lacks_reply_room();
     }

@@ -549,7 +549,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     (
         &["multi", "exec", "watch"],
         "`WATCH` on a missing key can report a false conflict if another key in its slot is deleted. \
-         Commands about all keys (`DBSIZE`, `KEYS`, `FLUSHDB`) lock all shards, and a cluster client \
+         Commands about all keys (`DBSIZE`, `KEYS`, `FLUSHDB`) may lock all shards, and a cluster client \
          cannot queue them. At [a limit](limits.md) nothing is written.",
     ),
     (
@@ -605,7 +605,7 @@ pub const DIFFERENT: &[(&[&str], &str)] = &[
     ),
     (
         &["eval", "eval_ro", "evalsha", "evalsha_ro"],
-        "Each replica runs the script, with the same result; the forms with `_RO` run as reads. \
+        "Each replica runs a script that writes, with the same result; one that only reads takes no commit. \
          A script that passes \
          [a limit](limits.md) writes nothing. It may use undeclared keys; a cluster client's \
          script only those of its shard. `TIME` is the clock of the log, whose microseconds only tell \

@@ -33,6 +33,8 @@ mod scan_pages;
 mod scripting;
 mod scripts;
 mod serving;
+#[cfg(any(debug_assertions, feature = "planted"))]
+mod speculation;
 mod streams;
 mod whole;
 mod work;

@@ -17,7 +17,7 @@ use crate::clients::Clients;
 use crate::effect::{Discarded, Effect, Level};
 use crate::env::Env;
 use crate::format::entry::{self, Content};
-use crate::long_step::LongStep;
+use crate::long_step::{LongStep, ShardStep};
 use crate::replica::executor::queue::Extent;
 use crate::shared::Shared;
 
@@ -186,14 +186,16 @@ impl Replica {
         };
         let (executor, counters) = (&mut self.executor, &mut shared.out.counters);
         if let Some(step) = executor.maybe_begin_step(job_for, needs_keys, env.now_tick, counters) {
-            shared.out.later(Effect::RunLongStep(step));
+            shared
+                .out
+                .later(Effect::RunLongStep(Box::new(LongStep::Shard(step))));
         }
     }
 
     /// Takes the shard back from a step. Returns leftovers that may take long to free.
     pub(crate) fn end_long_step(
         &mut self,
-        step: Box<LongStep>,
+        step: Box<ShardStep>,
         env: &Env,
         shared: &mut Shared,
     ) -> Option<Discarded> {

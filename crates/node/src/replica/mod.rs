@@ -255,7 +255,8 @@ impl Replica {
         env: &Env,
         shared: &mut Shared,
     ) {
-        if self.requests.units_before_local_reads.take().is_some() {
+        let has_speculations = std::mem::take(&mut self.requests.has_speculations);
+        if self.requests.units_before_local_reads.take().is_some() || has_speculations {
             self.count_uses(true, env, shared);
         }
         if self.executor.has_missed_tick() {

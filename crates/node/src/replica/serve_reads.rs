@@ -4,6 +4,7 @@ use kvorum_base::name::database_of;
 use kvorum_base::{Index, UnixMillis};
 use kvorum_front::{Front, LocalRead, Rejection, ReplyTo, put_slots};
 use kvorum_kv::spec::Flags;
+use kvorum_kv::speculation::{self, CONFIRM};
 use kvorum_kv::{Blocked, Keyspace, LOOK, REFUSAL, Run, Spec, asks_for_usage, keys_of, pace_of};
 use kvorum_raft::Raft;
 use kvorum_resp::Args;
@@ -75,6 +76,30 @@ impl Replica {
         true
     }
 
+    /// Brings the clock of reads up to date, and has the keys that speculations read count as used.
+    pub(crate) fn prepare_speculations(&mut self, env: &Env) {
+        if let Some((shard, _)) = self.executor.here() {
+            let keyspace = shard.keyspace_mut();
+            keyspace.set_since_clock(self.raft.entry_clock(env) - keyspace.clock());
+            self.requests.has_speculations = true;
+        }
+    }
+
+    /// This replica as a speculation sees it; `None` unless it can have a round of reads soon.
+    #[inline]
+    pub(crate) fn as_readable(&self, env: &Env) -> Option<speculation::Replica<'_>> {
+        let (state, is_primary) = (self.summary()?, self.leading());
+        let is_readable =
+            is_primary || (self.requests).follows_closely(&self.raft, &self.executor, env);
+        is_readable.then(|| speculation::Replica {
+            group: self.id,
+            keyspace: state.outline(),
+            applied: state.applied(),
+            is_primary,
+            is_away: self.executor.is_away(),
+        })
+    }
+
     pub(crate) fn run_reads(&mut self, clients: &mut Clients, env: &Env, shared: &mut Shared) {
         let Some((shard, queue)) = self.executor.here() else {
             return;
@@ -143,6 +168,8 @@ impl Replica {
                 waits_since = (checked == Checked::Waits).then_some(since_tick);
             } else if matches!(spec.run, Run::Node(_)) {
                 answer_link(at, &self.raft, (to, args), &mut clients.front);
+            } else if std::ptr::eq(spec, &raw const CONFIRM) {
+                clients.front.confirm(to, as_current(at));
             } else if std::ptr::eq(spec, &raw const LOOK) && !is_early {
                 clients.front.answer_look(to, keyspace);
             } else if is_refusal && args.get(1) == keyspace.level().to_le_bytes() {
@@ -172,6 +199,17 @@ impl Replica {
         shared.budget.read_units = shared.budget.read_units.saturating_sub(spent);
         // A read that waits for a lock or for the clock needs no further turn: an entry brings one.
         shared.out.more_to_do |= is_left && has_more;
+    }
+}
+
+/// A replica whose round is over, as a speculation sees it.
+fn as_current(at: Reading<'_>) -> speculation::Replica<'_> {
+    speculation::Replica {
+        group: at.group,
+        keyspace: at.state.keyspace(),
+        applied: at.state.applied(),
+        is_primary: at.is_primary,
+        is_away: false,
     }
 }
 

@@ -42,7 +42,7 @@ use crate::env::Env;
 use crate::event::Control;
 use crate::limits::{ENTRY_BYTES_TARGET, LOAN_RETRY_TICKS};
 use crate::log::Durable;
-use crate::long_step::LongStep;
+use crate::long_step::ShardStep;
 use crate::replica::Replica;
 use crate::replica::leader::eviction::Evictor;
 use crate::shared::Shared;
@@ -139,7 +139,7 @@ impl Store {
         }
     }
 
-    pub(crate) fn end_long_step(&mut self, step: Box<LongStep>) -> Option<Discarded> {
+    pub(crate) fn end_long_step(&mut self, step: Box<ShardStep>) -> Option<Discarded> {
         match self.groups.by_id_mut(step.group) {
             Some(group) => group.end_long_step(step, &self.env, &mut self.shared),
             None => Some(Discarded::new(step)),

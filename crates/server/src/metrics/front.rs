@@ -81,6 +81,21 @@ const TOTALS: &[(&str, &str, &str)] = &[
         "local_reads",
         "Reads that were answered under local-reads, without asking another node.",
     ),
+    (
+        "speculations_confirmed",
+        "speculations_confirmed",
+        "Scripts and transactions that only read and took no entry, with the reads between them.",
+    ),
+    (
+        "speculations_given_up",
+        "speculations_given_up",
+        "Those that were tried so, and went through the log.",
+    ),
+    (
+        "speculation_conflicts",
+        "speculation_conflicts",
+        "Runs of them here that were repeated or given up, since their keys had changed.",
+    ),
     ("redirects", "redirects", "Redirects followed."),
     (
         "waits",

@@ -34,6 +34,16 @@ marks! {
     Truncations = "conflicting truncations",
     /// A local read showed less than a strict one would have.
     StaleReads = "stale local reads",
+    /// A script or a transaction was answered without an entry.
+    SpeculationsConfirmed = "speculations confirmed",
+    /// One went through the log after all.
+    SpeculationsGivenUp = "speculations given up",
+    /// The reads of a run had changed.
+    SpeculationConflicts = "conflicts of speculations",
+    /// A run needed replies from a primary.
+    SpeculationFetches = "fetches of speculations",
+    /// A run left the event loop.
+    LongSpeculations = "long speculations",
     /// A step changed documents and a Bloom filter in several shards.
     DocumentsOverShards = "steps on documents over shards",
     /// Every shard found the same with its index as with a scan.

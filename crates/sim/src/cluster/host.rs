@@ -89,6 +89,7 @@ struct Process {
     sockets: Sockets,
     /// Already in the coverage.
     counted: Counters,
+    counted_at_front: kvorum_front::Counters,
     /// The newest state of the shard manager that is to be remembered.
     written: Epoch,
     /// Snapshot files that lack their last pieces.
@@ -290,6 +291,7 @@ impl Host {
             is_paused: false,
             sockets: Sockets::new(Rc::<Self>::downgrade(self), life),
             counted: Counters::default(),
+            counted_at_front: kvorum_front::Counters::default(),
             written: Epoch::ZERO,
             arriving: BTreeMap::new(),
         });

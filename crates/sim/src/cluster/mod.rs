@@ -377,6 +377,21 @@ impl Cluster {
         }
     }
 
+    fn count_speculations(&self, before: &kvorum_front::Counters, after: &kvorum_front::Counters) {
+        type Count = fn(&kvorum_front::Counters) -> u64;
+        const COUNTS: &[(Mark, Count)] = &[
+            (Mark::SpeculationsConfirmed, |of| of.speculations_confirmed),
+            (Mark::SpeculationsGivenUp, |of| of.speculations_given_up),
+            (Mark::SpeculationConflicts, |of| of.speculation_conflicts),
+            (Mark::SpeculationFetches, |of| of.speculation_fetches),
+            (Mark::LongSpeculations, |of| of.long_speculations),
+        ];
+        let mut coverage = self.coverage.borrow_mut();
+        for (mark, count) in COUNTS {
+            coverage.add(*mark, count(after) - count(before));
+        }
+    }
+
     /// Whether a machine may be of no use for good: every group must keep a majority, of the members that it
     /// has and of those that it is about to have, and enough machines must be left.
     #[must_use]

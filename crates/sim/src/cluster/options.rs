@@ -515,6 +515,7 @@ impl Options {
     fn patience_units(&self, node: usize) -> u64 {
         match self.seed.is_multiple_of(3) && self.drills.is_empty()
             || self.themes == [Theme::Limits]
+            || self.themes == [Theme::Readers] && self.seed.is_multiple_of(2)
         {
             true => [300, 6_000, 40_000][node % 3],
             false => kvorum_node::limits::PATIENCE_UNITS,

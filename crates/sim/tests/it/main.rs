@@ -18,6 +18,7 @@ mod one_view;
 mod scale;
 mod sick;
 mod simulation;
+mod speculation;
 mod tracking;
 mod tracking_scenes;
 

@@ -8,7 +8,7 @@
 //! on a link:
 //! KVORUM.LINK PROOF proof                      -> OK; of the secret that replaces the one of its opening
 //! KVORUM.LINK SCRIPTS hash ... | FORGET        -> the texts of scripts | OK
-//! KVORUM.LINK BURST|READS ...                  -> many commands: see `kvorum_kv::burst`
+//! KVORUM.LINK BURST|READS|TRY ...              -> many commands: see `kvorum_kv::burst`
 //! KVORUM.LINK AT slot command ...              -> the command, with this slot as its home
 //! KVORUM.LINK CALLS ON|OFF                     -> OK; pushes of what the link's scripts call
 //! id command ...                               -> the command, with a receipt: see `crate::receipt`

@@ -3,5 +3,6 @@
 pub mod burst;
 pub(super) mod remote;
 pub(crate) mod session;
+pub mod speculation;
 pub(crate) mod transaction;
 pub(crate) mod trial;

@@ -32,30 +32,30 @@ const LIST: u8 = 3;
 const ORDER: u8 = 4;
 
 /// The cursor behind all keys.
-const END: u64 = u64::MAX;
+pub(crate) const END: u64 = u64::MAX;
 
 /// The key limit that lists all keys, within the limits of a long step.
-const ALL: u64 = u64::MAX;
+pub(crate) const ALL: u64 = u64::MAX;
 
 const TOO_MANY: &str =
     "ERR KEYS meets too many keys for a transaction or a script: send it by itself, or use SCAN";
 
 /// Which keys a shard is to list.
 #[derive(Clone, Copy)]
-struct Listing<'a> {
-    database: u8,
-    from: u64,
-    most: u64,
-    pattern: &'a [u8],
+pub(crate) struct Listing<'a> {
+    pub(crate) database: u8,
+    pub(crate) from: u64,
+    pub(crate) most: u64,
+    pub(crate) pattern: &'a [u8],
 }
 
 /// A key's cursor, the key, and its type.
 type Listed<'a> = (u64, &'a [u8], &'a [u8]);
 
 /// All matching keys before a cursor.
-struct Page<'a> {
-    keys: Vec<Listed<'a>>,
-    next: u64,
+pub(crate) struct Page<'a> {
+    pub(crate) keys: Vec<Listed<'a>>,
+    pub(crate) next: u64,
 }
 
 impl Listing<'_> {
@@ -98,7 +98,7 @@ impl Listing<'_> {
     }
 
     /// The keys of this shard, except keys lent by name.
-    fn here<'k>(self, keyspace: &'k Keyspace, lent: &Wants) -> Page<'k> {
+    pub(crate) fn here<'k>(self, keyspace: &'k Keyspace, lent: &Wants) -> Page<'k> {
         let mut page = Page {
             keys: Vec::new(),
             next: END,
@@ -268,7 +268,7 @@ pub(crate) fn flush(keyspace: &mut Keyspace, database: Option<u8>) -> bool {
     can
 }
 
-fn tell(keys: &[Listed<'_>], replies: &mut Replies<'_>) {
+pub(crate) fn tell(keys: &[Listed<'_>], replies: &mut Replies<'_>) {
     replies.array(keys.len());
     keys.iter().for_each(|(_, key, _)| replies.bulk(key));
 }
@@ -297,21 +297,25 @@ pub(crate) fn keys(keyspace: &Keyspace, pattern: &[u8], replies: &mut Replies<'_
     }
 }
 
-/// Scripts call SCAN in a loop, and each new question costs two commits. So a script asks for the long list
-/// of KEYS, and gets large pages out of it.
-pub(crate) fn scan(keyspace: &Keyspace, request: &Request<'_>, replies: &mut Replies<'_>) {
-    let (from, pattern) = (request.from.cursor(), request.pattern.unwrap_or(b"*"));
+/// The keys that a SCAN asks for. Scripts call it in a loop, so they get large pages.
+pub(crate) fn listing_of<'a>(keyspace: &Keyspace, request: &Request<'a>) -> Listing<'a> {
     let least = if keyspace.derived().is_in_script() {
         LISTED_PAGE_KEYS
     } else {
         1
     };
-    let listing = Listing {
+    Listing {
         database: request.database,
-        from,
+        from: request.from.cursor(),
         most: request.count.max(least),
-        pattern,
-    };
+        pattern: request.pattern.unwrap_or(b"*"),
+    }
+}
+
+/// Each new question costs two commits. So a script asks for the long list of KEYS, and gets its pages out of
+/// that.
+pub(crate) fn scan(keyspace: &Keyspace, request: &Request<'_>, replies: &mut Replies<'_>) {
+    let listing @ Listing { from, .. } = listing_of(keyspace, request);
     let long = Listing {
         from: 0,
         most: LISTED_KEYS_MAX,
@@ -324,8 +328,17 @@ pub(crate) fn scan(keyspace: &Keyspace, request: &Request<'_>, replies: &mut Rep
     let others = known
         .filter(|page| from < page.next)
         .unwrap_or_else(|| listing.elsewhere(keyspace));
-    let Page { mut keys, mut next } =
-        listing.complete(keyspace, others, request.type_name.is_some());
+    let page = listing.complete(keyspace, others, request.type_name.is_some());
+    tell_page(keyspace, (request, listing), page, replies);
+}
+
+/// Replies to SCAN with the first keys of a page.
+pub(crate) fn tell_page(
+    keyspace: &Keyspace,
+    (request, listing @ Listing { from, .. }): (&Request<'_>, Listing<'_>),
+    Page { mut keys, mut next }: Page<'_>,
+    replies: &mut Replies<'_>,
+) {
     if next <= from {
         return crate::refusal::SLOW_PATTERN
             .stopping(keyspace)

@@ -153,7 +153,7 @@ fn type_of(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
 }
 
 /// The database of a whole-database request: the sign after its arguments, or 0.
-pub(super) fn database(args: Args<'_>) -> u8 {
+pub(crate) fn database(args: Args<'_>) -> u8 {
     by_sign(args.get(args.len() - 1)).unwrap_or(0)
 }
 

@@ -12,6 +12,7 @@ use kvorum_keyspace::Rule;
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
+use crate::command::compound::speculation::Reader;
 use crate::command::rights::carried::{self, without_rights};
 use crate::command::scripting::script::{self, Access, Asked};
 use crate::command::server::introspect::help;
@@ -207,6 +208,7 @@ pub(crate) fn asked<'a>(
         names,
         arguments: args.collect(),
         database,
+        reader: None,
     }
 }
 
@@ -216,7 +218,20 @@ fn apply_eval(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
 }
 
 fn eval_to_read(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
-    let asked = asked(keyspace, args.iter().skip(1));
+    eval_outside_log(keyspace, None, args, replies);
+}
+
+/// Runs a request of EVAL_RO, or in a speculation one of EVAL too.
+pub(crate) fn eval_outside_log(
+    keyspace: &Keyspace,
+    reader: Option<&Reader<'_>>,
+    args: Args<'_>,
+    replies: &mut Replies<'_>,
+) {
+    let asked = Asked {
+        reader,
+        ..asked(keyspace, args.iter().skip(1))
+    };
     if asked.text.len() > SCRIPT_TEXT_BYTES_MAX {
         return TOO_LONG.reply(replies);
     }

@@ -34,7 +34,7 @@ use crate::format::wal::SnapshotRef;
 use crate::limits::{
     EXPIRY_STALL_TICKS, PARALLEL_STEP_TICKS, PART_PATIENCE_TICKS, UPKEEP_STEPS_PER_TICK,
 };
-use crate::long_step::LongStep;
+use crate::long_step::ShardStep;
 use crate::status::Counters;
 use queue::{Extent, Queue};
 
@@ -286,7 +286,7 @@ impl Executor {
         needs_keys: bool,
         now_tick: u64,
         counters: &mut Counters,
-    ) -> Option<Box<LongStep>> {
+    ) -> Option<Box<ShardStep>> {
         let Queue { jobs, results, .. } = &self.queue;
         let only_applies = jobs.read.is_none() && jobs.parcel.is_none();
         if only_applies && jobs.apply.is_none()
@@ -309,7 +309,7 @@ impl Executor {
             read: jobs.read.as_ref().map(|job| job.request),
         };
         self.state = State::Away(shard.summarize(needs_keys || !is_parallel), step);
-        Some(Box::new(LongStep {
+        Some(Box::new(ShardStep {
             group: shard.header().group,
             ticket: step.ticket,
             is_parallel,
@@ -322,7 +322,7 @@ impl Executor {
     }
 
     /// Whether `step` holds the current shard. False if a snapshot has replaced the state meanwhile.
-    pub(crate) fn awaits(&self, step: &LongStep) -> bool {
+    pub(crate) fn awaits(&self, step: &ShardStep) -> bool {
         self.step().is_some_and(|own| own.ticket == step.ticket)
     }
 
@@ -330,7 +330,7 @@ impl Executor {
     /// keys and views hold all overwritten data.
     pub(crate) fn end_step(
         &mut self,
-        mut step: LongStep,
+        mut step: ShardStep,
         is_primary: bool,
         is_memory_exhausted: bool,
     ) -> Option<Discarded> {

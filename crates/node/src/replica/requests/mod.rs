@@ -41,6 +41,8 @@ pub(crate) struct Requests {
     read_index: ReadIndexRequests,
     /// The keyspace's work before the local reads of this turn, if there were any.
     pub(super) units_before_local_reads: Option<u64>,
+    /// Speculations may have read keys since the last end of a turn.
+    pub(super) has_speculations: bool,
 }
 
 impl Requests {
@@ -52,6 +54,7 @@ impl Requests {
             refusals: Refusals::default(),
             read_index: ReadIndexRequests::default(),
             units_before_local_reads: None,
+            has_speculations: false,
         }
     }
 

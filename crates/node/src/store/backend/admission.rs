@@ -96,6 +96,21 @@ impl Store {
         }
     }
 
+    /// Admits a speculation's request for a round of reads.
+    pub(super) fn admit_round(&mut self, request: &Request<'_>) -> Admission {
+        let (slot, env) = (request.home.unwrap_or_default(), &self.env);
+        let at = self.groups.position_of(slot).filter(|_| self.serving());
+        let Some(at) = at.filter(|at| self.groups[*at].as_readable(env).is_some()) else {
+            return NO_PRIMARY_YET;
+        };
+        let Operation { spec, args, .. } = *request.operation;
+        let since_tick = (request.deadline_tick).saturating_sub(env.config.deadline_ticks);
+        let to = ReplyTo { slot, ..request.to };
+        (self.groups[at].requests.reads).push(to, spec, args, (since_tick, env.now_tick));
+        self.shared.out.counters.count_request(false);
+        Admission::Taken
+    }
+
     pub(super) fn admit_to_slot(
         &mut self,
         request: &Request<'_>,

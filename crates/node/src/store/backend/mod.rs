@@ -18,6 +18,7 @@ pub(crate) mod wait_command;
 
 use kvorum_base::Slot;
 use kvorum_front::{Admission, Groups, LocalRead, Order, PortMode, Process, Rejection, Request};
+use kvorum_kv::speculation::{self, CONFIRM};
 use kvorum_kv::{Demand, Keyspace, NO_VIEW, NodeCommand, Run, WARM_KEYS_MAX, keys_of};
 use kvorum_resp::{Args, Replies};
 use kvorum_shard::Summary;
@@ -55,6 +56,18 @@ impl Groups for Store {
         group.and_then(Replica::keys).is_some_and(|keyspace| {
             keyspace.serves(name) && keyspace.found(keyspace.locate(name)).is_none()
         })
+    }
+
+    fn prepare_speculations(&mut self) -> u64 {
+        for group in self.groups.iter_mut() {
+            group.prepare_speculations(&self.env);
+        }
+        self.env.config.patience_units
+    }
+
+    fn readable_replica(&self, slot: Slot) -> Option<speculation::Replica<'_>> {
+        let group = self.groups.by_slot(slot).filter(|_| self.serving())?;
+        group.as_readable(&self.env)
     }
 
     fn has_sole_voter(&self) -> bool {
@@ -102,6 +115,9 @@ impl Groups for Store {
         match request.operation.spec.run {
             Run::Node(NodeCommand::Link) => self.admit_question(request),
             Run::Node(_) => (self.waits).begin(request, order.as_deref(), &self.groups, &self.env),
+            _ if std::ptr::eq(request.operation.spec, &raw const CONFIRM) => {
+                self.admit_round(request)
+            }
             _ => self.admit(request, order),
         }
     }

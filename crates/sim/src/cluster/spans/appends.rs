@@ -26,7 +26,7 @@ fn is_list(key: &str) -> bool {
     key.contains("list")
 }
 
-fn read(key: &str) -> Request {
+pub(super) fn read(key: &str) -> Request {
     match is_list(key) {
         true => request(&["LRANGE", key, "0", "-1"]),
         false => request(&["GET", key]),
@@ -66,7 +66,7 @@ fn access(command: &Request, reply: Option<&Reply>) -> Option<(String, Access)> 
     Some((key, access))
 }
 
-fn alone(command: Request) -> Step {
+pub(super) fn alone(command: Request) -> Step {
     Step {
         form: Form::Plain,
         commands: vec![command],
@@ -91,7 +91,7 @@ impl Spanner {
             }
             5..7 => self.routed_pipeline(&keys).await,
             7..9 => self.direct_pipeline(&keys[0]).await,
-            9..11 => self.watch_loop(&keys).await,
+            9..11 => self.watch_loop(&keys, |key| self.append(key)).await,
             11..14 => self.plain_pipeline(&keys).await,
             _ => self.once(&keys).await,
         }
@@ -104,7 +104,7 @@ impl Spanner {
             .await;
     }
 
-    fn append(&self, key: &str) -> Request {
+    pub(super) fn append(&self, key: &str) -> Request {
         let number = &mut self.cluster.spans.borrow_mut().number;
         *number += 1;
         let name = if is_list(key) { "RPUSH" } else { "APPEND" };
@@ -169,8 +169,8 @@ impl Spanner {
             .await;
     }
 
-    /// Reads some keys behind a WATCH, and writes another. If EXEC runs, the reads are a part of it.
-    async fn watch_loop(&self, keys: &[String]) {
+    /// Reads some keys behind a WATCH, and uses the first in EXEC. If that runs, the reads are a part of it.
+    pub(super) async fn watch_loop(&self, keys: &[String], command: impl Fn(&str) -> Request) {
         for _ in 0..3 {
             let client = self.routed();
             let mut watch = vec!["WATCH"];
@@ -186,7 +186,7 @@ impl Spanner {
             }
             let step = Step {
                 form: Form::Multi,
-                commands: vec![self.append(&keys[0])],
+                commands: vec![command(&keys[0])],
             };
             let called = self.cluster.world.now();
             let fate = self.ask_one(&step).await;
@@ -266,7 +266,7 @@ impl Spanner {
     }
 
     /// Sends steps together, and records what became of them.
-    async fn pipeline(&self, client: &Client, steps: &[Step]) -> Vec<Transaction> {
+    pub(super) async fn pipeline(&self, client: &Client, steps: &[Step]) -> Vec<Transaction> {
         let (called, place) = (self.cluster.world.now(), client.place());
         let was_ordered = client.is_ordered_at(place);
         let fates = self.ask(client, steps).await;

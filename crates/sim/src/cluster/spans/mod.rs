@@ -6,6 +6,7 @@
 //! move.
 //!
 //! - [`appends`]: lists of numbers, from which the order of all transactions follows;
+//! - [`readers`]: scripts and transactions that only read, among such appends;
 //! - [`stocks`]: money, elements and values go from key to key, and none is made or lost;
 //! - [`marks`]: views of all shards are taken while money is transferred, and have all of it;
 //! - [`messages`]: a listener reads the writes that came before a message;
@@ -20,6 +21,7 @@ mod limits;
 mod marks;
 mod messages;
 mod ranges;
+mod readers;
 pub(crate) mod search;
 mod stocks;
 mod strings;
@@ -52,11 +54,18 @@ const NUMBER_FIRST: usize = 100;
 const SCRIPT: &str = "local r,i={},1 while ARGV[i] do local n=i+ARGV[i] \
                       r[#r+1]=redis.call(unpack(ARGV,i+1,n)) i=n+1 end return r";
 
+/// Gets the keys in its arguments, but only those that KEYS lists.
+const LISTING: &str = "local r,s={},{} for _,k in ipairs(redis.call('KEYS','*'..ARGV[1]:match('}.*'))) \
+                       do s[k]=1 end for i,k in ipairs(ARGV) do r[i]=s[k] and redis.call('GET',k) or '' \
+                       end return r";
+
 /// What the clients do in a phase.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Theme {
     /// They append numbers and read them.
     Appends,
+    /// The same, and most of them only read.
+    Readers,
     /// They transfer money between accounts.
     Transfers,
     /// They rename values and move elements.
@@ -86,6 +95,7 @@ impl Theme {
         Self::Transfers,
         Self::Appends,
         Self::Chains,
+        Self::Readers,
         Self::Deadlines,
         Self::Appends,
         Self::OwnKeys,
@@ -101,6 +111,7 @@ impl Theme {
         Self::Ranges,
         Self::Appends,
         Self::Chains,
+        Self::Readers,
         Self::Ranges,
         Self::OwnKeys,
         Self::Messages,
@@ -133,6 +144,8 @@ enum Form {
     Script,
     /// A script whose request names none of its keys, only another key in the slot of the first.
     Undeclared,
+    /// All are GETs of keys with one ending, and a script first lists those keys.
+    Listing,
 }
 
 /// Commands that happen at one moment. The second word of each is a key.
@@ -168,6 +181,7 @@ impl Step {
                 ]
                 .concat();
             }
+            Form::Listing => return vec![[request(&["EVAL", LISTING, "0"]), keys].concat()],
             Form::Script => keys,
             Form::Undeclared => vec![[&keys[0][..], b"'"].concat()],
         };
@@ -288,6 +302,7 @@ impl Spanner {
                 }
                 match theme {
                     Theme::Appends => self.appends().await,
+                    Theme::Readers => self.readers().await,
                     Theme::Transfers => self.transfers().await,
                     Theme::Messages => self.announce().await,
                     Theme::Limits => self.draw_or_overrun().await,

@@ -7,6 +7,7 @@
 //! ```text
 //! KVORUM.LINK BURST home member ... scripts     one place in the log
 //! KVORUM.LINK READS home member ... wish        one read
+//! KVORUM.LINK TRY home member ... scripts       a [speculation](super::speculation) at the node that gets it
 //! reply: a place for each member, how many have run, the versions of their keys (8 bytes each, if wished)
 //! ```
 //!
@@ -29,6 +30,7 @@ use kvorum_resp::answer::Elements;
 use kvorum_resp::{Args, ArgsBuf, Replies};
 
 use crate::command::admin::fence::Fence;
+use crate::command::compound::speculation::{self, Times};
 use crate::command::compound::transaction::Transaction;
 use crate::command::keys::object::asks_for_usage;
 use crate::command::reach::{self, calls_only_named_keys, finds_keys};
@@ -54,6 +56,9 @@ const SCRIPTS_COMPARED: usize = 16;
 /// Set beside the [`Wish`] of a burst with a read that may be long.
 const HAS_LONG_READS: u8 = 4;
 
+/// Set beside the [`Wish`] of a burst whose versions are to be followed by their [`Times`].
+const WISHES_TIMES: u8 = 8;
+
 /// See [`Role::Transaction`].
 const COMMANDS_FEW: usize = 4;
 
@@ -68,6 +73,13 @@ pub static LOGGED: Spec =
 pub static READS: Spec = Spec::shard_read(0, "kvorum.reads", -5, read)
     .keys(Keys::Burst, &[])
     .cost(|_| Cost::Reply);
+
+/// A burst whose members may turn out to only read. A front end runs it, and a shard runs no member.
+pub static TRIED: Spec = Spec::shard_read(0, "kvorum.try", -5, |_, _, replies| {
+    tell_answers(&[], &[], replies);
+})
+.keys(Keys::Burst, &[])
+.cost(|_| Cost::Reply);
 
 /// How a member of a burst uses its keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -155,10 +167,14 @@ pub struct Builder {
 }
 
 impl Builder {
-    /// Begins one of [`LOGGED`] or [`READS`].
+    /// Begins one of [`LOGGED`], [`READS`] or [`TRIED`].
     #[must_use]
     pub fn new(spec: &Spec, home: &[u8]) -> Self {
-        let kind = if spec.is_write() { b"BURST" } else { b"READS" };
+        let kind: &[u8] = match spec.is_write() {
+            true => b"BURST",
+            false if std::ptr::eq(spec, &raw const TRIED) => b"TRY",
+            false => b"READS",
+        };
         Self {
             words: [&b"KVORUM.LINK"[..], kind, home].into_iter().collect(),
             scripts: Vec::new(),
@@ -196,7 +212,7 @@ impl Builder {
         offset
     }
 
-    /// The words of a logged burst.
+    /// The words of a logged or a tried burst.
     #[must_use]
     pub fn into_logged(mut self) -> ArgsBuf {
         self.words.push(&self.scripts);
@@ -208,6 +224,13 @@ impl Builder {
     pub fn into_reads(mut self, wish: Wish) -> ArgsBuf {
         self.words.push(&[wish as u8 | self.flags]);
         self.words
+    }
+
+    /// The words of a burst of reads whose reply is for [`speculation::Fetched`].
+    #[must_use]
+    pub fn into_fetch(mut self) -> ArgsBuf {
+        self.flags |= WISHES_TIMES;
+        self.into_reads(Wish::Both)
     }
 }
 
@@ -234,6 +257,15 @@ impl<'a> Answers<'a> {
         let versions = elements.text()?;
         Some(Self { replies, versions })
     }
+}
+
+/// Writes what [`Answers::parse`] reads. The replies have the version of their receiver.
+pub fn tell_answers(answered: &[Vec<u8>], versions: &[u8], replies: &mut Replies<'_>) {
+    replies.array(answered.len() + 2);
+    for reply in answered {
+        replies.encoded(reply);
+    }
+    end_reply(replies, (answered.len(), answered.len()), versions);
 }
 
 /// Ends a reply in which `ran` of `places` members have run.
@@ -269,14 +301,19 @@ pub fn checked(args: Args<'_>) -> Option<&'static Spec> {
     let burst = match args.iter().nth(1).filter(|_| LOGGED.takes(args.len()))? {
         b"BURST" => &LOGGED,
         b"READS" => &READS,
+        b"TRY" => &TRIED,
         _ => return None,
     };
     for member in encoded_members(args) {
         let decoded = Decoded::new(member).ok()?;
         let words = Some(decoded.args()).filter(|words| !words.is_empty())?;
         let spec = find(words).ok()?;
-        Role::of(spec, words)
-            .filter(|role| burst.is_write() || *role == Role::Read || only_removes(spec))?;
+        let fits = match std::ptr::eq(burst, &raw const TRIED) {
+            true => speculation::is_candidate(spec, words) || speculation::is_plain_read(spec),
+            false => Role::of(spec, words)
+                .is_some_and(|role| burst.is_write() || role == Role::Read || only_removes(spec)),
+        };
+        fits.then_some(())?;
         if has_text(spec) {
             text_at(args, words.get(1)).filter(|text| text.len() <= SCRIPT_TEXT_BYTES_MAX)?;
         }
@@ -423,6 +460,10 @@ fn read(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
             read_member(keyspace, member, replies);
             ran += 1;
         }
+    }
+    if matches!(args.get(args.len() - 1), [bits] if bits & WISHES_TIMES != 0) {
+        let names = (members.iter()).flat_map(|member| keys_of(member.spec, member.args()));
+        Times::of(keyspace, names).put(&mut versions);
     }
     end_reply(replies, (ran, places), &versions);
 }

@@ -15,6 +15,7 @@ use kvorum_keyspace::limits::CATALOG_BYTES_MAX;
 use kvorum_rdb::Error;
 use kvorum_resp::{Args, Replies};
 
+use crate::command::compound::speculation::Reader;
 use crate::command::keys::dump::NO_PAYLOAD;
 use crate::command::scripting::script::library::{self, FLAGS, Function};
 use crate::command::scripting::script::{self, Access, Asked};
@@ -238,13 +239,28 @@ fn resolve_fcall(args: Args<'_>, out: &mut Encoder<'_>) -> Result<(), Refusal> {
 
 fn apply_fcall(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
     let catalog = Arc::clone(keyspace.catalog());
-    call(Access::Everything(keyspace), catalog.rows(), args, replies);
+    call(
+        (Access::Everything(keyspace), None),
+        catalog.rows(),
+        args,
+        replies,
+    );
 }
 
 fn fcall_ro(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
+    call_outside_log(keyspace, None, args, replies);
+}
+
+/// Runs a request of FCALL_RO, or in a speculation one of FCALL too.
+pub(crate) fn call_outside_log(
+    keyspace: &Keyspace,
+    reader: Option<&Reader<'_>>,
+    args: Args<'_>,
+    replies: &mut Replies<'_>,
+) {
     match scripts::check_named(Script::Function, args) {
         Ok(()) => call(
-            Access::Reads(keyspace),
+            (Access::Reads(keyspace), reader),
             keyspace.catalog().rows(),
             args.skip(1),
             replies,
@@ -254,12 +270,20 @@ fn fcall_ro(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
 }
 
 /// Runs a request, from the name of its function on.
-fn call(access: Access<'_>, rows: &Rows, args: Args<'_>, replies: &mut Replies<'_>) {
-    let asked = scripts::asked(access.keyspace(), args.iter());
+fn call(
+    (access, reader): (Access<'_>, Option<&Reader<'_>>),
+    rows: &Rows,
+    args: Args<'_>,
+    replies: &mut Replies<'_>,
+) {
+    let asked = Asked {
+        reader,
+        ..scripts::asked(access.keyspace(), args.iter())
+    };
     let Some((function, text)) = libraries::function(rows, asked.text) else {
         return replies.error("ERR Function not found");
     };
-    if matches!(access, Access::Reads(_)) && !function.only_reads() {
+    if asked.forbids_writes(&access) && !function.only_reads() {
         return replies.error("ERR Can not execute a script with write flag using *_ro command.");
     }
     // The text is hashed and compared, though it is not in the request.

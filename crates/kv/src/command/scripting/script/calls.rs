@@ -13,6 +13,7 @@ use kvorum_lua::{Heap, HostCall, Native, Value, number};
 use kvorum_resp::number::{parse_integer, put_double};
 use kvorum_resp::{Args, ArgsBuf, Replies, Version};
 
+use crate::command::compound::speculation::{Reader, Stop};
 use crate::command::keys::listing;
 use crate::command::keys::renaming::parse_database;
 use crate::command::rights::{IN_SCRIPT, Rights};
@@ -103,6 +104,7 @@ pub(super) fn lists(asked: &Asked<'_>) -> [(&'static str, Vec<Value>); 2] {
 /// Runs the commands that a script calls.
 pub(super) struct Calls<'a> {
     access: Access<'a>,
+    reader: Option<&'a Reader<'a>>,
     database: u8,
     only_reads: bool,
     /// `None` if the caller is unrestricted.
@@ -115,7 +117,7 @@ pub(super) struct Calls<'a> {
     /// Microseconds within the millisecond of the log's clock. They differ between scripts on one slot, since
     /// programs derive unique names from the time.
     us: u64,
-    /// Only for a request that was taken back several times, or has remote keys.
+    /// Only for a request that was taken back several times, has remote keys, or runs in a speculation.
     guesses: Option<Guesses>,
 }
 
@@ -135,13 +137,14 @@ impl<'a> Calls<'a> {
         Self {
             rights,
             us: us.unwrap_or(access.keyspace().table().slot_version(slot)) % 1000,
-            only_reads: only_reads || matches!(access, Access::Reads(_)),
+            only_reads: only_reads || asked.forbids_writes(&access),
             access,
+            reader: asked.reader,
             database: asked.database,
             version: Version::Resp2,
             named: asked.names.iter().copied().collect(),
             spent: 0,
-            guesses: fixed.map(|_| Guesses::default()),
+            guesses: (fixed.is_some() || asked.reader.is_some()).then(Guesses::default),
         }
     }
 
@@ -310,7 +313,7 @@ impl<'a> Calls<'a> {
             let text = b" command is not allowed with BLOCK option from scripts";
             return Err([b"ERR ", name, text].concat());
         }
-        let (mut reply, lacks) = (Vec::new(), self.keyspace().current_step().lacks());
+        let (mut reply, lacks) = (Vec::new(), self.lacks());
         let mut replies = Replies::stored_within(
             &mut reply,
             self.keyspace()
@@ -327,7 +330,7 @@ impl<'a> Calls<'a> {
                 b"ERR it was done, and its reply is longer than the 32 MiB that a script is told";
             return Err(text.to_vec());
         }
-        let lacks = self.keyspace().current_step().lacks() > lacks;
+        let lacks = self.lacks() > lacks;
         if let Some(guesses) = &mut self.guesses
             && let Some(guess) = guesses.instead_of(spec.name, &reply, lacks)
         {
@@ -336,6 +339,11 @@ impl<'a> Calls<'a> {
         self.keyspace().meter().on_bytes(reply.len());
         heap.take(reply.len());
         Ok(reply)
+    }
+
+    /// Rises whenever a command lacks a key.
+    fn lacks(&self) -> u64 {
+        (self.reader).map_or_else(|| self.keyspace().current_step().lacks(), Reader::misses)
     }
 
     /// Runs a command of a shard.
@@ -351,6 +359,7 @@ impl<'a> Calls<'a> {
         self.check_keys(spec, words)?;
         match (&mut self.access, spec.run) {
             (_, Run::Pure(pure)) => pure(words, replies),
+            _ if let Some(reader) = self.reader => reader.read(spec, words, self.version, replies),
             (access, Run::Long(_)) if spec.all_keys == Some(AllKeys::List) => {
                 listing::keys_at_once(access.keyspace(), words, replies);
             }
@@ -409,13 +418,14 @@ impl<'a> Calls<'a> {
             },
             NodeCommand::Time => {
                 let keyspace = self.keyspace();
-                let ms = keyspace
+                let clock = keyspace
                     .fixed()
-                    .map_or(keyspace.clock(), |fixed| fixed.clock)
-                    .get();
+                    .map_or(keyspace.clock(), |fixed| fixed.clock);
+                let (clock, us) = self.reader.map_or((clock, self.us), Reader::time);
+                let ms = clock.get();
                 replies.array(2);
                 replies.bulk((ms / 1000).to_string().as_bytes());
-                replies.bulk((ms % 1000 * 1000 + self.us).to_string().as_bytes());
+                replies.bulk((ms % 1000 * 1000 + us).to_string().as_bytes());
             }
             NodeCommand::Wait => {
                 wait_numbers(words.as_args())?;
@@ -427,6 +437,9 @@ impl<'a> Calls<'a> {
                 replies.ok();
             }
             _ => {
+                if let Some(reader) = self.reader {
+                    reader.stop(Stop::NeedsLog);
+                }
                 if let Access::Everything(keyspace) = &mut self.access {
                     let messages = &mut keyspace.effects_mut().side_effects.messages;
                     messages.push(words.clone());

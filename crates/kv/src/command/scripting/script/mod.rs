@@ -11,7 +11,8 @@
 //! - [`values`]: from replies to values of Lua, and from these to a reply.
 //!
 //! Parsed scripts are cached by their text. That cache, like everything else in [`Interpreter`], is no part
-//! of the replicated state.
+//! of the replicated state. A script that only reads mostly needs no entry
+//! ([`speculation`](crate::command::compound::speculation)).
 //!
 //! The alternative is that the primary runs the script and logs its effects. Then all other writes to the
 //! script's keys would have to wait, and the values that it read would have to hold until its writes are
@@ -35,6 +36,7 @@ use kvorum_lua::{Dialect, Ended, Failure, Heap, HostCall, Limits, Machine, Scrip
 use kvorum_resp::{Replies, replay_stored};
 use sha1::{Digest, Sha1};
 
+use crate::command::compound::speculation::Reader;
 use crate::command::scripting::data::is_overlong;
 use crate::command::scripting::script::calls::Calls;
 use crate::command::scripting::script::library::{Function, Registry};
@@ -83,6 +85,15 @@ pub(crate) struct Asked<'a> {
     pub(crate) names: Vec<&'a [u8]>,
     pub(crate) arguments: Vec<&'a [u8]>,
     pub(crate) database: u8,
+    /// Answers the script's commands, if it runs in a speculation.
+    pub(crate) reader: Option<&'a Reader<'a>>,
+}
+
+impl Asked<'_> {
+    /// Whether a write is an error. In a speculation it may instead end the run.
+    pub(crate) fn forbids_writes(&self, access: &Access<'_>) -> bool {
+        matches!(access, Access::Reads(_)) && !self.reader.is_some_and(Reader::may_write)
+    }
 }
 
 /// A script's access to the keyspace.

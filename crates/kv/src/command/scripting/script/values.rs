@@ -78,6 +78,8 @@ impl<'a> Reader<'a> {
             (b'-', _) => self.heap.new_record("err", Value::text(line)),
             (b':', _) => (parse_integer(line).unwrap_or(0) as f64).into(),
             (b'_', _) => self.nothing(),
+            // Only in a reply that a speculation has fetched in RESP2.
+            (b'$', _) if line == b"-1" => self.nothing(),
             (b'$' | b'=', _) => {
                 let text = self.cut(count().unwrap_or(0));
                 self.cut(2);

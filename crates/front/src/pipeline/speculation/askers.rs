@@ -1,0 +1,348 @@
+//! Who speculates, and how each gets its replies or goes on to the log.
+//!
+//! - *A pipeline* speculates if all of its next flight may only read. So the flight keeps its place among the
+//!   connection's writes, and a pipeline that needs an entry anyway gets only one.
+//! - *A link* brings the speculations of a router, or of a node that lacks the replica of the first key. They
+//!   never travel twice. A node before level 5 refuses them, which counts as a write.
+//! - *A cluster client* has no queue, so only a request that is alone on its connection speculates.
+//!
+//! ```text
+//! the reply to KVORUM.LINK TRY: that of a burst. If no member has run, then in place of the versions:
+//! | 1 if the script is to blame, 1 | a block for each key that the run has learnt |
+//! ```
+
+use kvorum_base::cursor::put_block;
+use kvorum_base::{Reader, Slot};
+use kvorum_kv::burst::{self, Answers, Role};
+use kvorum_kv::command::table;
+use kvorum_kv::speculation::{Replica, Requests, is_candidate, is_plain_read};
+use kvorum_kv::{Spec, keys_of, slot_of_keys};
+use kvorum_resp::{Args, ArgsBuf};
+
+use super::long::LongSpeculation;
+use super::writers::{Fingerprint, fingerprint};
+use super::{Ending, Speculation};
+use crate::backend::local::Groups;
+use crate::context::Context;
+use crate::event::PortMode;
+use crate::limits::BURST_COST_MAX;
+use crate::outcome::Outcome;
+use crate::pipeline::queue::{Flight, Member};
+use crate::pipeline::queues::QueueId;
+use crate::pipeline::{Pipelines, shard_of};
+use crate::request::{Call, Cause};
+use crate::statistics::Stamp;
+
+/// The script that makes a burst borrow the keys that a speculation has learnt.
+const BORROWS: &str = "-- borrows the keys of the next script";
+
+#[derive(Debug)]
+pub(super) enum Asker {
+    Queue(QueueId),
+    /// With what the members are counted as.
+    Link(Vec<Stamp>),
+    ClusterClient(Fingerprint),
+}
+
+/// What a member of a pipeline means for a speculation.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::pipeline) enum Prospect {
+    /// It cannot be a part of one, or has given up.
+    None,
+    /// It is a plain read, which may go along.
+    Read,
+    Candidate(Fingerprint),
+}
+
+/// How a speculation has given up.
+#[derive(Default, Debug)]
+pub(super) struct GivenUp {
+    pub(super) blames_script: bool,
+    /// The keys that it has used beside those that its requests name.
+    pub(super) learnt: ArgsBuf,
+}
+
+impl Prospect {
+    #[inline]
+    pub(in crate::pipeline) fn of(spec: &Spec, args: Args<'_>, role: Option<Role>) -> Self {
+        match role {
+            Some(Role::Write) => Self::None,
+            Some(Role::Read) if is_plain_read(spec) => Self::Read,
+            _ if is_candidate(spec, args) => Self::Candidate(fingerprint(spec, args)),
+            _ => Self::None,
+        }
+    }
+}
+
+impl GivenUp {
+    pub(super) fn blaming(blames_script: bool) -> Self {
+        Self {
+            blames_script,
+            ..Self::default()
+        }
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let mut bytes = vec![u8::from(self.blames_script)];
+        for name in self.learnt.as_args().iter() {
+            put_block(&mut bytes, name);
+        }
+        bytes
+    }
+}
+
+/// How a speculation has ended at another node.
+pub(super) fn read_ending(Answers { replies, versions }: Answers<'_>) -> Ending {
+    if !replies.is_empty() {
+        return Ok(replies.into_iter().map(<[u8]>::to_vec).collect());
+    }
+    let mut reader = Reader::new(versions);
+    Err(GivenUp {
+        blames_script: reader.u8("blame").is_ok_and(|blames| blames == 1),
+        learnt: std::iter::from_fn(|| reader.block("learnt key").ok()).collect(),
+    })
+}
+
+impl Pipelines {
+    /// Makes a speculation the next flight of a queue, if that is worth a try. Returns whether it did.
+    pub(in crate::pipeline) fn maybe_speculate(&mut self, cx: &Context, id: QueueId) -> bool {
+        let queue = &self.queues[id];
+        if !queue.has_candidates || cx.env.is_upgrading {
+            return false;
+        }
+        let (mut count, mut cost, mut admitted) = (0, 0, Vec::new());
+        for member in queue.members.iter().take(queue.window) {
+            cost += member.cost();
+            let may_join = match member.prospect {
+                _ if count > 0 && (cost > BURST_COST_MAX || member.role.is_none()) => break,
+                Prospect::None => false,
+                Prospect::Read => true,
+                Prospect::Candidate(script) if admitted.contains(&script) => true,
+                Prospect::Candidate(script) => {
+                    admitted.push(script);
+                    self.speculations.writers.admits(script)
+                }
+            };
+            if !may_join {
+                return false;
+            }
+            count += 1;
+        }
+        if admitted.is_empty() {
+            return false;
+        }
+        let members = queue.members.range(..count);
+        let requests = Requests {
+            all: members.map(|one| (one.spec, one.args.clone())).collect(),
+            version: queue.version,
+            has_one_shard: false,
+            may_move: true,
+        };
+        let flight = (queue.members[0].asked, self.flight_deadline(cx, id));
+        self.speculations.begin(Asker::Queue(id), flight, requests);
+        self.queues[id].flight = Flight::Burst(count);
+        true
+    }
+
+    /// Takes the members of a checked KVORUM.LINK TRY.
+    pub(crate) fn speculate_for_link(&mut self, cx: &Context, call: &Call<'_>, stamps: Vec<Stamp>) {
+        let members = burst::members(call.args);
+        let requests = Requests {
+            all: members
+                .map(|one| (one.spec, one.spelled_out(call.args)))
+                .collect(),
+            version: cx.clients[call.asked.conn]
+                .connection
+                .version(call.asked.seq),
+            has_one_shard: false,
+            may_move: false,
+        };
+        let flight = (call.asked, call.deadline_tick);
+        self.speculations
+            .begin(Asker::Link(stamps), flight, requests);
+    }
+
+    /// Takes a cluster client's script or transaction, if it is worth a try. Returns whether it did.
+    pub(crate) fn maybe_speculate_for_cluster_client(
+        &mut self,
+        cx: &mut Context,
+        call: &Call<'_>,
+        groups: &dyn Groups,
+    ) -> bool {
+        let Call { spec, args, .. } = *call;
+        let is_led = |slot: Option<Slot>| slot.is_some_and(|slot| groups.leads(slot));
+        if cx.clients[call.asked.conn].connection.outstanding() != 1
+            || !is_candidate(spec, args)
+            || !slot_of_keys(keys_of(spec, args)).is_ok_and(is_led)
+        {
+            return false;
+        }
+        let script = fingerprint(spec, args);
+        if !self.speculations.writers.admits(script) || cx.clients.go_alone(call).is_err() {
+            return false;
+        }
+        let requests = Requests {
+            all: vec![(spec, args.into())],
+            version: cx.clients[call.asked.conn]
+                .connection
+                .version(call.asked.seq),
+            has_one_shard: true,
+            may_move: false,
+        };
+        let flight = (call.asked, call.deadline_tick);
+        (self.speculations).begin(Asker::ClusterClient(script), flight, requests);
+        true
+    }
+
+    /// Runs the speculations that are due. While MONITOR looks on they give up: it would show each run.
+    pub(crate) fn speculate(
+        &mut self,
+        cx: &mut Context,
+        groups: &mut dyn Groups,
+        is_watched: bool,
+    ) {
+        while is_watched && let Some(number) = self.speculations.due.pop_front() {
+            self.speculations.end(number, Err(GivenUp::default()));
+        }
+        if self.speculations.has_work() {
+            self.speculations.run_due(cx, groups);
+        }
+        self.tell_askers(cx);
+    }
+
+    pub(crate) fn confirm_speculation(
+        &mut self,
+        cx: &mut Context,
+        owner: (u64, u32),
+        replica: Replica<'_>,
+    ) {
+        self.speculations.confirm(cx, owner, replica);
+        self.tell_askers(cx);
+    }
+
+    pub(crate) fn speculation_answered(
+        &mut self,
+        cx: &mut Context,
+        owner: (u64, u32),
+        (spec, outcome): (&Spec, &Outcome<'_>),
+    ) {
+        self.speculations.answered(cx, owner, spec, outcome);
+        self.tell_askers(cx);
+    }
+
+    pub(crate) fn end_long_speculation(
+        &mut self,
+        cx: &mut Context,
+        job: LongSpeculation,
+        groups: &dyn Groups,
+    ) {
+        self.speculations.end_long_run(cx, job, groups);
+        self.tell_askers(cx);
+    }
+
+    pub(crate) fn give_up_speculations(&mut self, cx: &mut Context) {
+        while let Some(number) = self.speculations.all.keys().next().copied() {
+            self.speculations.end(number, Err(GivenUp::default()));
+        }
+        self.tell_askers(cx);
+    }
+
+    fn tell_askers(&mut self, cx: &mut Context) {
+        while let Some((one, ending)) = self.speculations.ended.pop_front() {
+            let Speculation { asked, .. } = *one;
+            let counters = &mut cx.env.counters;
+            match &ending {
+                _ if matches!(one.asker, Asker::Link(_)) => {}
+                Ok(replies) => counters.speculations_confirmed += replies.len() as u64,
+                Err(_) => counters.speculations_given_up += 1,
+            }
+            let writers = &mut self.speculations.writers;
+            match (one.asker, ending) {
+                (Asker::Queue(id), Ok(replies)) => self.answer_flight(cx, id, &replies),
+                (Asker::Queue(id), Err(given_up)) => self.leave_to_log(id, given_up),
+                (Asker::Link(mut stamps), ending) => {
+                    let note = ending
+                        .as_ref()
+                        .err()
+                        .map(GivenUp::encode)
+                        .unwrap_or_default();
+                    let answered = ending.unwrap_or_default();
+                    stamps.truncate(answered.len());
+                    if let Some(link) = cx.clients.get_mut(asked.conn) {
+                        link.bursts.insert(asked.seq, stamps);
+                    }
+                    (cx.clients).reply(asked, |out| burst::tell_answers(&answered, &note, out));
+                }
+                (Asker::ClusterClient(script), Ok(replies)) => {
+                    writers.note_reply(script);
+                    cx.clients.conclude(asked, &Outcome::Done(&replies[0]));
+                }
+                (Asker::ClusterClient(script), Err(given_up)) => {
+                    if given_up.blames_script {
+                        writers.note_strike(script);
+                    }
+                    let (spec, args) = &one.requests.all[0];
+                    let command = (*spec, args.as_args());
+                    let call = Call::new(asked, PortMode::Primary, command, one.deadline_tick);
+                    cx.clients.hold_call(&call, Cause::Group(0));
+                    cx.clients.retries_held = true;
+                }
+            }
+        }
+    }
+
+    fn answer_flight(&mut self, cx: &mut Context, id: QueueId, replies: &[Vec<u8>]) {
+        let count = self.queues[id].in_flight();
+        for reply in replies.iter().take(count) {
+            let member = self.queues[id].members.pop_front().expect("a member");
+            if let Prospect::Candidate(script) = member.prospect {
+                self.speculations.writers.note_reply(script);
+            }
+            self.answer_member(cx, &member, |replies| Outcome::Done(reply).tell(replies));
+        }
+        self.note_progress(cx, id, Some(replies.len()).filter(|ran| *ran < count));
+        self.queues.end_flight(id);
+    }
+
+    /// Lets a queue plan again, without a speculation for its first member.
+    fn leave_to_log(&mut self, id: QueueId, given_up: GivenUp) {
+        let count = self.queues[id].in_flight();
+        let mut flight = self.queues[id].members.range_mut(..count);
+        let first = flight.find_map(|member| {
+            match std::mem::replace(&mut member.prospect, Prospect::None) {
+                Prospect::Candidate(script) => Some((member, script)),
+                _ => None,
+            }
+        });
+        if let Some((member, script)) = first {
+            if given_up.blames_script {
+                self.speculations.writers.note_strike(script);
+            }
+            if member.role == Some(Role::Finding) && !given_up.learnt.as_args().is_empty() {
+                member.learnt = Some(Box::new(given_up.learnt));
+            }
+        }
+        self.queues.end_flight(id);
+    }
+}
+
+impl Member {
+    /// Forgets the learnt keys if the shard of the first key has them all. Returns whether any are left.
+    pub(in crate::pipeline) fn must_borrow(&mut self, cx: &Context, groups: &dyn Groups) -> bool {
+        let Some(learnt) = self.learnt.take() else {
+            return false;
+        };
+        let home = shard_of(cx, self.first_key(), groups);
+        let is_elsewhere = |name| shard_of(cx, name, groups) != home;
+        let must_borrow = learnt.as_args().iter().any(is_elsewhere);
+        self.learnt = must_borrow.then_some(learnt);
+        must_borrow
+    }
+
+    /// The request that goes before this member in a burst, so that its learnt keys come in one round.
+    pub(in crate::pipeline) fn borrowing(&self) -> Option<(&'static Spec, ArgsBuf)> {
+        let names = self.learnt.as_ref()?.as_args();
+        let words = names.behind(&["EVAL_RO", BORROWS, &names.len().to_string()]);
+        Some((table::lookup(b"eval_ro")?, words))
+    }
+}

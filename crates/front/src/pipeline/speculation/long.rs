@@ -1,0 +1,194 @@
+//! Speculations that are too long for the event loop. They run on views, so no shard stands still.
+//!
+//! Keys would change during such a run, so the round comes first:
+//!
+//! 1. The node takes a view of each of its replicas.
+//! 2. Each replica has a round of reads, and then gives a second view.
+//! 3. Another thread runs the request on the second views, and compares the versions with the first.
+//!
+//! The argument is the same, with *t* between steps 1 and 2. Only the writes of one round can conflict,
+//! however long the run takes.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use kvorum_base::slot::SLOT_COUNT;
+use kvorum_base::{GroupId, Index, Slot};
+use kvorum_kv::speculation::{Fetched, LocalReads, Replica, Replicas, Requests, Run};
+use kvorum_kv::{Keyspace, Pace};
+
+use super::{GivenUp, Speculations};
+use crate::backend::local::Groups;
+use crate::bugs;
+use crate::context::Context;
+use crate::limits::LONG_SPECULATIONS_MAX;
+use crate::ranges::RangeTable;
+
+#[derive(Default, Debug)]
+pub(super) struct LongRuns {
+    /// The speculations that have views, and whether another thread has those.
+    active: BTreeMap<u64, bool>,
+    /// The speculations that wait for a thread, or for busy replicas to show their keys.
+    waiting: VecDeque<u64>,
+    /// For the node to hand out.
+    jobs: Vec<LongSpeculation>,
+}
+
+/// The states of the replicas here before a round and after it.
+#[derive(Default, Debug)]
+pub(super) struct Views {
+    before: BTreeMap<GroupId, Keyspace>,
+    /// With whether the replica leads.
+    after: BTreeMap<GroupId, (Keyspace, bool)>,
+    ranges: Arc<RangeTable>,
+}
+
+/// A run of a script or a transaction that needs a thread of its own.
+#[derive(Debug)]
+pub struct LongSpeculation {
+    number: u64,
+    requests: Requests,
+    fetched: Fetched,
+    views: Views,
+    /// The run, and whether its reads of the views are confirmed.
+    result: Option<(Run, bool)>,
+}
+
+impl Views {
+    pub(super) fn add_current(&mut self, replica: Replica<'_>) {
+        let view = (replica.keyspace.for_summary(true), replica.is_primary);
+        self.after.insert(replica.group, view);
+    }
+}
+
+impl Replicas for Views {
+    fn slot_of(&self, name: &[u8]) -> Slot {
+        self.ranges.slot_of(name)
+    }
+
+    fn at(&self, slot: Slot) -> Option<Replica<'_>> {
+        let mut views = self.after.iter();
+        let (group, (keyspace, is_primary)) =
+            views.find(|(_, (keyspace, _))| keyspace.served().contains(slot))?;
+        Some(Replica {
+            group: *group,
+            keyspace,
+            applied: Index::ZERO,
+            is_primary: *is_primary,
+            is_away: false,
+        })
+    }
+}
+
+impl LongSpeculation {
+    /// Does the work, which may take as long as the limits allow. It also frees the views.
+    pub fn run(&mut self) {
+        let views = std::mem::take(&mut self.views);
+        let run = (self.requests).run(&mut None, (&views, &self.fetched), Pace::Long);
+        let holds = |reads: &LocalReads| {
+            let (after, before) = (&views.after[&reads.group].0, views.before.get(&reads.group));
+            reads.has_rules_of(after)
+                && (run.reads.sources() == 1
+                    || before.is_some_and(|before| reads.is_unchanged_in(before))
+                    || after.has_planted(bugs::VIEWS_UNCOMPARED))
+        };
+        let holds = run.reads.is_coherent() && run.reads.local.iter().all(holds);
+        self.result = Some((run, holds));
+    }
+}
+
+impl Speculations {
+    /// Step 1, unless the speculation must wait.
+    pub(super) fn freeze(&mut self, cx: &mut Context, number: u64, groups: &mut dyn Groups) {
+        if self.long.active.len() >= LONG_SPECULATIONS_MAX || !groups.show_keys() {
+            return self.long.waiting.push_back(number);
+        }
+        let one = self
+            .all
+            .get_mut(&number)
+            .expect("a speculation that is due");
+        let mut views = Views {
+            ranges: Arc::clone(&cx.env.ranges),
+            ..Views::default()
+        };
+        let mut slot = Slot(0);
+        while slot.get() < SLOT_COUNT {
+            if let Some(Replica {
+                group, keyspace, ..
+            }) = groups.readable_replica(slot)
+            {
+                views.before.entry(group).or_insert_with(|| {
+                    one.ask_for_round(cx, (number, 0), slot);
+                    keyspace.for_summary(true)
+                });
+                slot = keyspace.served().end_of_run(slot);
+            }
+            slot = Slot(slot.get() + 1);
+        }
+        if views.before.is_empty() {
+            return self.end(number, Err(GivenUp::default()));
+        }
+        one.round.views = Some(views);
+        self.long.active.insert(number, false);
+    }
+
+    /// Step 3.
+    pub(super) fn start_long_run(&mut self, cx: &mut Context, number: u64, views: Views) {
+        let one = self.all.get_mut(&number).expect("a speculation that asked");
+        cx.env.counters.long_speculations += 1;
+        self.long.active.insert(number, true);
+        self.long.jobs.push(LongSpeculation {
+            number,
+            requests: one.requests.clone(),
+            fetched: std::mem::take(&mut one.fetched),
+            views,
+            result: None,
+        });
+    }
+
+    pub(super) fn end_long_run(
+        &mut self,
+        cx: &mut Context,
+        job: LongSpeculation,
+        groups: &dyn Groups,
+    ) {
+        let number = job.number;
+        self.free_thread(number);
+        let (Some(one), Some((mut run, holds))) = (self.all.get_mut(&number), job.result) else {
+            return self.end(number, Err(GivenUp::default()));
+        };
+        one.fetched = job.fetched;
+        if run.stop.is_some() || run.reads.misses > 0 {
+            return self.judge(cx, number, (run, false), groups);
+        }
+        if !holds {
+            return self.meet_conflict(cx, number, &run);
+        }
+        let is_confirmed = run.reads.remote.is_empty() || run.reads.sources() == 1;
+        for reads in run.reads.local.drain(..) {
+            if let Some(replica) = groups.readable_replica(reads.slot) {
+                reads.count_lookups(replica.keyspace);
+            }
+        }
+        self.judge(cx, number, (run, is_confirmed), groups);
+    }
+
+    pub(super) fn free_thread(&mut self, number: u64) {
+        if self.long.active.remove(&number).is_some() {
+            self.retry_long_runs();
+        }
+    }
+
+    /// Has the speculations that wait for a long run try again.
+    pub(in crate::pipeline) fn retry_long_runs(&mut self) {
+        self.due.append(&mut self.long.waiting);
+    }
+
+    pub(in crate::pipeline) fn take_long_runs(&mut self) -> Vec<LongSpeculation> {
+        std::mem::take(&mut self.long.jobs)
+    }
+
+    pub(in crate::pipeline) fn has_long_runs(&self) -> bool {
+        self.long.active.values().any(|is_running| *is_running)
+    }
+}

@@ -1,0 +1,423 @@
+//! Scripts, functions and transactions that turn out to only read: no entry, and no lock.
+//!
+//! A node *speculates* that such a request writes nothing:
+//!
+//! 1. It runs the request on its own replicas, however old those are ([`kvorum_kv::speculation`]). The run
+//!    notes the version of each key that it reads, and of each slot whose keys it lists. Commands on other
+//!    nodes' keys are fetched as bursts of reads, with their versions, and the request runs again.
+//! 2. Each shard that was read has a round of reads, as for a GET. Then it must still serve the keys, at the
+//!    same versions and without a lock.
+//! 3. The client gets the reply.
+//!
+//! # Why the reply is right
+//!
+//! Let *t* be the moment between steps 1 and 2. Replicas apply only committed entries, so each value that
+//! the run has read was written before *t*. Each round begins after *t*, so the state of step 2 has all that
+//! the shard had committed at *t*. A key never gets an old version again, in whichever shard it lies. So it
+//! held its value at *t*, and the request has run on the state of the cluster at *t*: after its call and
+//! before its reply. Each rule closes one gap in that argument:
+//!
+//! | a run also depends on | or else |
+//! |---|---|
+//! | missing keys, by the last removal from their slot | it misses a key that was made meanwhile |
+//! | the slots of SCAN, KEYS and DBSIZE | the same, for keys that it does not know of |
+//! | locks | it sees a transfer at the home, and the old balance at the lender |
+//! | the owner of each key | it reads the copy that a move has left behind |
+//! | the versions of watched keys | EXEC rests on a key that has changed |
+//! | deadlines, against the latest clock of its shards | of two keys with one deadline it sees only one |
+//! | level and catalog | it calls a function that was replaced |
+//!
+//! An unconfirmed run may have seen a state that never existed. So its error, its excess of a limit and its
+//! hits count only as its reply does, and PUBLISH is a write.
+//!
+//! # Conflicts
+//!
+//! After a conflict the request runs again. If it then reads only one shard, whose round is over, it is an
+//! ordinary read and needs no step 2. So a hot key costs a second run, and no entry.
+//!
+//! At its first write, or after [`READ_TRIES_MAX`] conflicts, the request *gives up* and goes through the
+//! log. That is always right, since a run has no effect. It is also the answer to any trouble, so only the
+//! log's way needs retries and errors.
+//!
+//! - [`askers`]: pipelines, links and cluster clients; [`writers`]: which scripts are not worth a try;
+//! - [`long`]: runs on another thread.
+
+mod askers;
+pub(crate) mod long;
+mod writers;
+
+use std::collections::{BTreeMap, VecDeque};
+
+use kvorum_base::slot::slot_of;
+use kvorum_base::{GroupId, Index, Slot};
+use kvorum_kv::burst::{Answers, Builder, READS, TRIED};
+use kvorum_kv::speculation::{CONFIRM, Fetch, Fetched, Replica, Replicas, Requests, Run, Stop};
+use kvorum_kv::{Keyspace, Pace, Spec, keys_of};
+use kvorum_resp::{ArgsBuf, Version};
+
+use super::queue::cost_of;
+use super::shard_of;
+use crate::backend::local::Groups;
+use crate::bugs;
+use crate::context::Context;
+use crate::event::PortMode;
+use crate::limits::{
+    BURST_COST_MAX, FETCH_ROUNDS_MAX, GATHERED_BYTES_MAX, READ_TRIES_MAX,
+    SPECULATION_UNITS_PER_TURN,
+};
+use crate::outcome::{Outcome, Reason};
+use crate::request::{Asked, Call};
+use crate::router::table::{self, Owner, SubRequest};
+pub(super) use askers::Prospect;
+use askers::{Asker, GivenUp};
+use long::{LongRuns, Views};
+use writers::Writers;
+
+#[derive(Debug)]
+struct Speculation {
+    asker: Asker,
+    asked: Asked,
+    deadline_tick: u64,
+    requests: Requests,
+    /// The replies of the last round.
+    fetched: Fetched,
+    /// The replicas here that have had a round since the requests came, and what they had applied then.
+    current: Vec<(GroupId, Index)>,
+    conflicts: u8,
+    rounds: u8,
+    is_long: bool,
+    round: Round,
+    /// Its share in [`Speculations::bytes`].
+    bytes: usize,
+}
+
+/// The sub-requests that a speculation waits for.
+#[derive(Default, Debug)]
+struct Round {
+    awaited: usize,
+    /// The run that the round confirms, if any.
+    run: Option<Run>,
+    has_conflict: bool,
+    /// The reads of each burst, and the replies so far.
+    fetches: Vec<Vec<Fetch>>,
+    fetched: Fetched,
+    /// The round comes before a long run.
+    views: Option<Views>,
+}
+
+/// The replies to the first requests of a speculation, or else how it has given up.
+type Ending = Result<Vec<Vec<u8>>, GivenUp>;
+
+#[derive(Default, Debug)]
+pub(super) struct Speculations {
+    all: BTreeMap<u64, Box<Speculation>>,
+    last_number: u64,
+    /// The speculations that are to run.
+    due: VecDeque<u64>,
+    ended: VecDeque<(Box<Speculation>, Ending)>,
+    long: LongRuns,
+    writers: Writers,
+    blank: Option<Box<Keyspace>>,
+    /// The work of this turn's runs.
+    units: u64,
+    /// The bytes of the replies that wait for a round.
+    bytes: usize,
+}
+
+/// The replicas of this process, as they are now.
+struct Live<'a>(&'a dyn Groups);
+
+impl Replicas for Live<'_> {
+    fn slot_of(&self, name: &[u8]) -> Slot {
+        self.0.slot_of(name)
+    }
+
+    fn at(&self, slot: Slot) -> Option<Replica<'_>> {
+        self.0.readable_replica(slot)
+    }
+}
+
+impl Speculations {
+    fn begin(&mut self, asker: Asker, (asked, deadline_tick): (Asked, u64), requests: Requests) {
+        self.last_number += 1;
+        let speculation = Speculation {
+            asker,
+            asked,
+            deadline_tick,
+            requests,
+            fetched: Fetched::default(),
+            current: Vec::new(),
+            conflicts: 0,
+            rounds: 0,
+            is_long: false,
+            round: Round::default(),
+            bytes: 0,
+        };
+        self.all.insert(self.last_number, Box::new(speculation));
+        self.due.push_back(self.last_number);
+    }
+
+    /// Whether this turn has time for a run that is due.
+    pub(super) fn has_work(&self) -> bool {
+        self.has_backlog() && self.units < SPECULATION_UNITS_PER_TURN
+    }
+
+    pub(super) fn has_backlog(&self) -> bool {
+        !self.due.is_empty()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    pub(super) fn end_turn(&mut self) {
+        self.units = 0;
+    }
+
+    /// Step 1, for as many speculations as the turn has time for.
+    fn run_due(&mut self, cx: &mut Context, groups: &mut dyn Groups) {
+        let patience = groups.prepare_speculations();
+        while self.has_work()
+            && let Some(number) = self.due.pop_front()
+        {
+            let Some(one) = self.all.get(&number) else {
+                continue;
+            };
+            let room = GATHERED_BYTES_MAX.min(cx.clients.room_for_large_reads());
+            if self.bytes >= room || cx.env.has_passed(one.deadline_tick) {
+                self.end(number, Err(GivenUp::default()));
+            } else if one.is_long {
+                self.freeze(cx, number, groups);
+            } else {
+                let sources = (&Live(groups) as &dyn Replicas, &one.fetched);
+                let run = (one.requests).run(&mut self.blank, sources, Pace::Inline(patience));
+                self.units += run.units;
+                let is_read = one.is_ordinary_read(cx, &run, groups);
+                self.judge(cx, number, (run, is_read), groups);
+            }
+        }
+    }
+
+    /// Decides what follows a run. `is_confirmed`: it needs no round.
+    fn judge(
+        &mut self,
+        cx: &mut Context,
+        number: u64,
+        (run, is_confirmed): (Run, bool),
+        groups: &dyn Groups,
+    ) {
+        let one = self.all.get_mut(&number).expect("a speculation that ran");
+        match run.stop {
+            _ if run.reads.misses > 0 && one.rounds < FETCH_ROUNDS_MAX => {
+                cx.env.counters.speculation_fetches += 1;
+                one.rounds += 1;
+                one.fetch(cx, number, &run, groups);
+            }
+            _ if run.reads.misses > 0 => self.give_up(number, &run),
+            None if is_confirmed => self.end(number, Ok(run.replies)),
+            None => {
+                one.fetch(cx, number, &run, groups);
+                for (place, reads) in run.reads.local.iter().enumerate() {
+                    one.ask_for_round(cx, (number, place), reads.slot);
+                }
+                let bytes: usize = run.replies.iter().map(Vec::len).sum();
+                (one.bytes, self.bytes) = (one.bytes + bytes, self.bytes + bytes);
+                one.round.has_conflict = !run.reads.is_coherent();
+                one.round.run = Some(run);
+            }
+            Some(Stop::Long) if !one.is_long => {
+                one.is_long = true;
+                self.due.push_back(number);
+            }
+            Some(Stop::NeedsPrimary) if one.requests.may_move => one.forward(cx, number),
+            Some(_) => self.give_up(number, &run),
+        }
+    }
+
+    /// Step 2 at a replica here, which a round has just proved current.
+    fn confirm(&mut self, cx: &mut Context, (number, place): (u64, u32), replica: Replica<'_>) {
+        let Some(one) = self.all.get_mut(&number) else {
+            return;
+        };
+        one.current.push((replica.group, replica.applied));
+        if let Some(views) = &mut one.round.views {
+            views.add_current(replica);
+        } else if let Some(run) = &one.round.run {
+            let reads = &run.reads.local[place as usize];
+            let mut holds = reads.group == replica.group && reads.holds_in(replica.keyspace);
+            holds |= cx.env.config.planted.has(bugs::SPECULATION_UNCHECKED);
+            match holds {
+                true => reads.count_lookups(replica.keyspace),
+                false => one.round.has_conflict = true,
+            }
+        }
+        self.count_answer(cx, number);
+    }
+
+    fn answered(
+        &mut self,
+        cx: &mut Context,
+        (number, place): (u64, u32),
+        spec: &Spec,
+        outcome: &Outcome<'_>,
+    ) {
+        let Some(one) = self.all.get_mut(&number) else {
+            return;
+        };
+        // The shard is in trouble, and not the script.
+        let is_passing = outcome.reason() == Some(&Reason::Unavailable);
+        let (reply, failure) = (outcome.value().ok(), GivenUp::blaming(!is_passing));
+        if std::ptr::eq(spec, &raw const TRIED) {
+            let answers = reply.and_then(Answers::parse);
+            return self.end(number, answers.map_or(Err(failure), askers::read_ending));
+        }
+        if std::ptr::eq(spec, &raw const CONFIRM) {
+            // The next run avoids a replica that lags or has lost its primary.
+            one.round.has_conflict = true;
+        } else {
+            let fetches = std::mem::take(&mut one.round.fetches[place as usize]);
+            let reply = reply.filter(|_| self.bytes < GATHERED_BYTES_MAX);
+            let Some(reply) = reply.filter(|reply| one.round.fetched.add(fetches, reply).is_some())
+            else {
+                return self.end(number, Err(failure));
+            };
+            (one.bytes, self.bytes) = (one.bytes + reply.len(), self.bytes + reply.len());
+        }
+        self.count_answer(cx, number);
+    }
+
+    /// Step 3, if this answer was the last of its round.
+    fn count_answer(&mut self, cx: &mut Context, number: u64) {
+        let one = self.all.get_mut(&number).expect("a speculation that asked");
+        one.round.awaited -= 1;
+        if one.round.awaited > 0 {
+            return;
+        }
+        let round = std::mem::take(&mut one.round);
+        if let Some(views) = round.views {
+            return self.start_long_run(cx, number, views);
+        }
+        let mut agrees = round.fetched.agrees_with(&one.fetched);
+        agrees |= cx.env.config.planted.has(bugs::FETCHES_UNCHECKED);
+        one.fetched = round.fetched;
+        match round.run {
+            Some(run) if agrees && !round.has_conflict => self.end(number, Ok(run.replies)),
+            Some(run) => self.meet_conflict(cx, number, &run),
+            None => self.due.push_back(number),
+        }
+    }
+
+    fn meet_conflict(&mut self, cx: &mut Context, number: u64, run: &Run) {
+        let one = self.all.get_mut(&number).expect("a speculation that ran");
+        cx.env.counters.speculation_conflicts += 1;
+        one.conflicts += 1;
+        match one.conflicts < READ_TRIES_MAX {
+            true => self.due.push_back(number),
+            false => self.give_up(number, run),
+        }
+    }
+
+    fn give_up(&mut self, number: u64, run: &Run) {
+        let given_up = GivenUp {
+            blames_script: true,
+            learnt: run.learnt_keys(&self.all[&number].requests),
+        };
+        self.end(number, Err(given_up));
+    }
+
+    fn end(&mut self, number: u64, ending: Ending) {
+        if let Some(one) = self.all.remove(&number) {
+            self.bytes -= one.bytes;
+            self.free_thread(number);
+            self.ended.push_back((one, ending));
+        }
+    }
+}
+
+impl Speculation {
+    /// Whether a run has read one shard, in a state that is no older than the requests.
+    fn is_ordinary_read(&self, cx: &Context, run: &Run, groups: &dyn Groups) -> bool {
+        let (reads, planted) = (&run.reads, cx.env.config.planted);
+        let is_alone = reads.sources() == 1 || planted.has(bugs::CURRENT_SHARDS_UNCONFIRMED);
+        let is_current = |replica: &Replica<'_>| {
+            let mut rounds = self.current.iter();
+            rounds.any(|(group, index)| *group == replica.group && *index <= replica.applied)
+                || planted.has(bugs::ONE_SHARD_UNCONFIRMED) && reads.sources() == 1
+        };
+        is_alone
+            && reads.is_coherent()
+            && reads.local.iter().all(|local| {
+                let replica = groups.readable_replica(local.slot).filter(is_current);
+                let replica = replica.filter(|replica| local.has_rules_of(replica.keyspace));
+                replica
+                    .inspect(|replica| local.count_lookups(replica.keyspace))
+                    .is_some()
+            })
+    }
+
+    /// Sends all remote commands of a run, not only its misses: one burst shows one moment of its shard.
+    fn fetch(&mut self, cx: &mut Context, number: u64, run: &Run, groups: &dyn Groups) {
+        let (mut open, mut bursts) = (
+            BTreeMap::new(),
+            Vec::<(Builder, Version, Slot, usize)>::new(),
+        );
+        for fetch in &run.reads.remote {
+            let (spec, words) = fetch.request();
+            let name = keys_of(spec, words.as_args()).next().unwrap_or_default();
+            let place = (open.entry((shard_of(cx, name, groups), fetch.0))).or_insert(usize::MAX);
+            if (bursts.get(*place)).is_none_or(|(.., cost)| *cost > BURST_COST_MAX) {
+                *place = bursts.len();
+                bursts.push((Builder::new(&READS, name), fetch.0, slot_of(name), 0));
+                self.round.fetches.push(Vec::new());
+            }
+            let (builder, .., cost) = &mut bursts[*place];
+            builder.push(spec, words.as_args());
+            *cost += cost_of(spec, words.as_args());
+            self.round.fetches[*place].push(fetch.clone());
+        }
+        for (place, (builder, version, slot, _)) in bursts.into_iter().enumerate() {
+            let mut request =
+                self.sub_request((number, place), (&READS, builder.into_fetch()), slot);
+            request.version = version;
+            cx.send_request(request);
+        }
+    }
+
+    /// Has a node with a replica of the first key speculate instead.
+    fn forward(&mut self, cx: &mut Context, number: u64) {
+        let home = self.requests.first_key();
+        let (mut builder, slot) = (Builder::new(&TRIED, home), slot_of(home));
+        for (spec, args) in &self.requests.all {
+            builder.push(spec, args.as_args());
+        }
+        let mut request = self.sub_request((number, 0), (&TRIED, builder.into_logged()), slot);
+        if (cx.clients.get(self.asked.conn)).is_some_and(|client| client.is_readonly) {
+            request.replica = table::Replica::Follower;
+        }
+        cx.send_request(request);
+    }
+
+    /// Asks the replica here that serves a slot for a round of reads.
+    fn ask_for_round(&mut self, cx: &mut Context, owner: (u64, usize), slot: Slot) {
+        let mut request = self.sub_request(owner, (&CONFIRM, ArgsBuf::new()), slot);
+        request.home = Some(slot);
+        cx.send_request(request);
+    }
+
+    /// A further sub-request of the round.
+    fn sub_request(
+        &mut self,
+        (number, place): (u64, usize),
+        (spec, words): (&'static Spec, ArgsBuf),
+        slot: Slot,
+    ) -> SubRequest {
+        self.round.awaited += 1;
+        let none = ArgsBuf::new();
+        let command = (spec, none.as_args());
+        let call = Call::new(self.asked, PortMode::Redis, command, self.deadline_tick);
+        let owner = Owner::Speculation(number, place as u32);
+        let mut request = SubRequest::new(&call, words, slot, owner);
+        request.version = self.requests.version;
+        request
+    }
+}

@@ -1,0 +1,117 @@
+//! Remembers the scripts that mostly write or meet conflicts, so that they do not run twice.
+//!
+//! Each speculation that gives up is a strike against its script, and each reply takes one away. After some
+//! strikes a script goes straight to the log, and is tried only now and then. So a rate limiter pays for one
+//! call in a hundred, and gains again when it begins to refuse.
+
+use std::collections::BTreeMap;
+
+use kvorum_base::crc::crc32c;
+use kvorum_kv::{Keys, Spec, keys_of, without_rights};
+use kvorum_resp::Args;
+
+use crate::limits::{WRITER_SKIPS_MAX, WRITERS_MAX};
+
+/// The number of strikes from which on a script is skipped.
+const STRIKES_TO_SKIP: u8 = 3;
+
+/// Stands for a script, a function, or the transactions with one first key. Two may have the same, which
+/// costs only time.
+pub(super) type Fingerprint = u32;
+
+#[derive(Clone, Copy, Default, Debug)]
+struct Record {
+    strikes: u8,
+    /// The flights that go to the log before the next try.
+    skips: u8,
+}
+
+#[derive(Default, Debug)]
+pub(super) struct Writers {
+    records: BTreeMap<Fingerprint, Record>,
+}
+
+pub(super) fn fingerprint(spec: &Spec, args: Args<'_>) -> Fingerprint {
+    crc32c(match spec.keys {
+        Keys::Transaction => keys_of(spec, args).next().unwrap_or_default(),
+        _ => without_rights(args.get(1)),
+    })
+}
+
+impl Record {
+    fn pause(&mut self) {
+        if self.strikes >= STRIKES_TO_SKIP {
+            self.skips = 2_u8
+                .saturating_pow(self.strikes.into())
+                .min(WRITER_SKIPS_MAX);
+        }
+    }
+}
+
+impl Writers {
+    /// Whether to try a script now. While a doubtful one is tried, its other calls go to the log.
+    pub(super) fn admits(&mut self, script: Fingerprint) -> bool {
+        let Some(record) = self.records.get_mut(&script) else {
+            return true;
+        };
+        let is_due = record.skips == 0;
+        match is_due {
+            true => record.pause(),
+            false => record.skips -= 1,
+        }
+        is_due
+    }
+
+    pub(super) fn note_reply(&mut self, script: Fingerprint) {
+        if let Some(Record {
+            strikes: strikes @ 2..,
+            ..
+        }) = self.records.remove(&script)
+        {
+            let strikes = strikes.min(STRIKES_TO_SKIP) - 1;
+            self.records.insert(script, Record { strikes, skips: 0 });
+        }
+    }
+
+    pub(super) fn note_strike(&mut self, script: Fingerprint) {
+        if self.records.len() >= WRITERS_MAX && !self.records.contains_key(&script) {
+            // Fingerprints are random, so the next one is any.
+            let next = self.records.range(script..).chain(&self.records).next();
+            let forgotten = next.map_or(script, |(other, _)| *other);
+            self.records.remove(&forgotten);
+        }
+        let record = self.records.entry(script).or_default();
+        record.strikes = record.strikes.saturating_add(1);
+        record.pause();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// How many of some calls of a script are tried.
+    fn tries(writers: &mut Writers, calls: u32, writes: impl Fn(u32) -> bool) -> usize {
+        let is_tried = |call: &u32| {
+            let is_tried = writers.admits(7);
+            match writes(*call) {
+                _ if !is_tried => {}
+                true => writers.note_strike(7),
+                false => writers.note_reply(7),
+            }
+            is_tried
+        };
+        (0..calls).filter(is_tried).count()
+    }
+
+    #[test]
+    fn a_writer_is_seldom_tried_and_soon_forgiven() {
+        let mut writers = Writers::default();
+        assert_eq!(tries(&mut writers, 1000, |call| call % 3 == 0), 1000);
+        assert!(tries(&mut writers, 10_000, |_| true) < 110);
+        assert!(tries(&mut writers, 1000, |_| false) >= 900);
+        assert!(writers.records.is_empty());
+        (0..10_000).for_each(|script| writers.note_strike(script * 7919));
+        assert_eq!(writers.records.len(), WRITERS_MAX);
+    }
+}

@@ -1,0 +1,282 @@
+//! Runs scripts, functions and transactions over several shards without the log, as long as they only read.
+//!
+//! The request runs in a [blank](Keyspace::blank) keyspace, which has its interpreter and its guard. Each
+//! command goes to the [`Replica`] in this process that serves its keys, or gets a reply that was
+//! [`Fetched`] from another node. Replicas may lag, so a [`Run`] proves nothing by itself: it lists what it
+//! has read, and the front end confirms that (`crates/front/src/pipeline/speculation/mod.rs`).
+//!
+//! - [`reader`]: where each command runs; [`all_keys`]: SCAN, KEYS, DBSIZE and RANDOMKEY;
+//! - [`read_set`]: what a run has read, and whether that still holds.
+
+mod all_keys;
+mod read_set;
+mod reader;
+
+use std::collections::BTreeSet;
+
+use kvorum_base::{GroupId, Index, Slot};
+use kvorum_keyspace::{Pace, Rule, TakenBack, Terms};
+use kvorum_resp::answer::Elements;
+use kvorum_resp::{Args, ArgsBuf, OutBuf, Replies, Version, replay};
+
+use crate::command::compound::transaction::{Part, Transaction};
+use crate::command::keys::object::asks_for_usage;
+use crate::command::operation::Operation;
+use crate::command::reach::finds_keys;
+use crate::command::scripting::{functions, scripts};
+use crate::command::{keys_of, table};
+use crate::limits::{
+    BURST_REPLY_BYTES, LEARNT_BYTES_MAX, TRANSACTION_COMMANDS_MAX, WORK_UNITS_PER_TURN,
+};
+use crate::spec::{Flags, Group, Keys, NodeCommand, Script, Spec};
+use crate::state::Keyspace;
+
+pub(crate) use read_set::Times;
+pub use read_set::{Fetch, Fetched, LocalReads, ReadSet};
+pub(crate) use reader::Reader;
+
+/// A placeholder read. Once a round has proved a replica current, the front end checks a run against it.
+pub static CONFIRM: Spec =
+    Spec::read(0, "kvorum.confirm", 1, |_, _, replies| replies.null()).flags(Flags::FAST);
+
+/// A replica in this process, whose state may lag.
+#[derive(Clone, Copy, Debug)]
+pub struct Replica<'a> {
+    /// Its shard.
+    pub group: GroupId,
+    /// Its state. While the replica `is_away`, only level, catalog and slots are right.
+    pub keyspace: &'a Keyspace,
+    /// The last entry that it has applied.
+    pub applied: Index,
+    /// Only a primary tells the time, so that time does not go back between two requests.
+    pub is_primary: bool,
+    /// Another thread has its keys.
+    pub is_away: bool,
+}
+
+/// The replicas that a run may read.
+pub trait Replicas {
+    /// The slot of a key, as well as this process knows it.
+    fn slot_of(&self, name: &[u8]) -> Slot;
+
+    /// The replica that serves a slot.
+    fn at(&self, slot: Slot) -> Option<Replica<'_>>;
+}
+
+/// The requests of one client that run together.
+#[derive(Clone, Default, Debug)]
+pub struct Requests {
+    /// Each is a [candidate](is_candidate) or a [plain read](is_plain_read).
+    pub all: Vec<(&'static Spec, ArgsBuf)>,
+    /// The version of the replies.
+    pub version: Version,
+    /// They are a cluster client's, and have only the shard of the first key.
+    pub has_one_shard: bool,
+    /// They may still be sent to the primary of the first key.
+    pub may_move: bool,
+}
+
+/// Why a run has no reply to a request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Stop {
+    /// The request writes or publishes, or needs something else that only the log offers.
+    NeedsLog,
+    /// The request must run at the primary of its first key.
+    NeedsPrimary,
+    /// The request is too long for the event loop.
+    Long,
+}
+
+/// One run of some requests.
+#[derive(Debug)]
+pub struct Run {
+    /// The replies to the first requests. There is at least one, unless the run has a `stop`.
+    pub replies: Vec<Vec<u8>>,
+    /// Why the first request has no reply.
+    pub stop: Option<Stop>,
+    /// What the replies and the stop rest on.
+    pub reads: ReadSet,
+    /// The work that the run took.
+    pub units: u64,
+}
+
+/// Whether a request goes through the log or borrows keys, and yet may turn out to only read.
+#[must_use]
+#[inline]
+pub fn is_candidate(spec: &Spec, args: Args<'_>) -> bool {
+    match spec.keys {
+        Keys::Transaction => Transaction::parse(args).is_ok_and(|one| may_only_read(&one)),
+        _ => matches!(spec.script, Some(Script::Text | Script::Function)),
+    }
+}
+
+fn may_only_read(transaction: &Transaction<'_>) -> bool {
+    let may_read = |words| {
+        Transaction::spec_of(words).is_ok_and(|spec| {
+            spec.is(NodeCommand::Select)
+                || spec.may_be_queued() && (spec.is_read() || is_candidate(spec, words))
+        })
+    };
+    transaction.commands().all(may_read)
+        && transaction.answers().is_none()
+        && transaction.parts.len() <= TRANSACTION_COMMANDS_MAX
+}
+
+/// Whether a command only reads the keys that it names, and any replica can answer it.
+#[must_use]
+pub fn is_plain_read(spec: &Spec) -> bool {
+    spec.is_read()
+        && spec.keys != Keys::None
+        && spec.group != Group::Kvorum
+        && !finds_keys(spec)
+        && !asks_for_usage(spec)
+}
+
+impl Requests {
+    /// The first key of the first request. A request without keys belongs to the shard of the empty key.
+    #[must_use]
+    pub fn first_key(&self) -> &[u8] {
+        let (spec, args) = &self.all[0];
+        keys_of(spec, args.as_args()).next().unwrap_or_default()
+    }
+
+    /// Runs the first request, and further ones while there is time. `blank` is kept between runs, since its
+    /// interpreter is costly to make.
+    pub fn run(
+        &self,
+        blank: &mut Option<Box<Keyspace>>,
+        (replicas, fetched): (&dyn Replicas, &Fetched),
+        pace: Pace,
+    ) -> Run {
+        let slot = replicas.slot_of(self.first_key());
+        let home = match replicas.at(slot) {
+            None => return Run::stopped(Stop::NeedsPrimary),
+            Some(home) if !self.suit(home.keyspace) => return Run::stopped(Stop::NeedsLog),
+            Some(home) => home,
+        };
+        let blank = blank.get_or_insert_with(|| Box::new(home.keyspace.blank()));
+        blank.take_rules_of(home.keyspace);
+        let reader = Reader::new(blank, (replicas, fetched), (home, slot), self, pace);
+        let terms = Terms {
+            reach: None,
+            pace: Some(pace),
+            is_awaited: true,
+        };
+        let (before, mut replies, mut bytes, mut stop) = (blank.spent(), Vec::new(), 0, None);
+        for (spec, args) in &self.all {
+            let mut out = OutBuf::new();
+            let result = blank.look(terms, || {
+                let run = |replies: &mut Replies<'_>| reader.answer(spec, args.as_args(), replies);
+                if !Replies::client(&mut out, self.version).contained(run) {
+                    blank.derived().abandon_script();
+                }
+            });
+            stop = match (reader.take_stop(), result) {
+                (None, Ok(())) => None,
+                (None, Err(TakenBack::Limit(limit))) => {
+                    out = OutBuf::new();
+                    let text = limit.text(blank.catalog().limits());
+                    Replies::client(&mut out, self.version).error(&text);
+                    None
+                }
+                (stop, _) => stop.or(Some(Stop::Long)),
+            };
+            if stop.is_some() {
+                break;
+            }
+            bytes += out.len();
+            blank.meter().on_own_copy(out.len());
+            replies.push(out.to_vec());
+            if blank.spent() - before > WORK_UNITS_PER_TURN || bytes > BURST_REPLY_BYTES {
+                break;
+            }
+        }
+        Run {
+            stop: stop.filter(|_| replies.is_empty()),
+            replies,
+            reads: reader.into_reads(),
+            units: blank.spent() - before,
+        }
+    }
+
+    /// Whether a shard's level and catalog let the requests run.
+    fn suit(&self, home: &Keyspace) -> bool {
+        let is_known = |(spec, args): &(&'static Spec, ArgsBuf)| {
+            let operation = Operation::parse(spec, args.as_args());
+            operation.is_ok_and(|operation| operation.is_known_at(home.level()))
+        };
+        home.follows(Rule::WholeSteps) && !home.is_closed() && self.all.iter().all(is_known)
+    }
+}
+
+impl Run {
+    fn stopped(stop: Stop) -> Self {
+        Self {
+            replies: Vec::new(),
+            stop: Some(stop),
+            reads: ReadSet::default(),
+            units: 0,
+        }
+    }
+
+    /// The first keys that the run has used and its requests do not name.
+    #[must_use]
+    pub fn learnt_keys(&self, requests: &Requests) -> ArgsBuf {
+        let named = (requests.all.iter()).flat_map(|(spec, args)| keys_of(spec, args.as_args()));
+        let (mut known, mut bytes): (BTreeSet<&[u8]>, _) = (named.collect(), 0);
+        let names = self.reads.names().take_while(|name| {
+            bytes += name.len() + 64;
+            bytes <= LEARNT_BYTES_MAX
+        });
+        names.filter(|name| known.insert(name)).collect()
+    }
+}
+
+impl Reader<'_> {
+    /// Answers a client's request, or a command of its transaction.
+    fn answer(&self, spec: &'static Spec, args: Args<'_>, replies: &mut Replies<'_>) {
+        match (spec.script, spec.keys) {
+            (Some(Script::Text), _) => {
+                self.begin_script(spec);
+                scripts::eval_outside_log(self.blank(), Some(self), args, replies);
+            }
+            (Some(Script::Function), _) => {
+                self.begin_script(spec);
+                functions::call_outside_log(self.blank(), Some(self), args, replies);
+            }
+            (_, Keys::Transaction) => match Transaction::parse(args) {
+                Ok(transaction) => self.answer_transaction(&transaction, replies),
+                Err(refusal) => refusal.reply(replies),
+            },
+            _ if spec.is(NodeCommand::Select) => replies.ok(),
+            _ => self.read(spec, args, self.version(), replies),
+        }
+    }
+
+    fn answer_transaction(&self, transaction: &Transaction<'_>, replies: &mut Replies<'_>) {
+        let spec = table::lookup(b"kvorum.versions").expect("a command of the table");
+        let mut is_untouched = true;
+        for (name, version) in &transaction.versions {
+            let words: ArgsBuf = [spec.name.as_bytes(), name].iter().collect();
+            let reply = self.reply_to(spec, words.as_args(), Version::Resp2);
+            let mut elements = Elements::new(&reply);
+            is_untouched &= elements.array().and_then(|_| elements.integer()) == Some(*version);
+        }
+        // After a miss the run goes on only to find more commands.
+        if !is_untouched && self.misses() == 0 {
+            return replies.null_array();
+        }
+        replies.array(transaction.parts.len());
+        for part in &transaction.parts {
+            match part {
+                Part::Answered(reply) => replay(reply, replies),
+                Part::Command(_) if self.blank().guard().is_stopped() => replies.null(),
+                Part::Command(words) => match Transaction::spec_of(*words) {
+                    Ok(spec) => self.answer(spec, *words, replies),
+                    Err(refusal) => refusal.reply(replies),
+                },
+            }
+            crate::command::cost::check_reply(self.blank(), replies);
+        }
+    }
+}

@@ -1,0 +1,323 @@
+//! What a run has read, and whether that still holds.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kvorum_base::{GroupId, Slot, SlotSet, UnixMillis};
+use kvorum_resp::{Args, ArgsBuf, Version};
+
+use super::Replica;
+use crate::bugs;
+use crate::command::compound::burst::Answers;
+use crate::command::{keys_of, table};
+use crate::spec::Spec;
+use crate::state::Keyspace;
+
+/// All that the replies of a run depend on.
+#[derive(Default, Debug)]
+pub struct ReadSet {
+    /// One for each replica in this process that was read.
+    pub local: Vec<LocalReads>,
+    /// The commands that no replica here could answer.
+    pub remote: BTreeSet<Fetch>,
+    /// How many of them were not fetched yet. With any, the run has only served to find them.
+    pub misses: u64,
+    /// The requests to other nodes whose replies were used.
+    pub(super) fetches: BTreeSet<u32>,
+    /// The keys of the write that has ended the run.
+    pub(super) written: ArgsBuf,
+    pub(super) times: Times,
+    /// The time that TIME has told.
+    pub(super) told: Option<UnixMillis>,
+    /// A command about all keys has met a lock.
+    pub(super) has_met_lock: bool,
+}
+
+/// What a run has read at one replica in this process.
+#[derive(Debug)]
+pub struct LocalReads {
+    /// The replica's shard.
+    pub group: GroupId,
+    /// A slot that the replica served.
+    pub slot: Slot,
+    names: ArgsBuf,
+    versions: Vec<u64>,
+    /// The slots whose keys were listed or counted, and the sum of their versions. Versions only grow.
+    slots: Option<(Box<SlotSet>, u64)>,
+    /// The level and the version of the catalog by which the run went.
+    rules: (u32, u64),
+    /// The hits and misses of the run. They count only with its replies.
+    pub(super) lookups: (u64, u64),
+}
+
+/// The clocks of the shards that were read, and the first deadline among the keys that were alive.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Times {
+    logged: UnixMillis,
+    estimated: UnixMillis,
+    deadline: UnixMillis,
+}
+
+/// A read for another node: the version of its reply, and its words.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Fetch(pub Version, pub Vec<Vec<u8>>);
+
+/// The replies of one round of requests to other nodes.
+#[derive(Default, Debug)]
+pub struct Fetched {
+    replies: BTreeMap<Fetch, FetchedReply>,
+    /// For each request of the round.
+    times: Vec<Times>,
+}
+
+#[derive(Debug)]
+struct FetchedReply {
+    request: u32,
+    reply: Vec<u8>,
+    versions: Vec<u8>,
+}
+
+impl ReadSet {
+    /// The number of separate moments at which the run has seen shards.
+    #[must_use]
+    pub fn sources(&self) -> usize {
+        self.local.len() + self.fetches.len()
+    }
+
+    /// Whether the run can count at all: it has met no lock, and its shards agree on what has expired.
+    #[must_use]
+    pub fn is_coherent(&self) -> bool {
+        !self.has_met_lock
+            && self.times.deadline >= self.times.estimated
+            && self.told.is_none_or(|told| told >= self.times.logged)
+    }
+
+    pub(super) fn names(&self) -> impl Iterator<Item = &[u8]> {
+        let local = (self.local.iter()).flat_map(|reads| reads.names.as_args().iter());
+        let remote = self.remote.iter().flat_map(Fetch::names);
+        self.written.as_args().iter().chain(local).chain(remote)
+    }
+
+    /// The reads at a replica. `blank` is the keyspace in which the run goes on.
+    pub(super) fn at(
+        &mut self,
+        replica: Replica<'_>,
+        slot: Slot,
+        blank: &Keyspace,
+    ) -> &mut LocalReads {
+        let known = (self.local.iter()).position(|reads| reads.group == replica.group);
+        let place = known.unwrap_or_else(|| {
+            self.times.add(Times::of(replica.keyspace, []));
+            self.local.push(LocalReads {
+                group: replica.group,
+                slot,
+                names: ArgsBuf::new(),
+                versions: Vec::new(),
+                slots: None,
+                rules: (blank.level(), blank.catalog().version()),
+                lookups: (0, 0),
+            });
+            self.local.len() - 1
+        });
+        &mut self.local[place]
+    }
+
+    /// The fetched reply to a command, which then is a part of this set.
+    pub(super) fn use_fetched<'a>(
+        &mut self,
+        fetched: &'a Fetched,
+        fetch: &Fetch,
+    ) -> Option<&'a [u8]> {
+        let FetchedReply { request, reply, .. } = fetched.replies.get(fetch)?;
+        if self.fetches.insert(*request) {
+            self.times.add(fetched.times[*request as usize]);
+        }
+        Some(reply)
+    }
+}
+
+impl LocalReads {
+    pub(super) fn note_key(&mut self, keyspace: &Keyspace, name: &[u8]) {
+        if !(keyspace.has_planted(bugs::MISSING_KEY_UNNOTED) && !keyspace.is_stored(name)) {
+            self.names.push(name);
+            self.versions.push(keyspace.version_of(name));
+        }
+    }
+
+    /// Notes that the run has seen which keys the replica has from one slot to another.
+    pub(super) fn note_slots(&mut self, keyspace: &Keyspace, (first, last): (u16, u16)) {
+        let (slots, sum) = self.slots.get_or_insert_default();
+        if slots.covers(first, last) {
+            return;
+        }
+        keyspace.meter().on_elements(u64::from(last - first));
+        for slot in (first..=last).map(Slot) {
+            if keyspace.served().contains(slot) && slots.insert(slot) {
+                *sum = sum.wrapping_add(keyspace.table().slot_version(slot));
+            }
+        }
+    }
+
+    /// Whether a state of the shard serves all that was read, at the same versions.
+    #[must_use]
+    pub fn is_unchanged_in(&self, keyspace: &Keyspace) -> bool {
+        let ignores_owner = keyspace.has_planted(bugs::SPECULATION_IGNORES_OWNER);
+        let is_same = |(name, version): (&[u8], &u64)| match keyspace.serves(name) {
+            true => keyspace.version_of(name) == *version,
+            false => ignores_owner,
+        };
+        let has_same_slots = |(slots, sum): &(Box<SlotSet>, u64)| {
+            let versions = slots.iter().map(|slot| keyspace.table().slot_version(slot));
+            slots.common(keyspace.served()) == **slots
+                && versions.fold(0, u64::wrapping_add) == *sum
+                || keyspace.has_planted(bugs::LISTED_SLOTS_UNCHECKED)
+        };
+        let mut keys = self.names.as_args().iter().zip(&self.versions);
+        keys.all(is_same) && self.slots.as_ref().is_none_or(has_same_slots)
+    }
+
+    /// Whether a current state of the shard would let the run read the same.
+    #[must_use]
+    pub fn holds_in(&self, keyspace: &Keyspace) -> bool {
+        let mut names = self.names.as_args().iter();
+        let has_lock = !keyspace.loans().locks().is_empty()
+            && (self.lists_locked_key(keyspace) || names.any(|name| is_locked(keyspace, name)));
+        !has_lock && self.has_rules_of(keyspace) && self.is_unchanged_in(keyspace)
+    }
+
+    /// Whether the run has gone by a level and a catalog that are no older than those of this state.
+    #[must_use]
+    pub fn has_rules_of(&self, keyspace: &Keyspace) -> bool {
+        keyspace.level() <= self.rules.0
+            && keyspace.catalog().version() <= self.rules.1
+            && !keyspace.is_closed()
+    }
+
+    pub(super) fn lists_locked_key(&self, keyspace: &Keyspace) -> bool {
+        let (loans, slots) = (keyspace.loans(), self.slots.as_ref());
+        slots.is_some_and(|(slots, _)| {
+            loans.locks().values().any(|lock| lock.wants.is_all())
+                || (loans.locked_names()).any(|name| slots.contains(keyspace.slot_of(name)))
+        })
+    }
+
+    /// Adds the run's hits and misses to those of its replica.
+    pub fn count_lookups(&self, keyspace: &Keyspace) {
+        let (hits, misses) = keyspace.effects().lookups();
+        (keyspace.effects()).reset_lookups((hits + self.lookups.0, misses + self.lookups.1));
+    }
+}
+
+pub(super) fn is_locked(keyspace: &Keyspace, name: &[u8]) -> bool {
+    keyspace.loans().lock_on(name).is_some() && !keyspace.has_planted(bugs::SPECULATION_PASSES_LOCK)
+}
+
+impl Default for Times {
+    fn default() -> Self {
+        Self {
+            logged: UnixMillis::ZERO,
+            estimated: UnixMillis::ZERO,
+            deadline: UnixMillis(u64::MAX),
+        }
+    }
+}
+
+impl Times {
+    const BYTES: usize = 3 * size_of::<u64>();
+
+    /// The times of a shard and some of its keys. In a standby no deadline passes.
+    pub(crate) fn of<'a>(keyspace: &Keyspace, names: impl IntoIterator<Item = &'a [u8]>) -> Self {
+        let mut counts = !keyspace.is_standby();
+        counts &= !keyspace.has_planted(bugs::SPECULATION_IGNORES_DEADLINES);
+        let names = names.into_iter().take_while(|_| counts);
+        let deadline = names
+            .filter_map(|name| keyspace.next_deadline_of(name))
+            .min();
+        Self {
+            logged: keyspace.clock(),
+            estimated: keyspace.reading_clock(),
+            deadline: deadline.unwrap_or(Self::default().deadline),
+        }
+    }
+
+    pub(super) fn add(&mut self, other: Self) {
+        self.logged = self.logged.max(other.logged);
+        self.estimated = self.estimated.max(other.estimated);
+        self.deadline = self.deadline.min(other.deadline);
+    }
+
+    pub(crate) fn put(self, out: &mut Vec<u8>) {
+        for time in [self.logged, self.estimated, self.deadline] {
+            out.extend_from_slice(&time.get().to_le_bytes());
+        }
+    }
+
+    fn read(bytes: &[u8]) -> Option<Self> {
+        let times = bytes.as_chunks().0.iter();
+        let mut times = times.map(|time| UnixMillis(u64::from_le_bytes(*time)));
+        (bytes.len() == Self::BYTES).then_some(Self {
+            logged: times.next()?,
+            estimated: times.next()?,
+            deadline: times.next()?,
+        })
+    }
+}
+
+impl Fetch {
+    pub(super) fn new(version: Version, args: Args<'_>) -> Self {
+        Self(version, args.iter().map(<[u8]>::to_vec).collect())
+    }
+
+    /// The command and its words.
+    ///
+    /// # Panics
+    /// If no run has made it.
+    #[must_use]
+    pub fn request(&self) -> (&'static Spec, ArgsBuf) {
+        let words: ArgsBuf = self.1.iter().collect();
+        let spec = table::of_request(words.as_args()).expect("a command of a run");
+        (spec, words)
+    }
+
+    fn names(&self) -> impl Iterator<Item = &[u8]> {
+        let (spec, words) = self.request();
+        let positions: Vec<usize> = spec.keys.positions(words.as_args()).collect();
+        positions.into_iter().map(|at| &self.1[at][..])
+    }
+}
+
+impl Fetched {
+    /// Takes in a shard's reply to a burst of these reads. `None` if it lacks a reply, a version or the
+    /// times, which nodes before level 5 do not tell.
+    pub fn add(&mut self, fetches: Vec<Fetch>, reply: &[u8]) -> Option<()> {
+        let Answers {
+            replies,
+            mut versions,
+        } = Answers::parse(reply).filter(|answers| answers.replies.len() == fetches.len())?;
+        for (fetch, reply) in fetches.into_iter().zip(replies) {
+            let (spec, words) = fetch.request();
+            let bytes = keys_of(spec, words.as_args()).count() * size_of::<u64>();
+            let reply = FetchedReply {
+                request: self.times.len() as u32,
+                reply: reply.to_vec(),
+                versions: versions.split_off(..bytes)?.to_vec(),
+            };
+            self.replies.insert(fetch, reply);
+        }
+        self.times.push(Times::read(versions)?);
+        Some(())
+    }
+
+    /// Whether nothing was fetched.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.replies.is_empty()
+    }
+
+    /// Whether all keys of this round had the same versions in an earlier one.
+    #[must_use]
+    pub fn agrees_with(&self, earlier: &Self) -> bool {
+        self.replies.iter().all(|(fetch, now)| {
+            (earlier.replies.get(fetch)).is_some_and(|then| then.versions == now.versions)
+        })
+    }
+}

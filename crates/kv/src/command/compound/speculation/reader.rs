@@ -1,0 +1,373 @@
+//! Decides where each command of a run is answered, and notes what it has read.
+//!
+//! A command that needs another node is a *miss*. The run goes on as if its keys were absent, so that one run
+//! finds many such commands. The key of a miss may also be here: if it is lent, or the replica is busy, the
+//! request to its primary does the waiting.
+
+use std::cell::{Cell, RefCell};
+
+use kvorum_base::{Slot, UnixMillis};
+use kvorum_keyspace::{Limit, Pace, TakenBack, Terms};
+use kvorum_resp::answer::Elements;
+use kvorum_resp::{Args, ArgsBuf, OutBuf, Replies, Version};
+
+use super::read_set::is_locked;
+use super::{Fetch, Fetched, ReadSet, Replica, Replicas, Requests, Stop, Times, all_keys};
+use crate::bugs;
+use crate::command::compound::burst::Role;
+use crate::command::reach::finds_keys;
+use crate::command::{cost, keys_of, read_contained};
+use crate::limits::{FETCHED_BYTES_MAX, READ_SET_BYTES_MAX};
+use crate::spec::{Group, Keys, Merge, Script, Spec, Split};
+use crate::state::Keyspace;
+
+/// What a noted key or a word of a fetch counts for beside its bytes.
+const NOTED_WORD_BYTES: usize = 32;
+
+/// The state of a run.
+pub(crate) struct Reader<'a> {
+    blank: &'a Keyspace,
+    replicas: &'a dyn Replicas,
+    fetched: &'a Fetched,
+    /// The replica and the slot of the first key.
+    home: (Replica<'a>, Slot),
+    requests: &'a Requests,
+    pace: Pace,
+    reads: RefCell<ReadSet>,
+    stop: Cell<Option<Stop>>,
+    /// Whether the running script was sent as one that may write.
+    may_write: Cell<bool>,
+    calls_function: Cell<bool>,
+    noted_bytes: Cell<usize>,
+    fetched_bytes: Cell<usize>,
+}
+
+impl<'a> Reader<'a> {
+    pub(super) fn new(
+        blank: &'a Keyspace,
+        (replicas, fetched): (&'a dyn Replicas, &'a Fetched),
+        home: (Replica<'a>, Slot),
+        requests: &'a Requests,
+        pace: Pace,
+    ) -> Self {
+        Self {
+            blank,
+            replicas,
+            fetched,
+            home,
+            requests,
+            pace,
+            reads: RefCell::default(),
+            stop: Cell::default(),
+            may_write: Cell::default(),
+            calls_function: Cell::default(),
+            noted_bytes: Cell::default(),
+            fetched_bytes: Cell::default(),
+        }
+    }
+
+    pub(super) fn blank(&self) -> &'a Keyspace {
+        self.blank
+    }
+
+    pub(super) fn version(&self) -> Version {
+        self.requests.version
+    }
+
+    pub(super) fn begin_script(&self, spec: &Spec) {
+        self.may_write.set(spec.is_write());
+        if spec.script == Some(Script::Function) {
+            self.calls_function.set(true);
+        }
+    }
+
+    pub(crate) fn may_write(&self) -> bool {
+        self.may_write.get()
+    }
+
+    pub(crate) fn misses(&self) -> u64 {
+        self.reads.borrow().misses
+    }
+
+    /// Ends the running request. No script can catch that.
+    pub(crate) fn stop(&self, stop: Stop) {
+        if !self.blank.guard().is_stopped() {
+            self.stop.set(Some(stop));
+            self.blank.guard().exceeds(Limit::Work);
+        }
+    }
+
+    pub(super) fn take_stop(&self) -> Option<Stop> {
+        self.stop.take()
+    }
+
+    /// A run that rests on the catalog alone has it confirmed at its home.
+    pub(super) fn into_reads(self) -> ReadSet {
+        let mut reads = self.reads.into_inner();
+        if reads.local.is_empty() && (reads.remote.is_empty() || self.calls_function.get()) {
+            reads.at(self.home.0, self.home.1, self.blank);
+        }
+        reads
+    }
+
+    /// The reply of TIME: milliseconds, and the microseconds within the last.
+    pub(crate) fn time(&self) -> (UnixMillis, u64) {
+        let (home, slot) = self.home;
+        if !home.is_primary || home.is_away {
+            self.stop(Stop::NeedsPrimary);
+        }
+        let (mut reads, now) = (self.reads.borrow_mut(), home.keyspace.reading_clock());
+        reads.at(home, slot, self.blank);
+        reads.told = Some(now);
+        (now, home.keyspace.table().slot_version(slot) % 1000)
+    }
+
+    /// Answers a command whose keys have their names. A fetched reply comes in `version`.
+    pub(crate) fn read(
+        &self,
+        spec: &'static Spec,
+        args: Args<'_>,
+        version: Version,
+        replies: &mut Replies<'_>,
+    ) {
+        if !self.blank.affords(0) {
+            return cost::void(replies);
+        }
+        let mut names = keys_of(spec, args);
+        let Some(first) = names.next() else {
+            return match spec.all_keys {
+                Some(job) if spec.is_read() => all_keys::read(self, job, (spec, args), replies),
+                // Wrong arguments can leave a read without keys.
+                _ if spec.is_read() && spec.keys != Keys::None => {
+                    read_contained(spec, args, self.blank, replies);
+                }
+                _ => self.give_up(replies),
+            };
+        };
+        if spec.is_write() {
+            self.reads.borrow_mut().written = keys_of(spec, args).collect();
+        }
+        let is_internal = spec.group == Group::Kvorum && spec.split.is_none();
+        if spec.is_write() || finds_keys(spec) || is_internal {
+            return self.give_up(replies);
+        }
+        let here = self.replica_for(spec, first);
+        let is_beside = |name| match (here, self.replica_for(spec, name)) {
+            (Some((one, _)), Some((other, _))) => one.group == other.group,
+            _ => name == first,
+        };
+        let is_whole = names.all(is_beside);
+        if !is_whole && let Some(Split::Each(merge)) = spec.split {
+            return self.read_each(merge, (spec, args), version, replies);
+        }
+        // A fetched reply comes first: its key may be lent again by now.
+        if !self.fetched.is_empty() && self.replay(&Fetch::new(version, args), replies) {
+            return;
+        }
+        match here {
+            Some((replica, slot)) if is_whole => {
+                if !(self.blank.has_planted(bugs::WATCH_UNCONFIRMED) && spec.group == Group::Kvorum)
+                {
+                    self.note_keys((replica, slot), keys_of(spec, args));
+                }
+                self.run_at((replica, slot), |keyspace| {
+                    read_contained(spec, args, keyspace, replies);
+                });
+            }
+            _ if keys_of(spec, args).all(|name| self.replica_for(spec, name).is_some()) => {
+                self.read_copies(spec, args, replies);
+            }
+            _ if spec.tells_time() && self.is_better_at_primary(first) => {
+                self.stop(Stop::NeedsPrimary);
+                cost::void(replies);
+            }
+            _ if Role::of(spec, args) != Some(Role::Read) || self.requests.has_one_shard => {
+                self.give_up(replies);
+            }
+            _ => {
+                self.reads.borrow_mut().misses += 1;
+                self.note_fetch(Fetch::new(version, args));
+                read_contained(spec, args, self.blank, replies);
+            }
+        }
+    }
+
+    pub(super) fn give_up(&self, replies: &mut Replies<'_>) {
+        self.stop(Stop::NeedsLog);
+        cost::void(replies);
+    }
+
+    /// The reply to a command, as a client of this version gets it.
+    pub(super) fn reply_to(
+        &self,
+        spec: &'static Spec,
+        args: Args<'_>,
+        version: Version,
+    ) -> Vec<u8> {
+        let mut out = OutBuf::new();
+        self.read(spec, args, version, &mut Replies::client(&mut out, version));
+        out.to_vec()
+    }
+
+    /// The replica here that serves a slot, if the requests may use it.
+    pub(super) fn replica_at(&self, slot: Slot) -> Option<Replica<'a>> {
+        self.replicas.at(slot).filter(|replica| {
+            replica.keyspace.served().contains(slot)
+                && (!self.requests.has_one_shard || replica.group == self.home.0.group)
+        })
+    }
+
+    pub(super) fn has_one_shard(&self) -> bool {
+        self.requests.has_one_shard
+    }
+
+    /// The replica here that can answer a command about a key now, and the key's slot.
+    fn replica_for(&self, spec: &Spec, name: &[u8]) -> Option<(Replica<'a>, Slot)> {
+        let slot = self.replicas.slot_of(name);
+        let replica = self.replica_at(slot).filter(|replica| {
+            !replica.is_away
+                && (replica.is_primary || !spec.tells_time())
+                && replica.keyspace.serves(name)
+                && !is_locked(replica.keyspace, name)
+        });
+        Some((replica?, slot))
+    }
+
+    /// Whether the requests should move to the primary that would else be asked for a key's time to live.
+    fn is_better_at_primary(&self, name: &[u8]) -> bool {
+        let (home, _) = self.home;
+        self.requests.may_move && !home.is_primary && home.keyspace.serves(name)
+    }
+
+    fn replay(&self, fetch: &Fetch, replies: &mut Replies<'_>) -> bool {
+        let Some(reply) = self.reads.borrow_mut().use_fetched(self.fetched, fetch) else {
+            return false;
+        };
+        self.note_fetch(fetch.clone());
+        self.blank.meter().on_places(1);
+        self.blank.meter().on_bytes(reply.len());
+        replies.encoded(reply);
+        true
+    }
+
+    fn note_fetch(&self, fetch: Fetch) {
+        let bytes: usize = (fetch.1.iter().map(|word| word.len() + NOTED_WORD_BYTES)).sum();
+        let is_new = self.reads.borrow_mut().remote.insert(fetch);
+        (self.fetched_bytes).update(|sum| sum + usize::from(is_new) * bytes);
+        if self.fetched_bytes.get() > FETCHED_BYTES_MAX {
+            self.stop(Stop::NeedsLog);
+        }
+    }
+
+    fn note_keys<'n>(
+        &self,
+        (replica, slot): (Replica<'_>, Slot),
+        names: impl Iterator<Item = &'n [u8]>,
+    ) {
+        let (mut reads, keyspace) = (self.reads.borrow_mut(), replica.keyspace);
+        for name in names {
+            reads.at(replica, slot, self.blank).note_key(keyspace, name);
+            reads.times.add(Times::of(keyspace, [name]));
+            (self.noted_bytes).update(|sum| sum + name.len() + NOTED_WORD_BYTES);
+        }
+        if self.noted_bytes.get() > READ_SET_BYTES_MAX {
+            self.stop(Stop::NeedsLog);
+        }
+    }
+
+    /// Notes that the run has seen which keys a replica has from one slot to another.
+    pub(super) fn note_slots(&self, replica: Replica<'_>, (first, last): (u16, u16)) {
+        let keyspace = replica.keyspace;
+        let slot = keyspace.served().next_from(first);
+        let Some(slot) = slot.filter(|slot| slot.get() <= last) else {
+            return;
+        };
+        let (mut reads, before) = (self.reads.borrow_mut(), keyspace.spent());
+        let local = reads.at(replica, slot, self.blank);
+        local.note_slots(keyspace, (first, last));
+        reads.has_met_lock |= local.lists_locked_key(keyspace);
+        self.blank.meter().add(keyspace.spent() - before);
+    }
+
+    /// Does work at a replica. Its hits and misses are kept for later.
+    pub(super) fn run_at(
+        &self,
+        (replica, slot): (Replica<'_>, Slot),
+        work: impl FnOnce(&Keyspace),
+    ) {
+        let keyspace = replica.keyspace;
+        let before = keyspace.effects().lookups();
+        self.run_in(keyspace, work);
+        let after = keyspace.effects().lookups();
+        keyspace.effects().reset_lookups(before);
+        let mut reads = self.reads.borrow_mut();
+        let (hits, misses) = &mut reads.at(replica, slot, self.blank).lookups;
+        (*hits, *misses) = (*hits + after.0 - before.0, *misses + after.1 - before.1);
+    }
+
+    /// Does work in another keyspace, under the guard of the request.
+    pub(super) fn run_in(&self, keyspace: &Keyspace, work: impl FnOnce(&Keyspace)) {
+        let (guard, before) = (self.blank.guard(), keyspace.meter().certain());
+        let pace = match self.pace {
+            Pace::Inline(_) => Pace::Inline(self.blank.units_left().unwrap_or(0)),
+            pace => pace,
+        };
+        let terms = Terms {
+            reach: None,
+            pace: Some(pace),
+            is_awaited: true,
+        };
+        match keyspace.look(terms, || work(keyspace)) {
+            Ok(()) => {}
+            Err(TakenBack::Limit(limit)) => guard.exceeds(limit),
+            Err(_) => self.stop(Stop::Long),
+        }
+        self.blank.meter().add(keyspace.meter().certain() - before);
+    }
+
+    /// MGET or EXISTS over several shards, key by key.
+    fn read_each(
+        &self,
+        merge: Merge,
+        (spec, args): (&'static Spec, Args<'_>),
+        version: Version,
+        replies: &mut Replies<'_>,
+    ) {
+        let parts = keys_of(spec, args).map(|name| {
+            let words: ArgsBuf = [args.get(0), name].iter().collect();
+            self.reply_to(spec, words.as_args(), version)
+        });
+        if merge == Merge::Sum {
+            return replies.integer(
+                parts
+                    .filter_map(|part| Elements::new(&part).integer())
+                    .sum(),
+            );
+        }
+        replies.array(keys_of(spec, args).count());
+        for part in parts {
+            match part.strip_prefix(b"*1\r\n") {
+                Some(value) => replies.encoded(value),
+                None => replies.null(),
+            }
+            cost::check_reply(self.blank, replies);
+        }
+    }
+
+    /// A command that combines keys of several replicas, such as SINTER, runs on copies of them.
+    fn read_copies(&self, spec: &'static Spec, args: Args<'_>, replies: &mut Replies<'_>) {
+        let mut copies = self.blank.blank();
+        for name in keys_of(spec, args) {
+            if let Some(at) = self.replica_for(spec, name) {
+                self.note_keys(at, [name].into_iter());
+                self.run_at(at, |keyspace| {
+                    keyspace.meter().on_places(1);
+                    copies.copy_key_of(keyspace, name);
+                });
+            }
+        }
+        self.run_in(&copies, |copies| {
+            read_contained(spec, args, copies, replies)
+        });
+    }
+}

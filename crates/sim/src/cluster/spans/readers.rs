@@ -1,0 +1,89 @@
+//! Scripts and transactions that only read, and so take no entry, meet writes of the same few keys. They are
+//! judged with the [appends](super::appends). The keys change all the time, so that many are missing.
+
+use kvorum_front::PortMode;
+
+use super::appends::{alone, read};
+use super::{Form, Spanner, Step, tagged};
+use crate::cluster::coverage::Mark;
+use crate::cluster::reply::Reply;
+
+/// For how long the clients use the same keys.
+const KEYS_MS: u64 = 60;
+
+/// Gives two keys one deadline.
+const TWINS: &str = "redis.call('SET',KEYS[1],1,'PX',ARGV[1]) \
+                     redis.call('SET',KEYS[2],1,'PXAT',redis.call('PEXPIRETIME',KEYS[1]))";
+const COUNT_TWINS: &str = "return redis.call('EXISTS',KEYS[1])+redis.call('EXISTS',KEYS[2])";
+
+impl Spanner {
+    /// One activity of this theme.
+    pub(super) async fn readers(&self) {
+        let kind = format!("text{}", self.cluster.world.now().as_millis() / KEYS_MS);
+        let keys = self.shuffled(&kind, 3);
+        let reading = |form, keys: &[String]| Step {
+            form,
+            commands: keys.iter().map(|key| read(key)).collect(),
+        };
+        let any_form = || [Form::Multi, Form::Script, Form::Undeclared][self.below(3) as usize];
+        let (client, steps) = match self.below(24) {
+            _ if !self.is_promised() => (self.routed(), vec![alone(self.append(&keys[0]))]),
+            0..4 => {
+                let appends = keys.iter().map(|key| self.append(key)).collect();
+                (self.routed(), vec![self.step(appends)])
+            }
+            4..9 => {
+                for key in &keys {
+                    let client = self.direct(key, PortMode::Primary);
+                    self.pipeline(client, &[alone(self.append(key))]).await;
+                }
+                (self.routed(), vec![reading(any_form(), &keys[2..])])
+            }
+            9..16 => (self.routed(), vec![reading(any_form(), &keys)]),
+            16..19 => (self.routed(), vec![reading(Form::Listing, &keys)]),
+            19 => {
+                let steps = [&keys[..2], &keys[1..]].map(|keys| reading(any_form(), keys));
+                (
+                    self.routed(),
+                    [&steps[..], &[alone(read(&keys[0]))]].concat(),
+                )
+            }
+            20 => {
+                let client = self.direct(&keys[0], PortMode::Primary);
+                (client, vec![reading(any_form(), &keys[..1])])
+            }
+            21..23 => return self.watch_loop(&keys, read).await,
+            _ => return self.outlive_twins().await,
+        };
+        self.pipeline(client, &steps).await;
+    }
+
+    /// Reads two keys with one deadline until they are gone. Their shards remove them at different moments.
+    async fn outlive_twins(&self) {
+        let name = format!("twin.{}.{}", self.direct.number, self.cluster.world.now().0);
+        let [one, other] = [0, 1].map(|index| tagged(self.phase + index, &name));
+        if self
+            .reply_to(&["EVAL", TWINS, "2", &one, &other, "25"])
+            .await
+            != Some(Reply::Bulk(None))
+        {
+            return;
+        }
+        for _ in 0..30 {
+            match self
+                .reply_to(&["EVAL", COUNT_TWINS, "2", &one, &other])
+                .await
+            {
+                Some(Reply::Int(2)) => {}
+                Some(Reply::Int(0)) => {
+                    return self.hit_over(Mark::DeadlinesOverShards, [one, other]);
+                }
+                None => return,
+                Some(count) => {
+                    let text = format!("{one} and {other} have one deadline, and {count:?} exist");
+                    return self.cluster.fail("expiry", text);
+                }
+            }
+        }
+    }
+}
