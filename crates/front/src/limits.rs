@@ -204,8 +204,8 @@ pub const READ_TRIES_MAX: u8 = 3;
 /// The work of speculations in one turn, in units of about a nanosecond. The others wait for the next turn.
 pub(crate) const SPECULATION_UNITS_PER_TURN: u64 = 10_000_000;
 
-/// How often a speculation asks other nodes for further keys. Each time it runs again from its beginning, so a
-/// longer chain of keys goes through the log.
+/// How often a speculation asks other nodes for further keys. Each time it runs again from its beginning, so
+/// a longer chain of keys goes through the log.
 pub(crate) const FETCH_ROUNDS_MAX: u8 = 64;
 
 /// The speculations that have a thread and views of all replicas. The others wait.

@@ -144,11 +144,18 @@ impl Pipelines {
     pub(crate) fn send_bursts(&mut self, cx: &mut Context, groups: &dyn Groups) -> Option<Member> {
         while let Some(id) = self.queues.next_due() {
             self.refuse_stalled(cx, id, groups);
-            if self.queues.get(id).is_none() || self.maybe_speculate(cx, id) {
+            let Some(mut queue) = self.queues.get(id) else {
                 continue;
+            };
+            let mut must_borrow = false;
+            if queue.has_candidates {
+                if self.maybe_speculate(cx, id) {
+                    continue;
+                }
+                let own = &mut self.queues[id];
+                must_borrow = own.members[0].must_borrow(cx, groups) && own.window > 0;
+                queue = own;
             }
-            let queue = &mut self.queues[id];
-            let must_borrow = queue.members[0].must_borrow(cx, groups) && queue.window > 0;
             match plan::next(queue, &|name| shard_of(cx, name, groups), groups) {
                 Plan::Alone(_) if must_borrow => self.log_burst(cx, id, 1, None, groups),
                 Plan::Reads(count) => self.send_reads(cx, id, count, groups),

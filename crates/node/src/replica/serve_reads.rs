@@ -166,10 +166,8 @@ impl Replica {
             let is_refusal = std::ptr::eq(spec, &raw const REFUSAL);
             if checked != Checked::Free {
                 waits_since = (checked == Checked::Waits).then_some(since_tick);
-            } else if matches!(spec.run, Run::Node(_)) {
-                answer_link(at, &self.raft, (to, args), &mut clients.front);
-            } else if std::ptr::eq(spec, &raw const CONFIRM) {
-                clients.front.confirm(to, as_current(at));
+            } else if matches!(spec.run, Run::Node(_)) || std::ptr::eq(spec, &raw const CONFIRM) {
+                answer_front_end(at, &self.raft, (to, args), &mut clients.front);
             } else if std::ptr::eq(spec, &raw const LOOK) && !is_early {
                 clients.front.answer_look(to, keyspace);
             } else if is_refusal && args.get(1) == keyspace.level().to_le_bytes() {
@@ -199,17 +197,6 @@ impl Replica {
         shared.budget.read_units = shared.budget.read_units.saturating_sub(spent);
         // A read that waits for a lock or for the clock needs no further turn: an entry brings one.
         shared.out.more_to_do |= is_left && has_more;
-    }
-}
-
-/// A replica whose round is over, as a speculation sees it.
-fn as_current(at: Reading<'_>) -> speculation::Replica<'_> {
-    speculation::Replica {
-        group: at.group,
-        keyspace: at.state.keyspace(),
-        applied: at.state.applied(),
-        is_primary: at.is_primary,
-        is_away: false,
     }
 }
 
@@ -270,9 +257,22 @@ fn rejection_for_level(words: Args<'_>) -> Rejection {
     }
 }
 
-/// Answers `KVORUM.LINK COPIES` or `FEED`.
-fn answer_link(at: Reading<'_>, raft: &Raft, (to, args): (ReplyTo, Args<'_>), front: &mut Front) {
+/// Answers a speculation's request for a round, which has no words, or `KVORUM.LINK FEED` or `COPIES`.
+fn answer_front_end(
+    at: Reading<'_>,
+    raft: &Raft,
+    (to, args): (ReplyTo, Args<'_>),
+    front: &mut Front,
+) {
+    let current = speculation::Replica {
+        group: at.group,
+        keyspace: at.state.keyspace(),
+        applied: at.state.applied(),
+        is_primary: at.is_primary,
+        is_away: false,
+    };
     match args.len() {
+        0 => front.confirm(to, current),
         3 => front.subscribe_to_feed(to, (at.group, raft.term()), at.state.served()),
         _ => tell_copies(at, raft, (to, args), front),
     }

@@ -107,14 +107,15 @@ impl Pipelines {
     /// Makes a speculation the next flight of a queue, if that is worth a try. Returns whether it did.
     pub(in crate::pipeline) fn maybe_speculate(&mut self, cx: &Context, id: QueueId) -> bool {
         let queue = &self.queues[id];
-        if !queue.has_candidates || cx.env.is_upgrading {
+        if cx.env.is_upgrading {
             return false;
         }
         let (mut count, mut cost, mut admitted) = (0, 0, Vec::new());
         for member in queue.members.iter().take(queue.window) {
             cost += member.cost();
+            let is_apart = member.role.is_none() || queue.members[0].role.is_none();
             let may_join = match member.prospect {
-                _ if count > 0 && (cost > BURST_COST_MAX || member.role.is_none()) => break,
+                _ if count > 0 && (cost > BURST_COST_MAX || is_apart) => break,
                 Prospect::None => false,
                 Prospect::Read => true,
                 Prospect::Candidate(script) if admitted.contains(&script) => true,

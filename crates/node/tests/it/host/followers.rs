@@ -129,7 +129,7 @@ fn cached_copies_are_dropped_during_a_long_step_of_the_primary() {
     bench.exchange(
         "d",
         primary,
-        r#"EVAL "for i = 1, 1e7 do end redis.call('INCR', KEYS[1])" 1 k"#,
+        r#"EVAL "redis.call('INCR', KEYS[1]) for i = 1, 1e7 do end" 1 k"#,
     );
     assert_eq!(bench.end_steps(), "");
     assert_eq!(bench.node(primary).counters().long_steps, 1);

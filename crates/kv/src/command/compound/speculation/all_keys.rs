@@ -14,7 +14,7 @@ use super::{Reader, Replica, Stop};
 use crate::command::keys::everywhere::{self, ALL, END, Listing, Page};
 use crate::command::keys::{database, listing, scan};
 use crate::command::{cost, read_contained};
-use crate::limits::{ELEMENT_UNITS, LISTED_PAGE_KEYS, LISTING_UNITS_MAX};
+use crate::limits::{ELEMENT_UNITS, KEYLESS_UNITS, LISTED_PAGE_KEYS, LISTING_UNITS_MAX};
 use crate::spec::{AllKeys, Spec};
 
 const ALL_SLOTS: (u16, u16) = (0, SLOT_COUNT - 1);
@@ -34,8 +34,11 @@ pub(super) fn read(
             AllKeys::List => listing::keys_at_once(keyspace, args, replies),
             _ => read_contained(spec, args, keyspace, replies),
         });
-    } else if read_shards(reader, job, args, replies).is_none() {
-        reader.give_up(replies);
+    } else {
+        reader.blank().meter().add(KEYLESS_UNITS);
+        if read_shards(reader, job, args, replies).is_none() {
+            reader.give_up(replies);
+        }
     }
 }
 
@@ -125,8 +128,10 @@ fn list<'a>(reader: &Reader<'a>, listing: Listing<'_>) -> Option<Page<'a>> {
         if keyspace.len_of(listing.database, keyspace.served()) == 0 {
             return Some(page.next);
         }
-        // The listing cannot be interrupted.
-        let units = keyspace.table().stored_len() * 3 * ELEMENT_UNITS;
+        // The listing cannot be interrupted, and each byte of a key may meet each of the pattern.
+        let steps = listing.pattern.len().saturating_sub(1) as u64;
+        let units = (keyspace.logical_bytes().saturating_mul(steps))
+            .saturating_add(keyspace.table().stored_len() * 3 * ELEMENT_UNITS);
         if !reader.blank().has_time_for(units.min(LISTING_UNITS_MAX)) {
             return None;
         }

@@ -195,6 +195,9 @@ impl LocalReads {
     pub(super) fn lists_locked_key(&self, keyspace: &Keyspace) -> bool {
         let (loans, slots) = (keyspace.loans(), self.slots.as_ref());
         slots.is_some_and(|(slots, _)| {
+            keyspace
+                .meter()
+                .on_elements(loans.locked_names().count() as u64);
             loans.locks().values().any(|lock| lock.wants.is_all())
                 || (loans.locked_names()).any(|name| slots.contains(keyspace.slot_of(name)))
         })
