@@ -214,7 +214,9 @@ pub fn needs(bug: Bug) -> &'static [Danger] {
         bugs::RECEIVED_UNCHECKED => &[Danger::Weather, Danger::FallingLeaders],
         bugs::STAGING_NOT_IN_SNAPSHOT => &[Danger::Snapshot, Danger::Kill],
         bugs::CLOCK_STEPS_BACK | bugs::LOAN_WITHOUT_CLOCK => &[Danger::ClockJump],
-        bugs::LATE_RETURN_APPLIED => &[Danger::Weather],
+        bugs::LATE_RETURN_APPLIED | bugs::VIEWS_UNCOMPARED | bugs::SPECULATION_PASSES_LOCK => {
+            &[Danger::Weather]
+        }
         bugs::STALE_ORDER_EXECUTED => &[Danger::Kill, Danger::FallingLeaders],
         bugs::DELETED_REPLICA_MADE_AGAIN => &[Danger::Kill],
         bugs::WIPED_NODE_RETURNS => &[Danger::Wipe],
@@ -423,6 +425,7 @@ fn favouring(bug: Bug, mut options: Options) -> Options {
             (options.nodes, options.storm, options.operations_min) = (3, ms(1_000), 0);
         }
         _ if OF_SPECULATIONS.contains(&bug) => {
+            options.calm_max = ms(200);
             (
                 options.phase_activities,
                 options.storm,

@@ -11,7 +11,7 @@ fn options(nodes: usize) -> Options {
     Options {
         nodes,
         shards: nodes as u64,
-        upgrades: false,
+        has_remote_keys: false,
         ..Options::draw(1).about_ports()
     }
 }
@@ -262,7 +262,7 @@ fn a_script_that_writes_borrows_its_keys_at_once_and_is_remembered() {
             let reply = ask(&client, "EVAL return(redis.call('INCR',KEYS[1])) 1 n").await;
             assert_eq!(reply, count.to_string());
         }
-        assert_eq!(counters(ring, 2).speculations_given_up - before, 6);
+        assert_eq!(counters(ring, 2).speculations_given_up - before, 5);
         let get = "EVAL return(redis.call('GET','n')) 1 a";
         let replies = client.ask(&[get, "INCR n", get, get, "INCR n", get]).await;
         assert_eq!(Reply::Array(replies).words(), "60 61 61 61 62 62");

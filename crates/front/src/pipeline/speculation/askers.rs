@@ -46,7 +46,7 @@ pub(super) enum Asker {
 
 /// What a member of a pipeline means for a speculation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::pipeline) enum Prospect {
+pub(crate) enum Prospect {
     /// It cannot be a part of one, or has given up.
     None,
     /// It is a plain read, which may go along.
@@ -64,7 +64,7 @@ pub(super) struct GivenUp {
 
 impl Prospect {
     #[inline]
-    pub(in crate::pipeline) fn of(spec: &Spec, args: Args<'_>, role: Option<Role>) -> Self {
+    pub(crate) fn of(spec: &Spec, args: Args<'_>, role: Option<Role>) -> Self {
         match role {
             Some(Role::Write) => Self::None,
             Some(Role::Read) if is_plain_read(spec) => Self::Read,
@@ -105,7 +105,7 @@ pub(super) fn read_ending(Answers { replies, versions }: Answers<'_>) -> Ending 
 
 impl Pipelines {
     /// Makes a speculation the next flight of a queue, if that is worth a try. Returns whether it did.
-    pub(in crate::pipeline) fn maybe_speculate(&mut self, cx: &Context, id: QueueId) -> bool {
+    pub(in super::super) fn maybe_speculate(&mut self, cx: &Context, id: QueueId) -> bool {
         let queue = &self.queues[id];
         if cx.env.is_upgrading {
             return false;
@@ -329,7 +329,7 @@ impl Pipelines {
 
 impl Member {
     /// Forgets the learnt keys if the shard of the first key has them all. Returns whether any are left.
-    pub(in crate::pipeline) fn must_borrow(&mut self, cx: &Context, groups: &dyn Groups) -> bool {
+    pub(crate) fn must_borrow(&mut self, cx: &Context, groups: &dyn Groups) -> bool {
         let Some(learnt) = self.learnt.take() else {
             return false;
         };
@@ -341,7 +341,7 @@ impl Member {
     }
 
     /// The request that goes before this member in a burst, so that its learnt keys come in one round.
-    pub(in crate::pipeline) fn borrowing(&self) -> Option<(&'static Spec, ArgsBuf)> {
+    pub(crate) fn borrowing(&self) -> Option<(&'static Spec, ArgsBuf)> {
         let names = self.learnt.as_ref()?.as_args();
         let words = names.behind(&["EVAL_RO", BORROWS, &names.len().to_string()]);
         Some((table::lookup(b"eval_ro")?, words))

@@ -180,15 +180,15 @@ impl Speculations {
     }
 
     /// Has the speculations that wait for a long run try again.
-    pub(in crate::pipeline) fn retry_long_runs(&mut self) {
+    pub(crate) fn retry_long_runs(&mut self) {
         self.due.append(&mut self.long.waiting);
     }
 
-    pub(in crate::pipeline) fn take_long_runs(&mut self) -> Vec<LongSpeculation> {
+    pub(crate) fn take_long_runs(&mut self) -> Vec<LongSpeculation> {
         std::mem::take(&mut self.long.jobs)
     }
 
-    pub(in crate::pipeline) fn has_long_runs(&self) -> bool {
+    pub(crate) fn has_long_runs(&self) -> bool {
         self.long.active.values().any(|is_running| *is_running)
     }
 }

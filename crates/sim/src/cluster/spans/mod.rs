@@ -193,7 +193,9 @@ impl Step {
         } else {
             "EVAL"
         };
-        let mut words = request(&[name, SCRIPT, &named.len().to_string()]);
+        // Front ends remember which texts write.
+        let script = format!("{SCRIPT} --{only_reads}");
+        let mut words = request(&[name, &script, &named.len().to_string()]);
         words.extend(named);
         for command in commands {
             words.push(command.len().to_string().into_bytes());

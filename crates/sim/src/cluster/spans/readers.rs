@@ -28,19 +28,25 @@ impl Spanner {
         let any_form = || [Form::Multi, Form::Script, Form::Undeclared][self.below(3) as usize];
         let (client, steps) = match self.below(24) {
             _ if !self.is_promised() => (self.routed(), vec![alone(self.append(&keys[0]))]),
-            0..4 => {
+            // Any lock keeps a listing from being confirmed, so some phases have few.
+            0..4 if !self.phase.is_multiple_of(3) => {
                 let appends = keys.iter().map(|key| self.append(key)).collect();
-                (self.routed(), vec![self.step(appends)])
+                self.pipeline(self.routed(), &[self.step(appends)]).await;
+                (self.routed(), vec![reading(any_form(), &keys[1..2])])
             }
-            4..9 => {
+            0..9 => {
                 for key in &keys {
                     let client = self.direct(key, PortMode::Primary);
                     self.pipeline(client, &[alone(self.append(key))]).await;
                 }
                 (self.routed(), vec![reading(any_form(), &keys[2..])])
             }
-            9..16 => (self.routed(), vec![reading(any_form(), &keys)]),
-            16..19 => (self.routed(), vec![reading(Form::Listing, &keys)]),
+            9..13 if self.phase.is_multiple_of(3) => {
+                let client = self.direct(&keys[0], PortMode::Primary);
+                self.pipeline(client, &[alone(self.append(&keys[0]))]).await;
+                (self.routed(), vec![reading(Form::Listing, &keys)])
+            }
+            9..19 => (self.routed(), vec![reading(any_form(), &keys)]),
             19 => {
                 let steps = [&keys[..2], &keys[1..]].map(|keys| reading(any_form(), keys));
                 (
