@@ -138,6 +138,12 @@ impl Request {
     fn names(&self) -> impl Iterator<Item = &[u8]> {
         self.wants.keys.keys().map(|name| &name[..])
     }
+
+    /// Whether the request wants or declares such a key. It does not want a script's keys that look like data.
+    fn may_use(&self, is_such: impl Fn(&[u8]) -> bool) -> bool {
+        self.names().any(&is_such)
+            || self.finds_keys && Command::decode(&self.command).keys().any(&is_such)
+    }
 }
 
 impl WaitingRequests {
@@ -358,8 +364,7 @@ impl Primary<'_> {
                 .inspect_err(|obstacle| request.obstacle = *obstacle)
                 .ok()?;
             let is_behind = guarded.is_all && request.finds_keys
-                || !guarded.keys.is_empty()
-                    && request.names().any(|name| guarded.keys.contains(name));
+                || !guarded.keys.is_empty() && request.may_use(|name| guarded.keys.contains(name));
             match waits.or(is_behind.then_some(Obstacle::Others)) {
                 Some(obstacle) => request.obstacle = obstacle,
                 None => proposed.extend(self.run(request, age).map(|batch| (batch, age))),
