@@ -67,7 +67,7 @@ def measure_text(options: Namespace) -> None:
     for words, share in SIZES:
         documents = make_documents(sentences, max(CATEGORIES * BEST, options.texts // share), words)
         title = f"{len(documents):,} texts of {words} words"
-        print_header(title, "index in MB", "growth of resident MB", "processor seconds to build")
+        print_header(title, "index in MB", "resident MB of the node", "processor seconds to build")
         if options.baseline:
             with kvorum(Namespace(**{**vars(options), "binary": options.baseline}), documents, "baseline"):
                 pass
@@ -159,10 +159,10 @@ def kvorum(options: Namespace, documents: list[Document], title: str) -> Iterato
         )
         processes = node.process.pids()
         clock = partial(processor_seconds, processes)
-        begin, resident = clock(), sum(map(resident_bytes, processes))
+        begin = clock()
         client.build_index(len(documents), *SCHEMA)
-        seconds, growth = clock() - begin, sum(map(resident_bytes, processes)) - resident
-        print_row(title, megabytes(client.index_bytes()), megabytes(growth), number(seconds))
+        seconds, resident = clock() - begin, sum(map(resident_bytes, processes))
+        print_row(title, megabytes(client.index_bytes()), megabytes(resident), number(seconds))
         yield Engine(partial(kvorum_query, client), clock)
 
 

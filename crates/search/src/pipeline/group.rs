@@ -168,6 +168,10 @@ impl Groups {
         (!self.initial.iter().any(reads_keys)).then_some(&self.columns)
     }
 
+    pub(super) fn reducer_count(&self) -> usize {
+        self.initial.len()
+    }
+
     /// See [`Stage::add_to_one_group`](super::Stage::add_to_one_group).
     pub(super) fn add_to_one(
         &mut self,

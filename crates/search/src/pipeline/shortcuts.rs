@@ -22,10 +22,13 @@ impl Stage {
         }
     }
 
-    /// The columns by which the stage groups, if it can take [whole groups](Self::add_to_one_group).
-    pub(crate) fn grouped_columns(&self) -> Option<&[usize]> {
+    /// The columns by which the stage groups and the number of its reducers, if it can take
+    /// [whole groups](Self::add_to_one_group).
+    pub(crate) fn grouped_columns(&self) -> Option<(&[usize], usize)> {
         match &self.sink {
-            Sink::Groups(groups) if self.steps.is_empty() => groups.columns_if_keyless(),
+            Sink::Groups(groups) if self.steps.is_empty() => {
+                Some((groups.columns_if_keyless()?, groups.reducer_count()))
+            }
             _ => None,
         }
     }

@@ -17,8 +17,8 @@ use crate::value::Row;
 const WINDOW_UNITS: u64 = 500_000;
 /// The work of finding a match's bucket, beyond reading its cell.
 const BUCKET_UNITS: u64 = 6;
-/// Rows that go to the reducers in one step.
-const STEP_ROWS_MAX: usize = 1024;
+/// The bytes of rows that go to the reducers in one step, counted once for each reducer.
+const STEP_BYTES: usize = 512 * 1024;
 /// Places of the table of buckets, and how many of them a look-up tries before it makes a new bucket.
 const PLACES_MAX: usize = 8192;
 const TRIES: usize = 4;
@@ -29,6 +29,7 @@ pub(super) struct Grouping {
     shared: Vec<FieldId>,
     /// The other columns of a row, with their numeric fields.
     varying: Vec<(usize, FieldId)>,
+    reducer_count: usize,
     /// The matches of the window by bucket.
     ids: Vec<u32>,
     /// The ranges of `ids` that the stage has yet to get. None is empty.
@@ -52,7 +53,7 @@ impl Grouping {
         columns: &[Column],
         snapshot: &Snapshot,
     ) -> Option<Self> {
-        let grouped = stage.grouped_columns()?;
+        let (grouped, reducer_count) = stage.grouped_columns()?;
         let (mut shared, mut varying, mut id_units) = (Vec::new(), Vec::new(), BUCKET_UNITS);
         for (at, column) in columns.iter().enumerate() {
             let field = match column.source {
@@ -72,6 +73,7 @@ impl Grouping {
             windows: Windows::new(matches, WINDOW_UNITS.div_ceil(id_units) as usize),
             shared,
             varying,
+            reducer_count,
             ids: Vec::new(),
             buckets: Vec::new(),
         })
@@ -98,8 +100,7 @@ impl Grouping {
         budget: &mut Budget,
     ) -> Result<()> {
         let mut bucket = self.buckets.pop().expect("a bucket");
-        // Many reducers, or long values, make each row costly.
-        let rows_max = (STEP_ROWS_MAX * 256 / row.memory_bytes()).clamp(1, STEP_ROWS_MAX);
+        let rows_max = STEP_BYTES.div_ceil(row.memory_bytes() * self.reducer_count.max(1));
         let ids = &self.ids[bucket.start..][..bucket.len().min(rows_max)];
         bucket.start += ids.len();
         self.buckets.extend((!bucket.is_empty()).then_some(bucket));
