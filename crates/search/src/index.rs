@@ -340,7 +340,8 @@ impl Snapshot {
         let old_length = old.map_or(0, Document::length) as u32;
         // The bounds of a block depend on the lengths of its documents.
         let has_same_length = old_length == self.records.length_of(id);
-        let mut units = (old_words.len() + new_words.len()) as u64 * COMPARE_UNITS;
+        // The new words were also counted for their highest frequency.
+        let mut units = (old_words.len() + 2 * new_words.len()) as u64 * COMPARE_UNITS;
         let (mut old_runs, mut positions) = (runs(&old_words).peekable(), Vec::new());
         let mut set = |term: &Term, run: &[(Term, u32)]| {
             positions.clear();
@@ -352,7 +353,9 @@ impl Snapshot {
                 records: &self.records,
             };
             self.dictionary.update(term, |postings| {
-                Occurrences::edit(postings.and_then(Postings::into_word), &edit).map(Postings::Word)
+                let list = postings.and_then(Postings::into_word);
+                units += list.as_ref().map_or(0, Occurrences::copy_units);
+                Occurrences::edit(list, &edit).map(Postings::Word)
             });
             units += TERM_UNITS;
         };

@@ -13,6 +13,8 @@ use crate::value::ALLOCATION_BYTES;
 
 /// The work of decoding a document's id.
 pub(super) const DECODE_UNITS: u64 = 2;
+/// The work of sharing a block with a copy of its list, and of releasing it later.
+const SHARE_UNITS: u64 = 40;
 
 /// Never empty.
 #[derive(Clone, Debug)]
@@ -116,6 +118,16 @@ impl Occurrences {
             [only] => Self::short(only.block.clone()),
             _ => Self(List::Long(blocks)),
         })
+    }
+
+    /// The further work of the next edit, which copies the entries if a search still reads them.
+    pub(super) fn copy_units(&self) -> u64 {
+        match &self.0 {
+            List::Long(blocks) if Arc::strong_count(blocks) > 1 => {
+                blocks.entries.len() as u64 * SHARE_UNITS
+            }
+            _ => 0,
+        }
     }
 
     pub(crate) fn len(&self) -> u64 {

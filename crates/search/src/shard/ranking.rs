@@ -22,6 +22,8 @@ const HITS_MAX: usize = 1 << 18;
 const FAVOURITES: usize = 32;
 /// The work of finding the place of a window in a list.
 const LIST_UNITS: u64 = 20;
+/// The work of finding a list's bound in a window, which may decode a block.
+const BOUND_UNITS: u64 = 60;
 /// The work of marking or testing a match, and that of adding a share to it.
 const MATCH_UNITS: u64 = 2;
 const HIT_UNITS: u64 = 4;
@@ -33,6 +35,8 @@ pub(super) struct Ranking {
     /// `None` if every candidate is wanted.
     ceiling: Option<Ceiling>,
     terms: Vec<Term>,
+    /// The term and the list whose bound in the window is next, until all are known.
+    unbounded: Option<(usize, usize)>,
     /// The terms that the window has yet to read, each with the sum of the bounds of those before it. The
     /// last comes first.
     unread: Vec<(usize, f64)>,
@@ -125,6 +129,7 @@ impl Ranking {
         Some(Self {
             windows: Windows::new(candidates, width),
             ceiling,
+            unbounded: None,
             unread: Vec::new(),
             read_lists: 0,
             is_dense: longest.is_some_and(|longest| longest < 2 * candidates.len()),
@@ -162,7 +167,13 @@ impl Ranking {
             _ => f64::NEG_INFINITY,
         };
         while !budget.is_spent() {
-            if let Some(&(term, rest)) = self.unread.last() {
+            if let Some(next) = self.unbounded {
+                self.unbounded = self.find_bounds(next, budget);
+                if self.unbounded.is_none() {
+                    self.open_window(least, budget);
+                    self.maybe_list_survivors(budget);
+                }
+            } else if let Some(&(term, rest)) = self.unread.last() {
                 if self.read_lists(term, least - rest, budget) {
                     self.unread.pop();
                     self.add_shares(term, records, budget);
@@ -184,8 +195,7 @@ impl Ranking {
                 budget.spend(self.terms.len() as u64 * LIST_UNITS);
                 return Poll::Ready(Some(id));
             } else if self.windows.advance() {
-                self.open_window(least, budget);
-                self.maybe_list_survivors(budget);
+                self.unbounded = Some((0, 0));
             } else {
                 return Poll::Ready(None);
             }
@@ -200,16 +210,32 @@ impl Ranking {
         }
     }
 
+    /// Finds the bounds of the lists from this one on. Returns where to go on if the budget ends first.
+    fn find_bounds(
+        &mut self,
+        (first_term, mut first_list): (usize, usize),
+        budget: &mut Budget,
+    ) -> Option<(usize, usize)> {
+        for (at, term) in self.terms.iter_mut().enumerate().skip(first_term) {
+            for (number, list) in term.lists.iter_mut().enumerate().skip(first_list) {
+                if budget.is_spent() {
+                    return Some((at, number));
+                }
+                budget.spend(BOUND_UNITS);
+                let impact = list.cursor.impact(self.windows.current());
+                list.bound = impact.map(|impact| Bound::of(impact, list.weight));
+            }
+            first_list = 0;
+        }
+        None
+    }
+
     /// Orders the terms by their bounds, and marks the candidates unless none can reach the `least` sum.
     fn open_window(&mut self, least: f64, budget: &mut Budget) {
         let window = self.windows.current();
         for (at, term) in self.terms.iter_mut().enumerate() {
-            budget.spend((1 + term.lists.len() as u64) * LIST_UNITS);
+            budget.spend(LIST_UNITS + term.lists.len() as u64 * MATCH_UNITS);
             term.hits.clear();
-            for list in &mut term.lists {
-                list.bound =
-                    (list.cursor.impact(window)).map(|impact| Bound::of(impact, list.weight));
-            }
             let bounds = term.lists.iter().filter_map(|list| list.bound);
             if let Some(bound) = bounds.reduce(Bound::plus) {
                 term.bound = bound;

@@ -140,7 +140,7 @@ fn long_lists_under_churn_agree_with_the_scan() {
 }
 
 #[test]
-#[ignore = "takes a minute"]
+#[ignore = "takes over a minute"]
 fn soak_long_lists_under_churn() {
     (2..8).for_each(|seed| run(seed, 300));
 }
