@@ -270,7 +270,7 @@ pub(crate) const DIRTY_KEYS_FEW: usize = 128;
 /// The most work of that kind at once: several times what apply gets in a turn, so writers cannot outrun it.
 pub(crate) const DIRTY_UNITS_AT_ONCE: u64 = 5 * WORK_UNITS_PER_TURN;
 
-/// The turns after a mass deletion until its tombstones are purged. It may go on, and end with the index's drop.
+/// The turns after a mass deletion until its tombstones are purged. It may end with the index's drop.
 pub(crate) const PURGE_DELAY_TURNS: u32 = 200;
 
 /// With more dirty keys, writes wait. A search then scans the shard, instead of listing them in one step.

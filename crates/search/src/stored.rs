@@ -89,7 +89,7 @@ impl<'a> Content<'a> {
         Some(content)
     }
 
-    /// Whether FILTER leaves the key out until it is written. If a field expires first, the key needs a record.
+    /// Whether FILTER leaves the key out until it is written. If a field expires first, it needs a record.
     pub(crate) fn stays_left_out(&self) -> bool {
         self.is_left_out && self.field_deadline().is_none()
     }

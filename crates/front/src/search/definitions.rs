@@ -20,8 +20,11 @@ pub(super) type Request<'a> = (&'static Spec, Args<'a>);
 
 const NO_RIGHTS: &str = "NOPERM User does not have the required permissions to query the index";
 
+/// Libraries know a syntax error by its first words, so it has no code before them, as in Redis.
 pub(super) fn text_of(error: &Error) -> Vec<u8> {
-    error.text().into()
+    let bare = error.text().strip_prefix("ERR ");
+    let bare = bare.filter(|text| text.starts_with("Syntax error"));
+    bare.unwrap_or(error.text()).into()
 }
 
 /// Libraries look for either of the two texts that Redis has had. That of FT.DROPINDEX they compare whole.

@@ -175,7 +175,13 @@ impl Field {
             FieldType::Tag => entries.push(("SEPARATOR", Report::text(self.separator.as_slice()))),
             _ => entries.extend(self.vector.iter().flat_map(VectorOptions::report)),
         }
-        let flags = FLAGS.iter().filter(|(_, flag)| self.has(*flag));
+        // Redis also lists UNF where it goes without saying.
+        let implies_unf = self.has(Flag::Sortable)
+            && (self.kind == FieldType::Numeric
+                || self.has(Flag::CaseSensitive)
+                || self.identifier.path.is_some());
+        let flags = (FLAGS.iter())
+            .filter(|(_, flag)| self.has(*flag) || *flag == Flag::Unnormalized && implies_unf);
         Report::Flagged(entries, flags.map(|(name, _)| *name).collect())
     }
 

@@ -77,19 +77,8 @@ pub(super) fn plan(mut words: Words<'_>, definition: &Definition) -> Result<Plan
         has_content,
     });
     let scorer = score.map(|_| options.scorer.unwrap_or_default());
-    let mut markup = None;
-    if !arguments.styles.is_empty() {
-        let (query, has_return) = (
-            options.query(text, definition)?,
-            arguments.returned.is_some(),
-        );
-        markup = Some(Markup::new(
-            query,
-            arguments.styles,
-            has_return,
-            definition,
-        )?);
-    }
+    let has_return = arguments.returned.is_some();
+    let markup = markup(text, &options, arguments.styles, has_return, definition)?;
     Ok(Plan {
         markup: markup.filter(|_| has_content),
         is_deep: has_content && offset > SKIPPED_ROWS_MAX && query.nearest().is_none(),
@@ -132,6 +121,26 @@ impl<'a> Arguments<'a> {
         }
         check_limit(self.filters.len(), STEPS_MAX, "filters")
     }
+}
+
+/// The markup has a query of its own, since a shard's selection takes the branch's.
+fn markup(
+    text: &[u8],
+    options: &Options<'_>,
+    styles: Styles,
+    has_return: bool,
+    definition: &Definition,
+) -> Result<Option<Markup>> {
+    if styles.is_empty() {
+        return Ok(None);
+    }
+    Markup::new(
+        options.query(text, definition)?,
+        styles,
+        has_return,
+        definition,
+    )
+    .map(Some)
 }
 
 fn filter(mut words: Words<'_>, definition: &Definition) -> Result<Node> {

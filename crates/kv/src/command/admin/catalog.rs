@@ -36,7 +36,7 @@ const PUT: u16 = 327;
 const AGAIN: &[u8] = b"AGAIN";
 const TOO_LARGE: &str =
     "ERR users, settings and libraries together have at most 2 MiB; nothing was changed";
-/// No catalog has a row of this name. Release 0.4.0 would store a FILTER that it cannot read, but refuses this.
+/// No catalog has a row of this name. Release 0.4.0 refuses it, and so stores no FILTER that it cannot read.
 const NEEDS_FILTERS: &[u8] = b"?filters";
 const NO_CATALOG: Refusal = fixed("ERR this is no catalog, or one of a time that is far ahead");
 

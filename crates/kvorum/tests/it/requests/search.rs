@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::routers::Router;
 use crate::import::connect;
 use crate::support::nodes::{Node, cluster_of, wait_for_newest_level};
-use crate::support::process::{TempDir, resident_bytes, wait_for};
+use crate::support::process::{PATIENCE, TempDir, resident_bytes, wait_for};
 use crate::support::resp::{Client, Reply};
 
 /// The first index in the HTTP API, once nothing is left to build.
@@ -170,6 +170,32 @@ fn the_documented_rule_lets_a_user_search_and_change_nothing() {
 }
 
 #[test]
+fn the_texts_that_libraries_compare_are_those_of_redis() {
+    let dir = TempDir::new();
+    let nodes = cluster_of(&dir, 1, 1, |_| Vec::new(), &[]);
+    wait_for_newest_level(&nodes);
+    let client = &mut Client::connect(nodes[0].redis_port()).unwrap();
+    for (line, wanted) in [
+        ("FT.DROPINDEX i", "Unknown Index name"),
+        ("FT.DROPINDEX i DD", "Unknown Index name"),
+        ("FT.INFO i", "Unknown index name i: no such index"),
+        (
+            "FT.CREATE i SCHEMA t TEXT SORTABLE n NUMERIC SORTABLE",
+            "OK",
+        ),
+        ("FT.CREATE i SCHEMA t TEXT", "Index already exists"),
+        ("FT.SEARCH i red)", "Syntax error at offset 3 near )"),
+    ] {
+        assert_eq!(say(client, line), wanted, "{line}");
+    }
+    let info = say(client, "FT.INFO i");
+    assert!(
+        info.contains("WEIGHT 1 SORTABLE]") && info.contains("NUMERIC SORTABLE UNF]"),
+        "{info}"
+    );
+}
+
+#[test]
 fn dropping_deletes_every_page_of_documents_and_no_other_key() {
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 1, 2, |_| Vec::new(), &[]);
@@ -177,7 +203,7 @@ fn dropping_deletes_every_page_of_documents_and_no_other_key() {
     let (port, mut pipe) = (nodes[0].redis_port(), redis::pipe());
     (0..21_000).for_each(|n| _ = pipe.hset(n, "n", n));
     pipe.exec(&mut connect(port)).unwrap();
-    let clients = &mut [Client::connect(port).unwrap()];
+    let clients = &mut [Client::connect_patient(port, PATIENCE).unwrap()];
     converse(
         clients,
         "FT.CREATE most FILTER @n>=10 SCHEMA n NUMERIC -> OK
@@ -186,12 +212,9 @@ fn dropping_deletes_every_page_of_documents_and_no_other_key() {
          FT.SEARCH most * LIMIT 0 2 NOCONTENT -> [20990 5 10]
          FT.DROPINDEX most DD -> OK
          KEYS 5* -> [50]
-         FT.INFO most -> Unknown index name most: no such index",
+         FT.INFO most -> no such index",
     );
     assert_eq!(say(&mut clients[0], "DBSIZE"), "10");
-    for line in ["FT.DROPINDEX most", "FT.DROPINDEX most DD"] {
-        assert_eq!(say(&mut clients[0], line), "Unknown Index name");
-    }
 }
 
 #[test]
