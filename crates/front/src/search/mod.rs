@@ -44,6 +44,9 @@ const MALFORMED: &str = "ERR a node does not say which slots it has searched";
 const RESTLESS: &str =
     "TRYAGAIN the index or the ranges of the keys changed during every attempt to search";
 
+const ABANDONED: &str = "ERR FT.DROPINDEX has stopped, since the client has closed its connection: some \
+    documents are deleted, and the index is still there. Send the command again";
+
 #[derive(Default, Debug)]
 pub(crate) struct Searches {
     /// By the number of the attempt. Replies to earlier attempts find nothing.
@@ -69,6 +72,8 @@ struct Order {
     since_tick: u64,
     restarts: u32,
     refill: Option<Refill>,
+    /// Whether FT.DROPINDEX is past its first page.
+    is_long_drop: bool,
 }
 
 #[derive(Debug)]
@@ -94,8 +99,7 @@ enum Stage {
     Searching(Box<Coordinator>, Arc<Definition>),
     /// FT.DEL deletes the key of this name, unless a shard has a newer catalog.
     Removing(Vec<u8>),
-    /// FT.DROPINDEX with DD deletes a page of documents at each shard. It replies only when all are gone,
-    /// and begins no page once its client has left, since it would delete what that client writes next.
+    /// FT.DROPINDEX with DD deletes a page of documents at each shard.
     Deleting {
         is_last: bool,
     },
@@ -119,6 +123,7 @@ impl Searches {
             since_tick: cx.env.now_tick,
             restarts: 0,
             refill: None,
+            is_long_drop: false,
         };
         if command == Is::Cursor {
             order = match self.cursors.run(cx, call) {
@@ -277,6 +282,12 @@ impl Searches {
 
     fn end_phase(&mut self, cx: &mut Context, mut search: Search) -> Done {
         let asked = search.order.asked;
+        // A client that has timed out either sends the command again, and must find the index, or goes on,
+        // and must not lose what it writes.
+        let has_left = (cx.clients.get(asked.conn)).is_none_or(|client| client.has_ended);
+        if search.order.is_long_drop && has_left {
+            return Err(ABANDONED.into());
+        }
         match &mut search.stage {
             Stage::Confirming(stored) => cx.clients.reply_stored(asked, stored),
             Stage::Removing(name) => {
@@ -286,7 +297,7 @@ impl Searches {
                 self.running.insert(search.number, search);
             }
             Stage::Deleting { is_last: false } => {
-                search.order.restarts = 0;
+                (search.order.restarts, search.order.is_long_drop) = (0, true);
                 self.attempt(cx, search.order);
             }
             Stage::Deleting { is_last: true } => {

@@ -1,6 +1,8 @@
 //! Search in a cluster: ports, definitions, rights and memory. `kvorum-search` tests what queries mean.
 
 use std::fs;
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpStream};
 
 use kvorum_base::Prng;
 use kvorum_server::control::client::get;
@@ -196,7 +198,7 @@ fn the_texts_that_libraries_compare_are_those_of_redis() {
 }
 
 #[test]
-fn dropping_deletes_every_page_of_documents_and_no_other_key() {
+fn dropping_deletes_only_documents_and_stops_when_its_client_leaves() {
     let dir = TempDir::new();
     let nodes = cluster_of(&dir, 1, 2, |_| Vec::new(), &[]);
     wait_for_newest_level(&nodes);
@@ -209,7 +211,19 @@ fn dropping_deletes_every_page_of_documents_and_no_other_key() {
         "FT.CREATE most FILTER @n>=10 SCHEMA n NUMERIC -> OK
          HSET 5 n 50 -> 0
          HSET 50 n 5 -> 0
-         FT.SEARCH most * LIMIT 0 2 NOCONTENT -> [20990 5 10]
+         FT.SEARCH most * LIMIT 0 2 NOCONTENT -> [20990 5 10]",
+    );
+    let (mut leaving, mut reply) = (
+        TcpStream::connect(("127.0.0.1", port)).unwrap(),
+        String::new(),
+    );
+    leaving.write_all(b"FT.DROPINDEX most DD\r\n").unwrap();
+    leaving.shutdown(Shutdown::Write).unwrap();
+    leaving.read_to_string(&mut reply).unwrap();
+    assert!(reply.contains("has stopped"), "{reply}");
+    converse(
+        clients,
+        "FT.SEARCH most * LIMIT 0 0 -> [990]
          FT.DROPINDEX most DD -> OK
          KEYS 5* -> [50]
          FT.INFO most -> no such index",
