@@ -238,8 +238,7 @@ impl<'a> Builder<'a> {
     }
 
     fn load(&mut self, name: &[u8], alias: &[u8]) -> Result<()> {
-        self.columns.keep_case(|other| other == name);
-        match self.columns.position(name) {
+        match self.columns.loaded(name) {
             Some(column) if name == alias => self.columns.show(column),
             Some(_) => {
                 let column = self.columns.resolve(name)?;

@@ -16,13 +16,10 @@ use crate::definition::{Definition, Field, Flag, Identifier};
 use crate::error::{Error, Result, check_limit};
 use crate::limits::{RESULT_BYTES_MAX, UNSLICED_UNITS_MAX};
 use crate::syntax::number;
-use crate::value::Value;
+use crate::value::{Value, is_long};
 
 /// The work of finding a key, and a few of its fields.
 const OPEN_UNITS: u64 = 600;
-
-/// A double holds every integer up to this one.
-const EXACT_INTEGER_MAX: u128 = 1 << f64::MANTISSA_DIGITS;
 
 /// A key of the keyspace that holds a collection.
 #[derive(Clone, Copy, Debug)]
@@ -148,7 +145,7 @@ impl<'a> Content<'a> {
                     _ => Some(*first),
                 };
                 let first = Value::from(first.map(|first| Item::Json(first).to_operand()));
-                Value::json(first.into_operand(), &array_text(&items)?)
+                Value::json(first.operand().clone(), &array_text(&items)?)
             }
             first => first.map(Item::to_operand).into(),
         })
@@ -263,13 +260,14 @@ impl Item<'_> {
         }
     }
 
-    fn to_operand(&self) -> Value {
+    /// The value that a step or a filter computes with.
+    pub(crate) fn to_operand(&self) -> Value {
         let Self::Json(value) = self else {
             return self.to_value();
         };
         match value.as_number() {
             // Such integers are mostly ids, which must neither change nor fall into one group.
-            Some(number @ json::Number::Integer(id)) if id.unsigned_abs() > EXACT_INTEGER_MAX => {
+            Some(number @ json::Number::Integer(_)) if is_long(number.to_f64()) => {
                 Value::json(number.to_f64().into(), &value.text())
             }
             Some(number) => number.to_f64().into(),

@@ -109,11 +109,23 @@ impl Value {
         }
     }
 
+    /// Like [`Self::operand`], but a long integer keeps its digits.
     pub(crate) fn into_operand(self) -> Self {
-        match self {
-            Self::Json(json) => json.operand.clone(),
-            plain => plain,
+        match (self.long_integer(), self) {
+            (Some(id), json) => Self::json(json.operand().clone(), id.to_string().as_bytes()),
+            (None, Self::Json(json)) => json.operand.clone(),
+            (None, plain) => plain,
         }
+    }
+
+    /// The exact operand, if that is a JSON integer which shares its double with another.
+    pub(crate) fn long_integer(&self) -> Option<i128> {
+        let Self::Json(json) = self else {
+            return None;
+        };
+        let is_long = matches!(json.operand, Self::Number(number) if is_long(number.get()));
+        let mut items = json.text.split(|byte| b"[,]".contains(byte));
+        syntax::parse(items.find(|item| is_long && !item.is_empty())?)
     }
 
     pub(crate) fn is_null(&self) -> bool {
@@ -277,6 +289,11 @@ impl Row {
             values: decode_values(reader, width)?,
         })
     }
+}
+
+/// Whether several integers round to this double.
+pub(crate) fn is_long(number: f64) -> bool {
+    number.abs() >= (1_u64 << f64::MANTISSA_DIGITS) as f64
 }
 
 /// The order of keys in results. Shorter keys come first, so `doc:9` precedes `doc:10`.

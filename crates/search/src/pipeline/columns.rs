@@ -117,20 +117,20 @@ impl<'a> Columns<'a> {
 
     pub(crate) fn load_all(&mut self) -> Result<()> {
         self.schema()?;
-        self.keep_case(|_| true);
+        // The steps so far keep their columns in lower case.
+        for at in 0..self.list.len() {
+            if let Source::SortKey(field) = self.list[at].source
+                && self.list[at].is_shown
+            {
+                self.add(&self.list[at].name.clone(), Source::Field(field))?;
+            }
+        }
         self.add(b"*", Source::Everything).map(drop)
     }
 
-    /// Gives the fields that LOAD names their own case, also if an earlier step has read them.
-    pub(super) fn keep_case(&mut self, is_named: impl Fn(&[u8]) -> bool) {
-        for column in self.list.iter_mut().filter(|column| column.is_shown) {
-            match column.source {
-                Source::SortKey(field) if is_named(&column.name) => {
-                    column.source = Source::Field(field)
-                }
-                _ => {}
-            }
-        }
+    /// The position of a column that LOAD need not load again. One in lower case does not count.
+    pub(super) fn loaded(&self, name: &[u8]) -> Option<usize> {
+        (self.position(name)).filter(|at| !matches!(self.list[*at].source, Source::SortKey(_)))
     }
 
     /// The position of a column that a step reads.

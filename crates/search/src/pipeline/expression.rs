@@ -10,7 +10,7 @@ use super::functions::Function;
 use crate::error::{Result, check_limit};
 use crate::limits::{OPERANDS_MAX, UNSLICED_UNITS_MAX};
 use crate::query::Parameters;
-use crate::syntax::{Scanner, number, unescape, unescape_punctuation};
+use crate::syntax::{Scanner, number, parse, unescape, unescape_punctuation};
 use crate::text::is_word_byte;
 use crate::value::Value;
 
@@ -182,7 +182,16 @@ fn calculate(one: &Value, other: &Value, operation: fn(f64, f64) -> f64) -> Valu
 
 /// Whether two values are comparable, and their order passes the test.
 fn holds(one: &Value, other: &Value, test: fn(Ordering) -> bool) -> bool {
-    if matches!(one, Value::Number(_)) || matches!(other, Value::Number(_)) {
+    let integer = |value: &Value| match value {
+        Value::Text(text) => parse::<i128>(text),
+        _ => value.long_integer(),
+    };
+    if matches!(one.operand(), Value::Number(_)) || matches!(other.operand(), Value::Number(_)) {
+        if (one.long_integer().or(other.long_integer())).is_some()
+            && let Some((one, other)) = integer(one).zip(integer(other))
+        {
+            return test(one.cmp(&other));
+        }
         let numbers = one.to_number().zip(other.to_number());
         return numbers
             .and_then(|(one, other)| one.partial_cmp(&other))

@@ -2,6 +2,7 @@
 //!
 //! It differs from an aggregation's in what a missing field means, as in Redis. A comparison with one is
 //! false, also by `!=`. Any other use but `exists`, `case`, `&&` and `||` leaves the key out.
+//! A JSON null counts as missing.
 
 use super::columns::{Columns, Source};
 use super::expression::Expression;
@@ -82,10 +83,11 @@ impl Input {
                 is_numeric,
             } => {
                 let items = content.select(identifier).ok()?;
-                let value = items.first().map(|item| {
-                    let number = item.to_number();
-                    let number = number.filter(|_| *is_numeric || matches!(item, Item::Json(_)));
-                    number.map_or_else(|| item.to_value(), Value::from)
+                let value = items.first().map(|item| match item {
+                    Item::Bytes(_) if *is_numeric && let Some(number) = item.to_number() => {
+                        number.into()
+                    }
+                    _ => item.to_operand(),
                 });
                 value.into()
             }

@@ -58,10 +58,11 @@ impl SortKey {
 
     /// Null comes last in both directions.
     pub(super) fn compare_values(self, one: &Value, other: &Value) -> Ordering {
-        let (one, other) = (one.operand(), other.operand());
-        match self.is_descending && !one.is_null() && !other.is_null() {
-            true => other.cmp(one),
-            false => one.cmp(other),
+        let order = (one.operand().cmp(other.operand()))
+            .then_with(|| one.long_integer().cmp(&other.long_integer()));
+        match self.is_descending && !one.operand().is_null() && !other.operand().is_null() {
+            true => order.reverse(),
+            false => order,
         }
     }
 }

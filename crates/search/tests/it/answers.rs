@@ -154,6 +154,25 @@ fn json_numbers_are_numbers() {
 }
 
 #[test]
+fn long_integers_keep_their_digits() {
+    let table = r"
+        FILTER @z=='9007199254740993' -> 1 [z 9007199254740993]
+        FILTER @z=='9007199254740992' -> 1 [z 9007199254740992]
+        FILTER @z=='9007199254740993' DIALECT 3 -> 1 [z [9007199254740993]]
+        APPLY to_str(@z) AS y LIMIT 0 1 DIALECT 3 -> 5 [z [9007199254740993] y 9007199254740993]
+        FILTER @z>'9007199254740992' -> 2 [z 9007199254740993] [z 10000000000000000001]
+        FILTER @z>1e17 APPLY format('%s',@z) AS y -> 1 [z 10000000000000000001 y 10000000000000000001]
+        FILTER @z>1e17 APPLY @z/1e18 AS y -> 1 [z 10000000000000000001 y 10]
+        SORTBY 1 @z MAX 2 -> 5 [z 9007199254740992] [z 9007199254740993]
+        SORTBY 1 @z MAX 2 DIALECT 3 -> 5 [z [9007199254740992]] [z [9007199254740993]]
+        GROUPBY 0 REDUCE FIRST_VALUE 3 @z BY @z AS f -> 1 [f 9007199254740992]";
+    let documents = documents();
+    check(table, |steps| {
+        documents.run(&format!("AGGREGATE * LOAD 3 $.id AS z {steps}"))
+    });
+}
+
+#[test]
 fn during_an_upgrade_json_stays_text() {
     let documents = documents();
     let table = "
@@ -197,6 +216,11 @@ fn groups_and_reducers() {
         * LOAD * GROUPBY 1 @g -> 4 [g Red] [g blue] [g red] [g Null]
         * SORTBY 1 @g MAX 2 -> 4 [g blue] [g red]
         running FILTER exists(@g) LOAD 1 @g -> 1 [g Red]
+        * FILTER @g=='red' LOAD 1 @g -> 2 [g Red] [g red]
+        * FILTER @g=='red' LOAD 1 @g FILTER @g=='Red' -> 1 [g Red]
+        * FILTER @g=='red' LOAD * GROUPBY 1 @g -> 2 [g Red] [g red]
+        running FILTER @g=='red' LOAD 3 @g AS h -> 1 [g red h Red]
+        * SORTBY 1 @g MAX 2 LOAD 1 @g -> 4 [g blue] [g Red]
         * LOAD 1 m GROUPBY 0 REDUCE MAX 1 @m AS a REDUCE MIN 1 @m AS b -> 1 [a 100 b 9]
         * GROUPBY 0 REDUCE MAX 1 @t AS a REDUCE MIN 1 @t AS b -> 1 [a -inf b inf]
         * GROUPBY 0 REDUCE SUM 1 @t AS a REDUCE QUANTILE 2 @t 0.5 AS b -> 1 [a nan b nan]

@@ -43,6 +43,15 @@ fn only_keys_that_pass_are_documents() {
 }
 
 #[test]
+fn a_filter_tells_long_integers_apart() {
+    let indexed = Indexed::new(
+        "ON JSON FILTER @id=='9007199254740993' SCHEMA $.id AS id NUMERIC",
+        [r#"{"id":9007199254740992}"#, r#"{"id":9007199254740993}"#],
+    );
+    assert_eq!(indexed.run("SEARCH * NOCONTENT"), "1 2");
+}
+
+#[test]
 fn a_key_enters_and_leaves_by_writes_and_by_the_expiry_of_a_field() {
     let mut indexed = Indexed::new("FILTER !exists(@hidden) SCHEMA t TEXT", ["t=fox"]);
     for (hash, found) in [
