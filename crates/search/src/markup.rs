@@ -118,6 +118,8 @@ impl Markup {
             bytes += value.memory_bytes();
             check_memory(bytes)
         };
+        let order = columns.iter().find_map(Column::search_order);
+        let order = order.map(|field| &definition.fields()[field]);
         for (column, value) in columns.iter().zip(&mut row.values) {
             match &column.source {
                 Source::Stored(identifier) => rewrite(&column.name, &identifier.text, value)?,
@@ -125,7 +127,10 @@ impl Markup {
                     let mut entries = value.elements().to_vec();
                     for entry in entries.chunks_mut(2) {
                         if let [Value::Text(name), value] = entry {
-                            rewrite(name, name, value)?;
+                            // The field of SORTBY also comes under its name in the schema.
+                            let field = order.filter(|field| *field.name() == **name);
+                            let stored = field.map_or(&**name, |field| &field.identifier().text);
+                            rewrite(name, stored, value)?;
                         }
                     }
                     *value = Value::List(entries.into());

@@ -60,6 +60,10 @@ fn fields_and_return_choose_the_texts() {
                 "fox RETURN 2 t b HIGHLIGHT FIELDS 2 t none TAGS ( ) HIGHLIGHT TAGS { } SORTBY n",
                 "t a (fox) b {foxes}",
             ),
+            (
+                "fox SORTBY b HIGHLIGHT FIELDS 1 b TAGS ( )",
+                "b (foxes) body (foxes) t a fox raw foxes off fox n 12 other fox",
+            ),
         ],
     );
 }
