@@ -156,6 +156,8 @@ fn the_documented_rule_lets_a_user_search_and_change_nothing() {
          FT.CURSOR READ store 1 -> Cursor not found
          FT.TAGVALS store g -> [red]
          FT.INFO store -> num_docs 1
+         FT.EXPLAIN store * -> <WILDCARD>
+         FT.EXPLAINCLI store * -> <WILDCARD>
          FT.ALTER shop SCHEMA ADD g AS number NUMERIC -> NOPERM
          FT.ALIASUPDATE store none -> NOPERM
          FT.ALIASADD other shop -> NOPERM
