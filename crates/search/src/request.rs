@@ -19,7 +19,8 @@ use crate::limits::REQUEST_BYTES_MAX;
 use crate::plan::{Command, Plan};
 use crate::query::Statistics;
 
-/// It must rise when these bytes change, and also when the same words get other columns or terms.
+/// It must rise when these bytes change. That fails every search during an upgrade, so it stays when only
+/// the meaning of some words is corrected. Such a query may then fail, or get each shard's own meaning.
 pub(crate) const VERSION: u8 = 1;
 
 pub(crate) fn encode(command: Command, words: &[&[u8]]) -> Vec<u8> {
