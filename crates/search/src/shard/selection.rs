@@ -227,10 +227,7 @@ impl Selection {
             match &mut self.state {
                 State::Expanding => {
                     if self.expansion.run(sources.snapshot, budget) {
-                        let (planner, query) = (Planner(sources.snapshot), &self.query);
-                        self.state =
-                            State::LookingUp(planner.node(&query.root, query, &self.expansion));
-                        self.maybe_walk_to_batch(sources.snapshot);
+                        self.begin_lookup(sources.snapshot);
                     }
                 }
                 State::LookingUp(lookup) => {
@@ -306,6 +303,12 @@ impl Selection {
 
     pub(super) fn encoded(&self) -> &[u8] {
         &self.encoded
+    }
+
+    fn begin_lookup(&mut self, snapshot: &Snapshot) {
+        let lookup = Planner(snapshot).node(&self.query.root, &self.query, &self.expansion);
+        self.state = State::LookingUp(lookup);
+        self.maybe_walk_to_batch(snapshot);
     }
 
     fn maybe_walk_to_batch(&mut self, snapshot: &Snapshot) {
