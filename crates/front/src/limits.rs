@@ -14,8 +14,8 @@ pub(crate) const VALUE_MEMORY_DIVISOR: u64 = 8;
 /// The same for the default of that setting, and for all large requests of clients together.
 pub(crate) const LARGE_REQUESTS_MEMORY_DIVISOR: u64 = 16;
 
-/// The most bytes of those requests together, so that others find room in [`REQUEST_BYTES_MAX`]. One may always
-/// go on, and further ones wait.
+/// The most bytes of those requests together, so that others find room in [`REQUEST_BYTES_MAX`]. One may
+/// always go on, and further ones wait.
 pub(crate) const LARGE_REQUESTS_BYTES_MAX: usize = REQUEST_BYTES_MAX / 2;
 
 /// Requests of a one-Redis client that are not answered. Beyond it the client's input is kept and

@@ -198,7 +198,8 @@ pub(crate) const PENDING_LET_GO_MAX: u64 = 100_000;
 /// they would take longer than a primary may be silent.
 pub(crate) const COMBINED_ELEMENTS_MAX: u64 = 2_000_000;
 
-/// A payload of at most so many bytes holds at most [`VALUE_BYTES_MAX`], since LZF expands less than 128-fold.
+/// A payload of at most so many bytes holds at most [`VALUE_BYTES_MAX`], since LZF expands less than
+/// 128-fold.
 pub(crate) const SMALL_PAYLOAD_BYTES_MAX: usize = VALUE_BYTES_MAX / 128;
 
 /// The copies of a large value that DUMP or RESTORE holds in its working memory.

@@ -9,8 +9,8 @@ pub use kvorum_kv::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 // What may travel between shards.
 pub use kvorum_kv::limits::{BORROWED_BYTES_MAX, LOAN_BYTES_MAX};
 
-/// The largest entry: one command with the largest key and a value in one piece, and room for what goes around
-/// it. A command with larger values is logged in parts.
+/// The largest entry: one command with the largest key and a value in one piece, and room for what goes
+/// around it. A command with larger values is logged in parts.
 pub const ENTRY_BYTES_MAX: usize = VALUE_BYTES_MAX + KEY_BYTES_MAX + (64 << 10);
 
 /// The uncommitted parts of a long entry. The other shards' entries wait behind them, on links and disks.
@@ -19,8 +19,8 @@ pub(crate) const PARTS_IN_FLIGHT: usize = 4;
 /// Deadlines pause while the parts of a long entry are applied, unless none has come for so many ticks.
 pub(crate) const PART_PATIENCE_TICKS: u64 = 200;
 
-/// The copies of a command in parts that a replica holds while it applies it. Such a command is refused unless
-/// they fit the memory limit of every node of its group.
+/// The copies of a command in parts that a replica holds while it applies it. Such a command is refused
+/// unless they fit the memory limit of every node of its group.
 pub(crate) const LARGE_WRITE_COPIES: u64 = 3;
 
 /// What an entry has besides its commands: its header, and a command's length, id and step.

@@ -105,6 +105,9 @@ impl Node {
                 if store.is_busy() || front.has_long_speculations() {
                     front.note_busy();
                 }
+                if store.stages_long_element() {
+                    front.expect_stall();
+                }
                 front.step(front::Event::Tick, store);
                 store.env.follow_pauses(front, &store.shared.peers);
                 if store.env.now_tick.is_multiple_of(WINDOW_TICKS) {

@@ -1,6 +1,7 @@
 //! Bytes that arrive entry by entry, and are used only when all are there.
 //!
-//! They are a part of a shard's header, which every snapshot, summary and tick copies. So each piece is shared.
+//! They are a part of a shard's header, which every snapshot, summary and tick copies. So each piece is
+//! shared.
 
 use bytes::Bytes;
 use kvorum_base::cursor::put_varint;

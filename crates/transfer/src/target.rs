@@ -484,8 +484,8 @@ fn refusal(text: String) -> Result<Put> {
     }
 }
 
-/// Whether some of these words are longer than any cluster takes. For shorter ones the cluster decides, and its
-/// refusal names `proto-max-bulk-len`.
+/// Whether some of these words are longer than any cluster takes. For shorter ones the cluster decides, and
+/// its refusal names `proto-max-bulk-len`.
 pub(crate) fn is_too_long(words: &[&[u8]]) -> bool {
     words.iter().any(|word| word.len() > WRITE_BYTES_MAX)
 }

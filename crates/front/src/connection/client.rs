@@ -262,6 +262,9 @@ impl Client {
 
     /// Whether it has sent nothing since this tick, and waits for nothing.
     pub(crate) fn is_idle_since(&self, tick: u64) -> bool {
-        self.profile.active_tick < tick && self.connection.outstanding() == 0 && !self.is_passive()
+        self.profile.active_tick < tick
+            && self.connection.outstanding() == 0
+            && !self.is_passive()
+            && !self.awaits_permit
     }
 }

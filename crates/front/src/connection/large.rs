@@ -1,10 +1,10 @@
 //! Large requests: how large they may be (`proto-max-bulk-len`), and how many are read at a time.
 //!
-//! The setting binds only what clients send. Links and the tools that copy stored data are exempt, so lowering it
-//! keeps no value from being restored. The memory of the process binds all.
+//! The setting binds only what clients send. Links and the tools that copy stored data are exempt, so
+//! lowering it keeps no value from being restored. The memory of the process binds all.
 //!
-//! A client needs a *permit* to send more than [`VALUE_BYTES_MAX`] at once. Without one it is not read, and TCP
-//! tells it. A client that falls silent loses its permit, so it cannot keep the others waiting.
+//! A client needs a *permit* to send more than [`VALUE_BYTES_MAX`] at once. Without one it is not read, and
+//! TCP tells it. A client that falls silent loses its permit, so it cannot keep the others waiting.
 
 use std::collections::VecDeque;
 

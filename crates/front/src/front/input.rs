@@ -99,12 +99,20 @@ impl Front {
     #[cold]
     fn expect_large(&mut self, conn: ConnId, bytes: usize) {
         let (env, clients) = (&mut self.cx.env, &mut self.cx.clients);
-        if clients.is_link(conn) {
-            // Its deadline runs at the other end, however slow the link is.
-            env.pause.note_busy();
-        } else if bytes > VALUE_BYTES_MAX {
-            clients.ask_for_permit(env, conn);
+        if bytes > VALUE_BYTES_MAX && !env.lacks_large_values {
+            match clients.is_link(conn) {
+                // Its deadline runs at the other end, however slow the link is.
+                true => env.pause.note_busy(),
+                false => clients.ask_for_permit(env, conn),
+            }
         }
+        self.expect_stall();
+    }
+
+    /// Tells the other nodes that a large value is about to stall this one, so that they elect nobody for
+    /// that.
+    pub fn expect_stall(&mut self) {
+        let env = &mut self.cx.env;
         if !env.is_router() && !env.is_upgrading && env.pause.expect_large() {
             self.pubsub.tell_of_pause(env.pause.own());
         }

@@ -30,7 +30,7 @@ use crate::router::table::{Owner, SubRequest};
 
 const OF_NODES: &str =
     "ERR slots and views are an affair of the nodes: ask at a node's --listen port";
-const TOO_LONG: &str = "ERR a message and its channel have at most 33554432 bytes";
+pub(super) const TOO_LONG: &str = "ERR a message and its channel have at most 33554432 bytes";
 const _: () = assert!(MESSAGE_BYTES_MAX == 33_554_432, "the text says so");
 
 impl Front {
@@ -289,8 +289,8 @@ impl Front {
     }
 }
 
-/// The key that stands before the largest value of a transaction or an MSET, unless that is small or follows the
-/// first key. The request runs at this key's shard, so the value need not travel to a lender afterwards.
+/// The key that stands before the largest value of a transaction or an MSET, unless that is small or follows
+/// the first key. The request runs at this key's shard, so the value need not travel to a lender afterwards.
 fn key_of_large_value<'a>(spec: &'static Spec, args: Args<'a>) -> Option<&'a [u8]> {
     if spec.keys != Keys::Transaction && merge_of(spec).is_none() {
         return None;

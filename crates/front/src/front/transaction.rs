@@ -6,6 +6,7 @@ use kvorum_kv::{CrossSlot, NodeCommand, Part, Run, Spec, Transaction, keys_of, s
 use kvorum_resp::{Args, ArgsBuf, Replies, replay};
 
 use super::Front;
+use super::run::TOO_LONG;
 use crate::backend::local::Groups;
 use crate::bugs;
 use crate::connection::command::select;
@@ -13,7 +14,7 @@ use crate::connection::transaction::{ABORTED, Queued};
 use crate::context::Context;
 use crate::event::PortMode;
 use crate::fanout::gather::Goal;
-use crate::limits::ANSWERS_BYTES_MAX;
+use crate::limits::{ANSWERS_BYTES_MAX, MESSAGE_BYTES_MAX};
 use crate::pubsub::listeners::Message;
 use crate::request::{Call, Cause, Ran};
 use crate::router::table::Owner;
@@ -184,6 +185,10 @@ impl Front {
         let messages: Vec<Args<'_>> = transaction.commands().filter(is_message).collect();
         if messages.is_empty() {
             return Ok(false);
+        }
+        if (messages.iter()).any(|words| words.payload_bytes() > MESSAGE_BYTES_MAX) {
+            self.cx.clients.reply_error(call.asked, TOO_LONG);
+            return Ok(true);
         }
         let count =
             |words: &Args<'_>| format!(":{}\r\n", self.pubsub.reached(&self.cx, call, *words));

@@ -1,6 +1,7 @@
 //! The events of a turn: which part gets each, and how the parts go on at its end.
 
 use kvorum_base::ConnId;
+use kvorum_kv::limits::VALUE_BYTES_MAX;
 
 use super::Front;
 use crate::backend::Via;
@@ -12,7 +13,7 @@ use crate::connection::client::Client;
 use crate::connection::profile::Profile;
 use crate::context::Context;
 use crate::event::{Effect, Event, LinkId, PortMode};
-use crate::limits::{LARGE_REQUEST_BYTES, STOP_GRACE_TICKS};
+use crate::limits::STOP_GRACE_TICKS;
 use crate::links;
 use crate::outcome::Rejection;
 use crate::settings::Setting;
@@ -151,7 +152,7 @@ impl Front {
             Ok(())
         });
         let Context { env, router, .. } = &mut self.cx;
-        if reader.partial_bytes() > LARGE_REQUEST_BYTES {
+        if reader.partial_bytes() > VALUE_BYTES_MAX {
             // A large reply must not pass its deadline, nor those behind it, while it arrives.
             env.pause.note_busy();
         }

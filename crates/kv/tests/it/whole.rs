@@ -429,6 +429,9 @@ fn scripts_and_payloads_take_large_values_within_the_working_memory_from_level_5
     assert_eq!(guarded(keyspace, &script, Pace::Long), Err(Limit::Scratch));
     assert_eq!(guarded(keyspace, &restore, Pace::Long), Err(Limit::Scratch));
     keyspace.set_ceiling(None);
+    let publish = words("EVAL redis.call('PUBLISH','c',redis.call('GET',KEYS[1])) 1 a");
+    let too_long = Limit::Fixed("ERR a message has at most 32 MiB".to_owned());
+    assert_eq!(guarded(keyspace, &publish, Pace::Long), Err(too_long));
     assert_eq!(
         guarded(keyspace, &restore, Pace::Inline(1_000_000)),
         Ok("+OK\r\n".to_owned())

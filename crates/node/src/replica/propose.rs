@@ -1,8 +1,9 @@
 //! A primary's proposals: batches of writes, and advances of the clock.
 //!
 //! A batch with a large value goes into the log in parts ([`crate::format::entry`]), a few at a time. As one
-//! entry it would fit no segment of the log, and would keep the entries of all other shards off a slow link or
-//! disk for seconds. Until its last part is proposed, the batch has not happened, and later ones wait behind it.
+//! entry it would fit no segment of the log, and would keep the entries of all other shards off a slow link
+//! or disk for seconds. Until its last part is proposed, the batch has not happened, and later ones wait
+//! behind it.
 
 use kvorum_base::Index;
 use kvorum_front::Front;
@@ -148,7 +149,8 @@ impl Replica {
     }
 
     /// Proposes an empty entry when keys are due to expire. Only the logged clock expires keys, and on an
-    /// idle shard no other entry advances it. Such an entry also frees the parts of a batch that was given up.
+    /// idle shard no other entry advances it. Such an entry also frees the parts of a batch that was given
+    /// up.
     pub(crate) fn propose_clock(&mut self, env: &Env, shared: &Shared) {
         let is_quiet =
             self.requests.batches.is_idle() && self.raft.commit() == self.raft.last_index();

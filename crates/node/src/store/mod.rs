@@ -40,7 +40,7 @@ use crate::config::command_bytes_max;
 use crate::effect::{Discarded, Effect, Level};
 use crate::env::Env;
 use crate::event::Control;
-use crate::limits::{ENTRY_BYTES_TARGET, LOAN_RETRY_TICKS};
+use crate::limits::{ENTRY_BYTES_TARGET, LOAN_RETRY_TICKS, PART_PATIENCE_TICKS, VALUE_BYTES_MAX};
 use crate::log::Durable;
 use crate::long_step::ShardStep;
 use crate::replica::Replica;
@@ -151,6 +151,14 @@ impl Store {
         (self.groups.iter()).any(|group| group.executor.pauses_deadlines(self.env.now_tick))
             || (self.shared.hauling_tick)
                 .is_some_and(|tick| self.env.now_tick < tick + LOAN_RETRY_TICKS)
+    }
+
+    /// Whether a move is bringing a long element, which the event loop stores in one step at its last piece.
+    pub(crate) fn stages_long_element(&self) -> bool {
+        let is_recent = |tick| self.env.now_tick < tick + PART_PATIENCE_TICKS;
+        let mut moves = (self.groups.summaries()).flat_map(|state| state.moves().incoming.values());
+        self.shared.schedule.staged_tick.is_some_and(is_recent)
+            && moves.any(|into| into.partial.len() > VALUE_BYTES_MAX / 2)
     }
 
     pub(crate) fn wall(&mut self, wall: UnixMillis) {

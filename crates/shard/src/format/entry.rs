@@ -31,9 +31,9 @@
 //! bits set for no limit. Every replica has the same ceiling at the same position in the log, so all of them
 //! refuse the same commands for lack of memory, however much their own machines have by then.
 //!
-//! Commands that are too long for one entry are cut into *parts*, wherever the cut falls. The offset says where
-//! a part's bytes stand among the commands. Apply collects the parts, and runs the commands at the last one,
-//! with its index, clock and ceiling ([`join`]).
+//! Commands that are too long for one entry are cut into *parts*, wherever the cut falls. The offset says
+//! where a part's bytes stand among the commands. Apply collects the parts, and runs the commands at the last
+//! one, with its index, clock and ceiling ([`join`]).
 //!
 //! The format has no version of its own: its carriers (log, peer frame) have. A kind that older programs do
 //! not know is proposed only once every node of the cluster knows it; kind 9 is the first of them, and makes

@@ -42,3 +42,19 @@ fn a_value_over_the_limit_is_answered_and_the_connection_goes_on() {
         assert_eq!(ask(&["GET", "k"]), Reply::Bulk(None));
     }
 }
+
+#[test]
+fn a_transaction_with_a_message_over_its_own_limit_is_refused() {
+    let dir = TempDir::new();
+    let nodes = cluster(&dir, 1);
+    let mut client = Client::connect_patient(nodes[0].redis_port(), PATIENCE).expect("connected");
+    let mut ask = |words: &[&str]| client.ask(words).expect("a reply");
+    assert_eq!(ask(&["CONFIG", "SET", SETTING, "64mb"]), ok());
+    ask(&["MULTI"]);
+    ask(&["SET", "k", "v"]);
+    ask(&["PUBLISH", "channel", &"m".repeat(32 << 20)]);
+    assert!(
+        matches!(ask(&["EXEC"]), Reply::Error(text) if text.contains("a message and its channel"))
+    );
+    assert_eq!(ask(&["GET", "k"]), Reply::Bulk(None));
+}

@@ -1,10 +1,10 @@
 //! Admission of a command that is too long for one entry, and so is logged in parts (`replica/propose.rs`).
 //!
-//! Only its long arguments may pass the size of an entry. Bytes are quick to copy, but each of a million short
-//! arguments may be a key, which is locked and looked up.
+//! Only its long arguments may pass the size of an entry. Bytes are quick to copy, but each of a million
+//! short arguments may be a key, which is locked and looked up.
 //!
-//! The front end has checked `proto-max-bulk-len` and its own memory. The other nodes of the group must apply the
-//! command too, and may have less.
+//! The front end has checked `proto-max-bulk-len` and its own memory. The other nodes of the group must apply
+//! the command too, and may have less.
 
 use kvorum_front::{Reason, Rejection, human};
 use kvorum_kv::{OUT_OF_MEMORY, Operation, Rule};
@@ -68,7 +68,17 @@ impl CommandLimits<'_> {
                     human(bytes),
                     human(limit)
                 );
-                return Err(Rejection::new(Reason::TooLarge, text));
+                // After `TooLarge` a front end splits an MSET, which is of use only if every part then fits.
+                let may_split = operation
+                    .args
+                    .iter()
+                    .all(|word| word.len() <= self.bytes_max);
+                let reason = if may_split {
+                    Reason::TooLarge
+                } else {
+                    Reason::Final
+                };
+                return Err(Rejection::new(reason, text));
             }
             if used + bytes > limit && may_add_data(operation) {
                 return Err(Rejection::error(OUT_OF_MEMORY));

@@ -206,8 +206,8 @@ fn coming_level(group: &Replica, env: &Env, peers: &Peers) -> Option<u32> {
     level.map(u32::from).max(ahead)
 }
 
-/// Whether the cluster follows a rule, or is about to. In doubt it does: admission refuses what a shard does not
-/// know yet, while a front end without bursts, for example, would not keep a connection's order.
+/// Whether the cluster follows a rule, or is about to. In doubt it does: admission refuses what a shard does
+/// not know yet, while a front end without bursts, for example, would not keep a connection's order.
 pub(crate) fn is_followed(rule: Rule, groups: &[Replica], env: &Env, peers: &Peers) -> bool {
     let serving = groups.iter().filter(|group| !group.served().is_empty());
     let level = serving.map(|group| group.raft.level()).max();

@@ -436,6 +436,13 @@ impl<'a> Calls<'a> {
                 self.database = parse_database(words.as_args().get(1))?;
                 replies.ok();
             }
+            _ if words.as_args().payload_bytes() > VALUE_BYTES_MAX + KEY_BYTES_MAX
+                && self.keyspace().follows(Rule::LargeValues) =>
+            {
+                // Every other node gets a message as one frame.
+                let refusal = Refusal::new("ERR a message has at most 32 MiB");
+                return Err(refusal.stopping(self.keyspace()).into());
+            }
             _ => {
                 if let Some(reader) = self.reader {
                     reader.stop(Stop::NeedsLog);
