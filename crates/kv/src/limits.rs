@@ -54,6 +54,9 @@ pub(crate) const READ_SET_BYTES_MAX: usize = 128 << 20;
 /// The same for the commands that it sends to other nodes in one round: some ten thousand.
 pub(crate) const FETCHED_BYTES_MAX: usize = 2 << 20;
 
+/// The work with which a speculation goes on after it has lacked a reply, only to find further commands.
+pub(crate) const UNITS_AFTER_MISS_MAX: u64 = 100_000_000;
+
 /// The bytes of the keys that a speculation hands to the log, to be borrowed at once. The shard finds further
 /// keys by trying the script.
 pub(crate) const LEARNT_BYTES_MAX: usize = 256 << 10;

@@ -267,7 +267,7 @@ fn themes(bug: Bug) -> &'static [Theme] {
 /// of a change of members: it is hunted by the walks over `kvorum-raft`, which have nothing else to do. Three
 /// need rare pairs of commands or deadlines on remote keys, and are hunted by the tests of `kvorum-kv`, as is
 /// one that needs a whole move within a replica's lag. The others need rare moments of an upgrade, a
-/// restart, a repair or a sick node, which tests stage.
+/// restart, a repair, a round or a sick node, which tests stage.
 #[cfg(any(debug_assertions, feature = "planted"))]
 fn can_do_harm(bug: &Bug) -> bool {
     !matches!(
@@ -277,6 +277,7 @@ fn can_do_harm(bug: &Bug) -> bool {
             | bugs::TRIAL_OUTLIVES_KEY
             | bugs::FIXED_CLOCK_REVIVES
             | bugs::SPECULATION_IGNORES_OWNER
+            | bugs::VIEWS_UNCOMPARED
             | bugs::RETIRED_SHARD_KEPT
             | bugs::LEVEL_REFUSAL_UNCONFIRMED
             | bugs::LEVEL_IN_LOG_IGNORED

@@ -22,6 +22,7 @@ impl Replicas for Shards {
             applied: Index::ZERO,
             is_primary: true,
             is_away: false,
+            deadline_of_view: None,
         })
     }
 }
@@ -107,16 +108,25 @@ fn a_key_that_has_moved_away_is_a_conflict() {
 
 #[test]
 fn shards_that_disagree_on_a_deadline_are_a_conflict() {
-    let holds = |planted, clocks: [u64; 2]| {
+    let holds = |script, planted, clocks: [u64; 2]| {
         let mut shards = Shards::new(planted);
         for (keyspace, clock) in shards.0.iter_mut().zip(clocks) {
             keyspace.advance_clock(UnixMillis(clock));
+            keyspace.remove_expired(10);
         }
-        shards.confirm(&shards.run(BOTH))
+        shards.confirm(&shards.run(script))
     };
-    assert!(holds(Planted::default(), [900, 1000]) && holds(Planted::default(), [1001, 1100]));
-    assert!(!holds(Planted::default(), [1001, 1000]));
+    for script in [
+        BOTH,
+        "return redis.call('KEYS', '*')",
+        "return redis.call('DBSIZE')",
+    ] {
+        let verdicts = [[900, 1000], [1001, 1100], [1001, 1000]]
+            .map(|clocks| holds(script, Planted::default(), clocks));
+        assert_eq!(verdicts, [true, true, false], "{script}");
+    }
     assert!(holds(
+        BOTH,
         Planted::with(bugs::SPECULATION_IGNORES_DEADLINES),
         [1001, 1000]
     ));

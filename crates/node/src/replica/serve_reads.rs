@@ -97,6 +97,7 @@ impl Replica {
             applied: state.applied(),
             is_primary,
             is_away: self.executor.is_away(),
+            deadline_of_view: None,
         })
     }
 
@@ -270,6 +271,7 @@ fn answer_front_end(
         applied: at.state.applied(),
         is_primary: at.is_primary,
         is_away: false,
+        deadline_of_view: None,
     };
     match args.len() {
         0 => front.confirm(to, current),

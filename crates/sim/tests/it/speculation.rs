@@ -186,6 +186,14 @@ fn reads_take_no_entry_at_nodes_that_lack_replicas() {
         fill(ring).await;
         take_no_entry(ring, READS).await;
         assert!(counters(ring, 1).speculation_fetches > 0);
+        let draws = "EVAL local\tm=redis.call('SRANDMEMBER','s1')\t\
+            for\ti=1,40\tdo\tif\tredis.call('SRANDMEMBER','s1')~=m\tthen\treturn\t1\tend\tend 1";
+        for (node, key) in (1..=5).zip(["a", "b", "c", "d", "e"]) {
+            assert_eq!(
+                ask(&ring.connect(node), &format!("{draws} {key}")).await,
+                "1"
+            );
+        }
         for (lines, expected) in READS_OF_REPLICAS {
             assert_eq!(ask(&ring.connect(1), lines).await, *expected);
         }
@@ -215,6 +223,9 @@ fn a_hot_key_and_a_long_script_take_no_entry() {
             (hot.speculations_confirmed, hot.speculations_given_up),
             (20, 0)
         );
+
+        let draw = "EVAL return(math.random(1e9)) 0";
+        assert_ne!(ask(&reader, draw).await, ask(&reader, draw).await);
 
         assert_eq!(ask(&reader, "MSET a 1 c 2").await, "OK");
         let before = logged(ring).await;

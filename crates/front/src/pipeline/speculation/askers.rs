@@ -30,7 +30,7 @@ use crate::outcome::Outcome;
 use crate::pipeline::queue::{Flight, Member};
 use crate::pipeline::queues::QueueId;
 use crate::pipeline::{Pipelines, shard_of};
-use crate::request::{Call, Cause};
+use crate::request::Call;
 use crate::statistics::Stamp;
 
 /// The script that makes a burst borrow the keys that a speculation has learnt.
@@ -138,6 +138,7 @@ impl Pipelines {
             version: queue.version,
             has_one_shard: false,
             may_move: true,
+            seed: self.speculations.next_seed(cx),
         };
         let flight = (queue.members[0].asked, self.flight_deadline(cx, id));
         self.speculations.begin(Asker::Queue(id), flight, requests);
@@ -157,6 +158,7 @@ impl Pipelines {
                 .version(call.asked.seq),
             has_one_shard: false,
             may_move: false,
+            seed: self.speculations.next_seed(cx),
         };
         let flight = (call.asked, call.deadline_tick);
         self.speculations
@@ -189,6 +191,7 @@ impl Pipelines {
                 .version(call.asked.seq),
             has_one_shard: true,
             may_move: false,
+            seed: self.speculations.next_seed(cx),
         };
         let flight = (call.asked, call.deadline_tick);
         (self.speculations).begin(Asker::ClusterClient(script), flight, requests);
@@ -285,8 +288,7 @@ impl Pipelines {
                     let (spec, args) = &one.requests.all[0];
                     let command = (*spec, args.as_args());
                     let call = Call::new(asked, PortMode::Primary, command, one.deadline_tick);
-                    cx.clients.hold_call(&call, Cause::Group(0));
-                    cx.clients.retries_held = true;
+                    cx.run_again(&call);
                 }
             }
         }

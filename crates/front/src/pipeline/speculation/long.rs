@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use kvorum_base::slot::SLOT_COUNT;
-use kvorum_base::{GroupId, Index, Slot};
+use kvorum_base::{GroupId, Index, Slot, UnixMillis};
 use kvorum_kv::speculation::{Fetched, LocalReads, Replica, Replicas, Requests, Run};
 use kvorum_kv::{Keyspace, Pace};
 
@@ -38,8 +38,8 @@ pub(super) struct LongRuns {
 #[derive(Default, Debug)]
 pub(super) struct Views {
     before: BTreeMap<GroupId, Keyspace>,
-    /// With whether the replica leads.
-    after: BTreeMap<GroupId, (Keyspace, bool)>,
+    /// With whether the replica leads, and its first deadline.
+    after: BTreeMap<GroupId, (Keyspace, bool, Option<UnixMillis>)>,
     ranges: Arc<RangeTable>,
 }
 
@@ -56,7 +56,12 @@ pub struct LongSpeculation {
 
 impl Views {
     pub(super) fn add_current(&mut self, replica: Replica<'_>) {
-        let view = (replica.keyspace.for_summary(true), replica.is_primary);
+        let keyspace = replica.keyspace;
+        let view = (
+            keyspace.for_summary(true),
+            replica.is_primary,
+            keyspace.next_deadline(),
+        );
         self.after.insert(replica.group, view);
     }
 }
@@ -68,14 +73,15 @@ impl Replicas for Views {
 
     fn at(&self, slot: Slot) -> Option<Replica<'_>> {
         let mut views = self.after.iter();
-        let (group, (keyspace, is_primary)) =
-            views.find(|(_, (keyspace, _))| keyspace.served().contains(slot))?;
+        let (group, (keyspace, is_primary, deadline)) =
+            views.find(|(_, (keyspace, ..))| keyspace.served().contains(slot))?;
         Some(Replica {
             group: *group,
             keyspace,
             applied: Index::ZERO,
             is_primary: *is_primary,
             is_away: false,
+            deadline_of_view: *deadline,
         })
     }
 }
@@ -190,5 +196,57 @@ impl Speculations {
 
     pub(crate) fn has_long_runs(&self) -> bool {
         self.long.active.values().any(|is_running| *is_running)
+    }
+}
+
+#[cfg(all(test, any(debug_assertions, feature = "planted")))]
+mod tests {
+    use kvorum_base::slot::slot_of;
+    use kvorum_base::{Planted, SessionId, SlotSet};
+    use kvorum_resp::{ArgsBuf, Replies};
+
+    use super::*;
+
+    /// Whether a long run that reads `a` and `b` in two shards counts, if `written` is set during its round.
+    fn holds(written: &str, planted: Planted) -> bool {
+        let mut views = Views::default();
+        for (group, key) in [(GroupId(1), "a"), (GroupId(2), "b")] {
+            let slot = slot_of(key.as_bytes()).get();
+            let mut state =
+                Keyspace::serving([7; 16], SlotSet::of_runs([(slot, slot)]), SessionId(1));
+            state.raise_level(kvorum_kv::LEVEL_MAX);
+            state.table_mut().set_planted(planted);
+            views.before.insert(group, state.for_summary(true));
+            if state.serves(written.as_bytes()) {
+                let (words, mut logged) = (ArgsBuf::from_iter(["SET", written, "1"]), Vec::new());
+                let spec = kvorum_kv::find(words.as_args()).unwrap();
+                kvorum_kv::resolve(spec, words.as_args(), &mut logged).unwrap();
+                kvorum_kv::apply(&mut state, &logged, &mut Replies::nobody());
+            }
+            views
+                .after
+                .insert(group, (state.for_summary(true), true, None));
+        }
+        let words = ArgsBuf::from_iter(["EVAL", "return redis.call('MGET', 'a', 'b')", "1", "a"]);
+        let mut job = LongSpeculation {
+            number: 1,
+            requests: Requests {
+                all: vec![(kvorum_kv::find(words.as_args()).unwrap(), words)],
+                ..Requests::default()
+            },
+            fetched: Fetched::default(),
+            views,
+            result: None,
+        };
+        job.run();
+        job.result
+            .is_some_and(|(run, holds)| holds && run.replies.len() == 1)
+    }
+
+    #[test]
+    fn a_key_that_changes_during_the_round_is_a_conflict() {
+        assert!(holds("{b}other", Planted::default()));
+        assert!(!holds("b", Planted::default()));
+        assert!(holds("b", Planted::with(bugs::VIEWS_UNCOMPARED)));
     }
 }

@@ -48,6 +48,7 @@ mod writers;
 
 use std::collections::{BTreeMap, VecDeque};
 
+use kvorum_base::crc::crc32c;
 use kvorum_base::slot::slot_of;
 use kvorum_base::{GroupId, Index, Slot};
 use kvorum_kv::burst::{Answers, Builder, READS, TRIED};
@@ -101,6 +102,7 @@ struct Round {
     /// The reads of each burst, and the replies so far.
     fetches: Vec<Vec<Fetch>>,
     fetched: Fetched,
+    fetched_bytes: usize,
     /// The round comes before a long run.
     views: Option<Views>,
 }
@@ -155,6 +157,12 @@ impl Speculations {
         };
         self.all.insert(self.last_number, Box::new(speculation));
         self.due.push_back(self.last_number);
+    }
+
+    /// Differs between the speculations of this process, and from those of other processes.
+    fn next_seed(&self, cx: &Context) -> u64 {
+        let process = u64::from(crc32c(cx.env.config.run_id.as_bytes()));
+        (process << 32 ^ cx.env.wall.get() << 16).wrapping_add(self.last_number)
     }
 
     /// Whether this turn has time for a run that is due.
@@ -281,6 +289,7 @@ impl Speculations {
             else {
                 return self.end(number, Err(failure));
             };
+            one.round.fetched_bytes += reply.len();
             (one.bytes, self.bytes) = (one.bytes + reply.len(), self.bytes + reply.len());
         }
         self.count_answer(cx, number);
@@ -300,6 +309,7 @@ impl Speculations {
         let mut agrees = round.fetched.agrees_with(&one.fetched);
         agrees |= cx.env.config.planted.has(bugs::FETCHES_UNCHECKED);
         one.fetched = round.fetched;
+        self.bytes -= std::mem::replace(&mut one.bytes, round.fetched_bytes) - round.fetched_bytes;
         match round.run {
             Some(run) if agrees && !round.has_conflict => self.end(number, Ok(run.replies)),
             Some(run) => self.meet_conflict(cx, number, &run),

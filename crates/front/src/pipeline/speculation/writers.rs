@@ -7,7 +7,8 @@
 use std::collections::BTreeMap;
 
 use kvorum_base::crc::crc32c;
-use kvorum_kv::{Keys, Spec, keys_of, without_rights};
+use kvorum_kv::command::table;
+use kvorum_kv::{Keys, Spec, Transaction, keys_of, without_rights};
 use kvorum_resp::Args;
 
 use crate::limits::{WRITER_SKIPS_MAX, WRITERS_MAX};
@@ -15,8 +16,8 @@ use crate::limits::{WRITER_SKIPS_MAX, WRITERS_MAX};
 /// The number of strikes from which on a script is skipped.
 const STRIKES_TO_SKIP: u8 = 3;
 
-/// Stands for a script, a function, or the transactions with one first key. Two may have the same, which
-/// costs only time.
+/// Stands for a script or a function; for a transaction without one, for its first key. Two may have the
+/// same, which costs only time.
 pub(super) type Fingerprint = u32;
 
 #[derive(Clone, Copy, Default, Debug)]
@@ -32,9 +33,17 @@ pub(super) struct Writers {
 }
 
 pub(super) fn fingerprint(spec: &Spec, args: Args<'_>) -> Fingerprint {
-    crc32c(match spec.keys {
-        Keys::Transaction => keys_of(spec, args).next().unwrap_or_default(),
-        _ => without_rights(args.get(1)),
+    let is_script =
+        |words: &Args<'_>| table::of_request(*words).is_some_and(|one| one.script.is_some());
+    let script = match spec.keys {
+        Keys::Transaction => {
+            (Transaction::parse(args).ok()).and_then(|all| all.commands().find(is_script))
+        }
+        _ => Some(args),
+    };
+    crc32c(match script {
+        Some(words) => without_rights(words.get(1)),
+        None => keys_of(spec, args).next().unwrap_or_default(),
     })
 }
 

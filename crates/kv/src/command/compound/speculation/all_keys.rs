@@ -4,7 +4,7 @@
 //! that it covers, and those are mostly in one shard.
 
 use kvorum_base::Slot;
-use kvorum_base::name::parts_of;
+use kvorum_base::name::{name_of, parts_of};
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_keyspace::Position;
 use kvorum_keyspace::loans::Wants;
@@ -30,6 +30,7 @@ pub(super) fn read(
         reader.give_up(replies);
     } else if let Some(only) = reader.replica_at(Slot(0)).filter(has_all) {
         reader.note_slots(only, ALL_SLOTS);
+        reader.note_deadlines(only, None);
         reader.run_in(only.keyspace, |keyspace| match job {
             AllKeys::List => listing::keys_at_once(keyspace, args, replies),
             _ => read_contained(spec, args, keyspace, replies),
@@ -59,6 +60,7 @@ fn read_shards(
         AllKeys::Count => {
             let mut count = 0;
             let replicas = each_shard(reader, 0, |replica| {
+                reader.note_deadlines(replica, None);
                 count += (replica.keyspace).len_of(database(args), replica.keyspace.served());
                 Some(END)
             })?;
@@ -73,7 +75,7 @@ fn read_shards(
         }
         AllKeys::Random => {
             let keys = list(reader, whole(database(args), LISTED_PAGE_KEYS, b"*"))?.keys;
-            let drawn = reader.blank().chance(Slot(0)).index(keys.len().max(1));
+            let drawn = (reader.draw() % keys.len().max(1) as u64) as usize;
             replies.bulk_or_null(keys.get(drawn).map(|(_, key, _)| *key));
         }
         _ => match scan::Request::parse(args.skip(1)) {
@@ -120,33 +122,40 @@ fn list<'a>(reader: &Reader<'a>, listing: Listing<'_>) -> Option<Page<'a>> {
         keys: Vec::new(),
         next: END,
     };
-    let replicas = each_shard(reader, listing.from, |Replica { keyspace, .. }| {
-        // The cursors of an ordered database do not follow the slots.
-        if keyspace.ranges().is_ordered(listing.database) {
-            return None;
-        }
-        if keyspace.len_of(listing.database, keyspace.served()) == 0 {
-            return Some(page.next);
-        }
-        // The listing cannot be interrupted, and each byte of a key may meet each of the pattern.
-        let steps = listing.pattern.len().saturating_sub(1) as u64;
-        let units = (keyspace.logical_bytes().saturating_mul(steps))
-            .saturating_add(keyspace.table().stored_len() * 3 * ELEMENT_UNITS);
-        if !reader.blank().has_time_for(units.min(LISTING_UNITS_MAX)) {
-            return None;
-        }
-        reader.run_in(keyspace, |_| {
-            let own = listing.here(keyspace, &Wants::default());
-            page.keys.extend(own.keys);
-            page.next = page.next.min(own.next);
-        });
-        page.keys.sort();
-        if let Some((cursor, ..)) = page.keys.get(listing.most as usize) {
-            page.next = page.next.min((listing.from + 1).max(*cursor));
-        }
-        page.keys.retain(|(cursor, ..)| *cursor < page.next);
-        Some(page.next)
-    })?;
+    let replicas = each_shard(
+        reader,
+        listing.from,
+        |replica @ Replica { keyspace, .. }| {
+            // The cursors of an ordered database do not follow the slots.
+            if keyspace.ranges().is_ordered(listing.database) {
+                return None;
+            }
+            if keyspace.len_of(listing.database, keyspace.served()) == 0 {
+                return Some(page.next);
+            }
+            // The listing cannot be interrupted, and each byte of a key may meet each of the pattern.
+            let steps = listing.pattern.len().saturating_sub(1) as u64;
+            let units = (keyspace.logical_bytes().saturating_mul(steps))
+                .saturating_add(keyspace.table().stored_len() * 3 * ELEMENT_UNITS);
+            if !reader.blank().has_time_for(units.min(LISTING_UNITS_MAX)) {
+                return None;
+            }
+            reader.run_in(keyspace, |_| {
+                let own = listing.here(keyspace, &Wants::default());
+                let names = (own.keys.iter()).map(|(_, key, _)| name_of(listing.database, key));
+                reader.note_deadlines(replica, Some(&names.collect()));
+                keyspace.meter().on_places(own.keys.len() as u64);
+                page.keys.extend(own.keys);
+                page.next = page.next.min(own.next);
+            });
+            page.keys.sort();
+            if let Some((cursor, ..)) = page.keys.get(listing.most as usize) {
+                page.next = page.next.min((listing.from + 1).max(*cursor));
+            }
+            page.keys.retain(|(cursor, ..)| *cursor < page.next);
+            Some(page.next)
+        },
+    )?;
     let slot_of = |cursor| Position::of_cursor(cursor).slot().get().min(ALL_SLOTS.1);
     for replica in replicas {
         reader.note_slots(replica, (slot_of(listing.from), slot_of(page.next)));

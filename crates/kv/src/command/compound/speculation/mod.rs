@@ -14,7 +14,7 @@ mod reader;
 
 use std::collections::BTreeSet;
 
-use kvorum_base::{GroupId, Index, Slot};
+use kvorum_base::{GroupId, Index, Slot, UnixMillis};
 use kvorum_keyspace::{Pace, Rule, TakenBack, Terms};
 use kvorum_resp::answer::Elements;
 use kvorum_resp::{Args, ArgsBuf, OutBuf, Replies, Version, replay};
@@ -52,6 +52,8 @@ pub struct Replica<'a> {
     pub is_primary: bool,
     /// Another thread has its keys.
     pub is_away: bool,
+    /// If the state is a view, which has no index of deadlines: the first one.
+    pub deadline_of_view: Option<UnixMillis>,
 }
 
 /// The replicas that a run may read.
@@ -74,6 +76,8 @@ pub struct Requests {
     pub has_one_shard: bool,
     /// They may still be sent to the primary of the first key.
     pub may_move: bool,
+    /// Sets their random numbers apart from those of all other requests.
+    pub seed: u64,
 }
 
 /// Why a run has no reply to a request.

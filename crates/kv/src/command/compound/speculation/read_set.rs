@@ -242,10 +242,26 @@ impl Times {
         }
     }
 
+    /// The same with the first deadline of any key, also one that has passed and is still counted.
+    pub(super) fn of_all_keys(replica: Replica<'_>) -> Self {
+        let (keyspace, none) = (replica.keyspace, Self::of(replica.keyspace, []));
+        let deadline = replica
+            .deadline_of_view
+            .or_else(|| keyspace.next_deadline());
+        Self {
+            deadline: deadline.unwrap_or(none.deadline),
+            ..none
+        }
+    }
+
+    pub(super) fn add_deadline(&mut self, other: Self) {
+        self.deadline = self.deadline.min(other.deadline);
+    }
+
     pub(super) fn add(&mut self, other: Self) {
         self.logged = self.logged.max(other.logged);
         self.estimated = self.estimated.max(other.estimated);
-        self.deadline = self.deadline.min(other.deadline);
+        self.add_deadline(other);
     }
 
     pub(crate) fn put(self, out: &mut Vec<u8>) {

@@ -17,7 +17,7 @@ use crate::bugs;
 use crate::command::compound::burst::Role;
 use crate::command::reach::finds_keys;
 use crate::command::{cost, keys_of, read_contained};
-use crate::limits::{FETCHED_BYTES_MAX, READ_SET_BYTES_MAX};
+use crate::limits::{FETCHED_BYTES_MAX, PLACE_UNITS, READ_SET_BYTES_MAX, UNITS_AFTER_MISS_MAX};
 use crate::spec::{Group, Keys, Merge, Script, Spec, Split};
 use crate::state::Keyspace;
 
@@ -38,6 +38,9 @@ pub(crate) struct Reader<'a> {
     /// Whether the running script was sent as one that may write.
     may_write: Cell<bool>,
     calls_function: Cell<bool>,
+    /// The reading of the meter at the first miss.
+    missed_at: Cell<Option<u64>>,
+    draws: Cell<u64>,
     noted_bytes: Cell<usize>,
     fetched_bytes: Cell<usize>,
 }
@@ -61,6 +64,8 @@ impl<'a> Reader<'a> {
             stop: Cell::default(),
             may_write: Cell::default(),
             calls_function: Cell::default(),
+            missed_at: Cell::default(),
+            draws: Cell::default(),
             noted_bytes: Cell::default(),
             fetched_bytes: Cell::default(),
         }
@@ -130,7 +135,7 @@ impl<'a> Reader<'a> {
         version: Version,
         replies: &mut Replies<'_>,
     ) {
-        if !self.blank.affords(0) {
+        if !self.may_begin(args) {
             return cost::void(replies);
         }
         let mut names = keys_of(spec, args);
@@ -181,10 +186,9 @@ impl<'a> Reader<'a> {
                 self.stop(Stop::NeedsPrimary);
                 cost::void(replies);
             }
-            _ if Role::of(spec, args) != Some(Role::Read) || self.requests.has_one_shard => {
-                self.give_up(replies);
-            }
+            _ if !self.may_fetch(spec, args) => self.give_up(replies),
             _ => {
+                (self.missed_at).update(|at| at.or(Some(self.blank.meter().certain())));
                 self.reads.borrow_mut().misses += 1;
                 self.note_fetch(Fetch::new(version, args));
                 read_contained(spec, args, self.blank, replies);
@@ -237,6 +241,41 @@ impl<'a> Reader<'a> {
     fn is_better_at_primary(&self, name: &[u8]) -> bool {
         let (home, _) = self.home;
         self.requests.may_move && !home.is_primary && home.keyspace.serves(name)
+    }
+
+    /// A fetched reply stands for each call with the same words, and serves only if the next run has them
+    /// too. Words that follow from TIME may differ in each run.
+    fn may_fetch(&self, spec: &Spec, args: Args<'_>) -> bool {
+        Role::of(spec, args) == Some(Role::Read)
+            && !self.requests.has_one_shard
+            && !matches!(spec.name, "srandmember" | "hrandfield" | "zrandmember")
+            && (self.fetched.is_empty() || self.reads.borrow().told.is_none())
+    }
+
+    /// Whether the run goes on with a command. After a miss it may never end by itself.
+    fn may_begin(&self, args: Args<'_>) -> bool {
+        let now = self.blank.meter().certain();
+        if (self.missed_at.get()).is_some_and(|at| now - at > UNITS_AFTER_MISS_MAX) {
+            self.stop(Stop::NeedsLog);
+        }
+        // Each word may be a key, whose version and deadline are looked up.
+        self.blank.affords(0) && self.blank.has_time_for(args.len() as u64 * 2 * PLACE_UNITS)
+    }
+
+    /// A random number. Each run of the same requests draws the same ones.
+    pub(crate) fn draw(&self) -> u64 {
+        self.draws.update(|draws| draws + 1);
+        let seed = [self.requests.seed, self.draws.get()].map(u64::to_le_bytes);
+        self.blank.locator().draw(seed.as_flattened())
+    }
+
+    /// Notes the deadlines of keys that a replica has listed; with `None`, of all its keys.
+    pub(super) fn note_deadlines(&self, replica: Replica<'_>, names: Option<&ArgsBuf>) {
+        let times = match names {
+            Some(names) => Times::of(replica.keyspace, names.as_args().iter()),
+            None => Times::of_all_keys(replica),
+        };
+        self.reads.borrow_mut().times.add_deadline(times);
     }
 
     fn replay(&self, fetch: &Fetch, replies: &mut Replies<'_>) -> bool {

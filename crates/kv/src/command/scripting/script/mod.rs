@@ -249,7 +249,8 @@ pub(crate) fn run(mut access: Access<'_>, asked: &Asked<'_>, replies: &mut Repli
         Access::Everything(keyspace) => keyspace.chance_of_script(slot),
         Access::Reads(keyspace) => keyspace.chance(slot),
     };
-    let limits = limits(access.keyspace(), seed.next_u64());
+    let seed = asked.reader.map_or_else(|| seed.next_u64(), Reader::draw);
+    let limits = limits(access.keyspace(), seed);
     let only_reads = asked.function.map_or(kept.only_reads, Function::only_reads);
     let mut calls = Calls::new(access, asked, only_reads, slot);
     let (reply, spent) = execute(machine, (&kept.script, asked), limits, &mut calls);
