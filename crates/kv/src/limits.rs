@@ -186,9 +186,9 @@ pub(crate) const POLL_UNLOGGED_MS_MAX: u64 = 60_000;
 /// else is served meanwhile. Nothing is refused, since a client asks again for the rest.
 pub(crate) const STREAM_ENTRIES_AT_ONCE: u64 = 10_000;
 
-/// The released entries of a group for which blocked clients are woken at a time: each takes a search. The
-/// next ones follow when these are claimed.
-pub(crate) const RELEASED_WAKES_MAX: usize = 16;
+/// The last released entries of a group, for which blocked clients are woken: each takes a search. More
+/// clients follow as long as these are not claimed.
+pub(crate) const RELEASED_WAKES_MAX: u64 = 16;
 
 /// The most bytes of stream entries for one request, the last entry in full: a session keeps no longer reply.
 pub(crate) const STREAM_BYTES_AT_ONCE: u64 = VALUE_BYTES_MAX as u64;

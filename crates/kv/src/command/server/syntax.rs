@@ -186,7 +186,8 @@ mod tests {
         let inner = Vec::from_iter(argument.arguments.iter().map(fewest_words));
         let own = match argument.kind {
             "block" => inner.iter().sum(),
-            "oneof" => *inner.iter().min().expect("choices"),
+            // Redis marks the choices of CLIENT KILL as optional, although it needs one.
+            "oneof" => inner.into_iter().min().expect("choices").max(1),
             "pure-token" => 0,
             "string" | "integer" | "double" | "unix-time" | "pattern" | "key" => 1,
             _ => panic!("an unknown type: {argument:?}"),

@@ -301,8 +301,10 @@ pub(super) fn longest_idle<'a>(
         .filter(|(_, pending)| !pending.is_released() && pending.is_idle_for(idle_ms, now_ms))
         .map(|(id, pending)| Reverse((pending.delivered_ms, id)))
         .collect();
-    // A client that was woken for a released entry must find it.
-    let released = (stream.released(group, 0)).take(RELEASED_WAKES_MAX.max(looks as usize));
+    // A client that was woken for one of the last released entries must find it.
+    let older = (stream.released_len(group)).saturating_sub(RELEASED_WAKES_MAX);
+    let first = stream.released(group, 0).take(looks.min(older) as usize);
+    let released = first.chain(stream.released(group, older));
     let idle = std::iter::from_fn(move || idle.pop()).map(|Reverse((_, id))| id);
     released
         .map(|(id, _)| id)

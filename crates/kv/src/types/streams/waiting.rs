@@ -78,8 +78,14 @@ pub(crate) fn unread(keyspace: &KeyAccess, key: &[u8], group: &[u8]) -> u64 {
 /// The supply for [`Demand::ClaimableBy`].
 pub(crate) fn claimable(keyspace: &KeyAccess, key: &[u8], group: &[u8]) -> u64 {
     let released = stream_at(keyspace, key).and_then(|stream| {
-        let first = (stream.released(stream.group(group)?.number, 0)).take(RELEASED_WAKES_MAX);
-        Some(first.filter(|(id, _)| stream.place(*id).is_some()).count())
+        let group = stream.group(group)?.number;
+        // The oldest ones may be trimmed, and then stay for ever.
+        let older = (stream.released_len(group)).saturating_sub(RELEASED_WAKES_MAX);
+        Some(
+            (stream.released(group, older))
+                .filter(|(id, _)| stream.place(*id).is_some())
+                .count(),
+        )
     });
     unread(keyspace, key, group).saturating_add(released.unwrap_or(0) as u64)
 }

@@ -13,7 +13,8 @@ use kvorum_front::{
 };
 use kvorum_kv::spec::Traits;
 use kvorum_kv::{
-    LOOK, Operation, REFUSAL, Rule, Spec, keys_of_encoded, meets_all_locks, names_all_keys,
+    LEVEL_MAX, LOOK, Operation, REFUSAL, Rule, Spec, keys_of_encoded, meets_all_locks,
+    names_all_keys,
 };
 use kvorum_resp::ArgsBuf;
 use kvorum_shard::Summary;
@@ -114,6 +115,11 @@ fn way_of_burst(
     let is_here = !has_moved && burst.names().all(|name| state.serves(name));
     if !burst.is_write() {
         return if is_here { Ok(Way::Plain) } else { dissolved };
+    }
+    // An older program could not apply such a member. Alone, it is kept out of the log.
+    let level = state.level();
+    if level < LEVEL_MAX && burst.has_member(&|member| !member.is_known_at(level)) {
+        return dissolved;
     }
     let is_held_back = |name| group.moves.holds_back(state.slot_of(name), now_tick);
     if !group.moves.is_idle() && burst.names().any(is_held_back) {
