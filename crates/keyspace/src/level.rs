@@ -80,7 +80,8 @@ pub enum Rule {
     DataInKeys,
     /// A write may carry a value of up to `proto-max-bulk-len`.
     LargeValues,
-    /// The definition of a search index may have a FILTER.
+    /// The definition of a search index may have a FILTER. Also, the steps of a search read a JSON path as
+    /// numbers, which changes their results and adds a kind of value to a shard's reply.
     IndexFilters,
 }
 

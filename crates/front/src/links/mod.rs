@@ -159,7 +159,7 @@ fn push_bursts(cx: &mut Context, conn: ConnId) {
 fn push_large_values(cx: &mut Context, conn: ConnId) {
     let are_taken = i64::from(!cx.env.lacks_large_values);
     (cx.clients).push_on_link(conn, wire::LARGE_VALUES, |replies| {
-        replies.integer(are_taken)
+        replies.integer(are_taken);
     });
 }
 

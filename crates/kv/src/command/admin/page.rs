@@ -245,7 +245,7 @@ fn put_part(out: &mut Vec<u8>, part: Part<'_>) {
         Part::Retention(seconds, requests) => put(RETENTION, &[seconds, requests], &[]),
         Part::Request(producer, name, id) => put(REQUEST, &[id.0, id.1], &[producer, name]),
         Part::RequestCounters(added, duplicates) => {
-            put(REQUEST_COUNTERS, &[added, duplicates], &[])
+            put(REQUEST_COUNTERS, &[added, duplicates], &[]);
         }
         Part::Foreign(_) | Part::TooLarge => {
             unreachable!("no value has {part:?}")

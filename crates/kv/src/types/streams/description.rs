@@ -192,7 +192,7 @@ fn load(_: &KeyAccess, source: Source<'_>) -> Option<Vec<u8>> {
                 None => stream.released(own(id), times)?,
             },
             Part::Retention(seconds, requests) => {
-                stream.retention(Retention { seconds, requests })?
+                stream.retention(Retention { seconds, requests })?;
             }
             Part::Request(producer, name, id) => {
                 let id = own(id);

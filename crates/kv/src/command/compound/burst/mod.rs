@@ -107,7 +107,7 @@ impl Role {
             (Keys::None | Keys::Wrapped { .. } | Keys::Burst, _) => None,
             (Keys::Transaction, _) => Self::of_transaction(&Transaction::parse(args).ok()?),
             _ if Fence::guards(spec) || asks_for_usage(spec) => None,
-            // Admission checks the level that such data needs only for a request of its own.
+            // A node of an earlier release would take such a member for a broken one.
             _ if has_overlong_data(spec, args) => None,
             _ if finds_keys(spec) => {
                 (args.get(1).len() <= SCRIPT_TEXT_BYTES_MAX).then_some(Self::Finding)

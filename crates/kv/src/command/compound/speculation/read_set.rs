@@ -137,7 +137,7 @@ impl ReadSet {
 
 impl LocalReads {
     pub(super) fn note_key(&mut self, keyspace: &Keyspace, name: &[u8]) {
-        if !(keyspace.has_planted(bugs::MISSING_KEY_UNNOTED) && !keyspace.is_stored(name)) {
+        if !keyspace.has_planted(bugs::MISSING_KEY_UNNOTED) || keyspace.is_stored(name) {
             self.names.push(name);
             self.versions.push(keyspace.version_of(name));
         }

@@ -406,7 +406,7 @@ impl<'a> Reader<'a> {
             }
         }
         self.run_in(&copies, |copies| {
-            read_contained(spec, args, copies, replies)
+            read_contained(spec, args, copies, replies);
         });
     }
 }

@@ -139,7 +139,7 @@ impl Request {
         self.wants.keys.keys().map(|name| &name[..])
     }
 
-    /// Whether the request wants or declares such a key. It does not want a script's keys that look like data.
+    /// Whether it wants or declares such a key. Its wants lack a script's keys that look like data.
     fn may_use(&self, is_such: impl Fn(&[u8]) -> bool) -> bool {
         self.names().any(&is_such)
             || self.finds_keys && Command::decode(&self.command).keys().any(&is_such)
