@@ -19,6 +19,9 @@ pub(crate) const PARTS_IN_FLIGHT: usize = 4;
 /// Deadlines pause while the parts of a long entry are applied, unless none has come for so many ticks.
 pub(crate) const PART_PATIENCE_TICKS: u64 = 200;
 
+/// Ticks for which a move waits until the other nodes have heard that it may stall its source.
+pub(crate) const STALL_NOTICE_TICKS: u64 = 5;
+
 /// The copies of a command in parts that a replica holds while it applies it. Such a command is refused
 /// unless they fit the memory limit of every node of its group.
 pub(crate) const LARGE_WRITE_COPIES: u64 = 3;

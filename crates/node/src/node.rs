@@ -105,7 +105,7 @@ impl Node {
                 if store.is_busy() || front.has_long_speculations() {
                     front.note_busy();
                 }
-                if store.stages_long_element() {
+                if store.moves_long_element() {
                     front.expect_stall();
                 }
                 front.step(front::Event::Tick, store);

@@ -153,12 +153,13 @@ impl Store {
                 .is_some_and(|tick| self.env.now_tick < tick + LOAN_RETRY_TICKS)
     }
 
-    /// Whether a move is bringing a long element, which the event loop stores in one step at its last piece.
-    pub(crate) fn stages_long_element(&self) -> bool {
+    /// Whether a move has a long element, which the event loop encodes or stores in one step.
+    pub(crate) fn moves_long_element(&self) -> bool {
         let is_recent = |tick| self.env.now_tick < tick + PART_PATIENCE_TICKS;
         let mut moves = (self.groups.summaries()).flat_map(|state| state.moves().incoming.values());
         self.shared.schedule.staged_tick.is_some_and(is_recent)
             && moves.any(|into| into.partial.len() > VALUE_BYTES_MAX / 2)
+            || (self.groups.iter()).any(|group| group.moves.may_stall(self.env.now_tick))
     }
 
     pub(crate) fn wall(&mut self, wall: UnixMillis) {

@@ -140,7 +140,7 @@ fn soak_values_of_128_mib_cause_no_election_and_are_moved_and_restored() {
     let after = move_and_restore(&dir, &nodes, (&STRING_AND_FIELD, &value), |dir| {
         one_node(dir, 2)
     });
-    // The source of a move copies a field unannounced, which a busy machine stretches beyond the timeout.
+    // A read or a backup copies a field unannounced, which a busy machine stretches beyond the timeout.
     println!(
         "the move and the backup raised the terms by {}",
         after - before

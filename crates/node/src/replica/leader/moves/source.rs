@@ -24,7 +24,8 @@ use crate::format::delta::put_change;
 use crate::format::moves::{MoveEntry, MoveNote, Piece, Progress, StreamSummary, put_piece};
 use crate::limits::{
     MOVE_ASK_TICKS, MOVE_HEARD_TICKS, MOVE_PASSES_FREE, MOVE_PIECE_BYTES, MOVE_RETRY_TICKS,
-    MOVE_SEAL_BYTES, MOVE_SEAL_TICKS, MOVE_SHRINKING, MOVE_WINDOW,
+    MOVE_SEAL_BYTES, MOVE_SEAL_TICKS, MOVE_SHRINKING, MOVE_WINDOW, PART_PATIENCE_TICKS,
+    STALL_NOTICE_TICKS, VALUE_BYTES_MAX,
 };
 use crate::moves::Moving;
 use crate::replica::executor::Executor;
@@ -68,6 +69,8 @@ pub(crate) struct OutgoingStream {
     progress_tick: u64,
     asked_tick: u64,
     sealed_tick: Option<u64>,
+    /// The slots may hold a long element, which the event loop encodes in one step.
+    may_stall: bool,
 }
 
 impl OutgoingStream {
@@ -234,6 +237,14 @@ impl MoveDriver {
         }
     }
 
+    /// Whether a stream may stall this node. An election would restart it, and so lead to the same stall.
+    pub(crate) fn may_stall(&self, now_tick: u64) -> bool {
+        self.sources.values().any(|source| {
+            source.may_stall
+                && now_tick < source.heard_tick.max(source.since_tick) + PART_PATIENCE_TICKS
+        })
+    }
+
     /// The progress of the outgoing moves.
     pub(crate) fn status(&self, executor: &Executor, env: &Env) -> Vec<MoveStatus> {
         let (now_tick, tick_ms) = (env.now_tick, env.config.tick_ms);
@@ -323,8 +334,17 @@ impl Mover<'_> {
     fn stream(&mut self, id: MoveId, out: &Outgoing, source: &mut OutgoingStream, node: NodeId) {
         let (shard, _) = self.executor.here().expect("moves wait for the shard");
         let keyspace = shard.keyspace_mut();
-        let sizes = keyspace.memory_by_slot(&out.slots).map(|(_, bytes)| bytes);
-        let (room, level) = (sizes.sum(), keyspace.level());
+        let (mut room, level) = (0, keyspace.level());
+        for (slot, bytes) in keyspace.memory_by_slot(&out.slots) {
+            room += bytes;
+            // Nothing counts long elements. Among many keys, only a restarted stream hints at one.
+            source.may_stall |= bytes > VALUE_BYTES_MAX as u64
+                && (out.attempt > 1
+                    || bytes / keyspace.table().slot_len(slot).max(1) > VALUE_BYTES_MAX as u64 / 8);
+        }
+        if source.may_stall && self.env.now_tick < source.since_tick + STALL_NOTICE_TICKS {
+            return;
+        }
         if level != source.level {
             (source.level, source.level_from) = (level, source.next);
         }
