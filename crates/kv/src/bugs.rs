@@ -40,6 +40,18 @@ kvorum_base::bugs! {
     APPLY_EXHAUSTS_MEMORY = "apply-exhausts-memory",
 }
 
+/// See [`READ_PANICS`].
+#[inline]
+pub(crate) fn maybe_panic_in_read(
+    keyspace: &kvorum_keyspace::KeyAccess,
+    args: kvorum_resp::Args<'_>,
+) {
+    assert!(
+        !keyspace.has_planted(READ_PANICS) || !args.iter().any(|word| word.ends_with(b"poison")),
+        "a planted panic"
+    );
+}
+
 /// See [`APPLY_PANICS`] and [`APPLY_EXHAUSTS_MEMORY`].
 #[inline]
 pub(crate) fn maybe_die(keyspace: &kvorum_keyspace::KeyAccess, args: kvorum_resp::Args<'_>) {

@@ -250,11 +250,7 @@ fn prepare(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> bool {
 pub fn read_contained(spec: &Spec, args: Args<'_>, keyspace: &Keyspace, replies: &mut Replies<'_>) {
     if !replies.contained(|replies| {
         read(spec, args, keyspace, replies);
-        assert!(
-            !keyspace.has_planted(crate::bugs::READ_PANICS)
-                || !args.iter().any(|word| word.ends_with(b"poison")),
-            "a planted panic"
-        );
+        crate::bugs::maybe_panic_in_read(keyspace, args);
     }) {
         keyspace.derived().abandon_script();
     }

@@ -121,12 +121,14 @@ fn what_is_too_long_is_refused_and_the_rest_comes_over() {
          redis.call('SET', 'longer', string.rep('x', 70 * 1024 * 1024))
          redis.call('SET', string.rep('k', 70000), 'a long key')",
     );
+    let mut target = connect(stage.router.port);
+    let limit = ["SET", "proto-max-bulk-len", "32mb"];
+    cmd("CONFIG").arg(&limit).exec(&mut target).expect("set");
     let said = stage.is_refused(&[]);
     assert!(said.contains("4 keys were refused"), "{said}");
     let mut wanted = contents(&mut redis);
     wanted.retain(|key, _| !key.ends_with(b"long") && key != b"longer" && key.len() < 100);
     assert_eq!(wanted.len(), 6);
-    let mut target = connect(stage.router.port);
     assert_same(&wanted, &contents(&mut target));
     let left: u64 = cmd("DBSIZE").query(&mut target).expect("a count");
     assert_eq!(left, 6, "nothing unfinished is left");

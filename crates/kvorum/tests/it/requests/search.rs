@@ -78,7 +78,7 @@ fn every_port_answers_for_all_shards_and_knows_each_change_at_once() {
              FT.ALTER store SCHEMA ADD tag TAG words TEXT -> OK
              KVORUM.VERIFY store w7x3 RETURN 1 tag -> [1 item:7 [tag 1]]
              FT.AGGREGATE shop @tag:{2} GROUPBY 0 REDUCE COUNT 0 AS all -> [all 1000]
-             FT.AGGREGATE shop %aaaaaaaaaa%|%bbbbbbbbbb%|%cccccccccc%|%dddddddddd% TIMEOUT 1 -> Timeout limit
+             FT.AGGREGATE shop *w1*|*w2*|*x1*|*x2* ADDSCORES TIMEOUT 1 -> Timeout limit
              FT.INFO store -> num_docs 3000
              FT.DEL shop item:5 -> 1
              FT.SEARCH shop w5x1 -> [0]

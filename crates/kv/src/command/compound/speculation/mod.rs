@@ -170,7 +170,10 @@ impl Requests {
         for (spec, args) in &self.all {
             let mut out = OutBuf::new();
             let result = blank.look(terms, || {
-                let run = |replies: &mut Replies<'_>| reader.answer(spec, args.as_args(), replies);
+                let run = |replies: &mut Replies<'_>| {
+                    reader.answer(spec, args.as_args(), replies);
+                    crate::bugs::maybe_panic_in_read(home.keyspace, args.as_args());
+                };
                 if !Replies::client(&mut out, self.version).contained(run) {
                     blank.derived().abandon_script();
                 }
