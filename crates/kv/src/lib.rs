@@ -69,7 +69,6 @@ pub use command::naming::named;
 pub use command::operation::Operation;
 pub use command::reach::{REFUSAL, finds_keys, is_about_all, meets_all_locks, names_all_keys};
 pub use command::rights::carried::without_rights;
-pub use command::scripting::data::with_declared_keys;
 pub use command::scripting::script::{REDIS_VERSION, check_script, digest};
 pub use command::search;
 pub use command::{

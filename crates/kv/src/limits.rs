@@ -208,9 +208,6 @@ pub(crate) const SMALL_PAYLOAD_BYTES_MAX: usize = VALUE_BYTES_MAX / 128;
 /// The copies of a large value that DUMP or RESTORE holds in its working memory.
 pub(crate) const PAYLOAD_COPIES: u64 = 3;
 
-/// A longer word in a script's KEYS is probably data. It is borrowed only once the script uses it as a key.
-pub(crate) const LIKELY_KEY_BYTES_MAX: usize = 1024;
-
 /// How many matching keys one shard lists for a transaction or script that runs in another. All shards stand
 /// still meanwhile. Beyond it KEYS is refused with a text that names SCAN, and SCAN asks again.
 pub(crate) const LISTED_KEYS_MAX: u64 = 100_000;

@@ -69,13 +69,13 @@ fn total(nodes: &[Node], name: &str) -> u64 {
 }
 
 #[test]
-fn keys_may_hold_any_data_which_costs_no_loan() {
+fn keys_may_hold_any_data_and_overlong_data_costs_no_loan() {
     let dir = TempDir::new();
     let (nodes, _routers, ports) = cluster(&dir);
     orders(&nodes, &["together", "off"]);
     let numbers = Vec::from_iter((0..1000).map(|number| number.to_string()));
     let long = Vec::from_iter(numbers[..10].iter().map(|number| number.repeat(5000)));
-    let huge = "h".repeat(2 << 20);
+    let overlong = Vec::from_iter(numbers[..10].iter().map(|number| number.repeat(200_000)));
     let eval = |script, data: &[&[String]]| {
         let count = (data.concat().len() + 1).to_string();
         let head = ["EVAL", script, &count, "a"].map(str::to_owned);
@@ -84,8 +84,9 @@ fn keys_may_hold_any_data_which_costs_no_loan() {
         ask(&mut connect(ports[0]), &words)
     };
     let count = "return redis.call('INCRBY', KEYS[1], #KEYS)";
-    assert_eq!(eval(count, &[&numbers, &long, &[huge]]), "1012");
+    assert_eq!(eval(count, &[&overlong]), "11");
     assert_eq!(total(&nodes, "kvorum_loans_total"), 0);
+    assert_eq!(eval(count, &[&numbers, &long, &overlong]), "1032");
     // Numbers can be keys too. This script's text shows that it uses only declared ones.
     let second = "return redis.call('INCR', KEYS[2])";
     for number in &numbers[..4] {
@@ -93,11 +94,7 @@ fn keys_may_hold_any_data_which_costs_no_loan() {
     }
     let all =
         "local sum = 0 for i = 2, #KEYS do sum = sum + redis.call('INCR', KEYS[i]) end return sum";
-    let repeated = || total(&nodes, "kvorum_steps_taken_back_total");
-    let before = repeated();
     assert_eq!(eval(all, &[&numbers, &long]), "1014");
-    // One run finds that the numbers are keys. The others may meet a loan that is still on its way back.
-    assert!(repeated() - before <= 3);
 
     for (at, port) in ports[..3].iter().enumerate() {
         let mut client = connect(*port);

@@ -75,12 +75,8 @@ pub(super) fn way_of(
         };
         return Ok(match () {
             () if request.home.is_some() || has_ranges && hides_key(operation) => Way::Gathering,
-            () if is_guarded() => Way::Gathering,
-            () if has_many_slots && !operation.names().all(is_here) => {
-                match operation.likely_keys().all(is_here) {
-                    true => Way::Finding,
-                    false => Way::Gathering,
-                }
+            () if has_many_slots && !operation.names().all(is_here) || is_guarded() => {
+                Way::Gathering
             }
             () if operation.is_write() && operation.finds_keys() && may_leave() => Way::Finding,
             () => Way::Plain,

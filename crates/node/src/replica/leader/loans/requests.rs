@@ -18,7 +18,7 @@ use std::sync::Arc;
 use kvorum_base::{GroupId, Slot};
 use kvorum_front::{Origin, Reason, ReceiptId, Rejection, ReplyTo};
 use kvorum_kv::loans::{LoanId, Name, Wants};
-use kvorum_kv::{Command, Fixed, Operation, Reach, with_declared_keys};
+use kvorum_kv::{Command, Fixed, Operation, Reach};
 
 use super::bursts::{Planned, patience_ticks};
 use super::home::Stage;
@@ -138,12 +138,6 @@ impl Request {
     fn names(&self) -> impl Iterator<Item = &[u8]> {
         self.wants.keys.keys().map(|name| &name[..])
     }
-
-    /// Whether it wants or declares such a key. Its wants lack a script's keys that look like data.
-    fn may_use(&self, is_such: impl Fn(&[u8]) -> bool) -> bool {
-        self.names().any(&is_such)
-            || self.finds_keys && Command::decode(&self.command).keys().any(&is_such)
-    }
 }
 
 impl WaitingRequests {
@@ -181,7 +175,7 @@ impl WaitingRequests {
         let is_read = decoded.spec().is_read();
         self.bytes += command.len();
         let request = Request {
-            wants: Arc::new(decoded.likely_wants()),
+            wants: Arc::new(decoded.wants()),
             finds_keys: decoded.finds_keys(),
             is_burst: decoded.is_burst(),
             planned: None,
@@ -314,7 +308,6 @@ impl Primary<'_> {
             let request = requests.all.get_mut(&age).expect("found or added");
             let misses_slots = !wants.questions.is_empty();
             self.end_trip(request, &wants);
-            let wants = with_declared_keys(wants, &request.command);
             let has_found = Arc::make_mut(&mut request.wants).merge(wants);
             request.findings += u32::from(has_found);
             if misses_slots && !has_found {
@@ -364,7 +357,8 @@ impl Primary<'_> {
                 .inspect_err(|obstacle| request.obstacle = *obstacle)
                 .ok()?;
             let is_behind = guarded.is_all && request.finds_keys
-                || !guarded.keys.is_empty() && request.may_use(|name| guarded.keys.contains(name));
+                || !guarded.keys.is_empty()
+                    && request.names().any(|name| guarded.keys.contains(name));
             match waits.or(is_behind.then_some(Obstacle::Others)) {
                 Some(obstacle) => request.obstacle = obstacle,
                 None => proposed.extend(self.run(request, age).map(|batch| (batch, age))),
