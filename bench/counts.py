@@ -105,7 +105,7 @@ def under_callgrind(options: argparse.Namespace, *flags: str) -> Iterator[tuple[
 def count_requests(options: argparse.Namespace) -> Iterator[tuple[str, float]]:
     for shards, ports in PORTS.items():
         loads = [load for load in LOADS if load.name in BATCHES]
-        titled = ((f"{name}: {load.title}", port_of, load) for name, port_of in ports.items() for load in loads)
+        titled = ((f"{name}: {load.title}", port_of, load) for load in loads for name, port_of in ports.items())
         if not (chosen := [row for row in titled if re.search(options.only, row[0])]):
             continue
         progress(f"starting three nodes with --shards {shards}")
@@ -126,6 +126,8 @@ def count_requests(options: argparse.Namespace) -> Iterator[tuple[str, float]]:
 
 def count_load(cluster: Cluster, port: int, load: Load, take: Callable[[], int]) -> float:
     batches, terms = BATCHES[load.name], cluster.terms()
+    if load.grows:
+        call(cluster.one_redis_port, "FLUSHALL", "SYNC")
     if load.script:
         call(port, "SCRIPT", "LOAD", load.script)
     # The first requests open links and grow buffers.
