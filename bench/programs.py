@@ -1,4 +1,4 @@
-"""Measures programs that keep their only copy in Redis, in about two minutes a round.
+"""Measures programs that keep their only copy in Redis.
 
 Each runs on a durable Redis, on the default cluster and on three nodes with one shard, in alternated rounds. Prints
 medians, the ratio default/one shard with its quartiles, and the Raft entries that a run on the default cluster commits.
