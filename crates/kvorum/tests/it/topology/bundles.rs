@@ -163,7 +163,8 @@ fn large_values_that_travel_again_and_again_come_together_at_the_larger() {
         assert!(matches!(set, Ok(Reply::Simple(_))), "{set:?}");
     }
     // A script that only reads would borrow nothing.
-    let script = "EVAL redis.call('PERSIST',KEYS[1])return(#table.concat(redis.call('MGET',unpack(KEYS)))) 2 a b";
+    let script = "EVAL redis.call('PERSIST',KEYS[1])\
+        return(#table.concat(redis.call('MGET',unpack(KEYS)))) 2 a b";
     wait_for("one shard", || {
         assert_eq!(say(&mut client, script), (5 << 20).to_string());
         // Too seldom to be often, and the loan is not kept for so long.
