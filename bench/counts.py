@@ -1,6 +1,6 @@
 """Counts the instructions that kvorum runs for a request, and for a row of `mr --app group`.
 
-Times on a shared machine vary by a third, and hide a loss of a tenth that these counts show. They cover all of
+Times on a shared machine vary by a third, and hide a loss of a fifth that these counts show. They cover all of
 kvorum's processes and threads, but not the kernel. Ticks and status reports go by time, so a busy machine raises the
 counts of requests. Needs valgrind and redis-benchmark.
 
@@ -30,8 +30,8 @@ from servers import Cluster, kvorum_up
 from summary import number, print_header, print_row
 
 RECORDED = ROOT / "bench" / "counts.json"
-# The sizes of batches, and so the counts, vary a little from run to run.
-LOSS_MAX = 1.05
+# Batches and ticks vary from run to run. That changes one program's counts by up to 7 %, and 9 % beside other work.
+LOSS_MAX = 1.12
 KEYS = 20_000
 # For clusters of so many shards, the ports that are measured.
 PORTS: dict[int, dict[str, Callable[[Cluster], int]]] = {
