@@ -13,9 +13,9 @@ use super::cluster::{Access, print_json};
 use super::survey::Survey;
 
 /// How long a shard may stand still after a decision. Loading its state does not count.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// A busy node answers with its last status, which may be from before the decision.
-const STATUS_LAG: Duration = Duration::from_secs(3);
+const PATIENCE: Duration = Duration::from_secs(120);
+/// A process that has not answered for so long is taken for dead.
+const SILENCE: Duration = Duration::from_secs(3);
 const LOOK: Duration = Duration::from_millis(250);
 
 const OTHER_WAYS: &str = "If the shard stays paused, give a node more memory or a corrected program, and \
@@ -58,6 +58,8 @@ struct Nodes<'a> {
     answering: BTreeMap<u64, (String, Vec<Record>)>,
     /// The nodes that run, and cannot take part: their release is older, or they refuse this tool.
     unable: BTreeSet<u64>,
+    /// The processes that ran before the decision.
+    processes: BTreeSet<(u64, u64)>,
 }
 
 pub(super) fn run(named: &[String], command: &Command, access: &Access) -> Result<(), String> {
@@ -97,6 +99,7 @@ pub(super) fn run(named: &[String], command: &Command, access: &Access) -> Resul
 impl<'a> Nodes<'a> {
     fn ask(named: &'a [String], secret: Option<Secret>) -> Result<Self, String> {
         let survey = Survey::take_answered(named)?;
+        let processes = processes_of(&survey);
         let (mut answering, mut unable) = (BTreeMap::new(), BTreeSet::new());
         for (node, answer) in survey.members {
             let is_running = answer.status.as_ref().is_some_and(|process| {
@@ -128,6 +131,7 @@ impl<'a> Nodes<'a> {
                 secret,
                 answering,
                 unable,
+                processes,
             }),
         }
     }
@@ -255,9 +259,11 @@ impl<'a> Nodes<'a> {
         Ok(())
     }
 
-    /// Waits until a primary has applied the entry.
+    /// Waits until a primary has applied the entry. A node that is inside a long command still shows its
+    /// replica as paused, so only the end of a process says that the attempt has failed.
     fn await_service(&self, crash: &Crash) -> Result<(), String> {
         let (shard, mut progress) = (crash.shard, (Vec::new(), Instant::now()));
+        let mut hopeful = Instant::now();
         eprintln!("waiting until shard {shard} has loaded its state and serves");
         while progress.1.elapsed() < PATIENCE {
             std::thread::sleep(LOOK);
@@ -272,8 +278,13 @@ impl<'a> Nodes<'a> {
             {
                 return Ok(());
             }
-            if awake.is_empty() && progress.0.is_empty() && progress.1.elapsed() > STATUS_LAG {
-                break;
+            if !awake.is_empty() || processes_of(&survey).is_superset(&self.processes) {
+                hopeful = Instant::now();
+            } else if hopeful.elapsed() > SILENCE {
+                return Err(format!(
+                    "shard {shard} does not serve yet: a node may have died again. Start it, and see \
+                     `kvorum ctl paused list`"
+                ));
             }
             let applied = Vec::from_iter(awake.iter().map(|one| one.applied));
             if applied != progress.0 || awake.iter().any(|one| one.loading) {
@@ -281,7 +292,15 @@ impl<'a> Nodes<'a> {
             }
         }
         Err(format!(
-            "shard {shard} does not serve yet: a node may have died again. Start it, and see `kvorum ctl paused list`"
+            "shard {shard} does not serve yet: the command may still run. See `kvorum ctl status`"
         ))
     }
+}
+
+/// The nodes that answer, each with the number of its start. In a container the process id stays the same.
+fn processes_of(survey: &Survey) -> BTreeSet<(u64, u64)> {
+    let statuses = survey.statuses();
+    statuses
+        .map(|status| (status.node, status.incarnation))
+        .collect()
 }
