@@ -21,6 +21,7 @@ impl State {
         self.check_slots()?;
         self.check_shards()?;
         self.check_together()?;
+        self.check_balancing()?;
         self.check_orders()
     }
 

@@ -25,7 +25,7 @@
 //!
 //! A change of the layout raises the version; a reader of version n reads n only. What must survive an
 //! upgrade is read by the old layout, kept beside the new one. What only a later level writes needs no
-//! version: new choices, and the end of the state (`together.rs`).
+//! version: new choices, and the end of the state (`together.rs`, `balancing.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -146,7 +146,6 @@ pub fn fuzz(bytes: &[u8]) {
     }
     one::<Request>(bytes);
     one::<Reply>(bytes);
-    one::<ReportedState>(bytes);
     if let Some(state) = one::<State>(bytes)
         && state.check().is_ok()
     {

@@ -7,6 +7,7 @@
 
 use kvorum_base::{ClusterId, GroupId, Index, NodeId, ReplicaId, Term};
 
+use crate::balancing::Step;
 use crate::maps::Evidence;
 use crate::nodes::{Addresses, Capacity};
 use crate::numbers::{IssuerId, MoveId, OrderNumber};
@@ -163,6 +164,31 @@ pub enum Command {
     },
     /// Takes all bundles apart; makes the next config if slots go back.
     ForgetTogether,
+    /// No node is left that cannot read the next three commands, or the state with what they leave in it.
+    BeginBalancing {
+        /// Whether the cluster is new, and so balances by load from the start.
+        is_on: bool,
+        /// Whether it was made with `--shards auto`.
+        adds_shards: bool,
+        /// The slots of ordered ranges. Earlier releases moved them as if an operator had placed them.
+        ranges: SlotRuns,
+    },
+    /// Changes the settings of balancing that are given.
+    SetBalancing {
+        /// Whether the cluster is balanced by load.
+        is_on: Option<bool>,
+        /// Whether shards are added for load and size.
+        adds_shards: Option<bool>,
+    },
+    /// An operator's `Transfer`: the voter leads whenever it can, until the next `Rebalance`.
+    PlacePrimary {
+        /// The group.
+        group: GroupId,
+        /// The voter.
+        to: ReplicaId,
+    },
+    /// Takes the next step of balancing.
+    Balance(Step),
     /// Deletes a shard that had to leave and has no slots left.
     Retire {
         /// Its group.

@@ -177,6 +177,14 @@ impl Configs {
         self.push(change);
     }
 
+    /// Adds shards without slots.
+    pub(crate) fn join_empty(&mut self, joined: BTreeMap<GroupId, Founding>) {
+        self.push(ConfigChange {
+            joined,
+            ..ConfigChange::default()
+        });
+    }
+
     /// Takes shards away and rebalances.
     pub(crate) fn leave(&mut self, left: BTreeSet<GroupId>, kept: &Kept) {
         let mut shards = self.shard_ids();

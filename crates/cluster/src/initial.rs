@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{ClusterId, Epoch, GroupId, Index, NodeId, ReplicaId};
 
+use crate::balancing::Balancing;
 use crate::command::Settings;
 use crate::config::{Configs, Founding};
 use crate::issuers::Issuers;
@@ -114,6 +115,7 @@ impl State {
             recoveries: Vec::new(),
             generation: 0,
             together: Together::default(),
+            balancing: Balancing::default(),
         };
         state.configure(plan.settings)?;
         for (first, last, owner) in state.configs.newest().slots.runs() {

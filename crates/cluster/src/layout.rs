@@ -6,6 +6,7 @@
 
 use kvorum_base::{ClusterId, Epoch, GroupId, Index, Malformed, NodeId, Reader, ReplicaId, Term};
 
+use crate::balancing::{Action, BalanceMode, Balancing, Cause, PlacedPrimary, Step};
 use crate::codec::Wire;
 use crate::command::{Command, NewShard, Request, Settings, ShardRef, Witness};
 use crate::config::{Config, ConfigChange, Configs, Founding};
@@ -16,7 +17,6 @@ use crate::numbers::{ConfigNumber, IssuerId, MoveId, OrderNumber};
 use crate::orders::{Addressee, Order, Outcome, Task};
 use crate::recovery::Recovery;
 use crate::reply::{Refusal, Reply};
-use crate::reported::{Phase, Primary, Progress, ReportedState};
 use crate::shards::{Change, Members, Replica, Role, Shard, Stage};
 use crate::state::{Counters, State};
 use crate::together::{Bundle, Mode, Reason, Together};
@@ -100,6 +100,7 @@ fields! {
     Node { directory, addresses, capacity, health, draining }
     Order { to, group, task, withdrawn }
     Owned { owner, by, open }
+    PlacedPrimary { replica, from }
     Recovery { group, replica, node, at }
     Replica { node, role }
     Request { once, command }
@@ -107,16 +108,10 @@ fields! {
     Shard { founding, replicas, wanted, membership, stage, preferred, change, floor }
     State {
         cluster, applied, epoch, last_shard_may_leave, settings, next, nodes, shards, configs, slots,
-        moves, orders, issuers, recoveries, generation, together,
+        moves, orders, issuers, recoveries, generation, together, balancing,
     }
+    Step { number, action, cause }
     Witness { group, node }
-
-    ReportedState {
-        primaries, moves, group_bytes, slot_bytes, full, silent, unfit, indexing, failed_hand_overs, meetings,
-        memory_limits, grows,
-    }
-    Primary { term, node }
-    Progress { attempt, phase, slots_done, bytes_done, bytes_total }
 }
 
 choices! {
@@ -125,8 +120,23 @@ choices! {
     Role { 1 = Voter, 2 = Joining, }
     Stage { 1 = Founding, 2 = Serving, 3 = Retired, }
     ShardRef { 1 = Group(group), 2 = Name(name), }
-    Phase { 1 = Opened, 2 = Sending, 3 = Sealed, 4 = Decided, }
     Reason { 1 = Often { per_second }, 2 = Large, }
+    BalanceMode { 0 = NotBegun, 1 = Undecided, 2 = On, 3 = Off, }
+    Action {
+        1 = HandOver { group, from, to },
+        2 = MoveSlots { slots, from, to },
+        3 = MoveReplica { group, from, to, leads },
+        4 = AddShards { shards },
+    }
+    Cause {
+        1 = Load { node, percent, expected_percent },
+        2 = Writes { node, percent },
+        3 = Memory { node, percent },
+        4 = Size { bytes },
+        5 = RangeRequests,
+        6 = RangeBytes,
+        7 = RangeNeighbours,
+    }
     Evidence {
         1 = Received { by, at },
         2 = Refused { by, at },
@@ -180,6 +190,10 @@ choices! {
         28 = SetTogether { is_on },
         29 = BringTogether { slots, to, reason },
         30 = ForgetTogether,
+        31 = BeginBalancing { is_on, adds_shards, ranges },
+        32 = SetBalancing { is_on, adds_shards },
+        33 = PlacePrimary { group, to },
+        34 = Balance(step),
     }
     Reply {
         1 = Done,
@@ -231,6 +245,8 @@ choices! {
         36 = CannotRecover(group),
         37 = NotBringing,
         38 = Placed(slot),
+        39 = NotBalancing,
+        40 = PrimaryPlaced(group),
     }
 }
 
@@ -259,6 +275,46 @@ impl Wire for Together {
             mode: if is_on { Mode::On } else { Mode::Off },
             placed: Wire::read(reader)?,
             bundles: Wire::read(reader)?,
+        })
+    }
+}
+
+/// After that: nothing at all before balancing has begun, as in release 0.4.0.
+impl Wire for Balancing {
+    fn put(&self, out: &mut Vec<u8>) {
+        let Self {
+            mode,
+            adds_shards,
+            slots,
+            primaries,
+            replicas,
+            steps,
+        } = self;
+        if *mode != BalanceMode::NotBegun {
+            mode.put(out);
+            adds_shards.put(out);
+            slots.put(out);
+            primaries.put(out);
+            replicas.put(out);
+            steps.put(out);
+        }
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+        if reader.is_empty() {
+            return Ok(Self::default());
+        }
+        let mode = BalanceMode::read(reader)?;
+        if mode == BalanceMode::NotBegun {
+            return Err(reader.malformed("mode of balancing"));
+        }
+        Ok(Self {
+            mode,
+            adds_shards: Wire::read(reader)?,
+            slots: Wire::read(reader)?,
+            primaries: Wire::read(reader)?,
+            replicas: Wire::read(reader)?,
+            steps: Wire::read(reader)?,
         })
     }
 }

@@ -104,6 +104,8 @@
 //! Weights that an operator gives to nodes or shards. Users are rows of the catalog, not of this state.
 //! What a group does to carry an order out is the group's business, and not here.
 
+mod balancer;
+mod balancing;
 mod check;
 mod co_access;
 mod codec;
@@ -114,6 +116,7 @@ mod initial;
 mod issuers;
 mod layout;
 pub mod limits;
+mod load;
 pub mod maps;
 mod moving;
 pub mod nodes;
@@ -136,10 +139,13 @@ mod state;
 mod together;
 mod zones;
 
+pub use balancer::Verdict;
+pub use balancing::{Action, BalanceMode, Balancing, Cause, PlacedPrimary, Step};
 pub use codec::{VERSION, fuzz};
 pub use command::{Command, NewShard, Request, Settings, ShardRef, Witness};
 pub use config::{Config, Configs, Founding, NoConfig};
 pub use initial::{Plan, PlannedGroup, PlannedNode};
+pub use load::{HotKey, HotSlot, NodeLoad, ShardLoad, Work};
 pub use maps::{Evidence, Move, Owned};
 pub use nodes::{Address, Addresses, Capacity, Health, Node, NodeState};
 pub use numbers::{ConfigNumber, IssuerId, MoveId, OrderNumber};

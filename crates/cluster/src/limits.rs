@@ -98,3 +98,18 @@ pub const MOVE_OVERDRAFT_DIVISOR: u64 = 8;
 
 /// A primary reports the size of each slot that has to move and has more than so many times the mean.
 pub const REPORTED_SLOT_FACTOR: u64 = 8;
+
+/// Nodes report their load as the mean over so many milliseconds.
+pub const LOAD_WINDOW_MS: u64 = 5_000;
+
+/// The load of slots that are not hot is reported in buckets of so many slots.
+pub const BUCKET_SLOTS: u16 = 64;
+
+/// From this percentage of its capacity on, a node is busy. Below it, requests hardly wait for the processor.
+pub const BUSY_PERCENT: u8 = 70;
+
+/// A key is hot if its slot takes this percentage of a busy node's capacity.
+pub const HOT_KEY_PERCENT: u8 = 40;
+
+/// How many steps of balancing are kept to be shown.
+pub const STEPS_KEPT_MAX: usize = 32;

@@ -340,6 +340,7 @@ impl State {
     /// A replica is no member any more: it is forgotten here, and ordered to delete itself. Ends the
     /// change that was about it.
     pub(crate) fn drop_replica(&mut self, group: GroupId, replica: ReplicaId) {
+        self.balancing.forget_replica(replica);
         let shard = self.shard_mut(group);
         if shard
             .change

@@ -124,6 +124,10 @@ pub enum Refusal {
     NotBringing,
     /// An operator has placed the slot.
     Placed(Slot),
+    /// The cluster is not balanced by load: not yet, or an operator has said no.
+    NotBalancing,
+    /// An operator has placed the group's primary.
+    PrimaryPlaced(GroupId),
 }
 
 impl fmt::Display for Refusal {
@@ -184,6 +188,10 @@ impl fmt::Display for Refusal {
             }
             Self::NotBringing => write!(f, "slots are not being brought together"),
             Self::Placed(slot) => write!(f, "an operator has placed slot {slot}"),
+            Self::NotBalancing => write!(f, "the cluster is not being balanced by load"),
+            Self::PrimaryPlaced(group) => {
+                write!(f, "an operator has placed the primary of shard {group}")
+            }
             Self::CannotRecover(group) => write!(
                 f,
                 "the replica of group {group} on that node cannot continue alone: it is missing, \

@@ -7,9 +7,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kvorum_base::{GroupId, Malformed, NodeId, ReplicaId, Slot, Term};
+use kvorum_base::{GroupId, NodeId, ReplicaId, Slot, Term};
 
-use crate::codec::{open, seal};
+use crate::load::NodeLoad;
 use crate::numbers::MoveId;
 use crate::state::State;
 use crate::together::Reason;
@@ -79,6 +79,8 @@ pub struct ReportedState {
     pub memory_limits: BTreeMap<NodeId, u64>,
     /// The operator wants shards to be added as nodes join.
     pub grows: bool,
+    /// The load of each node that has lately reported it.
+    pub loads: BTreeMap<NodeId, NodeLoad>,
 }
 
 impl ReportedState {
@@ -123,23 +125,6 @@ impl ReportedState {
             .or_insert(said);
     }
 
-    /// Takes over what somebody else has heard.
-    pub fn merge(&mut self, other: &Self) {
-        for (group, primary) in &other.primaries {
-            self.hear_primary(*group, primary.term, primary.node);
-        }
-        for (id, progress) in &other.moves {
-            self.hear_progress(*id, *progress);
-        }
-        self.group_bytes.extend(&other.group_bytes);
-        self.slot_bytes.extend(&other.slot_bytes);
-        self.full.extend(&other.full);
-        self.silent.extend(&other.silent);
-        self.memory_limits.extend(&other.memory_limits);
-        self.grows |= other.grows;
-        self.meetings.extend(&other.meetings);
-    }
-
     /// Forgets what is about moves and groups that are over.
     pub fn forget_what_is_over(&mut self, state: &State) {
         self.moves.retain(|id, _| state.moves().contains_key(id));
@@ -152,20 +137,6 @@ impl ReportedState {
     #[must_use]
     pub fn primary(&self, group: GroupId) -> Option<NodeId> {
         self.primaries.get(&group).map(|primary| primary.node)
-    }
-
-    /// It as bytes, in the layout of `codec.rs`.
-    #[must_use]
-    pub fn encode(&self) -> Vec<u8> {
-        seal(self)
-    }
-
-    /// What these bytes say.
-    ///
-    /// # Errors
-    /// If they are none.
-    pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        open(bytes)
     }
 }
 
@@ -180,9 +151,7 @@ mod tests {
         assert!(!reported.hear_primary(GroupId(1), Term(3), NodeId(2)));
         assert!(!reported.hear_primary(GroupId(1), Term(4), NodeId(1)));
         assert_eq!(reported.primary(GroupId(1)), Some(NodeId(1)));
-        let mut other = ReportedState::default();
-        other.hear_primary(GroupId(1), Term(5), NodeId(3));
-        reported.merge(&other);
+        assert!(reported.hear_primary(GroupId(1), Term(5), NodeId(3)));
         assert_eq!(reported.primary(GroupId(1)), Some(NodeId(3)));
     }
 
@@ -200,6 +169,5 @@ mod tests {
         assert_eq!(reported.moves[&MoveId(1)], at(1, Phase::Sealed, 900));
         reported.hear_progress(MoveId(1), at(2, Phase::Sending, 100));
         assert_eq!(reported.moves[&MoveId(1)], at(2, Phase::Sending, 100));
-        assert_eq!(ReportedState::decode(&reported.encode()), Ok(reported));
     }
 }

@@ -54,6 +54,18 @@ impl SlotRuns {
         Self::of_runs(slots.into_iter().map(|slot| (slot.get(), slot.get())))
     }
 
+    /// These slots and those of another set.
+    #[must_use]
+    pub fn with(&self, other: &Self) -> Self {
+        Self::of_runs(self.0.iter().chain(&other.0).copied())
+    }
+
+    /// These slots without those of another set.
+    #[must_use]
+    pub fn without(&self, other: &Self) -> Self {
+        Self::of_slots(self.slots().filter(|slot| !other.contains(*slot)))
+    }
+
     /// Puts in a run that begins behind all others.
     ///
     /// # Panics

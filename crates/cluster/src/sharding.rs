@@ -20,6 +20,21 @@ pub(crate) fn name_is_sound(name: &str) -> bool {
 
 impl State {
     pub(crate) fn join(&mut self, shards: &[NewShard]) -> Result<Reply, Refusal> {
+        let joined = self.found_all(shards)?;
+        let groups: Vec<GroupId> = joined.keys().copied().collect();
+        let mut members = self.configs.shard_ids();
+        members.extend(&groups);
+        let kept = self.seat_bundles(&members);
+        self.configs.join(joined, &kept);
+        let config = self.configs.newest().number;
+        Ok(Reply::Joined { config, groups })
+    }
+
+    /// Founds all of these shards, with rising ids, or none.
+    pub(crate) fn found_all(
+        &mut self,
+        shards: &[NewShard],
+    ) -> Result<BTreeMap<GroupId, Founding>, Refusal> {
         if shards.is_empty()
             || shards.len() > SHARDS_AT_ONCE_MAX
             || self.shards.len() + shards.len() > SHARDS_MAX
@@ -38,16 +53,8 @@ impl State {
             self.may_place(shard)?;
         }
         let groups: Vec<GroupId> = shards.iter().map(|shard| self.found(shard)).collect();
-        let joined: BTreeMap<GroupId, Founding> = groups
-            .iter()
-            .map(|group| (*group, self.shards[group].founding.clone()))
-            .collect();
-        let mut members = self.configs.shard_ids();
-        members.extend(&groups);
-        let kept = self.seat_bundles(&members);
-        self.configs.join(joined, &kept);
-        let config = self.configs.newest().number;
-        Ok(Reply::Joined { config, groups })
+        let founding = |group| (group, self.shards[&group].founding.clone());
+        Ok(groups.into_iter().map(founding).collect())
     }
 
     fn may_place(&self, shard: &NewShard) -> Result<(), Refusal> {
@@ -124,6 +131,7 @@ impl State {
     }
 
     pub(crate) fn even_out(&mut self) -> Reply {
+        self.balancing.release();
         let kept = self.seat_bundles(&self.configs.shard_ids());
         self.configs.even_out(&kept);
         Reply::Config(self.configs.newest().number)
@@ -163,6 +171,7 @@ impl State {
         shard.preferred = None;
         let replicas = std::mem::take(&mut shard.replicas);
         for (replica, Replica { node, .. }) in replicas {
+            self.balancing.forget_replica(replica);
             self.order(
                 Addressee::Node(node),
                 group,

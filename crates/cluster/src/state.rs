@@ -3,7 +3,7 @@
 //! [`State::apply`] is the only way to change it. It sees the entry and the state and nothing else, cannot
 //! fail, and changes nothing when it refuses; so two replicas that applied the same entries hold the
 //! same bytes. The verbs stand with what they are about: nodes (`registry.rs`), configs (`sharding.rs`),
-//! moves (`moving.rs`), replicas and their orders (`replicas.rs`), bundles (`together.rs`).
+//! moves (`moving.rs`), replicas and their orders (`replicas.rs`), bundles (`together.rs`), `balancing.rs`.
 //!
 //! Ids come from counters that only grow. The counters are part of the state, so that no id is given
 //! out twice, whoever is primary and however often it changes.
@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 
 use kvorum_base::{ClusterId, Epoch, GroupId, Index, NodeId, ReplicaId, Slot};
 
+use crate::balancing::Balancing;
 use crate::command::{Command, Request, Settings, ShardRef};
 use crate::config::{Config, Configs};
 use crate::issuers::Issuers;
@@ -65,6 +66,7 @@ pub struct State {
     /// How often group 0 was recovered, and may have forgotten entries.
     pub(crate) generation: u64,
     pub(crate) together: Together,
+    pub(crate) balancing: Balancing,
 }
 
 impl Default for Settings {
@@ -133,6 +135,16 @@ impl State {
                 self.bring_together(slots, *to, *reason)
             }
             Command::ForgetTogether => Ok(self.forget_together()),
+            Command::BeginBalancing {
+                is_on,
+                adds_shards,
+                ranges,
+            } => Ok(self.begin_balancing(*is_on, *adds_shards, ranges)),
+            Command::SetBalancing { is_on, adds_shards } => {
+                self.set_balancing(*is_on, *adds_shards)
+            }
+            Command::PlacePrimary { group, to } => self.place_primary(*group, *to, None),
+            Command::Balance(step) => self.balance(step),
             Command::Retire { group } => self.retire(*group),
             Command::OpenMove { from, to, slots } => self.open_move(index, *from, *to, slots),
             Command::CancelMove { id } => self.cancel_move(*id),

@@ -217,8 +217,8 @@ impl State {
         if self.together.mode == Mode::NotBegun {
             return;
         }
-        let placed = self.together.placed.runs().iter().chain(slots.runs());
-        self.together.placed = SlotRuns::of_runs(placed.copied());
+        self.together.placed = self.together.placed.with(slots);
+        self.balancing.slots = self.balancing.slots.without(slots);
         let mut bundles = std::mem::take(&mut self.together.bundles);
         bundles.retain_mut(|bundle| {
             let staying = bundle.slots.slots().find(|slot| !slots.contains(*slot));
@@ -230,8 +230,8 @@ impl State {
         self.together.bundles = bundles;
     }
 
-    /// Begins a rebalancing over these shards: says where the bundles are to be, and forgets what operators
-    /// have placed.
+    /// Begins a rebalancing over these shards: says where the bundles and the slots that were moved for load
+    /// are to be, and forgets what operators have placed.
     ///
     /// A bundle moves if its shard leaves, or if that makes the bundles more even: they are the busy slots,
     /// and a new shard is to take its part of them. One that fits nowhere is taken apart.
@@ -257,6 +257,7 @@ impl State {
                 self.together.bundles.push(bundle);
             }
         }
+        self.keep_loaded_slots(shards, &mut kept);
         kept
     }
 

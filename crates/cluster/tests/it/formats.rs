@@ -1,11 +1,10 @@
 //! The bytes: that they stay what they are, that nothing is missing, and that nonsense is refused.
 
 use kvorum_base::crc::crc32c;
-use kvorum_base::{GroupId, Index, NodeId, Prng, Term};
+use kvorum_base::{GroupId, Index, NodeId, Prng};
 use kvorum_cluster::{
-    Capacity, Command, Evidence, IssuerId, MoveId, NewShard, Outcome, Phase, Progress, Reason,
-    Refusal, Reply, ReportedState, Request, ShardRef, SlotRuns, State, VERSION, fuzz,
-    next_commands,
+    Capacity, Command, Evidence, IssuerId, MoveId, NewShard, Outcome, Reason, Refusal, Reply,
+    Request, ShardRef, SlotRuns, State, VERSION, fuzz, next_commands,
 };
 
 use crate::support::{World, plan, register};
@@ -100,18 +99,6 @@ fn everything_comes_back() {
     let decoded = State::decode(&world.state.encode()).expect("it was encoded");
     assert_eq!(decoded, world.state);
     assert_eq!(decoded.hash(), world.state.hash());
-    let mut reported = world.reported;
-    reported.hear_primary(GroupId(1), Term(99), NodeId(2));
-    let progress = Progress {
-        attempt: 2,
-        phase: Phase::Sealed,
-        slots_done: 3,
-        bytes_done: 4,
-        bytes_total: 5,
-    };
-    reported.hear_progress(MoveId(1), progress);
-    reported.hear_sizes(GroupId(1), 6, [(kvorum_base::Slot(7), 8)]);
-    assert_eq!(ReportedState::decode(&reported.encode()), Ok(reported));
 }
 
 /// Every way to change the state a little changes its bytes and its hash.

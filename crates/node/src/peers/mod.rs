@@ -26,6 +26,9 @@ use crate::status::PeerStatus;
 /// followers from their disks.
 pub(crate) const LEVEL_SCALED: u32 = LEVEL_FIRST + 3;
 
+/// The level from which nodes report their load, and the shard manager remembers its balancing.
+pub(crate) const LEVEL_BALANCING: u32 = LEVEL_FIRST + 4;
+
 #[derive(Debug, Default)]
 struct Peer {
     urgent: Vec<PeerMessage>,

@@ -1,0 +1,5 @@
+//! The balancer.
+
+mod verdict;
+
+pub use verdict::Verdict;

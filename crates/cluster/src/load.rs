@@ -1,0 +1,106 @@
+//! The load that nodes report: the input of the balancer.
+//!
+//! All figures are processor time in microseconds per second, averaged over [`LOAD_WINDOW_MS`].
+//!
+//! [`LOAD_WINDOW_MS`]: crate::limits::LOAD_WINDOW_MS
+
+use std::collections::BTreeMap;
+
+use kvorum_base::{GroupId, Slot};
+
+use crate::limits::{BUSY_PERCENT, HOT_KEY_PERCENT};
+
+/// Processor time that a shard or a slot takes on one node.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct Work {
+    /// The part that every replica pays: logging and applying writes.
+    pub replicated: u32,
+    /// The part that follows the primary: requests, reads and replication.
+    pub primary: u32,
+}
+
+/// A slot with much work.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct HotSlot {
+    /// The slot's work.
+    pub work: Work,
+    /// The key that causes most of that work, if there is one, as printable text.
+    pub key: Option<String>,
+}
+
+/// The load of one replica. Only a primary tells more than `work`.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct ShardLoad {
+    /// All work: that of `hot_slots` and `buckets` together.
+    pub work: Work,
+    /// The slots with the most work.
+    pub hot_slots: BTreeMap<Slot, HotSlot>,
+    /// The work of the shard's other slots, by the number of the slot divided by
+    /// [`BUCKET_SLOTS`](crate::limits::BUCKET_SLOTS).
+    pub buckets: BTreeMap<u16, Work>,
+    /// The percentage of requests with keys in several slots. A split makes these dearer.
+    pub multi_slot_percent: u8,
+}
+
+/// The load of one node.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct NodeLoad {
+    /// The processor time that the node can get: one core, or less under a quota.
+    pub capacity: u32,
+    /// The processor time that it has spent, also on work that belongs to no shard.
+    pub used: u32,
+    /// The writes per second that its own clients have sent.
+    pub entering_writes: u32,
+    /// Its replicas of shards.
+    pub shards: BTreeMap<GroupId, ShardLoad>,
+}
+
+/// A single key that keeps a busy node busy. No placement can divide its work.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct HotKey<'a> {
+    /// The key's shard.
+    pub group: GroupId,
+    /// The key's slot.
+    pub slot: Slot,
+    /// The key, as printable text.
+    pub key: &'a str,
+    /// The percentage of the node's capacity that the slot takes.
+    pub percent: u8,
+}
+
+impl Work {
+    /// Both parts together.
+    #[must_use]
+    pub fn total(self) -> u32 {
+        self.replicated.saturating_add(self.primary)
+    }
+}
+
+impl NodeLoad {
+    /// The percentage of the node's capacity that so much processor time is, up to 100.
+    #[must_use]
+    pub fn percent_of(&self, time: u32) -> u8 {
+        (u64::from(time) * 100 / u64::from(self.capacity.max(1))).min(100) as u8
+    }
+
+    /// The percentage of its capacity that the node uses.
+    #[must_use]
+    pub fn busy_percent(&self) -> u8 {
+        self.percent_of(self.used)
+    }
+
+    /// The hot keys of this node's primaries. A node that is not busy has none.
+    pub fn hot_keys(&self) -> impl Iterator<Item = HotKey<'_>> {
+        let slots = self.shards.iter().flat_map(move |(&group, shard)| {
+            shard.hot_slots.iter().filter_map(move |(&slot, hot)| {
+                Some(HotKey {
+                    group,
+                    slot,
+                    key: hot.key.as_deref()?,
+                    percent: self.percent_of(hot.work.total()),
+                })
+            })
+        });
+        slots.filter(|hot| hot.percent >= HOT_KEY_PERCENT && self.busy_percent() >= BUSY_PERCENT)
+    }
+}
