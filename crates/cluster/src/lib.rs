@@ -162,4 +162,4 @@ pub use runs::{SlotRuns, SlotTable};
 pub use shards::{Change, MANAGER, Members, Replica, Role, Shard, Stage};
 pub use state::State;
 pub use together::{Bundle, Mode, Reason, Together};
-pub use zones::far_apart;
+pub use zones::{HOST_BYTES_MAX, count_vital_domains, far_apart};

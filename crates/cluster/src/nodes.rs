@@ -43,7 +43,7 @@ pub struct Addresses {
     pub peer: Address,
     /// The HTTP interface.
     pub http: Address,
-    /// Texts that say where the node stands: `zone=NAME`. Programs before 0.3.0 keep them unread.
+    /// Texts that say where the node stands: `zone=NAME` and `host=NAME` (`zones.rs`).
     pub labels: Vec<String>,
 }
 

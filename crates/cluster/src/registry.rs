@@ -91,17 +91,28 @@ impl State {
         let mut state = self.clone();
         for (id, addresses) in moved {
             if let Some(node) = state.nodes.get_mut(&id) {
-                node.addresses = addresses.in_zone(node.addresses.zone());
+                let labels = std::mem::take(&mut node.addresses.labels);
+                node.addresses = Addresses {
+                    labels,
+                    ..addresses
+                };
             }
         }
         state
     }
 
-    /// Whether these addresses of a node, its zone aside, are still to be recorded.
+    /// Whether these addresses of a node, its labels aside, are still to be recorded.
     #[must_use]
     pub fn lacks_addresses(&self, id: NodeId, addresses: &Addresses) -> bool {
         match self.nodes.get(&id) {
-            Some(node) => node.addresses != addresses.clone().in_zone(node.addresses.zone()),
+            Some(node) => {
+                let labels = node.addresses.labels.clone();
+                node.addresses
+                    != Addresses {
+                        labels,
+                        ..addresses.clone()
+                    }
+            }
             None => self.node_state(id).is_none(),
         }
     }

@@ -1,16 +1,24 @@
 //! Failure domains: the nodes of one zone may fail together, and so may the nodes of one host.
 //!
-//! A node's host is that of its address for peers. A node without a zone shares its zone with no other.
-//! Otherwise, while an operator gives the nodes their zones one by one, the first would get a replica of
-//! every group.
+//! Both are labels of a node's addresses, which older programs keep unread. Apply reads neither, so all
+//! programs reach the same state.
+//!
+//! Without a label, a node's host is that of its address for peers. A node without a zone shares its zone
+//! with no other. Otherwise, while an operator gives the nodes their zones one by one, the first would get a
+//! replica of every group.
 
 use std::collections::BTreeSet;
 
+use crate::limits::NAME_BYTES_MAX;
 use crate::nodes::Addresses;
 use crate::shards::Stage;
 use crate::state::State;
 
 const ZONE_LABEL: &str = "zone=";
+const HOST_LABEL: &str = "host=";
+
+/// The longest name of a host that fits into a label.
+pub const HOST_BYTES_MAX: usize = NAME_BYTES_MAX - HOST_LABEL.len();
 
 /// With how many of a group's other replicas a node shares its zone, and its host. Less is better, and the
 /// zone counts first.
@@ -20,29 +28,52 @@ impl Addresses {
     /// The node's zone.
     #[must_use]
     pub fn zone(&self) -> Option<&str> {
-        self.labels
-            .iter()
-            .find_map(|label| label.strip_prefix(ZONE_LABEL))
+        self.label(ZONE_LABEL)
+    }
+
+    /// The name that the operator has given to the node's host.
+    #[must_use]
+    pub fn host_name(&self) -> Option<&str> {
+        self.label(HOST_LABEL)
+    }
+
+    /// The node's host: its name, or else the host of the address for peers.
+    #[must_use]
+    pub fn host(&self) -> &str {
+        self.host_name().unwrap_or(&self.peer.host)
     }
 
     /// The same addresses in a zone.
     #[must_use]
     pub fn in_zone(self, zone: Option<&str>) -> Self {
-        Self {
-            labels: zone
-                .iter()
-                .map(|zone| format!("{ZONE_LABEL}{zone}"))
-                .collect(),
-            ..self
-        }
+        self.with_label(ZONE_LABEL, zone)
+    }
+
+    /// The same addresses on a host with this name.
+    #[must_use]
+    pub fn on_host(self, name: Option<&str>) -> Self {
+        self.with_label(HOST_LABEL, name)
+    }
+
+    fn label(&self, prefix: &str) -> Option<&str> {
+        self.labels
+            .iter()
+            .find_map(|label| label.strip_prefix(prefix))
+    }
+
+    fn with_label(mut self, prefix: &str, value: Option<&str>) -> Self {
+        self.labels.retain(|label| !label.starts_with(prefix));
+        self.labels
+            .extend(value.map(|value| format!("{prefix}{value}")));
+        self
     }
 
     pub(crate) fn crowding<'a>(&self, others: impl Iterator<Item = &'a Self>) -> Crowding {
-        let zone = self.zone();
+        let (zone, host) = (self.zone(), self.host());
         others.fold((0, 0), |(in_zone, on_host), other| {
             (
                 in_zone + usize::from(zone.is_some() && zone == other.zone()),
-                on_host + usize::from(self.peer.host == other.peer.host),
+                on_host + usize::from(host == other.host()),
             )
         })
     }
@@ -61,6 +92,22 @@ pub fn far_apart<T>(mut nodes: Vec<(T, &Addresses)>, count: usize) -> Vec<(T, &A
     chosen
 }
 
+/// The number of zones and hosts without any one of which a group on these nodes would have no majority.
+#[must_use]
+pub fn count_vital_domains(voters: &[&Addresses]) -> usize {
+    let zones = Vec::from_iter(voters.iter().map(|voter| voter.zone()));
+    let hosts = Vec::from_iter(voters.iter().map(|voter| Some(voter.host())));
+    with_half(&zones).len() + with_half(&hosts).len()
+}
+
+/// The domains that have at least half of a group's voters, given the domain of each voter.
+fn with_half<'a>(domains: &[Option<&'a str>]) -> BTreeSet<&'a str> {
+    let has_half = |one: &&Option<&str>| {
+        2 * domains.iter().filter(|other| other == one).count() >= domains.len()
+    };
+    domains.iter().filter(has_half).flatten().copied().collect()
+}
+
 impl State {
     /// The zones without any one of which some group has no majority.
     #[must_use]
@@ -71,7 +118,7 @@ impl State {
     /// The same for hosts.
     #[must_use]
     pub fn vital_hosts(&self) -> BTreeSet<&str> {
-        self.vital(|addresses| Some(&addresses.peer.host))
+        self.vital(|addresses| Some(addresses.host()))
     }
 
     fn vital(&self, domain_of: fn(&Addresses) -> Option<&str>) -> BTreeSet<&str> {
@@ -85,10 +132,7 @@ impl State {
                 .voters()
                 .map(|(_, node)| domain_of(&self.nodes().get(&node)?.addresses))
                 .collect();
-            let has_half = |one: &&Option<&str>| {
-                2 * domains.iter().filter(|other| other == one).count() >= domains.len()
-            };
-            vital.extend(domains.iter().filter(has_half).flatten());
+            vital.extend(with_half(&domains));
         }
         vital
     }

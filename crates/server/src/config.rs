@@ -10,7 +10,7 @@ mod options;
 mod sentinel;
 mod values;
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use serde::Deserialize;
@@ -140,14 +140,7 @@ impl Settings {
                 ));
             }
         }
-        let is_plain = |letter: char| letter.is_alphanumeric() || "-_.:/".contains(letter);
-        if let Some(zone) = &self.advertised.zone
-            && (zone.len() > 63 || !zone.chars().all(is_plain))
-        {
-            return Err(format!(
-                "--zone {zone:?} is no name: use up to 63 letters, digits and -_.:/"
-            ));
-        }
+        self.advertised.check_labels()?;
         if !(50..=60_000).contains(&self.election_ms) {
             return Err(format!(
                 "--election-ms {} is out of range: 50 to 60000",
@@ -245,6 +238,9 @@ pub struct Advertised {
     /// Its zone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
+    /// The name of its host, if the operator gave one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<String>,
 }
 
 impl Advertised {
@@ -252,6 +248,29 @@ impl Advertised {
     #[must_use]
     pub fn all(&self) -> [&str; 4] {
         [&self.client, &self.replica, &self.peer, &self.http]
+    }
+
+    fn check_labels(&self) -> Result<(), String> {
+        let is_plain = |letter: char| letter.is_alphanumeric() || "-_.:/".contains(letter);
+        for (flag, name, bytes_max) in [
+            ("zone", &self.zone, 63),
+            ("host", &self.host, kvorum_cluster::HOST_BYTES_MAX),
+        ] {
+            if let Some(name) = name
+                && (name.len() > bytes_max || !name.chars().all(is_plain))
+            {
+                return Err(format!(
+                    "--{flag} {name:?} is no name: use up to {bytes_max} letters, digits and -_.:/"
+                ));
+            }
+        }
+        // Many servers listen where --host says. Here all nodes would silently count as one host.
+        match self.host.as_deref().map(str::parse::<IpAddr>) {
+            Some(Ok(ip)) if ip.is_unspecified() => Err(format!(
+                "--host {ip} is no name of a machine: give the address to listen on with --listen"
+            )),
+            _ => Ok(()),
+        }
     }
 
     /// The same, as the shard manager keeps it.
@@ -273,7 +292,8 @@ impl Advertised {
             http: address(&self.http)?,
             labels: Vec::new(),
         }
-        .in_zone(self.zone.as_deref()))
+        .in_zone(self.zone.as_deref())
+        .on_host(self.host.as_deref()))
     }
 
     /// What the shard manager keeps, as text again.
@@ -285,6 +305,7 @@ impl Advertised {
             peer: addresses.peer.to_string(),
             http: addresses.http.to_string(),
             zone: addresses.zone().map(str::to_owned),
+            host: addresses.host_name().map(str::to_owned),
         }
     }
 }

@@ -144,9 +144,18 @@ impl Shape {
         Ok(())
     }
 
-    /// The replicas of the shard manager, on as many nodes as make it survive one or two of them.
+    /// The replicas of the shard manager, on as many nodes as make it survive one or two of them. Five
+    /// replicas must not put a majority into a zone or host that three would do without.
     fn manager(self, ring: &Ring<'_>) -> Vec<PlannedReplica> {
-        let count = if ring.len() < 5 { 3 } else { 5 };
+        let vital = |count| {
+            let chosen = founding::far_apart(ring.to_vec(), count);
+            founding::count_vital_domains(&Vec::from_iter(chosen.iter().map(|node| node.1)))
+        };
+        let count = if ring.len() < 5 || vital(3) < vital(5) {
+            3
+        } else {
+            5
+        };
         replicas_from(
             ring,
             0,
@@ -202,12 +211,19 @@ fn replicas_from(
 impl Plan {
     /// A new cluster of these nodes.
     #[must_use]
-    pub fn draw(nodes: Vec<Advertised>, shape: Shape) -> Self {
+    pub fn draw(mut nodes: Vec<Advertised>, shape: Shape) -> Self {
         let places: Vec<_> = nodes
             .iter()
             .map(|node| node.to_cluster().unwrap_or_default())
             .collect();
         let ring = founding::far_apart((1..).zip(&places).collect(), places.len());
+        // All founders must begin with the same state. One that names no host may run a program before 0.5.0,
+        // which would drop the names from the plan. The others then announce theirs once they have started.
+        if nodes.iter().any(|node| node.host.is_none()) {
+            for node in &mut nodes {
+                node.host = None;
+            }
+        }
         Self {
             cluster: random_id(),
             copy: None,
@@ -672,6 +688,31 @@ mod tests {
             grows: false,
         };
         many.check(3).expect_err("refused");
+    }
+
+    #[test]
+    fn a_new_cluster_survives_the_loss_of_any_of_three_hosts() {
+        // A dash is a node without a name for its host.
+        for (hosts, managers) in [("xxyyzz", 5), ("xxxyz", 3), ("xxxxyy-", 5)] {
+            let node = |(port, host): (u16, char)| Advertised {
+                host: (host != '-').then(|| host.to_string()),
+                ..addresses(port)
+            };
+            let nodes = Vec::from_iter((7001..).zip(hosts.chars()).map(node));
+            let shape = Shape {
+                shards: 7,
+                replicas: 3,
+                grows: false,
+            };
+            let mut plan = Plan::draw(nodes.clone(), shape);
+            assert_eq!(plan.manager.len(), managers, "{hosts}");
+            for (member, node) in plan.members.iter_mut().zip(nodes) {
+                assert_eq!(member.addresses.host.is_none(), hosts.contains('-'));
+                member.addresses = node;
+            }
+            let state = founding::State::initial(&plan.founding().expect("sound")).expect("sound");
+            assert!(state.vital_hosts().is_empty(), "{hosts}");
+        }
     }
 
     #[test]

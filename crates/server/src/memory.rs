@@ -2,8 +2,8 @@
 //!
 //! Without a limit one client can have the process killed: a command of twenty bytes makes 32 MiB. Half of
 //! what there is leaves room for the process itself, which takes up to 1.8 times the bytes that are
-//! counted. What there is is the machine's memory, or what the control group allows. Who else lives on it
-//! nobody knows, but `kvorum up` does of its own nodes.
+//! counted. What there is is the machine's memory, or what the control group allows. The nodes of one
+//! machine divide it by `--nodes-here`.
 
 use std::fs;
 use std::path::Path;

@@ -42,6 +42,7 @@ pub(crate) fn addresses(port: u16) -> Advertised {
         peer: format!("127.0.0.1:{}", port + 100),
         http: format!("127.0.0.1:{}", port + 200),
         zone: None,
+        host: None,
     }
 }
 

@@ -73,3 +73,61 @@ fn the_first_node_with_a_zone_draws_no_replicas() {
     world.settle();
     assert_eq!(spread(&world.load()), 0);
 }
+
+/// Restarts a node on a named host, at the same addresses.
+fn reschedule(world: &mut World, node: u64, host: &str) {
+    let known = world.state.nodes()[&NodeId(node)].clone();
+    world.apply(Command::UpdateNode {
+        node: NodeId(node),
+        directory: known.directory,
+        addresses: known.addresses.on_host(Some(host)),
+        capacity: known.capacity,
+    });
+}
+
+#[test]
+fn a_named_host_counts_instead_of_the_address_and_may_change() {
+    let mut world = world(&["1", "2", "3", "4", "5", "6"].map(|pod| (None, pod)));
+    // Nodes 5 and 6 get no names, so each stays a host of its own.
+    for (node, host) in [(1, "x"), (2, "x"), (3, "y"), (4, "y")] {
+        reschedule(&mut world, node, host);
+    }
+    assert!(world.state.vital_hosts().into_iter().eq(["x", "y"]));
+    world.settle();
+    assert!(world.state.vital_hosts().is_empty());
+    reschedule(&mut world, 3, "x");
+    assert!(world.state.vital_hosts().into_iter().eq(["x"]));
+    world.settle();
+    assert!(world.state.vital_hosts().is_empty());
+}
+
+#[test]
+fn names_tell_hosts_behind_one_address_apart() {
+    let mut world = world(&[(None, "proxy"); 6]);
+    for (node, host) in (1..).zip(["x", "x", "y", "y", "z", "z"]) {
+        reschedule(&mut world, node, host);
+    }
+    for draining in [false, true, false] {
+        for node in [5, 6].map(NodeId) {
+            world.apply(Command::DrainNode { node, draining });
+        }
+        world.settle();
+        assert_eq!(world.state.vital_hosts().is_empty(), !draining);
+    }
+}
+
+#[test]
+fn new_addresses_keep_the_zone_and_the_host() {
+    let (mut world, node) = (three_zones(), NodeId(1));
+    reschedule(&mut world, 1, "x");
+    assert!(!world.state.lacks_addresses(node, &addresses("1")));
+    assert!(world.state.lacks_addresses(node, &addresses("new")));
+    let moved = world
+        .state
+        .with_addresses([(node, addresses("new"))].into_iter());
+    let moved = &moved.nodes()[&node].addresses;
+    assert_eq!(
+        (&*moved.peer.host, moved.zone(), moved.host()),
+        ("new", Some("a"), "x")
+    );
+}

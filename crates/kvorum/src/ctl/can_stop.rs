@@ -1,5 +1,6 @@
-//! `kvorum ctl nodes can-stop`: whether the cluster keeps serving without a node.
+//! `kvorum ctl nodes can-stop`: whether the cluster keeps serving without a node, or without a host.
 
+use std::fmt;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -10,6 +11,7 @@ use kvorum_server::control::status::ProcessStatus;
 
 use super::cluster::print_json;
 use super::headline::facts;
+use super::hosts;
 use super::survey::Survey;
 
 /// How long replicas may take to apply what was committed at the first look.
@@ -20,16 +22,40 @@ const PAUSE: Duration = Duration::from_millis(250);
 #[derive(Args)]
 pub(super) struct Options {
     /// Number of the node, or its client or HTTP address
-    node: String,
-    /// Ask again until the node can stop, for at most this time, such as 10m
+    #[arg(required_unless_present = "host")]
+    node: Option<String>,
+    /// Ask for all nodes of this host together instead
+    #[arg(long, value_name = "NAME", conflicts_with = "node")]
+    host: Option<String>,
+    /// Ask again until the answer is yes, for at most this time, such as 10m
     #[arg(long, value_name = "TIME", default_value = "0s", value_parser = humantime::parse_duration)]
     wait: Duration,
 }
 
+/// What is to stop.
+#[derive(Clone, Copy)]
+enum Target<'a> {
+    Node(&'a str),
+    Host(&'a str),
+}
+
+impl fmt::Display for Target<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Node(node) => write!(f, "node {node}"),
+            Self::Host(host) => write!(f, "host {host}"),
+        }
+    }
+}
+
 pub(super) fn run(named: &[String], options: &Options, json: bool) -> Result<(), String> {
-    let (began, node, mut told) = (Instant::now(), &options.node, String::new());
+    let target = match (&options.host, &options.node) {
+        (Some(host), _) => Target::Host(host),
+        (None, node) => Target::Node(node.as_deref().expect("clap requires a node or a host")),
+    };
+    let (began, mut told) = (Instant::now(), String::new());
     let reasons = loop {
-        let reasons = obstacles(named, node).unwrap_or_else(|why| vec![why]);
+        let reasons = obstacles(named, target).unwrap_or_else(|why| vec![why]);
         if reasons.is_empty() || began.elapsed() >= options.wait {
             break reasons;
         }
@@ -44,25 +70,32 @@ pub(super) fn run(named: &[String], options: &Options, json: bool) -> Result<(),
     }
     if !reasons.is_empty() {
         return Err(format!(
-            "node {node} must not stop now:\n  {}",
+            "{target} must not stop now:\n  {}",
             reasons.join("\n  ")
         ));
     }
     if !json {
-        println!("node {node} can stop");
+        println!("{target} can stop");
     }
     Ok(())
 }
 
-fn obstacles(named: &[String], node: &str) -> Result<Vec<String>, String> {
+fn obstacles(named: &[String], target: Target<'_>) -> Result<Vec<String>, String> {
     let first = Survey::take_answered(named)?;
     let began = Instant::now();
-    let node = member_of(&first, node)
-        .ok_or_else(|| format!("The cluster has no node {node}: see `kvorum ctl nodes list`."))?;
+    let nodes = match target {
+        Target::Host(host) => hosts::nodes_on(&first, host)?,
+        Target::Node(node) => vec![member_of(&first, node).ok_or_else(|| {
+            format!("The cluster has no node {node}: see `kvorum ctl nodes list`. For a host, give --host.")
+        })?],
+    };
     loop {
         sleep(PAUSE);
         let now = Survey::take(named);
-        let obstacles = facts(&now, &[]).obstacles_to_stopping(node, &facts(&first, &[]));
+        let obstacles = facts(&now, &[]).obstacles_to_stopping(&nodes, &facts(&first, &[]));
+        if obstacles.is_empty() && matches!(target, Target::Host(_)) {
+            hosts::warn_of_neighbours(&now, &nodes);
+        }
         if obstacles.is_empty() || began.elapsed() >= APPLY_TIMEOUT {
             return Ok(obstacles);
         }

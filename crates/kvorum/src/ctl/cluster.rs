@@ -188,9 +188,22 @@ fn list_shards(nodes: &[String], access: &Access) -> Result<(), String> {
 /// How often an order is given of which nobody knows what became.
 const GIVES_MAX: usize = 3;
 
+/// Gives an order, and prints the reply and what is still to happen.
+pub(super) fn give(nodes: &[String], order: &Order, access: &Access) -> Result<(), String> {
+    let carried = submit(nodes, order, access)?;
+    match access.json {
+        true => print_json(&carried)?,
+        false => println!("{}", carried.text),
+    }
+    if let Some(text) = outstanding(nodes, order) {
+        eprintln!("{text}");
+    }
+    Ok(())
+}
+
 /// Gives an order, through whichever node takes it. It has an issuer, so that it can be given again where
 /// nobody knows what became of it, and happens once.
-pub(super) fn give(nodes: &[String], order: &Order, access: &Access) -> Result<(), String> {
+pub(super) fn submit(nodes: &[String], order: &Order, access: &Access) -> Result<Carried, String> {
     let secret = access.secret()?;
     let secret = secret.as_ref();
     let nothing = serde_json::json!({});
@@ -205,22 +218,14 @@ pub(super) fn give(nodes: &[String], order: &Order, access: &Access) -> Result<(
         .cycle()
         .take(GIVES_MAX.max(nodes.len()))
         .peekable();
-    let carried: Carried = loop {
+    loop {
         let node = tries.next().expect("at least one");
         match client::post(node, "/api/v1/admin/cluster", &given, secret) {
-            Ok(carried) => break carried,
+            Ok(carried) => return Ok(carried),
             Err(error) if error.is_refusal() || tries.peek().is_none() => return Err(error.into()),
             Err(error) => eprintln!("{error}; asking again"),
         }
-    };
-    match access.json {
-        true => print_json(&carried)?,
-        false => println!("{}", carried.text),
     }
-    if let Some(text) = outstanding(nodes, order) {
-        eprintln!("{text}");
-    }
-    Ok(())
 }
 
 /// What has not happened yet when the shard manager has recorded an order.

@@ -149,12 +149,13 @@ fn decide(nodes: &[String], states: &[InitState], shape: Shape) -> Result<Decisi
     }
 }
 
-/// Which node of the plan answers there: the one with its addresses, and only that one.
+/// Which node of the plan answers there: the one with its addresses, and only that one. Its zone and host
+/// may have changed with a restart.
 fn node_of(plan: &Plan, state: &InitState) -> Result<u64, String> {
     let mut places = plan
         .members
         .iter()
-        .filter(|member| member.addresses == state.addresses);
+        .filter(|member| member.addresses.all() == state.addresses.all());
     match (places.next(), places.next()) {
         (Some(member), None) if state.node.is_none_or(|node| node == member.node) => {
             Ok(member.node)
@@ -235,6 +236,7 @@ mod tests {
             peer: at(100),
             http: at(200),
             zone: None,
+            host: None,
         };
         let node = plan.and_then(|plan| {
             plan.members
@@ -312,10 +314,11 @@ mod tests {
     #[test]
     fn a_started_cluster_is_left_alone() {
         let plan = plan(&[7001, 7002]);
-        let all = [
+        let mut all = [
             state(7001, "started", Some(&plan)),
             state(7002, "started", Some(&plan)),
         ];
+        all[0].addresses.host = Some("another".to_owned());
         assert!(matches!(
             decide(&nodes(2), &all, SHAPE),
             Ok(Decision::Done(_))

@@ -9,6 +9,7 @@ mod changes;
 mod cluster;
 mod export;
 mod headline;
+mod hosts;
 mod import;
 pub(crate) mod init;
 mod nodes;

@@ -1,33 +1,37 @@
 //! `kvorum ctl nodes`: list, drain and remove nodes, and ask whether one can stop.
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 use kvorum_server::control::cluster::Order;
 
-use super::can_stop;
 use super::cluster::{Access, give, print_json};
 use super::survey::Survey;
+use super::{can_stop, hosts};
 
 #[derive(Subcommand)]
 pub(super) enum Nodes {
     /// List the nodes
     List,
-    /// Exit with 0 only if every shard and the shard manager keep an up-to-date majority without a node
+    /// Exit with 0 only if every shard and the shard manager keep an up-to-date majority without a node or host
     CanStop(can_stop::Options),
-    /// Move a node's replicas to other nodes, and place no new replicas on the node
-    Drain {
-        /// Number of the node
-        node: u64,
-    },
-    /// Allow replicas on a drained node again
-    Undrain {
-        /// Number of the node
-        node: u64,
-    },
+    /// Move the replicas of a node or host to other nodes, and place no new replicas there
+    Drain(Target),
+    /// Allow replicas on a drained node or host again
+    Undrain(Target),
     /// Remove a drained, dead or damaged node that has no replicas left
     Remove {
         /// Number of the node
         node: u64,
     },
+}
+
+#[derive(Args)]
+#[group(required = true, multiple = false)]
+pub(super) struct Target {
+    /// Number of the node
+    node: Option<u64>,
+    /// All nodes of this host instead
+    #[arg(long, value_name = "NAME")]
+    host: Option<String>,
 }
 
 pub(super) fn run(named: &[String], command: &Nodes, access: &Access) -> Result<(), String> {
@@ -38,9 +42,13 @@ pub(super) fn run(named: &[String], command: &Nodes, access: &Access) -> Result<
     match *command {
         Nodes::List => list(&look()?.0, access),
         Nodes::CanStop(ref options) => can_stop::run(named, options, access.json),
-        Nodes::Drain { node } | Nodes::Undrain { node } => {
+        Nodes::Drain(ref target) | Nodes::Undrain(ref target) => {
             let (survey, entrances) = look()?;
-            let draining = matches!(command, Nodes::Drain { .. });
+            let draining = matches!(command, Nodes::Drain(_));
+            if let Some(host) = &target.host {
+                return hosts::drain(&survey, host, draining, access);
+            }
+            let node = target.node.expect("clap requires a node or a host");
             note_shared_address(&survey, node);
             give(&entrances, &Order::DrainNode { node, draining }, access)
         }
@@ -71,7 +79,7 @@ fn list(survey: &Survey, access: &Access) -> Result<(), String> {
             node.replicas,
             node.client,
             node.http,
-            super::summary::zone_of(node)
+            super::summary::labels_of(survey, node.node)
         );
     }
     Ok(())

@@ -160,6 +160,7 @@ fn moved(old: Option<&Advertised>, text: &str) -> Option<Advertised> {
         peer,
         http,
         zone: None,
+        host: None,
     };
     (!text.contains(char::is_whitespace)
         && Advertised::from_cluster(&new.to_cluster().ok()?) == new)

@@ -1,6 +1,6 @@
 //! The cluster on one screen: the shard manager, the shards, the nodes.
 
-use kvorum_server::control::cluster::{ClusterLayout, NodeInfo};
+use kvorum_server::control::cluster::ClusterLayout;
 use kvorum_server::control::health::SILENT_MS;
 use kvorum_server::control::status::catch_up::progress;
 use kvorum_server::control::status::{FollowerStatus, GroupStatus, ProcessStatus};
@@ -81,11 +81,13 @@ fn survival_note(layout: &ClusterLayout) -> Option<String> {
     })
 }
 
-/// A node's zone, for the end of its line.
-pub(super) fn zone_of(node: &NodeInfo) -> String {
-    node.zone
-        .as_ref()
-        .map_or_else(String::new, |zone| format!("  zone {zone}"))
+/// The name of a node's host and its zone, as far as it has them, for the end of its line.
+pub(super) fn labels_of(survey: &Survey, node: u64) -> String {
+    let place = survey.place_of(node).unwrap_or_default();
+    let labels = [("host", place.host_name()), ("zone", place.zone())];
+    let shown = labels
+        .map(|(label, name)| name.map_or_else(String::new, |name| format!("  {label} {name}")));
+    shown.concat()
 }
 
 /// The one-Redis ports of these nodes, if they have any.
@@ -156,7 +158,7 @@ pub(super) fn member_line(survey: &Survey, node: u64, member: &Answer) -> String
         Some(known) if known.state != "in" => format!("  {}", known.state),
         _ => String::new(),
     };
-    let state = survey.known(node).map(zone_of).unwrap_or_default() + &state;
+    let state = labels_of(survey, node) + &state;
     let Some(status) = &member.status else {
         let down = survey.down(member).unwrap_or_default();
         return format!("node {node}  http {}{state}  {down}", member.http);

@@ -92,6 +92,11 @@ pub struct NodeOptions {
     #[arg(long, env = "KVORUM_ZONE", value_name = "NAME")]
     pub zone: Option<String>,
 
+    /// Name of the machine that this node runs on. Nodes with the same name count as one host, whatever
+    /// their addresses [default: the host of --advertise-peer]
+    #[arg(long, env = "KVORUM_HOST", value_name = "NAME")]
+    pub host: Option<String>,
+
     /// Do not announce replicas to clients. All reads go to the primaries, unless a client connects
     /// to --replica-listen directly
     #[arg(long, env = "KVORUM_HIDE_REPLICAS")]
@@ -191,9 +196,9 @@ pub struct NodeOptions {
     #[arg(long, env = "KVORUM_LOCAL_READS", value_name = "LIST")]
     pub local_reads: Option<String>,
 
-    /// Number of nodes that one parent process has started on this machine; they share memory and cores
-    #[arg(long, hide = true)]
-    #[serde(skip)]
+    /// Number of nodes on this machine. Each takes only its share of the memory, the cores and the free
+    /// disk space. --max-memory and --threads still count for one node [default: 1]
+    #[arg(long, env = "KVORUM_NODES_HERE", value_name = "N")]
     pub nodes_here: Option<u32>,
 
     /// Minimum election timeout in milliseconds; the maximum is twice this value [default: 500]
@@ -428,6 +433,7 @@ impl NodeOptions {
             )?,
             http: advertise(&[&self.advertise_http, &host], http, "advertise-http")?,
             zone: self.zone.clone().filter(|zone| !zone.is_empty()),
+            host: self.host.clone().filter(|host| !host.is_empty()),
         })
     }
 
@@ -449,6 +455,7 @@ impl NodeOptions {
             advertise_peer: self.advertise_peer.or(file.advertise_peer),
             advertise_http: self.advertise_http.or(file.advertise_http),
             zone: self.zone.or(file.zone),
+            host: self.host.or(file.host),
             hide_replicas: self.hide_replicas || file.hide_replicas,
             no_indexes: self.no_indexes || file.no_indexes,
             hold_upgrade: self.hold_upgrade || file.hold_upgrade,
@@ -467,7 +474,7 @@ impl NodeOptions {
             maxmemory_policy: self.maxmemory_policy.or(file.maxmemory_policy),
             local_reads: self.local_reads.or(file.local_reads),
             maxmemory_db_policies: self.maxmemory_db_policies.or(file.maxmemory_db_policies),
-            nodes_here: self.nodes_here,
+            nodes_here: self.nodes_here.or(file.nodes_here),
             election_ms: self.election_ms.or(file.election_ms),
             join: if self.join.is_empty() {
                 file.join
@@ -580,6 +587,22 @@ mod tests {
         assert!(limit("").is_some());
         assert_eq!(limit("max-memory = \"1gb\""), Some(1 << 30));
         assert_eq!(limit("max-memory = 0"), None);
+    }
+
+    #[test]
+    fn a_host_has_a_name_that_fits_into_a_label() {
+        let host = |name: &str| {
+            let file = options(&format!("host = '{name}'"));
+            let settings = NodeOptions::default().over(file).settle()?;
+            let addresses = settings.advertised.to_cluster()?;
+            Ok::<_, String>(addresses.host().to_owned())
+        };
+        let longest = "x".repeat(250);
+        assert_eq!(host(&longest).as_ref(), Ok(&longest));
+        assert_eq!(host("").as_deref(), Ok("127.0.0.1"));
+        for wrong in [&format!("{longest}x"), "a b", "<b>", "0.0.0.0"] {
+            assert!(host(wrong).expect_err(wrong).contains("is no name"));
+        }
     }
 
     #[test]

@@ -458,6 +458,8 @@ pub struct NodeInfo {
     /// Replicas on it, those of the shard manager not counted.
     pub replicas: usize,
     pub zone: Option<String>,
+    /// Its `--host`, or else the host of its address for peers. Nodes before 0.5.0 do not report it.
+    pub host: Option<String>,
 }
 
 /// A shard.
@@ -594,6 +596,7 @@ fn node_info(id: NodeId, node: &cluster::Node, shares: &Shares) -> NodeInfo {
         client: node.addresses.client.to_string(),
         http: node.addresses.http.to_string(),
         zone: node.addresses.zone().map(str::to_owned),
+        host: Some(node.addresses.host().to_owned()),
         replicas: shares.replicas.get(&id).copied().unwrap_or(0),
     }
 }

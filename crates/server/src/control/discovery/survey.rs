@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use kvorum_base::SlotSet;
 use kvorum_client::Login;
+use kvorum_cluster::Addresses;
 use kvorum_transfer::Connector;
 use kvorum_transfer::topology::{Node, Shard, Topology};
 use serde::Serialize;
@@ -182,10 +183,13 @@ impl Survey {
         let layouts = at_once(&own, |answer| {
             get_soon(&answer.http, "/api/v1/cluster").ok()
         });
+        // Of the same state, a node before 0.5.0 shows no names of hosts.
+        let has_hosts =
+            |layout: &ClusterLayout| layout.nodes.iter().any(|node| node.host.is_some());
         survey.layout = layouts
             .into_iter()
             .flatten()
-            .max_by_key(ClusterLayout::newness);
+            .max_by_key(|layout: &ClusterLayout| (layout.newness(), has_hosts(layout)));
         survey.members = survey.members_among(&answers);
         let is_outsider = |answer: &Answer| {
             let mut members = survey.members.values();
@@ -312,6 +316,19 @@ impl Survey {
     /// A node as the shard manager knows it.
     pub fn known(&self, node: u64) -> Option<&NodeInfo> {
         self.layout.as_ref()?.node(node)
+    }
+
+    /// A member's addresses, zone and host. Its own word counts first, since a restart may have changed them.
+    pub fn place_of(&self, node: u64) -> Option<Addresses> {
+        let own = self.member(node)?.status.as_ref().map(|own| &own.addresses);
+        let listed = || {
+            let members = self.running().flat_map(|process| &process.members);
+            let said = members.filter(|member| member.node == node);
+            // Nodes before 0.5.0 leave the name of the host out.
+            let named = said.max_by_key(|member| member.addresses.host.is_some());
+            named.map(|member| &member.addresses)
+        };
+        own.or_else(listed)?.to_cluster().ok()
     }
 
     /// Whether the operator has drained a node, and it has given all shards away.

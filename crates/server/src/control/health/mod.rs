@@ -5,10 +5,11 @@
 //! - `service`: groups and processes that do not serve;
 //! - `lag`: replicas that stay behind;
 //! - `sickness`: nodes that answer, but have a wrong clock, a slow disk, an unreachable port or a bug;
-//! - `stopping`: whether a node can stop;
+//! - `stopping`, `draining`: whether nodes can stop, and whether the others have room for their replicas;
 //! - `resources`: memory, disks, moves, backups and certificates.
 //! - `journal`, `standby`: the journal and the standby.
 
+mod draining;
 mod journal;
 mod kinds;
 mod lag;
@@ -185,7 +186,8 @@ pub fn group_name(id: u64) -> String {
 }
 
 /// "shard 1", or "shards 1, 2".
-pub(super) fn named(noun: &str, numbers: &[u64]) -> String {
+#[must_use]
+pub fn named(noun: &str, numbers: &[u64]) -> String {
     let shown: Vec<String> = numbers.iter().take(NAMED_MAX).map(u64::to_string).collect();
     let shown = shown.join(", ");
     match numbers.len() {

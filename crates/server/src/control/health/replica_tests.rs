@@ -1,4 +1,4 @@
-//! Which replicas are behind, and which nodes can stop.
+//! Which replicas are behind, and which nodes can stop or be drained.
 
 use std::time::{Duration, Instant};
 
@@ -6,6 +6,7 @@ use serde_json::json;
 
 use super::tests::process;
 use super::*;
+use crate::control::cluster::{NodeInfo, ShardInfo};
 use crate::control::status::catch_up::CatchUp;
 use crate::control::status::{FollowerStatus, GroupStatus};
 
@@ -156,7 +157,7 @@ fn a_node_can_stop_only_if_a_majority_of_every_group_stays_up_to_date() {
             let mut now = Cluster::at(&[900, 500, 100, 100, 100][..nodes]);
             spoil(&mut now);
             now.facts()
-                .obstacles_to_stopping(node, &earlier.facts())
+                .obstacles_to_stopping(&[node], &earlier.facts())
                 .concat()
         };
         for node in [1, 2] {
@@ -190,7 +191,7 @@ fn a_node_can_stop_only_if_a_majority_of_every_group_stays_up_to_date() {
 #[test]
 fn no_node_can_stop_without_a_lasting_primary() {
     let (earlier, mut now) = (Cluster::at(&[9; 3]), Cluster::at(&[9; 3]));
-    let obstacles = |now: &Facts<'_>| now.obstacles_to_stopping(3, &earlier.facts());
+    let obstacles = |now: &Facts<'_>| now.obstacles_to_stopping(&[3], &earlier.facts());
     now.shard(1).term = 1;
     assert_eq!(
         obstacles(&now.facts()),
@@ -202,4 +203,71 @@ fn no_node_can_stop_without_a_lasting_primary() {
         obstacles(&Facts::default()),
         ["No node knows the shard manager's state."]
     );
+}
+
+#[test]
+fn the_nodes_of_a_host_stop_together() {
+    let (earlier, mut now) = (Cluster::at(&[9; 5]), Cluster::at(&[9; 5]));
+    let obstacle = |now: &Cluster, nodes: &[u64]| {
+        now.facts()
+            .obstacles_to_stopping(nodes, &earlier.facts())
+            .pop()
+    };
+    // Node 6 has no replica.
+    assert_eq!(obstacle(&now, &[1, 2, 6]), None);
+    assert_eq!(
+        obstacle(&now, &[1, 2, 4, 6]).as_deref(),
+        Some(
+            "Without nodes 1, 2, 4, shard 1 has no majority: only 2 of its 5 replicas would be left."
+        )
+    );
+    now.processes.remove(&3);
+    assert_eq!(obstacle(&now, &[2, 3]), None);
+    assert_eq!(
+        obstacle(&now, &[1, 2]).as_deref(),
+        Some("Only 2 of 5 replicas of shard 1 would be up to date. Node 3 does not answer.")
+    );
+}
+
+#[test]
+fn a_drain_needs_other_nodes_with_memory() {
+    // Nodes 1 to 3 have two shards of 400 bytes each. The others are empty, and have these limits.
+    let obstacle = |nodes: &[u64], limits: &[u64]| {
+        let mut cluster = Cluster::at(&vec![9; 3 + limits.len()]);
+        let shard = |shard| ShardInfo {
+            shard,
+            slots: 1,
+            replicas_wanted: 3,
+            nodes: vec![1, 2, 3],
+            ..ShardInfo::default()
+        };
+        cluster.layout.shards = vec![shard(1), shard(2)];
+        for (node, limit) in (1..).zip([2000; 3].iter().chain(limits)) {
+            cluster.layout.nodes.push(NodeInfo {
+                node,
+                state: "in".to_owned(),
+                ..NodeInfo::default()
+            });
+            let replica = |group| GroupStatus {
+                group,
+                logical_bytes: 400,
+                ..GroupStatus::default()
+            };
+            cluster.node(node).memory_max_bytes = *limit;
+            cluster.node(node).groups = (1..=2).filter(|_| node <= 3).map(replica).collect();
+        }
+        cluster
+            .facts()
+            .obstacle_to_draining(nodes)
+            .unwrap_or_default()
+    };
+    assert_eq!(obstacle(&[1, 2], &[900, 0]), "");
+    assert_eq!(obstacle(&[4, 5], &[1, 1]), "");
+    for (limits, why) in [
+        (&[0][..], "shard 1 needs 3 nodes, but only 2 would be left"),
+        (&[0, 440], "too few other nodes have memory for shard 1"),
+        (&[880, 880], "the other nodes have memory for only"),
+    ] {
+        assert!(obstacle(&[1, 2], limits).contains(why), "{why}");
+    }
 }

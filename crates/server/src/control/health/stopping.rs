@@ -1,16 +1,16 @@
-//! Whether a node can stop: every group must keep a majority of voters that are up to date.
+//! Whether some nodes can stop together: every group must keep a majority of voters that are up to date.
 //!
 //! Under steady writes no replica ever has the newest entry. So a replica is up to date if it has stored and
 //! applied all entries committed at an earlier poll. A replica whose progress is unknown does not count.
 
 use super::service::leader;
-use super::{Facts, SILENT_MS, group_name};
+use super::{Facts, SILENT_MS, group_name, named};
 use crate::control::status::GroupStatus;
 
 impl Facts<'_> {
-    /// Why a node must not stop, a sentence for each group; none if it can. `earlier` is a moment ago.
+    /// Why these nodes must not stop, a sentence for each group; none if they can. `earlier` is a moment ago.
     #[must_use]
-    pub fn obstacles_to_stopping(&self, node: u64, earlier: &Facts<'_>) -> Vec<String> {
+    pub fn obstacles_to_stopping(&self, nodes: &[u64], earlier: &Facts<'_>) -> Vec<String> {
         if self.layout.is_none() {
             return vec!["No node knows the shard manager's state.".to_owned()];
         }
@@ -30,12 +30,21 @@ impl Facts<'_> {
                 let Some(then) = then.filter(|then| then.term == primary.term) else {
                     return Some(format!("The primary of {name} has just changed."));
                 };
-                let others = || primary.voters.iter().filter(|voter| **voter != node);
-                let unfit = Vec::from_iter(others().filter_map(|voter| {
+                let (stopping, others): (Vec<u64>, Vec<u64>) =
+                    primary.voters.iter().partition(|voter| nodes.contains(voter));
+                let all = primary.voters.len();
+                if stopping.len() > 1 && 2 * others.len() <= all {
+                    return Some(format!(
+                        "Without {}, {name} has no majority: only {} of its {all} replicas would be left.",
+                        named("node", &stopping),
+                        others.len()
+                    ));
+                }
+                let unfit = Vec::from_iter(others.iter().filter_map(|voter| {
                     let why = self.check_voter(*voter, primary, then.commit).err()?;
                     Some(format!(" Node {voter} {why}."))
                 }));
-                let (left, all) = (others().count() - unfit.len(), primary.voters.len());
+                let left = others.len() - unfit.len();
                 (2 * left <= all).then(|| {
                     format!(
                         "Only {left} of {all} replicas of {name} would be up to date.{}",

@@ -43,6 +43,7 @@ fn address(node: u64) -> Advertised {
         peer: at(7100),
         http: at(7200),
         zone: None,
+        host: None,
     }
 }
 

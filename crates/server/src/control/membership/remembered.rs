@@ -160,6 +160,7 @@ mod tests {
             peer: at(3),
             http: at(4),
             zone: None,
+            host: None,
         };
         let (shards, replicas) = (1, 1);
         let plan = Plan::draw(

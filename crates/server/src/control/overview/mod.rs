@@ -116,6 +116,8 @@ pub struct NodeView {
     pub client: String,
     /// Its HTTP interface, with a dashboard of the same cluster.
     pub http: String,
+    /// Its `--host`, or else the host of its address for peers.
+    pub host: String,
     pub pid: u32,
     /// Milliseconds since its start.
     pub uptime_ms: u64,
@@ -375,6 +377,7 @@ impl Sources<'_> {
                 reason,
                 client: known.client.clone(),
                 http: known.http.clone(),
+                host: known.host.clone().unwrap_or_default(),
                 pid: said.map_or(0, |said| said.pid),
                 uptime_ms: status.map_or(0, |status| status.uptime_ms),
                 clients: status.map_or(0, |status| status.connections.saturating_sub(links)),

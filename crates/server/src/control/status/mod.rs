@@ -617,7 +617,7 @@ impl ProcessStatus {
     #[must_use]
     pub fn node(&self) -> Option<u64> {
         let members = self.members.iter();
-        let here = members.filter(|member| member.addresses == self.addresses);
+        let here = members.filter(|member| member.addresses.all() == self.addresses.all());
         let running = self.status.as_ref().map(|status| status.node);
         running.or_else(|| here.map(|member| member.node).max())
     }
