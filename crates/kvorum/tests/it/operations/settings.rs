@@ -182,6 +182,17 @@ fn the_units_restart_for_ever_and_their_samples_lack_a_password() {
         let (general, _) = unit.split_once("[Service]").expect("a service");
         assert!(general.contains("\nStartLimitIntervalSec=0\n"), "{unit}");
     }
+    let (single, template) = (read("kvorum.service"), read("kvorum@.service"));
+    let own = ["#", "Description=", "ExecStart=", "StateDirectory="];
+    for line in single
+        .lines()
+        .filter(|line| !own.iter().any(|key| line.starts_with(key)))
+    {
+        assert!(
+            template.lines().any(|other| other == line),
+            "the template lacks {line}"
+        );
+    }
     let sample = read("router.env");
     let variables = sample.lines().filter_map(|line| line.split_once('='));
     let router = kvorum(&["router"]).envs(variables).output().expect("run");
