@@ -11,7 +11,7 @@ use super::{can_stop, hosts};
 pub(super) enum Nodes {
     /// List the nodes
     List,
-    /// Exit with 0 only if every shard and the shard manager keep an up-to-date majority without a node or host
+    /// Exit with 0 only if the shards and their manager keep up-to-date majorities without a node or host
     CanStop(can_stop::Options),
     /// Move the replicas of a node or host to other nodes, and place no new replicas there
     Drain(Target),
