@@ -13,7 +13,8 @@ use crate::limits::{BUSY_PERCENT, HOT_KEY_PERCENT};
 /// Processor time that a shard or a slot takes on one node.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Work {
-    /// The part that every replica pays: logging and applying writes.
+    /// The part that every replica pays: logging and applying writes. Also the reads that stay with this
+    /// replica when the primary moves: those of its node's one-Redis clients, and all reads at a follower.
     pub replicated: u32,
     /// The part that follows the primary: requests, reads and replication.
     pub primary: u32,
@@ -24,21 +25,21 @@ pub struct Work {
 pub struct HotSlot {
     /// The slot's work.
     pub work: Work,
-    /// The key that causes most of that work, if there is one, as printable text.
-    pub key: Option<String>,
+    /// The key that causes most of that work, if there is one: its stored name, with the database.
+    pub key: Option<Vec<u8>>,
 }
 
-/// The load of one replica. Only a primary tells more than `work`.
+/// The load of one replica.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct ShardLoad {
-    /// All work: that of `hot_slots` and `buckets` together.
+    /// All work: that of `hot_slots`, of `buckets`, and of requests without keys.
     pub work: Work,
     /// The slots with the most work.
     pub hot_slots: BTreeMap<Slot, HotSlot>,
     /// The work of the shard's other slots, by the number of the slot divided by
     /// [`BUCKET_SLOTS`](crate::limits::BUCKET_SLOTS).
     pub buckets: BTreeMap<u16, Work>,
-    /// The percentage of requests with keys in several slots. A split makes these dearer.
+    /// The percentage of the work that is for requests with keys in several slots. A split makes these dearer.
     pub multi_slot_percent: u8,
 }
 
@@ -49,9 +50,9 @@ pub struct NodeLoad {
     pub capacity: u32,
     /// The processor time that it has spent, also on work that belongs to no shard.
     pub used: u32,
-    /// The writes per second that its own clients have sent.
+    /// The writes per second that its one-Redis clients have sent. Other clients follow the primary.
     pub entering_writes: u32,
-    /// Its replicas of shards.
+    /// Its replicas of shards that had work.
     pub shards: BTreeMap<GroupId, ShardLoad>,
 }
 
@@ -62,8 +63,8 @@ pub struct HotKey<'a> {
     pub group: GroupId,
     /// The key's slot.
     pub slot: Slot,
-    /// The key, as printable text.
-    pub key: &'a str,
+    /// The key's stored name.
+    pub key: &'a [u8],
     /// The percentage of the node's capacity that the slot takes.
     pub percent: u8,
 }

@@ -132,9 +132,12 @@ impl LocalReads {
             return false;
         };
         env.counters.local_reads += u64::from(age_ms_max > 0);
+        let spent = keyspace.spent();
         clients.reply(asked, |replies| {
             kvorum_kv::command::read_contained(spec, args, keyspace, replies);
         });
+        let units = keyspace.spent() - spent;
+        groups.count_read((spec, args), reader.is_routed, units);
         self.has_answered = true;
         true
     }

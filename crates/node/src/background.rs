@@ -11,8 +11,15 @@
 //! only a part of the floor.
 //!
 //! The unit is a byte of a move, which the source encodes and every replica of the target logs and applies.
+//! Small keys cost far more than their bytes, so a move [counts](work_of) those too. The floor is that of a
+//! whole core, and shrinks with a quota.
+//!
+//! The balancer moves data exactly when a node is busy, and nobody waits for it. So its work counts
+//! [`BALANCING_FACTOR`] times: it begins that much slower, and gains as requests stay quick.
 
 use std::collections::VecDeque;
+
+use kvorum_kv::Change;
 
 /// Requests are counted once in so many ticks.
 pub(crate) const WINDOW_TICKS: u64 = 10;
@@ -24,6 +31,21 @@ const MEASURES: usize = 9;
 const TOLERATED_US: u64 = 250;
 /// While a replica catches up, moves and upkeep get the floor divided by this.
 const YIELDING_DIVISOR: u64 = 4;
+
+/// Finding, storing and later freeing a key takes about as long as moving so many bytes.
+const KEY_BYTES: u64 = 512;
+/// How many times the work counts that the balancer has begun.
+pub(crate) const BALANCING_FACTOR: u64 = 4;
+
+/// The work of moving a change, beside its bytes.
+pub(crate) fn work_of(change: &Change<'_>) -> u64 {
+    match change {
+        Change::Slot(_) | Change::Chunk { .. } => 0,
+        // The target checks and hashes each element.
+        Change::Splice { elements, .. } => KEY_BYTES + elements.len() as u64,
+        _ => KEY_BYTES,
+    }
+}
 
 /// The kinds of work.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -41,7 +63,7 @@ impl Chore {
     const ALL: [Self; 4] = [Self::Move, Self::CatchUp, Self::Snapshot, Self::Upkeep];
 
     /// How many of its bytes or units it gets for one byte of a move.
-    fn per_byte(self) -> u64 {
+    pub(crate) fn per_byte(self) -> u64 {
         match self {
             // A snapshot file also keeps pace with the log, outside the budget.
             Self::Move | Self::Snapshot => 1,
@@ -80,8 +102,11 @@ struct Measure {
 
 #[derive(Debug, Default)]
 pub(crate) struct Background {
-    /// The least bytes a second, as the operator has set it.
+    /// The least bytes a second: as the operator has set it, and under the node's quota.
+    given_floor: u64,
     floor: u64,
+    /// The microseconds of a second that the quota keeps from the node.
+    withheld_us: u64,
     /// Bytes a second; `None` for any number.
     rate: Option<u64>,
     accounts: [Account; 4],
@@ -98,12 +123,20 @@ pub(crate) struct Background {
 impl Background {
     pub(crate) fn new(floor: u64) -> Self {
         Self {
+            given_floor: floor,
             floor,
             ..Self::default()
         }
     }
 
-    pub(crate) fn set_floor(&mut self, floor: u64) {
+    pub(crate) fn set_capacity(&mut self, capacity_us: u64) {
+        self.withheld_us = 1_000_000u64.saturating_sub(capacity_us);
+        self.set_floor(self.given_floor);
+    }
+
+    pub(crate) fn set_floor(&mut self, given: u64) {
+        self.given_floor = given;
+        let floor = given - given / 1_000_000 * self.withheld_us;
         if std::mem::replace(&mut self.floor, floor) != floor {
             self.rate = self.rate.map(|_| floor);
         }
@@ -261,6 +294,16 @@ mod tests {
         budget.set_floor(FLOOR / 8);
         let least = second(budget, &[3000], &[Chore::Move]);
         assert!(least.abs_diff(FLOOR / 8) <= 64_000, "{least}");
+    }
+
+    #[test]
+    fn a_quota_lowers_the_floor() {
+        let budget = &mut calm_budget();
+        for (capacity_us, floor) in [(200_000, FLOOR / 5), (1_000_000, FLOOR)] {
+            budget.set_capacity(capacity_us);
+            let least = second(budget, &[3000], &[Chore::Move]);
+            assert!(least.abs_diff(floor) <= 64_000, "{least}");
+        }
     }
 
     #[test]

@@ -40,6 +40,8 @@ pub enum Event<'a> {
     DiskSpace(u64),
     /// Whether the process nearly has all the memory that the system gives it.
     MemoryExhausted(bool),
+    /// How busy the process was since the last such event. Sent once a second, if the system tells.
+    Processor(ProcessorTime),
     /// The segment asked for by `Effect::PrepareSegment` can be written: the file exists in its full
     /// size and its directory entry is durable.
     SegmentReady { segment: SegmentId },
@@ -81,6 +83,17 @@ pub enum Event<'a> {
     Control(Control),
     /// Nothing more is at hand: seal batches, number the reads, release what is due.
     EndOfTurn,
+}
+
+/// The processor time of a node in some span.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ProcessorTime {
+    /// The length of the span.
+    pub elapsed_us: u64,
+    /// The time that the event loop can get in a second: that of one core, or less under a quota.
+    pub capacity_us: u64,
+    /// The time that was used in the span.
+    pub used_us: u64,
 }
 
 /// What an operator can ask of a node.

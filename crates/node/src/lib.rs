@@ -18,7 +18,7 @@
 //! | `store` | all replicas: admission, messages, the shard manager and its orders |
 //! | `replica` | one group on this node |
 //! | `shared` | holds the components that replicas change |
-//! | `clients`, `co_access`, `eviction`, `moves` | some of these components, and the front end |
+//! | `clients`, `co_access`, `eviction`, `meter`, `moves` | some of these components, and the front end |
 //! | `env` | what replicas only read: settings, time, disk space, stalls |
 //! | `peers`, `turn`, `topology` | the other nodes; a turn's budget and output; the shards |
 //! | `event`, `effect` | the contract with the shell |
@@ -43,6 +43,7 @@ pub mod inspect;
 pub mod limits;
 pub mod log;
 mod long_step;
+mod meter;
 pub mod moves;
 mod node;
 mod pace;

@@ -26,6 +26,8 @@ pub struct ShardStep {
     pub(crate) is_parallel: bool,
     pub(crate) shard: Box<Shard>,
     pub(crate) read: Option<ReadJob>,
+    /// The work that the read has taken.
+    pub(crate) read_units: u64,
     pub(crate) parcel: Option<(LoanId, LockedAt)>,
     pub(crate) apply: Option<ApplyJob>,
     pub(crate) results: Results,
@@ -65,7 +67,8 @@ impl LongStep {
 impl ShardStep {
     fn run(&mut self) {
         let (keyspace, results) = (self.shard.keyspace(), &mut self.results);
-        if let Some(job) = self.read.take() {
+        if let Some(job) = &self.read {
+            let spent = keyspace.spent();
             let terms = Terms {
                 pace: Some(Pace::Long),
                 ..job.terms
@@ -74,6 +77,7 @@ impl ShardStep {
                 job.request,
                 look(keyspace, (job.spec, job.args.as_args()), terms, None),
             ));
+            self.read_units = keyspace.spent() - spent;
         }
         if let Some(lock) = self.parcel {
             results.parcel = pack(keyspace, lock).map(|bytes| (lock, bytes));

@@ -28,6 +28,7 @@ use crate::event::{Control, Event};
 use crate::limits::{FAREWELL_TICKS, PASSES_PER_TURN};
 use crate::log::Log;
 use crate::long_step::LongStep;
+use crate::meter::Activity;
 use crate::replica::Replica;
 use crate::status::Status;
 use crate::store::Store;
@@ -47,6 +48,8 @@ pub struct Node {
     owes_apply: bool,
     /// The group that comes first in the next turn.
     first_group: usize,
+    /// How often the socket of a client or a link has delivered bytes.
+    socket_reads: u64,
 }
 
 impl Node {
@@ -62,6 +65,7 @@ impl Node {
             farewell_since: None,
             owes_apply: false,
             first_group: 0,
+            socket_reads: 0,
         }
     }
 
@@ -71,6 +75,7 @@ impl Node {
         let (store, front) = (&mut self.store, &mut self.clients.front);
         match event {
             Event::Front(event) => {
+                self.socket_reads += u64::from(matches!(event, front::Event::Bytes { .. }));
                 front.step(event, store);
                 store.env.now_us = front.now_us();
             }
@@ -83,6 +88,10 @@ impl Node {
             Event::NoRoom { batch } => store.shared.log.no_room_for(batch),
             Event::DiskSpace(bytes) => store.env.disk_space.free_bytes = Some(bytes),
             Event::MemoryExhausted(is_so) => store.set_memory_exhausted(is_so, effects),
+            Event::Processor(time) => {
+                let activity = self.activity();
+                self.store.measure(time, activity);
+            }
             Event::SegmentReady { segment } => store.shared.log.segment_ready(segment),
             Event::SegmentRefused { segment } => store.shared.log.segment_refused(segment),
             Event::SnapshotStored {
@@ -141,6 +150,28 @@ impl Node {
     /// Its front end, which has the output for the sockets.
     pub fn front(&mut self) -> &mut Front {
         &mut self.clients.front
+    }
+
+    fn activity(&self) -> Activity {
+        let (front, counters) = (
+            self.clients.front.counters(),
+            &self.store.shared.out.counters,
+        );
+        Activity {
+            socket_reads: self.socket_reads,
+            requests: front.commands,
+            entering_writes: front.routed_writes,
+            entries: counters.entries_applied,
+            applied_commands: counters.commands_applied,
+            heartbeats: counters.heartbeats_received,
+            ticks: self.store.env.now_tick,
+        }
+    }
+
+    /// All work since the start, in units of about a nanosecond. The simulator makes processor time of it.
+    #[must_use]
+    pub fn work_units(&self) -> u64 {
+        self.store.shared.meter.work_units(&self.activity())
     }
 
     #[inline]

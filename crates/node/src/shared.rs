@@ -15,6 +15,7 @@ use crate::env::Env;
 use crate::eviction::Eviction;
 use crate::eviction::backlog::Backlogs;
 use crate::log::Log;
+use crate::meter::Meter;
 use crate::moves::Moving;
 use crate::moves::order::MoveOrders;
 use crate::peers::Peers;
@@ -32,6 +33,7 @@ pub(crate) struct Shared {
     pub(crate) backlogs: Backlogs,
     pub(crate) moving: Moving,
     pub(crate) co_access: CoAccess,
+    pub(crate) meter: Meter,
     /// When a parcel of several pieces last made progress.
     pub(crate) hauling_tick: Option<u64>,
 }
@@ -71,6 +73,7 @@ impl Shared {
             backlogs: Backlogs::default(),
             moving: Moving::default(),
             co_access: CoAccess::default(),
+            meter: Meter::new(),
             hauling_tick: None,
             log,
         };

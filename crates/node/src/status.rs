@@ -54,6 +54,8 @@ pub struct Status {
     pub level_max: u16,
     /// Whether it keeps all groups from raising their levels.
     pub holds_upgrade: bool,
+    /// How busy it is, and with what; `None` where the system does not tell.
+    pub load: Option<kvorum_cluster::NodeLoad>,
     /// What it has heard from the other nodes.
     pub peers: Vec<PeerStatus>,
     /// Moves from groups that this node leads.

@@ -33,6 +33,7 @@ use crate::peers::dial::{PeerAddress, accept_peers};
 use crate::peers::frames::Frames;
 use crate::peers::handshake::Identity;
 use crate::peers::mesh::Mesh;
+use crate::processor::Processor;
 use crate::sockets::accept::{Bound, accept_clients};
 use crate::sockets::{
     Host, Keeper, Options, Sockets, TICK, Wakeup, relay_input, run_driver, runtime, tick,
@@ -108,6 +109,7 @@ pub(crate) struct Core {
     pub(crate) broken_links: Vec<(NodeId, Link, u64, String)>,
     disk: Disk,
     steps: StepThreads,
+    processor: Processor,
     /// To be removed once the log has started.
     stale_snapshots: Vec<(GroupId, u64)>,
     mail: Receiver<Mail>,
@@ -166,6 +168,7 @@ impl EventLoop {
             broken_links: Vec::new(),
             disk: parts.disk,
             steps,
+            processor: Processor::new(),
             stale_snapshots: parts.started.stale_snapshots,
             mail: parts.mail,
             inspections: Vec::new(),
@@ -316,6 +319,9 @@ impl Core {
                 .bulk
                 .grant(self.sockets.host.snapshot_rate(), bandwidth);
             self.follow_secrets();
+            if let Some(time) = self.processor.maybe_measure() {
+                self.hand_in(Event::Processor(time));
+            }
             if self.published.elapsed() >= PUBLISH_INTERVAL {
                 self.want_status();
             }

@@ -10,11 +10,12 @@
 //! - [`process`]: a node from its settings to its end, and when it is refused;
 //! - [`crashes`]: commands that have killed it;
 //! - `allocator`: when it gives freed memory back;
-//! - [`config`], [`lock`], [`identity`], `memory`, [`threads`]: what a process is given, and who it is;
+//! - [`config`], [`lock`], [`identity`], `cgroups`, `memory`, [`threads`]: what a process is given, and who
+//!   it is;
 //! - [`secrets`], [`credentials`]: what it proves to others, and what it accepts of them;
 //! - [`control`]: the making of a cluster, orders to it, and what is shown of it, on a thread of its own;
 //! - `web`, `signals`: what is under that thread, and under the router's;
-//! - [`metrics`], [`logs`], `usage`: what it says about itself.
+//! - [`metrics`], [`logs`], `usage`, `processor`: what it says about itself.
 //!
 //! Three rules hold everywhere here. A failed sync of the log ends the process without
 //! another word to anybody. Nothing waits without a bound: queues drop or refuse. And a message to the
@@ -22,6 +23,7 @@
 
 pub mod addresses;
 mod allocator;
+mod cgroups;
 pub mod config;
 pub mod control;
 pub mod crashes;
@@ -36,6 +38,7 @@ mod memory;
 pub mod metrics;
 pub mod peers;
 pub mod process;
+mod processor;
 pub mod router;
 pub mod secrets;
 mod signals;

@@ -5,12 +5,9 @@
 //! counted. What there is is the machine's memory, or what the control group allows. The nodes of one
 //! machine divide it by `--nodes-here`.
 
-use std::fs;
-use std::path::Path;
-
 use kvorum_node::limits::BUFFER_DIVISOR;
 
-use crate::usage;
+use crate::{cgroups, usage};
 
 /// The limit is a multiple of this: the cluster is told of a limit that has changed, and a machine's memory
 /// differs by a few kilobytes from start to start.
@@ -22,9 +19,7 @@ const BASE_BYTES: u64 = 128 << 20;
 /// The memory that the system gives this process; `None` if nothing is known of it.
 fn available() -> Option<u64> {
     let machine = Some(usage::now().machine_memory_bytes).filter(|bytes| *bytes > 0);
-    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let allowed = allowed(&groups, |file| fs::read_to_string(file).ok());
-    machine.into_iter().chain(allowed).min()
+    machine.into_iter().chain(cgroups::memory_bytes()).min()
 }
 
 /// The most bytes of data of one of so many nodes on this machine.
@@ -52,53 +47,9 @@ fn part(bytes: u64, nodes_here: u32) -> u64 {
     (part / STEP_BYTES).max(1) * STEP_BYTES
 }
 
-/// What the control groups allow of which `/proc/self/cgroup` tells, and those around them. In a container
-/// they may lie at the root instead of where they are said to be.
-fn allowed(groups: &str, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
-    let of_line = |line: &str| {
-        let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
-        let (root, file) = match controllers {
-            "" => ("/sys/fs/cgroup", "memory.max"),
-            _ if controllers.split(',').any(|name| name == "memory") => {
-                ("/sys/fs/cgroup/memory", "memory.limit_in_bytes")
-            }
-            _ => return None,
-        };
-        let group = Path::new(group.trim_start_matches('/'));
-        let limit = |group: &Path| read(&Path::new(root).join(group).join(file));
-        let limits = group.ancestors().filter_map(limit);
-        // "max" is no number.
-        limits.filter_map(|text| text.trim().parse().ok()).min()
-    };
-    groups.lines().filter_map(of_line).min()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    /// A file system of these files.
-    fn files(files: &[(&str, &str)]) -> impl Fn(&Path) -> Option<String> {
-        move |path| {
-            let found = files.iter().find(|(name, _)| Path::new(name) == path);
-            found.map(|(_, text)| (*text).to_owned())
-        }
-    }
-
-    #[test]
-    fn the_narrowest_control_group_counts() {
-        let two = files(&[
-            ("/sys/fs/cgroup/system.slice/a.service/memory.max", "max\n"),
-            ("/sys/fs/cgroup/system.slice/memory.max", "3000\n"),
-            ("/sys/fs/cgroup/memory.max", "4000\n"),
-        ]);
-        assert_eq!(allowed("0::/system.slice/a.service\n", two), Some(3000));
-        let one = files(&[("/sys/fs/cgroup/memory/memory.limit_in_bytes", "500\n")]);
-        let groups = "9:cpu:/docker/1\n4:memory:/docker/1\n0::/\n";
-        assert_eq!(allowed(groups, one), Some(500), "in a container");
-        assert_eq!(allowed("0::/\n", files(&[])), None);
-        assert_eq!(allowed("", files(&[])), None);
-    }
 
     #[test]
     fn nodes_of_one_machine_share_half_of_it() {

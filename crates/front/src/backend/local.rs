@@ -140,6 +140,10 @@ pub trait Groups {
         None
     }
 
+    /// Counts the work of a read that the front end has run on replicas here, as load of its keys.
+    /// `is_routed`: it is for a one-Redis client of this process.
+    fn count_read(&mut self, _read: (&Spec, Args<'_>), _is_routed: bool, _units: u64) {}
+
     /// Prefetches keys that local reads are about to ask for. It changes no result.
     fn warm(&self, _names: &[&[u8]]) {}
 

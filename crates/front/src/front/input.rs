@@ -178,6 +178,7 @@ impl Front {
         };
         let named = named.as_ref().map_or(args, ArgsBuf::as_args);
         self.cx.clients.observe(asked, spec, args, named);
+        self.cx.env.counters.routed_writes += u64::from(mode == PortMode::Redis && spec.is_write());
         let mut call = Call::new(asked, mode, (spec, named), self.cx.env.deadline_tick());
         call.receipt = receipt;
         if let Err(cause) = self.prepare(&call, groups) {

@@ -71,7 +71,7 @@ impl Front {
     }
 
     /// Takes a run back from its thread.
-    pub fn end_long_speculation(&mut self, run: LongSpeculation, groups: &dyn Groups) {
+    pub fn end_long_speculation(&mut self, run: LongSpeculation, groups: &mut dyn Groups) {
         (self.pipelines).end_long_speculation(&mut self.cx, run, groups);
         self.settle();
     }

@@ -7,6 +7,8 @@ use crate::event::Process;
 pub struct Counters {
     /// Requests of clients.
     pub commands: u64,
+    /// The writes among them that this front end routes: those of one-Redis clients.
+    pub routed_writes: u64,
     /// Bytes from clients.
     pub input_bytes: u64,
     /// Requests and parts of requests sent to nodes, each attempt counted.

@@ -67,6 +67,8 @@ pub(crate) struct LongReads {
     next: Pipeline,
     /// Work units spent on beginning reads in this turn.
     spent: u64,
+    /// The expected work of all reads that have begun. A search does not know it, and counts one slice.
+    begun_units: u64,
 }
 
 impl LongReads {
@@ -79,10 +81,18 @@ impl LongReads {
         self.queues.len()
     }
 
+    #[inline]
+    pub(crate) fn begun_units(&self) -> u64 {
+        self.begun_units
+    }
+
     /// Begins a read at its place in the log. It is answered at once if it is short, else at the end of some
     /// turn.
     pub(crate) fn begin(&mut self, to: ReplyTo, mut work: Box<dyn Work>, front: &mut Front) {
+        let known = Some(work.units()).filter(|units| *units < u64::MAX);
+        let expected = known.unwrap_or(READ_UNITS_AT_ONCE).min(u32::MAX.into());
         let is_done = self.do_at_once(&mut work);
+        self.begun_units += expected + work.begin_units();
         self.spent += work.begin_units();
         if is_done {
             front.answer(to, |replies| {

@@ -18,14 +18,16 @@
 //! | 9 | ranges | the same: block, a report as in the `front` crate |
 //! | 10 | state changes | from level 4 on: newness of the old state, of the new; block, as in `changes` |
 //! | 11 | wants state | from level 4 on: nothing |
+//! | 12 | load | from level 5 on: as in `load` |
 #![allow(missing_docs, reason = "some names say it all")]
 
 use bytes::Bytes;
 use kvorum_base::cursor::{put_block, put_varint};
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{GroupId, Index, Malformed, NodeId, Reader, Slot, Term};
-use kvorum_cluster::{Reason, Reply, Request};
+use kvorum_cluster::{NodeLoad, Reason, Reply, Request};
 
+use super::load::{put_load, read_load};
 use super::put_numbers;
 
 /// What became of a request.
@@ -109,6 +111,8 @@ pub enum ManagerMessage {
     Catalog(Bytes),
     /// The ranges of the groups that the sender leads, encoded.
     Ranges(Bytes),
+    /// How busy the sender is, and with what.
+    Load(Box<NodeLoad>),
 }
 
 /// How many bytes a message takes, about.
@@ -126,6 +130,11 @@ pub fn message_bytes(message: &ManagerMessage) -> usize {
         }
         ManagerMessage::Meetings(meetings) => NUMBERS_BYTES + 11 * meetings.len(),
         // Rare enough to be encoded once more.
+        ManagerMessage::Load(load) => {
+            let mut bytes = Vec::new();
+            put_load(&mut bytes, load);
+            NUMBERS_BYTES + bytes.len()
+        }
         ManagerMessage::Ask { request, .. } => NUMBERS_BYTES + request.encode().len(),
         ManagerMessage::Answer {
             answer: Answer::Replied(reply),
@@ -170,6 +179,10 @@ pub fn put_message(out: &mut Vec<u8>, message: &ManagerMessage) {
             put_block(out, changes);
         }
         ManagerMessage::WantsState => out.push(11),
+        ManagerMessage::Load(load) => {
+            out.push(12);
+            put_load(out, load);
+        }
     }
 }
 
@@ -255,6 +268,7 @@ pub fn read_message(reader: &mut Reader<'_>) -> Result<ManagerMessage, Malformed
             changes: Bytes::copy_from_slice(reader.block("changes")?),
         },
         11 => ManagerMessage::WantsState,
+        12 => ManagerMessage::Load(Box::new(read_load(reader)?)),
         _ => return Err(reader.malformed("kind of a manager's message")),
     })
 }

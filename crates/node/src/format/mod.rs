@@ -2,11 +2,12 @@
 //!
 //! - [`wal`]: the records of the write-ahead log (the batches that carry them are `log::frame`'s);
 //! - [`peer`]: the messages between nodes;
-//! - [`manager`]: the shard manager's messages; [`changes`]: from one of its states to the next.
+//! - [`manager`]: the shard manager's messages, with `load`; [`changes`]: from one of its states to the next.
 //!
 //! The identity of a data directory is a text file for people, and the shell's.
 
 pub mod changes;
+mod load;
 pub mod manager;
 pub mod peer;
 pub mod wal;

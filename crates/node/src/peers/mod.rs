@@ -504,6 +504,7 @@ pub(crate) fn level_of(message: &PeerMessage) -> u32 {
         | PeerMessage::Manager(ManagerMessage::StateChanges { .. } | ManagerMessage::WantsState) => {
             Some(LEVEL_SCALED)
         }
+        PeerMessage::Manager(ManagerMessage::Load(_)) => Some(LEVEL_BALANCING),
         PeerMessage::Fitness(_) | PeerMessage::PortUnreachable | PeerMessage::ClockWrong => {
             Some(LEVEL_FIRST + 4)
         }

@@ -18,6 +18,7 @@ use crate::effect::{Discarded, Effect, Level};
 use crate::env::Env;
 use crate::format::entry::{self, Content};
 use crate::long_step::{LongStep, ShardStep};
+use crate::meter::Reader;
 use crate::replica::executor::queue::Extent;
 use crate::shared::Shared;
 
@@ -149,6 +150,7 @@ impl Replica {
             eviction: &shared.eviction,
             schedule: &mut shared.schedule,
             co_access: &mut shared.co_access,
+            meter: &mut shared.meter,
             out: &mut shared.out,
             clients,
         };
@@ -204,6 +206,16 @@ impl Replica {
         }
         if let Some(applied) = &step.results.apply {
             self.snapshots.count_work(applied.units);
+        }
+        if let Some(job) = &step.read {
+            let reader = Reader::of(job.request.2, self.raft.is_leader());
+            let (place, read) = (
+                (self.id, step.shard.keyspace()),
+                (job.spec, job.args.as_args()),
+            );
+            shared
+                .meter
+                .count_read(place, reader, read, step.read_units);
         }
         if !step.is_parallel {
             self.loans.look_again();

@@ -24,6 +24,7 @@ use crate::eviction::Eviction;
 use crate::format::entry::Commands;
 use crate::format::loans::{LoanStep, is_step};
 use crate::format::moves::MoveEntry;
+use crate::meter::Meter;
 use crate::peers::Peers;
 use crate::replica::executor::queue::{Extent, Queue};
 use crate::shared::Schedule;
@@ -51,6 +52,7 @@ pub(super) struct Applying<'a> {
     pub(super) eviction: &'a Eviction,
     pub(super) schedule: &'a mut Schedule,
     pub(super) co_access: &'a mut CoAccess,
+    pub(super) meter: &'a mut Meter,
     pub(super) out: &'a mut Outbox,
     pub(super) clients: &'a mut Clients,
 }
@@ -167,6 +169,7 @@ impl Applying<'_> {
             return 0;
         };
         let mut logged = Logged::default();
+        let mean_units = applied.units / applied.results.len().max(1) as u64;
         for (result, bytes) in applied.results.into_iter().zip(commands) {
             let to = self.next_client();
             logged.decode(bytes);
@@ -175,6 +178,7 @@ impl Applying<'_> {
                 self.clients.front.show_calls(to, result.calls);
             }
             self.feed(result.changes, &logged, to);
+            self.count_work(keyspace, &logged, to, mean_units);
         }
         if applied.is_next_long {
             self.queue.apply(Extent::Long);
@@ -194,7 +198,8 @@ impl Applying<'_> {
             moves,
             patience_units: self.env.config.patience_units,
         };
-        let spent_max = self.clients.spent(keyspace).saturating_add(budget);
+        let mut spent = self.clients.spent(keyspace);
+        let spent_max = spent.saturating_add(budget);
         let before = keyspace.meter().certain();
         each_logged(commands.clone(), keyspace, |keyspace, logged| {
             let to = self.next_client();
@@ -207,9 +212,27 @@ impl Applying<'_> {
             self.clients.show_calls(to, keyspace);
             self.feed(keyspace.effects_mut().take_changes(), logged, to);
             commands.next();
-            self.clients.spent(keyspace) < spent_max
+            let earlier = std::mem::replace(&mut spent, self.clients.spent(keyspace));
+            self.count_work(keyspace, logged, to, spent - earlier);
+            spent < spent_max
         });
         keyspace.meter().certain() - before
+    }
+
+    /// Counts a command as load of its keys.
+    #[inline(always)]
+    fn count_work(
+        &mut self,
+        keyspace: &Keyspace,
+        logged: &Logged<'_>,
+        to: Option<ReplyTo>,
+        units: u64,
+    ) {
+        if let Some(command) = &logged.command {
+            let has_sender = to.is_some_and(|to| to.origin != Origin::SubRequest);
+            let (place, bytes) = ((self.group, keyspace), logged.bytes.len());
+            (self.meter).count_write(place, (command, bytes), has_sender, units);
+        }
     }
 
     /// Replies to a command's client, and wakes the clients blocked on its keys.

@@ -18,6 +18,7 @@ use crate::env::Env;
 use crate::limits::{
     EXPIRY_LATE_MS_MAX, EXPIRY_WAIT_MS_MAX, LOCAL_READS_TURN_DIVISOR, TOLD_BYTES_PER_UNIT,
 };
+use crate::meter::Reader;
 use crate::peers::Peers;
 use crate::shared::Shared;
 
@@ -144,7 +145,7 @@ impl Replica {
             is_primary: self.raft.is_leader(),
             state,
         };
-        let mut has_more = false;
+        let (mut has_more, mut counted) = (false, spent_before + clients.long_reads.begun_units());
         let time = (env.now_tick, env.deadline_ticks());
         let run = |(to, since_tick): (ReplyTo, u64),
                    spec: &'static Spec,
@@ -186,7 +187,14 @@ impl Replica {
                 waits_since = clients.answer_read((to, since_tick), keyspace, (spec, args), time);
                 has_more |= waits_since.is_some();
             }
-            let has_time = clients.spent(keyspace) - spent_before < shared.budget.read_units;
+            let spent = clients.spent(keyspace);
+            if waits_since.is_none() {
+                let worked = spent + clients.long_reads.begun_units();
+                let units = worked - std::mem::replace(&mut counted, worked);
+                let reader = Reader::of(to.origin, at.is_primary);
+                (shared.meter).count_read((at.group, keyspace), reader, (spec, args), units);
+            }
+            let has_time = spent - spent_before < shared.budget.read_units;
             has_more |= !has_time;
             Attempt {
                 waits_since,

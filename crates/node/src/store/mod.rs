@@ -32,17 +32,18 @@ mod storage;
 use std::sync::Arc;
 
 use kvorum_base::{NodeId, ReplicaId, UnixMillis};
-use kvorum_cluster::{OrderNumber, Reply, Request};
+use kvorum_cluster::{MANAGER, NodeLoad, OrderNumber, Reply, Request};
 use kvorum_front::Front;
 use kvorum_shard::Summary;
 
 use crate::config::command_bytes_max;
 use crate::effect::{Discarded, Effect, Level};
 use crate::env::Env;
-use crate::event::Control;
+use crate::event::{Control, ProcessorTime};
 use crate::limits::{ENTRY_BYTES_TARGET, LOAN_RETRY_TICKS, PART_PATIENCE_TICKS, VALUE_BYTES_MAX};
 use crate::log::Durable;
 use crate::long_step::ShardStep;
+use crate::meter::Activity;
 use crate::replica::Replica;
 use crate::replica::leader::eviction::Evictor;
 use crate::shared::Shared;
@@ -89,6 +90,8 @@ pub(crate) struct Store {
     /// Maximum size of one encoded command.
     command_bytes_max: usize,
     last_snapshot: LastSnapshot,
+    /// The load as of the last measurement.
+    load: Option<NodeLoad>,
     /// Reused between syncs.
     durable: Vec<Durable>,
 }
@@ -118,6 +121,7 @@ impl Store {
             lost: None,
             stopping: None,
             last_snapshot: LastSnapshot::default(),
+            load: None,
             durable: Vec::new(),
         }
     }
@@ -169,6 +173,20 @@ impl Store {
         #[cfg(any(debug_assertions, feature = "planted"))]
         for state in (self.groups.iter_mut()).filter_map(|group| group.executor.summary_mut()) {
             state.set_local_clock(wall);
+        }
+    }
+
+    /// Works out the load, and reports it at once: a node under a quota misses most of its ticks.
+    pub(crate) fn measure(&mut self, time: ProcessorTime, activity: Activity) {
+        let (groups, shared) = (&self.groups, &mut self.shared);
+        shared.background.set_capacity(time.capacity_us);
+        shared.meter.end_span(time, activity);
+        self.load = shared.meter.load(|id, slot| match slot {
+            Some(slot) => groups.by_slot(slot).is_some_and(|group| group.id == id),
+            None => id != MANAGER && groups.by_id(id).is_some(),
+        });
+        if let Some(load) = self.load.clone().filter(|_| self.serving()) {
+            (self.manager.reports).send_load(load, &self.env, &mut self.shared.peers);
         }
     }
 

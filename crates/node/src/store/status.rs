@@ -57,6 +57,7 @@ impl Store {
             batches: self.shared.out.batches.clone(),
             level_max: config.level_max,
             holds_upgrade: peers.holds_upgrade(),
+            load: self.load.clone(),
             peers: peers.status(self.env.now_tick),
             counters,
             moves: (self.groups.leaders())

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvorum_base::{GroupId, Index, NodeId, Prng, Reader, ReplicaId, Slot, Term, UnixMillis};
-use kvorum_cluster::{Command, ConfigNumber, OrderNumber, Reason, Reply, Request};
+use kvorum_cluster::{
+    Command, ConfigNumber, HotSlot, NodeLoad, OrderNumber, Reason, Reply, Request, ShardLoad, Work,
+};
 use kvorum_node::format::entry::{self, Content, EntryBuilder};
 use kvorum_node::format::manager::{Answer, Led, ManagerMessage, Report};
 use kvorum_node::format::membership::{membership_len, put_membership, read_membership};
@@ -609,6 +611,10 @@ fn manager_messages() -> Vec<(ManagerMessage, String)> {
         ),
         (ManagerMessage::WantsState, "0b 0b".to_owned()),
         (
+            ManagerMessage::Load(Box::new(a_load())),
+            "0b 0c ac02 64 07 01 02 0304 05 01 ac02 0304 01 016b 01 09 0304".to_owned(),
+        ),
+        (
             ManagerMessage::Meetings(vec![
                 ((Slot(1), Slot(300)), Reason::Often { per_second: 20 }),
                 ((Slot(2), Slot(3)), Reason::Large),
@@ -616,6 +622,26 @@ fn manager_messages() -> Vec<(ManagerMessage, String)> {
             "0b 05 02 01 ac02 14 02 03 00".to_owned(),
         ),
     ]
+}
+
+fn a_load() -> NodeLoad {
+    let work = Work {
+        replicated: 3,
+        primary: 4,
+    };
+    let key = Some(b"k".to_vec());
+    let shard = ShardLoad {
+        work,
+        hot_slots: [(Slot(300), HotSlot { work, key })].into(),
+        buckets: [(9, work)].into(),
+        multi_slot_percent: 5,
+    };
+    NodeLoad {
+        capacity: 300,
+        used: 100,
+        entering_writes: 7,
+        shards: [(GroupId(2), shard)].into(),
+    }
 }
 
 const HEADER: PeerHeader = PeerHeader {

@@ -6,6 +6,7 @@ mod disk_space;
 mod expiry;
 mod followers;
 mod large_values;
+mod load;
 mod loading;
 mod local_reads;
 mod memory;

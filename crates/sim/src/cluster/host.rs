@@ -10,6 +10,7 @@
 //! is reported any more.
 
 mod damage;
+mod processor;
 mod storage;
 mod turn;
 
@@ -38,6 +39,8 @@ use super::upgrades;
 use crate::bugs;
 use crate::disk::{Disk, FileName};
 use crate::world::{Time, ms};
+pub use processor::Processor;
+use processor::Usage;
 
 /// How often a process looks at its wall clock.
 const WALL_EVERY: Duration = ms(500);
@@ -87,6 +90,7 @@ struct Process {
     is_turn_due: bool,
     is_paused: bool,
     sockets: Sockets,
+    usage: Usage,
     /// Already in the coverage.
     counted: Counters,
     counted_at_front: kvorum_front::Counters,
@@ -112,6 +116,7 @@ struct State {
     /// Syncs come back no earlier.
     hangs_until: Time,
     wall_offset_ms: i64,
+    processor: Option<Processor>,
     /// The time that the monotonic clock has missed.
     suspended_us: u64,
     /// A firewall refuses new connections to the port for cluster clients and links.
@@ -167,6 +172,7 @@ impl Host {
                 is_wiped: false,
                 hangs_until: Time(0),
                 wall_offset_ms: 0,
+                processor: None,
                 suspended_us: 0,
                 is_port_blocked: false,
                 remembered: None,
@@ -248,6 +254,11 @@ impl Host {
         self.state.borrow_mut().ambush = None;
     }
 
+    /// From now on the machine's work takes time on this processor, also after restarts.
+    pub fn set_processor(&self, processor: Processor) {
+        self.state.borrow_mut().processor = Some(processor);
+    }
+
     /// Moves the wall clock to this distance from the true time.
     pub fn set_wall_offset(self: &Rc<Self>, offset_ms: i64) {
         self.state.borrow_mut().wall_offset_ms = offset_ms;
@@ -290,6 +301,7 @@ impl Host {
             is_turn_due: false,
             is_paused: false,
             sockets: Sockets::new(Rc::<Self>::downgrade(self), life),
+            usage: Usage::since(cluster.world.now()),
             counted: Counters::default(),
             counted_at_front: kvorum_front::Counters::default(),
             written: Epoch::ZERO,

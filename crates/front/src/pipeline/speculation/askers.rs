@@ -238,7 +238,7 @@ impl Pipelines {
         &mut self,
         cx: &mut Context,
         job: LongSpeculation,
-        groups: &dyn Groups,
+        groups: &mut dyn Groups,
     ) {
         self.speculations.end_long_run(cx, job, groups);
         self.tell_askers(cx);

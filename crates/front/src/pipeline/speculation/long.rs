@@ -156,13 +156,14 @@ impl Speculations {
         &mut self,
         cx: &mut Context,
         job: LongSpeculation,
-        groups: &dyn Groups,
+        groups: &mut dyn Groups,
     ) {
         let number = job.number;
         self.free_thread(number);
         let (Some(one), Some((mut run, holds))) = (self.all.get_mut(&number), job.result) else {
             return self.end(number, Err(GivenUp::default()));
         };
+        one.count_work(&run, groups);
         one.fetched = job.fetched;
         if run.stop.is_some() || run.reads.misses > 0 {
             return self.judge(cx, number, (run, false), groups);

@@ -200,6 +200,7 @@ impl Speculations {
                 let sources = (&Live(groups) as &dyn Replicas, &one.fetched);
                 let run = (one.requests).run(&mut self.blank, sources, Pace::Inline(patience));
                 self.units += run.units;
+                one.count_work(&run, groups);
                 let is_read = one.is_ordinary_read(cx, &run, groups);
                 self.judge(cx, number, (run, is_read), groups);
             }
@@ -345,6 +346,13 @@ impl Speculations {
 }
 
 impl Speculation {
+    /// Counts a run as load of the first request's keys.
+    fn count_work(&self, run: &Run, groups: &mut dyn Groups) {
+        let (spec, args) = &self.requests.all[0];
+        let is_routed = matches!(self.asker, Asker::Queue(_));
+        groups.count_read((spec, args.as_args()), is_routed, run.units);
+    }
+
     /// Whether a run has read one shard, in a state that is no older than the requests.
     fn is_ordinary_read(&self, cx: &Context, run: &Run, groups: &dyn Groups) -> bool {
         let (reads, planted) = (&run.reads, cx.env.config.planted);

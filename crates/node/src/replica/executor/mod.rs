@@ -314,6 +314,7 @@ impl Executor {
             ticket: step.ticket,
             is_parallel,
             read: jobs.read,
+            read_units: 0,
             parcel: jobs.parcel,
             apply: (jobs.apply).map(|extent| job_for(shard.applied().next(), extent)),
             shard,

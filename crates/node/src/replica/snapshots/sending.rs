@@ -14,7 +14,7 @@ use kvorum_base::ReplicaId;
 use kvorum_raft::SnapshotId;
 
 use super::Snapshots;
-use crate::background::{Background, Chore};
+use crate::background::{BALANCING_FACTOR, Background, Chore};
 use crate::bugs;
 use crate::env::Env;
 use crate::format::chunk::ChunkWriter;
@@ -37,6 +37,8 @@ pub(crate) struct Sending {
     /// Bytes that may leave outside the budget, since entries have come meanwhile.
     credit_bytes: u64,
     made_bytes: u64,
+    /// How many times a byte counts. A replica that the balancer adds mends no fault, and so yields as a move.
+    factor: u64,
 }
 
 impl Sending {
@@ -123,6 +125,9 @@ impl Snapshots {
         };
         let membership = Arc::clone(&header.membership);
         let chunks = ChunkWriter::new(header, keyspace.view(), env.config.chunk_bytes);
+        let is_for_balance = !membership.is_voter(to)
+            && (env.cluster())
+                .is_some_and(|cluster| cluster.balancing().replicas.contains_key(&to));
         let sending = Sending {
             id,
             chunks,
@@ -131,6 +136,10 @@ impl Snapshots {
             wanted: None,
             credit_bytes: 0,
             made_bytes: 0,
+            factor: match is_for_balance {
+                true => BALANCING_FACTOR * Chore::CatchUp.per_byte(),
+                false => 1,
+            },
         };
         self.sending.insert(to, sending);
         raft.snapshot_ready(to, id, membership);
@@ -204,7 +213,10 @@ impl Snapshots {
             Some((piece, last)) => {
                 let credited = sending.credit_bytes.min(piece.len() as u64);
                 sending.credit_bytes -= credited;
-                background.spend(Chore::CatchUp, piece.len() as u64 - credited);
+                background.spend(
+                    Chore::CatchUp,
+                    (piece.len() as u64 - credited) * sending.factor,
+                );
                 raft.chunk_ready(to, sending.id, seq, last, piece);
             }
             // The follower starts over and the first pieces are gone, so a new view is needed.

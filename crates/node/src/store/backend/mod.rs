@@ -19,11 +19,12 @@ pub(crate) mod wait_command;
 use kvorum_base::Slot;
 use kvorum_front::{Admission, Groups, LocalRead, Order, PortMode, Process, Rejection, Request};
 use kvorum_kv::speculation::{self, CONFIRM};
-use kvorum_kv::{Demand, Keyspace, NO_VIEW, NodeCommand, Run, WARM_KEYS_MAX, keys_of};
+use kvorum_kv::{Demand, Keyspace, NO_VIEW, NodeCommand, Run, Spec, WARM_KEYS_MAX, keys_of};
 use kvorum_resp::{Args, Replies};
 use kvorum_shard::Summary;
 
 use crate::limits::SHOWN_KEYS_TICKS;
+use crate::meter::Reader;
 use crate::replica::Replica;
 use crate::store::Store;
 use crate::store::replicas::Elsewhere;
@@ -93,6 +94,20 @@ impl Groups for Store {
                 .warm([read.args], |args| keys_of(read.spec, args));
         }
         Some(keyspace)
+    }
+
+    fn count_read(&mut self, (spec, args): (&Spec, Args<'_>), is_routed: bool, units: u64) {
+        let first = keys_of(spec, args).next().unwrap_or_default();
+        if let Some(group) = self.groups.by_slot(self.slot_of_key(first))
+            && let Some(state) = group.summary()
+        {
+            let reader = Reader {
+                is_local: is_routed,
+                is_at_primary: group.raft.is_leader(),
+            };
+            let place = (group.id, state.outline());
+            (self.shared.meter).count_read(place, reader, (spec, args), units);
+        }
     }
 
     fn warm(&self, names: &[&[u8]]) {

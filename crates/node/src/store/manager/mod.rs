@@ -59,7 +59,7 @@ use watch::{Watchers, hear_state_changes, maybe_pass_state_on};
 #[derive(Debug, Default)]
 pub(crate) struct Manager {
     pub(super) asks: Asks,
-    reports: Reports,
+    pub(super) reports: Reports,
     pub(super) planner: Planner,
     evidences: Evidences,
     watchers: Watchers,
@@ -141,6 +141,7 @@ impl Manager {
                 maybe_pass_state_on(from, report.held, env, &mut shared.peers);
                 self.reports.hear(from, report, now);
             }
+            ManagerMessage::Load(load) => self.reports.hear_load(from, *load, now),
             ManagerMessage::Meetings(meetings) => shared.co_access.hear(from, meetings, now),
             ManagerMessage::HasCatalog(version) => {
                 (self.catalogs).hear_version(from, version, now, &mut shared.peers);

@@ -1,4 +1,5 @@
-//! The nodes' reports to the manager's primary: who leads, who is silent, and how large shards and slots are.
+//! The nodes' reports to the manager's primary: who leads, who is silent, and how large and how busy shards
+//! and slots are.
 //!
 //! Each node makes its report with [`own_report`]. The primary keeps the last report of each node, and
 //! derives the planner's input and the health of nodes from them.
@@ -9,7 +10,8 @@ use std::collections::BTreeMap;
 use kvorum_base::{Index, NodeId, Slot, SlotSet};
 use kvorum_cluster::limits::{MOVE_BYTES_MAX, MOVE_SLOTS_MAX};
 use kvorum_cluster::{
-    Command, Health, MANAGER, Mode, ReportedState, State, Witness, reported_slot_bytes,
+    BalanceMode, Command, Health, MANAGER, Mode, NodeLoad, ReportedState, State, Witness,
+    reported_slot_bytes,
 };
 
 use crate::env::Env;
@@ -23,10 +25,15 @@ use crate::store::replicas::Replicas;
 /// The slot size above which a move reaches its byte limit before its slot limit.
 const LARGE: u64 = MOVE_BYTES_MAX / MOVE_SLOTS_MAX as u64;
 
+/// For how long a reported load counts.
+const LOAD_FRESH_TICKS: u64 = 3 * REPORT_TICKS;
+
 #[derive(Debug, Default)]
-pub(super) struct Reports {
+pub(crate) struct Reports {
     /// Each node's last report to this node as the current or a former primary, and its tick.
     by_node: BTreeMap<NodeId, (Report, u64)>,
+    /// The same for loads.
+    loads: BTreeMap<NodeId, (NodeLoad, u64)>,
     /// The newness of the state that this node last reported as held.
     acknowledged: Index,
 }
@@ -63,6 +70,20 @@ impl Reports {
         if now.is_multiple_of(2 * REPORT_TICKS) && held.is_some() && !is_heard {
             peers.broadcast_manager(&ManagerMessage::Report(report));
         }
+    }
+
+    /// Sends this node's load, once no program is left that could not read it.
+    pub(crate) fn send_load(&mut self, load: NodeLoad, env: &Env, peers: &mut Peers) {
+        let has_begun = |cluster: &State| cluster.balancing().mode != BalanceMode::NotBegun;
+        match (peers.primary_of(MANAGER)).filter(|_| env.cluster().is_some_and(has_begun)) {
+            Some(node) if node == env.config.node => self.hear_load(node, load, env.now_tick),
+            Some(node) => peers.send_manager(node, ManagerMessage::Load(Box::new(load))),
+            None => {}
+        }
+    }
+
+    pub(super) fn hear_load(&mut self, from: NodeId, load: NodeLoad, now_tick: u64) {
+        self.loads.insert(from, (load, now_tick));
     }
 
     pub(super) fn hear(&mut self, from: NodeId, report: Report, now_tick: u64) {
@@ -129,6 +150,12 @@ impl Reports {
         };
         reported.memory_limits = nodes.filter_map(limit_of).collect();
         reported.grows = env.config.adds_shards;
+        let fresh = (self.loads.iter()).filter(|(node, (_, tick))| {
+            now - tick <= LOAD_FRESH_TICKS && cluster.nodes().contains_key(node)
+        });
+        reported.loads = fresh
+            .map(|(node, (load, _))| (*node, load.clone()))
+            .collect();
         let since_tick = now.saturating_sub(2 * env.config.meeting_ticks);
         let heard = self.by_node.iter().filter(|(node, _)| {
             cluster.nodes().contains_key(node) && !reported.silent.contains(node)

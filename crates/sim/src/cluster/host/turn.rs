@@ -28,6 +28,7 @@ impl Host {
         process.is_turn_due = true;
         let life = process.life;
         let delay = prng.below(cluster.options.turn_delay_max.as_micros() as u64 + 1);
+        let delay = delay.max(process.usage.busy_us(cluster.world.now()));
         let host = Rc::clone(self);
         cluster
             .world
@@ -40,6 +41,7 @@ impl Host {
         let mut state = self.state.borrow_mut();
         let wall = self.wall(&state, cluster.world.now());
         let now_us = cluster.world.now().0 - state.suspended_us;
+        let processor = state.processor;
         let State { process, disk, .. } = &mut *state;
         let Some(process) = process.as_mut().filter(|process| process.life == life) else {
             return;
@@ -54,6 +56,10 @@ impl Host {
             process.take_in(incoming, wall, &mut effects);
         }
         process.node.step(Event::EndOfTurn, &mut effects);
+        let (units, now) = (process.node.work_units(), cluster.world.now());
+        if let Some(time) = process.usage.count(units, processor, now) {
+            process.node.step(Event::Processor(time), &mut effects);
+        }
         let reads_before = process.counted.reads;
         let counters = *process.node.counters();
         cluster.count(&process.counted, &counters);

@@ -12,12 +12,13 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use kvorum_base::cursor::put_block;
 use kvorum_base::{GroupId, MoveId, NodeId, Slot, SlotSet};
+use kvorum_cluster::{Action, Cause, SlotRuns, State};
 use kvorum_kv::{Delta, Frozen, LEVEL_FIRST};
 use kvorum_shard::Summary;
 use kvorum_shard::moves::{Outgoing, Sealed};
 
 use super::{MoveDriver, Mover};
-use crate::background::{Background, Chore};
+use crate::background::{BALANCING_FACTOR, Background, Chore, work_of};
 use crate::bugs;
 use crate::env::Env;
 use crate::format::delta::put_change;
@@ -49,6 +50,8 @@ pub(crate) struct OutgoingStream {
     stream: Vec<u8>,
     cut: usize,
     scratch: Vec<u8>,
+    /// The work of the encoded changes, beside their bytes, that the budget has not been charged for.
+    unpaid_work: u64,
     /// The view of the last completed pass. It is held while the next pass compares against it: the last
     /// reference frees all data removed since, and that must happen incrementally.
     streamed: Option<Frozen>,
@@ -93,15 +96,18 @@ impl OutgoingStream {
         is_late && self.is_heard(now_tick) && self.slots.contains(slot)
     }
 
-    /// Whether the background budget allows another piece. The first pass waits for the budget. So does the
-    /// second while it is far smaller, or it would be a load spike after a long first pass. Other passes
-    /// ignore the budget, or they would not shrink.
-    fn fits(&self, background: &Background) -> bool {
+    /// Whether the next piece waits for the background budget. The first pass does. So does the second while
+    /// it is far smaller, or it would be a load spike after a long first pass. Other passes ignore the budget,
+    /// or they would not shrink.
+    fn yields(&self) -> bool {
         let before = self.sent_bytes.saturating_sub(self.pass_bytes as u64);
         let has_time = MOVE_SEAL_BYTES as u64..before / MOVE_SHRINKING;
         let is_second = self.passes == 1 && self.pass.is_some();
-        let yields = self.passes == 0 || is_second && has_time.contains(&(self.pass_bytes as u64));
-        !yields || background.has_room(Chore::Move)
+        self.passes == 0 || is_second && has_time.contains(&(self.pass_bytes as u64))
+    }
+
+    fn fits(&self, background: &Background) -> bool {
+        !self.yields() || background.has_room(Chore::Move)
     }
 
     fn is_heard(&self, now_tick: u64) -> bool {
@@ -146,6 +152,7 @@ impl OutgoingStream {
         {
             match pass.next_change() {
                 Some(change) => {
+                    self.unpaid_work += work_of(&change);
                     self.scratch.clear();
                     put_change(&mut self.scratch, &change);
                     put_block(&mut self.stream, &self.scratch);
@@ -378,6 +385,7 @@ impl Mover<'_> {
                 (source.pass_is_last, source.pass_bytes) = (is_last, 0);
                 source.pass_tick = self.env.now_tick;
             }
+            let yields = source.yields();
             let piece = source.next_piece(id, out, self.raft.group(), bytes_max);
             if let Some(outdated) = source.outdated.take() {
                 keyspace.let_go(outdated);
@@ -385,7 +393,13 @@ impl Mover<'_> {
             if let Some(bytes) = piece {
                 source.sent_bytes += bytes.len() as u64;
                 self.moving.bandwidth.spend(bytes.len());
-                self.background.spend(Chore::Move, bytes.len() as u64);
+                let work = bytes.len() as u64 + std::mem::take(&mut source.unpaid_work);
+                // The whole work of a pass that cannot wait would be a debt that holds the next move up.
+                let charged = match yields {
+                    true => work * factor_of(out, self.env.cluster()),
+                    false => bytes.len() as u64,
+                };
+                self.background.spend(Chore::Move, charged);
                 source.unconfirmed.push_back(bytes.clone());
                 pieces.push(bytes);
             }
@@ -483,12 +497,55 @@ impl Mover<'_> {
     }
 }
 
+/// How many times a move's work counts. A step for lack of memory is as urgent as an operator's move.
+fn factor_of(out: &Outgoing, cluster: Option<&State>) -> u64 {
+    let step = cluster.and_then(|cluster| cluster.balancing().steps.last());
+    let step = step.filter(|step| !matches!(step.cause, Cause::Memory { .. }));
+    let first = out.slots.iter().next();
+    let has_first = |slots: &SlotRuns| first.is_some_and(|slot| slots.contains(slot));
+    match step.map(|step| &step.action) {
+        Some(Action::MoveSlots { slots, to, .. }) if *to == out.to && has_first(slots) => {
+            BALANCING_FACTOR
+        }
+        Some(Action::AddShards { shards }) if shards.iter().any(|(_, slots)| has_first(slots)) => {
+            BALANCING_FACTOR
+        }
+        _ => 1,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use kvorum_kv::Keyspace;
 
     use super::*;
     use crate::background::Foreground;
+
+    #[test]
+    fn small_keys_cost_more_than_their_bytes() {
+        let work_per_byte = |value_bytes: usize| {
+            let mut keyspace = Keyspace::new([0; 16]);
+            for key in 0..1000 {
+                let words = ["SET".to_owned(), key.to_string(), "x".repeat(value_bytes)];
+                let (words, mut logged) = (kvorum_resp::ArgsBuf::from_iter(words), Vec::new());
+                let spec = kvorum_kv::find(words.as_args()).unwrap();
+                kvorum_kv::resolve(spec, words.as_args(), &mut logged).unwrap();
+                kvorum_kv::apply(&mut keyspace, &logged, &mut kvorum_resp::Replies::nobody());
+            }
+            let out = Outgoing {
+                slots: SlotSet::all(),
+                to: GroupId(2),
+                attempt: 1,
+                sealed: None,
+            };
+            let mut source = OutgoingStream::new(1, SlotSet::all(), 0);
+            source.pass = Some(Delta::new(None, keyspace.freeze(&out.slots)));
+            while (source.next_piece(MoveId(1), &out, GroupId(1), MOVE_PIECE_BYTES)).is_some() {}
+            1 + source.unpaid_work / source.pass_bytes as u64
+        };
+        assert!(work_per_byte(10) >= 8, "{}", work_per_byte(10));
+        assert_eq!(work_per_byte(10_000), 1);
+    }
 
     #[test]
     fn a_later_pass_yields_only_while_passes_shrink() {

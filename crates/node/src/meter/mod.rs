@@ -1,0 +1,273 @@
+//! Measures the load of this node, of its shards and of their slots, for the shard manager.
+//!
+//! The core has no clock that could time a request. The shell tells the processor time of the whole node once
+//! a second, and a *model* divides it: the work that commands count anyway, and fixed costs for socket reads,
+//! commands, entries and ticks. Only the proportions of the model matter.
+//!
+//! A request costs a subtraction. Each time that the work passes a *quantum*, the request at hand becomes a
+//! sample with that weight. So a request is sampled in proportion to its work, and the quantum follows the
+//! load, which keeps the number of samples steady.
+//!
+//! | work | counts as |
+//! |---|---|
+//! | applying a write, and its share of the entry | replicated |
+//! | the socket and the parsing for a cluster client or a link | the primary's |
+//! | their reads, at the primary | the primary's |
+//! | reads at a follower, and reads of this node's one-Redis clients | replicated: they stay with the replica |
+//! | routing, messages, heartbeats of other primaries, ticks | the node's own |
+//!
+//! [`report`] turns the samples into the load.
+
+mod report;
+
+use std::collections::VecDeque;
+
+use kvorum_base::{GroupId, Prng, Slot};
+use kvorum_cluster::NodeLoad;
+use kvorum_cluster::limits::LOAD_WINDOW_MS;
+use kvorum_front::Origin;
+use kvorum_kv::{Command, Keys, Keyspace, Spec, burst, keys_of};
+use kvorum_resp::Args;
+use kvorum_shard::limits::ENTRY_UNITS_PER_BYTE;
+
+use crate::event::ProcessorTime;
+
+/// The fixed costs, in units of about a nanosecond. A socket read includes the write of its replies, and an
+/// entry its frames and its sync.
+const SOCKET_UNITS: u64 = 6_000;
+const REQUEST_UNITS: u64 = 700;
+const READ_UNITS: u64 = 400;
+const WRITE_UNITS: u64 = 1_200;
+const ENTRY_UNITS: u64 = 15_000;
+const HEARTBEAT_UNITS: u64 = 6_000;
+const TICK_UNITS: u64 = 20_000;
+
+/// The samples that a second should have. A slot with a tenth of the work is then known to within 6 %.
+const SAMPLES: usize = 512;
+/// A longer key is not named as hot.
+const KEY_BYTES_MAX: usize = 512;
+
+/// The counts since the node's start that the model needs beside the requests.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct Activity {
+    pub(crate) socket_reads: u64,
+    pub(crate) requests: u64,
+    pub(crate) entering_writes: u64,
+    pub(crate) entries: u64,
+    pub(crate) applied_commands: u64,
+    pub(crate) heartbeats: u64,
+    pub(crate) ticks: u64,
+}
+
+/// The replica that has done some work, and its state.
+pub(crate) type Place<'a> = (GroupId, &'a Keyspace);
+
+/// How a read came to a replica.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Reader {
+    /// It came from this node's own front end, which reads at any replica here.
+    pub(crate) is_local: bool,
+    pub(crate) is_at_primary: bool,
+}
+
+/// The parts of [`kvorum_cluster::Work`], in units.
+#[derive(Clone, Copy, Default, Debug)]
+struct Units {
+    replicated: u64,
+    primary: u64,
+}
+
+#[derive(Debug)]
+struct Sample {
+    group: GroupId,
+    /// `None` for a request without a key of the shard.
+    slot: Option<Slot>,
+    name: Option<Box<[u8]>>,
+    has_many_slots: bool,
+    units: Units,
+}
+
+/// The time between two measurements of the shell.
+#[derive(Debug)]
+struct Span {
+    time: ProcessorTime,
+    /// All work, by the model.
+    units: u64,
+    entering_writes: u64,
+    samples: Vec<Sample>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Meter {
+    /// The work that is left before the next sample.
+    countdown: i64,
+    quantum: u64,
+    /// The mean costs in the last span: of the front end for a request, and of an entry for a command.
+    front_units: u64,
+    entry_units: u64,
+    /// The work of all reads and writes on the states.
+    executed_units: u64,
+    /// The counts and the whole work at the beginning of this span.
+    before: (Activity, u64),
+    samples: Vec<Sample>,
+    /// The last spans, the newest last.
+    spans: VecDeque<Span>,
+    prng: Prng,
+}
+
+impl Reader {
+    #[inline]
+    pub(crate) fn of(origin: Origin, is_at_primary: bool) -> Self {
+        Self {
+            is_local: origin == Origin::SubRequest,
+            is_at_primary,
+        }
+    }
+}
+
+impl Units {
+    fn total(self) -> u64 {
+        self.replicated + self.primary
+    }
+}
+
+impl Meter {
+    pub(crate) fn new() -> Self {
+        Self {
+            countdown: 0,
+            quantum: READ_UNITS,
+            front_units: SOCKET_UNITS + REQUEST_UNITS,
+            entry_units: 0,
+            executed_units: 0,
+            before: Default::default(),
+            samples: Vec::new(),
+            spans: VecDeque::new(),
+            prng: Prng::new(0),
+        }
+    }
+
+    /// Counts a read, or a burst of reads, that has counted `units` of work itself.
+    #[inline]
+    pub(crate) fn count_read(
+        &mut self,
+        place: Place<'_>,
+        reader: Reader,
+        (spec, args): (&Spec, Args<'_>),
+        units: u64,
+    ) {
+        let is_burst = spec.keys == Keys::Burst;
+        let reads = if is_burst {
+            burst::members(args).len() as u64
+        } else {
+            1
+        };
+        let executed = units + reads * READ_UNITS;
+        let all = executed + u64::from(!reader.is_local) * reads * self.front_units;
+        if self.is_due(executed, all) {
+            let primary = all * u64::from(reader.is_at_primary && !reader.is_local);
+            self.sample(place, (keys_of(spec, args), is_burst), (primary, all));
+        }
+    }
+
+    /// Counts an applied command of so many bytes. `has_sender`: a cluster client or a link sent it here.
+    #[inline]
+    pub(crate) fn count_write(
+        &mut self,
+        place: Place<'_>,
+        (command, bytes): (&Command<'_>, usize),
+        has_sender: bool,
+        units: u64,
+    ) {
+        let writes = command.count();
+        let executed = units + writes * WRITE_UNITS + bytes as u64 * ENTRY_UNITS_PER_BYTE;
+        let primary = u64::from(has_sender) * writes * self.front_units;
+        let all = executed + writes * self.entry_units + primary;
+        if self.is_due(executed, all) {
+            self.sample(place, (command.keys(), command.is_burst()), (primary, all));
+        }
+    }
+
+    #[inline]
+    fn is_due(&mut self, executed_units: u64, all_units: u64) -> bool {
+        self.executed_units += executed_units;
+        self.countdown -= all_units as i64;
+        self.countdown < 0
+    }
+
+    /// Makes a sample of a request, for one of its keys. Of its `all` units, `primary` follow the primary.
+    #[cold]
+    fn sample<'a>(
+        &mut self,
+        (group, keyspace): Place<'_>,
+        (keys, is_burst): (impl Iterator<Item = &'a [u8]>, bool),
+        (primary, all): (u64, u64),
+    ) {
+        let weight = self.countdown.unsigned_abs().div_ceil(self.quantum) * self.quantum;
+        // Without jitter, clients that take turns could always be sampled at the same one.
+        let jitter = self.prng.below(self.quantum + 1) as i64 - self.quantum as i64 / 2;
+        self.countdown += weight as i64 + jitter;
+        let served: Vec<&[u8]> = keys.filter(|name| keyspace.serves(name)).collect();
+        let name = self.prng.pick(&served).copied();
+        let slot = name.map(|name| keyspace.slot_of(name));
+        let primary = (u128::from(weight) * u128::from(primary) / u128::from(all.max(1))) as u64;
+        self.samples.push(Sample {
+            group,
+            slot,
+            name: (name.filter(|name| name.len() <= KEY_BYTES_MAX)).map(Box::from),
+            has_many_slots: !is_burst
+                && (served.iter()).any(|name| Some(keyspace.slot_of(name)) != slot),
+            units: Units {
+                replicated: weight - primary,
+                primary,
+            },
+        });
+        // The load has risen, or no shell ends the spans.
+        if self.samples.len() > SAMPLES && self.samples.len().is_multiple_of(SAMPLES) {
+            self.quantum *= 4;
+        }
+    }
+
+    /// All work since the node's start, by the model.
+    pub(crate) fn work_units(&self, activity: &Activity) -> u64 {
+        self.executed_units
+            + activity.socket_reads * SOCKET_UNITS
+            + activity.requests * REQUEST_UNITS
+            + activity.entries * ENTRY_UNITS
+            + activity.heartbeats * HEARTBEAT_UNITS
+            + activity.ticks * TICK_UNITS
+    }
+
+    /// Ends a span, for which the shell has measured `time`.
+    pub(crate) fn end_span(&mut self, time: ProcessorTime, now: Activity) {
+        let units = self.work_units(&now);
+        let (before, units_before) = std::mem::replace(&mut self.before, (now, units));
+        let requests = now.requests - before.requests;
+        let socket_reads = (now.socket_reads - before.socket_reads).min(requests);
+        self.front_units = REQUEST_UNITS + SOCKET_UNITS * (socket_reads + 1) / (requests + 1);
+        let commands = now.applied_commands - before.applied_commands;
+        self.entry_units =
+            ENTRY_UNITS * (now.entries - before.entries).min(commands) / (commands + 1);
+        let samples = std::mem::take(&mut self.samples);
+        let sampled: u64 = samples.iter().map(|sample| sample.units.total()).sum();
+        self.quantum = (sampled / SAMPLES as u64).max(READ_UNITS);
+        self.countdown = self.countdown.min(self.quantum as i64);
+        self.spans.push_back(Span {
+            time,
+            units: units - units_before,
+            entering_writes: now.entering_writes - before.entering_writes,
+            samples,
+        });
+        let newer_us = |spans: &VecDeque<Span>| -> u64 {
+            spans.iter().skip(1).map(|span| span.time.elapsed_us).sum()
+        };
+        while newer_us(&self.spans) >= LOAD_WINDOW_MS * 1000 {
+            self.spans.pop_front();
+        }
+    }
+
+    /// The load of the last spans; `None` before the first. `served` tells whether a replica here
+    /// still serves a slot, or with `None` whether it exists.
+    pub(crate) fn load(&self, served: impl Fn(GroupId, Option<Slot>) -> bool) -> Option<NodeLoad> {
+        report::load_of(&self.spans, served)
+    }
+}

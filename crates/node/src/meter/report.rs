@@ -1,0 +1,122 @@
+//! Sums the samples of the last spans by shard, slot and key, and scales them to processor time.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use kvorum_base::{GroupId, Slot};
+use kvorum_cluster::limits::BUCKET_SLOTS;
+use kvorum_cluster::{HotSlot, NodeLoad, ShardLoad, Work};
+
+use super::{Sample, Span, Units};
+
+/// A slot is hot if it has one of so many parts of the node's sampled work. That bounds their number.
+const HOT_SLOT_DIVISOR: u64 = 200;
+/// The same for the slots whose key is named, if one key has two thirds of their work.
+const HOT_KEY_DIVISOR: u64 = 20;
+
+/// The processor time in a second that so many units stand for.
+#[derive(Clone, Copy)]
+struct Scale {
+    used_us: u64,
+    units: u64,
+    /// The part of these units that is in samples.
+    sampled_units: u64,
+}
+
+pub(super) fn load_of(
+    spans: &VecDeque<Span>,
+    served: impl Fn(GroupId, Option<Slot>) -> bool,
+) -> Option<NodeLoad> {
+    let sum = |of: fn(&Span) -> u64| spans.iter().map(of).sum::<u64>();
+    let (capacity_us, elapsed_us) = (
+        spans.back()?.time.capacity_us,
+        sum(|span| span.time.elapsed_us),
+    );
+    let per_second = |count: u64| count.saturating_mul(1_000_000) / elapsed_us.max(1);
+    let mut samples: Vec<&Sample> = spans.iter().flat_map(|span| &span.samples).collect();
+    let sampled_units = units_of(&samples).total();
+    let scale = Scale {
+        // The quota may have been higher.
+        used_us: per_second(sum(|span| span.time.used_us)).min(capacity_us),
+        units: sum(|span| span.units).max(sampled_units),
+        sampled_units,
+    };
+    samples.retain(|sample| served(sample.group, sample.slot));
+    samples.sort_unstable_by_key(|sample| (sample.group, sample.slot));
+    let shards = samples.chunk_by(|one, other| one.group == other.group);
+    Some(NodeLoad {
+        capacity: narrow(capacity_us),
+        used: narrow(scale.used_us),
+        entering_writes: narrow(per_second(sum(|span| span.entering_writes))),
+        shards: (shards.map(|samples| (samples[0].group, shard_load(samples, scale)))).collect(),
+    })
+}
+
+/// `samples` are sorted by slot.
+fn shard_load(samples: &[&Sample], scale: Scale) -> ShardLoad {
+    let (mut hot_slots, mut buckets) = (BTreeMap::new(), BTreeMap::<u16, Units>::new());
+    for of_slot in samples.chunk_by(|one, other| one.slot == other.slot) {
+        let (Some(slot), units) = (of_slot[0].slot, units_of(of_slot)) else {
+            continue;
+        };
+        if units.total() < scale.sampled_units / HOT_SLOT_DIVISOR {
+            let bucket = buckets.entry(slot.get() / BUCKET_SLOTS).or_default();
+            *bucket = bucket.plus(units);
+            continue;
+        }
+        let is_named = units.total() >= scale.sampled_units / HOT_KEY_DIVISOR;
+        let key = is_named.then(|| dominant_key(of_slot)).flatten();
+        let work = scale.work(units);
+        hot_slots.insert(slot, HotSlot { work, key });
+    }
+    let all = units_of(samples);
+    let spanning = samples.iter().filter(|sample| sample.has_many_slots);
+    let spanning: u64 = spanning.map(|sample| sample.units.total()).sum();
+    ShardLoad {
+        work: scale.work(all),
+        hot_slots,
+        buckets: (buckets
+            .into_iter()
+            .map(|(at, units)| (at, scale.work(units))))
+        .collect(),
+        multi_slot_percent: (100 * spanning / all.total().max(1)) as u8,
+    }
+}
+
+fn dominant_key(samples: &[&Sample]) -> Option<Vec<u8>> {
+    let mut by_name = BTreeMap::<&[u8], u64>::new();
+    for sample in samples {
+        if let Some(name) = &sample.name {
+            *by_name.entry(name).or_default() += sample.units.total();
+        }
+    }
+    let least = units_of(samples).total() / 3 * 2;
+    let (name, _) = by_name.into_iter().find(|(_, units)| *units >= least)?;
+    Some(name.to_vec())
+}
+
+fn units_of(samples: &[&Sample]) -> Units {
+    (samples.iter()).fold(Units::default(), |sum, sample| sum.plus(sample.units))
+}
+
+fn narrow(number: u64) -> u32 {
+    number.try_into().unwrap_or(u32::MAX)
+}
+
+impl Units {
+    fn plus(self, other: Self) -> Self {
+        Self {
+            replicated: self.replicated + other.replicated,
+            primary: self.primary + other.primary,
+        }
+    }
+}
+
+impl Scale {
+    fn work(self, units: Units) -> Work {
+        let time = |units: u64| narrow(units.saturating_mul(self.used_us) / self.units.max(1));
+        Work {
+            replicated: time(units.replicated),
+            primary: time(units.primary),
+        }
+    }
+}

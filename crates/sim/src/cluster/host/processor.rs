@@ -1,0 +1,68 @@
+//! The processor of a simulated machine. The node's own model of its work stands for processor time.
+//!
+//! Without a [`Processor`], work takes no virtual time, and the node reports a nanosecond for each unit.
+
+use kvorum_node::event::ProcessorTime;
+
+use crate::world::Time;
+
+const SECOND_US: u64 = 1_000_000;
+
+/// A slow processor, which few requests keep busy. A turn delays the next one by its work.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Processor {
+    /// The microseconds of each second that the node gets.
+    pub capacity_us: u64,
+    /// The nanoseconds that a unit of work takes.
+    pub unit_ns: u64,
+}
+
+/// What one process has used.
+pub(super) struct Usage {
+    units: u64,
+    /// The processor time since `since`.
+    used_ns: u64,
+    since: Time,
+    busy_until: Time,
+}
+
+impl Usage {
+    pub(super) fn since(since: Time) -> Self {
+        Self {
+            units: 0,
+            used_ns: 0,
+            since,
+            busy_until: since,
+        }
+    }
+
+    /// For how long the last turn still occupies the processor.
+    pub(super) fn busy_us(&self, now: Time) -> u64 {
+        self.busy_until.0.saturating_sub(now.0)
+    }
+
+    /// Counts a turn, after which the node has done `units` in all. Returns a measurement once a second.
+    pub(super) fn count(
+        &mut self,
+        units: u64,
+        processor: Option<Processor>,
+        now: Time,
+    ) -> Option<ProcessorTime> {
+        let (capacity_us, unit_ns) =
+            processor.map_or((SECOND_US, 1), |it| (it.capacity_us, it.unit_ns));
+        let turn_ns = (units - std::mem::replace(&mut self.units, units)) * unit_ns;
+        self.used_ns += turn_ns;
+        if processor.is_some() {
+            self.busy_until = Time(now.0 + turn_ns * 1000 / capacity_us);
+        }
+        let elapsed_us = now.0 - self.since.0;
+        (elapsed_us >= SECOND_US).then(|| {
+            self.since = now;
+            ProcessorTime {
+                elapsed_us,
+                capacity_us,
+                used_us: std::mem::take(&mut self.used_ns) / 1000,
+            }
+        })
+    }
+}
