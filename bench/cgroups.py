@@ -22,9 +22,9 @@ def cpu_controller() -> Path:
 
 
 @contextmanager
-def limited_group(name: str, cores: float) -> Iterator[Path]:
+def limited_group(name: str, cores: float, period_us: int = PERIOD_US) -> Iterator[Path]:
     """Yields the file to which a process id is written. The process must end before the block does."""
-    group, quota = cpu_controller() / f"kvorum-bench-{os.getpid()}-{name}", round(cores * PERIOD_US)
+    group, quota = cpu_controller() / f"kvorum-bench-{os.getpid()}-{name}", round(cores * period_us)
 
     def try_removing() -> bool:
         with suppress(OSError):
@@ -34,9 +34,9 @@ def limited_group(name: str, cores: float) -> Iterator[Path]:
     group.mkdir()
     try:
         if (group / "cpu.max").exists():
-            (group / "cpu.max").write_text(f"{quota} {PERIOD_US}")
+            (group / "cpu.max").write_text(f"{quota} {period_us}")
         else:
-            (group / "cpu.cfs_period_us").write_text(str(PERIOD_US))
+            (group / "cpu.cfs_period_us").write_text(str(period_us))
             (group / "cpu.cfs_quota_us").write_text(str(quota))
         yield group / "cgroup.procs"
     finally:
