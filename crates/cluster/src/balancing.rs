@@ -16,7 +16,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kvorum_base::{GroupId, NodeId, ReplicaId};
+use kvorum_base::{GroupId, NodeId, ReplicaId, Slot};
 
 use crate::command::NewShard;
 use crate::limits::STEPS_KEPT_MAX;
@@ -167,7 +167,19 @@ impl Balancing {
     /// Whether an operator has placed a shard's primary.
     #[must_use]
     pub fn is_pinned(&self, group: GroupId) -> bool {
-        (self.primaries.get(&group)).is_some_and(|placed| placed.from.is_none())
+        self.pinned(group).is_some()
+    }
+
+    /// The replica that an operator has made a shard's primary.
+    pub(crate) fn pinned(&self, group: GroupId) -> Option<ReplicaId> {
+        let placed = self.primaries.get(&group)?;
+        placed.from.is_none().then_some(placed.replica)
+    }
+
+    /// Whether a replica was placed, or is a primary that was.
+    pub(crate) fn has_placed(&self, group: GroupId, replica: ReplicaId) -> bool {
+        let primary = self.primaries.get(&group);
+        self.replicas.contains_key(&replica) || primary.is_some_and(|it| it.replica == replica)
     }
 
     pub(crate) fn forget_replica(&mut self, replica: ReplicaId) {
@@ -336,8 +348,7 @@ impl State {
         leads: bool,
     ) -> Result<Reply, Refusal> {
         let old = self.replica_of(group, from)?;
-        let placed = self.balancing.primaries.get(&group);
-        if leads || placed.is_some_and(|placed| placed.replica == old) {
+        if leads || self.balancing.pinned(group) == Some(old) {
             self.check_unpinned(group)?;
         }
         let expected = self.shards[&group].membership;
@@ -385,7 +396,7 @@ impl State {
         runs.sort_by_key(|(first, last)| last - first);
         let mut still = Vec::new();
         for slot in runs.into_iter().flat_map(|(first, last)| first..=last) {
-            let slot = kvorum_base::Slot(slot);
+            let slot = Slot(slot);
             if let Some(shard) = self.wanted(slot).filter(|_| !kept.contains_key(&slot))
                 && let Some(room @ 1..) = room.get_mut(&shard)
             {

@@ -119,7 +119,13 @@ fn shard_for(state: &State, reported: &ReportedState, slots: &SlotRuns) -> Optio
     let cost = |to: &GroupId| {
         let large = moving(*to).filter_map(|slot| reported.slot_bytes.get(&slot));
         let bytes = large.fold(0, |sum: u64, bytes| sum.saturating_add(*bytes));
-        (bytes, moving(*to).count(), state.bundled_on(*to))
+        let for_load = moving(*to).filter(|slot| state.balancing().slots.contains(*slot));
+        (
+            bytes,
+            for_load.count(),
+            moving(*to).count(),
+            state.bundled_on(*to),
+        )
     };
     let able = shards.into_iter().filter(|to| {
         state.may_bring(slots, *to).is_ok() && has_room(state, reported, *to, moving(*to))

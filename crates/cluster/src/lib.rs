@@ -26,6 +26,7 @@
 //! 2. Apply entries by [`State::apply`], in order. It is deterministic and cannot fail; compare
 //!    [`State::hash`] at checkpoints.
 //! 3. As primary, propose what [`next_commands`] says whenever the state has changed, and now and then.
+//!    If that is nothing, ask the [`Balancer`].
 //!    What it was told by nodes beside the log it keeps as [`ReportedState`].
 //! 4. As primary of any group, take [`State::orders_for`] it in the order of their numbers, write the
 //!    highest into the group's log, refuse lower ones, and propose [`Command::CloseOrder`] with what the
@@ -97,6 +98,7 @@
 //! - `recovery.rs`: what is done when a majority is lost for good;
 //! - [`command`], [`reply`], `state.rs`: the way in, the way out, and all that is kept;
 //! - `plan.rs`, `placement.rs`, `primaries.rs`: what should be done next, from state and [`reported`];
+//! - `balancer/`: steps for memory, ordered ranges and load (`load.rs`); `balancing.rs`: what they placed;
 //! - `check.rs`: the invariants; `codec.rs`, `layout.rs`: the bytes; [`limits`].
 //!
 //! # Not built
@@ -111,7 +113,6 @@ mod co_access;
 mod codec;
 pub mod command;
 pub mod config;
-mod growth;
 mod initial;
 mod issuers;
 mod layout;
@@ -139,7 +140,7 @@ mod state;
 mod together;
 mod zones;
 
-pub use balancer::Verdict;
+pub use balancer::{Balancer, Range, Ranges, Verdict};
 pub use balancing::{Action, BalanceMode, Balancing, Cause, PlacedPrimary, Step};
 pub use codec::{VERSION, fuzz};
 pub use command::{Command, NewShard, Request, Settings, ShardRef, Witness};
@@ -157,7 +158,7 @@ pub use rebalance::{rebalance, shares};
 pub use recovery::Recovery;
 pub use reply::{Refusal, Reply};
 pub use reported::{Phase, Primary, Progress, ReportedState};
-pub use room::{Room, reported_slot_bytes};
+pub use room::reported_slot_bytes;
 pub use runs::{SlotRuns, SlotTable};
 pub use shards::{Change, MANAGER, Members, Replica, Role, Shard, Stage};
 pub use state::State;

@@ -20,7 +20,7 @@ pub const MOVES_PER_NODE: u32 = 4;
 /// The same for the replicas that one node receives at once.
 pub const NEW_REPLICAS_PER_NODE: usize = 4;
 
-/// A cluster that grows gets further shards when its shards have more bytes on average. A shard is copied and
+/// With `--shards auto` a cluster gets further shards when its shards have more bytes on average. A shard is copied and
 /// loaded as a whole, and this much takes under a minute.
 pub const SHARD_BYTES_TARGET: u64 = 4 << 30;
 
@@ -113,3 +113,64 @@ pub const HOT_KEY_PERCENT: u8 = 40;
 
 /// How many steps of balancing are kept to be shown.
 pub const STEPS_KEPT_MAX: usize = 32;
+
+/// Milliseconds between two looks of the balancer. Nodes report as often.
+pub const LOOK_MS: u64 = 1_000;
+
+/// So long after a change, the reported load shows it in full.
+pub const SETTLE_MS: u64 = LOAD_WINDOW_MS + 2 * LOOK_MS;
+
+/// For how long a step must have been useful before it is taken. A burst is over before a move would help.
+pub const LASTING_MS: u64 = 15_000;
+
+/// The same within [`FOLLOW_UP_MS`] of another step, whose load has lasted already.
+pub const FOLLOW_UP_LASTING_MS: u64 = 5_000;
+
+/// See [`FOLLOW_UP_LASTING_MS`].
+pub const FOLLOW_UP_MS: u64 = 60_000;
+
+/// After so many steps for one node within [`STEPS_REMEMBERED_MS`], each further one waits twice as long.
+pub const STEPS_PER_NODE_FREE: usize = 6;
+
+/// See [`STEPS_PER_NODE_FREE`].
+pub const STEPS_REMEMBERED_MS: u64 = 1_800_000;
+
+/// The percentage points of its capacity that a node must gain from a step.
+pub const GAIN_PERCENT_MIN: f64 = 10.0;
+
+/// The same for new shards, which are never merged again.
+pub const SPLIT_GAIN_PERCENT_MIN: f64 = 20.0;
+
+/// Shards are added only for a node that is so busy. One shard serves most loads faster than several.
+pub const SPLIT_BUSY_PERCENT: f64 = 85.0;
+
+/// Less than this percentage of a node's capacity is within the error of the figures.
+pub const NOISE_PERCENT: f64 = 2.0;
+
+/// A request whose keys come to lie in several shards is expected to cost this many times its work more: it
+/// needs a loan, with two commits in each shard.
+pub const SPANNING_COST: f64 = 3.0;
+
+/// Work is expected to grow by this factor in a new shard, since its batches are smaller.
+pub const NEW_SHARD_FACTOR: f64 = 1.15;
+
+/// How many shards one step adds for load, and from how many it takes slots.
+pub const NEW_SHARDS_MAX: usize = 16;
+
+/// For how many busy nodes one look seeks a step. It bounds the time of a look in a large cluster.
+pub const BUSY_NODES_TRIED_MAX: usize = 16;
+
+/// The same for a node's shards, and for the shards that could take their slots.
+pub const SHARDS_TRIED_MAX: usize = 3;
+
+/// Once the map has so many runs, only very hot slots move singly.
+pub const MAP_RUNS_MAX: usize = 1024;
+
+/// The writes per second at one node from which on the only shard's primary goes there.
+pub const FOLLOWED_WRITES_MIN: u32 = 20;
+
+/// So long after a move, the sizes and requests of ordered ranges show it.
+pub const RANGE_PAUSE_MS: u64 = 3_000;
+
+/// A range is small and quiet below this part of both limits. Two such ranges together are far from either.
+pub const RANGE_SMALL_DIVISOR: u64 = 8;

@@ -136,7 +136,7 @@ impl<'a> Board<'a> {
                 board.taken.insert((replica.node, *group));
 
                 if *group != MANAGER && Some(*id) != leaving {
-                    board.count(replica.node, 1);
+                    board.count(board.counts_at(*id, replica.node), 1);
                 }
             }
         }
@@ -149,6 +149,14 @@ impl<'a> Board<'a> {
             }
         }
         board
+    }
+
+    /// A replica that was moved for load counts at the node that it came from (`balancing.rs`).
+    fn counts_at(&self, replica: ReplicaId, node: NodeId) -> NodeId {
+        let from = self.state.balancing().replicas.get(&replica);
+        *from
+            .filter(|from| self.load.contains_key(from))
+            .unwrap_or(&node)
     }
 
     fn count(&mut self, node: NodeId, more: isize) {
@@ -250,8 +258,8 @@ impl<'a> Board<'a> {
             self.memory.add(node, self.memory.size(group));
             self.count(node, counts);
         }
-        if let Some(replica) = remove.and_then(|id| shard.replicas.get(&id)) {
-            self.count(replica.node, -counts);
+        if let Some((id, replica)) = remove.and_then(|id| shard.replicas.get_key_value(&id)) {
+            self.count(self.counts_at(*id, replica.node), -counts);
         }
         self.commands.push(Command::ChangeReplicas {
             group,
@@ -398,8 +406,10 @@ impl<'a> Board<'a> {
             .into_iter()
             .find_map(|(percent, from)| {
                 let steps = self.idle().into_iter().filter_map(|(group, shard)| {
-                    let replica = shard.replica_on(from).filter(|_| {
-                        group != MANAGER && self.percent_with(from, group) > percent + 1
+                    let replica = shard.replica_on(from).filter(|replica| {
+                        group != MANAGER
+                            && self.state.balancing().pinned(group) != Some(*replica)
+                            && self.percent_with(from, group) > percent + 1
                     })?;
                     let targets = self.load.keys().filter(|to| {
                         !self.reported.silent.contains(to)
@@ -450,7 +460,8 @@ impl<'a> Board<'a> {
                 let movable = idle.iter().filter(|(group, _)| *group != MANAGER);
                 let movable = movable.filter_map(|(group, shard)| {
                     let replica = shard.replica_on(*full)?;
-                    let may = self.may_move((*group, replica), *full, *empty)
+                    let may = !self.state.balancing().has_placed(*group, replica)
+                        && self.may_move((*group, replica), *full, *empty)
                         && self.percent_with(*empty, *group) + RELIEF_PERCENT_MIN
                             < NEARLY_FULL_PERCENT;
                     may.then_some((*group, *shard, replica, *empty))

@@ -16,7 +16,6 @@ use kvorum_base::{GroupId, NodeId, Slot};
 
 use crate::co_access::bringing_together;
 use crate::command::{Command, Settings};
-use crate::growth;
 use crate::limits::{MOVE_BYTES_MAX, MOVE_SLOTS_MAX, MOVES_PER_NODE};
 use crate::numbers::MoveId;
 use crate::placement::replica_changes;
@@ -37,9 +36,6 @@ pub fn next_commands(state: &State, reported: &ReportedState) -> Vec<Command> {
     commands.extend(moves(state, reported));
     commands.extend(transfers(state, reported));
     commands.extend(bringing_together(state, reported));
-    if commands.is_empty() {
-        commands.extend(growth::next_step(state, reported));
-    }
     commands
 }
 

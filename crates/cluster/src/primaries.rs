@@ -1,11 +1,13 @@
 //! Who should lead which shard: evenly over the nodes that are in.
 //!
-//! Leading costs more than following, so the load of a node is mostly its primaries. Each shard has a
+//! Leading costs more than following, so primaries are spread before any load is known. Each shard has a
 //! preferred primary; a transfer is ordered where another one leads. The preferences are evened out
 //! with the fewest changes: as long as one node leads two more shards than another, a chain of hand-overs
 //! from the first to the second is looked for, over nodes in between where the two share no shard.
 //! No such chain left means that no even distribution exists with the replicas as they are
 //! (it is the augmenting path of bipartite matching).
+//!
+//! A primary that an operator or the balancer has placed stays while its node can lead (`balancing.rs`).
 //!
 //! A node that was not heard lately leads nothing in the plan: it may be dead, and a primary that waits for
 //! it to take over proposes nothing meanwhile.
@@ -75,6 +77,18 @@ pub fn preferred_primaries(
             .map(|(replica, node)| (node, replica))
             .collect();
         if able.is_empty() {
+            continue;
+        }
+        let placed = state.balancing().primaries.get(group);
+        if let Some(placed) = placed
+            && let Some((node, _)) = able.iter().find(|(_, id)| **id == placed.replica)
+        {
+            let counts_at = placed.from.filter(|from| board.leading.contains_key(from));
+            let counts_at = counts_at.unwrap_or(*node);
+            board
+                .able
+                .insert(*group, [(counts_at, placed.replica)].into());
+            board.seat(*group, counts_at);
             continue;
         }
         let place = shard

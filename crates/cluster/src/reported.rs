@@ -77,7 +77,7 @@ pub struct ReportedState {
     pub meetings: BTreeMap<(Slot, Slot), Reason>,
     /// The nodes' present limits on memory, which CONFIG SET may have changed; 0 for none.
     pub memory_limits: BTreeMap<NodeId, u64>,
-    /// The operator wants shards to be added as nodes join.
+    /// The cluster was made with `--shards auto`. Once balancing has begun, the state says so instead.
     pub grows: bool,
     /// The load of each node that has lately reported it.
     pub loads: BTreeMap<NodeId, NodeLoad>,

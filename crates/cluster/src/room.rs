@@ -24,7 +24,7 @@ pub fn reported_slot_bytes(bytes: u64, slots: u64) -> u64 {
 
 /// The bytes on each node, with those of replicas that are on their way to it.
 #[derive(Debug)]
-pub struct Room<'a> {
+pub(crate) struct Room<'a> {
     state: &'a State,
     reported: &'a ReportedState,
     bytes: BTreeMap<NodeId, u64>,
@@ -32,8 +32,7 @@ pub struct Room<'a> {
 
 impl<'a> Room<'a> {
     /// As the shards' primaries have told.
-    #[must_use]
-    pub fn new(state: &'a State, reported: &'a ReportedState) -> Self {
+    pub(crate) fn new(state: &'a State, reported: &'a ReportedState) -> Self {
         let mut room = Self {
             state,
             reported,
@@ -129,8 +128,7 @@ impl<'a> Room<'a> {
     }
 
     /// Whether so many bytes can move between two shards without making a node nearly full.
-    #[must_use]
-    pub fn has_plenty_for(&self, from: GroupId, to: GroupId, bytes: u64) -> bool {
+    pub(crate) fn has_plenty_for(&self, from: GroupId, to: GroupId, bytes: u64) -> bool {
         self.percent_after_move(from, to, bytes)
             .is_some_and(|percent| percent < NEARLY_FULL_PERCENT)
     }

@@ -76,6 +76,11 @@ impl Together {
         self.bundles.iter().map(|bundle| bundle.slots.len()).sum()
     }
 
+    /// The slots of all bundles.
+    pub(crate) fn bundled_slots(&self) -> SlotRuns {
+        SlotRuns::of_slots(self.bundles.iter().flat_map(|bundle| bundle.slots.slots()))
+    }
+
     /// Whether two slots are in one bundle.
     #[must_use]
     pub fn unites(&self, (one, other): (Slot, Slot)) -> bool {

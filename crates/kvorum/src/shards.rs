@@ -47,7 +47,6 @@ pub(crate) fn shape(shards: Option<Shards>, replicas: Option<u16>, nodes: u16) -
     let count = match shards {
         None => SHARDS_DEFAULT,
         Some(Shards::Count(count)) => count,
-        Some(Shards::Auto) if nodes > replicas => nodes,
         Some(Shards::Auto) => 1,
     };
     Shape {

@@ -56,7 +56,7 @@ pub(crate) struct Options {
     /// Number of nodes; each node is a separate process
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=49))]
     nodes: u16,
-    /// Number of shards of a new cluster; with auto, one at first and more as nodes join or data grows
+    /// Number of shards of a new cluster; with auto, one at first and more as load or data grows
     /// [default: 3]
     #[arg(long, value_name = "N")]
     shards: Option<Shards>,

@@ -91,8 +91,10 @@ pub struct Config {
     pub log_cache_bytes: u64,
     /// What each kind of buffer may take, for all replicas together: see [`crate::limits::BUFFER_DIVISOR`].
     pub buffer_bytes: u64,
-    /// Whether the shard manager adds shards as nodes join.
+    /// Whether the cluster was made with `--shards auto`. The shard manager's state takes that over.
     pub adds_shards: bool,
+    /// Whether it was made to balance by load; likewise.
+    pub balances: bool,
     /// Which keys are evicted, unless CONFIG SET says otherwise.
     pub policies: kvorum_front::policy::Policies,
     /// The bounds of local reads, until CONFIG SET gives others.

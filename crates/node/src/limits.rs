@@ -359,9 +359,6 @@ pub const RANGE_BUSY_PER_SECOND: u64 = 5_000;
 /// For how many seconds a range is busy before it is split: a burst is over before the split would help.
 pub const RANGE_BUSY_SECONDS: u32 = 3;
 
-/// A range is small and quiet below this part of both limits. Two such ranges together are far from either.
-pub const RANGE_SMALL_DIVISOR: u64 = 8;
-
 /// For how many seconds a small range is quiet before it is joined.
 pub const RANGE_QUIET_SECONDS: u32 = 30;
 
@@ -377,10 +374,6 @@ pub(crate) const WALK_FACTOR_MAX: u64 = 16;
 /// The longest bound that a primary chooses, in bytes: all nodes hear of it every second. A range whose
 /// middle keys share more is not split.
 pub const BOUND_BYTES_MAX: usize = 1024;
-
-/// Ticks between two looks at the balance of ranges, so that each sees sizes and loads of after the last
-/// move.
-pub const RANGE_BALANCE_TICKS: u64 = 300;
 
 /// A step that takes more units leaves the event loop. What it has done by then is done again.
 pub const PATIENCE_UNITS: u64 = 20_000_000;

@@ -35,6 +35,8 @@ pub struct Status {
     pub evictable_bytes: u64,
     /// As the shard manager's primary: why slots do not move.
     pub waits_for_room: Option<String>,
+    /// As the shard manager's primary: why no step is taken for load.
+    pub verdict: Option<kvorum_cluster::Verdict>,
     pub sickness: Sickness,
     /// Ticks for which the oldest sync has been outstanding.
     pub sync_outstanding_ticks: u64,

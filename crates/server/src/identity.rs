@@ -67,13 +67,16 @@ pub struct Plan {
     pub manager: Vec<PlannedReplica>,
     /// Its shards; each is one group.
     pub shards: Vec<PlannedShard>,
-    /// Whether it gets more shards as nodes join and as its data grows.
+    /// Whether it was made with `--shards auto`. The shard manager's state has the present setting.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub grows: bool,
     /// Whether it begins with limits on moves and new replicas for each node, as from 0.4.0 on. A replica of
     /// the shard manager may apply its log from the start, so the first settings must never change.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub limits_per_node: bool,
+    /// Whether it balances by load from the start, as from 0.5.0 on.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub balances: bool,
 }
 
 /// One node of a plan.
@@ -229,6 +232,7 @@ impl Plan {
             copy: None,
             grows: shape.grows,
             limits_per_node: true,
+            balances: true,
             hash_key: to_hex(&random::<16>()),
             manager: shape.manager(&ring),
             shards: shape.shards(&ring),

@@ -1,5 +1,225 @@
-//! The balancer.
+//! The balancer: one step at a time towards a cluster in which no node has too much.
+//!
+//! It acts only while the plan (`plan.rs`) has nothing to do, and takes the first step that it finds:
+//!
+//! | for | file | when |
+//! |---|---|---|
+//! | memory, and the time to rebuild a shard | [`growth`] | at once |
+//! | a busy node | [`relief`], [`split`] | once the load has lasted |
+//! | the writes of a single shard | [`writes`] | likewise |
+//! | ordered ranges | [`ranges`] | after a short pause |
+//!
+//! [`model`] predicts what a step does to the processors and the memory of all nodes. A load has *lasted* if
+//! one step would have helped at every look for some time. So a burst moves nothing, and neither does a load
+//! that keeps a node busy but wanders from slot to slot.
+//!
+//! The balancer comes to rest, because a step for load leaves every node that it burdens clearly below the
+//! node that it relieves. Predictions can be wrong, so a node that was relieved often waits longer each time.
+//!
+//! Nothing here is replicated: a new primary of the shard manager watches the load anew. What the steps have
+//! placed is in the state (`balancing.rs`).
 
+mod growth;
+mod model;
+mod pool;
+mod ranges;
+mod relief;
+mod split;
 mod verdict;
+mod writes;
 
+use kvorum_base::NodeId;
+
+use crate::balancing::{Action, BalanceMode, Cause, Step};
+use crate::command::{Command, ShardRef};
+use crate::limits::{
+    BUSY_NODES_TRIED_MAX, BUSY_PERCENT, FOLLOW_UP_LASTING_MS, FOLLOW_UP_MS, GAIN_PERCENT_MIN,
+    LASTING_MS, LOOK_MS, RANGE_PAUSE_MS, SETTLE_MS, STEPS_PER_NODE_FREE, STEPS_REMEMBERED_MS,
+};
+use crate::orders::{Addressee, Order};
+use crate::reported::ReportedState;
+use crate::state::State;
+use model::Model;
+pub use ranges::{Range, Ranges};
 pub use verdict::Verdict;
+
+/// A step for load that is taken if it stays useful.
+#[derive(Debug)]
+struct Watched {
+    node: NodeId,
+    action: Action,
+    cause: Cause,
+    since_ms: u64,
+}
+
+/// Chooses the steps of balancing on the shard manager's primary.
+#[derive(Debug, Default)]
+pub struct Balancer {
+    /// The last time with a plan or an open move, or else that of the first look.
+    moved_ms: u64,
+    /// The last time at which the cluster was not at rest in any way.
+    unrest_ms: u64,
+    next_look_ms: u64,
+    watched: Option<Watched>,
+    /// The recent steps for load: when, and for which node.
+    taken: Vec<(u64, NodeId)>,
+    verdict: Verdict,
+}
+
+impl Balancer {
+    /// Why no step is taken for load right now.
+    #[must_use]
+    pub fn verdict(&self) -> Verdict {
+        self.verdict
+    }
+
+    /// The command for the next step, if one is due. To be called with each plan; `is_idle` says that the
+    /// plan is empty.
+    pub fn next_command(
+        &mut self,
+        state: &State,
+        reported: &ReportedState,
+        ranges: impl FnOnce() -> Ranges,
+        is_idle: bool,
+        now_ms: u64,
+    ) -> Option<Command> {
+        let is_moving = !is_idle || !state.moves().is_empty();
+        if is_moving || self.next_look_ms == 0 {
+            (self.moved_ms, self.unrest_ms) = (now_ms, now_ms);
+        }
+        if now_ms < self.next_look_ms {
+            return None;
+        }
+        self.next_look_ms = now_ms + LOOK_MS;
+        let mode = state.balancing().mode;
+        let is_at_rest = !is_moving && is_at_rest(state, reported);
+        if !is_at_rest {
+            self.unrest_ms = now_ms;
+        }
+        let watched = self.watched.take();
+        let model = (mode == BalanceMode::On).then(|| Model::new(state, reported));
+        self.verdict = match model {
+            None => Verdict::Off,
+            Some(Err(verdict)) => verdict,
+            Some(Ok(_)) => Verdict::Settling,
+        };
+        let model = model.and_then(Result::ok);
+
+        let mut step = is_at_rest.then(|| growth::step(state, reported)).flatten();
+        if let (None, Some(model)) = (&step, &model)
+            && now_ms >= self.unrest_ms + SETTLE_MS
+        {
+            step = self.step_for_load(model, watched, now_ms);
+        }
+        if step.is_none() && mode != BalanceMode::Off && now_ms >= self.moved_ms + RANGE_PAUSE_MS {
+            step = ranges::step(state, reported, model.as_ref(), &ranges());
+        }
+        let (action, cause) = step?;
+        (self.moved_ms, self.unrest_ms) = (now_ms, now_ms);
+        command(state, action, cause)
+    }
+
+    fn step_for_load(
+        &mut self,
+        model: &Model<'_>,
+        watched: Option<Watched>,
+        now_ms: u64,
+    ) -> Option<(Action, Cause)> {
+        self.taken
+            .retain(|(ms, _)| now_ms < ms + STEPS_REMEMBERED_MS);
+        let watched = watched.filter(|watched| watched.still_helps(model));
+        let Some(watched) = watched.or_else(|| Watched::find(model, now_ms)) else {
+            self.verdict = model.verdict_at_rest();
+            return None;
+        };
+        let node = watched.node;
+        self.verdict = match watched.cause {
+            Cause::Load { .. } => Verdict::Watching(node),
+            _ => model.verdict_at_rest(),
+        };
+        if now_ms < watched.since_ms + self.lasting_ms(node, now_ms) {
+            self.watched = Some(watched);
+            return None;
+        }
+        // The watched step was chosen while the figures still rose.
+        let step = match watched.cause {
+            Cause::Load { .. } => relief::step(model, node)?,
+            _ => (watched.action, watched.cause),
+        };
+        self.taken.push((now_ms, node));
+        self.verdict = Verdict::Settling;
+        Some(step)
+    }
+
+    /// For how long a step must have been useful.
+    fn lasting_ms(&self, node: NodeId, now_ms: u64) -> u64 {
+        let steps = self.taken.iter().filter(|(_, other)| *other == node);
+        let follows_up = (self.taken.last()).is_some_and(|(ms, _)| now_ms < ms + FOLLOW_UP_MS);
+        match steps.count().checked_sub(STEPS_PER_NODE_FREE) {
+            Some(beyond) => LASTING_MS << (beyond + 1),
+            None if follows_up => FOLLOW_UP_LASTING_MS,
+            None => LASTING_MS,
+        }
+    }
+}
+
+impl Watched {
+    /// A step for the busiest node that can be helped, or else one towards the writes.
+    fn find(model: &Model<'_>, since_ms: u64) -> Option<Self> {
+        let busy = model.busy_nodes().into_iter().take(BUSY_NODES_TRIED_MAX);
+        let mut steps = busy.filter_map(|node| Some((node, relief::step(model, node)?)));
+        let (node, (action, cause)) = steps.next().or_else(|| writes::step(model))?;
+        Some(Self {
+            node,
+            action,
+            cause,
+            since_ms,
+        })
+    }
+
+    /// The limits are lower than for a new step, so that noise does not end the watch.
+    fn still_helps(&self, model: &Model<'_>) -> bool {
+        let Cause::Load { node, .. } = self.cause else {
+            return writes::step(model).is_some_and(|(_, (action, _))| action == self.action);
+        };
+        let gain = (model.effect(&self.action)).map_or(0.0, |effect| model.gain(node, &effect));
+        model.percent(node) >= f64::from(BUSY_PERCENT) - GAIN_PERCENT_MIN
+            && gain >= GAIN_PERCENT_MIN / 2.0
+    }
+}
+
+/// Whether nothing is ordered, and all nodes work: a node that replaces another adds no room. A dead
+/// node's orders do not count, since they stay until an operator removes it.
+fn is_at_rest(state: &State, reported: &ReportedState) -> bool {
+    let is_in = |node: &NodeId| state.nodes().get(node).is_some_and(|node| node.is_in());
+    let mut replicas = (state.shards().values()).flat_map(|shard| shard.replicas.values());
+    let is_open = |order: &Order| match order.to {
+        Addressee::Node(node) => is_in(&node),
+        Addressee::Group(_) => true,
+    };
+    !state.orders().values().any(is_open)
+        && replicas.all(|replica| is_in(&replica.node))
+        && !reported.silent.iter().any(is_in)
+}
+
+/// Until balancing has begun, a step must be a command that release 0.4.0 knows.
+fn command(state: &State, action: Action, cause: Cause) -> Option<Command> {
+    if state.balancing().mode != BalanceMode::NotBegun {
+        let number = state.balancing().steps_taken() + 1;
+        return Some(Command::Balance(Step {
+            number,
+            action,
+            cause,
+        }));
+    }
+    match action {
+        Action::MoveSlots { slots, to, .. } => Some(Command::Assign {
+            slots,
+            shard: ShardRef::Group(to),
+        }),
+        Action::AddShards { shards } => Some(Command::Join {
+            shards: shards.into_iter().map(|(shard, _)| shard).collect(),
+        }),
+        Action::HandOver { .. } | Action::MoveReplica { .. } => None,
+    }
+}

@@ -3,8 +3,8 @@
 use kvorum_base::crc::crc32c;
 use kvorum_base::{GroupId, Index, NodeId, Prng};
 use kvorum_cluster::{
-    Capacity, Command, Evidence, IssuerId, MoveId, NewShard, Outcome, Reason, Refusal, Reply,
-    Request, ShardRef, SlotRuns, State, VERSION, fuzz, next_commands,
+    Action, Capacity, Cause, Command, Evidence, IssuerId, MoveId, NewShard, Outcome, Reason,
+    Refusal, Reply, Request, ShardRef, SlotRuns, State, Step, VERSION, fuzz, next_commands,
 };
 
 use crate::support::{World, plan, register};
@@ -91,6 +91,110 @@ fn the_bytes_stay_what_they_are() {
     assert_eq!(hex(&request.encode()), "0201ac02070f050102820117880a6d");
     let reply = Reply::Refused(Refusal::Unproven { have: 1, need: 2 });
     assert_eq!(hex(&reply.encode()), "02090a01027be4f69b");
+}
+
+/// Each command, action and cause of level 5, and the end of the state that they leave.
+#[test]
+fn the_bytes_of_balancing_stay_what_they_are() {
+    let (group, node, to, percent) = (GroupId(1), NodeId(1), NodeId(2), 90);
+    let move_slot = |slot| Action::MoveSlots {
+        slots: SlotRuns::run(slot, slot),
+        from: group,
+        to: GroupId(2),
+    };
+    let (name, nodes, wanted) = ("n".to_owned(), vec![to], 1);
+    let shards = vec![(
+        NewShard {
+            name,
+            nodes,
+            wanted,
+        },
+        SlotRuns::run(8, 9),
+    )];
+    let (from, leads, expected_percent) = (node, false, 50);
+    let steps = [
+        (
+            Action::HandOver { group, from, to },
+            Cause::Writes { node: to, percent },
+        ),
+        (
+            Action::MoveReplica {
+                group,
+                from,
+                to: NodeId(3),
+                leads,
+            },
+            Cause::Memory { node, percent },
+        ),
+        (
+            move_slot(0),
+            Cause::Load {
+                node,
+                percent,
+                expected_percent,
+            },
+        ),
+        (move_slot(1), Cause::RangeRequests),
+        (move_slot(2), Cause::RangeBytes),
+        (move_slot(3), Cause::RangeNeighbours),
+        (Action::AddShards { shards }, Cause::Size { bytes: 300 }),
+    ];
+    let settings = [
+        Command::BeginBalancing {
+            is_on: false,
+            adds_shards: false,
+            ranges: SlotRuns::run(3, 4),
+        },
+        Command::SetBalancing {
+            is_on: Some(true),
+            adds_shards: None,
+        },
+        Command::PlacePrimary {
+            group: GroupId(2),
+            to: kvorum_base::ReplicaId(6),
+        },
+    ];
+    let step = |(number, (action, cause))| {
+        Command::Balance(Step {
+            number,
+            action,
+            cause,
+        })
+    };
+    let mut world = World::new(&plan(10, 3, 2, 2));
+    let mut requests = Vec::new();
+    for command in settings.into_iter().chain((1..).zip(steps).map(step)) {
+        let reply = world.apply(command.clone());
+        assert!(
+            !matches!(reply, Reply::Refused(_)),
+            "{command:?}: {reply:?}"
+        );
+        let bytes = Request::from(command).encode();
+        requests.push(hex(&bytes[2..bytes.len() - 4]));
+    }
+    let golden = [
+        "1f0000010301",
+        "20010100",
+        "210206",
+        "220101010102 02025a",
+        "22020301010300 03015a",
+        "2203020100000102 01015a32",
+        "2204020101000102 05",
+        "2205020102000102 06",
+        "2206020103000102 07",
+        "22070401016e010201010801 04ac02",
+    ];
+    assert_eq!(requests, golden.map(|text| text.replace(' ', "")));
+    // On, not auto, slot 0, two primaries, one replica, seven steps.
+    let steps: String = requests[3..].iter().map(|text| &text[2..]).collect();
+    let end = format!("0200010000020104010102060001070107{steps}");
+    let bytes = world.state.encode();
+    assert!(
+        hex(&bytes[..bytes.len() - 4]).ends_with(&end),
+        "{}",
+        hex(&bytes)
+    );
+    assert_eq!(State::decode(&bytes), Ok(world.state));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! What the crate promises, from outside.
 
+mod balance;
 mod convergence;
 mod formats;
 mod lab_4a;

@@ -2,7 +2,9 @@
 
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{GroupId, NodeId, Slot};
-use kvorum_cluster::{Command, Settings, ShardRef, SlotRuns, next_commands, wait_for_room};
+use kvorum_cluster::{
+    Balancer, Command, Ranges, Settings, ShardRef, SlotRuns, next_commands, wait_for_room,
+};
 
 use crate::support::{World, plan, register};
 
@@ -33,7 +35,16 @@ fn settle(world: &mut World) -> u64 {
     for _ in 0..2000 {
         world.elect();
         let fullest = weigh(world);
-        let commands = next_commands(&world.state, &world.reported);
+        let (state, reported) = (&world.state, &world.reported);
+        let mut commands = next_commands(state, reported);
+        let is_idle = commands.is_empty();
+        commands.extend(Balancer::default().next_command(
+            state,
+            reported,
+            Ranges::default,
+            is_idle,
+            0,
+        ));
         let has_planned = !commands.is_empty();
         commands
             .into_iter()
@@ -56,6 +67,7 @@ fn fill(world: &mut World) -> u64 {
 fn one_more_node_brings_room_to_every_node() {
     for (nodes, shards, shards_after) in [(3, 1, 4), (3, 3, 4), (4, 4, 5), (3, 8, 8), (6, 2, 7)] {
         let mut world = World::new(&plan(SLOTS, nodes, shards, 3));
+        world.begin_balancing(false);
         let limit = fill(&mut world);
         assert_eq!(
             (settle(&mut world), world.state.newest().shards.len() as u64),
@@ -74,6 +86,7 @@ fn one_more_node_brings_room_to_every_node() {
 #[test]
 fn heavy_slots_leave_a_full_node() {
     let mut world = World::new(&plan(SLOTS, 4, 4, 3));
+    world.begin_balancing(false);
     world.reported.slot_bytes = (0..20).map(|slot| (Slot(slot), 1 << 20)).collect();
     let limit = fill(&mut world);
     assert!(settle(&mut world) < limit * 85 / 100);
@@ -120,16 +133,61 @@ fn slots_that_do_not_fit_wait_and_the_plan_says_why() {
 }
 
 #[test]
-fn only_a_cluster_that_is_to_grow_gets_shards_while_it_has_room() {
-    for (grows, counts) in [(false, [1, 1, 1]), (true, [1, 4, 5])] {
-        let mut world = World::new(&plan(SLOTS, 3, 1, 3));
-        world.reported.grows = grows;
-        for (directory, count) in (777..).zip(counts) {
-            settle(&mut world);
-            assert_eq!(world.state.newest().shards.len(), count);
-            world.apply(register(directory, &format!("host-{directory}")));
-        }
+fn a_node_that_joins_is_no_reason_for_a_shard() {
+    let mut world = World::new(&plan(SLOTS, 3, 1, 3));
+    world.begin_balancing(true);
+    for directory in 777..780 {
+        world.apply(register(directory, &format!("host-{directory}")));
+        settle(&mut world);
+        assert_eq!(world.state.newest().shards.len(), 1);
     }
+}
+
+#[test]
+fn auto_can_be_turned_on_later_and_leaves_an_operators_slots() {
+    let mut world = World::new(&plan(SLOTS, 4, 1, 3));
+    world.begin_balancing(false);
+    world.reported.slot_bytes = (0..SLOTS).map(|slot| (Slot(slot), 6 << 20)).collect();
+    let placed = SlotRuns::run(900, 1023);
+    world.apply(Command::Assign {
+        slots: placed.clone(),
+        shard: ShardRef::Group(GroupId(1)),
+    });
+    settle(&mut world);
+    assert_eq!(world.state.newest().shards.len(), 1);
+    world.apply(Command::SetBalancing {
+        is_on: None,
+        adds_shards: Some(true),
+    });
+    settle(&mut world);
+    assert_eq!(world.state.newest().shards.len(), 2);
+    assert_eq!(world.state.slots_of(GroupId(2)), SlotRuns::run(512, 899));
+    assert_eq!(world.state.together().placed, placed);
+}
+
+#[test]
+fn a_large_shard_is_split_beside_small_ones() {
+    let mut world = World::new(&plan(SLOTS, 3, 3, 3));
+    let (slots, shard) = (SlotRuns::run(0, SLOTS - 1), ShardRef::Group(GroupId(1)));
+    world.apply(Command::Assign {
+        slots: slots.clone(),
+        shard,
+    });
+    world.apply(Command::BeginBalancing {
+        is_on: true,
+        adds_shards: true,
+        ranges: slots,
+    });
+    world.reported.slot_bytes = (0..SLOTS).map(|slot| (Slot(slot), 10 << 20)).collect();
+    settle(&mut world);
+    assert!(
+        world
+            .reported
+            .group_bytes
+            .values()
+            .all(|bytes| *bytes <= 8 << 30)
+    );
+    assert_eq!(world.state.newest().shards.len(), 4);
 }
 
 #[test]

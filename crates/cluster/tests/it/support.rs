@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use kvorum_base::{ClusterId, GroupId, Index, NodeId, ReplicaId, Term};
 use kvorum_cluster::{
     Address, Addresses, Capacity, Command, Evidence, Members, MoveId, OrderNumber, Outcome, Plan,
-    PlannedGroup, PlannedNode, Reply, ReportedState, Request, Settings, Stage, State, Task,
-    next_commands,
+    PlannedGroup, PlannedNode, Reply, ReportedState, Request, Settings, SlotRuns, Stage, State,
+    Task, next_commands,
 };
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(77);
@@ -118,6 +118,15 @@ impl World {
             );
         }
         reply
+    }
+
+    /// Begins as a new cluster does.
+    pub(crate) fn begin_balancing(&mut self, adds_shards: bool) {
+        self.apply(Command::BeginBalancing {
+            is_on: true,
+            adds_shards,
+            ranges: SlotRuns::none(),
+        });
     }
 
     /// How many voters each group has that is not retired.

@@ -205,7 +205,7 @@ struct InitOptions {
     /// Client or HTTP addresses of all nodes of the new cluster
     #[arg(long, value_name = "ADDR,...", value_delimiter = ',', required = true)]
     nodes: Vec<String>,
-    /// Number of shards of the new cluster; with auto, one at first and more as nodes join or data grows
+    /// Number of shards of the new cluster; with auto, one at first and more as load or data grows
     /// [default: 3]
     #[arg(long, value_name = "N")]
     shards: Option<Shards>,

@@ -1,7 +1,7 @@
 //! The ranges of ordered databases, as a node deals with them.
 //!
 //! - `replica/leader/ranges.rs`: a primary splits large and busy ranges, and joins small ones;
-//! - `manager/balance.rs`: the shard manager's primary moves ranges from shard to shard.
+//! - the `cluster` crate's balancer: the shard manager's primary moves ranges from shard to shard.
 //!
 //! Each primary tells all nodes of its ranges, once a second and whenever one changes. That gives every node
 //! a [`RangeTable`]: its front end finds shards by it, a home finds lenders, and the balancer gets sizes and

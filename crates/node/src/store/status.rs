@@ -47,6 +47,7 @@ impl Store {
             is_memory_exhausted: self.env.is_memory_exhausted,
             evictable_bytes: self.groups.evictable_bytes(&self.shared.eviction),
             waits_for_room: self.manager.planner.wait_for_room(),
+            verdict: self.manager.planner.verdict(),
             sickness: self.env.sickness(),
             log_bytes: log.bytes(),
             unsynced_bytes: log.pending_bytes() as u64,

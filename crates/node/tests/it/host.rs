@@ -141,6 +141,7 @@ pub(crate) fn config(node: NodeId, nodes: u64, snapshot_after: u64, cache: u64) 
         known: None,
         buffer_bytes: u64::MAX,
         adds_shards: false,
+        balances: false,
         policies: Policies::default(),
         staleness: kvorum_front::Staleness::default(),
         moved: Default::default(),

@@ -347,6 +347,7 @@ fn node_config(
         always_patches: false,
         buffer_bytes: crate::memory::buffer_bytes(settings.nodes_here),
         adds_shards: manifest.plan.grows,
+        balances: manifest.plan.balances,
         policies: settings.policies,
         staleness: settings.staleness,
         append_bytes_max: kvorum_node::limits::ENTRY_BYTES_TARGET,

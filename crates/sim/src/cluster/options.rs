@@ -146,6 +146,10 @@ pub struct Options {
     pub is_seated: bool,
     /// Whether groups begin with only three replicas, each group one node further than the last.
     pub is_ring: bool,
+    /// Whether the shard manager balances by load.
+    pub balances: bool,
+    /// Whether the cluster is made with `--shards auto`.
+    pub adds_shards: bool,
     /// Whether the cluster is made by an older program and upgraded meanwhile.
     pub upgrades: bool,
     /// Whether a few requests are enough for slots to be brought together.
@@ -248,6 +252,8 @@ impl Options {
             shards: draw_shards(seed),
             is_seated: draw_seated(seed),
             is_ring: false,
+            balances: false,
+            adds_shards: false,
             upgrades: draw_upgrades(seed),
             is_eager: draw_eager(seed),
             is_ordered,
@@ -558,7 +564,8 @@ impl Options {
             founding: self.seats().then(|| Arc::new(self.plan())),
             known: None,
             buffer_bytes: u64::MAX,
-            adds_shards: false,
+            adds_shards: self.adds_shards,
+            balances: self.balances,
             policies: eviction::policies(self),
             staleness: super::local_reads::staleness(self),
             moved: Default::default(),

@@ -20,6 +20,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use kvorum_base::name::key_of;
 use kvorum_base::{Slot, SlotSet};
+use kvorum_cluster::limits::RANGE_SMALL_DIVISOR;
 use kvorum_front::{RangeNote, ReplyTo};
 use kvorum_kv::Keyspace;
 use kvorum_kv::ranges::{Place, Range, Step};
@@ -27,9 +28,7 @@ use kvorum_kv::ranges::{Place, Range, Step};
 use crate::config::RangeLimits;
 use crate::env::Env;
 use crate::format::peer::PeerMessage;
-use crate::limits::{
-    BOUND_BYTES_MAX, RANGE_BUSY_SECONDS, RANGE_SAMPLES, RANGE_SMALL_DIVISOR, WALK_FACTOR_MAX,
-};
+use crate::limits::{BOUND_BYTES_MAX, RANGE_BUSY_SECONDS, RANGE_SAMPLES, WALK_FACTOR_MAX};
 use crate::log::Log;
 use crate::peers::Peers;
 use crate::replica::consensus::Consensus;

@@ -15,7 +15,7 @@
 //! |---|---|
 //! | [`ask`] | forwards requests to the primary, and returns its answers |
 //! | [`reports`] | sends this node's report; on the primary, turns all reports into the planner's input |
-//! | [`plan`] | on the primary, chooses the commands that it proposes by itself; [`balance`] for ranges |
+//! | [`plan`] | on the primary, chooses the commands that it proposes by itself |
 //! | [`evidence`] | reports the decisions of local groups until the state reflects them |
 //! | [`watch`] | distributes the newest state from the primary to every node |
 //! | [`catalog`] | distributes the newest users and settings |
@@ -28,7 +28,6 @@
 //! when an answer is lost.
 
 pub(crate) mod ask;
-mod balance;
 mod catalog;
 mod evidence;
 mod plan;

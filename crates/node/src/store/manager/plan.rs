@@ -1,9 +1,8 @@
 //! The commands that the manager's primary proposes by itself. In this order:
 //!
 //! 1. the health of nodes ([`Reports::health_commands`]);
-//! 2. the next steps towards the desired state ([`next_commands`]): replicas, moves, primaries, bundles and
-//!    new shards;
-//! 3. if there are none, and no slot has moved for a while, the move of one range ([`balance`]).
+//! 2. the next steps towards the desired state ([`next_commands`]): replicas, moves, primaries and bundles;
+//! 3. if there are none, one step for memory, load or ordered ranges ([`Balancer`]).
 //!
 //! Those functions are pure. The [`Planner`] owns the timing: when a plan is due, and which steps must wait.
 //! A plan is made only after the previous one is fully applied, so that none is made twice. If a whole plan
@@ -13,19 +12,21 @@ use std::collections::BTreeMap;
 
 use kvorum_base::{GroupId, ReplicaId};
 use kvorum_cluster::{
-    Command, Mode, Reply, ReportedState, Room, State, next_commands, wait_for_room,
+    BalanceMode, Balancer, Command, Mode, Range, Ranges, Reply, ReportedState, SlotRuns, State,
+    Verdict, next_commands, wait_for_room,
 };
+use kvorum_front::RangeNote;
 use kvorum_kv::Rule;
 
 use super::ask::Asks;
-use super::balance;
 use super::reports::Reports;
 use crate::env::Env;
 use crate::format::manager::Answer;
 use crate::limits::{
     HAND_OVER_DOUBLINGS_MAX, HAND_OVER_ELECTIONS, MANAGER_LOOK_TICKS, PLAN_COMMANDS_MAX,
-    PLAN_PAUSE_TICKS_MAX, RANGE_BALANCE_TICKS,
+    PLAN_PAUSE_TICKS_MAX,
 };
+use crate::peers::LEVEL_BALANCING;
 use crate::replica::Replica;
 use crate::shared::Shared;
 
@@ -41,8 +42,7 @@ pub(crate) struct Planner {
     was_done: bool,
     /// The answers to the last plan are not evaluated yet.
     is_open: bool,
-    /// The last tick with a command to propose, an open move, or a check of the balance of ranges.
-    busy_tick: u64,
+    balancer: Balancer,
     /// Why slots wait for room, if they do.
     wait: Option<String>,
     /// When each shard that could be retired was first seen so.
@@ -85,7 +85,19 @@ impl Planner {
         {
             return Some(vec![Command::BeginTogether]);
         }
-        if !reports.are_complete(cluster, since, now) {
+        let are_complete = reports.are_complete(cluster, since, now);
+        // An upgraded cluster waits for the reports, which bring its ranges.
+        if cluster.balancing().mode == BalanceMode::NotBegun
+            && (are_complete || env.config.balances)
+            && (primary.summary()).is_some_and(|state| state.level() >= LEVEL_BALANCING)
+        {
+            return Some(vec![Command::BeginBalancing {
+                is_on: env.config.balances,
+                adds_shards: env.config.adds_shards,
+                ranges: SlotRuns::of_slots(env.ranges.notes().map(|note| note.slot)),
+            }]);
+        }
+        if !are_complete {
             return None;
         }
         let mut commands = reports.health_commands(cluster, since, env, &shared.peers);
@@ -97,13 +109,9 @@ impl Planner {
         self.delay_retirements(&mut commands, now, env.config.retirement_delay_ticks);
         let is_idle = commands.is_empty();
         self.wait = is_idle.then(|| wait_for_room(cluster, &reported)).flatten();
-        if !is_idle || !cluster.moves().is_empty() {
-            self.busy_tick = now;
-        } else if now >= self.busy_tick.max(since) + RANGE_BALANCE_TICKS {
-            self.busy_tick = now;
-            let (room, limits) = (Room::new(cluster, &reported), env.range_limits());
-            commands.extend(balance::command(cluster, &room, &env.ranges, &limits));
-        }
+        // A saturated node misses ticks, so the balancer goes by the clock.
+        let (balancer, now_ms) = (&mut self.balancer, env.now_us / 1000);
+        commands.extend(balancer.next_command(cluster, &reported, || ranges(env), is_idle, now_ms));
         commands.truncate(PLAN_COMMANDS_MAX);
         self.is_open = !commands.is_empty();
         let attempt_ticks = HAND_OVER_ELECTIONS * u64::from(env.config.election_ticks_max);
@@ -118,6 +126,11 @@ impl Planner {
     /// Why slots wait for room, if they do and this node is the manager's primary.
     pub(crate) fn wait_for_room(&self) -> Option<String> {
         self.wait.clone()
+    }
+
+    /// Why no step is taken for load, if this node is the manager's primary.
+    pub(crate) fn verdict(&self) -> Option<Verdict> {
+        self.since_tick.map(|_| self.balancer.verdict())
     }
 
     pub(super) fn answered(&mut self, answer: &Answer) {
@@ -176,5 +189,27 @@ impl Planner {
             self.not_before_tick = now + self.pause_ticks;
         }
         now >= self.not_before_tick
+    }
+}
+
+/// The ordered ranges, or none while the end of one walks.
+fn ranges(env: &Env) -> Ranges {
+    let (table, limits) = (&env.ranges, env.range_limits());
+    if table.ordered() == 0 || table.notes().any(|note| note.walks) {
+        return Ranges::default();
+    }
+    let range = |(last, note): (Option<&RangeNote>, &RangeNote)| Range {
+        slot: note.slot,
+        group: note.group,
+        bytes: note.bytes,
+        load: note.load,
+        may_join: note.may_join,
+        follows_last: !note.is_fixed && last.is_some_and(|last| last.bounds.adjoins(&note.bounds)),
+    };
+    let lasts = [None].into_iter().chain(table.notes().map(Some));
+    Ranges {
+        ranges: lasts.zip(table.notes()).map(range).collect(),
+        bytes_max: limits.bytes_max,
+        busy_per_second: limits.busy_per_second,
     }
 }

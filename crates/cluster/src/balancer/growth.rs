@@ -1,0 +1,166 @@
+//! What the balancer does when moving whole replicas cannot use the room of the nodes.
+//!
+//! Three shards with three replicas on four nodes leave one node with all the data. If that node is full,
+//! every shard refuses writes. So while a node is nearly full, it adds shards until their replicas
+//! divide evenly among the nodes. If that is not the cause, it moves a heavy slot to a shard that the node
+//! does not have.
+//!
+//! With `--shards auto` a cluster also gets as many shards as keep their size near [`SHARD_BYTES_TARGET`].
+//! A node that joins is no reason for a shard.
+
+use kvorum_base::GroupId;
+
+use crate::balancing::{Action, BalanceMode, Cause};
+use crate::command::NewShard;
+use crate::limits::{RELIEF_PERCENT_MIN, SHARD_BYTES_TARGET};
+use crate::placement::place;
+use crate::reply::Reply;
+use crate::reported::ReportedState;
+use crate::room::Room;
+use crate::runs::SlotRuns;
+use crate::state::State;
+
+pub(super) fn step(state: &State, reported: &ReportedState) -> Option<(Action, Cause)> {
+    let room = Room::new(state, reported);
+    // Slots that are still wanted elsewhere wait for room, which the move of a heavy slot may make.
+    let owners = state.slots().cells().iter().map(|owned| &owned.owner);
+    let is_in_place = owners.eq(state.newest().slots.cells());
+    is_in_place
+        .then(|| more_shards(state, reported, &room))
+        .flatten()
+        .or_else(|| heavy_slot_move(state, reported, &room))
+}
+
+fn more_shards(
+    state: &State,
+    reported: &ReportedState,
+    room: &Room<'_>,
+) -> Option<(Action, Cause)> {
+    let (members, wanted) = (state.newest().shards.len(), state.replicas_wanted()?);
+    let nodes = state.nodes().values().filter(|node| node.is_in()).count();
+    (nodes >= wanted.into()).then_some(())?;
+    let bytes: u64 = state.newest().shards.keys().map(|it| room.size(*it)).sum();
+    let grows = match state.balancing().mode {
+        BalanceMode::NotBegun => reported.grows,
+        _ => state.balancing().adds_shards,
+    };
+    let least = match grows {
+        true => shards_for_size(state, room, bytes),
+        false => members,
+    };
+    let is_even = |shards: &usize| {
+        let replicas = shards * usize::from(wanted);
+        100 * replicas.div_ceil(nodes) * nodes <= (100 + RELIEF_PERCENT_MIN as usize) * replicas
+    };
+    let (count, cause) = match room.nearly_full().first() {
+        Some(&(percent, node)) => {
+            let percent = percent.min(100) as u8;
+            let even = (least..least + nodes).find(is_even)?;
+            (even, Cause::Memory { node, percent })
+        }
+        None => {
+            let bytes = bytes / members as u64;
+            (least, Cause::Size { bytes })
+        }
+    };
+    (count > members).then_some(())?;
+    let places = place(state, count - members, wanted.into()).into_iter();
+    let shards = places
+        .zip(state.free_names())
+        .map(|(nodes, name)| NewShard {
+            name,
+            nodes,
+            wanted,
+        });
+    Some((with_even_shares(state, shards.collect())?, cause))
+}
+
+/// How many shards a cluster of so many bytes should have. Shards that were added for a few hot slots are
+/// small, so the mean is not enough.
+fn shards_for_size(state: &State, room: &Room<'_>, bytes: u64) -> usize {
+    let members = &state.newest().shards;
+    let share = u32::from(state.slots().slot_count()) / members.len() as u32;
+    let is_too_large = |group: &GroupId| {
+        room.size(*group) > 2 * SHARD_BYTES_TARGET
+            && state.slots_of(*group).without(&staying(state)).len() > share / 2 * 3
+    };
+    let by_mean = bytes.div_ceil(SHARD_BYTES_TARGET) as usize;
+    by_mean.max(members.len() + usize::from(members.keys().any(is_too_large)))
+}
+
+/// Gives new shards the slots that a rebalancing would give them, but for those that stay. `None` if that
+/// leaves one without slots.
+fn with_even_shares(state: &State, shards: Vec<NewShard>) -> Option<Action> {
+    let mut after = state.clone();
+    let Reply::Joined { groups, .. } = after.join(&shards).ok()? else {
+        return None;
+    };
+    let staying = staying(state);
+    let shards = shards.into_iter().zip(groups).map(|(shard, group)| {
+        let slots = after.newest().slots_of(group).without(&staying);
+        (!slots.is_empty()).then_some((shard, slots))
+    });
+    let shards = shards.collect::<Option<_>>()?;
+    Some(Action::AddShards { shards })
+}
+
+/// The slots of bundles, and those that an operator has placed. Before balancing has begun, the placed ones
+/// include what was moved for room.
+pub(super) fn staying(state: &State) -> SlotRuns {
+    let bundled = state.together().bundled_slots();
+    match state.balancing().mode {
+        BalanceMode::NotBegun => bundled,
+        _ => bundled.with(&state.together().placed),
+    }
+}
+
+fn heavy_slot_move(
+    state: &State,
+    reported: &ReportedState,
+    room: &Room<'_>,
+) -> Option<(Action, Cause)> {
+    let staying = staying(state);
+    room.nearly_full().into_iter().find_map(|(percent, node)| {
+        let steps = reported.slot_bytes.iter().filter_map(|(slot, bytes)| {
+            let from = state.owner(*slot).filter(|from| {
+                room.hosts(node, *from)
+                    && state.wanted(*slot) == Some(*from)
+                    && !staying.contains(*slot)
+            })?;
+            let targets = state
+                .newest()
+                .shards
+                .keys()
+                .filter(|to| !room.hosts(node, **to));
+            let (after, to) = targets
+                .filter_map(|to| Some((room.percent_after_move(from, *to, *bytes)?, *to)))
+                .min()?;
+            (after + RELIEF_PERCENT_MIN <= percent).then_some((*bytes, *slot, from, to))
+        });
+        let (_, slot, from, to) = steps.max()?;
+        let (slots, percent) = (SlotRuns::of_slots([slot]), percent.min(100) as u8);
+        Some((
+            Action::MoveSlots { slots, from, to },
+            Cause::Memory { node, percent },
+        ))
+    })
+}
+
+impl State {
+    /// How many replicas a new shard gets: as many as any other.
+    pub(super) fn replicas_wanted(&self) -> Option<u8> {
+        let members = self.newest().shards.keys();
+        members.map(|group| self.shards()[group].wanted).max()
+    }
+
+    /// Names for new shards that no shard has.
+    pub fn free_names(&self) -> impl Iterator<Item = String> {
+        let next = self.shards().keys().last().map_or(1, |last| last.get() + 1);
+        let names = (next..).map(|number| format!("shard-{number}"));
+        names.filter(|name| {
+            self.shards()
+                .values()
+                .all(|shard| shard.founding.name != *name)
+        })
+    }
+}

@@ -1,0 +1,373 @@
+//! Predicts what a step does to every node, if the clients keep their rate.
+//!
+//! Each replica pays a shard's replicated work, and the primary the rest. So slots with writes relieve only
+//! the nodes that have no replica of their new shard. A split makes requests with keys in several slots
+//! dearer, and more shards make batches smaller.
+//!
+//! Work that belongs to no shard seems to stay with its node. Some of it follows the primary all the same, and
+//! the primary of a hot key would then gain from every hand-over. So a step must also gain by the work of the
+//! shards alone.
+
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
+use std::ops::{Add, Mul};
+
+use kvorum_base::{GroupId, NodeId, Slot};
+
+use super::verdict::Verdict;
+use crate::balancing::Action;
+use crate::limits::{
+    BUCKET_SLOTS, BUSY_PERCENT, GAIN_PERCENT_MIN, NEARLY_FULL_PERCENT, NEW_SHARD_FACTOR,
+    NOISE_PERCENT, RELIEF_PERCENT_MIN, SPANNING_COST,
+};
+use crate::load::{HotKey, NodeLoad, ShardLoad, Work};
+use crate::reported::ReportedState;
+use crate::room::Room;
+use crate::runs::SlotRuns;
+use crate::state::State;
+
+/// [`Work`] that can be divided.
+#[derive(Clone, Copy, Default, Debug)]
+pub(super) struct Cost {
+    replicated: f64,
+    primary: f64,
+}
+
+/// The nodes of a shard.
+#[derive(Clone, Debug)]
+pub(super) struct Site {
+    pub(super) nodes: Vec<NodeId>,
+    pub(super) primary: NodeId,
+}
+
+/// A shard, as its primary has reported it.
+#[derive(Debug)]
+pub(super) struct Measured<'a> {
+    pub(super) site: Site,
+    pub(super) cost: Cost,
+    load: Option<&'a ShardLoad>,
+}
+
+/// The change of each node's processor time.
+#[derive(Default, Debug)]
+pub(super) struct Effect(BTreeMap<NodeId, f64>);
+
+/// The load of a cluster in which every node has reported, and every shard has a primary.
+#[derive(Debug)]
+pub(super) struct Model<'a> {
+    pub(super) state: &'a State,
+    pub(super) reported: &'a ReportedState,
+    /// The nodes that are in.
+    pub(super) nodes: BTreeMap<NodeId, &'a NodeLoad>,
+    /// The shards of the newest config.
+    pub(super) shards: BTreeMap<GroupId, Measured<'a>>,
+    room: Room<'a>,
+    /// The work of all shards on each node.
+    shard_work: Effect,
+    slot_costs: OnceCell<Vec<Cost>>,
+}
+
+impl Cost {
+    pub(super) fn total(self) -> f64 {
+        self.replicated + self.primary
+    }
+}
+
+impl From<Work> for Cost {
+    fn from(work: Work) -> Self {
+        Self {
+            replicated: work.replicated.into(),
+            primary: work.primary.into(),
+        }
+    }
+}
+
+impl Add for Cost {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Self {
+            replicated: self.replicated + other.replicated,
+            primary: self.primary + other.primary,
+        }
+    }
+}
+
+impl Mul<f64> for Cost {
+    type Output = Self;
+
+    fn mul(self, factor: f64) -> Self {
+        Self {
+            replicated: self.replicated * factor,
+            primary: self.primary * factor,
+        }
+    }
+}
+
+impl Effect {
+    /// The effect of moving work from some nodes to others.
+    pub(super) fn of_move(cost: Cost, from: &Site, to: &Site) -> Self {
+        let mut effect = Self::default();
+        effect.add(from, cost * -1.0);
+        effect.add(to, cost);
+        effect
+    }
+
+    fn add(&mut self, site: &Site, cost: Cost) {
+        for node in &site.nodes {
+            *self.0.entry(*node).or_default() += cost.replicated;
+        }
+        *self.0.entry(site.primary).or_default() += cost.primary;
+    }
+
+    pub(super) fn on(&self, node: NodeId) -> f64 {
+        self.0.get(&node).copied().unwrap_or(0.0)
+    }
+}
+
+impl<'a> Model<'a> {
+    /// Fails with the reason why the load is not known.
+    pub(super) fn new(state: &'a State, reported: &'a ReportedState) -> Result<Self, Verdict> {
+        let load_of = |node: NodeId| {
+            let load = reported.loads.get(&node).filter(|load| load.capacity > 0);
+            let load = load.filter(|_| !reported.silent.contains(&node));
+            load.map(|load| (node, load))
+                .ok_or(Verdict::Unmeasured(node))
+        };
+        let working = state.nodes().iter().filter(|(_, node)| node.is_in());
+        let nodes = working.map(|(node, _)| load_of(*node));
+        let nodes: BTreeMap<NodeId, &NodeLoad> = nodes.collect::<Result<_, _>>()?;
+        let (mut shards, mut shard_work) = (BTreeMap::new(), Effect::default());
+        for &group in state.newest().shards.keys() {
+            let voters = state.shards()[&group].voters().map(|(_, node)| node);
+            let site = Site {
+                nodes: voters.collect(),
+                primary: reported.primary(group).ok_or(Verdict::Settling)?,
+            };
+            if let Some(node) = site.nodes.iter().find(|node| !nodes.contains_key(node)) {
+                return Err(load_of(*node).err().unwrap_or(Verdict::Settling));
+            }
+            if !site.nodes.contains(&site.primary) {
+                return Err(Verdict::Settling);
+            }
+            let load = nodes[&site.primary].shards.get(&group);
+            let cost = load.map(|load| load.work.into()).unwrap_or_default();
+            shard_work.add(&site, cost);
+            shards.insert(group, Measured { site, cost, load });
+        }
+        Ok(Self {
+            state,
+            reported,
+            nodes,
+            shards,
+            room: Room::new(state, reported),
+            shard_work,
+            slot_costs: OnceCell::new(),
+        })
+    }
+
+    /// The percentage of a node's capacity that so much processor time is.
+    pub(super) fn percent_of(&self, node: NodeId, time: f64) -> f64 {
+        (self.nodes.get(&node)).map_or(0.0, |load| 100.0 * time / f64::from(load.capacity))
+    }
+
+    /// How busy a node is.
+    pub(super) fn percent(&self, node: NodeId) -> f64 {
+        (self.nodes.get(&node)).map_or(0.0, |load| load.busy_percent().into())
+    }
+
+    /// The busy nodes, the busiest first.
+    pub(super) fn busy_nodes(&self) -> Vec<NodeId> {
+        let mut busy: Vec<NodeId> = self.nodes.keys().copied().collect();
+        busy.retain(|node| self.nodes[node].busy_percent() >= BUSY_PERCENT);
+        busy.sort_by_key(|node| std::cmp::Reverse(self.nodes[node].busy_percent()));
+        busy
+    }
+
+    /// A node's hottest key stays where it is: it would keep any other node as busy.
+    pub(super) fn hottest_key(&self, node: NodeId) -> Option<HotKey<'a>> {
+        self.nodes[&node].hot_keys().max_by_key(|hot| hot.percent)
+    }
+
+    pub(super) fn may_lead(&self, node: NodeId) -> bool {
+        !self.reported.unfit.contains(&node) && !self.reported.indexing.contains(&node)
+    }
+
+    /// Why nothing is done, given that no step would help.
+    pub(super) fn verdict_at_rest(&self) -> Verdict {
+        let busy = self.busy_nodes();
+        let Some(&busiest) = busy.first() else {
+            return Verdict::Idle;
+        };
+        let least = self.percent(busiest) - 3.0 * GAIN_PERCENT_MIN;
+        match busy.iter().find(|node| self.hottest_key(**node).is_some()) {
+            Some(node) => Verdict::HotKey(*node),
+            None if self.nodes.keys().all(|node| self.percent(*node) >= least) => Verdict::Even,
+            None => Verdict::NoGain(busiest),
+        }
+    }
+
+    /// A slot's work. One that is not hot has its share of its bucket.
+    pub(super) fn slot_cost(&self, slot: Slot) -> Cost {
+        let costs = self.slot_costs.get_or_init(|| {
+            let mut costs = vec![Cost::default(); self.state.slots().cells().len()];
+            for (group, load) in (self.shards.iter()).filter_map(|(id, it)| Some((id, it.load?))) {
+                let is_here = |slot: &Slot| self.state.owner(*slot) == Some(*group);
+                for (bucket, work) in &load.buckets {
+                    let first = bucket.saturating_mul(BUCKET_SLOTS);
+                    let slots = (first..first.saturating_add(BUCKET_SLOTS)).map(Slot);
+                    let slots = slots.filter(|it| is_here(it) && !load.hot_slots.contains_key(it));
+                    let each = Cost::from(*work) * (1.0 / slots.clone().count().max(1) as f64);
+                    slots.for_each(|slot| costs[usize::from(slot.get())] = each);
+                }
+                for (slot, hot) in load.hot_slots.iter().filter(|(slot, _)| is_here(slot)) {
+                    costs[usize::from(slot.get())] = hot.work.into();
+                }
+            }
+            costs
+        });
+        costs[usize::from(slot.get())]
+    }
+
+    /// What a step does to the nodes. `None` if their memory or their zones rule it out.
+    pub(super) fn effect(&self, action: &Action) -> Option<Effect> {
+        match *action {
+            Action::HandOver { group, from, to } => self.effect_of_shard(group, from, to, true),
+            Action::MoveReplica {
+                group,
+                from,
+                to,
+                leads,
+            } => (self.may_move_replica(group, from, to))
+                .then(|| self.effect_of_shard(group, from, to, leads))?,
+            Action::MoveSlots { ref slots, to, .. } => {
+                self.effect_of_slots(&[(self.shards.get(&to)?.site.clone(), slots)], 1.0)
+            }
+            Action::AddShards { ref shards } => {
+                let site = |nodes: &Vec<NodeId>| Site {
+                    nodes: nodes.clone(),
+                    primary: nodes[0],
+                };
+                let parts = shards.iter().map(|(new, slots)| (site(&new.nodes), slots));
+                self.effect_of_slots(&parts.collect::<Vec<_>>(), NEW_SHARD_FACTOR)
+            }
+        }
+    }
+
+    /// `to` takes the place of `from`, unless it has a replica already.
+    fn effect_of_shard(
+        &self,
+        group: GroupId,
+        from: NodeId,
+        to: NodeId,
+        leads: bool,
+    ) -> Option<Effect> {
+        let shard = self.shards.get(&group)?;
+        let mut after = shard.site.clone();
+        if !after.nodes.contains(&to) {
+            *after.nodes.iter_mut().find(|node| **node == from)? = to;
+        }
+        if leads {
+            after.primary = to;
+        }
+        Some(Effect::of_move(shard.cost, &shard.site, &after))
+    }
+
+    fn may_move_replica(&self, group: GroupId, from: NodeId, to: NodeId) -> bool {
+        let (nodes, Some(shard)) = (self.state.nodes(), self.shards.get(&group)) else {
+            return false;
+        };
+        let others = shard.site.nodes.iter().filter(|node| **node != from);
+        let crowding = |node: NodeId| {
+            let others = others.clone().map(|other| &nodes[other].addresses);
+            nodes.get(&node).map(|node| node.addresses.crowding(others))
+        };
+        self.nodes.contains_key(&to)
+            && !self.state.hosts(to, group)
+            && crowding(to) <= crowding(from)
+            && self.has_room(to, self.room.size(group))
+    }
+
+    /// A step for load fills no node so far that memory would undo it.
+    fn has_room(&self, node: NodeId, bytes: u64) -> bool {
+        let percent = self.room.percent_with(node, bytes) + RELIEF_PERCENT_MIN;
+        !self.reported.full.contains(&node) && (bytes == 0 || percent < NEARLY_FULL_PERCENT)
+    }
+
+    /// Each set of slots goes to its site, where its work is `factor` times what it was.
+    fn effect_of_slots(&self, parts: &[(Site, &SlotRuns)], factor: f64) -> Option<Effect> {
+        let mut by_source: BTreeMap<GroupId, BTreeMap<usize, Vec<Slot>>> = BTreeMap::new();
+        for (part, (_, slots)) in parts.iter().enumerate() {
+            for slot in slots.slots() {
+                let of_source = by_source.entry(self.state.owner(slot)?).or_default();
+                of_source.entry(part).or_default().push(slot);
+            }
+        }
+        let (mut effect, mut gained) = (Effect::default(), BTreeMap::<NodeId, u64>::new());
+        let bundled = self.state.together().bundled_slots();
+        for (group, moving) in by_source {
+            let source = self.shards.get(&group)?;
+            let usual = self.room.size(group) / u64::from(self.state.slots_of(group).len());
+            let bytes_of = |slot: &Slot| *self.reported.slot_bytes.get(slot).unwrap_or(&usual);
+            // A bundle takes the other slots of its requests along.
+            let share_of = |slots: &Vec<Slot>| {
+                let loose = slots.iter().filter(|slot| !bundled.contains(**slot));
+                self.cost_of(loose.copied()).total() / source.cost.total().max(1.0)
+            };
+            let dearer = source.cost_factor_after_split(moving.values().map(share_of).collect());
+            effect.add(&source.site, source.cost * (dearer - 1.0));
+            for (part, slots) in &moving {
+                let (site, cost) = (&parts[*part].0, self.cost_of(slots.iter().copied()));
+                effect.add(&source.site, cost * -dearer);
+                effect.add(site, cost * (dearer * factor));
+                let bytes: u64 = slots.iter().map(bytes_of).sum();
+                for node in &site.nodes {
+                    *gained.entry(*node).or_default() +=
+                        bytes * u64::from(!source.site.nodes.contains(node));
+                }
+            }
+        }
+        let fits = (gained.iter()).all(|(node, bytes)| self.has_room(*node, *bytes));
+        fits.then_some(effect)
+    }
+
+    pub(super) fn cost_of(&self, slots: impl Iterator<Item = Slot>) -> Cost {
+        slots.fold(Cost::default(), |sum, slot| sum + self.slot_cost(slot))
+    }
+
+    /// By how many percentage points a node is busier now than it, and every node that gets work, would be
+    /// after a step.
+    pub(super) fn gain(&self, node: NodeId, effect: &Effect) -> f64 {
+        let gain_by = |before: &dyn Fn(NodeId) -> f64| {
+            let after = |other: NodeId| before(other) + self.percent_of(other, effect.on(other));
+            before(node) - self.burdened(effect).map(after).fold(after(node), f64::max)
+        };
+        let by_shards = gain_by(&|node| self.percent_of(node, self.shard_work.on(node)));
+        gain_by(&|node| self.percent(node)).min(2.0 * by_shards)
+    }
+
+    /// Whether the move of a slot leaves a node busy to which it gives work.
+    pub(super) fn overloads(&self, slot: Slot, from: GroupId, to: GroupId) -> bool {
+        let (from, to) = (&self.shards[&from].site, &self.shards[&to].site);
+        let effect = &Effect::of_move(self.slot_cost(slot), from, to);
+        let after = |node: NodeId| self.percent(node) + self.percent_of(node, effect.on(node));
+        let mut burdened = self.burdened(effect);
+        burdened.any(|node| after(node) >= f64::from(BUSY_PERCENT))
+    }
+
+    /// The nodes that get work.
+    pub(super) fn burdened(&self, effect: &Effect) -> impl Iterator<Item = NodeId> {
+        let nodes = effect.0.keys().copied();
+        nodes.filter(|node| self.percent_of(*node, effect.on(*node)) > NOISE_PERCENT)
+    }
+}
+
+impl Measured<'_> {
+    /// How many times its work a shard takes once these shares of it are in other shards.
+    fn cost_factor_after_split(&self, mut shares: Vec<f64>) -> f64 {
+        shares.push((1.0 - shares.iter().sum::<f64>()).max(0.0));
+        let stays_together: f64 = shares.iter().map(|share| share * share).sum();
+        let multi_slot = f64::from(self.load.map_or(0, |load| load.multi_slot_percent)) / 100.0;
+        1.0 + SPANNING_COST * multi_slot * (1.0 - stays_together).max(0.0)
+    }
+}

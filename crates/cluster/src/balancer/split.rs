@@ -1,0 +1,123 @@
+//! New shards for load: one for each node that leads nothing.
+//!
+//! With `--shards auto` any such node gets one. A fixed number of shards is raised only if there are more nodes
+//! than replicas, and a fixed single shard is never split.
+//!
+//! All new shards come in one step, and take from all loaded primaries. When keys are spread evenly, the slowest
+//! shard sets the pace of every client, so splitting one shard at a time would gain nothing until the last.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kvorum_base::{GroupId, NodeId};
+
+use super::model::{Measured, Model};
+use super::pool::Pool;
+use crate::balancing::Action;
+use crate::command::NewShard;
+use crate::limits::{NEW_SHARDS_MAX, SPLIT_BUSY_PERCENT, SPLIT_GAIN_PERCENT_MIN};
+use crate::runs::SlotRuns;
+use crate::zones::far_apart;
+
+pub(super) fn new_shards(model: &Model<'_>, busy: NodeId) -> Option<Action> {
+    let wanted = model.state.replicas_wanted()?;
+    let (nodes, shards) = (model.nodes.len(), model.shards.len());
+    let is_allowed = match model.state.balancing().adds_shards {
+        true => nodes >= wanted.into(),
+        false => nodes > wanted.into() && shards > 1,
+    };
+    (is_allowed && model.percent(busy) >= SPLIT_BUSY_PERCENT).then_some(())?;
+    let leading: BTreeSet<NodeId> = model.shards.values().map(|it| it.site.primary).collect();
+    let mut leaders: Vec<NodeId> = model.nodes.keys().copied().collect();
+    leaders.retain(|node| {
+        !leading.contains(node)
+            && model.may_lead(*node)
+            && !model.reported.full.contains(node)
+            && model.percent(*node) + SPLIT_GAIN_PERCENT_MIN <= model.percent(busy)
+    });
+    leaders.sort_by_key(|node| model.nodes[node].busy_percent());
+    leaders.truncate(nodes.saturating_sub(shards).min(NEW_SHARDS_MAX));
+    (!leaders.is_empty()).then_some(())?;
+
+    let dealt = deal(model, busy, &leaders);
+    let places = place(model, dealt.keys().copied(), wanted.into());
+    let shards = places.into_iter().zip(model.state.free_names());
+    let shards = shards
+        .zip(dealt.into_values())
+        .map(|((nodes, name), slots)| {
+            let shard = NewShard {
+                name,
+                nodes,
+                wanted,
+            };
+            (shard, slots)
+        });
+    let shards: Vec<_> = shards.collect();
+    let is_whole = |(shard, _): &(NewShard, _)| shard.nodes.len() == usize::from(wanted);
+    (!shards.is_empty() && shards.iter().all(is_whole)).then_some(Action::AddShards { shards })
+}
+
+/// The slots for each new primary that gets any, so that old and new ones lead work in proportion to their
+/// capacities.
+fn deal(model: &Model<'_>, busy: NodeId, leaders: &[NodeId]) -> BTreeMap<NodeId, SlotRuns> {
+    let capacity = |node: &NodeId| f64::from(model.nodes[node].capacity);
+    let mut loaded = Vec::from_iter(model.shards.iter().filter(|(_, shard)| {
+        shard.cost.total() > 0.0 && 2.0 * model.percent(shard.site.primary) >= model.percent(busy)
+    }));
+    // The busy node comes first. Of many others only a few fit into one step.
+    loaded.sort_by_key(|(_, shard)| {
+        let node = shard.site.primary;
+        (node != busy, u8::MAX - model.nodes[&node].busy_percent())
+    });
+    loaded.truncate(NEW_SHARDS_MAX);
+    let mut led: BTreeMap<NodeId, f64> = BTreeMap::new();
+    for (_, shard) in &loaded {
+        *led.entry(shard.site.primary).or_default() += shard.cost.total();
+    }
+    let level = led.values().sum::<f64>() / led.keys().chain(leaders).map(capacity).sum::<f64>();
+    let source = |&(group, shard): &(&GroupId, &Measured<'_>)| {
+        let node = &shard.site.primary;
+        let surplus = shard.cost.total() * (1.0 - level * capacity(node) / led[node]);
+        (Pool::new(model, *group), surplus)
+    };
+    let mut sources: Vec<(Pool, f64)> = loaded.iter().map(source).collect();
+    let mut dealt = BTreeMap::new();
+    for leader in leaders {
+        let (mut slots, mut lacking) = (Vec::new(), level * capacity(leader));
+        for (pool, surplus) in &mut sources {
+            if lacking.min(*surplus) > 0.0 {
+                let (taken, work) = pool.take(lacking.min(*surplus));
+                slots.extend(taken);
+                (lacking, *surplus) = (lacking - work, *surplus - work);
+            }
+        }
+        if !slots.is_empty() {
+            dealt.insert(*leader, SlotRuns::of_slots(slots));
+        }
+    }
+    dealt
+}
+
+/// The nodes of each new shard, its primary first. The others are far from it, and have few replicas.
+fn place(
+    model: &Model<'_>,
+    leaders: impl Iterator<Item = NodeId> + Clone,
+    replicas: usize,
+) -> Vec<Vec<NodeId>> {
+    let mut counts: BTreeMap<NodeId, usize> = model.nodes.keys().map(|node| (*node, 0)).collect();
+    let present = model.shards.values().flat_map(|shard| &shard.site.nodes);
+    for node in present.copied().chain(leaders.clone()) {
+        *counts.entry(node).or_default() += 1;
+    }
+    counts.retain(|node, _| !model.reported.full.contains(node));
+    let place = |leader: NodeId| {
+        let mut ranked: Vec<NodeId> = counts.keys().copied().collect();
+        ranked.sort_by_key(|it| (*it != leader, counts[it], model.nodes[it].busy_percent()));
+        let addressed = |node: NodeId| (node, &model.state.nodes()[&node].addresses);
+        let chosen = far_apart(ranked.into_iter().map(addressed).collect(), replicas);
+        for (follower, _) in &chosen[1..] {
+            *counts.entry(*follower).or_default() += 1;
+        }
+        chosen.into_iter().map(|(node, _)| node).collect()
+    };
+    leaders.map(place).collect()
+}
