@@ -67,7 +67,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--megabytes", type=count, default=3000, help="data of each node (default 3000)")
     parser.add_argument("--add-megabytes", type=count, default=2000, help="the same before add (default 2000)")
     parser.add_argument("--shards", default="1", help="a number, or auto (default 1: the largest replicas)")
-    parser.add_argument("--add-shards", default="3", help="the same for add (default 3); with auto, slots move too")
+    parser.add_argument("--add-shards", default="3", help="the same for add (default 3)")
     parser.add_argument("--value-bytes", type=count, default=10_000, help="size of a value (default 10000)")
     parser.add_argument("--rate", type=positive, default=20, help="megabytes of writes a second (default 20)")
     parser.add_argument("--clients", type=count, default=100, help="most connections of the writer (default 100)")

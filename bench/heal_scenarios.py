@@ -143,13 +143,8 @@ def replace(trial: Trial) -> float:
     progress(f"  node {number} dies and loses its disk")
     cluster.destroy(old)
     trial.start_clock()
-    # With `--shards auto`, a fourth member would make the cluster add shards.
-    if cluster.shards == "auto":
-        cluster.ctl("nodes", "drain", number)
-        trial.join(old.port)
-    else:
-        trial.join(old.port)
-        cluster.ctl("nodes", "drain", number)
+    trial.join(old.port)
+    cluster.ctl("nodes", "drain", number)
 
     def obstacle() -> str | None:
         replicas = next(node["replicas"] for node in observe(cluster).layout["nodes"] if node["node"] == number)

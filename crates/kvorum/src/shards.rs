@@ -12,7 +12,7 @@ pub(crate) const REPLICAS_DEFAULT: u16 = 3;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Shards {
     Count(u16),
-    /// One while every node has all the data anyway, and then one for each node.
+    /// One at first, and more for load, memory or size.
     Auto,
 }
 

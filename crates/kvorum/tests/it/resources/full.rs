@@ -158,21 +158,16 @@ fn a_node_that_died_full_stops_no_writes_after_a_flush() {
 }
 
 #[test]
-fn shards_auto_begins_with_one_and_follows_the_nodes() {
+fn shards_auto_keeps_its_one_shard_when_a_node_joins() {
     let dir = TempDir::new();
     let nodes = three_nodes(&dir, BUILT, "auto");
     let mut filler = Filler::new(&nodes[0], 10);
     filler.add(50).unwrap();
     wait_for_status(&nodes[0].http(), &["1 shards", ALL_WELL]);
     let _fourth = join(&dir, &nodes, "four", &[]);
-    wait_for_status(&nodes[0].http(), &["4 shards", ALL_WELL]);
-    assert!(
-        layout(&nodes[0])
-            .unwrap()
-            .shards
-            .iter()
-            .all(|shard| shard.slots == 4096)
-    );
+    // The balancer looks once a second.
+    std::thread::sleep(std::time::Duration::from_secs(3));
+    wait_for_status(&nodes[0].http(), &["4 nodes", "1 shards", ALL_WELL]);
     filler.assert_has(0);
 }
 
