@@ -67,7 +67,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--megabytes", type=count, default=3000, help="data of each node (default 3000)")
     parser.add_argument("--add-megabytes", type=count, default=2000, help="the same before add (default 2000)")
     parser.add_argument("--shards", default="1", help="a number, or auto (default 1: the largest replicas)")
-    parser.add_argument("--add-shards", default="3", help="the same for add (default 3)")
+    parser.add_argument("--add-shards", default="3", help="shards for add (default 3)")
     parser.add_argument("--value-bytes", type=count, default=10_000, help="size of a value (default 10000)")
     parser.add_argument("--rate", type=positive, default=20, help="megabytes of writes a second (default 20)")
     parser.add_argument("--clients", type=count, default=100, help="most connections of the writer (default 100)")
@@ -82,6 +82,6 @@ def parse() -> argparse.Namespace:
     for name in options.scenarios:
         if name not in SCENARIOS:
             parser.error(f"no scenario {name}: choose from {', '.join(SCENARIOS)}")
-    if options.add_shards == "1":
-        parser.error("--add-shards 1 leaves nothing for a fourth node: choose more, or auto")
+    if options.add_shards in ("1", "auto"):
+        parser.error("a single shard leaves nothing for a fourth node: give --add-shards a higher number")
     return options

@@ -10,7 +10,7 @@ use crate::support::process::{BUILT, TempDir, free_port, succeeds, wait_for};
 use crate::support::resp::{Client, Reply, bulk, ok, request};
 use crate::topology::cluster::eventually;
 use crate::topology::membership::join;
-use crate::topology::moves::{layout, orders};
+use crate::topology::moves::orders;
 
 /// Writes numbered keys until a write is refused, and remembers which it has.
 struct Filler {
