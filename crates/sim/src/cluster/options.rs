@@ -310,7 +310,7 @@ impl Options {
     /// Whether a shard manager has anything to do.
     #[must_use]
     pub fn is_managed(&self) -> bool {
-        self.shards > 1 || self.changes
+        self.balances || self.shards > 1 || self.changes
     }
 
     /// How many more clients there are, whose requests span shards.
