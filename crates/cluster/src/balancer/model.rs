@@ -340,10 +340,26 @@ impl<'a> Model<'a> {
     pub(super) fn gain(&self, node: NodeId, effect: &Effect) -> f64 {
         let gain_by = |before: &dyn Fn(NodeId) -> f64| {
             let after = |other: NodeId| before(other) + self.percent_of(other, effect.on(other));
-            before(node) - self.burdened(effect).map(after).fold(after(node), f64::max)
+            let margins = self
+                .burdened(effect)
+                .map(|other| before(node) - after(other));
+            margins.fold(self.relief(node, -effect.on(node)), f64::min)
         };
         let by_shards = gain_by(&|node| self.percent_of(node, self.shard_work.on(node)));
         gain_by(&|node| self.percent(node)).min(2.0 * by_shards)
+    }
+
+    /// The gain of a node that is spared so much processor time. It counts up to three times if the node has
+    /// only light shards, since no single step could gain enough otherwise.
+    pub(super) fn relief(&self, node: NodeId, time: f64) -> f64 {
+        let shards = self
+            .nodes
+            .get(&node)
+            .into_iter()
+            .flat_map(|load| load.shards.values());
+        let heaviest = shards.map(|shard| shard.work.total()).max().unwrap_or(0);
+        let factor = 2.0 * GAIN_PERCENT_MIN / self.percent_of(node, heaviest.into()).max(1.0);
+        self.percent_of(node, time) * factor.clamp(1.0, 3.0)
     }
 
     /// Whether the move of a slot leaves a node busy to which it gives work.

@@ -65,7 +65,7 @@ fn heaviest_shards(model: &Model<'_>, node: NodeId) -> Vec<GroupId> {
     shards.retain(|(work, group)| {
         let is_here = |shard: &Measured<'_>| shard.site.nodes.contains(&node);
         model.shards.get(group).is_some_and(is_here)
-            && model.percent_of(node, (*work).into()) >= GAIN_PERCENT_MIN
+            && model.relief(node, (*work).into()) >= GAIN_PERCENT_MIN
     });
     shards.sort_unstable_by(|one, other| other.cmp(one));
     shards.truncate(SHARDS_TRIED_MAX);
@@ -122,7 +122,7 @@ fn slot_moves(model: &Model<'_>, node: NodeId, from: GroupId) -> Vec<Action> {
         .filter_map(|(to, target)| {
             let all = Effect::of_move(source.cost, &source.site, &target.site);
             let share = share_to_even_out(model, node, &all)?;
-            let gain = -share * model.percent_of(node, all.on(node));
+            let gain = model.relief(node, -share * all.on(node));
             (gain >= GAIN_PERCENT_MIN).then_some((gain, share, *to))
         })
         .collect();

@@ -221,7 +221,7 @@ fn hot_tags_are_spread() {
 }
 
 #[test]
-#[ignore = "takes long"]
+#[ignore = "a hunt: see .ci/long"]
 fn hunt_for_unrest_under_a_load_that_shifts() {
     on_seeds(SEEDS, |seed| {
         Ring::run(options(seed, 3, 3), async |ring| {
@@ -233,7 +233,7 @@ fn hunt_for_unrest_under_a_load_that_shifts() {
 }
 
 #[test]
-#[ignore = "takes long"]
+#[ignore = "a hunt: see .ci/long"]
 fn hunt_for_unrest_after_a_split_for_load() {
     on_seeds(SEEDS, |seed| {
         let options = Options {

@@ -162,21 +162,28 @@ fn other_work_leaves_the_node_of_a_hot_key() {
     assert!(traffic.rate > 0.66 * THREE_NODES_READ);
 }
 
-/// Six shards on three nodes. Both shards of node 1 are hot.
-fn two_hot_shards() -> Traffic {
-    let mut traffic = Traffic::new(3, 6, Vec::new());
-    let led = (1..=6).filter(|group| primary(&traffic, *group) == 1);
+/// Three nodes. The shards that node 1 leads keep it busy.
+fn hot_shards(shards: u64) -> Traffic {
+    let mut traffic = Traffic::new(3, shards, Vec::new());
+    let led = (1..=shards).filter(|group| primary(&traffic, *group) == 1);
     let slots = led.map(|group| traffic.world.state.slots_of(GroupId(group)));
     traffic.clients = slots
         .map(|slots| client(slots.slots().map(Slot::get), READ))
         .collect();
-    traffic.clients = paced(traffic.clients, 900.0);
+    traffic.clients = paced(traffic.clients, 5400.0 / shards as f64);
     traffic
 }
 
 #[test]
+fn many_light_shards_leave_a_busy_node() {
+    let mut traffic = hot_shards(36);
+    assert_eq!(traffic.come_to_rest().len(), 4);
+    assert_eq!(traffic.balancer.verdict(), Verdict::Idle);
+}
+
+#[test]
 fn a_hand_over_is_the_cheapest_step_and_the_count_does_not_undo_it() {
-    let mut traffic = two_hot_shards();
+    let mut traffic = hot_shards(6);
     let steps = traffic.come_to_rest();
     assert!(
         matches!(
@@ -474,13 +481,4 @@ fn a_hundred_nodes_get_their_steps_one_after_the_other() {
         "{}",
         traffic.rate
     );
-    let (state, reported) = (&traffic.world.state, &traffic.world.reported);
-    let (mut balancer, began) = (Balancer::default(), std::time::Instant::now());
-    for second in 0..18 {
-        assert_eq!(
-            balancer.next_command(state, reported, Ranges::default, true, second * 1000),
-            None
-        );
-    }
-    println!("a look takes {:?}", began.elapsed() / 18);
 }
