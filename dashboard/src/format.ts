@@ -31,7 +31,10 @@ export function bytes(value: number): string {
     value /= 1000;
     unit += 1;
   }
-  const digits = unit > 0 && value < 10 ? value.toFixed(1) : Math.round(value).toString();
+  if (unit === 0) {
+    return some(Math.round(value), "byte");
+  }
+  const digits = value < 10 ? value.toFixed(1) : Math.round(value).toString();
   return `${digits} ${units[unit]}`;
 }
 

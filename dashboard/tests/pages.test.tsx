@@ -145,7 +145,7 @@ test("lines lead around a row that is in their way", () => {
 });
 
 test("numbers are written for readers", () => {
-  expect([bytes(50), bytes(2_900_000), bytes(39_262)]).toEqual(["50 bytes", "2.9 MB", "39 kB"]);
+  expect([bytes(1), bytes(50), bytes(2_900_000), bytes(39_262)]).toEqual(["1 byte", "50 bytes", "2.9 MB", "39 kB"]);
   expect([duration(400), duration(61_000), duration(90_061_000)]).toEqual(["0 s", "1 min 1 s", "1 d 1 h"]);
   expect([latency(350), latency(12_400), latency(1_200_000)]).toEqual(["0.35 ms", "12 ms", "1.2 s"]);
 });

@@ -25,6 +25,7 @@ use kvorum_server::credentials;
 use kvorum_server::disk::{make_dir, private_file};
 use kvorum_server::identity::{Manifest, Plan, Shape, split_address};
 use kvorum_server::secrets::SECRET_FILE;
+use kvorum_transfer::units::counted;
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::certificates::Certificates;
@@ -187,17 +188,17 @@ impl Options {
     /// What a directory was made with and these options say differently.
     fn contradicts(&self, plan: &Plan) -> Option<String> {
         let shards = if plan.grows {
-            "a growing number of".to_owned()
+            "a growing number of shards".to_owned()
         } else {
-            plan.shards.len().to_string()
+            counted(plan.shards.len(), "shards")
         };
         let replicas = plan.shards.first().map_or(0, |shard| shard.replicas.len());
         if self.shards.is_some_and(|asked| asked != Shards::of(plan)) {
-            return Some(format!("{shards} shards: start it without --shards"));
+            return Some(format!("{shards}: start it without --shards"));
         }
         let other = |asked: u16| usize::from(asked) != replicas;
         (self.replicas.is_some_and(other))
-            .then(|| format!("{replicas} replicas of each shard: start it without --replicas"))
+            .then(|| counted(replicas, "replicas") + " of each shard: start it without --replicas")
     }
 }
 
@@ -262,9 +263,9 @@ pub(crate) fn check(options: &Options) -> Result<(), String> {
             // Beside a cluster of the right size it is a node that joined later.
             if !is_made && dir.join(kvorum_server::identity::MANIFEST_FILE).exists() {
                 return Err(format!(
-                    "{} holds a cluster of more than {} nodes: start it with its own --nodes",
+                    "{} holds a cluster of more than {}: start it with its own --nodes",
                     options.dir.display(),
-                    options.nodes
+                    counted(options.nodes, "nodes")
                 ));
             }
             continue;
@@ -278,8 +279,9 @@ pub(crate) fn check(options: &Options) -> Result<(), String> {
         let made_with = manifest.plan.members.len();
         if made_with != usize::from(options.nodes) {
             return Err(format!(
-                "{} holds a cluster of {made_with} nodes: start it with --nodes {made_with}",
-                options.dir.display()
+                "{} holds a cluster of {}: start it with --nodes {made_with}",
+                options.dir.display(),
+                counted(made_with, "nodes")
             ));
         }
         if let Some(text) = options.contradicts(&manifest.plan) {

@@ -31,6 +31,7 @@ use kvorum_base::{ClusterId, GroupId, NodeId, ReplicaId, SlotSet};
 use kvorum_cluster as founding;
 use kvorum_cluster::MANAGER;
 use kvorum_node::{GroupSpec, LEVEL_FIRST, LEVEL_MAX};
+use kvorum_transfer::units::counted;
 use serde::{Deserialize, Serialize};
 
 use crate::config::Advertised;
@@ -139,9 +140,9 @@ impl Shape {
         }
         if self.replicas == 0 || usize::from(self.replicas) > nodes {
             return Err(format!(
-                "cannot place {} replicas of each shard on {nodes} nodes: each replica of a shard \
-                 needs its own node",
-                self.replicas
+                "cannot place {} replicas of each shard on {}: each replica of a shard needs its own node",
+                self.replicas,
+                counted(nodes, "nodes")
             ));
         }
         Ok(())

@@ -24,6 +24,7 @@ use crate::report::{Report, name_in};
 use crate::source::{Head, Load, NO_KEY, Reader, Record, Source};
 use crate::structured;
 use crate::target::{Put, Target, is_too_long};
+use crate::units::counted;
 
 /// How often keys are copied or compared again that were written or ended meanwhile, and the pause before a
 /// comparison.
@@ -95,8 +96,8 @@ impl Import {
 
     /// What is said when the copying fails.
     pub(crate) fn interrupted(&self, error: &Error) -> Error {
-        let keys = self.progress.keys;
-        failed!("{error}\n{keys} keys are copied; run the command with --replace to resume")
+        let copied = counted(self.progress.keys, "keys are copied");
+        failed!("{error}\n{copied}; run the command with --replace to resume")
     }
 
     /// A key of the selected database, for people.

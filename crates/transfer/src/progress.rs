@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
-use crate::units::amount;
+use crate::units::{amount, counted};
 
 /// News for the operator.
 #[derive(Clone, Copy)]
@@ -104,13 +104,11 @@ impl Progress {
             return format!("{done} {}", amount(self.bytes));
         }
         let rate = keys as f64 / seconds.max(0.001);
-        let of = self
-            .total
-            .map_or(String::new(), |total| format!(" of {total}"));
-        let mut line = format!(
-            "{done} {keys}{of} keys, {}, {rate:.0} keys/s",
-            amount(self.bytes)
-        );
+        let count = match self.total {
+            Some(total) => format!("{keys} of {}", counted(total, "keys")),
+            None => counted(keys, "keys"),
+        };
+        let mut line = format!("{done} {count}, {}, {rate:.0} keys/s", amount(self.bytes));
         if let Some(left) = self.total.and_then(|total| total.checked_sub(keys))
             && keys > 0
         {

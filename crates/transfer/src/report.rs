@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::Serialize;
 
-use crate::units::amount;
+use crate::units::{amount, counted};
 
 /// Names that are printed of each list. With `--json` all are.
 const NAMES_MAX: usize = 100;
@@ -198,9 +198,9 @@ impl Report {
             .filter(|(count, is_wrong, _)| *is_wrong && *count > 0);
         let left_out = self.left_out.iter().filter(|_| !may_lack);
         let left_out = left_out
-            .map(|(what, named)| format!("{} {what} (see --ignore-unsupported)", named.count));
+            .map(|(what, named)| counted(named.count, what) + " (see --ignore-unsupported)");
         let texts: Vec<String> = wrong
-            .map(|(count, _, what)| format!("{count} keys {what}"))
+            .map(|(count, _, what)| counted(count, &format!("keys {what}")))
             .chain(left_out)
             .collect();
         (!texts.is_empty()).then(|| format!("not everything is copied: {}", texts.join("; ")))
@@ -214,32 +214,39 @@ impl fmt::Display for Report {
         if !self.is_comparison {
             writeln!(
                 f,
-                "copied {copied} keys, {}, in {seconds:.1} s",
+                "copied {}, {}, in {seconds:.1} s",
+                counted(copied, "keys"),
                 amount(self.bytes)
             )?;
         }
         if self.removed > 0 {
             writeln!(
                 f,
-                "removed {} keys that the source does not have",
-                self.removed
+                "removed {} that the source does not have",
+                counted(self.removed, "keys")
             )?;
         }
         if self.indexes > 0 {
             writeln!(
                 f,
-                "defined {} search indexes, without their aliases",
-                self.indexes
+                "defined {}, without aliases",
+                counted(self.indexes, "search indexes")
             )?;
         }
         if self.libraries > 0 {
-            writeln!(f, "loaded {} libraries of functions", self.libraries)?;
+            writeln!(
+                f,
+                "loaded {} of functions",
+                counted(self.libraries, "libraries")
+            )?;
         }
         if self.same > 0 {
-            writeln!(f, "{} keys were the same already", self.same)?;
+            writeln!(f, "{} the same already", counted(self.same, "keys were"))?;
         }
-        if self.ended > 0 {
-            writeln!(f, "{} keys had passed their deadlines", self.ended)?;
+        match self.ended {
+            0 => {}
+            1 => writeln!(f, "1 key had passed its deadline")?,
+            ended => writeln!(f, "{ended} keys had passed their deadlines")?,
         }
         if let Some(compared) = self.compared {
             let all = if self.different.is_empty() && self.extra.count == 0 {
@@ -247,7 +254,7 @@ impl fmt::Display for Report {
             } else {
                 ""
             };
-            writeln!(f, "compared {compared} keys{all}")?;
+            writeln!(f, "compared {}{all}", counted(compared, "keys"))?;
         }
         self.write_lists(f)
     }
@@ -302,7 +309,7 @@ fn write_names(
     unnamed: usize,
 ) -> fmt::Result {
     if !names.is_empty() {
-        writeln!(f, "{} {what}:", names.len() + unnamed)?;
+        writeln!(f, "{}:", counted(names.len() + unnamed, what))?;
     }
     for name in names.iter().take(NAMES_MAX) {
         writeln!(f, "  {name}")?;
@@ -371,7 +378,7 @@ mod tests {
         assert!(
             report
                 .complaint(false, false)
-                .is_some_and(|text| text.contains("1 keys have data that"))
+                .is_some_and(|text| text.contains("1 key has data that"))
         );
         assert_eq!(report.complaint(false, true), None);
         report.kept = names;

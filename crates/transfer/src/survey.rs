@@ -20,7 +20,7 @@ use crate::plain::words_of;
 use crate::progress::Progress;
 use crate::report::{Named, Report, name_of};
 use crate::source::{Head, Load, Reader, Source};
-use crate::units::amount;
+use crate::units::{amount, counted};
 
 /// Commands that servers send to each other, so that no program misses them.
 const OF_REPLICATION: [&str; 3] = ["psync", "replconf", "sync"];
@@ -186,20 +186,24 @@ async fn has_long_element(source: &mut Source, head: &Head) -> Result<bool> {
 /// Lines for people.
 impl fmt::Display for Survey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (counted, planned) = (amount(self.bytes), amount(self.bytes / 5 * 9));
+        let (size, planned) = (amount(self.bytes), amount(self.bytes / 5 * 9));
         writeln!(
             f,
-            "{} keys take about {counted}: plan {planned} of memory for them on each of three nodes",
-            self.keys
+            "{} about {size}: plan {planned} of memory for them on each of three nodes",
+            counted(self.keys, "keys take")
         )?;
         writeln!(
             f,
-            "{} commands are in use, and kvorum lacks {}",
-            self.commands.len(),
+            "{} in use, and kvorum lacks {}",
+            counted(self.commands.len(), "commands are"),
             self.refused_commands.len()
         )?;
         for (name, why) in &self.refused_commands {
-            writeln!(f, "  {name} ({} calls): {why}", self.commands[name])?;
+            writeln!(
+                f,
+                "  {name} ({}): {why}",
+                counted(self.commands[name], "calls")
+            )?;
         }
         self.refused
             .iter()

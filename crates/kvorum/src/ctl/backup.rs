@@ -14,7 +14,7 @@ use kvorum_transfer::backup::{
     self, Backup, Folder, Order, Retention, name_of_moment, time_of, until_of,
 };
 use kvorum_transfer::journal::{self, Span};
-use kvorum_transfer::units::{amount, now_ms, time};
+use kvorum_transfer::units::{amount, counted, now_ms, time};
 use serde_json::json;
 
 use super::headline::facts;
@@ -336,8 +336,8 @@ fn line_of(backup: &Backup) -> String {
     };
     let age = time((now_ms() as u64).saturating_sub(backup.moment_ms));
     let line = format!(
-        "{kind:11}  {} keys  {}  {age} ago  cluster {}",
-        backup.keys,
+        "{kind:11}  {}  {}  {age} ago  cluster {}",
+        counted(backup.keys, "keys"),
         amount(backup.bytes()),
         backup.cluster_name()
     );
@@ -375,9 +375,9 @@ fn verify(folder: &Folder, until_ms: Option<u64>, as_json: bool) -> Result<(), S
             Err(format!("{why}. The last good time is {time}"))
         }),
         count => Err(format!(
-            "{count} of {} backups cannot be restored: run 'kvorum ctl backup --full' to make a \
+            "{count} of {} cannot be restored: run 'kvorum ctl backup --full' to make a \
              backup that depends on no other",
-            rows.len()
+            counted(rows.len(), "backups")
         )),
     }
 }

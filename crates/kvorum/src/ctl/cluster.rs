@@ -9,6 +9,7 @@ use kvorum_server::control::client;
 use kvorum_server::control::cluster::{Carried, ClusterLayout, ConfigInfo, Given, Issuer, Order};
 use kvorum_server::control::health::group_name;
 use kvorum_server::control::status::{MoveStatus, ProcessStatus};
+use kvorum_transfer::units::counted;
 
 use super::survey::entrances;
 use crate::shards::REPLICAS_DEFAULT;
@@ -238,8 +239,9 @@ fn outstanding(nodes: &[String], order: &Order) -> Option<String> {
             .count();
         match able < usize::from(replicas) {
             true => format!(
-                "\nWARNING: a shard needs {replicas} nodes, but only {able} can take a replica. The change \
-                 cannot finish until you add a node, or lower the number with 'kvorum ctl shards replicas'."
+                "\nWARNING: a shard needs {}, but only {able} can take a replica. The change \
+                 cannot finish until you add a node, or lower the number with 'kvorum ctl shards replicas'.",
+                counted(replicas, "nodes")
             ),
             false => String::new(),
         }
@@ -292,13 +294,17 @@ pub(super) fn print_shards(layout: &ClusterLayout) {
     for shard in &layout.shards {
         let nodes: Vec<_> = shard.nodes.iter().map(ToString::to_string).collect();
         let slots = match shard.slots == shard.slots_wanted {
-            true => format!("{} slots", shard.slots),
-            false => format!("{} of {} slots", shard.slots, shard.slots_wanted),
+            true => counted(shard.slots, "slots"),
+            false => format!(
+                "{} of {}",
+                shard.slots,
+                counted(shard.slots_wanted, "slots")
+            ),
         };
         let missing = usize::from(shard.replicas_wanted).saturating_sub(shard.nodes.len());
         let missing = match missing {
             0 => String::new(),
-            some => format!("  {some} replicas missing"),
+            some => format!("  {} missing", counted(some, "replicas")),
         };
         println!(
             "  shard {} {}  {}  {slots}  on nodes {}{missing}  {}",
@@ -349,8 +355,10 @@ fn list_moves(nodes: &[String], access: &Access) -> Result<(), String> {
             .get(&open.id)
             .map_or_else(String::new, progress_text);
         println!(
-            "  move {}  {} slots  shard {from} -> shard {}{progress}{cancelled}",
-            open.id, open.slots, open.to
+            "  move {}  {}  shard {from} -> shard {}{progress}{cancelled}",
+            open.id,
+            counted(open.slots, "slots"),
+            open.to
         );
     }
     Ok(())

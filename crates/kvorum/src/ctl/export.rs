@@ -6,7 +6,7 @@ use clap::{Args, ValueEnum};
 use kvorum_rdb::{Dialect, Kind};
 use kvorum_tls::{Role, Settings, Tls};
 use kvorum_transfer::export::{self, Server, server_of};
-use kvorum_transfer::units::amount;
+use kvorum_transfer::units::{amount, counted};
 use kvorum_transfer::{Modules, serve};
 
 use super::transfer::{addresses, connector_of};
@@ -153,14 +153,20 @@ fn write(
         return Ok(());
     }
     let (keys, bytes, seconds) = (report.keys, amount(report.bytes), report.seconds);
-    println!("wrote {keys} keys, {bytes}, to {text} in {seconds:.1} s");
+    println!(
+        "wrote {}, {bytes}, to {text} in {seconds:.1} s",
+        counted(keys, "keys")
+    );
     if let Some(why) = &report.no_moment {
         println!(
             "the file is not a point-in-time snapshot if clients wrote during the export: {why}"
         );
     }
     if report.libraries > 0 {
-        println!("wrote {} libraries of functions", report.libraries);
+        println!(
+            "wrote {} of functions",
+            counted(report.libraries, "libraries")
+        );
     }
     let unportable = match order.server.dialect {
         Dialect::Padded => {
@@ -170,7 +176,7 @@ fn write(
     };
     let endless =
         "hashes lose the deadlines of their fields, which came with Redis 7.4 and Valkey 9";
-    let changed = "keys were changed while they were read in parts";
+    let changed = "keys were changed while being read in parts";
     print!("{}", report.changed.listed(changed));
     print!("{}", report.endless.listed(endless));
     let simplified = "streams lose the state of XADD IDMP and XNACK, which needs --for redis-8.8";

@@ -4,6 +4,7 @@ use kvorum_server::control::cluster::ClusterLayout;
 use kvorum_server::control::health::Facts;
 use kvorum_server::control::overview::RouterView;
 use kvorum_server::control::status::last_heard;
+use kvorum_transfer::units::counted;
 
 use super::survey::{Group, Survey};
 
@@ -66,9 +67,9 @@ fn headline(survey: &Survey, facts: &Facts<'_>) -> String {
         return format!("cluster {cluster}: {faults}no node knows the shard manager's state");
     };
     format!(
-        "cluster {cluster}: {} nodes, {} shards, config {}, {}",
-        layout.nodes.len(),
-        layout.shards.len(),
+        "cluster {cluster}: {}, {}, config {}, {}",
+        counted(layout.nodes.len(), "nodes"),
+        counted(layout.shards.len(), "shards"),
         layout.config,
         faults.unwrap_or_else(|| work(survey, facts, layout))
     )

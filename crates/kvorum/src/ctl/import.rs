@@ -8,7 +8,7 @@ use clap::Args;
 use kvorum_tls::{Role, Settings, Tls};
 use kvorum_transfer::follow::{self, Status};
 use kvorum_transfer::progress::Event;
-use kvorum_transfer::units::amount;
+use kvorum_transfer::units::{amount, counted};
 use kvorum_transfer::{Address, EfRuntime, Report, file, import, live, survey};
 
 use super::transfer::{addresses, connector_of, show};
@@ -220,10 +220,13 @@ fn line_of(status: Status) -> String {
     let lag = match (status.lag_bytes.zip(status.lag_ms), status.stale_keys) {
         _ if is_even(status) => "0".to_owned(),
         (None, _) => "unknown: the source does not answer".to_owned(),
-        (Some((0, _)), stale) => format!("{stale} keys that are copied again"),
+        (Some((0, _)), stale) => counted(stale, "keys that are copied again"),
         (Some((bytes, ms)), _) => format!("{}, {ms} ms", amount(bytes)),
     };
-    format!("following: {} commands applied, lag {lag}", status.commands)
+    format!(
+        "following: {} applied, lag {lag}",
+        counted(status.commands, "commands")
+    )
 }
 
 /// The source is another server than the cluster, with authorities of its own.

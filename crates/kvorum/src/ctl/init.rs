@@ -16,6 +16,7 @@ use kvorum_secret::Secret;
 use kvorum_server::control::client::{Error, get, post};
 use kvorum_server::control::membership::init::{Commit, DrawnSecret, InitState, Prepare};
 use kvorum_server::identity::{Plan, Shape};
+use kvorum_transfer::units::counted;
 
 /// What came of it.
 #[derive(Debug)]
@@ -55,8 +56,9 @@ pub(crate) fn make_cluster(
     {
         eprintln!(
             "kvorum: warning: this finishes an interrupted attempt with other flags, so the cluster begins \
-             with {} shards of {replicas} replicas. 'kvorum ctl shards' changes that",
-            plan.shards.len()
+             with {} of {}. 'kvorum ctl shards' changes that",
+            counted(plan.shards.len(), "shards"),
+            counted(replicas, "replicas")
         );
     }
     let secret_to_give = secret_to_give(nodes, &states, &plan)?;
@@ -125,10 +127,10 @@ fn decide(nodes: &[String], states: &[InitState], shape: Shape) -> Result<Decisi
     }
     if plan.members.len() != nodes.len() {
         return Err(format!(
-            "{first} belongs to cluster {} of {} nodes, not {}: nothing was changed. If that cluster was \
+            "{first} belongs to cluster {} of {}, not {}: nothing was changed. If that cluster was \
              never finished, name the same nodes again; or stop its nodes and remove their directories",
             plan.cluster_name(),
-            plan.members.len(),
+            counted(plan.members.len(), "nodes"),
             nodes.len()
         ));
     }

@@ -35,6 +35,7 @@ use kvorum_secret::Secret;
 use kvorum_server::control::discovery::ports::http_address;
 pub(crate) use kvorum_server::control::discovery::survey::{self, MANAGER};
 use kvorum_server::credentials;
+use kvorum_transfer::units::counted;
 
 use kvorum_server::secrets::Secrets;
 
@@ -320,9 +321,9 @@ fn init(options: &InitOptions) -> Result<(), String> {
         );
     } else if made.made {
         println!(
-            "cluster {} is made of {} nodes",
+            "cluster {} is made of {}",
             made.cluster,
-            options.nodes.len()
+            counted(options.nodes.len(), "nodes")
         );
     } else {
         println!(

@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 use kvorum_server::control::cluster::Order;
+use kvorum_transfer::units::counted;
 
 use super::cluster::{Access, give, print_json};
 use super::survey::Survey;
@@ -73,10 +74,10 @@ fn list(survey: &Survey, access: &Access) -> Result<(), String> {
             .and_then(|member| survey.down(member));
         let down = down.map_or_else(String::new, |down| format!("  {down}"));
         println!(
-            "  node {}  {}  {} replicas  clients {}  http {}{}{down}",
+            "  node {}  {}  {}  clients {}  http {}{}{down}",
             node.node,
             node.state,
-            node.replicas,
+            counted(node.replicas, "replicas"),
             node.client,
             node.http,
             super::summary::labels_of(survey, node.node)

@@ -11,6 +11,7 @@ use kvorum_secret::to_hex;
 use kvorum_server::control::cluster::Order;
 use kvorum_server::control::status::ranges::{RangeInfo, text_of};
 use kvorum_transfer::Nodes;
+use kvorum_transfer::units::counted;
 
 use super::cluster::{Access, give, print_json};
 use super::summary::amount;
@@ -212,13 +213,13 @@ fn list(named: &[String], database: Option<u8>, access: &Access) -> Result<(), S
                 format!("\"{}\"", range.to)
             };
             println!(
-                "  \"{}\" to before {to}  shard {}  slot {}  {} keys  {}  {} requests/s{}",
+                "  \"{}\" to before {to}  shard {}  slot {}  {}  {}  {}/s{}",
                 range.from,
                 range.shard,
                 range.slot,
-                range.keys,
+                counted(range.keys, "keys"),
                 amount(range.bytes),
-                range.requests_per_second,
+                counted(range.requests_per_second, "requests"),
                 if range.walks {
                     "  being split or joined"
                 } else {
@@ -245,12 +246,12 @@ pub(super) fn summary(survey: &Survey, shard: u64) -> Vec<String> {
             .map(|more| format!(" and {} more", more + 1));
         let sum = |of: fn(&RangeInfo) -> u64| ranges.iter().map(|range| of(range)).sum::<u64>();
         format!(
-            "ranges of database {}: {}{}  {}  {} requests/s",
+            "ranges of database {}: {}{}  {}  {}/s",
             ranges[0].database,
             labels.collect::<Vec<_>>().join(", "),
             more.unwrap_or_default(),
             amount(sum(|range| range.bytes)),
-            sum(|range| range.requests_per_second)
+            counted(sum(|range| range.requests_per_second), "requests")
         )
     };
     ranges

@@ -14,6 +14,7 @@ use kvorum_server::control::client;
 use kvorum_server::control::cluster::recover::{PATH, RecoverManager};
 use kvorum_server::control::cluster::{Carried, ClusterLayout, Given, Order};
 use kvorum_server::control::status::{GroupStatus, ProcessStatus};
+use kvorum_transfer::units::counted;
 use serde::Serialize;
 
 use super::MANAGER;
@@ -393,7 +394,7 @@ fn carry_out(
         if !options.access.json {
             let keys = match group.number {
                 MANAGER => String::new(),
-                _ => format!(", {} keys", now.keys),
+                _ => format!(", {}", counted(now.keys, "keys")),
             };
             let (title, node, last) = (group.title(), left.node, left.replica.last);
             println!("{title} continues on node {node}: kept all {last} entries{keys}");
@@ -484,15 +485,16 @@ fn misplaced(nodes: &[String], recovered: &[Recovered]) -> Vec<String> {
         let count = serves.difference(&should).count();
         if count > 0 {
             warnings.push(format!(
-                "{name} serves {count} slots that the shard manager has elsewhere: they had just moved \
-                 away, and have two owners now. See docs/operate/recovery.md"
+                "{name} serves {} that the shard manager has elsewhere: such slots had just moved \
+                 away, and have two owners now. See docs/operate/recovery.md",
+                counted(count, "slots")
             ));
         }
         let count = should.difference(&serves).count();
         if count > 0 {
             warnings.push(format!(
-                "{name} has not got {count} slots that the shard manager has there: they had just come, and \
-                 nobody serves them. See docs/operate/recovery.md"
+                "{name} has not got {} that the shard manager has there: such slots had just come, and \
+                 nobody serves them. See docs/operate/recovery.md", counted(count, "slots")
             ));
         }
     }

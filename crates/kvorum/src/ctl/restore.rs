@@ -7,6 +7,7 @@ use clap::{Args, ValueEnum};
 use kvorum_base::name::DATABASES;
 use kvorum_transfer::backup::restore::{self, Restored};
 use kvorum_transfer::backup::until_of;
+use kvorum_transfer::units::counted;
 
 use super::transfer::connector_of;
 use crate::login::LoginFlags;
@@ -68,7 +69,10 @@ pub(super) fn run(cluster: &[String], options: &Options) -> Result<(), String> {
         let (name, keys) = restore::give_up(&connector)?;
         let left = match keys {
             0 => "no keys".to_owned(),
-            _ => format!("the {keys} keys that its clients wrote before the restore"),
+            _ => format!(
+                "the {} that its clients wrote before the restore",
+                counted(keys, "keys")
+            ),
         };
         println!("gave up the restore of backup {name}: the cluster has {left}");
         return Ok(());

@@ -12,6 +12,7 @@ use kvorum_server::control::journal::Journal;
 use kvorum_server::control::standby::Standby;
 use kvorum_transfer::backup::time_of;
 use kvorum_transfer::standby::{self, Options, Ordered, Promoted, RECOVERED};
+use kvorum_transfer::units::counted;
 use serde_json::json;
 
 use super::headline::facts;
@@ -179,7 +180,11 @@ fn await_follower(
                 println!("{}", line_of(&standby));
                 return Ok(());
             } else if told.elapsed() > 50 * POLL {
-                eprintln!("{} {} parts are done.", line_of(&standby), follower.steps);
+                eprintln!(
+                    "{} {} done.",
+                    line_of(&standby),
+                    counted(follower.steps, "parts are")
+                );
                 told = Instant::now();
             }
         } else if sound_at.elapsed() > PATIENCE {

@@ -8,6 +8,7 @@ use kvorum_server::control::discovery::ports::STATUS_PATH;
 use kvorum_server::control::health::{Facts, Fault, Kind, LAG_MAX, Severity};
 use kvorum_server::control::overview::{Overview, RouterView};
 use kvorum_server::control::status::{GroupStatus, ProcessStatus};
+use kvorum_transfer::units::counted;
 
 use super::cluster::print_json;
 use super::survey::{Survey, at_once};
@@ -215,8 +216,9 @@ fn print_group(group: &GroupStatus) {
             ms => format!("  silent for {} s", ms / 1000),
         };
         println!(
-            "      replica on node {}  {lag} entries behind{silent}",
-            follower.node
+            "      replica on node {}  {} behind{silent}",
+            follower.node,
+            counted(lag, "entries")
         );
     }
 }

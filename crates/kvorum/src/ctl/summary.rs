@@ -4,6 +4,7 @@ use kvorum_server::control::cluster::ClusterLayout;
 use kvorum_server::control::health::SILENT_MS;
 use kvorum_server::control::status::catch_up::progress;
 use kvorum_server::control::status::{FollowerStatus, GroupStatus, ProcessStatus};
+use kvorum_transfer::units::counted;
 pub(super) use kvorum_transfer::units::{amount, time};
 
 use super::MANAGER;
@@ -59,8 +60,8 @@ fn transfers(survey: &Survey, primary: &GroupStatus) -> impl Iterator<Item = Str
             .left_s()
             .map(|left| format!(", {} left", time(left * 1000)));
         format!(
-            "{} slots move to shard {}: {sent}{}",
-            moving.slots,
+            "{} to shard {}: {sent}{}",
+            counted(moving.slots, "slots move"),
             moving.to,
             left.unwrap_or_default()
         )
@@ -109,11 +110,11 @@ fn line_of(id: u64, group: &Group<'_>, manager: Option<&ClusterLayout>) -> Strin
     };
     if id != MANAGER {
         let slots = shard.map_or(0, |shard| shard.slots);
-        line.push_str(&format!("  {slots} slots"));
+        line.push_str(&format!("  {}", counted(slots, "slots")));
         if let Some(newest) = newest {
             line.push_str(&format!(
-                "  {} keys  {}",
-                newest.keys,
+                "  {}  {}",
+                counted(newest.keys, "keys"),
                 amount(newest.logical_bytes)
             ));
         }
@@ -146,7 +147,7 @@ fn follower_of(leader: &GroupStatus, follower: &FollowerStatus) -> String {
     let how = match (follower.silent_ms, lag) {
         (SILENT_MS.., _) => format!(" (silent for {} s)", follower.silent_ms / 1000),
         (_, 0) => String::new(),
-        (_, lag) => format!(" ({lag} entries behind)"),
+        (_, lag) => format!(" ({} behind)", counted(lag, "entries")),
     };
     format!("{}{how}", follower.node)
 }

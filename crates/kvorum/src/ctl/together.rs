@@ -3,6 +3,7 @@
 use clap::Subcommand;
 use kvorum_server::control::cluster::together::BundleInfo;
 use kvorum_server::control::cluster::{ClusterLayout, Order};
+use kvorum_transfer::units::counted;
 
 use super::cluster::{Access, give, layout, print_json, runs_text};
 
@@ -58,8 +59,8 @@ pub(super) fn summary(layout: &ClusterLayout) -> Option<String> {
     let text = match (bundled(layout), layout.together.on == Some(false)) {
         (0, false) => return None,
         (0, true) => "slots are not brought together".to_owned(),
-        (slots, false) => format!("{slots} slots were brought together"),
-        (slots, true) => format!("{slots} slots were brought together, and no more are"),
+        (slots, false) => counted(slots, "slots were brought together"),
+        (slots, true) => counted(slots, "slots were brought together, and no more are"),
     };
     Some(format!("{text} (see 'kvorum ctl together list')"))
 }

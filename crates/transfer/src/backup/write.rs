@@ -30,7 +30,7 @@ use crate::moment::pages::Pages;
 use crate::moment::{Moment, View};
 use crate::progress::{Progress, notice};
 use crate::topology::{Connector, Topology};
-use crate::units::{amount, now_ms, time};
+use crate::units::{amount, counted, now_ms, time};
 
 /// So many backups at most rest on one full backup.
 const DIFFERENCES_MAX: usize = 100;
@@ -82,8 +82,8 @@ impl Made {
         let Self { backup, took, .. } = self;
         let (keys, bytes) = (backup.keys_written(), amount(backup.bytes()));
         let what = match &backup.parent {
-            Some(parent) => format!("{keys} keys that differ from {parent}"),
-            None => format!("{keys} keys"),
+            Some(parent) => format!("{} from {parent}", counted(keys, "keys that differ")),
+            None => counted(keys, "keys"),
         };
         format!(
             "backup {}: {what}, {bytes}, in {:.1} s",

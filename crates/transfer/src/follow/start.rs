@@ -26,6 +26,7 @@ use crate::store::{Cluster, Store};
 use crate::streams::texts;
 use crate::target::Target;
 use crate::transaction::Transaction;
+use crate::units::counted;
 
 /// The keys of a snapshot are written without a guard. So an importer looks this often whether another one
 /// has taken over, and that one waits three times as long.
@@ -176,7 +177,10 @@ fn check_overwrite(
     };
     let why = match (earlier, snapshots) {
         _ if there == 0 || order.options.prune => return Ok(()),
-        (None, _) => format!("--follow needs an empty cluster, but this one has {there} keys"),
+        (None, _) => format!(
+            "--follow needs an empty cluster, but this one has {}",
+            counted(there, "keys")
+        ),
         (Some(earlier), _) if earlier.source != order.from.server => {
             format!("the cluster has the keys of {}", earlier.source)
         }
@@ -184,7 +188,8 @@ fn check_overwrite(
             if 2 * keys < there && ids(positions) != ids(&earlier.positions) =>
         {
             format!(
-                "the source may have lost its data: it has {keys} keys, and the cluster has {there}"
+                "the source may have lost its data: it has {}, and the cluster has {there}",
+                counted(keys, "keys")
             )
         }
         _ => return Ok(()),

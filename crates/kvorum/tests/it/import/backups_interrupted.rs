@@ -134,7 +134,7 @@ fn a_killed_restore_keeps_clients_out_until_it_goes_on_or_is_given_up() {
             is_refused(&nodes, &[&words[..], &["--match", "*"]].concat()).contains("has not ended")
         );
         if goes_on {
-            assert!(restore(&nodes, folder, &[]).contains("1 keys had passed their deadlines"));
+            assert!(restore(&nodes, folder, &[]).contains("1 key had passed its deadline"));
             assert_same(&wanted, &everything(port));
         } else {
             orders(&nodes, &["restore", "--give-up"]);
@@ -146,7 +146,7 @@ fn a_killed_restore_keeps_clients_out_until_it_goes_on_or_is_given_up() {
         folder,
         &["--match", "brief", "--deadlines", "run-on"],
     );
-    assert!(said.contains("copied 1 keys"), "{said}");
+    assert!(said.contains("copied 1 key,"), "{said}");
 }
 
 #[test]

@@ -446,7 +446,7 @@ fn a_move_ends_only_when_both_sides_are_equal_and_quiet() {
     importer.wait_for_lag_0();
     script(target, "SET a 2");
     let finish = importer.with(&["--finish"]);
-    assert!(refused(&finish).contains("1 keys are not the same"));
+    assert!(refused(&finish).contains("1 key is not the same"));
     let said = under_load(port, |_| refused(&finish));
     assert!(said.contains("clients still write"), "{said}");
     script(port, "SET a 3");

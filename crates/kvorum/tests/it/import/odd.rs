@@ -93,10 +93,10 @@ fn passwords_and_other_databases() {
     let said = refused(&[&import[..], &login, &["--from", &without]].concat());
     assert!(said.contains("NOAUTH"), "{said}");
     let said = succeeds(&[&import[..], &login, &["--from", &from(3)]].concat());
-    assert!(said.contains("copied 1 keys"), "{said}");
+    assert!(said.contains("copied 1 key,"), "{said}");
     assert!(said.contains("database 0 has keys too"), "{said}");
     let said = succeeds(&[&import[..], &login, &["--from", &from(0)]].concat());
-    assert!(said.contains("copied 1 keys"), "{said}");
+    assert!(said.contains("copied 1 key,"), "{said}");
 }
 
 /// Makes values in the server itself, which has no limit there.

@@ -61,8 +61,8 @@ fn all_databases_come_over_in_one_run() {
     );
     let said = stage.is_refused(&["--all-databases", "--compare"]);
     for wanted in [
-        "1 keys are not the same",
-        "1 keys are only in the cluster",
+        "1 key is not the same",
+        "1 key is only in the cluster",
         "1 databases above 15",
     ] {
         assert!(said.contains(wanted), "{said}");
@@ -93,7 +93,7 @@ fn keys_that_the_source_deleted_are_named_and_removed_on_request() {
     );
     let said = stage.import_file("dump.rdb", &["--replace"]);
     assert!(
-        said.contains("1 keys are only in the cluster") && !said.contains("all are the same"),
+        said.contains("1 key is only in the cluster") && !said.contains("all are the same"),
         "{said}"
     );
     stage.import_file("dump.rdb", &["--replace", "--prune"]);
@@ -259,6 +259,6 @@ fn a_pinned_certificate_may_be_self_signed_old_or_nameless() {
             "{said}"
         );
         let said = succeeds(&[&import[..], &["--from-tls-pin", &own]].concat());
-        assert!(said.contains("copied 1 keys"), "{said}");
+        assert!(said.contains("copied 1 key,"), "{said}");
     }
 }

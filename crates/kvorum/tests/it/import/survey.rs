@@ -49,7 +49,7 @@ fn a_check_names_commands_sizes_and_databases() {
     let said = String::from_utf8_lossy(&output.stdout);
     for wanted in [
         "kvorum lacks 1",
-        "REPLICAOF (1 calls)",
+        "REPLICAOF (1 call)",
         "over 64 KiB",
         "over 128 MiB",
         "(database 17)",

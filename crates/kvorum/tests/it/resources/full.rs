@@ -163,7 +163,7 @@ fn shards_auto_keeps_its_one_shard_when_a_node_joins() {
     let nodes = three_nodes(&dir, BUILT, "auto");
     let mut filler = Filler::new(&nodes[0], 10);
     filler.add(50).unwrap();
-    wait_for_status(&nodes[0].http(), &["1 shards", ALL_WELL]);
+    wait_for_status(&nodes[0].http(), &["1 shard,", ALL_WELL]);
     let _fourth = join(&dir, &nodes, "four", &[]);
     // The balancer looks once a second.
     std::thread::sleep(std::time::Duration::from_secs(3));

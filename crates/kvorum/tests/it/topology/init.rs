@@ -94,7 +94,7 @@ fn an_attempt_that_died_between_the_steps_is_finished_by_the_next() {
     let again = again.expect("started");
     let said = String::from_utf8_lossy(&again.stderr);
     assert!(
-        again.status.success() && said.contains("begins with 1 shards of 3 replicas"),
+        again.status.success() && said.contains("begins with 1 shard of 3 replicas"),
         "{said}"
     );
     for node in &nodes {

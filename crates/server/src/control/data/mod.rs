@@ -17,6 +17,7 @@ use axum::http::{StatusCode, header};
 use axum::middleware::map_response;
 use axum::response::Response;
 use axum::routing::get;
+use kvorum_transfer::units::counted;
 
 use super::Shared;
 use crate::control::status::ranges::text_of;
@@ -52,7 +53,11 @@ fn escaped(bytes: &[u8]) -> String {
 fn shown(bytes: &[u8]) -> String {
     match bytes.split_at_checked(SHOWN_BYTES_MAX) {
         Some((start, rest @ [_, ..])) => {
-            format!("{}... ({} more bytes)", escaped(start), rest.len())
+            format!(
+                "{}... ({})",
+                escaped(start),
+                counted(rest.len(), "more bytes")
+            )
         }
         _ => escaped(bytes),
     }

@@ -8,6 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
+use kvorum_transfer::units::counted;
+
 use super::service::leader;
 use super::{Facts, Fault, Kind, group_name};
 use crate::control::status::catch_up::CatchUp;
@@ -99,7 +101,8 @@ impl Facts<'_> {
                     let entries =
                         (replica.applied < due).then(|| primary.applied - replica.applied)?;
                     format!(
-                        "is {entries} entries and over {} s behind",
+                        "is {} and over {} s behind",
+                        counted(entries, "entries"),
                         LAG_MAX.as_secs()
                     )
                 }

@@ -3,6 +3,8 @@
 //! Under steady writes no replica ever has the newest entry. So a replica is up to date if it has stored and
 //! applied all entries committed at an earlier poll. A replica whose progress is unknown does not count.
 
+use kvorum_transfer::units::counted;
+
 use super::service::leader;
 use super::{Facts, SILENT_MS, group_name, named};
 use crate::control::status::GroupStatus;
@@ -89,7 +91,7 @@ impl Facts<'_> {
         let stored = follower.map_or(replica.last, |follower| follower.matched);
         match commit.saturating_sub(stored.min(replica.applied)) {
             0 => Ok(()),
-            entries => Err(format!("is {entries} entries behind")),
+            entries => Err(format!("is {} behind", counted(entries, "entries"))),
         }
     }
 }

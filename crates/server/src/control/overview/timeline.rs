@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use kvorum_transfer::units::counted;
 use serde::{Deserialize, Serialize};
 
 use crate::control::backups::Record;
@@ -79,11 +80,11 @@ impl Notes {
         });
         let earlier = continued.and_then(|at| self.events.remove(at)?.moved);
         let count = count + earlier.map_or(0, |(_, count)| count);
-        let slots = if count == 1 { "slot" } else { "slots" };
+        let slots = counted(count, "slots");
         self.note(
             now_ms,
             Kind::Move,
-            format!("{count} {slots} moved from shard {from} to shard {to}."),
+            format!("{slots} moved from shard {from} to shard {to}."),
         );
         self.events[0].moved = Some(((from, to), count));
     }
