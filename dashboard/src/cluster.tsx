@@ -7,7 +7,7 @@ import { bytes, compact, count, duration, list, some } from "./format";
 import { Faults } from "./health";
 import { movesOf } from "./moves";
 import { placementOf, rangesOf } from "./ranges";
-import { headline, isHeard, journalLine, standing } from "./words";
+import { headline, isHeard, isMeasured, journalLine, standing } from "./words";
 
 export function ClusterPage({ overview }: { overview: Overview }) {
   const keys = overview.shards.reduce((sum, shard) => sum + shard.keys, 0);
@@ -149,7 +149,9 @@ function ShardCard({ shard, ranges, moves }: { shard: Shard; ranges: string; mov
         ))}
       </div>
       <footer>
-        {compact(shard.keys)} {shard.keys === 1 ? "key" : "keys"} · {bytes(shard.bytes)}
+        {isMeasured(shard)
+          ? `${compact(shard.keys)} ${shard.keys === 1 ? "key" : "keys"} · ${bytes(shard.bytes)}`
+          : "size unknown"}
         {moves && <span className="moves">{moves}</span>}
       </footer>
     </li>
@@ -251,7 +253,7 @@ function stateOf(node: Node): string {
     return node.silent_ms < 1000 ? "down" : `down for ${duration(node.silent_ms)}`;
   }
   if (!node.ready) {
-    return "not ready";
+    return node.reason === null ? "not ready" : `not ready: ${node.reason}`;
   }
   return node.state === "in" ? "ready" : node.state;
 }

@@ -19,7 +19,11 @@ const COLUMNS: Record<string, string[]> = {
 const hashOf = (fields: Record<string, string>) => `#keys?${new URLSearchParams(fields)}`;
 
 export function KeyLink({ database, of }: { database: number | string; of: Pick<Key, "key" | "hex"> }) {
-  return <a href={hashOf({ database: String(database), hex: of.hex })}>{of.key || "(the empty key)"}</a>;
+  return (
+    <a className="clamped" href={hashOf({ database: String(database), hex: of.hex })}>
+      {of.key || "(the empty key)"}
+    </a>
+  );
 }
 
 export function KeysPage({ query }: { query: URLSearchParams }) {

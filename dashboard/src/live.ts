@@ -1,6 +1,6 @@
 // Keeping up with a node: its event stream, and pages that are asked for again and again.
 import { useEffect, useState } from "react";
-import { ask, type Overview } from "./api";
+import { Refusal, ask, type Overview } from "./api";
 
 /** A node sends an event twice a second. One that is silent for so long is lost. */
 const SILENCE_MS = 2500;
@@ -102,7 +102,15 @@ export function usePolled<T>(
   return asked;
 }
 
+/** Whether the same request may succeed once a fault is over. */
+export function isTemporary(error: unknown): boolean {
+  return !(error instanceof Refusal) || error.status === 503;
+}
+
 export function reasonOf(error: unknown): string {
+  if (error instanceof Refusal && isTemporary(error)) {
+    return `The cluster cannot answer now, and this page keeps trying. The node says: ${error.message}`;
+  }
   // What browsers say when nobody answers differs, and helps nobody.
   return error instanceof TypeError || !(error instanceof Error)
     ? "The node does not answer."

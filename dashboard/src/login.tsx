@@ -1,7 +1,10 @@
 // Answers that need a login. The password stays in this page's memory, and a reload forgets it.
 import { createContext, useContext, useEffect, useState, type ReactNode } from "react";
 import { Refusal, ask } from "./api";
-import { reasonOf } from "./live";
+import { isTemporary, reasonOf } from "./live";
+
+/** The pause before a page asks again after the node or the cluster could not answer. */
+const RETRY_MS = 3000;
 
 interface Login {
   user: string;
@@ -31,12 +34,23 @@ export function Guarded<T>({ path, children }: { path: string; children: (answer
   const [outcome, setOutcome] = useState<{ path: string; answer?: T; error?: unknown } | null>(null);
   useEffect(() => {
     const gone = new AbortController();
+    let retry: number | undefined;
+    const once = () =>
+      ask<T>(path, gone.signal, headersOf(login)).then(
+        (answer) => setOutcome({ path, answer }),
+        (error: unknown) => {
+          if (!gone.signal.aborted) {
+            setOutcome({ path, error });
+            retry = isTemporary(error) ? window.setTimeout(once, RETRY_MS) : undefined;
+          }
+        },
+      );
     setOutcome(null);
-    ask<T>(path, gone.signal, headersOf(login)).then(
-      (answer) => setOutcome({ path, answer }),
-      (error: unknown) => gone.signal.aborted || setOutcome({ path, error }),
-    );
-    return () => gone.abort();
+    void once();
+    return () => {
+      gone.abort();
+      window.clearTimeout(retry);
+    };
   }, [path, login, round]);
   if (outcome?.path !== path) {
     return <p className="quiet">Asking the cluster.</p>;

@@ -5,6 +5,7 @@ import { bytes, count, duration, list, some } from "./format";
 import { movesOf, nameOf } from "./moves";
 import { Ranges, rangeOf } from "./ranges";
 import { SLOTS, slotOf } from "./slot";
+import { isMeasured } from "./words";
 
 /** The map has so many slots in a row. */
 const ROW = 1024;
@@ -159,11 +160,13 @@ function Shards({ overview }: { overview: Overview }) {
                   <rect className={colourOf(shard.shard)} width="1" height="1" />
                 </svg>
                 {shard.name}
-                <span className="moves">{movesOf(overview, shard.shard)}</span>
+                <span className="moves">
+                  {shard.primary === null ? "no primary" : movesOf(overview, shard.shard)}
+                </span>
               </th>
               <td className="number">{count(shard.slots)}</td>
-              <td className="number">{count(shard.keys)}</td>
-              <td className="number">{bytes(shard.bytes)}</td>
+              <td className="number">{isMeasured(shard) ? count(shard.keys) : "unknown"}</td>
+              <td className="number">{isMeasured(shard) ? bytes(shard.bytes) : "unknown"}</td>
               <td className="number wide">{some(shard.slots_wanted, "slot")}</td>
             </tr>
           ))}

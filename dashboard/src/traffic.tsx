@@ -33,7 +33,7 @@ export function TrafficPage() {
       <section className="lead">
         <h1>Traffic</h1>
         <p className="quiet">
-          {error ?? (now ? "The whole cluster, in the last ten minutes" : "The first figures take some seconds.")}
+          {error ?? (now ? "All nodes that answer, in the last ten minutes" : "The first figures take some seconds.")}
         </p>
       </section>
       <dl className="figures">

@@ -35,6 +35,11 @@ export function isHeard(replica: Replica): boolean {
   return replica.answers && (replica.silent_ms ?? Infinity) < SILENT_MS;
 }
 
+/** Whether a group's keys and bytes are known. They are 0 while none of its replicas answers. */
+export function isMeasured({ replicas }: Pick<Group, "replicas">): boolean {
+  return replicas.some((replica) => replica.answers);
+}
+
 /** How a replica does, in a word or two. */
 export function standing(replica: Replica, { primary }: Pick<Group, "primary">): string {
   if (!replica.answers) {

@@ -21,6 +21,16 @@ test("the cluster's page names everything that the node has said", () => {
   expect(page).toContain("Node 3 is down: the process is not running.");
 });
 
+test("a shard of which no replica answers is not shown as empty", () => {
+  const shards = sampleOverview.shards.map((shard) => {
+    const replicas = shard.replicas.map((replica) => ({ ...replica, role: "replica", answers: false }));
+    return { ...shard, primary: null, keys: 0, bytes: 0, replicas };
+  });
+  for (const Page of [ClusterPage, SlotsPage]) {
+    expect(renderToStaticMarkup(<Page overview={{ ...sampleOverview, shards }} />)).toMatch(/no primary.*unknown/);
+  }
+});
+
 test("catch-ups and moves show bytes, rate and time left", () => {
   const page = renderToStaticMarkup(<ClusterPage overview={sampleOverview} />);
   expect(page).toMatch(/catching up.*shard-3 on node 2.*20 MB of 60 MB, 16 MB.s, 4 s left; writers are slowed/);

@@ -83,8 +83,8 @@ fn every_page_shows_a_live_cluster_and_a_node_that_dies() {
     the_chart_has_the_numbers(&mut browser, &result);
     a_dead_node_is_shown(&mut browser, &mut nodes);
     let mut complaints = browser.complaints();
-    // Jobs are read from the store, which may have no answer; the page says so in words.
-    complaints.retain(|complaint| !complaint.contains("/api/v1/jobs"));
+    // Jobs and keys are read from the store, which may have no answer; the page says so in words.
+    complaints.retain(|text| !text.contains("/api/v1/jobs") && !text.contains("/api/v1/keys"));
     assert!(complaints.is_empty(), "{complaints:#?}");
 }
 
@@ -139,6 +139,12 @@ fn a_dead_node_is_shown(browser: &mut Browser, nodes: &mut [Node]) {
     browser.wait_for_text("Node 3 down, all keys are served");
     look_at(browser, "node-down");
     browser.look(1280, false);
+    nodes[1].kill();
+    browser.wait_for_text("not ready: shard");
+    go(browser, "keys", "The cluster cannot answer now");
+    nodes[1].restart();
+    browser.wait_for_text("Next page");
+    browser.evaluate("location.hash = 'cluster'");
     nodes[2].restart();
     browser.wait_for_text("Everything is where it should be");
 }
