@@ -159,6 +159,33 @@ export interface Bundle {
   per_second: number | null;
 }
 
+/** All work is processor time in microseconds per second. */
+export interface Balance {
+  mode: string;
+  verdict: string | null;
+  steps: { number: number; action: string; reason: string }[];
+  nodes: NodeLoad[];
+  hot_keys: HotKey[];
+  hot_slots: { slot: number; work_us: number }[];
+  buckets_us: number[];
+}
+
+export interface NodeLoad {
+  node: number;
+  busy_percent: number | null;
+  capacity_us: number | null;
+  shards: { shard: number; work_us: number }[];
+}
+
+export interface HotKey {
+  node: number;
+  shard: number;
+  slot: number;
+  percent: number;
+  /** `null` if the caller may not see the key. */
+  name: { database: number; key: string; hex: string } | null;
+}
+
 export interface Traffic {
   step_ms: number;
   nodes: number;

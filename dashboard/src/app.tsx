@@ -7,6 +7,7 @@ import { IndexesPage } from "./indexes";
 import { JobsPage } from "./jobs";
 import { KeysPage } from "./keys";
 import { useOverview, type Live } from "./live";
+import { LoadPage } from "./load";
 import { WithSession } from "./login";
 import { SlotsPage } from "./slots";
 import { SlowLogPage, TopPage } from "./top";
@@ -20,6 +21,7 @@ const PAGES = [
   { name: "cluster", title: "Cluster" },
   { name: "health", title: "Health" },
   { name: "traffic", title: "Traffic" },
+  { name: "load", title: "Load" },
   { name: "slots", title: "Slots" },
   { name: "keys", title: "Keys" },
   { name: "top", title: "Top keys" },
@@ -156,6 +158,8 @@ function Page({ name, query, live }: { name: PageName; query: URLSearchParams; l
   switch (name) {
     case "health":
       return <WithOverview live={live} page={HealthPage} />;
+    case "load":
+      return <WithOverview live={live} page={LoadPage} />;
     case "keys":
       return <KeysPage query={query} />;
     case "indexes":

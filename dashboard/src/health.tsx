@@ -52,9 +52,7 @@ function NodeCard({ node: { node, resources: uses, reason }, faults }: { node: N
           <Gauge
             name="Memory"
             severity={severityOf("memory")}
-            used={uses.data_bytes}
-            limit={uses.memory_max_bytes}
-            write={bytes}
+            {...usage(uses.data_bytes, uses.memory_max_bytes, bytes)}
             note={`Keys and values. The process has ${bytes(uses.resident_bytes)}.`}
           />
           {/* A node of an older release tells neither of these. */}
@@ -62,18 +60,14 @@ function NodeCard({ node: { node, resources: uses, reason }, faults }: { node: N
             <Gauge
               name="Disk"
               severity={severityOf("disk")}
-              used={uses.disk_total_bytes - uses.disk_free_bytes}
-              limit={uses.disk_total_bytes}
-              write={bytes}
+              {...usage(uses.disk_total_bytes - uses.disk_free_bytes, uses.disk_total_bytes, bytes)}
               note={`${bytes(uses.disk_free_bytes)} free. The reserve is ${bytes(uses.disk_reserve_bytes)}.`}
             />
           )}
           {uses.cores > 0 && (
             <Gauge
               name="Processor"
-              used={uses.cpu_percent}
-              limit={100 * uses.cores}
-              write={(percent) => `${count(percent)} %`}
+              {...usage(uses.cpu_percent, 100 * uses.cores, (percent) => `${count(percent)} %`)}
               note={`${some(uses.cores, "core")}. 100 % is one core.`}
             />
           )}
@@ -86,21 +80,26 @@ function NodeCard({ node: { node, resources: uses, reason }, faults }: { node: N
 interface GaugeProps {
   name: string;
   severity?: string | undefined;
-  used: number;
-  /** 0 for no limit. */
-  limit: number;
-  write: (value: number) => string;
+  share: number;
+  text: string;
   note: string;
 }
 
-function Gauge({ name, severity = "", used, limit, write, note }: GaugeProps) {
+/** A gauge's share and text. A limit of 0 is no limit. */
+function usage(used: number, limit: number, write: (value: number) => string) {
+  return limit > 0
+    ? { share: used / limit, text: `${write(used)} of ${write(limit)}` }
+    : { share: 0, text: `${write(used)}, no limit` };
+}
+
+export function Gauge({ name, severity = "", share, text, note }: GaugeProps) {
   return (
     <div className={`gauge ${severity}`}>
       <p>
         <span>{name}</span>
-        <span>{limit > 0 ? `${write(used)} of ${write(limit)}` : `${write(used)}, no limit`}</span>
+        <span>{text}</span>
       </p>
-      <progress aria-label={name} value={limit > 0 ? used / limit : 0} />
+      <progress aria-label={name} value={share} />
       <small className="quiet">{note}</small>
     </div>
   );

@@ -68,11 +68,12 @@ export interface Asked<T> {
 const replace = <T>(_: T | null, answer: T): T => answer;
 
 /** A page of the node, asked for every so many milliseconds. `next` makes the path from the last answer, and
- * `join` puts the new one behind it. Both must be constants: with another one everything begins anew. */
+ * `join` puts the new one behind it. With another `next`, `join` or `headers`, everything begins anew. */
 export function usePolled<T>(
   next: string | ((last: T | null) => string),
   everyMs: number,
   join: (last: T | null, answer: T) => T = replace,
+  headers?: Record<string, string>,
 ): Asked<T> {
   const [asked, setAsked] = useState<Asked<T>>({ answer: null, error: null });
   useEffect(() => {
@@ -82,7 +83,7 @@ export function usePolled<T>(
     const once = async () => {
       try {
         const path = typeof next === "string" ? next : next(last);
-        last = join(last, await ask<T>(path, gone.signal));
+        last = join(last, await ask<T>(path, gone.signal, headers));
         setAsked({ answer: last, error: null });
       } catch (error) {
         if (!gone.signal.aborted) {
@@ -98,7 +99,7 @@ export function usePolled<T>(
       gone.abort();
       window.clearTimeout(timer);
     };
-  }, [next, everyMs, join]);
+  }, [next, everyMs, join, headers]);
   return asked;
 }
 

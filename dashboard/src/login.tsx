@@ -1,5 +1,5 @@
 // Answers that need a login. The password stays in this page's memory, and a reload forgets it.
-import { createContext, useContext, useEffect, useState, type ReactNode } from "react";
+import { createContext, useContext, useEffect, useMemo, useState, type ReactNode } from "react";
 import { Refusal, ask } from "./api";
 import { isTemporary, reasonOf } from "./live";
 
@@ -25,6 +25,12 @@ function headersOf(login: Login | null): Record<string, string> {
   }
   const bytes = new TextEncoder().encode(`${login.user}:${login.password}`);
   return { ...headers, authorization: `Basic ${btoa(String.fromCharCode(...bytes))}` };
+}
+
+/** The headers of a request in the user's name. */
+export function useHeaders(): Record<string, string> {
+  const [login] = useContext(Session);
+  return useMemo(() => headersOf(login), [login]);
 }
 
 /** Asks for a path in the user's name. Shows the answer, or why there is none. */
@@ -64,7 +70,7 @@ export function Guarded<T>({ path, children }: { path: string; children: (answer
           {login && <strong>Refused for {login.user}. </strong>}
           {error.message}
         </p>
-        <LoginForm onLogin={setLogin} />
+        <LogIn />
         <p>{logOut}</p>
       </section>
     );
@@ -80,9 +86,10 @@ export function Guarded<T>({ path, children }: { path: string; children: (answer
   );
 }
 
-function LoginForm({ onLogin }: { onLogin: (login: Login) => void }) {
+export function LogIn() {
+  const [, setLogin] = useContext(Session);
   return (
-    <Form button="Log in" onSubmit={({ user, password = "" }) => onLogin({ user: user || "default", password })}>
+    <Form button="Log in" onSubmit={({ user, password = "" }) => setLogin({ user: user || "default", password })}>
       <label>
         User <input name="user" placeholder="default" autoComplete="username" autoCapitalize="none" />
       </label>

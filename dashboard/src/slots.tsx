@@ -1,5 +1,5 @@
 // All 16384 slots: who has them, which are on the move, and where a key is.
-import { useId, useState } from "react";
+import { useId, useState, type ReactNode } from "react";
 import type { Bundle, Move, Overview, Shard, Slots } from "./api";
 import { bytes, count, duration, list, some } from "./format";
 import { movesOf, nameOf } from "./moves";
@@ -8,7 +8,7 @@ import { SLOTS, slotOf } from "./slot";
 import { isMeasured } from "./words";
 
 /** The map has so many slots in a row. */
-const ROW = 1024;
+export const ROW = 1024;
 /** Colours for shards; the next ones begin again. */
 const COLOURS = 10;
 
@@ -69,7 +69,12 @@ export function pieces(slots: Slots[]): Piece[] {
   });
 }
 
-function SlotMap({ slots, wanted }: { slots: Slots[]; wanted: number | null }) {
+export function ownerOf(slots: Slots[], slot: number | null): number | null {
+  return slots.find(({ first, last }) => slot !== null && first <= slot && slot <= last)?.shard ?? null;
+}
+
+/** All slots in rows. A child's `x` counts slots, and its `y` rows. */
+export function MapFrame({ children }: { children: ReactNode }) {
   const rows = Array.from({ length: SLOTS / ROW }, (_, row) => row);
   return (
     <div className="slots">
@@ -79,19 +84,27 @@ function SlotMap({ slots, wanted }: { slots: Slots[]; wanted: number | null }) {
         ))}
       </ol>
       <svg viewBox={`0 0 ${ROW} ${SLOTS / ROW}`} preserveAspectRatio="none" aria-hidden="true">
-        {pieces(slots).map(({ x, y, width, run }) => (
-          <g key={`${x} ${y}`}>
-            <rect className={colourOf(run.shard)} x={x} y={y + 0.08} width={width} height="0.84" />
-            {run.moving_to !== null && (
-              <rect className={colourOf(run.moving_to)} x={x} y={y + 0.5} width={width} height="0.42" />
-            )}
-          </g>
-        ))}
-        {wanted !== null && (
-          <rect className="found" x={(wanted % ROW) - 2} y={Math.floor(wanted / ROW)} width="5" height="1" />
-        )}
+        {children}
       </svg>
     </div>
+  );
+}
+
+function SlotMap({ slots, wanted }: { slots: Slots[]; wanted: number | null }) {
+  return (
+    <MapFrame>
+      {pieces(slots).map(({ x, y, width, run }) => (
+        <g key={`${x} ${y}`}>
+          <rect className={colourOf(run.shard)} x={x} y={y + 0.08} width={width} height="0.84" />
+          {run.moving_to !== null && (
+            <rect className={colourOf(run.moving_to)} x={x} y={y + 0.5} width={width} height="0.42" />
+          )}
+        </g>
+      ))}
+      {wanted !== null && (
+        <rect className="found" x={(wanted % ROW) - 2} y={Math.floor(wanted / ROW)} width="5" height="1" />
+      )}
+    </MapFrame>
   );
 }
 
@@ -106,8 +119,8 @@ interface FinderProps {
 
 function Finder({ shards, slots, value, slot, onChange }: FinderProps) {
   const field = useId();
-  const run = slots.find(({ first, last }) => slot !== null && first <= slot && slot <= last);
-  const shard = shards.find((shard) => shard.shard === run?.shard);
+  const owner = ownerOf(slots, slot);
+  const shard = shards.find((shard) => shard.shard === owner);
   return (
     <p className="finder">
       <label htmlFor={field}>Where is the key</label>

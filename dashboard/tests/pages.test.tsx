@@ -5,10 +5,11 @@ import { ClusterPage } from "../src/cluster";
 import { drawAll, type Box } from "../src/edges";
 import { bytes, duration, latency } from "../src/format";
 import { Logs, NoJobs } from "../src/jobs";
+import { Load, cellsOf } from "../src/load";
 import { rangeOf } from "../src/ranges";
 import { SlotsPage, pieces } from "../src/slots";
 import { Latencies, join, minutes } from "../src/traffic";
-import { sampleBenchmarks, sampleJob, sampleJobs, sampleOverview, sampleTraffic } from "./samples";
+import { sampleBalance, sampleBenchmarks, sampleJob, sampleJobs, sampleOverview, sampleTraffic } from "./samples";
 
 test("the cluster's page names everything that the node has said", () => {
   const page = renderToStaticMarkup(<ClusterPage overview={sampleOverview} />);
@@ -49,6 +50,21 @@ test("the slots' page says what was brought together and why, or that it is off"
   expect(page).toMatch(/Slots 3300 and 15495.*240 requests a second used them together.*on their way to shard-3/);
   const off = { ...sampleOverview, together: { on: false, bundles: [] } };
   expect(renderToStaticMarkup(<SlotsPage overview={off} />)).toContain("switched this off");
+});
+
+test("the heat map adds hot slots to their cells, and a hot key stays text", () => {
+  const busy = cellsOf(sampleBalance).flatMap((work, cell) => (work > 0 ? [[cell, work]] : []));
+  expect(busy).toEqual([
+    [2, 10_000],
+    [51, 420_000],
+  ]);
+  const page = renderToStaticMarkup(<Load balance={sampleBalance} overview={sampleOverview} />);
+  expect(page).toMatch(/takes 80% of node 1.*&lt;b&gt;.*95% of 0.5 cores.*No figures/);
+  expect(page).toMatch(/class="heat-5"[^>]*><title>Slots 3264 to 3327: 42% of a core/);
+  expect(page).toMatch(/Move slot 100 from shard 1 to shard 2.*Node 1 was 98% busy/);
+  const hot_keys = sampleBalance.hot_keys.map((hot) => ({ ...hot, name: null }));
+  const redacted = renderToStaticMarkup(<Load balance={{ ...sampleBalance, hot_keys }} overview={sampleOverview} />);
+  expect(redacted).toContain('type="password"');
 });
 
 test("shards are shown by their ranges, and a key is found in its range", () => {

@@ -40,6 +40,12 @@ pub(super) enum Shards {
     },
     /// Spread the slots evenly over the shards
     Rebalance,
+    /// Let the cluster add shards for load and size, as with --shards auto, or stop that
+    Auto {
+        /// The new setting
+        #[arg(value_parser = ["on", "off"])]
+        setting: String,
+    },
     /// Set the number of replicas of a shard
     Replicas {
         /// Name or number of the shard
@@ -74,8 +80,8 @@ pub(super) enum Moves {
 
 #[derive(Subcommand)]
 pub(super) enum Primary {
-    /// Transfer a shard's primary to a node. It stays there unless that node then leads two shards
-    /// more than another
+    /// Transfer a shard's primary to a node. It returns there after a fault, until you rebalance the
+    /// shards
     Transfer {
         /// Name or number of the shard
         shard: String,
@@ -129,6 +135,12 @@ pub(super) fn shards(named: &[String], command: Shards, access: &Access) -> Resu
             shard,
         },
         Shards::Rebalance => Order::Rebalance,
+        Shards::Auto { setting } => {
+            let order = Order::SetAutoShards {
+                on: setting == "on",
+            };
+            return super::balance::set(&entrances(named)?, &order, access);
+        }
         Shards::Replicas { shard, replicas } => Order::SetReplicas { shard, replicas },
     };
     give(&entrances(named)?, &order, access)

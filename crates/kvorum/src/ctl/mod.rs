@@ -4,6 +4,7 @@
 mod print;
 
 mod backup;
+mod balance;
 mod can_stop;
 mod changes;
 mod cluster;
@@ -92,6 +93,13 @@ enum Command {
     Moves {
         #[command(subcommand)]
         command: cluster::Moves,
+        #[command(flatten)]
+        access: cluster::Access,
+    },
+    /// Show the load of the nodes and the steps that spread it, or turn balancing on or off
+    Balance {
+        #[command(subcommand)]
+        command: balance::Command,
         #[command(flatten)]
         access: cluster::Access,
     },
@@ -276,6 +284,9 @@ pub(crate) fn run(options: Options) -> Result<(), String> {
         Command::Moves { command, access } => {
             cluster::moves(&entrances(&named)?, &command, &access)
         }
+        Command::Balance { command, access } => {
+            balance::run(&entrances(&named)?, &command, &access)
+        }
         Command::Together { command, access } => {
             together::run(&entrances(&named)?, &command, &access)
         }
@@ -340,6 +351,7 @@ fn take_credentials(command: &Command) -> Result<(), String> {
         Command::Shards { access, .. }
         | Command::Nodes { access, .. }
         | Command::Moves { access, .. }
+        | Command::Balance { access, .. }
         | Command::Together { access, .. }
         | Command::Ranges { access, .. }
         | Command::Secret { access, .. }

@@ -9,7 +9,7 @@ pub(super) use kvorum_transfer::units::{amount, time};
 
 use super::MANAGER;
 use super::survey::{Answer, Group, Survey};
-use super::{ranges, together};
+use super::{balance, ranges, together};
 
 /// Prints a line for each group and each node.
 pub(super) fn print(survey: &Survey) {
@@ -28,6 +28,9 @@ pub(super) fn print(survey: &Survey) {
     }
     for (node, member) in &survey.members {
         println!("  {}", member_line(survey, *node, member));
+    }
+    for line in balance::summary(survey) {
+        println!("  {line}");
     }
     if let Some(line) = one_redis_line(survey.running()) {
         println!("  {line}");

@@ -127,6 +127,11 @@ const TOTALS: &[Figure<NodeStatus>] = &[
 
 const GAUGES: &[Figure<NodeStatus>] = &[
     (
+        "kvorum_busy_ratio",
+        "The share of one core, or of a smaller quota, that the node uses; NaN until it is measured.",
+        |node| (node.load.as_ref()).map_or(f64::NAN, |load| f64::from(load.busy_percent) / 100.0),
+    ),
+    (
         "kvorum_lost",
         "1 if the node is out of service for good: its disk lost what it had promised.",
         |node| flag(node.lost.is_some()),

@@ -159,6 +159,7 @@ fn the_manual_has_every_metric_and_no_other() {
     node().write_metrics(&mut of_node);
     process::write(&mut of_node);
     crate::control::health::write_metrics(&[], &mut of_node);
+    crate::control::data::balance::Balance::default().write_metrics(&mut of_node);
     let router = Shared::new(false);
     router.publish(kvorum_front::Status::default(), Role::default());
     router.write_metrics(&mut of_router);

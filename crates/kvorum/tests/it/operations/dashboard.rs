@@ -23,6 +23,7 @@ const PAGES: &[(&str, &str)] = &[
     ("cluster", "Everything is where it should be"),
     ("health", "became primary of shard 1"),
     ("traffic", "in the last ten minutes"),
+    ("load", "Load of the slots"),
     ("slots", "No slots are on the move"),
     ("keys", "Next page"),
     ("top", "2,000 of 2,000 keys examined"),

@@ -134,6 +134,11 @@ fn an_order_holds_an_upgrade_of_0_4_0_until_it_is_finished() {
     let finish = ctl(&nodes, &["upgrade", "finish"]);
     let said = refused(&Vec::from_iter(finish.iter().map(String::as_str)));
     assert!(said.contains("still runs 0.4.0"), "{said}");
+    for node in &nodes[..2] {
+        let said = refused(&["ctl", "--cluster", &node.http(), "balance", "on"]);
+        assert!(said.contains("once all nodes run 0.5.0"), "{said}");
+    }
+    assert!(orders(&nodes[1..], &["balance", "status"]).starts_with("unavailable"));
 
     restart(&mut nodes);
     // A new shard begins at the first level, and must stop at the held one.
@@ -147,6 +152,8 @@ fn an_order_holds_an_upgrade_of_0_4_0_until_it_is_finished() {
     let report = upgrade(&nodes, "finish");
     assert_state(&report, false, 5);
     assert_eq!(report["finished"], true);
+    wait_for_status(&nodes[0].http(), &["does not balance by load"]);
+    orders(&nodes, &["balance", "on"]);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Clusters that begin, grow, shrink and move.
 
 mod addresses;
+mod balance;
 mod bandwidth;
 pub(crate) mod bundles;
 mod churn;

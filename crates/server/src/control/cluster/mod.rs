@@ -6,6 +6,7 @@
 
 #![allow(missing_docs, reason = "some names say it all")]
 
+pub mod balancing;
 pub mod paused;
 pub mod recover;
 pub mod secret;
@@ -27,11 +28,15 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
 use super::{Shared, lock};
+use balancing::BalancingInfo;
 use shares::{Shares, length, shards_of};
 use together::TogetherInfo;
 
 /// The timeout of an order. The core times out sooner.
 const ORDER_PATIENCE: Duration = Duration::from_secs(30);
+/// How long an order waits for bundling or balancing to begin, which happens shortly after a new cluster is ready.
+const BEGIN_PATIENCE: Duration = Duration::from_secs(5);
+const BEGIN_POLL: Duration = Duration::from_millis(50);
 /// The silence after which a drained node is removed without waiting for it.
 const SILENT_MS_MIN: u64 = 2000;
 
@@ -67,6 +72,10 @@ pub enum Order {
     },
     /// Dissolve all bundles, so that their slots can move back.
     ForgetTogether,
+    /// Enable or disable balancing by load.
+    SetBalance { on: bool },
+    /// Enable or disable `--shards auto`.
+    SetAutoShards { on: bool },
     /// Cancel a move, if it is not too late.
     CancelMove { id: u64 },
     /// Put a node's replicas elsewhere, or let it have some again.
@@ -170,6 +179,14 @@ impl Order {
             Self::Rebalance => Command::Rebalance,
             Self::SetTogether { on } => Command::SetTogether { is_on: *on },
             Self::ForgetTogether => Command::ForgetTogether,
+            Self::SetBalance { on } => Command::SetBalancing {
+                is_on: Some(*on),
+                adds_shards: None,
+            },
+            Self::SetAutoShards { on } => Command::SetBalancing {
+                is_on: None,
+                adds_shards: Some(*on),
+            },
             Self::CancelMove { id } => Command::CancelMove { id: MoveId(*id) },
             Self::DrainNode { node, draining } => Command::DrainNode {
                 node: NodeId(*node),
@@ -184,7 +201,10 @@ impl Order {
             },
             Self::TransferPrimary { shard, node } => {
                 let (group, to) = replica_of(state, shard, *node)?;
-                Command::Transfer { group, to }
+                match balancing::has_begun(state) {
+                    true => Command::PlacePrimary { group, to },
+                    false => Command::Transfer { group, to },
+                }
             }
             Self::Recover { shard, node, term } => {
                 let (group, replica) = replica_of(state, shard, *node)?;
@@ -295,7 +315,12 @@ impl Shared {
         match request.command {
             Command::RemoveNode { node } => self.maybe_declare_dead(&state, node).await?,
             Command::SetTogether { .. } | Command::ForgetTogether => {
-                self.wait_for_together().await?;
+                self.wait_until(together::has_begun, together::NOT_BEGUN)
+                    .await?;
+            }
+            Command::SetBalancing { .. } => {
+                self.wait_until(balancing::has_begun, balancing::NOT_BEGUN)
+                    .await?;
             }
             _ => {}
         }
@@ -305,6 +330,21 @@ impl Shared {
                 text: text_of(&reply),
             }),
         }
+    }
+
+    /// Holds an order back until the state shows that all nodes can read it, or gives this refusal.
+    async fn wait_until(
+        &self,
+        has_begun: fn(&State) -> bool,
+        refusal: &str,
+    ) -> Result<(), Failure> {
+        let begun = async {
+            while !self.cluster().as_deref().is_some_and(has_begun) {
+                tokio::time::sleep(BEGIN_POLL).await;
+            }
+        };
+        let waited = tokio::time::timeout(BEGIN_PATIENCE, begun).await;
+        waited.map_err(|_| Failure::Refused(refusal.to_owned()))
     }
 
     /// Declares a node dead that is drained and silent. The shard manager waits for a living node to delete
@@ -428,6 +468,7 @@ pub struct ClusterLayout {
     pub recoveries: Vec<RecoveryInfo>,
     /// The slots that are kept together.
     pub together: TogetherInfo,
+    pub balancing: BalancingInfo,
     /// Each zone whose loss would leave a shard or the shard manager without a majority.
     pub vital_zones: Vec<String>,
     /// Each host whose loss would leave a shard or the shard manager without a majority.
@@ -569,6 +610,7 @@ impl From<&State> for ClusterLayout {
                 .collect(),
             moves: state.moves().iter().map(move_info).collect(),
             together: TogetherInfo::from(state),
+            balancing: BalancingInfo::from(state),
             vital_zones: state.vital_zones().into_iter().map(str::to_owned).collect(),
             vital_hosts: state.vital_hosts().into_iter().map(str::to_owned).collect(),
             orders: state

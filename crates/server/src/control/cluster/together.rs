@@ -1,18 +1,13 @@
 //! Which slots the shard manager keeps together and why, as `kvorum ctl` and the dashboard read it.
 
-use std::time::Duration;
-
 use kvorum_base::{GroupId, Slot};
 use kvorum_cluster::limits::BUNDLED_SLOTS_MAX;
 use kvorum_cluster::{Bundle, Mode, Reason, State};
 use serde::{Deserialize, Serialize};
 
-use crate::control::Shared;
-use crate::control::cluster::Failure;
-
-/// How long an order waits for bundling to begin, which happens shortly after a new cluster is ready.
-const BEGIN_PATIENCE: Duration = Duration::from_secs(5);
-const LOOK_PAUSE: Duration = Duration::from_millis(50);
+/// The refusal of an order about bundles during an upgrade: a node of the first release could not read it.
+pub(super) const NOT_BEGUN: &str = "refused: the cluster brings slots together only once all nodes run this \
+    version and the shard manager has a primary (see 'kvorum ctl status')";
 
 /// The slots that are kept together.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -67,18 +62,7 @@ impl From<&State> for TogetherInfo {
     }
 }
 
-impl Shared {
-    /// Waits until orders about bundles may be given: a node of the first release could not read them.
-    pub(super) async fn wait_for_together(&self) -> Result<(), Failure> {
-        let has_begun = |state: &State| state.together().mode != Mode::NotBegun;
-        let begun = async {
-            while !self.cluster().as_deref().is_some_and(has_begun) {
-                tokio::time::sleep(LOOK_PAUSE).await;
-            }
-        };
-        let text = "refused: the cluster brings slots together only once all nodes run this \
-             version and the shard manager has a primary (see 'kvorum ctl status')";
-        let waited = tokio::time::timeout(BEGIN_PATIENCE, begun).await;
-        waited.map_err(|_| Failure::Refused(text.to_owned()))
-    }
+/// Whether every node can read the commands about bundles.
+pub(super) fn has_begun(state: &State) -> bool {
+    state.together().mode != Mode::NotBegun
 }

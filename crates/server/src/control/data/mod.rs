@@ -2,8 +2,10 @@
 //!
 //! - `viewer`: who asks, and commands in that user's name;
 //! - `keys`: the key browser and the slow log; `indexes`: the search indexes;
-//! - [`top`]: the hottest and largest keys of the cluster; `sizes`: one node's part of that.
+//! - [`top`]: the hottest and largest keys of the cluster; `sizes`: one node's part of that;
+//! - [`balance`]: the load of nodes and slots. Only the names of its hot keys need the login.
 
+pub mod balance;
 mod indexes;
 mod keys;
 mod sizes;
@@ -35,6 +37,7 @@ pub(super) fn routes() -> Router<Arc<Shared>> {
         .route("/api/v1/key", get(keys::one))
         .route("/api/v1/slowlog", get(keys::slow_log))
         .route("/api/v1/indexes", get(indexes::list))
+        .route(balance::PATH, get(balance::of_cluster))
         .route(top::PATH, get(top::of_cluster))
         .route(sizes::PATH, get(sizes::for_other_node))
         .layer(map_response(uncached))

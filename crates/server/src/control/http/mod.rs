@@ -29,11 +29,12 @@ use super::{Asked, Phase, Shared, data, health, lock};
 use crate::config::Advertised;
 use crate::control::cluster::recover::{self, RecoverManager};
 use crate::control::cluster::{paused, secret};
+use crate::control::discovery::ports::STATUS_PATH;
 use crate::control::membership::announce::{self, Announcement};
 use crate::control::membership::init::{Commit, Prepare};
 use crate::control::membership::join::Join;
 use crate::control::status::vitals;
-use crate::credentials::{CHALLENGE, Caller, login_page};
+use crate::credentials::{CHALLENGE, Caller, login_page, proves_secret};
 use crate::identity::{Plan, split_address};
 use crate::logs::Logs;
 use crate::metrics::{self, Kind, Page};
@@ -72,7 +73,7 @@ fn router(shared: Arc<Shared>) -> Router {
         .route("/readyz", get(readyz))
         .route("/login", get(login_page))
         .route("/metrics", get(metrics))
-        .route("/api/v1/status", get(status))
+        .route(STATUS_PATH, get(status))
         .route("/api/v1/cluster", get(cluster))
         .route("/api/v1/config", get(config))
         .route("/api/v1/admin/cluster", post(cluster_order))
@@ -162,6 +163,9 @@ async fn metrics(State(shared): App) -> Response {
     let (help, ready) = ("1 if clients get answers here.", readiness(&shared).is_ok());
     page.single("kvorum_ready", help, Kind::Gauge, u8::from(ready));
     health::write_metrics(&look.overview.faults, &mut page);
+    if let Some(balance) = &look.balance {
+        balance.write_metrics(&mut page);
+    }
     shared.metrics.write(&mut page);
     if let Some((_, status)) = shared.published() {
         status.write_metrics(&mut page);
@@ -170,8 +174,17 @@ async fn metrics(State(shared): App) -> Response {
     page.into_response()
 }
 
-async fn status(State(shared): App, caller: Caller) -> Response {
+async fn status(State(shared): App, caller: Caller, headers: HeaderMap) -> Response {
     let mut process = process_status(&shared).await;
+    if !proves_secret(&headers, STATUS_PATH) {
+        let loads = process
+            .status
+            .iter_mut()
+            .flat_map(|status| &mut status.load);
+        loads
+            .flat_map(|load| &mut load.hot_keys)
+            .for_each(|hot| hot.name = None);
+    }
     let mut challenge = None;
     if caller == Caller::Anonymous {
         for range in process

@@ -5,13 +5,19 @@
 
 use std::path::Path;
 
-use kvorum_cluster::{Command, Reason, ReportedState, ShardRef, SlotRuns, State, next_commands};
+use kvorum_base::{GroupId, Index, NodeId, Slot};
+use kvorum_cluster::{
+    Action, Cause, Command, HotSlot, NodeLoad, Reason, ReportedState, ShardLoad, ShardRef,
+    SlotRuns, State, Step, Verdict, Work, next_commands,
+};
 use serde::Serialize;
 
 use super::benchmarks;
 use crate::config::Advertised;
+use crate::control::data::balance::Balance;
 use crate::control::overview::{Heard, Sources, traffic};
 use crate::control::status::catch_up::CatchUp;
+use crate::control::status::load::LoadStatus;
 use crate::control::status::routing::Routing;
 use crate::control::status::statistics::Statistics;
 use crate::control::status::{FollowerStatus, GroupStatus, MoveStatus, NodeStatus, ProcessStatus};
@@ -61,7 +67,7 @@ fn state() -> State {
     let mut index = 0;
     let mut apply = |state: &mut State, command: Command| {
         index += 1;
-        state.apply(kvorum_base::Index(index), &command.into());
+        state.apply(Index(index), &command.into());
     };
     let assign = Command::Assign {
         slots: SlotRuns::run(0, 63),
@@ -75,7 +81,7 @@ fn state() -> State {
     apply(&mut state, Command::BeginTogether);
     let bring = Command::BringTogether {
         slots: SlotRuns::of_runs([(3300, 3300), (15495, 15495)]),
-        to: kvorum_base::GroupId(3),
+        to: GroupId(3),
         reason: Reason::Often { per_second: 240 },
     };
     apply(&mut state, bring);
@@ -214,6 +220,84 @@ fn an_overview() {
         }],
     };
     compare("overview.json", &sources.overview(Default::default()).0);
+}
+
+/// Half a core, nearly filled by one key.
+fn hot_load() -> NodeLoad {
+    let work = |primary| Work {
+        replicated: 0,
+        primary,
+    };
+    let hot = HotSlot {
+        work: work(400_000),
+        key: Some(kvorum_base::name::name_of(2, b"<b>\xff").into_owned()),
+    };
+    let shard = ShardLoad {
+        work: work(430_000),
+        hot_slots: [(Slot(3300), hot)].into(),
+        buckets: [(2, work(10_000)), (51, work(20_000))].into(),
+        ..ShardLoad::default()
+    };
+    NodeLoad {
+        capacity: 500_000,
+        used: 475_000,
+        shards: [(GroupId(1), shard)].into(),
+        ..NodeLoad::default()
+    }
+}
+
+#[test]
+fn a_balance_names_only_the_keys_that_its_viewer_may_see() {
+    let mut state = state();
+    let begin = Command::BeginBalancing {
+        is_on: true,
+        adds_shards: false,
+        ranges: SlotRuns::none(),
+    };
+    let step = Command::Balance(Step {
+        number: 1,
+        action: Action::MoveSlots {
+            slots: SlotRuns::run(100, 100),
+            from: GroupId(1),
+            to: GroupId(2),
+        },
+        cause: Cause::Load {
+            node: NodeId(1),
+            percent: 98,
+            expected_percent: 60,
+        },
+    });
+    for (index, command) in (100..).zip([begin, step]) {
+        state.apply(Index(index), &command.into());
+    }
+    let idle = NodeLoad {
+        capacity: 500_000,
+        used: 20_000,
+        ..NodeLoad::default()
+    };
+    let nodes = [(1, hot_load()), (2, idle)].map(|(node, load)| {
+        let mut process = process(node, &state);
+        let status = process.status.as_mut().expect("a status");
+        status.load = Some(LoadStatus::from(&load));
+        status.verdict = (node == 1).then(|| Verdict::HotKey(NodeId(1)).to_string());
+        heard(node, Ok(process))
+    });
+    let sources = Sources {
+        at_ms: AT_MS,
+        own: &process(1, &state),
+        manager: Some(&state),
+        nodes: &nodes,
+        routers: &[],
+    };
+    let mut balance = Balance::of(&sources).expect("a state");
+    balance.name_keys(|_| false);
+    let json = serde_json::to_value(&balance).expect("JSON");
+    assert_eq!(
+        json["hot_keys"],
+        serde_json::json!([{"node": 1, "shard": 1, "slot": 3300, "percent": 80, "name": null}])
+    );
+    balance.name_keys(|_| true);
+    compare("balance.json", &balance);
 }
 
 /// The primary is busy or cut off from the queried node, but still serves clients.

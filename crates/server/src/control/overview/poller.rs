@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 
 use super::routers::Routers;
+use crate::control::data::balance::Balance;
 use crate::control::discovery::ask::{Answer, Question, ask_all};
 use crate::control::discovery::ports::STATUS_PATH;
 use crate::control::health::MilestoneHistory;
@@ -49,13 +50,14 @@ const OF_ROUTERS: Question<'static> = Question {
 pub(crate) struct Look {
     /// With redacted ranges.
     pub(crate) overview: Overview,
+    pub(crate) balance: Option<Balance>,
     json: String,
     /// The JSON without the bounds of ranges, if there are ranges.
     redacted_json: Option<String>,
 }
 
 impl Look {
-    fn new(mut overview: Overview) -> Self {
+    fn new(mut overview: Overview, balance: Option<Balance>) -> Self {
         // Serialising an overview cannot fail.
         let json_of = |overview: &Overview| serde_json::to_string(overview).unwrap_or_default();
         let json = json_of(&overview);
@@ -63,6 +65,7 @@ impl Look {
         let redacted_json = (!overview.ranges.is_empty()).then(|| json_of(&overview));
         Self {
             overview,
+            balance,
             json,
             redacted_json,
         }
@@ -113,7 +116,7 @@ impl Shared {
         };
         let (overview, milestones) = sources.overview(due);
         seen.milestones.push(Instant::now(), milestones);
-        let look = Arc::new(Look::new(overview));
+        let look = Arc::new(Look::new(overview, Balance::of(&sources)));
         // The age counts from the end of the poll. With a silent process a poll takes longer than `AGE`, and
         // every waiting caller would otherwise poll again in turn.
         seen.last = Some((Instant::now(), look.clone()));
@@ -213,7 +216,7 @@ mod tests {
         assert!(seen.begin(now).is_none(), "the last look is too old");
         let answers = vec![("a:1".to_owned(), Err::<(), _>("silent".to_owned()))];
         let heard = seen.silent.hear(answers, now, now);
-        let look = Look::new(Overview::default());
+        let look = Look::new(Overview::default(), None);
         seen.last = Some((now, Arc::new(look)));
         heard[0].silent_ms / 1000
     }

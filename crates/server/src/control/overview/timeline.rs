@@ -1,4 +1,4 @@
-//! Starts, elections, moves and backups in the order of time: the JSON of `/api/v1/timeline`.
+//! Starts, elections, moves, steps of balancing and backups in order: the JSON of `/api/v1/timeline`.
 //!
 //! Each node notes in memory what changes between its statuses. The node that is asked merges the notes of
 //! all, so an event stays known while one node runs that has seen it.
@@ -33,6 +33,7 @@ enum Kind {
     Start,
     Election,
     Move,
+    Balance,
     Backup,
 }
 
@@ -155,6 +156,14 @@ impl Notes {
         before: &ClusterLayout,
         layout: &ClusterLayout,
     ) {
+        let steps = layout.balancing.steps.iter();
+        for step in steps.filter(|step| step.number > before.balancing.steps_taken()) {
+            let text = format!(
+                "Balancing step {}: {}. Reason: {}.",
+                step.number, step.action, step.reason
+            );
+            self.note(now_ms, Kind::Balance, text);
+        }
         let mut moved = BTreeMap::<_, u32>::new();
         for pair in owners(before).into_iter().zip(owners(layout)) {
             if let (Some(from), Some(to)) = pair
@@ -228,15 +237,50 @@ fn merge(mut all: Vec<Notes>) -> Vec<Event> {
     }
     let mut events: Vec<Event> = all.into_iter().flat_map(|notes| notes.events).collect();
     events.sort_by_key(|event| event.at_ms);
-    // Replicas notice an election at different times, and its text has the term.
+    // Nodes notice an election or a step at different times, and its text has the term or the step's number.
     let mut seen = BTreeSet::new();
     events.retain(|event| {
         seen.insert((
             event.text.clone(),
-            (event.kind != Kind::Election).then_some(event.at_ms),
+            (!matches!(event.kind, Kind::Election | Kind::Balance)).then_some(event.at_ms),
         ))
     });
     events.sort_by_key(|event| Reverse(event.at_ms));
     events.truncate(EVENTS_MAX);
     events
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::control::cluster::balancing::StepInfo;
+
+    #[test]
+    fn a_step_that_two_nodes_see_is_one_event() {
+        let after = |steps: u64| {
+            let mut layout = ClusterLayout::default();
+            layout
+                .balancing
+                .steps
+                .extend((1..=steps).map(|number| StepInfo {
+                    number,
+                    action: "move slot 7".to_owned(),
+                    reason: "node 1 was busy".to_owned(),
+                }));
+            layout
+        };
+        let notes = [2000, 1000].map(|now_ms| {
+            let mut notes = Notes::default();
+            notes.follow_cluster(now_ms, &after(1), &after(2));
+            notes
+        });
+        let events = merge(notes.into());
+        assert_eq!(
+            Vec::from_iter(events.iter().map(|event| (event.at_ms, &*event.text))),
+            [(
+                1000,
+                "Balancing step 2: move slot 7. Reason: node 1 was busy."
+            )]
+        );
+    }
 }

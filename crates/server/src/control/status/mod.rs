@@ -3,6 +3,7 @@
 #![allow(missing_docs, reason = "some names say it all")]
 
 pub mod catch_up;
+pub mod load;
 pub mod ranges;
 pub mod routing;
 pub mod statistics;
@@ -20,6 +21,7 @@ use crate::control::standby::Standby;
 use crate::identity::level_first;
 use crate::sockets::TICK;
 use catch_up::CatchUp;
+use load::LoadStatus;
 use ranges::RangeInfo;
 use routing::Routing;
 use statistics::{Spread, Statistics};
@@ -50,6 +52,12 @@ pub struct NodeStatus {
     pub disk_reserve_bytes: u64,
     /// At the shard manager's primary: why moves wait because nothing fits.
     pub waits_for_room: Option<String>,
+    /// At the shard manager's primary: why the balancer takes no step for load now.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verdict: Option<String>,
+    /// How busy the node is, once it has measured that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub load: Option<LoadStatus>,
     /// For how long slots have been due to move without any progress that this node has seen.
     pub moves_stalled_ms: u64,
     /// Whether its process is so near the end of the system's memory that it takes no more data.
@@ -359,6 +367,8 @@ impl From<&Status> for NodeStatus {
             disk_free_bytes: status.disk_free_bytes.unwrap_or(0),
             disk_reserve_bytes: status.disk_reserve_bytes,
             waits_for_room: status.waits_for_room.clone(),
+            verdict: status.verdict.map(|verdict| verdict.to_string()),
+            load: status.load.as_ref().map(LoadStatus::from),
             memory_exhausted: status.is_memory_exhausted,
             evictable_bytes: status.evictable_bytes,
             sync_outstanding_ms: status.sync_outstanding_ticks * tick_ms,

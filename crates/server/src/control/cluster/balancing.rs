@@ -1,0 +1,81 @@
+//! The settings and the last steps of balancing, as `kvorum ctl` and the dashboard read them.
+
+use kvorum_cluster::{BalanceMode, State, Step};
+use serde::{Deserialize, Serialize};
+
+/// The refusal of an order about balancing during an upgrade: a node of 0.4.0 could not read it.
+pub const NOT_BEGUN: &str = "refused: the cluster can balance by load only once all nodes run 0.5.0 or later, \
+    the upgrade is not held, and the shard manager has a primary (see 'kvorum ctl upgrade status')";
+
+/// Whether the cluster balances by load.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Mode {
+    /// The upgrade from a release without balancing is unfinished.
+    #[default]
+    Unavailable,
+    /// The cluster was upgraded. Balancing is off until an operator decides.
+    Undecided,
+    On,
+    Off,
+}
+
+/// What the shard manager's state says of balancing.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BalancingInfo {
+    pub mode: Mode,
+    /// `--shards auto`.
+    pub auto_shards: bool,
+    /// The shards whose primaries an operator has placed.
+    pub placed_primaries: Vec<u64>,
+    /// The last steps, the newest last.
+    pub steps: Vec<StepInfo>,
+}
+
+/// One step of balancing, in words.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StepInfo {
+    /// Counts all steps of the cluster, from 1.
+    pub number: u64,
+    pub action: String,
+    pub reason: String,
+}
+
+impl From<&State> for BalancingInfo {
+    fn from(state: &State) -> Self {
+        let balancing = state.balancing();
+        let step = |step: &Step| StepInfo {
+            number: step.number,
+            action: step.action.to_string(),
+            reason: step.cause.to_string(),
+        };
+        let placed = balancing.primaries.keys();
+        let pinned = placed.filter(|group| balancing.is_pinned(**group));
+        Self {
+            mode: match balancing.mode {
+                BalanceMode::NotBegun => Mode::Unavailable,
+                BalanceMode::Undecided => Mode::Undecided,
+                BalanceMode::On => Mode::On,
+                BalanceMode::Off => Mode::Off,
+            },
+            auto_shards: balancing.adds_shards,
+            placed_primaries: pinned.map(|group| group.get()).collect(),
+            steps: balancing.steps.iter().map(step).collect(),
+        }
+    }
+}
+
+impl BalancingInfo {
+    /// The number of steps that were ever taken.
+    #[must_use]
+    pub fn steps_taken(&self) -> u64 {
+        self.steps.last().map_or(0, |step| step.number)
+    }
+}
+
+/// Whether every node can read the commands of balancing.
+pub(super) fn has_begun(state: &State) -> bool {
+    state.balancing().mode != BalanceMode::NotBegun
+}
