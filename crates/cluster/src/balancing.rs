@@ -107,7 +107,7 @@ pub enum Cause {
     },
     /// The shards were too large to be rebuilt quickly.
     Size {
-        /// Their mean size.
+        /// Their mean size, or that of the largest.
         bytes: u64,
     },
     /// The requests to ordered ranges were uneven.

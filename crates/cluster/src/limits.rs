@@ -123,7 +123,7 @@ pub const SETTLE_MS: u64 = LOAD_WINDOW_MS + 2 * LOOK_MS;
 /// For how long a step must have been useful before it is taken. A burst is over before a move would help.
 pub const LASTING_MS: u64 = 15_000;
 
-/// The same within [`FOLLOW_UP_MS`] of another step, whose load has lasted already.
+/// The same within [`FOLLOW_UP_MS`] of another step, whose load has lasted already. Not for new shards.
 pub const FOLLOW_UP_LASTING_MS: u64 = 5_000;
 
 /// See [`FOLLOW_UP_LASTING_MS`].
@@ -168,6 +168,13 @@ pub const MAP_RUNS_MAX: usize = 1024;
 
 /// The writes per second at one node from which on the only shard's primary goes there.
 pub const FOLLOWED_WRITES_MIN: u32 = 20;
+
+/// For how long writes must enter at a node without a replica before the only shard is copied there.
+pub const WRITES_COPY_LASTING_MS: u64 = 300_000;
+
+/// A shard that is added for load also gets this part of all slots from the cold ones. An ordered range can
+/// split only into a free slot of its own shard.
+pub const COLD_SLOTS_DIVISOR: u16 = 64;
 
 /// So long after a move, the sizes and requests of ordered ranges show it.
 pub const RANGE_PAUSE_MS: u64 = 3_000;

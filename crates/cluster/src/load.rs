@@ -90,7 +90,7 @@ impl NodeLoad {
         self.percent_of(self.used)
     }
 
-    /// The hot keys of this node's primaries. A node that is not busy has none.
+    /// The hot keys of this node's replicas. A node that is not busy has none.
     pub fn hot_keys(&self) -> impl Iterator<Item = HotKey<'_>> {
         let slots = self.shards.iter().flat_map(move |(&group, shard)| {
             shard.hot_slots.iter().filter_map(move |(&slot, hot)| {

@@ -375,6 +375,7 @@ impl<'a> Board<'a> {
                     .filter(|to| !self.reported.silent.contains(to))?;
                 let rank = (
                     now,
+                    self.state.balancing().pinned(group) != Some(*id),
                     *self.load.get(&replica.node)?,
                     shard.preferred != Some(*id),
                 );

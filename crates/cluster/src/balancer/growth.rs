@@ -8,6 +8,8 @@
 //! With `--shards auto` a cluster also gets as many shards as keep their size near [`SHARD_BYTES_TARGET`].
 //! A node that joins is no reason for a shard.
 
+use std::collections::BTreeMap;
+
 use kvorum_base::GroupId;
 
 use crate::balancing::{Action, BalanceMode, Cause};
@@ -26,7 +28,9 @@ pub(super) fn step(state: &State, reported: &ReportedState) -> Option<(Action, C
     let owners = state.slots().cells().iter().map(|owned| &owned.owner);
     let is_in_place = owners.eq(state.newest().slots.cells());
     is_in_place
-        .then(|| more_shards(state, reported, &room))
+        .then(|| {
+            fill_small_shard(state, reported, &room).or_else(|| more_shards(state, reported, &room))
+        })
         .flatten()
         .or_else(|| heavy_slot_move(state, reported, &room))
 }
@@ -40,14 +44,8 @@ fn more_shards(
     let nodes = state.nodes().values().filter(|node| node.is_in()).count();
     (nodes >= wanted.into()).then_some(())?;
     let bytes: u64 = state.newest().shards.keys().map(|it| room.size(*it)).sum();
-    let grows = match state.balancing().mode {
-        BalanceMode::NotBegun => reported.grows,
-        _ => state.balancing().adds_shards,
-    };
-    let least = match grows {
-        true => shards_for_size(state, room, bytes),
-        false => members,
-    };
+    let by_size = bytes.div_ceil(SHARD_BYTES_TARGET) as usize;
+    let least = members.max(if grows(state, reported) { by_size } else { 0 });
     let is_even = |shards: &usize| {
         let replicas = shards * usize::from(wanted);
         100 * replicas.div_ceil(nodes) * nodes <= (100 + RELIEF_PERCENT_MIN as usize) * replicas
@@ -75,17 +73,54 @@ fn more_shards(
     Some((with_even_shares(state, shards.collect())?, cause))
 }
 
-/// How many shards a cluster of so many bytes should have. Shards that were added for a few hot slots are
-/// small, so the mean is not enough.
-fn shards_for_size(state: &State, room: &Room<'_>, bytes: u64) -> usize {
-    let members = &state.newest().shards;
-    let share = u32::from(state.slots().slot_count()) / members.len() as u32;
-    let is_too_large = |group: &GroupId| {
-        room.size(*group) > 2 * SHARD_BYTES_TARGET
-            && state.slots_of(*group).without(&staying(state)).len() > share / 2 * 3
+/// Shards that were added for a few hot slots hold next to nothing. They get their share of the other slots
+/// once a node is nearly full or a shard too large, since counting shards assumes that they are alike.
+fn fill_small_shard(
+    state: &State,
+    reported: &ReportedState,
+    room: &Room<'_>,
+) -> Option<(Action, Cause)> {
+    let (members, full) = (&state.newest().shards, room.nearly_full().first().copied());
+    let is_too_large = |it: GroupId| grows(state, reported) && room.size(it) > SHARD_BYTES_TARGET;
+    let is_needed = full.is_some() || members.keys().any(|group| is_too_large(*group));
+    (is_needed && state.balancing().mode != BalanceMode::NotBegun).then_some(())?;
+    let mut counts: BTreeMap<GroupId, usize> = members.keys().map(|group| (*group, 0)).collect();
+    for (first, last, owner) in state.owners() {
+        *counts.get_mut(&owner?)? += usize::from(last - first) + 1;
+    }
+    let share = usize::from(state.slots().slot_count()) / members.len();
+    let is_on_full = |group: GroupId| full.is_some_and(|(_, node)| room.hosts(node, group));
+    let (&to, has) =
+        (counts.iter()).find(|(group, count)| **count < share / 2 && !is_on_full(**group))?;
+    let sources = (counts.iter())
+        .filter(|(group, count)| **count > share && (is_on_full(**group) || is_too_large(**group)));
+    let (&from, most) = sources.max_by_key(|(_, count)| **count)?;
+    let free = state
+        .slots_of(from)
+        .without(&staying(state).with(&state.balancing().slots));
+    let count = (share - has).min(most - share);
+    let slots = SlotRuns::of_slots(
+        free.slots()
+            .skip((free.len() as usize).saturating_sub(count)),
+    );
+    let cause = match full.filter(|_| is_on_full(from)) {
+        Some((percent, node)) => Cause::Memory {
+            node,
+            percent: percent.min(100) as u8,
+        },
+        None => Cause::Size {
+            bytes: room.size(from),
+        },
     };
-    let by_mean = bytes.div_ceil(SHARD_BYTES_TARGET) as usize;
-    by_mean.max(members.len() + usize::from(members.keys().any(is_too_large)))
+    (!slots.is_empty() && room.has_plenty_for(from, to, 0))
+        .then_some((Action::MoveSlots { slots, from, to }, cause))
+}
+
+fn grows(state: &State, reported: &ReportedState) -> bool {
+    match state.balancing().mode {
+        BalanceMode::NotBegun => reported.grows,
+        _ => state.balancing().adds_shards,
+    }
 }
 
 /// Gives new shards the slots that a rebalancing would give them, but for those that stay. `None` if that

@@ -14,7 +14,8 @@
 //! that keeps a node busy but wanders from slot to slot.
 //!
 //! The balancer comes to rest, because a step for load leaves every node that it burdens clearly below the
-//! node that it relieves. Predictions can be wrong, so a node that was relieved often waits longer each time.
+//! node that it relieves. Where predictions are wrong or the load keeps shifting, the steps for a node at
+//! least become rare: each waits longer than the last.
 //!
 //! Nothing here is replicated: a new primary of the shard manager watches the load anew. What the steps have
 //! placed is in the state (`balancing.rs`).
@@ -34,7 +35,8 @@ use crate::balancing::{Action, BalanceMode, Cause, Step};
 use crate::command::{Command, ShardRef};
 use crate::limits::{
     BUSY_NODES_TRIED_MAX, BUSY_PERCENT, FOLLOW_UP_LASTING_MS, FOLLOW_UP_MS, GAIN_PERCENT_MIN,
-    LASTING_MS, LOOK_MS, RANGE_PAUSE_MS, SETTLE_MS, STEPS_PER_NODE_FREE, STEPS_REMEMBERED_MS,
+    LASTING_MS, LOOK_MS, RANGE_PAUSE_MS, SETTLE_MS, SPLIT_BUSY_PERCENT, STEPS_PER_NODE_FREE,
+    STEPS_REMEMBERED_MS, WRITES_COPY_LASTING_MS,
 };
 use crate::orders::{Addressee, Order};
 use crate::reported::ReportedState;
@@ -111,7 +113,15 @@ impl Balancer {
         {
             step = self.step_for_load(model, watched, now_ms);
         }
-        if step.is_none() && mode != BalanceMode::Off && now_ms >= self.moved_ms + RANGE_PAUSE_MS {
+        // Each move of a range voids the figures, and would keep a busy node waiting.
+        let is_due = matches!(self.verdict, Verdict::Settling | Verdict::Watching(_))
+            && model.as_ref().is_some_and(|it| !it.busy_nodes().is_empty());
+        let pause_ms = if is_due {
+            2 * LASTING_MS
+        } else {
+            RANGE_PAUSE_MS
+        };
+        if step.is_none() && mode != BalanceMode::Off && now_ms >= self.moved_ms + pause_ms {
             step = ranges::step(state, reported, model.as_ref(), &ranges());
         }
         let (action, cause) = step?;
@@ -137,44 +147,59 @@ impl Balancer {
             Cause::Load { .. } => Verdict::Watching(node),
             _ => model.verdict_at_rest(),
         };
-        if now_ms < watched.since_ms + self.lasting_ms(node, now_ms) {
+        if now_ms < watched.since_ms + self.lasting_ms(&watched, now_ms) {
             self.watched = Some(watched);
             return None;
         }
         // The watched step was chosen while the figures still rose.
         let step = match watched.cause {
             Cause::Load { .. } => relief::step(model, node)?,
-            _ => (watched.action, watched.cause),
+            _ => (watched.action.clone(), watched.cause),
         };
+        if is_split(&step.0) && !is_split(&watched.action) {
+            self.watched = Some(Watched::new(node, step, now_ms));
+            return None;
+        }
         self.taken.push((now_ms, node));
         self.verdict = Verdict::Settling;
         Some(step)
     }
 
     /// For how long a step must have been useful.
-    fn lasting_ms(&self, node: NodeId, now_ms: u64) -> u64 {
-        let steps = self.taken.iter().filter(|(_, other)| *other == node);
+    fn lasting_ms(&self, watched: &Watched, now_ms: u64) -> u64 {
+        let steps = self.taken.iter().filter(|(_, node)| *node == watched.node);
         let follows_up = (self.taken.last()).is_some_and(|(ms, _)| now_ms < ms + FOLLOW_UP_MS);
-        match steps.count().checked_sub(STEPS_PER_NODE_FREE) {
-            Some(beyond) => LASTING_MS << (beyond + 1),
-            None if follows_up => FOLLOW_UP_LASTING_MS,
-            None => LASTING_MS,
+        match (
+            steps.count().checked_sub(STEPS_PER_NODE_FREE),
+            &watched.action,
+            watched.cause,
+        ) {
+            (_, Action::MoveReplica { .. }, Cause::Writes { .. }) => WRITES_COPY_LASTING_MS,
+            (Some(beyond), ..) => LASTING_MS << (beyond + 1),
+            (None, action, Cause::Load { .. }) if follows_up && !is_split(action) => {
+                FOLLOW_UP_LASTING_MS
+            }
+            _ => LASTING_MS,
         }
     }
 }
 
 impl Watched {
-    /// A step for the busiest node that can be helped, or else one towards the writes.
-    fn find(model: &Model<'_>, since_ms: u64) -> Option<Self> {
-        let busy = model.busy_nodes().into_iter().take(BUSY_NODES_TRIED_MAX);
-        let mut steps = busy.filter_map(|node| Some((node, relief::step(model, node)?)));
-        let (node, (action, cause)) = steps.next().or_else(|| writes::step(model))?;
-        Some(Self {
+    fn new(node: NodeId, (action, cause): (Action, Cause), since_ms: u64) -> Self {
+        Self {
             node,
             action,
             cause,
             since_ms,
-        })
+        }
+    }
+
+    /// A step for the busiest node that can be helped, or else one towards the writes.
+    fn find(model: &Model<'_>, since_ms: u64) -> Option<Self> {
+        let busy = model.busy_nodes().into_iter().take(BUSY_NODES_TRIED_MAX);
+        let mut steps = busy.filter_map(|node| Some((node, relief::step(model, node)?)));
+        let (node, step) = steps.next().or_else(|| writes::step(model))?;
+        Some(Self::new(node, step, since_ms))
     }
 
     /// The limits are lower than for a new step, so that noise does not end the watch.
@@ -183,9 +208,16 @@ impl Watched {
             return writes::step(model).is_some_and(|(_, (action, _))| action == self.action);
         };
         let gain = (model.effect(&self.action)).map_or(0.0, |effect| model.gain(node, &effect));
-        model.percent(node) >= f64::from(BUSY_PERCENT) - GAIN_PERCENT_MIN
-            && gain >= GAIN_PERCENT_MIN / 2.0
+        let busy = match is_split(&self.action) {
+            true => SPLIT_BUSY_PERCENT,
+            false => BUSY_PERCENT.into(),
+        };
+        model.percent(node) >= busy - GAIN_PERCENT_MIN && gain >= GAIN_PERCENT_MIN / 2.0
     }
+}
+
+fn is_split(action: &Action) -> bool {
+    matches!(action, Action::AddShards { .. })
 }
 
 /// Whether nothing is ordered, and all nodes work: a node that replaces another adds no room. A dead

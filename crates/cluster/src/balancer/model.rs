@@ -283,9 +283,15 @@ impl<'a> Model<'a> {
             nodes.get(&node).map(|node| node.addresses.crowding(others))
         };
         self.nodes.contains_key(&to)
+            && self.may_host(to)
             && !self.state.hosts(to, group)
             && crowding(to) <= crowding(from)
             && self.has_room(to, self.room.size(group))
+    }
+
+    /// An unfit node leads nothing, so it would seem the best place for every new replica.
+    pub(super) fn may_host(&self, node: NodeId) -> bool {
+        !self.reported.unfit.contains(&node) && self.has_room(node, 1)
     }
 
     /// A step for load fills no node so far that memory would undo it.

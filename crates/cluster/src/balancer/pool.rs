@@ -16,6 +16,7 @@ pub(super) struct Pool {
     /// The hottest first.
     hot: Vec<Piece>,
     warm: Vec<(Slot, f64)>,
+    cold: Vec<Slot>,
 }
 
 impl Pool {
@@ -48,8 +49,15 @@ impl Pool {
         hot.extend(singles.map(|(slot, work)| (vec![slot], work)));
         hot.sort_by(|one, other| other.1.total_cmp(&one.1));
         let mean = warm.iter().map(|(_, work)| work).sum::<f64>() / warm.len().max(1) as f64;
-        warm.retain(|(_, work)| *work > mean / 4.0);
-        Self { hot, warm }
+        let cold = warm.extract_if(.., |(_, work)| *work <= mean / 4.0);
+        let cold = cold.map(|(slot, _)| slot).collect();
+        Self { hot, warm, cold }
+    }
+
+    /// Takes up to so many cold slots out, and at most half of them.
+    pub(super) fn take_cold(&mut self, count: usize) -> Vec<Slot> {
+        let len = self.cold.len();
+        self.cold.split_off(len - count.min(len / 2))
     }
 
     /// Takes slots out that have about so much work together, or less. Returns them and their work.

@@ -12,7 +12,7 @@ use super::model::{Effect, Measured, Model};
 use super::pool::Pool;
 use super::{split, writes};
 use crate::balancing::{Action, Cause};
-use crate::limits::{GAIN_PERCENT_MIN, SHARDS_TRIED_MAX, SPLIT_GAIN_PERCENT_MIN};
+use crate::limits::{BUSY_PERCENT, GAIN_PERCENT_MIN, SHARDS_TRIED_MAX, SPLIT_GAIN_PERCENT_MIN};
 use crate::load::ShardLoad;
 use crate::runs::SlotRuns;
 
@@ -23,6 +23,9 @@ struct Rated {
 }
 
 pub(super) fn step(model: &Model<'_>, node: NodeId) -> Option<(Action, Cause)> {
+    let has_less = |other: &NodeId| has_clearly_less(model, *other, node);
+    (model.nodes[&node].busy_percent() >= BUSY_PERCENT && model.nodes.keys().any(has_less))
+        .then_some(())?;
     let shards = heaviest_shards(model, node);
     let best_of = |actions: Vec<Action>, gain_min: f64| {
         let rated = actions.into_iter().filter_map(|action| {
@@ -56,6 +59,10 @@ pub(super) fn step(model: &Model<'_>, node: NodeId) -> Option<(Action, Cause)> {
         expected_percent: (percent + model.percent_of(node, chosen.effect.on(node))) as u8,
     };
     Some((chosen.action, cause))
+}
+
+fn has_clearly_less(model: &Model<'_>, other: NodeId, node: NodeId) -> bool {
+    model.percent(other) + GAIN_PERCENT_MIN <= model.percent(node)
 }
 
 /// The shards that cost a node the most, if their work could gain enough.
@@ -119,6 +126,7 @@ fn replica_moves(model: &Model<'_>, from: NodeId, group: GroupId) -> Vec<Action>
 fn slot_moves(model: &Model<'_>, node: NodeId, from: GroupId) -> Vec<Action> {
     let source = &model.shards[&from];
     let mut targets: Vec<(f64, f64, GroupId)> = (model.shards.iter())
+        .filter(|(_, target)| has_clearly_less(model, target.site.primary, node))
         .filter_map(|(to, target)| {
             let all = Effect::of_move(source.cost, &source.site, &target.site);
             let share = share_to_even_out(model, node, &all)?;

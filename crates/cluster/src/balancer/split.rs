@@ -14,7 +14,9 @@ use super::model::{Measured, Model};
 use super::pool::Pool;
 use crate::balancing::Action;
 use crate::command::NewShard;
-use crate::limits::{NEW_SHARDS_MAX, SPLIT_BUSY_PERCENT, SPLIT_GAIN_PERCENT_MIN};
+use crate::limits::{
+    COLD_SLOTS_DIVISOR, NEW_SHARDS_MAX, SPLIT_BUSY_PERCENT, SPLIT_GAIN_PERCENT_MIN,
+};
 use crate::runs::SlotRuns;
 use crate::zones::far_apart;
 
@@ -31,7 +33,7 @@ pub(super) fn new_shards(model: &Model<'_>, busy: NodeId) -> Option<Action> {
     leaders.retain(|node| {
         !leading.contains(node)
             && model.may_lead(*node)
-            && !model.reported.full.contains(node)
+            && model.may_host(*node)
             && model.percent(*node) + SPLIT_GAIN_PERCENT_MIN <= model.percent(busy)
     });
     leaders.sort_by_key(|node| model.nodes[node].busy_percent());
@@ -91,6 +93,8 @@ fn deal(model: &Model<'_>, busy: NodeId, leaders: &[NodeId]) -> BTreeMap<NodeId,
             }
         }
         if !slots.is_empty() {
+            let count = usize::from(model.state.slots().slot_count() / COLD_SLOTS_DIVISOR);
+            slots.extend(sources[0].0.take_cold(count));
             dealt.insert(*leader, SlotRuns::of_slots(slots));
         }
     }
@@ -108,7 +112,7 @@ fn place(
     for node in present.copied().chain(leaders.clone()) {
         *counts.entry(node).or_default() += 1;
     }
-    counts.retain(|node, _| !model.reported.full.contains(node));
+    counts.retain(|node, _| model.may_host(*node));
     let place = |leader: NodeId| {
         let mut ranked: Vec<NodeId> = counts.keys().copied().collect();
         ranked.sort_by_key(|it| (*it != leader, counts[it], model.nodes[it].busy_percent()));

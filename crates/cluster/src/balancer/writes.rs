@@ -9,11 +9,13 @@ use super::model::Model;
 use crate::balancing::{Action, Cause};
 use crate::limits::FOLLOWED_WRITES_MIN;
 
-/// The node that gets the most writes, if the primary follows them.
+/// The node that gets the most writes, if the primary follows them. It follows to no much smaller node.
 pub(super) fn entry_node(model: &Model<'_>) -> Option<NodeId> {
     (model.shards.len() == 1 && model.state.balancing().adds_shards).then_some(())?;
     let (node, load) = (model.nodes.iter()).max_by_key(|(_, load)| load.entering_writes)?;
-    (load.entering_writes >= FOLLOWED_WRITES_MIN).then_some(*node)
+    let primary = model.nodes[&model.shards.values().next()?.site.primary];
+    let is_large_enough = load.capacity / 2 >= primary.capacity / 3;
+    (load.entering_writes >= FOLLOWED_WRITES_MIN && is_large_enough).then_some(*node)
 }
 
 /// The node that should lead, and the step that makes it lead.

@@ -166,7 +166,7 @@ fn auto_can_be_turned_on_later_and_leaves_an_operators_slots() {
 }
 
 #[test]
-fn a_large_shard_is_split_beside_small_ones() {
+fn small_shards_take_slots_from_a_large_one() {
     let mut world = World::new(&plan(SLOTS, 3, 3, 3));
     let (slots, shard) = (SlotRuns::run(0, SLOTS - 1), ShardRef::Group(GroupId(1)));
     world.apply(Command::Assign {
@@ -185,8 +185,26 @@ fn a_large_shard_is_split_beside_small_ones() {
             .reported
             .group_bytes
             .values()
-            .all(|bytes| *bytes <= 8 << 30)
+            .all(|bytes| *bytes <= 4 << 30)
     );
+    assert_eq!(world.state.newest().shards.len(), 3);
+}
+
+#[test]
+fn a_small_shard_takes_slots_from_a_full_node() {
+    let mut world = World::new(&plan(SLOTS, 4, 4, 3));
+    let (slots, shard) = (SlotRuns::run(771, SLOTS - 1), ShardRef::Group(GroupId(3)));
+    world.apply(Command::Assign {
+        slots: slots.clone(),
+        shard,
+    });
+    world.apply(Command::BeginBalancing {
+        is_on: true,
+        adds_shards: false,
+        ranges: slots,
+    });
+    let limit = fill(&mut world);
+    assert!(settle(&mut world) < limit * 80 / 100);
     assert_eq!(world.state.newest().shards.len(), 4);
 }
 

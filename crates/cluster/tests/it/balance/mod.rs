@@ -1,5 +1,6 @@
 //! The balancer under a model of load: what it gains, that it comes to rest, and what it leaves alone.
 
+mod random;
 mod traffic;
 
 use kvorum_base::{GroupId, NodeId, Slot};
@@ -255,7 +256,7 @@ fn replicas_move_and_the_count_does_not_undo_it() {
 }
 
 #[test]
-fn no_step_crowds_a_zone_or_fills_a_node() {
+fn no_step_crowds_a_zone_or_goes_to_a_full_or_sick_node() {
     let mut zoned = busy_follower();
     for node in 1..=6 {
         let zone = ["a", "b", "c"][node as usize % 3];
@@ -272,6 +273,12 @@ fn no_step_crowds_a_zone_or_fills_a_node() {
         !steps.is_empty() && steps.iter().all(stays_in_zone),
         "{steps:?}"
     );
+
+    let mut sick = busy_follower();
+    sick.world.reported.unfit = [5, 6].map(NodeId).into();
+    let to_sick =
+        |step: &Step| matches!(step.action, Action::MoveReplica { to, .. } if to.get() > 4);
+    assert!(!sick.run(60).iter().any(to_sick));
 
     let mut full = busy_follower();
     full.world.reported.group_bytes = (1..=6).map(|group| (GroupId(group), 100)).collect();
@@ -397,6 +404,15 @@ fn a_single_shard_is_split_only_with_auto_and_if_few_requests_span_slots() {
 }
 
 #[test]
+fn a_shard_for_hot_slots_gets_cold_ones_too() {
+    let mut traffic = Traffic::new(3, 1, tags(12, 10, 50, READ));
+    set(&mut traffic, None, Some(true));
+    assert_eq!(traffic.run(60).len(), 1);
+    let counts = [2, 3].map(|group| traffic.world.state.slots_of(GroupId(group)).len());
+    assert_eq!(counts, [4 + 32; 2]);
+}
+
+#[test]
 fn the_only_primary_goes_to_the_writes() {
     let mut traffic = Traffic::new(4, 1, Vec::new());
     traffic.entering_writes = [(NodeId(1), 30), (NodeId(3), 90)].into();
@@ -412,7 +428,8 @@ fn the_only_primary_goes_to_the_writes() {
     assert_eq!(traffic.run(40), []);
     // Node 4 has no replica yet.
     traffic.entering_writes = [(NodeId(4), 100)].into();
-    assert_eq!((traffic.come_to_rest().len(), primary(&traffic, 1)), (1, 4));
+    assert_eq!(traffic.run(200), []);
+    assert_eq!((traffic.run(120).len(), primary(&traffic, 1)), (1, 4));
 }
 
 #[test]

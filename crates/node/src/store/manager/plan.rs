@@ -94,7 +94,7 @@ impl Planner {
             return Some(vec![Command::BeginBalancing {
                 is_on: env.config.balances,
                 adds_shards: env.config.adds_shards,
-                ranges: SlotRuns::of_slots(env.ranges.notes().map(|note| note.slot)),
+                ranges: slots_of_ranges(cluster, env),
             }]);
         }
         if !are_complete {
@@ -190,6 +190,14 @@ impl Planner {
         }
         now >= self.not_before_tick
     }
+}
+
+/// The slots that have an ordered range, or may have had one: a range was always placed alone.
+fn slots_of_ranges(cluster: &State, env: &Env) -> SlotRuns {
+    let placed = cluster.together().placed.runs().iter();
+    let single = placed.filter(|(first, last)| first == last && env.ranges.ordered() != 0);
+    SlotRuns::of_slots(env.ranges.notes().map(|note| note.slot))
+        .with(&SlotRuns::of_runs(single.copied()))
 }
 
 /// The ordered ranges, or none while the end of one walks.
