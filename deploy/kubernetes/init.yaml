@@ -1,9 +1,10 @@
-# Makes one cluster of the first three nodes, once. It fails and is repeated until all three run.
-
+# deploy/helm/render writes this file from the chart.
+# Makes one cluster of the nodes, once. It fails and is repeated until all of them run.
 apiVersion: batch/v1
 kind: Job
 metadata:
   name: kvorum-init
+  labels: { app: kvorum-init }
 spec:
   backoffLimit: 30
   template:

@@ -1,5 +1,15 @@
+# deploy/helm/render writes this file from the chart.
+# A shard of three replicas survives the loss of one.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: kvorum-nodes
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: { app: kvorum-node }
+---
 # The nodes of a cluster. docs/operate/kubernetes.md has the commands.
-
 apiVersion: v1
 kind: Service
 metadata:
@@ -47,7 +57,7 @@ spec:
       enableServiceLinks: false
       automountServiceAccountToken: false
       securityContext: { runAsNonRoot: true, runAsUser: 1000, fsGroup: 1000, seccompProfile: { type: RuntimeDefault } }
-      # The preStop hook waits for up to five minutes. Handing over and flushing take up to 20 seconds.
+      # The preStop hook's wait, and a minute. Handing over and flushing take up to 20 seconds.
       terminationGracePeriodSeconds: 360
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
@@ -63,24 +73,32 @@ spec:
             - node
             - --dir=/data/node
             - --listen=0.0.0.0:7001
-            # The name stays when the pod gets another address.
+            # The name stays when the pod gets another address, so nodes that move together find each other.
             - --advertise=$(POD).kvorum-nodes.$(NAMESPACE).svc
             # A pod with an empty volume joins the cluster, or waits for init.yaml while there is none.
             - --join=kvorum-nodes:7201
-            - --secret-file=/etc/kvorum/secret
             # Clients in Sentinel mode ask kvorum-0.kvorum-nodes:7251 and the others for mymaster.
             - --sentinel
+            - --secret-file=/etc/kvorum/secret
           env:
             - name: POD
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - name: NAMESPACE
               valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
+            # This is --host. 0.4.0 refuses the flag and ignores the variable, so the image can go back to it.
+            - name: KVORUM_HOST
+              valueFrom: { fieldRef: { fieldPath: spec.nodeName } }
             - name: KVORUM_PASSWORD
               valueFrom: { secretKeyRef: { name: kvorum, key: password } }
+          ports:
+            - { name: http, containerPort: 7201 }
           # A node takes data up to half of its limit.
           resources:
-            requests: { cpu: 500m, memory: 2Gi }
-            limits: { memory: 2Gi }
+            limits:
+              memory: 2Gi
+            requests:
+              cpu: 500m
+              memory: 2Gi
           # A node that is behind is ready, so the disruption budget allows the eviction of the next one.
           lifecycle:
             preStop:
@@ -112,13 +130,3 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests: { storage: 10Gi }
----
-# A shard of three replicas survives the loss of one.
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: kvorum-nodes
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: { app: kvorum-node }

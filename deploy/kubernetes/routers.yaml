@@ -1,5 +1,14 @@
+# deploy/helm/render writes this file from the chart.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: kvorum-routers
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: { app: kvorum-router }
+---
 # Optional routers, whose clients stay connected while nodes restart: redis://:PASSWORD@kvorum:7379
-
 apiVersion: v1
 kind: Service
 metadata:
@@ -37,8 +46,12 @@ spec:
           env:
             - name: KVORUM_PASSWORD
               valueFrom: { secretKeyRef: { name: kvorum, key: password } }
+          ports:
+            - { name: http, containerPort: 7380 }
           resources:
-            requests: { cpu: 100m, memory: 128Mi }
+            requests:
+              cpu: 100m
+              memory: 128Mi
           livenessProbe:
             httpGet: { path: /healthz, port: 7380 }
             timeoutSeconds: 5
@@ -56,12 +69,3 @@ spec:
           emptyDir: {}
         - name: secret
           secret: { secretName: kvorum }
----
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: kvorum-routers
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: { app: kvorum-router }

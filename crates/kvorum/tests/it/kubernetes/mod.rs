@@ -1,15 +1,17 @@
-//! The manifests of `deploy/kubernetes`, run in network namespaces: nothing waits for ever, in whichever
-//! order pods start and wherever they come back.
+//! The pods of the Helm chart, run in network namespaces: nothing waits for ever, in whichever order pods
+//! start and wherever they come back.
 
 pub(crate) mod network;
 pub(crate) mod pods;
 mod rollout;
 
+use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
 use kvorum_server::control::client::get;
 use kvorum_server::control::status::ProcessStatus;
+use kvorum_tls::authority::Authority;
 
 use crate::clients::libraries::run;
 use crate::support::nodes::{Node, cluster};
@@ -43,10 +45,10 @@ fn wait_for_status(node: &Pod, members: usize, has_data: bool) {
 }
 
 #[test]
-#[ignore = "needs Redis and network namespaces"]
+#[ignore = "needs Redis, Helm and network namespaces"]
 fn pods_start_in_any_order_and_come_back_at_other_addresses() {
     in_namespaces(|dir, network| {
-        let mut pods = Pods::new(dir, network);
+        let mut pods = Pods::new(dir, network, "");
         let router = pods.start_router();
         pods.run_init().expect_err("no node runs");
         pods.run_until("livenessProbe");
@@ -75,8 +77,7 @@ fn pods_start_in_any_order_and_come_back_at_other_addresses() {
         pods.replicas += 1;
         pods.run_until("readinessProbe");
         wait_for_status(&pods.nodes[&3], 4, true);
-        let mut ctl = pods.nodes[&0].sandbox.command(env!("CARGO_BIN_EXE_kvorum"));
-        run(ctl.args(["ctl", "nodes", "drain", "4"])).expect("drained");
+        run(&mut pods.nodes[&0].exec(["ctl", "nodes", "drain", "4"])).expect("drained");
         wait_for_status(&pods.nodes[&3], 4, false);
         pods.run_until("readinessProbe");
 
@@ -91,6 +92,55 @@ fn pods_start_in_any_order_and_come_back_at_other_addresses() {
 }
 
 #[test]
+#[ignore = "needs Redis, Helm and network namespaces"]
+fn pods_with_tls_know_their_places_and_write_backups_and_a_journal() {
+    in_namespaces(|dir, network| {
+        let authority = Authority::new("test").expect("an authority");
+        let names = ["*.kvorum-nodes.shop.svc", "127.0.0.1"];
+        let issued = authority.issue("kvorum", &names).expect("a certificate");
+        fs::create_dir(dir.join("tls")).expect("a folder");
+        for (name, text) in [
+            ("tls/ca.crt", authority.cert()),
+            ("tls/tls.crt", issued.cert),
+            ("tls/tls.key", issued.key),
+        ] {
+            fs::write(dir.join(name), text).expect("written");
+        }
+        let values = "tls.secret=certificate,nodes.zones=true,init.shards=1,journal.every=1s,\
+            backup.claim=shared,backup.keepHourly=24,backup.keepDaily=7,backup.keepWeekly=4";
+        let mut pods = Pods::new(dir, network, values);
+        let router = pods.start_router();
+        pods.run_until("livenessProbe");
+        pods.run_init().expect("a cluster");
+        pods.run_until("readinessProbe");
+        let path = |name| dir.join(name).display().to_string();
+        let (ca, backups) = (path("tls/ca.crt"), path("backups/kvorum"));
+        let wait_for_ctl = |pod: &Pod, words: &[&str], part: &str| {
+            wait_for(part, || {
+                std::thread::sleep(Duration::from_millis(200));
+                let said = run(pod.exec(["ctl"]).args(words));
+                said.ok().filter(|said| said.contains(part))
+            })
+        };
+
+        let node = &pods.nodes[&0];
+        wait_for_ctl(node, &["backup", "list", "--from", &backups], "full");
+        let set = ["--tls", "--cacert", &ca, "SET", "greeting", "hello"];
+        wait_for_reply(&router, "7379", &set, "OK");
+        let changes = ["changes", "--from", &backups];
+        wait_for_ctl(node, &changes, r#"["SET","greeting","hello"]"#);
+        run(&mut node.hook()).expect("it can stop");
+
+        pods.replicas += 1;
+        pods.run_until("readinessProbe");
+        for place in ["machine-of-kvorum-3", "zone-of-kvorum-3"] {
+            wait_for_ctl(&pods.nodes[&0], &["nodes", "list", "--json"], place);
+        }
+        run(&mut pods.nodes[&0].exec(["ctl", "nodes", "drain", "4"])).expect("drained");
+    });
+}
+
+#[test]
 fn an_empty_node_is_a_spare_unless_it_stands_in_for_a_lost_one() {
     let dir = TempDir::new();
     let nodes = cluster(&dir, 3);
@@ -101,7 +151,7 @@ fn an_empty_node_is_a_spare_unless_it_stands_in_for_a_lost_one() {
     });
     assert!(!passes(&node, "/readyz"));
     node.kill();
-    std::fs::remove_dir_all(&node.dir).expect("removed");
+    fs::remove_dir_all(&node.dir).expect("removed");
     node.restart();
     wait_for("the cluster's layout", || {
         layout(&node).filter(|known| known.nodes.len() == 5)

@@ -1,7 +1,8 @@
-//! The part of Kubernetes that decides who waits for whom: it starts the containers of `deploy/kubernetes`,
-//! probes them, and publishes their names, as the manifests say.
+//! The part of Kubernetes that decides who waits for whom: it starts the containers of the Helm chart, probes
+//! them, and publishes their names, as the manifests say.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -15,6 +16,7 @@ use super::network::{Network, Sandbox};
 use crate::clients::libraries::run;
 use crate::support::process::{PATIENCE, Running, wait_for};
 
+const DEPLOY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy");
 const NAMESPACE: &str = "shop";
 pub(super) const PASSWORD: &str = "of-the-test";
 
@@ -23,6 +25,7 @@ pub(super) struct Pod {
     running: Running,
     pub(super) sandbox: Sandbox,
     container: Yaml,
+    variables: Vec<(OsString, OsString)>,
 }
 
 impl Pod {
@@ -42,8 +45,13 @@ impl Pod {
             .as_vec()
             .expect("a hook");
         assert_eq!(text(&words[0]), "kvorum");
+        self.exec(words[1..].iter().map(text))
+    }
+
+    /// `kvorum` with the container's variables, as `kubectl exec` runs it.
+    pub(super) fn exec<'a>(&self, words: impl IntoIterator<Item = &'a str>) -> Command {
         let mut command = self.sandbox.command(env!("CARGO_BIN_EXE_kvorum"));
-        command.args(words[1..].iter().map(text));
+        command.args(words).envs(self.variables.clone());
         command
     }
 
@@ -67,6 +75,7 @@ pub(crate) fn probe(http: &str, path: &str) -> bool {
 pub(super) struct Pods {
     dir: PathBuf,
     network: Network,
+    manifests: Manifests,
     set: Yaml,
     service: Yaml,
     /// How many nodes the StatefulSet should have.
@@ -76,11 +85,11 @@ pub(super) struct Pods {
 }
 
 impl Pods {
-    pub(super) fn new(dir: &Path, network: Network) -> Self {
-        let (set, service) = (
-            manifest("nodes", "StatefulSet"),
-            manifest("nodes", "Service"),
-        );
+    /// `values` are as for Helm's `--set`. The volumes `tls` and `backups` are those folders of `dir`.
+    pub(super) fn new(dir: &Path, network: Network, values: &str) -> Self {
+        let manifests = Manifests::of_chart(values);
+        let set = manifests.get("StatefulSet", "kvorum");
+        let service = manifests.get("Service", "kvorum-nodes");
         assert_eq!(set["spec"]["serviceName"], service["metadata"]["name"]);
         assert_eq!(
             set["spec"]["template"]["metadata"]["labels"],
@@ -91,6 +100,7 @@ impl Pods {
         Self {
             dir: dir.to_owned(),
             network,
+            manifests,
             set,
             service,
             replicas,
@@ -131,11 +141,13 @@ impl Pods {
     /// One attempt of the Job that makes the cluster.
     pub(super) fn run_init(&mut self) -> Result<String, String> {
         let sandbox = self.network.sandbox();
-        run(&mut self.command("init", &container_of(&manifest("init", "Job")), &sandbox))
+        let container = container_of(&self.manifests.get("Job", "kvorum-init"));
+        run(&mut self.command("init", &container, &sandbox))
     }
 
     pub(super) fn start_router(&mut self) -> Pod {
-        self.start("router", container_of(&manifest("routers", "Deployment")))
+        let container = container_of(&self.manifests.get("Deployment", "kvorum-router"));
+        self.start("router", container)
     }
 
     fn start_a_missing_node(&mut self) {
@@ -186,10 +198,13 @@ impl Pods {
         let running = Running {
             child: command.spawn().expect("started"),
         };
+        let variables = command.get_envs();
+        let variables = variables.filter_map(|(name, value)| Some((name.into(), value?.into())));
         Pod {
             running,
             sandbox,
             container,
+            variables: variables.collect(),
         }
     }
 
@@ -199,53 +214,69 @@ impl Pods {
         // A restart reads whole segments.
         command.env("KVORUM_TEST_SEGMENT_BYTES", "1048576");
         let mut replacements = Vec::new();
+        for mount in container["volumeMounts"].clone() {
+            let volume = match text(&mount["name"]) {
+                shared @ ("tls" | "backups") => self.dir.join(shared),
+                own => self.dir.join(name).join(own),
+            };
+            fs::create_dir_all(&volume).expect("a volume");
+            if volume.ends_with("secret") {
+                fs::write(volume.join("secret"), "5a".repeat(32)).expect("written");
+            }
+            replacements.push((
+                format!("={}/", text(&mount["mountPath"])),
+                format!("={}/", volume.display()),
+            ));
+        }
+        let (machine, zone) = (format!("machine-of-{name}"), format!("zone-of-{name}"));
         for variable in container["env"].clone() {
             let from = &variable["valueFrom"];
             let field = from["fieldRef"]["fieldPath"].as_str();
             let value = match field.or(from["secretKeyRef"]["key"].as_str()) {
                 Some("metadata.name") => name,
                 Some("metadata.namespace") => NAMESPACE,
+                Some("metadata.labels['topology.kubernetes.io/zone']") => &zone,
+                Some("spec.nodeName") => &machine,
                 Some("password") => PASSWORD,
                 _ => text(&variable["value"]),
             };
-            command.env(text(&variable["name"]), value);
-            replacements.push((format!("$({})", text(&variable["name"])), value.to_owned()));
-        }
-        for mount in container["volumeMounts"].clone() {
-            let volume = self.dir.join(name).join(text(&mount["name"]));
-            fs::create_dir_all(&volume).expect("a volume");
-            if volume.ends_with("secret") {
-                fs::write(volume.join("secret"), "5a".repeat(32)).expect("written");
-            }
-            replacements.push((
-                format!("={}", text(&mount["mountPath"])),
-                format!("={}", volume.display()),
-            ));
+            let name = text(&variable["name"]);
+            command.env(name, &replace(&format!("={value}"), &replacements)[1..]);
+            replacements.push((format!("$({name})"), value.to_owned()));
         }
         for argument in container["args"].clone() {
-            let replace = |word: String, (from, to): &(String, String)| word.replace(from, to);
-            // The last volume first: the test's own directory is below /tmp.
-            command.arg(
-                replacements
-                    .iter()
-                    .rev()
-                    .fold(text(&argument).to_owned(), replace),
-            );
+            command.arg(replace(text(&argument), &replacements));
         }
         command
     }
 }
 
-fn manifest(file: &str, kind: &str) -> Yaml {
-    let path = format!(
-        "{}/../../deploy/kubernetes/{file}.yaml",
-        env!("CARGO_MANIFEST_DIR")
-    );
-    let all =
-        YamlLoader::load_from_str(&fs::read_to_string(path).expect("a manifest")).expect("YAML");
-    all.into_iter()
-        .find(|one| text(&one["kind"]) == kind)
-        .expect(kind)
+/// Applies the last replacement first: the last volume is /tmp, and the test's own directory is below that.
+fn replace(word: &str, replacements: &[(String, String)]) -> String {
+    let replace = |word: String, (from, to): &(String, String)| word.replace(from, to);
+    replacements.iter().rev().fold(word.to_owned(), replace)
+}
+
+struct Manifests(Vec<Yaml>);
+
+impl Manifests {
+    fn parse(text: &str) -> Self {
+        Self(YamlLoader::load_from_str(text).expect("YAML"))
+    }
+
+    fn of_chart(values: &str) -> Self {
+        let mut helm = Command::new("helm");
+        helm.args(["template", "kvorum", &format!("{DEPLOY}/helm/kvorum")]);
+        helm.args(["--namespace", NAMESPACE, "--set", values]);
+        Self::parse(&run(&mut helm).expect("manifests"))
+    }
+
+    fn get(&self, kind: &str, name: &str) -> Yaml {
+        let is_wanted = |one: &&Yaml| {
+            (one["kind"].as_str(), one["metadata"]["name"].as_str()) == (Some(kind), Some(name))
+        };
+        self.0.iter().find(is_wanted).expect(name).clone()
+    }
 }
 
 fn container_of(workload: &Yaml) -> Yaml {
@@ -258,10 +289,12 @@ fn text(value: &Yaml) -> &str {
 
 #[test]
 fn ctl_can_write_temporary_files_in_the_pods() {
-    for workload in [
-        manifest("nodes", "StatefulSet"),
-        manifest("routers", "Deployment"),
+    for (file, kind, name) in [
+        ("nodes", "StatefulSet", "kvorum"),
+        ("routers", "Deployment", "kvorum-router"),
     ] {
+        let file = fs::read_to_string(format!("{DEPLOY}/kubernetes/{file}.yaml"));
+        let workload = Manifests::parse(&file.expect("manifests")).get(kind, name);
         let mut mounts = container_of(&workload)["volumeMounts"].clone().into_iter();
         let mount = mounts
             .find(|mount| text(&mount["mountPath"]) == "/tmp")

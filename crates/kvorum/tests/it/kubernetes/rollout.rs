@@ -40,10 +40,10 @@ fn start_until_refusal(command: &mut Command, log: &Path) -> Running {
 }
 
 #[test]
-#[ignore = "needs network namespaces"]
+#[ignore = "needs Helm and network namespaces"]
 fn a_rollout_begins_with_the_pod_that_is_down() {
     in_namespaces(|dir, network| {
-        let mut pods = Pods::new(dir, network);
+        let mut pods = Pods::new(dir, network, "");
         pods.run_until("livenessProbe");
         pods.run_init().expect("a cluster");
         pods.run_until("readinessProbe");
