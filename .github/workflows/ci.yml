@@ -31,3 +31,14 @@ jobs:
       - run: git config --global --add safe.directory "$PWD"
       # The repository lacks the books of one test, and with CI set no test may be left out.
       - run: env -u CI bash .ci/run
+
+  # The tests' recorded replies, bytes and hashes come from x86-64.
+  arm:
+    runs-on: ubuntu-24.04-arm
+    timeout-minutes: 120
+    container:
+      image: rust:1.95-bookworm
+      options: --init
+    steps:
+      - uses: actions/checkout@v5
+      - run: cargo test --workspace --locked

@@ -29,14 +29,19 @@ jobs:
     runs-on: ubuntu-24.04
     container:
       image: rust:1.95-bookworm
-      options: --init
+      # The check of the chart makes namespaces.
+      options: --privileged --init
     steps:
       - uses: actions/checkout@v5
+        with:
+          # Steps build earlier releases, and apply their manifests.
+          fetch-depth: 0
+      - run: git config --global --add safe.directory "$PWD"
       - uses: actions/setup-node@v5
         with:
           node-version: 20
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      # No step needs the books or the earlier releases, which .ci/tools demands with CI set.
+      # No step needs the books, which .ci/tools demands with CI set.
       - run: env -u CI bash .ci/long ${{ matrix.step }}

@@ -10,27 +10,50 @@ jobs:
 
   packages:
     needs: long
-    runs-on: ubuntu-24.04
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
     # The program then runs with the C library of Debian 12, and any later one.
     container: rust:1.95-bookworm
-    permissions:
-      contents: write
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-node@v5
         with:
           node-version: 20
-      - run: apt-get update && apt-get install -y gh redis-tools
+      - run: apt-get update && apt-get install -y redis-tools
       - run: rustup component add llvm-tools
       - run: .ci/package
-      - run: gh release create "$GITHUB_REF_NAME" --draft --notes 'See CHANGELOG.md.' target/package/*
+      - uses: actions/upload-artifact@v4
+        with:
+          name: packages-${{ runner.arch }}
+          path: target/package/kvorum*
+
+  draft:
+    needs: packages
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/download-artifact@v5
+        with:
+          pattern: packages-*
+          merge-multiple: true
+          path: packages
+      - run: helm package deploy/helm/kvorum --destination packages
+      - run: cd packages && sha256sum kvorum* >SHA256SUMS
+      - run: gh release create "$GITHUB_REF_NAME" --draft --notes 'See CHANGELOG.md.' packages/*
         env:
           GH_REPO: ${{ github.repository }}
           GH_TOKEN: ${{ github.token }}
 
   image:
     needs: long
-    runs-on: ubuntu-24.04
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
     permissions:
       contents: read
     steps:
@@ -39,5 +62,5 @@ jobs:
       - run: docker save --output image.tar kvorum
       - uses: actions/upload-artifact@v4
         with:
-          name: image
+          name: image-${{ runner.arch }}
           path: image.tar

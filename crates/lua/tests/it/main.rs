@@ -166,6 +166,38 @@ fn what_lies_too_deep_is_refused_and_not_run_into() {
     assert!(told(&mut machine, blocks.as_bytes(), LIMITS).starts_with("no script"));
 }
 
+/// 0/0 has its sign bit set on x86 and clear on ARM. Replicas on both agree only if no script can tell.
+#[test]
+fn the_bits_of_a_nan_do_not_show() {
+    const USES: &str = "local seen = {} \
+        local function see(...) \
+          for i = 1, select('#', ...) do \
+            local value = select(i, ...) \
+            seen[#seen + 1] = type(value) == 'number' and struct.pack('d', value) or tostring(value) \
+          end \
+        end \
+        see(x .. '', -x, x % 2, 2 % x, x ^ 0, 1 ^ x, (-1) ^ x, x < 0) \
+        for _, library in ipairs{math, bit, cmsgpack, cjson} do \
+          for _, f in pairs(library) do \
+            if type(f) == 'function' then see(pcall(f, x)) see(pcall(f, x, 1)) see(pcall(f, -1, x)) end \
+          end \
+        end \
+        for kind in ('cdiouxXeEfgGqs'):gmatch('.') do see(pcall(string.format, '%+' .. kind, x)) end \
+        for kind in ('bBhHlLfd'):gmatch('.') do see(pcall(struct.pack, kind, x)) end \
+        return 'saw ' .. table.concat(seen, ' ')";
+    let seen = |bits: u64| {
+        let bytes = bits.to_be_bytes().map(|byte| format!("\\{byte}")).concat();
+        let source = format!("local x = struct.unpack('>d', '{bytes}') {USES}");
+        told(&mut full(1), source.as_bytes(), LIMITS)
+    };
+    let of_x86 = seen(0xfff8 << 48);
+    assert!(of_x86.starts_with("saw -nan "), "{of_x86}");
+    // That of ARM, one with a payload, and a signalling one.
+    for bits in [0x7ff8 << 48, u64::MAX, 0x7ff0 << 48 | 1] {
+        assert_eq!(seen(bits), of_x86, "{bits:x}");
+    }
+}
+
 /// Every function of every library with whatever it may be given.
 #[test]
 fn no_argument_does_harm() {
