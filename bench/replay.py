@@ -118,8 +118,8 @@ class Cluster:
                 flags = ["--dir", self._folder / f"node-{node}", "--listen", self._address(node), "--election-ms", 2000]
                 log = self._folder / f"{node}.log"
                 self._nodes.append(stack.enter_context(daemon([program, "node", *flags], log, [self._port + node])))
-            for node in NODES:
-                wait_until(lambda: self._page(node, "healthz"), f"node {node} does not start", PATIENCE_SECONDS, 0.2)
+            failure = "the nodes do not start"
+            wait_until(lambda: all(self._page(node, "healthz") for node in NODES), failure, PATIENCE_SECONDS, 0.2)
             yield
 
     def write(self) -> None:
