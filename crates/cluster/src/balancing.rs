@@ -8,7 +8,7 @@
 //!   It counts such a primary or replica at the node that it came from. Otherwise that node would seem to
 //!   have too few, and would get other work in exchange.
 //!
-//! Release 0.4.0 knows none of this. Until [`Command::BeginBalancing`], which is proposed once no such program
+//! Release 0.4.0 knows none of this. Until [`Command::BeginBalancing`], proposed once no such program
 //! is left, nothing is remembered, and the state has the bytes and the hash that it had there.
 //!
 //! [`Command::Balance`]: crate::Command::Balance

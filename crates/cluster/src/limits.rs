@@ -20,8 +20,8 @@ pub const MOVES_PER_NODE: u32 = 4;
 /// The same for the replicas that one node receives at once.
 pub const NEW_REPLICAS_PER_NODE: usize = 4;
 
-/// With `--shards auto` a cluster gets further shards when its shards have more bytes on average. A shard is copied and
-/// loaded as a whole, and this much takes under a minute.
+/// With `--shards auto` a cluster gets further shards when its shards have more bytes on average.
+/// A shard is copied and loaded as a whole, and this much takes under a minute.
 pub const SHARD_BYTES_TARGET: u64 = 4 << 30;
 
 /// How many moves are open at once in a cluster that was made before limits for each node.

@@ -39,7 +39,7 @@ pub struct ShardLoad {
     /// The work of the shard's other slots, by the number of the slot divided by
     /// [`BUCKET_SLOTS`](crate::limits::BUCKET_SLOTS).
     pub buckets: BTreeMap<u16, Work>,
-    /// The percentage of the work that is for requests with keys in several slots. A split makes these dearer.
+    /// The percentage of the work for requests with keys in several slots. A split makes these dearer.
     pub multi_slot_percent: u8,
 }
 

@@ -4,7 +4,7 @@
 //! the nodes that have no replica of their new shard. A split makes requests with keys in several slots
 //! dearer, and more shards make batches smaller.
 //!
-//! Work that belongs to no shard seems to stay with its node. Some of it follows the primary all the same, and
+//! Work that belongs to no shard seems to stay with its node. Yet some of it follows the primary, and
 //! the primary of a hot key would then gain from every hand-over. So a step must also gain by the work of the
 //! shards alone.
 

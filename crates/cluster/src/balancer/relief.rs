@@ -1,6 +1,6 @@
 //! Finds the step that relieves a busy node.
 //!
-//! From the cheapest to the dearest: a hand-over copies nothing, slots copy a part of a shard, a replica all of
+//! The cheapest first: a hand-over copies nothing, slots copy a part of a shard, a replica all of
 //! it, and new shards stay for good. The cheapest step wins that gains at least half as much as the best.
 //!
 //! Slots even two nodes out, and do not aim at the mean of all. A busy node holds its clients back, so both

@@ -1,9 +1,9 @@
 //! New shards for load: one for each node that leads nothing.
 //!
-//! With `--shards auto` any such node gets one. A fixed number of shards is raised only if there are more nodes
+//! With `--shards auto` any such node gets one. A fixed number is raised only if there are more nodes
 //! than replicas, and a fixed single shard is never split.
 //!
-//! All new shards come in one step, and take from all loaded primaries. When keys are spread evenly, the slowest
+//! All new shards come in one step, and take from all loaded primaries. With evenly spread keys the slowest
 //! shard sets the pace of every client, so splitting one shard at a time would gain nothing until the last.
 
 use std::collections::{BTreeMap, BTreeSet};

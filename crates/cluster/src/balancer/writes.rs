@@ -1,4 +1,4 @@
-//! With `--shards auto`, the primary of the only shard goes to the node at which most writes enter. That saves
+//! With `--shards auto`, the only shard's primary goes to the node at which most writes enter. That saves
 //! each of them a trip to another node.
 //!
 //! Cluster clients send their writes to the primary, so they never move it.

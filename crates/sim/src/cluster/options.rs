@@ -585,10 +585,9 @@ impl Options {
             deadline_ticks: self.deadline_ms / self.tick_ms,
             checkpoint_ticks: 1000 / self.tick_ms,
             patience_units: self.patience_units(node),
-            round_trip_bytes: if self.has_remote_keys {
-                4
-            } else {
-                ROUND_TRIP_BYTES
+            round_trip_bytes: match self.has_remote_keys {
+                true => 4,
+                false => ROUND_TRIP_BYTES,
             },
             parallel_units_min: self.parallel_units_min(node),
             parallel_command_units_min: 0,

@@ -147,7 +147,7 @@ fn tags_in(ring: &Ring, group: u64, prefix: &str, count: usize) -> Vec<String> {
     here.take(count).collect()
 }
 
-/// One node dies, loses its power, stands still or is cut off. It may be away for long enough to be called dead.
+/// One node dies, loses its power, stands still or is cut off. It may be away until it is called dead.
 async fn strike(cluster: &Rc<Cluster>) {
     let (world, hosts) = (&cluster.world, cluster.hosts());
     let victim = world.below(hosts.len() as u64) as usize;

@@ -268,7 +268,10 @@ fn no_step_crowds_a_zone_or_goes_to_a_full_or_sick_node() {
         });
     }
     let steps = zoned.come_to_rest();
-    let stays_in_zone = |step: &Step| matches!(step.action, Action::MoveReplica { from, to, .. } if from.get() % 3 == to.get() % 3);
+    let stays_in_zone = |step: &Step| match step.action {
+        Action::MoveReplica { from, to, .. } => from.get() % 3 == to.get() % 3,
+        _ => false,
+    };
     assert!(
         !steps.is_empty() && steps.iter().all(stays_in_zone),
         "{steps:?}"

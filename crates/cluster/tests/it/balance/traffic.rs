@@ -139,8 +139,8 @@ impl Traffic {
         costs
     }
 
-    /// All rates rise together, each until its client is content or one of its nodes is saturated. Returns the
-    /// rates, and the use of each node.
+    /// All rates rise together, each until its client is content or one of its nodes is saturated.
+    /// Returns the rates, and the use of each node.
     fn rates(&self) -> (Vec<f64>, BTreeMap<NodeId, f64>) {
         let costs = Vec::from_iter(self.clients.iter().map(|client| self.costs(client)));
         let mut used = BTreeMap::from_iter(self.world.state.nodes().keys().map(|id| (*id, IDLE)));

@@ -167,7 +167,7 @@ fn shards_auto_keeps_its_one_shard_when_a_node_joins() {
     let _fourth = join(&dir, &nodes, "four", &[]);
     // The balancer looks once a second.
     std::thread::sleep(std::time::Duration::from_secs(3));
-    wait_for_status(&nodes[0].http(), &["4 nodes", "1 shards", ALL_WELL]);
+    wait_for_status(&nodes[0].http(), &["4 nodes", "1 shard,", ALL_WELL]);
     filler.assert_has(0);
 }
 
