@@ -4,8 +4,8 @@ use kvorum_cluster::{BalanceMode, State, Step};
 use serde::{Deserialize, Serialize};
 
 /// The refusal of an order about balancing during an upgrade: a node of 0.4.0 could not read it.
-pub const NOT_BEGUN: &str = "refused: the cluster can balance by load only once all nodes run 0.5.0 or later, \
-    the upgrade is not held, and the shard manager has a primary (see 'kvorum ctl upgrade status')";
+pub const NOT_BEGUN: &str = "refused: the cluster can balance by load only once all nodes run 0.5.0 or \
+    later, the upgrade is not held, and the shard manager has a primary (see 'kvorum ctl upgrade status')";
 
 /// Whether the cluster balances by load.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -34,7 +34,7 @@ use together::TogetherInfo;
 
 /// The timeout of an order. The core times out sooner.
 const ORDER_PATIENCE: Duration = Duration::from_secs(30);
-/// How long an order waits for bundling or balancing to begin, which happens shortly after a new cluster is ready.
+/// How long an order waits for bundling or balancing, which begin shortly after a new cluster is ready.
 const BEGIN_PATIENCE: Duration = Duration::from_secs(5);
 const BEGIN_POLL: Duration = Duration::from_millis(50);
 /// The silence after which a drained node is removed without waiting for it.

@@ -1,6 +1,6 @@
 //! The load of the whole cluster, and what the balancer does about it: the JSON of `/api/v1/balance`.
 //!
-//! Every caller gets the figures. The name of a hot key goes only to a user who would see it among the top keys.
+//! Every caller gets the figures. The name of a hot key goes only to a user who may read that key.
 
 #![allow(missing_docs, reason = "some names say it all")]
 
