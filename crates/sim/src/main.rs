@@ -35,6 +35,7 @@ kvorum-sim --marks ...                                      either, with marks f
 kvorum-sim --ranges ...                                     either, with ordered databases
 kvorum-sim --documents ...                                  either, with documents and Bloom filters
 kvorum-sim --search ...                                     either, with searches that are compared with scans
+kvorum-sim --readers ...                                    either, with scripts and transactions that only read
 kvorum-sim --failovers ...                                  either, with single faults and no error allowed
 kvorum-sim --caches ...                                     either, with client tracking and eviction
 kvorum-sim --local-reads ...                                either, with reads of bounded staleness
@@ -64,6 +65,7 @@ impl Args {
             (_, " --marks") => Options::draw(seed).about_marks(),
             (_, " --documents") => Options::draw(seed).about_documents(),
             (_, " --search") => Options::draw(seed).about_search(),
+            (_, " --readers") => Options::draw(seed).about_readers(),
             (_, " --ranges") => Options::draw(seed).about_ranges(),
             (_, " --failovers") => Options::draw(seed).about_drills(Drill::FAILOVERS),
             (_, " --caches") => Options::draw(seed).about_caches(),
@@ -116,6 +118,7 @@ fn parse() -> Result<Args, String> {
             " --ranges",
             " --documents",
             " --search",
+            " --readers",
             " --failovers",
             " --caches",
             " --local-reads",

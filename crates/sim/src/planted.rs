@@ -214,9 +214,7 @@ pub fn needs(bug: Bug) -> &'static [Danger] {
         bugs::RECEIVED_UNCHECKED => &[Danger::Weather, Danger::FallingLeaders],
         bugs::STAGING_NOT_IN_SNAPSHOT => &[Danger::Snapshot, Danger::Kill],
         bugs::CLOCK_STEPS_BACK | bugs::LOAN_WITHOUT_CLOCK => &[Danger::ClockJump],
-        bugs::LATE_RETURN_APPLIED | bugs::VIEWS_UNCOMPARED | bugs::SPECULATION_PASSES_LOCK => {
-            &[Danger::Weather]
-        }
+        bugs::LATE_RETURN_APPLIED | bugs::SPECULATION_PASSES_LOCK => &[Danger::Weather],
         bugs::STALE_ORDER_EXECUTED => &[Danger::Kill, Danger::FallingLeaders],
         bugs::DELETED_REPLICA_MADE_AGAIN => &[Danger::Kill],
         bugs::WIPED_NODE_RETURNS => &[Danger::Wipe],
@@ -245,6 +243,7 @@ fn themes(bug: Bug) -> &'static [Theme] {
         | bugs::LOCKED_SLOT_SEALED
         | bugs::LOCK_STAYS_BEHIND
         | bugs::LENDS_AT_FIRST_LEVEL => &[Theme::Transfers],
+        bugs::VIEWS_UNCOMPARED | bugs::SPECULATION_IGNORES_OWNER => &[Theme::Races],
         _ if OF_SPECULATIONS.contains(&bug) => &[Theme::Readers],
         bugs::RETURN_SHOWN_EARLY => &[Theme::Chains],
         bugs::MESSAGE_OVERTAKES => &[Theme::Messages],
@@ -265,9 +264,8 @@ fn themes(bug: Bug) -> &'static [Theme] {
 
 /// Whether whole nodes come to do harm by it often enough. One wants a snapshot to be sent in the very moment
 /// of a change of members: it is hunted by the walks over `kvorum-raft`, which have nothing else to do. Three
-/// need rare pairs of commands or deadlines on remote keys, and are hunted by the tests of `kvorum-kv`, as is
-/// one that needs a whole move within a replica's lag. The others need rare moments of an upgrade, a
-/// restart, a repair, a round or a sick node, which tests stage.
+/// need rare pairs of commands or deadlines on remote keys, and are hunted by the tests of `kvorum-kv`. The
+/// others need rare moments of an upgrade, a restart, a repair, a round or a sick node, which tests stage.
 #[cfg(any(debug_assertions, feature = "planted"))]
 fn can_do_harm(bug: &Bug) -> bool {
     !matches!(
@@ -276,8 +274,6 @@ fn can_do_harm(bug: &Bug) -> bool {
             | bugs::REMOTE_WRITE_UNSEEN
             | bugs::TRIAL_OUTLIVES_KEY
             | bugs::FIXED_CLOCK_REVIVES
-            | bugs::SPECULATION_IGNORES_OWNER
-            | bugs::VIEWS_UNCOMPARED
             | bugs::RETIRED_SHARD_KEPT
             | bugs::LEVEL_REFUSAL_UNCONFIRMED
             | bugs::LEVEL_IN_LOG_IGNORED

@@ -383,6 +383,26 @@ impl Options {
         options
     }
 
+    /// The same seed with a short storm in which most scripts and transactions only read, and primaries fail.
+    #[must_use]
+    pub fn about_readers(mut self) -> Self {
+        for danger in [Danger::LonelyLeader, Danger::Kill] {
+            if !self.has(danger) {
+                self.dangers.push(danger);
+            }
+        }
+        Self {
+            nodes: self.nodes.max(3),
+            // The races disturb the readers, so half of the seeds have none.
+            themes: match self.seed % 4 {
+                0 | 1 => &[Theme::Readers],
+                _ => &[Theme::Readers, Theme::Readers, Theme::Races],
+            },
+            phase_activities: 60,
+            ..self.about_loans()
+        }
+    }
+
     /// Whether memory is short, and indexed documents with a deadline are evicted.
     pub(super) fn evicts_documents(&self) -> bool {
         self.themes == [Theme::Search] && self.seed % 4 == 3
@@ -519,6 +539,10 @@ impl Options {
 
     /// Each replica hands over at another point. That delays elections, which a drill has no time for.
     fn patience_units(&self, node: usize) -> u64 {
+        if self.themes.contains(&Theme::Races) {
+            // One race needs a short run, and the other a long one.
+            return 200_000;
+        }
         match self.seed.is_multiple_of(3) && self.drills.is_empty()
             || self.themes == [Theme::Limits]
             || self.themes == [Theme::Readers] && self.seed.is_multiple_of(2)

@@ -84,9 +84,21 @@ impl Manager {
         if let Some(id) = cancelled {
             self.order(Command::CancelMove { id });
         }
-        if slots.is_empty() {
-            return;
+        if !slots.is_empty() {
+            self.order_move(from, to, slots);
         }
+    }
+
+    /// Orders a slot to another group, unless it is in a move. Returns whether it did.
+    pub(crate) fn move_slot(self: &Rc<Self>, slot: Slot, to: GroupId) -> bool {
+        let from = (self.state.borrow().slots().get(slot))
+            .filter(|owned| owned.open == MoveId::default())
+            .and_then(|owned| owned.owner.filter(|from| *from != to));
+        from.inspect(|from| self.order_move(*from, to, SlotRuns::of_slots([slot])))
+            .is_some()
+    }
+
+    fn order_move(self: &Rc<Self>, from: GroupId, to: GroupId, slots: SlotRuns) {
         let shard = ShardRef::Group(to);
         let assign = Command::Assign {
             slots: slots.clone(),

@@ -111,6 +111,12 @@ impl Spanner {
         request(&[name, key, &format!("{number:0DIGITS$}")])
     }
 
+    /// Appends to a key as a cluster client.
+    pub(super) async fn append_at_primary(&self, key: &str) {
+        let client = self.direct(key, PortMode::Primary);
+        self.pipeline(client, &[alone(self.append(key))]).await;
+    }
+
     fn any(&self, key: &str) -> Request {
         match self.below(3) {
             0 => read(key),

@@ -6,7 +6,7 @@
 //! move.
 //!
 //! - [`appends`]: lists of numbers, from which the order of all transactions follows;
-//! - [`readers`]: scripts and transactions that only read, among such appends;
+//! - [`readers`]: scripts and transactions that only read, among such appends; [`races`]: their rare moments;
 //! - [`stocks`]: money, elements and values go from key to key, and none is made or lost;
 //! - [`marks`]: views of all shards are taken while money is transferred, and have all of it;
 //! - [`messages`]: a listener reads the writes that came before a message;
@@ -20,6 +20,7 @@ mod documents;
 mod limits;
 mod marks;
 mod messages;
+mod races;
 mod ranges;
 mod readers;
 pub(crate) mod search;
@@ -54,6 +55,9 @@ const NUMBER_FIRST: usize = 100;
 const SCRIPT: &str = "local r,i={},1 while ARGV[i] do local n=i+ARGV[i] \
                       r[#r+1]=redis.call(unpack(ARGV,i+1,n)) i=n+1 end return r";
 
+/// Makes a script too long for the event loop, in seeds with [`Theme::Races`].
+const DELAY: &str = "for i=1,30000 do end ";
+
 /// Gets the keys in its arguments, but only those that KEYS lists.
 const LISTING: &str = "local r,s={},{} for _,k in ipairs(redis.call('KEYS','*'..ARGV[1]:match('}.*'))) \
                        do s[k]=1 end for i,k in ipairs(ARGV) do r[i]=s[k] and redis.call('GET',k) or '' \
@@ -66,6 +70,8 @@ pub enum Theme {
     Appends,
     /// The same, and most of them only read.
     Readers,
+    /// One pauses nodes in the middle of such reads, and the others rest.
+    Races,
     /// They transfer money between accounts.
     Transfers,
     /// They rename values and move elements.
@@ -142,6 +148,8 @@ enum Form {
     Mget,
     Multi,
     Script,
+    /// A script that another thread must run.
+    Long,
     /// A script whose request names none of its keys, only another key in the slot of the first.
     Undeclared,
     /// All are GETs of keys with one ending, and a script first lists those keys.
@@ -182,7 +190,7 @@ impl Step {
                 .concat();
             }
             Form::Listing => return vec![[request(&["EVAL", LISTING, "0"]), keys].concat()],
-            Form::Script => keys,
+            Form::Script | Form::Long => keys,
             Form::Undeclared => vec![[&keys[0][..], b"'"].concat()],
         };
         let only_reads = commands
@@ -194,7 +202,8 @@ impl Step {
             "EVAL"
         };
         // Front ends remember which texts write.
-        let script = format!("{SCRIPT} --{only_reads}");
+        let delay = if self.form == Form::Long { DELAY } else { "" };
+        let script = format!("{delay}{SCRIPT} --{only_reads}");
         let mut words = request(&[name, &script, &named.len().to_string()]);
         words.extend(named);
         for command in commands {
@@ -305,6 +314,8 @@ impl Spanner {
                 match theme {
                     Theme::Appends => self.appends().await,
                     Theme::Readers => self.readers().await,
+                    Theme::Races if self.direct.number == NUMBER_FIRST + 1 => self.race().await,
+                    Theme::Races => break,
                     Theme::Transfers => self.transfers().await,
                     Theme::Messages => self.announce().await,
                     Theme::Limits => self.draw_or_overrun().await,

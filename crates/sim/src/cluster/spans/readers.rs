@@ -36,14 +36,12 @@ impl Spanner {
             }
             0..9 => {
                 for key in &keys {
-                    let client = self.direct(key, PortMode::Primary);
-                    self.pipeline(client, &[alone(self.append(key))]).await;
+                    self.append_at_primary(key).await;
                 }
                 (self.routed(), vec![reading(any_form(), &keys[2..])])
             }
             9..13 if self.phase.is_multiple_of(3) => {
-                let client = self.direct(&keys[0], PortMode::Primary);
-                self.pipeline(client, &[alone(self.append(&keys[0]))]).await;
+                self.append_at_primary(&keys[0]).await;
                 (self.routed(), vec![reading(Form::Listing, &keys)])
             }
             9..19 => (self.routed(), vec![reading(any_form(), &keys)]),

@@ -1,0 +1,104 @@
+//! Two races of reads without an entry that chance hardly ever brings about. One client stages them, by
+//! pausing nodes at the right moments. They are judged with the [appends](super::appends).
+
+use std::rc::Rc;
+
+use kvorum_base::GroupId;
+use kvorum_base::slot::slot_of;
+use kvorum_front::PortMode;
+
+use super::appends::read;
+use super::{Form, Spanner, Step, TAGS};
+use crate::cluster::host::Host;
+use crate::cluster::schedule::leads;
+use crate::world::{Joining, ms};
+
+/// How long a node stays paused for a move that does not end.
+const MOVE_MS_MAX: u64 = 3_000;
+
+impl Spanner {
+    /// One activity of this theme. It needs two keys with different primaries, and a third node.
+    pub(super) async fn race(&self) {
+        let kind = format!("text.race{}", self.cluster.world.now().0);
+        let keys = self.shuffled(&kind, TAGS);
+        let mut led = (keys.iter()).filter_map(|key| Some((key, self.primary_of(key)?)));
+        let Some((first, one)) = led.next().filter(|_| self.is_promised()) else {
+            return;
+        };
+        let Some((second, other)) = led.find(|(_, host)| host.index() != one.index()) else {
+            return;
+        };
+        let mut hosts = self.cluster.hosts();
+        hosts.retain(|host| ![one.index(), other.index()].contains(&host.index()));
+        let Some(reader) = self.direct.prng.borrow_mut().pick(&hosts).cloned() else {
+            return;
+        };
+        match self.below(2) {
+            0 => self.read_behind_move([first, second], &reader).await,
+            _ => (self.write_between_views([first, second], &other, &reader)).await,
+        }
+    }
+
+    /// 1. The reader's node stands still, while `key` moves to the shard of `target` and is written there.
+    /// 2. The node runs a script before it applies anything, and so reads the copy in the old shard.
+    /// 3. The round shows that this shard has given the key away.
+    async fn read_behind_move(&self, [key, target]: [&String; 2], reader: &Rc<Host>) {
+        let (world, from) = (&self.cluster.world, self.owner_of(key));
+        let (Some(manager), Some(to)) = (self.cluster.manager(), self.owner_of(target)) else {
+            return;
+        };
+        if !manager.move_slot(slot_of(key.as_bytes()), to) {
+            return;
+        }
+        reader.pause();
+        let end = world.now() + ms(MOVE_MS_MAX);
+        while [from, None].contains(&self.owner_of(key)) && world.now() < end {
+            world.sleep(ms(10)).await;
+        }
+        self.append_at_primary(key).await;
+        let reading = self.begin_read(reader, Form::Script, &[key]);
+        world.sleep(ms(20)).await;
+        reader.resume();
+        reading.await;
+    }
+
+    /// 1. A long script is to read both keys. The primary of the second is `late`, so the reader's node gets
+    ///    only its view of the first key's shard. Then that node stands still.
+    /// 2. The first key is written, and after that the second.
+    /// 3. The node applies those writes, and takes its view of the second key's shard.
+    async fn write_between_views(&self, keys: [&String; 2], late: &Rc<Host>, reader: &Rc<Host>) {
+        let world = &self.cluster.world;
+        late.pause();
+        let reading = self.begin_read(reader, Form::Long, &keys);
+        // More than a round trip, and less than the node waits for an answer.
+        world.sleep(2 * self.cluster.options.latency + ms(20)).await;
+        reader.pause();
+        late.resume();
+        // Each entry tells the followers that the last one is committed.
+        for key in [keys[0], keys[1], keys[1]] {
+            self.append_at_primary(key).await;
+        }
+        reader.resume();
+        reading.await;
+    }
+
+    /// Has a further client read some keys at a node's one-Redis port.
+    fn begin_read(&self, host: &Host, form: Form, keys: &[&String]) -> Joining<()> {
+        let other = Self::new(&self.cluster, self.cluster.options.spanners() + 2);
+        other.direct.go_to(host.index(), PortMode::Redis);
+        let commands = keys.iter().map(|key| read(key)).collect();
+        self.cluster.world.spawn(async move {
+            (other.pipeline(&other.direct, &[Step { form, commands }])).await;
+            other.direct.disconnect();
+        })
+    }
+
+    fn primary_of(&self, key: &str) -> Option<Rc<Host>> {
+        let group = self.owner_of(key)?;
+        (self.cluster.hosts().into_iter()).find(|host| leads(host, group))
+    }
+
+    fn owner_of(&self, key: &str) -> Option<GroupId> {
+        self.cluster.judge.borrow().owners().of(key.as_bytes())
+    }
+}
