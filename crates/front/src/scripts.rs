@@ -7,6 +7,7 @@
 //! For a one-Redis client the front end first asks all nodes for a text that it lacks
 //! (`fanout/broadcast.rs`).
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -54,16 +55,18 @@ impl Scripts {
 
     /// The script of a hash, in any case of letters.
     pub(crate) fn find(&mut self, hash: &[u8]) -> Option<Arc<[u8]>> {
-        let (text, used) = self.known.get_mut(&hash.to_ascii_lowercase())?;
-        let key = self.by_use.remove(used)?;
-        self.uses += 1;
-        *used = self.uses;
-        self.by_use.insert(self.uses, key);
+        let (text, used) = self.known.get_mut(&*lower_case(hash))?;
+        if *used < self.uses {
+            let key = self.by_use.remove(used)?;
+            self.uses += 1;
+            *used = self.uses;
+            self.by_use.insert(self.uses, key);
+        }
         Some(Arc::clone(text))
     }
 
     pub(crate) fn has(&self, hash: &[u8]) -> bool {
-        self.known.contains_key(&hash.to_ascii_lowercase())
+        self.known.contains_key(&*lower_case(hash))
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -109,8 +112,12 @@ impl Scripts {
             Script::Function => return None,
         };
         let text = self.find(args.get(1))?;
-        let words = [name, &text].into_iter().chain(args.iter().skip(2));
-        Some((table::lookup(name)?, words.collect()))
+        let bytes = name.len() + text.len() + args.skip(2).payload_bytes();
+        let mut words = ArgsBuf::with_capacity(args.len(), bytes);
+        for word in [name, &text].into_iter().chain(args.skip(2).iter()) {
+            words.push(word);
+        }
+        Some((table::lookup(name)?, words))
     }
 
     /// Answers one of these commands. `elsewhere` says whether another process knows a hash.
@@ -135,6 +142,14 @@ impl Scripts {
             ScriptCommand::Kill => replies.error("NOTBUSY No scripts in execution right now."),
             ScriptCommand::Flush => replies.ok_or_error(check_flush(args).map(|()| self.forget())),
         }
+    }
+}
+
+fn lower_case(hash: &[u8]) -> Cow<'_, [u8]> {
+    // Without an early exit the processor compares many bytes at once.
+    match (hash.iter()).fold(false, |has, byte| has | byte.is_ascii_uppercase()) {
+        true => hash.to_ascii_lowercase().into(),
+        false => hash.into(),
     }
 }
 

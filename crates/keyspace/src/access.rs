@@ -174,8 +174,27 @@ impl KeyAccess {
     /// from its slot, or from its part of a range.
     #[must_use]
     pub fn version_of(&self, key: &[u8]) -> u64 {
-        let (at, clock) = (self.locate(key), self.expiry_clock());
-        match self.entry(at) {
+        let at = self.locate(key);
+        self.version_of_entry(at, self.entry(at))
+    }
+
+    /// [`Self::version_of`] and [`crate::Keyspace::next_deadline_of`], with one look-up.
+    #[must_use]
+    pub fn version_and_deadline(&self, at: Located<'_>) -> (u64, Option<UnixMillis>) {
+        let entry = self.entry(at);
+        let deadline = entry.and_then(|entry| self.next_deadline_of_entry(entry));
+        (self.version_of_entry(at, entry), deadline)
+    }
+
+    pub(crate) fn next_deadline_of_entry(&self, entry: &Entry) -> Option<UnixMillis> {
+        let due = entry.due();
+        let first = due.key.into_iter().chain(due.first_field).min();
+        first.filter(|first| *first >= self.clock())
+    }
+
+    fn version_of_entry(&self, at: Located<'_>, entry: Option<&Entry>) -> u64 {
+        let clock = self.expiry_clock();
+        match entry {
             Some(entry) if self.is_expired(entry) => EXPIRED_VERSION | entry.version(),
             Some(entry) if entry.due().first_field.is_some_and(|first| first < clock) => {
                 FIELDS_ENDED_VERSION | hash::numbers([entry.version(), clock.get()]) >> 3
@@ -241,7 +260,17 @@ impl KeyAccess {
 
     /// A generator for a read of a key in this slot.
     pub fn chance(&self, slot: Slot) -> Prng {
-        self.draw(slot, self.rng.next_of_read())
+        match self.rng.seed_of_read.get() {
+            Some(seed) => Prng::new(seed),
+            None => self.draw(slot, self.rng.next_of_read()),
+        }
+    }
+
+    /// Runs a read outside the log, with draws that follow from `seed` alone. `read` must not unwind.
+    pub fn with_seed(&self, seed: u64, read: impl FnOnce()) {
+        self.rng.seed_of_read.set(Some(seed));
+        read();
+        self.rng.seed_of_read.set(None);
     }
 
     /// A generator for a write to a key in this slot.

@@ -24,6 +24,8 @@ pub(crate) struct Rng {
     /// Whether a read in the log is running.
     is_logged: bool,
     fixed: Cell<Option<Fixed>>,
+    /// Set while a read runs that must draw the same when it is repeated.
+    pub(crate) seed_of_read: Cell<Option<u64>>,
 }
 
 impl Rng {

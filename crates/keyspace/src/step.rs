@@ -107,6 +107,9 @@ impl Step {
     /// limit only for that reason. A long one runs again all the same, to find the rest of its keys.
     pub(crate) fn end_read(&self, stop: Option<TakenBack>) -> Result<(), TakenBack> {
         self.reach.set(None);
+        if stop.is_none() && !self.has_wants() {
+            return Ok(());
+        }
         let wants = self.wants.take();
         match stop {
             Some(TakenBack::Long) => Err(TakenBack::Long),

@@ -94,7 +94,7 @@ impl Heap {
     /// A table with one value under a name.
     pub fn new_record(&mut self, name: &str, value: Value) -> Value {
         let id = self.new_table();
-        self.set(id, &name.into(), value);
+        self.set_text(id, name, value);
         Value::Table(id)
     }
 
@@ -115,6 +115,12 @@ impl Heap {
     pub fn set(&mut self, id: TableId, key: &Value, value: Value) -> bool {
         self.make(size_of::<Value>());
         self.table_mut(id).set(key, value)
+    }
+
+    /// The same under a name.
+    pub(crate) fn set_text(&mut self, id: TableId, name: &str, value: Value) {
+        self.make(size_of::<Value>());
+        self.table_mut(id).set_text(name, value);
     }
 
     /// Puts a value behind the last one of a list.

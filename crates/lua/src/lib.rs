@@ -189,11 +189,11 @@ impl Machine {
     ) -> T {
         for (name, values) in lists {
             let list = self.heap.new_list(values.iter().cloned());
-            self.heap.set(self.globals, &(*name).into(), list);
+            self.heap.set_text(self.globals, name, list);
         }
         let finished = self.execute((script, None), limits, host, finish);
         for (name, _) in lists {
-            self.heap.set(self.globals, &(*name).into(), Value::Nil);
+            self.heap.set_text(self.globals, name, Value::Nil);
         }
         self.heap.reset();
         finished

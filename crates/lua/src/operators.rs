@@ -241,8 +241,9 @@ impl Run<'_> {
             Value::Text(text) => text.len(),
             _ => 0,
         };
-        self.take(values.iter().map(len).sum())?;
-        let mut bytes = Vec::new();
+        let len = values.iter().map(len).sum();
+        self.take(len)?;
+        let mut bytes = Vec::with_capacity(len);
         for value in values {
             match value {
                 Value::Text(text) => bytes.extend_from_slice(text),

@@ -3,6 +3,7 @@
 //! The map goes over its keys in the order in which they came. C's Lua goes by the places of things in
 //! memory, so that two machines go over one table in two orders.
 
+use std::cell::Cell;
 use std::hash::{BuildHasher, Hash};
 
 use indexmap::{Equivalent, IndexMap};
@@ -95,6 +96,9 @@ pub struct Table {
     map: IndexMap<Key, Value, Secret>,
     /// How many of those there are.
     gone: usize,
+    /// Where strings were last found in the map, by their length and first byte. A right hint saves the keyed
+    /// hash, and a wrong one changes no result.
+    hints: [Cell<u8>; 16],
     pub(crate) metatable: Option<TableId>,
     /// Scripts cannot change it.
     pub(crate) is_fixed: bool,
@@ -112,6 +116,7 @@ impl Table {
             list: Vec::new(),
             map: IndexMap::with_hasher(secret),
             gone: 0,
+            hints: Default::default(),
             metatable: None,
             is_fixed: false,
         }
@@ -133,7 +138,22 @@ impl Table {
     /// The same for a string.
     #[must_use]
     pub fn get_text(&self, key: &[u8]) -> Value {
-        self.map.get(&TextKey(key)).cloned().unwrap_or_default()
+        (self.index_of_text(key)).map_or(Value::Nil, |at| self.map[at].clone())
+    }
+
+    fn index_of_text(&self, text: &[u8]) -> Option<usize> {
+        let first = usize::from(text.first().copied().unwrap_or(0));
+        let (key, hint) = (
+            TextKey(text),
+            &self.hints[(first + text.len()) % self.hints.len()],
+        );
+        let hinted = usize::from(hint.get());
+        if (self.map.get_index(hinted)).is_some_and(|(known, _)| key.equivalent(known)) {
+            return Some(hinted);
+        }
+        let at = self.map.get_index_of(&key)?;
+        hint.set(at as u8);
+        Some(at)
     }
 
     fn get_number(&self, number: f64) -> Value {
@@ -169,12 +189,13 @@ impl Table {
         let Some(key) = Key::of(key) else {
             return false;
         };
-        let is_nil = value == Value::Nil;
-        if let Some(there) = self.map.get_mut(&key) {
-            self.gone -= usize::from(*there == Value::Nil);
-            self.gone += usize::from(is_nil);
-            *there = value;
-        } else if !is_nil {
+        let found = match &key {
+            Key::Text(text) => self.index_of_text(text),
+            _ => self.map.get_index_of(&key),
+        };
+        if let Some(at) = found {
+            self.replace(at, value);
+        } else if value != Value::Nil {
             if self.gone > 8 && self.gone > self.map.len() / 2 {
                 self.map.retain(|_, value| *value != Value::Nil);
                 self.gone = 0;
@@ -182,6 +203,19 @@ impl Table {
             self.map.insert(key, value);
         }
         true
+    }
+
+    /// The same for a string, which is copied only if it is new.
+    pub(crate) fn set_text(&mut self, key: &str, value: Value) {
+        match self.index_of_text(key.as_bytes()) {
+            Some(at) => self.replace(at, value),
+            None => _ = self.set(&key.into(), value),
+        }
+    }
+
+    fn replace(&mut self, at: usize, value: Value) {
+        self.gone += usize::from(value == Value::Nil);
+        self.gone -= usize::from(std::mem::replace(&mut self.map[at], value) == Value::Nil);
     }
 
     /// Puts a value behind the last one of the list.
@@ -392,6 +426,25 @@ mod tests {
             key = next;
         }
         assert_eq!(table.pairs().count(), 0);
+    }
+
+    #[test]
+    fn strings_that_share_a_hint_keep_their_values() {
+        let mut table = Table::new(Secret([0; 16]));
+        // More than a hint can count. The removals close the map up, and so outdate the hints.
+        for round in 0..3 {
+            let name = |number: u32| format!("k{:04}", 600 * round + number);
+            (0..600).for_each(|number| table.set_text(&name(number), f64::from(number).into()));
+            for number in (0..600).rev() {
+                assert_eq!(
+                    table.get_text(name(number).as_bytes()),
+                    f64::from(number).into()
+                );
+                table.set_text(&name(number), Value::Nil);
+                assert_eq!(table.get_text(name(number).as_bytes()), Value::Nil);
+            }
+            assert_eq!(table.size(), 600);
+        }
     }
 
     #[test]

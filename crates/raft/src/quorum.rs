@@ -47,6 +47,14 @@ fn acknowledged_in(voters: &BTreeSet<ReplicaId>, by: &impl Fn(ReplicaId) -> u64)
         .unwrap_or(0)
 }
 
+/// Whether the replicas that `is_in` names are a quorum.
+pub(crate) fn is_quorum(membership: &Membership, is_in: impl Fn(ReplicaId) -> bool) -> bool {
+    let is_majority = |voters: &BTreeSet<ReplicaId>| {
+        voters.iter().filter(|id| is_in(**id)).count() > voters.len() / 2
+    };
+    is_majority(&membership.voters) && (!membership.is_joint() || is_majority(&membership.outgoing))
+}
+
 /// How a ballot stands, given each replica's answer if it gave one.
 pub(crate) fn ballot(
     membership: &Membership,

@@ -114,10 +114,9 @@ impl Raft {
     /// Whether this replica and that one are a quorum.
     #[must_use]
     pub fn is_quorum_with(&self, other: ReplicaId) -> bool {
-        quorum::acknowledged(self.history.newest(), |id| {
-            u64::from(id == self.config.id || id == other)
-        }) > 0
-            || self.config.planted.has(bugs::ASKER_IS_MAJORITY)
+        quorum::is_quorum(self.history.newest(), |id| {
+            id == self.config.id || id == other
+        }) || self.config.planted.has(bugs::ASKER_IS_MAJORITY)
     }
 
     /// The index for the reads that a follower had when it asked in this term; `None` if they need a round.

@@ -139,6 +139,16 @@ impl ArgsBuf {
         Self::default()
     }
 
+    /// No arguments, and room for so many with so many bytes in all.
+    #[must_use]
+    #[inline]
+    pub fn with_capacity(arguments: usize, bytes: usize) -> Self {
+        Self {
+            bytes: Vec::with_capacity(bytes),
+            ranges: Vec::with_capacity(arguments),
+        }
+    }
+
     /// Appends an argument.
     ///
     /// # Panics
@@ -172,10 +182,7 @@ impl ArgsBuf {
 
 impl From<Args<'_>> for ArgsBuf {
     fn from(args: Args<'_>) -> Self {
-        let mut buf = Self {
-            bytes: Vec::with_capacity(args.payload_bytes()),
-            ranges: Vec::with_capacity(args.len()),
-        };
+        let mut buf = Self::with_capacity(args.len(), args.payload_bytes());
         for argument in args.iter() {
             buf.push(argument);
         }

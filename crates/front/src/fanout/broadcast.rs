@@ -190,6 +190,10 @@ impl Fanout {
             Some(findings) if findings.seq == seq => return findings.awaited == 0,
             _ => self.findings.remove(&conn),
         };
+        let is_known = |script| script != Script::Digest || scripts.has(call.args.get(1));
+        if call.args.len() > 1 && call.spec.script.is_some_and(is_known) {
+            return true;
+        }
         let needs = needs_of(&mut cx.clients[conn], call, scripts);
         if needs == Needs::default() || cx.clients.after_earlier(call.asked).is_err() {
             return needs == Needs::default();

@@ -45,9 +45,7 @@ impl<D> Keyspace<D> {
     /// The first moment at which this key or one of its fields ends, if the clock has not passed it.
     #[must_use]
     pub fn next_deadline_of(&self, name: &[u8]) -> Option<UnixMillis> {
-        let due = self.entry(self.locate(name))?.due();
-        let first = due.key.into_iter().chain(due.first_field).min();
-        first.filter(|first| *first >= self.clock())
+        self.next_deadline_of_entry(self.entry(self.locate(name))?)
     }
 
     /// Whether anything that the clock has passed is still stored.

@@ -16,7 +16,7 @@ impl Replicas for Shards {
 
     fn at(&self, slot: Slot) -> Option<Replica<'_>> {
         let at = usize::from(slot == slot_of(b"b"));
-        Some(Replica {
+        (slot != slot_of(b"remote")).then(|| Replica {
             group: GroupId(at as u64),
             keyspace: &self.0[at],
             applied: Index::ZERO,
@@ -92,6 +92,14 @@ fn only_a_change_of_what_was_read_is_a_conflict() {
         apply(&mut shards.0[1], change);
         assert_eq!(shards.confirm(&run), holds, "{script} after {change}");
     }
+}
+
+#[test]
+fn a_loop_after_a_miss_ends_soon() {
+    let run = Shards::new(Planted::default())
+        .run("local n = redis.call('GET', 'remote') while not n do end");
+    assert_eq!(run.reads.misses, 1);
+    assert!(run.units < 101_000_000, "{}", run.units);
 }
 
 #[test]

@@ -194,6 +194,23 @@ fn reads_take_no_entry_at_nodes_that_lack_replicas() {
                 "1"
             );
         }
+        // Each run draws the same members, so the second one has all their keys.
+        let names = Vec::from_iter((0..40).map(|number| format!("k{number}"))).join(" ");
+        let (client, before) = (ring.connect(1), counters(ring, 1));
+        let follows =
+            "EVAL for\ti=1,30\tdo\tredis.call('GET',redis.call('SRANDMEMBER',KEYS[1]))end 1";
+        for key in ["{a}s", "{b}s", "{c}s", "{d}s", "{e}s"] {
+            assert_eq!(ask(&client, &format!("SADD {key} {names}")).await, "40");
+            let fetches = counters(ring, 1).speculation_fetches;
+            assert_eq!(ask(&client, &format!("{follows} {key}")).await, "nil");
+            assert!(
+                counters(ring, 1).speculation_fetches <= fetches + 1,
+                "{key}"
+            );
+        }
+        let after = counters(ring, 1);
+        assert!(after.speculation_fetches > before.speculation_fetches);
+        assert_eq!(after.speculations_given_up, before.speculations_given_up);
         for (lines, expected) in READS_OF_REPLICAS {
             assert_eq!(ask(&ring.connect(1), lines).await, *expected);
         }

@@ -53,7 +53,7 @@ use kvorum_base::slot::slot_of;
 use kvorum_base::{GroupId, Index, Slot};
 use kvorum_kv::burst::{Answers, Builder, READS, TRIED};
 use kvorum_kv::speculation::{CONFIRM, Fetch, Fetched, Replica, Replicas, Requests, Run, Stop};
-use kvorum_kv::{Keyspace, Pace, Spec, keys_of};
+use kvorum_kv::{Keyspace, Pace, Spec};
 use kvorum_resp::{ArgsBuf, Version};
 
 use super::queue::cost_of;
@@ -375,22 +375,25 @@ impl Speculation {
 
     /// Sends all remote commands of a run, not only its misses: one burst shows one moment of its shard.
     fn fetch(&mut self, cx: &mut Context, number: u64, run: &Run, groups: &dyn Groups) {
+        if run.reads.remote.is_empty() {
+            return;
+        }
         let (mut open, mut bursts) = (
             BTreeMap::new(),
             Vec::<(Builder, Version, Slot, usize)>::new(),
         );
         for fetch in &run.reads.remote {
-            let (spec, words) = fetch.request();
-            let name = keys_of(spec, words.as_args()).next().unwrap_or_default();
-            let place = (open.entry((shard_of(cx, name, groups), fetch.0))).or_insert(usize::MAX);
+            let (spec, words, version) = (fetch.spec, fetch.words.as_args(), fetch.version);
+            let name = fetch.names().next().unwrap_or_default();
+            let place = (open.entry((shard_of(cx, name, groups), version))).or_insert(usize::MAX);
             if (bursts.get(*place)).is_none_or(|(.., cost)| *cost > BURST_COST_MAX) {
                 *place = bursts.len();
-                bursts.push((Builder::new(&READS, name), fetch.0, slot_of(name), 0));
+                bursts.push((Builder::new(&READS, name), version, slot_of(name), 0));
                 self.round.fetches.push(Vec::new());
             }
             let (builder, .., cost) = &mut bursts[*place];
-            builder.push(spec, words.as_args());
-            *cost += cost_of(spec, words.as_args());
+            builder.push(spec, words);
+            *cost += cost_of(spec, words);
             self.round.fetches[*place].push(fetch.clone());
         }
         for (place, (builder, version, slot, _)) in bursts.into_iter().enumerate() {

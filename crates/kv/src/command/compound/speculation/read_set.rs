@@ -1,5 +1,6 @@
 //! What a run has read, and whether that still holds.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 use kvorum_base::{GroupId, Slot, SlotSet, UnixMillis};
@@ -8,7 +9,7 @@ use kvorum_resp::{Args, ArgsBuf, Version};
 use super::Replica;
 use crate::bugs;
 use crate::command::compound::burst::Answers;
-use crate::command::{keys_of, table};
+use crate::command::keys_of;
 use crate::spec::Spec;
 use crate::state::Keyspace;
 
@@ -57,9 +58,16 @@ pub(crate) struct Times {
     deadline: UnixMillis,
 }
 
-/// A read for another node: the version of its reply, and its words.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Fetch(pub Version, pub Vec<Vec<u8>>);
+/// A read for another node.
+#[derive(Clone, Debug)]
+pub struct Fetch {
+    /// The version of its reply.
+    pub version: Version,
+    /// Its command, which the words name too.
+    pub spec: &'static Spec,
+    /// Its words, with the names of the keys.
+    pub words: ArgsBuf,
+}
 
 /// The replies of one round of requests to other nodes.
 #[derive(Default, Debug)]
@@ -106,11 +114,11 @@ impl ReadSet {
     ) -> &mut LocalReads {
         let known = (self.local.iter()).position(|reads| reads.group == replica.group);
         let place = known.unwrap_or_else(|| {
-            self.times.add(Times::of(replica.keyspace, []));
+            self.times.add(Times::until(replica.keyspace, None));
             self.local.push(LocalReads {
                 group: replica.group,
                 slot,
-                names: ArgsBuf::new(),
+                names: ArgsBuf::with_capacity(4, 128),
                 versions: Vec::new(),
                 slots: None,
                 rules: (blank.level(), blank.catalog().version()),
@@ -119,6 +127,22 @@ impl ReadSet {
             self.local.len() - 1
         });
         &mut self.local[place]
+    }
+
+    /// Notes the version and the deadline of a key that the run reads at a replica.
+    pub(super) fn note_key(
+        &mut self,
+        (replica, slot): (Replica<'_>, Slot),
+        name: &[u8],
+        blank: &Keyspace,
+    ) {
+        let (keyspace, local) = (replica.keyspace, self.at(replica, slot, blank));
+        let (version, deadline) = keyspace.version_and_deadline(keyspace.locate(name));
+        if !keyspace.has_planted(bugs::MISSING_KEY_UNNOTED) || keyspace.is_stored(name) {
+            local.names.push(name);
+            local.versions.push(version);
+        }
+        self.times.add(Times::until(keyspace, deadline));
     }
 
     /// The fetched reply to a command, which then is a part of this set.
@@ -136,13 +160,6 @@ impl ReadSet {
 }
 
 impl LocalReads {
-    pub(super) fn note_key(&mut self, keyspace: &Keyspace, name: &[u8]) {
-        if !keyspace.has_planted(bugs::MISSING_KEY_UNNOTED) || keyspace.is_stored(name) {
-            self.names.push(name);
-            self.versions.push(keyspace.version_of(name));
-        }
-    }
-
     /// Notes that the run has seen which keys the replica has from one slot to another.
     pub(super) fn note_slots(&mut self, keyspace: &Keyspace, (first, last): (u16, u16)) {
         let (slots, sum) = self.slots.get_or_insert_default();
@@ -161,9 +178,12 @@ impl LocalReads {
     #[must_use]
     pub fn is_unchanged_in(&self, keyspace: &Keyspace) -> bool {
         let ignores_owner = keyspace.has_planted(bugs::SPECULATION_IGNORES_OWNER);
-        let is_same = |(name, version): (&[u8], &u64)| match keyspace.serves(name) {
-            true => keyspace.version_of(name) == *version,
-            false => ignores_owner,
+        let is_same = |(name, version): (&[u8], &u64)| {
+            let at = keyspace.locate(name);
+            match keyspace.served().contains(at.slot()) {
+                true => keyspace.version_and_deadline(at).0 == *version,
+                false => ignores_owner,
+            }
         };
         let has_same_slots = |(slots, sum): &(Box<SlotSet>, u64)| {
             let versions = slots.iter().map(|slot| keyspace.table().slot_version(slot));
@@ -227,14 +247,19 @@ impl Default for Times {
 impl Times {
     const BYTES: usize = 3 * size_of::<u64>();
 
-    /// The times of a shard and some of its keys. In a standby no deadline passes.
+    /// The times of a shard and some of its keys.
     pub(crate) fn of<'a>(keyspace: &Keyspace, names: impl IntoIterator<Item = &'a [u8]>) -> Self {
-        let mut counts = !keyspace.is_standby();
-        counts &= !keyspace.has_planted(bugs::SPECULATION_IGNORES_DEADLINES);
-        let names = names.into_iter().take_while(|_| counts);
-        let deadline = names
-            .filter_map(|name| keyspace.next_deadline_of(name))
-            .min();
+        let deadlines = names
+            .into_iter()
+            .filter_map(|name| keyspace.next_deadline_of(name));
+        Self::until(keyspace, deadlines.min())
+    }
+
+    /// The times of a shard, with a deadline of one of its keys. In a standby no deadline passes.
+    fn until(keyspace: &Keyspace, deadline: Option<UnixMillis>) -> Self {
+        let deadline = deadline.filter(|_| {
+            !keyspace.is_standby() && !keyspace.has_planted(bugs::SPECULATION_IGNORES_DEADLINES)
+        });
         Self {
             logged: keyspace.clock(),
             estimated: keyspace.reading_clock(),
@@ -282,27 +307,44 @@ impl Times {
 }
 
 impl Fetch {
-    pub(super) fn new(version: Version, args: Args<'_>) -> Self {
-        Self(version, args.iter().map(<[u8]>::to_vec).collect())
+    pub(super) fn new(version: Version, spec: &'static Spec, args: Args<'_>) -> Self {
+        Self {
+            version,
+            spec,
+            words: args.into(),
+        }
     }
 
-    /// The command and its words.
-    ///
-    /// # Panics
-    /// If no run has made it.
-    #[must_use]
-    pub fn request(&self) -> (&'static Spec, ArgsBuf) {
-        let words: ArgsBuf = self.1.iter().collect();
-        let spec = table::of_request(words.as_args()).expect("a command of a run");
-        (spec, words)
-    }
-
-    fn names(&self) -> impl Iterator<Item = &[u8]> {
-        let (spec, words) = self.request();
-        let positions: Vec<usize> = spec.keys.positions(words.as_args()).collect();
-        positions.into_iter().map(|at| &self.1[at][..])
+    /// The names of its keys.
+    pub fn names(&self) -> impl Iterator<Item = &[u8]> {
+        keys_of(self.spec, self.words.as_args())
     }
 }
+
+impl Ord for Fetch {
+    fn cmp(&self, other: &Self) -> Ordering {
+        let words = self
+            .words
+            .as_args()
+            .iter()
+            .cmp(other.words.as_args().iter());
+        words.then(self.version.cmp(&other.version))
+    }
+}
+
+impl PartialOrd for Fetch {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Fetch {
+    fn eq(&self, other: &Self) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
+impl Eq for Fetch {}
 
 impl Fetched {
     /// Takes in a shard's reply to a burst of these reads. `None` if it lacks a reply, a version or the
@@ -313,8 +355,7 @@ impl Fetched {
             mut versions,
         } = Answers::parse(reply).filter(|answers| answers.replies.len() == fetches.len())?;
         for (fetch, reply) in fetches.into_iter().zip(replies) {
-            let (spec, words) = fetch.request();
-            let bytes = keys_of(spec, words.as_args()).count() * size_of::<u64>();
+            let bytes = fetch.names().count() * size_of::<u64>();
             let reply = FetchedReply {
                 request: self.times.len() as u32,
                 reply: reply.to_vec(),

@@ -166,7 +166,7 @@ impl<'a> Reader<'a> {
             return self.read_each(merge, (spec, args), version, replies);
         }
         // A fetched reply comes first: its key may be lent again by now.
-        if !self.fetched.is_empty() && self.replay(&Fetch::new(version, args), replies) {
+        if !self.fetched.is_empty() && self.replay(Fetch::new(version, spec, args), replies) {
             return;
         }
         match here {
@@ -176,7 +176,12 @@ impl<'a> Reader<'a> {
                     self.note_keys((replica, slot), keys_of(spec, args));
                 }
                 self.run_at((replica, slot), |keyspace| {
-                    read_contained(spec, args, keyspace, replies);
+                    let mut read = || read_contained(spec, args, keyspace, replies);
+                    // The member may name a remote key, whose fetched reply the next run must ask for.
+                    match draws_members(spec) {
+                        true => keyspace.with_seed(self.draw(), read),
+                        false => read(),
+                    }
                 });
             }
             _ if keys_of(spec, args).all(|name| self.replica_for(spec, name).is_some()) => {
@@ -190,7 +195,7 @@ impl<'a> Reader<'a> {
             _ => {
                 (self.missed_at).update(|at| at.or(Some(self.blank.meter().certain())));
                 self.reads.borrow_mut().misses += 1;
-                self.note_fetch(Fetch::new(version, args));
+                self.note_fetch(Fetch::new(version, spec, args));
                 read_contained(spec, args, self.blank, replies);
             }
         }
@@ -248,7 +253,7 @@ impl<'a> Reader<'a> {
     fn may_fetch(&self, spec: &Spec, args: Args<'_>) -> bool {
         Role::of(spec, args) == Some(Role::Read)
             && !self.requests.has_one_shard
-            && !matches!(spec.name, "srandmember" | "hrandfield" | "zrandmember")
+            && !draws_members(spec)
             && (self.fetched.is_empty() || self.reads.borrow().told.is_none())
     }
 
@@ -278,11 +283,11 @@ impl<'a> Reader<'a> {
         self.reads.borrow_mut().times.add_deadline(times);
     }
 
-    fn replay(&self, fetch: &Fetch, replies: &mut Replies<'_>) -> bool {
-        let Some(reply) = self.reads.borrow_mut().use_fetched(self.fetched, fetch) else {
+    fn replay(&self, fetch: Fetch, replies: &mut Replies<'_>) -> bool {
+        let Some(reply) = self.reads.borrow_mut().use_fetched(self.fetched, &fetch) else {
             return false;
         };
-        self.note_fetch(fetch.clone());
+        self.note_fetch(fetch);
         self.blank.meter().on_places(1);
         self.blank.meter().on_bytes(reply.len());
         replies.encoded(reply);
@@ -290,7 +295,8 @@ impl<'a> Reader<'a> {
     }
 
     fn note_fetch(&self, fetch: Fetch) {
-        let bytes: usize = (fetch.1.iter().map(|word| word.len() + NOTED_WORD_BYTES)).sum();
+        let words = fetch.words.as_args();
+        let bytes = words.payload_bytes() + words.len() * NOTED_WORD_BYTES;
         let is_new = self.reads.borrow_mut().remote.insert(fetch);
         (self.fetched_bytes).update(|sum| sum + usize::from(is_new) * bytes);
         if self.fetched_bytes.get() > FETCHED_BYTES_MAX {
@@ -298,15 +304,9 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn note_keys<'n>(
-        &self,
-        (replica, slot): (Replica<'_>, Slot),
-        names: impl Iterator<Item = &'n [u8]>,
-    ) {
-        let (mut reads, keyspace) = (self.reads.borrow_mut(), replica.keyspace);
+    fn note_keys<'n>(&self, at: (Replica<'_>, Slot), names: impl Iterator<Item = &'n [u8]>) {
         for name in names {
-            reads.at(replica, slot, self.blank).note_key(keyspace, name);
-            reads.times.add(Times::of(keyspace, [name]));
+            self.reads.borrow_mut().note_key(at, name, self.blank);
             (self.noted_bytes).update(|sum| sum + name.len() + NOTED_WORD_BYTES);
         }
         if self.noted_bytes.get() > READ_SET_BYTES_MAX {
@@ -409,4 +409,8 @@ impl<'a> Reader<'a> {
             read_contained(spec, args, copies, replies);
         });
     }
+}
+
+fn draws_members(spec: &Spec) -> bool {
+    matches!(spec.name, "srandmember" | "hrandfield" | "zrandmember")
 }

@@ -18,11 +18,13 @@ use crate::command::keys::listing;
 use crate::command::keys::renaming::parse_database;
 use crate::command::rights::{IN_SCRIPT, Rights};
 use crate::command::scripting::script::guesses::Guesses;
-use crate::command::scripting::script::{Access, Asked, REDIS_VERSION, digest, values};
+use crate::command::scripting::script::{
+    Access, Asked, REDIS_VERSION, SHORT_REPLY_BYTES, digest, values,
+};
 use crate::command::{self, keys_of, naming, table};
 use crate::limits::{
-    COMMAND_UNITS, KEY_BYTES_MAX, OUT_OF_MEMORY, SCRIPT_REPLY_BYTES_MAX, VALUE_BYTES_MAX,
-    WRITE_BYTES_MAX,
+    COMMAND_UNITS, KEY_BYTES_MAX, OUT_OF_MEMORY, SCRIPT_REPLY_BYTES_MAX, UNITS_AFTER_MISS_MAX,
+    VALUE_BYTES_MAX, WRITE_BYTES_MAX,
 };
 use crate::refusal::Refusal;
 use crate::spec::{AllKeys, Flags, Group, Keys, NodeCommand, Run, Spec, Traits};
@@ -110,10 +112,12 @@ pub(super) struct Calls<'a> {
     /// `None` if the caller is unrestricted.
     rights: Option<Rights>,
     version: Version,
-    /// The keys that its request names.
+    /// The keys that its request names, if it can write.
     named: BTreeSet<&'a [u8]>,
     /// The work of the script's commands so far.
     spent: u64,
+    /// The work that the script had left at its beginning, if it is guarded.
+    units_max: Option<u64>,
     /// Microseconds within the millisecond of the log's clock. They differ between scripts on one slot, since
     /// programs derive unique names from the time.
     us: u64,
@@ -134,15 +138,20 @@ impl<'a> Calls<'a> {
             .current_step()
             .next_script_us()
             .or(fixed.map(|fixed| fixed.seed));
+        let named = match access {
+            Access::Everything(_) => asked.names.iter().copied().collect(),
+            Access::Reads(_) => BTreeSet::new(),
+        };
         Self {
             rights,
+            units_max: access.keyspace().units_left(),
             us: us.unwrap_or(access.keyspace().table().slot_version(slot)) % 1000,
             only_reads: only_reads || asked.forbids_writes(&access),
             access,
             reader: asked.reader,
             database: asked.database,
             version: Version::Resp2,
-            named: asked.names.iter().copied().collect(),
+            named,
             spent: 0,
             guesses: (fixed.is_some() || asked.reader.is_some()).then(Guesses::default),
         }
@@ -232,6 +241,10 @@ impl<'a> Calls<'a> {
         let mut by_command = self.keyspace().meter().certain() - before;
         if self.keyspace().guard().is_stopped() {
             by_command = BEYOND_ANY_LIMIT;
+        } else if self.reader.is_some_and(|reader| reader.misses() > 0) {
+            // The script may now loop for ever without another command, so it forfeits most of its budget.
+            let left = self.units_max.unwrap_or(0).saturating_sub(*spent);
+            by_command = by_command.max(left.saturating_sub(UNITS_AFTER_MISS_MAX));
         }
         self.spent += by_command;
         *spent += by_command;
@@ -313,7 +326,7 @@ impl<'a> Calls<'a> {
             let text = b" command is not allowed with BLOCK option from scripts";
             return Err([b"ERR ", name, text].concat());
         }
-        let (mut reply, lacks) = (Vec::new(), self.lacks());
+        let (mut reply, lacks) = (Vec::with_capacity(SHORT_REPLY_BYTES), self.lacks());
         let mut replies = Replies::stored_within(
             &mut reply,
             self.keyspace()
@@ -384,7 +397,7 @@ impl<'a> Calls<'a> {
 
     /// Whether the keys of a command are here.
     fn check_keys(&self, spec: &Spec, words: Args<'_>) -> Result<(), Vec<u8>> {
-        if self.keyspace().current_step().reach() == Some(Reach::Cluster) {
+        if self.reader.is_some() || self.keyspace().current_step().reach() == Some(Reach::Cluster) {
             return Ok(());
         }
         let served = self.keyspace().served();
@@ -488,7 +501,7 @@ fn words_of(keyspace: &Keyspace, arguments: &[Value], is_of_72: bool) -> Result<
             return Err(OUT_OF_MEMORY.into());
         }
     }
-    let mut words = ArgsBuf::new();
+    let mut words = ArgsBuf::with_capacity(arguments.len(), bytes);
     for argument in arguments {
         match argument {
             Value::Text(text) => words.push(text),
@@ -529,6 +542,9 @@ fn admitted(words: Args<'_>, keyspace: &Keyspace) -> Result<&'static Spec, Vec<u
         return refuse("ERR This Redis command is not allowed from script");
     }
     // Only a key can still be wrong, by its length.
+    if words.payload_bytes() <= KEY_BYTES_MAX {
+        return Ok(spec);
+    }
     command::find(words).map_err(|refusal| refusal.stopping(keyspace).into())
 }
 

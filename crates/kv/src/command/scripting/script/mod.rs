@@ -58,6 +58,9 @@ pub const REDIS_VERSION: &str = "8.4.0";
 /// The cost of finding an element of a reply, writing it and reading it again.
 const REPLIED_ELEMENT_UNITS: u64 = 200;
 
+/// The room that a reply begins with, so that a short one takes one allocation.
+const SHORT_REPLY_BYTES: usize = 256;
+
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Form {
     Script,
@@ -240,16 +243,15 @@ pub(crate) fn run(mut access: Access<'_>, asked: &Asked<'_>, replies: &mut Repli
         }
     };
     let machine = interpreter.machine(access.keyspace(), form);
-    let slot = asked
-        .names
-        .iter()
-        .find(|name| !is_overlong(name))
+    // A speculation takes chance and time from its reader.
+    let slot = (asked.names.iter())
+        .find(|name| asked.reader.is_none() && !is_overlong(name))
         .map_or(Slot::default(), |name| access.keyspace().slot_of(name));
-    let mut seed = match &mut access {
-        Access::Everything(keyspace) => keyspace.chance_of_script(slot),
-        Access::Reads(keyspace) => keyspace.chance(slot),
+    let seed = match (asked.reader, &mut access) {
+        (Some(reader), _) => reader.draw(),
+        (None, Access::Everything(keyspace)) => keyspace.chance_of_script(slot).next_u64(),
+        (None, Access::Reads(keyspace)) => keyspace.chance(slot).next_u64(),
     };
-    let seed = asked.reader.map_or_else(|| seed.next_u64(), Reader::draw);
     let limits = limits(access.keyspace(), seed);
     let only_reads = asked.function.map_or(kept.only_reads, Function::only_reads);
     let mut calls = Calls::new(access, asked, only_reads, slot);
@@ -304,7 +306,7 @@ fn execute(
         done
     };
     let finish = |ended: Ended<'_>| {
-        let mut reply = Vec::new();
+        let mut reply = Vec::with_capacity(SHORT_REPLY_BYTES);
         let affordable =
             (limits.units.saturating_sub(ended.spent) / REPLIED_ELEMENT_UNITS) as usize;
         let room = reply_room.map_or(
