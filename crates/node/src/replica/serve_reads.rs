@@ -168,7 +168,9 @@ impl Replica {
             let is_refusal = std::ptr::eq(spec, &raw const REFUSAL);
             if checked != Checked::Free {
                 waits_since = (checked == Checked::Waits).then_some(since_tick);
-            } else if matches!(spec.run, Run::Node(_)) || std::ptr::eq(spec, &raw const CONFIRM) {
+            } else if std::ptr::eq(spec, &raw const CONFIRM) {
+                shared.out.counters.reads += clients.front.confirm(to, as_current(at));
+            } else if matches!(spec.run, Run::Node(_)) {
                 answer_front_end(at, &self.raft, (to, args), &mut clients.front);
             } else if std::ptr::eq(spec, &raw const LOOK) && !is_early {
                 clients.front.answer_look(to, keyspace);
@@ -266,23 +268,26 @@ fn rejection_for_level(words: Args<'_>) -> Rejection {
     }
 }
 
-/// Answers a speculation's request for a round, which has no words, or `KVORUM.LINK FEED` or `COPIES`.
-fn answer_front_end(
-    at: Reading<'_>,
-    raft: &Raft,
-    (to, args): (ReplyTo, Args<'_>),
-    front: &mut Front,
-) {
-    let current = speculation::Replica {
+/// A replica that a round has just proved current, as a speculation sees it.
+fn as_current(at: Reading<'_>) -> speculation::Replica<'_> {
+    speculation::Replica {
         group: at.group,
         keyspace: at.state.keyspace(),
         applied: at.state.applied(),
         is_primary: at.is_primary,
         is_away: false,
         deadline_of_view: None,
-    };
+    }
+}
+
+/// Answers `KVORUM.LINK FEED` or `COPIES`.
+fn answer_front_end(
+    at: Reading<'_>,
+    raft: &Raft,
+    (to, args): (ReplyTo, Args<'_>),
+    front: &mut Front,
+) {
     match args.len() {
-        0 => front.confirm(to, current),
         3 => front.subscribe_to_feed(to, (at.group, raft.term()), at.state.served()),
         _ => tell_copies(at, raft, (to, args), front),
     }

@@ -194,6 +194,9 @@ fn reads_take_no_entry_at_nodes_that_lack_replicas() {
                 "1"
             );
         }
+        for (lines, expected) in READS_OF_REPLICAS {
+            assert_eq!(ask(&ring.connect(1), lines).await, *expected);
+        }
         // Each run draws the same members, so the second one has all their keys.
         let names = Vec::from_iter((0..40).map(|number| format!("k{number}"))).join(" ");
         let (client, before) = (ring.connect(1), counters(ring, 1));
@@ -211,9 +214,6 @@ fn reads_take_no_entry_at_nodes_that_lack_replicas() {
         let after = counters(ring, 1);
         assert!(after.speculation_fetches > before.speculation_fetches);
         assert_eq!(after.speculations_given_up, before.speculations_given_up);
-        for (lines, expected) in READS_OF_REPLICAS {
-            assert_eq!(ask(&ring.connect(1), lines).await, *expected);
-        }
     });
 }
 
@@ -256,6 +256,32 @@ fn a_hot_key_and_a_long_script_take_no_entry() {
             (logged(ring).await, counters(ring, 1).long_speculations),
             (before, 1)
         );
+    });
+}
+
+#[test]
+fn scripts_that_share_a_round_are_answered_and_counted_one_by_one() {
+    Ring::run(options(3), async |ring| {
+        assert_eq!(ask(&ring.connect(1), "MSET a 1 b 2 c 3").await, "OK");
+        let (clients, before) = ([(); 4].map(|()| ring.connect(1)), logged(ring).await);
+        let reads = || ring.host(1).with_node(|node| node.counters().reads);
+        let reads_before = reads().expect("a node that runs");
+        // They all run in the turn after the pause, and the first has gone by the end of its round.
+        ring.host(1).pause();
+        for (client, key) in clients.iter().zip(["c", "a", "b", "c"]) {
+            client.tell(&[&format!(
+                "EVAL return(redis.call('GET','b')..redis.call('GET',KEYS[1])) 1 {key}"
+            )]);
+            ring.sent_within(1).await;
+        }
+        ring.host(1).resume();
+        ring.sent_within(1).await;
+        clients[0].close();
+        assert_eq!(logged(ring).await, before);
+        for (client, expected) in clients[1..].iter().zip(["21", "22", "23"]) {
+            assert_eq!(Reply::Array(client.received().await).words(), expected);
+        }
+        assert_eq!(reads(), Some(reads_before + 4));
     });
 }
 

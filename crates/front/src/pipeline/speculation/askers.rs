@@ -15,7 +15,7 @@ use kvorum_base::cursor::put_block;
 use kvorum_base::{Reader, Slot};
 use kvorum_kv::burst::{self, Answers, Role};
 use kvorum_kv::command::table;
-use kvorum_kv::speculation::{Replica, Requests, is_candidate, is_plain_read};
+use kvorum_kv::speculation::{CONFIRM, Replica, Requests, is_candidate, is_plain_read};
 use kvorum_kv::{Spec, keys_of, slot_of_keys};
 use kvorum_resp::{Args, ArgsBuf};
 
@@ -214,14 +214,20 @@ impl Pipelines {
         self.tell_askers(cx);
     }
 
-    pub(crate) fn confirm_speculation(
+    /// Returns the number of runs that have read this replica first, so that each is counted once.
+    pub(crate) fn confirm_speculations(
         &mut self,
         cx: &mut Context,
         owner: (u64, u32),
         replica: Replica<'_>,
-    ) {
-        self.speculations.confirm(cx, owner, replica);
+    ) -> u64 {
+        let mut runs = 0;
+        for waiter @ (_, place) in self.speculations.shared.take(owner) {
+            self.speculations.confirm(cx, waiter, replica);
+            runs += u64::from(place == 0);
+        }
         self.tell_askers(cx);
+        runs
     }
 
     pub(crate) fn speculation_answered(
@@ -230,7 +236,13 @@ impl Pipelines {
         owner: (u64, u32),
         (spec, outcome): (&Spec, &Outcome<'_>),
     ) {
-        self.speculations.answered(cx, owner, spec, outcome);
+        if std::ptr::eq(spec, &raw const CONFIRM) {
+            for waiter in self.speculations.shared.take(owner) {
+                self.speculations.answered(cx, waiter, spec, outcome);
+            }
+        } else {
+            self.speculations.answered(cx, owner, spec, outcome);
+        }
         self.tell_askers(cx);
     }
 

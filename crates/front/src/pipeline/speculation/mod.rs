@@ -40,10 +40,11 @@
 //! log's way needs retries and errors.
 //!
 //! - [`askers`]: pipelines, links and cluster clients; [`writers`]: which scripts are not worth a try;
-//! - [`long`]: runs on another thread.
+//! - [`long`]: runs on another thread; [`sharing`]: one request for a round serves many runs.
 
 mod askers;
 pub(crate) mod long;
+mod sharing;
 mod writers;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -72,6 +73,7 @@ use crate::router::table::{self, Owner, SubRequest};
 pub(super) use askers::Prospect;
 use askers::{Asker, GivenUp};
 use long::{LongRuns, Views};
+use sharing::{SharedRounds, Waiter};
 use writers::Writers;
 
 #[derive(Debug)]
@@ -118,6 +120,7 @@ pub(super) struct Speculations {
     due: VecDeque<u64>,
     ended: VecDeque<(Box<Speculation>, Ending)>,
     long: LongRuns,
+    shared: SharedRounds,
     writers: Writers,
     blank: Option<Box<Keyspace>>,
     /// The work of this turn's runs.
@@ -205,6 +208,7 @@ impl Speculations {
                 self.judge(cx, number, (run, is_read), groups);
             }
         }
+        self.shared.close();
     }
 
     /// Decides what follows a run. `is_confirmed`: it needs no round.
@@ -227,7 +231,16 @@ impl Speculations {
             None => {
                 one.fetch(cx, number, &run, groups);
                 for (place, reads) in run.reads.local.iter().enumerate() {
+                    let waiter = (number, place as u32);
+                    if self.shared.join(reads.group, waiter) {
+                        one.round.awaited += 1;
+                        continue;
+                    }
                     one.ask_for_round(cx, (number, place), reads.slot);
+                    // The router drops the reads of a client that has gone.
+                    if cx.clients.get(one.asked.conn).is_some() {
+                        self.shared.open(reads.group, waiter);
+                    }
                 }
                 let bytes: usize = run.replies.iter().map(Vec::len).sum();
                 (one.bytes, self.bytes) = (one.bytes + bytes, self.bytes + bytes);
@@ -244,7 +257,7 @@ impl Speculations {
     }
 
     /// Step 2 at a replica here, which a round has just proved current.
-    fn confirm(&mut self, cx: &mut Context, (number, place): (u64, u32), replica: Replica<'_>) {
+    fn confirm(&mut self, cx: &mut Context, (number, place): Waiter, replica: Replica<'_>) {
         let Some(one) = self.all.get_mut(&number) else {
             return;
         };
@@ -266,7 +279,7 @@ impl Speculations {
     fn answered(
         &mut self,
         cx: &mut Context,
-        (number, place): (u64, u32),
+        (number, place): Waiter,
         spec: &Spec,
         outcome: &Outcome<'_>,
     ) {

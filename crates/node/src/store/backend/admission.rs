@@ -107,7 +107,6 @@ impl Store {
         let since_tick = (request.deadline_tick).saturating_sub(env.config.deadline_ticks);
         let to = ReplyTo { slot, ..request.to };
         (self.groups[at].requests.reads).push(to, spec, args, (since_tick, env.now_tick));
-        self.shared.out.counters.count_request(false);
         Admission::Taken
     }
 

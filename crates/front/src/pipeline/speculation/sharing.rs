@@ -1,0 +1,45 @@
+//! Runs that end at the same moment share one request for a round at each replica.
+//!
+//! A round must begin after the runs that it confirms. The router sends a sub-request only once all runs that
+//! were due have ended. So until then further runs may join it, and no later one.
+
+use std::collections::BTreeMap;
+
+use kvorum_base::GroupId;
+
+/// The number of a speculation, and the place of a replica among those that its run has read.
+pub(super) type Waiter = (u64, u32);
+
+#[derive(Default, Debug)]
+pub(super) struct SharedRounds {
+    /// The requests that are not sent yet: the replica, the waiter that has asked, and those that have joined.
+    open: Vec<(GroupId, Waiter, Vec<Waiter>)>,
+    /// The waiters that have joined a request, by the one that has asked.
+    closed: BTreeMap<Waiter, Vec<Waiter>>,
+}
+
+impl SharedRounds {
+    /// Lets others join a request that is about to be sent.
+    pub(super) fn open(&mut self, group: GroupId, asker: Waiter) {
+        self.open.push((group, asker, Vec::new()));
+    }
+
+    /// Adds a waiter to the open request for a replica. Returns whether there is one.
+    pub(super) fn join(&mut self, group: GroupId, waiter: Waiter) -> bool {
+        let found = self.open.iter_mut().find(|(other, ..)| *other == group);
+        found.map(|(.., joined)| joined.push(waiter)).is_some()
+    }
+
+    pub(super) fn close(&mut self) {
+        let shared = self
+            .open
+            .drain(..)
+            .filter(|(.., joined)| !joined.is_empty());
+        (self.closed).extend(shared.map(|(_, asker, joined)| (asker, joined)));
+    }
+
+    /// All waiters of a request that has ended.
+    pub(super) fn take(&mut self, asker: Waiter) -> impl Iterator<Item = Waiter> + use<> {
+        std::iter::once(asker).chain(self.closed.remove(&asker).unwrap_or_default())
+    }
+}
