@@ -35,7 +35,7 @@ kvorum-sim --marks ...                                      either, with marks f
 kvorum-sim --ranges ...                                     either, with ordered databases
 kvorum-sim --documents ...                                  either, with documents and Bloom filters
 kvorum-sim --search ...                                     either, with searches that are compared with scans
-kvorum-sim --readers ...                                    either, with scripts and transactions that only read
+kvorum-sim --readers ...                                    either, with scripts that only read
 kvorum-sim --failovers ...                                  either, with single faults and no error allowed
 kvorum-sim --caches ...                                     either, with client tracking and eviction
 kvorum-sim --local-reads ...                                either, with reads of bounded staleness

@@ -12,7 +12,7 @@ pub(super) type Waiter = (u64, u32);
 
 #[derive(Default, Debug)]
 pub(super) struct SharedRounds {
-    /// The requests that are not sent yet: the replica, the waiter that has asked, and those that have joined.
+    /// The unsent requests: the replica, the waiter that has asked, and those that have joined.
     open: Vec<(GroupId, Waiter, Vec<Waiter>)>,
     /// The waiters that have joined a request, by the one that has asked.
     closed: BTreeMap<Waiter, Vec<Waiter>>,

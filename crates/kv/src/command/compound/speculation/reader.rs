@@ -176,12 +176,7 @@ impl<'a> Reader<'a> {
                     self.note_keys((replica, slot), keys_of(spec, args));
                 }
                 self.run_at((replica, slot), |keyspace| {
-                    let mut read = || read_contained(spec, args, keyspace, replies);
-                    // The member may name a remote key, whose fetched reply the next run must ask for.
-                    match draws_members(spec) {
-                        true => keyspace.with_seed(self.draw(), read),
-                        false => read(),
-                    }
+                    self.read_repeatably(spec, args, keyspace, replies);
                 });
             }
             _ if keys_of(spec, args).all(|name| self.replica_for(spec, name).is_some()) => {
@@ -198,6 +193,21 @@ impl<'a> Reader<'a> {
                 self.note_fetch(Fetch::new(version, spec, args));
                 read_contained(spec, args, self.blank, replies);
             }
+        }
+    }
+
+    /// Each run draws the same members: one may name a remote key, whose reply the next run must use.
+    fn read_repeatably(
+        &self,
+        spec: &Spec,
+        args: Args<'_>,
+        keyspace: &Keyspace,
+        replies: &mut Replies<'_>,
+    ) {
+        let mut read = || read_contained(spec, args, keyspace, replies);
+        match draws_members(spec) {
+            true => keyspace.with_seed(self.draw(), read),
+            false => read(),
         }
     }
 
