@@ -14,12 +14,17 @@
 //! Small keys cost far more than their bytes, so a move [counts](work_of) those too. The floor is that of a
 //! whole core, and shrinks with a quota.
 //!
+//! A request is timed from the read of its socket, and on a full processor it waits mostly before that. So a
+//! move also halves the budget while the processor is full.
+//!
 //! The balancer moves data exactly when a node is busy, and nobody waits for it. So its work counts
 //! [`BALANCING_FACTOR`] times: it begins that much slower, and gains as requests stay quick.
 
 use std::collections::VecDeque;
 
 use kvorum_kv::Change;
+
+use crate::event::ProcessorTime;
 
 /// Requests are counted once in so many ticks.
 pub(crate) const WINDOW_TICKS: u64 = 10;
@@ -29,13 +34,16 @@ const MEASURE_WINDOWS: u64 = 10;
 const MEASURES: usize = 9;
 /// Requests wait if they take half as long again as usual, and this much more, in microseconds.
 const TOLERATED_US: u64 = 250;
+/// The processor is full above this share of the node's capacity.
+const FULL_PERCENT: u64 = 90;
+const SECOND_US: u64 = 1_000_000;
 /// While a replica catches up, moves and upkeep get the floor divided by this.
 const YIELDING_DIVISOR: u64 = 4;
 
 /// Finding, storing and later freeing a key takes about as long as moving so many bytes.
 const KEY_BYTES: u64 = 512;
 /// How many times the work counts that the balancer has begun.
-pub(crate) const BALANCING_FACTOR: u64 = 4;
+pub(crate) const BALANCING_FACTOR: u64 = 2;
 
 /// The work of moving a change, beside its bytes.
 pub(crate) fn work_of(change: &Change<'_>) -> u64 {
@@ -107,6 +115,11 @@ pub(crate) struct Background {
     floor: u64,
     /// The microseconds of a second that the quota keeps from the node.
     withheld_us: u64,
+    is_processor_full: bool,
+    /// The time of the ticks since the processor was last measured.
+    ticked_ms: u64,
+    /// The time of the ticks that the quota made the node miss, in percent of the others.
+    missed_percent: u64,
     /// Bytes a second; `None` for any number.
     rate: Option<u64>,
     accounts: [Account; 4],
@@ -129,14 +142,19 @@ impl Background {
         }
     }
 
-    pub(crate) fn set_capacity(&mut self, capacity_us: u64) {
-        self.withheld_us = 1_000_000u64.saturating_sub(capacity_us);
+    pub(crate) fn follow_processor(&mut self, time: ProcessorTime) {
+        let available_us = time.elapsed_us * time.capacity_us / SECOND_US;
+        self.is_processor_full = 100 * time.used_us > FULL_PERCENT * available_us;
+        // The floor has the quota in it already. Ticks that are missed for other reasons are not made up for.
+        let ticked_us = (1000 * std::mem::take(&mut self.ticked_ms)).max(available_us);
+        self.missed_percent = (100 * time.elapsed_us / ticked_us.max(1)).saturating_sub(100);
+        self.withheld_us = SECOND_US.saturating_sub(time.capacity_us);
         self.set_floor(self.given_floor);
     }
 
     pub(crate) fn set_floor(&mut self, given: u64) {
         self.given_floor = given;
-        let floor = given - given / 1_000_000 * self.withheld_us;
+        let floor = given - given / SECOND_US * self.withheld_us;
         if std::mem::replace(&mut self.floor, floor) != floor {
             self.rate = self.rate.map(|_| floor);
         }
@@ -172,6 +190,7 @@ impl Background {
         let measure = std::mem::take(&mut self.measure);
         if measure.requests < MEASURE_WINDOWS * WINDOW_TICKS
             || self.active() == 0 && rate > self.floor
+            || self.is_processor_full && self.accounts[Chore::Move as usize].active_ticks > 0
         {
             return rate / 2;
         }
@@ -191,6 +210,8 @@ impl Background {
 
     /// Gives each kind of work its part of a tick. Nothing is saved up: that would make bursts.
     pub(crate) fn tick(&mut self, tick_ms: u64) {
+        self.ticked_ms += tick_ms;
+        let tick_ms = tick_ms + tick_ms * self.missed_percent / 100;
         for chore in Chore::ALL {
             let added = self
                 .share_of(chore)
@@ -296,13 +317,31 @@ mod tests {
         assert!(least.abs_diff(FLOOR / 8) <= 64_000, "{least}");
     }
 
+    /// The bytes that a move gets in the last of ten rounds of 100 ticks. Each round takes `elapsed_us`, and
+    /// the node uses all its capacity. Requests seem as quick as ever.
+    fn moved_on_full_processor(capacity_us: u64, elapsed_us: u64) -> u64 {
+        let (budget, mut moved) = (&mut calm_budget(), 0);
+        for _ in 0..10 {
+            budget.follow_processor(ProcessorTime {
+                elapsed_us,
+                capacity_us,
+                used_us: capacity_us * elapsed_us / SECOND_US,
+            });
+            moved = second(budget, &[1000], &[Chore::Move]);
+        }
+        moved
+    }
+
     #[test]
-    fn a_quota_lowers_the_floor() {
-        let budget = &mut calm_budget();
-        for (capacity_us, floor) in [(200_000, FLOOR / 5), (1_000_000, FLOOR)] {
-            budget.set_capacity(capacity_us);
-            let least = second(budget, &[3000], &[Chore::Move]);
-            assert!(least.abs_diff(floor) <= 64_000, "{least}");
+    fn a_move_on_a_full_processor_gets_the_floor_of_its_quota() {
+        for (capacity_us, elapsed_us, expected) in [
+            (SECOND_US, SECOND_US, FLOOR),
+            (SECOND_US, 3 * SECOND_US, FLOOR),
+            (SECOND_US / 5, SECOND_US, FLOOR / 5),
+            (SECOND_US / 5, 3 * SECOND_US, 3 * FLOOR / 5),
+        ] {
+            let moved = moved_on_full_processor(capacity_us, elapsed_us);
+            assert!(moved.abs_diff(expected) <= 64_000, "{moved} for {expected}");
         }
     }
 

@@ -179,7 +179,7 @@ impl Store {
     /// Works out the load, and reports it at once: a node under a quota misses most of its ticks.
     pub(crate) fn measure(&mut self, time: ProcessorTime, activity: Activity) {
         let (groups, shared) = (&self.groups, &mut self.shared);
-        shared.background.set_capacity(time.capacity_us);
+        shared.background.follow_processor(time);
         shared.meter.end_span(time, activity);
         self.load = shared.meter.load(|id, slot| match slot {
             Some(slot) => groups.by_slot(slot).is_some_and(|group| group.id == id),
