@@ -15,7 +15,7 @@ import re
 import resource
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from itertools import count as numbers
 from itertools import cycle, islice, repeat
 from pathlib import Path
@@ -74,9 +74,14 @@ class Bench(ExitStack):
     def start(self, place: int) -> Nodes:
         own = {"port": self._options.port + place * PORTS_PER_CLUSTER, "node_flags": ["--threads", 1]}
         cluster = self.enter_context(started_nodes(argparse.Namespace(**vars(self._options) | own), "3"))
-        port = cluster.nodes[0].port
         ports = {node.port for node in cluster.nodes}
-        wait_until(lambda: set(owners_of_slots(port)) == ports, "the primaries do not spread", pause=0.2)
+
+        def all_lead() -> bool:
+            with suppress(OSError, BenchError):
+                return all(set(owners_of_slots(port)) == ports for port in ports)
+            return False
+
+        wait_until(all_lead, "the primaries do not spread", pause=0.2)
         return cluster
 
     def limit(self, node: Node) -> None:
