@@ -11,8 +11,8 @@
 //! only a part of the floor.
 //!
 //! The unit is a byte of a move, which the source encodes and every replica of the target logs and applies.
-//! Small keys cost far more than their bytes, so a move [counts](work_of) those too. The floor is that of a
-//! whole core, and shrinks with a quota.
+//! Small keys cost far more than their bytes, so a move [counts](work_of) those too. Under a quota of less
+//! than a core, a move's work counts that much more.
 //!
 //! A request is timed from the read of its socket, and on a full processor it waits mostly before that. So a
 //! move also halves the budget while the processor is full.
@@ -71,7 +71,7 @@ impl Chore {
     const ALL: [Self; 4] = [Self::Move, Self::CatchUp, Self::Snapshot, Self::Upkeep];
 
     /// How many of its bytes or units it gets for one byte of a move.
-    pub(crate) fn per_byte(self) -> u64 {
+    fn per_byte(self) -> u64 {
         match self {
             // A snapshot file also keeps pace with the log, outside the budget.
             Self::Move | Self::Snapshot => 1,
@@ -110,16 +110,15 @@ struct Measure {
 
 #[derive(Debug, Default)]
 pub(crate) struct Background {
-    /// The least bytes a second: as the operator has set it, and under the node's quota.
-    given_floor: u64,
+    /// The least bytes a second, as the operator has set it.
     floor: u64,
-    /// The microseconds of a second that the quota keeps from the node.
-    withheld_us: u64,
     is_processor_full: bool,
     /// The time of the ticks since the processor was last measured.
     ticked_ms: u64,
-    /// The time of the ticks that the quota made the node miss, in percent of the others.
-    missed_percent: u64,
+    /// By how many percent the quota makes moves dearer.
+    surcharge_percent: u64,
+    /// All units of upkeep so far.
+    pub(crate) upkeep_units: u64,
     /// Bytes a second; `None` for any number.
     rate: Option<u64>,
     accounts: [Account; 4],
@@ -136,7 +135,6 @@ pub(crate) struct Background {
 impl Background {
     pub(crate) fn new(floor: u64) -> Self {
         Self {
-            given_floor: floor,
             floor,
             ..Self::default()
         }
@@ -145,16 +143,12 @@ impl Background {
     pub(crate) fn follow_processor(&mut self, time: ProcessorTime) {
         let available_us = time.elapsed_us * time.capacity_us / SECOND_US;
         self.is_processor_full = 100 * time.used_us > FULL_PERCENT * available_us;
-        // The floor has the quota in it already. Ticks that are missed for other reasons are not made up for.
-        let ticked_us = (1000 * std::mem::take(&mut self.ticked_ms)).max(available_us);
-        self.missed_percent = (100 * time.elapsed_us / ticked_us.max(1)).saturating_sub(100);
-        self.withheld_us = SECOND_US.saturating_sub(time.capacity_us);
-        self.set_floor(self.given_floor);
+        // The budget comes by the tick, and a quota may have made the node miss most of them already.
+        let ticked_us = (1000 * std::mem::take(&mut self.ticked_ms)).min(time.elapsed_us);
+        self.surcharge_percent = (100 * ticked_us / available_us.max(1)).saturating_sub(100);
     }
 
-    pub(crate) fn set_floor(&mut self, given: u64) {
-        self.given_floor = given;
-        let floor = given - given / SECOND_US * self.withheld_us;
+    pub(crate) fn set_floor(&mut self, floor: u64) {
         if std::mem::replace(&mut self.floor, floor) != floor {
             self.rate = self.rate.map(|_| floor);
         }
@@ -211,7 +205,6 @@ impl Background {
     /// Gives each kind of work its part of a tick. Nothing is saved up: that would make bursts.
     pub(crate) fn tick(&mut self, tick_ms: u64) {
         self.ticked_ms += tick_ms;
-        let tick_ms = tick_ms + tick_ms * self.missed_percent / 100;
         for chore in Chore::ALL {
             let added = self
                 .share_of(chore)
@@ -243,7 +236,12 @@ impl Background {
     }
 
     /// A kind of work is going on, and has done so many bytes or units.
-    pub(crate) fn spend(&mut self, chore: Chore, amount: u64) {
+    pub(crate) fn spend(&mut self, chore: Chore, mut amount: u64) {
+        match chore {
+            Chore::Move => amount += amount * self.surcharge_percent / 100,
+            Chore::Upkeep => self.upkeep_units += amount,
+            Chore::CatchUp | Chore::Snapshot => {}
+        }
         let account = &mut self.accounts[chore as usize];
         account.balance -= (amount / chore.per_byte()) as i64;
         account.active_ticks = 3 * WINDOW_TICKS;
@@ -341,7 +339,10 @@ mod tests {
             (SECOND_US / 5, 3 * SECOND_US, 3 * FLOOR / 5),
         ] {
             let moved = moved_on_full_processor(capacity_us, elapsed_us);
-            assert!(moved.abs_diff(expected) <= 64_000, "{moved} for {expected}");
+            assert!(
+                moved.abs_diff(expected) <= expected / 25,
+                "{moved} for {expected}"
+            );
         }
     }
 

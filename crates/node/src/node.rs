@@ -162,9 +162,9 @@ impl Node {
             requests: front.commands,
             entering_writes: front.routed_writes,
             entries: counters.entries_applied,
-            applied_commands: counters.commands_applied,
             heartbeats: counters.heartbeats_received,
             ticks: self.store.env.now_tick,
+            upkeep_units: self.store.shared.background.upkeep_units,
         }
     }
 

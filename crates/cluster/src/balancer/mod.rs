@@ -207,7 +207,8 @@ impl Watched {
         let Cause::Load { node, .. } = self.cause else {
             return writes::step(model).is_some_and(|(_, (action, _))| action == self.action);
         };
-        let gain = (model.effect(&self.action)).map_or(0.0, |effect| model.gain(node, &effect));
+        let gain = (model.effect(&self.action))
+            .map_or(0.0, |effect| model.gain(node, &self.action, &effect));
         let busy = match is_split(&self.action) {
             true => SPLIT_BUSY_PERCENT,
             false => BUSY_PERCENT.into(),

@@ -343,7 +343,7 @@ impl<'a> Model<'a> {
 
     /// By how many percentage points a node is busier now than it, and every node that gets work, would be
     /// after a step.
-    pub(super) fn gain(&self, node: NodeId, effect: &Effect) -> f64 {
+    pub(super) fn gain(&self, node: NodeId, action: &Action, effect: &Effect) -> f64 {
         let gain_by = |before: &dyn Fn(NodeId) -> f64| {
             let after = |other: NodeId| before(other) + self.percent_of(other, effect.on(other));
             let margins = self
@@ -352,7 +352,12 @@ impl<'a> Model<'a> {
             margins.fold(self.relief(node, -effect.on(node)), f64::min)
         };
         let by_shards = gain_by(&|node| self.percent_of(node, self.shard_work.on(node)));
-        gain_by(&|node| self.percent(node)).min(2.0 * by_shards)
+        match action {
+            // A node that only follows answers each small batch at once, and so may seem more than half busy.
+            // Once it has clients of its own, the batches grow and that work shrinks.
+            Action::AddShards { .. } => by_shards,
+            _ => gain_by(&|node| self.percent(node)).min(2.0 * by_shards),
+        }
     }
 
     /// The gain of a node that is spared so much processor time. It counts up to three times if the node has

@@ -30,7 +30,7 @@ pub(super) fn step(model: &Model<'_>, node: NodeId) -> Option<(Action, Cause)> {
     let best_of = |actions: Vec<Action>, gain_min: f64| {
         let rated = actions.into_iter().filter_map(|action| {
             let effect = model.effect(&action)?;
-            let gain = model.gain(node, &effect);
+            let gain = model.gain(node, &action, &effect);
             (gain >= gain_min).then_some(Rated {
                 action,
                 gain,

@@ -129,7 +129,7 @@ pub fn message_bytes(message: &ManagerMessage) -> usize {
             NUMBERS_BYTES + 30 * report.led.len() + 20 * pairs + 10 * report.lost.len()
         }
         ManagerMessage::Meetings(meetings) => NUMBERS_BYTES + 11 * meetings.len(),
-        // Rare enough to be encoded once more.
+        // These are rare enough to be encoded once more.
         ManagerMessage::Load(load) => {
             let mut bytes = Vec::new();
             put_load(&mut bytes, load);

@@ -10,11 +10,12 @@
 //!
 //! | work | counts as |
 //! |---|---|
-//! | applying a write, and its share of the entry | replicated |
+//! | applying a write | replicated |
 //! | the socket and the parsing for a cluster client or a link | the primary's |
 //! | their reads, at the primary | the primary's |
 //! | reads at a follower, and reads of this node's one-Redis clients | replicated: they stay with the replica |
-//! | routing, messages, heartbeats of other primaries, ticks | the node's own |
+//! | routing, messages, upkeep, ticks | the node's own |
+//! | entries and heartbeats | the node's own: they do not grow with the requests, batches do |
 //!
 //! [`report`] turns the samples into the load.
 
@@ -44,7 +45,8 @@ const TICK_UNITS: u64 = 20_000;
 
 /// The samples that a second should have. A slot with a tenth of the work is then known to within 6 %.
 const SAMPLES: usize = 512;
-/// A longer key is not named as hot.
+/// A sample looks at so many keys of its request, and keeps so many bytes of one.
+const KEYS_MAX: usize = 64;
 const KEY_BYTES_MAX: usize = 512;
 
 /// The counts since the node's start that the model needs beside the requests.
@@ -54,9 +56,9 @@ pub(crate) struct Activity {
     pub(crate) requests: u64,
     pub(crate) entering_writes: u64,
     pub(crate) entries: u64,
-    pub(crate) applied_commands: u64,
     pub(crate) heartbeats: u64,
     pub(crate) ticks: u64,
+    pub(crate) upkeep_units: u64,
 }
 
 /// The replica that has done some work, and its state.
@@ -102,9 +104,8 @@ pub(crate) struct Meter {
     /// The work that is left before the next sample.
     countdown: i64,
     quantum: u64,
-    /// The mean costs in the last span: of the front end for a request, and of an entry for a command.
+    /// The front end's mean cost for a request in the last span.
     front_units: u64,
-    entry_units: u64,
     /// The work of all reads and writes on the states.
     executed_units: u64,
     /// The counts and the whole work at the beginning of this span.
@@ -137,7 +138,6 @@ impl Meter {
             countdown: 0,
             quantum: READ_UNITS,
             front_units: SOCKET_UNITS + REQUEST_UNITS,
-            entry_units: 0,
             executed_units: 0,
             before: Default::default(),
             samples: Vec::new(),
@@ -165,7 +165,13 @@ impl Meter {
         let all = executed + u64::from(!reader.is_local) * reads * self.front_units;
         if self.is_due(executed, all) {
             let primary = all * u64::from(reader.is_at_primary && !reader.is_local);
-            self.sample(place, (keys_of(spec, args), is_burst), (primary, all));
+            let at = self.prng.below(reads.max(1)) as usize;
+            match is_burst.then(|| burst::members(args).nth(at)).flatten() {
+                Some(member) => {
+                    self.sample(place, keys_of(member.spec, member.args()), (primary, all))
+                }
+                None => self.sample(place, keys_of(spec, args), (primary, all)),
+            }
         }
     }
 
@@ -181,10 +187,26 @@ impl Meter {
         let writes = command.count();
         let executed = units + writes * WRITE_UNITS + bytes as u64 * ENTRY_UNITS_PER_BYTE;
         let primary = u64::from(has_sender) * writes * self.front_units;
-        let all = executed + writes * self.entry_units + primary;
+        let all = executed + primary;
         if self.is_due(executed, all) {
-            self.sample(place, (command.keys(), command.is_burst()), (primary, all));
+            self.sample_write(place, command, (primary, all));
         }
+    }
+
+    /// One member stands for a burst.
+    #[cold]
+    fn sample_write(&mut self, place: Place<'_>, command: &Command<'_>, units: (u64, u64)) {
+        if !command.is_burst() {
+            return self.sample(place, command.keys(), units);
+        }
+        let (mut members, mut chosen) = (0, Vec::new());
+        command.each_member(|keys| {
+            members += 1;
+            if self.prng.chance(1, members) {
+                chosen = keys.take(KEYS_MAX).map(<[u8]>::to_vec).collect();
+            }
+        });
+        self.sample(place, chosen.iter().map(Vec::as_slice), units);
     }
 
     #[inline]
@@ -199,23 +221,25 @@ impl Meter {
     fn sample<'a>(
         &mut self,
         (group, keyspace): Place<'_>,
-        (keys, is_burst): (impl Iterator<Item = &'a [u8]>, bool),
+        keys: impl Iterator<Item = &'a [u8]>,
         (primary, all): (u64, u64),
     ) {
         let weight = self.countdown.unsigned_abs().div_ceil(self.quantum) * self.quantum;
         // Without jitter, clients that take turns could always be sampled at the same one.
         let jitter = self.prng.below(self.quantum + 1) as i64 - self.quantum as i64 / 2;
         self.countdown += weight as i64 + jitter;
-        let served: Vec<&[u8]> = keys.filter(|name| keyspace.serves(name)).collect();
-        let name = self.prng.pick(&served).copied();
+        let mut names: Vec<&[u8]> = keys.take(KEYS_MAX).collect();
+        let mut slots = names.iter().map(|name| keyspace.slot_of(name));
+        let has_many_slots = (slots.next()).is_some_and(|first| slots.any(|slot| slot != first));
+        names.retain(|name| keyspace.serves(name));
+        let name = self.prng.pick(&names).copied();
         let slot = name.map(|name| keyspace.slot_of(name));
         let primary = (u128::from(weight) * u128::from(primary) / u128::from(all.max(1))) as u64;
         self.samples.push(Sample {
             group,
             slot,
-            name: (name.filter(|name| name.len() <= KEY_BYTES_MAX)).map(Box::from),
-            has_many_slots: !is_burst
-                && (served.iter()).any(|name| Some(keyspace.slot_of(name)) != slot),
+            name: name.map(|name| name[..name.len().min(KEY_BYTES_MAX)].into()),
+            has_many_slots,
             units: Units {
                 replicated: weight - primary,
                 primary,
@@ -230,6 +254,7 @@ impl Meter {
     /// All work since the node's start, by the model.
     pub(crate) fn work_units(&self, activity: &Activity) -> u64 {
         self.executed_units
+            + activity.upkeep_units
             + activity.socket_reads * SOCKET_UNITS
             + activity.requests * REQUEST_UNITS
             + activity.entries * ENTRY_UNITS
@@ -244,9 +269,6 @@ impl Meter {
         let requests = now.requests - before.requests;
         let socket_reads = (now.socket_reads - before.socket_reads).min(requests);
         self.front_units = REQUEST_UNITS + SOCKET_UNITS * (socket_reads + 1) / (requests + 1);
-        let commands = now.applied_commands - before.applied_commands;
-        self.entry_units =
-            ENTRY_UNITS * (now.entries - before.entries).min(commands) / (commands + 1);
         let samples = std::mem::take(&mut self.samples);
         let sampled: u64 = samples.iter().map(|sample| sample.units.total()).sum();
         self.quantum = (sampled / SAMPLES as u64).max(READ_UNITS);

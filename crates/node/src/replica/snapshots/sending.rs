@@ -37,8 +37,9 @@ pub(crate) struct Sending {
     /// Bytes that may leave outside the budget, since entries have come meanwhile.
     credit_bytes: u64,
     made_bytes: u64,
-    /// How many times a byte counts. A replica that the balancer adds mends no fault, and so yields as a move.
-    factor: u64,
+    /// The budget, and how many times a byte counts in it. A replica that the balancer adds mends no fault,
+    /// so it yields as a move does.
+    charge: (Chore, u64),
 }
 
 impl Sending {
@@ -136,9 +137,9 @@ impl Snapshots {
             wanted: None,
             credit_bytes: 0,
             made_bytes: 0,
-            factor: match is_for_balance {
-                true => BALANCING_FACTOR * Chore::CatchUp.per_byte(),
-                false => 1,
+            charge: match is_for_balance {
+                true => (Chore::Move, BALANCING_FACTOR),
+                false => (Chore::CatchUp, 1),
             },
         };
         self.sending.insert(to, sending);
@@ -205,7 +206,8 @@ impl Snapshots {
         let Some(sending) = self.sending.get_mut(&to) else {
             return;
         };
-        let may_send = sending.credit_bytes > 0 || background.has_room(Chore::CatchUp);
+        let (chore, factor) = sending.charge;
+        let may_send = sending.credit_bytes > 0 || background.has_room(chore);
         let Some(seq) = sending.wanted.take_if(|_| may_send) else {
             return;
         };
@@ -213,10 +215,7 @@ impl Snapshots {
             Some((piece, last)) => {
                 let credited = sending.credit_bytes.min(piece.len() as u64);
                 sending.credit_bytes -= credited;
-                background.spend(
-                    Chore::CatchUp,
-                    (piece.len() as u64 - credited) * sending.factor,
-                );
+                background.spend(chore, (piece.len() as u64 - credited) * factor);
                 raft.chunk_ready(to, sending.id, seq, last, piece);
             }
             // The follower starts over and the first pieces are gone, so a new view is needed.

@@ -97,8 +97,8 @@ impl Groups for Store {
     }
 
     fn count_read(&mut self, (spec, args): (&Spec, Args<'_>), is_routed: bool, units: u64) {
-        let first = keys_of(spec, args).next().unwrap_or_default();
-        if let Some(group) = self.groups.by_slot(self.slot_of_key(first))
+        if let Some(first) = keys_of(spec, args).next()
+            && let Some(group) = self.groups.by_slot(self.slot_of_key(first))
             && let Some(state) = group.summary()
         {
             let reader = Reader {

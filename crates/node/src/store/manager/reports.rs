@@ -83,6 +83,7 @@ impl Reports {
     }
 
     pub(super) fn hear_load(&mut self, from: NodeId, load: NodeLoad, now_tick: u64) {
+        (self.loads).retain(|_, (_, tick)| now_tick - *tick <= LOAD_FRESH_TICKS);
         self.loads.insert(from, (load, now_tick));
     }
 

@@ -497,21 +497,20 @@ impl Mover<'_> {
     }
 }
 
-/// How many times a move's work counts. A step for lack of memory is as urgent as an operator's move.
+/// How many times a move's work counts. A step for memory or for a growing range cannot wait for clients.
 fn factor_of(out: &Outgoing, cluster: Option<&State>) -> u64 {
+    let has_first = |slots: &SlotRuns| out.slots.iter().take(1).any(|slot| slots.contains(slot));
+    let target = cluster.and_then(|cluster| cluster.shards().get(&out.to));
     let step = cluster.and_then(|cluster| cluster.balancing().steps.last());
-    let step = step.filter(|step| !matches!(step.cause, Cause::Memory { .. }));
-    let first = out.slots.iter().next();
-    let has_first = |slots: &SlotRuns| first.is_some_and(|slot| slots.contains(slot));
-    match step.map(|step| &step.action) {
-        Some(Action::MoveSlots { slots, to, .. }) if *to == out.to && has_first(slots) => {
-            BALANCING_FACTOR
-        }
-        Some(Action::AddShards { shards }) if shards.iter().any(|(_, slots)| has_first(slots)) => {
-            BALANCING_FACTOR
-        }
-        _ => 1,
-    }
+    let step = step.filter(|step| matches!(step.cause, Cause::Load { .. } | Cause::Size { .. }));
+    let is_of_step = step.is_some_and(|step| match &step.action {
+        Action::MoveSlots { slots, to, .. } => *to == out.to && has_first(slots),
+        Action::AddShards { shards } => shards.iter().any(|(new, slots)| {
+            has_first(slots) && target.is_some_and(|target| target.founding.name == new.name)
+        }),
+        Action::HandOver { .. } | Action::MoveReplica { .. } => false,
+    });
+    if is_of_step { BALANCING_FACTOR } else { 1 }
 }
 
 #[cfg(test)]
