@@ -165,7 +165,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--growth-cores", type=positive, default=0.05, help="a node's quota (default 0.05)")
     parser.add_argument("--period-ms", type=count, default=PERIOD_MS, help=f"of the quotas (default {PERIOD_MS})")
     parser.add_argument("--keys", type=count, default=100_000, help="of growth (default 100000)")
-    parser.add_argument("--clients", type=count, default=300, help="of growth (default 300)")
+    parser.add_argument("--clients", type=count, default=1500, help="of growth (default 1500)")
     parser.add_argument("--reads", type=int, default=50, help="the percentage of GET in growth (default 50)")
     parser.add_argument("--plot", type=Path, default="balance.svg", help="the plot's file (default balance.svg)")
     parser.add_argument("--json", help="also write each second's figures to this file")

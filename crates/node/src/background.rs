@@ -24,8 +24,6 @@ use std::collections::VecDeque;
 
 use kvorum_kv::Change;
 
-use crate::event::ProcessorTime;
-
 /// Requests are counted once in so many ticks.
 pub(crate) const WINDOW_TICKS: u64 = 10;
 /// So many windows make one measure of the latency.
@@ -78,6 +76,17 @@ impl Chore {
             Self::CatchUp | Self::Upkeep => 8,
         }
     }
+}
+
+/// The processor time of a node in some span.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ProcessorTime {
+    /// The length of the span.
+    pub elapsed_us: u64,
+    /// The time that the event loop can get in a second: that of one core, or less under a quota.
+    pub capacity_us: u64,
+    /// The time that was used in the span.
+    pub used_us: u64,
 }
 
 /// What clients had of a node in some time.

@@ -9,6 +9,7 @@ use kvorum_base::{GroupId, NodeId, Term, UnixMillis};
 use kvorum_cluster::Request;
 use kvorum_shard::precautions::Place;
 
+pub use crate::background::ProcessorTime;
 use crate::format::chunk::Loaded;
 use crate::graph_files::LoadedGraphs;
 use crate::log::{BatchSeq, LogRead, SegmentId};
@@ -83,17 +84,6 @@ pub enum Event<'a> {
     Control(Control),
     /// Nothing more is at hand: seal batches, number the reads, release what is due.
     EndOfTurn,
-}
-
-/// The processor time of a node in some span.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ProcessorTime {
-    /// The length of the span.
-    pub elapsed_us: u64,
-    /// The time that the event loop can get in a second: that of one core, or less under a quota.
-    pub capacity_us: u64,
-    /// The time that was used in the span.
-    pub used_us: u64,
 }
 
 /// What an operator can ask of a node.

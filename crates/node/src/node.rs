@@ -110,28 +110,7 @@ impl Node {
                 }
                 LongStep::Speculation(run) => front.end_long_speculation(*run, store),
             },
-            Event::Tick => {
-                if store.is_busy() || front.has_long_speculations() {
-                    front.note_busy();
-                }
-                if store.moves_long_element() {
-                    front.expect_stall();
-                }
-                front.step(front::Event::Tick, store);
-                store.env.follow_pauses(front, &store.shared.peers);
-                if store.env.now_tick.is_multiple_of(WINDOW_TICKS) {
-                    pace_background(store, front);
-                }
-                store.tick(effects);
-                store.follow_catalog(front);
-                store.follow_hold(front);
-                front.take_ranges(&store.env.ranges);
-                tell_rules(store, front);
-                front.set_led(leaderships(&store.groups, &store.shared.log));
-                store.tell_health(front);
-                store.watch_links(front);
-                self.go_on_stopping(effects);
-            }
+            Event::Tick => self.tick(effects),
             Event::Wall(wall) => {
                 front.step(front::Event::Wall(wall), store);
                 store.wall(wall);
@@ -150,6 +129,30 @@ impl Node {
     /// Its front end, which has the output for the sockets.
     pub fn front(&mut self) -> &mut Front {
         &mut self.clients.front
+    }
+
+    fn tick(&mut self, effects: &mut Vec<Effect>) {
+        let (store, front) = (&mut self.store, &mut self.clients.front);
+        if store.is_busy() || front.has_long_speculations() {
+            front.note_busy();
+        }
+        if store.moves_long_element() {
+            front.expect_stall();
+        }
+        front.step(front::Event::Tick, store);
+        store.env.follow_pauses(front, &store.shared.peers);
+        if store.env.now_tick.is_multiple_of(WINDOW_TICKS) {
+            pace_background(store, front);
+        }
+        store.tick(effects);
+        store.follow_catalog(front);
+        store.follow_hold(front);
+        front.take_ranges(&store.env.ranges);
+        tell_rules(store, front);
+        front.set_led(leaderships(&store.groups, &store.shared.log));
+        store.tell_health(front);
+        store.watch_links(front);
+        self.go_on_stopping(effects);
     }
 
     fn activity(&self) -> Activity {

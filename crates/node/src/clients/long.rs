@@ -81,11 +81,6 @@ impl LongReads {
         self.queues.len()
     }
 
-    #[inline]
-    pub(crate) fn begun_units(&self) -> u64 {
-        self.begun_units
-    }
-
     /// Begins a read at its place in the log. It is answered at once if it is short, else at the end of some
     /// turn.
     pub(crate) fn begin(&mut self, to: ReplyTo, mut work: Box<dyn Work>, front: &mut Front) {
@@ -220,6 +215,12 @@ impl LongReads {
 }
 
 impl Clients {
+    /// [`Self::spent`], and the work that long reads are expected to take.
+    #[inline]
+    pub(crate) fn worked(&self, keyspace: &Keyspace) -> u64 {
+        self.spent(keyspace) + self.long_reads.begun_units
+    }
+
     /// Whether a read waits until its client has read earlier replies.
     #[inline]
     pub(crate) fn holds_back(

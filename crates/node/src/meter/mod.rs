@@ -13,7 +13,7 @@
 //! | applying a write | replicated |
 //! | the socket and the parsing for a cluster client or a link | the primary's |
 //! | their reads, at the primary | the primary's |
-//! | reads at a follower, and reads of this node's one-Redis clients | replicated: they stay with the replica |
+//! | reads at a follower, or of this node's one-Redis clients | replicated: they stay with the replica |
 //! | routing, messages, upkeep, ticks | the node's own |
 //! | entries and heartbeats | the node's own: they do not grow with the requests, batches do |
 //!

@@ -18,7 +18,7 @@ use crate::env::Env;
 use crate::limits::{
     EXPIRY_LATE_MS_MAX, EXPIRY_WAIT_MS_MAX, LOCAL_READS_TURN_DIVISOR, TOLD_BYTES_PER_UNIT,
 };
-use crate::meter::Reader;
+use crate::meter::{Meter, Reader};
 use crate::peers::Peers;
 use crate::shared::Shared;
 
@@ -138,19 +138,15 @@ impl Replica {
         shared: &mut Shared,
     ) {
         let (state, queue) = self.executor.here().expect("a shard to read");
-        let keyspace = state.keyspace();
-        let spent_before = clients.spent(keyspace);
+        let (keyspace, spent_before) = (state.keyspace(), clients.spent(state.keyspace()));
         let at = Reading {
             group: self.id,
             is_primary: self.raft.is_leader(),
             state,
         };
-        let (mut has_more, mut counted) = (false, spent_before + clients.long_reads.begun_units());
+        let (mut has_more, mut counted) = (false, clients.worked(keyspace));
         let time = (env.now_tick, env.deadline_ticks());
-        let run = |(to, since_tick): (ReplyTo, u64),
-                   spec: &'static Spec,
-                   args: Args<'_>,
-                   size: &mut Size| {
+        let run = |(to, since_tick), spec: &'static Spec, args: Args<'_>, size: &mut Size| {
             let (mut waits_since, is_served) = (None, state.slot_not_served(spec, args).is_none());
             let is_early = is_clock_late
                 && spec.is_read()
@@ -189,14 +185,9 @@ impl Replica {
                 waits_since = clients.answer_read((to, since_tick), keyspace, (spec, args), time);
                 has_more |= waits_since.is_some();
             }
-            let spent = clients.spent(keyspace);
-            if waits_since.is_none() {
-                let worked = spent + clients.long_reads.begun_units();
-                let units = worked - std::mem::replace(&mut counted, worked);
-                let reader = Reader::of(to.origin, at.is_primary);
-                (shared.meter).count_read((at.group, keyspace), reader, (spec, args), units);
-            }
-            let has_time = spent - spent_before < shared.budget.read_units;
+            let done = waits_since.is_none().then_some((spec, args));
+            counted = at.count(to, done, (counted, &*clients), &mut shared.meter);
+            let has_time = clients.spent(keyspace) - spent_before < shared.budget.read_units;
             has_more |= !has_time;
             Attempt {
                 waits_since,
@@ -208,6 +199,29 @@ impl Replica {
         shared.budget.read_units = shared.budget.read_units.saturating_sub(spent);
         // A read that waits for a lock or for the clock needs no further turn: an entry brings one.
         shared.out.more_to_do |= is_left && has_more;
+    }
+}
+
+impl Reading<'_> {
+    /// Counts the work since `counted` as load of a read's keys, if it is done. Returns the new `counted`.
+    #[inline]
+    fn count(
+        self,
+        to: ReplyTo,
+        done: Option<(&Spec, Args<'_>)>,
+        (counted, clients): (u64, &Clients),
+        meter: &mut Meter,
+    ) -> u64 {
+        let Some(read) = done else {
+            return counted;
+        };
+        let (keyspace, reader) = (
+            self.state.keyspace(),
+            Reader::of(to.origin, self.is_primary),
+        );
+        let worked = clients.worked(keyspace);
+        meter.count_read((self.group, keyspace), reader, read, worked - counted);
+        worked
     }
 }
 

@@ -52,14 +52,7 @@ impl Host {
         }
         let mut effects = Vec::new();
         process.tell_time(now_us as u32, wall, &mut effects);
-        for incoming in std::mem::take(&mut process.inbox) {
-            process.take_in(incoming, wall, &mut effects);
-        }
-        process.node.step(Event::EndOfTurn, &mut effects);
-        let (units, now) = (process.node.work_units(), cluster.world.now());
-        if let Some(time) = process.usage.count(units, processor, now) {
-            process.node.step(Event::Processor(time), &mut effects);
-        }
+        process.work(wall, (processor, cluster.world.now()), &mut effects);
         let reads_before = process.counted.reads;
         let counters = *process.node.counters();
         cluster.count(&process.counted, &counters);
@@ -349,6 +342,22 @@ impl Process {
             let arrival = kvorum_front::Event::Arrival(now_us, wall);
             self.node.step(Event::Front(arrival), effects);
             self.node.step(Event::Wall(wall), effects);
+        }
+    }
+
+    /// Takes in all that waits, ends the turn, and counts its work.
+    fn work(
+        &mut self,
+        wall: UnixMillis,
+        (processor, now): (Option<super::Processor>, Time),
+        effects: &mut Vec<Effect>,
+    ) {
+        for incoming in std::mem::take(&mut self.inbox) {
+            self.take_in(incoming, wall, effects);
+        }
+        self.node.step(Event::EndOfTurn, effects);
+        if let Some(time) = self.usage.count(self.node.work_units(), processor, now) {
+            self.node.step(Event::Processor(time), effects);
         }
     }
 

@@ -97,8 +97,8 @@ impl OutgoingStream {
     }
 
     /// Whether the next piece waits for the background budget. The first pass does. So does the second while
-    /// it is far smaller, or it would be a load spike after a long first pass. Other passes ignore the budget,
-    /// or they would not shrink.
+    /// it is far smaller, or it would be a load spike after a long first pass. Other passes ignore the
+    /// budget, or they would not shrink.
     fn yields(&self) -> bool {
         let before = self.sent_bytes.saturating_sub(self.pass_bytes as u64);
         let has_time = MOVE_SEAL_BYTES as u64..before / MOVE_SHRINKING;
@@ -108,6 +108,16 @@ impl OutgoingStream {
 
     fn fits(&self, background: &Background) -> bool {
         !self.yields() || background.has_room(Chore::Move)
+    }
+
+    /// Charges the budget for a piece. A pass that cannot wait has no `factor`, and pays only for its bytes:
+    /// its whole work would be a debt that holds the next move up.
+    fn pay(&mut self, bytes: usize, factor: Option<u64>, background: &mut Background) {
+        let work = bytes as u64 + std::mem::take(&mut self.unpaid_work);
+        background.spend(
+            Chore::Move,
+            factor.map_or(bytes as u64, |factor| work * factor),
+        );
     }
 
     fn is_heard(&self, now_tick: u64) -> bool {
@@ -393,13 +403,8 @@ impl Mover<'_> {
             if let Some(bytes) = piece {
                 source.sent_bytes += bytes.len() as u64;
                 self.moving.bandwidth.spend(bytes.len());
-                let work = bytes.len() as u64 + std::mem::take(&mut source.unpaid_work);
-                // The whole work of a pass that cannot wait would be a debt that holds the next move up.
-                let charged = match yields {
-                    true => work * factor_of(out, self.env.cluster()),
-                    false => bytes.len() as u64,
-                };
-                self.background.spend(Chore::Move, charged);
+                let factor = yields.then(|| factor_of(out, self.env.cluster()));
+                source.pay(bytes.len(), factor, self.background);
                 source.unconfirmed.push_back(bytes.clone());
                 pieces.push(bytes);
             }
