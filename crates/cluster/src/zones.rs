@@ -43,6 +43,19 @@ impl Addresses {
         self.host_name().unwrap_or(&self.peer.host)
     }
 
+    /// Whether two nodes are on one host. While only one of them has a name for it, the address decides.
+    #[must_use]
+    pub fn shares_host(&self, other: &Self) -> bool {
+        match self.host_name().zip(other.host_name()) {
+            Some((own, other)) => own == other,
+            None => self.peer.host == other.peer.host,
+        }
+    }
+
+    fn shares_zone(&self, other: &Self) -> bool {
+        self.zone().is_some() && self.zone() == other.zone()
+    }
+
     /// The same addresses in a zone.
     #[must_use]
     pub fn in_zone(self, zone: Option<&str>) -> Self {
@@ -69,11 +82,10 @@ impl Addresses {
     }
 
     pub(crate) fn crowding<'a>(&self, others: impl Iterator<Item = &'a Self>) -> Crowding {
-        let (zone, host) = (self.zone(), self.host());
         others.fold((0, 0), |(in_zone, on_host), other| {
             (
-                in_zone + usize::from(zone.is_some() && zone == other.zone()),
-                on_host + usize::from(host == other.host()),
+                in_zone + usize::from(self.shares_zone(other)),
+                on_host + usize::from(self.shares_host(other)),
             )
         })
     }
@@ -95,44 +107,66 @@ pub fn far_apart<T>(mut nodes: Vec<(T, &Addresses)>, count: usize) -> Vec<(T, &A
 /// The number of zones and hosts without any one of which a group on these nodes would have no majority.
 #[must_use]
 pub fn count_vital_domains(voters: &[&Addresses]) -> usize {
-    let zones = Vec::from_iter(voters.iter().map(|voter| voter.zone()));
-    let hosts = Vec::from_iter(voters.iter().map(|voter| Some(voter.host())));
-    with_half(&zones).len() + with_half(&hosts).len()
+    vital_zones(voters).len() + vital_hosts(voters).len()
 }
 
-/// The domains that have at least half of a group's voters, given the domain of each voter.
-fn with_half<'a>(domains: &[Option<&'a str>]) -> BTreeSet<&'a str> {
-    let has_half = |one: &&Option<&str>| {
-        2 * domains.iter().filter(|other| other == one).count() >= domains.len()
+fn vital_zones<'a>(voters: &[&'a Addresses]) -> BTreeSet<&'a str> {
+    with_half(voters, Addresses::shares_zone)
+        .filter_map(Addresses::zone)
+        .collect()
+}
+
+fn vital_hosts<'a>(voters: &[&'a Addresses]) -> BTreeSet<&'a str> {
+    let name_of = |voter: &'a Addresses| {
+        let mut neighbours = voters.iter().filter(|other| voter.shares_host(other));
+        (voter.host_name())
+            .or_else(|| neighbours.find_map(|other| other.host_name()))
+            .unwrap_or(voter.host())
     };
-    domains.iter().filter(has_half).flatten().copied().collect()
+    with_half(voters, Addresses::shares_host)
+        .map(name_of)
+        .collect()
+}
+
+/// The voters whose domain has at least half of a group's voters.
+fn with_half<'a>(
+    voters: &[&'a Addresses],
+    shares: fn(&Addresses, &Addresses) -> bool,
+) -> impl Iterator<Item = &'a Addresses> {
+    voters.iter().copied().filter(move |one| {
+        2 * voters.iter().filter(|other| shares(one, other)).count() >= voters.len()
+    })
 }
 
 impl State {
     /// The zones without any one of which some group has no majority.
     #[must_use]
     pub fn vital_zones(&self) -> BTreeSet<&str> {
-        self.vital(Addresses::zone)
+        self.vital(vital_zones)
     }
 
     /// The same for hosts.
     #[must_use]
     pub fn vital_hosts(&self) -> BTreeSet<&str> {
-        self.vital(|addresses| Some(addresses.host()))
+        self.vital(vital_hosts)
     }
 
-    fn vital(&self, domain_of: fn(&Addresses) -> Option<&str>) -> BTreeSet<&str> {
+    fn vital<'a>(
+        &'a self,
+        of_group: fn(&[&'a Addresses]) -> BTreeSet<&'a str>,
+    ) -> BTreeSet<&'a str> {
         let mut vital = BTreeSet::new();
         for shard in self
             .shards()
             .values()
             .filter(|shard| shard.stage != Stage::Retired)
         {
-            let domains: Vec<_> = shard
+            let voters = shard
                 .voters()
-                .map(|(_, node)| domain_of(&self.nodes().get(&node)?.addresses))
-                .collect();
-            vital.extend(with_half(&domains));
+                .filter_map(|(_, node)| self.nodes().get(&node));
+            vital.extend(of_group(&Vec::from_iter(
+                voters.map(|node| &node.addresses),
+            )));
         }
         vital
     }

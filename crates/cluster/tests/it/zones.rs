@@ -102,6 +102,18 @@ fn a_named_host_counts_instead_of_the_address_and_may_change() {
 }
 
 #[test]
+fn a_node_without_a_name_is_on_the_host_of_its_address() {
+    let mut world = world(&["1", "1", "2", "2", "3", "3"].map(|address| (None, address)));
+    for (node, host) in [(1, "x"), (3, "y"), (5, "z")] {
+        reschedule(&mut world, node, host);
+    }
+    assert!(world.state.vital_hosts().contains("x"));
+    assert!(!world.state.vital_hosts().contains("1"));
+    world.settle();
+    assert!(world.state.vital_hosts().is_empty());
+}
+
+#[test]
 fn names_tell_hosts_behind_one_address_apart() {
     let mut world = world(&[(None, "proxy"); 6]);
     for (node, host) in (1..).zip(["x", "x", "y", "y", "z", "z"]) {

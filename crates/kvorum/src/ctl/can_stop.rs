@@ -93,9 +93,6 @@ fn obstacles(named: &[String], target: Target<'_>) -> Result<Vec<String>, String
         sleep(PAUSE);
         let now = Survey::take(named);
         let obstacles = facts(&now, &[]).obstacles_to_stopping(&nodes, &facts(&first, &[]));
-        if obstacles.is_empty() && matches!(target, Target::Host(_)) {
-            hosts::warn_of_neighbours(&now, &nodes);
-        }
         if obstacles.is_empty() || began.elapsed() >= APPLY_TIMEOUT {
             return Ok(obstacles);
         }

@@ -16,12 +16,16 @@ use super::survey::Survey;
 /// Most hosts that an error lists.
 const LISTED_MAX: usize = 20;
 
-/// The members on a host; at least one.
+/// The members on a host, with those at its address that lack its name; at least one.
 pub(super) fn nodes_on(survey: &Survey, host: &str) -> Result<Vec<u64>, String> {
+    let places = survey
+        .members
+        .keys()
+        .filter_map(|node| survey.place_of(*node));
+    let there = Vec::from_iter(places.filter(|place| place.host() == host));
     let is_here = |node: &u64| {
-        survey
-            .place_of(*node)
-            .is_some_and(|place| place.host() == host)
+        (survey.place_of(*node))
+            .is_some_and(|place| there.iter().any(|one| one.shares_host(&place)))
     };
     let nodes = Vec::from_iter(survey.members.keys().copied().filter(is_here));
     if !nodes.is_empty() {
@@ -44,30 +48,6 @@ fn hosts_of(survey: &Survey, nodes: impl Iterator<Item = u64>) -> BTreeSet<Strin
     places.map(|place| place.host().to_owned()).collect()
 }
 
-/// Warns of nodes that may be on the same machine as these, and count as another host for lack of `--host`.
-pub(super) fn warn_of_neighbours(survey: &Survey, nodes: &[u64]) {
-    let places = Vec::from_iter(nodes.iter().filter_map(|node| survey.place_of(*node)));
-    let others = survey
-        .members
-        .keys()
-        .copied()
-        .filter(|node| !nodes.contains(node));
-    let neighbours = Vec::from_iter(others.filter(|node| {
-        survey.place_of(*node).is_some_and(|other| {
-            places.iter().any(|own| {
-                own.peer.host == other.peer.host
-                    && own.host_name().is_some() != other.host_name().is_some()
-            })
-        })
-    }));
-    if !neighbours.is_empty() {
-        eprintln!(
-            "WARNING: this leaves out {} at the same address. Give all nodes of a machine the same --host.",
-            named("node", &neighbours)
-        );
-    }
-}
-
 /// Drains all nodes of a host, or lets them have replicas again.
 pub(super) fn drain(
     survey: &Survey,
@@ -76,7 +56,6 @@ pub(super) fn drain(
     access: &Access,
 ) -> Result<(), String> {
     let (nodes, entrances) = (nodes_on(survey, host)?, survey.entrances()?);
-    warn_of_neighbours(survey, &nodes);
     if draining && let Some(why) = facts(survey, &[]).obstacle_to_draining(&nodes) {
         return Err(format!(
             "host {host} cannot be drained: {why}. Add nodes on other hosts first. For a short absence, \

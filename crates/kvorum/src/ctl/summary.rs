@@ -173,8 +173,14 @@ pub(super) fn member_line(survey: &Survey, node: u64, member: &Answer) -> String
         Some(reason) => format!("not ready: {reason}"),
     };
     let (client, http) = (&status.addresses.client, &status.addresses.http);
+    let votes =
+        || (survey.groups().get(&MANAGER)?.newest()).map(|manager| manager.voters.contains(&node));
+    let duty = match survey.is_drained(node) && votes() == Some(true) {
+        true => ", but still votes in the shard manager",
+        false => "",
+    };
     format!(
-        "node {node}  {client}  http {http}  version {}  pid {}{state}  {health}",
+        "node {node}  {client}  http {http}  version {}  pid {}{state}  {health}{duty}",
         status.release(),
         status.pid
     )
