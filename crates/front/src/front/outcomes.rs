@@ -47,20 +47,16 @@ impl Front {
         }
     }
 
-    /// A round has proved a replica current: it runs [`kvorum_kv::speculation::CONFIRM`]. Returns the number
-    /// of reads that this counts as.
-    pub fn confirm(&mut self, to: ReplyTo, replica: Replica<'_>) -> u64 {
-        let mut reads = 0;
+    /// A round has proved a replica current: it runs [`kvorum_kv::speculation::CONFIRM`].
+    pub fn confirm(&mut self, to: ReplyTo, replica: Replica<'_>) {
         if let Some((ticket, _)) = self.cx.router.take_attempt(to.seq) {
             let request = self.cx.router.finish(ticket);
             self.cx.release(&request);
             if let Owner::Speculation(number, place) = request.owner {
-                reads =
-                    (self.pipelines).confirm_speculations(&mut self.cx, (number, place), replica);
+                (self.pipelines).confirm_speculations(&mut self.cx, (number, place), replica);
             }
             self.settle();
         }
-        reads
     }
 
     /// The runs that the node must hand to other threads.

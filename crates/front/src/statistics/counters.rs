@@ -20,6 +20,8 @@ pub struct Counters {
     /// Requests that a speculation has answered: scripts and transactions without an entry, and reads between
     /// them.
     pub speculations_confirmed: u64,
+    /// The same, counted where the speculation ran instead of where the client is.
+    pub speculated_reads: u64,
     /// Speculations that have left their request to the log.
     pub speculations_given_up: u64,
     /// Runs of speculations here whose reads had changed.

@@ -165,7 +165,7 @@ impl Replica {
             if checked != Checked::Free {
                 waits_since = (checked == Checked::Waits).then_some(since_tick);
             } else if std::ptr::eq(spec, &raw const CONFIRM) {
-                shared.out.counters.reads += clients.front.confirm(to, as_current(at));
+                clients.front.confirm(to, as_current(at));
             } else if matches!(spec.run, Run::Node(_)) {
                 answer_front_end(at, &self.raft, (to, args), &mut clients.front);
             } else if std::ptr::eq(spec, &raw const LOOK) && !is_early {

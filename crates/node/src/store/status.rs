@@ -15,6 +15,7 @@ impl Store {
         let mut counters = self.shared.out.counters;
         let peers = &self.shared.peers;
         counters.connections_opened = front.clients_opened;
+        counters.reads += front.counters.speculated_reads;
         counters.commands = front.counters.commands;
         counters.input_bytes = front.counters.input_bytes;
         counters.errors = front.errors;

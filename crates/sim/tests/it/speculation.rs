@@ -264,7 +264,7 @@ fn scripts_that_share_a_round_are_answered_and_counted_one_by_one() {
     Ring::run(options(3), async |ring| {
         assert_eq!(ask(&ring.connect(1), "MSET a 1 b 2 c 3").await, "OK");
         let (clients, before) = ([(); 4].map(|()| ring.connect(1)), logged(ring).await);
-        let reads = || ring.host(1).with_node(|node| node.counters().reads);
+        let reads = || ring.host(1).with_node(|node| node.status().counters.reads);
         let reads_before = reads().expect("a node that runs");
         // They all run in the turn after the pause, and the first has gone by the end of its round.
         ring.host(1).pause();
@@ -282,6 +282,11 @@ fn scripts_that_share_a_round_are_answered_and_counted_one_by_one() {
             assert_eq!(Reply::Array(client.received().await).words(), expected);
         }
         assert_eq!(reads(), Some(reads_before + 4));
+
+        clients[1].tell(&["EVAL_RO return(redis.call('GET','b')) 0", "GET a", "GET c"]);
+        assert_eq!(logged(ring).await, before);
+        assert_eq!(Reply::Array(clients[1].received().await).words(), "2 1 3");
+        assert_eq!(reads(), Some(reads_before + 7));
     });
 }
 

@@ -214,20 +214,16 @@ impl Pipelines {
         self.tell_askers(cx);
     }
 
-    /// Returns the number of runs that have read this replica first, so that each is counted once.
     pub(crate) fn confirm_speculations(
         &mut self,
         cx: &mut Context,
         owner: (u64, u32),
         replica: Replica<'_>,
-    ) -> u64 {
-        let mut runs = 0;
-        for waiter @ (_, place) in self.speculations.shared.take(owner) {
+    ) {
+        for waiter in self.speculations.shared.take(owner) {
             self.speculations.confirm(cx, waiter, replica);
-            runs += u64::from(place == 0);
         }
         self.tell_askers(cx);
-        runs
     }
 
     pub(crate) fn speculation_answered(

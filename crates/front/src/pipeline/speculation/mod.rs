@@ -187,6 +187,10 @@ impl Speculations {
 
     /// Step 1, for as many speculations as the turn has time for.
     fn run_due(&mut self, cx: &mut Context, groups: &mut dyn Groups) {
+        debug_assert!(
+            self.shared.is_closed(),
+            "a run could join a round that has begun"
+        );
         let patience = groups.prepare_speculations();
         while self.has_work()
             && let Some(number) = self.due.pop_front()
@@ -227,7 +231,7 @@ impl Speculations {
                 one.fetch(cx, number, &run, groups);
             }
             _ if run.reads.misses > 0 => self.give_up(number, &run),
-            None if is_confirmed => self.end(number, Ok(run.replies)),
+            None if is_confirmed => self.succeed(cx, number, run),
             None => {
                 one.fetch(cx, number, &run, groups);
                 for (place, reads) in run.reads.local.iter().enumerate() {
@@ -325,7 +329,7 @@ impl Speculations {
         one.fetched = round.fetched;
         self.bytes -= std::mem::replace(&mut one.bytes, round.fetched_bytes) - round.fetched_bytes;
         match round.run {
-            Some(run) if agrees && !round.has_conflict => self.end(number, Ok(run.replies)),
+            Some(run) if agrees && !round.has_conflict => self.succeed(cx, number, run),
             Some(run) => self.meet_conflict(cx, number, &run),
             None => self.due.push_back(number),
         }
@@ -339,6 +343,11 @@ impl Speculations {
             true => self.due.push_back(number),
             false => self.give_up(number, run),
         }
+    }
+
+    fn succeed(&mut self, cx: &mut Context, number: u64, run: Run) {
+        cx.env.counters.speculated_reads += run.replies.len() as u64;
+        self.end(number, Ok(run.replies));
     }
 
     fn give_up(&mut self, number: u64, run: &Run) {

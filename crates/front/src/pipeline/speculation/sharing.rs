@@ -38,6 +38,10 @@ impl SharedRounds {
         (self.closed).extend(shared.map(|(_, asker, joined)| (asker, joined)));
     }
 
+    pub(super) fn is_closed(&self) -> bool {
+        self.open.is_empty()
+    }
+
     /// All waiters of a request that has ended.
     pub(super) fn take(&mut self, asker: Waiter) -> impl Iterator<Item = Waiter> + use<> {
         std::iter::once(asker).chain(self.closed.remove(&asker).unwrap_or_default())
