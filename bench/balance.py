@@ -13,7 +13,6 @@ import argparse
 import random
 import re
 import resource
-import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
 from itertools import count as numbers
@@ -38,6 +37,8 @@ VALUE = "x" * 100
 MEAN_SECONDS = 10
 # A node that has used its quota stands still for the rest of the period, and so do the shards that wait for it.
 PERIOD_MS = 20
+# Busier clients hold both clusters to one rate, and the ratio says nothing.
+CLIENTS_SHARE_MAX = 0.85
 
 
 class Result(NamedTuple):
@@ -49,7 +50,7 @@ class Result(NamedTuple):
     control_rates: list[int]
     longest_seconds: list[float]
     errors: dict[str, int]
-    # The share of a core that the clients used. Near 1 they are the limit.
+    # The share of the time in which the clients ran, or waited for a core.
     clients_share: float
     steps: str
 
@@ -99,15 +100,21 @@ class Bench(ExitStack):
         for node in (node for each in loads for node in each.nodes):
             self.limit(node)
         progress(f"{case[0]}: {sum(seconds)} s of load")
-        used = time.process_time()
+        used = runnable_seconds()
         with Driver(loads.values()) as driver:
             if seconds[0]:
                 driver.run(seconds[0])
             change()
             driver.run(seconds[1])
-        share, errors = (time.process_time() - used) / sum(seconds), dict(load.errors + control.errors)
+        share, errors = (runnable_seconds() - used) / sum(seconds), dict(load.errors + control.errors)
         steps = cluster.ctl("balance", "status")
         return Result(*case, seconds[0], load.rates, control.rates, load.longest_seconds, errors, share, steps)
+
+
+def runnable_seconds() -> float:
+    """For how long this process has run, or waited for a core."""
+    running_ns, waiting_ns, _ = Path("/proc/self/schedstat").read_text(encoding="ascii").split()
+    return (int(running_ns) + int(waiting_ns)) / 1e9
 
 
 def tags(options: argparse.Namespace) -> Result:
@@ -165,7 +172,7 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--growth-cores", type=positive, default=0.05, help="a node's quota (default 0.05)")
     parser.add_argument("--period-ms", type=count, default=PERIOD_MS, help=f"of the quotas (default {PERIOD_MS})")
     parser.add_argument("--keys", type=count, default=100_000, help="of growth (default 100000)")
-    parser.add_argument("--clients", type=count, default=1500, help="of growth (default 1500)")
+    parser.add_argument("--clients", type=count, default=1000, help="of growth (default 1000)")
     parser.add_argument("--reads", type=int, default=50, help="the percentage of GET in growth (default 50)")
     parser.add_argument("--plot", type=Path, default="balance.svg", help="the plot's file (default balance.svg)")
     parser.add_argument("--json", help="also write each second's figures to this file")
@@ -189,13 +196,15 @@ def main() -> None:
     for result in results:
         if result.errors:
             raise BenchError(f"{result.case}: the clients got {result.errors}")
+        if result.clients_share > CLIENTS_SHARE_MAX:
+            raise BenchError(f"{result.case}: the clients were the limit. Lower the quota, or use a quieter machine")
     if missed := [result.case for result in results if result.last_ratio() < result.goal]:
         raise BenchError(f"the goal is missed: {', '.join(missed)}")
 
 
 def print_results(results: list[Result]) -> None:
     titles = ("control: requests/s", "first ratio", "last 30 s", "goal", "reached after", "longest request")
-    print_header("case", *titles, "errors", "clients' core")
+    print_header("case", *titles, "errors", "clients busy")
     for result in results:
         ratios = result.ratios()
         reached = next((f"{at - result.begin} s" for at, ratio in ratios if ratio >= result.goal), "never")
