@@ -3,7 +3,7 @@
 pub(crate) mod long;
 
 use kvorum_base::{NodeId, Slot};
-use kvorum_front::{Front, Rejection, ReplyTo};
+use kvorum_front::{Front, Origin, Rejection, ReplyTo};
 use kvorum_kv::loans::Wants;
 use kvorum_kv::{Keys, Keyspace, OUT_OF_MEMORY, Operation, Spec, TakenBack};
 use kvorum_resp::limits::REPLY_TOO_LONG;
@@ -120,6 +120,32 @@ pub(crate) fn redirect(config: &Config, slot: Slot, primary: Option<NodeId>) -> 
     match primary.and_then(|node| config.members.get(&node)) {
         Some(member) => Rejection::moved(slot, &member.host, member.port),
         None => Rejection::NO_PRIMARY,
+    }
+}
+
+/// What a cluster client hears while no primary is known.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum OrElse {
+    /// A redirect to this node, which then holds the request. Clients handle little besides redirects.
+    ComeBack,
+    /// An error: the request has waited long enough, or the node cannot hold it.
+    Fail,
+}
+
+impl OrElse {
+    /// Sends a request to the primary. A sub-request waits for one at its own front end.
+    pub(crate) fn redirect(
+        self,
+        config: &Config,
+        to: ReplyTo,
+        primary: Option<NodeId>,
+    ) -> Rejection {
+        let comes_back = self == Self::ComeBack && to.origin == Origin::Client;
+        redirect(
+            config,
+            to.slot,
+            primary.or(comes_back.then_some(config.node)),
+        )
     }
 }
 

@@ -35,7 +35,7 @@ use kvorum_raft::{self as raft, Persist};
 use kvorum_shard::Summary;
 
 use crate::bugs;
-use crate::clients::Clients;
+use crate::clients::{Clients, OrElse};
 use crate::effect::Effect;
 use crate::env::Env;
 use crate::eviction::Eviction;
@@ -410,7 +410,8 @@ impl Replica {
         (self.catch_ups, self.throttle) = Default::default();
         if !leading && env.config.planted.has(bugs::DEPOSED_REDIRECTS) {
             let pending = self.requests.batches.take_all_pending();
-            self.raft.redirect(&pending, env, &mut shared.out);
+            self.raft
+                .redirect(&pending, OrElse::ComeBack, env, &mut shared.out);
         }
     }
 
@@ -459,17 +460,18 @@ impl Replica {
     }
 
     /// Ends all writes that wait here, since the replica or the process ends.
-    pub(crate) fn give_up_writes(&mut self, env: &Env, shared: &mut Shared) {
-        self.loans.refuse_waiting(&self.raft, env, &mut shared.out);
+    pub(crate) fn give_up_writes(&mut self, or_else: OrElse, env: &Env, shared: &mut Shared) {
+        self.loans
+            .refuse_waiting(&self.raft, or_else, env, &mut shared.out);
         let unknown = self.requests.batches.take_all_pending();
         self.requests.answer_unknown(&unknown, &mut shared.out);
         self.requests
-            .refuse_unproposed(&self.raft, env, &mut shared.out);
+            .refuse_unproposed(&self.raft, or_else, env, &mut shared.out);
     }
 
     /// Answers or redirects all waiting clients before the replica is deleted.
     pub(crate) fn dismiss(&mut self, env: &Env, shared: &mut Shared) {
-        self.give_up_writes(env, shared);
+        self.give_up_writes(OrElse::ComeBack, env, shared);
         self.requests.give_up_reads(&mut shared.out);
         shared.peers.local_primaries.remove(&self.id);
         shared.out.groups_changed = true;

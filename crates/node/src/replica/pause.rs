@@ -10,6 +10,7 @@
 use kvorum_shard::precautions::{Place, concerns_other_shards};
 
 use super::Replica;
+use crate::clients::OrElse;
 use crate::env::Env;
 use crate::log::Log;
 use crate::shared::Shared;
@@ -27,7 +28,7 @@ impl Replica {
         let paused_at = self.executor.paused_at();
         if paused_at.is_some() && self.executor.has_state() {
             // A skip would shift the replies to the entry's other commands.
-            self.give_up_writes(env, shared);
+            self.give_up_writes(OrElse::ComeBack, env, shared);
             if self.unload(shared) {
                 self.raft.step_down();
             }

@@ -15,6 +15,7 @@ use super::Replica;
 use super::leader::loans::primary::Primary;
 use super::leader::moves::Mover;
 use super::requests::batch::OpenBatch;
+use crate::clients::OrElse;
 use crate::config::{batch_bytes, command_bytes_max};
 use crate::env::Env;
 use crate::format::entry::EntryBuilder;
@@ -28,7 +29,7 @@ impl Replica {
             // While no primary is known, the batches wait for one or for their deadline.
             if self.raft.primary().is_some() {
                 self.requests
-                    .refuse_unproposed(&self.raft, env, &mut shared.out);
+                    .refuse_unproposed(&self.raft, OrElse::ComeBack, env, &mut shared.out);
             }
             return;
         }
@@ -71,7 +72,10 @@ impl Replica {
                         .batches
                         .proposed(number, index, term, batch.replies, env.now());
                 }
-                Err(_) => self.raft.redirect(&batch.replies, env, &mut shared.out),
+                Err(_) => {
+                    self.raft
+                        .redirect(&batch.replies, OrElse::ComeBack, env, &mut shared.out)
+                }
             }
         }
         shared.out.more_to_do |= self.requests.batches.waits_in(turn);

@@ -19,7 +19,7 @@ use kvorum_kv::LEVEL_FIRST;
 use kvorum_raft::{Body, Entry, Message, ProposeRefused, Raft};
 
 use super::executor::Executor;
-use crate::clients::redirect;
+use crate::clients::OrElse;
 use crate::effect::Level;
 use crate::env::Env;
 use crate::format::entry::{self, encode_request};
@@ -325,11 +325,17 @@ impl Consensus {
     }
 
     /// Redirects clients to the primary. Their commands certainly did not happen.
-    pub(crate) fn redirect(&self, refused: &[ReplyTo], env: &Env, out: &mut Outbox) {
+    pub(crate) fn redirect(
+        &self,
+        refused: &[ReplyTo],
+        or_else: OrElse,
+        env: &Env,
+        out: &mut Outbox,
+    ) {
         let primary = self.primary();
         for write in refused.iter().filter(|to| to.is_awaited()) {
             out.counters.redirects += 1;
-            out.refuse(*write, redirect(&env.config, write.slot, primary));
+            out.refuse(*write, or_else.redirect(&env.config, *write, primary));
         }
     }
 }

@@ -14,6 +14,7 @@ use kvorum_raft::Entry;
 
 use super::consensus::Consensus;
 use super::executor::Executor;
+use crate::clients::OrElse;
 use crate::env::Env;
 use crate::peers::Peers;
 use crate::turn::Outbox;
@@ -90,12 +91,10 @@ impl Requests {
         });
     }
 
-    /// Ends all reads that wait here.
+    /// Sends all reads that wait here back to admission, also the confirmed ones.
     pub(crate) fn give_up_reads(&mut self, out: &mut Outbox) {
+        self.reads.forget_confirmations();
         self.void_reads(out);
-        for read in self.reads.take_overdue(u64::MAX) {
-            out.refuse(read.reply_to, UNREAD);
-        }
     }
 
     /// Resolves the batch of an applied entry, and refuses the batches that the entry has replaced.
@@ -110,7 +109,7 @@ impl Requests {
             self.batches.recycle(ours.replies);
         }
         while let Some(replaced) = self.batches.take_replaced(entry.index, entry.term) {
-            raft.redirect(&replaced.replies, env, out);
+            raft.redirect(&replaced.replies, OrElse::ComeBack, env, out);
             self.batches.recycle(replaced.replies);
         }
     }
@@ -142,14 +141,20 @@ impl Requests {
         }
         let is_stuck = !raft.leading(executor) || executor.applied_tick() <= tick;
         if is_stuck && self.batches.open_since().is_some_and(|since| since <= tick) {
-            self.refuse_unproposed(raft, env, out);
+            self.refuse_unproposed(raft, OrElse::Fail, env, out);
         }
     }
 
     /// Refuses all batches that were never proposed.
-    pub(crate) fn refuse_unproposed(&mut self, raft: &Consensus, env: &Env, out: &mut Outbox) {
+    pub(crate) fn refuse_unproposed(
+        &mut self,
+        raft: &Consensus,
+        or_else: OrElse,
+        env: &Env,
+        out: &mut Outbox,
+    ) {
         while let Some(batch) = self.batches.take_unproposed() {
-            raft.redirect(&batch.replies, env, out);
+            raft.redirect(&batch.replies, or_else, env, out);
             self.batches.recycle(batch.replies);
         }
     }

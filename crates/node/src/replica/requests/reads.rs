@@ -391,6 +391,13 @@ impl Reads {
         self.maybe_clear_open();
     }
 
+    /// Makes the confirmed reads the first that [`Self::void`] removes.
+    pub(crate) fn forget_confirmations(&mut self) {
+        while let Some((_, round)) = self.confirmed.pop_back() {
+            self.asked.push_front((By::Majority, 0, round));
+        }
+    }
+
     /// Removes all unconfirmed reads, since this replica cannot confirm them. They have had no effect.
     pub(crate) fn void(&mut self, mut refuse: impl FnMut(ReplyTo, &'static Spec, Args<'_>, u64)) {
         self.pacer.forget(..);

@@ -58,6 +58,7 @@ use kvorum_kv::loans::LoanId;
 use kvorum_shard::may_seal;
 
 use crate::bugs;
+use crate::clients::OrElse;
 use crate::env::Env;
 use crate::format::entry;
 use crate::format::loans::{Age, LoanMessage};
@@ -158,7 +159,7 @@ impl LoanDriver {
         if led_term == Some(self.term) {
             return;
         }
-        self.refuse_waiting(raft, env, out);
+        self.refuse_waiting(raft, OrElse::ComeBack, env, out);
         let old = std::mem::take(self);
         let batch = old
             .proposed
@@ -176,9 +177,15 @@ impl LoanDriver {
     }
 
     /// Refuses the requests that wait for keys. They have had no effect.
-    pub(crate) fn refuse_waiting(&mut self, raft: &Consensus, env: &Env, out: &mut Outbox) {
+    pub(crate) fn refuse_waiting(
+        &mut self,
+        raft: &Consensus,
+        or_else: OrElse,
+        env: &Env,
+        out: &mut Outbox,
+    ) {
         let waiting = self.requests.take_unproposed();
-        raft.redirect(&waiting, env, out);
+        raft.redirect(&waiting, or_else, env, out);
     }
 
     /// Queues a request that may need other shards; the command is encoded as for the log.

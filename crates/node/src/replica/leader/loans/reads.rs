@@ -24,7 +24,7 @@ use super::LoanDriver;
 use super::primary::Primary;
 use super::requests::{Obstacle, Unfinished};
 use crate::bugs;
-use crate::clients::{Clients, encode, redirect};
+use crate::clients::{Clients, OrElse, encode};
 use crate::config::command_bytes_max;
 use crate::env::Env;
 use crate::format::loans::Age;
@@ -230,7 +230,7 @@ impl LoanDriver {
             let primary = peers.primary_of(at.group);
             clients
                 .front
-                .refuse(to, redirect(&env.config, to.slot, primary));
+                .refuse(to, OrElse::ComeBack.redirect(&env.config, to, primary));
         } else if needs_others {
             if let Err(rejection) =
                 self.send_through_log(to, (spec, args), Arc::unwrap_or_clone(read.wants), env)
