@@ -3,7 +3,7 @@
 
 use kvorum_base::Bug;
 use kvorum_base::slot::slot_of;
-use kvorum_cluster::{Command, NewShard, Outcome, Reply, ShardRef};
+use kvorum_cluster::{Command, Members, NewShard, Outcome, Reply, ShardRef};
 use kvorum_node::LEVEL_MAX;
 use kvorum_node::bugs;
 
@@ -86,6 +86,45 @@ fn a_primary_admits_scripts_by_the_level_in_its_log() {
     });
     assert!(right.contains("redis-c: :1\n"), "{right}");
     assert!(wrong.contains("redis-c: -"), "{wrong}");
+}
+
+#[test]
+fn a_write_that_waits_at_a_deleted_replica_is_redirected() {
+    let mut bench = Bench::new();
+    bench.make_two_shards();
+    let (group, replica) = (GroupId(1), ReplicaId(1));
+    let replicas = NODES.map(|id| (ReplicaId(id.get()), id));
+    let mut manager = Manager::with_shard(3, replicas.into());
+    let change = manager.apply(Command::ChangeReplicas {
+        group,
+        expected: Index(0),
+        add: None,
+        remove: Some(replica),
+    });
+    let Reply::Ordered(order) = change else {
+        panic!("{change:?}");
+    };
+    let members = Members {
+        id: Index(9),
+        voters: [2, 3].map(ReplicaId).into(),
+        learners: [].into(),
+    };
+    manager.close(order, Outcome::Members(members));
+
+    // Each write waits a tick behind the one before it. So the last is unproposed when the primary steps down.
+    bench.cut = vec![(NODES[0], NODES[1]), (NODES[0], NODES[2])];
+    bench.trace.clear();
+    let mut last = 0;
+    while bench.status_of(NODES[0]).groups[0].primary.is_some() {
+        last += 1;
+        bench.send(&format!("c{last}"), NODES[0], &["INCR c".to_owned()]);
+        bench.tick(1);
+    }
+    let state = manager.0.clone().into();
+    bench.event(NODES[0], Event::Control(Control::Cluster(state)));
+    bench.tick(20);
+    let expected = format!("c{last}: -MOVED ");
+    assert!(bench.trace.contains(&expected), "{}", bench.trace);
 }
 
 #[test]
