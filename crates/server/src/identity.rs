@@ -697,10 +697,11 @@ mod tests {
 
     #[test]
     fn a_new_cluster_survives_the_loss_of_any_of_three_hosts() {
-        // A dash is a node without a name for its host.
+        // A dash is a node without a name for its host. Each host has its own address.
         for (hosts, managers) in [("xxyyzz", 5), ("xxxyz", 3), ("xxxxyy-", 5)] {
             let node = |(port, host): (u16, char)| Advertised {
                 host: (host != '-').then(|| host.to_string()),
+                peer: format!("10.0.0.{}:{}", host as u8, port + 100),
                 ..addresses(port)
             };
             let nodes = Vec::from_iter((7001..).zip(hosts.chars()).map(node));

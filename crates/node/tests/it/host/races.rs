@@ -95,6 +95,7 @@ fn a_write_that_waits_at_a_deleted_replica_is_redirected() {
     let (group, replica) = (GroupId(1), ReplicaId(1));
     let replicas = NODES.map(|id| (ReplicaId(id.get()), id));
     let mut manager = Manager::with_shard(3, replicas.into());
+    manager.apply(Command::SetReplicas { group, wanted: 2 });
     let change = manager.apply(Command::ChangeReplicas {
         group,
         expected: Index(0),
@@ -112,11 +113,13 @@ fn a_write_that_waits_at_a_deleted_replica_is_redirected() {
     manager.close(order, Outcome::Members(members));
 
     // Each write waits a tick behind the one before it. So the last is unproposed when the primary steps down.
-    bench.cut = vec![(NODES[0], NODES[1]), (NODES[0], NODES[2])];
+    let both_ways = |other: &NodeId| [(NODES[0], *other), (*other, NODES[0])];
+    bench.cut = NODES[1..].iter().flat_map(both_ways).collect();
     bench.trace.clear();
     let mut last = 0;
     while bench.status_of(NODES[0]).groups[0].primary.is_some() {
         last += 1;
+        assert!(last < 500, "the primary stays");
         bench.send(&format!("c{last}"), NODES[0], &["INCR c".to_owned()]);
         bench.tick(1);
     }
