@@ -197,6 +197,8 @@ fn reads_take_no_entry_at_nodes_that_lack_replicas() {
         for (lines, expected) in READS_OF_REPLICAS {
             assert_eq!(ask(&ring.connect(1), lines).await, *expected);
         }
+        // A lock that those requests have left at a follower would be a conflict.
+        logged(ring).await;
         // Each run draws the same members, so the second one has all their keys.
         let names = Vec::from_iter((0..40).map(|number| format!("k{number}"))).join(" ");
         let (client, before) = (ring.connect(1), counters(ring, 1));
