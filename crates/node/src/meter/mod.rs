@@ -168,7 +168,7 @@ impl Meter {
             let at = self.prng.below(reads.max(1)) as usize;
             match is_burst.then(|| burst::members(args).nth(at)).flatten() {
                 Some(member) => {
-                    self.sample(place, keys_of(member.spec, member.args()), (primary, all))
+                    self.sample(place, keys_of(member.spec, member.args()), (primary, all));
                 }
                 None => self.sample(place, keys_of(spec, args), (primary, all)),
             }

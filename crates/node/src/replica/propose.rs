@@ -74,7 +74,7 @@ impl Replica {
                 }
                 Err(_) => {
                     self.raft
-                        .redirect(&batch.replies, OrElse::ComeBack, env, &mut shared.out)
+                        .redirect(&batch.replies, OrElse::ComeBack, env, &mut shared.out);
                 }
             }
         }
