@@ -133,6 +133,13 @@ impl<'a> Room<'a> {
             .is_some_and(|percent| percent < NEARLY_FULL_PERCENT)
     }
 
+    /// Gives the reported bytes of a slot of this shard, or else the shard's mean.
+    pub(crate) fn bytes_likely_in(&self, group: GroupId) -> impl Fn(Slot) -> u64 + use<'a> {
+        let mean = self.size(group) / u64::from(self.state.slots_of(group).len()).max(1);
+        let known = &self.reported.slot_bytes;
+        move |slot| known.get(&slot).copied().unwrap_or(mean)
+    }
+
     /// Gives the most bytes that a slot of this shard can have, if it has to move.
     pub(crate) fn bytes_max_in(&self, group: GroupId) -> impl Fn(Slot) -> u64 + use<'a> {
         let unreported = match self.size(group) {

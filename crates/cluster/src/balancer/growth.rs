@@ -74,7 +74,8 @@ fn more_shards(
 }
 
 /// Shards that were added for a few hot slots hold next to nothing. They get their share of the other slots
-/// once a node is nearly full or a shard too large, since counting shards assumes that they are alike.
+/// once a node is nearly full or a shard too large, since counting shards assumes that they are alike. They
+/// get fewer if more would make their own nodes nearly full.
 fn fill_small_shard(
     state: &State,
     reported: &ReportedState,
@@ -99,10 +100,12 @@ fn fill_small_shard(
         .slots_of(from)
         .without(&staying(state).with(&state.balancing().slots));
     let count = (share - has).min(most - share);
-    let slots = SlotRuns::of_slots(
-        free.slots()
-            .skip((free.len() as usize).saturating_sub(count)),
-    );
+    let (bytes_of, mut bytes) = (room.bytes_likely_in(from), 0);
+    let last = (free.slots()).skip((free.len() as usize).saturating_sub(count));
+    let slots = SlotRuns::of_slots(last.take_while(|slot| {
+        bytes += bytes_of(*slot);
+        room.has_plenty_for(from, to, bytes)
+    }));
     let cause = match full.filter(|_| is_on_full(from)) {
         Some((percent, node)) => Cause::Memory {
             node,
@@ -112,8 +115,7 @@ fn fill_small_shard(
             bytes: room.size(from),
         },
     };
-    (!slots.is_empty() && room.has_plenty_for(from, to, 0))
-        .then_some((Action::MoveSlots { slots, from, to }, cause))
+    (!slots.is_empty()).then_some((Action::MoveSlots { slots, from, to }, cause))
 }
 
 fn grows(state: &State, reported: &ReportedState) -> bool {

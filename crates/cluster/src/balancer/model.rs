@@ -313,8 +313,7 @@ impl<'a> Model<'a> {
         let bundled = self.state.together().bundled_slots();
         for (group, moving) in by_source {
             let source = self.shards.get(&group)?;
-            let usual = self.room.size(group) / u64::from(self.state.slots_of(group).len());
-            let bytes_of = |slot: &Slot| *self.reported.slot_bytes.get(slot).unwrap_or(&usual);
+            let bytes_of = self.room.bytes_likely_in(group);
             // A bundle takes the other slots of its requests along.
             let share_of = |slots: &Vec<Slot>| {
                 let loose = slots.iter().filter(|slot| !bundled.contains(**slot));
@@ -326,7 +325,7 @@ impl<'a> Model<'a> {
                 let (site, cost) = (&parts[*part].0, self.cost_of(slots.iter().copied()));
                 effect.add(&source.site, cost * -dearer);
                 effect.add(site, cost * (dearer * factor));
-                let bytes: u64 = slots.iter().map(bytes_of).sum();
+                let bytes: u64 = slots.iter().copied().map(&bytes_of).sum();
                 for node in &site.nodes {
                     *gained.entry(*node).or_default() +=
                         bytes * u64::from(!source.site.nodes.contains(node));

@@ -190,8 +190,8 @@ fn small_shards_take_slots_from_a_large_one() {
     assert_eq!(world.state.newest().shards.len(), 3);
 }
 
-#[test]
-fn a_small_shard_takes_slots_from_a_full_node() {
+/// Four shards on four nodes, of which one node is full. Shard 3 has 509 slots, and shard 4 has three.
+fn full_with_a_small_shard() -> (World, u64) {
     let mut world = World::new(&plan(SLOTS, 4, 4, 3));
     let (slots, shard) = (SlotRuns::run(771, SLOTS - 1), ShardRef::Group(GroupId(3)));
     world.apply(Command::Assign {
@@ -204,8 +204,28 @@ fn a_small_shard_takes_slots_from_a_full_node() {
         ranges: slots,
     });
     let limit = fill(&mut world);
+    (world, limit)
+}
+
+#[test]
+fn a_small_shard_takes_slots_from_a_full_node() {
+    let (mut world, limit) = full_with_a_small_shard();
     assert!(settle(&mut world) < limit * 80 / 100);
     assert_eq!(world.state.newest().shards.len(), 4);
+}
+
+#[test]
+fn a_small_shard_takes_no_more_slots_than_its_nodes_have_room_for() {
+    let (mut world, _) = full_with_a_small_shard();
+    let source = &world.state.shards()[&GroupId(3)];
+    let mut nodes = world.state.nodes().keys();
+    let gaining = *nodes.find(|it| source.replica_on(**it).is_none()).unwrap();
+    // It has 515 slots, and 546 are 84 % of its limit.
+    world.reported.memory_limits.insert(gaining, 650_000);
+    let (state, reported) = (&world.state, &world.reported);
+    let step = Balancer::default().next_command(state, reported, Ranges::default, true, 0);
+    world.apply(step.unwrap());
+    assert_eq!(world.state.newest().slots_of(GroupId(4)).len(), 3 + 31);
 }
 
 #[test]
