@@ -14,6 +14,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use kvorum_base::words::counted;
 use kvorum_server::addresses::known_nodes;
 use kvorum_server::config::{
     HTTP_PORT_OFFSET, Interval, PEER_PORT_OFFSET, REDIS_PORT_OFFSET, REPLICA_PORT_OFFSET,
@@ -25,7 +26,6 @@ use kvorum_server::credentials;
 use kvorum_server::disk::{make_dir, private_file};
 use kvorum_server::identity::{Manifest, Plan, Shape, split_address};
 use kvorum_server::secrets::SECRET_FILE;
-use kvorum_transfer::units::counted;
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::certificates::Certificates;

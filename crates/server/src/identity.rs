@@ -27,11 +27,11 @@ use std::sync::Arc;
 
 use kvorum_base::crc::crc32c;
 use kvorum_base::slot::SLOT_COUNT;
+use kvorum_base::words::counted;
 use kvorum_base::{ClusterId, GroupId, NodeId, ReplicaId, SlotSet};
 use kvorum_cluster as founding;
 use kvorum_cluster::MANAGER;
 use kvorum_node::{GroupSpec, LEVEL_FIRST, LEVEL_MAX};
-use kvorum_transfer::units::counted;
 use serde::{Deserialize, Serialize};
 
 use crate::config::Advertised;

@@ -11,6 +11,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use kvorum_base::words::counted;
 use kvorum_client::Login;
 use kvorum_kv::types::ValueType;
 use kvorum_rdb::Kind;
@@ -24,7 +25,6 @@ use crate::report::{Report, name_in};
 use crate::source::{Head, Load, NO_KEY, Reader, Record, Source};
 use crate::structured;
 use crate::target::{Put, Target, is_too_long};
-use crate::units::counted;
 
 /// How often keys are copied or compared again that were written or ended meanwhile, and the pause before a
 /// comparison.

@@ -3,7 +3,9 @@
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
-use crate::units::{amount, counted};
+use kvorum_base::words::counted;
+
+use crate::units::amount;
 
 /// News for the operator.
 #[derive(Clone, Copy)]

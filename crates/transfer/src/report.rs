@@ -5,7 +5,9 @@ use std::fmt;
 
 use serde::Serialize;
 
-use crate::units::{amount, counted};
+use kvorum_base::words::counted;
+
+use crate::units::amount;
 
 /// Names that are printed of each list. With `--json` all are.
 const NAMES_MAX: usize = 100;

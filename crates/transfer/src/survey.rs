@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use kvorum_base::words::counted;
 use kvorum_client::Runtime;
 use kvorum_kv::command::{refused, table};
 use kvorum_kv::limits::{BULK_BYTES_DEFAULT, KEY_BYTES_MAX};
@@ -20,7 +21,7 @@ use crate::plain::words_of;
 use crate::progress::Progress;
 use crate::report::{Named, Report, name_of};
 use crate::source::{Head, Load, Reader, Source};
-use crate::units::{amount, counted};
+use crate::units::amount;
 
 /// Commands that servers send to each other, so that no program misses them.
 const OF_REPLICATION: [&str; 3] = ["psync", "replconf", "sync"];

@@ -4,6 +4,8 @@ use std::thread::available_parallelism;
 
 use serde::Serialize;
 
+use kvorum_base::words::counted;
+
 use super::RunOptions;
 use super::keys::Distribution;
 use super::tally::{Count, Second, Totals};
@@ -38,7 +40,7 @@ pub(crate) fn progress(second: &Second) {
         errors,
     } = second;
     let errors = if *errors > 0 {
-        format!("  {errors} errors")
+        format!("  {}", counted(errors, "errors"))
     } else {
         String::new()
     };
@@ -106,8 +108,12 @@ fn table(options: &RunOptions, totals: &Totals) {
         None => "closed loop".to_owned(),
     };
     println!(
-        "{kind}, {} clients, pipeline {}, {} keys of {} bytes, values of {} bytes",
-        options.clients, options.pipeline, options.keys, options.key_size, options.value_size
+        "{kind}, {}, pipeline {}, {} of {}, values of {}",
+        counted(options.clients, "clients"),
+        options.pipeline,
+        counted(options.keys, "keys"),
+        counted(options.key_size, "bytes"),
+        counted(options.value_size, "bytes")
     );
     println!("          requests   per second   p50 ms   p95 ms   p99 ms  p999 ms   max ms");
     for (name, count) in [("reads", &totals.reads), ("writes", &totals.writes)] {
@@ -147,6 +153,6 @@ fn table(options: &RunOptions, totals: &Totals) {
             }
             _ => "",
         };
-        println!("{count} errors {error}{hint}");
+        println!("{} {error}{hint}", counted(count, "errors"));
     }
 }

@@ -6,6 +6,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
+use kvorum_base::words::counted;
 use kvorum_kv::limits::VIEW_LIFE_MS_MAX;
 use kvorum_server::control::discovery::survey::Survey;
 use kvorum_transfer::backup::record::is_late;
@@ -14,7 +15,7 @@ use kvorum_transfer::backup::{
     self, Backup, Folder, Order, Retention, name_of_moment, time_of, until_of,
 };
 use kvorum_transfer::journal::{self, Span};
-use kvorum_transfer::units::{amount, counted, now_ms, time};
+use kvorum_transfer::units::{amount, now_ms, time};
 use serde_json::json;
 
 use super::headline::facts;

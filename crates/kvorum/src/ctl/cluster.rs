@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use kvorum_base::words::counted;
 use kvorum_secret::Secret;
 use kvorum_server::control::client;
 use kvorum_server::control::cluster::{Carried, ClusterLayout, ConfigInfo, Given, Issuer, Order};
 use kvorum_server::control::health::group_name;
 use kvorum_server::control::status::{MoveStatus, ProcessStatus};
-use kvorum_transfer::units::counted;
 
 use super::survey::entrances;
 use crate::shards::REPLICAS_DEFAULT;

@@ -3,10 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
+use kvorum_base::words::counted;
 use kvorum_rdb::{Dialect, Kind};
 use kvorum_tls::{Role, Settings, Tls};
 use kvorum_transfer::export::{self, Server, server_of};
-use kvorum_transfer::units::{amount, counted};
+use kvorum_transfer::units::amount;
 use kvorum_transfer::{Modules, serve};
 
 use super::transfer::{addresses, connector_of};

@@ -1,10 +1,10 @@
 //! The first lines of `kvorum ctl status`: the worst thing that is true, and what the operator can do.
 
+use kvorum_base::words::counted;
 use kvorum_server::control::cluster::ClusterLayout;
 use kvorum_server::control::health::Facts;
 use kvorum_server::control::overview::RouterView;
 use kvorum_server::control::status::last_heard;
-use kvorum_transfer::units::counted;
 
 use super::survey::{Group, Survey};
 

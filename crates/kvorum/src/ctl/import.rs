@@ -5,10 +5,11 @@ use std::str::FromStr;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use kvorum_base::words::counted;
 use kvorum_tls::{Role, Settings, Tls};
 use kvorum_transfer::follow::{self, Status};
 use kvorum_transfer::progress::Event;
-use kvorum_transfer::units::{amount, counted};
+use kvorum_transfer::units::amount;
 use kvorum_transfer::{Address, EfRuntime, Report, file, import, live, survey};
 
 use super::transfer::{addresses, connector_of, show};

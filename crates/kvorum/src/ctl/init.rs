@@ -12,11 +12,11 @@
 
 use std::net::ToSocketAddrs;
 
+use kvorum_base::words::counted;
 use kvorum_secret::Secret;
 use kvorum_server::control::client::{Error, get, post};
 use kvorum_server::control::membership::init::{Commit, DrawnSecret, InitState, Prepare};
 use kvorum_server::identity::{Plan, Shape};
-use kvorum_transfer::units::counted;
 
 /// What came of it.
 #[derive(Debug)]

@@ -32,11 +32,11 @@ mod wal;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use kvorum_base::words::counted;
 use kvorum_secret::Secret;
 use kvorum_server::control::discovery::ports::http_address;
 pub(crate) use kvorum_server::control::discovery::survey::{self, MANAGER};
 use kvorum_server::credentials;
-use kvorum_transfer::units::counted;
 
 use kvorum_server::secrets::Secrets;
 

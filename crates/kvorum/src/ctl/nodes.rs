@@ -1,8 +1,8 @@
 //! `kvorum ctl nodes`: list, drain and remove nodes, and ask whether one can stop.
 
 use clap::{Args, Subcommand};
+use kvorum_base::words::counted;
 use kvorum_server::control::cluster::Order;
-use kvorum_transfer::units::counted;
 
 use super::cluster::{Access, give, print_json};
 use super::survey::Survey;

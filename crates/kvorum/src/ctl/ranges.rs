@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use kvorum_base::name::DATABASES;
+use kvorum_base::words::counted;
 use kvorum_client::Runtime;
 use kvorum_secret::to_hex;
 use kvorum_server::control::cluster::Order;
 use kvorum_server::control::status::ranges::{RangeInfo, text_of};
 use kvorum_transfer::Nodes;
-use kvorum_transfer::units::counted;
 
 use super::cluster::{Access, give, print_json};
 use super::summary::amount;

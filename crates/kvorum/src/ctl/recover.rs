@@ -9,12 +9,12 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use kvorum_base::words::counted;
 use kvorum_secret::Secret;
 use kvorum_server::control::client;
 use kvorum_server::control::cluster::recover::{PATH, RecoverManager};
 use kvorum_server::control::cluster::{Carried, ClusterLayout, Given, Order};
 use kvorum_server::control::status::{GroupStatus, ProcessStatus};
-use kvorum_transfer::units::counted;
 use serde::Serialize;
 
 use super::MANAGER;

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use clap::builder::RangedI64ValueParser;
 use clap::{Args, ValueEnum};
 use kvorum_base::name::DATABASES;
+use kvorum_base::words::counted;
 use kvorum_transfer::backup::restore::{self, Restored};
 use kvorum_transfer::backup::until_of;
-use kvorum_transfer::units::counted;
 
 use super::transfer::connector_of;
 use crate::login::LoginFlags;

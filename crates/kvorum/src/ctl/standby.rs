@@ -5,6 +5,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
+use kvorum_base::words::counted;
 use kvorum_client::printable;
 use kvorum_server::control::discovery::survey::Survey;
 use kvorum_server::control::health::Facts;
@@ -12,7 +13,6 @@ use kvorum_server::control::journal::Journal;
 use kvorum_server::control::standby::Standby;
 use kvorum_transfer::backup::time_of;
 use kvorum_transfer::standby::{self, Options, Ordered, Promoted, RECOVERED};
-use kvorum_transfer::units::counted;
 use serde_json::json;
 
 use super::headline::facts;

@@ -2,13 +2,13 @@
 
 use std::time::{Duration, Instant};
 
+use kvorum_base::words::counted;
 use kvorum_server::control::backups::is_late;
 use kvorum_server::control::client::get_soon;
 use kvorum_server::control::discovery::ports::STATUS_PATH;
 use kvorum_server::control::health::{Facts, Fault, Kind, LAG_MAX, Severity};
 use kvorum_server::control::overview::{Overview, RouterView};
 use kvorum_server::control::status::{GroupStatus, ProcessStatus};
-use kvorum_transfer::units::counted;
 
 use super::cluster::print_json;
 use super::survey::{Survey, at_once};

@@ -1,10 +1,10 @@
 //! The cluster on one screen: the shard manager, the shards, the nodes.
 
+use kvorum_base::words::counted;
 use kvorum_server::control::cluster::ClusterLayout;
 use kvorum_server::control::health::SILENT_MS;
 use kvorum_server::control::status::catch_up::progress;
 use kvorum_server::control::status::{FollowerStatus, GroupStatus, ProcessStatus};
-use kvorum_transfer::units::counted;
 pub(super) use kvorum_transfer::units::{amount, time};
 
 use super::MANAGER;

@@ -1,9 +1,9 @@
 //! `kvorum ctl together`: the slots that the shard manager keeps on one shard, since they are used together.
 
 use clap::Subcommand;
+use kvorum_base::words::counted;
 use kvorum_server::control::cluster::together::BundleInfo;
 use kvorum_server::control::cluster::{ClusterLayout, Order};
-use kvorum_transfer::units::counted;
 
 use super::cluster::{Access, give, layout, print_json, runs_text};
 

@@ -6,6 +6,8 @@ use std::process::ExitCode;
 use clap::Args;
 use serde::Serialize;
 
+use kvorum_base::words::counted;
+
 use crate::command::print;
 use crate::command::run::{describe, put_counters};
 use crate::error::{Error, Result};
@@ -76,10 +78,10 @@ pub(crate) fn status(options: &StatusOptions) -> Result<ExitCode> {
         (None, Some(standing)) => {
             let _ = writeln!(
                 text,
-                "{} workers, {} tasks running, {} attempts failed; coordinator {} at {} (pid {})",
-                standing.workers,
-                standing.running,
-                standing.failures,
+                "{}, {} running, {} failed; coordinator {} at {} (pid {})",
+                counted(standing.workers, "workers"),
+                counted(standing.running, "tasks"),
+                counted(standing.failures, "attempts"),
                 standing.epoch,
                 standing.address,
                 standing.pid

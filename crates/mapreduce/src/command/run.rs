@@ -26,6 +26,7 @@ use crate::keys::url::is_url;
 use crate::store::{PATIENCE, tenure};
 use crate::table::query::Query;
 use crate::worker::serve::LOCAL_PURPOSE;
+use kvorum_base::words::counted;
 use kvorum_secret::Secret;
 
 /// What a job is.
@@ -325,13 +326,13 @@ pub(crate) fn describe(report: &Report) -> String {
     let mut text = String::new();
     let _ = writeln!(
         text,
-        "{}: {} files, from {} maps and {} reduces in {:.2} s ({} attempts, {} failed)",
+        "{}: {}, from {} and {} in {:.2} s ({}, {} failed)",
         report.output.display(),
-        report.reduces,
-        report.maps,
-        report.reduces,
+        counted(report.reduces, "files"),
+        counted(report.maps, "maps"),
+        counted(report.reduces, "reduces"),
         report.seconds,
-        report.attempts,
+        counted(report.attempts, "attempts"),
         report.failures
     );
     put_counters(&mut text, &report.counters);

@@ -12,6 +12,8 @@ use std::num::NonZeroUsize;
 
 use serde::{Deserialize, Serialize};
 
+use kvorum_base::words::counted;
+
 use super::folder::Backup;
 use super::times::moment_of_name;
 
@@ -88,10 +90,10 @@ impl Peak {
     pub fn advice(&self, later: &Backup) -> String {
         let Self { name, keys } = self;
         format!(
-            "backup {} has only {} keys. The last backup before that sharp drop has {keys}: restore it \
+            "backup {} has only {}. The last backup before that sharp drop has {keys}: restore it \
              with --at {name}",
             later.name(),
-            later.keys
+            counted(later.keys, "keys")
         )
     }
 }

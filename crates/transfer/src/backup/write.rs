@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use kvorum_base::SlotSet;
 use kvorum_base::slot::SLOT_COUNT;
+use kvorum_base::words::counted;
 use kvorum_client::Runtime;
 use kvorum_kv::catalog::{LIBRARY_ROW, rows_of};
 use kvorum_rdb::Version;
@@ -30,7 +31,7 @@ use crate::moment::pages::Pages;
 use crate::moment::{Moment, View};
 use crate::progress::{Progress, notice};
 use crate::topology::{Connector, Topology};
-use crate::units::{amount, counted, now_ms, time};
+use crate::units::{amount, now_ms, time};
 
 /// So many backups at most rest on one full backup.
 const DIFFERENCES_MAX: usize = 100;

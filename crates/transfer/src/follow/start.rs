@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use kvorum_base::name::{DATABASES, name_of};
+use kvorum_base::words::counted;
 use kvorum_client::{Request, Runtime};
 
 use super::Order;
@@ -26,7 +27,6 @@ use crate::store::{Cluster, Store};
 use crate::streams::texts;
 use crate::target::Target;
 use crate::transaction::Transaction;
-use crate::units::counted;
 
 /// The keys of a snapshot are written without a guard. So an importer looks this often whether another one
 /// has taken over, and that one waits three times as long.

@@ -19,7 +19,8 @@ use axum::http::{StatusCode, header};
 use axum::middleware::map_response;
 use axum::response::Response;
 use axum::routing::get;
-use kvorum_transfer::units::counted;
+
+use kvorum_base::words::counted;
 
 use super::Shared;
 use crate::control::status::ranges::text_of;

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
-use kvorum_transfer::units::counted;
+use kvorum_base::words::counted;
 
 use super::service::leader;
 use super::{Facts, Fault, Kind, group_name};

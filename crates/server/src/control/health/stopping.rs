@@ -3,7 +3,7 @@
 //! Under steady writes no replica ever has the newest entry. So a replica is up to date if it has stored and
 //! applied all entries committed at an earlier poll. A replica whose progress is unknown does not count.
 
-use kvorum_transfer::units::counted;
+use kvorum_base::words::counted;
 
 use super::service::leader;
 use super::{Facts, SILENT_MS, group_name, named};

@@ -8,8 +8,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use kvorum_transfer::units::counted;
 use serde::{Deserialize, Serialize};
+
+use kvorum_base::words::counted;
 
 use crate::control::backups::Record;
 use crate::control::cluster::{ClusterLayout, ShardInfo};

@@ -1,6 +1,8 @@
 //! Points an operator to the last state before a sharp drop in keys: a mark while the journal has it, and
 //! otherwise the backup that [retention](crate::backup::retention) has kept.
 
+use kvorum_base::words::counted;
+
 use super::Options;
 use crate::backup::times::moment_of_name;
 use crate::backup::{Backup, Folder, Peak, is_sharp_drop, name_of_moment};
@@ -42,10 +44,10 @@ fn last_before_drop(
         return peak.map(|peak| (peak.keys, peak.advice(backup)));
     };
     let advice = format!(
-        "backup {} has only {} keys. The last mark before that sharp drop has {keys}: restore it with \
+        "backup {} has only {}. The last mark before that sharp drop has {keys}: restore it with \
          --at {}",
         backup.name(),
-        backup.keys,
+        counted(backup.keys, "keys"),
         name_of_moment(moment_ms)
     );
     Some((keys, advice))
