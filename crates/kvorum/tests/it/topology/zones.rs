@@ -81,6 +81,6 @@ fn the_nodes_of_a_host_stop_and_drain_together() {
     wait_for_ctl(
         &http,
         &["nodes", "list"],
-        &["node 4  in  1 replicas", "host z"],
+        &["node 4  in  1 replica ", "host z"],
     );
 }
