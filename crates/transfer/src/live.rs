@@ -22,8 +22,7 @@ use crate::store::Cluster;
 use crate::target::Target;
 
 /// What is left out, as the report says it behind a count.
-const HIGH_DATABASES: &str =
-    "databases above 15 have keys, and kvorum does not have these databases";
+const HIGH_DATABASES: &str = "databases have keys, but kvorum has no database above 15";
 
 /// A database of the source, and the one of the cluster that takes its keys.
 type Pair = (u32, u8);

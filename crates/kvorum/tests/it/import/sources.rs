@@ -63,7 +63,7 @@ fn all_databases_come_over_in_one_run() {
     for wanted in [
         "1 key is not the same",
         "1 key is only in the cluster",
-        "1 databases above 15",
+        "1 database has keys, but kvorum has no database above 15",
     ] {
         assert!(said.contains(wanted), "{said}");
     }

@@ -112,7 +112,7 @@ fn a_write_that_waits_at_a_deleted_replica_is_redirected() {
     };
     manager.close(order, Outcome::Members(members));
 
-    // Each write waits a tick behind the one before it. So the last is unproposed when the primary steps down.
+    // Each write waits a tick behind the one before it, so the last is unproposed as the primary steps down.
     let both_ways = |other: &NodeId| [(NODES[0], *other), (*other, NODES[0])];
     bench.cut = NODES[1..].iter().flat_map(both_ways).collect();
     bench.trace.clear();
