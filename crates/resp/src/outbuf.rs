@@ -1,6 +1,6 @@
 //! Bytes on their way to a client: a chain of parts.
 //!
-//! Small replies are appended to one growing part, so that a turn's replies leave in one write. A
+//! Small replies are appended to a growing part, so that a turn's replies leave in one write. A
 //! value from [`SHARED_BYTES_MIN`] up becomes a part of its own that shares the stored value's
 //! memory: copying it would cost more than one more element of a gathered write.
 //!
@@ -19,6 +19,10 @@ const COMPACT_BYTES_MIN: usize = 4 * 1024;
 
 /// The first allocation, in bytes: a few small replies.
 const FIRST_BYTES: usize = 128;
+
+/// A part of this length grows no further, in bytes. Each doubling leaves the old copy with the
+/// allocator for a while, so a long reply in one part would take more than twice its size.
+const PART_BYTES: usize = 4 << 20;
 
 /// A chain of bytes to be written out.
 #[derive(Clone, Default, Debug)]
@@ -183,12 +187,19 @@ impl OutBuf {
     /// The part that grows, with room for so many bytes more.
     #[inline]
     pub(crate) fn grow(&mut self, additional: usize) -> &mut Vec<u8> {
-        if self.tail.capacity() == 0 {
-            self.tail.reserve(additional.max(FIRST_BYTES));
-        } else {
-            self.tail.reserve(additional);
+        if self.tail.capacity() - self.tail.len() < additional {
+            self.make_room(additional);
         }
         &mut self.tail
+    }
+
+    fn make_room(&mut self, additional: usize) {
+        if self.tail.len() + additional > PART_BYTES {
+            self.seal_tail();
+            self.tail.reserve_exact(additional.max(PART_BYTES));
+        } else {
+            self.tail.reserve(additional.max(FIRST_BYTES));
+        }
     }
 
     fn seal_tail(&mut self) {
@@ -292,6 +303,25 @@ mod tests {
         assert!(out.tail.capacity() < 64 * 1024, "{}", out.tail.capacity());
         out.advance(out.len());
         assert_eq!((out.tail.capacity(), out.chain.capacity()), (0, 0));
+    }
+
+    #[test]
+    fn a_long_reply_is_kept_in_parts_and_can_be_taken_back() {
+        let mut out = OutBuf::new();
+        out.put(b"sent, kept");
+        out.advance(6);
+        let end = out.end();
+        let mut model = b"kept".to_vec();
+        for step in 0..5_000 {
+            let piece = [step as u8; 10_000];
+            out.put(&piece);
+            model.extend(piece);
+            assert!(out.tail.capacity() < 2 * PART_BYTES);
+        }
+        assert!(out.parts().count() <= model.len().div_ceil(PART_BYTES) + 1);
+        assert!(out.to_vec() == model);
+        out.cut_back(end);
+        assert_eq!(out.to_vec(), b"kept");
     }
 
     #[test]
