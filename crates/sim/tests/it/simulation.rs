@@ -55,6 +55,12 @@ fn many_things_go_wrong() {
     on_seeds(8, |seed| passes(Options::draw(1_000 + seed)));
 }
 
+#[test]
+#[ignore = "takes long"]
+fn a_client_ends_although_its_session_of_level_2_keeps_a_refusal() {
+    passes(Options::draw(652_506));
+}
+
 /// The other tests of these themes need several seeds to reach their counts, and so take long.
 #[test]
 fn a_seed_of_each_long_theme_passes() {

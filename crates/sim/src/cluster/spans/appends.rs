@@ -5,11 +5,13 @@ use std::collections::BTreeSet;
 
 use kvorum_front::PortMode;
 use kvorum_history::Outcome;
+use kvorum_kv::Rule;
 
 use super::{Fate, Form, Spanner, Step};
 use crate::checkers::serializable::{self, Access, Lists, Transaction};
 use crate::cluster::client::{Client, Request};
 use crate::cluster::coverage::Mark;
+use crate::cluster::options::Danger;
 use crate::cluster::reply::Reply;
 use crate::cluster::workload::request;
 use crate::world::Time;
@@ -229,10 +231,16 @@ impl Spanner {
         let head = request(&["KVORUM.ONCE", &token, &number.to_string()]);
         let once = alone([head, step.requests().remove(0)].concat());
         let (called, mut fate) = (self.cluster.world.now(), Fate::Unknown);
+        let may_keep_refusal = self.may_keep_refusal();
         while self.cluster.failure().is_none() {
-            let Fate::Run(mut replies) = self.ask_one(&once).await else {
-                self.worker.back_off().await;
-                continue;
+            let is_last_try = may_keep_refusal && self.cluster.is_calm.get();
+            let mut replies = match self.ask_one(&once).await {
+                Fate::Run(replies) => replies,
+                Fate::Refused if is_last_try && fate == Fate::Unknown => break,
+                _ => {
+                    self.worker.back_off().await;
+                    continue;
+                }
             };
             match (replies.remove(0), &fate) {
                 (Reply::Error(text), _) if text.starts_with("SESSIONEXPIRED ") => {
@@ -258,6 +266,13 @@ impl Spanner {
             .borrow_mut()
             .transactions
             .push(transaction);
+    }
+
+    /// Before [`Rule::WholeSteps`] a session stores the `OOM` of a script as its reply, so retries never end.
+    fn may_keep_refusal(&self) -> bool {
+        let judge = self.cluster.judge.borrow();
+        self.cluster.options.dangers.contains(&Danger::FullDisk)
+            && !judge.owners().all_follow(Rule::WholeSteps)
     }
 
     pub(super) async fn next_of_session(&mut self) -> Option<(String, u64)> {
