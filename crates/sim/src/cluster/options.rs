@@ -204,6 +204,8 @@ pub struct Options {
     pub snapshot_after: u64,
     /// Whether small states are stored as large ones are: in turns, and as patches.
     pub plays_large: bool,
+    /// Whether a long step now and then keeps its shard busy for over a second.
+    pub has_slow_steps: bool,
     /// Bytes of entries in one message.
     pub append_bytes: usize,
     /// Bytes of a snapshot in one message.
@@ -287,6 +289,7 @@ impl Options {
                 .pick(&[u64::from(segment_bytes), 128 << 10, 1 << 20])
                 .expect("one"),
             plays_large: true,
+            has_slow_steps: true,
             append_bytes: *prng.pick(&[1, 2 << 10, 64 << 10]).expect("one"),
             chunk_bytes: *prng.pick(&[600, 4 << 10, 256 << 10]).expect("one"),
             log_cache_bytes: *prng.pick(&[512, 8 << 10, 64 << 10, 1 << 20]).expect("one"),

@@ -113,10 +113,12 @@ fn early_invalidations(options: Options) -> Vec<(Port, &'static str)> {
     })
 }
 
-/// Bytes take random times on each connection, so a feed may overtake a reply.
+/// Bytes take random times on each connection, so a feed may overtake a reply. A slow step would break a
+/// feed, which rightly invalidates all keys.
 fn options(seed: u64) -> Options {
     Options {
         is_exact: false,
+        has_slow_steps: false,
         ..Options::draw(seed).about_ports()
     }
 }

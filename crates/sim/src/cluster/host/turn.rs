@@ -238,7 +238,8 @@ impl Host {
     /// worker is counted: its offer would lapse, and more workers would rightly be woken.
     fn run_later(self: &Rc<Self>, state: &mut State, mut step: Box<kvorum_node::LongStep>) {
         let counts_costs = self.cluster().options.has_workers && self.cluster().is_calm.get();
-        let most_us = if !step.is_parallel() && state.prng.chance(1, 200) && !counts_costs {
+        let may_be_slow = self.cluster().options.has_slow_steps && !counts_costs;
+        let most_us = if !step.is_parallel() && state.prng.chance(1, 200) && may_be_slow {
             1_500_000
         } else {
             2_000
