@@ -29,8 +29,8 @@ pub(crate) struct Pause {
     own_large_request_ticks: u64,
     heard_ticks: u64,
     of_nodes: BTreeMap<NodeId, Stall>,
-    /// Up to which reading of the monotonic clock, in ticks, the busy time is counted.
-    counted_until: u64,
+    /// Up to which reading of the monotonic clock, in ticks, the busy time is counted, once it has ticked.
+    counted_until: Option<u64>,
 }
 
 impl Pause {
@@ -52,12 +52,9 @@ impl Pause {
     /// missed ticks count too, up to a bound: the process may have been frozen.
     pub(crate) fn tick(&mut self, clock: u64, ticks_max: u64) -> bool {
         let (is_busy, before) = (std::mem::take(&mut self.is_busy), self.own_ticks);
-        let passed = clock.saturating_sub(self.counted_until).max(1);
-        self.counted_until = if is_busy {
-            self.counted_until + passed
-        } else {
-            clock
-        };
+        let since = self.counted_until.unwrap_or(clock.saturating_sub(1));
+        let passed = clock.saturating_sub(since).max(1);
+        self.counted_until = Some(if is_busy { since + passed } else { clock });
         self.own_ticks = match is_busy {
             true => ticks_max.min(self.own_ticks + passed.min(LARGE_REQUEST_TICKS)),
             false => self.own_ticks.saturating_sub(1),
@@ -114,6 +111,14 @@ fn with_margin(ticks: u32) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_time_before_the_first_tick_does_not_count() {
+        let mut pause = Pause::default();
+        pause.note_busy();
+        assert!(!pause.tick(1000, u64::MAX));
+        assert_eq!(pause.ticks(), 1);
+    }
 
     #[test]
     fn a_busy_node_counts_the_ticks_that_it_misses() {
