@@ -33,7 +33,19 @@ struct Group {
     /// The loans that were open then.
     open_while_unfinished: BTreeSet<LoanId>,
     clock: UnixMillis,
+    /// Its closed loans, each with its clock before that. The lender's lock may be seen only later.
+    closed: BTreeMap<(LoanId, LockedAt), UnixMillis>,
     locks: BTreeMap<(LoanId, LockedAt), Lent>,
+}
+
+impl Group {
+    fn note_closed(&mut self, keyspace: &Keyspace) {
+        let borrowed = keyspace.loans().borrowed().iter();
+        self.closed = (borrowed.filter(|(_, loan)| loan.phase == Phase::Closed))
+            .map(|(id, loan)| (*id, loan.since))
+            .map(|key| (key, self.closed.get(&key).copied().unwrap_or(self.clock)))
+            .collect();
+    }
 }
 
 /// The locks and loans of all groups.
@@ -79,6 +91,7 @@ impl Loans {
         let mut group = std::mem::take(group);
         self.look_at_returns(&mut group, keyspace)?;
         look_at_locks(&mut group, term, keyspace)?;
+        group.note_closed(keyspace);
         self.look_at_borrowed(&group, (term, applied), keyspace)?;
         (group.applied, group.clock) = (applied, keyspace.clock());
         self.groups.insert(id, group);
@@ -141,7 +154,10 @@ impl Loans {
                     ));
                 }
                 Phase::Open => {}
-                Phase::Closed => lent.clock_closed = lent.clock_closed.or(Some(group.clock)),
+                Phase::Closed => {
+                    let clock = group.closed[&(*id, loan.since)];
+                    lent.clock_closed.get_or_insert(clock);
+                }
             }
         }
         Ok(())

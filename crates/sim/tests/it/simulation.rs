@@ -85,6 +85,13 @@ fn misfortunes_meet_loans() {
 
 #[test]
 #[ignore = "takes long"]
+fn a_loan_may_be_seen_closed_before_its_lock_is_seen() {
+    let report = run(Options::draw(315_915).about_documents(), false);
+    assert_eq!(report.failure, None);
+}
+
+#[test]
+#[ignore = "takes long"]
 fn commands_go_to_remote_keys_while_things_go_wrong() {
     on_seeds(3, |seed| {
         let mut options = Options::draw(7_000 + seed).about_loans();
