@@ -29,7 +29,7 @@ pub(crate) struct Pause {
     own_large_request_ticks: u64,
     heard_ticks: u64,
     of_nodes: BTreeMap<NodeId, Stall>,
-    /// Up to which reading of the monotonic clock, in ticks, the busy time is counted, once it has ticked.
+    /// The monotonic clock, in ticks, up to which busy time is counted; `None` before the first tick.
     counted_until: Option<u64>,
 }
 

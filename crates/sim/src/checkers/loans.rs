@@ -33,7 +33,8 @@ struct Group {
     /// The loans that were open then.
     open_while_unfinished: BTreeSet<LoanId>,
     clock: UnixMillis,
-    /// Its closed loans, each with its clock before that. The lender's lock may be seen only later.
+    /// The loans that it has closed, each with the group's last clock seen before the close. The lender's
+    /// lock may be seen only later.
     closed: BTreeMap<(LoanId, LockedAt), UnixMillis>,
     locks: BTreeMap<(LoanId, LockedAt), Lent>,
 }

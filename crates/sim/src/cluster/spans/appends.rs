@@ -271,8 +271,7 @@ impl Spanner {
     /// Before [`Rule::WholeSteps`] a session stores the `OOM` of a script as its reply, so retries never end.
     fn may_keep_refusal(&self) -> bool {
         let judge = self.cluster.judge.borrow();
-        self.cluster.options.dangers.contains(&Danger::FullDisk)
-            && !judge.owners().all_follow(Rule::WholeSteps)
+        self.cluster.options.has(Danger::FullDisk) && !judge.owners().all_follow(Rule::WholeSteps)
     }
 
     pub(super) async fn next_of_session(&mut self) -> Option<(String, u64)> {
