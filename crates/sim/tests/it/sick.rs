@@ -1,6 +1,7 @@
 //! A node with a wrong clock, a full disk or an unreachable port harms neither deadlines nor writers.
 
-use kvorum_base::{Bug, GroupId, NodeId, Planted};
+use kvorum_base::{Bug, GroupId, NodeId, Planted, Slot};
+use kvorum_cluster::{Command, ShardRef, SlotRuns};
 use kvorum_node::status::Sickness;
 use kvorum_sim::cluster::host::End;
 use kvorum_sim::cluster::options::Options;
@@ -224,6 +225,30 @@ fn no_shard_is_handed_to_a_full_disk() {
     let set_full = |ring: &Ring, is_full| ring.host(1).set_disk_full(is_full);
     on_seeds(5, |seed| {
         assert_eq!(while_sick(options(seed), 15, set_full).0, 0);
+    });
+}
+
+#[test]
+fn a_full_disk_holds_moves_up_only_until_its_node_is_dead() {
+    Ring::run(options(0), async |ring| {
+        let keys_at_target = || {
+            let status = ring.host(1).with_node(|node| node.status());
+            let mut groups = status.expect("it runs").groups.into_iter();
+            groups.find(|group| group.group == GroupId(2)).unwrap().keys
+        };
+        assert_eq!(ring.connect(1).say("SET b 1").await, "OK");
+        ring.host(3).set_disk_full(true);
+        ring.sent_within(3_000).await;
+        let assign = Command::Assign {
+            slots: SlotRuns::of_slots([Slot(3300)]),
+            shard: ShardRef::Group(GroupId(2)),
+        };
+        assert!(ring.manage(assign).await);
+        ring.sent_within(3_000).await;
+        assert_eq!(keys_at_target(), 0);
+        ring.host(3).end(End::Killed);
+        ring.sent_within(10_000).await;
+        assert_eq!(keys_at_target(), 1);
     });
 }
 

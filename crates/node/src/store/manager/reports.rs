@@ -119,6 +119,10 @@ impl Reports {
                     reported.hear_sizes(led.group, led.bytes, []);
                 }
             }
+            // A dead node never corrects its report, so moves would wait for room for ever.
+            if (cluster.nodes().get(node)).is_none_or(|known| known.health != Health::Alive) {
+                continue;
+            }
             reported.slot_bytes.extend(report.slots.iter().copied());
             if report.is_full {
                 reported.full.insert(*node);
