@@ -37,6 +37,8 @@ pub(crate) struct Env {
     pub(crate) has_sole_voter: bool,
     pub(crate) disk_space: DiskSpace,
     pub(crate) fitness: Fitness,
+    /// The `maxmemory` that `CONFIG SET` has given all nodes; 0 for no limit.
+    pub(crate) cluster_memory_limit: Option<u64>,
     /// The process has used nearly all the memory that the system allows it.
     pub(crate) is_memory_exhausted: bool,
     /// The node's states and the snapshots being received do not fit into memory together.
@@ -61,6 +63,7 @@ impl Env {
             has_sole_voter: false,
             disk_space: DiskSpace::default(),
             fitness: Fitness::default(),
+            cluster_memory_limit: None,
             is_memory_exhausted: false,
             lacks_room_for_received: false,
             buffer_bytes: config.buffer_bytes,
@@ -79,6 +82,12 @@ impl Env {
     /// The newest known state of the shard manager.
     pub(crate) fn cluster(&self) -> Option<&kvorum_cluster::State> {
         self.topology.cluster.as_deref()
+    }
+
+    /// The memory limit that a node would have after a restart, if that is known; 0 for no limit.
+    pub(crate) fn memory_limit_at_restart(&self, node: NodeId) -> Option<u64> {
+        let registered = || Some(self.cluster()?.nodes().get(&node)?.capacity.memory_bytes);
+        (self.cluster_memory_limit).or_else(|| registered().filter(|bytes| *bytes > 0))
     }
 
     pub(crate) fn now(&self) -> Now {

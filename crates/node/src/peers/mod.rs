@@ -272,11 +272,12 @@ impl Peers {
         self.header.memory_used = bytes;
     }
 
-    /// Replaces what a silent node has said last.
-    pub(crate) fn assume_memory_used(&mut self, node: NodeId, bytes: u64) {
-        self.peers
-            .entry(node)
-            .and_modify(|peer| peer.memory_used = bytes);
+    /// Replaces what a silent node has said last. Without a `limit`, its last one stays.
+    pub(crate) fn assume_memory(&mut self, node: NodeId, used: u64, limit: Option<u64>) {
+        if let Some(peer) = self.peers.get_mut(&node) {
+            peer.memory_used = used;
+            peer.memory_limit = limit.unwrap_or(peer.memory_limit);
+        }
     }
 
     /// How many bytes a node holds, and its limit or 0; `None` if it was never heard.

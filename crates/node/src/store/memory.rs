@@ -127,7 +127,7 @@ impl Memory {
                 let hosted = (groups.iter()).filter(|group| group.raft.has_replica_on(node));
                 let lasting = hosted
                     .map(|group| group.executor.memory_bytes() - group.evictable_bytes(eviction));
-                peers.assume_memory_used(node, lasting.sum());
+                peers.assume_memory(node, lasting.sum(), env.memory_limit_at_restart(node));
             }
         }
     }

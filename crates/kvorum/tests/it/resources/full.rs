@@ -158,6 +158,31 @@ fn a_node_that_died_full_stops_no_writes_after_a_flush() {
 }
 
 #[test]
+#[ignore = "takes long"]
+fn a_node_that_died_full_stops_no_writes_after_maxmemory_is_raised() {
+    let dir = TempDir::new();
+    let mut nodes = cluster_of(&dir, 3, 3, |_| vec!["--max-memory=4mb".to_owned()], &[]);
+    let mut filler = Filler::new(&nodes[0], 4 << 10);
+    let port = filler.port;
+    let set_limit = |limit| {
+        assert_eq!(
+            eventually(port, &["CONFIG", "SET", "maxmemory", limit]),
+            ok()
+        );
+    };
+    set_limit("2mb");
+    filler.fill(&nodes[0], ["LOW ON MEMORY", "OUT OF MEMORY", "OOM"]);
+    nodes[2].kill();
+    // Each step adds 1.2 MB, which the limit before it has no room for.
+    for limit in ["default", "8mb"] {
+        set_limit(limit);
+        let goal = filler.count + 300;
+        wait_for("writes", || filler.add(goal - filler.count).ok());
+    }
+    filler.assert_has(0);
+}
+
+#[test]
 fn shards_auto_keeps_its_one_shard_when_a_node_joins() {
     let dir = TempDir::new();
     let nodes = three_nodes(&dir, BUILT, "auto");

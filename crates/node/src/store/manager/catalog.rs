@@ -12,7 +12,6 @@ use kvorum_cluster::MANAGER;
 use kvorum_front::{Front, Setting, Tuning};
 use kvorum_kv::Catalog;
 
-use crate::config::Config;
 use crate::effect::Level;
 use crate::env::Env;
 use crate::format::manager::ManagerMessage;
@@ -58,7 +57,7 @@ impl Catalogs {
         if is_news || env.now_tick.is_multiple_of(CATALOG_TICKS) {
             (shared.peers).broadcast_manager(&ManagerMessage::HasCatalog(version));
         }
-        self.follow_tuning(front.tuning(), &mut env.config, shared);
+        self.follow_tuning(front.tuning(), env, shared);
         if front.users().is_some_and(|users| users.are_stored()) {
             self.maybe_warn_cut_off(env.now_tick, &shared.peers, &mut shared.out);
         }
@@ -94,15 +93,17 @@ impl Catalogs {
         }
     }
 
-    fn follow_tuning(&mut self, tuning: &Tuning, config: &mut Config, shared: &mut Shared) {
+    fn follow_tuning(&mut self, tuning: &Tuning, env: &mut Env, shared: &mut Shared) {
         if *tuning == self.tuning {
             return;
         }
         self.tuning = tuning.clone();
+        env.cluster_memory_limit = tuning.get(Setting::MaxMemory);
+        let config = &mut env.config;
         let given = (config.memory_bytes_max, config.move_bytes_per_tick);
         let (memory, moves) = *self.given.get_or_insert(given);
         let limit = |bytes| Some(bytes).filter(|bytes| *bytes > 0);
-        config.memory_bytes_max = tuning.get(Setting::MaxMemory).map_or(memory, limit);
+        config.memory_bytes_max = env.cluster_memory_limit.map_or(memory, limit);
         let per_tick = |bytes: u64| (bytes / 1000).saturating_mul(config.tick_ms).max(1);
         config.move_bytes_per_tick = tuning.get(Setting::MoveBandwidth).map(per_tick).or(moves);
         let floor = tuning.get(Setting::BackgroundBandwidthMin);
