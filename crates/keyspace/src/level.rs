@@ -15,7 +15,7 @@
 pub const LEVEL_FIRST: u32 = 1;
 
 /// The highest level that this program applies.
-pub const LEVEL_MAX: u32 = 5;
+pub const LEVEL_MAX: u32 = 6;
 
 /// A behaviour that the first level does not have.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
