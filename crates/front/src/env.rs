@@ -19,9 +19,11 @@ pub(crate) struct Env {
     /// The last [`crate::Event::Moment`], without its wrapping.
     pub(crate) now_us: u64,
     pub(crate) pause: crate::pause::Pause,
+    /// The wall clock and the monotonic microseconds of the last [`crate::Event::Clocks`].
     pub(crate) wall: UnixMillis,
-    /// The monotonic microseconds and the wall clock of the last [`crate::Event::Arrival`].
-    pub(crate) arrival: (u64, UnixMillis),
+    pub(crate) clocks_us: u64,
+    /// The last reply to TIME.
+    pub(crate) reported_time: UnixMillis,
     pub(crate) process: Process,
     /// The newest catalog that was heard of. The next three fields follow from it.
     pub(crate) catalog: Arc<Catalog>,

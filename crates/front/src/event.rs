@@ -106,11 +106,10 @@ pub enum Event<'a> {
     /// commands and round trips take. Sent when a wait for sockets is over, before what they delivered, and
     /// when the replies of a turn are written.
     Moment(u32),
-    /// What both clocks say after a client's socket was read, and before its [`Event::Bytes`]. Needed only
-    /// while [`crate::Front::has_local_reads`]: the process may have been stopped since the last moment.
-    Arrival(u32, UnixMillis),
-    /// What the wall clock says now, for TIME.
-    Wall(UnixMillis),
+    /// The clock of [`Event::Moment`] and the wall clock. Sent at the start, in each turn, and between
+    /// reading a socket and handing in its bytes: no request may get a time from before its arrival, and
+    /// the process may have been busy or stopped since the last reading.
+    Clocks(u32, UnixMillis),
     /// What the shell knows of the process, for INFO; about once a second.
     Process(Process),
     /// Finish what is outstanding, take nothing new, and say [`Effect::Stop`] when done.

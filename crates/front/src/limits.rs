@@ -81,6 +81,10 @@ pub const MAP_TICKS_MAX: u64 = 500;
 /// The same while a client waits for keys: if their primary fell silent, only the map says who has them now.
 pub const WAITS_MAP_TICKS: u64 = 100;
 
+/// An estimate of the cluster's time may waver by this many milliseconds. TIME does not step back for that. A
+/// larger change means that a clock was set.
+pub(crate) const TIME_WAVER_MS_MAX: u64 = 20;
+
 /// Ticks after which a node is asked whether a client of which it said nothing still is queued there.
 /// What the client waits for hangs on one message of the node.
 pub const STILL_TICKS: u64 = 3000;

@@ -124,7 +124,7 @@ impl LocalReads {
             args,
             age_ms_max,
             stamp_us,
-            now: (env.now_us.max(env.arrival.0), env.wall.max(env.arrival.1)),
+            now: (env.now_us.max(env.clocks_us), env.wall),
             ranges: &env.ranges,
             told_bytes: clients.told_bytes,
         };

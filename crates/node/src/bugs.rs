@@ -81,6 +81,8 @@ kvorum_base::bugs! {
     OLD_CATALOG_TRUSTED = "old-catalog-trusted",
     /// Of two wall clocks that disagree, the lower one counts.
     LOWER_CLOCK_TRUSTED = "lower-clock-trusted",
+    /// The readings of the peers' wall clocks advance by whole ticks.
+    CLOCKS_AGE_BY_TICKS = "clocks-age-by-ticks",
     /// A node that should not lead does not say so.
     UNFITNESS_UNTOLD = "unfitness-untold",
 }

@@ -5,6 +5,14 @@
 //! the voters' wall clocks, as carried by their frames, and never less than the last one in the log. While
 //! fewer than a majority are known it stands still.
 //!
+//! **The rule.** A request gets only times that were computed after it arrived, from readings that are never
+//! ahead of their clocks and at most one frame's delay behind. `docs/operate/host.md` states the promise that
+//! follows. The shell reads both local clocks after each socket read, and a peer's reading advances with the
+//! monotonic clock. Ticks would not do: they are coarse, and a busy or stopped process misses them.
+//!
+//! A delay can only make a reading late. So a peer's least delayed recent frame counts, not its last one,
+//! which may have waited behind a large entry or through a long turn.
+//!
 //! Two clocks that disagree have no median, and always taking the lower one is not safe:
 //!
 //! 1. Node 1 is 90 s behind, and node 3 goes down. The log's clock stands, and then runs 90 s late.
@@ -12,9 +20,10 @@
 //! 3. Node 3 returns. The log's clock leaps by 90 s, and the lock is gone.
 //!
 //! So a node carries the last time that it could trust forward by its monotonic clock, and takes the wall
-//! clock that is nearer to that. After a restart it has no such time. It then rules out a clock that its own
-//! node calls wrong, or one that is behind the log if the other is nearer to the log. Otherwise the node is
-//! *in doubt*: it takes the lower one, and leads only if no other node does.
+//! clock that is nearer to that. Between two clocks that nearly agree it takes that time itself. After a
+//! restart it has no such time. It then rules out a clock that its own node calls wrong, or one that is
+//! behind the log if the other is nearer to the log. Otherwise the node is *in doubt*: it takes the lower
+//! one, and leads only if no other node does.
 //!
 //! A suspended machine loses time on its monotonic clock too, and so trusts its late wall clock. A node is
 //! therefore also in doubt while the only other clock is far ahead, and that node claims to be fit.
@@ -28,48 +37,114 @@ use std::collections::BTreeMap;
 
 use kvorum_base::{NodeId, UnixMillis};
 
-use crate::limits::CLOCKS_AGREE_MS;
+use crate::limits::{CLOCK_ROUNDING_MS, CLOCK_WINDOW_TICKS, CLOCKS_AGREE_MS};
 
-/// The wall clocks of this node and its peers, read at known ticks.
-#[derive(Default, Debug)]
+/// The wall clocks of this node and its peers.
+#[derive(Debug)]
 pub(crate) struct Clocks {
-    /// Each node's last known wall clock, and the tick at which it was heard.
-    readings: BTreeMap<NodeId, (UnixMillis, u64)>,
-    tick_ms: u64,
-    /// Older readings count as unknown.
+    own: NodeId,
+    /// This node's clocks, as the shell last read them.
+    wall: UnixMillis,
+    now_us: u64,
+    peers: BTreeMap<NodeId, PeerClock>,
+    /// After this many ticks without a frame, a peer's clock counts as unknown.
     keep_ticks: u64,
-    anchor: Option<Anchor>,
-    /// The anchor, carried forward to the last tick.
-    trusted: Option<UnixMillis>,
-    /// The monotonic clock at the last tick.
-    last_us: u64,
-    /// Readings age by ticks, which a stopped process misses. After that the anchor stays until this tick.
-    stale_until_tick: u64,
+    /// The last time that no single clock has decided.
+    anchor: Option<Reading>,
+    /// The latest clock in any log here, at the last tick.
+    logged: UnixMillis,
     /// The node that has called its own clock wrong since the last tick.
     disowned: Option<NodeId>,
 }
 
-/// The last time that no single clock has decided, with the monotonic clocks of that moment.
-#[derive(Clone, Copy, Debug)]
-struct Anchor {
-    time: UnixMillis,
-    tick: u64,
-    us: u64,
+/// A wall clock, as its offset from this node's monotonic clock. A less delayed reading is greater.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct Reading {
+    offset_us: i128,
 }
 
-impl Clocks {
-    pub(crate) fn new(tick_ms: u64, keep_ticks: u64) -> Self {
+/// The least delayed readings of a peer's clock in two consecutive windows of time. Older ones are dropped,
+/// since the clock may drift or be set back.
+#[derive(Debug)]
+struct PeerClock {
+    current: Reading,
+    previous: Reading,
+    window_tick: u64,
+    heard_tick: u64,
+}
+
+impl Reading {
+    fn new(wall: UnixMillis, now_us: u64) -> Self {
         Self {
-            tick_ms,
-            keep_ticks,
-            ..Self::default()
+            offset_us: i128::from(wall.get()) * 1000 - i128::from(now_us),
         }
     }
 
-    /// A node said what its wall clock shows.
+    fn at(self, now_us: u64) -> UnixMillis {
+        UnixMillis(((self.offset_us + i128::from(now_us)) / 1000) as u64)
+    }
+}
+
+impl PeerClock {
+    fn new(reading: Reading, now_tick: u64) -> Self {
+        Self {
+            current: reading,
+            previous: reading,
+            window_tick: now_tick,
+            heard_tick: now_tick,
+        }
+    }
+
+    fn add(&mut self, reading: Reading, now_tick: u64) {
+        if now_tick - self.window_tick >= CLOCK_WINDOW_TICKS {
+            (self.previous, self.current, self.window_tick) = (self.current, reading, now_tick);
+        }
+        self.current = self.current.max(reading);
+        self.heard_tick = now_tick;
+    }
+
+    fn best(&self) -> Reading {
+        self.current.max(self.previous)
+    }
+}
+
+impl Clocks {
+    pub(crate) fn new(own: NodeId, keep_ticks: u64) -> Self {
+        Self {
+            own,
+            wall: UnixMillis::ZERO,
+            now_us: 0,
+            peers: BTreeMap::new(),
+            keep_ticks,
+            anchor: None,
+            logged: UnixMillis::ZERO,
+            disowned: None,
+        }
+    }
+
+    /// Takes new readings of this node's monotonic clock and wall clock.
+    pub(crate) fn set_own(&mut self, now_us: u64, wall: UnixMillis) {
+        (self.now_us, self.wall) = (now_us, wall);
+    }
+
+    /// This node's wall clock; zero until the shell has read it.
+    pub(crate) fn wall(&self) -> UnixMillis {
+        self.wall
+    }
+
+    /// Takes the wall clock in a peer's frame. The monotonic clock must have been read after the frame
+    /// arrived, or the reading would run ahead.
     pub(crate) fn heard(&mut self, node: NodeId, wall: UnixMillis, now_tick: u64) {
-        if wall > UnixMillis::ZERO {
-            self.readings.insert(node, (wall, now_tick));
+        if wall == UnixMillis::ZERO {
+            return;
+        }
+        // A clock that is far ahead is forgotten, so that its correction counts at once.
+        let is_ahead = |time| (self.trusted()).is_some_and(|now| time - now > CLOCKS_AGREE_MS);
+        let is_kept = self.of(node, now_tick).is_some_and(|time| !is_ahead(time));
+        let reading = Reading::new(wall, self.now_us);
+        match self.peers.get_mut(&node).filter(|_| is_kept) {
+            Some(clock) => clock.add(reading, now_tick),
+            None => drop(self.peers.insert(node, PeerClock::new(reading, now_tick))),
         }
     }
 
@@ -83,30 +158,25 @@ impl Clocks {
     pub(crate) fn tick(
         &mut self,
         nodes: impl Iterator<Item = NodeId>,
-        (now_tick, now_us): (u64, u64),
+        now_tick: u64,
         logged: UnixMillis,
         skew_ms_max: u64,
     ) -> Option<u64> {
-        let gap_us = now_us.saturating_sub(std::mem::replace(&mut self.last_us, now_us));
+        self.logged = logged;
         let wrong = (self.disowned.take()).and_then(|node| self.of(node, now_tick));
-        if let Some(anchor) = self.anchor {
-            // A stopped process misses its ticks.
-            let ticked_ms = (now_tick - anchor.tick) * self.tick_ms;
-            let elapsed_ms = ticked_ms.max(now_us.saturating_sub(anchor.us) / 1000);
-            // A suspended machine misses both, but the log goes on.
-            self.trusted = Some(logged.max(anchor.time + elapsed_ms));
-            if gap_us / 1000 > skew_ms_max {
-                self.stale_until_tick = now_tick + 2 * self.keep_ticks;
-            }
-            if now_tick < self.stale_until_tick {
-                return None;
-            }
-        }
         let mut known = Vec::from_iter(nodes.filter_map(|node| self.of(node, now_tick)));
         known.sort_unstable();
         let time = match known[..] {
             [] | [_] => return None,
-            [lower, upper] if upper - lower <= CLOCKS_AGREE_MS => lower,
+            [lower, upper] if upper - lower <= CLOCKS_AGREE_MS => {
+                let carried = self.anchor.map(|anchor| anchor.at(self.now_us));
+                let time = carried.map_or(lower, |time| time.clamp(lower, upper));
+                // A new anchor would lose a fraction of a millisecond at each tick.
+                if carried == Some(time) {
+                    return None;
+                }
+                time
+            }
             // Following the nearer one would follow its drift too.
             [_, _] if self.anchor.is_some() => return None,
             [lower, upper] if upper - lower <= skew_ms_max => lower,
@@ -117,20 +187,26 @@ impl Clocks {
             [lower, upper] => return Some(upper - lower),
             _ => known[(known.len() - 1) / 2],
         };
-        self.anchor = Some(Anchor {
-            time,
-            tick: now_tick,
-            us: now_us,
-        });
-        self.trusted = Some(time);
+        self.anchor = Some(Reading::new(time, self.now_us));
         None
     }
 
+    /// The anchor, carried forward. A suspended machine misses time, but the log goes on.
+    fn trusted(&self) -> Option<UnixMillis> {
+        Some(self.anchor?.at(self.now_us).max(self.logged))
+    }
+
     /// What that node's wall clock should show now, if it was heard lately.
-    pub(crate) fn of(&self, node: NodeId, now_tick: u64) -> Option<UnixMillis> {
-        let &(wall, heard_tick) = self.readings.get(&node)?;
-        let age = now_tick.saturating_sub(heard_tick);
-        (age <= self.keep_ticks).then(|| wall + age * self.tick_ms)
+    fn of(&self, node: NodeId, now_tick: u64) -> Option<UnixMillis> {
+        if node == self.own {
+            return (self.wall > UnixMillis::ZERO).then_some(self.wall);
+        }
+        let is_recent = |clock: &&PeerClock| now_tick - clock.heard_tick <= self.keep_ticks;
+        let clock = self.peers.get(&node).filter(is_recent)?;
+        let time = clock.best().at(self.now_us);
+        // Nodes with equal clocks then agree to the millisecond.
+        let is_equal = time < self.wall && self.wall - time <= CLOCK_ROUNDING_MS;
+        Some(if is_equal { self.wall } else { time })
     }
 
     /// The median of these nodes' clocks, if a majority of them is known.
@@ -146,11 +222,10 @@ impl Clocks {
     /// unless the trusted time tells which of them is right.
     pub(crate) fn skew_ms(
         &self,
-        of: NodeId,
         nodes: impl Iterator<Item = NodeId>,
         now_tick: u64,
     ) -> Option<u64> {
-        let own = self.of(of, now_tick)?;
+        let own = self.of(self.own, now_tick)?;
         let (lower, upper) = self.middle(nodes, now_tick)?;
         Some((own - upper).max(lower - own))
     }
@@ -158,14 +233,13 @@ impl Clocks {
     /// The only other node whose clock is known, and how far that clock is ahead of this node's.
     pub(crate) fn only_other(
         &self,
-        own: NodeId,
         nodes: impl Iterator<Item = NodeId>,
         now_tick: u64,
     ) -> Option<(NodeId, u64)> {
-        let others = nodes.filter(|node| *node != own);
+        let others = nodes.filter(|node| *node != self.own);
         let mut known = others.filter_map(|node| Some((node, self.of(node, now_tick)?)));
         let (node, time) = known.next().filter(|_| known.next().is_none())?;
-        Some((node, time - self.of(own, now_tick)?))
+        Some((node, time - self.of(self.own, now_tick)?))
     }
 
     /// The one or two clocks in the middle, if a majority is known.
@@ -183,16 +257,17 @@ impl Clocks {
         (known.len() * 2 > total).then(|| self.middle_of(known))
     }
 
-    /// The two clocks in the middle; twice the same one if it is the median or the nearer to the trusted
-    /// time.
+    /// The two clocks in the middle. If the trusted time decides between them, its choice is returned twice.
     fn middle_of(&self, mut known: Vec<UnixMillis>) -> (UnixMillis, UnixMillis) {
         known.sort_unstable();
         let (lower, upper) = (known[(known.len() - 1) / 2], known[known.len() / 2]);
-        match self.trusted.filter(|_| upper - lower > CLOCKS_AGREE_MS) {
-            Some(time) if upper - time < time - lower => (upper, upper),
-            Some(_) => (lower, lower),
-            None => (lower, upper),
-        }
+        let time = match self.trusted() {
+            None => return (lower, upper),
+            Some(time) if upper - lower <= CLOCKS_AGREE_MS => time.clamp(lower, upper),
+            Some(time) if upper - time < time - lower => upper,
+            Some(_) => lower,
+        };
+        (time, time)
     }
 }
 
@@ -204,10 +279,15 @@ mod tests {
         (1..=3).map(NodeId)
     }
 
+    /// The clocks of node 1.
+    fn clocks() -> Clocks {
+        Clocks::new(NodeId(1), 400)
+    }
+
     #[test]
     fn one_wrong_clock_decides_nothing() {
-        let mut clocks = Clocks::new(10, 100);
-        clocks.heard(NodeId(1), UnixMillis(1_000), 0);
+        let mut clocks = clocks();
+        clocks.set_own(0, UnixMillis(1_000));
         assert_eq!(
             clocks.median(nodes(), 0),
             None,
@@ -224,36 +304,65 @@ mod tests {
     }
 
     #[test]
-    fn readings_go_on_and_grow_old() {
-        let mut clocks = Clocks::new(10, 100);
-        clocks.heard(NodeId(1), UnixMillis(1_000), 5);
-        assert_eq!(clocks.of(NodeId(1), 8), Some(UnixMillis(1_030)));
-        assert_eq!(clocks.of(NodeId(1), 106), None);
-        assert_eq!(clocks.of(NodeId(2), 5), None);
+    fn readings_advance_between_ticks_and_grow_old() {
+        let mut clocks = clocks();
+        clocks.heard(NodeId(2), UnixMillis(1_000), 5);
+        clocks.set_own(7_000, UnixMillis(1));
+        assert_eq!(clocks.of(NodeId(2), 5), Some(UnixMillis(1_007)));
+        assert_eq!(clocks.of(NodeId(2), 406), None);
+        assert_eq!(clocks.of(NodeId(3), 5), None);
+    }
+
+    #[test]
+    fn a_late_frame_does_not_count_and_a_clock_that_is_set_back_soon_does() {
+        let clocks = &mut clocks();
+        tick(clocks, (0, 0), &[200_000; 3], 0);
+        let behind_ms = Vec::from_iter((1..=4).map(|halves| {
+            let now = 200_000 + 500 * halves;
+            let walls = [now, now - 300, now - 300];
+            now - tick(clocks, (50 * halves, 500_000 * halves), &walls, 0).1
+        }));
+        assert_eq!(behind_ms, [0, 0, 0, 300]);
+    }
+
+    #[test]
+    fn the_correction_of_a_clock_that_is_far_ahead_counts_at_once() {
+        let clocks = &mut clocks();
+        tick(clocks, (0, 0), &[200_000, 900_000, 200_000], 0);
+        let walls = [200_010, 200_010, 900_010];
+        assert_eq!(tick(clocks, (1, 10_000), &walls, 0), (None, 200_010));
+    }
+
+    #[test]
+    fn only_a_clock_within_the_rounding_overrules_its_peers() {
+        for (own, median) in [(200_002, 200_002), (200_003, 200_000)] {
+            let walls = [own, 200_000, 200_000];
+            assert_eq!(tick(&mut clocks(), (0, 0), &walls, 0), (None, median));
+        }
     }
 
     #[test]
     fn of_two_clocks_neither_is_off() {
-        let mut clocks = Clocks::new(10, 100);
-        clocks.heard(NodeId(1), UnixMillis(1_000), 0);
+        let mut clocks = clocks();
+        clocks.set_own(0, UnixMillis(1_000));
         clocks.heard(NodeId(2), UnixMillis(9_000), 0);
-        let skew = |clocks: &Clocks, node| clocks.skew_ms(NodeId(node), nodes(), 0);
-        assert_eq!((skew(&clocks, 1), skew(&clocks, 2)), (Some(0), Some(0)));
+        assert_eq!(clocks.skew_ms(nodes(), 0), Some(0));
         clocks.heard(NodeId(3), UnixMillis(9_005), 0);
-        assert_eq!((skew(&clocks, 1), skew(&clocks, 3)), (Some(8_000), Some(5)));
+        assert_eq!(clocks.skew_ms(nodes(), 0), Some(8_000));
     }
 
-    /// One tick at which these clocks are heard. Returns the doubt and the median.
+    /// One tick at which these clocks are read. Returns the doubt and the median.
     fn tick(
         clocks: &mut Clocks,
         (tick, us): (u64, u64),
         walls: &[u64],
         logged: u64,
     ) -> (Option<u64>, u64) {
-        for (node, wall) in nodes().zip(walls) {
+        clocks.set_own(us, UnixMillis(walls[0]));
+        for (node, wall) in nodes().zip(walls).skip(1) {
             clocks.heard(node, UnixMillis(*wall), tick);
         }
-        let doubt = clocks.tick(nodes(), (tick, us), UnixMillis(logged), 1_000);
+        let doubt = clocks.tick(nodes(), tick, UnixMillis(logged), 1_000);
         (
             doubt,
             clocks.median(nodes(), tick).expect("a majority").get(),
@@ -262,33 +371,22 @@ mod tests {
 
     #[test]
     fn of_two_clocks_the_one_that_keeps_pace_counts() {
-        for wrong in [110_000, 290_000, 900_000_000] {
-            let clocks = &mut Clocks::new(10, 100);
+        for wrong in [110_000, 199_920, 200_080, 290_000, 900_000_000] {
+            let clocks = &mut clocks();
             assert_eq!(
                 tick(clocks, (0, 0), &[wrong, 200_000, 200_000], 0),
                 (None, 200_000)
             );
             // The process is stopped for a minute, and the third node is gone.
-            let later = tick(clocks, (101, 60_000_000), &[wrong + 60_000, 260_000], 0);
+            let later = tick(clocks, (401, 60_000_000), &[wrong + 60_000, 260_000], 0);
             assert_eq!(later, (None, 260_000), "{wrong}");
-            assert_eq!(clocks.skew_ms(NodeId(2), nodes(), 101), Some(0));
-            assert_eq!(
-                clocks.skew_ms(NodeId(1), nodes(), 101),
-                Some(wrong.abs_diff(200_000))
-            );
+            assert_eq!(clocks.skew_ms(nodes(), 401), Some(wrong.abs_diff(200_000)));
         }
     }
 
     #[test]
     fn after_a_restart_only_the_log_tells_two_clocks_apart() {
-        let after_restart = |logged| {
-            tick(
-                &mut Clocks::new(10, 100),
-                (0, 0),
-                &[110_000, 200_000],
-                logged,
-            )
-        };
+        let after_restart = |logged| tick(&mut clocks(), (0, 0), &[110_000, 200_000], logged);
         assert_eq!(after_restart(190_000), (None, 200_000));
         assert_eq!(after_restart(110_500), (Some(90_000), 110_000));
         assert_eq!(after_restart(50_000), (Some(90_000), 110_000));
@@ -297,7 +395,7 @@ mod tests {
     #[test]
     fn after_a_restart_a_clock_that_its_node_calls_wrong_is_ruled_out() {
         for (wrong, right) in [(1, 200_000), (2, 110_000)] {
-            let clocks = &mut Clocks::new(10, 100);
+            let clocks = &mut clocks();
             clocks.disown(NodeId(wrong));
             assert_eq!(
                 tick(clocks, (0, 0), &[110_000, 200_000], 110_500),
@@ -308,7 +406,7 @@ mod tests {
 
     #[test]
     fn readings_from_before_a_pause_do_not_move_the_trusted_time() {
-        let (clocks, mut median) = (&mut Clocks::new(10, 100), 0);
+        let (clocks, mut median) = (&mut clocks(), 0);
         tick(clocks, (0, 0), &[110_000, 200_000, 200_000], 0);
         for at in 1..=300 {
             let walls = [170_000 + 10 * at, 260_000 + 10 * at];
@@ -319,18 +417,13 @@ mod tests {
 
     #[test]
     fn a_late_frame_does_not_prove_a_clock_that_is_far_ahead() {
-        let doubt = tick(
-            &mut Clocks::new(10, 100),
-            (0, 0),
-            &[195_000, 900_195_000],
-            200_000,
-        );
+        let doubt = tick(&mut clocks(), (0, 0), &[195_000, 900_195_000], 200_000);
         assert_eq!(doubt, (Some(900_000_000), 195_000));
     }
 
     #[test]
     fn a_clock_that_runs_slow_is_not_followed() {
-        let (clocks, mut median) = (&mut Clocks::new(10, 100), 0);
+        let (clocks, mut median) = (&mut clocks(), 0);
         for at in 0..=1_000 {
             let walls = [200_000 + 9 * at, 200_000 + 10 * at];
             median = tick(clocks, (at, at * 10_000), &walls, median).1;
@@ -340,7 +433,7 @@ mod tests {
 
     #[test]
     fn the_log_corrects_a_machine_that_was_suspended() {
-        let clocks = &mut Clocks::new(10, 100);
+        let clocks = &mut clocks();
         tick(clocks, (0, 0), &[200_000, 200_000], 0);
         assert_eq!(
             tick(clocks, (1, 10_000), &[200_010, 3_800_000], 3_799_000),

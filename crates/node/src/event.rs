@@ -18,7 +18,7 @@ use crate::long_step::LongStep;
 /// One event. Borrowed bytes are read during the call and not kept.
 #[derive(Debug)]
 pub enum Event<'a> {
-    /// Something about clients or links. Ticks, the wall clock, the end of a turn and that of the process
+    /// Something about clients or links. Ticks, the clocks, the end of a turn and that of the process
     /// reach the front end through the node's own events.
     Front(kvorum_front::Event<'a>),
     /// One frame of a peer, without its length prefix. Owned: entries are kept as slices of it.
@@ -78,8 +78,8 @@ pub enum Event<'a> {
     /// One tick of protocol time has passed. After a pause the missed ticks are one tick, and frames
     /// that waited come before it: else every pause would be an election.
     Tick,
-    /// What the wall clock says now. Sent at least once a second and before the first client.
-    Wall(UnixMillis),
+    /// See [`kvorum_front::Event::Clocks`]. Also sent after a peer's socket was read, and before its frames.
+    Clocks(u32, UnixMillis),
     /// An operator's request.
     Control(Control),
     /// Nothing more is at hand: seal batches, number the reads, release what is due.

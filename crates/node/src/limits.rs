@@ -518,9 +518,16 @@ pub(crate) const INDEX_RESERVE_DIVISOR: u64 = 8;
 /// How long after its start a node delays hand-overs to it for its indexes. A build may never catch up.
 pub(crate) const INDEX_WAIT_MS_MAX: u64 = 3_600_000;
 
-/// Two wall clocks that are no further apart agree, and the lower one counts. A reading is late by the time
-/// that its frame has travelled.
+/// Two wall clocks that are no further apart agree. A reading is late by the time that its frame has
+/// travelled.
 pub(crate) const CLOCKS_AGREE_MS: u64 = 100;
+
+/// A peer's clock that seems no further behind this node's counts as equal: frames carry whole milliseconds,
+/// and take up to another one in a local network.
+pub(crate) const CLOCK_ROUNDING_MS: u64 = 2;
+
+/// A peer's least delayed frame counts for one to two such windows. Each has several frames of an idle peer.
+pub(crate) const CLOCK_WINDOW_TICKS: u64 = 100;
 
 /// For so many seconds a node that is heard must refuse links before it is told. A restarted node is dialled
 /// again within one.

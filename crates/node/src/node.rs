@@ -111,9 +111,9 @@ impl Node {
                 LongStep::Speculation(run) => front.end_long_speculation(*run, store),
             },
             Event::Tick => self.tick(effects),
-            Event::Wall(wall) => {
-                front.step(front::Event::Wall(wall), store);
-                store.wall(wall);
+            Event::Clocks(now_us, wall) => {
+                front.step(front::Event::Clocks(now_us, wall), store);
+                store.set_clocks(front.clocks_us(), wall);
             }
             Event::Control(control) => {
                 if control == Control::Shutdown {

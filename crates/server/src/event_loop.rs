@@ -255,7 +255,7 @@ impl Host for Node {
         // Time concerns the whole node.
         let event = match event {
             front::Event::Tick => Event::Tick,
-            front::Event::Wall(now) => Event::Wall(now),
+            front::Event::Clocks(now_us, wall) => Event::Clocks(now_us, wall),
             event => Event::Front(event),
         };
         self.step(event, effects);
@@ -287,7 +287,7 @@ impl Core {
     ) -> Result<(), String> {
         self.metrics.peer_bytes_in.add(len as u64);
         let sockets = &mut self.sockets;
-        sockets.awake();
+        sockets.tell_clocks();
         sockets.wakeup.notify();
         frames.feed(&sockets.scratch[..len], |frame| {
             self.metrics.peer_frames_in.one();

@@ -75,7 +75,8 @@ pub fn meant_for(bug: Bug) -> &'static [&'static str] {
             "leader-completeness",
         ],
         bugs::SNAPSHOT_MISSES_LAST | bugs::APPLIED_TWICE => &["replica-equality"],
-        bugs::EXPIRY_BY_LOCAL_CLOCK => &["expiry", "replica-equality"],
+        bugs::EXPIRY_BY_LOCAL_CLOCK => &["time", "replica-equality"],
+        bugs::CLOCKS_AGE_BY_TICKS => &["time"],
         bugs::DUPLICATE_APPEND_WRITTEN
         | bugs::DAMAGED_REPLICA_ACKS
         | bugs::DAMAGE_TAKEN_FOR_TORN => &["promises", "damage-seen"],
@@ -99,7 +100,7 @@ pub fn meant_for(bug: Bug) -> &'static [&'static str] {
         bugs::WRITE_AFTER_SEALED => &["linearizability", "durability", "snapshot-transfer"],
         bugs::RECEIVED_UNCHECKED => &["linearizability", "durability", "exactly-once", "versions"],
         bugs::STAGING_NOT_IN_SNAPSHOT => &["replica-equality", "assertion"],
-        bugs::CLOCK_STEPS_BACK => &["one-owner", "expiry", "linearizability"],
+        bugs::CLOCK_STEPS_BACK => &["one-owner", "time", "linearizability"],
         bugs::SEALED_CANCELLED => &["one-owner"],
         bugs::STALE_ORDER_EXECUTED | bugs::PROMOTED_TOO_EARLY => &["members"],
         bugs::DELETED_REPLICA_MADE_AGAIN => &["replica-once"],

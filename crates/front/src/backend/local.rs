@@ -120,6 +120,11 @@ pub trait Groups {
         false
     }
 
+    /// The median of the nodes' wall clocks, if a majority of them is known.
+    fn cluster_time(&self) -> Option<UnixMillis> {
+        None
+    }
+
     /// Readies the replicas for speculations. Returns the work after which a run must leave the event loop.
     fn prepare_speculations(&mut self) -> u64 {
         0

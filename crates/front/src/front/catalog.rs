@@ -150,7 +150,7 @@ mod tests {
             local_address: address,
             mode: PortMode::Redis,
         };
-        for event in [Event::Wall(UnixMillis(1000)), opened] {
+        for event in [Event::Clocks(0, UnixMillis(1000)), opened] {
             router.step(event, &mut Vec::new());
         }
         router

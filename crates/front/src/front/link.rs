@@ -40,6 +40,14 @@ impl Front {
                 self.cx.clients.reply_ok(asked, Ok(()));
             }
             (b"at", true) if args.len() > 3 => self.run_at_home(call, groups),
+            (b"time", true) => {
+                self.cx
+                    .clients
+                    .reply(asked, |replies| match groups.cluster_time() {
+                        Some(time) => replies.integer(time.get() as i64),
+                        None => replies.null(),
+                    });
+            }
             (b"forget", true) => {
                 self.scripts.forget();
                 self.cx.clients.reply_ok(asked, Ok(()));

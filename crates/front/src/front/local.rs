@@ -1,6 +1,7 @@
 //! Commands that the front end answers by itself.
 
 use kvorum_base::ConnId;
+use kvorum_base::UnixMillis;
 use kvorum_kv::NodeCommand as Is;
 use kvorum_resp::{Replies, store};
 
@@ -13,6 +14,7 @@ use crate::backend::local::{Groups, NO_CLUSTER};
 use crate::connection::{command, handshake};
 use crate::event::PortMode;
 use crate::info::sections;
+use crate::limits::TIME_WAVER_MS_MAX;
 use crate::outcome::SYNTAX;
 use crate::pipeline::answer_order;
 use crate::request::{Asked, Call};
@@ -133,11 +135,21 @@ impl Front {
             Is::Acl(command) => self.acl.answer_acl(&self.cx, call, command, replies),
             Is::ConfigResetstat => self.reset_statistics(conn, groups, replies),
             Is::Unwatch => replies.ok(),
-            Is::Time => command::tell_time(env.wall.get(), replies),
+            Is::Time => command::tell_time(self.time(groups).get(), replies),
             Is::MemoryStats => info::memory_stats(&self.cx, mode, groups, replies),
             _ if mode == PortMode::Redis => self.answer_as_one_redis(command, replies),
             _ => groups.answer(mode, command, args, replies),
         }
+    }
+
+    /// The reply to TIME: the cluster's time, so that a wrong clock here does not show.
+    fn time(&mut self, groups: &dyn Groups) -> UnixMillis {
+        let (env, bounds) = (&mut self.cx.env, &self.cx.router.remote.time);
+        let now = groups.cluster_time().unwrap_or_else(|| bounds.clamp(env));
+        if !(1..=TIME_WAVER_MS_MAX).contains(&(env.reported_time - now)) {
+            env.reported_time = now;
+        }
+        env.reported_time
     }
 
     fn answer_as_one_redis(&self, command: Is, replies: &mut Replies<'_>) {

@@ -113,13 +113,6 @@ impl Front {
         front
     }
 
-    /// Whether the shell must send [`crate::Event::Arrival`].
-    #[must_use]
-    #[inline]
-    pub fn has_local_reads(&self) -> bool {
-        self.cx.clients.stamps.is_on()
-    }
-
     /// Whether the front end is finishing its last requests.
     #[must_use]
     pub fn is_stopping(&self) -> bool {

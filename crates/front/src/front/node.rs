@@ -35,6 +35,12 @@ impl Front {
         self.cx.env.now_us
     }
 
+    /// The same clock at the last [`crate::Event::Clocks`].
+    #[must_use]
+    pub fn clocks_us(&self) -> u64 {
+        self.cx.env.clocks_us
+    }
+
     /// Whether [`Self::advance`] would try held requests again.
     #[must_use]
     pub fn retries_held(&self) -> bool {

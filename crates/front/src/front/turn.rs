@@ -66,10 +66,8 @@ impl Front {
                 self.cx.clients.statistics.moment(now_us);
                 self.cx.clients.log_slow();
             }
-            Event::Arrival(now_us, wall) => {
-                self.cx.env.arrival = (self.cx.env.widen_us(now_us), wall);
-            }
-            Event::Wall(wall) => {
+            Event::Clocks(now_us, wall) => {
+                self.cx.env.clocks_us = self.cx.env.widen_us(now_us);
                 (self.cx.env.wall, self.cx.clients.statistics.slow.now) = (wall, wall);
             }
             Event::Process(process) => {

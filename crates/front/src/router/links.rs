@@ -105,6 +105,6 @@ impl Router {
                 self.remote.ping(index, now_tick);
             }
         }
-        self.remote.keep_in_touch(now_tick);
+        self.remote.keep_in_touch(env);
     }
 }

@@ -97,13 +97,13 @@ impl Env {
         peers: &mut Peers,
         out: &mut Outbox,
     ) {
-        let (config, now) = (&self.config, (self.now_tick, self.now_us));
+        let (config, now_tick) = (&self.config, self.now_tick);
         // At the first level followers do not hear each other, and would be in doubt for ever.
         let mut compares_clocks = u32::from(config.level_max) > crate::config::LEVEL_FIRST;
         compares_clocks &= !config.planted.has(bugs::LOWER_CLOCK_TRUSTED);
         if compares_clocks {
             let nodes = config.members.keys().copied();
-            let doubt_ms = (self.clocks).tick(nodes, now, logged, config.clock_skew_ms_max);
+            let doubt_ms = (self.clocks).tick(nodes, now_tick, logged, config.clock_skew_ms_max);
             self.fitness.doubt_ms = doubt_ms.or_else(|| self.lag_behind_fit_node(peers));
         }
         let is_due = self.is_at_full_second();
@@ -180,14 +180,12 @@ impl Env {
     fn lag_behind_fit_node(&self, peers: &Peers) -> Option<u64> {
         let (config, now_tick) = (&self.config, self.now_tick);
         let nodes = config.members.keys().copied();
-        let (other, lag_ms) = self
-            .clocks
-            .only_other(config.node, nodes.clone(), now_tick)?;
+        let (other, lag_ms) = self.clocks.only_other(nodes.clone(), now_tick)?;
         // An older program never says that it is unfit.
         let claims_fitness = || {
             self.is_fit(other) && peers.shares_level(other, level_of(&PeerMessage::Fitness(false)))
         };
-        let trusts_own = || self.clocks.skew_ms(config.node, nodes, now_tick) == Some(0);
+        let trusts_own = || self.clocks.skew_ms(nodes, now_tick) == Some(0);
         (lag_ms > config.clock_skew_ms_max && claims_fitness() && trusts_own()).then_some(lag_ms)
     }
 
@@ -195,7 +193,7 @@ impl Env {
         let (config, fitness) = (&self.config, &mut self.fitness);
         let skew = self
             .clocks
-            .skew_ms(config.node, config.members.keys().copied(), self.now_tick);
+            .skew_ms(config.members.keys().copied(), self.now_tick);
         let Some(skew) = fitness.doubt_ms.or(skew) else {
             return;
         };

@@ -7,7 +7,7 @@ mod stalls;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kvorum_base::{GroupId, NodeId, ReplicaId, UnixMillis};
+use kvorum_base::{GroupId, NodeId, ReplicaId};
 
 use crate::clock::Clocks;
 use crate::config::{Config, RangeLimits};
@@ -26,8 +26,6 @@ pub(crate) struct Env {
     pub(crate) now_tick: u64,
     /// See [`kvorum_front::Front::now_us`].
     pub(crate) now_us: u64,
-    /// This machine's wall clock, as the shell last told it.
-    pub(crate) wall: UnixMillis,
     /// Ticks by which deadlines are extended because shards were busy.
     pub(crate) paused_ticks: u64,
     stalls: Stalls,
@@ -56,7 +54,6 @@ impl Env {
         Self {
             now_tick: 0,
             now_us: 0,
-            wall: UnixMillis::ZERO,
             paused_ticks: 0,
             stalls: Stalls::default(),
             shows_keys_until_tick: 0,
@@ -67,7 +64,7 @@ impl Env {
             is_memory_exhausted: false,
             lacks_room_for_received: false,
             buffer_bytes: config.buffer_bytes,
-            clocks: Clocks::new(config.tick_ms, u64::from(config.election_ticks_max) * 4),
+            clocks: Clocks::new(config.node, u64::from(config.election_ticks_max) * 4),
             topology: Topology::new(&config),
             ranges: Arc::default(),
             config,
@@ -94,7 +91,7 @@ impl Env {
         Now {
             tick: self.now_tick,
             us: self.now_us,
-            wall: self.wall,
+            wall: self.clocks.wall(),
         }
     }
 

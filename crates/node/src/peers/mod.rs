@@ -207,8 +207,8 @@ impl Peers {
     }
 
     /// One frame for each peer and link that has messages.
-    pub(crate) fn flush(&mut self, wall: Option<UnixMillis>, effects: &mut Vec<Effect>) {
-        self.header.wall = wall.unwrap_or_default();
+    pub(crate) fn flush(&mut self, wall: UnixMillis, effects: &mut Vec<Effect>) {
+        self.header.wall = wall;
         self.flush_published(effects);
         for (node, peer) in &mut self.peers {
             let links = [

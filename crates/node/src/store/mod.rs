@@ -36,6 +36,7 @@ use kvorum_cluster::{MANAGER, NodeLoad, OrderNumber, Reply, Request};
 use kvorum_front::Front;
 use kvorum_shard::Summary;
 
+use crate::bugs;
 use crate::config::command_bytes_max;
 use crate::effect::{Discarded, Effect, Level};
 use crate::env::Env;
@@ -166,10 +167,12 @@ impl Store {
             || (self.groups.iter()).any(|group| group.moves.may_stall(self.env.now_tick))
     }
 
-    pub(crate) fn wall(&mut self, wall: UnixMillis) {
-        let (node, now_tick) = (self.env.config.node, self.env.now_tick);
-        self.env.wall = wall;
-        self.env.clocks.heard(node, wall, now_tick);
+    pub(crate) fn set_clocks(&mut self, mut now_us: u64, wall: UnixMillis) {
+        let env = &mut self.env;
+        if env.config.planted.has(bugs::CLOCKS_AGE_BY_TICKS) {
+            now_us = env.now_tick * env.config.tick_ms * 1000;
+        }
+        env.clocks.set_own(now_us, wall);
         #[cfg(any(debug_assertions, feature = "planted"))]
         for state in (self.groups.iter_mut()).filter_map(|group| group.executor.summary_mut()) {
             state.set_local_clock(wall);

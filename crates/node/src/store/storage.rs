@@ -11,9 +11,8 @@ use crate::replica::consensus::retention::Allowance;
 impl Store {
     /// Emits the frames for peers and the log batch gathered so far.
     pub(crate) fn seal(&mut self, effects: &mut Vec<Effect>) {
-        let (node, now_tick) = (self.env.config.node, self.env.now_tick);
-        let wall = self.env.clocks.of(node, now_tick);
-        self.shared.peers.flush(wall, effects);
+        let now_tick = self.env.now_tick;
+        self.shared.peers.flush(self.env.clocks.wall(), effects);
         let before = effects.len();
         self.shared.log.seal(effects);
         if self.shared.log.waits_for_segment() {
@@ -135,8 +134,7 @@ impl Store {
         }
         if result.is_ok() {
             self.last_snapshot.commands = self.shared.out.counters.commands_applied;
-            let wall = self.env.clocks.of(self.env.config.node, self.env.now_tick);
-            self.last_snapshot.at = wall.unwrap_or_default();
+            self.last_snapshot.at = self.env.clocks.wall();
         }
         if let Some(group) = group {
             group.snapshot_stored(number, result, effects, &self.env, &mut self.shared);

@@ -69,6 +69,8 @@ struct Host {
     late: Snapshots,
 }
 
+const WALL_START_MS: u64 = 1_000_000;
+
 /// The bench.
 pub(crate) struct Bench {
     hosts: BTreeMap<NodeId, Host>,
@@ -293,7 +295,7 @@ impl Bench {
             loses_hints: false,
             stalled: Vec::new(),
             unready: Vec::new(),
-            wall: 1_000_000,
+            wall: WALL_START_MS,
             behind: BTreeMap::new(),
             program: 1,
             snapshot_after: 1 << 20,
@@ -385,9 +387,15 @@ impl Bench {
         self.turn(id);
     }
 
+    /// The monotonic clock of all nodes at the last tick.
+    fn now_us(&self) -> u32 {
+        (self.wall - WALL_START_MS) as u32 * 1000
+    }
+
     fn tell_time(&mut self, id: NodeId) {
         let behind = self.behind.get(&id).copied().unwrap_or(0);
-        self.event(id, Event::Wall(UnixMillis(self.wall - behind)));
+        let wall = UnixMillis(self.wall - behind);
+        self.event(id, Event::Clocks(self.now_us(), wall));
     }
 
     /// Hands an event in, and ends as many further turns as the node asks for.
@@ -563,9 +571,7 @@ impl Bench {
             self.wall += 10;
             let ids: Vec<NodeId> = self.hosts.keys().copied().collect();
             for id in ids {
-                if self.wall.is_multiple_of(1000) {
-                    self.tell_time(id);
-                }
+                self.tell_time(id);
                 self.event(id, Event::Tick);
                 self.turn(id);
             }

@@ -165,7 +165,7 @@ impl Fixture {
             room,
         };
         fixture.carry_out(effects);
-        fixture.event(Event::Wall(UnixMillis(1_000_000)));
+        fixture.event(Event::Clocks(0, UnixMillis(1_000_000)));
         fixture.turn();
         fixture.sync();
         fixture

@@ -47,7 +47,7 @@ impl<H: Host> Sockets<H> {
                 reply_to,
             },
         );
-        self.awake();
+        self.tell_clocks();
         self.tell(Event::Opened {
             conn,
             address: &address,
@@ -55,7 +55,6 @@ impl<H: Host> Sockets<H> {
             mode: PortMode::Redis,
         });
         self.host.front().mark_internal(conn, is_trusted);
-        self.tell_arrival();
         self.tell(Event::Bytes {
             conn,
             data: &requests,

@@ -208,7 +208,7 @@ impl<H: Host> Sockets<H> {
         }
         // The end of the input is read again.
         if !unread.is_empty() {
-            self.tell_arrival();
+            self.tell_clocks();
             self.tell(Event::Bytes {
                 conn,
                 data: &unread,
@@ -218,6 +218,10 @@ impl<H: Host> Sockets<H> {
     }
 
     fn take_reports(&mut self, keeper: &Rc<impl Keeper>, batch: Reports) {
+        if !batch.bytes.is_empty() {
+            // All of the batch's sockets have been read, so one reading serves them.
+            self.tell_clocks();
+        }
         let mut bytes = &batch.bytes[..];
         for (conn, report) in batch.reports {
             let id = SocketId::Client(conn);
@@ -269,7 +273,6 @@ impl<H: Host> Sockets<H> {
             self.io.order(handed, Order::Read(bytes));
         }
         if !data.is_empty() {
-            self.tell_arrival();
             self.step(Event::Bytes { conn, data });
         }
         if has_ended {

@@ -147,7 +147,7 @@ impl<H: Host> Sockets<H> {
             drained: Vec::new(),
             dead: Vec::new(),
         };
-        sockets.tell_wall();
+        sockets.tell_clocks();
         Ok(sockets)
     }
 

@@ -1,4 +1,4 @@
-//! What a host is told of time: ticks, moments and the wall clock.
+//! What a host is told of time: ticks, moments and the clocks.
 //!
 //! A process that was stopped for a while (SIGSTOP, a suspended machine) finds frames of its peers waiting,
 //! and its own clock far ahead. Handing in the ticks first would make a node stand for election after every
@@ -23,8 +23,6 @@ pub(super) struct Clocks {
     /// The host knows when the last wait for sockets was over.
     is_awake: bool,
     tick_due: bool,
-    /// What the host was last told.
-    wall: UnixMillis,
 }
 
 impl Clocks {
@@ -33,7 +31,6 @@ impl Clocks {
             began: Instant::now(),
             is_awake: false,
             tick_due: false,
-            wall: UnixMillis::ZERO,
         }
     }
 
@@ -55,31 +52,20 @@ pub(crate) async fn tick(keeper: Rc<impl Keeper>) {
 }
 
 impl<H: Host> Sockets<H> {
-    /// To be called before the bytes of a socket are handed in.
-    pub(crate) fn awake(&mut self) {
-        if !std::mem::replace(&mut self.clocks.is_awake, true) {
-            self.tell_moment();
-            // A read may be answered at once, and must not show a key that expired during a stall.
-            self.tell_wall();
-        }
-    }
-
-    /// To be called after a client's socket was read, and before its bytes are handed in.
+    /// Tells the host both clocks. Call this after reading a socket, and before handing in its bytes.
     #[inline]
-    pub(super) fn tell_arrival(&mut self) {
-        self.awake();
-        if self.host.front().has_local_reads() {
-            self.tell(Event::Arrival(self.clocks.now_us(), UnixMillis(unix_ms())));
+    pub(crate) fn tell_clocks(&mut self) {
+        let now_us = self.clocks.now_us();
+        if !std::mem::replace(&mut self.clocks.is_awake, true) {
+            self.tell(Event::Moment(now_us));
         }
+        self.tell(Event::Clocks(now_us, UnixMillis(unix_ms())));
     }
 
     /// The driver's first step in a turn.
     pub(crate) fn begin_turn(&mut self) {
         self.metrics.turns.one();
-        match self.clocks.is_awake {
-            true => self.tell_wall(),
-            false => self.awake(),
-        }
+        self.tell_clocks();
     }
 
     /// Hands in a tick if one is due, and says whether.
@@ -94,21 +80,7 @@ impl<H: Host> Sockets<H> {
 
     /// The driver's last step in a turn: the replies are written.
     pub(crate) fn finish_turn(&mut self) {
-        self.tell_moment();
-        self.clocks.is_awake = false;
-    }
-
-    /// The wall clock, once for each millisecond in which something happens.
-    pub(super) fn tell_wall(&mut self) {
-        let now = UnixMillis(unix_ms());
-        if now != self.clocks.wall {
-            self.clocks.wall = now;
-            self.tell(Event::Wall(now));
-        }
-    }
-
-    /// How late it is, for how long commands and round trips take: twice a turn, however much is in it.
-    fn tell_moment(&mut self) {
         self.tell(Event::Moment(self.clocks.now_us()));
+        self.clocks.is_awake = false;
     }
 }

@@ -7,7 +7,7 @@
 //! that much is committed. [`LoggedClock`] keeps these two bounds over time; the model of a key does
 //! the rest.
 //!
-//! The clock itself must keep to the wall clocks: it never runs ahead of the fastest of a majority.
+//! [`super::time`] checks that this clock keeps to the true time.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

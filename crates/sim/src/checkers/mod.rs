@@ -21,5 +21,6 @@ pub mod serializable;
 pub mod sessions;
 pub mod staleness;
 pub mod state_machine;
+pub mod time;
 pub mod tracking;
 pub mod versions;

@@ -18,7 +18,6 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use kvorum_base::{Epoch, GroupId, NodeId, Prng};
@@ -41,9 +40,6 @@ use crate::disk::{Disk, FileName};
 use crate::world::{Time, ms};
 pub use processor::Processor;
 use processor::Usage;
-
-/// How often a process looks at its wall clock.
-const WALL_EVERY: Duration = ms(500);
 
 /// How a process ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -70,7 +66,6 @@ pub(super) enum Incoming {
     StateLoaded(GroupId, Box<Result<Loaded, String>>),
     LongStepEnded(Box<kvorum_node::LongStep>),
     Tick,
-    Wall,
     Control(Control),
 }
 
@@ -260,9 +255,12 @@ impl Host {
     }
 
     /// Moves the wall clock to this distance from the true time.
-    pub fn set_wall_offset(self: &Rc<Self>, offset_ms: i64) {
+    pub fn set_wall_offset(&self, offset_ms: i64) {
         self.state.borrow_mut().wall_offset_ms = offset_ms;
-        self.deliver_now(Incoming::Wall);
+        self.cluster()
+            .judge
+            .borrow_mut()
+            .note_wall_offset(offset_ms);
     }
 
     /// Starts a process from what the disk holds. Nothing happens if one runs.
@@ -311,7 +309,7 @@ impl Host {
         self.carry_out(&mut state, effects, &cluster);
         drop(state);
         cluster.serve(self, life);
-        self.deliver(life, Incoming::Wall);
+        self.schedule_turn(&mut self.state.borrow_mut());
         self.keep_time(life);
     }
 

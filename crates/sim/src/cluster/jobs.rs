@@ -15,9 +15,10 @@ use kvorum_front::PortMode;
 
 use super::client::Answer;
 use super::coverage::Mark;
-use super::options::{Danger, WALL_START_MS};
+use super::options::Danger;
 use super::reply::Reply;
 use super::workload::{Worker, request};
+use crate::checkers::time::WALL_START_MS;
 use crate::world::ms;
 
 /// How often somebody who goes over all slots asks before giving up.

@@ -13,7 +13,7 @@ use kvorum_raft::Membership;
 use kvorum_shard::moves::Ended;
 
 use super::coverage::Mark;
-use super::options::{Options, WALL_START_MS, node_id};
+use super::options::{Options, node_id};
 use crate::checkers::durability::Ledger;
 use crate::checkers::election_safety::ElectionSafety;
 use crate::checkers::expiry::LoggedClock;
@@ -26,11 +26,9 @@ use crate::checkers::owners::Owners;
 use crate::checkers::promises::Promises;
 use crate::checkers::replicas::Replicas;
 use crate::checkers::state_machine::StateMachine;
+use crate::checkers::time::ClockLead;
 use crate::checkers::versions::Versions;
 use crate::world::Time;
-
-/// How far the logged clock may be ahead of true time while at most one wall clock is wrong.
-const AHEAD_MS_MAX: u64 = 2_000;
 
 /// A property that does not hold.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -84,8 +82,7 @@ pub struct Judge {
     loans: Loans,
     /// The shard manager's group, if the nodes hold it.
     managers: Option<Managers>,
-    /// Whether one wrong wall clock cannot decide anything.
-    has_median: bool,
+    lead: ClockLead,
     turns: u64,
     now: Time,
     /// What must be there at the end.
@@ -104,12 +101,17 @@ impl Judge {
             owners: Owners::default(),
             loans: Loans::default(),
             managers: options.seats().then(|| Managers::new(&options.plan())),
-            has_median: options.nodes > 2,
+            lead: ClockLead::new(options.nodes),
             turns: 0,
             now: Time(0),
             ledger: Ledger::default(),
             versions: Versions::default(),
         }
+    }
+
+    /// A node's wall clock was set to this distance from the true time.
+    pub fn note_wall_offset(&mut self, offset_ms: i64) {
+        self.lead.note_wall_offset(offset_ms);
     }
 
     /// The bounds of the logged clock so far.
@@ -352,8 +354,7 @@ impl Judge {
                 .observe(id, (replica.raft.term(), applied), keyspace)
                 .map_err(named("loans"))?;
         }
-        self.check_clock(index, state.clock().get())
-            .map_err(named("expiry"))
+        (self.lead.check(node_id(index), state.clock(), self.now)).map_err(named("time"))
     }
 
     /// What the shard manager's group has decided, and what the replica here makes of it.
@@ -378,18 +379,6 @@ impl Judge {
             managers
                 .looked_at(replica.raft.id(), state)
                 .map_err(|text| ("manager-equality", text))?;
-        }
-        Ok(())
-    }
-
-    fn check_clock(&self, index: usize, clock: u64) -> Result<(), String> {
-        let truth = WALL_START_MS + self.now.as_millis();
-        if self.has_median && clock > truth + AHEAD_MS_MAX {
-            return Err(format!(
-                "the logged clock of node {} is {} ms ahead of time",
-                node_id(index),
-                clock - truth
-            ));
         }
         Ok(())
     }

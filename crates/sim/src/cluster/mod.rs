@@ -47,7 +47,7 @@
 //! # What is checked
 //!
 //! - After every turn, on every replica: election safety, log matching, leader completeness, state-machine
-//!   safety, equal states, and promises kept over restarts.
+//!   safety, equal states, promises kept over restarts, and no logged clock ahead of time.
 //! - In the clients' histories: linearizability by key with unknown outcomes left open, exactly once through
 //!   sessions, no acknowledged write lost, the order of a pipeline, expiry, and versions.
 //! - At the end: everything works again once the faults stop, and no message misses a confirmed subscriber.

@@ -26,9 +26,6 @@ pub const GROUP: GroupId = GroupId(1);
 /// The port of node 0; a redirect names the node by it.
 pub const PORT_BASE: u16 = 7000;
 
-/// The wall clock at the start of every simulation, in Unix milliseconds.
-pub const WALL_START_MS: u64 = 1_700_000_000_000;
-
 /// How long a node may be silent before its replicas are put elsewhere: not so long that it never happens.
 const NODE_DEAD_MS: u64 = 3_000;
 

@@ -3,7 +3,7 @@
 //! Its clients are clients like those of nodes, and its links to nodes are connections like theirs. It has
 //! no disk: a killed one comes back knowing nothing, and what it had taken is answered by nobody.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
@@ -14,8 +14,9 @@ use kvorum_front::{Config, Effect, Event, LinkKeys, PortMode, RouterCore};
 use super::Cluster;
 use super::client::{Connection, Listener};
 use super::coverage::Mark;
-use super::options::{LINK_KEYS, WALL_START_MS, addresses_of, node_id};
+use super::options::{LINK_KEYS, addresses_of, node_id};
 use super::sockets::{Arrival, Server, Sockets};
+use crate::checkers::time::true_time;
 use crate::world::ms;
 
 /// One thing that waits for the next turn.
@@ -53,6 +54,7 @@ pub struct RouterHost {
     index: usize,
     cluster: Weak<Cluster>,
     state: RefCell<State>,
+    wall_offset_ms: Cell<i64>,
 }
 
 impl Server for RouterHost {
@@ -77,6 +79,7 @@ impl RouterHost {
                 process: None,
                 lives: 0,
             }),
+            wall_offset_ms: Cell::new(0),
         }
     }
 
@@ -92,6 +95,11 @@ impl RouterHost {
         process
             .as_mut()
             .is_some_and(|process| process.router.front().has_bursts())
+    }
+
+    /// Moves the wall clock to this distance from the true time.
+    pub fn set_wall_offset(&self, offset_ms: i64) {
+        self.wall_offset_ms.set(offset_ms);
     }
 
     /// Starts a process. Nothing happens if one runs.
@@ -281,11 +289,14 @@ impl RouterHost {
             return;
         }
         let mut effects = Vec::new();
-        let wall = UnixMillis(WALL_START_MS + cluster.world.now().as_millis());
-        process.router.step(Event::Wall(wall), &mut effects);
-        process
-            .router
-            .step(Event::Moment(cluster.world.now().0 as u32), &mut effects);
+        let now = cluster.world.now();
+        let wall = UnixMillis(true_time(now).saturating_add_signed(self.wall_offset_ms.get()));
+        for event in [
+            Event::Moment(now.0 as u32),
+            Event::Clocks(now.0 as u32, wall),
+        ] {
+            process.router.step(event, &mut effects);
+        }
         for incoming in std::mem::take(&mut process.inbox) {
             let event = match &incoming {
                 Incoming::Socket(arrival) => process.sockets.event(arrival),

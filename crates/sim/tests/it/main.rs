@@ -20,6 +20,7 @@ mod scale;
 mod sick;
 mod simulation;
 mod speculation;
+mod time;
 mod tracking;
 mod tracking_scenes;
 

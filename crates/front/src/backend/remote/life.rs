@@ -184,6 +184,7 @@ impl Remote {
                     has_changed: self.map_told(reply),
                 });
             }
+            Awaited::Time(sent_us) => self.time.note(env, sent_us, integer()),
             Awaited::Still(number) if integer() != Some(1) => return Ok(Heard::Ready(number)),
             Awaited::Hello | Awaited::Renewal(_) | Awaited::Still(_) | Awaited::Nobody => {}
         }

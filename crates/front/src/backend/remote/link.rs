@@ -58,6 +58,8 @@ pub(crate) enum Awaited {
     /// The proof of a new secret, by the link's count of them.
     Renewal(u32),
     Map,
+    /// The cluster's time, which was requested at this microsecond of the monotonic clock.
+    Time(u64),
     Request(Ticket, &'static Spec),
     /// The client that waits for keys under this number: whether it is still queued.
     Still(u64),

@@ -18,6 +18,7 @@ mod leaders;
 pub(crate) mod life;
 pub(crate) mod link;
 pub(crate) mod map;
+mod time;
 pub(crate) mod wire;
 
 use std::ops::{Index, IndexMut};
@@ -26,11 +27,13 @@ use kvorum_base::Slot;
 use kvorum_resp::Version;
 
 use crate::config::Config;
+use crate::env::Env;
 use crate::event::{Effect, LinkId};
 use crate::limits::{LINK_DOUBT_TICKS, MAP_TICKS_MAX, MAP_TICKS_MIN, NODES_MAX};
 use crate::receipt::Led;
 use link::{Awaited, Link, State, Way};
 use map::{Map, NodeAt, parse_slots};
+use time::TimeBounds;
 
 /// The first link is that over which a router listens. Each node has one for each way and version behind it.
 pub(crate) const SUBSCRIPTION_LINK: u32 = 0;
@@ -79,6 +82,7 @@ pub(crate) struct Remote {
     dials: Vec<Effect>,
     touched: Vec<u32>,
     pub(crate) map: Map,
+    pub(crate) time: TimeBounds,
     /// When the map was last asked for, and on which link the question is.
     map_asked_tick: u64,
     map_asked_at: Option<u32>,
@@ -276,12 +280,13 @@ impl Remote {
     }
 
     /// Any node may know the map, or may be needed when another one is gone.
-    pub(crate) fn keep_in_touch(&mut self, now_tick: u64) {
+    pub(crate) fn keep_in_touch(&mut self, env: &Env) {
         let main = self.main_links().map(|link| link.id.index);
         for index in main.collect::<Vec<_>>() {
-            self.maybe_dial(index, now_tick);
+            self.maybe_dial(index, env.now_tick);
         }
-        self.maybe_ask_map(now_tick);
+        self.is_map_wanted |= self.time.take_clock_step(env);
+        self.maybe_ask_map(env);
     }
 
     /// Whether a link is up and leads to the owner of a slot.
@@ -294,8 +299,9 @@ impl Remote {
         self.is_map_wanted = true;
     }
 
-    /// Asks some node for the map, if it is time.
-    fn maybe_ask_map(&mut self, now_tick: u64) {
+    /// Asks some node for the map, if that is due. A router asks for the time as well.
+    fn maybe_ask_map(&mut self, env: &Env) {
+        let now_tick = env.now_tick;
         let since = now_tick - self.map_asked_tick;
         let is_due = self.is_map_wanted && since >= MAP_TICKS_MIN || since >= MAP_TICKS_MAX;
         let is_asked = |index: u32| !self[index].is_silent(now_tick, LINK_DOUBT_TICKS);
@@ -306,8 +312,12 @@ impl Remote {
             return;
         };
         let index = index_of(node, MAIN);
-        self.touch(index)
-            .put_text(&["CLUSTER", "SLOTS"], Awaited::Map, now_tick);
+        let link = self.touch(index);
+        if env.is_router() {
+            let awaited = Awaited::Time(env.clocks_us);
+            link.put_text(&["KVORUM.LINK", "TIME"], awaited, now_tick);
+        }
+        link.put_text(&["CLUSTER", "SLOTS"], Awaited::Map, now_tick);
         self.map_turn += 1;
         (self.map_asked_at, self.map_asked_tick) = (Some(index), now_tick);
         self.is_map_wanted = false;

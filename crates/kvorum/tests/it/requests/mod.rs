@@ -13,4 +13,5 @@ mod replies;
 pub(crate) mod routers;
 mod scripting;
 pub(crate) mod search;
+mod time;
 mod workers;

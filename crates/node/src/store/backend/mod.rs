@@ -16,7 +16,7 @@ mod room;
 mod slot_stats;
 pub(crate) mod wait_command;
 
-use kvorum_base::Slot;
+use kvorum_base::{Slot, UnixMillis};
 use kvorum_front::{Admission, Groups, LocalRead, Order, PortMode, Process, Rejection, Request};
 use kvorum_kv::speculation::{self, CONFIRM};
 use kvorum_kv::{Demand, Keyspace, NO_VIEW, NodeCommand, Run, Spec, WARM_KEYS_MAX, keys_of};
@@ -57,6 +57,11 @@ impl Groups for Store {
         group.and_then(Replica::keys).is_some_and(|keyspace| {
             keyspace.serves(name) && keyspace.found(keyspace.locate(name)).is_none()
         })
+    }
+
+    fn cluster_time(&self) -> Option<UnixMillis> {
+        let nodes = self.env.config.members.keys().copied();
+        self.env.clocks.median(nodes, self.env.now_tick)
     }
 
     fn prepare_speculations(&mut self) -> u64 {

@@ -9,7 +9,7 @@ use crate::budget::NODES;
 const FOLLOWER: NodeId = NODES[2];
 
 impl Bench {
-    /// The follower has read `k` in a round that began at the microsecond 2,000.
+    /// The follower has read `k` in a round that began 2,000 microseconds after the last tick.
     fn make_recent_round(&mut self) {
         (self.staleness, self.preferred) = ("0=500".parse().expect("a bound"), Some(NODES[0]));
         self.program = kvorum_node::LEVEL_MAX;
@@ -25,7 +25,8 @@ impl Bench {
     }
 
     fn set_moment(&mut self, us: u32) {
-        self.event(FOLLOWER, Event::Front(front::Event::Moment(us)));
+        let moment = front::Event::Moment(self.now_us() + us);
+        self.event(FOLLOWER, Event::Front(moment));
     }
 
     fn read_at(&mut self, us: u32) -> String {

@@ -9,10 +9,11 @@ use kvorum_base::{GroupId, NodeId, UnixMillis};
 use kvorum_node::format::peer::{self, PeerMessage};
 use kvorum_node::{Effect, Event, SegmentId, StopReason};
 
-use super::{End, Host, Incoming, Process, State, WALL_EVERY};
+use super::{End, Host, Incoming, Process, State};
+use crate::checkers::time::true_time;
 use crate::cluster::Cluster;
 use crate::cluster::coverage::Mark;
-use crate::cluster::options::{Danger, WALL_START_MS, node_id};
+use crate::cluster::options::{Danger, node_id};
 use crate::cluster::sockets::Arrival;
 use crate::disk::FileName;
 use crate::world::{Time, ms};
@@ -52,7 +53,7 @@ impl Host {
         }
         let mut effects = Vec::new();
         process.tell_time(now_us as u32, wall, &mut effects);
-        process.work(wall, (processor, cluster.world.now()), &mut effects);
+        process.work(processor, cluster.world.now(), &mut effects);
         let reads_before = process.counted.reads;
         let counters = *process.node.counters();
         cluster.count(&process.counted, &counters);
@@ -122,26 +123,20 @@ impl Host {
     }
 
     fn wall(&self, state: &State, now: Time) -> UnixMillis {
-        let wall = WALL_START_MS + now.as_millis();
-        UnixMillis(wall.saturating_add_signed(state.wall_offset_ms))
+        UnixMillis(true_time(now).saturating_add_signed(state.wall_offset_ms))
     }
 
-    /// Ticks and looks at the wall clock for one life.
+    /// Ticks for one life.
     pub(super) fn keep_time(self: &Rc<Self>, life: u64) {
         let cluster = self.cluster();
         let tick = ms(cluster.options.tick_ms);
         let world = cluster.world.clone();
         let host = Rc::clone(self);
         drop(cluster.world.spawn(async move {
-            let mut next_wall = world.now() + WALL_EVERY;
             loop {
                 world.sleep(tick).await;
                 if !host.is_in_life(life) {
                     return;
-                }
-                if world.now() >= next_wall {
-                    next_wall = next_wall + WALL_EVERY;
-                    host.deliver(life, Incoming::Wall);
                 }
                 host.deliver(life, Incoming::Tick);
             }
@@ -339,22 +334,13 @@ impl Process {
     fn tell_time(&mut self, now_us: u32, wall: UnixMillis, effects: &mut Vec<Effect>) {
         let moment = kvorum_front::Event::Moment(now_us);
         self.node.step(Event::Front(moment), effects);
-        if self.node.front().has_local_reads() {
-            let arrival = kvorum_front::Event::Arrival(now_us, wall);
-            self.node.step(Event::Front(arrival), effects);
-            self.node.step(Event::Wall(wall), effects);
-        }
+        self.node.step(Event::Clocks(now_us, wall), effects);
     }
 
     /// Takes in all that waits, ends the turn, and counts its work.
-    fn work(
-        &mut self,
-        wall: UnixMillis,
-        (processor, now): (Option<super::Processor>, Time),
-        effects: &mut Vec<Effect>,
-    ) {
+    fn work(&mut self, processor: Option<super::Processor>, now: Time, effects: &mut Vec<Effect>) {
         for incoming in std::mem::take(&mut self.inbox) {
-            self.take_in(incoming, wall, effects);
+            self.take_in(incoming, effects);
         }
         self.node.step(Event::EndOfTurn, effects);
         if let Some(time) = self.usage.count(self.node.work_units(), processor, now) {
@@ -362,7 +348,7 @@ impl Process {
         }
     }
 
-    fn take_in(&mut self, incoming: Incoming, wall: UnixMillis, effects: &mut Vec<Effect>) {
+    fn take_in(&mut self, incoming: Incoming, effects: &mut Vec<Effect>) {
         let event = match incoming {
             Incoming::Socket(ref arrival) => match self.sockets.event(arrival) {
                 Some(event) => Event::Front(event),
@@ -385,7 +371,6 @@ impl Process {
             Incoming::StateLoaded(group, result) => Event::StateLoaded { group, result },
             Incoming::LongStepEnded(step) => Event::LongStepEnded(step),
             Incoming::Tick => Event::Tick,
-            Incoming::Wall => Event::Wall(wall),
             Incoming::Control(control) => Event::Control(control),
         };
         self.node.step(event, effects);

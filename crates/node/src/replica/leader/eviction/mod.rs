@@ -166,9 +166,7 @@ impl Evictor {
             return;
         }
         // A replica that catches up applies old writes.
-        let now = env
-            .clocks
-            .of(env.config.node, env.now_tick)
+        let now = Some(env.clocks.wall())
             .filter(|_| !raft.is_leader())
             .unwrap_or_default();
         let ago_ms = now

@@ -1,0 +1,58 @@
+//! What a router knows of the cluster's time.
+//!
+//! A router asks a node for the time whenever it asks for the map. The node computed its reply between the
+//! request and the reply's arrival, so the monotonic clock yields a lower and an upper bound from then on. A
+//! correct wall clock lies between them and counts unchanged. A wrong one is off by one frame's delay at
+//! most.
+//!
+//! A node that does not know a majority's clocks replies null, and one before 0.6.0 an error.
+
+use kvorum_base::UnixMillis;
+
+use crate::env::Env;
+use crate::limits::TIME_WAVER_MS_MAX;
+
+#[derive(Default, Debug)]
+pub(crate) struct TimeBounds {
+    last: Option<Exchange>,
+    /// How far the wall clock was ahead of the monotonic clock at the last tick, in milliseconds.
+    wall_offset_ms: u64,
+}
+
+/// A node's reply, with the monotonic clock before the request and after the reply.
+#[derive(Debug)]
+struct Exchange {
+    time: UnixMillis,
+    sent_us: u64,
+    received_us: u64,
+}
+
+impl TimeBounds {
+    /// Takes a node's reply to the request that was sent at `sent_us`.
+    pub(super) fn note(&mut self, env: &Env, sent_us: u64, reply: Option<i64>) {
+        if let Some(ms @ 1..) = reply {
+            self.last = Some(Exchange {
+                time: UnixMillis(ms as u64),
+                sent_us,
+                received_us: env.clocks_us,
+            });
+        }
+    }
+
+    /// Whether the wall clock has stepped since the last call. The nodes' clocks may have stepped too, or the
+    /// machine was suspended, so the bounds should be renewed.
+    pub(super) fn take_clock_step(&mut self, env: &Env) -> bool {
+        let offset_ms = env.wall.get().saturating_sub(env.clocks_us / 1000);
+        let before_ms = std::mem::replace(&mut self.wall_offset_ms, offset_ms);
+        self.last.is_some() && before_ms.abs_diff(offset_ms) > TIME_WAVER_MS_MAX
+    }
+
+    /// The time within the bounds that is nearest to the wall clock.
+    pub(crate) fn clamp(&self, env: &Env) -> UnixMillis {
+        self.last.as_ref().map_or(env.wall, |last| {
+            let earliest = last.time + (env.clocks_us - last.received_us) / 1000;
+            let latest = last.time + (env.clocks_us - last.sent_us).div_ceil(1000);
+            env.wall.clamp(earliest, latest)
+        })
+    }
+}
