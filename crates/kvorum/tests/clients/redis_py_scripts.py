@@ -20,7 +20,7 @@ def eventually(attempt):
     while True:
         try:
             return attempt()
-        except (AssertionError, redis.exceptions.NoScriptError):
+        except redis.exceptions.NoScriptError:
             if time.monotonic() > end:
                 raise
             time.sleep(0.01)

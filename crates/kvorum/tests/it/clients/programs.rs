@@ -13,7 +13,7 @@ use crate::packages::python_with;
 use crate::requests::routers::Router;
 use crate::support::nodes::{Node, cluster_of, primary, wait_for_newest_level};
 use crate::support::process::{PATIENCE, TempDir};
-use crate::topology::cluster::eventually;
+use crate::support::retry::eventually;
 use crate::topology::moves::{layout, orders};
 
 /// Runs scripts against a node's one-Redis port, then against a router. There a script that says "midway"

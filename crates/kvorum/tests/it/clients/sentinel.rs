@@ -9,7 +9,8 @@ use crate::support::nodes::{Node, cluster_of, signal};
 use crate::support::process::{TempDir, free_port, free_port_in, refused, succeeds, wait_for};
 use crate::support::relay::{Network, id, others};
 use crate::support::resp::{Client, Reply, ask, bulk, ok};
-use crate::topology::cluster::{Up, eventually};
+use crate::support::retry::{eventually, eventually_idempotent};
+use crate::topology::cluster::Up;
 
 const WHERE: [&str; 3] = ["SENTINEL", "get-master-addr-by-name", "mymaster"];
 
@@ -153,7 +154,10 @@ fn a_node_that_loses_its_peers_one_by_one_closes_its_port_without_a_switch() {
     );
     assert!(ask(sentinels[lonely], &WHERE).is_err());
     network.heal();
-    assert_eq!(eventually(master(&sentinels), &["SET", "a", "1"]), ok());
+    assert_eq!(
+        eventually_idempotent(master(&sentinels), &["SET", "a", "1"]),
+        ok()
+    );
 }
 
 #[test]
@@ -202,7 +206,10 @@ fn a_master_that_is_cut_off_sends_its_clients_away() {
     assert!(ask(sentinels[old], &WHERE).is_err());
     assert!(format!("{:?}", ask(nodes[old].redis_port(), &["ROLE"])).contains("slave"));
     network.heal();
-    assert_eq!(eventually(master(&sentinels), &["SET", "a", "1"]), ok());
+    assert_eq!(
+        eventually_idempotent(master(&sentinels), &["SET", "a", "1"]),
+        ok()
+    );
 }
 
 #[test]

@@ -7,7 +7,7 @@ use crate::clients::libraries::{node_js_alone, python_alone, run};
 use crate::support::nodes::{Node, cluster};
 use crate::support::process::TempDir;
 use crate::support::resp::{bulk, ok};
-use crate::topology::cluster::eventually;
+use crate::support::retry::{eventually, eventually_idempotent};
 
 fn connect(urls: &[&str]) -> Option<redis::Connection> {
     let timeout = Duration::from_secs(2);
@@ -36,7 +36,7 @@ fn clients_go_on_to_the_next_address() {
     let mut nodes = cluster(&dir, 3);
     nodes[0].kill();
     let alive = nodes[1].redis_port();
-    assert_eq!(eventually(alive, &["SET", "by", "none"]), ok());
+    assert_eq!(eventually_idempotent(alive, &["SET", "by", "none"]), ok());
 
     let check = |language, mut program: Command, flag, last_line| {
         run(program.arg(flag).arg(example(language, &nodes) + last_line)).expect(language);

@@ -8,6 +8,7 @@ use crate::support::nodes::{
 };
 use crate::support::process::{TempDir, wait_for};
 use crate::support::resp::{Client, Reply, ask, bulk, ok};
+use crate::support::retry::eventually_idempotent;
 
 /// Writes `count` values of `bytes` each.
 fn write(node: &Node, count: usize, bytes: usize) {
@@ -109,10 +110,10 @@ fn a_node_whose_log_is_damaged_is_silent_and_says_why() {
     let reply = ask(nodes[leading].port, &["SET", "alone", "1"]).expect("a reply");
     assert!(matches!(reply, Reply::Error(_)), "{reply:?}");
     nodes[other].restart();
-    wait_for("a write", || {
-        let reply = ask(nodes[other].port, &["SET", "together", "1"]).ok()?;
-        (reply == ok()).then_some(())
-    });
+    assert_eq!(
+        eventually_idempotent(nodes[other].port, &["SET", "together", "1"]),
+        ok()
+    );
 }
 
 /// Whether this process of the node was elected, if it leads still or not.
@@ -160,10 +161,10 @@ fn a_damaged_snapshot_is_repaired_from_the_primary() {
         .expect("a third");
     nodes[other].kill();
     let leading = primary_among(&nodes, |node| node != other);
-    wait_for("a write", || {
-        let reply = ask(nodes[leading].port, &["SET", "after", "1"]).ok()?;
-        (reply == ok()).then_some(())
-    });
+    assert_eq!(
+        eventually_idempotent(nodes[leading].port, &["SET", "after", "1"]),
+        ok()
+    );
     nodes[other].restart();
     wait_for_one_state(&nodes);
     let leading = primary(&nodes);

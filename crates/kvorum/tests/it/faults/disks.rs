@@ -8,6 +8,7 @@ use crate::support::nodes::{
 };
 use crate::support::process::{TempDir, kvorum, wait_for};
 use crate::support::resp::{Client, Reply, ask, bulk, ok};
+use crate::support::retry::eventually_idempotent;
 
 /// Nobody may be told anything that rests on a sync that failed: no reply, not even an error.
 #[test]
@@ -48,10 +49,10 @@ fn hands_over_at(fault: &str) {
     // Two of three have it: it may well be acknowledged.
     let _ = client.ask(&["SET", "a", "1"]);
     let new = primary_among(&nodes, |node| node != old);
-    wait_for("a write", || {
-        let reply = ask(nodes[new].port, &["SET", "b", "1"]).ok()?;
-        (reply == ok()).then_some(())
-    });
+    assert_eq!(
+        eventually_idempotent(nodes[new].port, &["SET", "b", "1"]),
+        ok()
+    );
     nodes[old].fault("");
     wait_for_one_state(&nodes);
 }
@@ -95,9 +96,7 @@ fn a_write_into_a_segment_waits_for_room() {
         let mut node = cluster_with(&dir, 1, |_| Vec::new(), &[("KVORUM_SYNC", sync)]).remove(0);
         let port = node.port;
         let set = |key| {
-            wait_for(key, || {
-                (ask(port, &["SET", key, "1"]).ok()? == ok()).then_some(())
-            });
+            assert_eq!(eventually_idempotent(port, &["SET", key, "1"]), ok());
         };
         set("before");
         node.fault("write-full");
@@ -169,9 +168,10 @@ fn a_full_disk_refuses_writes_serves_reads_and_passes() {
     assert_eq!(node.ended(), None, "it runs");
     wait_until_full(&node);
     node.fault("more-disk-bytes 2000000");
-    wait_for("a write", || {
-        (ask(node.port, &["SET", "after", &value]).ok()? == ok()).then_some(())
-    });
+    assert_eq!(
+        eventually_idempotent(node.port, &["SET", "after", &value]),
+        ok()
+    );
     assert!(fill(&node, &value).0 > 0, "it takes what fits");
 
     for ending in ["-KILL", "-TERM"] {
@@ -190,9 +190,10 @@ fn a_full_disk_refuses_writes_serves_reads_and_passes() {
     }
     node.fault("more-disk-bytes 100000000");
     node.wait_until_ready();
-    wait_for("a write", || {
-        (ask(node.port, &["SET", "after", "x"]).ok()? == ok()).then_some(())
-    });
+    assert_eq!(
+        eventually_idempotent(node.port, &["SET", "after", "x"]),
+        ok()
+    );
     assert_eq!(reads(&node), bulk(&value));
 }
 

@@ -6,7 +6,8 @@ use crate::support::load::{Load, Manner};
 use crate::support::nodes::{Node, cluster, primary, primary_among, wait_for_one_state};
 use crate::support::process::{TempDir, wait_for};
 use crate::support::relay::{Relayed, id, others, relayed};
-use crate::support::resp::{Client, Reply, ask, ok};
+use crate::support::resp::{Client, Reply, ok};
+use crate::support::retry::eventually_idempotent;
 
 const PAUSE: Duration = Duration::from_secs(3);
 
@@ -109,9 +110,10 @@ fn write_old(nodes: &[Node]) -> usize {
 /// Has another primary acknowledge the new one.
 fn write_new(nodes: &[Node], old: usize, value: &str) {
     let new = primary_among(nodes, |node| node != old);
-    wait_for("a new value", || {
-        (ask(nodes[new].port, &["SET", "watched", value]).ok()? == ok()).then_some(())
-    });
+    assert_eq!(
+        eventually_idempotent(nodes[new].port, &["SET", "watched", value]),
+        ok()
+    );
 }
 
 /// What the old primary may say to a read that was sent after the new value was acknowledged.

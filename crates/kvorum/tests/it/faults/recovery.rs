@@ -9,7 +9,8 @@ use kvorum_server::control::status::GroupStatus;
 
 use crate::support::nodes::{Node, cluster_of};
 use crate::support::process::{TempDir, refused, wait_for};
-use crate::support::resp::{ask, bulk, ok};
+use crate::support::resp::{bulk, ok};
+use crate::support::retry::eventually_idempotent;
 use crate::topology::membership::join;
 use crate::topology::moves::{ctl, layout, orders};
 
@@ -25,19 +26,17 @@ fn key(number: usize) -> String {
 
 fn write_all(node: &Node, value: &str) {
     for number in 0..KEYS {
-        wait_for("a write", || {
-            let reply = ask(node.port, &["SET", &key(number), value]).ok()?;
-            (reply == ok()).then_some(())
-        });
+        assert_eq!(
+            eventually_idempotent(node.port, &["SET", &key(number), value]),
+            ok()
+        );
     }
 }
 
 fn read_all(node: &Node, value: &str) {
     for number in 0..KEYS {
-        wait_for("a key to have its value", || {
-            let reply = ask(node.port, &["GET", &key(number)]).ok()?;
-            (reply == bulk(value)).then_some(())
-        });
+        let reply = eventually_idempotent(node.port, &["GET", &key(number)]);
+        assert_eq!(reply, bulk(value), "key {number}");
     }
 }
 

@@ -15,6 +15,8 @@ use super::{assert_same, connect, fill};
 use crate::differential::{REDIS_8, VALKEY_9, start_redis, start_server};
 use crate::support::nodes::{Node, cluster_of, primary, signal};
 use crate::support::process::{Running, TempDir, free_port, kvorum, refused, succeeds, wait_for};
+use crate::support::resp::Reply;
+use crate::support::retry::eventually_idempotent;
 use crate::transactions::{connect as plain, say};
 
 pub(super) const SOURCE_FLAGS: [&str; 4] = [
@@ -194,14 +196,8 @@ fn follows_through_kills(program: &str, diskless: &str) {
         let mut importer = Importer::start(&dir, port, &nodes);
         for round in 0..4 {
             importer.wait_for_lines("following: ");
-            let total = wait_for("a total", || {
-                cmd("EVAL")
-                    .arg(TOTAL)
-                    .arg(0)
-                    .query::<i64>(&mut connect(nodes[0].redis_port()))
-                    .ok()
-            });
-            assert_eq!(total, 0, "half a transaction is visible");
+            let total = eventually_idempotent(nodes[0].redis_port(), &["EVAL_RO", TOTAL, "0"]);
+            assert_eq!(total, Reply::Integer(0), "half a transaction is visible");
             // The importer's own node, and then a primary together with the importer.
             let victim = if round == 1 { 0 } else { primary(&nodes) };
             match round {

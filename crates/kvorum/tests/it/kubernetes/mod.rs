@@ -16,22 +16,24 @@ use kvorum_tls::authority::Authority;
 use crate::clients::libraries::run;
 use crate::support::nodes::{Node, cluster};
 use crate::support::process::{TempDir, wait_for};
+use crate::support::resp::is_refusal;
 use crate::topology::membership::join;
 use crate::topology::moves::layout;
 use network::in_namespaces;
 use pods::{PASSWORD, Pod, Pods, probe};
 
-/// Repeats a command at a port of a pod until it has this reply.
+/// Repeats an idempotent command at a port of a pod until it is served. The reply must then be this one.
 fn wait_for_reply(pod: &Pod, port: &str, words: &[&str], reply: &str) {
-    wait_for(&words.join(" "), || {
+    let said = wait_for(&words.join(" "), || {
         std::thread::sleep(Duration::from_millis(100));
         let mut cli = Command::new("redis-cli");
         cli.args(["-h", &pod.sandbox.address, "-p", port])
             .args(words);
         run(cli.env("REDISCLI_AUTH", PASSWORD))
             .ok()
-            .filter(|said| said.trim() == reply)
+            .filter(|said| !is_refusal(said) && !said.starts_with("UNKNOWN "))
     });
+    assert_eq!(said.trim(), reply);
 }
 
 /// Waits until a node runs and has so many members in its cluster, and holds data or none.

@@ -6,7 +6,8 @@ use std::net::TcpStream;
 use crate::requests::routers::Router;
 use crate::support::nodes::{Node, cluster, primary, wait_for_one_state};
 use crate::support::process::{TempDir, wait_for};
-use crate::support::resp::{Client, Reply, ask, ok};
+use crate::support::resp::{Client, Reply, ok};
+use crate::support::retry::eventually_idempotent;
 
 /// The page under `/metrics`.
 pub(crate) fn page(http: &str) -> Option<String> {
@@ -126,9 +127,7 @@ fn replaying_the_own_log_is_no_replication() {
     let mut nodes = cluster(&dir, 2);
     // Of two nodes both have an acknowledged write on their disks.
     let write = |port| {
-        wait_for("a write", || {
-            (ask(port, &["SET", "a", "1"]).ok()? == ok()).then_some(())
-        });
+        assert_eq!(eventually_idempotent(port, &["SET", "a", "1"]), ok());
     };
     let replicated = |node: &Node| {
         wait_for("the counter", || {

@@ -7,7 +7,7 @@ use crate::operations::node_states::{ALL_WELL, wait_for_status};
 use crate::support::nodes::Node;
 use crate::support::process::{Running, TempDir, free_port, kvorum, succeeds};
 use crate::support::resp::{Reply, ok};
-use crate::topology::cluster::eventually;
+use crate::support::retry::eventually;
 
 fn at(port: u16) -> String {
     format!("127.0.0.1:{port}")

@@ -10,7 +10,7 @@ use kvorum_server::router::RouterOptions;
 use crate::support::nodes::cluster;
 use crate::support::process::TempDir;
 use crate::support::resp::{Reply, ask, ok};
-use crate::topology::cluster::eventually;
+use crate::support::retry::eventually;
 
 const INTRODUCTION: &str = "\
 # Settings

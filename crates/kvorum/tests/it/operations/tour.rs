@@ -7,7 +7,8 @@ use crate::operations::node_states::{ALL_WELL, remove, wait_for_status};
 use crate::support::nodes::{Node, signal};
 use crate::support::process::{TempDir, free_port, succeeds, wait_for};
 use crate::support::resp::{bulk, ok};
-use crate::topology::cluster::{Up, eventually};
+use crate::support::retry::eventually;
+use crate::topology::cluster::Up;
 
 #[test]
 fn the_tour_with_a_drain_and_a_restart_ends_in_a_cluster_that_is_ready() {

@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use crate::clients::libraries::run;
 use crate::support::process::{TempDir, free_port, program, succeeds, wait_for};
 use crate::support::resp::{Reply, ok};
-use crate::topology::cluster::{Up, eventually};
+use crate::support::retry::eventually;
+use crate::topology::cluster::Up;
 use crate::transactions::{connect, say};
 
 /// A write, a read, and the reply to that read. `@` is a key of its own.

@@ -13,7 +13,7 @@ use crate::support::load::{Load, Manner};
 use crate::support::nodes::{Node, cluster_with};
 use crate::support::process::{BUILT, PATIENCE, TempDir, free_port, program, refused, wait_for};
 use crate::support::resp::{bulk, ok};
-use crate::topology::cluster::eventually;
+use crate::support::retry::eventually;
 use crate::topology::moves::{ctl, orders, wait_until_settled};
 
 const FLAG: &str = "KVORUM_HOLD_UPGRADE";

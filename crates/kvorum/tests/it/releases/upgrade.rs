@@ -13,7 +13,7 @@ use crate::support::process::{
     BUILT, PATIENCE, TempDir, free_port, program, refused, succeeds, wait_for,
 };
 use crate::support::resp::{Client, Reply, ask, bulk, ok};
-use crate::topology::cluster::eventually;
+use crate::support::retry::eventually;
 use crate::topology::moves::{ctl, layout, orders, wait_until_settled};
 
 /// A key of each of the three shards.

@@ -10,7 +10,7 @@ use crate::requests::routers::Router;
 use crate::support::nodes::{Node, cluster, primary};
 use crate::support::process::{TempDir, wait_for};
 use crate::support::resp::{Client, Reply, bulk};
-use crate::topology::cluster::eventually;
+use crate::support::retry::eventually;
 
 /// Runs the consumers against these ports. They have the primary killed and started again.
 fn consumers(kind: &str, ports: &[u16], nodes: &mut [Node]) {
@@ -84,7 +84,6 @@ fn behind_a_router_who_waits_does_not_notice_that_the_primary_dies() {
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);
     let router = Router::start(&dir, &nodes, &[]);
-    let mut other = Client::connect(router.port).expect("connected");
     let (served, replies) = mpsc::channel();
     let plain = Router::start_without_secret(&dir, &nodes);
     (0..20).for_each(|number| wait_for_work([router.port, plain.port][number % 2], &served));
@@ -96,11 +95,8 @@ fn behind_a_router_who_waits_does_not_notice_that_the_primary_dies() {
         let old = primary(&nodes);
         nodes[old].kill();
         let token = round.to_string();
-        let pushed = wait_for("a push", || match other.ask(&["RPUSH", "work", &token]) {
-            Ok(Reply::Integer(len)) => Some(len),
-            _ => None,
-        });
-        assert_eq!(pushed, 1);
+        let pushed = eventually(router.port, &["RPUSH", "work", &token]);
+        assert_eq!(pushed, Reply::Integer(1));
         let reply = wait_for("somebody to be served", || replies.try_recv().ok());
         let expected = Reply::List(vec![bulk("work"), bulk(&token)]);
         assert_eq!(reply.expect("a reply"), expected);

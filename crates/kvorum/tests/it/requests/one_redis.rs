@@ -9,7 +9,8 @@ use crate::operations::node_states::wait_for_status;
 use crate::support::nodes::{Node, cluster, cluster_of, primary};
 use crate::support::process::{TempDir, free_port, refused, succeeds, wait_for};
 use crate::support::resp::{Client, Reply, ask, bulk, ok};
-use crate::topology::cluster::{Up, eventually};
+use crate::support::retry::eventually;
+use crate::topology::cluster::Up;
 use crate::topology::membership::join;
 
 #[test]

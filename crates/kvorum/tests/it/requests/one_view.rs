@@ -10,8 +10,8 @@ use crate::support::nodes::{Node, cluster_of, wait_for_newest_level};
 use crate::support::process::{TempDir, wait_for};
 use crate::support::resp::Reply::{Integer, List};
 use crate::support::resp::{Client, Reply, bulk, ok};
+use crate::support::retry::eventually_idempotent;
 use crate::support::shared::{Shared, on_shared_cluster};
-use crate::topology::cluster::eventually;
 
 /// Three nodes and two routers, of which one lacks the secret and was told of one node; their ports.
 pub(crate) fn cluster(dir: &TempDir) -> (Vec<Node>, [Router; 2], Vec<u16>) {
@@ -117,7 +117,7 @@ fn wait_counts_the_disks_that_have_the_writes() {
     );
     nodes[2].kill();
     assert_eq!(
-        eventually(ports[0], &["MSET", "a", "2", "b", "2", "c", "2"]),
+        eventually_idempotent(ports[0], &["MSET", "a", "2", "b", "2", "c", "2"]),
         ok()
     );
     for port in &ports[..4] {

@@ -16,7 +16,7 @@ use crate::support::process::{
     BUILT, PATIENCE, Running, TempDir, free_port, kvorum, program, refused, wait_for,
 };
 use crate::support::resp::{Client, Reply, bulk, ok};
-use crate::topology::cluster::eventually;
+use crate::support::retry::eventually;
 
 /// A router, and what it logged.
 pub(crate) struct Router {

@@ -5,7 +5,7 @@ use crate::requests::routers::Router;
 use crate::support::nodes::cluster_of;
 use crate::support::process::TempDir;
 use crate::support::resp::{Reply, bulk};
-use crate::topology::cluster::eventually;
+use crate::support::retry::eventually;
 use crate::topology::moves::{orders, wait_until_settled};
 
 #[test]

@@ -8,7 +8,7 @@ use crate::operations::node_states::{ALL_WELL, wait_for_status};
 use crate::support::nodes::{Node, cluster_of, wait_for_newest_level};
 use crate::support::process::{BUILT, TempDir, free_port, succeeds, wait_for};
 use crate::support::resp::{Client, Reply, bulk, ok, request};
-use crate::topology::cluster::eventually;
+use crate::support::retry::{eventually, eventually_idempotent};
 use crate::topology::membership::join;
 use crate::topology::moves::orders;
 
@@ -153,7 +153,7 @@ fn a_node_that_died_full_stops_no_writes_after_a_flush() {
     let mut filler = Filler::new(&nodes[0], 4 << 10);
     filler.fill(&nodes[0], ["LOW ON MEMORY", "OUT OF MEMORY", "OOM"]);
     nodes[2].kill();
-    assert_eq!(eventually(filler.port, &["FLUSHALL"]), ok());
+    assert_eq!(eventually_idempotent(filler.port, &["FLUSHALL"]), ok());
     wait_for("writes", || filler.add(10).ok());
 }
 
@@ -259,7 +259,7 @@ fn real_disks_fill_up_and_flushall_works_without_a_free_byte() {
         .unwrap();
         assert!(std::io::copy(&mut std::io::repeat(1), &mut other).is_err());
     }
-    assert_eq!(eventually(filler.port, &["FLUSHALL"]), ok());
+    assert_eq!(eventually_idempotent(filler.port, &["FLUSHALL"]), ok());
     wait_for("writes", || filler.add(10).ok());
 }
 

@@ -7,7 +7,8 @@ use crate::requests::routers::Router;
 use crate::support::nodes::cluster_with;
 use crate::support::process::{BUILT, TempDir, free_port, refused, wait_for};
 use crate::support::resp::{Client, Reply, ask, bulk, ok};
-use crate::topology::cluster::{Up, eventually};
+use crate::support::retry::eventually;
+use crate::topology::cluster::Up;
 
 #[test]
 fn a_wrong_secret_is_always_refused_and_a_missing_one_if_the_operator_says_so() {

@@ -17,7 +17,8 @@ use crate::support::process::{
     BUILT, Running, TempDir, free_port, kvorum, refused, succeeds, wait_for,
 };
 use crate::support::resp::ok;
-use crate::topology::cluster::{Up, eventually};
+use crate::support::retry::eventually;
+use crate::topology::cluster::Up;
 use crate::transactions::connect;
 
 const PASSWORD: [(&str, &str); 1] = [("KVORUM_PASSWORD", "word")];

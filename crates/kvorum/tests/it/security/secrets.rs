@@ -6,7 +6,7 @@ use crate::requests::routers::Router;
 use crate::support::nodes::{cluster, cluster_of};
 use crate::support::process::{TempDir, refused, wait_for};
 use crate::support::resp::{bulk, ok};
-use crate::topology::cluster::eventually;
+use crate::support::retry::{eventually, eventually_idempotent};
 use crate::topology::moves::{ctl, orders};
 
 #[test]
@@ -28,7 +28,10 @@ fn those_who_are_left_out_are_named_locked_out_and_can_be_brought_in() {
     wait_for("the router's reason", || {
         router.report()?.reason?.find("secret")
     });
-    assert_eq!(eventually(nodes[0].redis_port(), &["SET", "a", "2"]), ok());
+    assert_eq!(
+        eventually_idempotent(nodes[0].redis_port(), &["SET", "a", "2"]),
+        ok()
+    );
 
     // A node starts with a file that nobody has replaced.
     nodes[0].kill();

@@ -14,11 +14,11 @@ use crate::support::resp::{Client, Reply};
 use crate::topology::moves::ctl;
 use crate::transactions::{self, connect};
 
-/// The reply to a request, which is sent again if it has met an election.
+/// The reply to a request, which is sent again if it was refused during an election.
 pub(crate) fn say(client: &mut Client, request: &str) -> String {
     wait_for(request, || {
         let reply = transactions::say(client, request);
-        let codes = ["TRYAGAIN", "CLUSTERDOWN", "UNKNOWN"];
+        let codes = ["TRYAGAIN", "CLUSTERDOWN"];
         (!codes.iter().any(|code| reply.starts_with(code))).then_some(reply)
     })
 }
@@ -31,6 +31,7 @@ pub(crate) fn logged_in(port: u16, login: &str) -> Client {
     })
 }
 
+/// Repeats an idempotent request until a change of users or settings has reached the port.
 pub(crate) fn until(client: &mut Client, request: &str, beginning: &str) {
     wait_for(beginning, || {
         say(client, request).starts_with(beginning).then_some(())
@@ -200,7 +201,7 @@ fn users_hold_at_every_port_and_after_a_restart() {
     for port in [router.port, late.port, nodes[3].redis_port()] {
         assert_rights_of_ann(port);
         assert!(say(&mut connect(port), "AUTH first").starts_with("WRONGPASS"));
-        until(&mut logged_in(port, "second"), "GET b", "2");
+        assert_eq!(say(&mut logged_in(port, "second"), "GET b"), "2");
     }
 
     nodes[..3].iter_mut().for_each(Node::kill);

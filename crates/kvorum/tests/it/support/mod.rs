@@ -6,4 +6,5 @@ pub(crate) mod nodes;
 pub(crate) mod process;
 pub(crate) mod relay;
 pub(crate) mod resp;
+pub(crate) mod retry;
 pub(crate) mod shared;

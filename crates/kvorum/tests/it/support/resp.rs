@@ -18,6 +18,19 @@ pub(crate) enum Reply {
     List(Vec<Reply>),
 }
 
+/// Whether an error says that the request did not happen, and may succeed later.
+pub(crate) fn is_refusal(error: &str) -> bool {
+    let codes = [
+        "MOVED ",
+        "TRYAGAIN ",
+        "CLUSTERDOWN ",
+        "LOADING ",
+        "OOM ",
+        "MISCONF ",
+    ];
+    codes.iter().any(|code| error.starts_with(code))
+}
+
 /// What a write without a value is answered with.
 pub(crate) fn ok() -> Reply {
     Reply::Simple("OK".to_owned())

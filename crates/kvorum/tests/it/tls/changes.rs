@@ -6,6 +6,7 @@ use std::thread::JoinHandle;
 
 use super::*;
 use crate::support::nodes::{Node, cluster_of, signal};
+use crate::support::resp::is_refusal;
 
 /// Keys of all shards.
 const KEYS: [&str; 3] = ["a", "b", "c"];
@@ -15,8 +16,11 @@ fn pass_around(nodes: &[Node], clients: &[&Tls], value: &str) {
     let ask = |at: usize, words: &[&str]| {
         wait_for("an answer", || {
             let client = Client::connect_with(clients[at], nodes[at].redis_port(), PATIENCE);
-            let reply = client.ok()?.ask(words).ok()?;
-            (!matches!(reply, Reply::Error(_))).then_some(reply)
+            // A node has just restarted, and both requests are idempotent.
+            match client.ok()?.ask(words).ok()? {
+                Reply::Error(text) if is_refusal(&text) || text.starts_with("UNKNOWN ") => None,
+                reply => Some(reply),
+            }
         })
     };
     for (writer, key) in KEYS.into_iter().enumerate() {

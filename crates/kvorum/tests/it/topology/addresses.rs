@@ -7,6 +7,7 @@ use crate::operations::node_states::{ALL_WELL, wait_for_ctl, wait_for_status};
 use crate::support::nodes::{Node, cluster};
 use crate::support::process::{TempDir, free_port, wait_for};
 use crate::support::resp::{ask, bulk, ok};
+use crate::support::retry::eventually_idempotent;
 use crate::topology::membership::join;
 use crate::topology::moves::{layout, orders, wait_until_settled};
 
@@ -81,10 +82,10 @@ fn nodes_move_one_after_the_other_and_take_the_cluster_along() {
             node.wait_until_ready();
         }
     }
-    wait_for("a write", || {
-        let reply = ask(nodes[0].port, &["SET", "moved", "house"]).ok()?;
-        (reply == ok()).then_some(())
-    });
+    assert_eq!(
+        eventually_idempotent(nodes[0].port, &["SET", "moved", "house"]),
+        ok()
+    );
     for node in &nodes {
         let reply = ask(node.port, &["GET", "moved"]).expect("a reply, here or where it leads");
         assert_eq!(reply, bulk("house"));

@@ -10,6 +10,7 @@ use kvorum_server::control::status::ProcessStatus;
 use crate::support::nodes::signal;
 use crate::support::process::{Running, TempDir, free_port, kvorum, wait_for};
 use crate::support::resp::{Reply, ask, bulk, ok};
+use crate::support::retry::{eventually, eventually_idempotent};
 
 /// A running `kvorum up`.
 pub(crate) struct Up {
@@ -144,14 +145,6 @@ impl Up {
     }
 }
 
-/// Asks until something other than a refusal comes; the port is of any node.
-pub(crate) fn eventually(port: u16, words: &[&str]) -> Reply {
-    wait_for("a reply", || match ask(port, words) {
-        Ok(Reply::Error(_)) | Err(_) => None,
-        Ok(reply) => Some(reply),
-    })
-}
-
 #[test]
 #[ignore = "takes long"]
 fn up_is_ready_serves_on_every_port_and_has_the_data_again() {
@@ -205,7 +198,7 @@ fn a_killed_primary_is_replaced_and_comes_back() {
     signal("-KILL", pid);
     let other = if old == 1 { port + 2 } else { port + 1 };
     assert_eq!(
-        eventually(other, &["SET", "after", "y"]),
+        eventually_idempotent(other, &["SET", "after", "y"]),
         Reply::Simple("OK".to_owned())
     );
     for number in 0..200 {
@@ -261,7 +254,7 @@ fn a_primary_that_is_asked_to_stop_hands_over_first() {
         "{log}"
     );
     let other = if old == 1 { port + 2 } else { port + 1 };
-    assert_eq!(eventually(other, &["GET", "a"]), bulk("1"));
+    assert_eq!(eventually_idempotent(other, &["GET", "a"]), bulk("1"));
     assert_ne!(up.primary().0, old);
 }
 
@@ -320,7 +313,7 @@ fn a_restart_with_much_data_serves_first_and_loads_the_other_replicas_then() {
     let up = launch();
     for number in 0..KEYS {
         assert_eq!(
-            eventually(redis_port, &["SET", &number.to_string(), &value]),
+            eventually_idempotent(redis_port, &["SET", &number.to_string(), &value]),
             ok()
         );
     }

@@ -9,7 +9,7 @@ use crate::operations::node_states::{ALL_WELL, wait_for_status};
 use crate::support::nodes::{Node, cluster_of, wait_for_newest_level};
 use crate::support::process::{TempDir, free_port, refused, succeeds, wait_for};
 use crate::support::resp::{bulk, ok};
-use crate::topology::cluster::eventually;
+use crate::support::retry::{eventually, eventually_idempotent};
 use crate::topology::membership::join;
 use crate::topology::moves::{layout, wait_until_settled};
 
@@ -121,7 +121,7 @@ fn a_copy_runs_beside_the_original_only_as_a_cluster_of_its_own() {
     let (mut original, copies) = copied(&dir);
     original.iter_mut().for_each(Node::restart);
     assert_eq!(
-        eventually(original[0].redis_port(), &["SET", "key", "original"]),
+        eventually_idempotent(original[0].redis_port(), &["SET", "key", "original"]),
         ok()
     );
     eventually(original[0].redis_port(), &["WAIT", "2", "0"]);

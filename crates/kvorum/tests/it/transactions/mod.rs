@@ -16,8 +16,9 @@ use crate::support::nodes::{Node, cluster_of};
 use crate::support::process::{PATIENCE, TempDir, free_port, refused, succeeds, wait_for};
 use crate::support::relay::{Relayed, id, others, relayed_of};
 use crate::support::resp::{Client, Reply, ask, bulk, ok};
+use crate::support::retry::eventually;
 use crate::support::shared::{Shared, on_shared_cluster};
-use crate::topology::cluster::{Up, eventually};
+use crate::topology::cluster::Up;
 use crate::topology::moves::{layout, orders, wait_until_settled};
 use work::Work;
 
