@@ -1,6 +1,6 @@
 //! Two programs in one cluster, while it is upgraded.
 //!
-//! In half of the seeds the cluster is made by an older program: nodes that know one to four levels. After
+//! In half of the seeds the cluster is made by an older program: nodes that know one to five levels. After
 //! a while operators put the newer one in its place, node by node, and whatever ends in between may come back
 //! with either, as long as its directory allows: an upgrade can be undone until the level is raised. What an
 //! older program would have to refuse must not be asked of it.
@@ -19,6 +19,7 @@ use crate::world::ms;
 /// The highest level that a program knows which starts now, on a directory with data of this level.
 pub(super) fn program(cluster: &Cluster, level: u32, prng: &mut Prng) -> u16 {
     let older = match cluster.options.seed % 7 {
+        _ if matches!(cluster.options.seed % 17, 7..=11) => LEVEL_FIRST + 4,
         0 | 1 => LEVEL_FIRST + 1,
         2 | 3 => LEVEL_FIRST + 2,
         4 | 5 => LEVEL_FIRST + 3,

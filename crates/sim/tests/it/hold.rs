@@ -10,16 +10,16 @@ use kvorum_sim::cluster::options::Options;
 use kvorum_sim::cluster::reply::Reply;
 use kvorum_sim::cluster::scale::{Port, Ring};
 
-/// Seeds whose older program has level 3 or 4, with that level.
+/// Seeds whose older program has level 3, 4 or 5, with that level.
 const SEEDS: [(u64, u32); 8] = [
     (2, 3),
     (4, 4),
     (5, 4),
-    (11, 4),
+    (11, 5),
     (12, 4),
     (18, 4),
     (19, 4),
-    (25, 4),
+    (25, 5),
 ];
 
 fn options(seed: u64) -> Options {

@@ -79,6 +79,30 @@ const NEW_IN_0_4_0: &[Case] = &[
         "1 1 0",
     ],
 ];
+const NEW_IN_0_5_0: &[Case] = &[
+    [
+        "INCREX @ BYINT 7 PXAT 4102444800000",
+        "PEXPIRETIME @",
+        "4102444800000",
+    ],
+    [
+        "XADD @ 1-1 f v;XGROUP CREATE @ g 0;XREADGROUP GROUP g c STREAMS @ >;XNACK @ g FAIL IDS 1 1-1",
+        "XPENDING @ g - + 1",
+        "1-1  -1 1",
+    ],
+    // The check adds an entry if the stream has forgotten the producer's id.
+    [
+        "XADD @ 4102444800000-1 f v;XIDMPRECORD @ p i 4102444800000-1",
+        "XADD @ IDMP p i * f v",
+        "4102444800000-1",
+    ],
+    // A search reads database 0, whichever is selected.
+    [
+        "FT.CREATE adults PREFIX 1 person: FILTER 17<@age SCHEMA age NUMERIC;HSET person:1 age 9;HSET person:2 age 40",
+        "FT.SEARCH adults * NOCONTENT",
+        "1 person:2",
+    ],
+];
 
 /// The program of a release, in the directory that `.ci/tools` fills.
 pub(crate) fn released(version: &str) -> PathBuf {
@@ -176,6 +200,19 @@ fn a_directory_of_0_3_0_opens_and_its_backup_restores() {
 fn a_directory_of_0_4_0_opens_and_its_backup_restores() {
     let cases = [OF_0_1_0, NEW_IN_0_2_0, NEW_IN_0_3_0, NEW_IN_0_4_0];
     assert_opens_and_restores("0.4.0", &cases.concat());
+}
+
+#[test]
+#[ignore = "needs the released programs"]
+fn a_directory_of_0_5_0_opens_and_its_backup_restores() {
+    let cases = [
+        OF_0_1_0,
+        NEW_IN_0_2_0,
+        NEW_IN_0_3_0,
+        NEW_IN_0_4_0,
+        NEW_IN_0_5_0,
+    ];
+    assert_opens_and_restores("0.5.0", &cases.concat());
 }
 
 fn assert_opens_and_restores(version: &str, cases: &[Case]) {

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use kvorum_kv::LEVEL_MAX;
 use serde_json::Value;
 
 use super::data::released;
@@ -18,9 +19,9 @@ use crate::topology::moves::{ctl, orders, wait_until_settled};
 
 const FLAG: &str = "KVORUM_HOLD_UPGRADE";
 
-/// Three nodes of 0.4.0 with three shards, which take snapshots early.
-fn start(dir: &TempDir) -> [Node; 3] {
-    let (port, old) = (free_port(3), released("0.4.0"));
+/// Three nodes of a release with three shards, which take snapshots early.
+fn start(dir: &TempDir, release: &str) -> [Node; 3] {
+    let (port, old) = (free_port(3), released(release));
     let small = [("KVORUM_TEST_SEGMENT_BYTES", "262144")];
     let nodes = [0, 1, 2].map(|number| {
         let dir = dir.path().join(format!("node-{number}"));
@@ -29,7 +30,7 @@ fn start(dir: &TempDir) -> [Node; 3] {
     let all = nodes.each_ref().map(Node::http).join(",");
     run(&mut program(&old, &["ctl", "init", "--nodes", &all])).expect("a cluster");
     nodes.iter().for_each(Node::wait_until_ready);
-    wait_for("level 4", || {
+    wait_for("the release's level", || {
         (upgrade(&nodes, "status")["finished"] == true).then_some(())
     });
     nodes
@@ -69,9 +70,19 @@ fn take_snapshots(nodes: &[Node]) {
 
 #[test]
 #[ignore = "needs the released programs"]
+fn a_held_upgrade_of_0_5_0_is_undone_under_load() {
+    undo_held_upgrade("0.5.0", 5);
+}
+
+#[test]
+#[ignore = "needs the released programs"]
 fn a_held_upgrade_of_0_4_0_is_undone_under_load() {
-    let (dir, old) = (TempDir::new(), released("0.4.0"));
-    let mut nodes = start(&dir);
+    undo_held_upgrade("0.4.0", 4);
+}
+
+fn undo_held_upgrade(release: &str, level: u32) {
+    let (dir, old) = (TempDir::new(), released(release));
+    let mut nodes = start(&dir, release);
     let router = Router::start_program(&old, &dir, &nodes, &[]);
     let manner = Manner {
         patience: PATIENCE,
@@ -82,7 +93,8 @@ fn a_held_upgrade_of_0_4_0_is_undone_under_load() {
         node.environment.push((FLAG.into(), "true".into()));
         replace(node, Path::new(BUILT), &load);
     }
-    wait_for_status(&nodes[0].http(), &["The upgrade to level 5 is held"]);
+    let held = format!("The upgrade to level {LEVEL_MAX} is held");
+    wait_for_status(&nodes[0].http(), &[&held]);
     assert_eq!(
         eventually(router.port, &["JSON.SET", "document", "$", "[1]"]),
         ok()
@@ -91,7 +103,7 @@ fn a_held_upgrade_of_0_4_0_is_undone_under_load() {
     let backups = dir.path().join("backups");
     let backups = backups.to_str().expect("a path");
     orders(&nodes, &["backup", "--to", backups]);
-    assert_state(&upgrade(&nodes, "status"), true, 4);
+    assert_state(&upgrade(&nodes, "status"), true, level);
 
     for node in &mut nodes {
         replace(node, &old, &load);
@@ -116,9 +128,19 @@ fn a_held_upgrade_of_0_4_0_is_undone_under_load() {
 
 #[test]
 #[ignore = "needs the released programs"]
+fn an_order_holds_an_upgrade_of_0_5_0_until_it_is_finished() {
+    hold_by_order("0.5.0", 5);
+}
+
+#[test]
+#[ignore = "needs the released programs"]
 fn an_order_holds_an_upgrade_of_0_4_0_until_it_is_finished() {
-    let dir = TempDir::new();
-    let mut nodes = start(&dir);
+    hold_by_order("0.4.0", 4);
+}
+
+fn hold_by_order(release: &str, level: u32) {
+    let (dir, lacks_balancing) = (TempDir::new(), release == "0.4.0");
+    let mut nodes = start(&dir, release);
     let restart = |nodes: &mut [Node]| {
         nodes.iter_mut().for_each(Node::kill);
         for node in nodes.iter_mut() {
@@ -127,43 +149,46 @@ fn an_order_holds_an_upgrade_of_0_4_0_until_it_is_finished() {
         }
         nodes.iter().for_each(Node::wait_until_ready);
     };
-    assert_state(&upgrade(&nodes, "status"), false, 4);
-    assert_state(&upgrade(&nodes, "hold"), true, 4);
-    assert_state(&upgrade(&nodes, "status"), true, 4);
+    assert_state(&upgrade(&nodes, "status"), false, level);
+    assert_state(&upgrade(&nodes, "hold"), true, level);
+    assert_state(&upgrade(&nodes, "status"), true, level);
     restart(&mut nodes[..1]);
     let finish = ctl(&nodes, &["upgrade", "finish"]);
     let said = refused(&Vec::from_iter(finish.iter().map(String::as_str)));
-    assert!(said.contains("still runs 0.4.0"), "{said}");
-    for node in &nodes[..2] {
-        let said = refused(&["ctl", "--cluster", &node.http(), "balance", "on"]);
-        assert!(said.contains("once all nodes run 0.5.0"), "{said}");
+    assert!(said.contains(&format!("still runs {release}")), "{said}");
+    if lacks_balancing {
+        for node in &nodes[..2] {
+            let said = refused(&["ctl", "--cluster", &node.http(), "balance", "on"]);
+            assert!(said.contains("once all nodes run 0.5.0"), "{said}");
+        }
+        assert!(orders(&nodes[1..], &["balance", "status"]).starts_with("unavailable"));
     }
-    assert!(orders(&nodes[1..], &["balance", "status"]).starts_with("unavailable"));
 
     restart(&mut nodes);
     // A new shard begins at the first level, and must stop at the held one.
     orders(&nodes, &["shards", "add"]);
     wait_until_settled(&nodes);
-    assert_state(&upgrade(&nodes, "status"), true, 4);
+    assert_state(&upgrade(&nodes, "status"), true, level);
 
     // The order to finish overrides the flag.
     nodes[0].environment.push((FLAG.into(), "true".into()));
     restart(&mut nodes[..1]);
     let report = upgrade(&nodes, "finish");
-    assert_state(&report, false, 5);
+    assert_state(&report, false, LEVEL_MAX);
     assert_eq!(report["finished"], true);
-    wait_for_status(&nodes[0].http(), &["does not balance by load"]);
-    orders(&nodes, &["balance", "on"]);
+    if lacks_balancing {
+        wait_for_status(&nodes[0].http(), &["does not balance by load"]);
+        orders(&nodes, &["balance", "on"]);
+    }
 }
 
 #[test]
 fn a_new_cluster_ignores_the_flag_and_can_hold_its_next_upgrade() {
     let dir = TempDir::new();
     let nodes = cluster_with(&dir, 1, |_| vec!["--hold-upgrade".to_owned()], &[]);
-    let level = kvorum_node::LEVEL_MAX.into();
-    assert_state(&upgrade(&nodes, "status"), false, level);
+    assert_state(&upgrade(&nodes, "status"), false, LEVEL_MAX);
     let said = orders(&nodes, &["upgrade", "hold"]);
     assert!(said.contains("for the next upgrade"), "{said}");
-    assert_state(&upgrade(&nodes, "status"), true, level);
-    assert_state(&upgrade(&nodes, "finish"), false, level);
+    assert_state(&upgrade(&nodes, "status"), true, LEVEL_MAX);
+    assert_state(&upgrade(&nodes, "finish"), false, LEVEL_MAX);
 }

@@ -236,6 +236,12 @@ fn assert_last_node_runs(nodes: &[Node], release: &str) {
 
 #[test]
 #[ignore = "needs the released programs"]
+fn nodes_of_0_5_0_are_upgraded_one_by_one_under_load() {
+    upgrade_under_load("0.5.0", "connection");
+}
+
+#[test]
+#[ignore = "needs the released programs"]
 fn nodes_of_0_4_0_are_upgraded_one_by_one_under_load() {
     upgrade_under_load("0.4.0", "connection");
 }

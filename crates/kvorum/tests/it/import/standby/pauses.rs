@@ -93,13 +93,23 @@ fn a_pause_lasts_through_a_restart_and_a_promotion() {
 
 #[test]
 #[ignore = "needs the released programs"]
-fn a_standby_of_the_last_release_follows_obeys_a_pause_and_is_upgraded() {
+fn a_standby_of_0_5_0_follows_obeys_a_pause_and_is_upgraded() {
+    follow_pause_and_upgrade("0.5.0", 5);
+}
+
+#[test]
+#[ignore = "needs the released programs"]
+fn a_standby_of_0_4_0_follows_obeys_a_pause_and_is_upgraded() {
+    follow_pause_and_upgrade("0.4.0", 4);
+}
+
+fn follow_pause_and_upgrade(release: &str, level: u32) {
     let (dir, other_dir) = (TempDir::new(), TempDir::new());
     let folder = &dir.path().join("backups");
     let nodes = source(&dir, 1, folder, &[]);
     let home = other_dir.path().join("node");
     let mut standby = [Node::start_program(
-        &released("0.4.0"),
+        &released(release),
         home,
         free_port(1),
         &[],
@@ -114,7 +124,7 @@ fn a_standby_of_the_last_release_follows_obeys_a_pause_and_is_upgraded() {
         "1",
     ]);
     wait_for("its last level", || {
-        standby[0].group().filter(|group| group.level == 4)
+        standby[0].group().filter(|group| group.level == level)
     });
     orders(
         &standby,
@@ -123,7 +133,12 @@ fn a_standby_of_the_last_release_follows_obeys_a_pause_and_is_upgraded() {
     orders(&standby, &["standby", "pause"]);
     wait_for("the old follower to rest", || {
         let follower = standby[0].status()?.status?.standby?.follower;
-        follower.failure.filter(|why| why.contains("has not ended"))
+        let rests = match release {
+            // This release takes the pause for an unfinished command.
+            "0.4.0" => follower.failure?.contains("has not ended"),
+            _ => follower.is_paused,
+        };
+        rests.then_some(())
     });
     orders(&standby, &["standby", "resume"]);
     answer(&nodes[0], "INCR count");
