@@ -28,6 +28,7 @@ mod order;
 #[cfg(any(debug_assertions, feature = "planted"))]
 mod planted;
 mod ranges;
+mod released;
 mod remote;
 mod scan_pages;
 mod scripting;
