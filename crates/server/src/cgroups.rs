@@ -9,7 +9,8 @@ use std::path::Path;
 /// Reads a file, if it is there.
 type Read<'a> = &'a dyn Fn(&Path) -> Option<String>;
 
-/// The most bytes of memory; `None` without a limit.
+/// The memory limit in bytes; `None` without a limit. `memory.high` counts too: above it the kernel throttles
+/// the process, which then misses its heartbeats.
 pub(crate) fn memory_bytes() -> Option<u64> {
     memory_in(&|file| fs::read_to_string(file).ok())
 }
@@ -21,8 +22,9 @@ pub(crate) fn quota_us() -> Option<u64> {
 
 fn memory_in(read: Read<'_>) -> Option<u64> {
     narrowest("memory", read, |group| {
-        let limit = read(&group.join("memory.max"));
-        number(&limit.or_else(|| read(&group.join("memory.limit_in_bytes")))?)
+        let files = ["memory.max", "memory.high", "memory.limit_in_bytes"];
+        let limit = |file: &&str| number(&read(&group.join(file))?);
+        files.iter().filter_map(limit).min()
     })
 }
 
@@ -95,6 +97,25 @@ mod tests {
         assert_eq!(memory_in(&service), Some(3000));
         assert_eq!(quota_in(&service), Some(200_000));
         assert_eq!(quota_in(&system("0::/\n", &files)), Some(1_500_000));
+    }
+
+    #[test]
+    fn the_lower_of_memory_high_and_memory_max_counts() {
+        for (high, max, parent_high, expected) in [
+            ("1000\n", "max\n", "max\n", Some(1000)),
+            ("1000\n", "2000\n", "max\n", Some(1000)),
+            ("3000\n", "2000\n", "max\n", Some(2000)),
+            ("max\n", "2000\n", "500\n", Some(500)),
+            ("max\n", "max\n", "max\n", None),
+        ] {
+            let files = [
+                ("system.slice/a.service/memory.high", high),
+                ("system.slice/a.service/memory.max", max),
+                ("system.slice/memory.high", parent_high),
+            ];
+            let service = system("0::/system.slice/a.service\n", &files);
+            assert_eq!(memory_in(&service), expected, "{files:?}");
+        }
     }
 
     #[test]
