@@ -55,10 +55,9 @@ pub const CLOSED_ROW: &[u8] = b"bclosed";
 pub const STANDBY_ROW: &[u8] = b"bstandby";
 /// While this row exists, a backup is being restored. Its value names the backup.
 pub const RESTORING_ROW: &[u8] = b"srestoring";
-/// Connections of this name may use keys during a restore.
+/// Connections of this name may use keys during a restore, if they have the secret or `~* +@all`.
 pub const RESTORER: &str = "kvorum-restore";
-/// Connections of this name may use keys during a restore too. After KVORUM.ROUTED, any port serves them as
-/// one Redis.
+/// Like [`RESTORER`]. After KVORUM.ROUTED, any port also serves such a connection as one Redis.
 pub const STANDBY_WRITER: &str = "kvorum-standby";
 
 /// The settings that apply goes by. They come with the catalog, so all replicas agree on them.

@@ -7,6 +7,7 @@ use core::net::SocketAddr;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use kvorum_kv::catalog::{RESTORER, STANDBY_WRITER};
 use kvorum_kv::{NodeCommand, Run, Spec};
 use kvorum_resp::{Args, ArgsBuf, Connection, OutBuf};
 
@@ -109,6 +110,24 @@ pub(crate) struct Client {
 impl Client {
     pub(crate) fn is_link(&self) -> bool {
         self.origin != Origin::Client
+    }
+
+    /// Whether it has proved the secret, or is logged in with `~* +@all`. Any client can give itself a name
+    /// or ask for a challenge, so such a claim counts only together with this check.
+    pub(super) fn is_admin(&self) -> bool {
+        self.connection.is_authenticated()
+            && (self.restricted.as_ref()).is_none_or(|user| user.rights.is_admin())
+    }
+
+    /// Whether it writes for a restore or a standby.
+    pub(super) fn is_copy_tool(&self) -> bool {
+        let names = [RESTORER, STANDBY_WRITER].map(str::as_bytes);
+        names.contains(&&self.profile.name[..]) && self.is_admin()
+    }
+
+    /// Whether it is a link, or a front end in the handshake that opens one.
+    pub(super) fn is_front_end(&self) -> bool {
+        self.is_link() || self.incarnation.is_some() && self.is_admin()
     }
 
     /// Whether it is a link from a front end of 0.3.0 or later.
@@ -257,7 +276,7 @@ impl Client {
 
     /// Whether it is a client of a one-Redis port, and no other front end.
     pub(crate) fn is_one_redis(&self) -> bool {
-        self.profile.mode == PortMode::Redis && !self.is_link() && self.incarnation.is_none()
+        self.profile.mode == PortMode::Redis && !self.is_front_end()
     }
 
     /// Whether it has sent nothing since this tick, and waits for nothing.

@@ -9,7 +9,6 @@
 use std::collections::VecDeque;
 
 use kvorum_base::ConnId;
-use kvorum_kv::catalog::{RESTORER, STANDBY_WRITER};
 use kvorum_kv::limits::{BULK_BYTES_DEFAULT, STRING_BYTES_MAX, VALUE_BYTES_MAX, WRITE_BYTES_MAX};
 use kvorum_resp::InputLimits;
 
@@ -53,8 +52,7 @@ impl Client {
     /// What its next request may be. A larger one is read, dropped and answered with an error.
     pub(crate) fn input_limits(&self, env: &Env) -> InputLimits {
         let by_memory = share_of_memory(env, VALUE_MEMORY_DIVISOR);
-        let is_named = |name: &str| self.profile.name == name.as_bytes();
-        let is_exempt = self.is_link() || is_named(RESTORER) || is_named(STANDBY_WRITER);
+        let is_exempt = self.is_link() || self.is_copy_tool();
         let (bulk_bytes, advice) = match bulk_setting(env) {
             _ if is_exempt => (by_memory, BY_MEMORY),
             VALUE_BYTES_MAX.. if env.lacks_large_values => (VALUE_BYTES_MAX, BY_UPGRADE),
@@ -145,7 +143,8 @@ mod tests {
     #[test]
     fn the_limit_follows_the_setting_the_memory_and_the_level() {
         let mut restorer = Client::default();
-        restorer.profile.name = RESTORER.into();
+        restorer.profile.name = kvorum_kv::catalog::RESTORER.into();
+        restorer.trust(None);
         for (memory, setting, is_upgraded, expected, of_restorer) in [
             (8192, None, true, (128, 160, ""), 512),
             (1024, None, true, (64, 96, ""), 128),

@@ -175,9 +175,7 @@ impl Clients {
 
     /// The connections that a client at this port sees: one Redis has no links.
     pub(crate) fn seen_at(&self, mode: PortMode) -> impl Iterator<Item = &Profile> {
-        let is_seen = move |client: &&Client| {
-            mode != PortMode::Redis || !client.is_link() && client.incarnation.is_none()
-        };
+        let is_seen = move |client: &&Client| mode != PortMode::Redis || !client.is_front_end();
         self.iter().filter(is_seen).map(|client| &client.profile)
     }
 

@@ -2,7 +2,7 @@
 //! its user are checked by [`crate::acl`].
 
 use kvorum_base::ConnId;
-use kvorum_kv::catalog::{RESTORER, STANDBY_WRITER};
+use kvorum_kv::catalog::STANDBY_WRITER;
 use kvorum_kv::ranges::{self, is_among};
 use kvorum_kv::spec::{AllKeys, Group};
 use kvorum_kv::{Keys, NodeCommand, Run, Spec, standby};
@@ -48,8 +48,10 @@ impl Client {
                 matches!(spec.run, Run::Node(command) if command.is_of_transactions());
             spec.keys != Keys::None || spec.all_keys.is_some() || is_of_transactions
         };
-        let needs_routing =
-            || env.ranges.ordered() != 0 || self.profile.name == STANDBY_WRITER.as_bytes();
+        let needs_routing = || {
+            env.ranges.ordered() != 0
+                || self.profile.name == STANDBY_WRITER.as_bytes() && self.is_admin()
+        };
         match self.profile.mode {
             mode if self.is_link() => mode,
             _ if ranges::is_routed(spec) || matches!(spec.run, Run::Node(NodeCommand::Waitaof)) => {
@@ -69,8 +71,7 @@ impl Client {
                 spec.run,
                 Run::Node(NodeCommand::Range | NodeCommand::Search(_))
             );
-        let is_named = |name: &str| self.profile.name == name.as_bytes();
-        if !is_of_keys || self.is_link() || is_named(RESTORER) || is_named(STANDBY_WRITER) {
+        if !is_of_keys || self.is_link() || self.is_copy_tool() {
             return None;
         } else if !catalog.is_closed() {
             return Some(LOADING);

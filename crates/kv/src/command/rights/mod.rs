@@ -95,6 +95,12 @@ impl Rights {
         self.selectors.iter().any(Selector::allows_all)
     }
 
+    /// Whether the user has `~* +@all`. Such a user can give itself the channels too.
+    #[must_use]
+    pub fn is_admin(&self) -> bool {
+        self.selectors.iter().any(Selector::is_admin)
+    }
+
     /// Checks a request that has names in place of keys. A wrapper is judged by the commands inside it.
     pub fn check<'a>(&self, spec: &'static Spec, args: Args<'a>) -> Result<(), Denial<'a>> {
         self.check_within(spec, args, &mut { STEPS_MAX })
@@ -280,7 +286,11 @@ fn is_of_tools(spec: &Spec) -> bool {
 
 impl Selector {
     fn allows_all(&self) -> bool {
-        self.commands == Commands::ALL && self.keys.is_none() && self.channels.is_none()
+        self.is_admin() && self.channels.is_none()
+    }
+
+    fn is_admin(&self) -> bool {
+        self.commands == Commands::ALL && self.keys.is_none()
     }
 
     fn reads_all_keys(&self) -> bool {

@@ -35,7 +35,7 @@ pub(super) const EDITS: &str = "LPOP long-list 70; LSET long-list 3000 x; LINSER
     XTRIM events MAXLEN 99; SETBIT zeros 77 1; DEL small:1; PERSIST small:3; COPY list list DB 5";
 
 /// A cluster whose journal in `folder` has a base.
-pub(super) fn source(dir: &TempDir, nodes: u16, folder: &Path, more: &[&str]) -> Vec<Node> {
+pub(crate) fn source(dir: &TempDir, nodes: u16, folder: &Path, more: &[&str]) -> Vec<Node> {
     let flags = [
         &["--backup-to", text(folder), "--journal-every", "1s"],
         more,

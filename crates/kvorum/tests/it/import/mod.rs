@@ -8,7 +8,7 @@ mod bad_stores;
 mod documents;
 mod files;
 mod follow;
-mod journal;
+pub(crate) mod journal;
 mod large_values;
 mod modules;
 mod odd;

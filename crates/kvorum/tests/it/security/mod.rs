@@ -1,5 +1,6 @@
 //! Passwords, users, secrets, and bytes from strangers.
 
+mod claims;
 mod links;
 mod protection;
 mod secrets;
