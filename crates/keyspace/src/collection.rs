@@ -40,6 +40,7 @@ mod word;
 use std::collections::VecDeque;
 use std::fmt;
 
+use crate::compaction::Compaction;
 use crate::hash::{self, Weight};
 use crate::limits::INLINE_KEY_BYTES_MAX;
 use crate::position::Locator;
@@ -113,6 +114,13 @@ impl Collection {
 
     pub(crate) fn kind(&self) -> Kind {
         self.kind
+    }
+
+    /// Moves the next nodes to new allocations. Returns whether it has finished.
+    pub(crate) fn compact(&mut self, pass: &mut Compaction) -> bool {
+        let len = self.elements.row().len();
+        self.elements.compact(0, pass)
+            && (self.index.as_mut()).is_none_or(|index| index.compact(len, pass))
     }
 
     /// The sums and the leaf of a collection that is nothing else, if they may lie beside this key.

@@ -34,6 +34,7 @@ use std::sync::Arc;
 use kvorum_base::{Prng, SessionId, Slot, SlotSet};
 
 use crate::access::KeyAccess;
+use crate::compaction::Compaction;
 use crate::effects::Effects;
 use crate::fences::FenceTable;
 use crate::level::LEVEL_MAX;
@@ -159,6 +160,12 @@ impl<D> Keyspace<D> {
     /// Does a fraction of a millisecond of upkeep. Returns the units of work; 0 if there was none.
     pub fn do_upkeep(&mut self) -> u64 {
         self.access.table.do_upkeep(&mut self.views)
+    }
+
+    /// Continues a pass of compaction for about a millisecond. Returns the units of work.
+    pub fn compact(&mut self, pass: &mut Compaction) -> u64 {
+        self.access.table.compact(pass, &mut self.views);
+        pass.end_step()
     }
 }
 

@@ -23,6 +23,7 @@
 //! A node uses it to:
 //!
 //! - move the clock ([`Keyspace::advance_clock`]) and remove what has expired;
+//! - give fragmented memory back ([`Keyspace::compact`]);
 //! - hear which keys were changed ([`Changes`]) or used, and [evict](Keyspace::evict) some;
 //! - take a [`View`] while writes go on, and load it back ([`Loader`]);
 //! - lend keys to other shards ([`loans`]), and run a step that can be taken back ([`Keyspace::step`]);
@@ -46,7 +47,7 @@
 //! | `storage` | entries, their directory, counters |
 //! | `value` | strings and collections as values |
 //! | `collection` | the tree, and the types that it stores |
-//! | `budget` | counts work |
+//! | `budget`, `compaction` | counts work; the progress of copying data to new allocations |
 //! | `position`, `hash`, `level`, `limits`, `bugs` | the ground |
 
 mod access;
@@ -54,6 +55,7 @@ mod budget;
 pub mod bugs;
 pub mod catalog;
 pub mod collection;
+mod compaction;
 mod effects;
 mod expiry;
 pub mod fences;
@@ -80,6 +82,7 @@ mod views;
 pub use access::{Found, KeyAccess};
 pub use budget::Meter;
 pub use collection::Lifetime;
+pub use compaction::Compaction;
 pub use effects::{Changed, Changes, Effects, KeyEvent, ScriptCall, SideEffects};
 pub use indexing::{Dirty, IndexLoad, Indexing, KeysAt};
 pub use keyspace::Keyspace;

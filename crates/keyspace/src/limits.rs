@@ -106,6 +106,12 @@ pub(crate) const GARBAGE_BUCKETS_AT_ONCE: usize = 16;
 /// The inner nodes of large collections that one step frees, each with up to 64 leaves.
 pub(crate) const GARBAGE_NODES_AT_ONCE: usize = 32;
 
+/// The work of one step of compaction. A node takes a step in each tick, so a tenth of a core at most.
+pub(crate) const COMPACTION_STEP_UNITS: u64 = UNITS_PER_MS;
+
+/// Compaction leaves a larger allocation where it is: the allocator gives it pages of its own.
+pub(crate) const COMPACTED_BYTES_MAX: usize = 512 << 10;
+
 /// The work that pays for one step of freeing garbage. In that time writes copy half as many buckets.
 pub(crate) const UNITS_PER_GARBAGE_STEP: u64 =
     GARBAGE_BUCKETS_AT_ONCE as u64 * BUCKET_COPY_UNITS / 2;

@@ -41,6 +41,8 @@ pub enum Event<'a> {
     DiskSpace(u64),
     /// Whether the process nearly has all the memory that the system gives it.
     MemoryExhausted(bool),
+    /// The process's memory is fragmented. See [`crate::Node::compactions`] for the outcome.
+    Compact,
     /// How busy the process was since the last such event. Sent once a second, if the system tells.
     Processor(ProcessorTime),
     /// The segment asked for by `Effect::PrepareSegment` can be written: the file exists in its full

@@ -18,7 +18,7 @@
 //! | `store` | all replicas: admission, messages, the shard manager and its orders |
 //! | `replica` | one group on this node |
 //! | `shared` | holds the components that replicas change |
-//! | `clients`, `co_access`, `eviction`, `meter`, `moves` | some of these components, and the front end |
+//! | `clients`, `co_access`, `compactor`, `eviction`, `meter`, `moves` | some of them, and the front end |
 //! | `env` | what replicas only read: settings, time, disk space, stalls |
 //! | `peers`, `turn`, `topology` | the other nodes; a turn's budget and output; the shards |
 //! | `event`, `effect` | the contract with the shell |
@@ -32,6 +32,7 @@ pub mod bugs;
 mod clients;
 mod clock;
 mod co_access;
+mod compactor;
 pub mod config;
 pub mod effect;
 mod env;
@@ -59,6 +60,7 @@ mod topology;
 mod turn;
 pub mod upgrade;
 
+pub use compactor::Compactions;
 pub use config::{Config, GroupSpec, LEVEL_FIRST, LEVEL_MAX, Member, RangeLimits};
 pub use effect::{Discarded, Effect, Level, Link, Note, StopReason};
 pub use event::{Control, Event};

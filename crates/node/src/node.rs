@@ -23,6 +23,7 @@ use kvorum_kv::Rule;
 
 use crate::background::{Chore, Foreground, WINDOW_TICKS};
 use crate::clients::{Clients, OrElse};
+use crate::compactor::Compactions;
 use crate::effect::{Discarded, Effect, StopReason};
 use crate::event::{Control, Event};
 use crate::limits::{FAREWELL_TICKS, PASSES_PER_TURN};
@@ -88,6 +89,9 @@ impl Node {
             Event::NoRoom { batch } => store.shared.log.no_room_for(batch),
             Event::DiskSpace(bytes) => store.env.disk_space.free_bytes = Some(bytes),
             Event::MemoryExhausted(is_so) => store.set_memory_exhausted(is_so, effects),
+            Event::Compact => {
+                (store.shared.compactor).begin(store.groups.iter().map(|group| group.id));
+            }
             Event::Processor(time) => {
                 let activity = self.activity();
                 self.store.measure(time, activity);
@@ -370,6 +374,12 @@ impl Node {
     #[must_use]
     pub fn snapshot_rate(&self) -> Option<u64> {
         self.store.shared.background.rate_of(Chore::Snapshot)
+    }
+
+    /// The outcome of [`Event::Compact`].
+    #[must_use]
+    pub fn compactions(&self) -> Compactions {
+        self.store.shared.compactor.done()
     }
 
     /// Whether an entry is applied in part: its state has no hash then.

@@ -9,6 +9,7 @@ use kvorum_base::NodeId;
 
 use crate::background::Background;
 use crate::co_access::CoAccess;
+use crate::compactor::Compactor;
 use crate::config::Member;
 use crate::effect::{Effect, Level};
 use crate::env::Env;
@@ -28,6 +29,7 @@ pub(crate) struct Shared {
     pub(crate) out: Outbox,
     pub(crate) budget: Budget,
     pub(crate) background: Background,
+    pub(crate) compactor: Compactor,
     pub(crate) schedule: Schedule,
     pub(crate) eviction: Eviction,
     pub(crate) backlogs: Backlogs,
@@ -63,6 +65,7 @@ impl Shared {
             out: Outbox::default(),
             budget: Budget::default(),
             background: Background::new(env.config.background_bytes_min),
+            compactor: Compactor::default(),
             schedule: Schedule {
                 storing_until_tick: 0,
                 staged_tick: None,

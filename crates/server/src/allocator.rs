@@ -8,22 +8,28 @@
 //! So a node keeps what it frees while clients use it, within a bound. A thread of its own gives the memory
 //! back beyond that bound, beyond a tighter one when the clients pause, and all of it when the node rests.
 //!
+//! What stays after that is in use, or lies between data in pages that are nearly empty. If it is much, the
+//! thread has the node [compact](fragmentation) its data.
+//!
 //! Views and fragments are not counted as data, and can take as much again. So near the end of what the
 //! system gives the process, the thread tells the node to take no more data: `OOM` is better than being
 //! killed.
+
+mod fragmentation;
 
 use std::ffi::c_long;
 use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use kvorum_node::Status;
 use kvorum_node::limits::LOG_CACHE_BYTES;
+use kvorum_node::{Compactions, Status};
 use libmimalloc_sys::{mi_collect, mi_option_set_default, mi_option_t};
 
 use crate::control::lock;
 use crate::mail::{Mail, Mailbox};
 use crate::{memory, usage};
+use fragmentation::{Fragmentation, Sample};
 
 /// `mi_option_purge_delay` of `mimalloc.h`, which the bindings do not name.
 const PURGE_DELAY: mi_option_t = 15;
@@ -55,6 +61,7 @@ struct Demand {
     replicas: u64,
     state_bytes: u64,
     state_bytes_max: Option<u64>,
+    compactions: Compactions,
     /// Set by the thread when the clients pause. Only the event loop can release its own empty pages, and
     /// mimalloc keeps one of up to 4 MiB for each size.
     is_release_due: bool,
@@ -83,11 +90,24 @@ impl Allocator {
         let thread = std::thread::Builder::new().name("kvorum-memory".to_owned());
         thread.spawn(move || {
             let (available, mut is_exhausted) = (memory::of_process(nodes_here), false);
+            let (mut fragmentation, had_huge_pages) = (Fragmentation::default(), has_huge_pages());
             while let Some(told) = told.upgrade() {
                 let demand = *lock(&told);
                 // Asking for the usage allocates. mimalloc ignores a thread that never has.
                 if policy.gives_back(demand, usage::now().memory_bytes) {
                     collect(true);
+                }
+                let sample = Sample {
+                    resident_bytes: usage::now().memory_bytes,
+                    state_bytes: demand.state_bytes,
+                    slack_bytes: u64::from(policy.is_busy()) * demand.slack_bytes(),
+                    compactions: demand.compactions,
+                };
+                if fragmentation.needs_pass(sample, resident_after_collecting) {
+                    mailbox.send(Mail::Compact);
+                }
+                if had_huge_pages {
+                    allow_huge_pages(fragmentation.allows_huge_pages());
                 }
                 lock(&told).is_release_due |= policy.begins_pause();
                 let second = Instant::now();
@@ -105,14 +125,20 @@ impl Allocator {
         Ok(Self(demand))
     }
 
-    pub(crate) fn follow(&self, status: &Status) {
+    pub(crate) fn follow(&self, status: &Status, compactions: Compactions) {
         let demand = Demand {
             commands: status.counters.commands + status.counters.commands_applied,
             replicas: status.groups.len() as u64,
             state_bytes: status.groups.iter().map(|group| group.memory_bytes).sum(),
             state_bytes_max: status.memory_bytes_max,
+            compactions,
             is_release_due: false,
         };
+        // A page whose blocks were partly freed by other threads stays with this thread until it collects.
+        // That must happen before the gain of a compaction is measured.
+        if lock(&self.0).compactions != compactions {
+            collect(false);
+        }
         if std::mem::replace(&mut *lock(&self.0), demand).is_release_due {
             collect(false);
         }
@@ -126,13 +152,39 @@ fn collect(gives_back: bool) {
     unsafe { mi_collect(gives_back) };
 }
 
+/// Whether the process may get transparent huge pages. An operator can turn them off before the start.
+#[cfg(target_os = "linux")]
+fn has_huge_pages() -> bool {
+    rustix::thread::transparent_huge_pages_are_disabled() == Ok(false)
+}
+
+/// Turns new transparent huge pages on or off, for all threads. A failure only costs memory.
+#[cfg(target_os = "linux")]
+fn allow_huge_pages(are_allowed: bool) {
+    if are_allowed != has_huge_pages() {
+        let _ = rustix::thread::disable_transparent_huge_pages(!are_allowed);
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+fn has_huge_pages() -> bool {
+    false
+}
+
+#[cfg(not(target_os = "linux"))]
+fn allow_huge_pages(_: bool) {}
+
+fn resident_after_collecting() -> u64 {
+    collect(true);
+    usage::now().memory_bytes
+}
+
 /// How many percent of the available memory the process needs, and when to look again.
 fn look(available: u64) -> (u64, Duration) {
     let percent = |resident: u64| resident / (available / 100).max(1);
     let mut resident = usage::now().memory_bytes;
     if percent(resident) >= TIGHT_PERCENT {
-        collect(true);
-        resident = usage::now().memory_bytes;
+        resident = resident_after_collecting();
     }
     let pause_ms = available.saturating_sub(resident) / GROWTH_BYTES_PER_MS;
     (
@@ -141,7 +193,18 @@ fn look(available: u64) -> (u64, Duration) {
     )
 }
 
+impl Demand {
+    /// A small machine has only twice the limit for the whole process (`memory.rs`).
+    fn slack_bytes(&self) -> u64 {
+        SLACK_BYTES.min(self.state_bytes_max.unwrap_or(u64::MAX) / 4)
+    }
+}
+
 impl Policy {
+    fn is_busy(&self) -> bool {
+        REST_SECONDS - self.seconds_until_rest < PAUSE_SECONDS
+    }
+
     /// Whether the last second was the first quiet one.
     fn begins_pause(&self) -> bool {
         self.quiet_seconds == 1
@@ -160,11 +223,13 @@ impl Policy {
             true => 0,
             false => self.quiet_seconds + 1,
         };
-        // A small machine has only twice the limit for the whole process (`memory.rs`).
-        let slack = SLACK_BYTES.min(demand.state_bytes_max.unwrap_or(u64::MAX) / 4);
-        let bound = match REST_SECONDS - self.seconds_until_rest {
-            PAUSE_SECONDS.. => demand.state_bytes / 8 * 9 + PAUSE_SLACK_BYTES,
-            _ => demand.state_bytes / 2 * 3 + demand.replicas * LOG_CACHE_BYTES + slack,
+        let bound = match self.is_busy() {
+            true => {
+                demand.state_bytes / 2 * 3
+                    + demand.replicas * LOG_CACHE_BYTES
+                    + demand.slack_bytes()
+            }
+            false => demand.state_bytes / 8 * 9 + PAUSE_SLACK_BYTES,
         };
         self.seconds_until_rest == 0 || resident_bytes > bound
     }
@@ -184,7 +249,7 @@ mod tests {
                 replicas: 1,
                 state_bytes: state * MIB,
                 state_bytes_max: limit.map(|limit| limit * MIB),
-                is_release_due: false,
+                ..Demand::default()
             };
             Policy::default().gives_back(demand, resident * MIB)
         };

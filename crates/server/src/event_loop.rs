@@ -349,6 +349,10 @@ impl Core {
                 return self.synced(upto);
             }
             Mail::MemoryExhausted(is_so) => Event::MemoryExhausted(is_so),
+            Mail::Compact => {
+                self.steps.replace_idle();
+                Event::Compact
+            }
             Mail::Disk(DiskReport::Space(bytes)) => Event::DiskSpace(bytes),
             Mail::Disk(DiskReport::NoRoom(batch)) => Event::NoRoom { batch },
             Mail::Disk(DiskReport::SegmentReady(segment)) => Event::SegmentReady { segment },

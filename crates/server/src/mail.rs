@@ -27,6 +27,8 @@ pub enum Mail {
     Publish,
     /// See [`kvorum_node::Event::MemoryExhausted`].
     MemoryExhausted(bool),
+    /// See [`kvorum_node::Event::Compact`].
+    Compact,
     /// Commands of the control thread.
     Pipeline(Pipeline),
     /// From the control thread.

@@ -363,7 +363,7 @@ fn run_event_loop(
         members: peers_of(manifest, &nodes),
         publish: Box::new(move |node: &Node| {
             let status = node.status();
-            allocator.follow(&status);
+            allocator.follow(&status, node.compactions());
             publish(node, NodeStatus::from(&status), &publish_to);
         }),
         managed: Box::new(move |token, answer| answer_to.managed(token, answer)),

@@ -41,9 +41,8 @@ impl StepThreads {
             return self.spawn("long-step".to_owned(), None, [step]);
         }
         if self.idle.is_empty() && self.threads.len() < self.threads_max {
-            let ((sender, steps), number) = (channel(), self.threads.len());
-            self.spawn(format!("kvorum-apply-{}", number + 1), Some(number), steps)?;
-            self.threads.push(sender);
+            let number = self.threads.len();
+            self.threads.push(self.spawn_shared(number)?);
             self.idle.push(number);
         }
         self.waiting.push_back(step);
@@ -57,6 +56,17 @@ impl StepThreads {
         self.maybe_hand_out();
     }
 
+    /// Replaces the idle threads. A thread owns pages of the allocator, and releases those that others have
+    /// emptied only when it allocates or ends.
+    pub(crate) fn replace_idle(&mut self) {
+        for &number in &self.idle {
+            // If no thread can be started, the old one stays.
+            if let Ok(sender) = self.spawn_shared(number) {
+                self.threads[number] = sender;
+            }
+        }
+    }
+
     fn maybe_hand_out(&mut self) {
         if !self.idle.is_empty()
             && let Some(step) = self.waiting.pop_front()
@@ -65,6 +75,12 @@ impl StepThreads {
             // A thread ends only with its sender.
             let _ = self.threads[thread].send(step);
         }
+    }
+
+    fn spawn_shared(&self, number: usize) -> io::Result<Sender<Box<LongStep>>> {
+        let (sender, steps) = channel();
+        self.spawn(format!("kvorum-apply-{}", number + 1), Some(number), steps)?;
+        Ok(sender)
     }
 
     fn spawn(

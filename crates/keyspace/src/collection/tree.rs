@@ -29,6 +29,7 @@ use triomphe::Arc;
 
 use super::element::{Element, Rank};
 use super::word::Word;
+use crate::compaction::Compaction;
 use crate::position::Locator;
 use leaf::{LEAF_BYTES_MAX, Leaf};
 
@@ -128,6 +129,12 @@ impl Tree {
         self.root.inner_nodes()
     }
 
+    /// Moves the next nodes to new allocations. Returns whether it has finished. In the pass's count of
+    /// elements, the first one of this tree has the number `first`.
+    pub(crate) fn compact(&mut self, first: u64, pass: &mut Compaction) -> bool {
+        self.root.compact(first, pass)
+    }
+
     /// Leaves the inner nodes for [`free`].
     pub(crate) fn into_garbage(self, garbage: &mut Vec<Node>) {
         let node = self.root.node;
@@ -222,6 +229,36 @@ impl Child {
         // All leaves are equally deep, so a leaf's siblings are leaves.
         let inner = children.iter().take_while(|child| child.node.is_inner());
         1 + inner.map(Self::inner_nodes).sum::<usize>()
+    }
+
+    /// See [`Tree::compact`].
+    fn compact(&mut self, mut first: u64, pass: &mut Compaction) -> bool {
+        let (count, end) = (self.sums.count, first + self.sums.count);
+        if end <= pass.elements_done {
+            return true;
+        }
+        if !pass.has_time() {
+            return false;
+        }
+        match &mut self.node {
+            Node::Leaf(leaf) => leaf.compact(count, pass),
+            Node::Inner(counted) => match Arc::get_mut(counted) {
+                None => pass.skip(count),
+                Some(children) => {
+                    for child in children.iter_mut() {
+                        if !child.compact(first, pass) {
+                            return false;
+                        }
+                        first += child.sums.count;
+                    }
+                    if pass.admit(0, size_of_val(&children[..])) {
+                        *counted = Arc::new(Vec::from_iter(children.drain(..)));
+                    }
+                }
+            },
+        }
+        pass.elements_done = end;
+        true
     }
 
     /// Checks the subtree, and returns its height.

@@ -38,6 +38,7 @@ pub(crate) use difference::{Compared, Difference, Side, Span};
 pub use fetch::{WARM_KEYS_MAX, warm_bytes};
 pub(crate) use fetch::{fetch, look_at_lines};
 
+use crate::compaction::Compaction;
 use crate::limits::BUCKET_ITEMS_MAX;
 use crate::position::Position;
 use crate::storage::cow;
@@ -109,7 +110,8 @@ impl<T: Clone> Directory<T> {
                 break;
             };
             self.copies.looked_at = at;
-            flattened += usize::from(self.bucket(at).0.has_free_base() && self.flatten(at, views));
+            let is_free = self.bucket(at).0.has_free_base();
+            flattened += usize::from(is_free && self.edit_in_place(at, views, Bucket::flatten));
             if !self.bucket(at).0.has_layer() {
                 self.copies.layered.remove(&at);
             }
@@ -117,8 +119,36 @@ impl<T: Clone> Directory<T> {
         flattened
     }
 
-    /// Flattens a bucket in place, unless something other than these views shares it. Returns whether it did.
-    fn flatten(&mut self, at: Position, views: &mut [&mut Self]) -> bool {
+    /// Continues a pass of compaction for one step. `compact_value` returns whether it has finished a value.
+    pub(crate) fn compact(
+        &mut self,
+        pass: &mut Compaction,
+        views: &mut [&mut Self],
+        compact_value: fn(&mut T, &mut Compaction) -> bool,
+    ) {
+        while let Some(at) = pass.next.filter(|_| pass.has_time()) {
+            let (bucket, next) = self.bucket_at(at);
+            let (len, mut is_finished) = (bucket.len(), true);
+            let compact = |bucket: &mut Bucket<T>, _: &mut _| {
+                is_finished = bucket.compact(at, pass, compact_value);
+            };
+            if bucket.has_layer() || !self.edit_in_place(at, views, compact) {
+                pass.skip(len as u64);
+            }
+            if is_finished {
+                pass.advance_to(next);
+            }
+        }
+    }
+
+    /// Changes how a bucket is stored, for these views too, unless something else shares it. Returns whether
+    /// it did.
+    fn edit_in_place(
+        &mut self,
+        at: Position,
+        views: &mut [&mut Self],
+        edit: impl FnOnce(&mut Bucket<T>, &mut Copies<T>),
+    ) -> bool {
         let own = bucket_mut(&mut self.root, at);
         let sharing = (views.iter_mut()).filter(|view| std::ptr::eq(view.bucket(at).0, &**own));
         let mut others = Vec::from_iter(sharing.map(|view| bucket_mut(&mut view.root, at)));
@@ -128,7 +158,7 @@ impl<T: Clone> Directory<T> {
         for other in &mut others {
             **other = Arc::new(Bucket::of(Vec::new()));
         }
-        cow::own(own).flatten(&mut self.copies);
+        edit(cow::own(own), &mut self.copies);
         for other in others {
             *other = Arc::clone(own);
         }

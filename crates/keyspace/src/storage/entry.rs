@@ -20,6 +20,7 @@ use kvorum_base::UnixMillis;
 
 use crate::collection::tree::Node;
 use crate::collection::{Collection, CollectionRef, Edit, Kind};
+use crate::compaction::Compaction;
 use crate::hash::{self, BLOCK_BYTES, Weight};
 use crate::limits::{INLINE_BYTES_MAX, INLINE_KEY_BYTES_MAX, KEY_OVERHEAD_BYTES, VALUE_BYTES_MAX};
 use crate::position::Locator;
@@ -181,6 +182,45 @@ impl Entry {
         {
             collection.into_garbage(garbage);
         }
+    }
+
+    /// Moves the entry and its value to new allocations. Returns whether it has finished: a large collection
+    /// takes several steps.
+    pub(crate) fn compact(&mut self, pass: &mut Compaction) -> bool {
+        let counted = match self {
+            Self::Inline(bytes) => {
+                if pass.admit(1, bytes.len()) {
+                    *bytes = bytes.clone();
+                }
+                return true;
+            }
+            Self::Large(counted) => counted,
+        };
+        let Some(large) = Arc::get_mut(counted) else {
+            pass.skip(1);
+            return true;
+        };
+        match &mut large.value {
+            Value::String(text) if text.is_unique() && pass.admit(0, text.len()) => {
+                *text = Bytes::copy_from_slice(text);
+            }
+            Value::Collection(collection) => {
+                if !collection.compact(pass) {
+                    return false;
+                }
+                // The clone shares the trees only until the original is dropped.
+                *collection = collection.clone();
+            }
+            Value::String(_) | Value::Chunked(_) => {}
+        }
+        if pass.admit(1, size_of::<Large>() + large.key.len()) {
+            *counted = Arc::new(Large {
+                key: large.key.clone(),
+                value: std::mem::replace(&mut large.value, Value::String(Bytes::new())),
+                ..*large
+            });
+        }
+        true
     }
 
     /// A copy under another key. A long value is shared, and not hashed again.

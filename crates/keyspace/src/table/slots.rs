@@ -14,11 +14,12 @@ use kvorum_base::{SessionId, Slot, SlotSet, UnixMillis};
 use super::Table;
 use crate::bugs;
 use crate::catalog::Catalog;
+use crate::compaction::Compaction;
 use crate::expiry::Deadlines;
 use crate::limits::{BUCKET_COPY_UNITS, GARBAGE_BUCKETS_AT_ONCE};
 use crate::position::{HASH_BITS, Position};
 use crate::sessions::{Once, SessionRow, Token};
-use crate::storage::Slots;
+use crate::storage::{Entry, Slots};
 use crate::views::Views;
 
 /// The work to free, flatten or sort one bucket, in units of about a nanosecond.
@@ -156,6 +157,10 @@ impl Table {
         let freed = if self.has_garbage() { most } else { 0 };
         self.free_garbage();
         (flattened + freed + self.index_some(most)) as u64 * BUCKET_UNITS
+    }
+
+    pub(crate) fn compact(&mut self, pass: &mut Compaction, views: &mut Views) {
+        (self.keys).compact(pass, &mut views.contents_mut(), Entry::compact);
     }
 
     fn index_some(&self, most: usize) -> usize {

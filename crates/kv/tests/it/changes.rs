@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use kvorum_base::{Prng, Reader};
 use kvorum_kv::page::{is_at_part, read_head, read_part, read_piece};
-use kvorum_kv::{Keyspace, find, named};
+use kvorum_kv::{Compaction, Keyspace, find, named};
 use kvorum_rdb::{Kind, Part};
 use kvorum_resp::ArgsBuf;
 use kvorum_resp::answer::Elements;
@@ -176,6 +176,7 @@ fn follow(count: u64, marks: u64, mut step: impl FnMut(&mut Keyspace, &mut Prng)
                     0 => journal.move_slots(),
                     1..40 => drop(source.remove_expired(3)),
                     40..100 => drop(source.do_upkeep()),
+                    100..110 => drop(source.compact(&mut Compaction::default())),
                     _ => {}
                 }
             }

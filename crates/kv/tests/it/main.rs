@@ -8,6 +8,7 @@ mod bursts;
 mod changes;
 mod collections;
 mod commands_md;
+mod compaction;
 mod databases;
 mod determinism;
 mod documents;

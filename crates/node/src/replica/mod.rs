@@ -216,6 +216,11 @@ impl Replica {
             );
             self.propose_clock(env, shared);
             self.executor.do_upkeep(&mut shared.background);
+            if shared.compactor.current() == Some(self.id)
+                && let Some((shard, _)) = self.executor.here()
+            {
+                (shared.compactor).step(shard.keyspace_mut(), &mut shared.background);
+            }
         }
     }
 

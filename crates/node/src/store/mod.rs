@@ -201,6 +201,7 @@ impl Store {
         let moves = groups.summaries().map(|state| Arc::clone(state.moves()));
         shared.moving.decided = moves.collect();
         self.memory.tick(groups, env, shared);
+        (shared.compactor).tick(|id| groups.by_id(id).and_then(Replica::summary).is_some());
         env.has_sole_voter = groups.shards().any(Replica::is_sole_voter);
         let share = env.config.buffer_bytes / groups.shards().count().max(1) as u64;
         env.buffer_bytes = share.max(2 * ENTRY_BYTES_TARGET as u64);

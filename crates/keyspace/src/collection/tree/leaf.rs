@@ -17,6 +17,7 @@ use super::Form;
 use crate::collection::element::{Element, Rank};
 use crate::collection::stream::packing::{self, Shared};
 use crate::collection::word::Word;
+use crate::compaction::Compaction;
 use crate::limits::allocation_size;
 
 const LEN_BYTES: usize = 4;
@@ -67,6 +68,15 @@ impl Leaf {
     #[inline]
     pub(super) fn memory_bytes(&self) -> usize {
         REFERENCE_COUNT_BYTES + self.0.len()
+    }
+
+    /// Moves a leaf of `count` elements to a new allocation of the same size, unless it is shared.
+    pub(super) fn compact(&mut self, count: u64, pass: &mut Compaction) {
+        if !self.0.is_unique() {
+            pass.skip(count);
+        } else if pass.admit(count, self.0.len()) {
+            self.0 = Arc::from(&self.0[..]);
+        }
     }
 
     /// Replaces a range of the packed bytes.

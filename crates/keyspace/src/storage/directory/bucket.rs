@@ -16,6 +16,7 @@ use triomphe::{Arc, UniqueArc};
 
 use super::Item;
 use super::index::Index;
+use crate::compaction::Compaction;
 use crate::limits::{BUCKET_ITEMS_MAX, allocation_size};
 use crate::position::Position;
 use crate::storage::cow;
@@ -384,6 +385,29 @@ impl<T: Clone> Bucket<T> {
                 self.items.swap_remove(usize::from(at)).value
             }
         }
+    }
+
+    /// Compacts the values from a position on, and then the table of items. Returns whether it has finished.
+    /// The bucket must have no layer.
+    pub(super) fn compact(
+        &mut self,
+        from: Position,
+        pass: &mut Compaction,
+        compact_value: fn(&mut T, &mut Compaction) -> bool,
+    ) -> bool {
+        let first = self.count_while(|position| position < from);
+        for item in &mut self.items[first..] {
+            if pass.next < Some(item.position) {
+                pass.advance_to(Some(item.position));
+            }
+            if !pass.has_time() || !compact_value(&mut item.value, pass) {
+                return false;
+            }
+        }
+        if pass.admit(0, size_of_val(&self.items[..])) {
+            self.items = Vec::from_iter(self.items.drain(..));
+        }
+        true
     }
 
     /// All items, for a split or merge. Drops the index.

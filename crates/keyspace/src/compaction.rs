@@ -1,0 +1,82 @@
+//! Compaction: copies data to new allocations, so that the allocator can release its sparse pages.
+//!
+//! After most keys are removed, each page of the allocator still holds a few of the others. New allocations
+//! fill the holes of one page after the other. So copying all data once leaves few full pages, and many empty
+//! ones. A *pass* does that for entries, buckets and the nodes of collections, in the order of positions.
+//!
+//! A pass changes only addresses: no version, hash, size, order or meter. It skips whatever is shared, since
+//! a copy would take more memory, and diffs recognise unchanged data by its address. The exception is a
+//! bucket that only the keyspace's own pinned views share, which moves for all of them at once. A journal
+//! always pins one, and would otherwise prevent all compaction.
+
+use crate::limits::{COMPACTED_BYTES_MAX, COMPACTION_STEP_UNITS, PLACE_UNITS};
+use crate::position::Position;
+
+/// The progress of one pass over a keyspace. Writes may happen between its steps.
+#[derive(Debug)]
+pub struct Compaction {
+    /// The position of the next key; `None` at the end.
+    pub(crate) next: Option<Position>,
+    /// How many elements of that key's collection and its index are done.
+    pub(crate) elements_done: u64,
+    /// The work of the running step.
+    step_units: u64,
+    /// The keys and elements that the pass has reached, and the shared ones among them.
+    reached: u64,
+    skipped: u64,
+}
+
+impl Default for Compaction {
+    fn default() -> Self {
+        Self {
+            next: Some(Position(0)),
+            elements_done: 0,
+            step_units: 0,
+            reached: 0,
+            skipped: 0,
+        }
+    }
+}
+
+impl Compaction {
+    /// Whether the pass has reached the last key.
+    #[must_use]
+    pub fn is_finished(&self) -> bool {
+        self.next.is_none()
+    }
+
+    /// Whether the pass has skipped so much shared data that a later one could gain more.
+    #[must_use]
+    pub fn is_partial(&self) -> bool {
+        self.skipped > self.reached / 8
+    }
+
+    pub(crate) fn has_time(&self) -> bool {
+        self.step_units < COMPACTION_STEP_UNITS
+    }
+
+    /// Ends a step, and returns its work.
+    pub(crate) fn end_step(&mut self) -> u64 {
+        std::mem::take(&mut self.step_units)
+    }
+
+    /// Goes on with the first key from this position on.
+    pub(crate) fn advance_to(&mut self, next: Option<Position>) {
+        (self.next, self.elements_done) = (next, 0);
+    }
+
+    /// Counts an allocation with this many keys or elements. Returns whether it is small enough to be copied.
+    pub(crate) fn admit(&mut self, count: u64, bytes: usize) -> bool {
+        let is_small = bytes <= COMPACTED_BYTES_MAX;
+        self.reached += count;
+        self.step_units += 2 * PLACE_UNITS + if is_small { bytes as u64 / 2 } else { 0 };
+        is_small
+    }
+
+    /// Counts keys or elements that stay, since they are shared.
+    pub(crate) fn skip(&mut self, count: u64) {
+        self.reached += count;
+        self.skipped += count;
+        self.step_units += PLACE_UNITS;
+    }
+}

@@ -1,0 +1,204 @@
+//! When a node compacts its data.
+//!
+//! The allocator does not say how sparse its pages are. So a pass begins when the process stays far above its
+//! data although all free pages were given back. The cause may be something else, such as clients' buffers.
+//! Then the pass gains nothing, and there is no other until the excess has grown again. Only a pass that had
+//! to skip the data of views is repeated, after a wait that grows each time.
+//!
+//! The compacted data lies in pages all over the old memory. Linux would join each of them with its free
+//! neighbours to a huge page, and so undo the pass within minutes. So the process does without new huge pages
+//! until its data has grown enough to need that memory again.
+
+use kvorum_node::Compactions;
+
+/// A process without fragments has at most half as much again as its states, and this.
+const BASE_BYTES: u64 = 64 << 20;
+/// A smaller change in the process's size is noise, and so is one below a 16th of the states.
+const CHANGE_BYTES_MIN: u64 = 16 << 20;
+/// For how long the process must stay too large before a pass. Each retry adds a second, so one comes
+/// within a minute after a view of 20 minutes.
+const WAIT_SECONDS: u32 = 3;
+
+/// The process's memory at one moment.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sample {
+    pub(super) resident_bytes: u64,
+    pub(super) state_bytes: u64,
+    /// What a busy process may have for views and buffers.
+    pub(super) slack_bytes: u64,
+    pub(super) compactions: Compactions,
+}
+
+#[derive(Default, Debug)]
+pub(super) struct Fragmentation {
+    /// The sample at which the running pass began.
+    began: Option<Sample>,
+    /// An excess that compaction is known not to reduce.
+    futile_bytes: u64,
+    /// For how many seconds in a row the process has been too large.
+    excess_seconds: u32,
+    /// How many partial passes in a row have gained nothing.
+    retries: u32,
+    /// The size to which huge pages could bring the process back; 0 once that would not be too large.
+    spread_bytes: u64,
+}
+
+impl Sample {
+    fn bound_bytes(&self) -> u64 {
+        self.state_bytes / 2 * 3 + BASE_BYTES
+    }
+
+    fn excess_bytes(&self) -> u64 {
+        self.resident_bytes.saturating_sub(self.bound_bytes())
+    }
+
+    fn change_bytes_min(&self) -> u64 {
+        CHANGE_BYTES_MIN.max(self.state_bytes / 16)
+    }
+}
+
+impl Fragmentation {
+    /// Call this once a second. `collect` gives all free pages back, and returns the new resident bytes.
+    pub(super) fn needs_pass(&mut self, mut now: Sample, collect: impl FnOnce() -> u64) -> bool {
+        if let Some(began) = self.began {
+            if now.compactions.finished > began.compactions.finished {
+                now.resident_bytes = collect();
+                self.end_pass(began, now);
+            }
+            return false;
+        }
+        if self.spread_bytes <= now.bound_bytes() {
+            self.spread_bytes = 0;
+        }
+        self.futile_bytes = self.futile_bytes.min(now.excess_bytes());
+        if !self.is_too_large(now) {
+            (self.excess_seconds, self.retries) = (0, 0);
+            return false;
+        }
+        self.excess_seconds += 1;
+        if self.excess_seconds < WAIT_SECONDS + self.retries {
+            return false;
+        }
+        (self.excess_seconds, now.resident_bytes) = (0, collect());
+        self.began = Some(now).filter(|now| self.is_too_large(*now));
+        self.began.is_some()
+    }
+
+    pub(super) fn allows_huge_pages(&self) -> bool {
+        self.spread_bytes == 0
+    }
+
+    fn is_too_large(&self, now: Sample) -> bool {
+        let tolerated_bytes = self.futile_bytes + now.change_bytes_min();
+        now.excess_bytes() > tolerated_bytes.max(now.slack_bytes)
+    }
+
+    fn end_pass(&mut self, began: Sample, now: Sample) {
+        self.began = None;
+        // After a partial pass the excess may have been only a view.
+        if !now.compactions.was_partial {
+            self.spread_bytes = self.spread_bytes.max(began.resident_bytes);
+        }
+        if now.resident_bytes + now.change_bytes_min() <= began.resident_bytes {
+            (self.futile_bytes, self.retries) = (0, 0);
+        } else if now.compactions.was_partial {
+            self.retries += 1;
+        } else {
+            // Keys that were removed during the pass may have left new holes behind it.
+            self.futile_bytes = began.excess_bytes();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A quiet node with 100 MiB of data, whose passes take a second.
+    #[derive(Default)]
+    struct Node {
+        policy: Fragmentation,
+        compactions: Compactions,
+        resident_mib: u64,
+    }
+
+    impl Node {
+        /// Returns the seconds of an hour in which passes begin. Each halves the process, down to
+        /// `least_mib`.
+        fn passes(&mut self, resident_mib: u64, least_mib: u64) -> Vec<u32> {
+            self.resident_mib = resident_mib;
+            Vec::from_iter((1..=3600).filter(|_| {
+                let resident_bytes = self.resident_mib << 20;
+                let sample = Sample {
+                    resident_bytes,
+                    state_bytes: 100 << 20,
+                    slack_bytes: 0,
+                    compactions: self.compactions,
+                };
+                let needs_pass = self.policy.needs_pass(sample, || resident_bytes);
+                if needs_pass {
+                    self.compactions.finished += 1;
+                    self.resident_mib = least_mib.max(self.resident_mib / 2);
+                }
+                needs_pass
+            }))
+        }
+    }
+
+    #[test]
+    fn passes_go_on_while_they_gain_and_the_process_is_too_large() {
+        let mut node = Node::default();
+        assert_eq!(node.passes(230, 100), [0; 0]);
+        assert_eq!(node.passes(800, 100), [3, 7]);
+    }
+
+    #[test]
+    fn after_a_pass_without_gain_only_growth_brings_another() {
+        let mut node = Node::default();
+        assert_eq!(node.passes(800, 800), [3]);
+        assert_eq!(node.passes(810, 810), [0; 0]);
+        assert_eq!(node.passes(900, 900), [3]);
+        assert_eq!(node.passes(200, 200), [0; 0]);
+        assert_eq!(node.passes(400, 100), [3]);
+    }
+
+    #[test]
+    fn a_pass_that_views_have_hindered_is_repeated_ever_more_rarely() {
+        let mut node = Node::default();
+        node.compactions.was_partial = true;
+        let passes = node.passes(800, 800);
+        assert_eq!((&passes[..4], passes.len()), (&[3, 8, 14, 21][..], 81));
+    }
+
+    #[test]
+    fn huge_pages_are_off_from_a_whole_pass_until_the_data_has_grown_back() {
+        let mut node = Node::default();
+        node.compactions.was_partial = true;
+        node.passes(800, 100);
+        assert!(node.policy.allows_huge_pages());
+        node.compactions.was_partial = false;
+        node.passes(800, 100);
+        for (state_mib, is_allowed) in [(490, false), (491, true), (100, true)] {
+            let sample = Sample {
+                resident_bytes: state_mib << 20,
+                state_bytes: state_mib << 20,
+                slack_bytes: 0,
+                compactions: node.compactions,
+            };
+            assert!(!node.policy.needs_pass(sample, || unreachable!()));
+            assert_eq!(node.policy.allows_huge_pages(), is_allowed);
+        }
+    }
+
+    #[test]
+    fn free_pages_are_no_reason_for_a_pass() {
+        let sample = Sample {
+            resident_bytes: 800 << 20,
+            state_bytes: 100 << 20,
+            slack_bytes: 0,
+            compactions: Compactions::default(),
+        };
+        let mut policy = Fragmentation::default();
+        assert!((0..10).all(|_| !policy.needs_pass(sample, || 120 << 20)));
+    }
+}
