@@ -3,7 +3,9 @@
 use std::fmt;
 
 use kvorum_base::Planted;
+use kvorum_kv::limits::HEADROOM_BYTES_MIN;
 
+use crate::limits::HEADROOM_STEP_BYTES;
 use crate::staleness::Staleness;
 
 /// The settings of a front end.
@@ -42,6 +44,13 @@ pub struct Config {
 }
 
 impl Config {
+    /// The memory that the process has free for a request while it uses `used` bytes; `None` for no limit.
+    #[must_use]
+    pub fn headroom(memory_bytes: Option<u64>, used: u64) -> Option<u64> {
+        let free = memory_bytes?.saturating_sub(used);
+        Some((free - free % HEADROOM_STEP_BYTES).max(HEADROOM_BYTES_MIN))
+    }
+
     /// The limit of one buffer: `bytes_max`, or [`Self::buffer_bytes`] if that is less.
     pub(crate) fn buffer_limit(&self, bytes_max: usize) -> usize {
         self.buffer_bytes.unwrap_or(usize::MAX).min(bytes_max)

@@ -79,6 +79,7 @@ pub use backend::local::{Admission, Groups, LocalRead, Order, Request};
 pub use backend::remote::wire::put_slots;
 pub use backend::wait_queues::is_nothing;
 pub use config::{Config, LinkKeys, address};
+pub use connection::headroom::LinkHeadrooms;
 pub use event::{Effect, Event, LinkId, PortMode, Process};
 pub use feeds::source::ChangedBy;
 pub use front::Front;

@@ -48,12 +48,8 @@ pub use kvorum_resp::limits::OUTPUT_BYTES_MAX;
 /// happened. Without it a front end whose nodes are away collects requests until it is out of memory.
 pub const REQUEST_BYTES_MAX: usize = 512 << 20;
 
-/// Bytes of keys that all requests for KEYS hold while they go from node to node. Beyond it one is refused
-/// with TRYAGAIN.
-pub const KEYS_BYTES_MAX: usize = 512 << 20;
-
-/// Bytes of answers to parts of reads that wait for other parts. Beyond it such reads are refused with
-/// TRYAGAIN.
+/// Bytes of answers to parts of reads that wait for other parts, if the headroom allows it. Beyond it such
+/// reads are refused with TRYAGAIN.
 pub const GATHERED_BYTES_MAX: usize = 512 << 20;
 
 /// Requests on one link that are not answered. Beyond it they wait for their turn here, where they
@@ -322,6 +318,13 @@ pub(crate) const SHARED_MESSAGE_BYTES_MIN: usize = 64 << 10;
 pub(crate) const MESSAGE_STEPS_PER_TURN: u64 = 1_000_000;
 /// The work of writing a message to one subscriber, in compared bytes of patterns.
 pub(crate) const MESSAGE_STEPS_PER_RECEIVER: u64 = 20;
+/// The bytes of a message that count as one more step for each subscriber.
+pub(crate) const MESSAGE_BYTES_PER_STEP: usize = 16;
+/// Subscribers with more unsent bytes share the memory of further messages. The others get copies, which
+/// leave in fewer writes.
+pub(crate) const COPIED_OUTPUT_BYTES_MAX: usize = 64 << 10;
+/// A shorter message is always copied: a reference to it would take almost as much.
+pub(crate) const COPIED_MESSAGE_BYTES_MAX: usize = 64;
 /// Messages that leave for other nodes at a time. Further ones wait.
 pub(crate) const ROUTED_MESSAGES_PER_TURN: usize = 32 << 10;
 /// Bytes of other nodes' messages that wait for delivery. Further ones are dropped, with a line in the log.
@@ -424,6 +427,25 @@ pub(crate) const LARGE_READ_BUFFERS: usize = 4;
 
 /// A search or a reply with no more memory never waits for it.
 pub const SMALL_READ_BYTES: usize = 1 << 20;
+
+/// The memory of a process without data: the program, its threads, its log and the buffers of its links. The
+/// rest, less the data, is its headroom.
+pub const BASE_MEMORY_BYTES: u64 = 112 << 20;
+
+/// Output that holds less memory is not counted against the headroom.
+pub(crate) const HOLDER_BYTES_MIN: usize = 256 << 10;
+
+/// A reply of this size is sent even to a client that reads nothing, while no memory is free.
+pub(crate) const SHORT_REPLY_BYTES: usize = 1 << 10;
+
+/// A front end tells its links a lower headroom, in steps of [`HEADROOM_STEP_BYTES`]. With more, any reply fits.
+pub(crate) const TOLD_HEADROOM_BYTES_MAX: usize = 2 * OUTPUT_BYTES_MAX;
+
+/// A headroom is rounded down to a multiple of this, so that it seldom changes.
+pub const HEADROOM_STEP_BYTES: u64 = 8 << 20;
+
+/// A MULTI may queue the headroom divided by this: EXEC copies the commands twice.
+pub(crate) const QUEUE_COPIES: usize = 3;
 
 /// How long large searches wait while other clients leave their replies unread. Then they are refused.
 pub(crate) const UNREAD_SEARCH_TICKS_MAX: u64 = 3_000;

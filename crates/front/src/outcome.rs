@@ -87,6 +87,12 @@ impl Rejection {
     pub(crate) const FULL: Self =
         Self::unavailable("TRYAGAIN too many requests wait here; nothing was done");
 
+    /// The front end has no memory for the reply of this read.
+    pub(crate) const NO_MEMORY: Self = Self::fixed(
+        Reason::Final,
+        "OOM the reply needs more memory than this node or router has free. Ask for less at a time",
+    );
+
     /// One with any reason and text. Older front ends read the reason from the text, so the two must agree.
     #[must_use]
     pub fn new(reason: Reason, text: impl Into<Vec<u8>>) -> Self {

@@ -23,12 +23,16 @@ impl Indentation<'_> {
     /// Adds the white space to canonical text.
     ///
     /// # Errors
-    /// If the result is too long.
-    pub fn format(&self, mut text: &[u8]) -> Result<Vec<u8>, Error> {
+    /// If the result is too long, or needs more memory than `room`.
+    pub fn format(&self, mut text: &[u8], room: u64) -> Result<Vec<u8>, Error> {
         let (mut out, mut depth) = (Vec::with_capacity(2 * text.len()), 0);
         let begin_line = |out: &mut Vec<u8>, depth: usize| {
-            if out.len() + depth * self.indent.len() > OUTPUT_BYTES_MAX {
+            let len = out.len() + depth * self.indent.len();
+            if len > OUTPUT_BYTES_MAX {
                 return Err(Error::TooMuchOutput);
+            }
+            if len as u64 > room {
+                return Err(Error::TooMuchMemory);
             }
             out.extend_from_slice(self.newline);
             out.extend(self.indent.repeat(depth));

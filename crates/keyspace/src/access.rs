@@ -26,7 +26,7 @@ use crate::loans::Borrows;
 use crate::polls::Polls;
 use crate::position::{Located, Locator};
 use crate::rng::Rng;
-use crate::step::{Guard, Step};
+use crate::step::{Guard, Limit, Step};
 use crate::storage::Entry;
 use crate::table::Table;
 use crate::undo::UndoLog;
@@ -249,13 +249,41 @@ impl KeyAccess {
         self.guard.units_left(self.meter())
     }
 
-    /// The memory that one command may take for its own work. It follows from the entry's ceiling, so all
-    /// replicas have it. An unguarded command has no limit: it is small, or repeats a trial that has passed.
+    /// The memory that one command may take for its own work. It follows from the entry's ceiling and headroom,
+    /// so all replicas have it. An unguarded command has no limit: it is small, or repeats a trial that has
+    /// passed.
     pub fn scratch_room(&self) -> u64 {
+        (self.scratch_below_ceiling()).min(self.guard.scratch_headroom(&self.table))
+    }
+
+    /// The most memory for the variables of a guarded script.
+    pub fn script_room(&self) -> u64 {
+        let limits = self.catalog.limits();
+        limits.script_bytes.min(match limits.is_script_set {
+            true => self.scratch_below_ceiling(),
+            false => self.scratch_room(),
+        })
+    }
+
+    fn scratch_below_ceiling(&self) -> u64 {
         match self.follows(Rule::ScratchMemory) {
             true => self.guard.scratch_room(&self.table),
             false => u64::MAX,
         }
+    }
+
+    /// The [headroom](crate::Headroom) that the step has left. Without a guard there is no limit.
+    pub fn room(&self) -> u64 {
+        self.guard.room(&self.table)
+    }
+
+    /// Whether the running command may hold `bytes` more for a moment. If not, the step is stopped.
+    #[must_use]
+    pub fn has_room_for(&self, bytes: u64) -> bool {
+        if bytes > self.room() {
+            self.guard.exceeds(Limit::Headroom);
+        }
+        !self.guard.is_stopped()
     }
 
     /// A generator for a read of a key in this slot.

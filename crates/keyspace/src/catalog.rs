@@ -69,6 +69,10 @@ pub struct RequestLimits {
     pub reply_bytes: u64,
     /// The most memory for the variables of one script.
     pub script_bytes: u64,
+    /// An operator has set `reply_bytes`, so it holds whatever memory is free.
+    pub is_reply_set: bool,
+    /// The same for `script_bytes`.
+    pub is_script_set: bool,
 }
 
 impl Default for RequestLimits {
@@ -77,6 +81,8 @@ impl Default for RequestLimits {
             work_ms: 10_000,
             reply_bytes: 512 << 20,
             script_bytes: 1 << 30,
+            is_reply_set: false,
+            is_script_set: false,
         }
     }
 }
@@ -100,6 +106,8 @@ impl RequestLimits {
             work_ms: set(Self::WORK).unwrap_or(default.work_ms),
             reply_bytes: set(Self::REPLY).unwrap_or(default.reply_bytes),
             script_bytes: set(Self::SCRIPT_MEMORY).unwrap_or(default.script_bytes),
+            is_reply_set: set(Self::REPLY).is_some(),
+            is_script_set: set(Self::SCRIPT_MEMORY).is_some(),
         }
     }
 }

@@ -13,7 +13,9 @@ use std::cell::{Cell, RefCell};
 use kvorum_base::SlotSet;
 use kvorum_resp::{Args, ArgsBuf};
 
-use crate::limits::{CHANGES_BYTES_MAX, KEY_OVERHEAD_BYTES, NOTED_CALLS_BYTES_MAX, USES_MAX};
+use crate::limits::{
+    CHANGES_BYTES_MAX, KEY_OVERHEAD_BYTES, NOTED_CALLS_BYTES_MAX, RECORD_BYTES, USES_MAX,
+};
 use crate::position::{KeyHash, Located, Name};
 
 /// The side effects that the node cannot derive from a request's keys.
@@ -61,6 +63,8 @@ pub struct Effects {
     /// The hits and misses of reads.
     lookups: Cell<(u64, u64)>,
     savepoint: Savepoint,
+    /// Further events are dropped, as on a congested link: a script can make millions, each with a long key.
+    pub(crate) event_bytes_max: Option<u64>,
 }
 
 /// The lengths of the lists, and the other values, when the undo log began.
@@ -87,6 +91,8 @@ struct Events {
     noted: Vec<KeyEvent>,
     /// Secondary events, which follow the main events of the running command.
     besides: Vec<KeyEvent>,
+    /// The memory of the events since they were last taken.
+    bytes: u64,
 }
 
 #[derive(Default, Debug)]
@@ -160,11 +166,21 @@ impl Effects {
 
     pub fn take_events(&mut self) -> Vec<KeyEvent> {
         let events = self.events.as_mut();
-        events.map_or_else(Vec::new, |events| std::mem::take(&mut events.noted))
+        events.map_or_else(Vec::new, |events| {
+            events.bytes = 0;
+            std::mem::take(&mut events.noted)
+        })
+    }
+
+    /// The list of events, if they are wanted and one more on this key fits.
+    fn events_with_room(&mut self, name: &[u8]) -> Option<&mut Events> {
+        let events = self.events.as_mut()?;
+        events.bytes += RECORD_BYTES + name.len() as u64;
+        (events.bytes <= self.event_bytes_max.unwrap_or(u64::MAX)).then_some(events)
     }
 
     pub(crate) fn note_besides(&mut self, event: &str, name: &[u8]) {
-        if let Some(events) = &mut self.events {
+        if let Some(events) = self.events_with_room(name) {
             let (event, name) = (event.to_owned(), name.to_vec());
             events.besides.push(KeyEvent { event, name });
         }
@@ -172,7 +188,7 @@ impl Effects {
 
     /// Notes the main change of the running command.
     pub fn note_event(&mut self, event: String, name: &[u8]) {
-        if let Some(events) = &mut self.events {
+        if let Some(events) = self.events_with_room(name) {
             let name = name.to_vec();
             events.noted.push(KeyEvent { event, name });
         }
@@ -185,7 +201,7 @@ impl Effects {
 
     /// Appends the secondary events of the running command to its main events.
     pub fn end_command_events(&mut self) {
-        if let Some(Events { noted, besides }) = &mut self.events {
+        if let Some(Events { noted, besides, .. }) = &mut self.events {
             noted.append(besides);
         }
     }

@@ -83,6 +83,9 @@ pub enum Rule {
     /// The definition of a search index may have a FILTER. Also, the steps of a search read a JSON path as
     /// numbers, which changes their results and adds a kind of value to a shard's reply.
     IndexFilters,
+    /// Entries carry the free memory of the nodes, and a step that needs more is taken back. Commands that
+    /// repeat a value in their reply have a guard.
+    Headroom,
 }
 
 impl Rule {
@@ -120,6 +123,7 @@ impl Rule {
             | Self::DataInKeys
             | Self::LargeValues
             | Self::IndexFilters => 5,
+            Self::Headroom => 6,
         };
         level >= since
     }

@@ -94,7 +94,7 @@ pub use sessions::{NotRun, Once, Recorded, SessionRow, Token};
 pub use snapshot::delta::{Change, Delta};
 pub use snapshot::frozen::Frozen;
 pub use snapshot::view::{Item, KeyItem, MetaItem, SlotItem, View};
-pub use step::{Guard, Limit, Pace, Reach, Step, TakenBack, Terms};
+pub use step::{Guard, Headroom, Limit, Pace, Reach, Step, TakenBack, Terms};
 pub use storage::directory::{WARM_KEYS_MAX, warm_bytes};
 pub use storage::{KeyBucket, KeyWalk, StoredKey};
 pub use table::{Resident, Table, Versions};

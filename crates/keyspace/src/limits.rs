@@ -177,6 +177,23 @@ pub const LOAN_BYTES_MAX: u64 = 128 << 20;
 /// refused.
 pub const BORROWED_BYTES_MAX: u64 = 384 << 20;
 
+/// The copies of a travelling value that a node with replicas of both shards holds at once: the parcel, its
+/// entries in the log, and the value that is built from them.
+pub const TRAVEL_COPIES: u64 = 3;
+
+/// The least headroom that a process reports, however full it is. The largest value of a small node can then
+/// still be read, and data can be deleted.
+pub const HEADROOM_BYTES_MIN: u64 = 64 << 20;
+
+/// The memory of a record of undo, or of an item in another list of a step, beside its key.
+pub(crate) const RECORD_BYTES: u64 = 96;
+
+/// Keyspace events may take the headroom divided by this. Each becomes two messages.
+pub(crate) const EVENT_COPIES: u64 = 4;
+
+/// The memory of the counters of all slots, which undo saves at each flush.
+pub(crate) const SAVED_SLOTS_BYTES: usize = SLOT_COUNT as usize * 64;
+
 /// How many loans of a home are taken to grow at once. A step that takes less than its part of what is left
 /// does not count what the others have taken.
 pub(crate) const LOANS_AT_ONCE: u64 = 8192;

@@ -33,7 +33,7 @@ use kvorum_base::{GroupId, Index, Term};
 use crate::limits::{LENT_KEY_UNITS, PLACE_UNITS, REMOTE_UNITS_PER_BYTE};
 pub use crate::position::Name;
 pub use borrows::{Borrowed, Phase};
-pub(crate) use borrows::{Borrows, Overgrown};
+pub(crate) use borrows::{Borrows, Overdraft, Overgrown};
 pub use locks::Lock;
 pub(crate) use locks::Locks;
 pub use parcel::ParcelPiece;

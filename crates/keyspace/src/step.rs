@@ -4,7 +4,7 @@
 //! another shard were absent, so one run finds many. In the end it is [taken back](crate::undo) and says what
 //! it wants.
 //!
-//! A step that may be large has a [`guard`], which stops it at a limit. Its commands on large values of
+//! A step that may be large has a [`guard`], which stops it at a limit, such as its [`headroom`]. Its commands on large values of
 //! other shards run there ([`remote`]).
 //!
 //! A step reads a borrowed key in its loan. Before the first write the key *visits* the directory, so that
@@ -12,6 +12,7 @@
 //! again what it was: a move may be filling that slot.
 
 mod guard;
+mod headroom;
 mod remote;
 
 use std::cell::{Cell, RefCell};
@@ -20,13 +21,14 @@ use kvorum_base::SlotSet;
 use kvorum_base::slot::SLOT_COUNT;
 
 use crate::bugs;
-use crate::loans::{Borrows, ByName, LentKey, Overgrown, Wants};
+use crate::loans::{Borrows, ByName, LentKey, Overdraft, Overgrown, Wants};
 use crate::position::{Located, Name};
 use crate::ranges::is_among;
 use crate::storage::Entry;
 use crate::table::Table;
 
 pub use guard::{Guard, Limit, Pace};
+pub use headroom::Headroom;
 pub(crate) use remote::Remote;
 
 /// How a step runs.
@@ -122,7 +124,7 @@ impl Step {
     pub(crate) fn end(
         &mut self,
         stop: Option<TakenBack>,
-        may_overdraw: bool,
+        overdraft: Overdraft,
         table: &mut Table,
         borrows: &mut Borrows,
     ) -> Result<(), TakenBack> {
@@ -145,7 +147,7 @@ impl Step {
                 changes.push((index, entry.cloned(), version));
             }
         }
-        match borrows.commit(changes, growths, may_overdraw, table.garbage_mut()) {
+        match borrows.commit(changes, growths, overdraft, table.garbage_mut()) {
             Err(Overgrown::NoRoom) => return Err(TakenBack::NoRoom),
             Err(Overgrown::TooLarge) => return Err(TakenBack::TooLarge),
             Ok(()) if flushed != 0 => borrows.flush(flushed),
@@ -283,6 +285,7 @@ impl Step {
         if let Some(entry) = self.lent_entry(at.key, borrows).cloned() {
             // It is no growth of this shard.
             guard.memory.raise_ceiling(entry.weight().bytes);
+            guard.note_visitor(entry.weight().bytes);
             table.put_new(at, entry);
         }
     }

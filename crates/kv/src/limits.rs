@@ -5,10 +5,10 @@
 //! trials. A guarded step goes by the settings instead ([`kvorum_keyspace::KeyAccess::permits`]).
 
 pub use kvorum_keyspace::limits::{
-    BORROWED_BYTES_MAX, FENCE_LIFE_MS_MAX, FENCE_NAME_BYTES_MAX, FENCES_MAX, KEY_BYTES_MAX,
-    KEY_OVERHEAD_BYTES, LOAN_BYTES_MAX, SESSION_COUNT_BITS, SESSION_LIFE_MS_DEFAULT,
+    BORROWED_BYTES_MAX, FENCE_LIFE_MS_MAX, FENCE_NAME_BYTES_MAX, FENCES_MAX, HEADROOM_BYTES_MIN,
+    KEY_BYTES_MAX, KEY_OVERHEAD_BYTES, LOAN_BYTES_MAX, SESSION_COUNT_BITS, SESSION_LIFE_MS_DEFAULT,
     SESSION_LIFE_MS_MAX, SESSION_ROWS_MAX, SESSION_WINDOW, SESSIONS_MAX, STRING_BYTES_MAX,
-    UNITS_PER_MS, VALUE_BYTES_MAX, VIEW_LIFE_MS_MAX, VIEW_NAME_BYTES_MAX, VIEWS_MAX,
+    TRAVEL_COPIES, UNITS_PER_MS, VALUE_BYTES_MAX, VIEW_LIFE_MS_MAX, VIEW_NAME_BYTES_MAX, VIEWS_MAX,
 };
 pub(crate) use kvorum_keyspace::limits::{
     ELEMENT_UNITS, KEYLESS_UNITS, LISTED_MEMBERS_MAX, PASSED_UNITS, PLACE_UNITS, REMOVED_AT_ONCE,
@@ -40,6 +40,16 @@ pub(crate) const UNGUARDED_BYTES_MAX: u64 = 1 << 20;
 
 /// A request with more words, or more commands, gets a guard.
 pub(crate) const UNGUARDED_WORDS_MAX: usize = 8192;
+
+/// The memory of an element in the lists that a command makes while it sorts, combines or stores them.
+pub(crate) const LISTED_ELEMENT_BYTES: u64 = 48;
+
+/// The least memory of a random member: its index, and its place in the reply.
+pub(crate) const DRAW_BYTES: u64 = 16;
+
+/// A speculation's reply may take the free memory divided by this, since it is copied on its way. A longer one
+/// comes from the log.
+pub(crate) const SPECULATED_REPLY_COPIES: usize = 4;
 
 /// The work after which a burst runs no further member: the time of one turn. The front end sends the rest
 /// again. Replicas must agree on it, so another number needs a level.

@@ -70,6 +70,12 @@ impl Heap {
         self.taken = self.taken.saturating_add(bytes);
     }
 
+    /// The bytes of all values, including those that no collection has freed yet.
+    #[must_use]
+    pub fn taken(&self) -> usize {
+        self.taken
+    }
+
     /// Counts something that is made, and its bytes.
     fn make(&mut self, bytes: usize) {
         self.things += 1;

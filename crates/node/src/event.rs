@@ -43,6 +43,8 @@ pub enum Event<'a> {
     MemoryExhausted(bool),
     /// The process's memory is fragmented. See [`crate::Node::compactions`] for the outcome.
     Compact,
+    /// The bytes that the process needs beside its data, without the peaks of single requests.
+    MemoryOverhead(u64),
     /// How busy the process was since the last such event. Sent once a second, if the system tells.
     Processor(ProcessorTime),
     /// The segment asked for by `Effect::PrepareSegment` can be written: the file exists in its full

@@ -18,7 +18,7 @@
 //! | `store` | all replicas: admission, messages, the shard manager and its orders |
 //! | `replica` | one group on this node |
 //! | `shared` | holds the components that replicas change |
-//! | `clients`, `co_access`, `compactor`, `eviction`, `meter`, `moves` | some of them, and the front end |
+//! | `clients`, `co_access`, `compactor`, `eviction`, `headroom`, `meter`, `moves` | those, and the front end |
 //! | `env` | what replicas only read: settings, time, disk space, stalls |
 //! | `peers`, `turn`, `topology` | the other nodes; a turn's budget and output; the shards |
 //! | `event`, `effect` | the contract with the shell |
@@ -40,6 +40,7 @@ pub mod event;
 mod eviction;
 pub mod format;
 pub mod graph_files;
+mod headroom;
 pub mod inspect;
 pub mod limits;
 pub mod log;

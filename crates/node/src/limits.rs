@@ -7,7 +7,7 @@ pub use kvorum_shard::limits::*;
 // The longest key and value, which have to fit an entry, a frame and a log batch.
 pub use kvorum_kv::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 // What may travel between shards.
-pub use kvorum_kv::limits::{BORROWED_BYTES_MAX, LOAN_BYTES_MAX};
+pub use kvorum_kv::limits::{BORROWED_BYTES_MAX, LOAN_BYTES_MAX, TRAVEL_COPIES};
 
 /// The largest entry: one command with the largest key and a value in one piece, and room for what goes
 /// around it. A command with larger values is logged in parts.
@@ -421,6 +421,9 @@ pub const RANGE_BYTES_MIN: u64 = 256 << 10;
 /// The recent entries of all replicas may take the process's memory divided by this. So may the writes that
 /// wait for replicas, those that wait to be applied, and the requests of clients. Beyond it clients wait.
 pub const BUFFER_DIVISOR: u64 = 32;
+
+/// Ticks between two reports of a node's headroom, if it does not change.
+pub(crate) const HEADROOM_REPORT_TICKS: u64 = 100;
 
 /// Ticks between two words to the other nodes that this one's disk is short of space.
 pub const SHORT_OF_DISK_TICKS: u64 = 10;

@@ -92,6 +92,7 @@ impl Node {
             Event::Compact => {
                 (store.shared.compactor).begin(store.groups.iter().map(|group| group.id));
             }
+            Event::MemoryOverhead(bytes) => store.shared.headrooms.overhead_bytes = bytes,
             Event::Processor(time) => {
                 let activity = self.activity();
                 self.store.measure(time, activity);
@@ -226,6 +227,7 @@ impl Node {
     }
 
     fn end_of_turn(&mut self, effects: &mut Vec<Effect>) {
+        (self.store.shared.headrooms).exchange(&mut self.clients.front);
         self.advance_front();
         let store = &mut self.store;
         (store.memory).make_room(&mut store.groups, &store.env, &mut store.shared);

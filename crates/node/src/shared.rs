@@ -15,6 +15,7 @@ use crate::effect::{Effect, Level};
 use crate::env::Env;
 use crate::eviction::Eviction;
 use crate::eviction::backlog::Backlogs;
+use crate::headroom::Headrooms;
 use crate::log::Log;
 use crate::meter::Meter;
 use crate::moves::Moving;
@@ -33,6 +34,7 @@ pub(crate) struct Shared {
     pub(crate) schedule: Schedule,
     pub(crate) eviction: Eviction,
     pub(crate) backlogs: Backlogs,
+    pub(crate) headrooms: Headrooms,
     pub(crate) moving: Moving,
     pub(crate) co_access: CoAccess,
     pub(crate) meter: Meter,
@@ -74,6 +76,7 @@ impl Shared {
             },
             eviction: Eviction::default(),
             backlogs: Backlogs::default(),
+            headrooms: Headrooms::default(),
             moving: Moving::default(),
             co_access: CoAccess::default(),
             meter: Meter::new(),

@@ -18,7 +18,7 @@ pub struct NoReply;
 /// What was looked at is not looked at again when more bytes come, but for the line that is unfinished.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Scanner {
-    /// Everything before this is understood.
+    /// Everything before this is understood. It may be the end of a bulk string that has not all come.
     at: usize,
     /// Elements to come.
     missing: u64,
@@ -51,13 +51,17 @@ impl Scanner {
                 b'%' => (length(line)?.unwrap_or(0) as u64 * 2, body),
                 _ => return Err(NoReply),
             };
-            if end > bytes.len() {
-                return Ok(None);
-            }
             self.at = end;
             self.missing = self.missing - 1 + elements;
         }
-        Ok(Some(self.at))
+        Ok(Some(self.at).filter(|end| *end <= bytes.len()))
+    }
+
+    /// Removes the bytes that it has passed, for a reply of which only the end is wanted.
+    pub fn discard(&mut self, bytes: &mut Vec<u8>) {
+        let passed = self.at.min(bytes.len());
+        *bytes = bytes[passed..].to_vec();
+        self.at -= passed;
     }
 }
 
@@ -217,6 +221,13 @@ mod tests {
                 Ok(Some(reply.len())),
                 "at once"
             );
+            let (mut scanner, mut kept) = (Scanner::default(), Vec::new());
+            let end = bytes.iter().position(|byte| {
+                scanner.discard(&mut kept);
+                kept.push(*byte);
+                scanner.advance(&kept) != Ok(None)
+            });
+            assert_eq!(end, Some(reply.len() - 1), "discarded");
         }
     }
 

@@ -23,7 +23,9 @@ use std::collections::VecDeque;
 
 use crate::args::Args;
 use crate::input::{Input, RequestBytes, Scratch};
-use crate::limits::{InputLimits, OUTPUT_BYTES_MAX, REPLY_BYTES_MAX, REPLY_TOO_LONG};
+use crate::limits::{
+    InputLimits, OUTPUT_BYTES_MAX, REPLY_BYTES_MAX, REPLY_LACKS_MEMORY, REPLY_TOO_LONG,
+};
 use crate::modes::{Mode, Modes, ReplyMode};
 use crate::outbuf::OutBuf;
 use crate::replies::{Outcome, Replies, Version};
@@ -416,6 +418,12 @@ impl Connection {
         self.out.len() + self.parked_bytes
     }
 
+    /// The memory that its output holds: see [`OutBuf::held_bytes`]. Parked replies count in full.
+    #[must_use]
+    pub fn held_bytes(&self) -> usize {
+        self.out.held_bytes() + self.parked_bytes
+    }
+
     /// The transaction being queued, if MULTI was given.
     #[must_use]
     pub fn transaction(&mut self) -> Option<&mut Transaction> {
@@ -529,13 +537,15 @@ fn write_in_mode(
         ReplyMode::Skip | ReplyMode::Off => Replies::nobody(),
     };
     let outcome = write_reply(&mut replies, seq, write);
-    if out.len() > OUTPUT_BYTES_MAX && out.len() - before > REPLY_BYTES_MAX {
+    let error = match replies.is_cut() {
+        true => REPLY_LACKS_MEMORY,
         // Else the connection would be closed, which others may share behind a router.
-        out.cut_back(end);
-        let mut replies = Replies::client(out, mode.version);
-        return write_reply(&mut replies, seq, |replies| replies.error(REPLY_TOO_LONG));
-    }
-    outcome
+        _ if out.len() > OUTPUT_BYTES_MAX && out.len() - before > REPLY_BYTES_MAX => REPLY_TOO_LONG,
+        _ => return outcome,
+    };
+    out.cut_back(end);
+    let mut replies = Replies::client(out, mode.version);
+    write_reply(&mut replies, seq, |replies| replies.error(error))
 }
 
 #[inline]

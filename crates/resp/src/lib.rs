@@ -54,7 +54,7 @@ pub use limits::{InputLimits, TransactionLimits};
 pub use modes::{ReplyMode, is_before};
 pub use outbuf::{OutBuf, SHARED_BYTES_MIN};
 pub use reason::Reason;
-pub use replies::{Outcome, Replies, Version};
+pub use replies::{Outcome, Replies, Version, reserve_within};
 pub use stored::{check_stored, is_one_reply, replay, replay_stored, store};
 pub use transaction::{QueueFull, Transaction};
 pub use words::{BadOption, Keyword, Words};

@@ -85,6 +85,14 @@ pub const REPLY_TOO_LONG: &str =
     "ERR the reply is longer than 512 MiB and is left out; what the command changes is done";
 const _: () = assert!(REPLY_BYTES_MAX == 512 << 20, "the text says so");
 
+/// The error in place of a reply for which the process has no memory. The request has run.
+pub const REPLY_LACKS_MEMORY: &str = "ERR the reply needs more memory than this node or router has free, and \
+    is left out; what the command changes is done. Ask for less at a time";
+
+/// A buffer for one reply grows by doubling up to this size. Then it reserves all that it may need, since a
+/// doubling would hold it twice. Pages that it does not reach take no memory.
+pub const DOUBLED_BYTES_MAX: usize = 16 << 20;
+
 /// What a transaction may queue. Beyond it the command is refused and the transaction will be.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TransactionLimits {

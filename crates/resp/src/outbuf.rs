@@ -4,6 +4,8 @@
 //! value from [`SHARED_BYTES_MIN`] up becomes a part of its own that shares the stored value's
 //! memory: copying it would cost more than one more element of a gathered write.
 //!
+//! So a buffer may *hold* far less memory than it has bytes to send. Limits on memory go by what it holds.
+//!
 //! An empty buffer owns no memory. Thousands of idle connections are the normal case, and the
 //! allocation comes once a turn, beside a system call that costs a hundred times as much.
 
@@ -28,13 +30,22 @@ const PART_BYTES: usize = 4 << 20;
 #[derive(Clone, Default, Debug)]
 pub struct OutBuf {
     /// Finished parts, none of them empty. The front one is cut as it is sent.
-    chain: VecDeque<Bytes>,
+    chain: VecDeque<Part>,
     /// The sum of the lengths in `chain`.
     chain_len: usize,
+    /// The memory that `chain` holds.
+    chain_held: usize,
     /// What follows the chain and still grows.
     tail: Vec<u8>,
     /// How much of `tail` is sent; more than nothing only while `chain` is empty.
     tail_sent: usize,
+}
+
+#[derive(Clone, Debug)]
+struct Part {
+    bytes: Bytes,
+    /// The memory that is freed once all of the part is sent.
+    held: usize,
 }
 
 /// A place in a buffer.
@@ -60,6 +71,13 @@ impl OutBuf {
         self.chain_len + self.tail.len() - self.tail_sent
     }
 
+    /// About how much memory is freed once everything is sent.
+    #[must_use]
+    #[inline]
+    pub fn held_bytes(&self) -> usize {
+        self.chain_held + self.tail.len()
+    }
+
     /// Whether nothing waits.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -76,10 +94,21 @@ impl OutBuf {
         if bytes.len() < SHARED_BYTES_MIN {
             self.put(bytes);
         } else {
-            self.seal_tail();
-            self.chain_len += bytes.len();
-            self.chain.push_back(bytes.clone());
+            self.put_part(bytes.clone(), 0);
         }
+    }
+
+    /// Appends bytes without a copy. `held` is this buffer's share of their memory.
+    pub fn put_part(&mut self, bytes: Bytes, held: usize) {
+        self.seal_tail();
+        self.push(bytes, held);
+    }
+
+    fn push(&mut self, bytes: Bytes, held: usize) {
+        let held = held + size_of::<Part>();
+        self.chain_len += bytes.len();
+        self.chain_held += held;
+        self.chain.push_back(Part { bytes, held });
     }
 
     /// Moves everything that waits in `other` behind what waits here.
@@ -90,6 +119,7 @@ impl OutBuf {
         }
         self.seal_tail();
         self.chain_len += other.chain_len;
+        self.chain_held += other.chain_held;
         self.chain.append(&mut other.chain);
         // Nothing of it was sent: it stood behind a chain.
         self.tail = other.tail;
@@ -99,7 +129,7 @@ impl OutBuf {
     pub fn parts(&self) -> impl Iterator<Item = &[u8]> {
         let tail = &self.tail[self.tail_sent..];
         let tail = (!tail.is_empty()).then_some(tail);
-        self.chain.iter().map(|part| &part[..]).chain(tail)
+        self.chain.iter().map(|part| &part.bytes[..]).chain(tail)
     }
 
     /// Forgets the first `count` bytes: they were written.
@@ -114,13 +144,14 @@ impl OutBuf {
             return;
         }
         while let Some(front) = self.chain.front_mut() {
-            if count < front.len() {
-                front.advance(count);
+            if count < front.bytes.len() {
+                front.bytes.advance(count);
                 self.chain_len -= count;
                 return;
             }
-            count -= front.len();
-            self.chain_len -= front.len();
+            count -= front.bytes.len();
+            self.chain_len -= front.bytes.len();
+            self.chain_held -= front.held;
             self.chain.pop_front();
         }
         self.tail_sent += count;
@@ -141,9 +172,9 @@ impl OutBuf {
         self.seal_tail();
         let mut front = Self::default();
         while front.chain_len < most {
-            let len = self.chain[0].len().min(most - front.chain_len);
-            front.chain.push_back(self.chain[0].slice(..len));
-            front.chain_len += len;
+            let first = &self.chain[0].bytes;
+            let len = first.len().min(most - front.chain_len);
+            front.push(first.slice(..len), 0);
             self.advance(len);
         }
         front
@@ -168,9 +199,10 @@ impl OutBuf {
         // The tail of then was finished, with what came behind it, unless all of it had been sent.
         let tail = match end.unsent {
             0 => Vec::new(),
-            len => self.chain[end.parts][..len].to_vec(),
+            len => self.chain[end.parts].bytes[..len].to_vec(),
         };
-        self.chain.truncate(end.parts);
+        let cut = self.chain.drain(end.parts..);
+        self.chain_held -= cut.map(|part| part.held).sum::<usize>();
         (self.chain_len, self.tail, self.tail_sent) = (end.chain_len, tail, 0);
     }
 
@@ -206,10 +238,8 @@ impl OutBuf {
         if self.tail_sent == self.tail.len() {
             self.tail.clear();
         } else {
-            let mut part = Bytes::from(std::mem::take(&mut self.tail));
-            part.advance(self.tail_sent);
-            self.chain_len += part.len();
-            self.chain.push_back(part);
+            let part = Bytes::from(std::mem::take(&mut self.tail));
+            self.push(part.slice(self.tail_sent..), part.len());
         }
         self.tail_sent = 0;
     }
@@ -231,6 +261,7 @@ mod tests {
         assert_eq!(parts.len(), 3);
         assert_eq!(parts[1].as_ptr(), value.as_ptr());
         assert_eq!(out.len(), value.len() + 11);
+        assert_eq!(out.held_bytes(), 11 + 2 * size_of::<Part>());
     }
 
     #[test]
@@ -288,6 +319,8 @@ mod tests {
                 }
                 assert_eq!(out.len(), model.len());
                 assert!(out.parts().all(|part| !part.is_empty()));
+                let held = out.chain.iter().map(|part| part.held);
+                assert_eq!(out.chain_held, held.sum::<usize>());
             }
             assert_eq!(out.to_vec(), Vec::from(model));
         }

@@ -14,7 +14,7 @@
 use bytes::Bytes;
 use kvorum_base::containment::{FAILED, contained};
 
-use crate::limits::OUTPUT_BYTES_MAX;
+use crate::limits::{DOUBLED_BYTES_MAX, OUTPUT_BYTES_MAX};
 use crate::number::{put_double, put_integer, put_unsigned};
 use crate::outbuf::{End, OutBuf};
 use crate::reason::Reason;
@@ -64,8 +64,7 @@ enum Form {
 
 enum Sink<'a> {
     Client(&'a mut OutBuf, Form),
-    /// With the length that it may get; zero once that was too little.
-    Stored(&'a mut Vec<u8>, usize),
+    Stored(&'a mut Vec<u8>),
     Nobody,
 }
 
@@ -73,7 +72,7 @@ enum Sink<'a> {
 #[derive(Clone, Copy, Debug)]
 pub struct Start {
     end: Option<End>,
-    stored: (usize, usize),
+    stored: usize,
 }
 
 /// Takes one reply, element by element.
@@ -88,7 +87,11 @@ pub struct Replies<'a> {
     is_draft: bool,
     /// It has an element that the two versions write differently.
     is_versioned: bool,
+    /// The most memory that the sink may hold.
+    bytes_max: usize,
+    is_cut: bool,
     size: usize,
+    bulks: usize,
 }
 
 impl<'a> Replies<'a> {
@@ -112,7 +115,10 @@ impl<'a> Replies<'a> {
     /// [`Replies::is_cut`] says so: then the bytes are no reply.
     #[must_use]
     pub fn stored_within(out: &'a mut Vec<u8>, bytes_max: usize) -> Self {
-        Self::new(Sink::Stored(out, bytes_max))
+        Self {
+            bytes_max,
+            ..Self::new(Sink::Stored(out))
+        }
     }
 
     /// The stored form for a reply that may turn out void, up to so many bytes.
@@ -138,7 +144,18 @@ impl<'a> Replies<'a> {
             failure: None,
             is_draft: false,
             is_versioned: false,
+            bytes_max: usize::MAX,
+            is_cut: false,
             size: 0,
+            bulks: 0,
+        }
+    }
+
+    /// Lets a client's reply take at most `room` bytes of memory. Beyond that it [is cut](Self::is_cut).
+    #[inline]
+    pub fn limit(&mut self, room: usize) {
+        if let Sink::Client(out, _) = &self.sink {
+            self.bytes_max = out.held_bytes().saturating_add(room);
         }
     }
 
@@ -202,6 +219,14 @@ impl<'a> Replies<'a> {
         self.size
     }
 
+    /// About how much memory its stored form takes on the way to a client, the same for every sink. Unless it
+    /// [is plain](Self::is_plain), the stored form is held beside the client's. Steps end by this on every
+    /// replica, so another way to count needs a level.
+    #[must_use]
+    pub fn memory_bytes(&self) -> usize {
+        (self.size - self.bulks * BULK_SPARE_BYTES) * (1 + usize::from(self.is_versioned))
+    }
+
     /// Whether the reply is kept for a retry instead of being sent.
     #[must_use]
     pub fn is_kept(&self) -> bool {
@@ -211,7 +236,7 @@ impl<'a> Replies<'a> {
     /// Whether there was no room for all of it.
     #[must_use]
     pub fn is_cut(&self) -> bool {
-        matches!(self.sink, Sink::Stored(_, 0))
+        self.is_cut
     }
 
     /// Whether its bytes are the same in the stored form and in both versions.
@@ -220,12 +245,13 @@ impl<'a> Replies<'a> {
         !self.is_versioned && self.outcome == Outcome::Value
     }
 
-    /// A whole reply that [is plain](Self::is_plain). A long one is not copied.
-    pub fn plain(&mut self, reply: &Bytes) {
+    /// As [`Self::encoded`] for a value that is in memory already, without a copy. `held` is this client's
+    /// share of that memory.
+    pub fn adopt(&mut self, reply: &Bytes, held: usize) {
         let Sink::Client(out, _) = &mut self.sink else {
             return self.encoded(reply);
         };
-        out.put_shared(reply);
+        out.put_part(reply.clone(), held);
         (self.missing, self.size, self.outcome) =
             (self.missing - 1, self.size + reply.len(), Outcome::Value);
     }
@@ -246,9 +272,9 @@ impl<'a> Replies<'a> {
     #[inline]
     pub fn start(&self) -> Start {
         let (end, stored) = match &self.sink {
-            Sink::Client(out, _) => (Some(out.end()), (0, 0)),
-            Sink::Stored(out, bytes_max) => (None, (out.len(), *bytes_max)),
-            Sink::Nobody => (None, (0, 0)),
+            Sink::Client(out, _) => (Some(out.end()), 0),
+            Sink::Stored(out) => (None, out.len()),
+            Sink::Nobody => (None, 0),
         };
         Start { end, stored }
     }
@@ -258,13 +284,11 @@ impl<'a> Replies<'a> {
     pub fn replace_by_error(&mut self, Start { end, stored }: Start, text: &str) {
         match (&mut self.sink, end) {
             (Sink::Client(out, _), Some(end)) => out.cut_back(end),
-            (Sink::Stored(out, bytes_max), _) => {
-                out.truncate(stored.0);
-                *bytes_max = stored.1;
-            }
+            (Sink::Stored(out), _) => out.truncate(stored),
             _ => {}
         }
         (self.outcome, self.missing, self.size) = (Outcome::Nothing, 1, 0);
+        (self.is_cut, self.bulks) = (false, 0);
         self.error(text);
     }
 
@@ -341,6 +365,7 @@ impl<'a> Replies<'a> {
     /// A bulk string: any bytes.
     #[inline]
     pub fn bulk(&mut self, bytes: &[u8]) {
+        self.bulks += 1;
         if let Some((out, _)) = self.element(bytes.len() + 32) {
             put_bulk(out, b'$', bytes);
         }
@@ -379,6 +404,7 @@ impl<'a> Replies<'a> {
             return self.bulk(bytes);
         }
         self.size += bytes.len();
+        self.bulks += 1;
         if let Some((out, _)) = self.element(32) {
             put_header(out, b'$', bytes.len());
             if let Sink::Client(out, _) = &mut self.sink {
@@ -403,7 +429,7 @@ impl<'a> Replies<'a> {
         for piece in pieces.chain([Bytes::from_static(b"\r\n")]) {
             match &mut self.sink {
                 Sink::Client(out, _) => out.put_shared(&piece),
-                Sink::Stored(out, _) => out.extend_from_slice(&piece),
+                Sink::Stored(out) => out.extend_from_slice(&piece),
                 Sink::Nobody => {}
             }
         }
@@ -617,16 +643,34 @@ impl<'a> Replies<'a> {
         match &mut self.sink {
             // Its connection is closed at the end of the turn.
             Sink::Client(out, _) if out.len() > OUTPUT_BYTES_MAX => None,
-            Sink::Client(out, form) => Some((out.grow(bytes), *form)),
-            Sink::Stored(out, bytes_max) if out.len().saturating_add(bytes) > *bytes_max => {
-                *bytes_max = 0;
-                None
+            Sink::Client(out, form) => {
+                self.is_cut |= out.held_bytes() + bytes > self.bytes_max;
+                (!self.is_cut).then(|| (out.grow(bytes), *form))
             }
-            Sink::Stored(out, _) => Some((out, Form::Stored)),
+            Sink::Stored(out) => {
+                self.is_cut |= out.len().saturating_add(bytes) > self.bytes_max;
+                (!self.is_cut).then(|| {
+                    reserve_within(out, bytes, self.bytes_max);
+                    (&mut **out, Form::Stored)
+                })
+            }
             Sink::Nobody => None,
         }
     }
 }
+
+/// Prepares a long reply's buffer for `additional` bytes: see [`DOUBLED_BYTES_MAX`].
+#[inline]
+pub fn reserve_within(buffer: &mut Vec<u8>, additional: usize, bytes_max: usize) {
+    let needed = buffer.len() + additional;
+    if needed > DOUBLED_BYTES_MAX.max(buffer.capacity()) && bytes_max <= 2 * OUTPUT_BYTES_MAX {
+        // A system that does not overcommit may refuse it. Then the buffer doubles.
+        let _ = buffer.try_reserve_exact(bytes_max.max(needed) - buffer.len());
+    }
+}
+
+/// By about this much [`Replies::size`] overstates a bulk string.
+const BULK_SPARE_BYTES: usize = 24;
 
 /// In the stored form: a list of pairs, and one pair. No type of the protocol has these letters.
 pub(crate) const PAIRS: u8 = b'P';

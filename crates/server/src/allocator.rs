@@ -13,7 +13,7 @@
 //!
 //! Views and fragments are not counted as data, and can take as much again. So near the end of what the
 //! system gives the process, the thread tells the node to take no more data: `OOM` is better than being
-//! killed.
+//! killed. It also reports the process's overhead, from which follows the memory that requests may take.
 
 mod fragmentation;
 
@@ -27,14 +27,27 @@ use kvorum_node::{Compactions, Status};
 use libmimalloc_sys::{mi_collect, mi_option_set_default, mi_option_t};
 
 use crate::control::lock;
-use crate::mail::{Mail, Mailbox};
-use crate::{memory, usage};
+use crate::mail::Mail;
+use crate::memory;
+use crate::usage::{self, Usage};
 use fragmentation::{Fragmentation, Sample};
 
 /// `mi_option_purge_delay` of `mimalloc.h`, which the bindings do not name.
 const PURGE_DELAY: mi_option_t = 15;
 /// A day. With "never", mimalloc would also refuse to give memory back when it is asked to.
 const PURGE_DELAY_MS: c_long = 86_400_000;
+/// `mi_option_arena_max_object_size`, likewise.
+const ARENA_OBJECT_MAX: mi_option_t = 45;
+/// Larger blocks are mapped on their own, and go back to the system when they are freed. So a long reply that
+/// reserves more than it fills holds no freed memory back.
+const ARENA_OBJECT_KIB_MAX: c_long = 64 << 10;
+/// The overhead is the least of one to two periods of so many seconds. Peaks of requests pass sooner.
+const OVERHEAD_SECONDS: u32 = 5;
+/// The overhead includes this for the program's code, for the kernel's buffers, and for freed memory that has not
+/// been given back yet.
+const RESERVE_BYTES: u64 = 64 << 20;
+/// With less memory a process does without huge pages, which would take some 60 MiB of it.
+const HUGE_PAGES_BYTES_MIN: u64 = 1 << 30;
 /// A busy process may have half as much again as its states, their recent entries, and this for views and
 /// buffers.
 const SLACK_BYTES: u64 = 192 << 20;
@@ -74,6 +87,16 @@ struct Policy {
     /// Since the last busy second, or since the states changed their size by a mebibyte.
     quiet_seconds: u64,
     state_mib_before: u64,
+    /// The most recent entries of all replicas together.
+    log_bytes_max: Option<u64>,
+}
+
+/// The least resident bytes beside the states, in the last period and in this one.
+#[derive(Default, Debug)]
+struct Overhead {
+    before: Option<u64>,
+    current: Option<u64>,
+    seconds: u32,
 }
 
 /// The event loop's handle on the thread, which ends with it.
@@ -82,15 +105,22 @@ pub(crate) struct Allocator(Arc<Mutex<Demand>>);
 
 impl Allocator {
     #[allow(unsafe_code, reason = "mimalloc has only a C function for this")]
-    pub(crate) fn start(mailbox: Mailbox, nodes_here: u32) -> io::Result<Self> {
-        // SAFETY: The option exists, and nothing else sets one. Other threads read the word as it was or is.
-        unsafe { mi_option_set_default(PURGE_DELAY, PURGE_DELAY_MS) };
+    pub(crate) fn start(nodes_here: u32, send: impl Fn(Mail) + Send + 'static) -> io::Result<Self> {
+        for (option, value) in [
+            (PURGE_DELAY, PURGE_DELAY_MS),
+            (ARENA_OBJECT_MAX, ARENA_OBJECT_KIB_MAX),
+        ] {
+            // SAFETY: The option exists, and nothing else sets one. Other threads read the word as it was or is.
+            unsafe { mi_option_set_default(option, value) };
+        }
         let demand = Arc::new(Mutex::new(Demand::default()));
         let (told, mut policy) = (Arc::downgrade(&demand), Policy::default());
+        policy.log_bytes_max = Some(memory::buffer_bytes(nodes_here));
         let thread = std::thread::Builder::new().name("kvorum-memory".to_owned());
         thread.spawn(move || {
             let (available, mut is_exhausted) = (memory::of_process(nodes_here), false);
             let (mut fragmentation, had_huge_pages) = (Fragmentation::default(), has_huge_pages());
+            let mut overhead = Overhead::default();
             while let Some(told) = told.upgrade() {
                 let demand = *lock(&told);
                 // Asking for the usage allocates. mimalloc ignores a thread that never has.
@@ -104,7 +134,7 @@ impl Allocator {
                     compactions: demand.compactions,
                 };
                 if fragmentation.needs_pass(sample, resident_after_collecting) {
-                    mailbox.send(Mail::Compact);
+                    send(Mail::Compact);
                 }
                 if had_huge_pages {
                     allow_huge_pages(fragmentation.allows_huge_pages());
@@ -112,14 +142,17 @@ impl Allocator {
                 lock(&told).is_release_due |= policy.begins_pause();
                 let second = Instant::now();
                 while second.elapsed() < Duration::from_secs(1) {
-                    let (percent, pause) = look(available);
+                    let (usage, pause) = look(available);
+                    overhead.note(usage.anonymous_bytes.saturating_sub(demand.state_bytes));
+                    let percent = percent_of(usage.memory_bytes, available);
                     if std::mem::replace(&mut is_exhausted, percent >= EXHAUSTED_PERCENT)
                         != is_exhausted
                     {
-                        mailbox.send(Mail::MemoryExhausted(is_exhausted));
+                        send(Mail::MemoryExhausted(is_exhausted));
                     }
                     std::thread::sleep(pause);
                 }
+                send(Mail::MemoryOverhead(overhead.end_second() + RESERVE_BYTES));
             }
         })?;
         Ok(Self(demand))
@@ -142,6 +175,15 @@ impl Allocator {
         if std::mem::replace(&mut *lock(&self.0), demand).is_release_due {
             collect(false);
         }
+    }
+}
+
+/// Turns huge pages off in a small process, unless the operator has chosen. Call it before any thread starts.
+pub(crate) fn choose_page_size(nodes_here: u32) {
+    if memory::of_process(nodes_here) < HUGE_PAGES_BYTES_MIN
+        && std::env::var_os("MIMALLOC_ALLOW_THP").is_none()
+    {
+        allow_huge_pages(false);
     }
 }
 
@@ -179,18 +221,35 @@ fn resident_after_collecting() -> u64 {
     usage::now().memory_bytes
 }
 
-/// How many percent of the available memory the process needs, and when to look again.
-fn look(available: u64) -> (u64, Duration) {
-    let percent = |resident: u64| resident / (available / 100).max(1);
-    let mut resident = usage::now().memory_bytes;
-    if percent(resident) >= TIGHT_PERCENT {
-        resident = resident_after_collecting();
+fn percent_of(resident: u64, available: u64) -> u64 {
+    resident / (available / 100).max(1)
+}
+
+/// The memory that the process needs, and when to look again.
+fn look(available: u64) -> (Usage, Duration) {
+    let mut usage = usage::now();
+    if percent_of(usage.memory_bytes, available) >= TIGHT_PERCENT {
+        collect(true);
+        usage = usage::now();
     }
-    let pause_ms = available.saturating_sub(resident) / GROWTH_BYTES_PER_MS;
-    (
-        percent(resident),
-        Duration::from_millis(pause_ms.clamp(20, 1000)),
-    )
+    let pause_ms = available.saturating_sub(usage.memory_bytes) / GROWTH_BYTES_PER_MS;
+    (usage, Duration::from_millis(pause_ms.clamp(20, 1000)))
+}
+
+impl Overhead {
+    fn note(&mut self, bytes: u64) {
+        self.current = Some(self.current.map_or(bytes, |least| least.min(bytes)));
+    }
+
+    /// Returns the overhead.
+    fn end_second(&mut self) -> u64 {
+        let least = self.before.into_iter().chain(self.current).min();
+        self.seconds += 1;
+        if self.seconds.is_multiple_of(OVERHEAD_SECONDS) {
+            self.before = self.current.take();
+        }
+        least.unwrap_or(0)
+    }
 }
 
 impl Demand {
@@ -223,12 +282,10 @@ impl Policy {
             true => 0,
             false => self.quiet_seconds + 1,
         };
+        let log_bytes =
+            (demand.replicas * LOG_CACHE_BYTES).min(self.log_bytes_max.unwrap_or(u64::MAX));
         let bound = match self.is_busy() {
-            true => {
-                demand.state_bytes / 2 * 3
-                    + demand.replicas * LOG_CACHE_BYTES
-                    + demand.slack_bytes()
-            }
+            true => demand.state_bytes / 2 * 3 + log_bytes + demand.slack_bytes(),
             false => demand.state_bytes / 8 * 9 + PAUSE_SLACK_BYTES,
         };
         self.seconds_until_rest == 0 || resident_bytes > bound
@@ -285,9 +342,22 @@ mod tests {
     }
 
     #[test]
+    fn the_overhead_ignores_a_peak_and_follows_a_lasting_rise() {
+        let mut overhead = Overhead::default();
+        let mut second = |bytes| {
+            overhead.note(bytes);
+            overhead.end_second()
+        };
+        assert_eq!([100, 400, 400, 90].map(&mut second), [100, 100, 100, 90]);
+        assert_eq!([200; 7].map(&mut second), [90, 90, 90, 90, 90, 90, 200]);
+    }
+
+    #[test]
     #[allow(unsafe_code, reason = "mimalloc has only a C function for this")]
-    fn the_option_has_the_default_of_the_delay() {
-        // SAFETY: The option exists, and no test here sets one.
-        assert_eq!(unsafe { libmimalloc_sys::mi_option_get(PURGE_DELAY) }, 1000);
+    fn the_options_have_their_documented_defaults() {
+        for (option, default) in [(PURGE_DELAY, 1000), (ARENA_OBJECT_MAX, 2 << 20)] {
+            // SAFETY: The option exists, and no test here sets one.
+            assert_eq!(unsafe { libmimalloc_sys::mi_option_get(option) }, default);
+        }
     }
 }

@@ -353,6 +353,7 @@ impl Core {
                 self.steps.replace_idle();
                 Event::Compact
             }
+            Mail::MemoryOverhead(bytes) => Event::MemoryOverhead(bytes),
             Mail::Disk(DiskReport::Space(bytes)) => Event::DiskSpace(bytes),
             Mail::Disk(DiskReport::NoRoom(batch)) => Event::NoRoom { batch },
             Mail::Disk(DiskReport::SegmentReady(segment)) => Event::SegmentReady { segment },

@@ -29,6 +29,8 @@ pub enum Mail {
     MemoryExhausted(bool),
     /// See [`kvorum_node::Event::Compact`].
     Compact,
+    /// See [`kvorum_node::Event::MemoryOverhead`].
+    MemoryOverhead(u64),
     /// Commands of the control thread.
     Pipeline(Pipeline),
     /// From the control thread.

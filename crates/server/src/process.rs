@@ -63,6 +63,7 @@ pub fn run_node(
         Ok(settings) => settings,
         Err(error) => return refuse(&error),
     };
+    crate::allocator::choose_page_size(settings.nodes_here);
     run_logged(settings.log_level, settings.log_format, |logs| {
         warn_of_settings(warnings, settings.password.as_deref());
         let jobs = jobs(&settings);
@@ -335,7 +336,8 @@ fn run_event_loop(
             .front()
             .open_sentinel(sentinel_config(shared, manifest, &port.name, bound)?);
     }
-    let allocator = Allocator::start(mailbox.clone(), settings.nodes_here)
+    let to_node = mailbox.clone();
+    let allocator = Allocator::start(settings.nodes_here, move |mail| to_node.send(mail))
         .map_err(|error| format!("cannot start a thread: {error}"))?;
     let parts = Parts {
         started,

@@ -15,6 +15,8 @@ const MICROSECONDS_PER_TICK: u64 = 1_000_000 / TICKS_PER_SECOND;
 pub(crate) struct Usage {
     /// Resident memory.
     pub(crate) memory_bytes: u64,
+    /// The part of it that is no file, and so cannot be dropped.
+    pub(crate) anonymous_bytes: u64,
     /// The memory of the machine.
     pub(crate) machine_memory_bytes: u64,
     pub(crate) cpu_user_us: u64,
@@ -87,6 +89,7 @@ fn basic(status: &str, stat: &str) -> Usage {
     let (cpu_user_us, cpu_system_us) = processor_times(stat).unwrap_or_default();
     Usage {
         memory_bytes: kib_of(status, "VmRSS:").unwrap_or_default(),
+        anonymous_bytes: kib_of(status, "RssAnon:").unwrap_or_default(),
         machine_memory_bytes: kib_of(&machine, "MemTotal:").unwrap_or_default(),
         cpu_user_us,
         cpu_system_us,

@@ -5,8 +5,8 @@ use kvorum_resp::limits::REPLY_BYTES_MAX;
 
 use crate::limits::RECEIPT_REPLY_BYTES_MAX;
 
-/// Extra room for the replies of a burst's trials, which no guard sees.
-const DRAFT_SPARE_BYTES: usize = 16 << 20;
+/// The room of a burst, and as much for the replies of its trials, which no guard sees.
+const DRAFT_BYTES_MIN: usize = 32 << 20;
 
 /// A reply that is not sent at once: its step may be taken back, or it is kept as a receipt.
 #[derive(Debug)]
@@ -15,16 +15,20 @@ pub struct Draft {
     pub stored: Vec<u8>,
     /// The reply was too long to keep.
     pub is_cut: bool,
+    /// It has passed the limit of all replies, and not only that of free memory.
+    pub is_too_long: bool,
     /// The bytes are the same in RESP2 and RESP3.
     pub is_plain: bool,
 }
 
 impl Draft {
     /// Records the reply that `write` produces. `room` is the reply limit of a guard, which stops the step
-    /// before the draft is truncated.
+    /// before the draft is truncated. The guard only estimates the length, so the draft gets a little more.
     pub fn of(room: Option<usize>, write: impl FnOnce(&mut Replies<'_>)) -> Self {
         Self::within(
-            room.map_or(REPLY_BYTES_MAX, |room| room + DRAFT_SPARE_BYTES),
+            room.map_or(REPLY_BYTES_MAX, |room| {
+                (room + room / 256).max(DRAFT_BYTES_MIN)
+            }),
             write,
         )
     }
@@ -40,6 +44,7 @@ impl Draft {
         write(&mut replies);
         Self {
             is_cut: replies.is_cut(),
+            is_too_long: replies.size() > REPLY_BYTES_MAX,
             is_plain: replies.is_plain(),
             stored,
         }

@@ -186,9 +186,22 @@ impl Description {
     }
 }
 
-/// Whether applying an entry, from a place on, gives keys or results to another shard.
+/// Whether applying an entry may bring keys of another shard.
 #[must_use]
-pub fn concerns_other_shards(entry: &Entry, from: Place) -> bool {
+pub fn may_borrow(entry: &Entry) -> bool {
+    match entry::content(entry) {
+        Content::Part(part) => part.has_steps,
+        Content::Commands(commands) => commands
+            .map(|logged| ReceiptId::split(logged).1)
+            .any(|bytes| is_step(bytes) && matches!(step_of(bytes), LoanStep::Borrow(..))),
+        _ => false,
+    }
+}
+
+/// Whether applying an entry, from a place on, gives keys or results to another shard. A command that may use
+/// any key does that only if its shard `has_borrowed` some.
+#[must_use]
+pub fn concerns_other_shards(entry: &Entry, from: Place, has_borrowed: bool) -> bool {
     match entry::content(entry) {
         Content::Move(step) => !matches!(step, MoveEntry::Stage(_)),
         Content::Part(part) => part.has_steps,
@@ -200,7 +213,11 @@ pub fn concerns_other_shards(entry: &Entry, from: Place) -> bool {
             let mut steps = commands
                 .map(|logged| ReceiptId::split(logged).1)
                 .filter(|bytes| is_step(bytes));
-            steps.any(|bytes| matches!(step_of(bytes), LoanStep::Lend(..) | LoanStep::Run(..)))
+            steps.any(|bytes| match step_of(bytes) {
+                LoanStep::Lend(..) => true,
+                LoanStep::Run(..) => has_borrowed,
+                _ => false,
+            })
         }
         _ => false,
     }

@@ -146,7 +146,9 @@ pub(crate) fn run_for_draft(
     if is_awaited && let Some(work) = command.begin(keyspace) {
         return Ran::Begun(work);
     }
-    let room = keyspace.reply_room();
+    // Replies that clients have not read may have taken the entry's headroom since it was proposed.
+    let free = keyspace.own_headroom().reply_bytes;
+    let room = (keyspace.reply_room(1)).map(|room| (room as u64).min(free) as usize);
     let mut apply = |replies: &mut Replies<'_>| match command.is_burst() && !tried.is_empty() {
         true => command.apply_with_trials(keyspace, tried, replies),
         false => command.apply(keyspace, replies),
@@ -176,7 +178,7 @@ pub fn look(
         };
         let draft = match bytes_max {
             Some(bytes_max) => Draft::within(bytes_max, write),
-            None => Draft::of(keyspace.reply_room(), write),
+            None => Draft::of(keyspace.reply_room(1), write),
         };
         // A draft that is thrown away must count too, or one turn could make any number of them.
         keyspace.meter().on_own_copy(draft.stored.len());

@@ -5,7 +5,7 @@
 
 use kvorum_kv::ranges::ORDERED;
 use kvorum_kv::{Keys, NOT_DONE, Spec, TOO_MANY_CLIENTS};
-use kvorum_resp::limits::REPLY_TOO_LONG;
+use kvorum_resp::limits::{REPLY_LACKS_MEMORY, REPLY_TOO_LONG};
 
 use super::remote::wire::parse_slot;
 use crate::config::address;
@@ -41,10 +41,15 @@ pub fn outcome_of<'a>(spec: &Spec, reply: &'a [u8]) -> Outcome<'a> {
             Reason::TooLarge
         }
         // The errors of its members stand inside its reply.
-        _ if spec.keys == Keys::Burst && text != REPLY_TOO_LONG.as_bytes() => Reason::Final,
+        _ if spec.keys == Keys::Burst && !is_left_out(text) => Reason::Final,
         _ => return Outcome::Done(reply),
     };
     Rejection::new(reason, text).into()
+}
+
+/// Whether an error stands for the reply of a request that has run.
+fn is_left_out(text: &[u8]) -> bool {
+    text == REPLY_TOO_LONG.as_bytes() || text == REPLY_LACKS_MEMORY.as_bytes()
 }
 
 /// The outcome of a command that a shard has run. Those of level 2 on slots and ranges, which name no key,

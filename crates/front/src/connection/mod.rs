@@ -12,6 +12,7 @@ mod backlog;
 pub(crate) mod client;
 pub(crate) mod command;
 pub(crate) mod handshake;
+pub(crate) mod headroom;
 pub(crate) mod held;
 pub(crate) mod large;
 pub(crate) mod permission;
@@ -32,7 +33,7 @@ use kvorum_kv::Spec;
 use kvorum_resp::{Args, Replies, Version};
 
 use crate::event::{Effect, PortMode};
-use crate::limits::{ALL_HELD_BYTES_MAX, OUTPUT_BYTES_PAUSE};
+use crate::limits::{ALL_HELD_BYTES_MAX, HOLDER_BYTES_MIN, OUTPUT_BYTES_PAUSE};
 use crate::request::Asked;
 use crate::settings::output_limits::OutputLimits;
 use crate::statistics::Statistics;
@@ -67,6 +68,7 @@ pub(crate) struct Clients {
     /// The links of other front ends.
     pub(crate) links: BTreeSet<ConnId>,
     pub(crate) allowance: allowance::Allowance,
+    pub(crate) memory: headroom::ReplyMemory,
     permits: large::Permits,
     pub(crate) pause: Pause,
     pub(crate) output_limits: OutputLimits,
@@ -98,6 +100,7 @@ impl Clients {
         self.end_tracking(conn);
         self.count -= 1;
         self.links.remove(&conn);
+        self.set_link_headroom(conn, None);
         let mut client = self.table[conn.index as usize].take()?;
         self.overfull += u64::from(client.is_overfull());
         // The slowest requests are those that their clients give up on.
@@ -188,22 +191,28 @@ impl Clients {
 
     /// Like [`Self::notice`], for the lines of MONITOR: they come before their commands have run.
     pub(crate) fn notice_unstamped(&mut self, conn: ConnId, write: impl FnOnce(&mut Replies<'_>)) {
-        let limits = self.output_limits;
+        let (limits, is_full) = (self.output_limits, self.reply_room() == 0);
         let Some(client) = self.touch(conn).filter(|client| !client.is_deaf) else {
             return;
         };
-        if !client.has_room_for_push(&limits) {
+        let held = client.connection.held_bytes();
+        if !client.has_room_for_push(&limits)
+            || is_full && held > HOLDER_BYTES_MIN && !client.is_link()
+        {
             client.is_deaf = true;
             self.deaf += 1;
         } else if let Some(late) = &mut client.late {
             write(&mut Replies::client(late, Version::Resp3));
         } else {
             client.connection.push(write);
+            let after = client.connection.held_bytes();
+            self.note_output(conn, after, after.saturating_sub(held));
         }
     }
 
     /// At the end of a turn: output for each client that has some, and whether to read it.
     pub(crate) fn flush(&mut self, effects: &mut Vec<Effect>) {
+        self.recount_output();
         let normal = self.output_limits.normal;
         let mut touched = std::mem::take(&mut self.touched);
         for conn in touched.drain(..) {
@@ -253,7 +262,7 @@ impl Clients {
         let backlogs = slowed
             .iter()
             .filter_map(|conn| Some(self.get(*conn)?.backlog.bytes()));
-        let has_room = backlogs.sum::<usize>() < ALL_HELD_BYTES_MAX;
+        let has_room = backlogs.sum::<usize>() < ALL_HELD_BYTES_MAX.min(self.reply_room());
         for conn in &slowed {
             if let Some(client) = self.touch(*conn) {
                 let is_stuck = client.connection.output().len() >= OUTPUT_BYTES_PAUSE;

@@ -8,7 +8,7 @@ use super::Clients;
 use super::client::Client;
 use crate::backend::remote::wire;
 use crate::backend::remote::wire::Tag;
-use crate::limits::{LINK_OUTPUT_BYTES_PAUSE, SMALL_READ_BYTES, UNREAD_REPLIES};
+use crate::limits::{LINK_OUTPUT_BYTES_PAUSE, SHORT_REPLY_BYTES, SMALL_READ_BYTES, UNREAD_REPLIES};
 use crate::outcome::Outcome;
 use crate::request::{Asked, Origin, ReplyTo};
 use crate::statistics::Stamp;
@@ -28,7 +28,9 @@ impl Clients {
     pub(crate) fn reply(&mut self, asked: Asked, write: impl FnOnce(&mut Replies<'_>)) {
         let (mut denial, mut code) = (None, None);
         let must_be_small = self.refuses_large_reply(asked);
+        let room = self.room_for(asked);
         let (kind, members) = self.write_reply(asked, |replies| {
+            replies.limit(room);
             let start = must_be_small.then(|| replies.start());
             write(replies);
             if let Some(start) = start
@@ -73,7 +75,7 @@ impl Clients {
             return (nobody.outcome(), None);
         };
         let connection = &mut client.connection;
-        let before = connection.output_bytes();
+        let (before, held_before) = (connection.output_bytes(), connection.held_bytes());
         let kind = match client.tracker {
             None => connection.reply(seq, write),
             Some(_) => connection.reply_stepwise(seq, write),
@@ -81,6 +83,7 @@ impl Clients {
         let written = (kind, client.bursts.remove(&seq));
         client.tries.remove(&seq);
         let bytes = connection.output_bytes().saturating_sub(before);
+        let held = connection.held_bytes();
         if client.awaits == Some(seq) {
             (client.awaits, client.profile.is_blocked) = (None, false);
             if let (Some(database), ReplyKind::Value) = (client.database_after_exec.take(), kind) {
@@ -96,6 +99,10 @@ impl Clients {
         self.told_bytes += bytes as u64;
         if bytes > SMALL_READ_BYTES {
             self.allowance.readers.insert(conn);
+        }
+        self.note_output(conn, held, held.saturating_sub(held_before));
+        if self.is_hoarding(held_before) && held > held_before + SHORT_REPLY_BYTES {
+            self[conn].is_deaf = true;
         }
         written
     }
@@ -121,7 +128,13 @@ impl Clients {
         {
             tracker.has_stray_write = true;
         }
-        self.reply(asked, |replies| outcome.tell(replies));
+        match outcome {
+            Outcome::Done(reply) if std::ptr::eq(*reply, &*self.memory.passing) => {
+                let reply = self.memory.passing.clone();
+                self.reply(asked, |replies| replies.adopt(&reply, reply.len()));
+            }
+            _ => self.reply(asked, |replies| outcome.tell(replies)),
+        }
     }
 
     pub(crate) fn reply_error(&mut self, asked: Asked, text: impl AsRef<[u8]>) {

@@ -30,7 +30,7 @@ use super::command::select;
 use crate::backend::local::Groups;
 use crate::env::Env;
 use crate::event::PortMode;
-use crate::limits::{WATCHED_BYTES_MAX, WATCHED_KEYS_MAX};
+use crate::limits::{QUEUE_COPIES, WATCHED_BYTES_MAX, WATCHED_KEYS_MAX};
 use crate::outcome::{Outcome, Rejection};
 use crate::request::{Asked, Call};
 use crate::scripts::Scripts;
@@ -165,6 +165,7 @@ impl Clients {
             // A later command of the transaction may call it.
             scripts.answer(load, args, |_| false, &mut Replies::nobody());
         }
+        let room = self.memory.headroom.unwrap_or(usize::MAX) / QUEUE_COPIES;
         let client = &mut self[asked.conn];
         if is_select {
             let database = client
@@ -174,7 +175,7 @@ impl Clients {
         }
         let mut limits = TransactionLimits::default();
         let request_bytes = client.input_limits(env).request_bytes_max as usize;
-        limits.bytes_max = limits.bytes_max.max(request_bytes);
+        limits.bytes_max = limits.bytes_max.min(room).max(request_bytes);
         let connection = &mut client.connection;
         let queue = connection.transaction().expect("MULTI came before");
         if let Some(most) = env.tuning.get(Setting::MultiCommandsLimit) {

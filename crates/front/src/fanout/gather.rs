@@ -22,7 +22,7 @@ use kvorum_resp::{Args, ArgsBuf, Replies};
 
 use super::Fanout;
 use crate::context::Context;
-use crate::limits::{GATHERED_BYTES_MAX, NAMED_KEYS_BYTES_MAX, READ_TRIES_MAX};
+use crate::limits::{NAMED_KEYS_BYTES_MAX, READ_TRIES_MAX};
 use crate::merge::{merge, merge_of};
 use crate::outcome::{Outcome, Rejection};
 use crate::request::Call;
@@ -240,8 +240,12 @@ impl Fanout {
         let (Gathers { open, bytes }, key) = (&mut self.gathers, sub_request.asked.key());
         let gather = open.get_mut(&key).expect("the request of a part");
         // The answers to writes are short.
-        let has_room = gather.spec.is_write() || *bytes <= GATHERED_BYTES_MAX;
-        let full = Rejection::FULL.into();
+        let len = outcome.value().map_or(0, <[u8]>::len);
+        let has_room = gather.spec.is_write() || cx.clients.may_gather(*bytes + len);
+        let full = match cx.clients.may_gather(gather.bytes + len) {
+            true => Rejection::FULL.into(),
+            false => Rejection::NO_MEMORY.into(),
+        };
         *bytes -= gather.bytes;
         if !gather.note(part as usize, if has_room { outcome } else { &full }) {
             *bytes += gather.bytes;

@@ -12,7 +12,6 @@ use kvorum_resp::answer::Elements;
 
 use super::Fanout;
 use crate::context::Context;
-use crate::limits::KEYS_BYTES_MAX;
 use crate::outcome::{Outcome, Rejection};
 use crate::request::{Call, Ran};
 use crate::router::table::{Owner, SubRequest};
@@ -79,7 +78,7 @@ impl Fanout {
         reading: InOrder,
     ) {
         let others = self.in_order.values().map(|other| other.found.len());
-        if others.sum::<usize>() > KEYS_BYTES_MAX {
+        if !cx.clients.may_gather(others.sum()) {
             return cx.clients.reply_error(call.asked, Rejection::FULL.text());
         }
         let words = query.words(reading.database);

@@ -31,7 +31,7 @@ use super::Fanout;
 use crate::bugs;
 use crate::context::Context;
 use crate::event::PortMode;
-use crate::limits::{KEYS_BYTES_MAX, SWEEP_TRIES_MAX};
+use crate::limits::SWEEP_TRIES_MAX;
 use crate::outcome::{Outcome, Reason, Rejection};
 use crate::request::{Call, Cause, Ran};
 use crate::router::table::{Owner, SubRequest};
@@ -312,7 +312,10 @@ impl Fanout {
         let others = self.sweeps.values().map(|sweep| sweep.found.len());
         if matches!(sweep.kind, Kind::Keys) && sweep.found.len() > KEYS_REPLY_BYTES_MAX {
             cx.clients.reply_error(call.asked, TOO_MANY_KEYS);
-        } else if matches!(sweep.kind, Kind::Keys) && others.sum::<usize>() > KEYS_BYTES_MAX {
+        } else if !cx.clients.may_gather(sweep.found.len()) {
+            cx.clients
+                .reply_error(call.asked, Rejection::NO_MEMORY.text());
+        } else if matches!(sweep.kind, Kind::Keys) && !cx.clients.may_gather(others.sum()) {
             cx.clients.reply_error(call.asked, Rejection::FULL.text());
         } else if let Some((slot, words)) = sweep.question(&mut self.chance) {
             self.sweeps.insert(call.asked.conn, sweep);

@@ -47,6 +47,9 @@ impl Front {
         }
         if has_other_settings {
             follow_settings(&mut self.cx, &mut self.pubsub);
+            let limits = catalog.limits();
+            self.cx.clients.memory.granted =
+                limits.reply_bytes as usize * usize::from(limits.is_reply_set);
             self.cx.env.is_loading =
                 catalog.is_closed() || catalog.rows().contains_key(RESTORING_ROW);
         }

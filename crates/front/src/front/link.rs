@@ -10,6 +10,7 @@
 //!   reads behind the unanswered writes of the link would send nearly all of them through the log.
 
 use kvorum_base::Slot;
+use kvorum_kv::limits::HEADROOM_BYTES_MIN;
 use kvorum_kv::{Keys, LOOK, Spec, burst};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Keyword};
@@ -55,6 +56,12 @@ impl Front {
             (b"calls", true) => {
                 self.monitors
                     .set_link(asked.conn, word.eq_ignore_ascii_case(b"on"));
+                self.cx.clients.reply_ok(asked, Ok(()));
+            }
+            (b"headroom", true) => {
+                let bytes = parse_integer(word).and_then(|bytes| u64::try_from(bytes).ok());
+                let bytes = bytes.map(|bytes| bytes.max(HEADROOM_BYTES_MIN));
+                self.cx.clients.set_link_headroom(asked.conn, bytes);
                 self.cx.clients.reply_ok(asked, Ok(()));
             }
             (step, _) => return handshake(&mut self.cx, call, step),

@@ -50,6 +50,7 @@ use crate::event::{Effect, LinkId};
 use crate::fanout::Fanout;
 use crate::feeds::Feeds;
 use crate::feeds::source::Sources;
+use crate::limits::BASE_MEMORY_BYTES;
 use crate::links::Links;
 use crate::local_reads::LocalReads;
 use crate::monitor::Monitors;
@@ -110,6 +111,10 @@ impl Front {
             ..Self::default()
         };
         follow_staleness(&mut front.cx);
+        front.set_headroom(Config::headroom(
+            front.cx.env.config.memory_bytes,
+            BASE_MEMORY_BYTES,
+        ));
         front
     }
 

@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kvorum_base::{GroupId, NodeId, SlotSet, Term};
+use kvorum_kv::limits::HEADROOM_BYTES_MIN;
 use kvorum_kv::{Changes, KeyEvent, ScriptCall, SideEffects};
 
 use super::Front;
 use crate::backend::remote::wire::put_slots;
 use crate::config::Config;
 use crate::connection::client::Client;
+use crate::connection::headroom::LinkHeadrooms;
 use crate::event::{Effect, PortMode};
 use crate::feeds::source::ChangedBy;
 use crate::links;
@@ -73,6 +75,24 @@ impl Front {
         self.cx.router.remote.want_map();
         self.cx.router.wait_queues.signal_all_ready();
         self.cx.router.wake_all();
+    }
+
+    /// Sets the memory that the process has free for a request; `None` for no limit.
+    pub fn set_headroom(&mut self, bytes: Option<u64>) {
+        self.cx.clients.memory.headroom = bytes.and_then(|bytes| usize::try_from(bytes).ok());
+    }
+
+    /// The headroom without the replies that are on their way, but enough for the largest value.
+    #[must_use]
+    #[inline]
+    pub fn reply_room(&self) -> u64 {
+        (self.cx.clients.reply_room() as u64).max(HEADROOM_BYTES_MIN)
+    }
+
+    /// The headrooms of the front ends with little memory that send requests here.
+    #[must_use]
+    pub fn link_headrooms(&self) -> &LinkHeadrooms {
+        &self.cx.clients.memory.of_links
     }
 
     /// Whether unread replies fill the memory for large reads.

@@ -1,10 +1,12 @@
 //! The way back: from a group or a link to the owner of the request.
 
+use bytes::Bytes;
+use kvorum_kv::limits::HEADROOM_BYTES_MIN;
 use kvorum_kv::speculation::Replica;
 use kvorum_kv::{Keys, Keyspace, Spec};
 use kvorum_resp::answer::Elements;
-use kvorum_resp::limits::REPLY_TOO_LONG;
-use kvorum_resp::{Args, OutBuf, Outcome as ReplyKind, Replies, replay, store};
+use kvorum_resp::limits::{REPLY_LACKS_MEMORY, REPLY_TOO_LONG};
+use kvorum_resp::{Args, OutBuf, Outcome as ReplyKind, Replies, Version, replay, store};
 
 use super::Front;
 use crate::admin::changes::read_answer;
@@ -13,7 +15,7 @@ use crate::backend::{Ticket, legacy};
 use crate::connection::held::Held;
 use crate::connection::replies::Answered;
 use crate::fanout::gather::Goal;
-use crate::limits::OUTPUT_BYTES_MAX;
+use crate::limits::{OUTPUT_BYTES_MAX, SMALL_READ_BYTES};
 use crate::outcome::{Outcome, Reason, Rejection};
 use crate::pipeline::speculation::long::LongSpeculation;
 use crate::request::{Cause, Origin, ReplyTo};
@@ -83,7 +85,7 @@ impl Front {
             Origin::SubRequest => match self.cx.router.take_attempt(to.seq) {
                 None => return write(&mut Replies::nobody()),
                 Some((ticket, request))
-                    if request.owner == Owner::Client
+                    if matches!(request.owner, Owner::Client | Owner::Whole)
                         && request.spec.keys != Keys::None
                         && request.open_question().is_none() =>
                 {
@@ -92,9 +94,7 @@ impl Front {
                     request.asked
                 }
                 Some((ticket, &SubRequest { spec, version, .. })) => {
-                    let mut out = OutBuf::new();
-                    write(&mut Replies::client(&mut out, version));
-                    return self.pass_to_owner(ticket, spec, &out);
+                    return self.pass_to_owner(ticket, spec, version, write);
                 }
             },
             _ => to.asked(),
@@ -103,14 +103,45 @@ impl Front {
         self.settle();
     }
 
-    fn pass_to_owner(&mut self, ticket: Ticket, spec: &Spec, out: &OutBuf) {
-        self.cx.clients.told_bytes += out.len() as u64;
-        let reply = match out.len() > OUTPUT_BYTES_MAX {
-            true => format!("-{REPLY_TOO_LONG}\r\n").into_bytes(),
-            false => out.to_vec(),
+    fn pass_to_owner(
+        &mut self,
+        ticket: Ticket,
+        spec: &Spec,
+        version: Version,
+        write: impl FnOnce(&mut Replies<'_>),
+    ) {
+        let room = (self.cx.clients.reply_room()).max(HEADROOM_BYTES_MIN as usize);
+        let mut out = OutBuf::new();
+        let mut replies = Replies::client(&mut out, version);
+        replies.limit(room / 2);
+        write(&mut replies);
+        let error = match replies.is_cut() {
+            _ if out.len() > OUTPUT_BYTES_MAX => Some(REPLY_TOO_LONG),
+            is_cut => (is_cut || out.held_bytes() + out.len() > room).then_some(REPLY_LACKS_MEMORY),
         };
-        self.attempt_ended(ticket, &legacy::outcome_of_run(spec, &reply));
+        self.cx.clients.told_bytes += out.len() as u64;
+        let reply = error.map_or_else(|| out.to_vec(), |text| format!("-{text}\r\n").into());
+        drop(out);
+        let reply = Bytes::from(reply);
+        self.pass(&reply, |front| {
+            front.attempt_ended(ticket, &legacy::outcome_of_run(spec, &reply));
+        });
         self.settle();
+    }
+
+    /// Has `hand_on` give a reply to its owner. Meanwhile a long one counts as memory, and needs no copy.
+    pub(super) fn pass<R>(&mut self, reply: &Bytes, hand_on: impl FnOnce(&mut Self) -> R) -> R {
+        if reply.len() <= SMALL_READ_BYTES {
+            return hand_on(self);
+        }
+        let memory = &mut self.cx.clients.memory;
+        memory.passing = reply.clone();
+        memory.passing_bytes += reply.len();
+        let result = hand_on(self);
+        let memory = &mut self.cx.clients.memory;
+        memory.passing = Bytes::new();
+        memory.passing_bytes -= reply.len();
+        result
     }
 
     /// A group has not run a request, or does not know whether it will.

@@ -172,7 +172,10 @@ impl Front {
                 return Ok(());
             }
         }
-        if self.pipelines.all_bytes(&self.cx) + args.payload_bytes() > REQUEST_BYTES_MAX {
+        let waiting = self.pipelines.all_bytes(&self.cx);
+        // Each is copied for its shard. A request that is alone has passed the limits of its size.
+        let room = self.cx.clients.memory.headroom.unwrap_or(usize::MAX) / 2;
+        if waiting + args.payload_bytes() > REQUEST_BYTES_MAX || waiting > room {
             self.cx.clients.conclude(asked, &Rejection::FULL.into());
             return Ok(());
         }

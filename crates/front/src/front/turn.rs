@@ -1,19 +1,20 @@
 //! The events of a turn: which part gets each, and how the parts go on at its end.
 
 use kvorum_base::ConnId;
-use kvorum_kv::limits::VALUE_BYTES_MAX;
+use kvorum_kv::limits::HEADROOM_BYTES_MIN;
 
 use super::Front;
 use crate::backend::Via;
 use crate::backend::local::Groups;
 use crate::backend::remote::SUBSCRIPTION_LINK;
 use crate::backend::remote::life::Heard;
+use crate::backend::remote::wire::ReplyReader;
 use crate::blocking::End;
 use crate::connection::client::Client;
 use crate::connection::profile::Profile;
 use crate::context::Context;
 use crate::event::{Effect, Event, LinkId, PortMode};
-use crate::limits::STOP_GRACE_TICKS;
+use crate::limits::{STOP_GRACE_TICKS, TOLD_HEADROOM_BYTES_MAX};
 use crate::links;
 use crate::outcome::Rejection;
 use crate::settings::Setting;
@@ -124,6 +125,8 @@ impl Front {
                 router,
             } = &mut self.cx;
             router.remote.wants_calls = self.monitors.has_clients();
+            router.remote.headroom =
+                (clients.memory.headroom).filter(|bytes| *bytes < TOLD_HEADROOM_BYTES_MAX);
             router.send_due(env, clients, groups, |conn, owner| {
                 self.blocking.is_needless(conn, owner)
             });
@@ -143,14 +146,12 @@ impl Front {
         };
         link.heard_tick = self.cx.env.now_tick;
         let mut reader = std::mem::take(&mut link.reader);
-        let read = reader.read(data, |reply| {
-            let Context { env, router, .. } = &mut self.cx;
-            let heard = router.remote.replied(env, id.index, reply)?;
-            self.take_heard(id, heard);
-            Ok(())
-        });
+        let memory = &mut self.cx.clients.memory;
+        memory.passing_bytes = memory.passing_bytes.saturating_sub(reader.partial_bytes());
+        let read = self.read_replies(id, &mut reader, data);
+        self.cx.clients.memory.passing_bytes += reader.partial_bytes();
         let Context { env, router, .. } = &mut self.cx;
-        if reader.partial_bytes() > VALUE_BYTES_MAX {
+        if reader.is_long() {
             // A large reply must not pass its deadline, nor those behind it, while it arrives.
             env.pause.note_busy();
         }
@@ -159,6 +160,30 @@ impl Front {
             Ok(()) => router.pump_link(env, id.index),
             Err(reason) => router.hang_up(env, id.index, &reason),
         }
+    }
+
+    /// Handles each reply that these bytes complete. `Err`: why the link must end.
+    fn read_replies(
+        &mut self,
+        id: LinkId,
+        reader: &mut ReplyReader,
+        mut data: &[u8],
+    ) -> Result<(), String> {
+        let room = (self.cx.clients.reply_room()).max(HEADROOM_BYTES_MIN as usize);
+        if let Some(reply) = reader.finish(&mut data, room)? {
+            self.pass(&reply, |front| front.take_reply(id, &reply))?;
+        }
+        while let Some(reply) = reader.next(&mut data)? {
+            self.take_reply(id, reply)?;
+        }
+        Ok(())
+    }
+
+    fn take_reply(&mut self, id: LinkId, reply: &[u8]) -> Result<(), String> {
+        let Context { env, router, .. } = &mut self.cx;
+        let heard = router.remote.replied(env, id.index, reply)?;
+        self.take_heard(id, heard);
+        Ok(())
     }
 
     fn take_heard(&mut self, link: LinkId, heard: Heard<'_>) {
@@ -206,6 +231,8 @@ impl Front {
         if let Some(stall) = links::tick_pause(&mut self.cx) {
             self.pubsub.tell_of_pause(stall);
         }
+        // A link that has broken has dropped its unfinished reply.
+        self.cx.clients.memory.passing_bytes = self.cx.router.remote.arriving_bytes();
         self.cx.clients.tick();
         self.cx.clients.pass_permits_on(&self.cx.env);
         self.pipelines.tick(&self.cx.env);

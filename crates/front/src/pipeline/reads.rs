@@ -28,7 +28,6 @@ use super::{Pipelines, shard_of};
 use crate::backend::local::Groups;
 use crate::bugs;
 use crate::context::Context;
-use crate::limits::GATHERED_BYTES_MAX;
 use crate::merge::{merge, merge_of};
 use crate::outcome::Outcome;
 use crate::request::Call;
@@ -233,7 +232,7 @@ impl Pipelines {
             Ok(reply) if part.request.is_some() => {
                 part.versions = Answers::parse(reply).unwrap_or_default().versions.to_vec();
             }
-            Ok(reply) if *bytes <= GATHERED_BYTES_MAX => {
+            Ok(reply) if cx.clients.may_gather(*bytes + reply.len()) => {
                 (part.reply, *bytes) = (reply.to_vec(), *bytes + reply.len());
             }
             _ => part.request = None,

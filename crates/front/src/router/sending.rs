@@ -226,8 +226,10 @@ impl Router {
             if let Some(receipt) = self.address(env, ticket.id, via) {
                 receipt.put(&mut self.id_bytes);
             }
+            let headroom = self.remote.headroom;
             let (request, link) = (&self.table[ticket.id], &mut self.remote[index]);
             link.ask_for_calls(wants_calls, env.now_tick);
+            link.tell_headroom(headroom, env.now_tick);
             let args = request.args.as_args();
             let words = match (request.home, request.owner) {
                 _ if let Some(question) = request.open_question() => &words_of(question),

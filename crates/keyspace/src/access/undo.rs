@@ -5,6 +5,7 @@ use std::ops::Range;
 use kvorum_base::{SessionId, Slot};
 
 use super::KeyAccess;
+use crate::limits::SAVED_SLOTS_BYTES;
 use crate::position::{Located, Name};
 use crate::undo::{Before, Record};
 
@@ -47,6 +48,15 @@ impl KeyAccess {
 
     fn note_before(&mut self, at: Located<'_>, before: Before) -> Name {
         let (name, versions) = (Name::from(at.key), self.table.save_versions(at));
+        if self.guard.is_on() {
+            match &before {
+                Before::Entry(entry) => {
+                    self.guard.keep(at.key.len());
+                    (self.guard).note_saved(entry.as_ref().map_or(0, |entry| entry.weight().bytes));
+                }
+                Before::Bytes { bytes, .. } => self.guard.keep(at.key.len() + bytes.len()),
+            }
+        }
         let record = Record::Key(name.clone(), at.position, versions, before);
         self.undo.push(record);
         name
@@ -64,6 +74,8 @@ impl KeyAccess {
         if self.undo.is_on()
             && let Some(saved) = self.table.save_all()
         {
+            self.guard.keep(SAVED_SLOTS_BYTES);
+            self.guard.note_saved(self.table.logical_bytes());
             self.undo.push(Record::All(Box::new(saved)));
         }
     }

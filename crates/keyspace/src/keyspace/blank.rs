@@ -21,6 +21,7 @@ impl<D: Default> Keyspace<D> {
     pub fn take_rules_of(&mut self, shard: &Self) {
         (self.access.level, self.access.catalog) = (shard.level(), Arc::clone(shard.catalog()));
         self.set_ceiling(shard.guard().blank_ceiling(shard.table()));
+        self.set_own_headroom(shard.own_headroom());
     }
 
     /// Gives a [blank](Self::blank) keyspace a shard's key, unless that has expired. A large value is shared.

@@ -11,7 +11,8 @@ use kvorum_base::{Slot, SlotSet};
 
 use super::Keyspace;
 use crate::level::Rule;
-use crate::limits::SHORT_REPLY_BYTES;
+use crate::limits::{EVENT_COPIES, SHORT_REPLY_BYTES};
+use crate::step::Headroom;
 use crate::table::Resident;
 
 impl<D> Keyspace<D> {
@@ -24,6 +25,22 @@ impl<D> Keyspace<D> {
     /// Sets the limit of logical bytes that an entry carries, before its first command.
     pub fn set_ceiling(&mut self, bytes: Option<u64>) {
         self.access.guard.memory.ceiling = bytes;
+    }
+
+    /// Sets the headroom that an entry carries, before its first command.
+    pub fn set_logged_headroom(&mut self, headroom: Headroom) {
+        self.access.guard.logged_headroom = headroom;
+    }
+
+    /// Sets the free memory of this process. Reads outside the log go by it, and it never affects the state.
+    pub fn set_own_headroom(&mut self, headroom: Headroom) {
+        self.access.guard.own_headroom = headroom;
+        self.access.effects.event_bytes_max = Some(headroom.step_bytes / EVENT_COPIES);
+    }
+
+    /// See [`Self::set_own_headroom`].
+    pub fn own_headroom(&self) -> Headroom {
+        self.guard().own_headroom
     }
 
     /// Whether a command that needs memory is to be refused.

@@ -149,6 +149,7 @@ impl<D: Default> Keyspace<D> {
         };
         access.effects.reset_lookups(self.effects().lookups());
         access.guard.memory = self.guard().memory;
+        access.guard.own_headroom = self.own_headroom();
         Self::of(access, self.views.share(), FenceTable::default())
     }
 

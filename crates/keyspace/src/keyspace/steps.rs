@@ -2,13 +2,15 @@
 
 use kvorum_base::name::database_of;
 use kvorum_base::slot::SLOT_COUNT;
+use kvorum_resp::Replies;
 
 use super::Keyspace;
 use crate::bugs;
 use crate::level::Rule;
-use crate::loans::{Fixed, LoanId};
+use crate::limits::TRAVEL_COPIES;
+use crate::loans::{Fixed, LoanId, Overdraft};
 use crate::position::{Located, Name};
-use crate::step::{Pace, Reach, TakenBack, Terms};
+use crate::step::{Limit, Pace, Reach, TakenBack, Terms};
 use crate::storage::Entry;
 
 impl<D> Keyspace<D> {
@@ -30,11 +32,15 @@ impl<D> Keyspace<D> {
         self.access.rng.next_step();
         self.begin_guard(pace);
         run(self);
-        let (stop, may_overdraw) = (self.end_guard(), self.follows(Rule::WholeSteps));
+        let stop = self.end_guard();
+        let overdraft = Overdraft {
+            is_allowed: self.follows(Rule::WholeSteps),
+            bytes_max: self.guard().logged_headroom.step_bytes / TRAVEL_COPIES,
+        };
         let access = &mut self.access;
         access.guard.memory = memory;
         access.rng.fix(None);
-        let result = (access.step).end(stop, may_overdraw, &mut access.table, &mut access.borrows);
+        let result = (access.step).end(stop, overdraft, &mut access.table, &mut access.borrows);
         access.end_undo(result.is_err());
         // Replicas stop at different points, and one where nobody waits leaves a read out.
         let forgets_draws = result.is_err() && pace.is_some();
@@ -91,7 +97,8 @@ impl<D> Keyspace<D> {
         let (step, effects) = (self.current_step(), self.effects());
         let (calls, lookups) = (effects.calls_len(), effects.lookups());
         step.begin_read(terms);
-        self.begin_guard(terms.pace);
+        let guard = self.guard();
+        guard.begin(terms.pace, guard.own_headroom, self.catalog(), self.table());
         read();
         step.end_read(self.end_guard()).inspect_err(|_| {
             effects.truncate_calls(calls);
@@ -100,16 +107,51 @@ impl<D> Keyspace<D> {
     }
 
     pub(super) fn begin_guard(&self, pace: Option<Pace>) {
-        self.guard().begin(pace, self.catalog(), self.table());
+        let guard = self.guard();
+        guard.begin(pace, guard.logged_headroom, self.catalog(), self.table());
     }
 
     pub(super) fn end_guard(&self) -> Option<TakenBack> {
         self.guard().end(self.table())
     }
 
-    /// How many bytes a reply may have, if the step is guarded.
-    pub fn reply_room(&self) -> Option<usize> {
-        self.guard().reply_room(self.catalog())
+    /// How many bytes a reply may have that is held `copies` times, if the step is guarded.
+    pub fn reply_room(&self, copies: u64) -> Option<usize> {
+        let setting = self.catalog().limits().reply_bytes;
+        (self.guard()).reply_room(setting.min(self.reply_headroom() / copies))
+    }
+
+    /// Stops the step, since a reply has more than [`Self::reply_room`].
+    pub fn lacks_reply_room(&self, copies: u64) {
+        let is_memory = self.reply_headroom() / copies < self.catalog().limits().reply_bytes;
+        let limit = if is_memory {
+            Limit::Headroom
+        } else {
+            Limit::Reply
+        };
+        self.guard().stop_reply(limit);
+    }
+
+    /// Stops a guarded step whose reply has grown too long.
+    #[inline]
+    pub fn check_reply(&self, replies: &Replies<'_>) {
+        let (guard, setting) = (self.guard(), self.catalog().limits().reply_bytes);
+        let Some(room) = guard.reply_room(setting) else {
+            return;
+        };
+        // Memory comes first, so that no other thread builds a reply that is known not to fit.
+        let headroom = self.reply_headroom();
+        if replies.memory_bytes() as u64 > headroom
+            && (headroom < setting || replies.size() as u64 <= setting)
+        {
+            guard.exceeds(Limit::Headroom);
+        } else if replies.size() > room {
+            guard.stop_reply(Limit::Reply);
+        }
+    }
+
+    fn reply_headroom(&self) -> u64 {
+        self.guard().reply_headroom(self.catalog(), self.table())
     }
 
     /// Whether the running step can be taken back.

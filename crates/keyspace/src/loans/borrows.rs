@@ -52,6 +52,15 @@ pub(crate) enum Overgrown {
     TooLarge,
 }
 
+/// How far a step may let borrowed keys grow.
+#[derive(Clone, Copy)]
+pub(crate) struct Overdraft {
+    /// Whether they may pass their lender's room.
+    pub(crate) is_allowed: bool,
+    /// The most bytes for all its loans together, which travel back at once.
+    pub(crate) bytes_max: u64,
+}
+
 impl Borrowed {
     /// The stream that brings the keys, and how many of its bytes have come.
     pub fn received(&self) -> (Term, u64) {
@@ -133,7 +142,7 @@ impl Borrows {
         &mut self,
         changes: Vec<(KeyIndex, Option<Entry>, u64)>,
         mut growths: BTreeMap<LoanId, i64>,
-        may_overdraw: bool,
+        overdraft: Overdraft,
         garbage: &mut Garbage,
     ) -> Result<(), Overgrown> {
         for ((id, place), entry, _) in &changes {
@@ -141,7 +150,7 @@ impl Borrows {
             let after = entry.as_ref().map_or(0, |entry| entry.weight().bytes);
             *growths.entry(*id).or_default() += after.wrapping_sub(before) as i64;
         }
-        self.check_growth(&growths, may_overdraw)?;
+        self.check_growth(&growths, overdraft)?;
         for (id, growth) in growths {
             let parcel = self.parcel_mut(id);
             parcel.growth = parcel.growth.saturating_add_signed(growth);
@@ -163,7 +172,7 @@ impl Borrows {
     fn check_growth(
         &self,
         growths: &BTreeMap<LoanId, i64>,
-        may_overdraw: bool,
+        overdraft: Overdraft,
     ) -> Result<(), Overgrown> {
         let more = |id: &LoanId| growths.get(id).map_or(0, |bytes| (*bytes).max(0) as u64);
         for id in growths.keys() {
@@ -172,8 +181,10 @@ impl Borrows {
             if more(id) == 0 || growth <= parcel.room.min(LOAN_BYTES_MAX) / LOANS_AT_ONCE {
                 continue;
             }
+            let all: u64 = growths.keys().map(more).sum();
             if growth > LOAN_BYTES_MAX
-                || self.bytes() + growths.keys().map(more).sum::<u64>() > BORROWED_BYTES_MAX
+                || all > overdraft.bytes_max
+                || self.bytes() + all > BORROWED_BYTES_MAX
             {
                 return Err(Overgrown::TooLarge);
             }
@@ -181,7 +192,7 @@ impl Borrows {
             let (before, added) = of_lender.fold((0, 0), |(before, added), (id, loan)| {
                 (before + loan.parcel.growth, added + more(id))
             });
-            let overdraft = if may_overdraw && before < parcel.room {
+            let overdraft = if overdraft.is_allowed && before < parcel.room {
                 overdraft_of(parcel.room)
             } else {
                 0

@@ -12,11 +12,12 @@
 use std::cell::{Cell, RefCell};
 
 use super::TakenBack;
+use super::headroom::{Footprint, Headroom};
 use crate::budget::Meter;
 use crate::catalog::{Catalog, RequestLimits};
 use crate::limits::{
-    BRIEF_UNITS_MAX, FINDING_UNITS_MIN, INLINE_REPLY_BYTES_MAX, TRIAL_UNITS_MAX, UNITS_PER_MS,
-    overdraft_of, scratch_min_of,
+    BRIEF_UNITS_MAX, FINDING_UNITS_MIN, HEADROOM_BYTES_MIN, INLINE_REPLY_BYTES_MAX, RECORD_BYTES,
+    TRIAL_UNITS_MAX, UNITS_PER_MS, overdraft_of, scratch_min_of,
 };
 use crate::table::Table;
 
@@ -46,6 +47,8 @@ pub enum Limit {
     Memory,
     /// [`crate::KeyAccess::scratch_room`].
     Scratch,
+    /// The [`Headroom`].
+    Headroom,
     /// A limit that Redis does not have and no setting changes; with the text of its error.
     Fixed(String),
 }
@@ -74,6 +77,11 @@ impl Limit {
             Self::Scratch => {
                 return "OOM the request needs more working memory than 'maxmemory' leaves; nothing was \
                         written. Work on fewer values at a time"
+                    .to_owned();
+            }
+            Self::Headroom => {
+                return "OOM the request or its reply needs more memory than a node or router has free; \
+                        nothing was written. Ask for less at a time"
                     .to_owned();
             }
             Self::Fixed(text) => return format!("{text}; nothing was written"),
@@ -106,6 +114,11 @@ impl Memory {
 #[derive(Default, Debug)]
 pub struct Guard {
     pub(crate) memory: Memory,
+    /// The headroom of the entry that is being applied.
+    pub(crate) logged_headroom: Headroom,
+    /// The headroom of this process, for reads outside the log.
+    pub(crate) own_headroom: Headroom,
+    footprint: Footprint,
     room_for_trial: u64,
     pace: Cell<Option<Pace>>,
     /// Readings of the meter: at the beginning, at the limit, and at the end of patience.
@@ -117,8 +130,15 @@ pub struct Guard {
 }
 
 impl Guard {
-    pub(crate) fn begin(&self, pace: Option<Pace>, catalog: &Catalog, table: &Table) {
+    pub(crate) fn begin(
+        &self,
+        pace: Option<Pace>,
+        headroom: Headroom,
+        catalog: &Catalog,
+        table: &Table,
+    ) {
         let Some(pace) = pace else { return };
+        self.footprint.begin(headroom, table.logical_bytes());
         let now = table.meter().certain();
         let units = catalog.limits().work_ms.saturating_mul(UNITS_PER_MS);
         let (units, patience) = match pace {
@@ -178,7 +198,45 @@ impl Guard {
         if bytes > ceiling.saturating_add(overdraft_of(ceiling)) && bytes > self.bytes_before.get()
         {
             self.exceeds(Limit::Memory);
+        } else if self.footprint.room(bytes).is_none() {
+            self.exceeds(Limit::Headroom);
         }
+    }
+
+    /// The headroom that the running step has left. Without a guard there is no limit.
+    pub(crate) fn room(&self, table: &Table) -> u64 {
+        match self.is_on() {
+            true => self.footprint.room(table.logical_bytes()).unwrap_or(0),
+            false => u64::MAX,
+        }
+    }
+
+    /// Counts an item that stays in memory until the step ends, with its key or text of `bytes`.
+    #[inline]
+    pub fn keep(&self, bytes: usize) {
+        (self.footprint.kept).update(|kept| kept.wrapping_add(RECORD_BYTES + bytes as u64));
+    }
+
+    /// Counts bytes that a command writes into a value.
+    #[inline]
+    pub fn note_written(&self, bytes: u64) {
+        (self.footprint.written).update(|written| written.wrapping_add(bytes));
+    }
+
+    /// Notes the present memory of the running script's variables.
+    #[inline]
+    pub fn note_script(&self, bytes: usize) {
+        self.footprint.script.set(bytes as u64);
+    }
+
+    /// Counts the logical bytes of values that undo has saved.
+    pub(crate) fn note_saved(&self, bytes: u64) {
+        (self.footprint.saved).update(|saved| saved.wrapping_add(bytes));
+    }
+
+    /// A borrowed key enters the table. It was in memory before.
+    pub(super) fn note_visitor(&self, bytes: u64) {
+        (self.footprint.data).update(|data| data.wrapping_add(bytes));
     }
 
     #[inline]
@@ -235,19 +293,31 @@ impl Guard {
         Some(room.max(scratch_min_of(ceiling)))
     }
 
-    pub(crate) fn reply_room(&self, catalog: &Catalog) -> Option<usize> {
-        let most = catalog.limits().reply_bytes;
+    /// The working memory that the headroom allows. Buffers and tables grow by doubling, so it is half.
+    pub(crate) fn scratch_headroom(&self, table: &Table) -> u64 {
+        (self.room(table) / 2).max(HEADROOM_BYTES_MIN)
+    }
+
+    /// The memory for the running step's reply, unless an operator has set a limit instead.
+    pub(crate) fn reply_headroom(&self, catalog: &Catalog, table: &Table) -> u64 {
+        match catalog.limits().is_reply_set {
+            true => u64::MAX,
+            false => (self.room(table)).min(self.footprint.headroom.get().reply_bytes),
+        }
+    }
+
+    pub(crate) fn reply_room(&self, most: u64) -> Option<usize> {
         self.pace.get().map(|pace| match pace {
             Pace::Brief | Pace::Inline(_) => most.min(INLINE_REPLY_BYTES_MAX) as usize,
             Pace::Trial | Pace::Long => most as usize,
         })
     }
 
-    /// Stops the step, since a reply has more than [`crate::Keyspace::reply_room`].
-    pub fn lacks_reply_room(&self) {
+    /// Stops the step, since a reply passes this limit or is too long for the event loop.
+    pub(crate) fn stop_reply(&self, limit: Limit) {
         match self.pace.get() {
             Some(Pace::Inline(_)) => self.stop(TakenBack::Long),
-            _ => self.exceeds(Limit::Reply),
+            _ => self.exceeds(limit),
         }
     }
 

@@ -37,6 +37,10 @@ fn cost_at(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> Cost {
     match cost_of(spec, args) {
         Cost::Copy if !keyspace.follows(Rule::ScratchMemory) => Cost::Nothing,
         Cost::Payload if !keyspace.follows(Rule::LargeValues) => Cost::Reply,
+        Cost::Repeats if !keyspace.follows(Rule::Headroom) => match spec.is_read() {
+            true => Cost::Reply,
+            false => Cost::Nothing,
+        },
         cost => cost,
     }
 }
@@ -48,6 +52,11 @@ fn copies_elements(spec: &Spec) -> bool {
             spec.group,
             Generic | String | Bitmap | Hyperloglog | Geo | Server | Scripting | Kvorum
         )
+}
+
+/// Whether a read names several keys, and may reply their values.
+fn names_several(spec: &Spec, args: Args<'_>) -> bool {
+    spec.group != Generic && keys_of_applied(spec, args).nth(1).is_some()
 }
 
 /// The logical bytes of a command's values. One of another shard may have any size.
@@ -101,6 +110,17 @@ fn weight_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, is_queued: bool) 
         }
         _ => match cost_at(keyspace, spec, args) {
             Cost::Nothing => 0,
+            Cost::Repeats => {
+                let bytes = bytes_of(keyspace, spec, args);
+                let replied = bytes.saturating_mul(args.len() as u64) / COPIED_BYTES_PER_BYTE;
+                replied.max(if is_queued { bytes } else { 0 })
+            }
+            // One key may be named many times.
+            Cost::Reply
+                if !is_queued && keyspace.follows(Rule::Headroom) && names_several(spec, args) =>
+            {
+                bytes_of(keyspace, spec, args) / COPIED_BYTES_PER_BYTE
+            }
             Cost::Reply
                 if !is_queued
                     && (!copies_elements(spec)
@@ -143,7 +163,11 @@ pub fn pace_of(keyspace: &Keyspace, spec: &Spec, args: Args<'_>, patience: u64) 
 #[must_use]
 pub fn may_be_long(spec: &Spec, args: Args<'_>) -> bool {
     !spec.flags.has(Flags::FAST)
-        && (copies_elements(spec) || !matches!(cost_of(spec, args), Cost::Nothing | Cost::Reply))
+        && (copies_elements(spec)
+            || !matches!(
+                cost_of(spec, args),
+                Cost::Nothing | Cost::Reply | Cost::Repeats
+            ))
 }
 
 impl Command<'_> {
@@ -163,14 +187,6 @@ pub(super) fn may_begin(keyspace: &Keyspace, spec: &Spec, args: Args<'_>) -> boo
         _ => 0,
     };
     keyspace.affords(0) && keyspace.has_time_for(args.len() as u64 * COMMAND_UNITS + searched / 2)
-}
-
-/// Stops a guarded step whose reply has grown too long.
-#[inline]
-pub(crate) fn check_reply(keyspace: &Keyspace, replies: &Replies<'_>) {
-    if keyspace.guard().is_on() && keyspace.reply_room() < Some(replies.size()) {
-        keyspace.guard().lacks_reply_room();
-    }
 }
 
 /// Fills the place of a reply in a step that is stopped. No client sees it.

@@ -214,7 +214,7 @@ pub fn read(spec: &Spec, args: Args<'_>, keyspace: &Keyspace, replies: &mut Repl
             replies.error(&format!("ERR '{}' is no read", spec.name));
         }
     }
-    cost::check_reply(keyspace, replies);
+    keyspace.check_reply(replies);
 }
 
 /// Begins a read that may take long; `None` for any other, which [`read`] answers at once.
@@ -400,6 +400,9 @@ pub(crate) fn run(spec: &Spec, keyspace: &mut Keyspace, args: Args<'_>, replies:
     match spec.run {
         Run::Write { apply, .. } => {
             crate::bugs::maybe_die(keyspace, args);
+            if keyspace.guard().is_on() {
+                keyspace.guard().note_written(args.payload_bytes() as u64);
+            }
             let before = events::look_before(keyspace, spec, args);
             keyspace.as_one(|keyspace| match apply {
                 Handler::Keys(apply) => apply(keyspace, args, replies),
@@ -429,7 +432,7 @@ pub(crate) fn run(spec: &Spec, keyspace: &mut Keyspace, args: Args<'_>, replies:
             panic!("'{}' is in the log", spec.name);
         }
     }
-    cost::check_reply(keyspace, replies);
+    keyspace.check_reply(replies);
 }
 
 /// By how much positions of encoded arguments differ from those of a request: a write has no name.

@@ -36,6 +36,9 @@ pub(crate) enum Cost {
     Copy,
     /// As `Values` from level 5 on, and as `Reply` before.
     Payload,
+    /// From level 6 on, a reply that may have one value for each argument. Before, `Reply` for a read and
+    /// nothing for a write.
+    Repeats,
     Anything,
 }
 

@@ -18,8 +18,8 @@ use kvorum_resp::{Args, Replies, Words};
 use crate::encode::{Encoder, as_it_is};
 use crate::glob;
 use crate::limits::{
-    COMBINED_ELEMENTS_MAX, ELEMENT_UNITS, PASSED_UNITS, PLACE_UNITS, RANDOM_MEMBERS_MAX,
-    SCAN_COUNT_MAX, SORTED_BYTES_MAX,
+    COMBINED_ELEMENTS_MAX, DRAW_BYTES, ELEMENT_UNITS, LISTED_ELEMENT_BYTES, PASSED_UNITS,
+    PLACE_UNITS, RANDOM_MEMBERS_MAX, SCAN_COUNT_MAX, SORTED_BYTES_MAX,
 };
 use crate::refusal::{
     INVALID_CURSOR, MUST_BE_POSITIVE, NOT_A_LONG, NOT_AN_INTEGER, OUT_OF_RANGE, Refusal,
@@ -185,8 +185,10 @@ pub(super) fn may_take_out(keyspace: &KeyAccess, taken: u64, len: u64) -> bool {
 /// Checks that these collections may be combined in one step.
 pub(super) fn check_work<'a>(
     keyspace: &KeyAccess,
-    collections: impl ExactSizeIterator<Item = CollectionRef<'a>>,
+    collections: impl ExactSizeIterator<Item = CollectionRef<'a>> + Clone,
+    is_intersection: bool,
 ) -> Result<(), Refusal> {
+    let least = collections.clone().map(CollectionRef::len).min();
     let is_alone = collections.len() == 1;
     let (elements, bytes) = collections.fold((0, 0), |(elements, bytes), collection| {
         (
@@ -201,11 +203,30 @@ pub(super) fn check_work<'a>(
         elements * PLACE_UNITS + bytes
     };
     let is_small = elements <= COMBINED_ELEMENTS_MAX && bytes <= SORTED_BYTES_MAX as u64;
-    if !keyspace.permits(is_small, units.max(elements * PLACE_UNITS)) {
+    let listed = least.filter(|_| is_intersection).unwrap_or(elements);
+    if !keyspace.permits(is_small, units.max(elements * PLACE_UNITS))
+        || !keyspace.has_room_for(listed * LISTED_ELEMENT_BYTES)
+    {
         return Err(TOO_MUCH_AT_ONCE);
     }
     keyspace.meter().add(units);
     Ok(())
+}
+
+/// A buffer for the encoded elements of a result that is to be stored, given their lengths. `None` if the step
+/// has no memory for that, and is stopped.
+pub(crate) fn buffer_to_store(
+    keyspace: &KeyAccess,
+    lens: impl Iterator<Item = usize>,
+) -> Option<Vec<u8>> {
+    // Lengths, and a hash or a score.
+    const FRAMING_BYTES: usize = 16;
+    let (count, bytes) = lens.fold((0, 0), |(count, sum), len| {
+        (count + 1, sum + len + FRAMING_BYTES)
+    });
+    let has_room = keyspace.has_room_for(2 * bytes as u64 + count * LISTED_ELEMENT_BYTES);
+    keyspace.guard().note_written(bytes as u64);
+    has_room.then(|| Vec::with_capacity(bytes))
 }
 
 /// Whether a difference should look up each member of the first set in every other set. If that costs more
@@ -282,7 +303,7 @@ impl Draws {
                 if !keyspace.permits(
                     count <= RANDOM_MEMBERS_MAX,
                     count.saturating_mul(PLACE_UNITS),
-                ) =>
+                ) || !keyspace.has_room_for(count.saturating_mul(DRAW_BYTES)) =>
             {
                 TOO_MANY_DRAWS.reply(replies);
                 return None;

@@ -18,6 +18,7 @@ mod filters;
 mod first_level;
 mod functions;
 mod garbage;
+mod headroom;
 mod loading;
 mod loan_walk;
 mod loans;

@@ -4,22 +4,22 @@
 use kvorum_base::{Prng, UnixMillis};
 use kvorum_kv::catalog::{RequestLimits, Rows};
 use kvorum_kv::{
-    Command, KeyEvent, Keyspace, LEVEL_MAX, Limit, Pace, Part, TakenBack, Terms, Transaction, find,
-    resolve,
+    Command, Headroom, KeyEvent, Keyspace, LEVEL_MAX, Limit, Pace, Part, TakenBack, Terms,
+    Transaction, find, resolve,
 };
 use kvorum_resp::{ArgsBuf, Replies};
 
 use crate::bursts::words;
 use crate::support::{Requests, keyspace_at, keyspace_of_level, request, run};
 
-fn set_limits(keyspace: &mut Keyspace, limits: &[(&str, u64)]) {
+pub(crate) fn set_limits(keyspace: &mut Keyspace, limits: &[(&str, u64)]) {
     let rows = limits
         .iter()
         .map(|(name, value)| (format!("s{name}").into(), value.to_string().into()));
     assert!(keyspace.revise_catalog(&rows.collect::<Rows>()));
 }
 
-fn logged(request: &ArgsBuf) -> Vec<u8> {
+pub(crate) fn logged(request: &ArgsBuf) -> Vec<u8> {
     let mut logged = Vec::new();
     resolve(
         find(request.as_args()).expect("a command"),
@@ -31,7 +31,11 @@ fn logged(request: &ArgsBuf) -> Vec<u8> {
 }
 
 /// Runs a request as a node does: again, if it turns out long.
-fn guarded(keyspace: &mut Keyspace, request: &ArgsBuf, pace: Pace) -> Result<String, Limit> {
+pub(crate) fn guarded(
+    keyspace: &mut Keyspace,
+    request: &ArgsBuf,
+    pace: Pace,
+) -> Result<String, Limit> {
     let (mut reply, terms) = (
         Vec::new(),
         Terms {
@@ -54,7 +58,7 @@ fn guarded(keyspace: &mut Keyspace, request: &ArgsBuf, pace: Pace) -> Result<Str
     }
 }
 
-fn multi(commands: &[ArgsBuf]) -> ArgsBuf {
+pub(crate) fn multi(commands: &[ArgsBuf]) -> ArgsBuf {
     let parts = commands
         .iter()
         .map(|words| Part::Command(words.as_args()))
@@ -66,7 +70,7 @@ fn multi(commands: &[ArgsBuf]) -> ArgsBuf {
     .words()
 }
 
-fn eval(script: &str) -> ArgsBuf {
+pub(crate) fn eval(script: &str) -> ArgsBuf {
     ["EVAL", script, "0"].into_iter().collect()
 }
 
@@ -132,7 +136,9 @@ fn random_steps_at_random_limits_leave_all_or_nothing() {
             let ceiling = prng
                 .chance(1, 2)
                 .then(|| all[0].logical_bytes() + prng.below(3) * 50);
+            let headroom = prng.chance(1, 4).then(|| Headroom::of(prng.below(4000)));
             for keyspace in &mut all {
+                keyspace.set_logged_headroom(headroom.unwrap_or_default());
                 keyspace.effects_mut().note_events(true);
                 keyspace.advance_clock(clock);
                 keyspace.remove_expired(1);
@@ -172,6 +178,7 @@ fn random_steps_at_random_limits_leave_all_or_nothing() {
         Vec::from_iter(endings),
         [
             "None",
+            "Some(Headroom)",
             "Some(Memory)",
             "Some(Reply)",
             "Some(ScriptMemory)",

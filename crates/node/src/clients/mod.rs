@@ -6,7 +6,7 @@ use kvorum_base::{NodeId, Slot};
 use kvorum_front::{Front, Origin, Rejection, ReplyTo};
 use kvorum_kv::loans::Wants;
 use kvorum_kv::{Keys, Keyspace, OUT_OF_MEMORY, Operation, Spec, TakenBack};
-use kvorum_resp::limits::REPLY_TOO_LONG;
+use kvorum_resp::limits::{REPLY_LACKS_MEMORY, REPLY_TOO_LONG};
 use kvorum_resp::{Args, replay};
 use kvorum_shard::{Draft, Ran};
 
@@ -56,7 +56,13 @@ impl Clients {
         let front = &mut self.front;
         match to {
             None => {}
-            Some(to) if draft.is_cut => front.answer(to, |replies| replies.error(REPLY_TOO_LONG)),
+            Some(to) if draft.is_cut => {
+                let text = match draft.is_too_long {
+                    true => REPLY_TOO_LONG,
+                    false => REPLY_LACKS_MEMORY,
+                };
+                front.answer(to, |replies| replies.error(text));
+            }
             Some(to) if !draft.is_plain => {
                 front.answer(to, |replies| replay(&draft.stored, replies));
             }
@@ -64,7 +70,8 @@ impl Clients {
                 front.answer(to, |replies| replies.encoded(&draft.stored));
             }
             Some(to) => {
-                front.answer(to, |replies| replies.plain(&draft.stored.into()));
+                let len = draft.stored.len();
+                front.answer(to, |replies| replies.adopt(&draft.stored.into(), len));
                 return None;
             }
         }

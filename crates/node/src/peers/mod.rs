@@ -509,6 +509,7 @@ pub(crate) fn level_of(message: &PeerMessage) -> u32 {
         PeerMessage::Fitness(_) | PeerMessage::PortUnreachable | PeerMessage::ClockWrong => {
             Some(LEVEL_FIRST + 4)
         }
+        PeerMessage::Hint(Hint::Headroom(_)) => Some(LEVEL_FIRST + 5),
         PeerMessage::ShortOfDisk | PeerMessage::Hint(_) | PeerMessage::RangeRead(..) => {
             Some(LEVEL_FIRST + 2)
         }

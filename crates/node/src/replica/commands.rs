@@ -4,7 +4,7 @@ use kvorum_base::GroupId;
 use kvorum_front::{ChangedBy, Origin, Question, ReceiptId, Rejection, ReplyTo};
 use kvorum_kv::loans::LockedAt;
 use kvorum_kv::standby::CLOSED;
-use kvorum_kv::{Changes, Command, Keyspace, Reach, TakenBack};
+use kvorum_kv::{Changes, Command, Headroom, Keyspace, Reach, TakenBack};
 use kvorum_resp::Replies;
 use kvorum_shard::moves::Whereabouts;
 use kvorum_shard::{
@@ -132,6 +132,7 @@ impl Applying<'_> {
     ) {
         let (place, applied) = (commands.place(), self.out.counters.commands_applied);
         let mut units = self.take_results(keyspace, commands);
+        keyspace.set_own_headroom(Headroom::of(self.clients.front.reply_room()));
         if !commands.rest().is_empty() && !self.queue.holds_up_apply() {
             let shows_keys = needs_keys(keyspace.ranges().ordered(), self.env, self.eviction);
             match (self.queue.costs).are_high(commands.rest().len(), shows_keys, &self.env.config) {

@@ -7,7 +7,8 @@
 //! - The operator lets the replica try again.
 //! - The operator skips the command. `crates/server/src/crashes/mod.rs` makes that one decision for all.
 
-use kvorum_shard::precautions::{Place, concerns_other_shards};
+use kvorum_base::Index;
+use kvorum_shard::precautions::{Place, concerns_other_shards, may_borrow};
 
 use super::Replica;
 use crate::clients::OrElse;
@@ -29,6 +30,7 @@ impl Replica {
         if paused_at.is_some() && self.executor.has_state() {
             // A skip would shift the replies to the entry's other commands.
             self.give_up_writes(OrElse::ComeBack, env, shared);
+            self.executor.unborrowed_at = self.unborrowed_at();
             if self.unload(shared) {
                 self.raft.step_down();
             }
@@ -45,12 +47,24 @@ impl Replica {
 
     /// Whether the log has a step of a loan or a move from a place on.
     pub(crate) fn deals_with_others_from(&self, place: Place) -> bool {
-        let mut indexes =
-            (place.index.get()..=self.raft.last_index().get()).map(kvorum_base::Index);
-        indexes.any(|index| {
-            self.raft
-                .entry(index)
-                .is_none_or(|entry| concerns_other_shards(entry, place))
+        let entries_from = |first: Index| {
+            (first.get()..=self.raft.last_index().get()).map(|index| self.raft.entry(Index(index)))
+        };
+        let has_borrowed = self.unborrowed_at().is_none_or(|index| {
+            index >= place.index
+                || entries_from(index.next()).any(|entry| entry.is_none_or(may_borrow))
+        });
+        entries_from(place.index).any(|entry| {
+            entry.is_none_or(|entry| concerns_other_shards(entry, place, has_borrowed))
         })
+    }
+
+    /// The last index at which the shard is known to have had no keys of other shards.
+    fn unborrowed_at(&self) -> Option<Index> {
+        let state = self.executor.whole().and(self.summary());
+        let state = state.filter(|state| state.outline().loans().borrowed().is_empty());
+        state
+            .map(|state| state.applied())
+            .or(self.executor.unborrowed_at)
     }
 }

@@ -51,6 +51,13 @@ impl Replica {
         {
             let number = batch.number;
             let (commands, bytes) = (batch.replies.len(), batch.builder.bytes());
+            if self
+                .summary()
+                .is_some_and(|state| state.follows(Rule::Headroom))
+            {
+                let headroom = shared.headrooms.of_entry(self.raft.nodes(), &batch.replies);
+                batch.builder.headroom = Some(headroom);
+            }
             let is_long = bytes > batch_bytes(&env.config) + command_bytes_max(&env.config)
                 && self
                     .summary()
@@ -202,6 +209,7 @@ impl Replica {
             env,
             log: &shared.log,
             moving: &shared.moving,
+            headrooms: &shared.headrooms,
             peers: &mut shared.peers,
             co_access: &mut shared.co_access,
             hauling_tick: &mut shared.hauling_tick,

@@ -5,7 +5,9 @@ use kvorum_base::{Index, UnixMillis};
 use kvorum_front::{Front, LocalRead, Rejection, ReplyTo, put_slots};
 use kvorum_kv::spec::Flags;
 use kvorum_kv::speculation::{self, CONFIRM};
-use kvorum_kv::{Blocked, Keyspace, LOOK, REFUSAL, Run, Spec, asks_for_usage, keys_of, pace_of};
+use kvorum_kv::{
+    Blocked, Headroom, Keyspace, LOOK, REFUSAL, Run, Spec, asks_for_usage, keys_of, pace_of,
+};
 use kvorum_raft::Raft;
 use kvorum_resp::Args;
 
@@ -78,10 +80,11 @@ impl Replica {
     }
 
     /// Brings the clock of reads up to date, and has the keys that speculations read count as used.
-    pub(crate) fn prepare_speculations(&mut self, env: &Env) {
+    pub(crate) fn prepare_speculations(&mut self, env: &Env, headroom: Headroom) {
         if let Some((shard, _)) = self.executor.here() {
             let keyspace = shard.keyspace_mut();
             keyspace.set_since_clock(self.raft.entry_clock(env) - keyspace.clock());
+            keyspace.set_own_headroom(headroom);
             self.requests.has_speculations = true;
         }
     }
@@ -118,6 +121,7 @@ impl Replica {
         // A remaining time to live also accounts for the time since the clock was logged.
         let since_clock_ms = now.get().saturating_sub(keyspace.clock().get());
         keyspace.set_since_clock(since_clock_ms);
+        keyspace.set_own_headroom(Headroom::of(clients.front.reply_room()));
         keyspace
             .effects_mut()
             .note_calls(clients.front.wants_calls());

@@ -50,6 +50,7 @@ impl Memory {
             Hint::KeysRead(hashes) => eviction.touch(&hashes, 0),
             Hint::Holdings(all) => self.holdings.hear(from, all, now_tick),
             Hint::ExpiryBacklog(group) => shared.backlogs.note(from, group, now_tick),
+            Hint::Headroom(bytes) => shared.headrooms.hear(from, bytes, now_tick),
             Hint::UsageWanted(id) => {
                 if eviction.is_on()
                     && let Some(group) = groups.by_id_mut(id)
@@ -74,6 +75,7 @@ impl Memory {
     pub(super) fn tick(&mut self, groups: &mut Replicas, env: &Env, shared: &mut Shared) {
         let (peers, eviction, now_tick) = (&mut shared.peers, &mut shared.eviction, env.now_tick);
         self.tell_memory(groups, env, eviction, peers);
+        (shared.headrooms).tick(groups.memory_bytes(&env.config), env, peers);
         shared.backlogs.forget_old(now_tick);
         report_backlogs(groups, env, peers);
         let keys = groups.summaries().map(Summary::stored_len).sum();

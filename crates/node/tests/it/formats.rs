@@ -185,6 +185,35 @@ fn a_part_of_a_long_entry_has_these_bytes() {
 }
 
 #[test]
+fn a_headroom_follows_the_commands_or_the_flags_of_a_part() {
+    let headroom = kvorum_kv::Headroom {
+        step_bytes: 3 << 12,
+        reply_bytes: u64::MAX,
+    };
+    let mut builder = EntryBuilder::new();
+    builder.headroom = Some(headroom);
+    let pushed = builder.push_command(|out| {
+        out.push(b'c');
+        Ok::<(), ()>(())
+    });
+    assert_eq!(pushed, Ok(()));
+    let part = (builder.part(0..2, Some(8192))).seal(Term(1), Index(2), UnixMillis(3));
+    assert_eq!(
+        &part[entry::HEADER_BYTES - 1..],
+        b"\x0a\x02\0\0\0\0\0\0\0\x05\x03\0\0\0\xff\xff\xff\xff\x01c"
+    );
+    let whole = builder.seal(Term(1), Index(2), UnixMillis(3), Some(8192));
+    assert_eq!(
+        &whole[entry::HEADER_BYTES - 1..],
+        b"\x0b\x02\0\0\0\x01c\x03\0\0\0\xff\xff\xff\xff"
+    );
+    let entry = decoded(&whole);
+    assert_eq!(entry::commands(&entry).headroom(), headroom);
+    assert_eq!(Vec::from_iter(entry::commands(&entry)), [b"c"]);
+    [part, whole].iter().for_each(|bytes| entry::fuzz(bytes));
+}
+
+#[test]
 fn a_refused_command_leaves_no_trace() {
     let mut builder = EntryBuilder::new();
     let before = builder.bytes();

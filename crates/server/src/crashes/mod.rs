@@ -20,7 +20,8 @@
 //! 1. The primary just manages a transaction over shards, and returns the lender's half.
 //! 2. It is killed before its log notes the entry as applied. From then on all replicas die in that entry.
 //!
-//! So without a panic, a skip is refused if a loan or a move follows in the log.
+//! So without a panic, a skip is refused if a loan or a move follows in the log, or a command that may use
+//! borrowed keys.
 
 pub(crate) mod notes;
 

@@ -16,6 +16,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use kvorum_front::{Config, RouterCore};
 use kvorum_secret::Secret;
 
+use crate::allocator::{Allocator, choose_page_size};
 use crate::credentials;
 use crate::logs::Logs;
 use crate::process::{install_tls, raise_descriptors, refuse, run_logged, warn_of_settings};
@@ -33,6 +34,7 @@ pub fn run_router(options: RouterOptions, warnings: &[String]) -> ExitCode {
         Ok(settings) => settings,
         Err(error) => return refuse(&error),
     };
+    choose_page_size(1);
     run_logged(settings.log_level, settings.log_format, |logs| {
         warn_of_settings(warnings, settings.password.as_deref());
         start(&settings, logs)
@@ -64,6 +66,8 @@ fn start(settings: &RouterSettings, logs: &Logs) -> Result<(), String> {
         memory_bytes: Some(crate::memory::of_process(1)),
         ..Config::default()
     });
+    let _allocator =
+        Allocator::start(1, drop).map_err(|error| format!("cannot start a thread: {error}"))?;
     let shared = Arc::new(http::Shared::new(settings.stop_with_stdin));
     http::start(shared.clone(), http, logs.clone(), settings.http_login)
         .map_err(|error| format!("cannot start the HTTP interface: {error}"))?;

@@ -25,15 +25,17 @@
 //! | 7 | request to the shard manager, in its own group only | as in the `cluster` crate |
 //! | 8 | order: the group takes an order to change its members, or refuses it | number 8, refused 1 |
 //! | 9 | level: what later entries mean is decided by this level | 2 bytes, from 2 on |
-//! | 10 | part of a long entry, from level 5 on | ceiling 4, offset 4, flags 1 (last 1, has steps 2), bytes |
+//! | 10 | part of a long entry, from level 5 on | ceiling 4, offset 4, flags 1 (last 1, has steps 2, has headroom 4), headroom 8 if it has, bytes |
+//! | 11 | commands with a headroom, from level 6 on | as 2, then headroom 8 |
 //!
 //! The ceiling is how many logical bytes the keyspace may have for these commands, in pages of 4 KiB; all
 //! bits set for no limit. Every replica has the same ceiling at the same position in the log, so all of them
-//! refuse the same commands for lack of memory, however much their own machines have by then.
+//! refuse the same commands for lack of memory, however much their own machines have by then. The
+//! [`Headroom`] is two such numbers: for a step, and for its reply.
 //!
 //! Commands that are too long for one entry are cut into *parts*, wherever the cut falls. The offset says
 //! where a part's bytes stand among the commands. Apply collects the parts, and runs the commands at the last
-//! one, with its index, clock and ceiling ([`join`]).
+//! one, with its index, clock and limits ([`join`]).
 //!
 //! The format has no version of its own: its carriers (log, peer frame) have. A kind that older programs do
 //! not know is proposed only once every node of the cluster knows it; kind 9 is the first of them, and makes
@@ -50,7 +52,7 @@ use kvorum_base::crc::{crc32c, crc32c_from};
 use kvorum_base::receipt::ReceiptId;
 use kvorum_base::{Index, Malformed, Reader, Term, UnixMillis};
 use kvorum_cluster::{OrderNumber, Request};
-use kvorum_kv::{LEVEL_FIRST, LEVEL_MAX};
+use kvorum_kv::{Headroom, LEVEL_FIRST, LEVEL_MAX};
 use kvorum_raft::{Entry, Payload};
 
 use super::loans::is_step;
@@ -67,6 +69,8 @@ const CEILING_BYTES: usize = 4;
 const CEILING_PAGE_BYTES: u64 = 4096;
 const NO_CEILING: u32 = u32::MAX;
 
+const HEADROOM_BYTES: usize = 2 * CEILING_BYTES;
+
 const CHECKSUM_AT: usize = 4;
 const TERM_AT: usize = 8;
 const CLOCK_AT: usize = 24;
@@ -81,6 +85,7 @@ const MANAGER: u8 = 7;
 const ORDER: u8 = 8;
 const LEVEL: u8 = 9;
 const PART: u8 = 10;
+const COMMANDS_WITH_HEADROOM: u8 = 11;
 
 /// The bytes of an entry of commands before the first one.
 const COMMANDS_AT: usize = HEADER_BYTES + CEILING_BYTES;
@@ -88,6 +93,7 @@ const COMMANDS_AT: usize = HEADER_BYTES + CEILING_BYTES;
 /// The flags of a part.
 const IS_LAST: u8 = 1;
 const HAS_STEPS: u8 = 2;
+const HAS_HEADROOM: u8 = 4;
 
 /// A batch of commands that becomes one entry. The header is left open until the place in the log is
 /// known.
@@ -98,6 +104,8 @@ pub struct EntryBuilder {
     /// How many bytes the last command's length took. Commands of one batch are much alike, so the
     /// next command is written behind a gap of that size and hardly ever has to be moved.
     length_bytes: usize,
+    /// It is written into the entry, or into each of its parts.
+    pub headroom: Option<Headroom>,
 }
 
 impl Default for EntryBuilder {
@@ -114,6 +122,7 @@ impl EntryBuilder {
             bytes: vec![0; COMMANDS_AT],
             count: 0,
             length_bytes: 1,
+            headroom: None,
         }
     }
 
@@ -177,7 +186,8 @@ impl EntryBuilder {
         ceiling: Option<u64>,
     ) -> Bytes {
         self.bytes[HEADER_BYTES..COMMANDS_AT].copy_from_slice(&pages_of(ceiling).to_le_bytes());
-        seal(self.bytes, term, index, clock, COMMANDS)
+        let kind = end_commands(&mut self.bytes, self.headroom);
+        seal(self.bytes, term, index, clock, kind)
     }
 
     /// The size of the commands, which [`Self::part`] cuts.
@@ -191,11 +201,19 @@ impl EntryBuilder {
     pub fn part(&self, range: Range<usize>, ceiling: Option<u64>) -> Part<'_> {
         let all = &self.bytes[COMMANDS_AT..];
         let (is_last, reader) = (range.end == all.len(), Reader::new(all));
+        let headroom = self.headroom;
         Part {
             ceiling,
+            headroom,
             offset: range.start as u32,
             is_last,
-            has_steps: is_last && Commands { ceiling, reader }.any(is_logged_step),
+            has_steps: is_last
+                && Commands {
+                    ceiling,
+                    headroom,
+                    reader,
+                }
+                .any(is_logged_step),
             bytes: &all[range],
         }
     }
@@ -205,6 +223,7 @@ impl EntryBuilder {
 #[derive(Clone, Copy, Debug)]
 pub struct Part<'a> {
     ceiling: Option<u64>,
+    headroom: Option<Headroom>,
     /// The bytes of the earlier parts.
     pub offset: u32,
     /// Whether the commands run at this part.
@@ -219,7 +238,10 @@ impl<'a> Part<'a> {
     /// Encodes it as an entry.
     #[must_use]
     pub fn seal(&self, term: Term, index: Index, clock: UnixMillis) -> Bytes {
-        let flags = u8::from(self.is_last) * IS_LAST + u8::from(self.has_steps) * HAS_STEPS;
+        let flags = u8::from(self.is_last) * IS_LAST
+            + u8::from(self.has_steps) * HAS_STEPS
+            + u8::from(self.headroom.is_some()) * HAS_HEADROOM;
+        let headroom = self.headroom.map(encode_headroom);
         let (pages, offset) = (
             pages_of(self.ceiling).to_le_bytes(),
             self.offset.to_le_bytes(),
@@ -229,6 +251,7 @@ impl<'a> Part<'a> {
             &pages,
             &offset,
             &[flags],
+            headroom.as_slice().as_flattened(),
             self.bytes,
         ]
         .concat();
@@ -241,11 +264,13 @@ impl<'a> Part<'a> {
             reader.u32("offset of a part")?,
         );
         let flags = reader.u8("flags of a part")?;
-        if flags > IS_LAST | HAS_STEPS {
+        if flags > IS_LAST | HAS_STEPS | HAS_HEADROOM {
             return Err(reader.malformed("flags of a part"));
         }
+        let headroom = (flags & HAS_HEADROOM != 0).then(|| read_headroom(reader));
         Ok(Self {
             ceiling,
+            headroom: headroom.transpose()?,
             offset,
             is_last: flags & IS_LAST != 0,
             has_steps: flags & HAS_STEPS != 0,
@@ -256,14 +281,38 @@ impl<'a> Part<'a> {
 
 /// The entry of commands that all parts make, in the place of the last one. It is only for apply, and has
 /// neither its length nor its checksum.
-pub(crate) fn join(parts: &Rope, last: &Entry) -> Entry {
-    let mut bytes = last.data[..COMMANDS_AT].to_vec();
-    bytes[KIND_AT] = COMMANDS;
+pub(crate) fn join(parts: &Rope, last: &Entry, part: &Part<'_>) -> Entry {
+    let mut bytes = Vec::with_capacity(COMMANDS_AT + parts.len() + HEADROOM_BYTES);
+    bytes.extend_from_slice(&last.data[..COMMANDS_AT]);
     parts.put(&mut bytes);
+    bytes[KIND_AT] = end_commands(&mut bytes, part.headroom);
     Entry {
         data: bytes.into(),
         ..last.clone()
     }
+}
+
+/// Appends the headroom to an entry's commands, and returns the entry's kind.
+fn end_commands(bytes: &mut Vec<u8>, headroom: Option<Headroom>) -> u8 {
+    let Some(headroom) = headroom else {
+        return COMMANDS;
+    };
+    bytes.reserve_exact(HEADROOM_BYTES);
+    bytes.extend_from_slice(&encode_headroom(headroom));
+    COMMANDS_WITH_HEADROOM
+}
+
+fn encode_headroom(headroom: Headroom) -> [u8; HEADROOM_BYTES] {
+    let pages = |bytes| u64::from(pages_of(Some(bytes).filter(|bytes| *bytes < u64::MAX)));
+    (pages(headroom.step_bytes) | pages(headroom.reply_bytes) << 32).to_le_bytes()
+}
+
+fn read_headroom(reader: &mut Reader<'_>) -> Result<Headroom, Malformed> {
+    let mut next = || Ok(ceiling_of(reader.u32("headroom")?).unwrap_or(u64::MAX));
+    Ok(Headroom {
+        step_bytes: next()?,
+        reply_bytes: next()?,
+    })
 }
 
 fn pages_of(ceiling: Option<u64>) -> u32 {
@@ -428,10 +477,11 @@ pub fn decode(data: Bytes) -> Result<Entry, Malformed> {
     }
     let payload = match kind {
         EMPTY => Payload::Empty,
-        COMMANDS => {
-            reader.u32("ceiling")?;
-            while !reader.is_empty() {
-                reader.block("command")?;
+        COMMANDS | COMMANDS_WITH_HEADROOM => {
+            let payload = reader.take(reader.remaining(), "commands")?;
+            let mut commands = Commands::read(kind, payload)?.reader;
+            while !commands.is_empty() {
+                commands.block("command")?;
             }
             Payload::Command
         }
@@ -500,10 +550,8 @@ pub fn content(entry: &Entry) -> Content<'_> {
     let payload = &entry.data[HEADER_BYTES..];
     match entry.data[KIND_AT] {
         EMPTY => Content::Empty,
-        COMMANDS => {
-            let mut reader = Reader::new(payload);
-            let ceiling = ceiling_of(reader.u32("ceiling").expect("read when it was decoded"));
-            Content::Commands(Commands { ceiling, reader })
+        kind @ (COMMANDS | COMMANDS_WITH_HEADROOM) => {
+            Content::Commands(Commands::read(kind, payload).expect("read when it was decoded"))
         }
         PART => {
             let part = Part::read(&mut Reader::new(payload));
@@ -559,6 +607,7 @@ pub fn commands(entry: &Entry) -> Commands<'_> {
         Content::Commands(commands) => commands,
         _ => Commands {
             ceiling: None,
+            headroom: None,
             reader: Reader::new(&[]),
         },
     }
@@ -578,10 +627,33 @@ pub fn has_steps(entry: &Entry) -> bool {
 #[derive(Clone, Debug)]
 pub struct Commands<'a> {
     ceiling: Option<u64>,
+    headroom: Option<Headroom>,
     reader: Reader<'a>,
 }
 
 impl<'a> Commands<'a> {
+    fn read(kind: u8, mut payload: &'a [u8]) -> Result<Self, Malformed> {
+        let mut headroom = None;
+        if kind == COMMANDS_WITH_HEADROOM {
+            let end;
+            (payload, end) = payload.split_at(payload.len().saturating_sub(HEADROOM_BYTES));
+            headroom = Some(read_headroom(&mut Reader::new(end))?);
+        }
+        let mut reader = Reader::new(payload);
+        let ceiling = ceiling_of(reader.u32("ceiling")?);
+        Ok(Self {
+            ceiling,
+            headroom,
+            reader,
+        })
+    }
+
+    /// The free memory for each of these commands.
+    #[must_use]
+    pub fn headroom(&self) -> Headroom {
+        self.headroom.unwrap_or_default()
+    }
+
     /// The limit on the keyspace's logical bytes for these commands; `None` for no limit.
     #[must_use]
     pub fn ceiling(&self) -> Option<u64> {
@@ -649,6 +721,7 @@ pub fn fuzz(bytes: &[u8]) {
         Content::Commands(commands) => {
             let ceiling = commands.ceiling();
             let mut builder = EntryBuilder::new();
+            builder.headroom = commands.headroom;
             for command in commands {
                 let pushed = builder.push_command(|out| -> Result<(), ()> {
                     out.extend_from_slice(command);

@@ -15,6 +15,7 @@
 //! | 3 | usage wanted | group |
 //! | 4 | usage | group, count; for each: hash, idle ticks, uses |
 //! | 5 | backlog of expired data, from level 4 on | group |
+//! | 6 | headroom, from level 6 on | bytes |
 #![allow(missing_docs, reason = "some names say it all")]
 
 use kvorum_base::cursor::{put_block, put_varint};
@@ -90,6 +91,8 @@ pub enum Hint {
     Usage(GroupId, Vec<UsageCell>),
     /// The sender's replica of this group has more expired data than its entries have removed.
     ExpiryBacklog(GroupId),
+    /// The memory that the sender has free for a request, in bytes.
+    Headroom(u64),
 }
 
 impl Hint {
@@ -98,7 +101,7 @@ impl Hint {
         match self {
             Self::KeysRead(all) => 10 * all.len(),
             Self::Holdings(all) => 30 * all.len(),
-            Self::UsageWanted(_) | Self::ExpiryBacklog(_) => 0,
+            Self::UsageWanted(_) | Self::ExpiryBacklog(_) | Self::Headroom(_) => 0,
             Self::Usage(_, all) => 17 * all.len(),
         }
     }
@@ -117,6 +120,7 @@ impl Hint {
             }
             Self::UsageWanted(group) => put_numbers(out, &[3, group.0]),
             Self::ExpiryBacklog(group) => put_numbers(out, &[5, group.0]),
+            Self::Headroom(bytes) => put_numbers(out, &[6, *bytes]),
             Self::Usage(group, all) => {
                 put_numbers(out, &[4, group.0, all.len() as u64]);
                 for &(hash, idle_ticks, count) in all {
@@ -140,6 +144,7 @@ impl Hint {
                 })?,
             ),
             5 => Self::ExpiryBacklog(GroupId(number(reader)?)),
+            6 => Self::Headroom(number(reader)?),
             _ => return Err(reader.malformed("kind of hint")),
         })
     }
@@ -162,7 +167,8 @@ mod tests {
 
     #[test]
     fn hints_have_these_bytes() {
-        let all: [(Hint, &[u8]); 4] = [
+        let all: [(Hint, &[u8]); 5] = [
+            (Hint::Headroom(9), &[6, 9]),
             (Hint::KeysRead(vec![7, 8]), &[1, 2, 7, 8]),
             (Hint::Holdings(vec![(GroupId(5), 9, 6)]), &[2, 1, 5, 9, 6]),
             (Hint::UsageWanted(GroupId(5)), &[3, 5]),

@@ -113,6 +113,7 @@ impl Shard {
         if let Content::Commands(commands) = &mut content {
             let state = &mut self.state;
             state.keyspace.set_ceiling(commands.ceiling());
+            state.keyspace.set_logged_headroom(commands.headroom());
             commands.skip_to(self.begun);
             match &careful {
                 None => host.run((&mut state.keyspace, &state.header.moves), commands, budget),
@@ -162,7 +163,7 @@ impl Shard {
             );
             header.parts.push(entry.data.slice_ref(part.bytes));
             if part.is_last {
-                self.joined = Some(entry::join(&std::mem::take(&mut header.parts), entry));
+                self.joined = Some(entry::join(&std::mem::take(&mut header.parts), entry, part));
             }
         }
     }

@@ -134,6 +134,14 @@ impl Remote {
         Some(self[id.index].broke(reason, env.now_tick))
     }
 
+    /// The bytes of the unfinished replies on all links.
+    pub(crate) fn arriving_bytes(&self) -> usize {
+        self.links
+            .iter()
+            .map(|link| link.reader.partial_bytes())
+            .sum()
+    }
+
     /// One whole reply has come over a link. `Err`: why the link must end.
     pub(crate) fn replied<'a>(
         &mut self,

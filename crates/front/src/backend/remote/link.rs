@@ -97,6 +97,8 @@ pub(crate) struct Link {
     pub(super) number: Option<u32>,
     /// Whether the node tells what scripts call; `None` if it cannot.
     pub(super) tells_calls: Option<bool>,
+    /// The headroom that the node was told last.
+    pub(super) told_headroom: Option<usize>,
     /// On a tagged link, the tag of the next answer.
     pub(super) tag: Option<Tag>,
     pub(crate) reader: ReplyReader,
@@ -179,6 +181,18 @@ impl Link {
             self.tells_calls = Some(is_wanted);
             let mode = if is_wanted { "ON" } else { "OFF" };
             self.put_text(&["KVORUM.LINK", "CALLS", mode], Awaited::Nobody, now_tick);
+        }
+    }
+
+    /// Tells the node how much memory this process has for replies; `None` for enough.
+    pub(crate) fn tell_headroom(&mut self, bytes: Option<usize>, now_tick: u64) {
+        if std::mem::replace(&mut self.told_headroom, bytes) != bytes {
+            let bytes = bytes.map(|bytes| bytes.to_string()).unwrap_or_default();
+            self.put_text(
+                &["KVORUM.LINK", "HEADROOM", &bytes],
+                Awaited::Nobody,
+                now_tick,
+            );
         }
     }
 

@@ -77,6 +77,8 @@ pub(crate) struct Remote {
     pub(crate) is_password_outdated: bool,
     /// A client wants to see what scripts call.
     pub(crate) wants_calls: bool,
+    /// The headroom of this process, if it is so low that nodes must know it.
+    pub(crate) headroom: Option<usize>,
     links: Vec<Link>,
     /// Links that are to be dialled, and those that may have output.
     dials: Vec<Effect>,

@@ -12,6 +12,7 @@
 //! KVORUM.LINK AT slot command ...              -> the command, with this slot as its home
 //! KVORUM.LINK CALLS ON|OFF                     -> OK; pushes of what the link's scripts call
 //! KVORUM.LINK TIME                             -> the median of the nodes' clocks in milliseconds, or null
+//! KVORUM.LINK HEADROOM [bytes]                 -> OK; the memory for replies at the other end, if it is little
 //! id command ...                               -> the command, with a receipt: see `crate::receipt`
 //! KVORUM.LINK RECEIPT question                 -> the verdict
 //! KVORUM.LINK COPIES slot group index          -> how many disks have a shard's log: see `fanout/copies.rs`
@@ -29,12 +30,15 @@
 //! with a [`Tag`] comes before each answer whose request has not run, or may have. Any link that has asked is
 //! told which groups the node leads. That push also says that the node knows ids, COPIES and CLIENTS.
 
+use bytes::Bytes;
 use kvorum_base::slot::SLOT_COUNT;
 use kvorum_base::{Slot, SlotSet};
-use kvorum_resp::Replies;
+use kvorum_kv::limits::VALUE_BYTES_MAX;
 use kvorum_resp::answer::{Elements, Scanner};
 use kvorum_resp::covered::read_run;
+use kvorum_resp::limits::REPLY_LACKS_MEMORY;
 use kvorum_resp::number::parse_integer;
+use kvorum_resp::{Replies, reserve_within};
 
 use crate::limits::REPLY_BYTES_MAX;
 use crate::outcome::{Outcome, Reason, Rejection};
@@ -184,6 +188,8 @@ pub(crate) struct ReplyReader {
     /// An unfinished reply.
     partial: Vec<u8>,
     scanner: Scanner,
+    /// The unfinished reply has not fit. Its bytes are dropped, and an error stands in its place.
+    is_dropping: bool,
 }
 
 impl ReplyReader {
@@ -191,32 +197,58 @@ impl ReplyReader {
         self.partial.len()
     }
 
-    /// Hands out each reply that these bytes complete. `Err`: why the link must end.
-    pub(crate) fn read(
+    /// Whether the unfinished reply may take seconds.
+    pub(crate) fn is_long(&self) -> bool {
+        self.partial.len() > VALUE_BYTES_MAX || self.is_dropping
+    }
+
+    /// Goes on with an unfinished reply that may take `room` bytes, and returns it once it is whole. Moves
+    /// `data` behind it. `Err`: why the link must end.
+    pub(crate) fn finish(
         &mut self,
-        data: &[u8],
-        mut each: impl FnMut(&[u8]) -> Result<(), String>,
-    ) -> Result<(), String> {
-        let goes_on = !self.partial.is_empty();
-        if goes_on {
-            self.partial.extend_from_slice(data);
+        data: &mut &[u8],
+        room: usize,
+    ) -> Result<Option<Bytes>, String> {
+        if self.partial.is_empty() && !self.is_dropping {
+            return Ok(None);
         }
-        let mut input = if goes_on { &self.partial } else { data };
-        while let Some(len) = self
-            .scanner
-            .advance(input)
-            .or(Err("the node sent an invalid reply"))?
-        {
-            each(&input[..len])?;
-            (input, self.scanner) = (&input[len..], Scanner::default());
+        // A push has no request that could get the error, and fits the least room.
+        self.is_dropping |=
+            self.partial.len() + data.len() > room && !self.partial.starts_with(b">");
+        if self.is_dropping {
+            self.scanner.discard(&mut self.partial);
         }
-        if input.len() > REPLY_BYTES_MAX {
-            return Err("a reply is too long".to_owned());
+        // The room may grow meanwhile, but a second reservation would copy the reply.
+        reserve_within(&mut self.partial, data.len(), REPLY_BYTES_MAX);
+        self.partial.extend_from_slice(data);
+        let Some(len) = self.scanner.advance(&self.partial).or(Err(INVALID))? else {
+            *data = &[];
+            return match self.partial.len() > REPLY_BYTES_MAX {
+                true => Err("a reply is too long".to_owned()),
+                false => Ok(None),
+            };
+        };
+        *data = &data[data.len() - (self.partial.len() - len)..];
+        let mut whole = std::mem::take(self);
+        whole.partial.truncate(len);
+        Ok(Some(match whole.is_dropping {
+            true => format!("-{REPLY_LACKS_MEMORY}\r\n").into(),
+            false => whole.partial.into(),
+        }))
+    }
+
+    /// Takes the next reply off `data`, after [`Self::finish`]. It keeps the beginning of an unfinished one.
+    pub(crate) fn next<'a>(&mut self, data: &mut &'a [u8]) -> Result<Option<&'a [u8]>, String> {
+        if data.is_empty() {
+            return Ok(None);
         }
-        // A long reply comes in many reads, and is not copied for each.
-        if input.len() != self.partial.len() {
-            self.partial = input.to_vec();
-        }
-        Ok(())
+        let Some(len) = self.scanner.advance(data).or(Err(INVALID))? else {
+            self.partial = std::mem::take(data).to_vec();
+            return Ok(None);
+        };
+        self.scanner = Scanner::default();
+        Ok(data.split_off(..len))
     }
 }
+
+const INVALID: &str = "the node sent an invalid reply";

@@ -139,6 +139,7 @@ impl Pipelines {
             has_one_shard: false,
             may_move: true,
             seed: self.speculations.next_seed(cx),
+            reply_room: None,
         };
         let flight = (queue.members[0].asked, self.flight_deadline(cx, id));
         self.speculations.begin(Asker::Queue(id), flight, requests);
@@ -159,6 +160,7 @@ impl Pipelines {
             has_one_shard: false,
             may_move: false,
             seed: self.speculations.next_seed(cx),
+            reply_room: None,
         };
         let flight = (call.asked, call.deadline_tick);
         self.speculations
@@ -192,6 +194,7 @@ impl Pipelines {
             has_one_shard: true,
             may_move: false,
             seed: self.speculations.next_seed(cx),
+            reply_room: None,
         };
         let flight = (call.asked, call.deadline_tick);
         (self.speculations).begin(Asker::ClusterClient(script), flight, requests);

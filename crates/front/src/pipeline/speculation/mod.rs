@@ -195,9 +195,10 @@ impl Speculations {
         while self.has_work()
             && let Some(number) = self.due.pop_front()
         {
-            let Some(one) = self.all.get(&number) else {
+            let Some(one) = self.all.get_mut(&number) else {
                 continue;
             };
+            one.requests.reply_room = Some(cx.clients.reply_room());
             let room = GATHERED_BYTES_MAX.min(cx.clients.room_for_large_reads());
             if self.bytes >= room || cx.env.has_passed(one.deadline_tick) {
                 self.end(number, Err(GivenUp::default()));
@@ -292,7 +293,11 @@ impl Speculations {
         };
         // The shard is in trouble, and not the script.
         let is_passing = outcome.reason() == Some(&Reason::Unavailable);
-        let (reply, failure) = (outcome.value().ok(), GivenUp::blaming(!is_passing));
+        let fits = |reply: &&[u8]| cx.clients.may_gather(self.bytes + reply.len());
+        let (reply, failure) = (
+            outcome.value().ok().filter(fits),
+            GivenUp::blaming(!is_passing),
+        );
         if std::ptr::eq(spec, &raw const TRIED) {
             let answers = reply.and_then(Answers::parse);
             return self.end(number, answers.map_or(Err(failure), askers::read_ending));
@@ -302,7 +307,6 @@ impl Speculations {
             one.round.has_conflict = true;
         } else {
             let fetches = std::mem::take(&mut one.round.fetches[place as usize]);
-            let reply = reply.filter(|_| self.bytes < GATHERED_BYTES_MAX);
             let Some(reply) = reply.filter(|reply| one.round.fetched.add(fetches, reply).is_some())
             else {
                 return self.end(number, Err(failure));

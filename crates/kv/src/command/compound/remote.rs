@@ -118,7 +118,7 @@ pub(crate) fn maybe_run(
         let reply = run_plan(&mut access, plan, (spec, args), name);
         access.keyspace().meter().on_bytes(reply.len());
         replay(&reply, replies);
-        cost::check_reply(access.keyspace(), replies);
+        access.keyspace().check_reply(replies);
     }
     true
 }
@@ -160,14 +160,14 @@ fn run_plan(
 
 fn stored_reply(access: &mut Access<'_>, spec: &Spec, args: Args<'_>) -> Vec<u8> {
     let mut reply = Vec::new();
-    let room = access.keyspace().reply_room().unwrap_or(usize::MAX);
+    let room = access.keyspace().reply_room(2).unwrap_or(usize::MAX);
     let mut replies = Replies::draft(&mut reply, room);
     match access {
         Access::Everything(keyspace) => run(spec, keyspace, args, &mut replies),
         Access::Reads(keyspace) => read(spec, args, keyspace, &mut replies),
     }
     if replies.is_cut() {
-        access.keyspace().guard().lacks_reply_room();
+        access.keyspace().lacks_reply_room(2);
     }
     if access.keyspace().guard().is_stopped() {
         reply.clear();

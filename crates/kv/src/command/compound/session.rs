@@ -18,6 +18,7 @@ use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies, replay};
 
 use crate::command::compound::transaction::takes_memory;
+use crate::command::cost::void;
 use crate::command::operation::Operation;
 use crate::command::reach::finds_keys;
 use crate::command::rights::carried::without_rights;
@@ -235,12 +236,9 @@ fn apply_once(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
                 (was_full && finds_keys(inner) && keyspace.follows(Rule::WholeSteps))
                     .then(|| keyspace.state_hash());
             let mut stored = Vec::new();
-            run(
-                inner,
-                keyspace,
-                inner_args,
-                &mut Replies::stored(&mut stored),
-            );
+            if !run_stored(inner, keyspace, inner_args, &mut stored) {
+                return void(replies);
+            }
             // The first attempt gets the whole reply: removed elements exist nowhere else.
             replay(&stored, replies);
             keyspace.meter().add(stored.len() as u64);
@@ -264,6 +262,18 @@ fn apply_once(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
         }
         Err(not_run) => refuse(&not_run, once, keyspace.logged_clock(), replies),
     }
+}
+
+/// Runs a command and stores its whole reply. Returns false if a guard has stopped the step for that.
+fn run_stored(spec: &Spec, keyspace: &mut Keyspace, args: Args<'_>, stored: &mut Vec<u8>) -> bool {
+    let room = keyspace.reply_room(2);
+    let room = room.filter(|_| keyspace.follows(Rule::Headroom));
+    let mut replies = Replies::stored_within(stored, room.unwrap_or(usize::MAX));
+    run(spec, keyspace, args, &mut replies);
+    if replies.is_cut() {
+        keyspace.lacks_reply_room(2);
+    }
+    !replies.is_cut()
 }
 
 /// Shrinks a reply for storage; the commonest reply needs no allocation.

@@ -27,6 +27,9 @@ use crate::work::Work;
 const KEYS: u16 = 252;
 const RANDOMKEY: u16 = 253;
 
+const NO_ROOM_FOR_KEYS: &str =
+    "OOM the matching keys need more memory than this node has free: use SCAN";
+
 pub(crate) const SPECS: &[Spec] = &[
     Spec::long(KEYS, "keys", 2, keys)
         .categories(Categories::KEYSPACE.with(Categories::DANGEROUS))
@@ -94,6 +97,8 @@ pub(crate) struct Matching {
     /// Upper bound of the work.
     units: u64,
     bytes: u64,
+    /// The most memory for the keys that are found.
+    room: u64,
 }
 
 impl Matching {
@@ -134,6 +139,11 @@ impl Matching {
                 .table()
                 .stored_bytes()
                 .min(KEYS_REPLY_BYTES_MAX as u64),
+            // The reply is a copy of them.
+            room: match keyspace.guard().is_on() {
+                true => keyspace.room(),
+                false => keyspace.own_headroom().reply_bytes,
+            } / 2,
         }
     }
 
@@ -170,6 +180,8 @@ impl Matching {
         }
         if self.found.len() > KEYS_REPLY_BYTES_MAX {
             self.refuse(TOO_MANY_KEYS);
+        } else if self.found.len() as u64 > self.room {
+            self.refuse(NO_ROOM_FOR_KEYS);
         }
         is_match.is_some()
     }

@@ -17,13 +17,16 @@ use kvorum_keyspace::collection::{CollectionRef, Finder, Kind, WordBytes, put, s
 use kvorum_keyspace::{Reach, Rule, Text, ValueRef};
 use kvorum_resp::{Args, Replies};
 
+use crate::command::cost::void;
 use crate::encode::{Encoder, as_it_is};
-use crate::limits::{COMBINED_ELEMENTS_MAX, KEY_BYTES_MAX, PLACE_UNITS, SORTED_BYTES_MAX};
+use crate::limits::{
+    COMBINED_ELEMENTS_MAX, KEY_BYTES_MAX, LISTED_ELEMENT_BYTES, PLACE_UNITS, SORTED_BYTES_MAX,
+};
 use crate::refusal::{Refusal, SYNTAX, WRONG_TYPE, fixed, printed};
 use crate::spec::keys::stored_key;
 use crate::spec::{Categories, Event, Flags, Group, KeyHint, Keys, ONE_KEY, Spec, Traits};
 use crate::state::Keyspace;
-use crate::types::collections::{element_of, find_member};
+use crate::types::collections::{buffer_to_store, element_of, find_member};
 use crate::types::strings::reply_text;
 
 const SORT: u16 = 205;
@@ -251,6 +254,7 @@ impl<'k> Looker<'k> {
         if !self
             .keyspace
             .permits(is_small, looks * PLACE_UNITS + bytes as u64)
+            || !self.keyspace.has_room_for(looks * LISTED_ELEMENT_BYTES)
         {
             return Err(TOO_MUCH_AT_ONCE);
         }
@@ -452,7 +456,13 @@ fn results<'k>(
         let itself = |element| Some(Told::Element(element));
         return Ok(elements.into_iter().map(itself).collect());
     }
+    let count = elements.len() * request.gets.len();
+    if !keyspace.has_room_for((elements.len() + count) as u64 * LISTED_ELEMENT_BYTES) {
+        return Err(TOO_MUCH_AT_ONCE);
+    }
     let mut results = Vec::new();
+    // Without a headroom, the limit of work ends a longer result.
+    let _ = results.try_reserve_exact(count);
     for element in elements {
         for get in &request.gets {
             results.push(looker.get(*get, element)?);
@@ -461,7 +471,15 @@ fn results<'k>(
     Ok(results)
 }
 
-fn tell(results: &[Option<Told<'_>>], replies: &mut Replies<'_>) {
+fn lens_of(results: &[Option<Told<'_>>]) -> impl Iterator<Item = usize> {
+    (results.iter()).map(|text| text.map_or(0, |text| text.bytes().len()))
+}
+
+fn tell(keyspace: &Keyspace, results: &[Option<Told<'_>>], replies: &mut Replies<'_>) {
+    let bytes = lens_of(results).map(|len| len as u64 + LISTED_ELEMENT_BYTES);
+    if !keyspace.has_room_for(bytes.sum()) {
+        return void(replies);
+    }
     replies.array(results.len());
     for told in results {
         match told {
@@ -478,7 +496,7 @@ fn sort_ro(keyspace: &Keyspace, args: Args<'_>, replies: &mut Replies<'_>) {
         keyspace.current_step().reach() == Some(Reach::Cluster),
     );
     match request.and_then(|request| results(keyspace, args.get(1), request, false)) {
-        Ok(results) => tell(&results, replies),
+        Ok(results) => tell(keyspace, &results, replies),
         Err(refusal) => refusal.reply(replies),
     }
 }
@@ -499,9 +517,12 @@ fn apply_sort(keyspace: &mut Keyspace, args: Args<'_>, replies: &mut Replies<'_>
         Err(refusal) => return refusal.reply(replies),
     };
     let Some(target) = target else {
-        return tell(&results, replies);
+        return tell(keyspace, &results, replies);
     };
-    let (mut elements, count) = (Vec::new(), results.len());
+    let Some(mut elements) = buffer_to_store(keyspace, lens_of(&results)) else {
+        return void(replies);
+    };
+    let count = results.len();
     for text in results {
         put(
             &mut elements,

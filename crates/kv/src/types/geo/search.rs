@@ -11,12 +11,13 @@ use kvorum_resp::{Args, Replies, Words};
 
 use super::cells::{Coordinates, Shape, place_of};
 use super::{TELLS, find_place, parse_place, parse_unit, tell_distance, tell_place};
+use crate::command::cost::void;
 use crate::encode::Encoder;
 use crate::limits::{COMBINED_ELEMENTS_MAX, PLACE_UNITS};
 use crate::refusal::{Refusal, SYNTAX, fixed, printed};
 use crate::spec::keys::stored_key;
 use crate::spec::{Clock, Event, Flags, Group, KeyHint, Keys, ONE_KEY, Spec, TWO_KEYS, Traits};
-use crate::types::collections::{as_most, look};
+use crate::types::collections::{as_most, buffer_to_store, look};
 use crate::types::sorted_sets::parse_score;
 
 const GEORADIUS: u16 = 213;
@@ -414,7 +415,7 @@ impl Request {
     }
 
     /// The found members as encoded elements to store.
-    fn elements(&self, found: &[Found<'_>]) -> Vec<u8> {
+    fn elements(&self, found: &[Found<'_>], mut elements: Vec<u8>) -> Vec<u8> {
         let mut keys: Vec<Vec<u8>> = (found.iter())
             .map(|one| match self.stores_distance {
                 true => score::key(one.meters / self.unit, &one.member),
@@ -422,7 +423,6 @@ impl Request {
             })
             .collect();
         keys.sort_unstable();
-        let mut elements = Vec::new();
         keys.iter().for_each(|key| put(&mut elements, key, b""));
         elements
     }
@@ -499,7 +499,10 @@ fn apply(
     let Some(target) = target else {
         return request.tell(&found, replies);
     };
-    let (elements, count) = (request.elements(&found), found.len());
+    let Some(buffer) = buffer_to_store(keyspace, found.iter().map(|one| one.member.len())) else {
+        return void(replies);
+    };
+    let (elements, count) = (request.elements(&found, buffer), found.len());
     let at = keyspace.locate(target);
     keyspace.put_elements(at, Kind::SortedSet, &elements);
     replies.integer(count as i64);

@@ -12,7 +12,7 @@ use super::request::{Change, Expire, only_fields};
 use super::{GROWS, PER_FIELD, RANDOM, TELLS};
 use crate::encode::{Encoder, Ends, as_it_is};
 use crate::refusal::Refusal;
-use crate::spec::{Clock, Event, Flags, Group, ONE_KEY, Read, Spec};
+use crate::spec::{Clock, Cost, Event, Flags, Group, ONE_KEY, Read, Spec};
 use crate::types::collections::{find_member, look, settle};
 use crate::types::deadlines::{ABSENT, ENDLESS, Unit, conditions};
 use crate::types::strings::{READ_WRITE, lifetime};
@@ -58,6 +58,7 @@ pub(super) const SPECS: &[Spec] = &[
         .docs(Group::Hash, "7.4.0")
         .summary("Lets fields no longer end."),
     on_fields(Spec::verbatim::<HGETEX>("hgetex", -5, apply_hgetex))
+        .cost(|_| Cost::Repeats)
         .keys(ONE_KEY, READ_WRITE)
         .access_notes("RW and UPDATE because it changes the TTL")
         .clock(Clock::Used)

@@ -104,6 +104,7 @@ const SPECS: &[Spec] = &[
         .summary("Tells the value of a field of a hash."),
     Spec::read(HMGET, "hmget", -3, hmget)
         .flags(Flags::FAST)
+        .cost(|_| Cost::Repeats)
         .keys(ONE_KEY, TELLS)
         .clock(Clock::Unused)
         .docs(Group::Hash, "2.0.0")

@@ -69,7 +69,7 @@ fn rows(page: &mut Page<'_>, reply: &mut Elements<'_>) -> Option<Rows> {
         newline: b"\n",
         space: b" ",
     };
-    let text = String::from_utf8(indentation.format(reply.text()?).ok()?).ok()?;
+    let text = String::from_utf8(indentation.format(reply.text()?, u64::MAX).ok()?).ok()?;
     let [start, end] =
         [page.positions.start, page.positions.end].map(|at| text.ceil_char_boundary(at as usize));
     page.next = (end < text.len()).then(|| end.to_string());

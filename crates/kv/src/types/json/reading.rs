@@ -6,14 +6,14 @@ use std::cell::Cell;
 
 use kvorum_json::limits::OUTPUT_BYTES_MAX;
 use kvorum_json::{Document, Indentation, Step, Type, Value, put_string, unescape};
-use kvorum_keyspace::KeyAccess;
 use kvorum_keyspace::collection::Kind;
+use kvorum_keyspace::{KeyAccess, Limit};
 use kvorum_resp::{Args, Keyword, Replies, Version, Words};
 
 use super::access::{NO_KEY, Results, Target, inspect};
 use super::scalars::put_number;
 use crate::limits::JSON_BYTE_UNITS;
-use crate::refusal::{Done, Refusal, fixed};
+use crate::refusal::{Done, Refusal, STOPPED, fixed};
 use crate::types::collections::typed;
 
 const ONLY_STRINGS: Refusal = fixed("ERR kvorum has no FORMAT but STRING");
@@ -50,7 +50,12 @@ pub(super) fn get(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'_
         }
         if indentation != Indentation::default() {
             document.spend(out.len() as u64 * JSON_BYTE_UNITS)?;
-            out = indentation.format(&out)?;
+            // The reply is a copy of it.
+            let formatted = indentation.format(&out, keyspace.room() / 2);
+            if formatted == Err(kvorum_json::Error::TooMuchMemory) {
+                keyspace.guard().exceeds(Limit::Headroom);
+            }
+            out = formatted?;
             document.spend(out.len() as u64)?;
         }
         Ok(out)
@@ -110,6 +115,9 @@ pub(super) fn mget(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'
                 Err(refusal) => return Err(refusal),
             },
         );
+        if !keyspace.has_room_for(2 * out.len() as u64) {
+            return Err(STOPPED);
+        }
     }
     replies.array(texts.len());
     texts

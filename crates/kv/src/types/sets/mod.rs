@@ -12,6 +12,7 @@ use kvorum_keyspace::{KeyAccess, Rule};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
+use crate::command::cost::void;
 use crate::limits::LISTED_MEMBERS_MAX;
 use crate::refusal::{Refusal, SYNTAX, fixed};
 use crate::spec::{
@@ -19,8 +20,9 @@ use crate::spec::{
     TWO_KEYS, Traits,
 };
 use crate::types::collections::{
-    TOO_MUCH_REMOVED, amount, as_most, at_least, check_work, distinct, find_member, is_looked_for,
-    look, may_take_out, resolve_counted_pop, scan, settle, take_out, tell_random,
+    TOO_MUCH_REMOVED, amount, as_most, at_least, buffer_to_store, check_work, distinct,
+    find_member, is_looked_for, look, may_take_out, resolve_counted_pop, scan, settle, take_out,
+    tell_random,
 };
 use crate::types::lists::NUMKEYS;
 
@@ -296,7 +298,9 @@ fn sets<'a>(
             keyspace.meter().on_elements(alone.len());
         }
         _ => {
-            if let Err(refusal) = check_work(keyspace, sets.iter().copied()) {
+            if let Err(refusal) =
+                check_work(keyspace, sets.iter().copied(), operation == INTERSECTION)
+            {
                 refusal.reply(replies);
                 return None;
             }
@@ -385,12 +389,16 @@ fn apply_store<const OPERATION: u8>(
         return;
     };
     let found = combined(keyspace, &sets, OPERATION, usize::MAX);
-    let (count, mut encoded) = (found.len(), Vec::new());
+    let Some(mut encoded) = buffer_to_store(keyspace, found.iter().map(|key| key.1.len())) else {
+        return void(replies);
+    };
+    let count = found.len();
     for (hash, member) in found {
         put(&mut encoded, &[&hash.to_be_bytes(), &*member].concat(), b"");
     }
     let keeps_order = keyspace.follows(Rule::MembersInOrder);
     let elements = arranged(Kind::Set, Records::new(&encoded).collect(), keeps_order);
+    drop(encoded);
     let at = keyspace.locate(args.get(0));
     keyspace.put_elements(at, Kind::Set, &elements);
     replies.integer(count as i64);

@@ -11,11 +11,13 @@ use kvorum_resp::{Args, Replies, Words};
 
 use super::{TELLS, parse_score, tell_pairs};
 use crate::encode::{Encoder, as_it_is};
-use crate::refusal::{Done, Refusal, SYNTAX, WRONG_TYPE, fixed, refusing};
+use crate::refusal::{Done, Refusal, STOPPED, SYNTAX, WRONG_TYPE, fixed, refusing};
 use crate::spec::{
     Apply, COUNTED_KEYS, Clock, Flags, Group, Read, Spec, TARGET_AND_COUNTED_KEYS, Traits,
 };
-use crate::types::collections::{as_most, at_least, check_work, integer, is_looked_for};
+use crate::types::collections::{
+    as_most, at_least, buffer_to_store, check_work, integer, is_looked_for,
+};
 use crate::types::sets::LIMIT_NEGATIVE;
 
 const ZUNIONSTORE: u16 = 183;
@@ -202,7 +204,11 @@ impl<'a> Request<'a> {
         let knows_count = keyspace.follows(Rule::CommandsOf88);
         request.parse_options(args.skip(1 + keys.len()), operation, knows_count)?;
         let sets = request.sources.iter().map(|source| source.set);
-        check_work(keyspace, sets)?;
+        check_work(
+            keyspace,
+            sets,
+            matches!(operation, ZINTER | ZINTERSTORE | ZINTERCARD),
+        )?;
         Ok(request)
     }
 
@@ -325,7 +331,8 @@ fn apply_store<const OPERATION: u16>(
 ) -> Done {
     let request = Request::parse(keyspace, args.skip(1), OPERATION)?;
     let found = request.combined(keyspace.locator(), OPERATION);
-    let (mut elements, count) = (Vec::new(), found.len());
+    let lens = found.iter().map(|(member, _)| member.len());
+    let (mut elements, count) = (buffer_to_store(keyspace, lens).ok_or(STOPPED)?, found.len());
     for (member, score) in found {
         put(&mut elements, &score::key(score, &member), b"");
     }

@@ -10,12 +10,13 @@ use kvorum_resp::{Args, Replies};
 
 use super::lex::{self, Bytes};
 use super::{TELLS, tell_elements};
+use crate::command::cost::void;
 use crate::encode::{Encoder, as_it_is};
 use crate::limits::{COMBINED_ELEMENTS_MAX, PLACE_UNITS};
 use crate::refusal::{Refusal, SYNTAX, fixed};
 use crate::spec::{Clock, Cost, Flags, Group, ONE_KEY, Read, Spec, TWO_KEYS, Traits};
 use crate::types::collections::{
-    TOO_MUCH_AT_ONCE, TOO_MUCH_REMOVED, integer, look, may_take_out, settle,
+    TOO_MUCH_AT_ONCE, TOO_MUCH_REMOVED, buffer_to_store, integer, look, may_take_out, settle,
 };
 use crate::types::lists::places_of;
 
@@ -333,7 +334,10 @@ fn apply_zrangestore(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Rep
         return TOO_MUCH_AT_ONCE.reply(replies);
     }
     keyspace.meter().on_elements(end - start);
-    let mut kept = Vec::new();
+    let lens = (set.row().range(start, end)).map(|element| element.member().len());
+    let Some(mut kept) = buffer_to_store(keyspace, lens) else {
+        return void(replies);
+    };
     set.row().encode(start, end, keyspace.locator(), &mut kept);
     let at = keyspace.locate(args.get(0));
     keyspace.put_elements(at, Kind::SortedSet, &kept);

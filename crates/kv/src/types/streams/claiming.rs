@@ -54,6 +54,7 @@ pub(super) const SPECS: &[Spec] = &[
         .complexity("O(N) in the number of entries told, or looked at with IDLE"),
     Spec::verbatim::<XCLAIM>("xclaim", -6, refusing!(apply_xclaim))
         .flags(Flags::FAST)
+        .cost(|_| Cost::Repeats)
         .keys(ONE_KEY, &["RW", "update"])
         .tips(ANY_OUTPUT)
         .clock(Clock::Used)
@@ -69,6 +70,7 @@ pub(super) const SPECS: &[Spec] = &[
         refusing!(apply_xautoclaim),
     )
     .flags(Flags::FAST)
+    .cost(|_| Cost::Repeats)
     .keys(ONE_KEY, &["RW", "delete"])
     .tips(ANY_OUTPUT)
     .clock(Clock::Used)

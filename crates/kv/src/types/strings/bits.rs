@@ -9,7 +9,7 @@ use kvorum_resp::{Args, Replies};
 
 use crate::encode::{Encoder, number};
 use crate::limits::{BITOP_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX};
+use crate::refusal::{NOT_AN_INTEGER, Refusal, STOPPED, SYNTAX};
 use crate::spec::{Clock, Cost, Event, Flags, Group, Keys, ONE_KEY, Spec, Traits};
 use crate::types::strings::{put_made, string_bytes_max, text, text_or_reply};
 use crate::work::Work;
@@ -491,6 +491,10 @@ fn combined(keyspace: &KeyAccess, operation: u8, keys: Args<'_>) -> Result<Vec<u
         )));
     }
     let len = texts.iter().map(|text| text.len()).max().unwrap_or(0);
+    if !keyspace.has_room_for(2 * len as u64) {
+        return Err(STOPPED);
+    }
+    keyspace.guard().note_written(len as u64);
     keyspace.meter().on_bytes(bytes + len);
     if operation > operation::NOT {
         keyspace.meter().on_bytes(2 * len);

@@ -59,7 +59,10 @@ const SPECS: &[Spec] = &[
         .keys(ONE_KEY, &["RW", "access", "update", "variable_flags"])
         .access_notes("RW and ACCESS due to the optional `GET` argument")
         .clock(Clock::UsedIf(has_deadline))
-        .cost(|_| Cost::Nothing)
+        .cost(|args| match reads_old(args) {
+            true => Cost::Repeats,
+            false => Cost::Nothing,
+        })
         .reads_values(reads_old)
         .overwrites(|args| args.len() == 3 && args.get(2).is_empty())
         .options_known(|spec, level, args| args.len() == 3 || spec.resolves_at(level, args))
@@ -95,6 +98,7 @@ const SPECS: &[Spec] = &[
         .keys(ONE_KEY, READ_WRITE)
         .access_notes("RW and UPDATE because it changes the TTL")
         .clock(Clock::Used)
+        .cost(|_| Cost::Repeats)
         .event(Event::Deadline)
         .docs(Group::String, "6.2.0")
         .summary("Tells a key's string and changes when the key ends."),

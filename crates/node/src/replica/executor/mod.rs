@@ -89,6 +89,8 @@ pub(crate) struct Executor {
     has_expiry_backlog: bool,
     /// The commands that this replica must not run. No state here has begun their entries.
     pub(crate) pauses: BTreeSet<Place>,
+    /// The index of the state that a pause has unloaded, if that had no keys of other shards.
+    pub(crate) unborrowed_at: Option<Index>,
 }
 
 impl Executor {

@@ -66,7 +66,7 @@ impl Groups for Store {
 
     fn prepare_speculations(&mut self) -> u64 {
         for group in self.groups.iter_mut() {
-            group.prepare_speculations(&self.env);
+            group.prepare_speculations(&self.env, self.shared.headrooms.of_reads());
         }
         self.env.config.patience_units
     }

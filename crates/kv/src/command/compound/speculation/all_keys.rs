@@ -13,7 +13,7 @@ use kvorum_resp::{Args, Replies};
 use super::{Reader, Replica, Stop};
 use crate::command::keys::everywhere::{self, ALL, END, Listing, Page};
 use crate::command::keys::{database, listing, scan};
-use crate::command::{cost, read_contained};
+use crate::command::read_contained;
 use crate::limits::{ELEMENT_UNITS, KEYLESS_UNITS, LISTED_PAGE_KEYS, LISTING_UNITS_MAX};
 use crate::spec::{AllKeys, Spec};
 
@@ -87,7 +87,7 @@ fn read_shards(
             Err(refusal) => refusal.reply(replies),
         },
     }
-    cost::check_reply(reader.blank(), replies);
+    reader.blank().check_reply(replies);
     Some(())
 }
 

@@ -26,7 +26,8 @@ use crate::command::reach::finds_keys;
 use crate::command::scripting::{functions, scripts};
 use crate::command::{keys_of, table};
 use crate::limits::{
-    BURST_REPLY_BYTES, LEARNT_BYTES_MAX, TRANSACTION_COMMANDS_MAX, WORK_UNITS_PER_TURN,
+    BURST_REPLY_BYTES, LEARNT_BYTES_MAX, SPECULATED_REPLY_COPIES, TRANSACTION_COMMANDS_MAX,
+    WORK_UNITS_PER_TURN,
 };
 use crate::spec::{Flags, Group, Keys, NodeCommand, Script, Spec};
 use crate::state::Keyspace;
@@ -78,6 +79,8 @@ pub struct Requests {
     pub may_move: bool,
     /// Sets their random numbers apart from those of all other requests.
     pub seed: u64,
+    /// The free memory for replies, if it is limited.
+    pub reply_room: Option<usize>,
 }
 
 /// Why a run has no reply to a request.
@@ -167,11 +170,14 @@ impl Requests {
             is_awaited: true,
         };
         let (before, mut replies, mut bytes, mut stop) = (blank.spent(), Vec::new(), 0, None);
+        let room = self.reply_room.unwrap_or(usize::MAX) / SPECULATED_REPLY_COPIES;
         for (spec, args) in &self.all {
-            let mut out = OutBuf::new();
+            let (mut out, mut is_cut) = (OutBuf::new(), false);
             let result = blank.look(terms, || {
                 let run = |replies: &mut Replies<'_>| {
+                    replies.limit(room);
                     reader.answer(spec, args.as_args(), replies);
+                    is_cut = replies.is_cut();
                     crate::bugs::maybe_panic_in_read(home.keyspace, args.as_args());
                 };
                 if !Replies::client(&mut out, self.version).contained(run) {
@@ -179,7 +185,7 @@ impl Requests {
                 }
             });
             stop = match (reader.take_stop(), result) {
-                (None, Ok(())) => None,
+                (None, Ok(())) => (is_cut || out.len() > room).then_some(Stop::NeedsLog),
                 (None, Err(TakenBack::Limit(limit))) => {
                     out = OutBuf::new();
                     let text = limit.text(blank.catalog().limits());
@@ -283,7 +289,7 @@ impl Reader<'_> {
                     Err(refusal) => refusal.reply(replies),
                 },
             }
-            crate::command::cost::check_reply(self.blank(), replies);
+            self.blank().check_reply(replies);
         }
     }
 }

@@ -399,7 +399,7 @@ impl<'a> Reader<'a> {
                 Some(value) => replies.encoded(value),
                 None => replies.null(),
             }
-            cost::check_reply(self.blank, replies);
+            self.blank.check_reply(replies);
         }
     }
 

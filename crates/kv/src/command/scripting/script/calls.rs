@@ -237,6 +237,9 @@ impl<'a> Calls<'a> {
         spent: &mut u64,
     ) -> Result<Value, Value> {
         let before = self.keyspace().meter().certain();
+        if !self.keyspace().catalog().limits().is_script_set {
+            self.keyspace().guard().note_script(heap.taken());
+        }
         let reply = self.run(arguments, heap);
         let mut by_command = self.keyspace().meter().certain() - before;
         if self.keyspace().guard().is_stopped() {
@@ -330,7 +333,7 @@ impl<'a> Calls<'a> {
         let mut replies = Replies::stored_within(
             &mut reply,
             self.keyspace()
-                .reply_room()
+                .reply_room(2)
                 .unwrap_or(SCRIPT_REPLY_BYTES_MAX),
         );
         match spec.run {
@@ -338,10 +341,14 @@ impl<'a> Calls<'a> {
             _ => self.run_command(spec, words, &mut replies)?,
         }
         if replies.is_cut() {
-            self.keyspace().guard().lacks_reply_room();
+            self.keyspace().lacks_reply_room(2);
             let text =
                 b"ERR it was done, and its reply is longer than the 32 MiB that a script is told";
             return Err(text.to_vec());
+        }
+        // The script gets a copy, in which each element takes far more than its few bytes here.
+        if !self.keyspace().has_room_for(2 * replies.size() as u64) {
+            return Err(OUT_OF_MEMORY.into());
         }
         let lacks = self.lacks() > lacks;
         if let Some(guesses) = &mut self.guesses
@@ -381,6 +388,7 @@ impl<'a> Calls<'a> {
                 let encoded = command::resolve_at(keyspace.level(), spec, words)?;
                 let unnamed = keys_of(spec, words).filter(|key| !self.named.contains(key));
                 let unnamed: Vec<Vec<u8>> = unnamed.map(<[u8]>::to_vec).collect();
+                (unnamed.iter()).for_each(|key| keyspace.guard().keep(key.len()));
                 keyspace.effects_mut().side_effects.touched.extend(unnamed);
                 // Events follow the logged command, not the requested one.
                 let was_full = keyspace.is_full();
@@ -461,6 +469,8 @@ impl<'a> Calls<'a> {
                     reader.stop(Stop::NeedsLog);
                 }
                 if let Access::Everything(keyspace) = &mut self.access {
+                    // The primary copies it for its subscribers.
+                    keyspace.guard().keep(2 * words.memory_bytes());
                     let messages = &mut keyspace.effects_mut().side_effects.messages;
                     messages.push(words.clone());
                 }

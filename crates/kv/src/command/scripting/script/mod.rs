@@ -217,11 +217,7 @@ fn limits(keyspace: &Keyspace, seed: u64) -> Limits {
     Limits {
         units: keyspace.units_left().unwrap_or(SCRIPT_UNITS_MAX),
         bytes: match keyspace.guard().is_on() {
-            true => keyspace
-                .catalog()
-                .limits()
-                .script_bytes
-                .min(keyspace.scratch_room()) as usize,
+            true => keyspace.script_room() as usize,
             false => SCRIPT_BYTES_MAX,
         },
         collects: keyspace.guard().is_on(),
@@ -272,10 +268,11 @@ pub(crate) fn run(mut access: Access<'_>, asked: &Asked<'_>, replies: &mut Repli
                 keyspace.guard().exceeds(Limit::Scratch);
             }
             Err(Failed::Limit(_)) => keyspace.guard().exceeds(Limit::ScriptMemory),
-            Err(Failed::LongReply) => keyspace.guard().lacks_reply_room(),
+            Err(Failed::LongReply) => keyspace.lacks_reply_room(2),
             _ => {}
         }
     }
+    keyspace.guard().note_script(0);
     match reply {
         Ok(reply) => {
             if let Err(error) = replay_stored(&reply, replies) {
@@ -294,8 +291,8 @@ fn execute(
     limits: Limits,
     calls: &mut Calls<'_>,
 ) -> (Result<Vec<u8>, Failed>, u64) {
-    let reply_room = calls.keyspace().reply_room();
     let (lists, version) = (calls::lists(asked), Cell::new(calls.version()));
+    let reply_room = Cell::new(calls.keyspace().reply_room(2));
     let registry = RefCell::new(asked.function.map(|_| Registry::default()));
     let mut host = |mut call: HostCall<'_>| {
         if let Some(registry) = &mut *registry.borrow_mut() {
@@ -303,13 +300,14 @@ fn execute(
         }
         let done = calls.call(call);
         version.set(calls.version());
+        reply_room.set(calls.keyspace().reply_room(2));
         done
     };
     let finish = |ended: Ended<'_>| {
         let mut reply = Vec::with_capacity(SHORT_REPLY_BYTES);
         let affordable =
             (limits.units.saturating_sub(ended.spent) / REPLIED_ELEMENT_UNITS) as usize;
-        let room = reply_room.map_or(
+        let room = reply_room.get().map_or(
             (SCRIPT_REPLY_BYTES_MAX, SCRIPT_REPLY_ELEMENTS_MAX),
             |bytes| (bytes, affordable),
         );
@@ -322,7 +320,7 @@ fn execute(
         };
         let elements = match done {
             Ok(elements) => elements,
-            Err(Failed::ManyElements) if reply_room.is_some() => affordable + 1,
+            Err(Failed::ManyElements) if reply_room.get().is_some() => affordable + 1,
             Err(_) => 0,
         } as u64;
         (

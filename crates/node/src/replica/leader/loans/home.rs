@@ -295,6 +295,7 @@ impl Primary<'_> {
         }
         let applied = self.borrowed(id).filter(|loan| loan.since == since);
         let received = applied.map(|loan| loan.received()).unwrap_or_default();
+        let bytes_max = BORROWED_BYTES_MAX.min(self.travel_room(lender));
         match self.work.home.loans.get_mut(&id) {
             None if applied.is_none() => self.tell(
                 lender,
@@ -311,7 +312,7 @@ impl Primary<'_> {
             }
             Some(_)
                 if piece.bytes.len() as u64 >= KEPT_LARGE_BYTES
-                    && self.keyspace.loans().borrowed_bytes() > BORROWED_BYTES_MAX => {}
+                    && self.keyspace.loans().borrowed_bytes() > bytes_max => {}
             Some(loan) => {
                 loan.stage = if piece.is_last {
                     Stage::Held

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use kvorum_base::{Reader, SlotSet};
+use kvorum_base::{GroupId, Reader, SlotSet};
 use kvorum_front::{Origin, Rejection};
 use kvorum_kv::loans::{LoanId, Name, Phase, Wants};
 use kvorum_kv::{Command, Keys, Rule};
@@ -17,12 +17,25 @@ use kvorum_kv::{Command, Keys, Rule};
 use super::primary::Primary;
 use super::requests::Request;
 use crate::format::loans::Age;
-use crate::limits::{HOME_AT_BYTES, ROUND_TRIP_VALUES_MAX, TRIAL_BYTES};
+use crate::limits::{
+    HOME_AT_BYTES, LOAN_BYTES_MAX, ROUND_TRIP_VALUES_MAX, TRAVEL_COPIES, TRIAL_BYTES,
+};
 
 /// The large values of a request that are not remote, each with its trial if it has one.
 pub(super) type LargeKeys = BTreeMap<Name, Option<Vec<u8>>>;
 
 impl Primary<'_> {
+    /// The bytes of values that the nodes of this shard and of `other` have memory to pass between them.
+    pub(super) fn travel_room(&self, other: GroupId) -> u64 {
+        let nodes = [self.group, other].map(|group| self.env.topology.nodes_of(group));
+        self.headrooms.least(nodes.into_iter().flatten()) / TRAVEL_COPIES
+    }
+
+    /// The most bytes of values in one loan between this shard and `other`.
+    pub(super) fn loan_bytes_max(&self, other: GroupId) -> u64 {
+        LOAN_BYTES_MAX.min(self.travel_room(other))
+    }
+
     /// At a lender: the bytes of the wanted values, and the large ones among them. A collection is large
     /// sooner than a string, since each replica of the home builds it element by element.
     pub(super) fn sizes_of(&self, wants: &Wants) -> (u64, Vec<(Name, u64)>) {

@@ -19,7 +19,7 @@ use super::primary::{Primary, Proposed};
 use super::queue::Reserved;
 use crate::format::NUMBER_MAX;
 use crate::format::loans::{Age, LoanNote, LoanStep};
-use crate::limits::{FEW_KEYS, LOAN_BYTES_MAX, LOAN_RETRY_TICKS, MANY_KEYS};
+use crate::limits::{FEW_KEYS, LOAN_RETRY_TICKS, MANY_KEYS};
 
 /// A home's request for a loan, waiting in the queue.
 #[derive(Debug)]
@@ -122,7 +122,8 @@ impl Primary<'_> {
             || self.yields(&mut ask, reads_wait)
         {
             self.keep_waiting((id, ask), locks, reserved);
-        } else if bytes > LOAN_BYTES_MAX || ask.wants.bytes() > self.step_bytes_max() {
+        } else if bytes > self.loan_bytes_max(id.home) || ask.wants.bytes() > self.step_bytes_max()
+        {
             self.tell(id.home, id, LoanNote::TooLarge);
         } else {
             let step = LoanStep::Lend(id, Cow::Borrowed(&ask.wants));

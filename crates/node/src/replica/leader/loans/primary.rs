@@ -19,6 +19,7 @@ use crate::co_access::CoAccess;
 use crate::config::command_bytes_max;
 use crate::env::Env;
 use crate::format::loans::{LoanMessage, LoanNote, LoanStep, put_step};
+use crate::headroom::Headrooms;
 use crate::limits::{LOAN_LOOK_TICKS, LOAN_PIECE_BYTES, LOAN_RETRY_TICKS};
 use crate::log::Log;
 use crate::moves::Moving;
@@ -62,6 +63,7 @@ pub(crate) struct Primary<'a> {
     pub(crate) env: &'a Env,
     pub(crate) log: &'a Log,
     pub(crate) moving: &'a Moving,
+    pub(crate) headrooms: &'a Headrooms,
     pub(crate) peers: &'a mut Peers,
     pub(crate) co_access: &'a mut CoAccess,
     pub(crate) hauling_tick: &'a mut Option<u64>,

@@ -21,7 +21,7 @@ use kvorum_kv::{Command, Fixed};
 use super::primary::Primary;
 use super::requests::{Obstacle, Request};
 use crate::format::loans::Age;
-use crate::limits::{ASKING_RIVALS_MAX, LOAN_BYTES_MAX, ROUND_TRIPS_MAX, TRIAL_BYTES};
+use crate::limits::{ASKING_RIVALS_MAX, ROUND_TRIPS_MAX, TRIAL_BYTES};
 
 /// The remote keys of one request.
 #[derive(Debug, Default)]
@@ -122,7 +122,8 @@ impl Primary<'_> {
         let cost =
             (trips.runs + trips.rivals) * self.env.config.round_trip_bytes + trips.parcel_bytes / 4;
         let bytes: u64 = trips.sizes.values().sum();
-        let is_cheaper = bytes <= LOAN_BYTES_MAX && (bytes < cost || trips.runs >= ROUND_TRIPS_MAX);
+        let is_cheaper = bytes <= self.loan_bytes_max(self.group)
+            && (bytes < cost || trips.runs >= ROUND_TRIPS_MAX);
         if is_cheaper || request.wants.is_all() || trips.trial_bytes > self.step_bytes_max() {
             self.let_travel(request, |_| true);
         }

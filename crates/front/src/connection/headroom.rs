@@ -1,0 +1,127 @@
+//! The memory that this process has free for replies.
+//!
+//! A request of a few bytes can ask for gigabytes. So a reply may take only the process's
+//! [headroom](kvorum_kv::Headroom), less what the output of all clients and the unfinished replies on links hold
+//! already. Values that a reply shares with the keyspace are free.
+//!
+//! A reply that does not fit is replaced by an error. That would come too late for a write, so a front end with
+//! little memory tells its links, and the primary logs the least room on a reply's way with the write.
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kvorum_base::ConnId;
+use kvorum_kv::command::table;
+use kvorum_kv::limits::HEADROOM_BYTES_MIN;
+
+use super::Clients;
+use crate::limits::{GATHERED_BYTES_MAX, HOLDER_BYTES_MIN, SHORT_REPLY_BYTES, SMALL_READ_BYTES};
+use crate::request::Asked;
+
+/// The headrooms that front ends have reported over their links.
+pub type LinkHeadrooms = Arc<BTreeMap<ConnId, u64>>;
+
+#[derive(Default, Debug)]
+pub(crate) struct ReplyMemory {
+    /// `None` for no limit.
+    pub(crate) headroom: Option<usize>,
+    /// `request-reply-limit`, if an operator has set it. Such a reply is allowed whatever is free.
+    pub(crate) granted: usize,
+    pub(crate) of_links: LinkHeadrooms,
+    /// The clients whose output may hold more than [`HOLDER_BYTES_MIN`].
+    holders: BTreeSet<ConnId>,
+    /// The memory of their output, once it is known in this turn.
+    held: Cell<Option<usize>>,
+    /// The bytes of the long replies that are being read from links, or handed to their owners.
+    pub(crate) passing_bytes: usize,
+    /// The long reply that is being handed to its owner. Its client can take it without a copy.
+    pub(crate) passing: Bytes,
+}
+
+impl Clients {
+    /// The memory that further replies may take.
+    #[inline]
+    pub(crate) fn reply_room(&self) -> usize {
+        let memory = &self.memory;
+        let taken = match memory.holders.is_empty() {
+            true => memory.passing_bytes,
+            false => memory.passing_bytes + self.held_bytes(),
+        };
+        let free = (memory.headroom).map_or(usize::MAX, |bytes| bytes.saturating_sub(taken));
+        free.max(memory.granted)
+    }
+
+    fn held_bytes(&self) -> usize {
+        let holders = (self.memory.holders.iter()).filter_map(|conn| self.get(*conn));
+        let count = || holders.map(|client| client.connection.held_bytes()).sum();
+        let bytes = self.memory.held.get().unwrap_or_else(count);
+        self.memory.held.set(Some(bytes));
+        bytes
+    }
+
+    /// The memory for the reply to one request. Even if none is free, a client that reads its replies gets
+    /// small ones. A write gets more, since the elements that it has removed exist nowhere else.
+    #[inline]
+    pub(crate) fn room_for(&self, asked: Asked) -> usize {
+        let (room, least) = (self.reply_room(), HEADROOM_BYTES_MIN as usize);
+        room.max(match room < least {
+            true if table::numbered(asked.stamp.command).is_some_and(|spec| spec.is_read()) => {
+                let held = self
+                    .get(asked.conn)
+                    .map_or(0, |client| client.connection.held_bytes());
+                SMALL_READ_BYTES.saturating_sub(held).max(SHORT_REPLY_BYTES)
+            }
+            _ => least,
+        })
+    }
+
+    /// Whether replies of shards may wait for other shards with `bytes` in all. They are copied once more.
+    pub(crate) fn may_gather(&self, bytes: usize) -> bool {
+        bytes <= SMALL_READ_BYTES || bytes <= GATHERED_BYTES_MAX.min(self.reply_room() / 2)
+    }
+
+    /// Notes that the memory of a client's output has grown by `added` to `held` bytes.
+    #[inline]
+    pub(super) fn note_output(&mut self, conn: ConnId, held: usize, added: usize) {
+        if held > HOLDER_BYTES_MIN {
+            let memory = &mut self.memory;
+            let added = if memory.holders.insert(conn) {
+                held
+            } else {
+                added
+            };
+            memory.held.update(|sum| sum.map(|sum| sum + added));
+        }
+    }
+
+    /// Whether a client's unread output alone fills the memory for replies.
+    #[inline]
+    pub(super) fn is_hoarding(&self, held: usize) -> bool {
+        (self.memory.headroom).is_some_and(|headroom| held > headroom.max(self.memory.granted))
+    }
+
+    /// The shell is about to write the output.
+    pub(super) fn recount_output(&mut self) {
+        self.memory.held.set(None);
+        if !self.memory.holders.is_empty() {
+            let mut holders = std::mem::take(&mut self.memory.holders);
+            holders.retain(|conn| {
+                (self.get(*conn))
+                    .is_some_and(|client| client.connection.held_bytes() > HOLDER_BYTES_MIN)
+            });
+            self.memory.holders = holders;
+        }
+    }
+
+    /// Notes the headroom of the front end behind a link; `None` if it needs no care, or the link has ended.
+    pub(crate) fn set_link_headroom(&mut self, conn: ConnId, bytes: Option<u64>) {
+        let all = &mut self.memory.of_links;
+        match bytes {
+            Some(bytes) => drop(Arc::make_mut(all).insert(conn, bytes)),
+            None if all.contains_key(&conn) => drop(Arc::make_mut(all).remove(&conn)),
+            None => {}
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! The memory that a guarded step takes beside the data, and how much it may take.
+//!
+//! `maxmemory` bounds only the data. A request of a few bytes can also make every replica hold gigabytes for a
+//! moment: a result before it is stored, the values that undo keeps, a script's messages, the reply. The
+//! *headroom* of a process is the memory that it has free for all that.
+//!
+//! Replicas must stop the same steps, so a step in the log goes by the least headroom among its shard's nodes,
+//! which the primary writes into each entry. And it counts only what is the same on every replica: logical
+//! bytes, never allocations. A read outside the log goes by the headroom of its own process.
+
+use std::cell::Cell;
+
+/// The free memory for one step, in bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Headroom {
+    /// For all that the step holds, on every replica.
+    pub step_bytes: u64,
+    /// For its reply, in each process on the way to the client.
+    pub reply_bytes: u64,
+}
+
+impl Headroom {
+    /// No limit, as in entries before [`crate::Rule::Headroom`].
+    pub const UNLIMITED: Self = Self::of(u64::MAX);
+
+    /// The headroom of a step whose reply stays in its process.
+    #[must_use]
+    pub const fn of(bytes: u64) -> Self {
+        Self {
+            step_bytes: bytes,
+            reply_bytes: bytes,
+        }
+    }
+}
+
+impl Default for Headroom {
+    fn default() -> Self {
+        Self::UNLIMITED
+    }
+}
+
+/// The memory that the running step holds, and its limit.
+#[derive(Default, Debug)]
+pub(super) struct Footprint {
+    pub(super) headroom: Cell<Headroom>,
+    /// The logical bytes of the keys that were in memory before the step, borrowed ones included.
+    pub(super) data: Cell<u64>,
+    /// Messages and the records of undo, which stay until the step ends.
+    pub(super) kept: Cell<u64>,
+    /// The variables of the running script.
+    pub(super) script: Cell<u64>,
+    /// The logical bytes of the values that undo has saved.
+    pub(super) saved: Cell<u64>,
+    /// The bytes that commands have written into values.
+    pub(super) written: Cell<u64>,
+}
+
+impl Footprint {
+    pub(super) fn begin(&self, headroom: Headroom, logical_bytes: u64) {
+        self.headroom.set(headroom);
+        self.data.set(logical_bytes);
+        for count in [&self.kept, &self.script, &self.saved, &self.written] {
+            count.set(0);
+        }
+    }
+
+    /// The headroom that is left; `None` if the step holds more.
+    #[inline]
+    pub(super) fn room(&self, logical_bytes: u64) -> Option<u64> {
+        let data = self.data.get();
+        // Undo keeps what the step has replaced or removed, so new bytes count even if the data does not grow.
+        // A saved collection shares the rest with its new state.
+        let unshared = (logical_bytes + self.saved.get()).saturating_sub(data);
+        let new = (logical_bytes.saturating_sub(data)).max(unshared.min(self.written.get()));
+        let held = new + self.kept.get() + self.script.get();
+        self.headroom.get().step_bytes.checked_sub(held)
+    }
+}

@@ -1,0 +1,92 @@
+//! How much memory this node and the others have free for one request: see [`kvorum_kv::Headroom`].
+//!
+//! A node's headroom is its memory, less its data and its overhead. The shell measures the overhead, since
+//! fragments, views and buffers are counted nowhere. A node reports its headroom to all others, and a primary
+//! logs the least of its shard's nodes with each entry.
+
+use std::collections::BTreeMap;
+
+use kvorum_base::NodeId;
+use kvorum_front::limits::BASE_MEMORY_BYTES;
+use kvorum_front::{Config, Front, LinkHeadrooms, Origin, ReplyTo};
+use kvorum_kv::Headroom;
+
+use crate::env::Env;
+use crate::format::eviction::Hint;
+use crate::limits::{BUFFER_DIVISOR, HEADROOM_REPORT_TICKS};
+use crate::peers::Peers;
+
+#[derive(Default, Debug)]
+pub(crate) struct Headrooms {
+    /// See [`crate::Event::MemoryOverhead`].
+    pub(crate) overhead_bytes: u64,
+    /// `None` for no limit.
+    own: Option<u64>,
+    /// The last report of each other node, with its tick.
+    reported: BTreeMap<NodeId, (u64, u64)>,
+    /// The front end's room for replies when the turn ended.
+    reply_room: Option<u64>,
+    of_links: LinkHeadrooms,
+}
+
+impl Headrooms {
+    /// Updates the own headroom, and reports it if it has changed or is due.
+    pub(crate) fn tick(&mut self, data_bytes: u64, env: &Env, peers: &mut Peers) {
+        let memory = env.config.buffer_bytes.checked_mul(BUFFER_DIVISOR);
+        let used = data_bytes + self.overhead_bytes.max(BASE_MEMORY_BYTES);
+        let before = std::mem::replace(&mut self.own, Config::headroom(memory, used));
+        if let Some(bytes) = self.own
+            && (before != self.own || env.now_tick.is_multiple_of(HEADROOM_REPORT_TICKS))
+        {
+            for &node in env.config.members.keys() {
+                peers.send_hint(node, Hint::Headroom(bytes));
+            }
+        }
+        // A node that died full must not limit requests for ever.
+        (self.reported).retain(|_, (_, tick)| env.now_tick < *tick + 5 * HEADROOM_REPORT_TICKS);
+    }
+
+    pub(crate) fn hear(&mut self, from: NodeId, bytes: u64, now_tick: u64) {
+        self.reported.insert(from, (bytes, now_tick));
+    }
+
+    /// Gives the front end its headroom, and notes how much of it replies have left.
+    #[inline]
+    pub(crate) fn exchange(&mut self, front: &mut Front) {
+        if self.own.is_some() {
+            front.set_headroom(self.own);
+            self.reply_room = Some(front.reply_room());
+        }
+        if !LinkHeadrooms::ptr_eq(&self.of_links, front.link_headrooms()) {
+            self.of_links = LinkHeadrooms::clone(front.link_headrooms());
+        }
+    }
+
+    /// The headroom for a read outside the log.
+    pub(crate) fn of_reads(&self) -> Headroom {
+        Headroom::of(self.reply_room.unwrap_or(u64::MAX))
+    }
+
+    /// The least headroom among this node and `nodes`.
+    pub(crate) fn least(&self, nodes: impl Iterator<Item = NodeId>) -> u64 {
+        let reported = nodes.filter_map(|node| Some(self.reported.get(&node)?.0));
+        reported.chain(self.own).min().unwrap_or(u64::MAX)
+    }
+
+    /// The headroom for an entry that `nodes` apply, and whose replies go to `receivers`.
+    pub(crate) fn of_entry(
+        &self,
+        nodes: impl Iterator<Item = NodeId>,
+        receivers: &[ReplyTo],
+    ) -> Headroom {
+        let links = receivers
+            .iter()
+            .take_while(|_| !self.of_links.is_empty())
+            .filter(|to| matches!(to.origin, Origin::OrderedLink | Origin::NumberedLink))
+            .filter_map(|to| self.of_links.get(&to.conn).copied());
+        Headroom {
+            step_bytes: self.least(nodes),
+            reply_bytes: links.chain(self.reply_room).min().unwrap_or(u64::MAX),
+        }
+    }
+}
