@@ -97,7 +97,7 @@ impl Message {
             None => b"message",
         });
         pattern.iter().for_each(|pattern| replies.bulk(pattern));
-        replies.bulk(&self.channel);
+        replies.bulk_shared(&self.channel);
         replies.bulk_shared(&self.text);
     }
 }
@@ -170,9 +170,9 @@ impl Listeners {
     }
 
     /// Who listens to this very name.
-    pub fn of(&self, kind: Kind, name: &[u8]) -> impl Iterator<Item = ConnId> {
+    pub fn of(&self, kind: Kind, name: &[u8]) -> impl ExactSizeIterator<Item = ConnId> {
         let listeners = self.names[kind].get(name);
-        listeners.into_iter().flatten().map(|(conn, _)| *conn)
+        listeners.map(BTreeMap::keys).unwrap_or_default().copied()
     }
 
     /// Whether a client listens to this very name.
@@ -289,6 +289,15 @@ impl Listeners {
         for (pattern, listeners) in self.names.reached_by(message) {
             listeners.keys().for_each(|conn| tell(*conn, pattern));
         }
+    }
+
+    /// The pattern, if any, and the connections of each name that a message reaches.
+    pub(super) fn audiences<'a>(
+        &'a self,
+        message: &'a Message,
+    ) -> impl Iterator<Item = (Option<&'a [u8]>, impl ExactSizeIterator<Item = ConnId>)> {
+        let reached = self.names.reached_by(message);
+        reached.map(|(pattern, listeners)| (pattern, listeners.keys().copied()))
     }
 
     /// How many clients a PUBLISH or SPUBLISH with these words would reach from here.

@@ -21,6 +21,7 @@
 //! A node drops a message for another node if much waits on that link already: entries must not wait behind
 //! messages.
 
+mod audience;
 mod backlog;
 mod confirmations;
 pub(crate) mod delivery;
@@ -49,7 +50,7 @@ use crate::context::Context;
 use crate::env::Env;
 use crate::event::PortMode;
 use crate::limits::{
-    KEY_EVENTS_TICKS, MESSAGE_STEPS_PER_RECEIVER, MESSAGE_STEPS_PER_TURN, ROUTED_MESSAGES_PER_TURN,
+    KEY_EVENTS_TICKS, MESSAGE_STEPS_PER_TURN, ROUTED_MESSAGES_PER_TURN,
     SUBSCRIBER_COUNTS_HEARTBEAT_MS,
 };
 use crate::pause::Stall;
@@ -299,13 +300,9 @@ impl PubSub {
     }
 
     fn deliver(&mut self, cx: &mut Context, message: &Message) {
-        self.listeners.each(message, |conn, pattern| {
-            self.delivery_steps += MESSAGE_STEPS_PER_RECEIVER;
-            if !is_of_sentinel(cx, conn) {
-                cx.clients
-                    .notice(conn, |replies| message.tell(pattern, replies));
-            }
-        });
+        for (pattern, subscribers) in self.listeners.audiences(message) {
+            self.delivery_steps += audience::notify(cx, message, pattern, subscribers);
+        }
     }
 
     /// See [`crate::Front::take_deliveries`].

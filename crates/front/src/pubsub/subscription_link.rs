@@ -169,10 +169,7 @@ impl PubSub {
         message.is_of_shard = kind == Kind::Shard;
         self.subscription_link.early.keep(kind, name, &message);
         let pattern = (kind == Kind::Pattern).then_some(name);
-        for conn in self.listeners.of(kind, name) {
-            cx.clients
-                .notice(conn, |replies| message.tell(pattern, replies));
-        }
+        super::audience::notify(cx, &message, pattern, self.listeners.of(kind, name));
         Some(())
     }
 

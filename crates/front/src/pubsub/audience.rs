@@ -1,0 +1,54 @@
+//! Writes one message to the subscribers of one channel or pattern.
+//!
+//! Subscribers that do not read would each keep a copy of every message, up to their output limit. So those that
+//! lag behind share one encoding of it.
+
+use bytes::Bytes;
+use kvorum_base::ConnId;
+use kvorum_resp::{OutBuf, Replies, SHARED_BYTES_MIN, Version};
+
+use super::is_of_sentinel;
+use super::listeners::Message;
+use crate::context::Context;
+use crate::limits::{
+    COPIED_MESSAGE_BYTES_MAX, COPIED_OUTPUT_BYTES_MAX, MESSAGE_BYTES_PER_STEP,
+    MESSAGE_STEPS_PER_RECEIVER,
+};
+
+/// Sends a message to these subscribers. Returns the work, in the steps of a turn's budget.
+pub(super) fn notify(
+    cx: &mut Context,
+    message: &Message,
+    pattern: Option<&[u8]>,
+    subscribers: impl ExactSizeIterator<Item = ConnId>,
+) -> u64 {
+    let (count, bytes) = (
+        subscribers.len(),
+        message.channel.len() + message.text.len(),
+    );
+    // Replies share longer texts by themselves.
+    let is_shared = count > 1 && (COPIED_MESSAGE_BYTES_MAX..SHARED_BYTES_MIN).contains(&bytes);
+    let mut encodings: [Option<Bytes>; 2] = [None, None];
+    for conn in subscribers {
+        if is_of_sentinel(cx, conn) {
+            continue;
+        }
+        let lags = is_shared
+            && (cx.clients.get(conn))
+                .is_some_and(|client| client.connection.output_bytes() > COPIED_OUTPUT_BYTES_MAX);
+        cx.clients.notice(conn, |replies| {
+            if !lags {
+                return message.tell(pattern, replies);
+            }
+            let version = replies.version();
+            let encoded =
+                encodings[usize::from(version == Version::Resp3)].get_or_insert_with(|| {
+                    let mut out = OutBuf::new();
+                    message.tell(pattern, &mut Replies::client(&mut out, version));
+                    out.to_vec().into()
+                });
+            replies.adopt(encoded, encoded.len() / count);
+        });
+    }
+    count as u64 * (MESSAGE_STEPS_PER_RECEIVER + (bytes / MESSAGE_BYTES_PER_STEP) as u64)
+}
