@@ -188,6 +188,29 @@ fn a_transaction_over_shards_is_skipped_whole_and_a_node_that_was_left_out_copie
 
 #[test]
 #[ignore = "needs root, to make control groups"]
+fn a_script_that_has_borrowed_nothing_is_skipped_after_the_kernel_has_killed_the_node() {
+    let (dir, groups) = (TempDir::new(), ControlGroups::new());
+    let bug = [("KVORUM_TEST_PANIC", "apply-exhausts-memory")];
+    let nodes = &mut cluster_of(&dir, 1, 1, |_| Vec::new(), &bug);
+    assert_eq!(served(&nodes[0], "SET b 1"), ok());
+    nodes[0].program = groups.program(&dir, 512).into();
+    restart_all(nodes);
+    let script = "redis.call('SET','b',2)redis.call('SET',KEYS[1],2)";
+    let _client = send(
+        nodes[0].redis_port(),
+        &[&format!("EVAL {script} 1 {POISON}")],
+    );
+    let skip = format!(
+        "skip --shard 1 --entry {} --i-accept-loss",
+        supervise(nodes)
+    );
+    assert_has(&paused(&nodes[0], "list", succeeds), "lack of memory");
+    paused(&nodes[0], &skip, succeeds);
+    assert_eq!(served(&nodes[0], "GET b"), bulk("1"));
+}
+
+#[test]
+#[ignore = "needs root, to make control groups"]
 fn after_the_kernel_has_killed_them_one_node_with_more_memory_mends_all() {
     let (dir, groups) = (TempDir::new(), ControlGroups::new());
     let nodes = &mut cluster_with_bug(&dir, "apply-exhausts-memory");

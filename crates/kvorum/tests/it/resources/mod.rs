@@ -6,4 +6,6 @@ pub(crate) mod control_groups;
 mod eviction;
 mod full;
 mod memory;
+mod subscribers;
+mod sweep;
 mod threads;

@@ -1,0 +1,58 @@
+//! Subscribers that do not read, at processes whose memory the kernel limits.
+
+use super::sweep::Limited;
+use crate::support::process::{PATIENCE, wait_for};
+use crate::support::resp::{Client, Reply, bulk, request};
+
+fn subscribe(port: u16) -> Client {
+    let mut client = Client::connect_patient(port, PATIENCE).unwrap();
+    client.ask(&["SUBSCRIBE", "news"]).unwrap();
+    client
+}
+
+fn publish(port: u16, texts: &[String]) {
+    let mut client = Client::connect_patient(port, PATIENCE).unwrap();
+    for chunk in texts.chunks(100) {
+        let requests = chunk
+            .iter()
+            .flat_map(|text| request(&["PUBLISH", "news", text]));
+        client.send_bytes(&Vec::from_iter(requests)).unwrap();
+        for _ in chunk {
+            assert!(matches!(client.reply().unwrap(), Reply::Integer(_)));
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs root, to make control groups"]
+fn two_hundred_subscribers_share_the_messages_that_they_have_not_read() {
+    let mut cluster = Limited::start(512, 512);
+    let (port, elections) = (cluster.nodes[0].redis_port(), cluster.elections());
+    let mut subscribers = [port, cluster.router.port].map(|port| [port; 200].map(subscribe));
+    let texts = Vec::from_iter((0..10_000).map(|number| format!("{number:01000}")));
+    publish(port, &texts);
+    for [first, ..] in &mut subscribers {
+        for text in &texts {
+            let expected = Reply::List(vec![bulk("message"), bulk("news"), bulk(text)]);
+            assert_eq!(first.reply().unwrap(), expected);
+        }
+    }
+    cluster.assert_alive("subscribers");
+    println!("elections: {}", cluster.elections() - elections);
+}
+
+#[test]
+#[ignore = "needs root, to make control groups"]
+fn subscribers_are_closed_when_their_unread_messages_fill_the_memory() {
+    let mut cluster = Limited::start(256, 256);
+    let port = cluster.nodes[0].redis_port();
+    let _subscribers = [port; 100].map(subscribe);
+    let texts = vec!["short".repeat(11); 10_000];
+    let mut client = Client::connect(port).unwrap();
+    wait_for("closed subscribers", || {
+        publish(port, &texts);
+        let counts = client.ask(&["PUBSUB", "NUMSUB", "news"]).unwrap();
+        (counts != Reply::List(vec![bulk("news"), Reply::Integer(100)])).then_some(())
+    });
+    cluster.assert_alive("subscribers");
+}
