@@ -286,6 +286,12 @@ impl KeyAccess {
         !self.guard.is_stopped()
     }
 
+    /// The same for the copies of a reply. A limit that an operator has set holds instead.
+    #[must_use]
+    pub fn has_room_for_reply(&self, bytes: u64) -> bool {
+        self.has_room_for(bytes * u64::from(!self.catalog.limits().is_reply_set))
+    }
+
     /// A generator for a read of a key in this slot.
     pub fn chance(&self, slot: Slot) -> Prng {
         match self.rng.seed_of_read.get() {

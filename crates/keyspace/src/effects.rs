@@ -71,6 +71,7 @@ pub struct Effects {
 #[derive(Default, Debug)]
 struct Savepoint {
     events: usize,
+    event_bytes: u64,
     calls: usize,
     changes: usize,
     messages: usize,
@@ -117,6 +118,7 @@ impl Effects {
     pub(crate) fn set_savepoint(&mut self) {
         self.savepoint = Savepoint {
             events: self.events.as_ref().map_or(0, |events| events.noted.len()),
+            event_bytes: self.events.as_ref().map_or(0, |events| events.bytes),
             calls: self.calls_len(),
             changes: self.changes.as_ref().map_or(0, Vec::len),
             messages: self.side_effects.messages.len(),
@@ -129,6 +131,7 @@ impl Effects {
     pub(crate) fn roll_back(&mut self) {
         if let Some(events) = &mut self.events {
             events.noted.truncate(self.savepoint.events);
+            events.bytes = self.savepoint.event_bytes;
         }
         if let Some(changes) = &mut self.changes {
             changes.truncate(self.savepoint.changes);

@@ -150,6 +150,7 @@ impl Step {
         match borrows.commit(changes, growths, overdraft, table.garbage_mut()) {
             Err(Overgrown::NoRoom) => return Err(TakenBack::NoRoom),
             Err(Overgrown::TooLarge) => return Err(TakenBack::TooLarge),
+            Err(Overgrown::NoHeadroom) => return Err(TakenBack::Limit(Limit::Headroom)),
             Ok(()) if flushed != 0 => borrows.flush(flushed),
             Ok(()) => {}
         }

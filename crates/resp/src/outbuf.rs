@@ -104,6 +104,21 @@ impl OutBuf {
         self.push(bytes, held);
     }
 
+    /// Adds `held` to this buffer's share of the memory of its last finished part.
+    pub(crate) fn hold(&mut self, held: usize) {
+        if let Some(part) = self.chain.back_mut() {
+            part.held += held;
+            self.chain_held += held;
+        }
+    }
+
+    /// All that waits, if it is one finished part.
+    #[must_use]
+    pub fn sole_part(&self) -> Option<&Bytes> {
+        let first = self.chain.front().map(|part| &part.bytes);
+        first.filter(|bytes| bytes.len() == self.len())
+    }
+
     fn push(&mut self, bytes: Bytes, held: usize) {
         let held = held + size_of::<Part>();
         self.chain_len += bytes.len();

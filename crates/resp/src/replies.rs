@@ -414,7 +414,14 @@ impl<'a> Replies<'a> {
         }
     }
 
-    /// The same for a string of so many bytes in pieces.
+    /// Counts `held` bytes as this client's share of the last large bulk, which only replies keep alive.
+    pub fn hold_shared(&mut self, held: usize) {
+        if let Sink::Client(out, _) = &mut self.sink {
+            out.hold(held);
+        }
+    }
+
+    /// As [`Self::bulk_shared`], for a string of so many bytes in pieces.
     pub fn bulk_in_pieces(&mut self, len: usize, pieces: impl Iterator<Item = Bytes>) {
         let shared = if matches!(self.sink, Sink::Client(..)) {
             len

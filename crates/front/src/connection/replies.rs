@@ -101,7 +101,10 @@ impl Clients {
             self.allowance.readers.insert(conn);
         }
         self.note_output(conn, held, held.saturating_sub(held_before));
-        if self.is_hoarding(held_before) && held > held_before + SHORT_REPLY_BYTES {
+        if self.is_hoarding(held_before)
+            && held > held_before + SHORT_REPLY_BYTES
+            && !self.is_link(conn)
+        {
             self[conn].is_deaf = true;
         }
         written

@@ -35,9 +35,21 @@ impl Front {
         let Some(waiter) = self.cx.router.wait_queues.trying(to) else {
             return self.pass_on(to, write);
         };
-        let stored = store(write);
+        let mut is_plain = false;
+        let stored = store(|replies| {
+            write(replies);
+            is_plain = replies.is_plain();
+        });
         self.cx.router.wait_queues.tried(waiter, &stored);
+        let bytes = stored.len();
+        if is_plain && bytes > SMALL_READ_BYTES {
+            // It may have the only copy of popped elements, so it must not lack memory now.
+            return self.pass_on(to, |replies| replies.adopt(&stored.into(), bytes));
+        }
+        // The step's draft of the reply is still in memory too.
+        self.cx.clients.memory.passing_bytes += 2 * bytes;
         self.pass_on(to, |replies| replay(&stored, replies));
+        self.cx.clients.memory.passing_bytes -= 2 * bytes;
     }
 
     /// A group lets a blocked client see its keys: it runs [`kvorum_kv::LOOK`].
@@ -117,12 +129,15 @@ impl Front {
         write(&mut replies);
         let error = match replies.is_cut() {
             _ if out.len() > OUTPUT_BYTES_MAX => Some(REPLY_TOO_LONG),
+            _ if out.sole_part().is_some() => None,
             is_cut => (is_cut || out.held_bytes() + out.len() > room).then_some(REPLY_LACKS_MEMORY),
         };
         self.cx.clients.told_bytes += out.len() as u64;
-        let reply = error.map_or_else(|| out.to_vec(), |text| format!("-{text}\r\n").into());
+        let reply: Bytes = match error {
+            Some(text) => format!("-{text}\r\n").into(),
+            None => (out.sole_part().cloned()).unwrap_or_else(|| out.to_vec().into()),
+        };
         drop(out);
-        let reply = Bytes::from(reply);
         self.pass(&reply, |front| {
             front.attempt_ended(ticket, &legacy::outcome_of_run(spec, &reply));
         });

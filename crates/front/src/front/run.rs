@@ -12,7 +12,7 @@ use kvorum_kv::{
     CrossSlot, Keys, ListenCommand, NodeCommand, Operation, Run, SearchCommand, Spec, keys_of,
     slot_of_keys,
 };
-use kvorum_resp::Args;
+use kvorum_resp::{Args, SHARED_BYTES_MIN};
 
 use super::Front;
 use crate::admin::changes::{change_libraries, changes_indexes, flushes_indexes};
@@ -173,9 +173,11 @@ impl Front {
             }
         }
         let waiting = self.pipelines.all_bytes(&self.cx);
-        // Each is copied for its shard. A request that is alone has passed the limits of its size.
+        // Each is copied for its shard. A request that is alone has passed the limits of its size, and small
+        // ones must go on meanwhile.
         let room = self.cx.clients.memory.headroom.unwrap_or(usize::MAX) / 2;
-        if waiting + args.payload_bytes() > REQUEST_BYTES_MAX || waiting > room {
+        let bytes = args.payload_bytes();
+        if waiting + bytes > REQUEST_BYTES_MAX || waiting > room && bytes >= SHARED_BYTES_MIN {
             self.cx.clients.conclude(asked, &Rejection::FULL.into());
             return Ok(());
         }

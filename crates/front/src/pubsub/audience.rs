@@ -15,12 +15,14 @@ use crate::limits::{
     MESSAGE_STEPS_PER_RECEIVER,
 };
 
-/// Sends a message to these subscribers. Returns the work, in the steps of a turn's budget.
+/// Sends a message to these subscribers. Returns the work, in the steps of a turn's budget. `receivers` counts
+/// all who get its text, by any name.
 pub(super) fn notify(
     cx: &mut Context,
     message: &Message,
     pattern: Option<&[u8]>,
     subscribers: impl ExactSizeIterator<Item = ConnId>,
+    receivers: impl FnOnce() -> usize,
 ) -> u64 {
     let (count, bytes) = (
         subscribers.len(),
@@ -28,6 +30,12 @@ pub(super) fn notify(
     );
     // Replies share longer texts by themselves.
     let is_shared = count > 1 && (COPIED_MESSAGE_BYTES_MAX..SHARED_BYTES_MIN).contains(&bytes);
+    let long_bytes = [&message.channel, &message.text].map(Bytes::len);
+    let long_bytes = (long_bytes.iter()).filter(|bytes| **bytes >= SHARED_BYTES_MIN);
+    let share = match long_bytes.sum::<usize>() {
+        0 => 0,
+        bytes => bytes / receivers().max(1),
+    };
     let mut encodings: [Option<Bytes>; 2] = [None, None];
     for conn in subscribers {
         if is_of_sentinel(cx, conn) {
@@ -38,7 +46,8 @@ pub(super) fn notify(
                 .is_some_and(|client| client.connection.output_bytes() > COPIED_OUTPUT_BYTES_MAX);
         cx.clients.notice(conn, |replies| {
             if !lags {
-                return message.tell(pattern, replies);
+                message.tell(pattern, replies);
+                return replies.hold_shared(share);
             }
             let version = replies.version();
             let encoded =

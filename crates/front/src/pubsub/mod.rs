@@ -300,8 +300,10 @@ impl PubSub {
     }
 
     fn deliver(&mut self, cx: &mut Context, message: &Message) {
-        for (pattern, subscribers) in self.listeners.audiences(message) {
-            self.delivery_steps += audience::notify(cx, message, pattern, subscribers);
+        let audiences = || self.listeners.audiences(message);
+        let count = std::cell::LazyCell::new(|| audiences().map(|(_, all)| all.len()).sum());
+        for (pattern, subscribers) in audiences() {
+            self.delivery_steps += audience::notify(cx, message, pattern, subscribers, || *count);
         }
     }
 

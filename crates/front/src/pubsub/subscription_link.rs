@@ -169,7 +169,9 @@ impl PubSub {
         message.is_of_shard = kind == Kind::Shard;
         self.subscription_link.early.keep(kind, name, &message);
         let pattern = (kind == Kind::Pattern).then_some(name);
-        super::audience::notify(cx, &message, pattern, self.listeners.of(kind, name));
+        let subscribers = self.listeners.of(kind, name);
+        let count = subscribers.len();
+        super::audience::notify(cx, &message, pattern, subscribers, || count);
         Some(())
     }
 

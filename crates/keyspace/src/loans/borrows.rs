@@ -46,10 +46,12 @@ pub(crate) struct Borrows {
     by_name: ByName<KeyIndex>,
 }
 
-/// Why borrowed keys may not grow: the lender lacks memory, or the result is too large to travel.
+/// Why borrowed keys may not grow: the lender lacks memory, or the result is too large to travel, on any
+/// nodes or on these.
 pub(crate) enum Overgrown {
     NoRoom,
     TooLarge,
+    NoHeadroom,
 }
 
 /// How far a step may let borrowed keys grow.
@@ -65,6 +67,11 @@ impl Borrowed {
     /// The stream that brings the keys, and how many of its bytes have come.
     pub fn received(&self) -> (Term, u64) {
         self.parcel.received
+    }
+
+    /// The memory of what has come.
+    pub fn bytes(&self) -> u64 {
+        self.parcel.bytes()
     }
 }
 
@@ -85,7 +92,7 @@ impl Borrows {
     }
 
     pub(super) fn bytes(&self) -> u64 {
-        self.by_id.values().map(|loan| loan.parcel.bytes()).sum()
+        self.by_id.values().map(Borrowed::bytes).sum()
     }
 
     /// The open loans whose lenders have answered a question, with their answers.
@@ -182,11 +189,11 @@ impl Borrows {
                 continue;
             }
             let all: u64 = growths.keys().map(more).sum();
-            if growth > LOAN_BYTES_MAX
-                || all > overdraft.bytes_max
-                || self.bytes() + all > BORROWED_BYTES_MAX
-            {
+            if growth > LOAN_BYTES_MAX || self.bytes() + all > BORROWED_BYTES_MAX {
                 return Err(Overgrown::TooLarge);
+            }
+            if all > overdraft.bytes_max {
+                return Err(Overgrown::NoHeadroom);
             }
             let of_lender = self.by_id.iter().filter(|(_, loan)| loan.lender == *lender);
             let (before, added) = of_lender.fold((0, 0), |(before, added), (id, loan)| {

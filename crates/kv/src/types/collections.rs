@@ -182,13 +182,26 @@ pub(super) fn may_take_out(keyspace: &KeyAccess, taken: u64, len: u64) -> bool {
         && keyspace.has_time_for(taken * PLACE_UNITS)
 }
 
+/// How collections are combined, which decides how many of their members are listed in memory.
+#[derive(Clone, Copy)]
+pub(super) enum Combination {
+    Union,
+    Intersection,
+    Difference,
+}
+
 /// Checks that these collections may be combined in one step.
 pub(super) fn check_work<'a>(
     keyspace: &KeyAccess,
     collections: impl ExactSizeIterator<Item = CollectionRef<'a>> + Clone,
-    is_intersection: bool,
+    combination: Combination,
 ) -> Result<(), Refusal> {
-    let least = collections.clone().map(CollectionRef::len).min();
+    let mut lens = collections.clone().map(CollectionRef::len);
+    let listed = match combination {
+        Combination::Union => None,
+        Combination::Intersection => lens.min(),
+        Combination::Difference => lens.next().filter(|first| is_looked_for(*first, lens)),
+    };
     let is_alone = collections.len() == 1;
     let (elements, bytes) = collections.fold((0, 0), |(elements, bytes), collection| {
         (
@@ -203,7 +216,7 @@ pub(super) fn check_work<'a>(
         elements * PLACE_UNITS + bytes
     };
     let is_small = elements <= COMBINED_ELEMENTS_MAX && bytes <= SORTED_BYTES_MAX as u64;
-    let listed = least.filter(|_| is_intersection).unwrap_or(elements);
+    let listed = listed.unwrap_or(elements);
     if !keyspace.permits(is_small, units.max(elements * PLACE_UNITS))
         || !keyspace.has_room_for(listed * LISTED_ELEMENT_BYTES)
     {

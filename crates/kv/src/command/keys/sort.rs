@@ -477,7 +477,7 @@ fn lens_of(results: &[Option<Told<'_>>]) -> impl Iterator<Item = usize> {
 
 fn tell(keyspace: &Keyspace, results: &[Option<Told<'_>>], replies: &mut Replies<'_>) {
     let bytes = lens_of(results).map(|len| len as u64 + LISTED_ELEMENT_BYTES);
-    if !keyspace.has_room_for(bytes.sum()) {
+    if !keyspace.has_room_for_reply(bytes.sum()) {
         return void(replies);
     }
     replies.array(results.len());

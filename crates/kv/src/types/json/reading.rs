@@ -115,7 +115,7 @@ pub(super) fn mget(keyspace: &KeyAccess, args: Args<'_>, replies: &mut Replies<'
                 Err(refusal) => return Err(refusal),
             },
         );
-        if !keyspace.has_room_for(2 * out.len() as u64) {
+        if !keyspace.has_room_for_reply(2 * out.len() as u64) {
             return Err(STOPPED);
         }
     }

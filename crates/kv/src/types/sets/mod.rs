@@ -20,9 +20,9 @@ use crate::spec::{
     TWO_KEYS, Traits,
 };
 use crate::types::collections::{
-    TOO_MUCH_REMOVED, amount, as_most, at_least, buffer_to_store, check_work, distinct,
-    find_member, is_looked_for, look, may_take_out, resolve_counted_pop, scan, settle, take_out,
-    tell_random,
+    Combination, TOO_MUCH_REMOVED, amount, as_most, at_least, buffer_to_store, check_work,
+    distinct, find_member, is_looked_for, look, may_take_out, resolve_counted_pop, scan, settle,
+    take_out, tell_random,
 };
 use crate::types::lists::NUMKEYS;
 
@@ -298,9 +298,12 @@ fn sets<'a>(
             keyspace.meter().on_elements(alone.len());
         }
         _ => {
-            if let Err(refusal) =
-                check_work(keyspace, sets.iter().copied(), operation == INTERSECTION)
-            {
+            let combination = match operation {
+                INTERSECTION => Combination::Intersection,
+                DIFFERENCE => Combination::Difference,
+                _ => Combination::Union,
+            };
+            if let Err(refusal) = check_work(keyspace, sets.iter().copied(), combination) {
                 refusal.reply(replies);
                 return None;
             }

@@ -16,7 +16,7 @@ use crate::spec::{
     Apply, COUNTED_KEYS, Clock, Flags, Group, Read, Spec, TARGET_AND_COUNTED_KEYS, Traits,
 };
 use crate::types::collections::{
-    as_most, at_least, buffer_to_store, check_work, integer, is_looked_for,
+    Combination, as_most, at_least, buffer_to_store, check_work, integer, is_looked_for,
 };
 use crate::types::sets::LIMIT_NEGATIVE;
 
@@ -204,11 +204,12 @@ impl<'a> Request<'a> {
         let knows_count = keyspace.follows(Rule::CommandsOf88);
         request.parse_options(args.skip(1 + keys.len()), operation, knows_count)?;
         let sets = request.sources.iter().map(|source| source.set);
-        check_work(
-            keyspace,
-            sets,
-            matches!(operation, ZINTER | ZINTERSTORE | ZINTERCARD),
-        )?;
+        let combination = match operation {
+            ZINTER | ZINTERSTORE | ZINTERCARD => Combination::Intersection,
+            ZDIFF | ZDIFFSTORE => Combination::Difference,
+            _ => Combination::Union,
+        };
+        check_work(keyspace, sets, combination)?;
         Ok(request)
     }
 

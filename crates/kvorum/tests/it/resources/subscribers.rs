@@ -27,7 +27,7 @@ fn publish(port: u16, texts: &[String]) {
 #[ignore = "needs root, to make control groups"]
 fn two_hundred_subscribers_share_the_messages_that_they_have_not_read() {
     let mut cluster = Limited::start(512, 512);
-    let (port, elections) = (cluster.nodes[0].redis_port(), cluster.elections());
+    let port = cluster.nodes[0].redis_port();
     let mut subscribers = [port, cluster.router.port].map(|port| [port; 200].map(subscribe));
     let texts = Vec::from_iter((0..10_000).map(|number| format!("{number:01000}")));
     publish(port, &texts);
@@ -38,7 +38,6 @@ fn two_hundred_subscribers_share_the_messages_that_they_have_not_read() {
         }
     }
     cluster.assert_alive("subscribers");
-    println!("elections: {}", cluster.elections() - elections);
 }
 
 #[test]
@@ -55,4 +54,24 @@ fn subscribers_are_closed_when_their_unread_messages_fill_the_memory() {
         (counts != Reply::List(vec![bulk("news"), Reply::Integer(100)])).then_some(())
     });
     cluster.assert_alive("subscribers");
+}
+
+#[test]
+#[ignore = "needs root, to make control groups"]
+fn long_messages_count_although_they_are_not_copied() {
+    let mut cluster = Limited::start(256, 256);
+    let port = cluster.nodes[0].redis_port();
+    let mut client = Client::connect_patient(port, PATIENCE).unwrap();
+    let (mut subscribers, text) = (Vec::new(), "t".repeat(500_000));
+    for channel in (0..14).map(|number| number.to_string()) {
+        let mut subscriber = Client::connect(port).unwrap();
+        subscriber.ask(&["SUBSCRIBE", &channel]).unwrap();
+        subscribers.push(subscriber);
+        // That stays below the limit of one subscriber.
+        for _ in 0..60 {
+            let reply = client.ask(&["PUBLISH", &channel, &text]).unwrap();
+            assert!(matches!(reply, Reply::Integer(_)), "{reply:?}");
+        }
+    }
+    cluster.assert_alive("long messages");
 }

@@ -237,7 +237,7 @@ impl Limited {
         [self.nodes[0].redis_port(), self.router.port]
     }
 
-    pub(super) fn elections(&self) -> u64 {
+    fn elections(&self) -> u64 {
         let of = |node: &Node| node.status().unwrap().status.unwrap().counters["elections"];
         self.nodes.iter().map(of).sum()
     }
@@ -340,6 +340,26 @@ fn huge_results_are_refused_whole_and_large_ones_are_sent() {
     ] {
         let bytes = cluster.attempt(port, line, 3_000, form);
         assert_eq!(bytes, Ok(3_000 * (TEXT_BYTES + 2)), "{line}");
+    }
+}
+
+#[test]
+#[ignore = "needs root, to make control groups"]
+fn the_copies_of_a_blocking_read_count() {
+    let mut cluster = Limited::start(512, 512);
+    let line = "XREAD BLOCK 1000 STREAMS [ {a}x ] [ 0 ]";
+    let ports = Vec::from_iter(cluster.nodes.iter().map(Node::redis_port));
+    let mut client = Drain::connect(ports[0]);
+    assert_eq!(client.say("XADD {a}x 1-1 f TEXT").first_line, "$3");
+    for (port, count) in ports.iter().flat_map(|port| [(port, 800), (port, 1_800)]) {
+        let reply = Drain::connect(*port).send(line, count, Form::Alone);
+        cluster.assert_alive(line);
+        let first_line = reply.unwrap().first_line;
+        let is_refused = count > 800 && first_line.contains("memory");
+        assert!(
+            is_refused || first_line == format!("*{count}"),
+            "{first_line}"
+        );
     }
 }
 

@@ -31,6 +31,9 @@ use crate::spec::{AllKeys, Flags, Group, Keys, NodeCommand, Run, Spec, Traits};
 use crate::state::Keyspace;
 use crate::types::timeouts::wait_numbers;
 
+/// The memory of a script's message beside its words.
+const MESSAGE_OVERHEAD_BYTES: usize = 80;
+
 /// The functions, by their numbers.
 pub(super) const FUNCTIONS: &[&str] = &[
     "call",
@@ -347,7 +350,10 @@ impl<'a> Calls<'a> {
             return Err(text.to_vec());
         }
         // The script gets a copy, in which each element takes far more than its few bytes here.
-        if !self.keyspace().has_room_for(2 * replies.size() as u64) {
+        if !self
+            .keyspace()
+            .has_room_for_reply(2 * replies.size() as u64)
+        {
             return Err(OUT_OF_MEMORY.into());
         }
         let lacks = self.lacks() > lacks;
@@ -470,7 +476,8 @@ impl<'a> Calls<'a> {
                 }
                 if let Access::Everything(keyspace) = &mut self.access {
                     // The primary copies it for its subscribers.
-                    keyspace.guard().keep(2 * words.memory_bytes());
+                    let bytes = words.as_args().payload_bytes() + MESSAGE_OVERHEAD_BYTES;
+                    keyspace.guard().keep(2 * bytes);
                     let messages = &mut keyspace.effects_mut().side_effects.messages;
                     messages.push(words.clone());
                 }

@@ -19,7 +19,7 @@ use super::requests::Request;
 use crate::format::loans::{Age, LoanNote, LoanStep, put_step};
 use crate::limits::{
     BORROWED_BYTES_MAX, KEPT_LARGE_BYTES, KEPT_LARGE_TICKS, KEPT_SHARED_TICKS, KEPT_TICKS_MAX,
-    LOAN_LOOK_TICKS, MANY_KEYS,
+    LOAN_LOOK_TICKS, MANY_KEYS, TRAVEL_COPIES,
 };
 
 /// Number of keys that delay the retry of an ask by one tick: the time to encode and decode them.
@@ -295,7 +295,8 @@ impl Primary<'_> {
         }
         let applied = self.borrowed(id).filter(|loan| loan.since == since);
         let received = applied.map(|loan| loan.received()).unwrap_or_default();
-        let bytes_max = BORROWED_BYTES_MAX.min(self.travel_room(lender));
+        // The loans of all requests may take half of the headroom.
+        let bytes_max = BORROWED_BYTES_MAX.min(self.travel_room(lender) / 2 * TRAVEL_COPIES);
         match self.work.home.loans.get_mut(&id) {
             None if applied.is_none() => self.tell(
                 lender,
@@ -312,7 +313,10 @@ impl Primary<'_> {
             }
             Some(_)
                 if piece.bytes.len() as u64 >= KEPT_LARGE_BYTES
-                    && self.keyspace.loans().borrowed_bytes() > bytes_max => {}
+                    && self.keyspace.loans().borrowed_bytes() > bytes_max =>
+            {
+                self.refuse_if_alone_too_large(id, bytes_max);
+            }
             Some(loan) => {
                 loan.stage = if piece.is_last {
                     Stage::Held
@@ -324,6 +328,20 @@ impl Primary<'_> {
                 let step = LoanStep::Borrow(id, (lender, since), piece);
                 self.propose(Proposed::Borrow, id, &step);
             }
+        }
+    }
+
+    /// A piece must wait for other loans to end. That is in vain if its request's own loans take the room.
+    fn refuse_if_alone_too_large(&mut self, id: LoanId, bytes_max: u64) {
+        let loans = &mut self.work.home.loans;
+        let request = loans[&id].made_for;
+        let own = (self.keyspace.loans().borrowed().iter())
+            .filter(|(id, _)| loans.get(id).is_some_and(|loan| loan.made_for == request));
+        if own.map(|(_, loan)| loan.bytes()).sum::<u64>() > bytes_max {
+            loans
+                .entry(id)
+                .and_modify(|loan| loan.stage = Stage::TooLarge);
+            self.work.needs_pass = true;
         }
     }
 
