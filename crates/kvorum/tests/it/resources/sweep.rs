@@ -86,9 +86,15 @@ fn fill_in(word: &str, count: usize, number: &str) -> String {
     match word {
         _ if is_count(word) => word.replace('N', &count.to_string()),
         "@f" => word.to_owned(),
-        _ => (word.replace('@', number).replace("\\s", " "))
-            .replace("LONG", &"k".repeat(60_000))
-            .replace("TEXT", &"t".repeat(TEXT_BYTES)),
+        _ => {
+            let mut filled = word.replace('@', number).replace("\\s", " ");
+            for (name, letter, len) in [("LONG", "k", 60_000), ("TEXT", "t", TEXT_BYTES)] {
+                if word.contains(name) {
+                    filled = filled.replace(name, &letter.repeat(len));
+                }
+            }
+            filled
+        }
     }
 }
 
@@ -160,7 +166,7 @@ impl Drain {
         for chunk in commands.chunks(200) {
             let encode =
                 |words: &Vec<String>| request(&Vec::from_iter(words.iter().map(|word| &**word)));
-            (self.0.get_mut()).write_all(&Vec::from_iter(chunk.iter().flat_map(encode)))?;
+            (self.0.get_mut()).write_all(&Vec::from_iter(chunk.iter().map(encode)).concat())?;
             for _ in chunk {
                 replies.push(self.reply()?);
             }
@@ -300,6 +306,7 @@ impl Limited {
 #[test]
 fn the_sweep_has_valid_requests_for_every_command_that_uses_keys() {
     let mut swept = BTreeSet::from(["watch", "evalsha", "evalsha_ro"]);
+    swept.extend(["ssubscribe", "sunsubscribe"]);
     for words in lines().flat_map(|line| commands_of(line, 2, "1")) {
         let words: ArgsBuf = words.iter().collect();
         let spec = kvorum_kv::find(words.as_args()).unwrap();
@@ -345,21 +352,21 @@ fn huge_results_are_refused_whole_and_large_ones_are_sent() {
 
 #[test]
 #[ignore = "needs root, to make control groups"]
-fn the_copies_of_a_blocking_read_count() {
+fn a_blocking_pop_of_most_of_the_data_loses_nothing() {
     let mut cluster = Limited::start(512, 512);
-    let line = "XREAD BLOCK 1000 STREAMS [ {a}x ] [ 0 ]";
-    let ports = Vec::from_iter(cluster.nodes.iter().map(Node::redis_port));
-    let mut client = Drain::connect(ports[0]);
-    assert_eq!(client.say("XADD {a}x 1-1 f TEXT").first_line, "$3");
-    for (port, count) in ports.iter().flat_map(|port| [(port, 800), (port, 1_800)]) {
-        let reply = Drain::connect(*port).send(line, count, Form::Alone);
-        cluster.assert_alive(line);
-        let first_line = reply.unwrap().first_line;
-        let is_refused = count > 800 && first_line.contains("memory");
-        assert!(
-            is_refused || first_line == format!("*{count}"),
-            "{first_line}"
-        );
+    // One of the nodes is the primary, which passes the reply on within its process.
+    for port in Vec::from_iter(cluster.nodes.iter().map(Node::redis_port)) {
+        let mut client = Drain::connect(port);
+        for length in (10..=1_500).step_by(10) {
+            let push = commands_of("RPUSH l [ TEXT ]", 10, "");
+            assert_eq!(
+                client.run(&push).unwrap()[0].first_line,
+                format!(":{length}")
+            );
+        }
+        let reply = client.send("BLMPOP 1 1 l LEFT COUNT N", 1_500, Form::Alone);
+        cluster.assert_alive("BLMPOP");
+        assert_eq!(reply.unwrap().bytes, 3 + 1_500 * (TEXT_BYTES + 2));
     }
 }
 
@@ -379,7 +386,7 @@ fn a_write_is_refused_if_a_small_router_cannot_hold_its_reply() {
 /// other the script, so that each takes the way through the log and the way around it.
 fn sweep_everything(mebibytes: u64, count: usize, multi_writes_at_node: bool) {
     let mut cluster = Limited::start(mebibytes, mebibytes);
-    let elections = cluster.elections();
+    let (mut elections, mut disturbing) = (cluster.elections(), Vec::new());
     let [node, router] = cluster.ports();
     for line in lines() {
         for (port, writes) in [
@@ -392,10 +399,14 @@ fn sweep_everything(mebibytes: u64, count: usize, multi_writes_at_node: bool) {
                 .chain(repeats_itself(line).then_some(Form::Alone))
             {
                 drop(cluster.attempt(port, line, count, form));
+                if std::mem::replace(&mut elections, cluster.elections()) != elections {
+                    println!("an election");
+                    disturbing.push((line, form));
+                }
             }
         }
     }
-    assert_eq!(cluster.elections(), elections);
+    assert!(disturbing.is_empty(), "elections after {disturbing:?}");
 }
 
 #[test]
