@@ -438,7 +438,8 @@ pub(crate) const HOLDER_BYTES_MIN: usize = 256 << 10;
 /// A reply of this size is sent even to a client that reads nothing, while no memory is free.
 pub(crate) const SHORT_REPLY_BYTES: usize = 1 << 10;
 
-/// A front end tells its links a lower headroom, in steps of [`HEADROOM_STEP_BYTES`]. With more, any reply fits.
+/// A front end tells its links a lower headroom, in steps of [`HEADROOM_STEP_BYTES`]. With more, any
+/// reply fits.
 pub(crate) const TOLD_HEADROOM_BYTES_MAX: usize = 2 * OUTPUT_BYTES_MAX;
 
 /// A headroom is rounded down to a multiple of this, so that it seldom changes.

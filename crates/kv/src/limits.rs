@@ -47,8 +47,8 @@ pub(crate) const LISTED_ELEMENT_BYTES: u64 = 48;
 /// The least memory of a random member: its index, and its place in the reply.
 pub(crate) const DRAW_BYTES: u64 = 16;
 
-/// A speculation's reply may take the free memory divided by this, since it is copied on its way. A longer one
-/// comes from the log.
+/// A speculation's reply may take the free memory divided by this, since it is copied on its way. A longer
+/// one comes from the log.
 pub(crate) const SPECULATED_REPLY_COPIES: usize = 4;
 
 /// The work after which a burst runs no further member: the time of one turn. The front end sends the rest

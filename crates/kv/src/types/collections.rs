@@ -226,8 +226,8 @@ pub(super) fn check_work<'a>(
     Ok(())
 }
 
-/// A buffer for the encoded elements of a result that is to be stored, given their lengths. `None` if the step
-/// has no memory for that, and is stopped.
+/// A buffer for the encoded elements of a result that is to be stored, given their lengths. `None` if the
+/// step has no memory for that, and is stopped.
 pub(crate) fn buffer_to_store(
     keyspace: &KeyAccess,
     lens: impl Iterator<Item = usize>,

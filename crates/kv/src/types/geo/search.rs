@@ -11,10 +11,9 @@ use kvorum_resp::{Args, Replies, Words};
 
 use super::cells::{Coordinates, Shape, place_of};
 use super::{TELLS, find_place, parse_place, parse_unit, tell_distance, tell_place};
-use crate::command::cost::void;
 use crate::encode::Encoder;
 use crate::limits::{COMBINED_ELEMENTS_MAX, PLACE_UNITS};
-use crate::refusal::{Refusal, SYNTAX, fixed, printed};
+use crate::refusal::{Refusal, STOPPED, SYNTAX, fixed, printed};
 use crate::spec::keys::stored_key;
 use crate::spec::{Clock, Event, Flags, Group, KeyHint, Keys, ONE_KEY, Spec, TWO_KEYS, Traits};
 use crate::types::collections::{as_most, buffer_to_store, look};
@@ -500,7 +499,7 @@ fn apply(
         return request.tell(&found, replies);
     };
     let Some(buffer) = buffer_to_store(keyspace, found.iter().map(|one| one.member.len())) else {
-        return void(replies);
+        return STOPPED.reply(replies);
     };
     let (elements, count) = (request.elements(&found, buffer), found.len());
     let at = keyspace.locate(target);

@@ -12,9 +12,8 @@ use kvorum_keyspace::{KeyAccess, Rule};
 use kvorum_resp::number::parse_integer;
 use kvorum_resp::{Args, Replies};
 
-use crate::command::cost::void;
 use crate::limits::LISTED_MEMBERS_MAX;
-use crate::refusal::{Refusal, SYNTAX, fixed};
+use crate::refusal::{Refusal, STOPPED, SYNTAX, fixed};
 use crate::spec::{
     ALL_KEYS, Apply, COUNTED_KEYS, Clock, Cost, Event, Flags, Group, ONE_KEY, Read, Spec, Split,
     TWO_KEYS, Traits,
@@ -393,7 +392,7 @@ fn apply_store<const OPERATION: u8>(
     };
     let found = combined(keyspace, &sets, OPERATION, usize::MAX);
     let Some(mut encoded) = buffer_to_store(keyspace, found.iter().map(|key| key.1.len())) else {
-        return void(replies);
+        return STOPPED.reply(replies);
     };
     let count = found.len();
     for (hash, member) in found {

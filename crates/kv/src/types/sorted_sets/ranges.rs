@@ -10,10 +10,9 @@ use kvorum_resp::{Args, Replies};
 
 use super::lex::{self, Bytes};
 use super::{TELLS, tell_elements};
-use crate::command::cost::void;
 use crate::encode::{Encoder, as_it_is};
 use crate::limits::{COMBINED_ELEMENTS_MAX, PLACE_UNITS};
-use crate::refusal::{Refusal, SYNTAX, fixed};
+use crate::refusal::{Refusal, STOPPED, SYNTAX, fixed};
 use crate::spec::{Clock, Cost, Flags, Group, ONE_KEY, Read, Spec, TWO_KEYS, Traits};
 use crate::types::collections::{
     TOO_MUCH_AT_ONCE, TOO_MUCH_REMOVED, buffer_to_store, integer, look, may_take_out, settle,
@@ -336,7 +335,7 @@ fn apply_zrangestore(keyspace: &mut KeyAccess, args: Args<'_>, replies: &mut Rep
     keyspace.meter().on_elements(end - start);
     let lens = (set.row().range(start, end)).map(|element| element.member().len());
     let Some(mut kept) = buffer_to_store(keyspace, lens) else {
-        return void(replies);
+        return STOPPED.reply(replies);
     };
     set.row().encode(start, end, keyspace.locator(), &mut kept);
     let at = keyspace.locate(args.get(0));
