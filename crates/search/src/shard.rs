@@ -132,6 +132,13 @@ impl ShardSearch {
         }
     }
 
+    /// Lets the search fail once it holds more than so many bytes. The partial result is a further copy.
+    pub fn limit_memory(&mut self, bytes: usize) {
+        if let Task::Select(loader, _) = &mut self.task {
+            loader.room_bytes = bytes;
+        }
+    }
+
     /// Whether further keys need a [`Self::scan`]: not after an error, or once a batch of keys is full.
     pub fn wants_keys(&self) -> bool {
         let is_full = match &self.task {
@@ -194,7 +201,10 @@ impl ShardSearch {
             return CANDIDATE_UNITS;
         }
         let mut budget = Budget::new(units);
-        let outcome = work(self, &mut budget);
+        let mut outcome = work(self, &mut budget);
+        if let (Ok(_), Task::Select(loader, _)) = (&outcome, &self.task) {
+            outcome = loader.check_room(self.memory_bytes()).and(outcome);
+        }
         self.spent_units += budget.spent();
         self.outcome = match self.spent_units <= self.timely_units {
             true => check_limit(self.spent_units, SEARCH_UNITS_MAX, "units of work").and(outcome),

@@ -53,6 +53,11 @@ impl Clients {
         free.max(memory.granted)
     }
 
+    /// The most memory for what is copied once more, whatever replies hold now.
+    pub(crate) fn half_of_headroom(&self) -> usize {
+        (self.memory.headroom).map_or(usize::MAX, |bytes| bytes / 2)
+    }
+
     fn held_bytes(&self) -> usize {
         let holders = (self.memory.holders.iter()).filter_map(|conn| self.get(*conn));
         let count = || holders.map(|client| client.connection.held_bytes()).sum();

@@ -175,7 +175,7 @@ impl Front {
         let waiting = self.pipelines.all_bytes(&self.cx);
         // Each is copied for its shard. A request that is alone has passed the limits of its size, and small
         // ones must go on meanwhile.
-        let room = self.cx.clients.memory.headroom.unwrap_or(usize::MAX) / 2;
+        let room = self.cx.clients.half_of_headroom();
         let bytes = args.payload_bytes();
         if waiting + bytes > REQUEST_BYTES_MAX || waiting > room && bytes >= SHARED_BYTES_MIN {
             self.cx.clients.conclude(asked, &Rejection::FULL.into());

@@ -67,7 +67,7 @@ impl Cursors {
             .sizes()
             .chain([first.memory_bytes()])
             .chain(second.iter().map(Cursor::memory_bytes));
-        if sizes.clone().count() > CURSORS_MAX || sizes.sum::<usize>() > CURSORS_BYTES_MAX {
+        if sizes.clone().count() > CURSORS_MAX || sizes.sum::<usize>() > bytes_max(cx) {
             return Err(TOO_MANY.into());
         }
         let first = self.add(cx, order, first, index);
@@ -140,7 +140,7 @@ impl Cursors {
             (Some(b"read"), Some(b"count"), 6) => (true, number(5).ok_or(SYNTAX)? as usize),
             _ => return Err(SYNTAX.into()),
         };
-        let has_room = self.sizes().sum::<usize>() < CURSORS_BYTES_MAX / 2;
+        let has_room = self.sizes().sum::<usize>() < bytes_max(cx) / 2;
         let id = number(3).ok_or(SYNTAX)?;
         let open = self.open.get_mut(&id).ok_or(NOT_FOUND)?;
         check_rights(
@@ -190,4 +190,9 @@ impl Cursors {
 
 fn end_tick(cx: &Context, cursor: &Cursor) -> u64 {
     cx.env.now_tick + cursor.max_idle_ms().div_ceil(cx.env.config.tick_ms)
+}
+
+/// The memory for the rows of all cursors.
+fn bytes_max(cx: &Context) -> usize {
+    CURSORS_BYTES_MAX.min(cx.clients.half_of_headroom())
 }

@@ -40,6 +40,8 @@ use cursors::{Cursors, Refill};
 use definitions::{Done, check_rights, text_of, unknown};
 use memory::Memory;
 
+const NO_MEMORY: &str =
+    "OOM the results need more memory than this node or router has free. Ask for less at a time";
 const MALFORMED: &str = "ERR a node does not say which slots it has searched";
 const RESTLESS: &str =
     "TRYAGAIN the index or the ranges of the keys changed during every attempt to search";
@@ -252,7 +254,11 @@ impl Searches {
     ) -> Option<Vec<u8>> {
         let search = self.running.get_mut(&number)?;
         let asked = search.order.asked;
-        let taken = search.take(cx, request, outcome);
+        let mut taken = search.take(cx, request, outcome);
+        // The reply is a copy of the rows.
+        if search.memory_bytes() > cx.clients.half_of_headroom() {
+            taken = Err(NO_MEMORY.into());
+        }
         if taken == Ok(None) && !self.memory.admits(cx, number, search.memory_bytes()) {
             let search = self.end_attempt(number)?;
             let answered = search.covered.len();

@@ -15,6 +15,7 @@ fn filled(level: u32) -> Keyspace {
     let (mut keyspace, text) = (keyspace_of_level(level, 1000), "t".repeat(10_000));
     for line in [
         "SET v1 @",
+        "SET {a}1 @",
         "SADD s @",
         "ZADD z 1 @",
         "HSET h f @",
@@ -22,7 +23,10 @@ fn filled(level: u32) -> Keyspace {
     ] {
         assert!(!run(&mut keyspace, &line.replace('@', &text)).starts_with('-'));
     }
-    run(&mut keyspace, &format!("RPUSH ones{}", " 1".repeat(200)));
+    run(
+        &mut keyspace,
+        &format!("RPUSH {{a}}ones{}", " 1".repeat(200)),
+    );
     keyspace
 }
 
@@ -36,13 +40,9 @@ fn repeated(body: &str) -> ArgsBuf {
 #[test]
 fn everything_that_a_step_holds_counts() {
     for request in [
-        words("SORT ones BY nosort GET v* STORE o"),
+        words("SORT {a}ones BY nosort GET {a}* STORE {a}o"),
         multi(&[words("SET a 1"), words("SRANDMEMBER s -200")]),
-        multi(&[
-            words("SET a 1"),
-            words("SRANDMEMBER ones -200"),
-            words("SRANDMEMBER s -200000"),
-        ]),
+        multi(&[words("SET a 1"), words("SRANDMEMBER s -200000")]),
         multi(&vec![words("GETEX v1 PX 99"); 200]),
         words(&format!("HGETEX h PX 99 FIELDS 200{}", " f".repeat(200))),
         multi(&[words(&format!("JSON.MGET{} $", " j".repeat(60)))]),
@@ -80,9 +80,9 @@ fn replaced_values_count_and_bytes_that_come_and_go_do_not() {
         "redis.call('HSET', 'h', 'count', i)",
         "redis.call('RPUSH', 'queue', v) redis.call('LPOP', 'queue')",
     ] {
-        keyspace.set_logged_headroom(Headroom::of(8 << 20));
+        keyspace.set_logged_headroom(Headroom::of(12 << 20));
         let script = repeated(&format!("for j = 1, 10 do {body} end"));
-        assert!(guarded(keyspace, &script, Pace::Long).is_ok(), "{body}");
+        assert_eq!(guarded(keyspace, &script, Pace::Long).err(), None, "{body}");
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::budget::Budget;
 use crate::definition::{Definition, FieldId, FieldType};
-use crate::error::Result;
+use crate::error::{Result, check_limit};
 use crate::markup::Markup;
 use crate::pipeline::{Column, Source, check_memory};
 use crate::query::{Matcher, Scorer, Statistics};
@@ -22,6 +22,8 @@ pub(super) struct Loader {
     statistics: Statistics,
     loads_arrays: bool,
     pub(super) keeps_json_as_text: bool,
+    /// See [`crate::ShardSearch::limit_memory`].
+    pub(super) room_bytes: usize,
     markup: Option<Box<Markup>>,
 }
 
@@ -39,8 +41,17 @@ impl Loader {
             statistics,
             loads_arrays,
             keeps_json_as_text: false,
+            room_bytes: usize::MAX,
             markup: markup.map(Box::new),
         }
+    }
+
+    pub(super) fn check_room(&self, bytes: usize) -> Result<()> {
+        check_limit(
+            bytes,
+            self.room_bytes,
+            "bytes of results, for lack of free memory",
+        )
     }
 
     pub(super) fn columns(&self) -> &[Column] {
@@ -100,7 +111,7 @@ impl Loader {
                 source => self.read(source, content.as_ref())?,
             };
             bytes += value.memory_bytes();
-            check_memory(bytes)?;
+            check_memory(bytes).and(self.check_room(bytes))?;
         }
         let opened = LazyCell::get(&content).and_then(Option::as_ref);
         budget.spend(bytes as u64 + opened.map_or(0, Content::spent_units));
@@ -124,7 +135,7 @@ impl Loader {
             if column.is_deferred() {
                 *value = self.read(&column.source, content.as_ref())?;
                 bytes += value.memory_bytes();
-                check_memory(bytes)?;
+                check_memory(bytes).and(self.check_room(bytes))?;
             }
         }
         if let (Some(markup), Some(content)) = (&self.markup, &content) {

@@ -17,7 +17,9 @@ use super::message::{Question, Verdict};
 use super::{DATABASE, SEARCHING, rows};
 use crate::bugs;
 use crate::command::admin::sweep::{covers_ranges, parse_runs};
-use crate::limits::{BEGIN_UNITS, DIRTY_UNITS_PER_SEARCH, PLACE_UNITS, SCAN_UNITS_AT_ONCE};
+use crate::limits::{
+    BEGIN_UNITS, DIRTY_UNITS_PER_SEARCH, HEADROOM_BYTES_MIN, PLACE_UNITS, SCAN_UNITS_AT_ONCE,
+};
 use crate::refusal::{Refusal, SYNTAX, fixed};
 use crate::state::Keyspace;
 use crate::state::indexes::{Maintained, document_of, visit_slot, with_indexes};
@@ -126,6 +128,8 @@ impl Pass {
         let search =
             contained(|| ShardSearch::begin(request, &of.index, clock, &indexed, dirty_keys));
         let mut search = search.ok_or_else(|| Refusal::new(FAILED))??;
+        let room = (keyspace.own_headroom().step_bytes / 2).max(HEADROOM_BYTES_MIN);
+        search.limit_memory(usize::try_from(room).unwrap_or(usize::MAX));
         search.set_building(!unindexed.is_empty());
         // The rule came with the release that reads JSON numbers as numbers.
         if !keyspace.follows(Rule::IndexFilters) {

@@ -58,6 +58,8 @@ const DATA: &str = r#"FLUSHALL ; MSET v1 TEXT {a}v TEXT {b}v TEXT {c}v TEXT LONG
     ; XADD x 1-1 f TEXT ; XGROUP CREATE x g 0 ; XREADGROUP GROUP g LONG STREAMS x >
     ; JSON.SET j $ {"a":"TEXT","LONG":1,"b":[1]} ; JSON.SET numbers $ [] ; JSON.ARRAPPEND numbers $ [ 1 ]"#;
 
+const INDEX: &str = "FT.CREATE i PREFIX 1 h1 SCHEMA t TAG";
+
 /// The keys that a refused request must leave alone.
 const WATCH: &str = "WATCH v1 l s z h1 x j numbers o w {a}w {a}0 {a}1 0 1";
 
@@ -229,8 +231,6 @@ impl Limited {
         let mut client = Drain::connect(router.port);
         let load = ["FUNCTION", "LOAD", &fill_in(LIBRARY, 0, "")].map(String::from);
         assert_eq!(client.run(&[load.into()]).unwrap()[0].first_line, "$5");
-        let created = client.say("FT.CREATE i PREFIX 1 h1 SCHEMA t TAG");
-        assert_eq!(created.first_line, "+OK");
         Self {
             router,
             nodes,
@@ -277,6 +277,13 @@ impl Limited {
                 .any(|reply| reply.first_line.starts_with('-')))
             .then_some(())
         });
+        if line.starts_with("FT.") {
+            assert_eq!(client.say(INDEX).first_line, "+OK");
+            let is_indexed = |reply: Summary| (reply.first_line == "*2").then_some(());
+            wait_for("the index", || {
+                is_indexed(client.say("FT.SEARCH i * NOCONTENT"))
+            });
+        }
         assert_eq!(watcher.say(WATCH).first_line, "+OK");
         let begin = Instant::now();
         let reply = client.send(line, count, form);
@@ -367,6 +374,21 @@ fn a_blocking_pop_of_most_of_the_data_loses_nothing() {
         let reply = client.send("BLMPOP 1 1 l LEFT COUNT N", 1_500, Form::Alone);
         cluster.assert_alive("BLMPOP");
         assert_eq!(reply.unwrap().bytes, 3 + 1_500 * (TEXT_BYTES + 2));
+    }
+}
+
+#[test]
+#[ignore = "needs root, to make control groups"]
+fn a_search_is_refused_below_its_fixed_limit_if_its_rows_do_not_fit() {
+    let mut cluster = Limited::start(256, 256);
+    let ([node, router], line) = (
+        cluster.ports(),
+        "FT.SEARCH i * RETURN N0 [ f AS @a f AS @b f AS @c x ]",
+    );
+    assert!(cluster.attempt(node, line, 1, Form::Alone).is_ok());
+    for port in [node, router] {
+        let refusal = cluster.attempt(port, line, 250, Form::Alone).unwrap_err();
+        assert!(refusal.contains("memory"), "{refusal}");
     }
 }
 
