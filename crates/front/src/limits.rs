@@ -81,6 +81,10 @@ pub const WAITS_MAP_TICKS: u64 = 100;
 /// larger change means that a clock was set.
 pub(crate) const TIME_WAVER_MS_MAX: u64 = 20;
 
+/// For so many ticks after its clock was set, a router keeps asking for the time. Nodes need a heartbeat to
+/// see that a peer's clock went forward, and two seconds to forget one that went back.
+pub(crate) const CLOCK_STEP_TICKS: u64 = 250;
+
 /// Ticks after which a node is asked whether a client of which it said nothing still is queued there.
 /// What the client waits for hangs on one message of the node.
 pub const STILL_TICKS: u64 = 3000;

@@ -249,9 +249,9 @@ impl KeyAccess {
         self.guard.units_left(self.meter())
     }
 
-    /// The memory that one command may take for its own work. It follows from the entry's ceiling and headroom,
-    /// so all replicas have it. An unguarded command has no limit: it is small, or repeats a trial that has
-    /// passed.
+    /// The memory that one command may take for its own work. It follows from the entry's ceiling and
+    /// headroom, so all replicas have it. An unguarded command has no limit: it is small, or repeats a trial
+    /// that has passed.
     pub fn scratch_room(&self) -> u64 {
         (self.scratch_below_ceiling()).min(self.guard.scratch_headroom(&self.table))
     }

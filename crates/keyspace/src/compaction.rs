@@ -7,7 +7,8 @@
 //! A pass changes only addresses: no version, hash, size, order or meter. It skips whatever is shared, since
 //! a copy would take more memory, and diffs recognise unchanged data by its address. The exception is a
 //! bucket that only the keyspace's own pinned views share, which moves for all of them at once. A journal
-//! always pins one, and would otherwise prevent all compaction.
+//! always pins one, and would otherwise prevent all compaction. The directory's nodes above the buckets are
+//! copied in any case, so the next diff visits every bucket once.
 
 use crate::limits::{COMPACTED_BYTES_MAX, COMPACTION_STEP_UNITS, PLACE_UNITS};
 use crate::position::Position;

@@ -4,8 +4,8 @@
 //! another shard were absent, so one run finds many. In the end it is [taken back](crate::undo) and says what
 //! it wants.
 //!
-//! A step that may be large has a [`guard`], which stops it at a limit, such as its [`headroom`]. Its commands on large values of
-//! other shards run there ([`remote`]).
+//! A step that may be large has a [`guard`], which stops it at a limit, such as its [`headroom`]. Its
+//! commands on large values of other shards run there ([`remote`]).
 //!
 //! A step reads a borrowed key in its loan. Before the first write the key *visits* the directory, so that
 //! commands need no second way to write. At the end of the step it goes back into its loan, and its slot is

@@ -18,7 +18,7 @@
 //! | `store` | all replicas: admission, messages, the shard manager and its orders |
 //! | `replica` | one group on this node |
 //! | `shared` | holds the components that replicas change |
-//! | `clients`, `co_access`, `compactor`, `eviction`, `headroom`, `meter`, `moves` | those, and the front end |
+//! | `clients`, `co_access`, `compactor`, `eviction`, `headroom`, `meter`, `moves` | those, and the front |
 //! | `env` | what replicas only read: settings, time, disk space, stalls |
 //! | `peers`, `turn`, `topology` | the other nodes; a turn's budget and output; the shards |
 //! | `event`, `effect` | the contract with the shell |

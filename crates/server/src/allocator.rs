@@ -43,8 +43,8 @@ const ARENA_OBJECT_MAX: mi_option_t = 45;
 const ARENA_OBJECT_KIB_MAX: c_long = 64 << 10;
 /// The overhead is the least of one to two periods of so many seconds. Peaks of requests pass sooner.
 const OVERHEAD_SECONDS: u32 = 5;
-/// The overhead includes this for the program's code, for the kernel's buffers, and for freed memory that has not
-/// been given back yet.
+/// The overhead includes this for the program's code, for the kernel's buffers, and for freed memory that has
+/// not been given back yet.
 const RESERVE_BYTES: u64 = 64 << 20;
 /// With less memory a process does without huge pages, which would take some 60 MiB of it.
 const HUGE_PAGES_BYTES_MIN: u64 = 1 << 30;
@@ -110,7 +110,8 @@ impl Allocator {
             (PURGE_DELAY, PURGE_DELAY_MS),
             (ARENA_OBJECT_MAX, ARENA_OBJECT_KIB_MAX),
         ] {
-            // SAFETY: The option exists, and nothing else sets one. Other threads read the word as it was or is.
+            // SAFETY: The option exists, and nothing else sets one. Other threads read the word as it was or
+            // is.
             unsafe { mi_option_set_default(option, value) };
         }
         let demand = Arc::new(Mutex::new(Demand::default()));

@@ -4,8 +4,8 @@
 //! [headroom](kvorum_kv::Headroom), less what the output of all clients and the unfinished replies on links
 //! hold already. Values that a reply shares with the keyspace are free.
 //!
-//! A reply that does not fit is replaced by an error. That would come too late for a write, so a front end with
-//! little memory tells its links, and the primary logs the least room on a reply's way with the write.
+//! A reply that does not fit is replaced by an error. That would come too late for a write, so a front end
+//! with little memory tells its links, and the primary logs the least room on a reply's way with the write.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -32,24 +32,25 @@ impl Front {
     /// A group runs a request. `write` is called even if the client is gone: at apply the change counts.
     #[inline]
     pub fn answer(&mut self, to: ReplyTo, write: impl FnOnce(&mut Replies<'_>)) {
-        let Some(waiter) = self.cx.router.wait_queues.trying(to) else {
+        if self.cx.router.wait_queues.trying(to).is_none() {
             return self.pass_on(to, write);
-        };
-        let mut is_plain = false;
-        let stored = store(|replies| {
-            write(replies);
-            is_plain = replies.is_plain();
-        });
-        self.cx.router.wait_queues.tried(waiter, &stored);
-        let bytes = stored.len();
-        if is_plain && bytes > SMALL_READ_BYTES {
-            // It may have the only copy of popped elements, so it must not lack memory now.
-            return self.pass_on(to, |replies| replies.adopt(&stored.into(), bytes));
         }
-        // The step's draft of the reply is still in memory too.
-        self.cx.clients.memory.passing_bytes += 2 * bytes;
-        self.pass_on(to, |replies| replay(&stored, replies));
-        self.cx.clients.memory.passing_bytes -= 2 * bytes;
+        let stored = store(write);
+        self.answer_stored(to, &stored, |replies| replay(&stored, replies));
+    }
+
+    /// The same for a reply that is `stored` already, and must not be stored again: it may be long.
+    #[inline]
+    pub fn answer_stored(
+        &mut self,
+        to: ReplyTo,
+        stored: &[u8],
+        write: impl FnOnce(&mut Replies<'_>),
+    ) {
+        if let Some(waiter) = self.cx.router.wait_queues.trying(to) {
+            self.cx.router.wait_queues.tried(waiter, stored);
+        }
+        self.pass_on(to, write);
     }
 
     /// A group lets a blocked client see its keys: it runs [`kvorum_kv::LOOK`].

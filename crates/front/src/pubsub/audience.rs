@@ -1,7 +1,7 @@
 //! Writes one message to the subscribers of one channel or pattern.
 //!
-//! Subscribers that do not read would each keep a copy of every message, up to their output limit. So those that
-//! lag behind share one encoding of it.
+//! Subscribers that do not read would each keep a copy of every message, up to their output limit. So those
+//! that lag behind share one encoding of it.
 
 use bytes::Bytes;
 use kvorum_base::ConnId;
@@ -15,8 +15,8 @@ use crate::limits::{
     MESSAGE_STEPS_PER_RECEIVER,
 };
 
-/// Sends a message to these subscribers. Returns the work, in the steps of a turn's budget. `receivers` counts
-/// all who get its text, by any name.
+/// Sends a message to these subscribers. Returns the work, in the steps of a turn's budget. `receivers`
+/// counts all who get its text, by any name.
 pub(super) fn notify(
     cx: &mut Context,
     message: &Message,

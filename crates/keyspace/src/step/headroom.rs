@@ -1,12 +1,12 @@
 //! The memory that a guarded step takes beside the data, and how much it may take.
 //!
-//! `maxmemory` bounds only the data. A request of a few bytes can also make every replica hold gigabytes for a
-//! moment: a result before it is stored, the values that undo keeps, a script's messages, the reply. The
+//! `maxmemory` bounds only the data. A request of a few bytes can also make every replica hold gigabytes for
+//! a moment: a result before it is stored, the values that undo keeps, a script's messages, the reply. The
 //! *headroom* of a process is the memory that it has free for all that.
 //!
-//! Replicas must stop the same steps, so a step in the log goes by the least headroom among its shard's nodes,
-//! which the primary writes into each entry. And it counts only what is the same on every replica: logical
-//! bytes, never allocations. A read outside the log goes by the headroom of its own process.
+//! Replicas must stop the same steps, so a step in the log goes by the least headroom among its shard's
+//! nodes, which the primary writes into each entry. And it counts only what is the same on every replica:
+//! logical bytes, never allocations. A read outside the log goes by the headroom of its own process.
 
 use std::cell::Cell;
 
@@ -68,8 +68,8 @@ impl Footprint {
     #[inline]
     pub(super) fn room(&self, logical_bytes: u64) -> Option<u64> {
         let data = self.data.get();
-        // Undo keeps what the step has replaced or removed, so new bytes count even if the data does not grow.
-        // A saved collection shares the rest with its new state.
+        // Undo keeps what the step has replaced or removed, so new bytes count even if the data does not
+        // grow. A saved collection shares the rest with its new state.
         let unshared = (logical_bytes + self.saved.get()).saturating_sub(data);
         let new = (logical_bytes.saturating_sub(data)).max(unshared.min(self.written.get()));
         let held = new + self.kept.get() + self.script.get();

@@ -64,14 +64,14 @@ impl Clients {
                 front.answer(to, |replies| replies.error(text));
             }
             Some(to) if !draft.is_plain => {
-                front.answer(to, |replies| replay(&draft.stored, replies));
+                front.answer_stored(to, &draft.stored, |replies| replay(&draft.stored, replies));
             }
             Some(to) if draft.stored.len() <= RECEIPT_REPLY_BYTES_MAX => {
                 front.answer(to, |replies| replies.encoded(&draft.stored));
             }
             Some(to) => {
-                let len = draft.stored.len();
-                front.answer(to, |replies| replies.adopt(&draft.stored.into(), len));
+                let reply = bytes::Bytes::from(draft.stored);
+                front.answer_stored(to, &reply, |replies| replies.adopt(&reply, reply.len()));
                 return None;
             }
         }

@@ -25,8 +25,10 @@
 //! | 7 | request to the shard manager, in its own group only | as in the `cluster` crate |
 //! | 8 | order: the group takes an order to change its members, or refuses it | number 8, refused 1 |
 //! | 9 | level: what later entries mean is decided by this level | 2 bytes, from 2 on |
-//! | 10 | part of a long entry, from level 5 on | ceiling 4, offset 4, flags 1 (last 1, has steps 2, has headroom 4), headroom 8 if it has, bytes |
+//! | 10 | part of a long entry, from level 5 on | ceiling 4, offset 4, flags 1, maybe headroom 8, bytes |
 //! | 11 | commands with a headroom, from level 6 on | as 2, then headroom 8 |
+//!
+//! A part's flags are 1 if it is the last, 2 if its entry has steps, and 4 if it has a headroom.
 //!
 //! The ceiling is how many logical bytes the keyspace may have for these commands, in pages of 4 KiB; all
 //! bits set for no limit. Every replica has the same ceiling at the same position in the log, so all of them

@@ -287,7 +287,7 @@ impl Remote {
         for index in main.collect::<Vec<_>>() {
             self.maybe_dial(index, env.now_tick);
         }
-        self.is_map_wanted |= self.time.take_clock_step(env);
+        self.is_map_wanted |= self.time.has_stepped(env);
         self.maybe_ask_map(env);
     }
 

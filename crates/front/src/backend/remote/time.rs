@@ -10,13 +10,15 @@
 use kvorum_base::UnixMillis;
 
 use crate::env::Env;
-use crate::limits::TIME_WAVER_MS_MAX;
+use crate::limits::{CLOCK_STEP_TICKS, TIME_WAVER_MS_MAX};
 
 #[derive(Default, Debug)]
 pub(crate) struct TimeBounds {
     last: Option<Exchange>,
     /// How far the wall clock was ahead of the monotonic clock at the last tick, in milliseconds.
     wall_offset_ms: u64,
+    /// Until this tick a node may not have heard of its peers' steps.
+    unsettled_until_tick: u64,
 }
 
 /// A node's reply, with the monotonic clock before the request and after the reply.
@@ -39,12 +41,15 @@ impl TimeBounds {
         }
     }
 
-    /// Whether the wall clock has stepped since the last call. The nodes' clocks may have stepped too, or the
-    /// machine was suspended, so the bounds should be renewed.
-    pub(super) fn take_clock_step(&mut self, env: &Env) -> bool {
+    /// Whether the wall clock has stepped lately. The nodes' clocks may have stepped too, or the machine was
+    /// suspended, so the bounds should be renewed. Call it at every tick.
+    pub(super) fn has_stepped(&mut self, env: &Env) -> bool {
         let offset_ms = env.wall.get().saturating_sub(env.clocks_us / 1000);
         let before_ms = std::mem::replace(&mut self.wall_offset_ms, offset_ms);
-        self.last.is_some() && before_ms.abs_diff(offset_ms) > TIME_WAVER_MS_MAX
+        if self.last.is_some() && before_ms.abs_diff(offset_ms) > TIME_WAVER_MS_MAX {
+            self.unsettled_until_tick = env.now_tick + CLOCK_STEP_TICKS;
+        }
+        env.now_tick < self.unsettled_until_tick
     }
 
     /// The time within the bounds that is nearest to the wall clock.

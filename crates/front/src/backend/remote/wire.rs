@@ -12,7 +12,7 @@
 //! KVORUM.LINK AT slot command ...              -> the command, with this slot as its home
 //! KVORUM.LINK CALLS ON|OFF                     -> OK; pushes of what the link's scripts call
 //! KVORUM.LINK TIME                             -> the median of the nodes' clocks in milliseconds, or null
-//! KVORUM.LINK HEADROOM [bytes]                 -> OK; the memory for replies at the other end, if it is little
+//! KVORUM.LINK HEADROOM [bytes]                 -> OK; the other end's memory for replies, if it is little
 //! id command ...                               -> the command, with a receipt: see `crate::receipt`
 //! KVORUM.LINK RECEIPT question                 -> the verdict
 //! KVORUM.LINK COPIES slot group index          -> how many disks have a shard's log: see `fanout/copies.rs`

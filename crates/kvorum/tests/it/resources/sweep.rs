@@ -27,8 +27,8 @@ const QUEUED_TEXTS_MAX: usize = 300;
 /// The key that a MULTI or a script writes before its other commands.
 const MARK: &str = "{a}mark";
 
-/// Runs the commands in ARGV, each behind its number of arguments. ARGV[1] says how often, and ARGV[2] whether
-/// to write the mark. ARGV[3] is replaced by the repetition's number.
+/// Runs the commands in ARGV, each behind its number of arguments. ARGV[1] says how often, and ARGV[2]
+/// whether to write the mark. ARGV[3] is replaced by the repetition's number.
 const REPEATS: &str = "if ARGV[2] == 'true' then redis.call('SET', KEYS[1], 1) end
     local replies = {}
     for number = 1, ARGV[1] do
@@ -36,7 +36,9 @@ const REPEATS: &str = "if ARGV[2] == 'true' then redis.call('SET', KEYS[1], 1) e
         while ARGV[at] do
             local command = {unpack(ARGV, at + 1, at + ARGV[at])}
             for place, word in ipairs(command) do
-                if #word < 70000 and word:find(ARGV[3], 1, true) then command[place] = word:gsub(ARGV[3], number) end
+                if #word < 70000 and word:find(ARGV[3], 1, true) then
+                    command[place] = word:gsub(ARGV[3], number)
+                end
             end
             replies[#replies + 1] = redis.pcall(unpack(command))
             at = at + 1 + ARGV[at]
@@ -52,8 +54,9 @@ const LIBRARY: &str = "#!lua name=sweep
     end}
     --TEXT";
 
-const DATA: &str = r#"FLUSHALL ; MSET v1 TEXT {a}v TEXT {b}v TEXT {c}v TEXT LONG 1 small abc ; RPUSH ones [ 1 ]
-    ; RPUSH l TEXT ; RPUSH {a}l TEXT ; SADD s TEXT ; SADD {a}s TEXT ; SADD few a ; PFADD {a}p x ; BF.ADD filter x
+const DATA: &str = r#"FLUSHALL ; MSET v1 TEXT {a}v TEXT {b}v TEXT {c}v TEXT LONG 1 small abc
+    ; RPUSH ones [ 1 ] ; RPUSH l TEXT ; RPUSH {a}l TEXT ; SADD s TEXT ; SADD {a}s TEXT ; SADD few a
+    ; PFADD {a}p x ; BF.ADD filter x
     ; GEOADD z 0 0 TEXT ; GEOADD {a}z 0 0 TEXT ; HSET h1 f TEXT TEXT 1 t x
     ; XADD x 1-1 f TEXT ; XGROUP CREATE x g 0 ; XREADGROUP GROUP g LONG STREAMS x >
     ; JSON.SET j $ {"a":"TEXT","LONG":1,"b":[1]} ; JSON.SET numbers $ [] ; JSON.ARRAPPEND numbers $ [ 1 ]"#;
@@ -258,8 +261,8 @@ impl Limited {
         );
     }
 
-    /// Sends a line on fresh data, and checks that it has happened whole or not at all. `Ok` has the bytes of the
-    /// values in the reply, and `Err` the refusal.
+    /// Sends a line on fresh data, and checks that it has happened whole or not at all. `Ok` has the bytes of
+    /// the values in the reply, and `Err` the refusal.
     fn attempt(
         &mut self,
         port: u16,
@@ -404,8 +407,8 @@ fn a_write_is_refused_if_a_small_router_cannot_hold_its_reply() {
     assert!(cluster.attempt(node, "GET v1", 3_000, multi).is_ok());
 }
 
-/// Tries each line in each form, at a node and at the router. At one of them the MULTI also writes, and at the
-/// other the script, so that each takes the way through the log and the way around it.
+/// Tries each line in each form, at a node and at the router. At one of them the MULTI also writes, and at
+/// the other the script, so that each takes the way through the log and the way around it.
 fn sweep_everything(mebibytes: u64, count: usize, multi_writes_at_node: bool) {
     let mut cluster = Limited::start(mebibytes, mebibytes);
     let (mut elections, mut disturbing) = (cluster.elections(), Vec::new());
