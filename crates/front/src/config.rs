@@ -5,7 +5,7 @@ use std::fmt;
 use kvorum_base::Planted;
 use kvorum_kv::limits::HEADROOM_BYTES_MIN;
 
-use crate::limits::HEADROOM_STEP_BYTES;
+use crate::limits::{FULL_HEADROOM_BYTES_MAX, HEADROOM_STEP_BYTES};
 use crate::staleness::Staleness;
 
 /// The settings of a front end.
@@ -48,6 +48,7 @@ impl Config {
     #[must_use]
     pub fn headroom(memory_bytes: Option<u64>, used: u64) -> Option<u64> {
         let free = memory_bytes?.saturating_sub(used);
+        let free = free - free.saturating_sub(FULL_HEADROOM_BYTES_MAX) / 4;
         Some((free - free % HEADROOM_STEP_BYTES).max(HEADROOM_BYTES_MIN))
     }
 

@@ -446,6 +446,10 @@ pub(crate) const SHORT_REPLY_BYTES: usize = 1 << 10;
 /// reply fits.
 pub(crate) const TOLD_HEADROOM_BYTES_MAX: usize = 2 * OUTPUT_BYTES_MAX;
 
+/// Of the free memory beyond this, only three quarters count as headroom. The allocator leaves gaps between
+/// large blocks, and [`BASE_MEMORY_BYTES`] covers only those of so many bytes.
+pub(crate) const FULL_HEADROOM_BYTES_MAX: u64 = 400 << 20;
+
 /// A headroom is rounded down to a multiple of this, so that it seldom changes.
 pub const HEADROOM_STEP_BYTES: u64 = 8 << 20;
 

@@ -17,7 +17,7 @@ use crate::budget::Meter;
 use crate::catalog::{Catalog, RequestLimits};
 use crate::limits::{
     BRIEF_UNITS_MAX, FINDING_UNITS_MIN, HEADROOM_BYTES_MIN, INLINE_REPLY_BYTES_MAX, RECORD_BYTES,
-    TRIAL_UNITS_MAX, UNITS_PER_MS, overdraft_of, scratch_min_of,
+    TRIAL_UNITS_MAX, UNITS_PER_MS, allocation_size, overdraft_of, scratch_min_of,
 };
 use crate::table::Table;
 
@@ -214,12 +214,14 @@ impl Guard {
     /// Counts an item that stays in memory until the step ends, with its key or text of `bytes`.
     #[inline]
     pub fn keep(&self, bytes: usize) {
-        (self.footprint.kept).update(|kept| kept.wrapping_add(RECORD_BYTES + bytes as u64));
+        let bytes = RECORD_BYTES + allocation_size(bytes) as u64;
+        (self.footprint.kept).update(|kept| kept.wrapping_add(bytes));
     }
 
     /// Counts bytes that a command writes into a value.
     #[inline]
     pub fn note_written(&self, bytes: u64) {
+        let bytes = allocation_size(bytes as usize) as u64;
         (self.footprint.written).update(|written| written.wrapping_add(bytes));
     }
 
