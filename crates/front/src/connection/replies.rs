@@ -131,12 +131,22 @@ impl Clients {
         {
             tracker.has_stray_write = true;
         }
-        match outcome {
-            Outcome::Done(reply) if std::ptr::eq(*reply, &*self.memory.passing) => {
-                let reply = self.memory.passing.clone();
-                self.reply(asked, |replies| replies.adopt(&reply, reply.len()));
-            }
-            _ => self.reply(asked, |replies| outcome.tell(replies)),
+        self.reply(asked, self.teller(outcome));
+    }
+
+    /// What writes an outcome as a reply. A long one that is being passed on is not copied.
+    #[inline]
+    pub(crate) fn teller<'a>(
+        &self,
+        outcome: &'a Outcome<'a>,
+    ) -> impl FnOnce(&mut Replies<'_>) + use<'a> {
+        let passing = &self.memory.passing;
+        let is_passing =
+            matches!(outcome, Outcome::Done(reply) if std::ptr::eq(*reply, &**passing));
+        let whole = is_passing.then(|| passing.clone());
+        move |replies| match whole {
+            Some(reply) => replies.adopt(&reply, reply.len()),
+            None => outcome.tell(replies),
         }
     }
 
