@@ -193,7 +193,7 @@ impl Blocking {
                 None => self.stop_looking(cx, conn),
             },
             _ if !outcome.is_definite() && wait.nothing_tick.is_some() => {}
-            _ => self.wait_ends(cx, conn, cx.clients.teller(outcome)),
+            _ => self.wait_ends(cx, conn, cx.clients.outcome_writer(outcome)),
         }
         self.go_on(cx, conn);
     }

@@ -229,7 +229,7 @@ impl Blocking {
             self.try_failed(cx, conn);
         } else {
             // A cluster client is also told that it was not tried, so that it asks another node.
-            self.wait_ends(cx, conn, cx.clients.teller(outcome));
+            self.wait_ends(cx, conn, cx.clients.outcome_writer(outcome));
         }
     }
 

@@ -53,7 +53,7 @@ impl Clients {
         free.max(memory.granted)
     }
 
-    /// The most memory for what is copied once more, whatever replies hold now.
+    /// The limit for data that will be copied once more. Unread replies do not lower it.
     pub(crate) fn half_of_headroom(&self) -> usize {
         (self.memory.headroom).map_or(usize::MAX, |bytes| bytes / 2)
     }
@@ -103,7 +103,7 @@ impl Clients {
 
     /// Whether a client's unread output alone fills the memory for replies.
     #[inline]
-    pub(super) fn is_hoarding(&self, held: usize) -> bool {
+    pub(super) fn fills_headroom(&self, held: usize) -> bool {
         (self.memory.headroom).is_some_and(|headroom| held > headroom.max(self.memory.granted))
     }
 

@@ -101,7 +101,7 @@ impl Clients {
             self.allowance.readers.insert(conn);
         }
         self.note_output(conn, held, held.saturating_sub(held_before));
-        if self.is_hoarding(held_before)
+        if self.fills_headroom(held_before)
             && held > held_before + SHORT_REPLY_BYTES
             && !self.is_link(conn)
         {
@@ -131,12 +131,12 @@ impl Clients {
         {
             tracker.has_stray_write = true;
         }
-        self.reply(asked, self.teller(outcome));
+        self.reply(asked, self.outcome_writer(outcome));
     }
 
-    /// What writes an outcome as a reply. A long one that is being passed on is not copied.
+    /// Returns a function that writes `outcome` as a reply. It shares a long reply that is being passed on.
     #[inline]
-    pub(crate) fn teller<'a>(
+    pub(crate) fn outcome_writer<'a>(
         &self,
         outcome: &'a Outcome<'a>,
     ) -> impl FnOnce(&mut Replies<'_>) + use<'a> {

@@ -1,7 +1,6 @@
 //! The way back: from a group or a link to the owner of the request.
 
 use bytes::Bytes;
-use kvorum_kv::limits::HEADROOM_BYTES_MIN;
 use kvorum_kv::speculation::Replica;
 use kvorum_kv::{Keys, Keyspace, Spec};
 use kvorum_resp::answer::Elements;
@@ -39,7 +38,7 @@ impl Front {
         self.answer_stored(to, &stored, |replies| replay(&stored, replies));
     }
 
-    /// The same for a reply that is `stored` already, and must not be stored again: it may be long.
+    /// As [`Self::answer`], for a reply that is `stored` already. It may be long, so it is not stored again.
     #[inline]
     pub fn answer_stored(
         &mut self,
@@ -123,7 +122,7 @@ impl Front {
         version: Version,
         write: impl FnOnce(&mut Replies<'_>),
     ) {
-        let room = (self.cx.clients.reply_room()).max(HEADROOM_BYTES_MIN as usize);
+        let room = self.reply_room() as usize;
         let mut out = OutBuf::new();
         let mut replies = Replies::client(&mut out, version);
         replies.limit(room / 2);

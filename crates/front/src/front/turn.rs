@@ -1,7 +1,6 @@
 //! The events of a turn: which part gets each, and how the parts go on at its end.
 
 use kvorum_base::ConnId;
-use kvorum_kv::limits::HEADROOM_BYTES_MIN;
 
 use super::Front;
 use crate::backend::Via;
@@ -169,7 +168,7 @@ impl Front {
         reader: &mut ReplyReader,
         mut data: &[u8],
     ) -> Result<(), String> {
-        let room = (self.cx.clients.reply_room()).max(HEADROOM_BYTES_MIN as usize);
+        let room = self.reply_room() as usize;
         if let Some(reply) = reader.finish(&mut data, room)? {
             self.pass(&reply, |front| front.take_reply(id, &reply))?;
         }

@@ -257,7 +257,7 @@ impl Pipelines {
             if member.role.is_none() || cut.is_some() {
                 kept.push(member);
             } else if let Some(outcome) = outcome_of(&member) {
-                self.answer_member(cx, &member, cx.clients.teller(&outcome));
+                self.answer_member(cx, &member, cx.clients.outcome_writer(&outcome));
             } else {
                 cut = Some(at);
                 kept.push(member);

@@ -6,7 +6,8 @@
 //!
 //! Replicas must stop the same steps, so a step in the log goes by the least headroom among its shard's
 //! nodes, which the primary writes into each entry. And it counts only what is the same on every replica:
-//! logical bytes, never allocations. A read outside the log goes by the headroom of its own process.
+//! sizes that follow from lengths, never a buffer's capacity. A read outside the log goes by the headroom of
+//! its own process.
 
 use std::cell::Cell;
 
